@@ -12,35 +12,36 @@ import (
 	"flotilla/raft/wire"
 )
 
-// stagedFile is a partly received snapshot in recv/. It consists of two files. The part has the
-// bytes received so far. The checkpoint says how many of them are durable, so that the transfer can
-// resume there.
+// stagedFile is a partly received snapshot in the directory recv/. It consists of two files. The
+// "part" has the bytes received so far. The "checkpoint" says how many of them are durable, so that
+// the transfer can resume there.
 type stagedFile struct {
 	header                   Header
 	checkpoint               checkpoint
 	partPath, checkpointPath string
 }
 
-// dirContents lists the snapshot files in a data directory at a start. The function plan decides
-// from it what to clean up.
+// dirContents lists the snapshot files that a node finds in its data directory when it starts. The
+// function plan decides from it what to clean up.
 //
 // Each group has a directory for its snapshots. A snapshot file has a header, a body in chunks, and
 // a trailer. Snapshots that are being received are in the directory recv/. The scan does not read
 // the bodies.
 //
-// The scan tells damage from other errors. A damaged file is listed, so that it can be cleaned up.
-// A file that cannot be read because of an I/O error fails the scan, because it may be intact.
+// The scan distinguishes damage from other errors. A damaged file is listed, so that it can be
+// cleaned up. A file that cannot be read because of an I/O error fails the scan, because it may
+// be intact.
 type dirContents struct {
 	// snaps are the finished snapshots. A damaged one has Err set.
 	snaps   []Listed
-	temps   []string // unfinished when the process ended
+	temps   []string // files that were still being written when the process ended
 	aside   []Listed // set aside earlier as damaged; only Group and Path are set
 	staged  []stagedFile
 	orphans []string // unusable files in recv/
 }
 
-// scanDir reads names, headers, trailers and checkpoints. It changes nothing, and ignores files
-// that this package did not make.
+// scanDir lists the snapshot files under paths, and reads their headers, trailers and checkpoints.
+// It changes nothing, and ignores files that this package did not make.
 func scanDir(files Files, paths layout) (dirContents, error) {
 	var s dirContents
 	groups, err := files.List(paths.snaps())
@@ -62,6 +63,7 @@ func scanDir(files Files, paths layout) (dirContents, error) {
 	return s, err
 }
 
+// scanGroup adds the files in the directory of group g to s.
 func (s *dirContents) scanGroup(files Files, paths layout, g wire.GroupID) error {
 	names, err := files.List(paths.group(g))
 	if err != nil {
@@ -120,8 +122,8 @@ func unreadable(err error) bool {
 	return err != nil && !errors.Is(err, ErrCorrupt) && !errors.As(err, new(*VersionError))
 }
 
-// scanReceived reads recv/. A part or checkpoint counts as an orphan unless both exist and fit
-// each other.
+// scanReceived adds the files in recv/ to s. A part or checkpoint counts as an orphan unless both
+// exist and fit each other.
 func (s *dirContents) scanReceived(files Files, paths layout) error {
 	names, err := files.List(paths.received())
 	if err != nil {
@@ -133,6 +135,7 @@ func (s *dirContents) scanReceived(files Files, paths layout) error {
 		suffix := filepath.Ext(name)
 		switch base := strings.TrimSuffix(name, suffix); {
 		case suffix == importSuffix:
+			// An import that was interrupted cannot be resumed.
 			s.temps = append(s.temps, path)
 		case !isStagedName(base), suffix != partSuffix && suffix != checkpointSuffix:
 			// not made by this package
@@ -191,7 +194,7 @@ func (s *stagedFile) read(files Files) (bool, error) {
 		(cp.state == receiving || cp.offset == s.header.BodyLength), nil
 }
 
-// sort makes the plan independent of the order of directory listings.
+// sort sorts the lists, so that the clean-up does not depend on the order of directory listings.
 func (s *dirContents) sort() {
 	slices.Sort(s.temps)
 	slices.Sort(s.orphans)
@@ -203,7 +206,7 @@ func (s *dirContents) sort() {
 	})
 }
 
-// newerFirst orders headers of one group.
+// newerFirst compares two snapshots of one group, for sorting the newest first.
 func newerFirst(a, b *Header) int {
 	return cmp.Or(cmp.Compare(b.Index, a.Index), cmp.Compare(b.Term, a.Term))
 }

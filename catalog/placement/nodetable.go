@@ -8,8 +8,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// nodeLoad is the planner's entry for one node: its condition, and the load that it will have under
-// the plan so far.
+// nodeLoad is the entry for one node in the planner, which decides which nodes should hold each
+// group's replicas, and which should lead. Those are the "wanted" replicas, as opposed to those
+// that exist. The entry has the node's condition, and the load that it will have under the plan
+// so far.
 //
 // The planner normally evens out the numbers of replicas and of leaderships. But it also moves them
 // by their measured weight, which is a group's work (its requests) and its bytes. A node with a few
@@ -19,7 +21,8 @@ import (
 type nodeLoad struct {
 	id    wire.NodeID
 	state catalog.NodeState
-	// registered says that the node has a generation, so it has run at least once.
+	// registered says that the node has run at least once, and has registered its data directory in
+	// the catalog.
 	registered bool
 	// eligible says that the node may be given replicas.
 	eligible bool
@@ -32,9 +35,9 @@ type nodeLoad struct {
 	// vote in group 0. unstable says that it keeps failing, or is back from an outage while other
 	// nodes of that outage are still down.
 	absent, unstable bool
-	// replicas and leads count the data groups that want the node as a member and as their leader.
-	// load has three sums of those groups' weights: the work of its replicas, the bytes of its
-	// replicas, and the work of its leaderships.
+	// replicas counts the data groups that want the node as a member, and leads those that want it
+	// as their leader. load has three sums of those groups' weights, at the indexes replicaWork,
+	// replicaBytes and leaderWork.
 	replicas, leads int
 	load            [measures]int64
 	shift           Shift
@@ -42,7 +45,7 @@ type nodeLoad struct {
 	// the wanted replicas to it gives the disk under the plan. It is valid if measured is set.
 	baseDisk Disk
 	measured bool
-	// shedding counts the replicas that the node has but is not to keep.
+	// shedding counts the replicas that the node still holds, but that are not wanted there.
 	shedding int
 }
 
@@ -55,14 +58,16 @@ func (node *nodeLoad) disk() Disk {
 	return node.baseDisk.with(node.load[replicaBytes])
 }
 
-// hasSpaceFor reports whether node can take a replica of g and still be far from filling.
+// hasSpaceFor reports whether node's disk is not low on space, and would not be with a replica of
+// g either.
 func (node *nodeLoad) hasSpaceFor(g *plannedGroup) bool {
 	return !node.lowOnSpace && !node.disk().with(g.Bytes).lowOnSpace()
 }
 
 // hasMoreReplicas reports whether a replica should move from node to other to even out their
 // numbers. That takes a difference of two, because with a difference of one a move would just swap
-// the numbers. A difference that comes from rebalancing for load (shift) does not count.
+// the numbers. A difference that the shifts intend does not count. For example, if node's shift is
+// 3 higher than other's, it takes a difference of five.
 func (node *nodeLoad) hasMoreReplicas(other *nodeLoad) bool {
 	return node.replicas-other.replicas >= 2+max(node.shift.Replicas-other.shift.Replicas, 0)
 }
@@ -72,13 +77,14 @@ func (node *nodeLoad) leadsMore(other *nodeLoad) bool {
 	return node.leads-other.leads >= 2+max(node.shift.Leads-other.shift.Leads, 0)
 }
 
-// acceptsOptionalMove reports whether the node may be given a replica that could stay where it is.
+// acceptsOptionalMove reports whether the node may be given a replica that does not have to move,
+// as for balancing.
 func (node *nodeLoad) acceptsOptionalMove() bool {
 	return node.eligible && !node.down && !node.full && !node.unstable
 }
 
-// deadFor reports whether a voter of g on node is to be replaced. Group 0 (g.meta) does not wait
-// until the node is dead.
+// deadFor reports whether a voter of g on node is to be replaced. A voter of group 0 (g.meta) is
+// replaced earlier than others, as soon as the node is absent.
 func (node *nodeLoad) deadFor(g *plannedGroup) bool { return node.dead || g.meta && node.absent }
 
 // sharesZone reports whether node and other may fail together. A node without a zone fails
@@ -107,7 +113,7 @@ func newNodeTable(v *catalog.View, c Conditions) nodeTable {
 		}
 	}
 
-	// With CountOnly, the operator has turned off balancing by load. The earlier shifts are then
+	// The cluster's setting CountOnly turns off balancing by load. The earlier shifts are then
 	// ignored, so the numbers are evened out again.
 	if !v.Wishes().CountOnly {
 		r.setShifts(c.Shifts)
@@ -117,8 +123,8 @@ func newNodeTable(v *catalog.View, c Conditions) nodeTable {
 
 // setShifts gives the nodes their shifts. One node's gain is another's loss, so the shifts should
 // add up to 0. They do not after a node with a shift was removed, so the remainder is spread over
-// the nodes that have one. Otherwise a new node, whose shift is 0, would get too many replicas or
-// too few.
+// the nodes that have one. For example, if +4, -2 and -2 lose the first node, the other two become
+// 0. Otherwise a new node, whose shift is 0, would get too many replicas or too few.
 func (r nodeTable) setShifts(shifts []Shift) {
 	var shifted []*nodeLoad
 	var sum Shift
@@ -167,8 +173,8 @@ func (r nodeTable) zoned() bool {
 	return slices.ContainsFunc(r, func(node nodeLoad) bool { return node.eligible && node.zone != "" })
 }
 
-// byReplicas returns the eligible nodes, those with the fewest replicas first if order is 1, and
-// last if it is -1. The lowest id wins a tie.
+// byReplicas returns the eligible nodes, sorted by their number of replicas: ascending if order is
+// 1, and descending if it is -1. Nodes with equal numbers are sorted by id.
 func (r nodeTable) byReplicas(order int) (nodeLoads []*nodeLoad) {
 	for i := range r {
 		if r[i].eligible {
@@ -181,8 +187,8 @@ func (r nodeTable) byReplicas(order int) (nodeLoads []*nodeLoad) {
 	return nodeLoads
 }
 
-// quorumMargin returns the voters that are up minus those that are down. A group has a majority if
-// that is above 0.
+// quorumMargin returns the number of voters that are up minus the number that are down. A group has
+// a majority if that is above 0.
 func (r nodeTable) quorumMargin(voters []wire.NodeID) int {
 	up := 0
 	for _, n := range voters {
@@ -212,9 +218,9 @@ func (r nodeTable) countLeader(n wire.NodeID, delta int, w Weight) {
 	}
 }
 
-// countStored subtracts the replicas that g has now from the baseDisk of their nodes, and counts
-// the unwanted replicas in shedding. The nodes in g.Left were removed from the group, but may still
-// hold their replica.
+// countStored accounts for the replicas of g that exist now. It subtracts their size from the
+// baseDisk of their nodes, and counts those that are not wanted in shedding. The nodes in g.Left
+// were removed from the group, but may still hold their replica.
 func (r nodeTable) countStored(g *plannedGroup) {
 	holders := g.Members.Members()
 	for _, left := range g.Left {

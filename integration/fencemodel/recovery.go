@@ -7,18 +7,22 @@ import (
 	"flotilla/raft/wire"
 )
 
-// RecoveryCode is the code that ExploreRecovery drives: the recovery of group 0 after the loss of
-// its majority. Tests plant faults in it.
+// This file checks the recovery of group 0, after the loss of its majority, by trying every order
+// of events in a small model. The model (recoveryState) calls the product's real code for the
+// decisions.
+//
+// RecoveryCode is that code. Tests replace parts of it with faulty versions, to show that the check
+// finds them.
 type RecoveryCode struct {
 	// Next plans the next step of the recovery from the survivors' reports.
 	Next func(gone []wire.NodeID, reports []recovery.Report) (recovery.Step, error)
-	// Apply returns the epoch after the command.
+	// Apply returns the epoch that results from applying the recovery's command at the given epoch.
 	Apply func(epoch.Epoch, catalog.Recover) epoch.Epoch
-	// Forgetful makes a survivor forget at a restart that it has shut the lost node out.
+	// Forgetful is a fault: at a restart, a survivor forgets that it must refuse the lost node.
 	Forgetful bool
 }
 
-// RealRecovery is the code as it is.
+// RealRecovery is the product's code, without faults.
 var RealRecovery = RecoveryCode{
 	Next: recovery.Next,
 	Apply: func(e epoch.Epoch, c catalog.Recover) epoch.Epoch {
@@ -26,9 +30,10 @@ var RealRecovery = RecoveryCode{
 	},
 }
 
-// One node, lostNode, stands for the whole lost majority, and is the only voter of group 0. It
-// keeps running, and raises its epoch up to lostEpochs. Each of its entries raises the epoch by
-// one, so in this model the index of an entry equals its epoch.
+// One node, lostNode, stands for the whole lost majority, and is the only voter of group 0. The
+// survivors have the ids 1 to nodes. The lost node keeps running, and raises its epoch up to
+// lostEpochs. Each of its log entries raises the epoch by one, so in this model the index of an
+// entry equals its epoch.
 const (
 	lostNode   = nodes + 1
 	lostEpochs = 3
@@ -36,10 +41,11 @@ const (
 
 // recoveryState is one state of the model in docs/internals/model/recovery.pml.
 //
-// Three survivors have lost the majority of group 0, which may still run and send them frames. Each
-// survivor has a fence, an epoch.Holder, with two epochs: the one that it has applied, and the
-// highest that it has observed in a frame. The fence refuses a frame whose observed epoch is below
-// the receiver's applied one.
+// Three survivors have lost the majority of group 0, which may still run and send them messages
+// (frames). The epoch is a number that rises with each leadership of group 0. Each survivor has a
+// fence, an epoch.Holder, with two epochs: the one that it has applied, and the highest that it has
+// observed in a frame. A frame carries both of its sender's, as an epoch.Stamp. The fence refuses a
+// frame whose observed epoch is below the receiver's applied one.
 //
 // The recovery first makes each survivor "shut out" the lost node, that is, refuse its frames
 // whatever their epoch. It then keeps the log of one survivor, and raises the epoch beyond those of
@@ -58,9 +64,9 @@ type survivor struct {
 	shutOut bool
 }
 
-// ExploreRecovery visits every order in which three survivors can receive frames from a lost
-// majority that goes on, restart, and take the steps of a recovery. It returns the number of
-// states, and the first property of docs/internals/model/recovery.pml that is broken.
+// ExploreRecovery tries every order of these events: the lost node raises its epoch, a survivor
+// receives its frame, a survivor restarts, and the recovery takes a step. It returns the number of
+// states, and the first property of docs/internals/model/recovery.pml that is broken, or nil.
 func ExploreRecovery(code RecoveryCode) (states int, violation *Violation) {
 	return search(func(s recoveryState) []recoveryState { return s.successors(&code) }, recoveryState.violation)
 }
@@ -114,10 +120,10 @@ func (s recoveryState) successors(code *RecoveryCode) (all []recoveryState) {
 	return all
 }
 
-// holder rebuilds the survivor's fence.
+// holder returns a new fence with the survivor's two epochs.
 func (member survivor) holder() *epoch.Holder {
 	f := epoch.NewHolder(member.fence.Applied)
-	_, _ = f.Observe(member.fence.Observed) // the fence has accepted this epoch before
+	_, _ = f.Observe(member.fence.Observed) // cannot fail: the fence has accepted this epoch before
 	return f
 }
 

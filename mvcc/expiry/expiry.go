@@ -1,10 +1,11 @@
-// Package expiry decides when the leases of a node's keyspaces are due. It has no clock, goroutine
-// or lock: the caller passes the time, as a duration since a moment of its choice.
+// Package expiry decides when the leases of a node's keyspaces are due to expire. It has no clock,
+// goroutine or lock: the caller passes the time, as a duration since a moment of its choice.
 //
-// Every replica counts a lease's time from the moment at which it applied the last grant or
-// renewal. That moment comes after the holder's request, so no replica's deadline is early. Only a
-// leader acts on its deadlines. A short lease can also be renewed at the leader alone
-// (Queue.Extend). ADR 0014 has the reasons.
+// A lease has a TTL, which is called its full time here. Its holder is the client that renews it.
+// Every replica counts the full time from the moment at which it applied the last grant or renewal.
+// That moment comes after the holder's request, so no replica's deadline is early. Only a leader
+// acts on its deadlines, by proposing an expiry to the log. A short lease can also be renewed at
+// the leader alone (Queue.Extend). ADR 0014 has the reasons.
 //
 // A queue from NewWithin has bounded memory. The leases that do not fit in it still expire, but may
 // be late (overflow.go).
@@ -24,8 +25,8 @@ import (
 )
 
 const (
-	// Grace is the minimum time that a new leader leaves a lease, so that its holder can reconnect.
-	// A shorter lease gets its full time.
+	// Grace is the least time that every lease has left after a change of leader, so that its
+	// holder can reconnect. A lease with a shorter TTL gets its full time instead.
 	Grace = time.Minute
 	// MaxBatch is the maximum number of leases in a Batch. It bounds how long an expiry delays the
 	// keyspace's other commands.
@@ -44,7 +45,8 @@ type Batch struct {
 	Group  wire.GroupID
 	Term   wire.Term
 	Leases []Lease
-	from   *group
+	// from is the group's state when the Batch was made. Done compares it with the present one.
+	from *group
 
 	// These are set in a Batch that searches the machine for due leases that are not in the queue
 	// (overflow.go). searching says that the search must go on, at the lease id searchFrom.
@@ -54,7 +56,8 @@ type Batch struct {
 	searched            int
 }
 
-// Command returns the command that ends l, unless l was renewed or the leader has changed.
+// Command returns the command that ends l. It has no effect if l is renewed through the log first,
+// or if it enters the log in another term.
 func (b Batch) Command(l Lease) []byte {
 	return mvccwire.AppendInt(mvccwire.Expire(l.ID, l.Stamp), ownfield.ExpireTerm, int64(b.Term))
 }
@@ -107,8 +110,9 @@ type group struct {
 type timedLease struct {
 	Lease
 	deadline time.Duration
-	// dueIn is the last term in which a Batch had the lease with this stamp. That expiry may be
-	// applied at any time in that term, even after its proposal has failed.
+	// dueIn is the last term in which this lease, with its present stamp, was put into a Batch.
+	// That expiry may be applied at any time in that term, even after its proposal has seemed
+	// to fail.
 	dueIn wire.Term
 }
 
@@ -126,8 +130,8 @@ func newSchedule[ID cmp.Ordered]() *btree.BTreeG[entry[ID]] {
 // New returns an empty queue that takes any number of leases.
 func New() *Queue { return NewWithin(math.MaxInt64) }
 
-// NewWithin returns an empty queue whose leases take at most so many bytes. Its caller must check
-// Batch.Wants.
+// NewWithin returns an empty queue whose leases take at most the given number of bytes. Such a
+// queue can return a Batch that has yet to find its leases, so the caller must check Batch.Wants.
 func NewWithin(bytes int64) *Queue {
 	return &Queue{
 		groups:     map[wire.GroupID]*group{},
@@ -145,13 +149,15 @@ func (q *Queue) Renew(id wire.GroupID, l Lease, now time.Duration) {
 	case g.has(l.ID):
 		g.set(l, fullTime(l, now))
 	case q.hasCapacity(g, l) && !g.overflow.covers(l):
-		// A lease whose stamp the overflow covers must not come here. A search may have found it
-		// and proposed its expiry without setting dueIn, and Extend would then renew it wrongly.
+		// The lease is new to the queue, and there is room for it. It is not added if its stamp
+		// lies in a range of the overflow. A search may then have found it and proposed its expiry
+		// without setting dueIn, and Extend would wrongly renew it.
 		q.add(g, l, now)
 	default:
 		g.addToOverflow(l, now)
-		// The overflow does not record which lease was renewed. So Adopt can no longer tell whether
-		// a lease that it is given is out of date. sealed has it put all leases into the overflow.
+		// The overflow does not record which lease was renewed. So if Adopt is later given a lease,
+		// it cannot tell whether that is out of date. Setting sealed makes Adopt put all leases
+		// into the overflow.
 		g.overflow.sealed = true
 	}
 	q.schedule(id, g)
@@ -249,9 +255,9 @@ func (q *Queue) Forget(id wire.GroupID) {
 	}
 }
 
-// Abandon is Forget for a group whose state a panic may have left half changed, so it reads nothing
-// of that state. The queue then no longer knows which expiries were proposed, so Extend refuses the
-// group's leases from now on.
+// Abandon is like Forget, for use after a panic, which may have left the queue's data for the group
+// half changed. It reads none of that data. The queue then does not know which expiries were
+// proposed, so Extend refuses the group's leases from then on.
 func (q *Queue) Abandon(id wire.GroupID) {
 	delete(q.groups, id)
 	q.abandoned[id] = true
@@ -266,8 +272,8 @@ func (q *Queue) Abandon(id wire.GroupID) {
 	}
 }
 
-// Lead records the term in which this node leads a group, or 0 if it does not. A new term gives the
-// leases their Grace.
+// Lead records the term in which this node leads a group, or 0 if it does not. In a new term, the
+// deadlines are extended as described at Grace.
 func (q *Queue) Lead(id wire.GroupID, term wire.Term, now time.Duration) {
 	if q.terms[id] == term {
 		return
@@ -294,8 +300,8 @@ func (q *Queue) Remaining(id wire.GroupID, lease int64, now time.Duration) (time
 	return max(l.deadline-now, 0), known
 }
 
-// NextDue returns the group whose Batch Due would return, if there is one. It reads no
-// group's state.
+// NextDue returns the group whose Batch Due would return, if there is one. It reads no group's
+// data, so it is safe to call even if that data is damaged.
 func (q *Queue) NextDue(now time.Duration) (wire.GroupID, bool) {
 	first, found := q.byDeadline.Min()
 	return first.id, found && first.at <= now
@@ -427,7 +433,8 @@ func (g *group) dueBy(t time.Duration, limit int) (due []Lease) {
 	return due
 }
 
-// grantGrace gives every lease its Grace.
+// grantGrace extends each deadline that is less than Grace away, to Grace or to the lease's full
+// time, whichever is less.
 func (g *group) grantGrace(now time.Duration) {
 	for _, l := range g.dueBy(now+Grace, g.leases.Len()) {
 		g.set(l, min(fullTime(l, now), now+Grace))
@@ -437,8 +444,8 @@ func (g *group) grantGrace(now time.Duration) {
 	}
 }
 
-// fullTime returns the deadline of a lease that begins now. It saturates, because an imported lease
-// may have any TTL.
+// fullTime returns the deadline of a lease whose TTL begins now. An imported lease may have any
+// TTL, so the result is capped instead of overflowing.
 func fullTime(l Lease, now time.Duration) time.Duration {
 	seconds := min(max(l.TTL, 0), int64((math.MaxInt64-now)/time.Second))
 	return now + time.Duration(seconds)*time.Second

@@ -14,7 +14,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// read is a query or a Watcher.Wait that waits until the machine has applied index.
+// read is a request that waits until the group's state machine has applied index. It is a query, or
+// a call of Watcher.Wait, which only waits.
 //
 // A linearizable read first needs a read index: the leader's commit index, confirmed by a majority.
 // Until it has that, it belongs to the group's worker, the goroutine that runs the Raft core
@@ -22,7 +23,7 @@ import (
 // and waits go straight to the applier.
 //
 // The embedded caller carries the answer to the goroutine that waits for it. cost is the memory
-// that the read has reserved.
+// that the read has reserved. g is the group, g.e its engine, and g.w its worker.
 type read struct {
 	caller
 	g       *group
@@ -30,8 +31,9 @@ type read struct {
 	request []byte
 	index   wire.Index
 	cost    int
-	// concurrent is set if the machine is a ConcurrentQuerier. finish then only tells the caller
-	// that the index is applied, and the caller asks the machine itself (queryConcurrently).
+	// concurrent is set if the machine can answer queries while it applies commands
+	// (ConcurrentQuerier). finish then only tells the caller that the index is applied, and the
+	// caller asks the machine itself (queryConcurrently).
 	concurrent bool
 }
 
@@ -41,8 +43,8 @@ func (r *read) finish(value []byte, err error) {
 	r.respond(outcome{result: Result{Value: value}, err: err})
 }
 
-// release gives back r's reserved bytes without answering r. That is all that happens to a read
-// whose caller has cancelled. Such a read must get no answer: caller.wait looks for an answer once
+// release gives back r's reserved bytes without answering r. A read whose caller has cancelled is
+// only released, and must get no answer. The reason is that caller.wait looks for an answer once
 // more after cancelling, and would mistake an empty one for the machine's.
 func (r *read) release() {
 	if r.cost > 0 {
@@ -79,15 +81,16 @@ func (e *Engine) query(ctx context.Context, id wire.GroupID, query []byte, op op
 	return result.Value, err
 }
 
-// beginRead reserves memory for a query and queues it.
+// beginRead reserves memory for the query r and queues it. A linearizable read is refused if this
+// node's log has failed permanently (halted).
 func (r *request) beginRead() error {
 	g := r.g
 	cost := len(r.data) + commandOverhead
 	if r.op == opQuery && g.e.halted.Load() {
 		return g.errorf(wire.CodeStorage, "the log has halted: ask another node")
 	}
-	// reserve would refuse the request while the disk is full. Reads continue then, so use
-	// reserveBytes.
+	// Writes use g.reserve, which also refuses while the disk is full. Reads must continue then, so
+	// they only reserve the bytes.
 	if err := g.reserveBytes(cost); err != nil {
 		return err
 	}
@@ -108,7 +111,7 @@ func (r *request) queueRead(cost int) error {
 	rd.index = r.index
 	rd.cost = cost
 	rd.callback = r.callback
-	rd.request = bytes.Clone(r.data) // the caller may cancel while the machine reads it
+	rd.request = bytes.Clone(r.data) // copied, because a caller that cancels may reuse it
 	// g.readers is set for a ConcurrentQuerier. A concurrent query runs on the goroutine of the
 	// waiting caller, and a request with a callback has no such goroutine.
 	rd.concurrent = g.readers != nil && r.op != opWait && r.callback == nil
@@ -121,15 +124,16 @@ func (r *request) queueRead(cost int) error {
 		rd.release()
 		return g.stoppedError()
 	}
+	// The request now waits for the answer to this read.
 	r.read, r.local = rd, &rd.caller
 	return nil
 }
 
-// readRound is one call of Core.ReadIndex on behalf of all reads that had come until then. context
-// is the round's number, which the core repeats in its answer.
+// readRound is one call of Core.ReadIndex, on behalf of all reads that were waiting at that time.
+// context is the round's number, which the core repeats in its answer.
 type readRound struct {
 	context uint64
-	age     int // ticks
+	age     int // the ticks since the round began
 	reads   []*read
 }
 
@@ -150,7 +154,8 @@ type readTracker struct {
 	leaderless int32
 }
 
-// startRound begins a round for the reads that wait.
+// startRound begins a round for the reads that wait, unless the last one was just refused or too
+// many are under way.
 func (t *readTracker) startRound(core *raft.Core) {
 	if t.refused || len(t.rounds) >= maxReadRounds {
 		return
@@ -206,10 +211,12 @@ func (t *readTracker) handleReadIndex(g *group, answer raft.Read) {
 	}
 }
 
-// tick ages the rounds and reports whether reads wait for a new one. A round that has no answer
-// after limit ticks is repeated under a new number, because a message may be lost. If no leader is
-// known for limit ticks, all reads fail: that is longer than an election, so the majority is
-// probably lost.
+// tick is called at each tick. It reports whether there are reads that wait for a new round. limit
+// is two election timeouts, in ticks.
+//
+// A round that has no answer after limit ticks is repeated under a new number, because a message
+// may be lost. If no leader is known for limit ticks, all reads fail: that is longer than an
+// election takes, so the majority is probably lost.
 func (t *readTracker) tick(g *group, limit int) bool {
 	// Count the tick, without overflowing.
 	t.leaderless = min(t.leaderless, math.MaxInt32-1) + 1
@@ -255,9 +262,9 @@ func (t *readTracker) drop(err error) {
 var errReadAtLeader = errors.New("the leader has to answer")
 
 // leaderFallback returns a refusal that names the leader if reads have to go there, and otherwise
-// nil. They have to if another node leads, and the local replica does not apply what is committed.
-// Reads of group 0 never go there: their purpose is to prove that the catalog on this node is up
-// to date.
+// nil. They have to if another node leads, and the local replica's condition keeps it from applying
+// what is committed. Reads of group 0 never go there: their purpose is to prove that the catalog on
+// this node is up to date.
 func (g *group) leaderFallback() *wire.Error {
 	leader := g.leaderElsewhere()
 	if leader == wire.NoNode || g.id == wire.MetadataGroup {
@@ -292,7 +299,7 @@ func (r *read) waitOrFallBack(ctx context.Context) (out outcome, cancelErr *wire
 		case <-ctx.Done():
 			return r.wait(ctx, r.g.id)
 		case <-*r.g.e.nextTick.Load():
-			// This channel is closed at the next tick.
+			// A tick has passed: the engine closes nextTick at each one.
 			refusal := r.g.leaderFallback()
 			if why := r.g.diskErr(); why != nil && r.g.id == wire.MetadataGroup {
 				stalledTicks++
@@ -301,7 +308,8 @@ func (r *read) waitOrFallBack(ctx context.Context) (out outcome, cancelErr *wire
 				}
 			}
 			if refusal != nil {
-				// cancel's error is of no use, since a read has no effect
+				// Cancel the queued read. The result says whether a request may still take effect,
+				// which does not matter for a read.
 				_ = r.cancel(r.g.id, refusal)
 				return outcome{err: refusal}, nil
 			}
@@ -309,18 +317,18 @@ func (r *read) waitOrFallBack(ctx context.Context) (out outcome, cancelErr *wire
 	}
 }
 
-// queryWithFallback answers a linearizable read here or at the leader. If the leader cannot be
-// asked, it tries the local replica too. Even a replica that applies nothing can answer, if the
-// group has had no writes since it stopped. If neither answers for two election timeouts, the error
-// is CodeStorage.
+// queryWithFallback answers a linearizable read here, or at the leader if the local replica applies
+// nothing. If the leader cannot be asked, it tries the local replica anyway. That replica can still
+// answer if the group has had no writes since it stopped applying. If neither answers for two
+// election timeouts, the error is CodeStorage.
 func (e *Engine) queryWithFallback(ctx context.Context, id wire.GroupID, request []byte) ([]byte, error) {
 	g, err := e.group(id)
 	if err != nil {
 		return nil, err
 	}
 
-	// A local query that falls back does so at a tick. So each try lasts at least until the next
-	// tick, and tries can stand for the time in ticks.
+	// A local query decides to fall back only at a tick. So each try lasts until the next tick at
+	// least, and tries also measures the time, in ticks.
 	for tries := 0; ; tries++ {
 		if refusal := g.leaderFallback(); refusal != nil {
 			answer, err := e.QueryAt(ctx, refusal.Leader, id, request)

@@ -11,7 +11,7 @@ import (
 )
 
 // login is the outcome of one call of Authenticate at the source, the etcd cluster that a keyspace
-// follows.
+// follows. It holds either the token for later calls, or the refusal. at is when it was made.
 //
 // A login belongs to a connection, because a token of etcd's default kind ("simple") need not be
 // valid at another member: each member expires it on its own, and forgets it when it restarts. A
@@ -19,12 +19,13 @@ import (
 // login. If the source refuses a session's token, needsNewLogin says whether logging in again may
 // help, and logIn does it.
 type login struct {
-	token string // empty while Auth is off
-	err   error  // the refusal of the password
+	token string // empty if the source has its users and roles (Auth) off
+	err   error  // set if the source has refused the password
 	at    time.Time
 }
 
-// logIn gives s the connection's login. It first logs in again in three cases:
+// logIn sets s.login to the connection's login, and returns that login's error. It does nothing if
+// the credentials have no user. In three cases it first makes a new login for the connection:
 //
 //   - The connection has no login yet.
 //   - s has the connection's login already, which means that the source has just refused this
@@ -48,6 +49,8 @@ func (s *session) logIn(ctx context.Context) error {
 		if errors.Is(err, rpctypes.ErrGRPCAuthNotEnabled) || KindOf(err) == Unsupported {
 			err = nil
 		}
+		// Remember a success or a refused password. After any other error, the next call
+		// tries again.
 		if err != nil && KindOf(err) != Credentials {
 			return err
 		}
@@ -57,13 +60,13 @@ func (s *session) logIn(ctx context.Context) error {
 	return s.login.err
 }
 
-// needsNewLogin reports whether a new token may cure err. That is so if the error is about the
-// token itself (loginTexts).
+// needsNewLogin reports whether a call that failed with err may succeed after a new login. That is
+// so if the error's text is one of loginTexts, which say that the token is missing or invalid.
 //
 // It may also be so if a permission was denied (deniedTexts), because Auth may have been switched
 // on since the login. etcd then runs a call without a token as the user in the certificate's common
-// name, who may lack the permission. A session that has a token tries a new one only after
-// loginBackoff.
+// name, who may lack the permission. If the session does have a token, a new one is unlikely to
+// help, and is tried only after loginBackoff.
 func (s *session) needsNewLogin(err error) bool {
 	if s.login == nil || s.login.err != nil {
 		return false

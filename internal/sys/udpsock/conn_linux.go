@@ -16,16 +16,22 @@ import (
 // Conn is a net.PacketConn with the further methods of *net.UDPConn that QUIC uses. It is safe for
 // concurrent use.
 //
-// To avoid needless wake-ups (see the package comment), the socket is not in Go's poller. It is in
-// a private epoll instance that asks only for input, and Go's poller watches that instance.
+// Go's poller asks Linux to report when a socket can be written to, which wakes a thread after each
+// datagram that is sent. To avoid that, this socket is not in Go's poller. It is in a private epoll
+// instance that asks only for input, and Go's poller watches that instance:
+//
+//	socket -> private epoll instance (epollFile) -> Go's poller
+//
+// Listen opens an ordinary socket with package net, and takeOver moves it into this arrangement.
 type Conn struct {
-	local  net.Addr
+	local net.Addr
+	// family is the socket's address family, AF_INET or AF_INET6.
 	family int
-	// socket is in blocking mode, which keeps it out of Go's poller. Each call therefore passes
-	// MSG_DONTWAIT.
+	// socket is in blocking mode, which keeps it out of Go's poller. Each system call on it passes
+	// MSG_DONTWAIT, so that it does not really block.
 	socket descriptor
-	// calls is read-locked during each use of socket. Close waits on it, because os.File.Close does
-	// not wait for a blocking file.
+	// calls is read-locked during each use of socket. Close takes the write lock, to wait for those
+	// uses. os.File.Close would not wait for them, because the file is in blocking mode.
 	calls sync.RWMutex
 	// epollFile is the epoll instance. Reads wait on it, so it holds the read deadline.
 	epollFile descriptor
@@ -36,22 +42,23 @@ type Conn struct {
 	closed        atomic.Bool
 }
 
-// descriptor is a file whose number stays valid during a call through raw, even if the file is
-// closed meanwhile.
+// descriptor holds a file descriptor. The number stays valid during a call through raw, even if the
+// file is closed meanwhile.
 type descriptor struct {
 	file *os.File
 	raw  syscall.RawConn
 }
 
-// newDescriptor takes over fd. Go's poller watches it only if it is in non-blocking mode.
+// newDescriptor takes ownership of fd. os.NewFile adds it to Go's poller only if it is in
+// non-blocking mode.
 func newDescriptor(fd int, name string) descriptor {
 	file := os.NewFile(uintptr(fd), name)
 	raw, _ := file.SyscallConn() // it fails only for a nil file
 	return descriptor{file, raw}
 }
 
-// Listen is net.ListenPacket for UDP. It returns a *Conn, or the socket of package net if the
-// system cannot nest epoll instances.
+// Listen is like net.ListenPacket, for UDP. It returns a *Conn, or the ordinary socket of package
+// net if the system does not let one epoll instance watch another.
 func Listen(network, addr string) (net.PacketConn, error) {
 	plain, err := net.ListenPacket(network, addr)
 	udp, ok := plain.(*net.UDPConn)
@@ -118,7 +125,8 @@ func (c *Conn) Close() error {
 	return c.failure("close", nil, err)
 }
 
-// awaitedConn is a RawConn whose calls of Control delay Conn.Close.
+// awaitedConn is a RawConn that holds Conn.calls during each call of Control, so that Conn.Close
+// waits for the call.
 type awaitedConn struct {
 	syscall.RawConn
 	calls *sync.RWMutex

@@ -8,10 +8,13 @@ import (
 	"unsafe"
 )
 
-// table lists those keys of a memory that begin with the same byte, in the order in which they
-// came. That byte is the table's name. A memory holds the changes of a layer that are not yet
-// flushed to the file. One goroutine writes it while any number read it, without a lock. An item is
-// a key with its changes, and is known by its address in the memory, which is never 0 (items.go).
+// table indexes a part of the keys in a memory, the type that holds the changes which are not yet
+// flushed to the file. An item is one key with its changes. It is identified by its address in the
+// memory, which is never 0 (items.go).
+//
+// A memory has one table for each first byte of its keys, and that byte is the table's name. The
+// table lists the items in the order in which they were added. One goroutine writes it while any
+// number read it, without a lock.
 //
 // Keeping the keys sorted would be most of the cost of a change, and is mostly wasted. Some tables
 // get their keys in rising order, some are only read by key, and some are hardly read before the
@@ -20,22 +23,26 @@ import (
 // index for lookups, and a scan or flush sorts the keys when it needs them in order (order.go).
 //
 // A table that is full or needs an index is replaced by a copy. A reader may go on using the old
-// one, which has all items that existed when the reader took its snapshot.
+// one, which has all items that existed when the reader began.
 type table struct {
 	name  byte
 	count atomic.Int32
-	items []address // the first count are set; the length is a power of two
+	items []address // only the first count are set; the length is a power of two
 
-	// index is a hash table with open addressing, or nil. It has twice as many slots as items has.
-	// A free slot is 0. A used slot is split by the mask len(index)-1: the bits under the mask hold
-	// 1 + a position in items, and the bits above it are those of the key's hash. With 16 slots, a
-	// key with the hash 0xabcd at position 2 has the slot value 0xabc3. So most slots of other keys
-	// can be passed over without reading those keys.
+	// index is a hash table with open addressing, or nil while items is sorted. It has twice as
+	// many slots as items has. A free slot is 0.
+	//
+	// A used slot holds two numbers. Its low bits, those of the mask len(index)-1, hold 1 + a
+	// position in items. Its high bits are those of the key's hash. With 16 slots, a key with the
+	// hash 0xabcd at position 2 has the slot value 0xabc3. So a lookup can skip most slots of other
+	// keys without reading those keys.
 	index []uint32
-	// order has as much of the sorted order as readers have worked out so far, or is nil.
+	// order caches the sorting that readers have done so far, as sorted runs of items. It is nil if
+	// there has been none.
 	order atomic.Pointer[runs]
 }
 
+// minTable is the capacity of a new table, in items.
 const minTable = 2
 
 var hashSeed = maphash.MakeSeed()
@@ -68,7 +75,8 @@ func (m *memory) tablesFrom(key []byte) []*table {
 	return tables
 }
 
-// find returns the table and the item of key. They are nil and 0 if they do not exist.
+// find returns the table for key, or nil if there is none, and the item of key, or 0 if there
+// is none.
 func (m *memory) find(key []byte) (*table, address) {
 	tables := m.tablesFrom(key)
 	if len(tables) == 0 || tables[0].name != tableName(key) {
@@ -81,6 +89,7 @@ func (m *memory) find(key []byte) (*table, address) {
 	}
 
 	items := t.items[:t.count.Load()]
+	// Without an index, the items are sorted. Skip the search for a key outside their range.
 	if len(items) == 0 ||
 		bytes.Compare(key, m.key(items[len(items)-1])) > 0 ||
 		bytes.Compare(key, m.key(items[0])) < 0 {
@@ -124,8 +133,8 @@ func (m *memory) lookUp(t *table, key []byte) address {
 	}
 }
 
-// slotFor returns a free slot of the index for key, and the content that points it to a position
-// in items.
+// slotFor returns the free slot of the index that key belongs in, and the value to store there for
+// an item at position in items.
 func (t *table) slotFor(key []byte, position int) (slot *uint32, content uint32) {
 	sum, mask := hash(key), uint32(len(t.index)-1)
 	i := sum
@@ -165,7 +174,8 @@ func (m *memory) set(key, value []byte) address {
 	return item
 }
 
-// successor returns a copy of old that has space for another item.
+// successor returns a copy of old that has space for another item. If indexed is set, the copy has
+// a hash index.
 func (m *memory) successor(old *table, indexed bool) *table {
 	items := old.items[:old.count.Load()]
 	size := len(old.items)
@@ -185,7 +195,8 @@ func (m *memory) successor(old *table, indexed bool) *table {
 	return t
 }
 
-// enter publishes t as the table of its name, in place of any earlier one.
+// enter publishes t as the table of its name, in place of any earlier one, and updates m.bytes. It
+// replaces the whole sorted list of tables, because readers use that without a lock.
 func (m *memory) enter(t *table) {
 	tables := *m.tables.Load()
 	rest := m.tablesFrom([]byte{t.name})

@@ -15,12 +15,17 @@ import (
 )
 
 const (
-	// rereadAfter is how long an S3 access key from a file is used before the file is read again.
-	// So a new key needs no restart.
+	// This file finds the access key with which the backup signs its requests to S3. A key consists
+	// of an id, a secret and, optionally, a session token. It comes from a file, from environment
+	// variables, or from a cloud's metadata service.
+	//
+	// rereadAfter is how long a key from a file is used before the file is read again. So a new key
+	// needs no restart.
 	rereadAfter = time.Minute
 	// maxCredentials bounds the size of a file of credentials, in bytes.
 	maxCredentials = 64 << 10
 
+	// These are the names of a key's three parts, as environment variables and in files.
 	idName, secretName, tokenName = "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"
 )
 
@@ -38,13 +43,14 @@ var assignment = regexp.MustCompile(
 		`[\s\pZ]*=[\s\pZ]*["'“”‘’]?([^\s\pZ"'“”‘’#;][^\s\pZ"'“”‘’]*)`,
 )
 
-// credentialsOf returns the S3 credentials that source names: Metadata for the machine's metadata
-// service, the path of a file, or "" for the environment variables.
+// credentialsOf returns the S3 credentials that source names. source is the constant Metadata for
+// the machine's metadata service, or the path of a file, or "" for the environment variables.
 func credentialsOf(source string) (*credentials.Credentials, error) {
 	switch id, secret := getenv(idName), getenv(secretName); {
 	case source == Metadata:
 		return credentials.NewIAM(""), nil
 	case source != "":
+		// Read the file now in any case, so that a bad one is reported immediately.
 		key, err := readKey(source)
 		// A pipe can be read only once, so its key is kept and never read again.
 		if info, failure := os.Stat(source); failure == nil && !info.Mode().IsRegular() {
@@ -62,13 +68,14 @@ func credentialsOf(source string) (*credentials.Credentials, error) {
 // filled from a file often ends with a newline.
 func getenv(name string) string { return strings.TrimSpace(os.Getenv(name)) }
 
-// keyFile supplies the key in a file.
+// keyFile is a credentials.Provider that reads the key from a file. The S3 client asks it again
+// whenever the embedded Expiry has passed.
 type keyFile struct {
 	credentials.Expiry
 	path string
 }
 
-// Retrieve implements credentials.Provider, as does the next method.
+// Retrieve reads the key, and lets it expire after rereadAfter.
 func (f *keyFile) Retrieve() (credentials.Value, error) {
 	key, err := readKey(f.path)
 	if err == nil {
@@ -77,14 +84,17 @@ func (f *keyFile) Retrieve() (credentials.Value, error) {
 	return key, err
 }
 
-// RetrieveWithCredContext is Retrieve.
+// RetrieveWithCredContext is the same as Retrieve. credentials.Provider requires both.
 func (f *keyFile) RetrieveWithCredContext(*credentials.CredContext) (credentials.Value, error) {
 	return f.Retrieve()
 }
 
-// readKey reads a file in the form of ~/.aws/credentials or of a shell's variables. Of several
-// profiles it takes "default". The S3 library can read the first form too, but it would run any
-// program that the file names, so it is not used. No error quotes the file, which holds secrets.
+// readKey reads the key from a file that has the form of ~/.aws/credentials, or consists of a
+// shell's variable assignments. If the file has several [profiles], it takes "default". Its errors
+// never include the file's content, which is secret.
+//
+// The S3 library's own parser for the first form is not used, because it would run any program that
+// the file names.
 func readKey(path string) (credentials.Value, error) {
 	text, err := textutil.ReadFile(path, maxCredentials)
 	if err != nil {

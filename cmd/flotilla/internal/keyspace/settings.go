@@ -12,8 +12,11 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// settingCommands returns the subcommands get and set, which correspond to "cluster get" and
-// "cluster set".
+// settingCommands returns the commands "keyspace get" and "keyspace set". They do for the settings
+// of one keyspace what "cluster get" and "cluster set" do for those of the cluster.
+//
+// The quota is not stored as a setting. Users think of it as one, so both commands accept its name,
+// and handle it separately.
 func settingCommands(sh *shell.Shell) []*cli.Command {
 	return []*cli.Command{
 		{
@@ -45,8 +48,8 @@ func keyspaceGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	})
 }
 
-// showQuota shows the quota like a setting, because users think of it as one. The list of all
-// settings omits it, because scripts read that list.
+// showQuota prints the keyspace's quota in the form of a setting. It is shown only when asked for
+// by name. Adding it to the list of all settings would change the output that scripts read.
 func showQuota(ctx context.Context, sh *shell.Shell, c connect.Connection, keyspace string) error {
 	k, _, err := c.ShowKeyspace(ctx, keyspace)
 	if err != nil {

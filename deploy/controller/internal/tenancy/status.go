@@ -17,14 +17,14 @@ import (
 	"flotilla/internal/util/textutil"
 )
 
-// The types of conditions.
+// The types of the conditions in the status of a Keyspace resource.
 const (
 	conditionReady      = "Ready"
 	conditionCompaction = "Compaction"
 )
 
-// The reasons of the condition Ready, besides those of package serving.
-// docs/reference/keyspace-resource.md says what to do about each.
+// The reasons that the condition Ready can have. Package serving defines further ones, for a
+// keyspace that does not serve. docs/reference/keyspace-resource.md says what to do about each.
 const (
 	reasonAvailable         = "Available"
 	reasonInvalid           = "InvalidSpec"
@@ -40,7 +40,8 @@ const (
 	reasonRetrying          = "Retrying"
 )
 
-// refusal is a known reason why a resource is not ready.
+// refusal is an error that gives a known reason why a resource is not ready. reason and message go
+// into the condition Ready.
 type refusal struct {
 	reason, message string
 	// cause is the failed write behind the refusal, if there is one. A refusal with a cause is
@@ -55,8 +56,8 @@ func refuse(reason, format string, args ...any) error {
 	return &refusal{reason: reason, message: fmt.Sprintf(format, args...)}
 }
 
-// lockedOutBy returns the refusal for a write to the Kubernetes API that has failed, if clients
-// cannot connect without the object that was to be written.
+// lockedOutBy returns the refusal for a failed write to the Kubernetes API. It is used for objects
+// without which clients cannot connect.
 func lockedOutBy(reason string, cause error) error {
 	const advice = "; remove what refuses this write, such as a ResourceQuota, and the controller tries again"
 	return &refusal{reason: reason, message: cause.Error() + advice, cause: cause}
@@ -86,6 +87,7 @@ func (p *reconciliation) report(ctx context.Context, outcome error) error {
 		p.describe(status)
 	}
 
+	// Update the controller's metrics, even if the status is unchanged.
 	p.gauges.set(p.resource)
 	if equality.Semantic.DeepEqual(before.Status, *status) {
 		return nil
@@ -191,17 +193,21 @@ func (p *reconciliation) shownQuota(keyspace string, bytes int64) string {
 	return resource.NewQuantity(bytes, format).String()
 }
 
+// event records a Kubernetes Event on the resource. kind is Normal or Warning.
 func (p *reconciliation) event(kind, reason, format string, args ...any) {
 	p.Events.Eventf(p.resource, nil, kind, reason, "Reconcile", "%s", printable(fmt.Sprintf(format, args...)))
 }
 
-// printable escapes and cuts a message, which may quote the spec.
+// printable makes a message fit for a status or an Event: one line, with special characters
+// escaped, and at most maxMessageBytes long. Messages may quote the spec, and so can contain
+// anything.
 func printable(message string) string {
 	text := textutil.AppendEscaped(nil, []byte(strings.ReplaceAll(message, "\n", "; ")), "")
 	return strings.ToValidUTF8(string(text[:min(len(text), maxMessageBytes)]), "")
 }
 
-// quantity writes a size exactly, as 8Gi or 8G, whichever is shorter.
+// quantity formats a size exactly, in binary units (8Gi) or decimal ones (8G), whichever gives the
+// shorter text.
 func quantity(bytes int64) string {
 	binary := resource.NewQuantity(bytes, resource.BinarySI).String()
 	decimal := resource.NewQuantity(bytes, resource.DecimalSI).String()
@@ -211,8 +217,9 @@ func quantity(bytes int64) string {
 	return binary
 }
 
-// roundedQuantity rounds a size up to whole Ki, Mi, Gi and so on, so that small changes of size
-// cause no status update. It takes the smallest unit in which the number is below 10,240.
+// roundedQuantity formats a size, rounded up to whole Ki, Mi, Gi and so on, so that small changes
+// of size cause no status update. It takes the smallest unit in which the number is below 10,240.
+// For example, 20.3 MiB becomes 21Mi.
 func roundedQuantity(bytes int64) string {
 	const maxUnits = 10 * 1024
 	unit := int64(1024)

@@ -8,13 +8,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Access says who may access a keyspace besides the holders of the cluster's own certificates. The
-// zero value lets nobody in. Access is stored in the keyspace's Group, so it is deleted with the
-// keyspace, and a later keyspace of the same name does not inherit it.
+// Access says who may use a keyspace, in addition to the holders of certificates that the cluster
+// itself has issued. The zero value admits no additional callers. Access is stored in the
+// keyspace's Group, so it is deleted with the keyspace, and a later keyspace of the same name does
+// not inherit it.
 //
-// Group 0 has an Access too, which holds the revocations of the whole cluster.
+// Group 0 is no keyspace, but has an Access too. It uses only Revoked, Former and RevokedNames,
+// which hold the revocations of the whole cluster.
+//
+// The upgrade level says which formats all nodes of the cluster understand. An Access may be set
+// only from level 3 on (View.Upgraded).
 type Access struct {
-	// Open lets callers without a certificate in while the keyspace has Auth off.
+	// Open admits callers without a certificate, as long as etcd's authentication (Auth) is off in
+	// the keyspace.
 	Open bool
 	// Authorities are the CAs whose client certificates the keyspace accepts, sorted and distinct.
 	Authorities []Authority `max:"authorities" binary:"authority"`
@@ -25,12 +31,12 @@ type Access struct {
 	// 0. From upgrade level 5 on, those that concern all certificates of a keyspace go into
 	// RevokedNames instead.
 	Revoked []Revocation `max:"revocations" record:",optional"`
-	// Former are the names of deleted keyspaces whose certificates have not been revoked, the
-	// latest last. It is set only in group 0.
+	// Former lists the names of deleted keyspaces whose certificates have not been revoked, in the
+	// order of their deletion. It is set only in group 0.
 	Former []string `max:"former" binary:"name" record:",optional"`
 
-	// Issuers are the other clusters whose certificates the keyspace accepts, if they were issued
-	// for its name. Group 0 has no issuers.
+	// Issuers are other flotilla clusters. The keyspace accepts the certificates that they have
+	// issued for a keyspace of its name. Group 0 has no issuers.
 	Issuers []Issuer `max:"authorities" record:",optional"`
 	// RevokedNames has the names of keyspaces whose certificates are revoked; see Revoked. It is
 	// set only in group 0.
@@ -63,15 +69,15 @@ func (s *View) IsOpen(id wire.GroupID) bool {
 // The commands below identify the keyspace by its group id, so a delayed command never changes a
 // later keyspace of the same name.
 
-// Trust adds CAs to those that a keyspace trusts. Past a limit the outcome is RefusedInvalid, and
-// Result.Value is that limit: MaxAuthorities or MaxTrustBytes.
+// Trust is the command that adds CAs to those that a keyspace trusts. If that would exceed a limit,
+// the outcome is RefusedInvalid, and Result.Value is that limit: MaxAuthorities or MaxTrustBytes.
 type Trust struct {
 	ID          wire.GroupID
 	Authorities []Authority `max:"authorities" binary:"authority"`
 }
 
-// Distrust removes the CAs with these fingerprints from a keyspace, also from its issuers. Without
-// a fingerprint it removes all.
+// Distrust is the command that removes the CAs with these fingerprints from a keyspace's
+// Authorities and Issuers. If Fingerprints is empty, it removes all.
 type Distrust struct {
 	ID           wire.GroupID
 	Fingerprints [][32]byte `max:"authorities"`
@@ -94,6 +100,7 @@ func (c SetOpen) Append(dst []byte) []byte { return appendChange(dst, kindSetOpe
 
 func (c Trust) apply(s *pendingView, _ wire.Term) Result {
 	return s.changeAccess(c.ID, func(a *Access) {
+		// The union of both lists, sorted.
 		a.Authorities = slices.Compact(slices.Sorted(slices.Values(slices.Concat(a.Authorities, c.Authorities))))
 	})
 }
@@ -112,11 +119,12 @@ func (c SetOpen) apply(s *pendingView, _ wire.Term) Result {
 	return s.changeAccess(c.ID, func(a *Access) { a.Open = c.Open })
 }
 
-// changeAccess lets edit change a copy of a keyspace's Access, and keeps the result if it is within
-// the limits. Result.Value is the version of the topology after a success, and the limit after a
-// refusal for a limit.
+// changeAccess calls edit on a copy of the Access of the keyspace id, and stores the copy in s if
+// it is within the limits. s is the catalog that is being changed. After a success, Result.Value is
+// the version of the topology. If a limit is exceeded, it is that limit.
 func (s *pendingView) changeAccess(id wire.GroupID, edit func(*Access)) Result {
 	g, _ := s.FindGroup(id)
+	// Only a keyspace has a name. So the group is no keyspace, or does not exist.
 	if g.Name == "" {
 		return Result{RefusedUnknown, uint64(id)}
 	}
@@ -157,9 +165,9 @@ func (s *View) trustBytes() (n int) {
 	return n
 }
 
-// validAccess checks that only keyspaces and group 0 have an Access. It also checks that the
-// cluster is then at upgrade level 3 or above (s.Upgraded). That matters because older versions,
-// which would ignore the access rules, refuse to read the state of such a cluster.
+// validAccess checks that only keyspaces and group 0 have an Access, and only from upgrade level 3
+// on. Older versions would ignore an Access, and so admit the wrong callers. The level prevents
+// that, because they refuse to read the state of a cluster at level 3.
 func validAccess(s *View) error {
 	for i := range s.Groups {
 		switch g := &s.Groups[i]; {

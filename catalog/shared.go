@@ -8,12 +8,13 @@ import (
 
 // A catalog has two parts. The shared part is the replicated state of group 0, which is the same on
 // all nodes that have applied the same index. The rest belongs to one node: its identity, its
-// incarnation and the format of its file. This file encodes the shared part, so that it can be sent
-// to another node, and begins a new node's catalog from it.
+// incarnation (the count of its starts) and the format of its file. This file encodes the shared
+// part, so that it can be sent to another node, and initializes a new node's catalog from it.
 //
-// The encoding is an array: a format number, and then one element for each of sharedRecords. The
-// record of keyspaces is present only if the cluster uses keyspaces. The format number depends on
-// the cluster's upgrade level:
+// The encoding is an array. Its first element is a format number. The others are the records that
+// sharedRecords lists, each of which holds one part of the state. The record of keyspaces is
+// present only if the cluster uses keyspaces. The format number depends on the cluster's
+// upgrade level:
 //
 //   - Below level 3 it is formatWithKeyspaces if that record is present, and otherwise
 //     sharedFormat.
@@ -34,7 +35,8 @@ func (s *View) AppendShared(dst []byte) []byte {
 	return dst
 }
 
-// ReadShared reads what AppendShared appends, of this version's format, and validates it.
+// ReadShared decodes and validates what AppendShared has encoded. It returns a *FormatError if this
+// version does not know the format.
 func ReadShared(b []byte) (View, error) {
 	var s View
 	r := wire.NewReader(b)
@@ -45,8 +47,8 @@ func ReadShared(b []byte) (View, error) {
 	fields, format := r.ArrayLen(maxRecords), r.Uint()
 	s.setLevelByFormat(format)
 	// Find out whether there is a record of keyspaces. Below level 3 the format says so. From level
-	// 3 on, the sign is that the array has more elements than it needs without that record.
-	// sharedRecords leaves the record out here, and includes it once UsesKeyspaces is set.
+	// 3 on, only the length of the array does. UsesKeyspaces is still false here, so sharedRecords
+	// omits that record, and a longer array must contain it.
 	s.UsesKeyspaces = format == formatWithKeyspaces || s.Upgraded && fields > 1+len(s.sharedRecords())
 	if r.Err() == nil && (format < sharedFormat || format > newestFormat()) {
 		return s, &FormatError{Found: format, Known: newestFormat()}
@@ -68,12 +70,14 @@ func ReadShared(b []byte) (View, error) {
 	return s, nil
 }
 
-// Join begins the catalog of a node that joins a cluster. It stores the node's identity and group
-// 0's state in one transaction. If the catalog has an identity already, it returns ErrBorn.
+// Join initializes the catalog of a node that joins a cluster. It stores the node's identity and
+// shared, group 0's state, in one transaction. If the catalog has an identity already, it returns
+// ErrBorn.
 //
 // id.Generation identifies the node's data directory. If shared does not list the node with that
-// generation, or lists it as removed, Join returns ErrNotAdmitted. A state from before the
-// directory was admitted would not show which replicas the directory lacks.
+// generation, or lists it as removed, Join returns ErrNotAdmitted. Such a state may be from before
+// the cluster admitted this directory. It would then not show that the replicas of the node's
+// previous directory are lost.
 func (c *Catalog) Join(id Identity, shared *View) error {
 	s := *shared
 	s.Born, s.Identity, s.Incarnation = true, id, 0
@@ -87,10 +91,12 @@ func (c *Catalog) Join(id Identity, shared *View) error {
 	return c.begin("join catalog", s)
 }
 
-// Refound begins the catalog of a node of a restored cluster. It stores the node's identity and
-// group 0's state in one transaction. If the catalog has an identity already, it returns ErrBorn.
-// The state must have been prepared for a new cluster: it must have an epoch, and all its nodes
-// must be merely listed, with no data directory registered yet.
+// Refound initializes the catalog of a node of a cluster that is restored from an archive. It
+// stores the node's identity and shared, group 0's state, in one transaction. If the catalog has an
+// identity already, it returns ErrBorn.
+//
+// The state must have been prepared for a new cluster. Its epoch must not be 0, and all its nodes
+// must be in the state NodeListed, which means that they have not registered a data directory yet.
 func (c *Catalog) Refound(id Identity, shared *View) error {
 	s := *shared
 	s.Born, s.Identity, s.Incarnation = true, id, 0

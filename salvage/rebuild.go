@@ -12,9 +12,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// replay hands the commands after the base to apply, in batches that are never empty. A history is
-// the recipe for a group's latest state: a base (a saved state), and ranges of log entries that
-// follow it.
+// This file computes a group's state from its history. A history is the recipe for the group's
+// latest state: a base, which is a saved state, and ranges of log entries that follow it. The base
+// is one of these, or the empty state if none is set:
+//   - h.view, a node's catalog, only for group 0
+//   - h.diskState, the files in which a Durable machine has kept its own state
+//   - h.snapshot
+//
+// replay reads the log entries of h, and passes their commands to apply, in batches that are
+// never empty.
 func (h *history) replay(ctx context.Context, apply func([]flotilla.Command) error) error {
 	return walk(ctx, h.ranges, func(entries []wire.Entry) (err error) {
 		var batch []flotilla.Command
@@ -31,7 +37,8 @@ func (h *history) replay(ctx context.Context, apply func([]flotilla.Command) err
 	})
 }
 
-// rebuildCatalog returns group 0's state at the end of h.
+// rebuildCatalog returns group 0's state at the end of its history h. It adds a note to the report
+// for each group that the replayed entries delete, since such a group is not in the archive.
 func (j *job) rebuildCatalog(ctx context.Context, h *history) (*catalog.View, error) {
 	view := h.view
 	if view == nil {
@@ -50,6 +57,7 @@ func (j *job) rebuildCatalog(ctx context.Context, h *history) (*catalog.View, er
 		for i, c := range batch {
 			commands[i] = catalog.Command{Index: c.Index, Term: c.Term, Data: c.Data}
 		}
+		// After returns a new view with the commands applied. base stays unchanged.
 		next, _, err := view.After(batch[len(batch)-1].Index, commands)
 		view = &next
 		return err
@@ -62,7 +70,8 @@ func (j *job) rebuildCatalog(ctx context.Context, h *history) (*catalog.View, er
 	return view, err
 }
 
-// newMachine returns an empty machine for g.
+// newMachine gets a machine for g from Config.NewMachine, and checks that it is empty and supports
+// snapshots.
 func (j *job) newMachine(g *catalog.Group) (flotilla.Snapshotter, error) {
 	made, err := j.cfg.NewMachine(g.ID, g.Kind)
 	if err != nil {
@@ -90,8 +99,9 @@ func restoreWhole(machine flotilla.Snapshotter, at wire.Index, state io.Reader) 
 	return multiraft.CheckConsumed(state)
 }
 
-// writeState writes the state at the end of h to w. It restores the base of h into a new machine,
-// applies the log entries, and freezes the result.
+// writeState writes the state of g at the end of h to w, in the format of a snapshot. It restores
+// the base of h into a new machine, applies the log entries, and takes a snapshot of the result
+// (Freeze). The state of group 0 is j.catalog, which rebuildCatalog has computed already.
 func (j *job) writeState(ctx context.Context, w io.Writer, g *catalog.Group, h *history) error {
 	if g.ID == wire.MetadataGroup {
 		_, err := j.catalog.WriteState(w)
@@ -122,6 +132,8 @@ func (j *job) writeState(ctx context.Context, w io.Writer, g *catalog.Group, h *
 	if err != nil {
 		return err
 	}
+	// A base that was pieced together from damaged files may need some commands that clean up after
+	// the lost parts.
 	if err := h.finish(machine); err != nil {
 		return err
 	}

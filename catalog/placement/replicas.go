@@ -7,12 +7,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Ended returns the commands with which node self reports that it has destroyed its replicas of the
-// groups that have removed it. Such a group cannot add the node again before that report. here
+// Ended returns the commands with which the node self reports that it has destroyed replicas. here
 // lists the replicas that the node still has.
 //
-// Before proposing a command, the caller must ensure that the replica's removal is durable, and
-// that the replica is not being created again.
+// When a group removes a node, the catalog notes that the node has left. The node then destroys its
+// replica, and reports that with a catalog.ReplicaEnded. Until that report, the group cannot add
+// the node again.
+//
+// Before proposing such a command, the caller must ensure that the replica's removal is durable,
+// and that the replica is not being created again.
 func Ended(v *catalog.View, self wire.NodeID, here []wire.GroupID) []catalog.ReplicaEnded {
 	var out []catalog.ReplicaEnded
 	n, _ := v.Topology.Find(self)
@@ -30,18 +33,18 @@ func Ended(v *catalog.View, self wire.NodeID, here []wire.GroupID) []catalog.Rep
 	return out
 }
 
-// Replicas decides which replicas node self must create and destroy, in order of id. here lists the
-// replicas that it has.
+// Replicas returns the groups whose replicas the node self must create, and those whose replicas it
+// must destroy. Both lists are sorted. here lists the replicas that the node has.
 //
-// The catalog has for each group the wanted members, and the actual ones that the group has
-// reported (Members). Replicas follows only the reported ones. A replica is thus created only after
-// the change that adds it is committed, and destroyed only after the change that removes it. That
-// also holds for a replica that the catalog lists as lost, because only that change proves that the
-// group has a majority without it.
+// For each group, the catalog v has the members that are wanted, and the actual members as the
+// group has reported them (Members). Replicas goes only by the actual ones. So a replica is created
+// only after the group has committed the change that adds it, and destroyed only after the change
+// that removes it. Even a replica that the catalog lists as lost is kept until then, because only
+// that change proves that the group has a majority without it.
 //
-// Group 0 is left alone, since bootstrap or joining creates it. A group that v does not know is
-// left alone too. It cannot have been deleted, because a deleted group leaves a tombstone, a row
-// that says so.
+// Group 0 is left alone, since its replica is created by the bootstrap or the join. A group that v
+// has never heard of is left alone too. It cannot have been deleted, because a deleted group stays
+// in v as a tombstone, a row that marks it as deleted.
 func Replicas(v *catalog.View, self wire.NodeID, here []wire.GroupID) (create, destroy []wire.GroupID) {
 	has := slices.Clone(here)
 	slices.Sort(has)
@@ -50,8 +53,8 @@ func Replicas(v *catalog.View, self wire.NodeID, here []wire.GroupID) (create, d
 		if g.ID == wire.MetadataGroup {
 			continue
 		}
-		// hosted says that the node is a member and that its replica is not lost. So a lost replica
-		// of a member is neither created nor destroyed.
+		// hosted says that the node is a member and that its replica is not lost. If the node is a
+		// member whose replica is lost, neither case below applies.
 		hosted := g.Hosted(self)
 		switch _, exists := slices.BinarySearch(has, g.ID); {
 		case hosted && !exists:
@@ -61,8 +64,8 @@ func Replicas(v *catalog.View, self wire.NodeID, here []wire.GroupID) (create, d
 		}
 	}
 
-	// Tombstones are garbage-collected in the end, and the loop above misses such a group. Swept
-	// recognizes it by its id.
+	// Tombstones are eventually garbage-collected, so the loop above may miss a deleted group.
+	// Swept recognizes the id of such a group.
 	for _, id := range has {
 		if v.Swept(id) {
 			destroy = append(destroy, id)

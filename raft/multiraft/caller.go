@@ -16,26 +16,26 @@ type Result struct {
 	Value []byte
 }
 
-// outcome ends a caller's wait.
+// outcome is the answer to a request: a result or an error.
 type outcome struct {
 	result Result
 	err    error
 }
 
-// The states of a caller.
+// The values of caller.state.
 const (
 	callerWaiting   uint32 = iota // the worker has not taken the request yet
 	callerAccepted                // the worker has taken it, so it may have an effect
 	callerCancelled               // the caller has cancelled
 )
 
-// caller is the place where somebody waits for the outcome of one request to the engine. Normally a
-// goroutine waits on done. With a Stepper, which drives the engine without goroutines, callback is
-// called instead.
+// caller connects one request to the engine with the goroutine that waits for its outcome. Normally
+// that goroutine receives from done. With a Stepper, which drives the engine without goroutines,
+// callback is called instead.
 //
-// The request goes to the group's worker, and the one who waits may cancel at any time. state
-// decides the race between the two: either the worker accepts the request first, or the request is
-// cancelled first and has no effect.
+// The request is queued for the group's worker, the goroutine that runs its Raft core. The waiting
+// goroutine may cancel at any time. An atomic change of state decides the race between the two:
+// either the worker accepts the request first, or the request is cancelled first and has no effect.
 //
 // The engine answers exactly once, except that it may leave a cancelled request unanswered.
 // Answering never blocks.
@@ -51,8 +51,8 @@ func (c *caller) accept() bool { return c.state.CompareAndSwap(callerWaiting, ca
 // cancelled reports whether the caller has cancelled.
 func (c *caller) cancelled() bool { return c.state.Load() == callerCancelled }
 
-// respond ends the wait. The engine must not touch c afterwards, because the one who waited may
-// reuse it.
+// respond delivers the outcome. The engine must not touch c afterwards, because the goroutine that
+// waited may reuse it.
 func (c *caller) respond(out outcome) {
 	if c.callback != nil {
 		c.callback(out)
@@ -61,16 +61,16 @@ func (c *caller) respond(out outcome) {
 	c.done <- out
 }
 
-// cancel gives up the wait and returns the caller's error. It decides what happens to a proposal
-// when its caller cancels:
+// cancel gives up the wait, and returns the error to report for the request. For a proposal there
+// are two cases:
 //
-//   - If the worker has not accepted the proposal yet, worker.proposeGroup drops it. It is never
-//     applied: CodeTimeout.
-//   - Otherwise it cannot be withdrawn. It may still commit and be applied, and its result is
-//     discarded: CodeUnknownOutcome.
+//   - If the worker has not accepted it yet, worker.proposeGroup drops it. It is never applied, and
+//     the error has CodeTimeout.
+//   - Otherwise it cannot be withdrawn. It may still be committed and applied, and its result is
+//     then discarded. The error has CodeUnknownOutcome.
 //
-// The same holds for a leader transfer. A read has no effect, so it is never marked as accepted,
-// and gets CodeTimeout.
+// The same holds for a leadership transfer. A read has no effect, so it is never marked as
+// accepted, and always gets CodeTimeout.
 func (c *caller) cancel(id wire.GroupID, cause error) *wire.Error {
 	err := &wire.Error{Code: wire.CodeTimeout, Group: id, Cause: cause}
 	if c.state.Swap(callerCancelled) == callerAccepted {
@@ -79,8 +79,8 @@ func (c *caller) cancel(id wire.GroupID, cause error) *wire.Error {
 	return err
 }
 
-// wait returns the outcome. If ctx ends first, the caller cancels, and cancelErr is the error
-// of cancel.
+// wait waits for the outcome and returns it. If ctx ends first, wait calls cancel, and returns its
+// error as cancelErr.
 func (c *caller) wait(ctx context.Context, id wire.GroupID) (out outcome, cancelErr *wire.Error) {
 	select {
 	case out = <-c.done:
@@ -89,7 +89,7 @@ func (c *caller) wait(ctx context.Context, id wire.GroupID) (out outcome, cancel
 	}
 	cancelErr = c.cancel(id, context.Cause(ctx))
 	select {
-	case out = <-c.done: // both happened at once: prefer the known outcome
+	case out = <-c.done: // the outcome has arrived just as ctx ended, so return it
 		return out, nil
 	default:
 		return outcome{}, cancelErr

@@ -25,19 +25,21 @@ var (
 // the oldest key is the leader. It stays the leader until its key is deleted, because it resigns or
 // its lease ends. The value of its key is what it announces to the observers.
 //
-// The calls are carried out as ordinary transactions on these keys (transact). Requests with the
-// same fields share a reader: readCampaign also reads those of Leader and Observe, and readProclaim
-// that of Resign.
+// The calls are carried out as ordinary transactions on these keys. transact takes a list of
+// conditions and the operations to run if they hold. Requests with the same fields share a decoder:
+// readCampaign also decodes the requests of Leader and Observe, and readProclaim that of Resign.
 func (c *call) campaign(request []byte) (encoded, error) {
 	r, err := readCampaign(request)
 	if err != nil {
 		return nil, err
 	}
+	// acquire puts the candidate's key, and waits until it is the oldest.
 	lock, revision, err := c.acquire(r)
 	return c.responseWith(revision, etcdfield.CampaignResponseLeader, lock.leaderKey()), err
 }
 
-// proclaim serves Proclaim: it changes the leader's value, if the leader's key still exists.
+// proclaim serves Proclaim: it changes the leader's value, if the leader's key still exists. If the
+// request names no lease, a new one is granted.
 func (c *call) proclaim(request []byte) (encoded, error) {
 	lock, value, err := readProclaim(request)
 	if err == nil {
@@ -63,7 +65,8 @@ func (c *call) resign(request []byte) (encoded, error) {
 	return c.bareResponse(result.revision), err
 }
 
-// elected serves Leader: it returns the oldest key of the election.
+// elected serves the method Leader: it returns the oldest key of the election, which is the
+// leader's.
 func (c *call) elected(request []byte) (encoded, error) {
 	r, err := readCampaign(request)
 	if err != nil {
@@ -80,8 +83,9 @@ func (c *call) elected(request []byte) (encoded, error) {
 	return c.responseWith(result.revision, etcdfield.LeaderResponseKv, kv), err
 }
 
-// observe serves Observe: it streams the leader's key each time that its value changes, and goes on
-// with the next leader when the key is deleted.
+// observe serves Observe: it sends the leader's key and value, and again each time that the value
+// changes. When that key is deleted, it goes on with the next leader. It returns only with an
+// error, as when the client ends the call.
 func (c *call) observe() error {
 	request, err := c.recvRequest()
 	if err != nil {
@@ -94,14 +98,15 @@ func (c *call) observe() error {
 	return err
 }
 
-// observeOne sends the values of the current leader until its key is deleted. Without a leader it
-// waits for the next one.
+// observeOne sends the values of the current leader until its key is deleted. If there is no
+// leader, it first waits for one. It also returns nil if a compaction has ended its watch, and
+// observe then starts again.
 func (c *call) observeOne(name []byte) error {
 	keyRange := oldestLockKey(name)
 	result, err := c.transact(nil, rangeOp(keyRange))
-	// An anonymous caller may be admitted only because the operator has opened the keyspace to
-	// everyone. permit records such an admission, as it does for a watch, so that the stream ends
-	// if the operator closes the keyspace.
+	// A caller without a certificate may have access only because the operator has opened the
+	// keyspace to everyone. The stream must then end if the operator withdraws that. Calling permit
+	// marks the call for this, as it does a watch.
 	if err == nil && c.conn.isAnonymous() {
 		_, err = c.permit(mvccwire.NeedRead, keyRange.Key, keyRange.RangeEnd)
 	}
@@ -123,6 +128,7 @@ func (c *call) observeOne(name []byte) error {
 	}
 
 	request := watch.Request{Key: keyRange.Key, End: keyRange.RangeEnd, Start: result.revision + 1}
+	// The handler returns true to end the watch.
 	return c.watchUntil(request, func(e watch.Event) (bool, error) {
 		switch {
 		// Ignore the keys of the other candidates. While there is no leader, this case does not

@@ -24,8 +24,9 @@ import (
 )
 
 const (
-	// These are the flow-control windows of HTTP/2. Fixed windows avoid the pings with which gRPC
-	// measures the link. gRPC still widens a stream's window for a message that is being read.
+	// streamWindow and connWindow are HTTP/2's flow-control windows: how many unread bytes a client
+	// may send on one stream, and on one connection. Because they are fixed, gRPC sends no pings to
+	// measure the link. It still widens a stream's window for a message that is being read.
 	streamWindow = 64 << 10
 	connWindow   = 4 << 20
 	// readBuffer is small, because each connection keeps one and a kube-apiserver has two hundred
@@ -33,13 +34,13 @@ const (
 	readBuffer = 4 << 10
 	// maxHeaderBytes leaves space for tokens and tracing.
 	maxHeaderBytes = 16 << 10
-	// A client that is silent for pingAfter is pinged, and cut off after pingTimeout. It may itself
-	// ping every minPingInterval.
+	// A client that is silent for pingAfter is pinged, and is disconnected if it does not answer
+	// within pingTimeout. The client may itself ping every minPingInterval.
 	pingAfter       = time.Minute
 	pingTimeout     = 20 * time.Second
 	minPingInterval = time.Second
-	// minPooled is a capacity at which gRPC returns a buffer to its pool. It does not return small
-	// buffers.
+	// minPooled is a capacity that is large enough for gRPC to return a buffer to its pool after
+	// use. It does not return small buffers. See track.
 	minPooled = 2 << 10
 )
 
@@ -54,7 +55,8 @@ func (s *Server) newGRPC() *grpc.Server {
 		grpc.MaxRecvMsgSize(s.cfg.messageBytes()),
 		grpc.MaxHeaderListSize(maxHeaderBytes),
 		grpc.ConnectionTimeout(handshakeTimeout),
-		// Allow one stream more than the limits, so that it is refused instead of queued.
+		// Allow one stream more than the server's own limits do. A call beyond those limits then
+		// reaches the server and is refused, instead of waiting in the client.
 		grpc.MaxConcurrentStreams(uint32(limits.KeyspaceRequests+limits.KeyspaceStreams+1)),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: pingAfter, Timeout: pingTimeout}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
@@ -64,17 +66,22 @@ func (s *Server) newGRPC() *grpc.Server {
 	)
 }
 
-// serveGRPC serves every method, in place of the handlers that gRPC would generate. Those read and
-// decode a whole request before the server sees it, and do not tell when a response has left. This
-// server must count all such memory in the keyspace's budget. So:
+// serveGRPC serves every gRPC method, in place of the handlers that gRPC would generate.
+//
+// All memory for a request and its response must be counted in the keyspace's budget. Generated
+// handlers do not allow that: they read and decode a whole request before the server sees it, and
+// do not tell when a response has been written. So this file works on a lower level:
 //
 //   - Messages stay encoded (passThrough).
-//   - A request is admitted by its size before it is read (grpcReceiver).
-//   - The bytes that gRPC may buffer ahead of the server are reserved (window).
+//   - A request is admitted before it is read (grpcReceiver). That means that an admitFunc gets its
+//     size, checks it against the limits, and reserves the memory. The memory is requestCopies
+//     times the size, because the request is copied on its way into the log.
+//   - Memory is reserved for the bytes that gRPC may buffer before the server reads them (window).
 //   - A response stays counted until gRPC has written it (track).
 func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 	ctx := stream.Context()
 	path, _ := grpc.Method(ctx)
+	// The path may name a keyspace before the method.
 	keyspace, name := cutKeyspace(path)
 	m := s.methods[name]
 	if m == nil {
@@ -114,6 +121,7 @@ func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 		token:        cmp.Or(incoming(ctx, rpctypes.TokenFieldNameGRPC), incoming(ctx, rpctypes.TokenFieldNameSwagger)),
 		needsLeader:  incoming(ctx, rpctypes.MetadataRequireLeaderKey) == rpctypes.MetadataHasLeader,
 	}
+	// The guard turns a panic into an error, so that it ends only this call.
 	return statusOf(s.guard.Do(guard.NoGroup, panicLabelRequest, func() error {
 		return c.serve(m)
 	}))
@@ -123,6 +131,7 @@ func unknownMethod(name string) error {
 	return status.Errorf(codes.Unimplemented, "unknown method %.200q", name)
 }
 
+// incoming returns the first value of a key in the call's metadata, or "".
 func incoming(ctx context.Context, key string) string {
 	if values := metadata.ValueFromIncomingContext(ctx, key); len(values) > 0 {
 		return values[0]
@@ -130,7 +139,7 @@ func incoming(ctx context.Context, key string) string {
 	return ""
 }
 
-// grpcTransport is the transport of one gRPC stream.
+// grpcTransport receives and sends the messages of one call that has arrived at the gRPC server.
 type grpcTransport struct {
 	stream grpc.ServerStream
 	conn   *conn
@@ -140,15 +149,16 @@ type grpcTransport struct {
 // grpcReceiver reads the messages of one gRPC stream, and has each admitted before it is in memory.
 type grpcReceiver struct {
 	ctx    context.Context
-	limit  int     // of a message's size
+	limit  int     // the largest size of a message
 	header [5]byte // of the current message: whether it is compressed, and its size
 	window window
 	method *method
 }
 
-// messageReader is the stream below a grpc.ServerStream, which can read a message's header
-// separately. The official RecvMsg tells the size of a message only once all of it is in memory.
-// gRPC does not promise these methods, so TestARequestIsCountedBeforeItIsRead guards them.
+// messageReader is the internal stream below a grpc.ServerStream, which can read a message's header
+// separately. The public RecvMsg tells the size of a message only once all of it is in memory.
+// These methods are not part of gRPC's stable API, so TestARequestIsCountedBeforeItIsRead fails if
+// a new version drops them.
 type messageReader interface {
 	RecvCompress() string
 	ReadMessageHeader(header []byte) error
@@ -190,20 +200,21 @@ func (t *grpcReceiver) recvFrom(r messageReader, admit admitFunc) ([]byte, error
 	}
 	defer data.Free()
 
+	// t.window has reserved memory for further messages that gRPC may buffer. If the method takes
+	// only one message, awaitEnd can release that memory once the client has ended its stream. The
+	// switch below decides whether and how to call it.
 	compressed := t.header[0] != 0
 	switch {
-	// t.window reserves the memory that gRPC may buffer of further messages. If the method takes
-	// only one message, awaitEnd can release that memory once the client has ended its stream.
-	// There are three cases. First, keep the window after an error, or if more messages may come.
+	// After an error, or if the method takes more messages, keep the reservation.
 	case err != nil || t.method.clientStreams:
 	case t.method.stream != nil:
-		// Second, the server streams its responses and may run for long. Wait for the end here.
+		// The server streams its responses, so the call may run for long. Wait for the end here.
 		err = t.awaitEnd(r)
-	// Third, the call is unary. etcd answers such a call without waiting for the end of the
-	// client's stream, so this server must not wait either. It takes a goroutine to learn of the
-	// end. That is worth its cost only if the call may wait for long, or if memory is in demand.
+	// The call is unary. etcd answers such a call without waiting for the end of the client's
+	// stream, so this server can wait for it only in another goroutine. That is worth its cost if
+	// the call may block for long (waits), or if the node's memory budget is in demand.
 	case t.method.waits || !t.window.reservation.Account().Uncontended():
-		go func() { _ = t.awaitEnd(r) }() // returns with the call at the latest
+		go func() { _ = t.awaitEnd(r) }() // ends when the call does, at the latest
 	}
 	if err == nil && compressed {
 		return inflate(r.RecvCompress(), data.Materialize(), t.limit, admit)
@@ -213,7 +224,7 @@ func (t *grpcReceiver) recvFrom(r messageReader, admit admitFunc) ([]byte, error
 
 // awaitMessage reads the header of the next message.
 func (t *grpcReceiver) awaitMessage(r messageReader) error {
-	if !t.method.clientStreams { // the message is about to come
+	if !t.method.clientStreams { // the only message follows immediately
 		return r.ReadMessageHeader(t.header[:])
 	}
 	// A client's stream may stay idle for long. Release the window's memory while nothing is
@@ -245,6 +256,8 @@ func readFailure(err error) error {
 	return err
 }
 
+// send queues one message for the client. released, if it is not nil, is called when the message's
+// memory is no longer in use. It may be called more than once.
 func (t *grpcTransport) send(message encoded, released func()) error {
 	parts := make(mem.BufferSlice, 0, len(message))
 	for _, part := range message {
@@ -252,7 +265,7 @@ func (t *grpcTransport) send(message encoded, released func()) error {
 			parts = append(parts, mem.SliceBuffer(part))
 		}
 	}
-	// The parts are written in order, so the message is gone once its last part is.
+	// The parts are written in order, so it is enough to track the last one.
 	if last := len(parts) - 1; released != nil && last >= 0 {
 		parts[last] = t.track(parts[last].ReadOnlyData(), released)
 	}
@@ -263,11 +276,12 @@ func (t *grpcTransport) send(message encoded, released func()) error {
 	return err
 }
 
-// track wraps part in a buffer that calls released when gRPC has written it. SendMsg only queues a
-// message.
+// track wraps part in a buffer that calls released when gRPC has written it. That cannot be told
+// from SendMsg, which only queues a message. But gRPC returns a written buffer to its pool, so
+// track gives the buffer a pool of its own (onFree).
 //
-// If a connection or stream breaks, gRPC may drop a buffer without freeing it. So released is also
-// called when the connection ends, or when the buffer is garbage collected.
+// If a connection or stream breaks, gRPC may drop a buffer without returning it. So released is
+// also called when the connection ends, or when the buffer is garbage collected.
 func (t *grpcTransport) track(part []byte, released func()) mem.Buffer {
 	// gRPC returns a buffer to its pool, and so calls Put below, only if the buffer is
 	// large enough.

@@ -10,24 +10,25 @@ import (
 
 const (
 	frameHeaderBytes = 9
-	// ackAfterBytes is how much is written to a client before its link ping is acknowledged (see
-	// linkPings). The client widens its flow-control windows only if more than 42 KiB arrive
-	// between a ping and its acknowledgement. So an acknowledgement after fewer bytes would tell it
-	// nothing.
+	// ackAfterBytes is how much data must be written to a client before a withheld acknowledgement
+	// is sent (see linkPings). The client widens its flow-control windows only if more than 42 KiB
+	// arrive between a ping and its acknowledgement. So withholding it for a smaller amount of data
+	// costs nothing.
 	ackAfterBytes = 16 << 10
-	// longLink is the round trip from which acknowledgements are not held back. A link ping answers
-	// a write, so the time since the last write is an estimate of the round trip.
+	// longLink is the round-trip time at or above which acknowledgements are not withheld. The
+	// client sends a link ping as soon as it receives data. So the time from the server's last
+	// write to its acknowledgement is an estimate of the round trip.
 	//
-	// The client takes a delayed acknowledgement for a longer round trip, and widens no window
-	// until several more pings have corrected its estimate. If the real round trip is long too,
-	// those pings take too much time.
+	// A withheld acknowledgement makes the client overestimate the round trip. It then widens no
+	// window until several more pings have corrected its estimate. On a link with a long round
+	// trip, those pings would take too much time.
 	longLink = 10 * time.Millisecond
 )
 
-// linkPingAck is the HTTP/2 frame that acknowledges a link ping: the ping with which grpc-go
-// measures the bandwidth of a connection. It is a frame header (length 8, type, flags, stream 0),
-// and the eight bytes that grpc-go puts in every such ping. Pings that test whether we are alive
-// have other content.
+// linkPingAck is the HTTP/2 frame that acknowledges a link ping, which is the ping with which
+// grpc-go measures the bandwidth of a connection. It consists of a frame header (length 8, type,
+// flags, stream 0), and the eight bytes that grpc-go puts in every such ping. Keepalive pings have
+// other content, and are never withheld.
 var linkPingAck = []byte{0, 0, 8, byte(http2.FramePing), byte(http2.FlagPingAck), 0, 0, 0, 0, 2, 4, 16, 16, 9, 14, 7, 7}
 
 // linkPings wraps a connection of the gRPC server, to keep a quiet client from sending a ping after
@@ -47,8 +48,8 @@ type linkPings struct {
 	net.Conn
 	written framePosition
 	wroteAt time.Time
-	// holding says that an acknowledgement is held back, and since is the number of bytes written
-	// since then.
+	// holding says that an acknowledgement is being withheld. since is the number of bytes that
+	// have been written while it was.
 	holding bool
 	since   int
 }
@@ -83,15 +84,17 @@ func (c *linkPings) Write(p []byte) (int, error) {
 	return withheld + n, err
 }
 
-// framePosition follows the boundaries of the HTTP/2 frames in a stream of bytes. A write may begin
-// and end anywhere in a frame, and a stored value in a response may look like an acknowledgement.
-// So an acknowledgement may be taken out or put in only at a known boundary.
+// framePosition tracks the boundaries of the HTTP/2 frames in a stream of bytes. An acknowledgement
+// may be taken out or put in only at such a boundary. The beginning of a write need not be one, and
+// bytes that look like an acknowledgement may be part of a client's value in a response.
 type framePosition struct {
-	header      [frameHeaderBytes]byte // of the current frame
-	headerBytes int                    // how much of an incomplete header has passed
+	header [frameHeaderBytes]byte // of the current frame
+	// how many bytes of header are filled, while it is incomplete
+	headerBytes int
+	// payloadLeft is how many bytes of the current frame's payload are still to come.
 	payloadLeft int
-	// inHeaders says that a block of headers continues in the next frame. Nothing may come
-	// between them.
+	// inHeaders says that a block of HTTP headers continues in the next frame. HTTP/2 allows no
+	// other frame in between.
 	inHeaders bool
 }
 

@@ -9,13 +9,14 @@ import (
 )
 
 const (
-	// An attempt to fetch a state is called "long" if it has lasted longFetchElections election
-	// timeouts. A peer that will not serve the state refuses sooner than that.
+	// A replica that has lost its state fetches a snapshot from a peer. An attempt to do so is
+	// called "long" if it has lasted longFetchElections election timeouts. A peer that is not going
+	// to send the state refuses sooner than that.
 	longFetchElections = 2
-	// maxEmptyWaits bounds the empty waits in a row. An empty wait is an attempt in which a peer is
-	// presumed to be sending (see fetchStatus), and yet nothing arrives. After that many, no peer
-	// is presumed to be sending any more, because the sender's disk may hang, or this node's disk
-	// may be full.
+	// maxEmptyWaits bounds the empty waits in a row. An empty wait is an attempt in which a peer
+	// has not refused, so that it is presumed to be sending (see fetchStatus), and yet nothing
+	// arrives. After that many, this node stops presuming so, because the sender's disk may hang,
+	// or this node's disk may be full.
 	maxEmptyWaits = 3
 	// fetchesWithoutBackoff is how many long attempts may fail before a backoff begins. The first
 	// ones are repeated soon, because the sender may have the only intact replica. After later
@@ -47,15 +48,17 @@ type stateTransfers struct {
 }
 
 // fetchStatus says whether the state of a group is "expected", that is, on its way to this node.
-// Readiness and status depend on that. isExpected is true in three cases, each with a field of
-// its own:
+// The node's readiness and its status report use that to tell a replica that is being repaired from
+// one that is stuck. isExpected is true in three cases, each with a field of its own:
 //   - A peer has offered the state, or part of it has arrived lately (the field expected).
 //   - A peer is presumed to be sending it (presumedFrom). A sender reads its whole state before it
-//     offers it, which can take minutes. So if a peer that has the state has not refused a request
-//     within longFetchElections, it is presumed to be reading.
+//     offers it, which can take minutes, and is silent meanwhile. So if a peer that has the state
+//     has not refused a request within longFetchElections, it is presumed to be preparing to send.
 //   - A repair of the local file has been running for longFetchElections (repairingFrom).
 //
-// The two times are set to a moment in the future, and take effect when that moment has come.
+// presumedFrom and repairingFrom are set to a moment in the future when the request or the repair
+// begins, and take effect when that moment has come. The parameter election of the methods below is
+// the election timeout.
 type fetchStatus struct {
 	// expected is set when a peer offers the state. An attempt that fails clears it, unless
 	// lastProgress is recent.
@@ -86,9 +89,9 @@ func (status *fetchStatus) repairingForLong() bool {
 	return !status.repairingFrom.IsZero() && !time.Now().Before(status.repairingFrom)
 }
 
-// beginRepair records that the file of group id is being repaired. The repair of a hopeless file is
-// retried forever, and its state must not stay expected forever. So only the first few
-// attempts count.
+// beginRepair records that the file of group id is being repaired. A file that cannot be repaired
+// is retried forever, and its state must not count as expected forever. So after more than
+// maxEmptyWaits failed attempts, a repair no longer makes it expected.
 func (t *stateTransfers) beginRepair(id wire.GroupID, election time.Duration) {
 	t.update(id, func(status *fetchStatus) {
 		if status.failures <= maxEmptyWaits {
@@ -104,8 +107,8 @@ func (t *stateTransfers) endRepair(id wire.GroupID) {
 // failedFetch is the outcome of an attempt to fetch a state that did not get all of it.
 type failedFetch struct {
 	took time.Duration
-	// found is set if a peer had the state and was free to serve it, and progressed if part of it
-	// has arrived.
+	// found is set if a peer had the state and was not too busy to send it. progressed is set if
+	// part of the state has arrived.
 	found, progressed bool
 	// backoff is the minimum time until the next attempt.
 	backoff time.Duration
@@ -125,8 +128,9 @@ func (t *stateTransfers) recordRequest(id wire.GroupID, election time.Duration) 
 	})
 }
 
-// recordRefusal records that the peer that was asked last has not served the state. A peer that
-// refuses before presumedFrom is not presumed to be sending.
+// recordRefusal records that the peer that was asked last has not sent the state. If the refusal
+// comes before presumedFrom, the presumption is cancelled. Otherwise it stays, and fail counts the
+// attempt as an empty wait.
 func (t *stateTransfers) recordRefusal(id wire.GroupID) {
 	t.update(id, func(status *fetchStatus) {
 		if !status.presumedSending() {
@@ -178,8 +182,8 @@ func (t *stateTransfers) forget(id wire.GroupID) {
 	delete(t.fetches, id)
 }
 
-// hasFetchFailed reports whether this node has failed to fetch the state of group id, and does not
-// expect it.
+// hasFetchFailed reports whether an attempt to fetch the state of group id has failed, and the
+// state is not expected at present.
 func (t *stateTransfers) hasFetchFailed(id wire.GroupID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -187,7 +191,7 @@ func (t *stateTransfers) hasFetchFailed(id wire.GroupID) bool {
 	return status.failures > 0 && !status.isExpected()
 }
 
-// expected returns the groups whose state is on its way, in order.
+// expected returns the sorted ids of the groups whose state is expected.
 func (t *stateTransfers) expected() (ids []wire.GroupID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -212,8 +216,8 @@ func (t *stateTransfers) add(x *stateTransfer) (end func()) {
 	}
 }
 
-// of returns the transfer by which this node is fetching the state of group id, or nil. found
-// reports whether the group has any transfer, incoming or outgoing.
+// of looks up the transfers of group id. fetched is the one by which this node is receiving the
+// group's state, or nil. found reports whether the group has any transfer, incoming or outgoing.
 func (t *stateTransfers) of(id wire.GroupID) (fetched *stateTransfer, found bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -14,8 +14,8 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// RevocationOf returns the revocation of one certificate. It does not set At, the time of the
-// revocation.
+// RevocationOf returns the revocation of the certificate c. It sets Until to the certificate's
+// expiry, after which the revocation is not needed. It does not set At, the time of the revocation.
 //
 // A revocation is a record in the catalog that makes all nodes refuse certificates. Its Kind says
 // what its Name is: the serial number of a certificate that flotilla has issued, the hash of a
@@ -47,8 +47,8 @@ func identify(c *x509.Certificate) (kind, name string) {
 	return catalog.RevokedForeign, hex.EncodeToString(sum[:])
 }
 
-// CheckRevoked returns an error for the holder of c if view revokes it. c is nil for a client
-// without a certificate.
+// CheckRevoked returns an error if the catalog view has a revocation that applies to c. The error
+// is worded for the certificate's holder. c is nil for a client without a certificate.
 func CheckRevoked(view *catalog.View, c *x509.Certificate) error {
 	if a := view.ClusterAccess(); c == nil || len(a.Revoked)+len(a.RevokedNames) == 0 {
 		return nil
@@ -56,7 +56,8 @@ func CheckRevoked(view *catalog.View, c *x509.Certificate) error {
 	return checkRevoked(view.FindRevocation, c)
 }
 
-// IsRevoked is CheckRevoked for the revocations that a client has been told.
+// IsRevoked reports whether a revocation in list applies to c. It is for a client, which has no
+// catalog but can fetch the list from a node.
 func IsRevoked(list Revocations, c *x509.Certificate) bool {
 	return checkRevoked(list.Find, c) != nil
 }
@@ -90,10 +91,11 @@ func checkRevoked(find func(kind, name string) (catalog.Revocation, bool), c *x5
 
 func date(seconds uint64) string { return time.Unix(int64(seconds), 0).UTC().Format(time.RFC3339) }
 
-// Expiry returns when a chain that has just passed a handshake expires, which is the earliest end
-// of its certificates. It is zero if the chain is empty. The client's own certificate, chain[0],
-// always counts. Any other is ignored if it has expired already, because the handshake cannot have
-// needed it.
+// Expiry returns the time at which a client's chain of certificates expires. The chain must just
+// have passed a TLS handshake. The result is the earliest NotAfter in it, or zero if it is empty.
+//
+// A client may send certificates that are not needed to verify its own, chain[0]. So any other that
+// has expired already is ignored, because the handshake cannot have relied on it.
 func Expiry(chain []*x509.Certificate) (end time.Time) {
 	for i, c := range chain {
 		if i == 0 || c.NotAfter.Before(end) && c.NotAfter.After(time.Now()) {
@@ -103,14 +105,14 @@ func Expiry(chain []*x509.Certificate) (end time.Time) {
 	return end
 }
 
-// ExpiredError is the error for the holder of a certificate that ended at end.
+// ExpiredError returns the error for the holder of a certificate that has expired at the time end.
 func ExpiredError(end time.Time) error {
 	return fmt.Errorf("the certificate expired on %s", end.UTC().Format(time.RFC3339))
 }
 
-// Abridge shortens list in place to catalog.MaxRevocations, which is what EncodeRevocations can
-// hold. It first drops revocations of keyspaces that do not exist in view, but no more than needed.
-// If that is not enough, it cuts off the end.
+// Abridge shortens list in place to at most catalog.MaxRevocations entries, the most that
+// EncodeRevocations accepts. It first drops revocations of keyspaces that no longer exist in view,
+// but no more of them than needed. If that is not enough, it cuts off the end.
 func Abridge(view *catalog.View, list []catalog.Revocation) []catalog.Revocation {
 	excess := len(list) - catalog.MaxRevocations
 	list = slices.DeleteFunc(list, func(r catalog.Revocation) bool {
@@ -123,11 +125,11 @@ func Abridge(view *catalog.View, list []catalog.Revocation) []catalog.Revocation
 	return list[:min(len(list), catalog.MaxRevocations)]
 }
 
-// codec encodes revocations. Its limits on the lengths of strings are those of the client protocol.
-// The catalog makes its own checks of a revocation.
+// codec encodes revocations. Its limits on the lengths of strings are the generous ones of the
+// client protocol. The catalog applies its own, stricter limits before it stores a revocation.
 var codec = record.Codec{Limits: record.Limits{"kind": 512, "revoked": 512, "note": 512}}
 
-// EncodeRevocations returns revocations as they travel between a client and a node.
+// EncodeRevocations encodes revocations for a message between a client and a node.
 func EncodeRevocations(list ...catalog.Revocation) []byte {
 	return codec.Marshal(record.AtMost(catalog.MaxRevocations, &list))
 }

@@ -21,7 +21,13 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// Command returns "flotilla cert".
+// Command returns "flotilla cert", whose subcommands create a cluster's CA, and issue, inspect and
+// revoke certificates.
+//
+// The functions of the subcommands all begin by reading their flags from a cmdline.Settings.
+// Reading a flag returns no error. The Settings collect all mistakes, and s.Err reports them
+// together. mode is the output format that -o selects. A bundle is a new certificate with its key
+// and its CA's certificate.
 func Command(sh *shell.Shell) *cli.Command {
 	cluster := cmdline.Text("cluster", "", "`NAME` of the cluster the certificate is for (default: the CA's)")
 	ca := cmdline.Text("ca", "", "`DIR` with ca.crt and ca.key, as made by cert init")
@@ -82,8 +88,10 @@ func Command(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// loadCA loads the CA that --ca names and returns it with its cluster's name. Earlier errors in the
-// settings are reported first.
+// loadCA loads the CA in the directory --ca, and returns it with the name of its cluster. The name
+// is normally in the CA's certificate, and --cluster must then agree with it. If the CA has none,
+// --cluster is required. loadCA calls s.Err, so it also reports the mistakes in the flags that its
+// caller has read.
 func loadCA(s *cmdline.Settings) (*pki.Authority, string, error) {
 	dir, given := shell.ReadRequired(s, "ca"), s.Find("cluster")
 	if given.Value != "" {
@@ -145,8 +153,9 @@ func certNode(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	mode := shell.ReadOutput(s, sh)
 	var id wire.NodeID
 	var hosts []string
-	// A renewal keeps the old certificate's id and hosts. If that certificate is unreadable, the
-	// flags are required.
+	// With --force the command renews the certificate in --out, which is old. The node's id and
+	// hosts then default to those in old. If old is unreadable, they must be given as for a new
+	// certificate.
 	old, _ := readReplaced(s, pki.NodeFile, pki.NodeKeyFile)
 	if old != nil {
 		id, hosts = old.name.Node, old.Hosts
@@ -166,6 +175,8 @@ func certNode(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		return err
 	}
 
+	// Issue the certificate in memory. If it lacks hosts that the old one has, warn the user and
+	// ask before writing it.
 	bundle, err := ca.IssueNode(cluster, id, hosts, ttl)
 	if err == nil {
 		err = sh.ConfirmAndRun(ctx, shell.Loss{
@@ -192,6 +203,8 @@ func certClient(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 	dir := shell.ReadRequired(s, "out")
 	mode := shell.ReadOutput(s, sh)
 	yes := s.On("yes")
+	// changes says how the rights differ from those of a certificate that --force replaces. The
+	// user is asked to confirm them.
 	rights, changes := readClientRights(s)
 	ttl := s.Duration("validity", time.Minute, pki.CAValidity)
 	ca, cluster, err := loadCA(s)
@@ -220,6 +233,7 @@ func certClient(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 	)
 }
 
+// writeBundle writes the files of b to dir. It replaces existing ones only with --force.
 func writeBundle(s *cmdline.Settings, b *pki.Bundle, dir string) error {
 	if s.On("force") {
 		return b.Replace(dir)
@@ -297,11 +311,12 @@ func refuseDirectory(path string) error {
 	return cmdline.Usagef("name a file in it: %s", strings.Join(names, ", "))("%s is a directory", path)
 }
 
-// httpTokenFile is what cert token writes.
+// httpTokenFile is the name of the file that "cert token" writes.
 const httpTokenFile = "http.token"
 
-// certToken creates and prints a token for the HTTP port, for places without a shell such as the
-// container image. If a token exists, it prints that one.
+// certToken creates a random token for the HTTP port, writes it to a file, and prints it. If the
+// file exists, it prints the token in it instead. The command is meant for places that have no
+// other tool to generate a secret, such as the container image.
 func certToken(_ context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	dir := shell.ReadRequired(s, "out")
 	mode := shell.ReadOutput(s, sh)
@@ -323,6 +338,7 @@ func certToken(_ context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	if err != nil {
 		return err
 	}
+	// If the output is redirected to a new file, make that file readable only by its owner.
 	shell.KeepPrivate(sh.Out)
 	return sh.Show(mode, string(token), map[string]string{"token": string(token), "file": path})
 }

@@ -14,11 +14,14 @@ import (
 	"flotilla/internal/sys/fileutil"
 )
 
-// devFileName is the file that "flotilla dev" writes to its working directory, so that client
-// commands can find the cluster.
+// devFileName is the file that "flotilla dev" writes to its working directory. That command runs a
+// local cluster for development. Client commands in the same directory read the file, and so find
+// the cluster without flags.
 const devFileName = ".flotilla-dev.json"
 
-// DevFile is the content of devFileName.
+// DevFile is the content of devFileName. Endpoints and HTTP have the addresses of the nodes' ports
+// for flotilla's clients and for HTTP. TLSDir has the certificate with which to connect. PID is the
+// process id of "flotilla dev".
 type DevFile struct {
 	Endpoints []string `json:"endpoints"`
 	TLSDir    string   `json:"tls_dir"`
@@ -26,14 +29,16 @@ type DevFile struct {
 	PID       int      `json:"pid"`
 	// Etcd has the nodes' etcd ports, which have no TLS.
 	Etcd []string `json:"etcd"`
-	// Control and Secret are the address and the secret of the port for "dev kill" and "dev
-	// restart".
+	// Control is the address at which "flotilla dev" takes the commands "dev kill" and "dev
+	// restart". They must present Secret.
 	Control string `json:"control"`
 	Secret  string `json:"secret"`
 }
 
-// ReadDevFile returns the file in the working directory, or false if there is none. A file left by
-// a killed dev is an error, which explains more than a timeout would.
+// ReadDevFile returns the file in the working directory, or false if there is none. It fails if the
+// file belongs to another user, who could otherwise direct this user's commands to another cluster.
+// It also fails if the process that wrote the file is gone. That error tells the user more than the
+// timeout of a connection would.
 func ReadDevFile() (DevFile, bool, error) {
 	var d DevFile
 	text, err := shell.ReadOwnFile(devFileName, os.Geteuid())
@@ -61,13 +66,14 @@ func ReadDevFile() (DevFile, bool, error) {
 	return d, true, nil
 }
 
-// running reports whether the process that wrote d exists. Without a process id, it assumes so.
+// running reports whether the process that wrote d exists, by sending it the null signal. If d has
+// no process id, it reports true.
 func (d DevFile) running() bool {
 	return d.PID <= 0 || !errors.Is(syscall.Kill(d.PID, 0), syscall.ESRCH)
 }
 
-// Write stores d atomically. If another dev runs in this directory, its file stays and holder is
-// its process id.
+// Write stores d atomically, with the id of this process. If another "flotilla dev" is running in
+// this directory, Write leaves that process's file in place, and returns its process id as holder.
 func (d DevFile) Write() (holder int, err error) {
 	// A file with our own process id is stale: in a container, each start gets the same id.
 	if other, found, _ := ReadDevFile(); found && other.PID > 0 && other.PID != os.Getpid() {
@@ -78,10 +84,11 @@ func (d DevFile) Write() (holder int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	return 0, fileutil.WriteOwn(devFileName, append(raw, '\n')) // ReadDevFile checks the owner
+	// owned by this user, as ReadDevFile requires
+	return 0, fileutil.WriteOwn(devFileName, append(raw, '\n'))
 }
 
-// RemoveDevFile removes the file if it names this process. Another dev may have replaced it.
+// RemoveDevFile removes the file, unless another "flotilla dev" has replaced it with its own.
 func RemoveDevFile() error {
 	if now, found, _ := ReadDevFile(); !found || now.PID != os.Getpid() {
 		return nil

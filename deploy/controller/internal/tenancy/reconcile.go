@@ -40,17 +40,21 @@ const (
 	finalizerRemoved step = "finalizer-removed"
 )
 
-// reconciliation holds the state of one call of Reconcile, for one resource name. It compares
-// three things:
-//   - The Keyspace resource says what the tenant wants.
-//   - The record is a Secret in which the controller keeps what that name owns: a CA for the
-//     clients' certificates, and a claim on each keyspace. It outlives the resource.
+// reconciliation holds the state of one call of Reconcile, for one resource name.
+//
+// A tenant asks for keyspaces with a Keyspace resource in Kubernetes: one main keyspace, and
+// optionally further ones, its shards. The controller creates them in flotilla, and puts
+// certificates for them into Secrets. To do that it compares three things:
+//   - The resource says what the tenant wants.
+//   - The record is a Secret in which the controller keeps what that resource name owns: a CA for
+//     the clients' certificates, and a claim on each keyspace. It outlives the resource.
 //   - The state says how the keyspaces in flotilla actually are.
 //
 // A resource that exists is brought to its declared state (ensureDeclared). For one that is
 // deleted, the access is ended (finalize). To "retire" a keyspace is to end the access to it and
 // keep its data, and its claim is then "retained". A "stranger" is a new resource with the name of
-// an earlier one that still has access.
+// an earlier one that still has access. A refusal is an error that is a known reason for a resource
+// not to be ready.
 //
 // The controller belongs to one Helm release of flotilla, and polls that cluster in the background.
 // observed is the result of the last poll.
@@ -66,16 +70,18 @@ type reconciliation struct {
 	ca *keyPair
 	// certificates are those in the Secrets.
 	certificates []*x509.Certificate
-	// compactionWaits says that the retention cannot be set at the cluster's upgrade level.
+	// compactionWaits says that the spec's retention of history cannot be set yet, because the
+	// cluster's upgrade level is too low.
 	compactionWaits bool
-	// lacksRetention says that an adopted keyspace has no retention of history, and that the spec
-	// sets none.
+	// lacksRetention says that an adopted keyspace, one that the controller has not created, has no
+	// retention of history, and that the spec sets none.
 	lacksRetention bool
-	// pollDisagrees says that the keyspaces were found in another state than at the last poll.
+	// pollDisagrees says that state differs from what the last poll has seen of these keyspaces.
 	pollDisagrees bool
 }
 
-// Reconcile implements reconcile.Reconciler. If all is as declared, it writes nothing.
+// Reconcile implements reconcile.Reconciler. If everything is already as the resource declares, it
+// writes nothing.
 func (c *Controller) Reconcile(ctx context.Context, q reconcile.Request) (reconcile.Result, error) {
 	select {
 	case <-c.polled:
@@ -84,7 +90,7 @@ func (c *Controller) Reconcile(ctx context.Context, q reconcile.Request) (reconc
 		return reconcile.Result{}, context.Cause(ctx)
 	}
 	// A resource in a namespace that the controller does not watch is not served. Its record is
-	// still read, so that its keyspaces count as taken.
+	// still read, so that no other resource can claim its keyspaces.
 	if !c.watches(q.Namespace) {
 		_, err := c.records.read(ctx, q.NamespacedName)
 		return reconcile.Result{}, err
@@ -104,17 +110,19 @@ func (c *Controller) Reconcile(ctx context.Context, q reconcile.Request) (reconc
 
 	p.record, err = c.records.read(ctx, q.NamespacedName)
 	if err != nil {
-		if p.resource != nil { // Ready must not stay true while nothing is checked
+		if p.resource != nil { // write the error to the status, so that it does not stay Ready
 			err = errors.Join(err, p.report(ctx, err))
 		}
 		return reconcile.Result{}, err
 	}
 
+	// Warn if the resource has vanished although its deletion was never seen.
 	p.reportAbsence(ctx)
 	work, cancel := context.WithTimeout(ctx, workTimeout)
 	defer cancel()
-	// Maintain a live resource, and finalize one that is deleted or absent. A deleted resource gets
-	// a status only if its finalization has failed, because it then still exists.
+	// Maintain a live resource, and finalize one that is deleted or absent. health adds the reasons
+	// why a maintained resource may still not be ready. A deleted resource gets a status only if
+	// its finalization has failed, because it then still exists.
 	if p.resource != nil && p.resource.DeletionTimestamp == nil {
 		err = p.health(ctx, p.ensureDeclared(work))
 	} else {
@@ -136,9 +144,9 @@ func (c *Controller) Reconcile(ctx context.Context, q reconcile.Request) (reconc
 	return p.schedule(err)
 }
 
-// serves reports whether a resource belongs to this release. A resource that names no cluster
-// belongs to a default release. If there are several, it belongs to the first that adds its
-// finalizer.
+// serves reports whether a resource belongs to this controller's release. Normally the spec names
+// the cluster. If it does not, the resource belongs to a release that is marked as the default
+// (DefaultCluster). If several are, it belongs to the first that adds its finalizer.
 func (c *Controller) serves(k *v1alpha1.Keyspace) bool {
 	if k.Spec.Cluster != "" {
 		return k.Spec.Cluster == c.Release.String()
@@ -149,8 +157,8 @@ func (c *Controller) serves(k *v1alpha1.Keyspace) bool {
 	if i >= 0 {
 		return k.Finalizers[i] == c.Release.finalizer()
 	}
-	// `kubectl replace` and an uninstall drop the finalizer, but the data is still in the cluster
-	// that the status names.
+	// The resource has no finalizer. It may have lost one through `kubectl replace` or an
+	// uninstall, and its data is then still in the cluster that the status names.
 	if k.Status.Cluster != "" {
 		return k.Status.Cluster == c.Release.String()
 	}
@@ -168,13 +176,14 @@ func (p *reconciliation) ensureDeclared(ctx context.Context) error {
 		return err
 	}
 	if !p.record.Deleted && p.record.revoke && p.isStranger() {
-		// The operator has asked to end the access of an earlier resource of this name. Treat that
-		// resource as deleted.
+		// The operator has asked, with an annotation (revoke), to end the access of an earlier
+		// resource of this name. Treat that resource as deleted.
 		p.record.Deleted = true
 	}
 	if err := p.readState(ctx); err != nil {
 		return err
 	}
+	// A restore gives a keyspace a new Raft group. Update the claims accordingly.
 	if err := p.followRestores(ctx); err != nil {
 		return err
 	}
@@ -214,9 +223,10 @@ func (p *reconciliation) ensureDeclared(ctx context.Context) error {
 	return cmp.Or(firstErr, p.syncServices(ctx), p.syncSecrets(ctx), p.syncTenantCAs(ctx), p.save(ctx))
 }
 
-// keepWaiting maintains a record that no resource can use at present. The record's clients keep
-// their access. But if the operator has distrusted or revoked their CA at the resource's main
-// keyspace, its other keyspaces (the shards) must distrust it too.
+// keepWaiting maintains the record while the resource cannot be served, because it is a stranger or
+// has no usable keyspace. The existing clients keep their access. But if the operator has
+// distrusted or revoked their CA at the main keyspace, keepWaiting makes the shards distrust
+// it too.
 func (p *reconciliation) keepWaiting(ctx context.Context) (firstErr error) {
 	for _, c := range p.record.Claims {
 		// obsolete selects the CAs to distrust. Those are the CAs that the record has replaced, but
@@ -234,6 +244,8 @@ func (p *reconciliation) keepWaiting(ctx context.Context) (firstErr error) {
 	return cmp.Or(firstErr, p.save(ctx))
 }
 
+// readState sets p.state. It reads the keyspaces that the record claims, and those that the
+// spec wants.
 func (p *reconciliation) readState(ctx context.Context) error {
 	if !p.observed.reachable {
 		return errUnreachable
@@ -249,6 +261,7 @@ func (p *reconciliation) readState(ctx context.Context) error {
 	return err
 }
 
+// save writes the record to its Secret, if it has changed.
 func (p *reconciliation) save(ctx context.Context) error {
 	done, err := p.records.write(ctx, p.record)
 	if done != "" {
@@ -257,6 +270,8 @@ func (p *reconciliation) save(ctx context.Context) error {
 	return err
 }
 
+// recordWrite logs and counts a write of the kind s that has been made. It has nothing to do with
+// p.record.
 func (p *reconciliation) recordWrite(ctx context.Context, s step, what string) {
 	log.FromContext(ctx).Info("wrote", "step", string(s), "what", what)
 	p.gauges.writes.WithLabelValues(string(s)).Inc()
@@ -267,8 +282,8 @@ func (p *reconciliation) recordWrite(ctx context.Context, s step, what string) {
 func (p *reconciliation) schedule(err error) (reconcile.Result, error) {
 	known, refused := errors.AsType[*refusal](err)
 	// Returning the error makes the work queue retry soon, with a backoff. That suits unexpected
-	// errors, refusals that a failed write has caused, and an unreachable cluster. Other refusals
-	// wait for retryInterval.
+	// errors, refusals that a failed write has caused (cause), and an unreachable cluster. Other
+	// refusals wait for retryInterval.
 	if err != nil && (!refused || known.cause != nil || errors.Is(err, errUnreachable)) {
 		return reconcile.Result{}, err
 	}

@@ -31,9 +31,9 @@ import (
 //   4. The refusal names other nodes that are banned too. The node refuses those in turn, so that
 //      they also learn of it. h.toNotify has the nodes that have yet to be told.
 
-// A process that has not run for pauseElections election timeouts, and at least for minPause, has
-// been away as if it had restarted. Its peers have closed their connections long before, so asking
-// them again costs nothing.
+// A process that has not run for pauseElections election timeouts, and at least for minPause,
+// counts as away, just as if it had restarted. Its peers have closed their connections long before
+// then, so it must dial them anyway, and asking them again costs nothing.
 const (
 	pauseElections = 5
 	minPause       = 5 * time.Second
@@ -49,7 +49,8 @@ func (h *Host) members() (ids []NodeID) {
 	return ids
 }
 
-// beginAsking dials all members. The node is away until finishAsking returns.
+// beginAsking dials all members, to ask them whether this node is still a member. The node counts
+// as away until finishAsking returns.
 func (h *Host) beginAsking() {
 	h.answers.Begin(h.members())
 	h.transport.Redial()
@@ -79,7 +80,8 @@ func (h *Host) watchPauses() {
 	}
 }
 
-// isAway reports whether the node has yet to ask its members, after a start or a pause.
+// isAway reports whether the node has yet to ask the other members, after a start or a pause. A
+// node that is alone in its cluster, or is closing, is never away.
 func (h *Host) isAway() bool { return h.presence.Lapsed() && !h.alone() && !h.closing.Load() }
 
 func (h *Host) newPresence() *rollcall.Presence {
@@ -87,12 +89,13 @@ func (h *Host) newPresence() *rollcall.Presence {
 }
 
 // noteAnswer records that a peer has answered whether this node is still a member, if e is such an
-// answer. The last answer lets the replicas start. So call noteAnswer after handleRefusal, in order
-// that a refusal has stopped the node by then.
+// answer. The last answer lets the replicas start. So noteAnswer must be called after
+// handleRefusal, which stops the node if the answer is a refusal.
 func (h *Host) noteAnswer(e quictransport.Event) {
 	switch reason := closeErrorOf(e.Err).Reason; reason {
 	case quictransport.ReasonShutOut, quictransport.ReasonRemoved:
-		// Either side may have refused the other. If it was this node, the peer has now been told.
+		// Either side may have refused the other, and both cases count as an answer. If this node
+		// has refused the peer, the peer has also been told of its ban now.
 		h.answers.Note(e.Peer)
 		h.toNotify.Note(e.Peer)
 	case quictransport.ReasonDuplicate, quictransport.ReasonShutdown, quictransport.ReasonOverload:
@@ -111,8 +114,8 @@ func (h *Host) handleBan(e quictransport.Event) {
 	case !slices.Contains(h.members(), e.Peer):
 		// Ignore a report from a node that is not a member.
 	case e.Said() == quictransport.ReasonShutOut:
-		// One member's report must suffice. The lost nodes may be the majority, and would go on as
-		// a second cluster.
+		// One member's report must be enough. The nodes that were shut out may be the majority, so
+		// waiting for a majority of reports could let them go on as a second cluster.
 		h.stopRefused(e)
 	default:
 		// The peer says that this node was removed. One such report does not suffice.
@@ -126,8 +129,9 @@ func (h *Host) handleBan(e quictransport.Event) {
 	}
 }
 
-// checkRemovalReports stops the node if the reports of its removal are credible: most members
-// report it, or no quorum of group 0 contradicts it by accepting this node.
+// checkRemovalReports stops the node if the reports of its removal are credible. They are if most
+// members report the removal (Reached). They also are if the nodes that still accept this node are
+// not a quorum of group 0 (Unopposed).
 func (h *Host) checkRemovalReports() {
 	report := h.lastRemovalReport.Load()
 	if report == nil {
@@ -143,7 +147,7 @@ func (h *Host) checkRemovalReports() {
 }
 
 // stopRefused ends the node's work permanently, because of the refusal e. It takes the replicas out
-// of service itself, because the embedding program may be slow to close a node that has failed. It
+// of service immediately, because the program that embeds the node may be slow to close it. It
 // stores the refusal last, because the disk may hang.
 func (h *Host) stopRefused(e quictransport.Event) {
 	h.refusedOnce.Do(func() {
@@ -163,9 +167,9 @@ func (h *Host) stopRefused(e quictransport.Event) {
 	})
 }
 
-// stopRemoved fails a node whose own catalog lists it as removed. No refusal needs storing, because
-// that catalog also prevents the next start. Group 0 stays in service, so that a request for that
-// removal is still answered.
+// stopRemoved fails a node whose own catalog lists it as removed. No refusal needs to be stored,
+// because that catalog also prevents the next start. Group 0 stays in service, so that the node can
+// still answer the request that has removed it.
 func (h *Host) stopRemoved(why error) {
 	for _, g := range h.store.Groups() {
 		if g.Group != wire.MetadataGroup {
@@ -175,9 +179,9 @@ func (h *Host) stopRemoved(why error) {
 	h.fail(why)
 }
 
-// forwardRefusal passes on the refusal e. It lists the other nodes that the peer has banned for the
-// same reason (Banned). This node refuses those from now on, because they may be unable to reach
-// that peer and learn of it there.
+// forwardRefusal passes the refusal e on to other nodes. e.Banned lists the other nodes that the
+// peer has banned for the same reason. They may be unable to reach that peer and learn of their ban
+// there. So this node refuses them from now on, which tells them.
 func (h *Host) forwardRefusal(e quictransport.Event) {
 	others := slices.DeleteFunc(h.members(), func(id NodeID) bool {
 		return id == e.Peer || !slices.Contains(e.Banned(), id)
@@ -199,22 +203,23 @@ func (h *Host) closeTransport(ctx context.Context) error {
 	return h.transport.Close(ctx)
 }
 
-// The rest of this file guards against another way to a second cluster. A member loses its disk,
-// and is started again with the setting to bootstrap a cluster alone. It has nobody to ask whether
-// an earlier cluster exists, and finds out only when a member of that cluster dials it. It then
-// stops. Once the new cluster has a second node, such a caller is treated as stale and stops
-// nothing.
+// The rest of this file guards against another way in which a second cluster can arise. A member
+// loses its disk, and is started again with the setting to bootstrap a cluster alone. It has nobody
+// to ask whether an earlier cluster exists, and finds out only when a member of that cluster dials
+// it. It then stops. This applies only while the new cluster has a single node. Later, such a
+// caller is taken to be outdated, and stops nothing.
 
 // alone reports whether the cluster has never had another node.
 func (h *Host) alone() bool { return len(h.catalog.View().Topology.Nodes) == 1 }
 
-// detectSplitBrain passes e to watchSplitBrain if it shows an earlier cluster, and reports whether
-// it does.
+// detectSplitBrain reports whether the transport's event e is a sign of an earlier cluster. If so,
+// it also passes e to watchSplitBrain.
 func (h *Host) detectSplitBrain(e quictransport.Event) bool {
-	// There are two signs of an earlier cluster. One is a caller that knows this node by another
-	// data directory (ReasonGeneration). The other is a caller with another cluster id. That counts
-	// only while a newly bootstrapped node has not served yet, because after a restore from a
-	// backup, the nodes of the old cluster may dial the restored node too.
+	// There are two signs of an earlier cluster. One is a caller that has another data directory on
+	// record for this node (ReasonGeneration). The other is a caller with another cluster id
+	// (foreign). That second sign counts only while a newly bootstrapped node has not served yet.
+	// After a restore from a backup, the nodes of the old cluster may dial the restored node too,
+	// and must not stop it.
 	foreign := closeErrorOf(e.Err).Reason == quictransport.ReasonWrongCluster && h.bootstrapped && !h.hasServed()
 	if !h.alone() || !foreign && e.Said() != quictransport.ReasonGeneration {
 		return false
@@ -226,8 +231,9 @@ func (h *Host) detectSplitBrain(e quictransport.Event) bool {
 	return true
 }
 
-// watchSplitBrain lets the node register and serve, after Config.FoundingWait if that applies. It
-// fails the node when an earlier cluster shows up.
+// watchSplitBrain starts registerAndServe, which lets the node serve. A node that has just
+// bootstrapped alone first waits for Config.FoundingWait. If an earlier cluster shows up, then or
+// later, watchSplitBrain records that in the data directory and fails the node.
 func (h *Host) watchSplitBrain() {
 	var waited <-chan time.Time
 	// If the node has bootstrapped alone, and the catalog does not have its data directory (its
@@ -253,9 +259,9 @@ func (h *Host) watchSplitBrain() {
 	}
 }
 
-// foreignAndReverted returns two kinds of members that are not connected. At the address of a
-// foreign one, a node of another cluster answers. A reverted one has said that its data directory
-// is an older copy.
+// foreignAndReverted returns two kinds of members that are not connected. A member is foreign if a
+// node of another cluster answers at its address. It is reverted if it has said that its data
+// directory is an older copy.
 func (h *Host) foreignAndReverted() (foreign, reverted []NodeID) {
 	for _, p := range h.transport.Peers() {
 		switch end := closeErrorOf(p.LastError); {

@@ -9,14 +9,15 @@ import (
 // This file has the commands of group 0 that change the nodes in the topology. A node is first
 // listed, with only an id and an address. It becomes active when it registers its generation, which
 // identifies its data directory. It may then be drained or be leaving, and is finally removed. A
-// removed node stays in the topology, so that its id is never used again.
+// removed node stays in the topology, so that its id is never used again. The topology has a
+// version, which rises with each change.
 //
 // Each apply method checks its command and then changes s, the catalog's next view. Its Result has
 // an outcome and a Value. The comment of each command says what Value is on success. After a
 // refusal, Value is the number that caused it.
 //
-// ListNode adds a node to the topology, which then may register. Result.Value is the topology's
-// version.
+// ListNode is the command that adds a node to the topology, so that the node may then register.
+// Result.Value is the topology's version.
 type ListNode struct {
 	ID   wire.NodeID
 	Addr string
@@ -41,9 +42,11 @@ func (c ListNode) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// RegisterNode records a listed node's data directory (Generation), addresses and program version.
-// Version must pass ValidVersion, and must not be too old for the cluster (View.Bars). The first
-// generation to register wins, and others are refused. Result.Value is the registered generation.
+// RegisterNode is the command that records a listed node's data directory (Generation), addresses
+// and program version. A node repeats it when an address or its version changes. The command is
+// refused if another generation has registered before. It is also refused if Version does not pass
+// ValidVersion, or is too old for the cluster (View.Bars). Result.Value is the registered
+// generation.
 type RegisterNode struct {
 	ID         wire.NodeID
 	Generation wire.Generation
@@ -84,9 +87,9 @@ func (c RegisterNode) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, uint64(n.Generation)}
 }
 
-// SetNodeState drains a node, ends its drain, or removes it permanently. If IfVersion is not 0, it
-// is the version of the topology that the proposer saw, and the command is refused if the version
-// has changed since. Result.Value is the topology's version.
+// SetNodeState is the command that drains a node, ends its drain, or removes it permanently. If
+// IfVersion is not 0, it is the version of the topology that the proposer saw, and the command is
+// refused if the version has changed since. Result.Value is the topology's version.
 type SetNodeState struct {
 	ID        wire.NodeID
 	State     NodeState
@@ -121,10 +124,11 @@ func (c SetNodeState) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// AdmitNode registers a joining data directory as node ID. Unlike RegisterNode, it needs no
-// listing, and can replace the node's earlier data directory. Old must be the generation registered
-// so far, 0 if there is none. All replicas of the old directory count as lost. Result.Value is the
-// registered generation, or the node's id with RefusedRemoved.
+// AdmitNode is the command that registers the data directory of a joining node. Unlike with
+// RegisterNode, the node need not be listed, and its earlier data directory can be replaced. Old
+// must be the generation that is registered so far, or 0 if there is none. All replicas in the old
+// directory count as lost. Result.Value is the registered generation, or the node's id with
+// RefusedRemoved.
 type AdmitNode struct {
 	ID              wire.NodeID
 	Generation, Old wire.Generation
@@ -166,9 +170,9 @@ func (c AdmitNode) apply(s *pendingView, _ wire.Term) Result {
 	n.HTTP = c.HTTP
 	n.parseVersion(c.Version)
 	s.Topology.put(n)
-	// Everything on the node's previous disk is lost: the replicas that it had yet to delete, its
-	// imports, and its replicas in all groups. forgetRemovedReplicas also makes s.Groups writable
-	// for the loop below.
+	// Everything on the node's previous disk is lost: the old replicas that it had yet to delete,
+	// the imports that it was running, and its replicas in all groups. withLost records the last in
+	// each group. forgetRemovedReplicas also makes s.Groups writable for the loop below.
 	s.forgetRemovedReplicas(c.ID)
 	s.cancelImports(c.ID)
 	for i, g := range s.Groups {
@@ -179,7 +183,7 @@ func (c AdmitNode) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, uint64(n.Generation)}
 }
 
-// MoveNode changes a node's address. Result.Value is the topology's version.
+// MoveNode is the command that changes a node's address. Result.Value is the topology's version.
 type MoveNode struct {
 	ID   wire.NodeID
 	Addr string
@@ -205,10 +209,11 @@ func (c MoveNode) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// forgetRemovedReplicas drops n from Group.Left of every group. That list has the former members
-// which may still have their old replica, and n has none, since its disk is gone. s.Groups may be
-// shared with the published view, so ownGroups first copies it. The caller may then write to
-// it too.
+// forgetRemovedReplicas removes the node n from Group.Left of every group. That list has the former
+// members which may still have their old replica. n has none, since its disk is gone.
+//
+// s.Groups may be shared with the published view, which others read, so ownGroups first copies it.
+// The caller may then write to s.Groups too.
 func (s *pendingView) forgetRemovedReplicas(n wire.NodeID) {
 	s.ownGroups()
 	for i, g := range s.Groups {
@@ -218,7 +223,8 @@ func (s *pendingView) forgetRemovedReplicas(n wire.NodeID) {
 	}
 }
 
-// put adds n or replaces it, in a new slice, and raises the version.
+// put adds n to the topology or replaces it, and raises the topology's version. It works on a copy
+// of t.Nodes, because that slice may be shared with the published view.
 func (t *Topology) put(n Node) {
 	t.Nodes = slices.Clone(t.Nodes)
 	if i, found := t.search(n.ID); found {

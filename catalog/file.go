@@ -18,12 +18,17 @@ import (
 	"flotilla/raft/logstore/boltfile"
 )
 
-// tmpInfix marks files that are being created.
+// This file creates and opens the catalog's file, which is a bbolt database. bbolt trusts its file,
+// and can crash the process or silently lose a transaction if the file is damaged. So checkLength
+// examines the file before bbolt maps it into memory, and guard turns a crash inside bbolt into a
+// CorruptionError.
+//
+// tmpInfix is part of the name of a temporary file that is to become the catalog's file.
 const tmpInfix = ".new-"
 
-// createFile creates an empty catalog at path unless there is one. It is written whole under a
-// temporary name and linked into place, so no crash leaves half a file, and concurrent calls are
-// harmless.
+// createFile creates an empty catalog at path, unless a file exists there. It writes the whole
+// catalog under a temporary name, and then links it to path. So no crash leaves half a file, and
+// concurrent calls are harmless.
 func createFile(path string, format uint64) error {
 	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
 		return err // nil if the file exists
@@ -59,10 +64,11 @@ func createFile(path string, format uint64) error {
 	return fileutil.SyncDir(dir)
 }
 
-// removeTempFiles removes the temporary files of interrupted createFile calls. The caller holds
-// path's lock.
+// removeTempFiles removes the temporary files of interrupted createFile calls. The caller holds the
+// lock on the file at path.
 func removeTempFiles(path string) error {
-	dir := filepath.Dir(path) // kept out of the pattern, since it may contain special characters
+	// not part of the pattern, because it may contain characters such as *
+	dir := filepath.Dir(path)
 	found, err := fs.Glob(os.DirFS(dir), filepath.Base(path)+tmpInfix+"*")
 	for _, name := range found {
 		if rm := os.Remove(filepath.Join(dir, name)); rm != nil && !errors.Is(rm, fs.ErrNotExist) {
@@ -72,7 +78,7 @@ func removeTempFiles(path string) error {
 	return err
 }
 
-// access says what an open file is for.
+// access says whether a file is opened for writing or only for reading.
 type access int
 
 const (
@@ -80,8 +86,8 @@ const (
 	forReading
 )
 
-// openFile opens the bbolt file at path, which must exist. checkLength vets the file before bbolt
-// maps it. openFile also returns bbolt's own descriptor, which abandon needs.
+// openFile opens the bbolt file at path, which must exist. It waits up to timeout for the file's
+// lock. Besides the database, it returns the os.File that bbolt uses, which abandon needs.
 func openFile(path string, timeout time.Duration, a access) (db *bbolt.DB, file *os.File, err error) {
 	opts := &bbolt.Options{
 		Timeout: timeout, ReadOnly: a == forReading,
@@ -110,11 +116,13 @@ func openFile(path string, timeout time.Duration, a access) (db *bbolt.DB, file 
 	case file != nil && errors.As(err, &corrupt): // bbolt has panicked and has closed nothing
 		return nil, nil, errors.Join(corrupt, abandon(file))
 	case errors.Is(err, bbolterrors.ErrTimeout):
-		// Another process holds the lock on the file.
+		// Another process holds the lock on the file. holderOf returns its id, or 0 if that is
+		// unknown.
 		return nil, nil, &InUseError{Path: path, PID: holderOf(path)}
 	case errors.As(err, &corrupt):
-		// checkLength ran before the lock was taken, so it may have seen another process's write in
-		// progress.
+		// checkLength has refused the file. It ran before the lock was taken, so it may only have
+		// seen another process's write in progress. If a process holds the lock, report that
+		// instead of damage.
 		if pid := holderOf(path); pid != 0 {
 			return nil, nil, &InUseError{Path: path, PID: pid}
 		}
@@ -126,8 +134,9 @@ func openFile(path string, timeout time.Duration, a access) (db *bbolt.DB, file 
 	return nil, nil, err
 }
 
-// abandon frees the file of a database in which bbolt has panicked. bbolt may still hold its locks
-// then, and its Close would wait forever. The mapping stays until the process ends.
+// abandon unlocks and closes the file of a database in which bbolt has panicked. bbolt may still
+// hold its mutexes then, so its own Close would wait forever. The file stays mapped into memory
+// until the process ends.
 func abandon(file *os.File) error { return errors.Join(unlock(file), file.Close()) }
 
 // guard runs f, which may read damaged pages. When bbolt trusts a flipped bit, it panics or touches
@@ -147,20 +156,22 @@ func guard(f func() error) (err error) {
 	return f()
 }
 
-// A bbolt file begins with two meta pages. The catalog's page size is that of the machine that
-// created it.
+// A bbolt file begins with two meta pages, which describe its last two transactions. Each gives the
+// size and the number of the file's pages. The page size is that of the machine that created the
+// file, so any size within these bounds is accepted.
 const (
 	metaPageCount = 2
 	minPageSize   = 1 << 10
 	maxPageSize   = 64 << 10
 )
 
-// checkLength compares the length of f with its meta pages, because touching a missing page kills
-// the process with SIGBUS. It also refuses an empty file, which bbolt would initialise as a
-// new one.
+// checkLength checks that f has as many pages as its meta pages declare, because touching a missing
+// page of a mapped file kills the process with SIGBUS. It also refuses an empty file, which bbolt
+// would initialise as a new database.
 //
-// Both meta pages must be valid. With one damaged, bbolt uses the other and may silently undo the
-// last transaction. A crash cannot damage a meta page, since its content lies within one sector.
+// Both meta pages must be valid. If one is damaged, bbolt uses the other, and may so silently undo
+// the last transaction. This rule refuses no file that a crash has left, because the content of a
+// meta page lies within one sector, which a disk writes whole.
 func checkLength(f *os.File) error {
 	info, err := f.Stat()
 	if err != nil {
@@ -205,8 +216,8 @@ func checkLength(f *os.File) error {
 				info.Size(), needed, pageSize),
 		}
 	}
-	// Read the whole file once. bbolt reads through a mapping, where an I/O error would look like a
-	// damaged page.
+	// Read the whole file once, so that an I/O error is reported as such. bbolt reads through a
+	// mapping, where it would look like a damaged page.
 	_, err = io.Copy(io.Discard, io.NewSectionReader(f, 0, needed*pageSize))
 	return err
 }

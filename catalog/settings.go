@@ -10,40 +10,46 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Wishes are the settings that an operator can change at run time, mostly for placement (ADR 0022).
-// Those of group 0 hold for the whole cluster, and those of a keyspace override them for it. A zero
-// field is not set.
+// Wishes holds the settings that an operator can change at run time (ADR 0022). Most of them
+// control the placement of replicas. The Wishes of group 0 apply to the whole cluster. A keyspace
+// can have Wishes of its own, which override the cluster's. A field that is zero counts as not set.
+//
+// The tags max, binary and record control the stored encoding; see package record.
 type Wishes struct {
-	// Replication is the number of voters of a data group.
+	// Replication is the number of voters that a data group, which is any group but group 0, is
+	// to have.
 	Replication uint64 `max:"members"`
-	// LeaderZones are the zones whose nodes are to lead, sorted.
+	// LeaderZones are the zones whose nodes are preferred as leaders, sorted. A zone is a rack or
+	// an availability zone.
 	LeaderZones []string `max:"zones" binary:"zone"`
-	// ReadReplicas is the number of learners that a keyspace keeps.
+	// ReadReplicas is the number of learners, which do not vote, that a keyspace is to have.
 	ReadReplicas uint64 `max:"members"`
-	// ReplaceAfter is the seconds for which a node may be down before its replicas are rebuilt
-	// elsewhere, or Never. Only group 0 has it.
+	// ReplaceAfter is the number of seconds for which a node may be down before its replicas are
+	// rebuilt elsewhere, or Never. It can be set only for the whole cluster.
 	ReplaceAfter uint64 `max:"seconds"`
-	// Maintenance are the nodes that are not replaced however long they are down, sorted. Only
-	// group 0 has them.
+	// Maintenance lists the nodes that are not replaced however long they are down, sorted. It can
+	// be set only for the whole cluster.
 	Maintenance []wire.NodeID
-	// CountOnly turns off moving replicas and leaders because of measured load or size. Only group
-	// 0 has it.
+	// CountOnly makes placement balance only the numbers of replicas and leaders, and not move any
+	// because of measured load or size. It can be set only for the whole cluster.
 	CountOnly bool `record:",optional"`
-	// AuditWrites has the nodes put the writes of a keyspace into their audit logs. Group 0 does
-	// not have it.
+	// AuditWrites makes the nodes record a keyspace's writes in their audit logs. It can be set
+	// only for a keyspace.
 	AuditWrites bool `record:",optional"`
-	// HistorySeconds is the age from which a keyspace's history is compacted, or Never.
+	// HistorySeconds is the age in seconds beyond which a keyspace's history is compacted,
+	// or Never.
 	HistorySeconds uint64 `max:"seconds" record:",optional"`
-	// HistoryRevisions is the number of earlier revisions that a keyspace keeps. At most one of it
-	// and HistorySeconds may be set.
+	// HistoryRevisions is the number of earlier revisions that a keyspace keeps. It must not be set
+	// together with HistorySeconds.
 	HistoryRevisions uint64 `max:"number" record:",optional"`
 }
 
 const (
-	// Never is the Wishes.ReplaceAfter with which no node is ever replaced, and the
-	// Wishes.HistorySeconds that keeps all history.
+	// Never is a special number of seconds. As Wishes.ReplaceAfter, it means that no node is ever
+	// replaced. As Wishes.HistorySeconds, it means that all history is kept.
 	Never = 1<<32 - 1
-	// defaultReplaceAfter outlasts a reboot, and a slow start after it.
+	// defaultReplaceAfter is the default of ReplaceAfter. It is long enough for a reboot, and for a
+	// slow start after it.
 	defaultReplaceAfter = 15 * time.Minute
 )
 
@@ -78,6 +84,7 @@ func (s *View) AuditsWrites(id wire.GroupID) bool {
 }
 
 // Replication returns how many voters a data group is to have unless it has a setting of its own.
+// That is the cluster's setting, or else the number with which the cluster was bootstrapped.
 func (s *View) Replication() uint64 {
 	return cmp.Or(s.Wishes().Replication, s.Settings.Replication)
 }
@@ -88,9 +95,9 @@ func (s *View) ReplicationOf(g *Group) uint64 {
 }
 
 // ReplaceAfter returns how long a node may be down before its replicas are rebuilt elsewhere, or 0
-// for never. If the setting is not set, it is defaultReplaceAfter. In a cluster that version 0.2 or
-// older has bootstrapped it is never instead, because the operators of such a cluster do not expect
-// nodes to be replaced automatically.
+// for never. The default is defaultReplaceAfter. But if version 0.2 or older has bootstrapped the
+// cluster, the default is never, because the operators of such a cluster do not expect nodes to be
+// replaced automatically.
 func (s *View) ReplaceAfter() time.Duration {
 	switch seconds := s.Wishes().ReplaceAfter; {
 	case seconds == Never:
@@ -105,9 +112,9 @@ func (s *View) ReplaceAfter() time.Duration {
 
 var zoneName = regexp.MustCompile(`^[A-Za-z0-9]([-_.A-Za-z0-9]*[A-Za-z0-9])?$`)
 
-// CheckZone returns an error unless zone is a valid name of a zone. The rule is that for the value
-// of a Kubernetes label. "none" and "default" are reserved, because settings use them for an
-// empty list.
+// CheckZone returns an error unless zone is a valid name of a zone. The rule is the same as for the
+// value of a Kubernetes label. "none" and "default" are reserved, because in a setting they stand
+// for an empty list of zones.
 func CheckZone(zone string) error {
 	if len(zone) > maxName || !zoneName.MatchString(zone) || zone == "none" || zone == "default" {
 		return fmt.Errorf("zone %.80q: up to %d letters, digits, '-', '_' and '.', with a letter or digit at either end, and neither none nor default",
@@ -116,14 +123,15 @@ func CheckZone(zone string) error {
 	return nil
 }
 
-// SetWishes replaces the settings of group 0 or of a keyspace. If the current settings differ from
-// Was, the outcome is RefusedVersion.
+// SetWishes is the command that replaces the settings of group 0 or of a keyspace. Was has the
+// settings that the proposer saw. If they have changed since, the outcome is RefusedVersion.
 type SetWishes struct {
 	ID          wire.GroupID
 	Was, Wishes Wishes
 }
 
-// SetZone says in which zone a node is. The empty name stands for none.
+// SetZone is the command that sets the zone of a node. An empty Zone means that the node is in
+// no zone.
 type SetZone struct {
 	ID   wire.NodeID
 	Zone string `max:"name"`
@@ -150,8 +158,8 @@ func (c SetWishes) apply(s *pendingView, _ wire.Term) Result {
 		return Result{RefusedInvalid, uint64(c.ID)}
 	}
 
-	// Drop the read replicas here. With the setting at 0, placement would take them for learners
-	// that were placed by hand, and keep them.
+	// If the read replicas are turned off, remove them here. Once the setting is 0, placement would
+	// take them for learners that an operator has placed by hand, and would keep them.
 	if was.ReadReplicas > 0 && c.Wishes.ReadReplicas == 0 {
 		g.Learners = nil
 	}
@@ -192,6 +200,7 @@ func validZonesAndSettings(s *View) error {
 	return nil
 }
 
+// validZone checks the zone of n. A node may have one only from upgrade level 3 on (s.Upgraded).
 func (s *View) validZone(n Node) error {
 	switch {
 	case n.Zone == "":

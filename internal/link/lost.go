@@ -11,29 +11,37 @@ import (
 	"flotilla/internal/link/source"
 )
 
-// sourceAnswers is the advice for an operator who declares a source lost that still answers.
+// sourceAnswers is the advice for an operator who says that a source is lost, although it still
+// answers.
 const sourceAnswers = "switch without --source-lost, which loses nothing, or stop the source first"
 
-// checkLost decides whether the source is really lost, before the keyspace is promoted, which means
-// that it takes over without the source's help. A wrong promotion would leave both sides taking
-// writes. So the leader runs a survey, in which every voter tries a read at each of the link's
+// checkLost decides whether the source that a keyspace follows is really lost. It runs before the
+// keyspace is promoted, which means that it takes over without the source's help. A wrong promotion
+// would leave both sides taking writes.
+//
+// So the keyspace's leader runs a survey, in which every voter tries a read at each of the source's
 // URLs. The survey has a view for each voter, with one answer for each URL. The kind of an answer
 // is "" if the read was served, and otherwise names the failure.
 //
-// checkLost returns the checks "source" and "voters". The first fails if the source serves any
-// voter. It also fails if there is a doubt, that is, if the source may be serving other clients
-// that the voters cannot see. The operator can overrule a doubt with --ignore-writers.
+// A Check is one line of the report for the operator. It has passed, warned, failed or been
+// skipped, and only a failure prevents the promotion. checkLost returns two:
+//   - "source" fails if the source serves any voter. It also fails if there is a doubt, that is, if
+//     the source may be serving other clients that the voters cannot see. The operator can overrule
+//     a doubt with --ignore-writers.
+//   - "voters" warns if the survey shows a problem with the voters themselves.
 func (r *runner) checkLost(ctx context.Context, o switchRequest) (lost, voters Check) {
 	notAsked := Check{Verdict: Skipped, Detail: "the leader knows enough"}
 	for _, p := range r.currentProblems() {
-		// the source was restored, so the history that the keyspace has copied is lost there
+		// If the source was restored from a backup, it has lost the history that the keyspace has
+		// copied. It then counts as lost, even if it answers.
 		if p.Kind == Restored {
 			return warned("%s", p.Detail), notAsked
 		}
 	}
 
-	// Try the connection of the runner's live session first. On a busy node, new connections for a
-	// thousand keyspaces could all time out, and a running source would seem lost.
+	// If the runner's watch at the source (r.verified) is still open, try its connection first. On
+	// a busy node, new connections for a thousand keyspaces could all time out, and a running
+	// source would seem lost.
 	if s := r.verified.Load(); s != nil && s.ctx.Err() == nil {
 		limited, cancel := context.WithTimeout(ctx, probeTimeout)
 		defer cancel()
@@ -44,13 +52,14 @@ func (r *runner) checkLost(ctx context.Context, o switchRequest) (lost, voters C
 
 	began := time.Now()
 	s := r.survey(ctx, r.voters(), lostQuestion)
-	// A Quiet of 0 is the operator's --ignore-writers.
+	// o.Quiet is 0 if the operator has given --ignore-writers.
 	lost = s.judgeLoss(r.knownCoverage(s), o.Quiet == 0)
 	// The runner's own connection may have heard from the source during the survey.
 	if lost.Verdict != Failed && r.lag.sinceContact(time.Now()) < time.Since(began) {
 		lost = failed("the source answers again: %s", sourceAnswers)
 	}
-	// a survey ends as soon as a read is served, so its other answers mean nothing
+	// A survey ends as soon as the source has served a read. It is then incomplete, and says
+	// nothing about the voters.
 	if s.best() == served {
 		return lost, Check{Verdict: Skipped, Detail: `the check "source" has failed`}
 	}
@@ -61,14 +70,14 @@ func (r *runner) checkLost(ctx context.Context, o switchRequest) (lost, voters C
 	return lost, passed("every voter has asked the source")
 }
 
-// judgeLoss returns the check "source" for a survey that asked lostQuestion. c says how many of the
-// source's members the link's URLs lead to. With ignoreWriters, a doubt about the loss is a warning
-// and not a failure.
+// judgeLoss returns the check "source" for a survey by checkLost. c says how many members the
+// source has, and how many of them the link's URLs name. If ignoreWriters is true, a doubt about
+// the loss is a warning and not a failure.
 func (s surveyResult) judgeLoss(c coverage, ignoreWriters bool) Check {
 	if !slices.ContainsFunc(s.views, func(v voterView) bool { return len(v.Answers) > 0 }) {
 		return failed("no voter has asked the source: try again")
 	}
-	// The kind "" finds a read that the source has served.
+	// Look for a read that the source has served, which has the kind "".
 	if i, _, node := s.findAnywhere(""); node != 0 {
 		return failed("the source answers node %d at %s: %s", node, s.endpoints[i], sourceAnswers)
 	}
@@ -85,7 +94,8 @@ func (s surveyResult) judgeLoss(c coverage, ignoreWriters bool) Check {
 	case doubt != "":
 		return failed("%s. If you know that no client can write there, add --ignore-writers", doubt)
 	}
-	// A server answers at the URL, but it is another cluster, or no etcd that a link can use.
+	// A server answers at a URL, but it is not the source. It is another cluster (Replaced), or a
+	// server that a link cannot use (Unsupported).
 	if _, a, node := s.findAnywhere(source.Replaced, source.Unsupported); node != 0 {
 		return warned("%s", a.Detail)
 	}
@@ -104,7 +114,8 @@ func (s surveyResult) judgeLoss(c coverage, ignoreWriters bool) Check {
 	return passed("%s", detail)
 }
 
-// doubtOfLoss says why a source that serves no voter may be serving its own clients, or returns "".
+// doubtOfLoss says why a source that serves no voter may still be serving its own clients. It
+// returns "" if there is no such reason.
 func (s surveyResult) doubtOfLoss(c coverage) string {
 	for i := range s.endpoints {
 		// The member at this URL raises no doubt if it has told some voter that it has no quorum,

@@ -8,13 +8,14 @@ import (
 	"time"
 )
 
-// WarnBefore is how long before their expiry credentials cause a warning. With a working monthly
-// renewal, they never come that close.
+// WarnBefore is how long before credentials expire a warning about them begins. If a monthly
+// renewal works, they never come that close to their expiry.
 const WarnBefore = 30 * 24 * time.Hour
 
+// renewCA is the advice for an operator whose CA expires.
 const renewCA = "make a new CA with `flotilla cert init`, add it to every ca.crt, issue new certificates, send SIGHUP"
 
-// Expiry is when a set of credentials expires.
+// Expiry says when a set of credentials expires (At), and whose they are (Holder).
 type Expiry struct {
 	At     time.Time
 	Holder Name
@@ -23,9 +24,10 @@ type Expiry struct {
 	Authority bool
 }
 
-// Expiry returns when others stop accepting c. That is when its certificate expires, or earlier if
-// its chain to a trusted CA does. Such a chain, or path, is valid until the earliest expiry among
-// its certificates. If there are several paths, the one that lasts longest counts.
+// Expiry returns the time at which others stop accepting c. That is when its certificate expires,
+// or earlier if its chain to a trusted CA expires first. c.paths has those chains. A chain is valid
+// until the first of its certificates expires. If there are several chains, the one that lasts
+// longest counts.
 func (c *Credentials) Expiry() Expiry {
 	var pathsEnd time.Time
 	for _, path := range c.paths {
@@ -41,7 +43,8 @@ func (c *Credentials) Expiry() Expiry {
 
 func byEnd(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }
 
-// Warning says whose certificate ends when. It is empty while the end is more than WarnBefore away.
+// Warning returns a sentence that says whose certificate expires, and when. It returns "" while the
+// expiry is more than WarnBefore away.
 func (e Expiry) Warning(now time.Time) string {
 	if e.At.Sub(now) > WarnBefore {
 		return ""
@@ -57,7 +60,7 @@ func (e Expiry) Warning(now time.Time) string {
 	return fmt.Sprintf("%s %s on %s", what, verb, e.At.UTC().Format(time.RFC3339))
 }
 
-// Next returns what an operator does about the expiry.
+// Next returns advice on what the operator should do about the expiry.
 func (e Expiry) Next() string {
 	if e.Authority {
 		return renewCA
@@ -65,7 +68,7 @@ func (e Expiry) Next() string {
 	return FaultExpired.Next()
 }
 
-// holder names n in a sentence.
+// holder returns the words for n in a message, such as "node 3" or "a client".
 func (n Name) holder() string {
 	if n.Role == RoleNode {
 		return fmt.Sprintf("node %d", n.Node)
@@ -73,9 +76,13 @@ func (n Name) holder() string {
 	return "a client"
 }
 
-// chainError explains why a chain of certificates did not verify. path is the file that it came
-// from, or "". Package x509 gives the reason Expired both for a certificate that has expired and
-// for one that is not valid yet, and for any certificate of the chain. chainError tells these
+// chainError converts err, the error of package x509 for a chain of certificates that did not
+// verify, to an Error. path is the file that the chain came from, or "". An Error has a Fault,
+// which comes with standard advice for the operator. Its field next replaces that advice if it
+// is set.
+//
+// Package x509 gives the reason Expired both for a certificate that has expired and for one that is
+// not valid yet, and for a CA as well as for the holder's certificate. chainError tells these
 // cases apart.
 func chainError(err error, path string) *Error {
 	e := &Error{Fault: FaultUnknownCA, Path: path, Cause: err}
@@ -94,9 +101,9 @@ func chainError(err error, path string) *Error {
 	return e
 }
 
-// remoteChainError is like chainError, for a chain that the other side of a connection presented.
-// It names the holder, so that nobody renews the wrong certificate. The name is unverified, so only
-// its role and number are printed.
+// remoteChainError is like chainError, for a chain that the other side of a connection has
+// presented. The error names the certificate's holder, so that nobody renews the wrong certificate.
+// That name is unverified, so only its role and its node id are printed.
 func remoteChainError(err error, chain []*x509.Certificate) *Error {
 	e := chainError(err, "")
 	if len(chain) == 0 || e.Detail != "" {

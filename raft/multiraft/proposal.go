@@ -11,42 +11,45 @@ import (
 )
 
 // proposal is a command, a change of the membership or a barrier, on its way through a group's log.
-// The embedded caller is how its outcome reaches whoever waits for it. A proposal takes
+// The embedded field caller delivers the outcome to whoever waits for it. A proposal takes
 // these steps:
 //
-//  1. The caller's goroutine validates it, reserves its bytes, and puts it into the inbox of the
-//     group's worker.
+//  1. The proposer's goroutine validates it, and reserves its size against the limit on waiting
+//     proposals. It then puts it into the inbox of the worker, the goroutine that runs the group's
+//     Raft core.
 //  2. The worker moves it to group.incoming, and then to group.pending once it is in the log.
-//  3. Once it is committed, an applier gets it and applies it.
+//  3. Once it is committed, an applier, the goroutine that runs the state machine, applies it.
 //
-// Whoever holds it last calls finish. Proposals are pooled.
+// Whoever holds it last calls finish. Proposals are reused through a pool.
 type proposal struct {
 	caller
 	g      *group
 	data   []byte
 	change *wire.ChangeSet // nil for a command
-	empty  bool            // a barrier, which is an entry without content
-	cost   int             // the bytes that it reserves
-	buffer []byte          // memory for data that is reused with the proposal
-	// validateCall is the record of the call of the validator. It is part of the proposal so that
-	// the call allocates nothing.
+	empty  bool            // true for a barrier, which is an entry without content
+	cost   int             // the bytes that it has reserved
+	buffer []byte          // memory for data, which is reused with the proposal
+	// validateCall is the engine's record of the running call of the group's validator. It is part
+	// of the proposal so that the call allocates nothing.
 	validateCall machineCall
 }
 
-// Propose has group id's machine apply data and returns the result. data is copied. If another node
-// leads the group, the request is forwarded to it. During a planned hand-over it waits for the new
-// leader. If no leader is known otherwise, it fails immediately with CodeNoLeader.
+// Propose proposes data as a command to group id, waits until the group's machine has applied it,
+// and returns the result. data is copied. If another node leads the group, the request is forwarded
+// to that node. While the leadership is being handed over, the request waits for the new leader. If
+// no leader is known for another reason, it fails immediately with CodeNoLeader.
 //
-// Errors are *wire.Error, and the code says whether the command may have been applied. If ctx ends
-// before the loop has taken the command, it is dropped: CodeTimeout. If ctx ends later, the command
-// goes on and may be applied: CodeUnknownOutcome.
+// An error is a *wire.Error, whose code says whether the command may have been applied. If ctx ends
+// before the group's worker has taken the command, the command is dropped, and the code is
+// CodeTimeout. If ctx ends later, the command may still be applied, and the code is
+// CodeUnknownOutcome.
 func (e *Engine) Propose(ctx context.Context, id wire.GroupID, data []byte) (Result, error) {
 	return e.do(ctx, &request{group: id, op: opPropose, data: data})
 }
 
-// Submit is Propose in two halves. It copies data and returns without waiting; wait, called once,
-// does the rest. While this node leads the group, commands enter the log in the order of the calls
-// of Submit.
+// Submit is the asynchronous form of Propose. It copies data and returns without waiting. The
+// caller must then call wait once, to get the result. While this node leads the group, commands
+// enter the log in the order of the calls of Submit.
 func (e *Engine) Submit(ctx context.Context, id wire.GroupID, data []byte) (wait func() (Result, error)) {
 	r := &request{group: id, op: opPropose, data: data}
 	r.begin(e, context.Cause(ctx))
@@ -59,7 +62,8 @@ func (e *Engine) Submit(ctx context.Context, id wire.GroupID, data []byte) (wait
 	return func() (Result, error) { return r.wait(ctx) }
 }
 
-// SubmitHere is Submit without forwarding. If this node does not lead the group, wait fails.
+// SubmitHere is like Submit, but never forwards the command. If this node does not lead the group,
+// wait returns an error.
 func (e *Engine) SubmitHere(ctx context.Context, id wire.GroupID, data []byte) (wait func() (Result, error)) {
 	r := &request{group: id, op: opPropose, data: data, onlyHere: true}
 	r.begin(e, context.Cause(ctx))
@@ -77,8 +81,9 @@ func (e *Engine) Barrier(ctx context.Context, id wire.GroupID) (wire.Index, erro
 // maxStampBytes is the most that Config.Stamp adds to a command.
 const maxStampBytes = 16
 
-// beginProposal puts a proposal into the inbox of the group's worker, whatever the role of the
-// replica. The proposal holds copies, because the caller may cancel while the worker reads it.
+// beginProposal makes a proposal from r, and puts it into the inbox of the group's worker, whether
+// or not the replica leads. The proposal has its own copies of r's data, because the proposer may
+// give up and reuse its memory while the worker still reads it.
 func (r *request) beginProposal() error {
 	g := r.g
 	if len(r.data) > int(g.maxCommand) {
@@ -95,8 +100,8 @@ func (r *request) beginProposal() error {
 			return err
 		}
 	}
-	// Config.Stamp appends a few bytes to the command. A command that would then be too large is
-	// proposed without them.
+	// Config.Stamp appends a few bytes, such as a timestamp, to the command. A command that would
+	// then be too large is proposed without them.
 	if r.op == opPropose && g.usesStamp && len(p.data)+maxStampBytes <= int(g.maxCommand) {
 		p.data = g.e.cfg.Stamp(p.data)
 	}
@@ -113,15 +118,19 @@ func (r *request) beginProposal() error {
 	return nil
 }
 
-// NotYet is an error of the validator, GroupConfig.Vet, that says why the group takes no commands
-// for now. The caller gets CodeNotApplied.
+// NotYet is an error that a group's validator, GroupConfig.Vet, can return to say why the group
+// takes no commands for now. The proposer gets CodeNotApplied.
 type NotYet string
 
 // Error returns the reason.
 func (n NotYet) Error() string { return string(n) }
 
-// validate has the group's validator, GroupConfig.Vet, check the command, and refuses one that the
-// machine could not read. The validator is the application's code, so a panic in it is caught.
+// validate has the group's validator check the command, and returns an error if the machine could
+// not read it. The validator is GroupConfig.Vet, which the group keeps as g.validate. It is the
+// application's code, so a panic or a runtime.Goexit in it is caught.
+//
+// Catching a Goexit takes a separate goroutine (callIsolated). If the application has promised not
+// to call it (NoGoexit), the validator is called directly.
 func (p *proposal) validate() (err error) {
 	g := p.g
 	if g.e.cfg.NoGoexit { // unlike callIsolated, this allocates nothing
@@ -159,7 +168,8 @@ func (e *Engine) newProposal(g *group, data []byte, set *wire.ChangeSet) *propos
 	p.g = g
 	p.change = set
 	p.cost = len(data) + commandOverhead
-	// Give the command its own memory if it is large, or if Vet sees it, because Vet may keep it.
+	// Give the command memory of its own if it is large, or if the group has a validator, which may
+	// keep the slice. Otherwise reuse the proposal's buffer.
 	if g.validate != nil || len(data) > maxReusedBytes {
 		p.data = append(make([]byte, 0, len(data)+maxStampBytes), data...)
 	} else {
@@ -170,7 +180,7 @@ func (e *Engine) newProposal(g *group, data []byte, set *wire.ChangeSet) *propos
 	return p
 }
 
-// recycle returns p to the pool. Its caller must have read the outcome.
+// recycle returns p to the pool. The proposer must have read the outcome by then.
 func (p *proposal) recycle() {
 	e := p.g.e
 	p.g = nil
@@ -181,7 +191,8 @@ func (p *proposal) recycle() {
 	e.proposals.Put(p)
 }
 
-// finish answers p and releases its reserved bytes. The current owner of p calls it, once.
+// finish delivers the outcome of p, and releases its reserved bytes. The goroutine that currently
+// holds p calls it, exactly once.
 func (p *proposal) finish(result Result, err error) {
 	g := p.g
 	g.release(p.cost)
@@ -200,14 +211,15 @@ type pendingEntry struct {
 	props []*proposal
 }
 
-// pendingQueue holds a group's uncommitted proposals in the order they were proposed. Terms never
-// fall in it, and within a term indexes rise. Owner: the worker.
+// pendingQueue holds a group's proposals that are in the log but not committed, in the order in
+// which they were proposed. Terms never fall along the queue, and within a term the indexes rise.
+// Only the group's worker uses it.
 type pendingQueue struct {
 	entries []pendingEntry
-	head    int // entries before it are finished
+	head    int // the entries before this position are finished
 }
 
-// len returns the number of entries waited for.
+// len returns the number of entries that are not finished.
 func (q *pendingQueue) len() int { return len(q.entries) - q.head }
 
 // add appends the proposals of one entry.

@@ -24,18 +24,20 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// These bound one response of the status page's browser of keys, so that it stays below a MiB
-// whatever the keyspace contains.
+// The node's status page has a browser, in which a user can look at the keys of a keyspace. These
+// constants limit one response to it, so that the response stays below a MiB whatever the keyspace
+// contains. They are the keys and the versions in one page, and the bytes that are shown of each
+// key and value.
 const (
 	browsedKeys       = 50
 	browsedVersions   = 10
 	browsedKeyBytes   = 4 << 10
 	browsedValueBytes = 32 << 10
-	// maxBrowsing bounds the requests in progress. Each decodes one response outside the
-	// memory budget.
+	// maxBrowsing limits the browser's requests in progress. A limit is needed because each decodes
+	// a response in memory that the node's memory budget does not count.
 	maxBrowsing = 4
-	// tokenHeader is the HTTP header for the token of a login. The header Authorization is taken by
-	// the token of the node's HTTP port.
+	// tokenHeader is the HTTP header that has the token of a user's login to the keyspace. The
+	// header Authorization cannot be used, because it has the token of the node's HTTP port.
 	tokenHeader = "Keyspace-Token"
 )
 
@@ -54,23 +56,28 @@ type browsedKey struct {
 
 // browserPage is a page of keys, or of the versions of one key.
 type browserPage struct {
-	// Revision is the one that was read.
+	// Revision is the revision of the keyspace at which the page was read.
 	Revision int64        `json:"revision"`
 	Keys     []browsedKey `json:"keys"`
-	// Count is the number of keys from this page on, and Next the parameter "from" of the
-	// next page.
+	// Count and Next are set in a page of keys. Count is the number of keys in this page and all
+	// later ones. Next is the value of the parameter "from" that gives the next page.
 	Count int64  `json:"count,omitzero"`
 	Next  []byte `json:"next,omitzero"`
-	// Older is the parameter "revision" for the page of earlier versions. Compacted says that there
-	// were earlier versions, and that they are gone.
+	// Older and Compacted are set in a page of versions. Older is the value of the parameter
+	// "revision" that gives the page of earlier versions, or 0 if there is none. Compacted says
+	// that there were earlier versions, but that a compaction has removed them.
 	Older     int64 `json:"older,omitzero"`
 	Compacted bool  `json:"compacted,omitzero"`
 }
 
-// Browse serves the status page's read-only browser of keys. It is meant for server.Config.Browse.
-// The path value "keyspace" names the keyspace, and "what" the request: keys, history, diagnosis or
-// login. The HTTP client may read exactly what it could read at the etcd port, because its requests
-// run as ordinary calls of etcd's API; see admitHTTPCaller.
+// Browse serves the requests of the status page's read-only browser of keys. It is meant for
+// server.Config.Browse. The path value "keyspace" names the keyspace, and the path value "what"
+// names the request: keys, history, diagnosis or login.
+//
+// The HTTP client may read exactly what it could read at the etcd port, because the browser has no
+// access rules of its own. admitHTTPCaller makes up a connection to the etcd port, with the
+// client's address and certificate, and returns it as an httpCaller. Its method invoke then runs
+// ordinary calls of etcd's API on that connection.
 func (s *Server) Browse(w http.ResponseWriter, r *http.Request) {
 	answer, err := s.browse(r)
 	if err == nil {
@@ -114,7 +121,8 @@ func (s *Server) browse(r *http.Request) (_ any, err error) {
 	defer caller.conn.disconnect()
 
 	query := r.URL.Query()
-	// 63 bits, so that the revision fits an int64 and is not negative.
+	// Parse only 63 bits, so that the revision fits an int64 and is not negative. 0 stands for the
+	// current revision.
 	revision, err := strconv.ParseUint(cmp.Or(query.Get("revision"), "0"), 10, 63)
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, "flotilla: revision must be a number")
@@ -161,9 +169,10 @@ func (caller *httpCaller) login(body io.Reader) (any, error) {
 	return map[string]string{"token": answer.Token}, err
 }
 
-// diagnosis returns the keyspace's diagnosis. That names keys, so the HTTP caller must have the
-// right to read every key. The right is checked without a call of etcd's API, because an open page
-// would otherwise keep the keyspace awake and be one of its busiest clients.
+// diagnosis returns the keyspace's diagnosis. A diagnosis names keys, so the HTTP caller must have
+// the right to read every key. That right is checked with a special query (OpPermit), and not with
+// a call of etcd's API. Otherwise a page that is left open would keep the keyspace awake, and be
+// one of its busiest clients.
 func (caller *httpCaller) diagnosis() (_ any, err error) {
 	c := &call{ctx: caller.ctx, server: caller.server, conn: caller.conn, token: caller.token}
 	c.keyspace, err = c.choose()
@@ -171,8 +180,8 @@ func (caller *httpCaller) diagnosis() (_ any, err error) {
 		err = errTwoKeyspaces
 	}
 	if err == nil && c.caller != nil {
-		// As in etcd, the range from a zero byte to a zero byte stands for all keys. The keyspace's
-		// owner (c.caller is nil) needs no check.
+		// c.caller is the user whose rights apply. It is nil for the keyspace's owner, who needs no
+		// check. As in etcd, the range from a zero byte to a zero byte stands for all keys.
 		query := mvccwire.Request(mvccwire.OpPermit, mvccwire.Permit(mvccwire.NeedRead, []byte{0}, []byte{0}))
 		_, err = answerOf(caller.server.node.AskPermit(caller.ctx, c.keyspace.id, c.withCaller(query)))
 	}
@@ -222,7 +231,8 @@ func (caller *httpCaller) keys(query url.Values, revision int64) (browserPage, e
 
 // history returns the versions of a key from a revision back to the key's creation, newest first.
 func (caller *httpCaller) history(key []byte, revision int64) (browserPage, error) {
-	// page.Older is also the cursor: the revision at which to read next.
+	// Read one version at a time. The previous version is the one that the key had just before this
+	// version's ModRevision. During the loop, page.Older is the revision at which to read next.
 	page := browserPage{Keys: []browsedKey{}, Older: revision}
 	for len(page.Keys) < browsedVersions {
 		var answer pb.RangeResponse
@@ -247,9 +257,10 @@ func (caller *httpCaller) history(key []byte, revision int64) (browserPage, erro
 	return page, nil
 }
 
-// askRange reads linearizably, and falls back to a serializable read if the keyspace refuses that.
-// A keyspace that follows a source refuses it. So does one that another keyspace has taken over
-// from (it is fenced), for keys with a lease.
+// askRange tries a linearizable read, and falls back to a serializable read if the keyspace refuses
+// that. There are two such keyspaces. One that follows a source refuses every linearizable read.
+// One that is fenced, because another keyspace has taken over from it, refuses them for keys with
+// a lease.
 func (caller *httpCaller) askRange(request *pb.RangeRequest, answer *pb.RangeResponse) error {
 	err := caller.invoke(pb.KV_Range_FullMethodName, request, answer)
 	// A following keyspace refuses with ErrFollowing, and a fenced one with ErrCorrupt.

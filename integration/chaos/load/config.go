@@ -12,85 +12,96 @@ import (
 	"flotilla/internal/testutil/history"
 )
 
-// Node is one member of the cluster, whether it runs or not.
+// Node has the addresses of one member of the cluster. The member need not be running.
 type Node struct {
 	ID     int
 	Native string // HOST:PORT of flotilla's own protocol
 	Etcd   string // HOST:PORT of etcd's API
 	HTTP   string // the URL of --http without a path, such as http://10.0.0.1:7480
-	// EtcdTLS replaces Config.EtcdTLS for a node of another cluster.
+	// EtcdTLS, if not nil, is used for this node instead of Config.EtcdTLS. It is needed for a node
+	// that belongs to another cluster.
 	EtcdTLS *tls.Config
 }
 
 // Workload names one kind of client.
 type Workload string
 
-// The workloads.
+// These are the workloads. In their comments, kv is flotilla's simple key-value store, whose keys
+// are spread over several groups.
 const (
-	// Steady is one writer for each long-lived keyspace, and SteadyKV one for each group of kv. The
-	// time between the ends of two successive writes of one group that are OK is a gap in service,
-	// exact to about 100 ms. Their reads say nothing of gaps.
+	// Steady runs one writer for each long-lived keyspace, and SteadyKV runs one for each group of
+	// kv. They measure outages: the time from the end of one successful write to the end of the
+	// next shows for how long the group did not serve, to within about 100 ms. They also read, but
+	// the reads are not used for that measurement.
 	Steady   Workload = "steady"
 	SteadyKV Workload = "steady-kv"
-	// Sleepers is a write every few seconds to some keyspaces that sleep in between, each followed
-	// by a read at every node.
+	// Sleepers writes to some keyspaces only every few seconds, so that they fall asleep in
+	// between. After each write it reads at every node.
 	Sleepers Workload = "sleepers"
-	// Rounds is transactions, lists, watches and compactions in a fresh keyspace for each round. A
+	// Rounds sends transactions, lists, watches and compactions to a new keyspace in each round. A
 	// round is a short stretch of the run whose history is judged as a whole.
 	Rounds Workload = "rounds"
-	// KV is reads, puts and conditional puts on fresh keys of kv for each round.
-	KV     Workload = "kv"
+	// KV sends reads, puts and conditional puts to kv, with new keys in each round.
+	KV Workload = "kv"
+	// Leases tests etcd's leases, and Locks tests its locks.
 	Leases Workload = "leases"
 	Locks  Workload = "locks"
-	// Logins needs every node to run version 0.3 or later.
+	// Logins tests the logins and rights of users. It requires that every node runs version 0.3
+	// or later.
 	Logins Workload = "logins"
+	// Epochs polls every node, and checks that its epoch never falls.
 	Epochs Workload = "epochs"
-	// Moving is the steady writer of a Tenant. It is not among Config.Workloads, because
-	// StartSteadyTenant starts it.
+	// Moving is the steady writer of a Tenant, which is a keyspace that moves between clusters. It
+	// must not be listed in Config.Workloads. StartSteadyTenant starts it.
 	Moving Workload = "moving"
 )
 
-// Sample is one request that has ended.
+// Sample describes one request that has ended.
 type Sample struct {
 	Begin    time.Time
 	Latency  time.Duration
 	Workload Workload
-	// Group is the name of a keyspace, "group 3" for a group of kv, "kv" for any group of kv, or
-	// "group 0".
+	// Group names the target of the request. It is the name of a keyspace, a text such as "group 3"
+	// for a certain group of kv, "kv" for an unknown group of kv, or "group 0".
 	Group   string
-	Node    int // the node that was asked; 0 if the client chose
+	Node    int // the id of the node that was asked; 0 if the client library chose it
 	Write   bool
 	Outcome history.Outcome
 }
 
-// Config says where the load goes.
+// Config configures a Load. It says how to reach the cluster, which workloads to run, and where to
+// report the results.
 type Config struct {
-	// Nodes returns the current members, at least one. It is called often and concurrently, and the
-	// result is not changed.
+	// Nodes returns the current members, of which there must be at least one. It is called often
+	// and concurrently. The load does not modify the result.
 	Nodes func() []Node
-	// NativeTLS is for flotilla/client. It must allow administration, because the load creates and
-	// deletes its own keyspaces.
+	// NativeTLS is the TLS configuration for flotilla's own protocol. Its certificate must allow
+	// administration, because the load creates and deletes its own keyspaces.
 	NativeTLS *tls.Config
-	// EtcdTLS holds a client certificate for the whole cluster, or is nil for plain text. A
-	// keyspace is chosen by the server name KEYSPACE.etcd.test, so the nodes' certificates must
-	// list *.etcd.test.
+	// EtcdTLS is the TLS configuration for etcd's API, with a client certificate for the whole
+	// cluster. If it is nil, the load uses plain text. A keyspace is chosen by the server name
+	// KEYSPACE.etcd.test, so the nodes' certificates must list *.etcd.test.
 	EtcdTLS *tls.Config
-	// HTTP asks Node.HTTP, with a token or certificate if the nodes want one. If it is nil, a plain
-	// client does.
+	// HTTP is the client for requests to Node.HTTP. It must supply a token or a certificate if the
+	// nodes require one. If it is nil, a default client is used.
 	HTTP *http.Client
 
-	// Etcd says that the nodes are etcd's. There is then one keyspace, called "default" in samples,
-	// and only Node.ID and Node.Etcd count.
+	// Etcd says that the cluster is a real etcd, and not flotilla. It then has a single keyspace,
+	// which samples call "default", and only the fields ID and Etcd of a Node are used.
 	Etcd bool
-	// Workloads are those to run; nil means all. For etcd, all is Steady, Leases and Locks. An
-	// empty etcd also takes Rounds alone, as one round that lasts the whole run.
+	// Workloads lists the workloads to run. If it is empty, all that the cluster supports are run.
+	// A real etcd supports Steady, Leases and Locks. If it has no data, it also supports Rounds as
+	// the only workload, with a single round that lasts the whole run.
 	Workloads []Workload
-	// Rate is the requests per second of Rounds and KV together; 0 means 100. Each steady group
-	// adds 10 writes, and 10 or more reads.
+	// Rate is the number of requests per second of Rounds and KV together. The default is 100. In
+	// addition, Steady and SteadyKV send each of their groups 10 writes and at least 10 reads
+	// per second.
 	Rate int
-	// Seed decides what each client asks. The order among clients is left to chance.
+	// Seed determines the requests of each client. The order in which the clients' requests
+	// interleave is still random.
 	Seed uint64
-	// Dir takes the histories that fail. It is made when needed.
+	// Dir is the directory in which histories that fail a check are saved. It is created
+	// when needed.
 	Dir string
 	// Sample, if not nil, is called for each request that ends. It is called concurrently and must
 	// not block.
@@ -125,7 +136,7 @@ func (c Config) validate() error {
 	return errors.Join(errs...)
 }
 
-// possible lists the workloads that the cluster takes together.
+// possible returns the workloads that can run together on this cluster.
 func (c Config) possible() []Workload {
 	if c.Etcd {
 		return []Workload{Steady, Leases, Locks}

@@ -17,13 +17,21 @@ const defaultPort = "2379"
 
 var hostName = regexp.MustCompile(`^[a-z0-9_][a-z0-9_.-]{0,252}$`)
 
-// ParseEndpoints returns the URLs in typed, which is a user's input, as SCHEME://HOST:PORT and
-// without duplicates. Commas, semicolons, spaces and quotes separate the URLs. The port defaults to
-// 2379. A URL without a scheme gets the scheme of the other URLs. If none has a scheme, it is https
-// if withTLS is set, and http otherwise. A URL may end in KeyspacePath and a keyspace's name.
+// ParseEndpoints parses the URLs of an etcd's members, as a user has typed them. It returns them in
+// the form SCHEME://HOST:PORT, without duplicates. It is lenient about the input:
+//   - Commas, semicolons, spaces and quotes all separate URLs.
+//   - The port defaults to 2379.
+//   - A URL without a scheme gets the scheme of the other URLs. If none has a scheme, it is https
+//     if withTLS is set, and http otherwise.
+//   - A URL may end in "/keyspace/NAME" (KeyspacePath), to choose a keyspace of flotilla.
+//
+// The URLs may be for a link, by which a keyspace follows a source, or for a command that connects
+// to an etcd itself. The two need different phrases in an error, such as "the source". So the text
+// of an error is a function of a wording, which holds those phrases.
 func ParseEndpoints(typed []string, withTLS bool) ([]string, error) {
 	all := strings.Join(typed, ",")
-	// Check this before splitting, because a password may contain separators.
+	// Refuse a user, a password or a query. Check that before the text is split, because a password
+	// may contain separators.
 	if strings.ContainsAny(all, "@?") {
 		return nil, refuseInput(func(w wording) string {
 			return w.aSource + "'s URL cannot have a user, a password or a query: " +
@@ -70,14 +78,13 @@ func ParseEndpoints(typed []string, withTLS bool) ([]string, error) {
 	return endpoints, nil
 }
 
+// separatesURLs reports whether r separates URLs. Curly quotes and the byte order mark do too,
+// because text that was pasted from a document or a file may have them.
 func separatesURLs(r rune) bool {
 	return unicode.IsSpace(r) || strings.ContainsRune(",;\"'“”‘’\ufeff", r)
 }
 
 // parseEndpoint returns one URL in its normal form. scheme is the scheme that all URLs must have.
-//
-// The text of an error is a function of a wording. That holds the phrases, such as "the source",
-// that depend on whether the URL is for a link or for a command that connects to an etcd itself.
 func parseEndpoint(word, scheme string) (string, error) {
 	refuseWith := func(why func(wording) string) (string, error) {
 		return "", refuseInput(func(w wording) string {
@@ -99,6 +106,7 @@ func parseEndpoint(word, scheme string) (string, error) {
 	u, err := url.Parse(text)
 	switch {
 	case strings.Contains(word, "="):
+		// This is the form NAME=URL of etcd's --initial-cluster.
 		return refuse("has a name before it: give only the members' client URLs, as for etcdctl --endpoints")
 	case err != nil:
 		return refuse("is not of the form https://HOST:PORT")

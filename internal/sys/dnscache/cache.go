@@ -13,17 +13,18 @@ import (
 )
 
 const (
-	// defaultTimeout is the default of Cache.Patience. It is enough for a working name server, and
-	// only a small part of the time for one dial.
+	// defaultTimeout is the default of Cache.Patience. It is long enough for a working name server,
+	// and only a small part of the time that a dial may take.
 	defaultTimeout = 50 * time.Millisecond
-	// bucketTimeout is the Patience of a bucket's cache. It is long, because the addresses of a
-	// storage provider change often, so a fresh answer is worth the wait.
+	// bucketTimeout is the Patience of the cache for a backup's storage bucket, such as one at S3.
+	// It is long, because the addresses of a storage provider change often, so a fresh answer is
+	// worth the wait.
 	bucketTimeout = 2 * time.Second
-	// lookUpTimeout bounds a look-up. The system's resolver tries three servers twice, for five
-	// seconds each.
+	// lookUpTimeout bounds a look-up. It is a little more than the 30 seconds that the system's
+	// resolver may need: it tries three servers twice, for five seconds each.
 	lookUpTimeout = 35 * time.Second
-	// maxNames bounds the names in a Cache, and maxAnswer the addresses that it keeps of
-	// one answer.
+	// maxNames limits the number of names in a Cache. maxAnswer limits the number of addresses that
+	// it keeps of one answer of the name servers.
 	maxNames  = 4096
 	maxAnswer = 64
 )
@@ -31,7 +32,7 @@ const (
 // Entry is what is known about one name. It is stored and sent between nodes, so the order of its
 // fields must not change.
 type Entry struct {
-	// Name is HOST:PORT. The addresses are IP:PORT.
+	// Name has the form HOST:PORT. The addresses below have the form IP:PORT.
 	Name string `max:"addr"`
 	// Answer holds the addresses that the name servers gave last.
 	Answer []string `max:"addr"`
@@ -55,10 +56,11 @@ type Cache struct {
 	// Patience is how long Dial waits for a look-up before it uses what the cache remembers. The
 	// look-up itself goes on. The default is 50 ms.
 	Patience time.Duration
-	// Resolve replaces the function Resolve in tests.
+	// Resolve, if not nil, is used instead of the package's function Resolve. Tests set it.
 	Resolve func(ctx context.Context, local net.Addr, addr string) ([]*net.UDPAddr, error)
 
-	// keepsAnswers keeps the last answer even after a reply that the name does not exist.
+	// keepsAnswers makes the cache keep the last answer even after a reply that the name does
+	// not exist.
 	keepsAnswers bool
 
 	mu      sync.Mutex
@@ -68,11 +70,12 @@ type Cache struct {
 }
 
 // NewBucketCache returns a Cache for the servers of a storage bucket. Those servers may not prove
-// their identity, and one name has many of them, so this cache does not rely on Reached. It keeps
-// the last addresses that the name servers gave until they give others.
+// their identity, and one name stands for many of them, so this cache does not rely on Reached.
+// Instead it keeps the last addresses that the name servers gave until they give others.
 func NewBucketCache() *Cache { return &Cache{Patience: bucketTimeout, keepsAnswers: true} }
 
-// record is an Entry with the state that is not stored. The Cache's mutex guards it.
+// record is an Entry together with the state of that name that is not stored on disk. The Cache's
+// mutex guards it.
 type record struct {
 	Entry
 	// hint is where another node reaches the name's owner, or empty.
@@ -88,7 +91,7 @@ type query struct {
 	cancel context.CancelFunc
 }
 
-// IsName reports whether the host of HOST:PORT needs a look-up.
+// IsName reports whether the host in addr, which is HOST:PORT, is a name and not a literal IP.
 func IsName(addr string) bool {
 	host, _, _ := net.SplitHostPort(addr)
 	_, err := netip.ParseAddr(host)
@@ -134,8 +137,8 @@ func (cache *Cache) Names() []string {
 	return slices.Sorted(maps.Keys(cache.records))
 }
 
-// Entries returns the entries of those names that have any address. The caller must not change the
-// entries' slices.
+// Entries returns the entries for the given names. It leaves out a name for which the cache has no
+// address. The caller must not change the entries' slices.
 func (cache *Cache) Entries(names ...string) (entries []Entry) {
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
@@ -147,8 +150,8 @@ func (cache *Cache) Entries(names ...string) (entries []Entry) {
 	return entries
 }
 
-// Reached records that the owner of name has proved its identity at an address, whichever side has
-// dialled.
+// Reached records that the owner of name has proved its identity at the address at. It does not
+// matter which side has dialled. Any hint for the name is dropped.
 func (cache *Cache) Reached(name string, at net.Addr) {
 	cache.edit(name, func(rec *record) { rec.Reached, rec.hint = at.String(), "" })
 }
@@ -234,7 +237,8 @@ func (cache *Cache) resolveName(ctx context.Context, q *query, local net.Addr, n
 	})
 }
 
-// wait reports whether the look-up has ended within timeout, and before ctx.
+// wait waits for the look-up to end, and reports whether it has. It gives up after timeout, or
+// defaultTimeout if that is 0, or when ctx ends.
 func (q *query) wait(ctx context.Context, timeout time.Duration) bool {
 	select {
 	case <-q.done:

@@ -28,12 +28,14 @@ var frame string
 // Site serves the manual under /docs/, each page under the name of its Markdown file. The zero
 // value is ready for use.
 //
-// The Markdown files are embedded in the program, and a page is rendered into the HTML template
-// frame when it is first asked for. Links that earlier releases print must keep working. So the
-// table moves maps each page or heading that is gone to the one that replaces it.
+// The Markdown files are embedded in the program. A page is rendered when it is first asked for,
+// into frame, which is a format string with the HTML around a page's text.
+//
+// Links that earlier releases print must keep working. So the table named moves maps each page or
+// heading that is gone to the one that replaces it.
 type Site struct {
 	// rendered caches the HTML of each page by name. Anyone may ask for pages, so a request must
-	// be cheap.
+	// not cost a rendering each time.
 	rendered sync.Map
 }
 
@@ -46,7 +48,8 @@ func (s *Site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if to, moved := moves[name]; moved {
-		// http.Redirect would make the link absolute, which drops a proxy's prefix.
+		// Set the header directly. http.Redirect would make the link absolute, which loses the
+		// prefix that a proxy has put before the path.
 		w.Header().Set("Location", linkFrom(name, to))
 		w.WriteHeader(http.StatusFound)
 		return
@@ -65,8 +68,8 @@ func (s *Site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(page.([]byte)) // This fails only if the client is gone.
 }
 
-// render turns a page into HTML. All links are relative, so they also work behind a proxy that adds
-// a prefix.
+// render converts the Markdown source of the named page to HTML. All links are relative, so they
+// also work behind a proxy that adds a prefix to the path.
 func render(name string, source []byte, moves moveTable) []byte {
 	markdown := goldmark.New(goldmark.WithExtensions(extension.Table))
 	tree := markdown.Parser().Parse(text.NewReader(source))
@@ -74,7 +77,7 @@ func render(name string, source []byte, moves moveTable) []byte {
 	// Give each heading its anchor, take the first heading as the title, and collect the links that
 	// lead outside docs/.
 	var outside []ast.Node
-	// Only the callback could fail.
+	// Walk fails only if its callback does, and this one never does.
 	_ = ast.Walk(tree, func(n ast.Node, entering bool) (ast.WalkStatus, error) {
 		switch n := n.(type) {
 		case *ast.Heading:
@@ -108,15 +111,18 @@ func render(name string, source []byte, moves moveTable) []byte {
 	)
 }
 
-// linkFrom returns the relative link from the page name to target. Both are relative to docs/.
+// linkFrom returns the relative link that leads from the named page to target. name and target are
+// both paths within docs/. For example, from "reference/cli.md" to "README.md" it is
+// "../README.md".
 func linkFrom(name, target string) string {
 	return strings.Repeat("../", strings.Count(name, "/")) + target
 }
 
-// withOldAnchors adds to body, the HTML of the page name, the old anchors of its headings that have
-// moved. A redirect cannot do this, because browsers do not send the anchor. If the heading has
-// moved within the page, its old anchor is put at the new heading. Otherwise the anchor is put at
-// the foot of the page, with a link.
+// withOldAnchors returns body, the HTML of the named page, with the anchors of its former headings
+// added, so that old links to them still work. A redirect cannot do that, because browsers do not
+// send the anchor to the server. If a heading has moved within the page, its old anchor is put at
+// the new heading. Otherwise the anchor is put at the foot of the page, with a link to the
+// new place.
 func withOldAnchors(name, body string, moves moveTable) string {
 	for _, from := range slices.Sorted(maps.Keys(moves)) {
 		oldID, here := strings.CutPrefix(from, name+"#")

@@ -14,25 +14,27 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ErrForeignState says that a Durable machine has state that this node did not write. The machine
-// is not called again and not closed, so the state stays as it is, and the group is out of service
-// on this node. When a cluster is bootstrapped, Open returns the error if the machine is a
-// StateReporter or the node is the only one. Admin.FoundGroup brings existing state into a cluster.
+// ErrForeignState means that a Durable machine, which keeps its state in files of its own, has
+// state that this node did not write. The node leaves that state untouched: it does not call the
+// machine again, not even to close it, and the group is out of service on this node. When a cluster
+// is bootstrapped, Open returns the error if the machine is a StateReporter or the node is the only
+// one. To bring existing state into a cluster, use Admin.FoundGroup.
 var ErrForeignState = errors.New("the state machine has state that this node did not write")
 
-// errMayBeOwn accompanies ErrForeignState at a node that is bootstrapping, but may really be a
-// member which has lost its data directory. The state would then be its own. The node can learn
-// that only from its peers, so Open must not fail before it has met them.
+// errMayBeOwn is added to ErrForeignState at a node that is bootstrapping a cluster, but may really
+// be a member that has lost its data directory. The state would then be its own. The node can learn
+// that only from its peers, so this error tells Open not to fail before it has met them.
 var errMayBeOwn = errors.New("if this node has only lost its data directory, it joins again and replaces the state by itself")
 
-// StateReporter is a Durable machine that can tell whether it is empty. Implement it if its files
-// may hold data without an applied index, such as the data of an earlier program. Without it, a
-// node cannot refuse such data. The node can only keep a copy in Dir/machines, and log an error if
-// other replicas began with less data.
+// StateReporter is a Durable machine that can tell whether it is empty. Implement it if the
+// machine's files may hold data although Applied returns 0, such as the data of an earlier program.
+// The node then refuses that data with ErrForeignState. For any other machine, the node cannot tell
+// such data from an empty state. It can only keep a copy in Dir/machines, and log an error if other
+// replicas began with less data.
 //
-// A StateReporter is also refused if it has applied commands but the node's data directory, with
-// the log and the record of ownership, has been lost. The state of any other machine is copied and
-// replaced in that case.
+// The interface also matters if a machine has applied commands, but the node has lost its data
+// directory, and so cannot tell who has applied them. A StateReporter is then refused. The state of
+// any other machine is copied, and then replaced.
 type StateReporter interface {
 	Durable
 	// HasState reports whether the machine held any data when it was created. It is called after
@@ -72,7 +74,7 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 		// group's.
 		return fmt.Errorf("%w: the %T of group %d has the applied index of another group: %s",
 			ErrSharedMachine, m, id, sharedMachineAdvice)
-	case shared: // the state was checked for the first group
+	case shared: // takeOwnership has checked this state for the first group that uses it
 	case applied == 0 && isReporter:
 		// The machine has applied nothing. If it has data all the same, that data is foreign.
 		var has bool
@@ -86,11 +88,11 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 			return h.refuseState(id, m, applied)
 		}
 	case applied > 0 && unwritten:
-		// The machine has applied commands, but not from this log. SinceOf is the index at which
-		// this replica was added to the group. Commands up to there may have been applied by an
-		// earlier replica on this node whose log is lost, so it is enough to keep a copy. The state
-		// is foreign if it is later than that index. It also counts as foreign if the machine is a
-		// StateReporter and the record of ownership is gone.
+		// The machine has applied commands, but not from this log. They may come from an earlier
+		// replica of the group on this node, whose log is lost. Such a replica cannot have got
+		// beyond SinceOf, the index at which the present one was added to the group. So a later
+		// state is foreign. The state of a StateReporter also counts as foreign if the record of
+		// ownership is gone. In the remaining cases it is enough to keep a copy.
 		if applied > h.catalogGroup(id).SinceOf(h.NodeID()) || isReporter && !isOwner {
 			return h.refuseState(id, m, applied)
 		}
@@ -105,8 +107,9 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 		return h.copyState(id, m, applied, false /* required */)
 	}
 
-	// A full disk must not stop the replica, so a failure is only logged. It is safe to go on
-	// without the record of ownership, because the node then erases less, never more.
+	// The state is this node's own, or empty. Record the ownership, but only log a failure, since a
+	// full disk must not stop the replica. It is safe to go on without the record, because the node
+	// then erases less, never more.
 	if !isOwner {
 		if err := ownership.Acquire(id, machinestate.UnknownSize); err != nil {
 			h.log.Warn("it could not be recorded that this node writes the state of a group", "group", id, "error", err)
@@ -127,8 +130,8 @@ func (h *Host) refuseState(id GroupID, m Durable, applied Index) error {
 		id,
 		applied,
 	)
-	// A node that has just bootstrapped and not met all its peers may really be a member that lost
-	// its directory.
+	// If the node has just bootstrapped and has not met all its peers, it may really be a member
+	// that has lost its directory. A StateReporter would be refused even then.
 	if _, reports := m.(StateReporter); !reports && h.neverParticipated() && len(h.neverConnected()) > 0 {
 		err = fmt.Errorf("%w; %w", err, errMayBeOwn)
 	}
@@ -156,8 +159,8 @@ func (h *Host) neverApplied(log *wire.GroupState) bool {
 	return true
 }
 
-// copyState keeps a copy of m's state, and takes ownership of the machine. If a required copy
-// fails, the machine is refused.
+// copyState keeps a copy of m's state, and takes ownership of the machine. If the copy fails and
+// required is true, it refuses the machine instead.
 func (h *Host) copyState(id GroupID, m Durable, applied Index, required bool) error {
 	ownership := machinestate.OwnershipIn(h.cfg.Dir)
 	var path string
@@ -175,8 +178,8 @@ func (h *Host) copyState(id GroupID, m Durable, applied Index, required bool) er
 		// A lack of resources or an I/O error may pass, so the caller tries again later.
 		return err
 	case err != nil && required:
-		// err is not wrapped. It may be ErrDamaged, which would start a repair of the
-		// refused state.
+		// Format err with %v, so that it is not wrapped. It may be ErrDamaged, which would make the
+		// node repair, and so overwrite, the refused state.
 		return fmt.Errorf("%w; no copy of it could be kept: %v", h.refuseState(id, m, applied), err)
 	case err != nil: // Go on without a copy, so that a damaged machine can be repaired.
 		h.log.Warn("no copy could be kept of the state that a machine began with", "group", id, "error", err)
@@ -194,13 +197,14 @@ func (h *Host) copyState(id GroupID, m Durable, applied Index, required bool) er
 	return ownership.Acquire(id, size)
 }
 
-// initialState is the copy of what a machine held at index 0.
+// initialState has the path and size of the copy of what a machine held before its first command.
 type initialState struct {
 	path string
 	size int64
 }
 
-// initialService answers a group's id with the size of the state that its machine here began with.
+// initialService is the call by which a node asks a peer for the size of the state with which the
+// peer's machine of a group began. serveInitial handles it.
 var initialService = peerrpc.NewService(
 	"flotilla.initial", peerrpc.GroupID, peerrpc.Record[initialReply](new(record.Codec)),
 )
@@ -215,9 +219,9 @@ func (h *Host) serveInitial(_ context.Context, _ NodeID, id GroupID) (initialRep
 	return initialReply{Known: size != machinestate.UnknownSize, Bytes: uint64(max(size, 0))}, err
 }
 
-// watchInitialStates looks for machines that began with state which the other replicas lack. It
-// compares the size of each initial state with those of the other voters, until they have all
-// answered.
+// watchInitialStates runs until the node closes, and looks for machines that began with state which
+// the other replicas lack. It compares the size of each state in h.initialStates with those at the
+// other voters, and forgets it once that comparison is done.
 func (h *Host) watchInitialStates() {
 	for ticks.Sleep(h.ctx, 2*h.cfg.ElectionTimeout) == nil {
 		for id, state := range h.initialStates.Range {

@@ -16,19 +16,22 @@ import (
 )
 
 // KeyspaceDir is the directory below Config.Dir in which the machines of keyspaces keep their
-// files. If a node rejoins, Open removes it with the logs.
+// files. If a node must join its cluster again with an empty data directory, Open removes this
+// directory together with the logs.
 const KeyspaceDir = "keyspaces"
 
 // MaxKeyspaceCommand bounds one command of a keyspace, in bytes.
 const MaxKeyspaceCommand = multiraft.LargestCommand
 
 var (
-	// ErrNoKeyspace says that no keyspace has the name. It comes with CodeUnknownGroup.
+	// ErrNoKeyspace means that no keyspace has the given name. It is wrapped in an *Error with
+	// CodeUnknownGroup.
 	ErrNoKeyspace = steward.ErrNoKeyspace
-	// ErrKeyspaceExists says that a keyspace or an import has the name. It comes with CodeConflict.
+	// ErrKeyspaceExists means that the name is taken, by a keyspace or by an import that is under
+	// way. It is wrapped in an *Error with CodeConflict.
 	ErrKeyspaceExists = steward.ErrKeyspaceExists
-	// ErrBadFile says that the file of an import is damaged, or is no snapshot of etcd. It comes
-	// with CodeBadRequest.
+	// ErrBadFile means that the file of an import is damaged, or is no snapshot of etcd. It is
+	// wrapped in an *Error with CodeBadRequest.
 	ErrBadFile = steward.ErrBadFile
 )
 
@@ -43,15 +46,16 @@ type (
 	StateHash = steward.StateHash
 )
 
-// KeyspaceFiles is what a node needs of the store in which keyspaces keep their files. The node
-// looks for it in Config.EtcdFiles, which package server/keyspaces sets.
+// KeyspaceFiles is the interface through which a node uses the store in which keyspaces keep their
+// files. The node checks whether Config.EtcdFiles implements it. Package server/keyspaces sets that
+// field to a value that does.
 type KeyspaceFiles interface {
-	// Identify gives the store the cluster whose files it holds. Open calls it before the first
-	// machine is created.
+	// Identify tells the store the id of the cluster that its files belong to. Open calls it before
+	// the first machine is created.
 	Identify(cluster wire.ClusterID)
-	// Scrub reads all files once, and returns how many bytes it read and how many files it found
-	// damaged. It reports those itself. It calls wait with the size of each chunk, and ends if that
-	// fails. One call runs at a time.
+	// Scrub reads all files once to look for damage. It returns how many bytes it has read and how
+	// many files are damaged, and reports those files itself. To limit its speed, it calls wait
+	// with the size of each read, and stops if wait fails. Calls of Scrub do not overlap.
 	Scrub(wait func(bytes int) error) (bytes int64, damaged int, err error)
 }
 
@@ -59,9 +63,10 @@ type KeyspaceFiles interface {
 // methods of that interface.
 var _ hooks.Files = KeyspaceFiles(nil)
 
-// Keyspace returns the group of a keyspace. If this node knows the name, no other is asked.
-// Otherwise it catches up with group 0 before it returns ErrNoKeyspace. A keyspace that is
-// restored, or deleted and created again, has another group.
+// Keyspace returns the group of the named keyspace. If this node's catalog has the name, no other
+// node is asked. Otherwise the catalog is first brought up to date, and ErrNoKeyspace is returned
+// if the name is still unknown. A keyspace gets a new group when it is restored, or deleted and
+// created again.
 func (h *Host) Keyspace(ctx context.Context, name string) (*Group, error) {
 	id, known := h.catalog.View().Keyspace(name)
 	if !known {
@@ -74,9 +79,10 @@ func (h *Host) Keyspace(ctx context.Context, name string) (*Group, error) {
 	return h.Group(id), nil
 }
 
-// rejectUntilReplicated wraps validate, the check of a keyspace's commands, which may be nil. An
-// imported keyspace begins with a single voter, so too few disks would hold a command. The wrapper
-// refuses all commands until the keyspace has a majority of the voters that it is to have.
+// rejectUntilReplicated wraps validate, the function that checks a keyspace's commands before they
+// are proposed, which may be nil. An imported keyspace begins with a single voter, so a command
+// would be acknowledged when only one disk has it. The wrapper therefore refuses all commands until
+// the keyspace has a majority of the voters that it is to have.
 func (h *Host) rejectUntilReplicated(id GroupID, validate func([]byte) error) func([]byte) error {
 	return func(command []byte) error {
 		view := h.catalog.View()
@@ -91,8 +97,8 @@ func (h *Host) rejectUntilReplicated(id GroupID, validate func([]byte) error) fu
 }
 
 // addTimestamp adds the leader's time to a keyspace's command, so that a backup can be restored to
-// a given time. The time is then as durable as the command. It does nothing without a continuous
-// backup, whose Series is then 0.
+// a given time. Being a part of the command, the time is replicated with it. If the cluster has no
+// continuous backup, which shows as a Series of 0, the command is returned unchanged.
 func (h *Host) addTimestamp(command []byte) []byte {
 	if h.catalog.View().Backup().Series == 0 {
 		return command
@@ -102,7 +108,8 @@ func (h *Host) addTimestamp(command []byte) []byte {
 
 func (c *Config) isKeyspace(kind string) bool { return c.Keyspaces && kind == catalog.KeyspaceKind }
 
-// maxCommand returns the size of the largest command of a kind of machines.
+// maxCommand returns the size in bytes of the largest command for a state machine of the
+// given kind.
 func (c *Config) maxCommand(kind string) int {
 	if c.isKeyspace(kind) {
 		return MaxKeyspaceCommand
@@ -120,10 +127,10 @@ func (h *Host) admitSnapshot(s snapshotstream.Header) error {
 	return nil
 }
 
-// mayExceedRate reports whether the snapshot of group id at the index at may travel faster than
-// Config.SnapshotRate. That is allowed for an imported keyspace, and for a replica that has lost
-// its state and fetches a peer's. An operator who has set a rate below the default may have a
-// narrow link, so such a rate is never exceeded.
+// mayExceedRate reports whether the snapshot of group id at the index at may be sent faster than
+// Config.SnapshotRate. That is allowed for the first snapshot of an imported keyspace, and for a
+// replica that has lost its state and fetches a peer's. But an operator who has set a rate below
+// the default may have a slow network, so such a rate is never exceeded.
 func (h *Host) mayExceedRate(id GroupID, at Index) bool {
 	// The snapshot from which an import begins has this fixed index, and only keyspaces have
 	// a name.

@@ -15,16 +15,19 @@ import (
 // replica on this node, and right after Admin.CreateGroup. A leader can fail at any moment, so the
 // next request may still get a retryable error.
 //
-// Errors are *Error: CodeNoLeader when ctx ends, with the last failure as a cause;
-// CodeUnknownGroup; CodeStopped.
+// An error is an *Error with one of these codes:
+//   - CodeNoLeader if ctx ends. Its cause is the failure of the last attempt.
+//   - CodeUnknownGroup if the cluster has no such group.
+//   - CodeStopped if this node is closed.
 func (g *Group) WaitLeader(ctx context.Context) (NodeID, error) {
 	for delay := time.Millisecond; ; delay = min(2*delay, g.host.cfg.Heartbeat) {
 		leader, err := g.leader(ctx)
 		if err == nil {
 			return leader, nil
 		}
-		// Give up only if the cluster really has no such group. Otherwise wait, and try again.
-		// sleep returns an error only if ctx ends or the node stops.
+		// confirmUnknown leaves CodeUnknownGroup in err only if the cluster really has no such
+		// group. Give up in that case. Otherwise wait, and try again. sleep returns nil, unless ctx
+		// ends or the node stops.
 		err = g.confirmUnknown(ctx, err)
 		if CodeOf(err) != CodeUnknownGroup {
 			err = g.sleep(ctx, delay, err)
@@ -36,7 +39,7 @@ func (g *Group) WaitLeader(ctx context.Context) (NodeID, error) {
 }
 
 // leader returns the leader that the local replica knows. If no replica is in service here, it asks
-// the members.
+// the group's members in turn, until one says that it is the leader.
 func (g *Group) leader(ctx context.Context) (NodeID, error) {
 	switch s, here := g.host.engine.GroupStatus(g.id); {
 	case g.host.closing.Load():
@@ -52,22 +55,22 @@ func (g *Group) leader(ctx context.Context) (NodeID, error) {
 	}
 }
 
-// WhileLeader calls work each time that this node becomes the group's leader, and cancels work's
-// context within a heartbeat after the node learns that it no longer is. work is called once for
-// each term, so it usually loops until its context ends. The calls do not overlap, and run in the
-// caller's goroutine. WhileLeader returns when ctx ends, or the node stops or fails. It keeps no
-// group awake.
+// WhileLeader calls work each time that this node becomes the group's leader. Once the node learns
+// that it has lost the leadership, it cancels work's context within Config.Heartbeat. work is
+// called once for each term, so it usually loops until its context ends. The calls do not overlap,
+// and run in the caller's goroutine. WhileLeader returns when ctx ends, or the node stops or fails.
+// It does not keep the group from sleeping.
 //
 // This is not a lock. A leader that is partitioned learns of it only after an election timeout or
-// two, and a paused process later still, so two nodes can be at work at once. If that would do
-// harm, have work propose a command, and let the machine decide.
+// two, and a paused process later still, so two nodes can run work at the same time. If that would
+// do harm, have work propose a command, and let the state machine decide.
 func (g *Group) WhileLeader(ctx context.Context, work func(ctx context.Context)) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	// End ctx also when the node closes (host.ctx) or fails (host.health).
 	defer context.AfterFunc(g.host.ctx, cancel)()
 	defer context.AfterFunc(g.host.health, cancel)()
-	// Poll once in each heartbeat. served is the last term for which work was called.
+	// Poll at intervals of Config.Heartbeat. served is the last term for which work was called.
 	for served := Term(0); ctx.Err() == nil; _ = ticks.Sleep(ctx, g.host.cfg.Heartbeat) {
 		if term := g.ledTerm(); term > served {
 			served = term
@@ -76,12 +79,14 @@ func (g *Group) WhileLeader(ctx context.Context, work func(ctx context.Context))
 	}
 }
 
-// LimitLeaders names the only voters to which this node gives the group's leadership when it
-// balances the leaders or moves them to their preferred zones. It is for a leader whose work needs
-// something that other nodes lack. nil ends the limit.
+// LimitLeaders restricts the voters to which this node hands the group's leadership, when it
+// balances the leaders among the nodes or moves them to their preferred zones. It then chooses only
+// among allowed. This is for a leader whose work needs something that other nodes lack. A nil list
+// ends the limit.
 //
-// The limit does not bind elections, Group.TransferLeader, or a leader that is unhealthy, removed
-// or stopping. A draining node ignores it too, unless allowed has another voter that can take over.
+// The limit does not apply to elections, to Group.TransferLeader, or to a leader that is unhealthy,
+// removed or stopping. A draining node ignores it too, unless allowed has another voter that can
+// take over.
 func (g *Group) LimitLeaders(allowed []NodeID) {
 	if allowed == nil {
 		g.host.allowedLeaders.Delete(g.id)
@@ -109,9 +114,10 @@ func (h *Host) barredLeaders(s GroupStatus) []NodeID {
 	return barred
 }
 
-// HandOver gives the leadership that this node has to another voter. Unlike TransferLeader it needs
-// no group 0, and does not change which node the catalog prefers as the leader. So the leadership
-// later moves back to that node, unless the next leader prevents that with LimitLeaders.
+// HandOver transfers the group's leadership from this node, which must be the leader, to another
+// voter. Unlike TransferLeader it works while group 0 is unavailable, and does not change which
+// node the catalog prefers as the leader. So the leadership later moves back to the preferred node,
+// unless the next leader prevents that with LimitLeaders.
 func (g *Group) HandOver(ctx context.Context, to NodeID) error {
 	if g.ledTerm() == 0 {
 		return &Error{Code: CodeNotLeader, Group: g.id}

@@ -11,46 +11,49 @@ import (
 	"flotilla/raft/wire"
 )
 
-// These are the sentinels that an *Error can match with errors.Is.
+// Use errors.Is to test an *Error for these errors.
 var (
-	// ErrNotFound: the key or keyspace does not exist.
+	// ErrNotFound means that the key or keyspace does not exist.
 	ErrNotFound = wire.NewVerdict("key not found")
-	// ErrPrecondition: the key does not have the expected revision; nothing was written.
+	// ErrPrecondition means that the key does not have the expected revision. Nothing was written.
 	ErrPrecondition = wire.NewVerdict("precondition failed")
-	// ErrUnavailable: the cluster did not answer in time; nothing was written.
+	// ErrUnavailable means that the cluster did not answer in time. Nothing was written.
 	ErrUnavailable = wire.NewVerdict("unavailable")
-	// ErrOutcomeUnknown: the write happened once or not at all, or may yet happen once.
+	// ErrOutcomeUnknown means that the write may or may not have happened, and may still happen. It
+	// happens at most once.
 	ErrOutcomeUnknown = wire.NewVerdict("outcome unknown")
-	// ErrAuth: certificates were refused, here or there, or the certificate's role forbids the
-	// request.
+	// ErrAuth means that the client or the node has refused the other's certificate, or that the
+	// role in the client's certificate forbids the request.
 	ErrAuth = wire.NewVerdict("authentication failed")
-	// ErrUsage: the request makes no sense or is over a documented limit.
+	// ErrUsage means that the request is invalid or exceeds a documented limit.
 	ErrUsage = wire.NewVerdict("bad request")
-	// ErrBadFile: the file of an import is damaged, or is no snapshot of etcd.
+	// ErrBadFile means that the file of an import is damaged, or is no snapshot of etcd.
 	ErrBadFile = wire.NewVerdict("bad file")
-	// ErrClosed: the client has been closed.
+	// ErrClosed means that the client has been closed.
 	ErrClosed = errors.New("client closed")
 )
 
+// sentinels has those of the errors above that stand for a whole class of problems.
 var sentinels = map[protocol.Class]error{
 	protocol.ClassUnavailable: ErrUnavailable, protocol.ClassOutcomeUnknown: ErrOutcomeUnknown,
 	protocol.ClassAuth: ErrAuth, protocol.ClassUsage: ErrUsage,
 }
 
-// Error is how an operation failed. Every error of a Client's methods is an *Error.
+// Error describes a failed operation. Every error of a Client's methods is an *Error.
 type Error struct {
-	// Problem is what to show: code, class, message, hint.
+	// Problem describes the failure for a user. Its Code names the specific error, and its Class
+	// the broad kind. It also has a Message, and a Hint at what to do.
 	protocol.Problem
-	// Op and Key say what was attempted on what.
+	// Op is the name of the operation, and Key is its key, if it has one.
 	Op  string
 	Key string
 	// Revision is the key's present revision if a precondition has failed.
 	Revision protocol.Revision
-	// Err is the cause: the last thing that went wrong. It may be nil.
+	// Err is the cause, which is the error of the last try. It may be nil.
 	Err error
 }
 
-// Error says what was attempted on what, and the result.
+// Error returns the operation, its key and the message.
 func (e *Error) Error() string {
 	if e.Key == "" {
 		return fmt.Sprintf("%s: %s", e.Op, e.Message)
@@ -58,8 +61,9 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("%s %q: %s", e.Op, e.Key, e.Message)
 }
 
-// Unwrap returns the cause. In two cases it hides those sentinels in the cause that state the
-// outcome of a request, such as ErrNotFound, because errors.Is would mislead the caller:
+// Unwrap returns the cause. The cause may contain a verdict, which is an error that states the
+// outcome of a request, such as ErrNotFound. In two cases that verdict is not true of this call,
+// and Unwrap hides it from errors.Is:
 //   - The cause is the error of another call.
 //   - The outcome is unknown. The cause then describes only the last try, and an earlier try may
 //     have taken effect.
@@ -116,7 +120,8 @@ const (
 	codeOverloaded   = "overloaded"
 )
 
-// noEffectError makes the error of an operation that had no effect; err is its last failure.
+// noEffectError returns the error for an operation that has failed without any effect. err is the
+// error of its last try, and determines the code and the hint.
 func noEffectError(op string, key []byte, err error) *Error {
 	e := &Error{
 		Op:      op,
@@ -145,8 +150,8 @@ func noEffectError(op string, key []byte, err error) *Error {
 			"if several nodes were each restored alone, keep one, and let the others join it with empty data directories"
 	case errors.As(err, &w):
 		e.Problem = protocol.ProblemOf(w)
-		// The node does not know the outcome, but that is harmless here. The request was a read, or
-		// it opened a session that will not be used.
+		// The node does not know the outcome, but the caller need not care. noEffectError gets such
+		// an error only for a read, or for the opening of a session that will not be used.
 		if w.Ambiguous() {
 			e.Class = protocol.ClassUnavailable
 		}
@@ -178,9 +183,9 @@ func uncertainChange(op string, err error) *Error {
 	return e
 }
 
-// plainUsage replaces the message of a usage error by the node's own words, and drops the hint. The
-// usual hint is about paths and parameters, and would not fit. It changes err in place, and
-// returns it.
+// plainUsage replaces the message of a usage error by the explanation that the node has sent, and
+// drops the hint. The usual hint is about the paths and parameters of HTTP requests, and would not
+// fit. It changes err in place, and returns it.
 func plainUsage(err error) error {
 	if e, refused := errors.AsType[*Error](err); refused && e.Class == protocol.ClassUsage {
 		if w, ok := errors.AsType[*wire.Error](e.Err); ok && w.Detail != "" {
@@ -190,8 +195,8 @@ func plainUsage(err error) error {
 	return err
 }
 
-// refused makes the error for a command of kv whose outcome o is not OK. present is the key's
-// revision, and require is the request's precondition.
+// refused returns the error for a write that the state machine has applied with the outcome o,
+// which is not OK. present is the key's revision, and require is the request's precondition.
 func refused(
 	op string,
 	key []byte,
@@ -232,14 +237,14 @@ func refused(
 	return e
 }
 
-// isAuth reports whether err is a refusal of certificates, by us or by the other side.
+// isAuth reports whether err says that either side has refused the other's certificate.
 func isAuth(err error) bool {
 	var t *quic.TransportError
 	return errors.As(err, &t) && t.ErrorCode.IsCryptoError()
 }
 
-// asForbidden returns err as a typed refusal if a node closed the connection because of the
-// certificate's role.
+// asForbidden turns err into a wire.Error with CodeForbidden, if it says that a node has closed the
+// connection because of the role in the client's certificate. It returns any other error as it is.
 func asForbidden(err error) error {
 	app, ok := errors.AsType[*quic.ApplicationError](err)
 	if ok && app.ErrorCode == quic.ApplicationErrorCode(protocol.CloseForbidden) {

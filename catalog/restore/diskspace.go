@@ -14,10 +14,10 @@ import (
 )
 
 const (
-	// logReserve is the free space below which a node's log takes no entries.
+	// logReserve is the free disk space that a node needs for its log to accept entries.
 	logReserve = 64 << 20
-	// alwaysCopied is the size up to which a keyspace keeps a snapshot beside its file, if the
-	// threshold for snapshots has its default.
+	// alwaysCopied is the size up to which a keyspace keeps a full snapshot in addition to its own
+	// file. That is so if the setting for the threshold of snapshots has its default.
 	alwaysCopied = 16 << 20
 )
 
@@ -34,9 +34,10 @@ type spaceNeeded struct {
 	reclaimable, largest int64
 }
 
-// writeKeyspace writes the snapshot of a keyspace from its saved state, with the revision raised by
-// b.bump. It records the space that the keyspace will need. origin is the keyspace's membership in
-// the restored cluster.
+// writeKeyspace writes the snapshot of a keyspace from its saved state, and adds the space that the
+// keyspace will need to b.spaceNeeded. It raises the keyspace's revision by the amount that b.bump
+// returns, so that no revision which the lost cluster may have used is used again. origin is the
+// keyspace's membership in the restored cluster.
 func (b *builder) writeKeyspace(to io.Writer, from saved.Snapshot, origin wire.Membership) error {
 	snapshot := &byteio.CountingWriter{To: to}
 	// In one pass, copy the state and estimate the size of the file that will be built from it.
@@ -56,7 +57,8 @@ func (b *builder) writeKeyspace(to io.Writer, from saved.Snapshot, origin wire.M
 	return err
 }
 
-// checkSpace refuses a directory in which the node could not build its keyspaces.
+// checkSpace returns an error if the data directory dir has too little free space for the node to
+// build its keyspaces' files.
 func (b *builder) checkSpace(dir string) error {
 	if b.spaceNeeded.files == 0 {
 		return nil
@@ -73,7 +75,8 @@ func (b *builder) checkSpace(dir string) error {
 	} else {
 		// Snapshots and files share a volume, so each snapshot that is dropped makes space for the
 		// next file. The last one to be dropped makes space too late, because a snapshot must exist
-		// while its own file is built. Assume that this is the largest.
+		// while its own file is built. Assume that this is the largest. For example, droppable
+		// snapshots of 1, 2 and 5 GiB reduce the need by 3 GiB.
 		need -= b.spaceNeeded.reclaimable - b.spaceNeeded.largest
 	}
 	if _, err := fileutil.CheckSpace(free, dir, need); err != nil {

@@ -19,10 +19,10 @@ import (
 // Certify trades a join token for the node's certificate, and writes the certificate and its key to
 // tlsDir. It does nothing if tlsDir has a certificate already.
 //
-// A new node joins in two steps. It has no certificate at first, so Certify proves itself to a
-// member with the token's secret, and has a new key signed. Enter then uses the certificate to be
-// admitted. Each step sets j.Ask, the function that sends a request to a member, to use its own
-// credentials.
+// A new node joins in two steps. It has no certificate at first, so Certify generates a key, and
+// sends a member a request to sign it, with the token's secret as proof that it may join. Enter
+// then uses the resulting certificate to be admitted to the cluster. The two steps connect with
+// different credentials. So each sets j.Ask, the function that sends a request to a member.
 func (j *Joiner) Certify(ctx context.Context, tlsDir, token string) error {
 	if _, err := os.Stat(filepath.Join(tlsDir, pki.NodeFile)); !errors.Is(err, fs.ErrNotExist) {
 		return nil // if the certificate is unusable, loading it will report that
@@ -37,13 +37,15 @@ func (j *Joiner) Certify(ctx context.Context, tlsDir, token string) error {
 		return err
 	}
 
+	// key holds a new private key, and the request (CSR) for a certificate that is valid for host.
 	key, err := pki.NewRequest(j.Cluster, j.Node, []string{host})
 	if err != nil {
 		return err
 	}
 	if u, err := url.Parse(j.EtcdAddr); err == nil && u.Hostname() != "" && u.Hostname() != host {
-		// Ask for the etcd port's host too, if a certificate can have it. An invalid host must not
-		// keep the node out; the etcd port warns if its host is missing from the certificate.
+		// The etcd port has another host, so ask for a certificate that covers both. If that host
+		// is not valid in a certificate, do without it, since it must not keep the node from
+		// joining. The etcd port later warns that its host is missing from the certificate.
 		if wider, err := pki.NewRequest(j.Cluster, j.Node, []string{host, u.Hostname()}); err == nil {
 			key = wider
 		}
@@ -62,9 +64,9 @@ func (j *Joiner) Certify(ctx context.Context, tlsDir, token string) error {
 // Enter asks a member to admit the node. The reply has a copy of the catalog, and a base: the
 // index, term and membership after which the node's log of group 0 begins.
 //
-// Enter writes that log first. It writes the catalog last and in one transaction, so a crash leaves
-// no half-joined node. Any logs of earlier attempts are deleted, because the cluster counts them
-// as lost.
+// Enter first creates that log in store. It then writes the catalog c, in one transaction, so a
+// crash leaves no half-joined node. Any logs from earlier attempts are deleted, because the cluster
+// has admitted the data directory dir as a new, empty one.
 func (j *Joiner) Enter(
 	ctx context.Context,
 	tls *pki.Source,
@@ -81,14 +83,16 @@ func (j *Joiner) Enter(
 		err = c.Join(start.Identity, start.View)
 	}
 	if err != nil {
-		// A directory that is being replaced has a marker file, which makes the next start join
-		// again. Leave it there. Unmark removes it after a success.
+		// If this directory replaces one that the cluster has rejected, it has a marker file, which
+		// makes the next start join again. Leave the file there, and let Unmark remove it only
+		// after a success.
 		return start.Identity, err
 	}
 	return start.Identity, birth.Unmark(dir)
 }
 
-// askAs sets j.Ask to send from j.Conn with the node's certificate.
+// askAs sets j.Ask to a function that sends from the socket j.Conn, and authenticates with the
+// node's certificate from tls.
 func (j *Joiner) askAs(tls *pki.Source) {
 	j.Ask = func(ctx context.Context, addr string, request []byte) ([]byte, error) {
 		return quictransport.AskJoin(ctx, j.Conn, tls.DialNode(pki.JoinProtocol, wire.NoNode), addr, request)

@@ -27,20 +27,28 @@ const (
 var errDeadline = errors.New("deadline")
 
 // client is a simulated client of one group. It runs one operation at a time, and retries it until
-// its outcome is known. The client of group 0 is the operator. Clients of keyspaces send their
-// requests in keyclient.go, and the other data groups run package kv.
+// its outcome is known. The client of group 0 is the operator. The other groups, called data
+// groups, are keyspaces, whose clients' requests are in keyclient.go, or run package kv. A host is
+// a simulated node, and its engine runs the Raft groups there.
 //
-// An operation passes through these methods of Sim: beginOperation draws it, send makes a try,
-// request gives the try to a host's engine, served takes the engine's answer, and answer receives
-// it at the client, which then retries or calls succeed. On the way, the answers go to the checkers
-// in s.checks, and failIf fails the run if one of them objects.
+// An operation passes through these methods of Sim:
+//
+//  1. beginOperation draws the operation at random.
+//  2. send makes one try, and schedules its arrival at a host.
+//  3. request gives the try to the host's engine.
+//  4. served takes the engine's answer, and schedules its arrival at the client.
+//  5. answer receives it there, and either begins another try or calls succeed.
+//
+// On the way, the answers go to the checkers in s.checks, and failIf fails the run if one of them
+// objects.
 //
 // A run has two parts. In the first, faults happen, and busy phases alternate with idle ones. In
 // the second the cluster heals (s.heal.begun): the faults stop, and each client must complete one
 // final operation.
 //
-// chance takes a probability in thousandths. s.rate passes one on unchanged, but makes it 0 once
-// the cluster heals. s.plan has the settings of the run.
+// s.plan has the settings of the run, and s.after schedules a function in simulated time. chance
+// takes a probability in thousandths. s.rate(n) is n while faults happen, and 0 once the
+// cluster heals.
 type client struct {
 	id      int
 	group   wire.GroupID
@@ -58,7 +66,7 @@ type session struct {
 	open []kv.Sequence // the writes in progress, in rising order
 }
 
-// next numbers one more write.
+// next returns the number for a new write, and records that the write is in progress.
 func (s *session) next() kv.Sequence {
 	s.last++
 	s.open = append(s.open, s.last)
@@ -75,8 +83,8 @@ const (
 	opRead
 	opStale
 	opAdmin
-	// opFollow waits until some node has applied the client's write and then reads there. It must
-	// see the write.
+	// opFollow reads the client's own last write back, at any node. It waits until that node has
+	// applied the write's log index, and then makes a stale read, which must see the write.
 	opFollow
 )
 
@@ -100,16 +108,17 @@ type operation struct {
 	final bool // begun after the faults ended, to prove that the group works
 }
 
-// try is one request for an operation: try number of the operation op, from the client c to the
-// host h.
+// try is one attempt at an operation: a request from the client c to the host h. The field number
+// counts the tries of op, from 1.
 type try struct {
 	c       *client
 	op      *operation
 	number  int
 	h       *host
 	command []byte
-	floor   kv.Revision     // as operation.floor, but when the try was sent
-	current func() bool     // false once a recovery has discarded history since the try was sent
+	floor   kv.Revision // as operation.floor, but when the try was sent
+	// reports whether no recovery has discarded history since the try was sent
+	current func() bool
 	caller  *int            // identifies the try to the checker that each request is answered once
 	call    *multiraft.Call // while the engine works on it
 	over    bool            // the client has stopped waiting
@@ -161,7 +170,7 @@ func (s *Sim) switchNode(c *client) {
 	c.home = pick(s.rng, members...)
 }
 
-// beginPhase begins a busy or an idle phase.
+// beginPhase switches between the busy and the idle phase, and schedules the next switch.
 func (s *Sim) beginPhase() {
 	s.busy = !s.busy
 	mean := s.plan.QuietMean
@@ -181,7 +190,8 @@ func (s *Sim) wake() {
 	}
 }
 
-// scheduleNext schedules a client's next operation.
+// scheduleNext schedules a client's next operation, after a pause whose mean is ThinkBusy in a busy
+// phase and ThinkIdle otherwise.
 func (s *Sim) scheduleNext(c *client) {
 	if s.heal.begun {
 		return
@@ -253,10 +263,10 @@ func (s *Sim) beginOperation(c *client) {
 	s.try(c)
 }
 
-// key draws a key.
+// key returns a random key.
 func (s *Sim) key() []byte { return []byte{'k', byte('0' + s.rng.IntN(s.plan.Keys))} }
 
-// drawAdminCommand draws a metadata command.
+// drawAdminCommand returns a random command for group 0.
 func (s *Sim) drawAdminCommand() []byte {
 	// In a run with a disaster, which loses voters permanently (plan.Lost), only change an address.
 	// Draining a node would leave the data groups too few voters.
@@ -264,7 +274,7 @@ func (s *Sim) drawAdminCommand() []byte {
 		return catalog.MoveNode{ID: 1, Addr: fmt.Sprint("node1:", s.rng.IntN(1000))}.Append(nil)
 	}
 	if s.plan.Managed {
-		// In a managed run, stewards place the groups as in the product.
+		// In a managed run, stewards place the groups' replicas, as they do in a real cluster.
 		return s.administerManaged()
 	}
 	id := wire.NodeID(1 + s.rng.IntN(s.plan.Nodes))
@@ -274,7 +284,7 @@ func (s *Sim) drawAdminCommand() []byte {
 	return catalog.SetNodeState{ID: id, State: catalog.NodeActive}.Append(nil)
 }
 
-// try sends the client's operation, sometimes to two nodes at the same time.
+// try makes the next try of the client's operation. Sometimes it makes two, at different nodes.
 func (s *Sim) try(c *client) {
 	s.send(c)
 	// Only writes are duplicated: opOpen, opPut and opDelete are the first three kinds.
@@ -298,9 +308,10 @@ func (s *Sim) send(c *client) {
 			Op:       kv.OpPut,
 			Session:  op.session.id,
 			Sequence: op.seq,
-			Acked:    op.session.open[0],
-			Require:  op.require,
-			Key:      op.key,
+			// The session's writes before the oldest open one will not be repeated.
+			Acked:   op.session.open[0],
+			Require: op.require,
+			Key:     op.key,
 		}
 		if op.kind == opDelete {
 			cmd.Op = kv.OpDelete
@@ -319,8 +330,8 @@ func (s *Sim) send(c *client) {
 	s.after(callTimeout+5*time.Millisecond, func() { s.timeOut(t) })
 }
 
-// value returns "OPERATION.TRY", so that a stored value shows which try wrote it. Now and then a
-// space and padding follow.
+// value returns the value for a put: the operation's id and the try's number, as in "17.2". So a
+// stored value shows which try wrote it. Now and then a space and padding follow.
 func (s *Sim) value(op *operation) []byte {
 	v := strconv.AppendInt(make([]byte, 0, 16), int64(op.id), 10)
 	v = strconv.AppendInt(append(v, '.'), int64(op.tries), 10)
@@ -344,8 +355,8 @@ func attemptOf(v []byte) (check.Attempt, error) {
 
 // request hands a try to the engine of its host, and arranges for served to get the answer.
 func (s *Sim) request(h *host, t *try) {
-	// A host is forked if it was lost in a disaster, and the survivors have recovered the group
-	// without it.
+	// Treat a forked host like one that is down. A host is forked if it was given up as lost in a
+	// disaster, and the survivors have recovered the group without it.
 	if !h.up || t.c.group != wire.MetadataGroup && h.forked(t.c.group) {
 		s.after(s.clientDelay(), func() { s.answer(t) }) // the connection is refused
 		return
@@ -358,7 +369,8 @@ func (s *Sim) request(h *host, t *try) {
 	var call *multiraft.Call
 	switch kind := t.op.kind; {
 	case kind == opStale || kind == opRead && s.plan.sabotage == staleReads:
-		// A sabotage is a deliberate bug that the checkers must notice.
+		// The sabotage staleReads is a deliberate bug that the checkers must notice: it answers
+		// linearizable reads as stale ones.
 		call = h.stepper.QueryStale(t.c.group, t.command, query)
 	case kind == opFollow:
 		call = h.stepper.Wait(t.c.group, t.op.index, func(err error) {
@@ -426,7 +438,7 @@ func (s *Sim) served(h *host, t *try, r multiraft.Result, err error) {
 	s.after(s.clientDelay(), func() { s.answer(t) })
 }
 
-// timeOut times a try out at the client.
+// timeOut ends a try with an unknown outcome, unless the client has had its answer.
 func (s *Sim) timeOut(t *try) {
 	if !t.over {
 		t.err = &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "no answer"}
@@ -435,8 +447,8 @@ func (s *Sim) timeOut(t *try) {
 	}
 }
 
-// answer handles the end of a try at the client. If the try is not done, its connection was lost.
-// After a failure the client tries again at another node, or gives up.
+// answer handles the end of a try at the client. If t.done is false, the connection was refused or
+// lost. After a failure the client tries again at another node, or gives up.
 func (s *Sim) answer(t *try) {
 	c, op := t.c, t.op
 	if t.over || c.op != op {
@@ -488,7 +500,7 @@ func (s *Sim) abandon(c *client) {
 	s.scheduleNext(c)
 }
 
-// succeed checks a successful answer.
+// succeed checks the answer to a try that has succeeded.
 func (s *Sim) succeed(t *try) {
 	c, op := t.c, t.op
 	switch op.kind {

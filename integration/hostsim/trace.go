@@ -12,7 +12,9 @@ import (
 )
 
 // trace hashes all events of a simulation and optionally prints them. A run is deterministic, so
-// two runs with the same seed must end with the same hash.
+// two runs with the same seed must end with the same hash. The embedded Hash takes numbers (Word)
+// and strings (Text). Frequent events are hashed as numbers, so that no text is formatted unless it
+// is printed.
 type trace struct {
 	replay.Hash
 	lines func(at time.Duration, line string) // prints a line; nil if printing is off
@@ -24,6 +26,7 @@ func (t *trace) words(vs ...uint64) {
 	}
 }
 
+// message adds the fields of a Raft message to the hash.
 func (t *trace) message(m *wire.Message) {
 	t.words(
 		uint64(m.Type),
@@ -46,7 +49,7 @@ func (t *trace) message(m *wire.Message) {
 	}
 }
 
-// tracef prints a line of the trace. It formats nothing if printing is off.
+// tracef prints a line of the trace, without hashing it. It formats nothing if printing is off.
 func (s *Sim) tracef(format string, args ...any) {
 	if s.trace.lines != nil {
 		s.trace.lines(s.now, fmt.Sprintf(format, args...))
@@ -93,8 +96,13 @@ func (f *frame) String() string {
 	return b.String()
 }
 
-// Stats counts the events of a run. A run with few events proves little. Stats.String shows most
-// counts with a phrase that says what they count.
+// Stats counts the events of a run. The counts show whether the run has exercised much, since a run
+// in which little happens proves little.
+//
+// The first block of fields is about the basic events. Frames counts what the nodes have sent each
+// other, Lost the frames that the network has dropped, and Refused what was refused for a stale
+// epoch. Turns counts the passes of the engines' workers, and Commits the writes to the disks.
+// Writes and Reads count the clients' tries. Stats.String has a phrase for most other fields.
 type Stats struct {
 	Simulated                       time.Duration
 	Events, Frames, Lost, Refused   int
@@ -107,44 +115,53 @@ type Stats struct {
 	Epochs, Connections, Metadata   int
 	Conflicts, Repeated, Unanswered int
 	Followed, Quarantined, Changes  int
-	// Membership, as the stewards manage it. StaleDirs counts lost data directories that came back,
-	// and WrongGeneration the frames refused because their sender's directory was replaced or
-	// removed. Made and Ended count replicas. Reports counts the reports of a group's members to
-	// the catalog. Created and Deleted count groups.
+	// These count changes of the nodes and groups, as the stewards manage them. StaleDirs counts
+	// lost data directories that came back, and WrongGeneration the frames that were refused
+	// because their sender's directory was replaced or removed. Made and Ended count replicas.
+	// Reports counts the reports of a group's members to the catalog. Created and Deleted
+	// count groups.
 	Joined, Left, Replaced, StaleDirs      int
 	Made, Ended, Reports, WrongGeneration  int
 	BulkPlaced, MovedForLoad, DeadReplaced int
 	Created, Deleted                       int
-	// Imports that were refused as damaged, begun, finished, cancelled, failed for the caller, and
-	// cut off by a crash.
+	// These count imports. Damaged counts those that were refused because their file was damaged,
+	// and Imported those that became a group. ImportsFailed counts those whose caller got an error,
+	// and ImportsInterrupted those that a crash has cut off.
 	Damaged, Begun, Imported, Cancelled, ImportsFailed, ImportsInterrupted int
-	// Snapshots made; transfers begun, resumed and completed. Then snapshots restored by a machine,
-	// installed in a log, installed at a start, recovered by the store at a start, and requested.
+	// These count snapshots. SnapshotsSent, Resumed and Received count the transfers that were
+	// begun, resumed and completed. Restored counts the snapshots that a state machine has loaded,
+	// and Installed those that have replaced a log. Finished counts the installs that a crash has
+	// interrupted and the next start has completed. RecoveredAtStart counts the snapshots that the
+	// store has recovered at a start.
 	SnapshotsMade, SnapshotsSent, Resumed, Received                     int
 	Restored, Installed, Finished, RecoveredAtStart, SnapshotsRequested int
-	// Snapshots damaged on disk, replicas broken by that; chunks damaged in transit, detected,
-	// detected twice; superseded transfers; full disks; power cuts.
+	// These count faults of snapshots. CorruptOnDisk counts those that were damaged on a disk, and
+	// Broken the replicas that have failed because of that. Flipped counts the chunks that were
+	// damaged in transit, Corrupt how often that was detected, and CorruptTwice how often it was
+	// detected twice. Superseded counts the transfers that a newer snapshot has replaced.
 	CorruptOnDisk, Broken, Flipped, Corrupt, CorruptTwice, Superseded, DiskFull, PowerCuts int
 	SnapshotBytes                                                                          int64
 	// Reverted counts disks that went back in time, and were detected.
 	Reverted int
-	// Forked counts the nodes that were lost in a disaster and went on to create a group.
+	// Forked counts the nodes that were given up as lost in a disaster, but kept running and went
+	// on to create a group.
 	Forked int
-	// Rescued counts the data groups that were recovered in place, and GivenUp the committed
-	// commands that none of their survivors had. Rebumped counts the bumps of a keyspace's revision
-	// after the first, which follow an interruption.
+	// Rescued counts the data groups that were recovered from their surviving replicas, and GivenUp
+	// the committed commands that none of those had. A recovery raises (bumps) a keyspace's
+	// revision. Rebumped counts how often it has done so again after an interruption.
 	Rescued, GivenUp, Rebumped int
-	// Sleeps counts the replicas that fell asleep. Of the Sampled replicas of data groups,
-	// Asleep slept.
+	// Sleeps counts how often a replica has fallen asleep. Sampled counts the looks at a replica of
+	// a data group, and Asleep those at which it was sleeping.
 	Sleeps, Sampled, Asleep int
-	// The keyspace: revisions, starts that found commands missing from its file, leases that
-	// expired, outlived a proposed expiry or were renewed in memory. Then events delivered, watches
-	// resumed, and watches ended by a compaction.
+	// These are about the keyspace. Unflushed counts the starts at which its file lacked the last
+	// commands. Expired counts the leases that have expired, OutlivedExpiry those that were renewed
+	// although their expiry was proposed, and Extended the renewals in memory. Delivered counts the
+	// events that watches have received.
 	Revisions, Unflushed, Expired, OutlivedExpiry, Extended int
 	Delivered, WatchesResumed, WatchesCompacted             int
 }
 
-// Plus returns the sum of two counts.
+// Plus adds s and t field by field.
 func (s Stats) Plus(t Stats) Stats {
 	sum := reflect.ValueOf(&s).Elem()
 	add := reflect.ValueOf(t)

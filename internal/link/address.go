@@ -10,17 +10,17 @@ import (
 	"flotilla/internal/link/source"
 )
 
-// correctAddress is a step of Follow, the operation that makes a keyspace follow a source or
-// changes how it follows. A link's settings are the source's URLs, the directory of credentials,
-// and whether clients' writes are forwarded to the source (Forward). correctAddress changes the
-// settings of an existing link in two cases that the rest of Follow refuses:
+// correctAddress changes the settings of an existing link in two cases that the rest of Follow
+// would refuse. Follow is the operation that makes a keyspace follow a source, or changes how it
+// follows. A link's settings are the source's URLs, the directory of credentials, and whether
+// clients' writes are forwarded to the source (Forward). The two cases are these:
 //   - The source is down, so the new settings cannot be checked.
 //   - The keyspace has switched: it has stopped following and takes writes itself. Its link still
 //     needs to reach the old source, to fence it against writes or to watch it.
 //
 // Follow has already tried to reach the source with the new settings. info is what the source said
 // about itself, and identifyErr is the error of that attempt. If handled is false, neither case
-// applies, and Follow carries on.
+// applies, and Follow carries on. Otherwise the other results are those of Follow.
 //
 // Storing unchecked URLs does no harm, because the link checks the cluster id of every answer.
 func (m *Manager) correctAddress(
@@ -57,9 +57,10 @@ func (m *Manager) correctAddress(
 		return none, false, nil
 	}
 
-	// The new URLs still lead to the link's source if they reach the same cluster id. They also do
-	// if they reach a keyspace that was restored from the source, which has another cluster id but
-	// the same tenant id.
+	// Check whether the new URLs still lead to the link's source. They do if they reach the same
+	// cluster id. They also do if they reach a keyspace that was restored from the source. That has
+	// another cluster id, but the same tenant id, which identifies a flotilla keyspace across
+	// restores.
 	sameSource := info.ClusterID == l.ClusterID || sameTenant(info.Tenant, leaderStateOf(l).Tenant, l.ClusterID)
 	switchedFromIt := !l.Follows() && sameSource
 	if !sourceDown && !switchedFromIt {
@@ -69,9 +70,9 @@ func (m *Manager) correctAddress(
 	note := "only the link's options were set"
 	if sourceDown {
 		// The new settings do not work. Accept them only if the old ones do not work either, so
-		// that a typing error cannot stop a healthy link. The survey asks the keyspace's voters
-		// whether the old URLs lead to the source (Served), or to a cluster that was restored from
-		// it (Successor).
+		// that a typing error cannot stop a healthy link. The survey makes the keyspace's voters
+		// try the old settings. It reports whether the source serves the leader (Served), or
+		// another voter that could take over the leadership (Successor).
 		reply, err := surveyService.call(ctx, m, id, peerrpc.None{})
 		if err != nil || reply.Served || reply.Successor {
 			return none, false, nil
@@ -86,9 +87,10 @@ func (m *Manager) correctAddress(
 	return flotilla.Imported{Group: id, Revision: revision, Notes: []string{note}}, true, err
 }
 
-// addressService changes a link's settings at the keyspace's leader. configureService does that
-// too, but also has the keyspace copied anew if it has diverged from its source. addressService
-// never does, because the keyspace may have the only copy of the data while the source is down.
+// addressService is the call that changes a link's settings at the keyspace's leader, and
+// serveAddress handles it. Follow normally uses configureService, which also replaces the keyspace
+// by a new copy if it has diverged from its source. addressService never does that, because the
+// keyspace may have the only copy of the data while the source is down.
 var addressService = newLeaderService[linkwire.Source, peerrpc.None]("link.address")
 
 func (r *runner) serveAddress(ctx context.Context, wanted linkwire.Source) (peerrpc.None, error) {

@@ -23,8 +23,8 @@ import (
 )
 
 // proxy stands between a Kubernetes API server and its etcd, to find out what load the API server
-// causes. It passes every gRPC call on to etcd, and counts the requests by kind, such as
-// "update pods".
+// causes. It passes every gRPC call on to etcd, and counts the requests by kind, such as "update
+// pods". To measure a period, call forgetRequests at its start and print at its end.
 //
 // It handles every method as a stream in both directions. Messages that it need not look into are
 // decoded as emptypb.Empty, which keeps all unknown fields and so can carry any message.
@@ -32,14 +32,15 @@ type proxy struct {
 	etcd   *grpc.ClientConn
 	server *grpc.Server
 
-	// connections, streams and watches count those that are open now. events counts the watch
-	// events since forgetRequests.
+	// connections, streams and watches count the connections, watch streams and watches that are
+	// open now. events counts the watch events since forgetRequests.
 	connections, streams, watches, events atomic.Int64
 
 	mu       sync.Mutex
 	requests map[string]counts // by kind
 }
 
+// counts has the number of requests of one kind, and the total size of the values that they write.
 type counts struct{ count, valueBytes int }
 
 func newProxy(etcd *grpc.ClientConn) *proxy {
@@ -50,6 +51,7 @@ func newProxy(etcd *grpc.ClientConn) *proxy {
 	return p
 }
 
+// listen serves on the given number of new loopback ports, and returns their URLs.
 func (p *proxy) listen(addresses int) (urls []string, err error) {
 	for range addresses {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -75,7 +77,7 @@ func (p *proxy) pass(_ any, client grpc.ServerStream) error {
 		// This goroutine forwards the requests, while the rest of pass forwards the answers.
 		for request := requestOf(method); client.RecvMsg(request) == nil; request = requestOf(method) {
 			p.count(describe(method, request))
-			_ = etcd.SendMsg(request) // a failure also ends the RecvMsg from etcd below
+			_ = etcd.SendMsg(request) // if this fails, so does etcd.RecvMsg below
 		}
 		_ = etcd.CloseSend()
 	}()
@@ -155,8 +157,9 @@ func describe(method string, request proto.Message) (kind string, valueBytes int
 		}
 		return fmt.Sprintf("list by %s, limit %d", method, r.Limit), 0
 	case *pb.TxnRequest:
-		// The API server writes with one comparison and one operation. An update also reads the key
-		// if the comparison fails, and a create does not.
+		// Each write of the API server is a transaction with one comparison and one operation, on a
+		// key like /registry/pods/NAME. An update also reads the key if the comparison fails, and a
+		// create does not. Any other transaction counts as "txn".
 		if len(r.Compare) != 1 || len(r.Success) != 1 {
 			break
 		}
@@ -193,6 +196,7 @@ func (p *proxy) forgetRequests() {
 	p.events.Store(0)
 }
 
+// print prints the counts as a Markdown table. window is the time since forgetRequests.
 func (p *proxy) print(window time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

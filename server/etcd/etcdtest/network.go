@@ -24,17 +24,20 @@ import (
 // anyPort asks for a new port on loopback.
 const anyPort = "127.0.0.1:0"
 
-// network is what a cluster and its clients run on.
+// network provides the sockets of a test cluster and its clients. Nodes talk to each other, and to
+// clients of flotilla's native protocol, over UDP. Clients of etcd's API use TCP. There are two
+// implementations: loopback has real sockets, and simulated has sockets in memory.
 type network interface {
-	// ListenUDP opens the socket of a node or a client. An empty addr asks for a new port. Any
-	// goroutine may call it.
+	// ListenUDP opens the socket of a node or a client. An empty addr asks for a new port. It may
+	// return nil for a given addr, and the node then opens that address itself. Any goroutine may
+	// call it.
 	ListenUDP(t testing.TB, addr string) net.PacketConn
 	// Listen and Dial open TCP sockets.
 	Listen(addr string) (net.Listener, error)
 	Dial(ctx context.Context, addr string) (net.Conn, error)
 }
 
-// loopback has real sockets.
+// loopback is the network of real sockets on the loopback interface.
 type loopback struct{}
 
 func (loopback) ListenUDP(t testing.TB, addr string) net.PacketConn {
@@ -51,8 +54,9 @@ func (loopback) Dial(ctx context.Context, addr string) (net.Conn, error) {
 }
 
 const (
-	// Clients are nearer to their node than the nodes to each other, so that a client's next
-	// request can overtake replication.
+	// clientDelay and peerDelay are the latencies of the simulated network. Clients are nearer to
+	// their node than the nodes are to each other, so that a client's next request can overtake the
+	// replication of its last.
 	clientDelay = 100 * time.Microsecond
 	peerDelay   = time.Millisecond
 	// linger is how long the end of a test waits for goroutines that only sleep, such as those with
@@ -61,13 +65,14 @@ const (
 	linger = 10 * time.Second
 )
 
-// simulated has sockets in memory. It is for tests that run in a bubble of package
-// testing/synctest, which has a simulated clock and must end with all its goroutines.
+// simulated is a network in memory. It is for tests that run in a "bubble" of package
+// testing/synctest. A bubble has a simulated clock, and all its goroutines must have ended when the
+// test ends.
 type simulated struct {
 	*simtcp.Network
 	udp     *quictest.Network
 	sockets atomic.Int32
-	// poolsEmptied says that NativeConfig has emptied the sync.Pools for this bubble.
+	// poolsEmptied is true once NativeConfig has emptied the sync.Pools for this bubble.
 	poolsEmptied bool
 }
 
@@ -98,18 +103,20 @@ func (c *Cluster) listen(addr string) net.Listener {
 	return l
 }
 
-// DialTCP connects to a port on the cluster's network. It fits grpc.WithContextDialer, and any
-// goroutine may call it.
+// DialTCP connects to a port on the cluster's network. It can be passed to grpc.WithContextDialer,
+// and any goroutine may call it.
 func (c *Cluster) DialTCP(ctx context.Context, addr string) (net.Conn, error) {
 	return c.network.Dial(ctx, addr)
 }
 
-// NativeConfig returns the configuration of a client of the native protocol at a running node. The
-// cluster needs Options.Complete, which gives its nodes the native server. The configuration has a
-// new socket on the cluster's network, which the client closes.
+// NativeConfig returns the configuration for a client of flotilla's native protocol, which connects
+// to the running node id and has the given rights. The cluster must have been started with
+// Options.Complete, so that its nodes serve that protocol. The configuration has a new socket on
+// the cluster's network, which the client closes.
 func (c *Cluster) NativeConfig(id flotilla.NodeID, rights pki.Rights) client.Config {
-	// Package client keeps channels in a sync.Pool, and a channel must neither enter nor leave a
-	// bubble. Two garbage collections empty every pool.
+	// Package client keeps channels in a sync.Pool, and synctest does not allow a channel to be
+	// used both inside and outside a bubble. So empty all pools now and at the end of the test.
+	// That takes two garbage collections.
 	if s, ok := c.network.(*simulated); ok && !s.poolsEmptied {
 		s.poolsEmptied = true
 		emptyPools := func() {
@@ -129,8 +136,9 @@ func (c *Cluster) NativeConfig(id flotilla.NodeID, rights pki.Rights) client.Con
 	}
 }
 
-// Client returns a native client with all rights, whose endpoints are the running nodes. The
-// cluster needs Options.Complete. The client ends with the test.
+// Client returns a client of the native protocol with all rights, whose endpoints are the running
+// nodes. The cluster must have been started with Options.Complete. The client is closed when the
+// test ends.
 func (c *Cluster) Client() *client.Client {
 	c.t.Helper()
 	cfg := c.NativeConfig(0, pki.AllRights())
@@ -159,8 +167,9 @@ func (c *Cluster) HTTPClient(conf *tls.Config) *http.Client {
 // Isolate cuts a node of a simulated cluster off from its peers. Its clients still reach it.
 func (c *Cluster) Isolate(id flotilla.NodeID) (heal func()) { return c.Partition(id) }
 
-// Partition cuts some nodes of a simulated cluster off from the others, but not from each other,
-// from clients or from nodes that join later. heal ends all partitions.
+// Partition cuts the nodes in side off from the other nodes of a simulated cluster. They still
+// reach each other, their clients, and nodes that join later. The returned function ends all
+// partitions, not only this one.
 func (c *Cluster) Partition(side ...flotilla.NodeID) (heal func()) {
 	udp := c.network.(*simulated).udp
 	for _, id := range side {

@@ -15,6 +15,10 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
+// snapshotInspect carries out "flotilla snapshot inspect FILE". The file is an archive, as
+// "snapshot save" writes it: a manifest that says when and from which cluster it was saved, and a
+// snapshot of each group. The snapshot of group 0 is the catalog, which lists the nodes and groups.
+// snapshotInspect reads and checks the whole file, and prints a summary. mode is the output format.
 func snapshotInspect(sh *shell.Shell, s *cmdline.Settings, mode string) error {
 	f, err := os.Open(s.Args[0])
 	if err != nil {
@@ -30,7 +34,8 @@ func snapshotInspect(sh *shell.Shell, s *cmdline.Settings, mode string) error {
 	return printSummary(sh, mode, s.Args[0], sum)
 }
 
-// printSummary prints the contents of a backup, for snapshot inspect and snapshot save.
+// printSummary prints what the archive at path holds, as text or as JSON. The commands "snapshot
+// inspect" and "snapshot save" both use it.
 func printSummary(sh *shell.Shell, mode, path string, sum archive.Summary) error {
 	manifest, view := sum.Manifest, sum.Catalog
 	head := fmt.Sprintf("%s: cluster %s (%s), epoch %d, saved %s by version %s\n",
@@ -39,6 +44,8 @@ func printSummary(sh *shell.Shell, mode, path string, sum archive.Summary) error
 	head += fmt.Sprintf("%s, checksum %x\n", progress.Size(int64(sum.Bytes)), sum.Sum)
 	head += fmt.Sprintf("%d groups, %d nodes, replication %d", len(sum.Groups), countMembers(view), view.Replication())
 	head += fmt.Sprintf("\nupgrade level %d: flotilla %s or later restores it", view.Level(), view.Level().Release())
+	// Columns adds the last column, with the keyspace's name, only if the cluster has keyspaces.
+	// "shards" is the number of shards of package kv's keys that the group holds.
 	groups := shell.NewTable(shell.Columns(
 		view.UsesKeyspaces,
 		[]string{"group", "kind", "index", "term", "epoch", "bytes", "shards"},
@@ -70,7 +77,7 @@ func countMembers(c *catalog.View) (n int) {
 	return n
 }
 
-// nodeJSON is a node of a catalog as scripts see it.
+// nodeJSON is the JSON form of a node in a catalog.
 type nodeJSON struct {
 	ID      wire.NodeID `json:"id"`
 	Address string      `json:"address"`
@@ -78,7 +85,7 @@ type nodeJSON struct {
 	State   string      `json:"state"`
 }
 
-// summaryJSON returns the JSON form of snapshot inspect and snapshot save.
+// summaryJSON returns the value that printSummary prints as JSON.
 func summaryJSON(path string, sum *archive.Summary) any {
 	type group struct {
 		ID     uint64 `json:"id"`

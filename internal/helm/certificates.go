@@ -16,13 +16,15 @@ import (
 
 var secretKind = Kind{APIVersion: "v1", Name: "Secret"}
 
-// A certificate's Secret has three keys, as cert-manager writes them: these two, and pki.CAFile.
+// The data of a certificate's Secret has three entries, named as cert-manager names them: these
+// two, and pki.CAFile.
 const (
 	certKey    = "tls.crt"
 	privateKey = "tls.key"
 )
 
-// files is the data of a Secret, or the content of a directory.
+// files maps file names to their content. It is the data of a Secret, or the content of a
+// directory.
 type files map[string][]byte
 
 // certificate describes a certificate that the release needs, and names the Secret that holds it.
@@ -32,8 +34,8 @@ type files map[string][]byte
 // perhaps only after a delay. This file describes the certificates, waits for them, and checks what
 // the Secrets hold.
 //
-// A pod is identified by its ordinal, its number in the StatefulSet. The roster maps each ordinal
-// to a node id.
+// A pod is identified by its ordinal, its number in the StatefulSet. The roster, in the variable
+// list, has the number of pods (Replicas) and the node id of each (IDs).
 type certificate struct {
 	secret string
 	name   pki.Name
@@ -41,12 +43,12 @@ type certificate struct {
 	hosts  []string
 }
 
-// issuer fills the Secrets of certificates. One goroutine calls it.
+// issuer fills the Secrets of certificates. It need not be safe for concurrent use.
 type issuer interface {
 	// ensure makes sure that the Secret will have a matching certificate. It may return before the
 	// Secret has it.
 	ensure(context.Context, certificate) error
-	// remove deletes the Secret, if it is there, and whatever would make it again.
+	// remove deletes the Secret, if it exists, and anything that would recreate it.
 	remove(context.Context, certificate) error
 }
 
@@ -65,6 +67,7 @@ func (r *Release) openIssuer(ctx context.Context, fresh bool) (issuer, error) {
 	return r.openCA(ctx)
 }
 
+// client describes a client's certificate, whose Secret is named after the release and suffix.
 func (r *Release) client(suffix string, rights pki.Rights) certificate {
 	return certificate{
 		secret: r.Name + "-" + suffix,
@@ -111,7 +114,7 @@ func (r *Release) nodeCertificate(ctx context.Context, ordinal int) (*x509.Certi
 	return nil, pki.Name{}, nil
 }
 
-// certificates returns the certificates for reading metrics and for the nodes.
+// certificates describes the certificate for reading metrics, and those of the nodes.
 func (r *Release) certificates(list *roster) []certificate {
 	all := []certificate{r.client("metrics", pki.Rights{Scope: pki.ScopeMetrics})}
 	for ordinal := range list.Replicas {
@@ -120,6 +123,7 @@ func (r *Release) certificates(list *roster) []certificate {
 	return all
 }
 
+// allCertificates is certificates plus those of the keyspaces and the administrator.
 func (r *Release) allCertificates(list *roster) []certificate {
 	return append(slices.Concat(r.certificates(list), r.keyspaceCertificates()), r.admin())
 }
@@ -159,6 +163,7 @@ func (c certificate) leafIn(data files) (*x509.Certificate, error) {
 		return nil, fmt.Errorf("the Secret %s: %w", c.secret, err)
 	}
 	name, rights, err := pki.RightsOf(leaf)
+	// lacks reports whether the certificate neither lists host literally nor is valid for it.
 	lacks := func(host string) bool {
 		return !slices.Contains(leaf.DNSNames, host) && leaf.VerifyHostname(host) != nil
 	}
@@ -182,8 +187,9 @@ func (r *Release) adminCredentials(ctx context.Context) (*pki.Credentials, error
 	return r.admin().load(data, data)
 }
 
-// load checks the certificate and key in data as their holder would. It verifies them against the
-// ca.crt in trust, which may be the same Secret or another.
+// load checks the certificate and key in data, as the node or client that uses them would. It
+// verifies them against the ca.crt in trust, which may be the same Secret's data or another's.
+// Package pki expects other file names than the Secret has, so the files are renamed first.
 func (c certificate) load(data, trust files) (credentials *pki.Credentials, err error) {
 	given := files{
 		pki.CAFile:        trust[pki.CAFile],

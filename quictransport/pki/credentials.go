@@ -16,7 +16,8 @@ import (
 // key, and the CAs by which it verifies others. They have been checked to fit together. Credentials
 // are immutable.
 type Credentials struct {
-	// Name is the identity in the certificate.
+	// Name is the identity in the certificate: the cluster, the role (node or client) and, for a
+	// node, its id.
 	Name Name
 	// Rights are what the certificate allows.
 	Rights Rights
@@ -32,18 +33,21 @@ type Credentials struct {
 // Expires returns the end of the certificate's validity.
 func (c *Credentials) Expires() time.Time { return c.Certificate.Leaf.NotAfter }
 
-// LoadNode reads and checks ca.crt, node.crt and node.key of dir for one node. Errors are *Error.
+// LoadNode reads ca.crt, node.crt and node.key in dir, and checks that they are valid for the given
+// node of the cluster. Errors are *Error.
 func LoadNode(dir, cluster string, id wire.NodeID) (*Credentials, error) {
 	return load(dir, NodeName(cluster, id))
 }
 
-// LoadClient reads and checks ca.crt, client.crt and client.key of dir. An empty cluster accepts
-// the certificate's own. Errors are *Error.
+// LoadClient reads ca.crt, client.crt and client.key in dir, and checks that they are valid for a
+// client of the cluster. If cluster is "", a certificate for any cluster is accepted. Errors
+// are *Error.
 func LoadClient(dir, cluster string) (*Credentials, error) { return load(dir, ClientName(cluster)) }
 
-// origin says which files a set of credentials came from, for errors.
+// origin has the paths of the files that credentials came from, for error messages.
 type origin struct{ cert, key, ca string }
 
+// load reads the credentials in dir, and checks that the certificate has the name want.
 func load(dir string, want Name) (*Credentials, error) {
 	certFile, keyFile := fileNames(want.Role)
 	o := origin{
@@ -72,11 +76,12 @@ func load(dir string, want Name) (*Credentials, error) {
 		slices.Reverse(chain[:i+1])
 	}
 	c, err := newCredentials(want, chain, key, cas, o)
+	// If a damaged block in one of these files may be the cause of the error, say so in it.
 	return c, withDamage(err, o.ca, o.cert)
 }
 
-// newCredentials validates a certificate, its key and its CAs. The checks with the most helpful
-// errors come first.
+// newCredentials validates a certificate, its key and its CAs. chain begins with that certificate.
+// The checks with the most helpful errors come first.
 func newCredentials(
 	want Name,
 	chain []*x509.Certificate,
@@ -133,7 +138,7 @@ func newCredentials(
 	return c, nil
 }
 
-// matchName compares what a certificate says with what is needed.
+// matchName returns an error unless got, the name in the certificate at path, equals want.
 func matchName(got, want Name, path string) error {
 	detail := fmt.Sprintf("it names %s, wanted %s", got, want)
 	switch {

@@ -14,17 +14,19 @@ import (
 // stored in it as one blob. Old segments are removed, so a segment must not depend on earlier ones
 // for a group's vote, membership or range of entries.
 //
-// So bucket "s" of a segment holds the state of every group as it was when the segment began: one
-// record for each group, and a marker that lists the groups. All of these are written in the same
-// transaction as the segment's first blob, so they are there together or not at all.
+// So each segment has a state bucket, with the state of every group as it was when the segment
+// began. It has one record for each group, and a marker that lists the groups. All of these are
+// written in the same transaction as the segment's first blob, so they are there together or not
+// at all.
 //
-// A value is {CRC32C u32, payload}. The checksum also covers the segment's number and the key.
-// docs/internals/format.md has the fields.
+// This file encodes and decodes those values. Each is a CRC32C of four bytes, followed by the
+// payload. The checksum also covers the segment's number (seg) and the key. A decoder that finds a
+// value corrupt returns a *blobDamage. docs/internals/format.md has the fields.
 
 const (
-	// formatVersion is stored in the marker. In this format a segment may have a journal file, with
-	// blobs that its bbolt file lacks. An older program knows only formatWithoutJournal and refuses
-	// this version, so it cannot overlook a journal.
+	// formatVersion is stored in the marker. In this format a segment may have a journal, a second
+	// file with recent blobs that its bbolt file lacks. An older program knows only
+	// formatWithoutJournal and refuses this version, so it cannot overlook a journal.
 	formatVersion        = 2
 	formatWithoutJournal = 1
 	// stateVersion is stored in each group's record.
@@ -35,11 +37,12 @@ var (
 	bucketState = []byte("s")
 	bucketBlobs = []byte("j")
 	markerKey   = []byte("marker")
-	// blobKey is the only key of a blob's own bucket.
+	// Each blob has a bucket of its own inside bucketBlobs. blobKey is the only key in it.
 	blobKey = []byte("b")
 )
 
-// termRun says that the entries from first on, up to the next run, are of term.
+// termRun is a run of consecutive entries with the same term. It begins at the index first, and
+// ends where the next run begins.
 type termRun struct {
 	first wire.Index
 	term  wire.Term
@@ -57,6 +60,7 @@ type marker struct {
 	groups []wire.GroupID
 }
 
+// known reports whether this program can read the marker's format.
 func (m *marker) known() bool {
 	return m.version == formatVersion || m.version == formatWithoutJournal
 }
@@ -65,7 +69,7 @@ func (m *marker) known() bool {
 type groupRecord struct {
 	state wire.GroupState
 	runs  []termRun
-	// reason says why the group is quarantined. It is empty for any other group.
+	// reason says why the group was taken out of service (quarantined). It is empty if it was not.
 	reason string
 }
 
@@ -212,7 +216,8 @@ func decodeGroupRecord(value []byte, seg uint32, group wire.GroupID) (groupRecor
 	return rec, nil
 }
 
-// plausible checks the invariants that hold for every state record written.
+// plausible reports whether r has the invariants of every record that is written. First and Last
+// are the indexes of the log's first and last entries. In an empty log, Last is First-1.
 func (r *groupRecord) plausible(group wire.GroupID) bool {
 	s := &r.state
 	if s.Group != group || s.First == 0 || s.Last+1 < s.First || s.HardState.Commit > s.Last {

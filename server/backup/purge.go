@@ -18,9 +18,15 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
+// This file purges deleted keyspaces, which means removing all their data from the backup.
+//
+// A keyspace's history is stored as pieces. A piece is either an object of its own in the
+// keyspace's folder, or a section of a pack, which is an object that many keyspaces share. A purge
+// deletes the first kind, and rewrites the packs without the second. It copies the other sections
+// as they are, so it needs no decryption key.
+//
 // purgePasses bounds how often a purge lists the backup. One pass may not suffice, because a node
-// may meanwhile move the keyspace's data from packs into its folder. A pack is an object with
-// sections of many keyspaces.
+// may meanwhile move the keyspace's data from packs into its folder.
 const purgePasses = 8
 
 // Purged says what a purge has removed.
@@ -32,8 +38,8 @@ type Purged struct {
 	Bytes   int64 `json:"bytes"`
 }
 
-// Groups returns the groups of which the backup has anything under that name, oldest first. It
-// needs no key.
+// Groups returns the ids of the groups that the backup has data of under the keyspace name, oldest
+// first. A name has several if it was created again or restored. Groups needs no decryption key.
 func (r *Reader) Groups(ctx context.Context, name string) (ids []wire.GroupID, _ error) {
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return nil, err
@@ -45,13 +51,14 @@ func (r *Reader) Groups(ctx context.Context, name string) (ids []wire.GroupID, _
 	return ids, err
 }
 
-// Deleted returns those of the groups that the last saved catalog has as deleted.
+// Deleted returns those of the groups ids that are marked as deleted in the newest catalog that can
+// be read from the backup.
 func (r *Reader) Deleted(ctx context.Context, ids []wire.GroupID) ([]wire.GroupID, error) {
 	snapshots, err := r.allSnapshots(ctx)
 	if err != nil {
 		return nil, err
 	}
-	// An older catalog will do, because a deletion is permanent.
+	// If the newest catalog is unreadable, an older one will do, because a deletion is permanent.
 	c, _, err := r.lastCatalog(ctx, snapshots[wire.MetadataGroup])
 	if err != nil {
 		return nil, err
@@ -61,9 +68,10 @@ func (r *Reader) Deleted(ctx context.Context, ids []wire.GroupID) ([]wire.GroupI
 	}), nil
 }
 
-// OtherLives returns the ids of the other lives (separate histories of a cluster) at the same
-// location. They may keep a purged keyspace's data indefinitely: a purge leaves them alone, and
-// nothing of an earlier life expires.
+// OtherLives returns the ids of the other lives at the same location. A life is one history of a
+// cluster, with a folder of its own, and a recovery may begin a new one. Other lives may keep a
+// purged keyspace's data indefinitely: a purge leaves them alone, and nothing of an earlier life
+// expires.
 func (r *Reader) OtherLives(ctx context.Context) (ids []string, _ error) {
 	found, err := findLives(ctx, r.bucket)
 	for id := range found {
@@ -75,10 +83,10 @@ func (r *Reader) OtherLives(ctx context.Context) (ids []string, _ error) {
 	return ids, err
 }
 
-// Purge permanently removes the data of keyspaces from the backup, under every name that their
-// groups have had. The caller must make sure that the keyspaces are deleted. Purge needs no key,
-// and can be repeated after any error. If a pack cannot be read, Purge removes everything else and
-// returns an error that names the pack.
+// Purge permanently removes the data of the keyspaces with the groups ids from the backup, under
+// every name that they have had. The caller must make sure that the keyspaces are deleted. Purge
+// needs no decryption key, and can be repeated after any error. If a pack cannot be read, Purge
+// removes everything else and returns an error that names the pack.
 func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (done Purged, _ error) {
 	toDelete := func(s locatedSection) bool { return slices.Contains(ids, s.Extent.Group) }
 	for range purgePasses {
@@ -102,7 +110,9 @@ func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (done Purged, _ 
 			return done, err
 		}
 
-		// Nothing is left, unless a pack that cannot be read has some of the data.
+		// Nothing is left, so also remove the groups from the inventory, the list of what the
+		// backup should hold. Report any unreadable pack, because it may still have some of
+		// the data.
 		if len(keys)+len(packs) == 0 {
 			return done, cmp.Or(r.dropFromInventory(ctx, ids), r.unreadableSince(0))
 		}
@@ -114,6 +124,7 @@ func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (done Purged, _ 
 		done.Objects += len(keys)
 		var failed error
 		for _, key := range slices.Sorted(maps.Keys(packs)) {
+			// A pack that has just vanished, or was garbled in transit, is left to the next pass.
 			if err := r.repack(ctx, packs[key], toDelete); err == nil {
 				done.Packs++
 			} else if !isTransient(err) {
@@ -128,8 +139,9 @@ func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (done Purged, _ 
 }
 
 // repack replaces a pack by a copy without the sections that toDelete selects. The copy gets a new
-// key with the same time, because readers rely on objects never changing. The old pack is deleted
-// only after the copy was read back.
+// key, because readers rely on objects never changing. That key differs only in its random suffix,
+// and so keeps the time that it contains. The old pack is deleted only after verifyingBucket has
+// read the copy back.
 func (r *Reader) repack(ctx context.Context, o bucket.Object, toDelete func(locatedSection) bool) error {
 	if kept := slices.DeleteFunc(slices.Clone(r.packs[o.Key]), toDelete); len(kept) > 0 {
 		stored, err := r.fetchVerbatim(ctx, o)
@@ -161,7 +173,8 @@ func (r *Reader) repack(ctx context.Context, o bucket.Object, toDelete func(loca
 }
 
 // fetchVerbatim returns a whole pack exactly as it is stored. If a checksum fails, it fetches the
-// pack again to rule out corruption in transit.
+// pack again. If both copies are equal, the damage is in the bucket, and the pack is returned as it
+// is. Otherwise the download was garbled, which is an error.
 func (r *Reader) fetchVerbatim(ctx context.Context, o bucket.Object) ([]byte, error) {
 	stored, err := r.fetch(ctx, o.Key, 0, o.Size)
 	if err != nil {
@@ -177,8 +190,8 @@ func (r *Reader) fetchVerbatim(ctx context.Context, o bucket.Object) ([]byte, er
 	return stored, err
 }
 
-// checkOwner is for a backup in a directory. It fails if this process runs as root, and could not
-// give a new object to the owner of its folder. The nodes could not read such an object.
+// checkOwner checks that the nodes can read a new object of a backup in a directory. They cannot if
+// this process runs as root, and has failed to give the object to the owner of its folder.
 func (r *Reader) checkOwner(key string) error {
 	if bucket.IsS3(r.url) {
 		return nil

@@ -26,28 +26,32 @@ import (
 )
 
 const (
-	// swapTimeout is how long a restore waits for the nodes to learn of it. queryTimeout is how
-	// long it waits for answers from the keyspace that it replaces.
+	// swapTimeout is how long a restore waits for all nodes to learn that the name belongs to the
+	// new keyspace. queryTimeout is how long it waits for answers from the keyspace that it
+	// replaces.
 	swapTimeout  = 5 * time.Second
 	queryTimeout = 2 * time.Second
-	// regrantedTTL is the TTL, in seconds, of a lease that has ended and that a copy at an earlier
-	// revision grants again. The lease's own TTL is no longer known.
+	// regrantedTTL is the TTL, in seconds, for the leases that a copy has to grant again. A copy at
+	// an earlier revision can have keys whose lease has ended since, and whose original TTL is not
+	// known any more.
 	regrantedTTL = 60
 )
 
 var _ steward.Restorer = (*Node)(nil)
 
-// RestoreKeyspace makes a keyspace from the snapshot or saved state in r. It implements
-// steward.Restorer, as do CopyKeyspace and HashKeyspace. Programs call the methods of Admin
-// instead.
+// RestoreKeyspace makes a keyspace from r, which holds a snapshot of etcd or a saved state. It
+// implements steward.Restorer, as do CopyKeyspace and HashKeyspace. Programs call the methods of
+// Admin instead.
 //
 // A state is a stream with all that a keyspace holds (package state). It begins with a head, which
-// has the revision, quota, alarms and link. Restores and copies are pipelines of states:
+// has the revision, the quota, the alarms, and the link to a source that the keyspace follows.
+// Restores and copies are pipelines of states:
 //
-//  1. A producer writes a state.
-//  2. Wrappers such as rewritten and edited change the state on the way.
-//  3. createWith makes a group from the result, and gives it the name. If the name is taken,
-//     replace keeps the old keyspace under another name, while succeedLost deletes it.
+//  1. A producer, which is a function, writes a state.
+//  2. Wrappers such as rewritten and edited turn it into a producer of a changed state.
+//  3. createWith makes a group from the result, and gives it the name. If the name is taken, there
+//     are two ways to take it over: replace keeps the old keyspace under another name, and
+//     succeedLost deletes it.
 func (n *Node) RestoreKeyspace(
 	ctx context.Context,
 	name string,
@@ -77,15 +81,16 @@ func (n *Node) RestoreKeyspace(
 	}
 
 	var imported flotilla.Imported
+	// Recover means that the state replaces a keyspace that has lost its quorum.
 	if o.Recover {
 		imported, err = n.succeedLost(ctx, name, produce)
 	} else {
 		imported, err = n.create(ctx, name, o.Replace, produce)
 	}
 	if err != nil && plan.notedLink && flotilla.CodeOf(err) != flotilla.CodeUnknownOutcome {
-		// The restore has recorded in the catalog that the keyspace loses its link to a source. The
-		// restore has certainly failed, so withdraw that record. If this fails too, status reports
-		// a missing link that is not missing.
+		// notedLink says that the restore has recorded in the catalog that the keyspace loses its
+		// link to a source. The restore has certainly failed, so withdraw that record. If this
+		// fails too, the only harm is that status wrongly reports a missing link.
 		_ = n.host.Admin().SettleMissing(ctx, name, property.Link)
 	}
 	return imported, err
@@ -109,9 +114,9 @@ func copyState(
 	return summary, err
 }
 
-// edited returns a producer of a copy of the state that produce writes, with further leases and
-// another head. carry.Head decides which properties of the head a copy keeps, and calls edit to
-// change it further.
+// edited returns a producer of a copy of the state that produce writes. The copy also has the
+// leases in added. Its head has the properties that the table in package property gives a copy, and
+// is then changed by edit.
 func edited(produce producer, edit func(*state.Head) error, added ...state.Lease) producer {
 	return rewritten(produce, func(_ context.Context, w io.Writer, r io.Reader) (etcdfile.Summary, error) {
 		return copyState(w, r, func(h *state.Head) ([]string, error) {
@@ -136,7 +141,8 @@ func rewritten(
 	}
 }
 
-// piped is byteio.Pipe for a producer and a consumer that may panic.
+// piped runs produce and consume concurrently, connected by a pipe, and returns the producer's
+// summary. It turns a panic in either into an error.
 func piped(ctx context.Context, produce producer, consume func(io.Reader) error) (summary etcdfile.Summary, _ error) {
 	err := byteio.Pipe(
 		func(w io.Writer) error {
@@ -163,8 +169,8 @@ func scanState(ctx context.Context, produce producer, scan func(*state.Reader) e
 }
 
 // replace makes a keyspace from the state in r, gives it a name that another keyspace may have, and
-// waits until the nodes serve it under that name. The replaced keyspace is kept, and retired so
-// that it takes no more writes (retire.go).
+// waits until the nodes serve it under that name. The replaced keyspace is kept under oldName. It
+// is also retired, by a command in its own log that makes it refuse further writes (retire.go).
 func (n *Node) replace(ctx context.Context, name string, r io.Reader) (imported flotilla.Imported, err error) {
 	var oldName string
 	imported.Group, oldName, err = n.host.Admin().ReplaceKeyspaceState(ctx, name, r)
@@ -193,6 +199,8 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (imported 
 		return imported, nil
 	}
 
+	// Retire the old keyspace while waiting for the nodes. After a panic, the closed channel
+	// gives false.
 	retired := make(chan bool, 1)
 	go func() {
 		defer close(retired)
@@ -213,10 +221,10 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (imported 
 	return imported, nil
 }
 
-// succeedLost makes a keyspace from what produce writes, and gives it a name. If a keyspace has
-// that name, it is deleted.
+// succeedLost makes a keyspace from what produce writes, as the successor of a keyspace that has
+// lost its quorum. It gives it the name, and deletes the old keyspace if there is one.
 //
-// That old keyspace must have lost voters permanently. If it has all its voters, it may have been
+// The old keyspace must have lost voters permanently. If it has all its voters, it may have been
 // made by a second, concurrent run of the same recovery, and may have taken writes since. The
 // transfer may take long, so this is checked both before and after it.
 func (n *Node) succeedLost(ctx context.Context, name string, produce producer) (flotilla.Imported, error) {
@@ -296,6 +304,7 @@ func (n *Node) CopyKeyspace(
 		return imported, &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("revision %d", revision)}
 	}
 	for since := time.Now(); ; {
+		// serveCopy does the work. Repeat the call while the original has no leader.
 		imported, err = callReplica(ctx, n.host, from, copyService, copyRequest{from, name, revision})
 		if flotilla.CodeOf(err) != wire.CodeNoLeader ||
 			time.Since(since) > exportTimeout ||
@@ -305,6 +314,7 @@ func (n *Node) CopyKeyspace(
 	}
 }
 
+// serveCopy makes the copy that q asks for, from this node's replica.
 func (n *Node) serveCopy(ctx context.Context, _ flotilla.NodeID, q copyRequest) (flotilla.Imported, error) {
 	machine, err := n.caughtUp(ctx, q.From)
 	if err != nil {
@@ -377,8 +387,9 @@ func writeCopy(
 	return summary, err
 }
 
-// unfenced returns a producer of the state that produce writes, without its fences. A fence says
-// that another keyspace has taken over the writes, which is not true of a copy: it is a new tenant.
+// unfenced returns a producer of the state that produce writes, without its fences. A fence is an
+// alarm which stops a keyspace's writes because another keyspace has taken them over. That is not
+// true of a copy, which is an independent keyspace.
 func unfenced(produce producer) producer {
 	return rewritten(produce, func(_ context.Context, w io.Writer, r io.Reader) (etcdfile.Summary, error) {
 		return copyState(w, r, func(h *state.Head) ([]string, error) {
@@ -410,6 +421,7 @@ func (n *Node) serveHash(ctx context.Context, _ flotilla.NodeID, id flotilla.Gro
 	defer capture.Close()
 
 	sum := sha256.New()
+	// Share.Writer keeps the work within the keyspace's share of the CPUs.
 	if _, err := capture.WriteTo(n.Tenant(id).Share.Writer(ctx, sum)); err != nil {
 		return flotilla.StateHash{}, &wire.Error{Code: wire.CodeStorage, Group: id, Cause: err}
 	}

@@ -8,21 +8,25 @@ import (
 	"time"
 )
 
-// A Kind sums up what the faults of one kind cost. The gap of a fault is the longest that it caused
-// in any group, or 0.
+// A Kind is one row of the table that sums up a chaos run: how much all faults of one kind, such as
+// killing a node, have disturbed the clients.
+//
+// The measure is the gap, a period in which a group had writes waiting and acknowledged none. The
+// gap of a fault is the longest that it has caused in any group, or 0. Family is the broader class
+// of the faults, such as Network or Disk.
 type Kind struct {
 	Name   string
 	Family Family
 
 	Count  int // faults injected
-	Loaded int // faults that met writes; the other fields count only these
+	Loaded int // faults during which clients were writing; the fields below count only these
 	Gaps   int // faults that caused a gap
 	Shared int // faults whose gap had another cause too
 
-	Median, Worst time.Duration // for an even count, the median is the higher of the middle two
+	Median, Worst time.Duration // of the gaps; of two middle values, Median is the higher
 }
 
-// Kinds returns a row for each kind of fault, by family and name.
+// Kinds returns a row for each kind of fault in the run, sorted by family and name.
 func (r Run) Kinds() []Kind { return r.kinds(r.Gaps()) }
 
 func (r Run) kinds(gaps []Gap) []Kind {
@@ -71,7 +75,8 @@ func (r Run) kinds(gaps []Gap) []Kind {
 
 var families = []Family{Process, Network, Disk, Clock, Members}
 
-// rank is the place of a family in tables, and the number of its colour.
+// rank returns the position of a family in tables, which also selects its colour. Unknown families
+// come last.
 func (f Family) rank() int {
 	if i := slices.Index(families, f); i >= 0 {
 		return i
@@ -81,7 +86,8 @@ func (f Family) rank() int {
 
 var kindHeadings = []string{"fault", "count", "under load", "with a gap", "shared cause", "median gap", "worst gap"}
 
-// cells returns the row under kindHeadings.
+// cells returns the texts of k's row, in the order of kindHeadings. Gaps shorter than MinGap are
+// not recorded, so a gap of 0 is shown as less than that.
 func (k Kind) cells() []string {
 	gap := func(d time.Duration) string {
 		switch {

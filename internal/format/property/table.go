@@ -1,6 +1,26 @@
 package property
 
-// The names of the properties that code refers to.
+// This file says what happens to each property of a keyspace or a cluster in each kind of recovery.
+// A property is something besides the keys, such as a quota or a setting. Its Rules have one value
+// for each kind, or "path", in this order:
+//
+//  1. InPlace: a group is recovered from its surviving replicas.
+//  2. FromBackup: a keyspace that has lost its quorum is recovered from the backup.
+//  3. OverLive: a saved state replaces a keyspace that exists.
+//  4. FreeName: a keyspace is restored under a name that no keyspace has.
+//  5. Copy: a new keyspace is made beside the original.
+//  6. WholeCluster: a new cluster is made from an archive.
+//
+// Live keeps the running cluster's value, and Saved takes the saved one. Newest is Live if the
+// keyspace exists, and Saved otherwise. Dropped leaves the property unset. With Adjusted the
+// recovery computes the value, and with Own the result gets a new one.
+//
+// Fields names the struct fields that hold a property; "Wishes" are settings. Back is the command
+// that sets a dropped property again, and Dismiss the one that declares it unwanted. Bookkeeping
+// marks a property that no operator sets.
+//
+// These constants are the names of the properties that other code refers to. Terms has nothing to
+// do with Raft's terms: it stands for all of a keyspace's access and settings.
 const (
 	Keys        = "keys"
 	Terms       = "access and settings"
@@ -18,21 +38,21 @@ const (
 	Revocations = "revocations"
 )
 
-// The rules that several properties share. A Rules value says, for each path of recovery, where a
-// property comes from. Throughout this file the paths are in the order InPlace, FromBackup,
-// OverLive, FreeName, Copy, WholeCluster.
+// The rules that several properties share.
 var (
 	// withTheData is for properties that are part of a keyspace's state.
 	withTheData = Rules{Live, Saved, Saved, Saved, Saved, Saved}
-	// withTheName is for the properties of a tenant that the catalog stores. The commands Swap and
-	// PrepareSwap of group 0 apply its rule for OverLive, so that rule must never change for a
-	// field that a release has.
+	// withTheName is for the properties of a keyspace that the catalog stores. Every node applies
+	// the rule for OverLive when it applies group 0's commands Swap and PrepareSwap. Nodes of
+	// different versions must get the same result, so that rule must never change for a field that
+	// has been released.
 	withTheName = Rules{Live, Newest, Live, Saved, Dropped, Saved}
 	// withTheCluster is for the properties of the cluster that the catalog stores.
 	withTheCluster = Rules{Live, Live, Live, Live, Live, Saved}
 	// notInANewCluster is for properties that belong to one set of machines.
 	notInANewCluster = Rules{Live, Live, Live, Live, Live, Dropped}
-	madeAnew         = Rules{Own, Own, Own, Own, Own, Own}
+	// madeAnew is for properties that get a new value on every path.
+	madeAnew = Rules{Own, Own, Own, Own, Own, Own}
 )
 
 // setting returns the property for a keyspace's setting. unset is the setting's default value.
@@ -47,9 +67,9 @@ func setting(name, unset string, fields ...string) *Property {
 	}
 }
 
-// Tenant has the properties of a keyspace, and of any other data group. A restore brings back the
-// properties that the catalog stores in this order: first those that restrict or record access, and
-// last those that widen it.
+// Tenant has the properties of a keyspace, and of any other data group. The order matters, because
+// a restore brings back the catalog's properties in this order: first those that restrict or record
+// access, and last those that widen it.
 var Tenant = Table{
 	{
 		Name:    Keys,
@@ -60,8 +80,8 @@ var Tenant = Table{
 	},
 	{
 		Name: "revision", Fields: []string{"Head.Revision", "Head.Compacted"}, Bookkeeping: true,
-		// The revision rises, and the history is compacted there. A copy and a keyspace that
-		// follows a source keep theirs.
+		// A recovery raises the revision, and compacts the history up to the new one. A copy, and a
+		// keyspace that follows a source, keep their revisions.
 		Rules: Rules{Adjusted, Adjusted, Adjusted, Adjusted, Adjusted, Adjusted},
 	},
 	{
@@ -142,11 +162,11 @@ var Tenant = Table{
 	{
 		Name:   "identity",
 		Fields: []string{"Group.ID", "Group.Kind", "Group.Name", "Group.Deleted", "Group.Until", "Group.FormerName"},
-		// etcd's cluster id derives from the group's number
+		// The cluster id that a keyspace reports to etcd's clients is derived from its group's id.
 		Rules:       Rules{Live, Own, Own, Own, Own, Saved},
 		Bookkeeping: true,
 	},
-	// By the tenant id, a link recognizes a source that was restored.
+	// A keyspace that follows a source uses the tenant id to recognize that source after a restore.
 	{
 		Name:        TenantID,
 		Fields:      []string{"Group.Tenant"},
@@ -161,7 +181,8 @@ var Tenant = Table{
 	},
 }
 
-// Cluster has the properties of a cluster. Their fields of a Group are those of group 0.
+// Cluster has the properties of a cluster. A field whose name begins with "Group" is that of
+// group 0.
 var Cluster = Table{
 	{
 		Name:    Backup,
@@ -257,14 +278,15 @@ var Cluster = Table{
 		Bookkeeping: true,
 	},
 	{
-		// A restore keeps them, and adds what it could not carry over.
+		// This is the list of properties that earlier recoveries have dropped. A restore keeps it,
+		// and adds what it could not carry over.
 		Name:        "missing protections",
 		Fields:      []string{"Group.Missing"},
 		Rules:       Rules{Live, Adjusted, Adjusted, Adjusted, Live, Adjusted},
 		Bookkeeping: true,
 	},
 	{
-		// no group's number is given out twice
+		// These counters keep a number, such as a group's id, from being given out twice.
 		Name: "used numbers", Rules: Rules{Own, Own, Own, Own, Own, Saved}, Bookkeeping: true,
 		Fields: []string{
 			"View.Spent", "View.UsesKeyspaces", "View.EpochTerm", "View.Applied", "Group.Recovery.FirstFree",

@@ -14,10 +14,13 @@ const maxInFlight = 128
 // plan is drawn from the seed before the first step: the size of the cluster and the rates of
 // its faults.
 //
-// A schedule runs on a simulated cluster in which each node is a pair of two sides: our core, and
-// the reference, etcd's raft. Both sides get the same inputs, and their outputs are compared. Only
-// the messages of one side, the carrier, go onto the network. simulation.run plays random actions,
-// and then ends the faults and requires the cluster to converge.
+// A schedule runs on a simulated cluster (w) in which each node is a pair (p) of two sides: our
+// Raft core, and the reference, etcd's raft. Both sides get the same inputs, and their outputs are
+// compared. Only the messages of one side, the carrier, go onto the network. simulation.run plays
+// random actions, and then ends the faults and requires the cluster to converge.
+//
+// p.now is a node's present state. A node's writes to its log are "pending" until w.sync makes them
+// durable. w.nodes is indexed by node id, from 1. w.failure is set at the first difference.
 type plan struct {
 	nodes, voters int
 	carrier       int // the side whose messages the network carries
@@ -33,8 +36,8 @@ type plan struct {
 // syncAlways reports whether every write becomes durable right after its step.
 func (p *plan) syncAlways() bool { return p.sync >= 1 }
 
-// kind is a kind of action that a schedule can choose, and of the step that results. Some need
-// a word:
+// kind is a kind of action that a schedule can choose, and of the step that results. These are not
+// obvious from their names:
 //
 //   - doSilence lets one to two election timeouts pass without a delivery.
 //   - doCut blocks links of the network, and doHeal opens all of them.
@@ -111,8 +114,8 @@ func draw(rng *rand.Rand) plan {
 		p.drop, p.repeat = rng.Float64()*0.3, rng.Float64()*0.2
 	}
 	p.weights = base
-	// Make one kind in six four times as frequent, and turn one in six off, except those without
-	// which nothing would move.
+	// Make one kind in six four times as frequent, and turn one in six off. Delivery, sync and
+	// restart are never turned off, because the cluster would get stuck.
 	for k := range p.weights {
 		switch rng.IntN(6) {
 		case 0:
@@ -304,8 +307,8 @@ func (w *simulation) transmit() {
 	w.deliver(msg)
 }
 
-// quiesce completes all writes and delivers messages in order, until none is left or limit messages
-// are gone. Messages to the node cutOff are lost.
+// quiesce completes all writes and delivers messages in order, until none is left or it has handled
+// limit messages. Messages to the node cutOff are lost; NoNode loses none.
 func (w *simulation) quiesce(limit int, cutOff wire.NodeID) {
 	for n := 0; n < limit && w.failure == nil; n++ {
 		for _, p := range w.pairs() {
@@ -327,7 +330,9 @@ func (w *simulation) quiesce(limit int, cutOff wire.NodeID) {
 	}
 }
 
-// Limits of the last phase of a schedule, in which the cluster must converge.
+// These limit the last phase of a schedule, in which the cluster must converge. It lasts at most
+// maxHealTicks ticks. At most maxQuiesce messages are delivered in one go, and the leader gets a
+// proposal every proposeAtTicks ticks.
 const (
 	maxHealTicks   = 30 * electionTicks
 	maxQuiesce     = 2000
@@ -346,8 +351,9 @@ func (w *simulation) converge() {
 	if w.convergesInTime() || w.failure != nil {
 		return
 	}
-	// The reference can get stuck for good if only nodes that cannot lead know that a change is
-	// committed. Our election messages spread the commit index, so try again with ours.
+	// The reference can get stuck permanently if only nodes that cannot lead know that a membership
+	// change is committed. Our core's election messages carry the commit index, which resolves
+	// that. So count it as an intended difference (a departure), and try again with our messages.
 	if w.plan.carrier == sideTheirs && w.changeNotHeardOf() {
 		w.countDeparture(depStuckWithoutAdvice)
 		w.plan.carrier = sideOurs
@@ -358,7 +364,8 @@ func (w *simulation) converge() {
 	w.failf(w.nodes[1], "no agreement %d ticks after the world was healed", maxHealTicks)
 }
 
-// convergesInTime reports whether the cluster agrees in time.
+// convergesInTime runs the cluster without faults, and reports whether all members have applied the
+// leader's whole log within maxHealTicks.
 func (w *simulation) convergesInTime() bool {
 	for n := 1; n <= maxHealTicks && w.failure == nil; n++ {
 		w.quiesce(maxQuiesce, wire.NoNode)

@@ -12,17 +12,18 @@ import (
 )
 
 // This file gives each kind of input (a stimulus) to both halves of a pair. A pair is one simulated
-// node, and its halves are our core ("ours") and the reference, etcd's raft ("theirs"). w.act runs
-// one such step, and then compares the states and outputs of the halves.
+// node, and its halves are our Raft core ("ours") and the reference, etcd's raft ("theirs"). w.act
+// runs one such step, and then compares the states and outputs of the halves.
 //
-// Where our core behaves differently on purpose (a departure), the harness checks that it was right
-// to, counts the departure, and brings the reference into the same state. The constants that begin
-// with dep name the departures. The functions that begin with align make up for a departure after
-// the step.
+// Where our core behaves differently on purpose (a departure), the simulation checks that it was
+// right to, counts the departure, and brings the reference into the same state. The constants that
+// begin with dep name the departures. The functions that begin with align make up for a departure
+// after the step. drain then collects the reference's further output.
 //
-// p.now is the state of our core as the harness has last read it. Inside the function that is
-// passed to w.act, that is still the state before the stimulus. After the step, p.before has that
-// earlier state. A write to the log is "pending" until w.sync makes it durable.
+// p.now is the state of our core as it was last read. Inside the function that is passed to w.act,
+// that is still the state before the stimulus. After the step, p.before has that earlier state. A
+// write to the log is "pending" until w.sync makes it durable, and w.sync(p, all) does so for all
+// of p's writes.
 
 // deliver gives a message from the network to both halves of its receiver.
 func (w *simulation) deliver(inFlight inFlightMessage) {
@@ -49,7 +50,8 @@ func (w *simulation) deliver(inFlight inFlightMessage) {
 	}
 
 	w.act(p, &stimulus{kind: doDeliver, m: m}, func() {
-		// Our core answers such a stale request with its own term, so expect that message.
+		// Our core answers a vote request or snapshot of an old term with its own term, so expect
+		// that message.
 		if (m.typ == wire.MsgVote || m.typ == wire.MsgSnapshot) && m.term < p.now.term {
 			p.expectTermNotice(m.from)
 		}
@@ -74,9 +76,10 @@ func (w *simulation) deliver(inFlight inFlightMessage) {
 	}
 }
 
-// context returns the Context that our core expects in m. For a forwarded read, that is the number
-// which the asking core gave the read. For an append reply, it is the follower's
-// incarnation (Life).
+// context returns the value that our core expects in the field Context of m. The reference's
+// messages have no such field, so it is supplied here. For a forwarded read, it is the number which
+// the asking core gave the read. For an append reply, it is the follower's Life, by which a leader
+// tells the follower from an earlier replica on the same node.
 func (w *simulation) context(m *message) uint64 {
 	switch m.typ {
 	case wire.MsgReadIndex:
@@ -84,8 +87,8 @@ func (w *simulation) context(m *message) uint64 {
 	case wire.MsgReadIndexReply:
 		return w.nodes[m.to].numbers[m.read]
 	case wire.MsgAppendReply:
-		// Replicas are never rebuilt here, so give every reply the incarnation that the leader
-		// expects. The reference accepts every reply too.
+		// Give every reply the Life that the leader expects, because replicas are never rebuilt
+		// here. The reference accepts every reply too.
 		for _, f := range w.nodes[m.to].ours.core.Status().Followers {
 			if f.Node == m.from {
 				return f.Life
@@ -133,10 +136,10 @@ func (w *simulation) deliverTheirs(p *pair, m *message) {
 	p.theirs.step(m.toTheirs())
 }
 
-// heartbeatCommit returns the commit index that heartbeat m may give p. It is limited to
-// p.verified, the index up to which the log is known to equal the leader's. Under a new leader,
-// that is known only of the committed entries. heartbeatCommit also checks that our core has kept
-// that limit.
+// heartbeatCommit returns the commit index to put into the heartbeat m for the reference. Our core
+// commits only up to p.verified, the index up to which its log is known to equal the leader's.
+// Under a new leader, that is known only of the committed entries. heartbeatCommit checks that our
+// core has kept that limit, and applies it to the heartbeat.
 func (w *simulation) heartbeatCommit(p *pair, m *message) wire.Index {
 	s, verified := &p.now, p.verified
 	if m.term > s.term || s.lead != m.from {
@@ -184,8 +187,7 @@ func (w *simulation) tick(p *pair) {
 	})
 }
 
-// campaign lets p campaign. While writes are pending, one half may have applied more than the
-// other, so those writes are completed first.
+// campaign lets p campaign. It first makes sure that both halves have applied the same entries.
 func (w *simulation) campaign(p *pair) {
 	w.equalizeApplied(p)
 	w.describe("campaign %d", p.id)
@@ -204,6 +206,7 @@ func (w *simulation) equalizeApplied(p *pair) {
 	}
 }
 
+// describe records what the current step does, for the trace and for reports of failures.
 func (w *simulation) describe(format string, args ...any) {
 	w.action = fmt.Sprintf(format, args...)
 	w.tracef("%5d %s\n", w.steps, w.action)
@@ -278,9 +281,9 @@ func (w *simulation) unreachable(p *pair, peer wire.NodeID) {
 	})
 }
 
-// applyCommitHint handles the commit index that our core's election messages carry as a hint, and
-// the reference's do not. If our core has taken a commit index from m, applyCommitHint checks it,
-// and writes it into the reference's private state.
+// applyCommitHint handles the commit index that our core's election messages carry as a hint (also
+// called advice), and the reference's do not. If our core has taken a commit index from m,
+// applyCommitHint checks it, and writes it into the reference's private state.
 //
 // It reports whether m must be withheld from the reference. That is the case if m grants a vote,
 // but the new commit index has made our core give up the election.
@@ -300,6 +303,7 @@ func (w *simulation) applyCommitHint(p *pair, m *message) bool {
 	w.countDeparture(depCommitAdvice)
 	*theirs = uint64(s.Commit)
 	grant := (m.typ == wire.MsgVoteReply || m.typ == wire.MsgPreVoteReply) && !m.reject
+	// Withhold only a granted vote that has turned our candidate into a follower in the same term.
 	if !grant || s.Role != raft.Follower || p.now.role == raft.Follower || s.Term != p.now.term {
 		return false
 	}
@@ -383,7 +387,8 @@ func (w *simulation) alignState(p *pair, stim *stimulus) {
 		p.now.transferee == 0 &&
 		theirs.transferee == was.transferee &&
 		transferCannotSucceed(p, stim, was.transferee):
-		// Ours abandoned a transfer. A transfer to itself makes the reference do the same.
+		// Ours has abandoned a transfer of leadership that cannot succeed. Asking the reference to
+		// transfer to itself makes it do the same.
 		w.countDeparture(depTransferDeclined)
 		p.theirs.node.TransferLeader(uint64(p.id))
 	default:
@@ -412,17 +417,17 @@ func (w *simulation) alignQuorumClock(p *pair) {
 	}
 
 	w.countDeparture(depQuorumClock)
-	// The reference accepts MsgCheckQuorum only from a local thread, and local is the id of its
-	// append thread. It needs two checks: the first one only forgets which followers were
-	// recently active.
+	// The reference accepts MsgCheckQuorum only from one of its own threads, so use the id of its
+	// append thread. Send it twice: the first check only clears the marks of the followers that
+	// were recently active, and the second then finds no quorum.
 	local := ^uint64(0)
 	for range 2 {
 		p.theirs.step(&pb.Message{Type: pb.MsgCheckQuorum.Enum(), From: new(local)})
 	}
 }
 
-// alignLeave asks the reference to leave its joint configuration if our core has begun to leave it
-// and the reference has not.
+// alignLeave asks the reference to leave its joint configuration, in which both the old and the new
+// voters decide, if our core has begun to leave it and the reference has not.
 func (w *simulation) alignLeave(p *pair) {
 	ours, theirs := p.ours.log, p.theirs.log
 	// Go on only if our leader's log has an entry more than the reference's, and that entry is the

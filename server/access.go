@@ -19,11 +19,12 @@ import (
 // t.payload, or decoded in the parameter q. A function whose name ends in Text describes a request
 // for the audit log.
 //
-// A keyspace admits clients whose certificates come from a CA that it trusts. Each trusted CA is
-// bound to one keyspace, which serves its clients if they name none. An open keyspace also admits
-// clients without a certificate, and a suspended one admits no clients.
+// A keyspace admits clients whose certificates come from a CA that it trusts. Several keyspaces may
+// trust one CA, but the CA is bound to only one of them. A client of that CA reaches the bound
+// keyspace if it names none. An open keyspace also admits clients without a certificate, and a
+// suspended one admits no clients.
 
-// trust adds the CAs in the payload, certificates in DER, to those that the keyspace trusts.
+// trust makes the keyspace trust further CAs. The payload is their certificates in DER.
 func trust(ctx context.Context, t *task) error {
 	authorities, err := x509.ParseCertificates(t.payload)
 	if err != nil {
@@ -32,8 +33,8 @@ func trust(ctx context.Context, t *task) error {
 	return t.host().Admin().TrustAuthorities(ctx, t.keyspace.Name, authorities...)
 }
 
-// planTrust changes nothing. It returns the warnings to show before a keyspace trusts a CA, and
-// whether the CA is bound to a keyspace already.
+// planTrust is the dry run of trusting a CA. It returns the warnings to show to the operator first,
+// and whether the CA is bound to a keyspace already.
 func planTrust(ctx context.Context, t *task, q ops.TrustRequest) (ops.TrustPlan, error) {
 	ca, err := x509.ParseCertificate(q.Authority)
 	if err != nil {
@@ -51,7 +52,8 @@ func planTrust(ctx context.Context, t *task, q ops.TrustRequest) (ops.TrustPlan,
 	}, nil
 }
 
-// moveClients has the keyspace trust a CA, and binds the CA to it.
+// moveClients makes the keyspace trust a CA, and binds the CA to it. The CA's clients then reach
+// this keyspace by default.
 func moveClients(ctx context.Context, t *task, q ops.TrustRequest) (ops.None, error) {
 	ca, err := x509.ParseCertificate(q.Authority)
 	if err != nil {
@@ -77,8 +79,9 @@ func issuersText(q ops.IssuersRequest) (keyspace, target string) {
 	return q.Keyspace, target
 }
 
-// forgetName makes the cluster forget the name of a deleted keyspace, and also any record that the
-// data of that keyspace is missing.
+// forgetName makes the cluster forget the name of a deleted keyspace. The cluster may also have a
+// record that a restore has not brought that keyspace's keys back. SettleMissing removes
+// that record.
 func forgetName(ctx context.Context, t *task, q ops.KeyspaceRequest) (ops.None, error) {
 	if err := t.host().Admin().ForgetKeyspaceName(ctx, q.Keyspace); err != nil {
 		return ops.None{}, err
@@ -86,12 +89,14 @@ func forgetName(ctx context.Context, t *task, q ops.KeyspaceRequest) (ops.None, 
 	return ops.None{}, t.host().Admin().SettleMissing(ctx, q.Keyspace, property.Keys)
 }
 
-// noteMissing records which properties of a keyspace a restore has not brought back, and which of
-// them have been set since.
+// noteMissing records which properties of a keyspace, such as its quota or CAs, a restore has not
+// brought back (q.Missing), and which have been set again since (q.Back).
 func noteMissing(ctx context.Context, t *task, q ops.MissingRequest) (ops.None, error) {
 	return ops.None{}, t.host().Admin().NoteMissing(ctx, q.Keyspace, q.Missing, q.Back...)
 }
 
+// setTenant sets a keyspace's tenant id. That id stays the same across restores, and tells the
+// keyspace from another that is later created under its name.
 func setTenant(ctx context.Context, t *task, q ops.TenantRequest) (ops.None, error) {
 	id, err := t.host().Admin().FindKeyspace(ctx, q.Keyspace)
 	if err != nil {
@@ -129,8 +134,8 @@ func resumeKeyspace(ctx context.Context, t *task) error {
 	return t.host().Admin().SetKeyspaceSuspended(ctx, t.keyspace.Name, false)
 }
 
-// readAccess replies with the keyspace's access. The reply's Value is the trusted CAs in DER, one
-// after the other.
+// readAccess replies with who may use the keyspace. The reply's Value is the trusted CAs in DER,
+// one after the other.
 func readAccess(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 	access, err := t.host().Admin().KeyspaceAccess(ctx, t.keyspace.Name)
 	if err != nil {

@@ -16,8 +16,9 @@ import (
 	"flotilla/internal/testutil/mutant/active"
 )
 
-// divergingApply is the planted fault that the product itself must find and heal. Only
-// divergingNode has it.
+// divergingApply is a planted fault that makes one replica store a wrong value. Unlike the other
+// plants, it must be found and healed by flotilla itself, and not by a judge. It is active only on
+// divergingNode.
 const (
 	divergingApply = "diverging-apply"
 	divergingNode  = 1
@@ -43,8 +44,8 @@ var plants = map[string]struct {
 	divergingApply:         {row: "keyspace-diverging-apply"},
 }
 
-// plantedEnv returns the environment that switches the planted fault on at a node. It serves as
-// cluster.Config.Env.
+// plantedEnv returns the environment variables that switch the planted fault on at a node, or nil.
+// It is used as cluster.Config.Env.
 func (r *run) plantedEnv(node int) []string {
 	if r.plant == "" || r.plant == divergingApply && node != divergingNode {
 		return nil
@@ -68,12 +69,12 @@ func (r *run) plantResult(code int, judges []report.Judge) (int, string) {
 	return exitFailed, "the planted fault was NOT FOUND"
 }
 
-// diverge makes one replica of a keyspace store a wrong value, and waits until the cluster has
-// noticed and rebuilt that replica. No load runs, because its judges would see the wrong
-// value first.
+// diverge runs the plant divergingApply. It makes one replica of a keyspace store a wrong value,
+// and waits until the cluster has noticed and rebuilt that replica. No other clients run, because
+// their judges would see the wrong value before the cluster does.
 func (r *run) diverge(ctx context.Context) error {
 	var name string
-	// Create keyspaces until one has a replica on divergingNode.
+	// Create keyspaces (tenants) until one has a voting replica on divergingNode.
 	for name == "" || !r.observer.votes(divergingNode, name) {
 		name = r.tenants.newName()
 		if err := errors.Join(r.makeTenant(ctx, name), r.awaitHealing(ctx)); err != nil {

@@ -15,12 +15,16 @@ import (
 // each allowed a bounded number of bytes. logSizes converts such a bound into a log index, and
 // worker.compact drops the entries that nobody needs.
 //
+// In this file, s is a group's record of its snapshots. s.newest is the index of the newest one,
+// and s.bytes is the size of the state in it.
+//
 // The outside reader names its position through Config.NeededAfter. The log keeps up to neededBytes
-// for it. On a node with many groups that bound shrinks, but not below minNeededBytes. If the
-// reader stalls, the bound lasts minutes for a busy group, and hours for an ordinary one.
+// for it. On a node with many groups that bound shrinks, but not below minNeededBytes. That lets
+// the reader stall for minutes if the group is busy, and for hours otherwise.
 const neededBytes, minNeededBytes = 256 << 20, 16 << 20
 
-// logSizes estimates how many bytes of log follow an index, from checkpoints at regular distances.
+// logSizes estimates how many bytes of log follow an index. It keeps a running total of the
+// entries' sizes, and records that total in checkpoints at regular distances.
 type logSizes struct {
 	total       int64 // bytes of all entries counted
 	checkpoints []sizeCheckpoint
@@ -82,8 +86,10 @@ func (sizes *logSizes) forget(index wire.Index) {
 	})
 }
 
-// shareOf returns how many bytes of log one group may keep: full, as long as the node has at most
-// fullLogs groups. With more groups the share shrinks, down to minBytes.
+// shareOf returns how many bytes of log one group may keep. That is full if the node has at most
+// fullLogs groups, and shrinks in proportion with more groups, down to minBytes. With 16 as
+// fullLogs, each of 64 groups gets a quarter of full. The number of groups is estimated from those
+// of this worker.
 func (w *worker) shareOf(full, minBytes int64) int64 {
 	if groups := int64(len(w.groups) * len(w.e.workers)); groups > fullLogs {
 		return max(full*fullLogs/groups, min(full, minBytes))
@@ -99,7 +105,7 @@ func (w *worker) tail(s *snapshots) int64 {
 	return w.shareOf(w.e.cfg.TailBytes, max(minTailBytes, s.bytes/stateShare))
 }
 
-// beforeTail returns the last index that is not part of the tail.
+// beforeTail returns the last index before the tail.
 func (w *worker) beforeTail(s *snapshots) wire.Index {
 	index := s.log.before(w.tail(s))
 	// In a log that grows slowly, entries also leave the tail by their age. agedOut is the last
@@ -120,14 +126,17 @@ func (w *worker) keptForFollowers(s *snapshots) int64 {
 //   - The tail, so that a follower that lags a little needs no snapshot. It is shorter if the log
 //     grows slowly (dueByAge).
 //   - Those that a responsive follower lacks, or will need after its snapshot has arrived.
-//   - Those after g.durableApplied. A machine on disk restarts at its last command, and would
-//     otherwise need a restore at each start.
+//   - Those after g.durableApplied. A machine with its own files restarts from that index, and
+//     would otherwise have to be restored from a snapshot at each start.
 //   - Those that Config.NeededAfter names, up to neededBytes.
 //
-// The entries for followers are bounded by the size of the state, beyond which a snapshot is
-// cheaper. The bound is at least tailsForFollowers tails. From the start of a snapshot transfer
-// until its follower has caught up, the bound is also at least this group's share of neededBytes.
-// Otherwise the log of a small, busy state would outrun one transfer after another.
+// The bytes that are kept for followers have a bound, which is the greatest of these:
+//
+//   - The size of the state. Beyond that, sending a snapshot is cheaper.
+//   - tailsForFollowers times Config.TailBytes.
+//   - This group's share of neededBytes, from the start of a snapshot transfer until its follower
+//     has caught up. Otherwise the log of a small, busy state would be compacted past each snapshot
+//     before it has arrived.
 //
 // If lowSpace is set, the disk is low on space: no tail stays, and no more than the size of the
 // state is kept for followers.
@@ -154,8 +163,9 @@ func (w *worker) compact(g *group, core *raft.Core, lowSpace bool) {
 		followerBytes = max(followerBytes, w.shareOf(neededBytes, minNeededBytes))
 	}
 
-	// The entries up to floor lie beyond followerBytes, so they are not kept for any follower.
-	// Above floor, each snapshot transfer keeps the entries after its minIndex.
+	// floor is the last index before the newest followerBytes of the log. The entries up to floor
+	// are not kept for any follower. Above floor, keep the entries that the receiver of each
+	// snapshot transfer will need, which follow its minIndex.
 	floor := s.log.before(followerBytes)
 	for _, send := range s.sends {
 		to = min(to, max(send.minIndex, floor))
@@ -172,6 +182,7 @@ func (w *worker) compact(g *group, core *raft.Core, lowSpace bool) {
 		// compactIn is the number of ticks until the next try.
 		s.compactIn = uint8(min(w.e.cfg.electionTicks(), math.MaxUint8))
 	}
+	// Have the worker process the core's output, which carries out the compaction.
 	w.activate(g)
 }
 

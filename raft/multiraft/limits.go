@@ -2,53 +2,62 @@ package multiraft
 
 import "time"
 
-// Limits of the loop. Every queue is bounded.
+// These are the limits of the engine. Every queue is bounded.
+//
+// The engine runs the Raft cores of all groups on a few goroutines, the workers. One pass of a
+// worker through its loop is a turn. The log writer writes the log for all of them, and a commit
+// here is one synced write of it. Appliers are the goroutines that call the state machines.
+//
+// A constant whose name ends in Elections is a number of election timeouts. A tick is one heartbeat
+// interval.
 const (
-	// maxWorkers bounds Config.Workers. Beyond eight, a node waits for the log writer and the
-	// appliers anyway.
+	// maxWorkers bounds Config.Workers. More workers would not help, because the log writer and the
+	// appliers are then the bottleneck.
 	maxWorkers = 8
-	// minApplyWorkers is the least default of Config.ApplyWorkers. With two, one slow state machine
-	// leaves an applier to serve the others.
+	// minApplyWorkers is the lowest default of Config.ApplyWorkers. With two, one slow state
+	// machine leaves an applier to serve the others.
 	minApplyWorkers = 2
 	// defaultMaxApplyWorkers is the default of Config.MaxApplyWorkers. A machine that blocks in a
 	// system call holds a thread, and this many threads are harmless.
 	defaultMaxApplyWorkers = 256
-	// applierTimeout is how long a group waits before another applier is started: about one disk
-	// commit. If a timer of that length fires later than lateTimer, the node is short of
-	// processors.
+	// applierTimeout is how long a group waits for an applier before a further one is started. That
+	// is about the time of one commit. If a timer of that length takes longer than lateTimer to
+	// fire, the node is short of processors, and more appliers would not help.
 	applierTimeout = time.Millisecond
 	lateTimer      = 5 * time.Millisecond
-	// stuckElections is after how many election timeouts without progress a call of a machine
-	// counts as stuck.
+	// stuckElections is how long a call of a state machine may go without progress before it counts
+	// as stuck.
 	stuckElections = 2
-	// maxStuckBytes may wait for a stuck machine before forwarded requests for its group are
-	// refused. That is 128 small requests, few against the thousands that a peer may have in
-	// progress.
+	// maxStuckBytes bounds the requests that wait for a stuck machine. Beyond it, requests that
+	// other nodes forward for its group are refused. That allows 128 small requests. A peer may
+	// have thousands in progress, so a stuck group takes only a few of them.
 	maxStuckBytes = 16 << 10
-	// maxConcurrentQueries bounds the calls of one machine's QueryConcurrent at a time.
+	// maxConcurrentQueries bounds the concurrent calls of one machine's QueryConcurrent.
 	maxConcurrentQueries = 32
 
-	// maxPackedCommands and maxPackedBytes bound one entry of packed commands: large enough that
-	// the cost of an entry vanishes, small enough that an entry never delays the next append by
-	// more than a millisecond.
+	// maxPackedCommands and maxPackedBytes bound a log entry into which several commands are
+	// packed. They are large enough to make the overhead of an entry negligible. They are small
+	// enough that an entry never delays the next append by more than a millisecond.
 	maxPackedCommands = 512
 	maxPackedBytes    = 64 << 10
-	// MaxCommandBytes bounds one command: a value of 1 MiB with its key and header.
-	// GroupConfig.MaxCommand overrides it.
+	// MaxCommandBytes is the default limit on one command. It allows for a value of 1 MiB with its
+	// key and header. GroupConfig.MaxCommand overrides it.
 	MaxCommandBytes = 1<<20 + 64<<10
-	// LargestCommand bounds GroupConfig.MaxCommand, at half of what may wait for one group.
+	// LargestCommand bounds GroupConfig.MaxCommand. It is half of the bytes that may wait for one
+	// group by default.
 	LargestCommand = 4 << 20
-	// commandOverhead is what a waiting command costs beside its bytes.
+	// commandOverhead is the memory that is counted for a waiting command in addition to its bytes.
 	commandOverhead = 128
-	// maxReusedBytes bounds the buffer that a pooled proposal keeps. Its spare capacity is not
-	// counted in NodeBytes.
+	// maxReusedBytes bounds the buffer that a proposal keeps when it is returned to its pool. The
+	// bound is low because such buffers are not counted in Config.NodeBytes.
 	maxReusedBytes = 512
-	// callShards is the number of lists of machine calls: enough that two running groups rarely
-	// share a lock.
+	// callShards is the number of lists in which the running calls of machines are recorded. Each
+	// list has a lock, and with this many, two groups rarely contend for one.
 	callShards = 64
 
-	// defaultNodeBytes and defaultGroupBytes bound what waits in the node and in one group: a node
-	// survives full queues within its memory, and one group cannot take everybody's share.
+	// defaultNodeBytes and defaultGroupBytes bound the bytes of the requests that wait in the node,
+	// and in one group. The first keeps full queues from exhausting the node's memory. The second
+	// keeps one group from taking it all.
 	defaultNodeBytes  = 64 << 20
 	defaultGroupBytes = 8 << 20
 
@@ -57,84 +66,95 @@ const (
 	// keep the disk busy. What comes in meanwhile is packed together.
 	maxOutstandingBatches = 2
 
-	// A commit is late if it takes lateFactor times as long as is usual on its disk, and
-	// minLateCommit at least. No fixed time would do: a local disk syncs in 0.1 ms, and one on a
-	// network in 10 ms.
+	// A commit counts as late if it takes lateFactor times as long as is usual on its disk, and at
+	// least minLateCommit. Background work on the disk then slows down. A fixed threshold would not
+	// work: a local disk syncs in 0.1 ms, and one on a network in 10 ms.
 	lateFactor    = 3
 	minLateCommit = 5 * time.Millisecond
 
-	// behindElections and behindBytes say when an entry is required on every replica (behind.go).
-	// The time is beyond any sync of a disk that does not hang. The bytes are eight times what a
-	// leader has in flight to a follower.
+	// behindElections and behindBytes decide when a replica that lacks an entry counts as behind
+	// (behind.go). The first is a time, and is longer than any sync of a disk that does not hang.
+	// The second is an amount of log, and is eight times what a leader may have in flight to a
+	// follower.
 	behindElections = 2
 	behindBytes     = 64 << 20
-	// urgentShare decides when a snapshot transfer becomes urgent. When the transfer begins, the
-	// leader's log may grow by some amount before it drops entries that the follower will need. The
-	// transfer is urgent once 1/urgentShare of that amount is used up.
+	// urgentShare decides when a snapshot transfer becomes urgent, and stops giving way to other
+	// work. When the transfer begins, the leader's log may grow by some amount before it drops
+	// entries that the follower will need. The transfer is urgent once 1/urgentShare of that amount
+	// is used up.
 	urgentShare = 4
 
-	// maxCommitBytes bounds one disk commit unless one turn alone is larger: beyond it a commit
-	// takes longer than an election should wait for its vote.
+	// maxCommitBytes bounds one commit, unless the writes of a single turn are larger. A vote must
+	// be committed too, so a larger commit would delay elections for too long.
 	maxCommitBytes = 16 << 20
 
-	// maxDeferredNoticeBytes is the largest applied batch of which the worker is told only at its
-	// next turn, without being woken. It is far below the backlog at which a core holds
-	// entries back.
+	// After an applier has applied a batch, it notifies the group's worker. If the batch has at
+	// most maxDeferredNoticeBytes, it does not wake the worker, which sees the notice at its next
+	// turn. That is harmless, because a core stops handing out entries only when far more than this
+	// is unacknowledged.
 	maxDeferredNoticeBytes = 64 << 10
 	// maxApplyBytes bounds one StateMachine.Apply call, so that reads and other groups do not
 	// wait long.
 	maxApplyBytes = 4 << 20
 
-	// maxReadRounds bounds read index rounds of one group in progress at once; reads that come
-	// meanwhile share the next one.
+	// maxReadRounds bounds the rounds of heartbeats that one group has in progress to confirm
+	// linearizable reads. Reads that arrive meanwhile share the next round.
 	maxReadRounds = 2
 
-	// awakeElections is for how many election timeouts a group stays awake after a request.
+	// awakeElections is how long a group stays awake after a request. It then sleeps, and sends no
+	// heartbeats.
 	awakeElections = 2
-	// freeBuffersFactor: a worker frees its buffers when the number of its groups awake has fallen
-	// by this factor.
+	// A worker frees its buffers when the number of its groups that are awake has fallen by the
+	// factor freeBuffersFactor.
 	freeBuffersFactor = 16
-	// freshBeaconTicks is the greatest age of a peer's last beacon if none was lost. The ticks of
-	// two nodes need not be aligned.
+	// Each node sends each peer one beacon per tick, to show that it is alive. freshBeaconTicks is
+	// the greatest age of a peer's last beacon if none was lost. It is 2 because the ticks of two
+	// nodes need not be aligned.
 	freshBeaconTicks = 2
-	// responsiveTicks is the longest silence of a follower that answers every heartbeat.
+	// responsiveTicks is the longest time for which a follower that answers every heartbeat can
+	// seem silent.
 	responsiveTicks = 3
-	// campaignInterval is after how many ticks GroupConfig.Campaign asks again: the other replicas
-	// may not have existed yet.
+	// campaignInterval is the number of ticks between two tries of a replica with
+	// GroupConfig.Campaign to be elected. It must try again because the other replicas may not have
+	// existed yet.
 	campaignInterval = 2
-	// maxEarlyMessages bounds earlyMessages, at twice the replicas that a steward makes at once.
+	// maxEarlyMessages bounds the messages that are kept for groups whose replica this node has yet
+	// to create. It is twice the number of replicas that a node creates at a time.
 	maxEarlyMessages = 1024
 
-	// minPruneReads is the number of parked reads from which park looks for abandoned ones.
+	// A read is parked while it waits for entries to be applied. Once a group has minPruneReads
+	// parked reads, it looks for those whose callers have given up.
 	minPruneReads = 64
 
-	// defaultSnapshotBytes is the default of Config.SnapshotBytes. A start replays up to that much
-	// of each group's log, which takes some seconds. With less, writing states would cost more than
-	// writing commands.
+	// defaultSnapshotBytes is the default of Config.SnapshotBytes, the growth of a log after which
+	// a snapshot is made. A start replays up to that much of each group's log, which takes some
+	// seconds. With less, writing states would cost more than writing commands. defaultTailBytes is
+	// the default of Config.TailBytes, the size of the tail, which is the newest part of the log
+	// and survives a compaction.
 	defaultSnapshotBytes = 64 << 20
 	defaultTailBytes     = defaultSnapshotBytes / 4
-	// defaultSnapshotSends is small because the courier's pace limits the transfers, so more of
-	// them would not be faster.
+	// defaultSnapshotSends is the default number of concurrent snapshot transfers. It is small
+	// because all transfers share one rate limit, so more of them would not be faster.
 	defaultSnapshotSends = 2
 	// minSnapshotBytes and fullLogs bound the sum of a node's logs. Up to fullLogs groups may each
 	// grow by SnapshotBytes between two snapshots. More groups share that total, but each gets at
 	// least minSnapshotBytes.
 	minSnapshotBytes = 1 << 20
 	fullLogs         = 16
-	// logAgeElections is after how many election timeouts a log that is much larger than its state
-	// gets a snapshot, however far it is from SnapshotBytes. By default that is five minutes, so a
-	// node that restarts still catches up from the log.
+	// logAgeElections is the age at which a log that is much larger than its state gets a snapshot,
+	// even if it has not reached SnapshotBytes. By default that is five minutes, so a node that
+	// restarts still catches up from the log.
 	logAgeElections = 300
-	// minTailBytes of log survive a compaction however many groups there are.
+	// minTailBytes is the smallest tail, however many groups there are.
 	minTailBytes = minSnapshotBytes / 4
-	// stateShare: a large state is written again when the log has grown by 1/stateShare of its
-	// size. That bounds disk use to two states and that much log, and disk writes to five bytes per
-	// byte of log.
+	// A large state gets a new snapshot when the log has grown by 1/stateShare of the state's size.
+	// So a state of 4 GiB is written again after 1 GiB of log. The disk then holds at most two
+	// states and that much log, and five bytes are written for each byte of log.
 	stateShare = 4
-	// referredShare is stateShare for snapshots that are references to the machine's file. They
-	// cost next to nothing, but there are two reasons not to take them often. A new leader can
-	// resume a transfer only until its next snapshot. And the shorter the log is, the sooner a
-	// follower that is down needs a transfer.
+	// referredShare takes the place of stateShare for snapshots that are references to the
+	// machine's file. They cost next to nothing, but there are two reasons not to take them often.
+	// A new leader can resume a transfer only until its next snapshot. And the shorter the log is,
+	// the sooner a follower that is down needs a transfer.
 	referredShare = 8
 	// checkpointsPerTail is the number of checkpoints that logSizes keeps per TailBytes of log, and
 	// so the precision of compaction.
@@ -145,7 +165,7 @@ const (
 	// snapshotRetryElections is how many election timeouts pass between two tries to write a
 	// snapshot.
 	snapshotRetryElections = 5
-	// saveChunkBytes is how much of a state is written between two checks for a stop.
+	// saveChunkBytes is how much of a snapshot is written between two checks for whether to stop.
 	saveChunkBytes = 256 << 10
 	// maxSnapshotRequests bounds the waiting calls of MakeSnapshot per group, including
 	// abandoned ones.
@@ -153,10 +173,11 @@ const (
 	// uncountedEntryBytes is the assumed size of an entry that was applied before this start.
 	uncountedEntryBytes = 256
 
-	// maxForwardBytes bounds a forwarded request: a command and its frame.
+	// maxForwardBytes bounds a request that is forwarded to another node. It allows for the largest
+	// command and a header.
 	maxForwardBytes = LargestCommand + 64
-	// maxRedirects is how often a proposal follows the leadership to another node. Balancing moves
-	// it once or twice in a row.
+	// maxRedirects is how often a proposal is sent on to another node because the leader has
+	// changed. Balancing the leaders moves a leadership at most twice in a row.
 	maxRedirects = 4
 	// forwardTimeout bounds what this node does on behalf of another one whose caller set no
 	// deadline, so that forwarded requests cannot pile up behind a group that makes no progress.

@@ -15,11 +15,13 @@ import (
 // LayGroup, the replica starts from that log. If ctx ends, the work goes on, and further calls for
 // the group get CodeOverloaded until it is done.
 //
-// Creating or removing a replica takes several steps on different goroutines, since only the
-// group's worker may submit updates to its log. So each operation in this file has the same form.
-// The exported method calls an unexported one with a callback, and waits for the callback (await).
-// The unexported method locks the group against other such operations (lockGroup), and each of its
-// steps starts the next. The last step unlocks the group, and calls the callback.
+// Each group belongs to a worker, the goroutine that runs its Raft core. Only that worker may
+// submit updates to the group's log. So creating or removing a replica takes several steps on
+// different goroutines, and each operation in this file has the same form:
+//  1. The exported method calls an unexported one with a callback, and waits for the callback
+//     (await).
+//  2. The unexported method locks the group against other such operations (lockGroup).
+//  3. Each step starts the next. The last step unlocks the group, and calls the callback.
 func (e *Engine) CreateGroup(ctx context.Context, cfg GroupConfig, origin wire.Membership) error {
 	return e.await(ctx, cfg.ID, func(onDone func(error)) { e.createGroup(cfg, origin, onDone) })
 }
@@ -33,7 +35,7 @@ func (e *Engine) HasGroup(id wire.GroupID) (bool, error) {
 	return e.lookup(id) != nil, nil
 }
 
-// createGroup is CreateGroup with a callback, which must not block.
+// createGroup does the work of CreateGroup, and reports the result to onDone, which must not block.
 func (e *Engine) createGroup(cfg GroupConfig, origin wire.Membership, onDone func(error)) {
 	done, ok := e.lockGroup(cfg.ID, onDone)
 	if !ok {
@@ -68,13 +70,14 @@ func (e *Engine) createGroup(cfg GroupConfig, origin wire.Membership, onDone fun
 }
 
 // LayGroup durably creates the log of group id without starting a replica. The log begins after
-// snapshot s, with s.Membership in effect. s must be in the store. CreateGroup then starts the
-// replica. Errors are those of CreateGroup, and CodeConflict if a log exists.
+// snapshot s, with s.Membership in effect. s must be in the snapshot store already. A later
+// CreateGroup starts the replica from that log. Errors are those of CreateGroup, and CodeConflict
+// if a log exists.
 func (e *Engine) LayGroup(ctx context.Context, id wire.GroupID, s wire.Snapshot) error {
 	return e.await(ctx, id, func(onDone func(error)) { e.createLog(id, s, onDone) })
 }
 
-// createLog is LayGroup with a callback, which must not block.
+// createLog does the work of LayGroup, and reports the result to onDone, which must not block.
 func (e *Engine) createLog(id wire.GroupID, s wire.Snapshot, onDone func(error)) {
 	done, ok := e.lockGroup(id, onDone)
 	if !ok {
@@ -124,16 +127,18 @@ func busyError(id wire.GroupID) *wire.Error {
 	}
 }
 
-// RemoveGroup removes this node's replica of a group. It closes the machine, durably drops the log,
-// then drops the snapshots. It also drops a log or snapshots that have no replica. nil means that
-// no replica exists or is being created. Waiting commands that are in the log get
-// CodeUnknownOutcome, other requests CodeUnknownGroup. Peers are told that the group is unknown. If
-// ctx ends, the work goes on, and further calls for the group get CodeOverloaded until it is done.
+// RemoveGroup removes this node's replica of a group. It closes the state machine, durably drops
+// the log, and then drops the snapshots. It also drops a log or snapshots that have no replica. If
+// it returns nil, no replica exists or is being created.
+//
+// Waiting commands that are in the log fail with CodeUnknownOutcome, and other requests with
+// CodeUnknownGroup. Peers are told that the group is unknown. If ctx ends, the work goes on, and
+// further calls for the group get CodeOverloaded until it is done.
 func (e *Engine) RemoveGroup(ctx context.Context, id wire.GroupID) error {
 	return e.await(ctx, id, func(onDone func(error)) { e.removeGroup(id, onDone) })
 }
 
-// removeGroup is RemoveGroup with a callback, which must not block.
+// removeGroup does the work of RemoveGroup, and reports the result to onDone, which must not block.
 func (e *Engine) removeGroup(id wire.GroupID, onDone func(error)) {
 	done, ok := e.lockGroup(id, onDone)
 	if !ok {
@@ -146,8 +151,9 @@ func (e *Engine) removeGroup(id wire.GroupID, onDone func(error)) {
 		return
 	}
 
-	// Make the group unknown to new requests, and end any right that it has to the log's reserve of
-	// disk space (closing). changed then tells the readers of the engine's feeds.
+	// Make the group unknown to new requests. log.closing lists the groups that may write even to a
+	// nearly full disk because they are being closed; take it off that list. changed notifies those
+	// who follow the engine's replicas through a Feed.
 	e.groups.Delete(id)
 	e.log.closing.Delete(id)
 	e.stats.groups.Add(-1)
@@ -165,9 +171,9 @@ func (e *Engine) removeGroup(id wire.GroupID, onDone func(error)) {
 		w.removeGroup(g)
 		e.dropLog(w, g.id, func(err error) { done(errors.Join(closeErr, err)) })
 	}
-	// Close the machine first, because it may still read entries from the log. submitLast has an
-	// applier close it after the group's queued jobs. Then the worker drops the log, after the
-	// group's earlier writes.
+	// Close the machine first, because it may still read entries from the log. submitLast queues
+	// the closing behind the machine's other work, on the goroutines that run machines. Then the
+	// worker drops the log, after the group's earlier writes.
 	queued := e.appliers.submitLast(g, func() {
 		closeErr = g.closeMachine()
 		e.enqueueTask(id, onDone, remove)
@@ -177,7 +183,7 @@ func (e *Engine) removeGroup(id wire.GroupID, onDone func(error)) {
 	}
 }
 
-// removeLeftovers drops what a locked group has without a replica: a log from LayGroup, or
+// removeLeftovers drops the data of a locked group that has no replica: a log from LayGroup, or
 // snapshots that a crash left behind.
 func (e *Engine) removeLeftovers(id wire.GroupID, onDone func(error)) {
 	if _, exists := e.cfg.Log.State(id); !exists {
@@ -222,8 +228,8 @@ func (e *Engine) await(ctx context.Context, id wire.GroupID, start func(onDone f
 	}
 }
 
-// commitUpdates submits updates that come from no core, behind this worker's earlier ones. The
-// worker calls done when they are durable.
+// commitUpdates writes updates to the log directly, without a Raft core. They follow this worker's
+// earlier writes. The worker calls done when they are durable.
 func (w *worker) commitUpdates(done func(), updates ...wire.LogUpdate) {
 	b := logBatch{updates: updates}
 	// The log writer needs one notice for each update, through which it reports the update as

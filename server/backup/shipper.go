@@ -95,7 +95,7 @@ type Shipper struct {
 	// repeated warning, since every round of an outage finds the gap again.
 	gaps map[flotilla.GroupID]flotilla.Index
 
-	// Each of these has its own file:
+	// These are the parts of the Shipper that other files implement:
 	//   - jobs tracks the uploads that run in the background.
 	//   - workErrors has the last error of each kind of work.
 	//   - forkDetector notices if the folder has a later history than this cluster's disks.

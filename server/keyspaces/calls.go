@@ -11,26 +11,31 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// The services that nodes call at each other on behalf of keyspaces. Each is declared with its name
-// on the wire, and the codecs of its request and of its reply. Node.Start, leases.start and
-// compactor.start register their handlers.
+// These are the services that nodes call at each other on behalf of keyspaces. A service is a
+// remote procedure. Each is declared with its name on the wire, and the codecs of its request and
+// of its reply. A name on the wire cannot change, and may differ from the variable's name.
+// Node.Start, leases.start and compactor.start register the handlers.
+//
+// A replica's own state may be out of date. A service that "needs no quorum" answers from that
+// state, and so works even if the keyspace has lost its majority.
 var (
 	// headroomService asks how much disk space a node has for keyspaces.
 	headroomService = peerrpc.NewService("flotilla.room", peerrpc.Empty, diskReportCodec)
-	// fitService asks a voter whether it has space for commands that do not grow a keyspace.
+	// fitService asks a voter whether its disk has space for some commands that do not make the
+	// keyspace larger.
 	fitService = peerrpc.NewService("keyspace.fit", recordOf[fitRequest](), recordOf[fitReply]())
-	// indexService answers with the bytes that the index of keys takes in a replica's file
+	// indexService asks how many bytes the index of keys takes in a replica's file
 	// (mvcc.Footprint.Index).
 	indexService = peerrpc.NewService("keyspace.index", peerrpc.GroupID, recordOf[uint64]())
-	// recentService takes a keyspace's name, and answers with the node's own part of its recent
-	// load and events.
+	// recentService asks a node for the recent load and events that it has recorded for a keyspace.
+	// The request is the keyspace's name.
 	recentService = peerrpc.NewService("keyspace.recent", peerrpc.Bytes, recordOf[protocol.KeyspaceHistory]())
 	// historyService gives a node without a replica the events for its watches. The reply is
-	// declared as plain bytes, because no codec could handle it. The handler must encode it while
-	// it still holds the memory for it, and the caller's decodeHistory needs the request to
-	// check it.
+	// declared as plain bytes, and both sides convert it themselves. The handler must encode it
+	// before it releases the memory of the events, and the caller's decodeHistory needs the request
+	// in order to check the reply. A codec could do neither.
 	historyService = peerrpc.NewService("keyspace.history", historyRequestCodec, peerrpc.Bytes)
-	// spaceService says what the size of a replica consists of. It needs no quorum.
+	// spaceService asks for a breakdown of a replica's size. It needs no quorum.
 	spaceService = peerrpc.NewService(
 		"keyspace.space",
 		recordOf[spaceRequest](),
@@ -40,20 +45,21 @@ var (
 	// own state.
 	permitService = peerrpc.NewService("keyspace.permit", recordOf[permitRequest](), peerrpc.Bytes)
 
-	// agesService answers with what a node knows of the age of some keyspaces' revisions, for
-	// automatic compaction. Versions before 0.4 lack this service and flagsService.
+	// agesService asks a node what it knows about when the revisions of some keyspaces were made.
+	// Automatic compaction needs that to find the revisions that are old enough. Versions before
+	// 0.4 lack this service and flagsService.
 	agesService = peerrpc.NewService(
 		"keyspace.ages",
 		peerrpc.Record[agesRequest](&agesCodec),
 		peerrpc.Record[[]keyspaceAges](&agesCodec),
 	)
-	// flagsService answers with the setting for automatic compaction in a node's flags.
+	// flagsService asks which automatic compaction a node's command-line flags specify.
 	flagsService = peerrpc.NewService("keyspace.retention", peerrpc.Empty, recordOf[retention.Policy]())
 	// limitsService answers with the limits of a node's etcd port, or with nil if it has none.
 	// Versions before 0.5 lack it.
 	limitsService = peerrpc.NewService("keyspace.limits", peerrpc.Empty, peerrpc.Optional(recordOf[RequestLimits]()))
 
-	// renewService carries out keep-alives at the keyspace's leader.
+	// renewService renews leases (keep-alives) at the keyspace's leader.
 	renewService = peerrpc.NewService("keyspace.renew", recordOf[renewRequest](), recordOf[renewReply]())
 	// timeToLiveService answers with the nanoseconds that a lease has left, or with nil if that
 	// node has not begun to count the lease's time.
@@ -65,14 +71,16 @@ var (
 	// lease field carries the keyspace's group id instead of a lease.
 	lockAbandonedService = peerrpc.NewService("keyspace.claim", keyValueCodec, flagCodec)
 
-	// exportService has a replica catch up and create an export.
+	// exportService asks a replica to catch up and create an export, which is a file with the
+	// keyspace's state. The reply is a handle for exportChunkService.
 	exportService = peerrpc.NewService("keyspace.export", peerrpc.GroupID, recordOf[exportHandle]())
 	// staleExportService is exportService for a keyspace without a quorum, which cannot catch up.
 	// It exports whatever the replica has, including the entries in its log that are not applied.
 	staleExportService = peerrpc.NewService("keyspace.export.remains", peerrpc.GroupID, recordOf[exportHandle]())
-	// exportChunkService answers with a chunk of an export. A read at the end frees the file.
+	// exportChunkService reads a chunk of an export. A read at the end of the file releases
+	// the export.
 	exportChunkService = peerrpc.NewService("keyspace.export.read", recordOf[chunkRequest](), peerrpc.Bytes)
-	// progressService asks for a replica's progress. It needs no quorum.
+	// progressService asks how far a replica has applied its log. It needs no quorum.
 	progressService = peerrpc.NewService("keyspace.standing", peerrpc.GroupID, recordOf[replicaProgress]())
 	// headService asks for the head of a replica, which is its state apart from keys, leases, users
 	// and roles. It needs no quorum. Versions before 0.5 lack it.
@@ -80,9 +88,9 @@ var (
 	// logEndService asks where the log of a replica ends. Versions before 0.4 lack it.
 	logEndService = peerrpc.NewService("keyspace.log-end", peerrpc.GroupID, recordOf[logEnd]())
 
-	// copyService has a node make a new keyspace from its replica of another.
+	// copyService asks a node to make a new keyspace as a copy of one of its replicas.
 	copyService = peerrpc.NewService("keyspace.copy", recordOf[copyRequest](), recordOf[flotilla.Imported]())
-	// hashService has a replica hash its state.
+	// hashService asks a replica for a hash of its state.
 	hashService = peerrpc.NewService("keyspace.hash", peerrpc.GroupID, recordOf[flotilla.StateHash]())
 	// retireService retires a keyspace that a restore has replaced, after which it refuses clients'
 	// commands. It answers when that is done.
@@ -109,11 +117,12 @@ var (
 	}
 )
 
+// recordOf returns the codec that encodes a T with package record.
 func recordOf[T any]() peerrpc.Codec[T] { return peerrpc.Record[T](&callCodec) }
 
-// callReplica calls a service at this node. It goes on to the other members if this node has no
-// replica of the group or cannot read it, which also happens when the replica moves away during
-// the call.
+// callReplica calls a service that needs a replica of group id. It tries this node first. It goes
+// on to the other members if this node cannot read its replica, or has none. The latter also
+// happens if the replica moves away during the call.
 func callReplica[Q, R any](
 	ctx context.Context,
 	host *flotilla.Host,

@@ -1,9 +1,11 @@
-// Package report finds the gaps in service of a run under faults, and shows the run on one HTML
-// page that needs no other file.
+// Package report shows a chaos run, in which a cluster serves clients while faults are injected, on
+// one HTML page that needs no other file. It also finds the gaps in service, which are the times in
+// which a group's operations did not succeed.
 //
-// The driver adds every operation to Samples, describes the rest in a Run, and calls WriteHTML. All
-// times are durations since the start of the run. The size of the page depends on the number of
-// faults, and not on the operations or the run's length.
+// The page has a timeline with one row, called a lane, for each node and one for the whole cluster.
+// The program that drives the run adds every operation to Samples, describes the rest in a Run, and
+// calls WriteHTML. All times are durations since the start of the run. The size of the page depends
+// on the number of faults, and not on the operations or the run's length.
 package report
 
 import "time"
@@ -12,22 +14,24 @@ import "time"
 type Run struct {
 	Title   string
 	Seed    uint64
-	Command string        // repeats the run's schedule
-	Length  time.Duration // of the time axis, which grows if something ends later
+	Command string        // the command line that repeats the run
+	Length  time.Duration // the length of the time axis; it grows if something ends later
 	Facts   []Fact
 	LeftOut []string // what the run did not try, and why
 	Judges  []Judge
 	Faults  []Fault
 	Leaders []Leader
 	Samples *Samples
-	// NeverEntered names functions, if the run has measured its coverage.
+	// NeverEntered lists the functions of flotilla that the run never called, if it has measured
+	// its coverage.
 	NeverEntered []string
 }
 
 // A Fact is a short line about the run, such as the number of nodes or the version.
 type Fact struct{ Name, Value string }
 
-// A Judge is the result of one check. One that could not decide has not passed.
+// A Judge is the result of one check of the run. A check that could not reach a verdict has
+// not passed.
 type Judge struct {
 	Name   string
 	Passed bool
@@ -44,7 +48,8 @@ func (r Run) Passed() bool {
 	return len(r.Judges) > 0
 }
 
-// A Family gives faults their colour. Any other value than those below is grey.
+// A Family is a class of faults, and decides their colour on the page. Any other value than those
+// below is grey.
 type Family string
 
 // The families of faults.
@@ -56,29 +61,29 @@ const (
 	Members Family = "members and keyspaces"
 )
 
-// A Fault is one injection.
+// A Fault is one injected fault.
 type Fault struct {
-	Kind   string // such as "kill leader"; each kind is a row of the table
+	Kind   string // such as "kill leader"; each kind is a row in the table of faults
 	Family Family
 	// Nodes are the nodes in whose lanes the fault is drawn. Without any, it is in the lane of the
 	// cluster.
 	Nodes      []int
-	Start, End time.Duration // End is when it was healed; a fault of one moment may leave it 0
+	Start, End time.Duration // End is when it was healed; it may be 0 for an instant fault
 	Detail     string        // for the tooltip
 }
 
-// A Leader says that Node leads Group from At until the group's next entry. Node 0 means that none
-// is known. Entries that change nothing are harmless. The page shows the first eight groups that
-// are named.
+// A Leader says that Node leads Group from the time At until the next Leader of that group in
+// Run.Leaders. Node 0 means that no leader is known. An entry may repeat the previous leader. The
+// page shows only the first eight groups that are named.
 type Leader struct {
 	Group string
 	At    time.Duration
 	Node  int
 }
 
-// An Op is one try of a client.
+// An Op is one attempt of a client to carry out an operation.
 type Op struct {
-	Group      string // operations without a group count for the charts, but not for gaps
+	Group      string // if empty, the operation is in the charts, but is ignored for gaps
 	Start, End time.Duration
 	Write      bool
 	// Failed is set if the operation was refused or its outcome is unknown. A transaction whose

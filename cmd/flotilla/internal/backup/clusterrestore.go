@@ -27,7 +27,14 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// ClusterRestoreCommand returns "flotilla cluster restore".
+// ClusterRestoreCommand returns the command "flotilla cluster restore".
+//
+// The command builds a new cluster from what is left of a lost one: data directories, saved files
+// or a backup. Package clusterrestore does the work. This file reads the flags, turns errors into
+// exit codes with advice, and prints the result. The restore writes the data directory of a single
+// node. The operator then starts that node, and the others join it.
+//
+// A backup may hold several histories of a cluster, each of which is called a life.
 func ClusterRestoreCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name:  "restore",
@@ -42,7 +49,8 @@ func ClusterRestoreCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// ClusterSourceFlags say how the restore of a cluster reads the sources in --from.
+// ClusterSourceFlags returns the flags that say how a cluster's restore reads the sources
+// in --from.
 func ClusterSourceFlags() []cli.Flag {
 	return append([]cli.Flag{
 		cmdline.Text("at", "", "restore to this point in `TIME`, like 2026-03-01T12:00:00Z or '10 minutes ago' (default: the latest)"),
@@ -61,7 +69,7 @@ func ReadClusterSources(s *cmdline.Settings) clusterrestore.Request {
 		WithoutBackup: s.On("without-backup"),
 	}
 	shell.ReadRequired(s, "from")
-	// s.Paths leaves a value that begins with an S3 URL unsplit.
+	// s.Paths splits the list at its commas, unless it begins with an S3 URL. Split that case here.
 	if len(q.From) == 1 && bucket.IsS3(q.From[0]) {
 		q.From = strings.Split(q.From[0], ",")
 	}
@@ -133,7 +141,8 @@ func restoreCluster(
 	})
 }
 
-// readRestoredNode reads the node's own settings as serve does. A dry run needs none of them.
+// readRestoredNode reads the settings of the node at which the cluster is restored, from the same
+// flags as "flotilla serve". A dry run requires none of them.
 func readRestoredNode(s *cmdline.Settings, dryRun bool) flotilla.RestoreConfig {
 	id := flotilla.NodeID(s.Number("node-id", 1, uint64(wire.MaxNodeID)))
 	listed := shell.ReadInitialCluster(s)
@@ -204,8 +213,8 @@ func classifyClusterRestoreError(err error) error {
 		return err
 	}
 
-	// Use the general classification if it recognizes the error. Unknown errors and network errors
-	// are classified as errors of the backup.
+	// Use the general classification if it recognizes the error. Leave errors that it does not
+	// recognize (exit.Internal), and network errors, to classifyBackupError.
 	if e := exit.Classify(exit.ClassifyFileError(err)); e.Code != exit.Internal && e.Name != "network" {
 		return e
 	}
@@ -230,7 +239,8 @@ func printClusterRestore(sh *shell.Shell, mode string, r *clusterrestore.Result,
 	t := shell.NewTable("group", "keyspace", "from", "may lack")
 	lost := func(g clusterrestore.Group) bool { return g.Lost }
 	kept := func(g clusterrestore.Group) bool { return !g.Lost }
-	// The losses come last, where a thousand other rows do not hide them.
+	// List the groups that were kept first, and the lost ones last. At the end of the table, a
+	// thousand other rows do not hide them.
 	for _, g := range append(
 		slices.DeleteFunc(slices.Clone(r.Groups), lost),
 		slices.DeleteFunc(slices.Clone(r.Groups), kept)...,

@@ -18,7 +18,8 @@ import (
 //go:embed completion
 var completionScripts embed.FS
 
-// CompletionCommand prints the scripts for shells. They need CandidatesCommand.
+// CompletionCommand returns the command "completion", which prints the script for a shell. The
+// scripts work only if the program also has CandidatesCommand.
 func CompletionCommand() *cli.Command {
 	script := func(name, load string) *cli.Command {
 		return &cli.Command{
@@ -43,8 +44,8 @@ func CompletionCommand() *cli.Command {
 	}
 }
 
-// CandidatesCommand answers the scripts. Its arguments are the words typed so far, and the last one
-// is to be completed.
+// CandidatesCommand returns the hidden command that the scripts run. Its arguments are the words
+// typed so far, and the last one is to be completed.
 func CandidatesCommand() *cli.Command {
 	return &cli.Command{
 		Name: "__complete", Hidden: true,
@@ -59,7 +60,7 @@ func CandidatesCommand() *cli.Command {
 	}
 }
 
-// flagWords are the values of the flags that take one of a few words.
+// flagWords has the possible values of each flag that takes one of a few words.
 var flagWords = map[string][]string{
 	"output":      {"table", "json"},
 	"consistency": {"linearizable", "stale"},
@@ -71,8 +72,9 @@ var flagWords = map[string][]string{
 func FlagWords(name string) []string { return flagWords[name] }
 
 // candidates returns the completions of current, the word under the cursor, given the words before
-// it. Each may be followed by a tab and a description. For a path it returns ":files" or
-// ":directories", and the shell does the rest.
+// it. Each may be followed by a tab and a description. Where a path is expected, it returns
+// ":files" or ":directories", and the shell completes the path itself. A placeholder, such as FILE
+// or DIR, is the name that the help gives to a value.
 func candidates(app *cli.App, before []string, current string) (lines []string) {
 	// r.cmd is the command so far, and nil before the first word. r.below are the subcommands that
 	// may follow it, and r.rest the words after it.
@@ -122,8 +124,8 @@ func candidates(app *cli.App, before []string, current string) (lines []string) 
 	})
 }
 
-// awaitedValue returns the flag whose value is being typed, or nil. The value either follows
-// "--flag=" within current, and prefix is then that part, or it is the word after "--flag".
+// awaitedValue returns the flag whose value is being typed, or nil. There are two forms. If current
+// is "--flag=va", prefix is "--flag=". If current is the word after "--flag", prefix is empty.
 func (r route) awaitedValue(current string) (f cli.Flag, prefix string) {
 	word, _, inline := strings.Cut(current, "=")
 	switch {
@@ -155,7 +157,7 @@ func pathKind(placeholder string) []string {
 	return nil
 }
 
-// flagText is the help of a flag, taken apart.
+// flagText has the parts of a flag's help.
 type flagText struct {
 	// syntax is like "--output, -o FORMAT".
 	syntax                           string
@@ -168,8 +170,9 @@ type flagText struct {
 // `DURATION`".
 var onlyPlaceholder = regexp.MustCompile(", (?:a )?`[^`]+`(;| \\(|$)")
 
-// describeFlag takes apart the usage of f, which has its placeholder in backquotes and may end in "
-// [$VARIABLE]".
+// describeFlag splits the help text of f into its parts. The text has the flag's placeholder in
+// backquotes. If an environment variable can set the flag, the text ends with its name, as in
+// "[$VARIABLE]".
 func describeFlag(f cli.Flag) (t flagText) {
 	doc := f.(cli.DocGenerationFlag)
 	t.usage, _, t.hasVariable = strings.Cut(doc.GetUsage(), " [$")

@@ -57,9 +57,9 @@ type port struct {
 	etcdctlStyle bool
 }
 
-// ReadNodes reads the settings of EndpointFlags. If they name no node, it takes the nodes of a
-// running "flotilla dev". If s has recorded an invalid setting, even an earlier one, that is
-// the error.
+// ReadNodes returns the nodes that the flags of EndpointFlags name. If they name none, it takes the
+// nodes of a running "flotilla dev". It fails if s has recorded any invalid setting, including one
+// from before this call.
 func ReadNodes(s *cmdline.Settings) (*Nodes, error) {
 	ports := readPorts(s)
 	err := s.Err()
@@ -91,8 +91,9 @@ func (n *Nodes) Endpoints(keyspace string, options ...grpc.DialOption) (all []*E
 // without a scheme, so URLs must be etcd ports.
 func hasURLs(s *cmdline.Settings) bool { return strings.Contains(s.Text("endpoints"), "://") }
 
-// namingHost returns the first host name among the URLs in --endpoints, or "". With etcdctl, the
-// first label of such a name may select a keyspace.
+// namingHost returns the first host among the URLs in --endpoints that is a name, and neither an IP
+// address nor localhost. It returns "" if there is none. With etcdctl, the first label of such a
+// name may select a keyspace.
 func (n *Nodes) namingHost() string {
 	for _, p := range n.ports {
 		host, _, _ := net.SplitHostPort(p.addr)
@@ -110,6 +111,8 @@ func (n *Nodes) namingHost() string {
 //
 // A setting on the command line wins over one from the environment or a file.
 func readPorts(s *cmdline.Settings) (nodes []port) {
+	// Choose between the first two sources. Origin says where a setting was given, and FromFlag is
+	// the command line.
 	source := s.Find("etcd-endpoints")
 	endpointsOverride := source.Origin != cmdline.FromFlag && s.Find("endpoints").Origin == cmdline.FromFlag
 	if hasURLs(s) && (!s.Given("etcd-endpoints") || endpointsOverride) {
@@ -167,8 +170,8 @@ func devPorts() (nodes []port, _ error) {
 	return nodes, nil
 }
 
-// LoadCertificates reads the client's directory, and the file of --etcd-ca if there is one.
-// keyspace is the one that the user has named, or empty.
+// LoadCertificates reads the client's certificate, key and CA from dir. It also reads caFile, the
+// value of --etcd-ca, unless that is empty. keyspace is the one that the user has named, or empty.
 func (n *Nodes) LoadCertificates(dir, caFile, keyspace string) (err error) {
 	if dir == "" {
 		return cmdline.Usagef("give --tls-dir DIR with ca.crt, client.crt, client.key; for a port without TLS: --etcd-endpoints http://%s",
@@ -205,9 +208,11 @@ func (n *Nodes) LoadCertificates(dir, caFile, keyspace string) (err error) {
 	return nil
 }
 
-// tlsConfig accepts a node of the client's own cluster, as the native protocol does. With --etcd-ca
-// it also accepts a certificate of that CA for the host that is dialled.
+// tlsConfig returns the TLS configuration for e. It accepts the certificate of any node of the
+// client's own cluster, as flotilla's own protocol does. With --etcd-ca it also accepts a
+// certificate from one of those CAs for the host that is dialled.
 func (n *Nodes) tlsConfig(e *Endpoint) *tls.Config {
+	// "h2" asks for HTTP/2, and NoNode accepts any node id.
 	conf := pki.NewSource(n.Credentials).DialNode("h2", wire.NoNode)
 	verifyNode := conf.VerifyConnection
 	conf.VerifyConnection = func(state tls.ConnectionState) error {

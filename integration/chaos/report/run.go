@@ -1,6 +1,6 @@
 // Package report shows a chaos run, in which a cluster serves clients while faults are injected, on
 // one HTML page that needs no other file. It also finds the gaps in service, which are the times in
-// which a group's operations did not succeed.
+// which a group acknowledged no write.
 //
 // The page has a timeline with one row, called a lane, for each node and one for the whole cluster.
 // The program that drives the run adds every operation to Samples, describes the rest in a Run, and

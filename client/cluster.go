@@ -13,19 +13,21 @@ import (
 
 // A client belongs to the cluster of the first node that it reaches. Certificates and addresses do
 // not tell clusters apart, because a restored cluster may reuse both while old nodes still run. So
-// the client compares the cluster id that each node names on a new connection (a link):
-//   - checkCluster refuses a node of another cluster, and signals Client.otherCluster.
-//   - That wakes followRestores, which asks all known addresses which cluster answers there.
-//   - If only a later restore answers, the client moves to that cluster.
+// each node names its cluster's id when a connection (a link) is opened, and the client
+// compares it:
+//  1. checkCluster refuses a node of another cluster, and signals the channel Client.otherCluster.
+//  2. That wakes followRestores, which asks at all known addresses which cluster answers there.
+//  3. If only one cluster answers, and it was restored from the client's, the client moves to it.
 //
-// A restore is recognized by the version of its routes, the table that assigns keys to groups.
-// Restoring raises that version by far more than ordinary changes do.
+// A restored cluster is recognized by the version of its routes, the table that assigns keys to
+// groups. A restore raises that version by far more than ordinary changes do.
 
-// ErrOtherCluster is among the causes of an *Error if the client has met nodes of two clusters.
+// ErrOtherCluster is wrapped by an *Error if the client has met a node of another cluster.
 var ErrOtherCluster = errors.New("two clusters")
 
-// restoreVersionGap is by how much the version of a cluster's routes must exceed the client's for
-// that cluster to count as a later restore. A restore raises the version by at least twice as much.
+// restoreVersionGap is the least amount by which the version of a cluster's routes must exceed the
+// client's, for that cluster to count as restored. A restore raises the version by at least twice
+// as much.
 const restoreVersionGap = 500_000
 
 // clusterID returns the id of the client's cluster, "" until a node has named one.
@@ -34,8 +36,9 @@ func (c *Client) clusterID() string {
 	return id
 }
 
-// checkCluster refuses the node at addr if it has named another cluster than the client's. It
-// accepts a node that has named none, and any node if anyCluster has turned the check off.
+// checkCluster returns an error if the node at addr has named another cluster than the client's.
+// cluster is the id that it has named, or "" if it has named none, which is accepted. c.anyCluster
+// turns the check off.
 func (c *Client) checkCluster(addr, cluster string) error {
 	if c.anyCluster || cluster == "" || cluster == c.clusterID() {
 		return nil
@@ -59,8 +62,8 @@ func (c *Client) checkSameCluster(began string) error {
 	return nil
 }
 
-// withConflict adds to a non-nil err that one of the known addresses belongs to another cluster, if
-// one does.
+// withConflict adds an explanation to err if one of the known addresses has turned out to belong to
+// another cluster. It returns nil if err is nil.
 func (c *Client) withConflict(err error) error {
 	if err == nil || errors.Is(err, ErrOtherCluster) {
 		return err
@@ -73,7 +76,8 @@ func (c *Client) withConflict(err error) error {
 	return err
 }
 
-// followRestores is the goroutine that moves the client to a restored cluster once its own is gone.
+// followRestores runs as a goroutine. It moves the client to a restored cluster once the client's
+// own cluster is gone.
 func (c *Client) followRestores() {
 	for {
 		select {
@@ -89,16 +93,19 @@ func (c *Client) followRestores() {
 	}
 }
 
-// probeResult is the cluster that answers at an address. routes is nil unless the node serves.
+// probeResult describes the cluster that answers at an address. cluster is its id, or "" if nobody
+// has answered. routes is nil if the node is not ready to serve.
 type probeResult struct {
 	cluster string
 	routes  *protocol.Routes
 }
 
-// successor looks for a restored cluster that has replaced the client's own. Unless the client is
-// still connected to a node, it asks all known addresses. If exactly one cluster answers, and that
-// is a later restore than the client's, successor returns it. So a client never goes back to old
-// nodes that have outlived a restore.
+// successor looks for a restored cluster that has replaced the client's own, and returns the zero
+// value if there is none.
+//
+// It gives up if the client is still connected to a node. Otherwise it asks all known addresses.
+// Exactly one cluster must answer, and its routes must show a later restore than the client's. So a
+// client never goes back to old nodes that have outlived a restore.
 func (c *Client) successor() (next probeResult) {
 	known := c.routes.Load()
 	if slices.ContainsFunc(known.allAddrs, func(addr string) bool { return c.peer(addr).connected() != nil }) {
@@ -124,7 +131,8 @@ func (c *Client) successor() (next probeResult) {
 	return next
 }
 
-// probe asks addr on a connection of its own. If nobody answers, it returns the zero value.
+// probe asks the node at addr for its cluster and routes, on a new connection. If nobody answers,
+// it returns the zero value.
 func (c *Client) probe(addr string) probeResult {
 	ctx, cancel := context.WithTimeout(c.ctx, dialTimeout)
 	defer cancel()
@@ -152,8 +160,8 @@ func (l *link) identify(ctx context.Context) error {
 	return err
 }
 
-// roundTrip makes one request on a link that nobody else reads. If ctx ends first, the link
-// is closed.
+// roundTrip sends a request without arguments, and returns the reply. No other goroutine may be
+// reading from l. If ctx ends first, the link is closed.
 func (l *link) roundTrip(ctx context.Context, kind protocol.Kind) (protocol.Reply, error) {
 	// Close the link if ctx ends before this function returns.
 	defer context.AfterFunc(ctx, l.close)()

@@ -9,12 +9,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Receiver writes an incoming snapshot into a Store, for one session. Chunks go to the part, a file
-// in recv/. After each window of chunks, the part is synced and a checkpoint records how much of it
-// is durable, so that a later session can resume there.
+// Receiver writes an incoming snapshot into a Store.
 //
-// A Receiver is not safe for concurrent use, but another call of Accept may take the transfer over
-// at any time.
+// A snapshot's body arrives in chunks, and may need several sessions if connections break. A
+// Receiver serves one session. It writes the chunks to the part, a partial snapshot file in recv/.
+// After each window, which is a run of chunks, it syncs the part. It then records in a second file,
+// the checkpoint, how much of the part is durable. A later session resumes there.
+//
+// A group has at most one partial snapshot. Its staging (r.g.staged) holds the checkpoint, and the
+// Receiver that owns the transfer. s.unstage deletes the part and its checkpoint. A snapshot that
+// arrives corrupt twice in a row is quarantined, which means that the store refuses it for a while.
+// The calls of crashpoint.Here mark places at which tests crash the process.
+//
+// A Receiver is not safe for concurrent use. But another call of Accept may take the transfer over
+// at any time, and this Receiver then returns ErrTakenOver.
 //
 //	r, err := store.Accept(header)
 //	for r.Offset() < header.BodyLength { err = r.Chunk(record) } // from r.Offset() on
@@ -26,16 +34,16 @@ type Receiver struct {
 	header               Header
 	part, checkpointFile File
 	written              uint64 // the offset in the body at which the next chunk goes
-	widened              uint64 // the minimum window, 0 before Widen
+	widened              uint64 // the least size of a window, as set by Widen; else 0
 }
 
 // Header returns the header of the incoming snapshot.
 func (r *Receiver) Header() Header { return r.header }
 
-// Offset is where in the body the next chunk begins.
+// Offset returns the offset in the body at which the next chunk begins.
 func (r *Receiver) Offset() uint64 { return r.written }
 
-// Window is how many bytes of the body there are between two checkpoints.
+// Window returns the number of bytes of the body between two checkpoints.
 func (r *Receiver) Window() uint64 {
 	size := uint64(r.header.ChunkSize)
 	// Take a fixed fraction of the body, or more after Widen, but at most maxWindow. Then round
@@ -48,8 +56,8 @@ func (r *Receiver) Window() uint64 {
 // only between two windows.
 func (r *Receiver) Widen() { r.widened = 2 * r.Window() }
 
-// Durable returns the body offset in the checkpoint. After a crash the transfer resumes there
-// or later.
+// Durable returns the offset in the body up to which the part is synced, or 0 if the transfer was
+// taken over. After a crash the transfer resumes there or later.
 func (r *Receiver) Durable() uint64 {
 	r.g.mu.Lock()
 	defer r.g.mu.Unlock()
@@ -59,13 +67,17 @@ func (r *Receiver) Durable() uint64 {
 	return 0
 }
 
-// Chunk verifies and writes the next chunk. record is the chunk as it was sent: ChunkLead bytes of
-// framing, and then the data. After each Window, Chunk syncs the part and advances the checkpoint.
+// Chunk verifies and writes the next chunk. record is the chunk as it was sent: a prefix of
+// ChunkLead bytes, and then the data. After each Window, Chunk syncs the part and advances the
+// checkpoint.
 //
-// Errors: *CorruptError for the first corrupt transfer of the snapshot, and *QuarantinedError for
-// the second, after which the snapshot is refused for a while; ErrTakenOver;
-// *fileutil.LowSpaceError; file system errors. Call Close after an error. Earlier chunks are kept,
-// except after a quarantine or a failed sync.
+// It returns these errors, besides those of the file system:
+//   - A *CorruptError for the first corrupt transfer of the snapshot, and a *QuarantinedError for
+//     the second.
+//   - ErrTakenOver.
+//   - A *fileutil.LowSpaceError if the rest of the snapshot does not fit on the disk.
+//
+// Call Close after an error. Earlier chunks are kept, except after a quarantine or a failed sync.
 func (r *Receiver) Chunk(record []byte) error {
 	return r.do("chunk", func(st *staging) error {
 		if r.written == r.header.BodyLength {
@@ -109,8 +121,11 @@ func (r *Receiver) advance(st *staging) error {
 	return nil
 }
 
-// Finish writes the trailer, verifies the whole file and publishes it. If it returns nil, the Store
-// holds the snapshot durably. Errors: ErrIncomplete; those of Chunk; ErrHeld; ErrOvertaken.
+// Finish writes the trailer, verifies the whole file, and adds it to the Store. If it returns nil,
+// the Store holds the snapshot durably.
+//
+// Besides the errors of Chunk, it returns ErrIncomplete if chunks are missing, ErrHeld if the store
+// has this snapshot already, and ErrOvertaken if it has a newer one.
 //
 // Once the file is verified, the checkpoint is marked as sealed. After a crash before that, the
 // transfer resumes at the checkpoint. After a later crash, the next start completes the remaining
@@ -119,8 +134,8 @@ func (r *Receiver) Finish(trailer []byte) (Header, error) {
 	return r.FinishPaced(trailer, func(int) {})
 }
 
-// FinishPaced is Finish, and calls onRead with the size of each read of the verification. onRead
-// may block.
+// FinishPaced is like Finish, but calls onRead with the size of each read that the verification
+// makes. onRead may sleep to slow the verification down.
 func (r *Receiver) FinishPaced(trailer []byte, onRead func(bytes int)) (Header, error) {
 	var part File
 	err := r.do("end", func(*staging) error {
@@ -157,7 +172,7 @@ func (r *Receiver) FinishPaced(trailer []byte, onRead func(bytes int)) (Header, 
 	return r.header, nil
 }
 
-// pacedReader reports its reads.
+// pacedReader calls onRead with the size of each read.
 type pacedReader struct {
 	from   io.Reader
 	onRead func(bytes int)
@@ -196,14 +211,14 @@ func (r *Receiver) install(st *staging) error {
 	return nil
 }
 
-// fail handles a part that does not verify. Every chunk was intact on arrival, so a bad chunk was
-// damaged by the disk, and the transfer resumes at that chunk. Other damage cannot be located, so
-// the part is deleted.
+// fail handles a part whose verification has failed. Every chunk was intact on arrival, so a bad
+// chunk was damaged by this node's disk, and the transfer resumes at that chunk. Other damage
+// cannot be located, so the part is deleted.
 func (r *Receiver) fail(st *staging, verifyErr error) error {
 	if !errors.Is(verifyErr, ErrCorrupt) {
 		return verifyErr
 	}
-	err := r.recordCorruption(verifyErr) // a quarantine deletes the part
+	err := r.recordCorruption(verifyErr)
 	damage, ok := errors.AsType[*CorruptError](verifyErr)
 	// Go back to the damaged chunk, unless a quarantine has just deleted the part.
 	if ok && damage.What == "chunk" && r.header.Boundary(damage.Offset) && r.g.staged == st {

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// restartUnderLogins uses loginKeyspaces keyspaces with etcd's authentication (Auth) on. Each
-	// has one user, and clientsPerKeyspace clients of etcd's own library.
+	// The fault restartUnderLogins uses loginKeyspaces keyspaces in which etcd's authentication
+	// (Auth) is on. Each has one user, and clientsPerKeyspace clients that use etcd's Go library.
 	loginKeyspaces, clientsPerKeyspace = 4, 25
 	loginUser, loginPassword           = "root", "for tests only"
 	// loginTimeout is how long such a client waits for an answer before it tries again.
@@ -32,13 +32,17 @@ type passwordClient struct {
 
 func (c *passwordClient) disconnect() {
 	if c.Client != nil {
-		_ = c.Close() // The client has been judged already.
+		_ = c.Close() // The client's checks are over, so an error does not matter.
 	}
 }
 
-// restartUnderLogins kills and restarts the nodes while many clients are logged in with passwords.
-// Each client must come back with the watch that it had, and keyspaces without passwords must work
-// meanwhile.
+// restartUnderLogins is a fault of the chaos run. It kills and restarts the nodes while many
+// clients are logged in with passwords. Each client must then be able to write again, and its old
+// watch must go on. A keyspace without passwords must work meanwhile.
+//
+// A judge, such as judgeLogins, is a named property that the run checks. r.eventually repeats a
+// check until it succeeds. If r.healTimeout passes first, the judge rejects, which fails the run.
+// r.board.Reject does that immediately. each calls a function for all items concurrently.
 func (r *run) restartUnderLogins(ctx context.Context, fault *activeFault) error {
 	names, err := r.makeCanaries(ctx, fault, 1+loginKeyspaces)
 	if err != nil {
@@ -61,8 +65,8 @@ func (r *run) restartUnderLogins(ctx context.Context, fault *activeFault) error 
 		clients = append(clients, c)
 	}
 
-	// All clients log in and start their watches concurrently. The context setup ends when they
-	// have done so. The watch must outlive it, and so uses ctx.
+	// All clients log in and start their watches concurrently. The context named setup ends when
+	// they have done so. A watch must outlive it, and so uses ctx.
 	err = each(ctx, clients, func(setup context.Context, c *passwordClient) error {
 		err := r.eventually(setup, judgeLogins, c.key+" logs in", func(context.Context) (err error) {
 			c.Client, err = r.cluster.Connect([]*cluster.Node{c.node}, c.keyspace, loginUser, loginPassword)
@@ -81,7 +85,8 @@ func (r *run) restartUnderLogins(ctx context.Context, fault *activeFault) error 
 		return err
 	}
 
-	// Kill and restart the nodes. Then judge the clients and the plain keyspace at the same time.
+	// r.kill kills the nodes and restarts them. Then check the clients, and at the same time that
+	// the keyspace without passwords works (checkMajorities).
 	if err := r.kill(ctx, fault); err != nil {
 		return err
 	}
@@ -118,8 +123,9 @@ func (r *run) enableAuth(ctx context.Context, name string) error {
 	})
 }
 
-// checkClient demands that c can put a value, and that its watch delivers that value. An error that
-// a real program would take as final is rejected immediately, and not retried.
+// checkClient checks that c can put a value, and that its watch delivers that value. It retries
+// after most errors. But a real program would give up if its login were refused or its watch ended,
+// so those make the judge reject immediately.
 func (r *run) checkClient(ctx context.Context, c *passwordClient) error {
 	value := rand.Text()
 	return r.eventually(ctx, judgeLogins, c.key+" writes and watches", func(bounded context.Context) error {

@@ -7,20 +7,25 @@ import (
 	"flotilla/raft/wire"
 )
 
-// watchDisk runs at each tick, and notices when the log hangs. This file handles three troubles of
-// the log:
-//   - It hangs (is stalled) if a worker has waited an election timeout for a write.
-//   - It is slow if writes complete, but keep taking too long (watchSlowness).
-//   - It has halted if a write has failed with an unknown outcome (Engine.halt). That is permanent.
+// This file detects three kinds of trouble with the Raft log on disk, which all groups of a
+// node share:
+//   - The log hangs (is stalled) if a worker has waited an election timeout for a write.
+//   - The log is slow if writes complete, but keep taking too long (watchSlowness).
+//   - The log has halted if a write has failed with an unknown outcome (Engine.halt). That is
+//     permanent.
 //
-// When the log begins to hang, watchDisk hands the leadership of this worker's groups to other
-// nodes. A leader with a pending write would step down automatically. The hand-over also moves the
-// idle groups, before a request needs them.
+// In each case the node tries to pass its leaderships to other nodes. e.emit reports each change as
+// an event.
+//
+// watchDisk handles the first kind. Each worker calls it at each tick. When the log begins to hang,
+// watchDisk hands over the leadership of this worker's groups. A leader with a pending write would
+// step down anyway, but the hand-over also moves the idle groups, before a request needs them.
 func (w *worker) watchDisk() {
-	// Show the engine's health checks that the worker itself does not hang.
+	// Record the current tick, which shows the engine's health checks that the worker is running.
 	w.ticked.Store(w.e.ticks.Load())
-	// outstanding counts the worker's batches that are on their way to the disk. stallTicks is also
-	// reset whenever one of them becomes durable.
+	// stallTicks counts the ticks for which the worker has been waiting for a write. outstanding is
+	// the number of its batches of log updates that are not durable yet. stallTicks is also reset
+	// elsewhere, whenever one of them becomes durable.
 	w.stallTicks++
 	if w.outstanding == 0 {
 		w.stallTicks = 0
@@ -37,6 +42,7 @@ func (w *worker) watchDisk() {
 	}
 
 	w.stalled = hangs
+	// If the disk has become full, wake the sleeping leaders, so that they hand over too.
 	w.handleFullLog()
 	if w.draining {
 		// The node is shutting down. Try the hand-over again, because a follower may have caught up
@@ -57,10 +63,12 @@ func (e *Engine) halt(err error) {
 		w.inbox.enqueueTask(func(w *worker) { w.halt() })
 	}
 	close(e.failedCh)
+	// LogFenced is the event for a halted log.
 	e.emit(LogFenced{Err: err})
 }
 
-// halt silences the groups of one worker. Their last messages ask followers to take over.
+// halt takes the groups of one worker out of service. Each leader first asks a follower to
+// take over.
 func (w *worker) halt() {
 	for _, g := range w.groups {
 		w.sendTimeoutNow(g)
@@ -70,8 +78,8 @@ func (w *worker) halt() {
 	w.batch.reset()
 }
 
-// sendTimeoutNow asks the best follower to start an election immediately, if g is led here. It does
-// so even if that follower lags. This is safe with a halted log, because MsgTimeoutNow claims
+// sendTimeoutNow asks the best follower to start an election immediately, if this node leads g. It
+// does so even if that follower lags. This is safe with a halted log, because MsgTimeoutNow claims
 // nothing about the log.
 func (w *worker) sendTimeoutNow(g *group) {
 	v := g.view.Load()
@@ -90,8 +98,7 @@ func (w *worker) sendTimeoutNow(g *group) {
 	}
 }
 
-// Failed returns a channel that is closed when the log has halted: the node must be stopped and
-// started.
+// Failed returns a channel that is closed when the log has halted. The node must then be restarted.
 func (e *Engine) Failed() <-chan struct{} { return e.failedCh }
 
 // Err returns why the log has halted, or nil if it has not.
@@ -118,9 +125,9 @@ const (
 	slowElections = 8
 )
 
-// logSlowness judges whether the log is slow for more than a moment.
+// logSlowness holds the score described above, and whether the log counts as slow.
 type logSlowness struct {
-	score int // owned by the ticker
+	score int // only the ticker's goroutine uses it
 	slow  atomic.Bool
 }
 
@@ -146,10 +153,12 @@ func (e *Engine) watchSlowness() {
 	}
 }
 
-// probeSlowDisk keeps a slow log busy. Whenever no write is in progress (inStore), it has group 0
-// store its commit index again, which is a harmless write. An idle disk would otherwise pass for a
-// fast one. The node would get its leaderships back, be slow at their first writes, and hand them
-// over again.
+// probeSlowDisk keeps a slow log busy, so that its speed is still measured. Whenever no write is in
+// progress (inStore), it has group 0 store its commit index again, which is a harmless write.
+//
+// A slow node hands over its leaderships, and may then have nothing to write. Without the probe its
+// disk would seem fast. The node would get its leaderships back, be slow at their first writes, and
+// hand them over again.
 func (w *worker) probeSlowDisk(g *group) {
 	if g.id == wire.MetadataGroup && g.localCondition() == Slow && !w.e.log.inStore.Load() {
 		g.core.StoreCommit()

@@ -8,13 +8,10 @@ import (
 	"slices"
 )
 
-// withoutMixed sets aside the keyspace names that are mixed up to the moment m. It returns the
-// histories of all other names, and an error for each name that it has set aside.
-//
 // This file finds two defects of a backup that the checksums of its objects cannot show:
 //
-//   - A name is mixed if two different clusters have uploaded data for it into the same folder
-//     (ErrMixed).
+//   - A keyspace's name is mixed if two different clusters have uploaded data for it into the same
+//     folder of the bucket (ErrMixed).
 //   - A keyspace is truncated if its last objects are lost. The rest then looks like an intact,
 //     older backup. Only the keyspace's watermark reveals the loss: it is stored separately, and
 //     says how far the keyspace was uploaded.
@@ -24,6 +21,9 @@ import (
 // changes that follow it without a hole. If there are further pieces beyond a hole, chain.afterGap
 // is the first of them. A Moment is the point to restore to, and its zero value means the
 // latest state.
+//
+// withoutMixed finds the names that are mixed at or before the moment m. It returns an error for
+// each of those names, and the histories of all other names.
 func (r *Reader) withoutMixed(
 	ctx context.Context,
 	histories []*keyspaceHistory,
@@ -44,9 +44,10 @@ func (r *Reader) withoutMixed(
 	return intact, faults
 }
 
-// checkEnds compares the end of each chain that the restore will replay with the keyspace's
-// watermark. It adds a fault for each truncated keyspace. It also adds one warning that names all
-// keyspaces which are not known to be complete up to the requested time.
+// checkEnds checks the plan p of a restore for truncated keyspaces. It compares the end of each
+// chain that the restore will replay with the keyspace's watermark, and adds a fault for each
+// truncated keyspace. It also adds one warning that names all keyspaces which are not known to be
+// complete up to the requested time.
 func (p *plan) checkEnds() {
 	var uncertain []string
 	// at is the requested time, or zero if none was given. earliest becomes the time up to which
@@ -54,6 +55,8 @@ func (p *plan) checkEnds() {
 	at, earliest := p.moment.Time, p.moment.Time
 	for _, id := range slices.Sorted(maps.Keys(p.keyspaces)) {
 		c := p.keyspaces[id].chain
+		// until is the time up to which the chain is known to have every write. err says that the
+		// keyspace is truncated.
 		switch until, err := p.watermarks.completeUntil(c); {
 		case c.afterGap != nil || !at.IsZero() && !at.After(until):
 			// There is nothing to report in two cases. If the chain ends at a hole, it is not the
@@ -62,6 +65,7 @@ func (p *plan) checkEnds() {
 		case err != nil:
 			p.addFault(id, fmt.Errorf("keyspace %s ends early: %w", c.base.Name, err))
 		case !at.IsZero():
+			// The requested time is after until, so writes in between may be missing.
 			uncertain = append(uncertain, c.base.Name)
 			if until.Before(earliest) {
 				earliest = until
@@ -75,8 +79,8 @@ func (p *plan) checkEnds() {
 	}
 }
 
-// mixedOrTruncated returns a result for each name that is mixed, and for each keyspace whose last
-// objects are lost.
+// mixedOrTruncated is the check for these defects in a verification of the backup. It returns a
+// failed Verdict for each mixed name, and for each truncated keyspace.
 func (v *verification) mixedOrTruncated(
 	ctx context.Context,
 	histories []*keyspaceHistory,
@@ -104,18 +108,20 @@ func (v *verification) mixedOrTruncated(
 	return results
 }
 
-// mixtureSearch finds the names whose latest state a restore would refuse as mixed. It holds the
-// histories of one name at a time.
+// mixtureSearch finds the mixed names while the folder is being listed. It holds the histories of
+// only one name at a time. names collects the mixed names that it has found.
 type mixtureSearch struct {
 	reader    *Reader
 	histories []*keyspaceHistory
 	names     []string
 }
 
-// add takes the next history of a listing of the folder. When a new name begins, it checks the
-// histories of the previous name. That relies on the listing having the histories of one name next
-// to each other. It does so once the packs (objects with the recent data of many keyspaces) have
-// been sorted into the keyspaces' own folders.
+// add takes the next history of the listing. When a new name begins, it checks the histories of the
+// previous name.
+//
+// That needs the histories of one name to be adjacent in the listing. They are adjacent once all
+// packs have been split into the keyspaces' own folders. A pack is an object with the recent data
+// of many keyspaces.
 func (m *mixtureSearch) add(ctx context.Context, history *keyspaceHistory) {
 	if len(m.histories) > 0 && m.histories[0].pieces[0].Name != history.pieces[0].Name {
 		m.result(ctx)
@@ -123,7 +129,7 @@ func (m *mixtureSearch) add(ctx context.Context, history *keyspaceHistory) {
 	m.histories = append(m.histories, &keyspaceHistory{slices.Clone(history.pieces)})
 }
 
-// result checks the histories that are held, and returns all mixed names found so far.
+// result checks and then drops the histories that m holds. It returns all mixed names found so far.
 func (m *mixtureSearch) result(ctx context.Context) []string {
 	slices.SortFunc(m.histories, compareHistories)
 	if errors.Is(m.reader.checkUnmixed(ctx, m.histories...), ErrMixed) &&

@@ -12,23 +12,26 @@ import (
 
 // This file avoids false warnings about client certificates that expire soon.
 //
-// TLS shows a certificate only in the handshake. etcd's Go client reads its files again for each
-// handshake, but keeps a connection for months. So a kube-apiserver whose files were renewed in
-// time would look like one that is about to be locked out.
+// A node sees a client's certificate only in the TLS handshake. etcd's Go client reads its files
+// again for each handshake, but keeps a connection for months. So after the files of a
+// kube-apiserver were renewed in time, the node would still see the old certificate, and warn that
+// it expires.
 //
-// A connection is closed anyway when its certificate expires. This file moves that disconnect to an
-// idle moment before the warning begins. A warning is then about a client that has reconnected with
-// the old certificate.
+// The node closes a connection anyway when its certificate expires. This file closes it earlier, at
+// an idle moment shortly before the warning would begin. That is called a recheck, because the
+// client reconnects and shows its current certificate. So a warning is only given for a client that
+// really still has the old one.
 
 const (
-	// idleTime is how long a connection must have had no request, so that its last response
-	// has left.
+	// idleTime is how long a connection must have had no call before it is closed. By then its last
+	// response has been sent.
 	idleTime = 250 * time.Millisecond
-	// The disconnect falls into a window that ends when the warning begins. The window's length is
-	// the time from the first warning to the expiry, divided by recheckDivisor. For example, a
-	// certificate of 32 days is warned of from day 24, so the window begins at day 23. That is
-	// after the usual renewal at two thirds of the lifetime, so the client already has its
-	// new files.
+	// recheckDivisor sets the length of the window in which the recheck happens. The window ends
+	// when the warning begins, and lasts an eighth of the time from then to the expiry.
+	//
+	// For example, a certificate of 32 days is warned of from day 24, so the window begins at day
+	// 23. That is after the usual renewal at two thirds of the lifetime, so the client already has
+	// its new files.
 	recheckDivisor = 8
 )
 
@@ -41,8 +44,8 @@ func (c *conn) scheduleRecheck() {
 	warning := c.certificate.WarningBegins()
 	window := c.certificate.Ends.Sub(warning) / recheckDivisor
 	wait := time.Until(warning.Add(-window))
-	// A connection that was made within the window needs no recheck. That includes the connection
-	// that a client makes after a recheck.
+	// A connection that was made after the window began needs no recheck. That includes the
+	// connection that a client makes after a recheck.
 	if wait <= 0 || window <= 0 {
 		return
 	}
@@ -53,23 +56,25 @@ func (c *conn) scheduleRecheck() {
 	context.AfterFunc(c.ctx, func() { timer.Stop() })
 }
 
-// disconnectWhenIdle closes the connection once it has had no call for idleTime, and no response
-// waits to be read. Calls that clients resume (see resumes) do not count.
+// disconnectWhenIdle closes the connection once it has had no call for idleTime, and the client has
+// read all responses. Watches and keep-alive streams do not count as calls here; see resumes.
 func (c *conn) disconnectWhenIdle() {
 	for {
 		ended := c.callsEnded.Load()
 		if syncutil.Sleep(c.ctx, idleTime) != nil {
 			return
 		}
-		// If as many calls have begun by now as had ended before the sleep, none was in progress
-		// meanwhile. The disconnect ends c.ctx, and so the loop.
+		// The two amounts are the bytes of responses that the client has not read. If as many calls
+		// have begun by now as had ended before the sleep, none was in progress meanwhile. The
+		// disconnect ends c.ctx, and so the loop.
 		if c.usage.unread.amount.Load()+c.usage.unreadLists.amount.Load() == 0 && c.callsBegun.Load() == ended {
 			c.disconnect()
 		}
 	}
 }
 
-// resumes reports whether clients resume a call of m on their next connection.
+// resumes reports whether clients automatically resume a call of m on their next connection.
+// Closing the connection does not disturb such a call.
 func (m *method) resumes() bool {
 	return m.kind == watchKind || m.name == pb.Lease_LeaseKeepAlive_FullMethodName
 }

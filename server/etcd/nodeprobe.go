@@ -20,16 +20,16 @@ import (
 // healthKey is the key that `etcdctl endpoint health` reads.
 const healthKey = "health"
 
-// asksAboutNode reports whether the caller is such an administrator: it has rights to the whole
-// cluster, has not selected a keyspace by the host that it dialled, and has no login token. err is
-// the error with which choose has failed to find the call's keyspace. choose says that a keyspace
-// does not exist only after a linearizable read in group 0, so the node is known to reach a quorum.
+// asksAboutNode reports whether the node itself should answer c, after the search for its keyspace
+// (choose) has failed with err. All of these must hold:
 //
-// Two callers are excluded:
-//
-//   - Another cluster that follows the keyspace "default" (isLink) must not mistake the node's
-//     answers for those of that keyspace.
-//   - If the keyspace "default" has existed and was deleted (IsKeyspaceName), its monitoring
+//   - The caller's certificate gives rights to the whole cluster.
+//   - The caller has not selected a keyspace by the host that it dialled, and has no login token.
+//   - The caller is not another cluster that follows the keyspace "default" (isLink). Such a
+//     cluster must not mistake the node's answers for those of that keyspace.
+//   - err says that the keyspace "default" does not exist. choose says so only after a linearizable
+//     read in group 0, so the node is known to reach a quorum.
+//   - That keyspace has never existed (IsKeyspaceName). If it was deleted, its monitoring
 //     must fail.
 func (c *call) asksAboutNode(err error) bool {
 	return c.conn.rights.Scope == pki.ScopeCluster &&
@@ -40,14 +40,15 @@ func (c *call) asksAboutNode(err error) bool {
 		!certauth.IsKeyspaceName(c.server.host.View(), DefaultKeyspace)
 }
 
-// nodeHeader returns the header for an answer of the node. It has no cluster id and no revision,
+// nodeHeader returns the response header for these handlers. It has no cluster id and no revision,
 // because only a keyspace has those.
 func (c *call) nodeHeader() *pb.ResponseHeader {
 	host := c.server.host
 	return &pb.ResponseHeader{MemberId: uint64(host.NodeID()), RaftTerm: uint64(host.Group(wire.MetadataGroup).Term())}
 }
 
-// rangeOfNode answers the read of `etcdctl endpoint health`, and refuses any other.
+// rangeOfNode answers the read of `etcdctl endpoint health`, and refuses any other read. The node
+// is healthy if it serves requests and its Raft log works.
 func (c *call) rangeOfNode(message []byte) (encoded, error) {
 	var request pb.RangeRequest
 	switch err := decode(message, &request); {
@@ -82,12 +83,14 @@ func (c *call) statusOfNode([]byte) (encoded, error) {
 		return nil, err
 	}
 	var size int64
+	// Figures has the statistics of each keyspace with a replica at this node.
 	for _, k := range c.server.node.Figures() {
 		size += k.SizeBytes
 	}
 	return encode(newStatus(c.nodeHeader(), size, position))
 }
 
+// membersOfNode answers `etcdctl member list`.
 func (c *call) membersOfNode([]byte) (encoded, error) {
 	return encode(&pb.MemberListResponse{Header: c.nodeHeader(), Members: c.members()})
 }

@@ -29,8 +29,8 @@ type Facts struct {
 	// Removed says that its node was removed from the cluster. Peers refuse such a node even if it
 	// still runs.
 	Removed bool
-	// Down says that its node cannot be reached. It also stands for a node whose absence is being
-	// considered.
+	// Down says that its node cannot be reached. A caller also sets it to ask what would happen if
+	// the node failed.
 	Down bool
 	// Lost says that it has no replica: the disk was wiped, the replica was given up as broken, or
 	// it has yet to be made.
@@ -60,10 +60,11 @@ type Tally struct {
 // HasQuorum reports whether enough voters work to elect a leader and commit.
 func (t Tally) HasQuorum() bool { return t.Margin >= 0 }
 
-// SureOfQuorum is HasQuorum without the voters that are uncertain.
+// SureOfQuorum reports whether the group has a quorum even without the voters that are uncertain.
 func (t Tally) SureOfQuorum() bool { return t.SureMargin >= 0 }
 
-// Count applies the rule to one set of voters. An empty set has no quorum.
+// Count applies the rule to the voters ids. about returns the facts about one of them. An empty set
+// has no quorum.
 func Count(ids []wire.NodeID, about func(wire.NodeID) Facts) Tally {
 	working, sure := 0, 0
 	for _, id := range ids {

@@ -20,27 +20,35 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
-// Target says where and how a Cluster is written as an archive.
+// Target says where and how WriteArchive writes an archive.
 type Target struct {
-	Path   string
+	Path string
+	// Policy says what to do if a file exists at Path.
 	Policy archive.Policy
-	// Saved and Program go into the manifest.
+	// Saved is the time of the save, and Program is the program that made it. Both are recorded in
+	// the archive's manifest.
 	Saved   time.Time
 	Program string
-	// Without are the groups that the archive's catalog shows as deleted.
+	// Without lists groups to leave out. The archive's catalog shows them as deleted.
 	Without []wire.GroupID
-	// Progress, if not nil, is called after each group. They go by rising ids, from group 0 on.
+	// Progress, if not nil, is called after each group. The groups are written in the order of
+	// their ids, from group 0 on.
 	Progress func(done, all int)
 }
 
-// Written describes a complete archive.
+// Written is the size and the checksum of a complete archive.
 type Written struct {
 	Bytes uint64
 	Sum   [32]byte
 }
 
-// WriteArchive writes c as `flotilla snapshot save` would have, whole or not at all. A group of
-// which c has no state becomes an empty group of kv.
+// WriteArchive writes c to an archive, in the format of `flotilla snapshot save`. It writes either
+// the whole file or nothing.
+//
+// c is what one source, such as a backup or a stopped node's directory, has of a cluster: its
+// catalog, and the state of each group. An archive holds one snapshot for each group, beginning
+// with group 0, whose snapshot is the catalog. A group for which c has no state is written as an
+// empty group of the key-value store.
 func (c *Cluster) WriteArchive(ctx context.Context, to Target) (Written, error) {
 	f, err := archive.Create(to.Path, archive.Manifest{
 		ClusterID: c.ID,
@@ -63,7 +71,7 @@ func (c *Cluster) WriteArchive(ctx context.Context, to Target) (Written, error) 
 	return Written{f.Bytes(), f.Sum()}, nil
 }
 
-// archiveWriter is one call of WriteArchive.
+// archiveWriter is the state of one call of WriteArchive.
 type archiveWriter struct {
 	cluster *Cluster
 	target  Target
@@ -97,7 +105,9 @@ func (w *archiveWriter) addCatalog() error {
 		return err
 	}
 	at := w.cluster.Groups[wire.MetadataGroup].Position
-	at.Term = max(at.Term, view.EpochTerm) // only later terms raise the epoch
+	// EpochTerm is the term in which the epoch last rose, and only a leader of a later term raises
+	// it again. So the snapshot's term must be at least that.
+	at.Term = max(at.Term, view.EpochTerm)
 	return w.encode(wire.MetadataGroup, at, bytes.NewReader(body.Bytes()), func(snapshot io.Reader) (err error) {
 		if len(w.target.Without) > 0 {
 			snapshot, err = archive.Without(snapshot, w.target.Without)
@@ -109,8 +119,11 @@ func (w *archiveWriter) addCatalog() error {
 	})
 }
 
-// addGroup adds the state of a data group. A snapshot begins with the length and the checksum of
-// its body, so the body is read twice.
+// addGroup adds the snapshot of a data group. A snapshot begins with the length and the checksum of
+// its body, so the body must be read twice. How that is done depends on the group's State:
+//   - If it has Encoded, it is a finished snapshot already, which is copied.
+//   - If it is Repeatable, its Write is called twice.
+//   - Otherwise the output of Write is kept in a temporary file (spool).
 func (w *archiveWriter) addGroup(ctx context.Context, id wire.GroupID) (err error) {
 	state := State{Write: WriteEmptyKV, Repeatable: true}
 	if g := w.cluster.Groups[id]; g != nil && g.Open != nil {
@@ -120,7 +133,7 @@ func (w *archiveWriter) addGroup(ctx context.Context, id wire.GroupID) (err erro
 		}
 	}
 	if state.Close != nil {
-		defer state.Close() // Scratch space that stays behind does the archive no harm.
+		defer state.Close() // An error only leaves temporary files behind.
 	}
 
 	switch {
@@ -144,9 +157,11 @@ func (w *archiveWriter) add(snapshot io.Reader) error {
 	return err
 }
 
-// encode passes a snapshot of the group id to use.
+// encode makes a snapshot of group id from body, at the log position at. It passes the snapshot to
+// use as a stream.
 func (w *archiveWriter) encode(id wire.GroupID, at Position, body io.ReadSeeker, use func(io.Reader) error) error {
-	// The format has no index 0 or term 0. A restore replaces the membership.
+	// The format does not allow an index or a term of 0. The membership does not matter, because a
+	// restore replaces it.
 	g, _ := w.cluster.Catalog.FindGroup(id)
 	state := snapshotstream.State{
 		Group:      id,
@@ -158,7 +173,8 @@ func (w *archiveWriter) encode(id wire.GroupID, at Position, body io.ReadSeeker,
 	return byteio.Pipe(func(snapshot io.Writer) error { return archive.Encode(snapshot, state, body) }, use)
 }
 
-// spool returns an unlinked file in dir that has what write produces, ready to be read.
+// spool stores the output of write in a temporary file in dir, and returns the file, positioned at
+// its start. The file is removed from dir immediately, so it disappears when it is closed.
 func spool(ctx context.Context, dir string, write func(io.Writer) error) (*os.File, error) {
 	f, err := os.CreateTemp(dir, ".salvage-*")
 	if err != nil {
@@ -181,11 +197,11 @@ func spool(ctx context.Context, dir string, write func(io.Writer) error) (*os.Fi
 	return f, nil
 }
 
-// repeatedBody reads what a repeatable State.Write produces. It goes back to the start by calling
-// that again, and so needs no scratch space.
+// repeatedBody is an io.ReadSeeker for the output of a State.Write that is Repeatable. To go back
+// to the start, it calls write again, so it needs no temporary file.
 type repeatedBody struct {
 	write   func(io.Writer) error
-	pipe    *io.PipeReader // nil at the start
+	pipe    *io.PipeReader // nil until the first Read, and after a Seek
 	writing sync.WaitGroup
 }
 
@@ -215,7 +231,7 @@ func (b *repeatedBody) Seek(offset int64, whence int) (int64, error) {
 	return 0, nil
 }
 
-// stop waits for the end of the running call of write, if any.
+// stop interrupts the running call of write, if any, and waits for it to return.
 func (b *repeatedBody) stop() {
 	if b.pipe != nil {
 		_ = b.pipe.Close() // it never fails

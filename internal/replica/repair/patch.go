@@ -17,34 +17,39 @@ import (
 const (
 	// A keyspace's file may be damaged in only a few places. The other replicas have the same data,
 	// so the damaged replica asks them for just the pieces that it needs, which are called chunks.
-	// A repairapi.FileRepairer knows the file's format and does the repair, in one of two ways.
-	// Patch repairs the damaged places within the file. Stitch rebuilds the file from the chunks
-	// that are intact here or at any peer. At the peer, Testify serves the chunks. This file
-	// carries their requests between the nodes, and limits the rate of reading.
+	// A repairapi.FileRepairer knows the file's format, and has three methods for that:
+	//   - Patch repairs the damaged places within the file.
+	//   - Stitch rebuilds the file from the chunks that are intact here or at any peer.
+	//   - Testify runs at the peer, and serves the chunks.
+	//
+	// This file carries their requests between the nodes, and limits the rate of reading.
 	//
 	// chunkElections is how many election timeouts a peer may take to serve one chunk. The peer may
 	// have to flush its file first.
 	chunkElections = 10
-	// maxChunkRequests bounds the requests for chunks that a node answers at once, and so
-	// their memory.
+	// maxChunkRequests is the most requests for chunks that a node answers concurrently. That
+	// limits their memory.
 	maxChunkRequests = 4
-	// repairStep is how many bytes are read between two calls of the pacer.
+	// repairStep is how many bytes are read between two calls of the pacer, which limits the rate
+	// of reading.
 	repairStep = 256 << 10
 )
 
-// chunkRequest carries a request from a peer's repairapi.FileRepairer for part of the files of
-// Group. This package does not look inside Request.
+// chunkRequest asks for a chunk of the files of Group. Request comes from the caller's
+// repairapi.FileRepairer, and this package does not look inside it.
 type chunkRequest struct {
 	Group   wire.GroupID
 	Request []byte
 }
 
-// chunkService reads a chunk of a keyspace's files, whether or not the replica is in service.
+// chunkService is the call between nodes that reads a chunk. It works whether or not the replica is
+// in service.
 var chunkService = peerrpc.NewService("flotilla.mend", peerrpc.Record[chunkRequest](new(record.Codec)), peerrpc.Bytes)
 
-// serveChunk answers chunkService. It refuses if a comparison of the replicas' hashes has put this
-// replica's state in doubt: the replica still serves although it differs from another (Differs), or
-// a majority has contradicted it (Outvoted).
+// serveChunk answers chunkService. The replicas of a group compare hashes of their states, and
+// serveChunk refuses if that has put this replica in doubt. Differs says that its hash differs from
+// another replica's. Outvoted says that it was taken out of service because a majority has
+// another hash.
 func (r *Repairer) serveChunk(ctx context.Context, _ wire.NodeID, q chunkRequest) ([]byte, error) {
 	switch s, here := r.cfg.Replicas.GroupStatus(q.Group); {
 	case !here || r.cfg.Files == nil:
@@ -59,6 +64,7 @@ func (r *Repairer) serveChunk(ctx context.Context, _ wire.NodeID, q chunkRequest
 
 	select {
 	case r.chunkRequests <- struct{}{}:
+		// Hold one of the maxChunkRequests slots until the function returns.
 		defer func() { <-r.chunkRequests }()
 	case <-ctx.Done():
 		return nil, &wire.Error{Code: wire.CodeTimeout, Group: q.Group, Cause: context.Cause(ctx)}
@@ -68,10 +74,14 @@ func (r *Repairer) serveChunk(ctx context.Context, _ wire.NodeID, q chunkRequest
 	return r.cfg.Files.Testify(q.Group, r.cfg.Catalog.Entry(q.Group).ReplicaSince(r.cfg.Self), q.Request)
 }
 
-// recoverState gives the replica of group id a state from which its log continues. It tries three
-// methods, the cheapest first: patch the damaged file in place, fetch a peer's whole state, and
-// rebuild the file from the chunks that are intact anywhere. If none works, attempt says how far
-// the fetch came, and how long to wait before the next try.
+// recoverState gives the replica of group id a usable state, one that its log continues. The
+// reopener calls it before it restarts a failed replica. It tries three methods, the
+// cheapest first:
+//  1. Patch the damaged file in place.
+//  2. Fetch a peer's whole state.
+//  3. Rebuild the file from the chunks that are intact anywhere.
+//
+// If none works, attempt says how far the fetch came, and how long to wait before the next try.
 func (r *reopener) recoverState(ctx context.Context, id wire.GroupID) (attempt failedFetch, _ error) {
 	patchTime, patchErr := r.repairFile(ctx, id, repairapi.FileRepairer.Patch)
 	if patchErr == nil {
@@ -104,13 +114,15 @@ func (r *reopener) repairFile(
 	began := time.Now()
 	unpacedBytes := 0
 	first, _ := r.cfg.LogBounds(id)
-	// Record the repair for readiness and status, but only once it really reads data.
+	// announce makes the repair show in the node's status and readiness. It is called only once the
+	// repair really reads data.
 	announce := sync.OnceFunc(func() { r.stateTransfers.beginRepair(id, r.cfg.ElectionTimeout) })
 	defer r.stateTransfers.endRepair(id)
 
 	job := repairapi.Job{
 		Group: id,
-		// The log can only continue a state that reaches at least the entry before its first one.
+		// Least is the lowest log index that the repaired state may have. The log must continue
+		// from that state, so it is the index before the log's first entry.
 		Least: max(first, 1) - 1,
 		Since: entry.ReplicaSince(r.cfg.Self),
 		// Collect small reads, and call the pacer once for every repairStep bytes.

@@ -6,23 +6,26 @@ import (
 	"time"
 )
 
-// Use is the use of a verified client certificate by one connection. Name and Serial are the
-// certificate's, and Host is where the client connects from.
+// Use records that one connection has presented a verified client certificate. Name is the
+// certificate's name, and Serial its serial number. Host is the address from which the client
+// connects.
 type Use struct {
 	Keyspace, Name, Serial, Host string
-	// Ends is when the certificate or an issuer expires, whichever is first.
+	// Issued is when the certificate became valid. Ends is when it or one of its issuers expires,
+	// whichever is first.
 	Issued, Ends time.Time
 	// Connected is when the connection was opened.
 	Connected time.Time
 }
 
-// expiresSoon reports whether a certificate that expires at ends is close enough to be listed.
+// expiresSoon reports whether ends is less than expiryHorizon (30 days) away. Only a certificate
+// that expires so soon is listed.
 func expiresSoon(ends time.Time) bool { return time.Until(ends) < expiryHorizon }
 
-// WarningBegins returns the time from which the certificate is overdue: the start of the last
-// quarter of its lifetime, but at most expiryHorizon before it expires. Automatic renewal usually
-// comes after two thirds of the lifetime, so a certificate that is renewed in time is never
-// overdue.
+// WarningBegins returns the time from which the certificate is overdue for renewal. That is the
+// start of the last quarter of its lifetime, but at most expiryHorizon before it expires. Automatic
+// renewal usually comes after two thirds of the lifetime, so a certificate that is renewed in time
+// is never overdue.
 func (u *Use) WarningBegins() time.Time {
 	return u.Ends.Add(-min(u.Ends.Sub(u.Issued)/4, expiryHorizon))
 }
@@ -41,6 +44,7 @@ func (u *Use) certificate(connections int64) Certificate {
 	}
 }
 
+// makePrintable shortens and escapes the texts that the client has chosen.
 func (u *Use) makePrintable() { u.Name, u.Serial = printable(u.Name), printable(u.Serial) }
 
 // Certificates finds the client certificates in use that expire soon, so that an operator can be
@@ -50,10 +54,10 @@ func (u *Use) makePrintable() { u.Name, u.Serial = printable(u.Name), printable(
 // for each request, and have no connection open at that moment. So this type remembers the
 // certificates of closed connections for a while (Closed).
 //
-// A remembered certificate counts as renewed, and is not listed, once its host has connected with a
-// later certificate of the same name. If the old certificate is presented again after that, two
-// clients must share the host and the name, and only one has renewed. The old certificate is then
-// listed again.
+// A remembered certificate counts as renewed once its host has connected with a later certificate
+// of the same name. It is not listed after that. But if the old certificate is presented again, two
+// clients must share the host and the name, and only one has renewed. The old certificate then
+// counts as shared, and is listed again.
 type Certificates struct {
 	mu sync.Mutex
 	// closed has the remembered certificates by keyspace. count is their total number.
@@ -61,6 +65,8 @@ type Certificates struct {
 	count  int
 }
 
+// closedUse is a remembered certificate. lastSeen is when a connection with it was last closed or
+// refused.
 type closedUse struct {
 	Use
 	lastSeen time.Time
@@ -92,6 +98,7 @@ func (c *Certificates) Closed(u Use) {
 		}
 	}
 
+	// The number of remembered certificates is limited for the node, and for each keyspace.
 	nodeLimit, keyspaceLimit := maxClosed, maxClosedOfOne
 	// A certificate that is not overdue is only remembered while less than half of the space is
 	// used. Otherwise short-lived certificates, which always expire soon, could crowd out those
@@ -108,9 +115,10 @@ func (c *Certificates) Closed(u Use) {
 	}
 }
 
-// Refused records a refused connection. It keeps an expired certificate listed while its client
-// goes on trying. Otherwise the alert would end just when the client's outage begins. It never adds
-// a certificate, because a refused one has not been verified.
+// Refused records that a connection was refused. If its certificate is remembered and has expired,
+// it stays listed while its client goes on trying. Otherwise the alert would end just when the
+// client's outage begins. Refused never adds a certificate, because a refused one has not been
+// verified.
 func (c *Certificates) Refused(serial, host string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -130,7 +138,8 @@ func (c *Certificates) Expiring(open []Use) (list []Certificate) {
 	defer c.mu.Unlock()
 	for _, u := range open {
 		soon := expiresSoon(u.Ends)
-		// Even a certificate that is not listed may be the renewal of a remembered one.
+		// A certificate that does not expire soon is not listed, but it may be the renewal of a
+		// remembered one.
 		if soon || c.closed[u.Keyspace] != nil {
 			u.makePrintable()
 			c.recordRenewal(&u)

@@ -1,7 +1,9 @@
-// Package history checks what clients saw. Check decides whether a bounded history is linearizable.
-// WriteLog checks the reads of keys that are written for as long as a run lasts.
+// Package history checks the requests and answers that the clients of a test have recorded. Check
+// decides whether a finite history is linearizable. WriteLog is for keys that are written
+// throughout a long run, and checks their reads.
 //
-// No two writes may have the same value, because a small set of values hides stale reads.
+// No two writes may have the same value. The checks tell from a read's value which write it
+// has seen.
 package history
 
 import (
@@ -15,14 +17,14 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// The ways in which a check fails.
+// These are the errors of a failed check. ErrUndecided means that the search has timed out.
 var (
 	ErrNotLinearizable = errors.New("not linearizable")
 	ErrRefusedApplied  = errors.New("a refused write was applied")
 	ErrUndecided       = errors.New("undecided")
 )
 
-// Outcome is what a client knows of a request.
+// Outcome is what a client knows about the effect of its request.
 type Outcome int
 
 // The outcomes. A read that fails is Refused, since it has no effect.
@@ -44,11 +46,13 @@ const (
 	Put Kind = "put"
 	// PutIfRevision requires the key to have IfRevision, where 0 means that it must not exist.
 	PutIfRevision Kind = "put if revision"
-	PutIfValue    Kind = "put if value" // the key must hold IfValue
-	Delete        Kind = "delete"       // in kv, the key must exist
+	PutIfValue    Kind = "put if value" // requires the key to hold IfValue
+	Delete        Kind = "delete"       // in package kv, requires the key to exist
 )
 
-// Op is one request for a key, with its answer.
+// Op is one request for a key, with its answer. Begin and End are the times at which it was sent
+// and answered. The request was made to flotilla's key-value store (package kv), or to etcd's API
+// if Etcd is set.
 type Op struct {
 	Client     int
 	Begin, End time.Duration
@@ -62,18 +66,19 @@ type Op struct {
 	Conflict bool
 	// Found is the value that a Get returned. It is empty if the key did not exist.
 	Found string
-	// Revision is the revision of the write. After a Get or a conflict it is the key's revision, or
-	// 0 if the key did not exist. If the outcome is Unknown, a revision says that the write is
-	// known by other means to have been applied.
+	// Revision is the revision that a write has created. For a Get or a conflict it is the key's
+	// revision, or 0 if the key did not exist. If the Outcome is Unknown, Revision is normally 0. A
+	// test sets it if it has learned in another way that the write was applied.
 	Revision int64
-	// Etcd says that the answer comes from etcd's API. Revision is then always the store's, and a
-	// write also returns the previous value in Found.
+	// Etcd says that the answer comes from etcd's API. Revision is then always the revision of the
+	// whole store, and a write also returns the previous value in Found.
 	Etcd bool
 }
 
 // Result is what Check found.
 type Result struct {
-	// Ordered counts the operations that were handed to Porcupine.
+	// Ordered counts the operations that were passed to Porcupine, the library that searches for a
+	// linearizable order.
 	Ordered int
 	// Err is nil, or wraps one of this package's errors.
 	Err  error
@@ -85,8 +90,9 @@ func (r Result) Visualize(path string) error {
 	return porcupine.VisualizePath(registerModel, r.info, path)
 }
 
-// Check decides whether ops are linearizable, for keys that did not exist before them. It stops at
-// the first key that fails. The timeout bounds the search for one key; zero means no bound.
+// Check decides whether ops are linearizable. It assumes that no key exists at the start. It checks
+// each key separately, and stops at the first that fails. timeout limits the search for one key,
+// and zero means no limit.
 func Check(ops []Op, timeout time.Duration) (r Result) {
 	byKey := map[string][]Op{}
 	for _, op := range ops {
@@ -114,17 +120,19 @@ func Check(ops []Op, timeout time.Duration) (r Result) {
 	return r
 }
 
-// resolve prepares the operations on one key for Porcupine, the library that searches for a
-// linearizable order. It settles unknown outcomes first, so that Porcupine need not try both cases
-// of each.
+// resolve prepares the operations on one key for Porcupine. It decides the unknown outcomes first,
+// so that Porcupine need not try both cases of each:
 //
-// If a read returned the value of a put with an unknown outcome, that put happened, and before the
-// read ended. If no read did, the put is left out. It may still have happened, and have made
-// another write fail with a conflict. So a conflict at a revision that no successful answer has
-// shown is left out too. Nothing else can depend on such a put, since the conditions of clients
-// only name revisions that they have read or written.
+//   - If a read returned the value of a put with an unknown outcome, that put was applied before
+//     the read ended.
+//   - If no read did, the put is left out.
+//
+// A put that is left out may have been applied all the same, and have made another write fail with
+// a conflict. So a conflict at a revision that no successful answer has shown is left out too.
+// Nothing else can depend on such a put, since a client's condition only names a revision that the
+// client has read or written.
 func resolve(ops []Op) (resolved []porcupine.Operation, _ error) {
-	firstRead := map[string]Op{}     // by value, the read of it that ended first
+	firstRead := map[string]Op{}     // for each value, the read of it that ended first
 	known := map[int64]bool{0: true} // the revisions in successful answers
 	uncertain := false               // whether some write may or may not have happened
 	for _, op := range ops {
@@ -139,8 +147,7 @@ func resolve(ops []Op) (resolved []porcupine.Operation, _ error) {
 	}
 
 	for _, op := range ops {
-		// The cases below keep an operation, unless they continue. The default leaves out those
-		// that were refused, and the unknown writes that nobody has seen.
+		// wasRead says that some read has returned the value that op writes.
 		read, wasRead := firstRead[op.Value]
 		switch {
 		case wasRead && (op.Outcome == Refused || op.Conflict):
@@ -158,6 +165,7 @@ func resolve(ops []Op) (resolved []porcupine.Operation, _ error) {
 			op.Revision = read.Revision
 			op.End = max(read.End, op.Begin)
 		default:
+			// Leave out a refused operation, and an unknown write that no read has seen.
 			continue
 		}
 
@@ -171,10 +179,10 @@ func resolve(ops []Op) (resolved []porcupine.Operation, _ error) {
 	return resolved, nil
 }
 
-// register is the state of one key.
+// register is the state of one key in Porcupine's model.
 type register struct {
 	value    string
-	revision int64 // of its last put; 0 if the key does not exist
+	revision int64 // the revision of the last put; 0 if the key does not exist
 	latest   int64 // the highest revision in an answer so far
 }
 

@@ -81,7 +81,8 @@ type shortStatus struct {
 	causes.Overview
 }
 
-// statusAction returns an action that fetches the status and passes it to show.
+// statusAction returns the action for a command that prints a part of the status. The action
+// fetches the status, warns if it may be out of date, and passes it to show.
 func statusAction(
 	sh *shell.Shell,
 	show func(connect.Connection, client.Status) error,
@@ -116,20 +117,23 @@ func withStatus(
 		} else if err != nil {
 			return err
 		}
-		// In a pod of the Helm chart, adapt the findings' advice to the chart.
+		// ChartRelease is empty unless this command runs in a pod of the Helm chart. In such a pod,
+		// replace the findings' advice by the steps that apply to the chart.
 		adviseChart(shell.ChartRelease(), st.Findings)
 		return show(c, st)
 	})
 }
 
+// noteIfStale prints a warning if the node that has answered knows no leader of group 0.
 func noteIfStale(sh *shell.Shell, st *client.Status) {
 	if !st.Led() {
 		fmt.Fprintf(sh.Err, "flotilla: node %d knows no leader of group 0: what it says may be out of date\n", st.Node)
 	}
 }
 
-// printStatus prints the full status. The verdict comes last, so that it stays visible on a
-// terminal, and because scripts count the lines above the tables.
+// printStatus prints the full form of the status. The verdict comes last, for two reasons. It then
+// stays visible on a terminal. And its length varies, while scripts expect a fixed number of lines
+// above the tables.
 func printStatus(sh *shell.Shell, st *client.Status) error {
 	head := fmt.Sprintf("cluster %s (%s), epoch %d, as node %d sees it", st.Cluster, st.ClusterID, st.Epoch, st.Node)
 	parts := slices.Concat(
@@ -142,7 +146,8 @@ func printStatus(sh *shell.Shell, st *client.Status) error {
 	return err
 }
 
-// keyspaceParts returns the totals and the table of the keyspaces in a status, if there are any.
+// keyspaceParts returns two paragraphs for the status: the totals of the keyspaces, and their
+// table. It returns nil if there are no keyspaces.
 func keyspaceParts(sh *shell.Shell, st *client.Status) []string {
 	all := st.KeyspaceTotals
 	if all.Count == 0 {
@@ -177,8 +182,9 @@ func verdictText(st *client.Status) string {
 	return text.String()
 }
 
-// nodeTable lists the nodes. Like groupTable, it shows extra columns only on a terminal, because
-// scripts read the last column to the end of the line.
+// nodeTable lists the nodes. Like groupTable, it shows some columns only on a terminal. Scripts
+// read the last column to the end of the line, so they would misread columns that were added
+// after it.
 //
 // shell.Columns(wanted, cells, extra...) returns cells, with extra appended if wanted is true.
 func nodeTable(sh *shell.Shell, nodes []client.NodeStatus) *shell.Table {
@@ -213,8 +219,8 @@ func diskCells(n client.NodeStatus) (used, free string) {
 	}
 }
 
-// groupTable lists the groups as node self has reported them. A dash marks a value that no replica
-// has reported.
+// groupTable lists the groups. self is the node that has answered. A dash marks a value that no
+// replica has reported.
 func groupTable(sh *shell.Shell, self wire.NodeID, groups []client.GroupStatus) *shell.Table {
 	named := sh.Terminal && slices.ContainsFunc(groups, func(g client.GroupStatus) bool { return g.Keyspace != "" })
 	headings := shell.Columns(
@@ -261,7 +267,8 @@ func groupTable(sh *shell.Shell, self wire.NodeID, groups []client.GroupStatus) 
 	return t
 }
 
-// lags returns a cell for each replica: its lag if it is ok or lagging, and else its state.
+// lags returns one value for each replica of g. That is its lag if it is ok or lagging, and
+// otherwise its state.
 func lags(g client.GroupStatus) (cells []any) {
 	for _, r := range g.Replicas {
 		if r.State == protocol.ReplicaOK || r.State == protocol.ReplicaLagging {
@@ -320,7 +327,7 @@ func addTransfer(t *shell.Table, x client.TransferStatus, keyspace, direction st
 	)
 }
 
-// movingTo lists the nodes that a group is moving to, or "-" if it is settled.
+// movingTo lists the nodes that a group is moving to, or returns "-" if it is not moving.
 func movingTo(g client.GroupStatus) string {
 	if !g.Moving {
 		return "-"

@@ -12,6 +12,15 @@ import (
 	"flotilla/snapshotstream/courier"
 )
 
+// This file connects the parts of a node that deal with snapshots:
+//   - h.snapshotFiles manages the files.
+//   - h.snapshotStore wraps that for the Raft engine and for exports, and limits the rate of
+//     writes. A snapshot in it may also be a mere reference to a keyspace's own file.
+//   - h.courier sends snapshots to other nodes, and receives them.
+//
+// The store and the courier slow down while the engine is Busy, which means that a write to the
+// Raft log is taking longer than usual.
+//
 // openSnapshots opens the snapshot store, which finishes or removes what the previous process left
 // half done.
 func (h *Host) openSnapshots(context.Context) (err error) {
@@ -42,6 +51,8 @@ func (h *Host) openSnapshots(context.Context) (err error) {
 // openCourier creates the courier, which sends and receives snapshots. It is idle until the
 // transport starts.
 func (h *Host) openCourier(context.Context) error {
+	// If the operator has set no rate, transfers run at full speed, but give way while clients send
+	// requests. A nil yield makes the courier keep to Rate instead.
 	var yield func() bool
 	if h.yieldToClients {
 		yield = func() bool { return h.engine.Yielding() }
@@ -55,6 +66,9 @@ func (h *Host) openCourier(context.Context) error {
 		Open: func(ctx context.Context, to NodeID) (courier.Stream, error) {
 			return h.transport.OpenSnapshot(ctx, to)
 		},
+		// Offer asks whether the group wants an incoming snapshot, and Install hands it over once
+		// it is complete. Both go through the repairer, since a damaged replica may be waiting for
+		// the snapshot.
 		Offer: func(ctx context.Context, m wire.Message) error {
 			return h.repairer.OfferSnapshot(ctx, m)
 		},
@@ -64,9 +78,10 @@ func (h *Host) openCourier(context.Context) error {
 			})
 		},
 		Events: h.courierEvent,
-		Hurry:  h.mayExceedRate,
-		Yield:  yield,
-		Guard:  h.guard,
+		// Hurry selects the urgent snapshots, which may be sent faster than Rate.
+		Hurry: h.mayExceedRate,
+		Yield: yield,
+		Guard: h.guard,
 	})
 	return nil
 }
@@ -74,7 +89,7 @@ func (h *Host) openCourier(context.Context) error {
 // Transfer is a snapshot on its way to or from a peer.
 type Transfer = courier.Transfer
 
-// Transfers returns the snapshots that are on their way from here and to here now.
+// Transfers returns the snapshots that this node is sending or receiving at present.
 func (h *Host) Transfers() []Transfer { return h.courier.Transfers() }
 
 // exportTries is how many snapshots an export asks for at most. A snapshot that refers to a
@@ -82,12 +97,12 @@ func (h *Host) Transfers() []Transfer { return h.courier.Transfers() }
 const exportTries = 3
 
 // Export writes a snapshot of the group to w. It includes everything acknowledged before the call.
-// Call it on the group's leader; the machine must be a Snapshotter. It holds one chunk in memory at
-// a time. A snapshotstream.Decoder reads the output (docs/internals/format.md), and package
-// snapshotstream/archive combines the snapshots of all groups in one file.
+// Call it on the group's leader; the machine must be a Snapshotter. Export holds one chunk in
+// memory at a time. A snapshotstream.Decoder reads the output (docs/internals/format.md), and
+// package snapshotstream/archive combines the snapshots of all groups in one file.
 //
-// Errors are *Error or come from w; discard the output then. With CodeNotLeader, Error.Leader is
-// the node to ask next.
+// An error is an *Error or comes from w. Discard the output after an error. With CodeNotLeader,
+// Error.Leader is the node to ask next.
 func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header, error) {
 	if !g.local() {
 		return snapshotstream.Header{}, &Error{
@@ -98,10 +113,10 @@ func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header,
 		}
 	}
 
-	// Commit a barrier, which is an empty entry. Once that is applied here, so is everything
-	// acknowledged before the call. There is one exception, which ctx asks for: a best-effort
-	// export of group 0 must work without a leader, so it only catches up with the newest catalog
-	// that this node can reach.
+	// Normally, commit a barrier, which is an empty entry. Once that is applied here, so is
+	// everything acknowledged before the call. But ctx may ask for a best-effort export of group 0,
+	// which must work without a leader. In that case, only catch up with the newest catalog that
+	// this node can reach.
 	if g.id == wire.MetadataGroup && catalogsync.IsBestEffort(ctx) {
 		if err := g.host.meta.CatchUp(ctx); err != nil {
 			return snapshotstream.Header{}, err
@@ -111,8 +126,8 @@ func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header,
 	}
 
 	// Take a snapshot, and write it to w. If the snapshot has become invalid in between
-	// (ErrNotHeld), try again, but only if nothing was written to w yet. The header is still empty
-	// in that case. err starts as ErrNotHeld so that the first try is made.
+	// (ErrNotHeld), try again, but only if nothing was written to w yet. header.Index is still 0 in
+	// that case. err starts as ErrNotHeld so that the first try is made.
 	var header snapshotstream.Header
 	err := snapshotstream.ErrNotHeld
 	for try := 0; try < exportTries && errors.Is(err, snapshotstream.ErrNotHeld) && header.Index == 0; try++ {
@@ -133,8 +148,9 @@ func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header,
 	return header, err
 }
 
-// likelyLeader returns a connected voter of the group, the preferred leader if possible, or NoNode.
-// A voter that does not lead can name the leader.
+// likelyLeader guesses the leader of a group that has no replica here. It returns a connected
+// voter, the preferred leader if possible, or NoNode. A wrong guess does little harm, since a voter
+// that does not lead can name the leader.
 func (g *Group) likelyLeader() NodeID {
 	entry, _ := g.host.catalog.View().FindGroup(g.id)
 	connected, likely := g.host.connected(), wire.NoNode

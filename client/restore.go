@@ -11,37 +11,47 @@ import (
 	"flotilla/client/protocol"
 )
 
-// RestoreOptions say how RestoreKeyspace reads its input, and what it does to the name.
+// RestoreOptions are the options of RestoreKeyspace. They say how to read the input, which revision
+// the keyspace gets, and whether it replaces an existing one.
 type RestoreOptions struct {
-	// State says that the input is not a snapshot of etcd but a stream of package mvcc/state, as
-	// found in archives and in package server/backup.
+	// State says that the input is a keyspace's state in flotilla's own format (package
+	// mvcc/state), as archives and the continuous backup have it. Otherwise the input is a snapshot
+	// of etcd.
 	State bool
-	// Quota is in bytes. With 0, a state keeps its own, and a snapshot of etcd gets that of the
-	// keyspace which it replaces, or the default.
+	// Quota is the new keyspace's quota, in bytes. If it is 0, a state keeps the quota that it was
+	// saved with. A snapshot of etcd then gets the quota of the keyspace that it replaces, or the
+	// default.
 	Quota int64
-	// Bump is added to the revision, and the history is then compacted there.
+	// Bump is added to the keyspace's revision. The history is then compacted at that new revision.
 	Bump int64
-	// Replace lets the result take the place of the keyspace with that name. It works even if that
-	// keyspace has no majority, or does not exist. The revision rises above all that the name has
-	// had, so every watcher is told to list again. The old keyspace is kept for a day, suspended,
-	// under a name that Imported.Notes gives. If its majority cannot be notified, it is kept until
-	// it is deleted: see docs/reference/recovery.md.
+	// Replace lets the new keyspace take the place of the one that has the name. It works even if
+	// that keyspace has no majority, or does not exist. The revision rises above any that a
+	// keyspace of this name has had, so every watcher is told to list again.
+	//
+	// The old keyspace is kept for a day, suspended, under a name that Imported.Notes gives. If a
+	// majority of its replicas cannot be told of the replacement, it is kept until an operator
+	// deletes it: see docs/reference/recovery.md.
 	Replace bool
-	// Renumber replaces revisions of more than 14 digits, which clients in Lua round, with shorter
-	// ones in the same order. The revision then falls even with Replace, so all clients of the
-	// keyspace must be restarted.
+	// Renumber replaces revisions of more than 14 digits with shorter ones in the same order.
+	// Clients that are written in Lua round longer numbers. The revision then falls even with
+	// Replace, so all clients of the keyspace must be restarted.
 	Renumber bool
-	// Recover says that the state is the latest of a keyspace that has lost its quorum, or that the
-	// cluster no longer knows. The keyspace then keeps the saved link. If it follows a source, it
-	// keeps its revisions too. It needs State and Replace.
+	// Recover says that the input is the latest state of a keyspace that has lost its quorum, or
+	// that the cluster has forgotten. The new keyspace then keeps the link that was saved with the
+	// state, which names the source that it follows or has followed. If it still follows that
+	// source, its revisions stay unchanged too. Recover needs State and Replace.
 	Recover bool
 }
 
-// RestoreKeyspace is ImportKeyspace with options. It needs a node later than version 0.2.
+// RestoreKeyspace creates the keyspace name from r, as ImportKeyspace does, but with the options o.
+// It needs a node later than version 0.2.
 //
-// It restores data only. For a state from a continuous backup, take o.Bump from Reader.RevisionBump
-// of package server/backup. If the name was free, the keyspace has none of its saved trust,
-// settings, suspension and revocations: Reader.Terms returns them.
+// For a state from a continuous backup, take o.Bump from Reader.RevisionBump of package
+// server/backup.
+//
+// It restores data only. If no keyspace had the name, the new one lacks the saved policy: the
+// trusted CAs, settings, suspension and revocations. Reader.Terms of package server/backup returns
+// that policy.
 func (c *Client) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o RestoreOptions) (Imported, error) {
 	return c.makeKeyspace(ctx, &longOp{
 		keyspaceOp: protocol.Keyspace{Op: protocol.KeyspaceRestore, Name: name, Quota: o.Quota},
@@ -56,9 +66,9 @@ func (c *Client) RestoreKeyspace(ctx context.Context, name string, r io.Reader, 
 	})
 }
 
-// CopyKeyspace creates the keyspace name with all that the keyspace from has: keys, history,
-// leases, users and quota. With a revision other than 0, keys and history are as of then, and
-// leases and users as of now. The data does not leave the cluster.
+// CopyKeyspace creates the keyspace name as a copy of the keyspace from, with its keys, history,
+// leases, users and quota. If revision is not 0, the keys and the history are copied as they were
+// at that revision, but leases and users as they are now. The data does not leave the cluster.
 func (c *Client) CopyKeyspace(ctx context.Context, from, name string, revision int64) (Imported, error) {
 	made, err := c.makeKeyspace(ctx, &longOp{
 		keyspaceOp: protocol.Keyspace{Op: protocol.KeyspaceCopy, Name: name},
@@ -66,13 +76,14 @@ func (c *Client) CopyKeyspace(ctx context.Context, from, name string, revision i
 		to:         io.Discard,
 	})
 	if e, ok := errors.AsType[*Error](err); ok && errors.Is(err, ErrNotFound) {
+		// The keyspace that was not found is the one to copy from.
 		e.Key = from
 	}
 	return made, err
 }
 
-// ExportRemains is ExportKeyspace for a keyspace without a majority. It takes the most advanced
-// replica that is reachable, which may lack writes that were acknowledged.
+// ExportRemains is like ExportKeyspace, for a keyspace that has lost its majority. It exports the
+// most advanced replica that is reachable, which may lack writes that were acknowledged.
 func (c *Client) ExportRemains(ctx context.Context, name string, w io.Writer) (revision int64, err error) {
 	m := &longOp{keyspaceOp: protocol.Keyspace{Op: protocol.KeyspaceRemains, Name: name}, to: w}
 	err = c.runLongOp(ctx, m)
@@ -86,19 +97,21 @@ func (c *Client) HashKeyspace(ctx context.Context, name string) (h protocol.Stat
 	return h, err
 }
 
-// BackupSettings returns where the cluster's continuous backup goes, as one node knows it. They are
-// zero if there is none.
+// BackupSettings returns the settings of the cluster's continuous backup, as one node knows them.
+// They are zero if there is no backup.
 func (c *Client) BackupSettings(ctx context.Context) (b catalog.Backup, err error) {
 	err = c.fetchJSON(ctx, protocol.Keyspace{Op: protocol.KeyspaceBackupSettings}, &b)
 	return b, err
 }
 
 // ConfigureBackup starts or changes the continuous backup, or ends it if b is zero. It is refused
-// unless every node that is up can write to the backup's location. If b.Series is 0 and the
-// location and keys are unchanged, the present backup continues. With any other Series, every
-// keyspace gets a new full copy to start from.
+// unless every node that is up can write to the backup's location.
+//
+// If b.Series is 0, and the location and the encryption keys are unchanged, the present backup
+// continues. Any other value of b.Series asks for a fresh start, in which a new full copy of every
+// keyspace is uploaded.
 func (c *Client) ConfigureBackup(ctx context.Context, b catalog.Backup) error {
-	value, _ := json.Marshal(b) // it has only texts and numbers
+	value, _ := json.Marshal(b) // This cannot fail: b has only texts and numbers.
 	return c.runLongOp(ctx, &longOp{
 		keyspaceOp: protocol.Keyspace{Op: protocol.KeyspaceSetBackup},
 		value:      value,
@@ -106,6 +119,9 @@ func (c *Client) ConfigureBackup(ctx context.Context, b catalog.Backup) error {
 	})
 }
 
+// fetchJSON runs the operation ask, and decodes its output, which is JSON, into the value into.
+// Like all operations in this file, it is a longOp: it has a connection of its own, and the node's
+// output is written to the field to.
 func (c *Client) fetchJSON(ctx context.Context, ask protocol.Keyspace, into any) error {
 	var answer bytes.Buffer
 	m := &longOp{keyspaceOp: ask, to: &answer}

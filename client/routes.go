@@ -18,6 +18,7 @@ import (
 //
 // A routes is immutable, and is replaced as a whole.
 type routes struct {
+	// version tells which of two routes is the newer.
 	version uint64
 	shards  [wire.Shards]wire.GroupID
 	leaders map[wire.GroupID]wire.NodeID
@@ -25,11 +26,11 @@ type routes struct {
 	// allAddrs holds all addresses: first the endpoints, which the client was configured with, and
 	// then those that nodes have reported.
 	allAddrs []string
-	// groups holds the groups that have shards, in order.
+	// groups lists the groups that have shards, sorted by id.
 	groups []wire.GroupID
 }
 
-// newRoutes combines what a node said with the endpoints given.
+// newRoutes builds the routes from t, a node's reply, and the client's configured endpoints.
 func newRoutes(t *protocol.Routes, endpoints []string) *routes {
 	r := &routes{
 		version:  t.Version,
@@ -57,7 +58,8 @@ func (c *Client) groupOf(key []byte) wire.GroupID {
 	return c.routes.Load().shards[wire.ShardOf(key)]
 }
 
-// learnLeader records a hint about g's leader. NoNode forgets the leader.
+// learnLeader records that leader is said to lead g. If leader is NoNode, the client forgets
+// g's leader.
 func (c *Client) learnLeader(g wire.GroupID, leader wire.NodeID) {
 	for {
 		old := c.routes.Load()
@@ -76,7 +78,8 @@ func (c *Client) learnLeader(g wire.GroupID, leader wire.NodeID) {
 // knowsAddr reports whether the routes hold the address of node n.
 func (c *Client) knowsAddr(n wire.NodeID) bool { return c.routes.Load().addrs[n] != "" }
 
-// peerOf returns the peer of node n, or nil if its address is not known.
+// peerOf returns the peer of node n, or nil if its address is not known. A peer is an address with
+// the state of the client's connection to it.
 func (c *Client) peerOf(n wire.NodeID) *peer {
 	if addr := c.routes.Load().addrs[n]; addr != "" {
 		return c.peer(addr)
@@ -84,9 +87,9 @@ func (c *Client) peerOf(n wire.NodeID) *peer {
 	return nil
 }
 
-// leaderPeer returns g's leader if it is known and connected, else nil. An unconnected leader is
-// dialled in the background. Other nodes serve meanwhile, so no call waits for a node that may
-// be dead.
+// leaderPeer returns g's leader if it is known and connected, else nil. ensureDialing reports
+// whether it is connected, and otherwise dials it in the background. Other nodes serve meanwhile,
+// so no call waits for a node that may be dead.
 func (c *Client) leaderPeer(g wire.GroupID) *peer {
 	if p := c.peerOf(c.routes.Load().leaders[g]); c.ensureDialing(p) {
 		return p
@@ -94,17 +97,22 @@ func (c *Client) leaderPeer(g wire.GroupID) *peer {
 	return nil
 }
 
-// anyPeer returns the peer that is most likely to answer, and rotates among equally good ones. A
-// peer is avoided for a while after a request to it has failed. If all connected peers are avoided,
-// anyPeer returns the one that failed longest ago. It then also starts to dial one more peer, but
-// does not wait for it, because it may be dead.
+// anyPeer returns the peer that is most likely to answer, and rotates among equally good ones. Each
+// peer has a rank, of which the lowest is best. Among the ranks are:
+//   - rankConnected, the best;
+//   - rankAvoided: connected, but a request to it has failed recently;
+//   - rankIdle: not connected, and may be dialled;
+//   - rankBackingOff, the worst: waiting after a failed dial.
+//
+// If the best rank is rankAvoided, anyPeer returns the peer that failed longest ago. It then also
+// starts to dial one idle peer, but does not wait for it, because it may be dead.
 func (c *Client) anyPeer() *peer {
 	allAddrs := c.routes.Load().allAddrs
 	start := c.cursor.Add(1)
 	now := time.Now()
 	var best, fallback *peer
-	// A lower rank is better, so start with a rank that is worse than any. fallback is the first
-	// peer that is not connected and could be dialled.
+	// Start with a rank that is worse than any. since is when an avoided peer last failed. fallback
+	// is the first idle peer.
 	bestRank, bestSince := rankBackingOff+1, now
 	for i := range uint64(len(allAddrs)) {
 		p := c.peer(allAddrs[(start+i)%uint64(len(allAddrs))])
@@ -129,7 +137,8 @@ func (c *Client) anyPeer() *peer {
 	return best
 }
 
-// peer returns the peer of an address, nil when there are too many.
+// peer returns the peer of an address, and creates it if needed. It returns nil if it cannot,
+// because the client is closed or has maxPeers already.
 func (c *Client) peer(addr string) *peer {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -141,8 +150,8 @@ func (c *Client) peer(addr string) *peer {
 	return p
 }
 
-// forgetPeers drops unconnected addresses that are no longer in the routes. Otherwise a long-lived
-// client would reach maxPeers as nodes come and go.
+// forgetPeers drops the unconnected peers whose addresses are not in the routes. Otherwise a
+// long-lived client would reach maxPeers as nodes come and go.
 func (c *Client) forgetPeers() {
 	allAddrs := c.routes.Load().allAddrs
 	c.mu.Lock()
@@ -158,7 +167,8 @@ func (c *Client) forgetPeers() {
 	}
 }
 
-// evict marks p as gone unless it is in use, and reports whether it did.
+// evict marks p as gone, so that it is never dialled again, unless it is connected or being
+// dialled. It reports whether it did.
 func (p *peer) evict() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -183,7 +193,7 @@ func (c *Client) refreshRoutesLoop() {
 		case <-c.stale:
 		}
 		gap = nextGap(gap, time.Since(idle))
-		// on failure the old routes stay, and replies still name the leaders
+		// After a failure the old routes stay in use, and replies still correct their leaders.
 		_ = c.refresh(attemptTimeout)
 		c.forgetPeers()
 		if syncutil.Sleep(c.ctx, gap) != nil {
@@ -206,6 +216,7 @@ func nextGap(last, idle time.Duration) time.Duration {
 func (c *Client) refresh(timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(c.ctx, timeout)
 	defer cancel()
+	// view sends one request of this kind, without a retry.
 	r, err := c.view(ctx, c.anyPeer(), protocol.KindRoutes)
 	if err == nil {
 		c.setRoutes(newRoutes(r.Routes, c.endpoints))
@@ -213,8 +224,8 @@ func (c *Client) refresh(timeout time.Duration) error {
 	return err
 }
 
-// setRoutes installs fresh unless it is older than the present routes. A lagging node may name
-// addresses that are no longer in use.
+// setRoutes installs fresh, unless it is older than the present routes. That happens if it comes
+// from a node that lags, and its addresses may then be out of date.
 func (c *Client) setRoutes(fresh *routes) {
 	for {
 		old := c.routes.Load()

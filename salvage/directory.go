@@ -19,20 +19,23 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// lockWait is how long to wait for a node that still holds its directory.
+// lockWait is how long to wait for the lock on a directory's catalog, which a node holds while
+// it runs.
 const lockWait = 200 * time.Millisecond
 
 // directory is a stopped node's data directory, open for reading.
 //
-// Salvage rebuilds the state of groups from what such directories still have. A directory offers up
-// to three things for a group: its Raft log, its snapshots, and the files that a state machine
-// keeps on disk (a diskState). view is the node's catalog, which is the state of group 0.
+// Save rebuilds the state of groups from what such directories still have, and a job is one run of
+// Save. A directory offers up to three things for a group: its Raft log, its snapshots, and the
+// files that a state machine keeps on disk (a diskState). view is the node's catalog, which is the
+// state of group 0.
 type directory struct {
 	path      string
 	view      *catalog.View
 	log       *logstore.Reader // nil if the log is gone
 	snapshots map[wire.GroupID][]snapshot
-	// reverted says that the directory is known to be an older copy or a clone.
+	// reverted says that the directory is known to be an older copy of a node's directory, or a
+	// clone of one.
 	reverted bool
 }
 
@@ -44,8 +47,8 @@ type snapshot struct {
 
 func catalogPath(dir string) string { return filepath.Join(dir, "catalog.db") }
 
-// open opens all directories of this run of Save, checks that they are of one cluster, and lists
-// their logs, snapshots and machine states.
+// open opens all directories of the job, and checks that they belong to one cluster. It lists their
+// logs, snapshots and diskStates.
 func (j *job) open(ctx context.Context) error {
 	for _, path := range j.cfg.Dirs {
 		if err := context.Cause(ctx); err != nil {
@@ -55,6 +58,7 @@ func (j *job) open(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		// Born says that the node has bootstrapped or joined a cluster.
 		if !view.Born {
 			return &flotilla.ConfigError{Text: path + " has never been part of a cluster: leave it out"}
 		}
@@ -76,11 +80,13 @@ func (j *job) open(ctx context.Context) error {
 	return nil
 }
 
-// dropDiverged leaves out the snapshots and machine states of those replicas in d that a hash check
-// has found to differ from their group. Their logs are still used.
+// dropDiverged leaves out the snapshots and diskStates of those replicas in d that have diverged:
+// when the group's replicas compared hashes of their states, a majority had another hash. Their
+// logs are still used.
 //
-// The check has left a marker file for each such replica. ReplicaSince identifies the node's
-// present replica of a group, so that the marker of an earlier one is ignored.
+// The comparison has left a marker file for each such replica. A node may since have got a new
+// replica of the group, to which the marker does not apply. So MarkedIn compares each marker with
+// ReplicaSince, the index at which the node's present replica joined.
 func (j *job) dropDiverged(d *directory) error {
 	groups, err := hashcheck.MarkedIn(d.path, func(id wire.GroupID) wire.Index {
 		g, _ := d.view.FindGroup(id)
@@ -99,9 +105,10 @@ func (j *job) dropDiverged(d *directory) error {
 	return err
 }
 
+// openFiles opens the log of d, and lists its snapshots.
 func (j *job) openFiles(d *directory) (err error) {
 	d.log, err = logstore.OpenReader(filepath.Join(d.path, "log"), func(c logstore.Corrupted) {
-		// Note only damage that has cost something and concerns no particular group. Damage to one
+		// Note only damage that has destroyed data and concerns no particular group. Damage to one
 		// group is reported later, with that group.
 		if !c.Harmless && len(c.Err.Groups) == 0 {
 			j.addNote("%v", c.Err)
@@ -166,8 +173,8 @@ func (r *replica) term(i wire.Index) (wire.Term, bool) {
 	return t, err == nil
 }
 
-// read hands the snapshot's body to use. It then reads whatever use has left, so that the checksums
-// of the whole file are verified.
+// read passes the snapshot's body to the function use. It then reads the rest of the body, so that
+// the checksums of the whole file are verified.
 func (s *snapshot) read(use func(io.Reader) error) error {
 	if s.Err != nil {
 		return s.Err
@@ -189,7 +196,7 @@ func (s *snapshot) read(use func(io.Reader) error) error {
 	return err
 }
 
-// modified is the modification time of a file; zero if it is not known.
+// modified returns the modification time of a file, or zero if it is not known.
 func modified(path string) time.Time {
 	info, err := os.Stat(path)
 	if err != nil {

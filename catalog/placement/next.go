@@ -8,19 +8,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// View is what the leader of a group knows about the group, as opposed to what the catalog says.
+// View is what the leader of a group knows about the group first-hand. It is not the catalog, whose
+// type is catalog.View.
 type View struct {
-	// Self is the leader.
+	// Self is the node of the leader, which is the one that calls Next.
 	Self wire.NodeID
 	// Members is the membership in effect at the leader.
 	Members wire.Membership
 	// Alive reports whether a node was heard lately and serves the group. It is not called for
 	// Self. It must not be nil.
 	Alive func(wire.NodeID) bool
-	// Unfit are the followers that are ineligible to lead: they decline the leadership, or are on
-	// probation after failures.
+	// Unfit lists the followers that should not lead: they decline the leadership, or have failed
+	// repeatedly of late.
 	Unfit []wire.NodeID
-	// Behind are the members that are known to be behind.
+	// Behind lists the members whose logs are known to lag behind the leader's.
 	Behind []wire.NodeID
 	// Settled says that the leader has not changed for a while, so leadership may move to balance
 	// the load.
@@ -32,14 +33,14 @@ type StepKind uint8
 
 // The steps.
 const (
-	// Nothing: wait, or all is as wanted.
+	// Nothing means that the leader has to wait, or that the group is as wanted.
 	Nothing StepKind = iota
-	// Report: commit an empty entry, then send the current membership to group 0
-	// (catalog.ReportMembers).
+	// Report means that the leader commits an empty entry, and then sends the current membership to
+	// group 0 (catalog.ReportMembers).
 	Report
-	// Change: propose Step.Changes.
+	// Change means that the leader proposes Step.Changes.
 	Change
-	// Transfer: hand leadership to Step.To.
+	// Transfer means that the leader hands its leadership to Step.To.
 	Transfer
 )
 
@@ -85,7 +86,9 @@ func Next(v *catalog.View, id wire.GroupID, w View) Step {
 	g, found := v.FindGroup(id)
 	m := &w.Members
 	switch {
-	case !found || g.Deleted || m.Joint(): // Raft leaves a joint configuration automatically
+	case !found || g.Deleted || m.Joint():
+		// The group is gone, or a change of its membership is half done (joint). Raft completes
+		// such a change automatically.
 		return Step{}
 	case m.Index > g.Members.Index:
 		// The catalog has not heard of the latest change. Report that before making another.
@@ -144,9 +147,10 @@ func (d *stepInput) removeDeparted() Step { return d.removeMembers(d.removed) }
 
 // removeMembers removes the first voter for which gone is true, or else all such learners.
 //
-// A voter whose replica is lost stays while the other live voters are not a quorum. Its removal
-// could not be committed, and would wait in the log. If the replica then turned out to be usable
-// after all, its own acknowledgement would commit its removal.
+// A voter whose replica is lost is kept as long as a majority of the other voters is not alive. Its
+// removal could not be committed then, and would wait in the log. If the replica turned out to be
+// usable after all, its own acknowledgement would commit that removal, and the group would lose a
+// voter that it needs.
 func (d *stepInput) removeMembers(gone func(wire.NodeID) bool) Step {
 	for _, n := range d.m.Voters {
 		switch {
@@ -189,8 +193,9 @@ func (d *stepInput) add() Step {
 	)
 }
 
-// dropLearners removes unwanted learners. Group 0 drops only leaving nodes, because a joining node
-// may become a learner before the plan wants it.
+// dropLearners removes unwanted learners. In group 0, it removes them only if their node is leaving
+// the cluster. A node that joins may become a learner of group 0 before the catalog lists it
+// as wanted.
 func (d *stepInput) dropLearners() Step {
 	return d.change(wire.ChangeRemove, filter(d.m.Learners, func(n wire.NodeID) bool {
 		node, _ := d.v.Topology.Find(n)
@@ -199,8 +204,8 @@ func (d *stepInput) dropLearners() Step {
 }
 
 // dropVoter demotes or removes an unwanted voter. It waits until all wanted voters have become
-// voters, so a move never reduces redundancy. The remaining voters must have a quorum. The leader
-// goes last, and hands over first.
+// voters, so a move never reduces redundancy. The remaining voters must have a quorum. If the
+// leader itself is unwanted, it is the last to go, and hands its leadership over for that.
 func (d *stepInput) dropVoter() Step {
 	if !d.allWantedVote() {
 		return Step{}
@@ -208,7 +213,8 @@ func (d *stepInput) dropVoter() Step {
 	extra := filter(d.m.Voters, func(n wire.NodeID) bool {
 		return !slices.Contains(d.g.Voters, n) && d.keepsQuorumWithout(n)
 	})
-	// Try first the voters that are to stay as learners. The leader skips itself here.
+	// Try first the voters that are wanted as learners, and then all of extra. The empty case skips
+	// the leader, which is dealt with after the loop.
 	demote := filter(extra, func(n wire.NodeID) bool { return slices.Contains(d.g.Learners, n) })
 	for _, n := range append(demote, extra...) {
 		switch {
@@ -226,7 +232,8 @@ func (d *stepInput) dropVoter() Step {
 	return Step{}
 }
 
-// allWantedVote reports whether all nodes that are wanted as voters are voters.
+// allWantedVote reports whether all nodes that are wanted as voters (d.g.Voters) really are voters
+// (d.m.Voters).
 func (d *stepInput) allWantedVote() bool {
 	return len(d.g.Voters) > 0 &&
 		!slices.ContainsFunc(d.g.Voters, func(n wire.NodeID) bool {
@@ -234,19 +241,20 @@ func (d *stepInput) allWantedVote() bool {
 		})
 }
 
-// keepsQuorumWithout reports whether the group keeps a quorum after voter n has left. Voters that
-// are behind do not count, because writes would wait for them.
+// keepsQuorumWithout reports whether the group keeps a quorum after voter n has been removed from
+// it. Voters that are behind do not count, because writes would wait for them.
 func (d *stepInput) keepsQuorumWithout(n wire.NodeID) bool {
 	g := *d.g
 	g.Members = *d.m
 	return d.v.QuorumWithout(&g, n, catalog.Departed, d.caughtUp)
 }
 
-// transferToPreferred hands leadership to the preferred leader, if that is fit to lead.
+// transferToPreferred hands leadership to the preferred leader, d.g.Leader, if that is fit to lead.
 //
-// Group 0 prefers one of its initial members, for which SinceOf is 0. The log of a node that joined
-// later begins where it joined. As the leader, that node could not send the earlier entries to a
-// member that has been down since before then.
+// Group 0 is an exception. If its leader joined later, it hands over to one of the initial members,
+// for which the join index SinceOf is 0. The log of a node that joined later begins where it
+// joined. As the leader, that node could not send the earlier entries to a member that has been
+// down since before then.
 func (d *stepInput) transferToPreferred() Step {
 	to := d.g.Leader
 	if d.g.ID == wire.MetadataGroup && d.g.SinceOf(d.w.Self) != 0 {
@@ -258,8 +266,9 @@ func (d *stepInput) transferToPreferred() Step {
 		}
 	}
 
-	// If the preferred leader cannot take over and this leader is draining, it is about to stop, so
-	// any other voter is better. A group without a preferred leader is left alone.
+	// An operator drains a node before stopping it. So if this leader is draining and the preferred
+	// leader cannot take over, any other voter is better. A group without a preferred leader is
+	// left alone.
 	if !d.willLead(to) && d.draining(d.w.Self) {
 		others := filter(d.m.Voters, func(n wire.NodeID) bool {
 			return d.willLead(n) && !d.draining(n)
@@ -274,10 +283,14 @@ func (d *stepInput) transferToPreferred() Step {
 	return Step{Kind: Transfer, To: to}
 }
 
-// handOver moves leadership away: to the preferred leader, else to a wanted voter, else to any
-// voter. Among the wanted voters, and again among the others, it tries those that decline to lead
-// (View.Unfit) last. Such a node accepts the leadership only if the present leader declines to
-// lead too.
+// handOver moves the leadership away from this node. It takes the first other node from
+// these lists:
+//  1. the preferred leader and the wanted voters, if they are willing to lead (willLead);
+//  2. the same, even if they are Unfit (canLead);
+//  3. any willing voter;
+//  4. any voter that can lead.
+//
+// A node that declines to lead accepts the leadership only if the present leader declines too.
 func (d *stepInput) handOver() Step {
 	wanted := slices.Concat([]wire.NodeID{d.g.Leader}, d.g.Voters)
 	for _, n := range slices.Concat(

@@ -22,22 +22,23 @@ import (
 const (
 	// A chaos run goes through a schedule of steps, each with one or more faults. Judges give the
 	// verdicts, each on one property. r.eventually retries a check, and makes its judge reject the
-	// run if the check has not passed within the time for healing.
+	// run if the check has not passed within the time that the cluster is given to heal.
 	//
 	// This file checks that a keyspace serves as long as it has a majority, even during a fault
-	// that threatens all keyspaces together, such as group 0 being down. Such a fault creates
-	// temporary keyspaces to judge, called canaries.
+	// that threatens all keyspaces together, such as group 0 being down. Before such a fault, the
+	// run creates temporary keyspaces to check, called canaries. They have three voters, whatever
+	// the run's replication is, so that they can keep their majority while group 0 loses its own.
+	// They are deleted at the end of the step, because the next step may damage two nodes, which
+	// three voters do not survive.
 	//
-	// canaries is how many it creates. They have three voters, whatever the run's replication is,
-	// so that they can keep their majority while group 0 loses its own. They are deleted within the
-	// step, because the next step may damage two nodes, which three voters do not survive.
+	// canaries is the number of such keyspaces.
 	canaries = 3
 	// probeTimeout bounds one call of probe, or of a similar check of a few requests.
 	probeTimeout = 10 * time.Second
 )
 
-// makeCanaries creates keyspaces that last until all faults of the step have ended, and waits until
-// they serve at all nodes.
+// makeCanaries creates count canaries, and waits until they serve at all nodes. It arranges for
+// them to be deleted once all faults of the step have ended.
 func (r *run) makeCanaries(ctx context.Context, fault *activeFault, count int) (names []string, _ error) {
 	for range count {
 		name := "canary-" + r.tenants.newName()
@@ -79,8 +80,8 @@ func each[T any](ctx context.Context, items []T, do func(context.Context, T) err
 	return calls.Wait()
 }
 
-// groupsAt asks n for the status of the groups, and retries until that has the voters of all the
-// named keyspaces.
+// groupsAt returns the status of the groups as node n reports it, by keyspace name. It retries
+// until the status lists the voters of all the named keyspaces.
 func (r *run) groupsAt(
 	ctx context.Context,
 	n *cluster.Node,
@@ -106,8 +107,8 @@ func (r *run) groupsAt(
 // nodes. It includes the churn keyspace, to which the run writes all the time. If no keyspace has a
 // majority, the fault is marked noEffect, and is not counted.
 //
-// The caller keeps the fault in force until checkMajorities returns. So a slow machine can take the
-// full time for healing, and yet a cluster that recovers only when the fault ends never passes.
+// The caller keeps the fault in force until checkMajorities returns. So the checks can wait long
+// enough for a slow machine, and still fail a cluster that would recover only when the fault ends.
 func (r *run) checkMajorities(ctx context.Context, fault *activeFault, working []*cluster.Node, names []string) error {
 	began := time.Now()
 	names = append(slices.Clone(names), churnName)
@@ -128,7 +129,8 @@ func (r *run) checkMajorities(ctx context.Context, fault *activeFault, working [
 }
 
 // checkMajority demands that a keyspace serves at each working node, and that its working voters
-// report ready. It also demands that a new write shows up in an export, and in the backup's bucket.
+// pass the readiness check, by which a load balancer sends them traffic. It also demands that the
+// last of its writes shows up in an export, and in the backup's bucket.
 func (r *run) checkMajority(
 	ctx context.Context,
 	fault *activeFault,
@@ -163,6 +165,7 @@ func (r *run) checkMajority(
 		}
 	}
 
+	// Export fails with ErrStaleExport if the exported data lacks last.value.
 	err := require("can be exported", func(ctx context.Context) error {
 		err := r.cluster.Export(ctx, working, name, last.value)
 		// An export that lacks an acknowledged write is wrong even if a later one has it.
@@ -176,6 +179,7 @@ func (r *run) checkMajority(
 	}
 
 	return require("is backed up", func(ctx context.Context) error {
+		// Pause before each try, because a try starts processes that read the bucket.
 		testbed.Sleep(ctx, restoreBackoff)
 		return r.inBucket(ctx, name, last.revision)
 	})
@@ -239,7 +243,7 @@ func (r *run) inBucket(ctx context.Context, name string, revision int64) error {
 		var span struct {
 			To int64 `json:"to_revision"`
 		}
-		if json.Unmarshal([]byte(line), &span) == nil { // The other lines are notes.
+		if json.Unmarshal([]byte(line), &span) == nil { // Lines that are not JSON are only notes.
 			shipped = max(shipped, span.To)
 		}
 	}

@@ -10,8 +10,8 @@ import (
 
 // applyLane is a queue of runnable groups, which are those with jobs for their state machines. It
 // also counts the appliers, the goroutines that take groups from the queue and run their jobs. The
-// applyPool has one lane for group 0 and one for the data groups, so that slow machines cannot
-// delay group 0. The pool's lock guards both.
+// applyPool has one lane for group 0 (metadata) and one for the other groups (data), so that slow
+// machines cannot delay group 0. The pool's lock guards both.
 //
 // A machine may block its applier for a long time, and other groups must not wait for that. So the
 // data lane begins with Config.ApplyWorkers appliers, and the goroutine grow adds more while groups
@@ -76,9 +76,10 @@ func (p *applyPool) addApplier(l *applyLane) {
 	})
 }
 
-// replace runs when the goroutine of applier a ends. Normally it does nothing. But a machine may
+// replace is deferred by the goroutine of applier a. Normally it does nothing. But a machine may
 // have ended the goroutine with runtime.Goexit, in the middle of the jobs that a had taken. Then
-// the remaining jobs go back to the head of their group's queue, and a new applier starts.
+// the unfinished jobs, a.jobs[a.done:], go back to the head of their group's queue, and a new
+// applier starts.
 func (p *applyPool) replace(l *applyLane, a *applier) {
 	// a.calling is the group whose machine the applier is calling. If it is nil, the applier has
 	// ended normally.
@@ -95,8 +96,8 @@ func (p *applyPool) replace(l *applyLane, a *applier) {
 	p.addApplier(l)
 }
 
-// needsApplier reports whether data groups wait for an applier and another one is allowed. The
-// caller holds the lock.
+// needsApplier reports whether more data groups are waiting than appliers are idle, and the limit
+// allows another applier. The caller holds the lock.
 func (p *applyPool) needsApplier() bool {
 	l := &p.mu.data
 	return l.len() > l.idle && l.appliers < p.e.cfg.MaxApplyWorkers && !p.mu.closed

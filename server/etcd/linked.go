@@ -21,40 +21,41 @@ import (
 // State is Copying until the first copy is complete, Diverged if the copy has turned out to differ
 // from the source, and Switched at the end.
 //
-// If the link has Forward set, writes are forwarded to the source. Linearizable reads then first
-// pass a barrier: they wait until the copy has reached the source's current revision. A keyspace
-// that does not forward is a standby, and refuses both.
+// If the link has Forward set, a link.Forwarder sends the clients' writes to the source.
+// Linearizable reads then first pass a barrier: they wait until the copy has reached the source's
+// current revision. A keyspace that does not forward is a standby, and refuses both writes and
+// linearizable reads. link.Refusal returns nil only for a link that is forwarding.
 //
-// The machine of a following keyspace refuses writes and linearizable reads with ErrFollowing, and
-// only that refusal makes the server forward them. So the requests of other keyspaces pay nothing
-// for this, and a node that is wrong about a link does no harm.
+// The state machine of a following keyspace refuses writes and linearizable reads with
+// ErrFollowing. Only that refusal makes the server begin to forward. So the requests of other
+// keyspaces pay nothing for this, and a node that is wrong about a link does no harm.
 
 const (
-	// barrierTimeout is how long a watch waits for the source's revision. After a timeout, no watch
-	// asks the source for barrierBackoff.
+	// barrierTimeout is how long a new watch waits for the source's revision. After a failure, no
+	// watch asks the source again until barrierBackoff has passed.
 	barrierTimeout = 2 * time.Second
 	barrierBackoff = 5 * time.Second
 	// copyCheckInterval is how often a watch stream checks whether its keyspace has diverged.
 	copyCheckInterval = 5 * time.Second
-	// forwardCopies is how many more times a request is in memory when it is forwarded: decoded,
-	// encoded again, and as a query.
+	// forwardCopies is the number of extra copies of a request that forwarding holds in memory: one
+	// decoded, one encoded again, and one inside the query that checks the caller's rights.
 	forwardCopies = 3
 )
 
-// following is what the server knows of a keyspace's link.
+// following caches what the server has learned about a keyspace's link.
 type following struct {
 	// forwarder is set when this node first finds that the keyspace follows, and cleared when it
 	// finds that the keyspace has switched.
 	forwarder atomic.Pointer[link.Forwarder]
-	// neverFollows says that the keyspace was seen without a source, or switched. That is
-	// permanent, because a keyspace can only get a source when it is made.
+	// neverFollows says that the keyspace was seen without a source, or after its switch. That is
+	// permanent, because a keyspace can get a source only when it is created.
 	neverFollows atomic.Bool
 	// barrierFailed is when a watch last timed out waiting for the source.
 	barrierFailed atomic.Pointer[time.Time]
 }
 
-// forwarder returns the forwarder of the keyspace, which must be known to follow a source. It is
-// nil if this server forwards nothing.
+// forwarder returns the forwarder of the keyspace, which must be known to follow a source, and
+// creates it on first use. It returns nil if this server is configured without Links.
 func (c *call) forwarder() *link.Forwarder {
 	cached := &c.keyspace.following.forwarder
 	f := cached.Load()
@@ -67,9 +68,9 @@ func (c *call) forwarder() *link.Forwarder {
 	return f
 }
 
-// localOrForwarded returns the result of local, or that of linked while the keyspace follows a
-// source. It tries local first unless the keyspace is known to follow. If linked finds that the
-// keyspace has been switched, it goes back to local.
+// localOrForwarded serves a request by calling local, or by calling linked while the keyspace
+// follows a source. It tries local first unless the keyspace is known to follow. If linked finds
+// that the keyspace has been switched, it goes back to local.
 func (c *call) localOrForwarded(
 	local func() ([]byte, error),
 	linked func(*link.Forwarder) ([]byte, error),
@@ -87,6 +88,7 @@ func (c *call) localOrForwarded(
 		}
 	}
 
+	// In the timing of the call, the wait for the source counts as the wait for a quorum.
 	c.stopwatch.Enter(diagnose.Quorum)
 	answer, err := linked(f)
 	if !errors.Is(err, link.ErrSwitched) {
@@ -104,6 +106,7 @@ func (c *call) writeOrForward(ctx context.Context, command []byte, propose func(
 		if !link.Forwards(mvccwire.Op(command[0])) {
 			return propose()
 		}
+		// Reserve memory for the extra copies, unless the command is too small to matter.
 		if len(command) >= minCounted {
 			memory := c.keyspace.tenant.Memory.Reservation()
 			defer memory.Close()
@@ -119,9 +122,13 @@ func (c *call) writeOrForward(ctx context.Context, command []byte, propose func(
 	})
 }
 
-// readBehindSource calls ask for a linearizable query. While the keyspace follows a source, a read
-// of keys first waits until the copy has all that the source has, and the source itself answers
-// about leases. Each break in the switch below passes the query to the machine unchanged.
+// readBehindSource runs a linearizable query. ask sends a query to the keyspace's own machine.
+// While the keyspace follows a source, a read of keys first passes a barrier, and the source itself
+// answers queries about leases. Each break in the switch below passes the query to the machine
+// unchanged.
+//
+// readDespiteFence, on the local path, matters only if another cluster is taking over from this
+// keyspace. It lets that cluster still read the leases.
 func (c *call) readBehindSource(
 	ctx context.Context,
 	query []byte,
@@ -136,22 +143,25 @@ func (c *call) readBehindSource(
 			defer cancel()
 			switch mvccwire.Op(query[0]) {
 			case mvccwire.OpRange, mvccwire.OpRangeChunk, mvccwire.OpTxn:
-				// The caller is itself a link, by which another cluster follows this keyspace. Its
-				// reads pass no barrier.
+				// The caller is another cluster, which follows this keyspace in turn. Its reads
+				// pass no barrier.
 				if c.isLink() {
 					break
 				}
 				revision, err := f.Barrier(ctx)
-				// The keyspace does not forward. Let the machine refuse the read, because it checks
-				// the caller first, and tells a client whose token has ended to log in again.
+				// ErrFollowing means that the keyspace does not forward. Let the machine refuse the
+				// read, rather than refuse it here. The machine checks the caller first, and tells
+				// a client whose token has expired to log in again.
 				if errors.Is(err, mvccwire.ErrFollowing) {
 					break
 				} else if err != nil {
 					return nil, err
 				}
+				// Attach the barrier's revision, which makes the machine accept the query.
 				return ask(linkwire.AfterBarrier(query, revision))
 			case mvccwire.OpLeaseInfo, mvccwire.OpLeases:
-				// Ask the source. A standby does not, and goes on to ask its own machine.
+				// Ask the source. At a standby, Send returns ErrFollowing, and the keyspace's own
+				// machine is asked below.
 				if answer, err := f.Send(ctx, query); !errors.Is(err, mvccwire.ErrFollowing) {
 					c.answeredBySource = err == nil
 					return answer, err
@@ -167,7 +177,7 @@ func (c *call) readBehindSource(
 // health checks.
 func (c *call) knownLink() linkwire.Link {
 	k := c.keyspace
-	// Below this upgrade level no keyspace can have a link.
+	// Numbered is the upgrade level of version 0.4. Below it, no keyspace can have a link.
 	if k.following.neverFollows.Load() || c.server.host.View().Level() < level.Numbered {
 		return linkwire.Link{}
 	}
@@ -194,8 +204,8 @@ func (c *call) knownLink() linkwire.Link {
 	return known
 }
 
-// copyRefusal returns why the keyspace's copy serves not even serializable reads and watches,
-// or nil.
+// copyRefusal returns an error if the keyspace's copy is incomplete or has diverged. Such a copy
+// does not even serve serializable reads and watches.
 func copyRefusal(known linkwire.Link) error {
 	if known.State == linkwire.Copying || known.State == linkwire.Diverged {
 		return statusOf(link.Refusal(known))
@@ -242,8 +252,8 @@ func (c *call) linkHealth(stale bool) error {
 	return statusOf(err)
 }
 
-// passBarrier returns the source's revision once the copy has it, or 0 if the keyspace has been
-// switched.
+// passBarrier asks the source for its revision, waits until the copy has reached that, and returns
+// it. It returns 0 if the keyspace has been switched.
 func (c *call) passBarrier(timeout time.Duration) (int64, error) {
 	f := c.forwarder()
 	if f == nil {

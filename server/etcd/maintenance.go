@@ -15,20 +15,21 @@ import (
 	"flotilla/raft/wire"
 )
 
-// hashHandler returns the handler that hashes this node's replica. The read is linearizable, so the
-// replica catches up first, and all nodes of an idle keyspace give the same hash.
+// hashHandler returns the handler of etcd's Hash or HashKV, as op says, which hashes this node's
+// replica. The argument false asks for a linearizable read. So the replica catches up first, and
+// all nodes of an idle keyspace give the same hash.
 func hashHandler(op mvccwire.Op) func(*call, []byte) (encoded, error) {
 	return func(c *call, message []byte) (encoded, error) {
 		return c.reply(answerOf(c.scan(mvccwire.Request(op, message), false)))
 	}
 }
 
-// status serves etcd's Status. It must answer without a leader too, so it accepts a stale state
-// (the arguments true below), even that of a replica that is cut off (isDiagnostic). The response's
-// Errors list the alarms, and whatever else keeps the keyspace from serving.
+// status serves etcd's Status. It must answer without a leader too. So it reads with stale set to
+// true, and sets isDiagnostic, which accepts even the state of a replica that is cut off from its
+// group. The response's Errors list the alarms, and whatever else keeps the keyspace from serving.
 //
-// The caller may be a link, through which a keyspace of another cluster follows this one. Its
-// response also has this keyspace's identity.
+// The caller may be a link, through which a keyspace of another cluster follows this one. The
+// response then also has this keyspace's identity, by which the link recognizes its source.
 func (c *call) status([]byte) (encoded, error) {
 	c.isDiagnostic = true
 	summary, err := c.summary(true)
@@ -51,6 +52,8 @@ func (c *call) status([]byte) (encoded, error) {
 	for _, a := range alarms {
 		response.Errors = append(response.Errors, alarmText(a))
 	}
+	// Report a local replica that is not applying its log. It is normal for a node to have no
+	// replica (Absent).
 	if condition := c.keyspace.group.Condition(); condition != multiraft.Absent && !condition.Serves() {
 		response.Errors = append(response.Errors, "flotilla: the replica on this node is "+condition.String())
 	}
@@ -72,8 +75,9 @@ func (c *call) status([]byte) (encoded, error) {
 	return encode(response)
 }
 
+// newStatus builds the response to Status. position has the group's leader, term and log indexes.
 func newStatus(header *pb.ResponseHeader, size int64, position flotilla.Position) *pb.StatusResponse {
-	size = max(size, 1) // etcdctl divides by it
+	size = max(size, 1) // etcdctl divides by the size, so it must not be 0.
 	response := &pb.StatusResponse{
 		Header:           header,
 		Version:          serverVersion,
@@ -92,8 +96,8 @@ func newStatus(header *pb.ResponseHeader, size int64, position flotilla.Position
 	return response
 }
 
-// alarmText returns etcd's text for an alarm. The String method of protobuf would not do, because
-// it varies its spaces on purpose.
+// alarmText returns etcd's text for an alarm. It does not use the message's String method, because
+// the protobuf library varies the spaces in that text on purpose.
 func alarmText(a *pb.AlarmMember) string {
 	if a.MemberID == 0 {
 		return "alarm:" + a.Alarm.String()
@@ -103,6 +107,7 @@ func alarmText(a *pb.AlarmMember) string {
 
 func summaryQuery() []byte { return mvccwire.Request(mvccwire.OpSummary, nil) }
 
+// summary returns the keyspace's revision, size and quota. stale allows a serializable read.
 func (c *call) summary(stale bool) (mvccwire.Summary, error) {
 	answer, err := answerOf(c.read(summaryQuery(), stale, 0))
 	if err != nil {

@@ -12,26 +12,31 @@ import (
 )
 
 const (
-	// A keyspace must leave some space unused for smaller keyspaces on the same disk. That space is
-	// the sum of two parts: as many bytes as the keyspace has, but at most neighbourHeadroom; and
-	// its size divided by neighbourShare. For example, a keyspace of 8 MiB leaves 8+1 MiB, and one
-	// of 800 MiB leaves 32+100 MiB. The second part keeps growing with the size, so that among
-	// large keyspaces too the largest is refused first.
+	// Any node admits writes to any keyspace, and must refuse them if the keyspace's voters lack
+	// disk space. So the nodes exchange reports. A report has a node's headroom, which is the disk
+	// space that its keyspaces may still use, and the sizes of those keyspaces. As a disk fills,
+	// the largest keyspace is refused first, so that it cannot take the space of its small
+	// neighbours.
+	//
+	// To that end, each keyspace must leave some of the headroom unused. That amount is the sum of
+	// two parts: as many bytes as the keyspace has, but at most neighbourHeadroom; and its size
+	// divided by neighbourShare. For example, a keyspace of 8 MiB leaves 8+1 MiB, and one of 800
+	// MiB leaves 32+100 MiB. The second part keeps growing with the size, so that among large
+	// keyspaces too the largest is refused first.
 	neighbourHeadroom = 32 << 20
 	neighbourShare    = 8
-	// A report has the sizes of the maxListed largest keyspaces that have minListed bytes or more.
-	// Any other keyspace counts as empty, so it may keep growing until it is listed.
+	// A report lists the sizes of the maxListed largest keyspaces that have minListed bytes or
+	// more. Any other keyspace counts as empty, and so may keep growing until it is large enough to
+	// be listed.
 	maxListed = 256
 	minListed = 64 << 10
-	// newKeyspace stands for a keyspace that is yet to be made. No report lists it, because group 0
-	// is not a keyspace.
+	// newKeyspace is the id to pass to headroomFor for a keyspace that is yet to be created. It is
+	// the id of group 0, which is not a keyspace. So no report lists it, and it counts as empty.
 	newKeyspace flotilla.GroupID = 0
 )
 
-// diskReport is a node's response to headroomService. It has the node's headroom, which is the disk
-// space that keyspaces may still use, and the sizes of its keyspaces. Any node admits writes to any
-// keyspace, and refuses them if the keyspace's voters lack space. It may have no replica of that
-// keyspace, so the report must tell it the size, which headroomFor needs.
+// diskReport is a node's response to the call headroomService. It includes the sizes of the
+// keyspaces because the asking node may have no replica of them, and headroomFor needs the size.
 type diskReport struct {
 	headroom int64
 	sizes    map[flotilla.GroupID]int64
@@ -44,7 +49,7 @@ func (report diskReport) headroomFor(g flotilla.GroupID) int64 {
 	return report.headroom - min(size, neighbourHeadroom) - size/neighbourShare
 }
 
-// lacksSpace reports whether the node has no space for some keyspace.
+// lacksSpace reports whether at least one keyspace, listed or not, has no space left at the node.
 func (report diskReport) lacksSpace() bool {
 	for g := range report.sizes {
 		if report.headroomFor(g) <= 0 {
@@ -61,7 +66,7 @@ func largest(sizes map[flotilla.GroupID]int64, limit int) []flotilla.GroupID {
 	})[:min(len(sizes), limit)]
 }
 
-// diskReportCodec encodes a report as varints: the space, then the id and size of each listed
+// diskReportCodec encodes a report as varints: the headroom, then the id and size of each listed
 // keyspace.
 var diskReportCodec = peerrpc.Codec[diskReport]{
 	Encode: func(report diskReport) []byte { return appendDiskReport(nil, report.headroom, report.sizes) },
@@ -73,7 +78,8 @@ var diskReportCodec = peerrpc.Codec[diskReport]{
 	},
 }
 
-// appendDiskReport appends the report of a node that has this space and keyspaces of these sizes.
+// appendDiskReport appends the encoded report of a node with the given headroom and sizes of
+// keyspaces.
 func appendDiskReport(dst []byte, headroom int64, sizes map[flotilla.GroupID]int64) []byte {
 	listed := map[flotilla.GroupID]int64{}
 	for g, size := range sizes {

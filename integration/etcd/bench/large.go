@@ -20,9 +20,11 @@ var (
 	memoryMiB = flag.Int("memory-mib", 1024, "large: --memory of each node")
 )
 
-// largeKeyspace is the state of the scenario large. keys is the number of keys that fill writes.
-// peakMiB is the most anonymous memory, which is memory without a file behind it, that any node has
-// had in any step.
+// largeKeyspace is the state of the scenario "large". That scenario measures whether a keyspace
+// that is much larger than the nodes' memory works, and what each of its steps costs.
+//
+// keys is the number of keys that fill writes. peakMiB is the most anonymous memory, which is
+// memory without a file behind it, that any node has had in any step.
 type largeKeyspace struct {
 	*cluster
 	keys    int
@@ -37,7 +39,8 @@ func large(ctx context.Context) error {
 		return err
 	}
 	free := int64(fs.Bavail) * int64(fs.Bsize) >> 20
-	// Allow each of three replicas three times the size of the values.
+	// Each of the three replicas may take three times the size of the values. Both numbers are
+	// in MiB.
 	wanted := 3 * 3 * int64(*largeMiB)
 	if free < wanted {
 		fmt.Printf("-dir has %d MiB free, and three replicas may take %d: puts may be refused\n\n", free, wanted)
@@ -65,7 +68,7 @@ func large(ctx context.Context) error {
 }
 
 // step runs work, and prints and records the time, memory and disk space that it took. work must
-// not start or end a node, because the nodes' processes are measured meanwhile.
+// not start or end a node, because the memory of the nodes' processes is sampled meanwhile.
 func (k *largeKeyspace) step(name string, work func() error) error {
 	began := time.Now()
 	peak, err := peakDuring(100*time.Millisecond, k.maxAnonymousMiB, work)
@@ -113,7 +116,8 @@ func (k *largeKeyspace) maxAnonymousMiB() (peak float64, err error) {
 	return peak, nil
 }
 
-// fill puts all keys, in tenths, to show whether puts slow down as the keyspace grows.
+// fill puts all keys, in ten equal parts. It measures the rate of each part, to show whether puts
+// slow down as the keyspace grows.
 func (k *largeKeyspace) fill(ctx context.Context) error {
 	rates := make([]float64, min(10, k.keys))
 	err := k.step("fill", func() (err error) {
@@ -130,8 +134,8 @@ func (k *largeKeyspace) fill(ctx context.Context) error {
 	return k.record("puts a second", sample{"first tenth": first, "last tenth": last})
 }
 
-// restart kills the leader and times its return. It comes right after the last put, so the node has
-// a log to replay.
+// restart kills the leader, starts it again, and times how long it takes to serve. This step comes
+// right after the last put, so that the node has a log to replay.
 func (k *largeKeyspace) restart(ctx context.Context) error {
 	leader, err := k.leader(ctx)
 	if err != nil {
@@ -158,6 +162,7 @@ func (k *largeKeyspace) awaitReturn(ctx context.Context, name string, m *rig.Mem
 	// The timeout grows by a second for every 4 MiB of the keyspace.
 	ctx, cancel := context.WithTimeout(ctx, rig.Timeout+time.Duration(*largeMiB)*time.Second/4)
 	defer cancel()
+	// Connect to this node alone, without a user or password.
 	client, err := k.Connect("", "", rig.Default, m.Addr)
 	if err != nil {
 		return err
@@ -187,8 +192,8 @@ func serves(ctx context.Context, m *rig.Member, client *clientv3.Client, keys, m
 	if _, err := m.Get(ctx, "/readyz"); err != nil {
 		return err
 	}
-	// The read below proves nothing by itself, because a node without a replica could pass it on to
-	// another. So also require nine tenths of the data on the node's disk.
+	// The read below is not proof enough, because a node without a replica could pass it on to
+	// another node. So also require that the node's files (keptMiB) hold nine tenths of the data.
 	if diskMiB, err := keptMiB(m); err != nil || diskMiB < float64(mib)*0.9 {
 		return errors.Join(fmt.Errorf("node %d has only %.0f MiB on disk", m.ID, diskMiB), err)
 	}
@@ -200,7 +205,8 @@ func serves(ctx context.Context, m *rig.Member, client *clientv3.Client, keys, m
 }
 
 // compact deletes the first half of the keys, and compacts. Without the deletion there would be no
-// history to remove.
+// history to remove. It then measures how long the nodes go on writing to their files, which they
+// shrink in the background.
 func (k *largeKeyspace) compact(ctx context.Context) error {
 	const atOnce = 1000
 	gone := k.keys / 2

@@ -8,23 +8,28 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Snapshots checks that all snapshots of a group at one index are equal, and hold the state and the
-// membership as of that index. It also checks that machines restore only such snapshots, and never
-// go backwards (invariant I7).
+// Snapshots checks the snapshots of a simulated cluster. The simulation calls a method for each
+// event, such as Made when a node has made a snapshot, and gets an error if the event breaks one of
+// these rules:
+//   - All snapshots of a group at one index are equal.
+//   - A snapshot holds the state and the membership as of its index.
+//   - A state machine restores only a snapshot that some node has made.
+//   - A state machine never goes backwards (invariant I7).
 type Snapshots struct {
-	// groups is indexed by group id, through the function at.
+	// groups is indexed by group id. The function at returns an element, and grows the slice
+	// if needed.
 	groups []states
 }
 
 // states holds the memberships and snapshots of one group.
 type states struct {
-	// memberships are those that took effect, by rising index.
+	// memberships lists the memberships that have taken effect, by rising index.
 	memberships []wire.Membership
-	made        map[wire.Index]*made
+	// made has the first snapshot that was made at each index.
+	made map[wire.Index]*made
 }
 
-// made is the first snapshot seen at an index, with the node that made it and a digest of
-// its state.
+// made describes a snapshot: the node that made it, its metadata, and a digest of its state.
 type made struct {
 	node wire.NodeID
 	s    wire.Snapshot
@@ -35,6 +40,7 @@ type made struct {
 // is the one with which the group was created.
 func (c *Snapshots) MembershipApplied(g wire.GroupID, m *wire.Membership) {
 	group := at(&c.groups, g)
+	// Find the place of m in the sorted list. Another node may have reported it already.
 	i := len(group.memberships)
 	for i > 0 && group.memberships[i-1].Index > m.Index {
 		i--
@@ -45,18 +51,18 @@ func (c *Snapshots) MembershipApplied(g wire.GroupID, m *wire.Membership) {
 	group.memberships = slices.Insert(group.memberships, i, *m)
 }
 
-// Forget drops the snapshots of group g that lie outside the history which a recovery has kept.
-// They were lost with the group's majority. kept reports whether that history has the entry of a
-// given index and term.
+// Forget is called after a recovery of group g from the loss of its majority, which keeps the log
+// of one survivor. kept reports whether that log has the entry of a given index and term. Forget
+// drops the snapshots that end at any other entry, since new ones may be made at their indexes.
 func (c *Snapshots) Forget(g wire.GroupID, kept Holds) {
 	maps.DeleteFunc(at(&c.groups, g).made, func(i wire.Index, m *made) bool {
 		return !kept(i, m.s.Term)
 	})
 }
 
-// CheckStoredMembership checks the membership on a node's disk. It must include every change that
-// the log has compacted away. membershipIndex is the index of the stored membership, and firstIndex
-// the first index of the log.
+// CheckStoredMembership checks the membership on a node's disk. It must include every change whose
+// entry has been compacted out of the log, since the node cannot replay those. membershipIndex is
+// the index of the stored membership, and firstIndex the first index of the log.
 func (c *Snapshots) CheckStoredMembership(node wire.NodeID, g wire.GroupID, membershipIndex, firstIndex wire.Index) error {
 	memberships := at(&c.groups, g).memberships
 	for i := len(memberships) - 1; i >= 0 && memberships[i].Index > membershipIndex; i-- {
@@ -68,8 +74,9 @@ func (c *Snapshots) CheckStoredMembership(node wire.NodeID, g wire.GroupID, memb
 	return nil
 }
 
-// Made checks a new snapshot. sum digests its state, and commands counts the commands in it. known
-// is the number of commands that the log has up to its index.
+// Made checks and records a new snapshot. sum is a digest of its state, and commands is the number
+// of commands that the state includes. That must equal known, the number of commands in the log up
+// to the snapshot's index.
 func (c *Snapshots) Made(node wire.NodeID, g wire.GroupID, s *wire.Snapshot, sum uint64, commands, known int) error {
 	group := at(&c.groups, g)
 	if commands != known {
@@ -77,13 +84,13 @@ func (c *Snapshots) Made(node wire.NodeID, g wire.GroupID, s *wire.Snapshot, sum
 			node, g, s.Index, commands, known)
 	}
 
-	was := group.made[s.Index]
+	earlier := group.made[s.Index]
 	switch {
-	case was == nil:
+	case earlier == nil:
 		set(&group.made, s.Index, &made{node: node, s: *s, sum: sum})
-	case was.s.Term != s.Term || was.sum != sum:
+	case earlier.s.Term != s.Term || earlier.sum != sum:
 		return fmt.Errorf("node %d's snapshot of group %d at %d of term %d is another one than node %d's of term %d",
-			node, g, s.Index, s.Term, was.node, was.s.Term)
+			node, g, s.Index, s.Term, earlier.node, earlier.s.Term)
 	}
 
 	// The snapshot must have the last membership that took effect up to its index.
@@ -112,7 +119,8 @@ func (c *Snapshots) Restored(node wire.NodeID, g wire.GroupID, was, index wire.I
 	return nil
 }
 
-// Applies checks that the index of a command is above was, the index that the machine has reached.
+// Applies checks a command that a machine is about to apply. Its index must be above was, the index
+// that the machine has reached.
 func (c *Snapshots) Applies(node wire.NodeID, g wire.GroupID, was, index wire.Index) error {
 	if index <= was {
 		return fmt.Errorf("node %d's machine of group %d is at %d and is given %d", node, g, was, index)
@@ -120,8 +128,8 @@ func (c *Snapshots) Applies(node wire.NodeID, g wire.GroupID, was, index wire.In
 	return nil
 }
 
-// Bounded checks that a log of the given bytes is no larger than largest. It is for the end of a
-// run, when all faults are over.
+// Bounded checks that snapshots have kept a group's log short: its size, bytes, must not exceed
+// largest. It is for the end of a run, when all faults are over.
 func (c *Snapshots) Bounded(node wire.NodeID, g wire.GroupID, bytes, largest int64) error {
 	if bytes > largest {
 		return fmt.Errorf("node %d holds %d bytes of group %d's log, %d at most", node, bytes, g, largest)

@@ -13,17 +13,25 @@ import (
 )
 
 // Info describes a source, which is the etcd cluster or the keyspace of another flotilla cluster
-// that a link follows.
+// that a link follows. The nodes of a source are its members.
+//
+// This file checks that a source can be followed. Identify does so for the whole source, and
+// identifyServer for each new connection. A session is one attempt to call one member.
 type Info struct {
+	// Flotilla says that the source is a keyspace of flotilla, and not etcd.
 	Flotilla bool
-	// Version is that of etcd, or the one that flotilla reports to etcd's clients.
+	// Version is etcd's version. For flotilla, it is the version of etcd that flotilla reports to
+	// clients.
 	Version   string
 	ClusterID uint64
 	Revision  int64
-	// Size is that of the database, in bytes. Quota is 0 before etcd 3.6.
+	// Size is the size of the database, and Quota its limit, in bytes. Quota is 0 before etcd 3.6,
+	// which does not report it.
 	Size, Quota int64
 	// Fenced says that the source has etcd's alarm CORRUPT, and so refuses writes.
 	Fenced bool
+	// Identity is what a keyspace of flotilla tells about itself, such as its tenant id. It is zero
+	// for etcd.
 	linkwire.Identity
 }
 
@@ -40,8 +48,9 @@ func (i Info) String() string {
 // Any other fault of a member is an error, because it would otherwise show only when the client has
 // to turn to that member.
 func (c *Client) Identify(ctx context.Context) (Info, error) {
-	// The client refuses a member whose cluster id differs from the pinned one, with the error kind
-	// Replaced. If no id is pinned yet, the first member that answers pins its own.
+	// The client remembers ("pins") the source's cluster id, and refuses a member with another one.
+	// That error has the kind Replaced. If no id is pinned yet, the first member that answers
+	// sets it.
 	wasPinned := c.cluster.id.Load() != 0
 	info, err := doValue(ctx, c, (*session).describe)
 	if err != nil {
@@ -58,8 +67,8 @@ func (c *Client) Identify(ctx context.Context) (Info, error) {
 		case kind == Unreachable, kind == NoLeader:
 			return nil
 		case kind == Replaced && !wasPinned:
-			// The id was pinned by another member during this call, so the members disagree with
-			// each other.
+			// Another member has set the id during this call. So the source was not replaced: the
+			// members disagree with each other.
 			return c.members[i].errorf(Unsupported, "the URLs name members of different clusters: %w",
 				errors.Unwrap(err))
 		}

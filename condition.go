@@ -8,16 +8,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Condition says whether a replica can serve and lead. Package raft/multiraft names its values.
-// Three methods ask for rising degrees of health:
-//   - HasState: its state may be shown to a client that accepts an old one. That is not so while it
-//     is out of service, or still replays its log after a start.
-//   - Serves: it also keeps applying what its group commits.
-//   - CanLead: it is also fit to be the leader.
+// Condition says whether a replica can serve and lead. Package raft/multiraft names its values. It
+// has three methods, each of which demands more than the one before:
+//   - HasState reports whether the replica may answer a client that accepts an old state. That is
+//     not so while it is out of service, or is still replaying its log after a start.
+//   - Serves reports whether it also keeps applying what its group commits.
+//   - CanLead reports whether it is also fit to be the leader.
 type Condition = multiraft.Condition
 
-// Progressor is a StateMachine that shows that a long call is still at work. Without that, a call
-// that takes two election timeouts counts as stuck.
+// Progressor is a StateMachine that reports progress during long calls. Without that, a call of the
+// machine that takes two election timeouts counts as stuck.
 //
 //	interface {
 //		StateMachine
@@ -27,9 +27,9 @@ type Condition = multiraft.Condition
 //	}
 type Progressor = multiraft.Progressor
 
-// Condition returns the condition of this node's replica. It takes no lock and does not wake the
-// group, so it is cheap enough to call for each request. If the condition changes while the replica
-// is awake, the feeds of Host.Follow report the group within a heartbeat.
+// Condition returns the condition of this node's replica. It takes no lock and does not wake a
+// sleeping group, so it is cheap enough to call for each request. To learn of changes, use
+// Host.Follow. It reports the group within a heartbeat of a change, unless the replica is asleep.
 //
 // A replica that is new in its group counts as replaying until it has applied the change that
 // added it.
@@ -42,7 +42,7 @@ func (g *Group) Condition() Condition {
 }
 
 // isJoining reports whether the local replica is not a member, or has yet to apply the change that
-// made it one.
+// made it one. The group's entry in the catalog has the index of that change (ReplicaSince).
 func (g *Group) isJoining() bool {
 	self := g.host.identity.NodeID
 	entry, _ := peek.Group(g.host.catalog.View(), g.id)
@@ -51,33 +51,39 @@ func (g *Group) isJoining() bool {
 }
 
 // QuerySerializable answers request from a state that may be old, and needs no majority. Normally
-// the replica on this node answers. Unlike QueryStale, it avoids a replica that does not serve:
+// the replica on this node answers. Unlike QueryStale, it avoids a replica that is not healthy:
 //
 //   - If the replica here has stopped applying, the leader answers. Without a leader, the replica
 //     here does.
-//   - If the replica here still replays its log after a start, the call is Query. So it never shows
-//     an older state than before the start.
-//   - If there is no replica here, or one that is new or out of service, the call is Query. Without
-//     a leader, any voter answers.
-//   - On a handle from Monotonic, no replica answers that is behind what the handle has seen.
+//   - If the replica here is still replaying its log after a start, the call behaves like Query. So
+//     it never shows an older state than before the start.
+//   - If there is no replica here, or one that is new or out of service, the call also behaves like
+//     Query. But if there is no leader, any voter answers.
+//
+// A handle from Monotonic adds a rule: no replica answers that is behind what that handle has
+// already seen.
 func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, error) {
 	c := g.Condition()
 	if !c.HasState() {
-		// The replica is an established member, so it is replaying after a start.
+		// A replica that is in service and not new lacks a state only because it is replaying its
+		// log after a start.
 		if g.inService() && !g.isJoining() {
 			return g.Query(ctx, request)
 		}
 		return g.queryAnywhere(ctx, request)
 	}
 
-	// floor is the highest index that a monotonic handle has seen, and 0 on other handles. No
-	// replica may answer that is behind it.
+	// floor is the highest index that a handle from Monotonic has seen, and 0 on other handles. A
+	// replica may answer only if it has applied floor.
 	floor := g.seen.floor()
 	caughtUp := g.hasApplied(ctx, floor)
-	// Ask the leader in two cases: the local replica does not serve, or it knows of the commits up
-	// to floor and is only slow to apply them. A replica that does not know of them may be
-	// partitioned from the leader, so the leader is not asked then. The argument true lets the
-	// leader answer from its own state, without a majority.
+	// Ask the leader, if another node leads, in two cases:
+	//   - The local replica does not serve.
+	//   - It has not applied floor, but knows that floor is committed, so it is only slow to apply.
+	//
+	// A replica that does not even know of that commit may be partitioned from the leader, so the
+	// leader is not asked then. The argument true lets the leader answer from its own state,
+	// without a majority.
 	if s, _ := g.host.engine.GroupStatus(g.id); !c.Serves() || !caughtUp && s.Commit >= floor {
 		if s.Leader != wire.NoNode && s.Leader != g.host.identity.NodeID {
 			if response, err := g.queryAt(ctx, s.Leader, request, true); !retryableElsewhere(err) {
@@ -102,8 +108,9 @@ func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, 
 	})
 }
 
-// queryAnywhere is Query for a caller that accepts an old state. If Query fails in a way that
-// another member may not, as for lack of a majority, any voter answers.
+// queryAnywhere is Query for a caller that accepts an old state. If Query fails and another member
+// might still be able to answer, as when there is no majority, it asks the other voters for their
+// own state.
 func (g *Group) queryAnywhere(ctx context.Context, request []byte) ([]byte, error) {
 	response, err := g.Query(ctx, request)
 	if !retryableElsewhere(err) || ctx.Err() != nil {

@@ -17,8 +17,13 @@ var (
 	castagnoli = crc32.MakeTable(crc32.Castagnoli)
 )
 
-// The catalog's file is a bbolt bucket of records, each a checksum followed by a body. These are
-// the keys of the records in the newest format. docs/internals/format.md describes the bodies.
+// The catalog's file is a bbolt bucket with a few records, each of which holds one part of the
+// catalog. A record is stored as a checksum followed by a body. One more record, the seal, lists
+// all others with their checksums, and is written in every transaction. So damage is noticed even
+// if a record is missing, or is intact but outdated.
+//
+// These are the keys of the records in the newest format. docs/internals/format.md describes
+// the bodies.
 const (
 	keyFormat      = "format"
 	keyIdentity    = "identity"
@@ -31,14 +36,13 @@ const (
 	keyTokens      = "tokens"
 	keyImports     = "imports"
 	keyKeyspaces   = "keyspaces" // only with View.UsesKeyspaces
-	keyPages       = "revoked"   // the seal of pagesBucket; absent until that has had a page
+	keyPages       = "revoked"   // a separate seal for pagesBucket, once that bucket is used
 	keySeal        = "seal"
 	maxRecords     = 64 // far more than a catalog has; a file with more is corrupt
 	checksumLength = 4
 )
 
-// records are the bodies of all records but the seal, by key. The seal is the record keySeal, which
-// lists all others with their checksums.
+// records maps the key of each record to its body. It does not include the seal.
 type records map[string][]byte
 
 // checksum covers both key and body, so that a body under the wrong key is detected.
@@ -54,7 +58,8 @@ func frame(key string, body []byte) []byte {
 	return append(b, body...)
 }
 
-// unframe checks what frame returned. The body aliases v.
+// unframe verifies a stored record v, as frame returns it, and returns its body. The body
+// aliases v.
 func unframe(key string, v []byte) ([]byte, error) {
 	if len(v) < checksumLength {
 		return nil, &CorruptionError{Key: key, Reason: "the record is too short"}
@@ -66,8 +71,8 @@ func unframe(key string, v []byte) ([]byte, error) {
 	return body, nil
 }
 
-// seal returns the body of the seal for r. A record's own checksum cannot show that the record is
-// missing or outdated, but the seal does.
+// seal returns the body of the seal for r: an array with the key and the checksum of each record,
+// sorted by key.
 func (r records) seal() []byte {
 	b := wire.AppendArray(nil, len(r))
 	for _, key := range slices.Sorted(maps.Keys(r)) {

@@ -6,25 +6,27 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Outcome is what came of a command. The numbers of the outcomes never change.
+// Outcome says whether a command of the catalog has changed it, and if not, why not. The numbers of
+// the outcomes never change.
 type Outcome uint8
 
 // The outcomes. All but the first two are refusals: nothing was changed.
 const (
-	// Done: applied.
+	// Done: the command has changed the catalog.
 	Done Outcome = 1
-	// Unchanged: everything was as asked for already.
+	// Unchanged: the catalog already was as the command asks.
 	Unchanged Outcome = 2
-	// RefusedGeneration: another data directory holds the node's identity. The refused one must
-	// not serve.
+	// RefusedGeneration: the node is registered with another data directory, which its generation
+	// identifies. A node that gets this outcome for its own directory must not serve.
 	RefusedGeneration Outcome = 3
 	// RefusedUnknown: no such node or group.
 	RefusedUnknown Outcome = 4
-	// RefusedRemoved: the node was removed; its id does not come back.
+	// RefusedRemoved: the node was removed from the cluster, and its id cannot be used again.
 	RefusedRemoved Outcome = 5
-	// RefusedVersion: the topology or routing has changed since the command was decided on.
+	// RefusedVersion: the command names the version of the topology or routing on which it was
+	// based, and that version has changed since.
 	RefusedVersion Outcome = 6
-	// RefusedTerm: the command belongs to another term than the entry that carries it.
+	// RefusedTerm: the command names a Raft term, but was committed in a log entry of another term.
 	RefusedTerm Outcome = 7
 	// RefusedInvalid: the command is malformed, exceeds a limit or would break an invariant of the
 	// catalog.
@@ -33,8 +35,9 @@ const (
 	RefusedQuorum Outcome = 9
 	// RefusedName: another keyspace or import has the name already. Result.Value is its id.
 	RefusedName Outcome = 10
-	// RefusedSkipped: the lost nodes may have used the id, so a recovery of group 0 has skipped it.
-	// Result.Value is the first id after the skipped ones.
+	// RefusedSkipped: the group id must not be used. When group 0 is recovered from a lost quorum,
+	// it skips a range of ids, because the lost nodes may have used them. Result.Value is the first
+	// id after that range.
 	RefusedSkipped Outcome = 11
 
 	maxOutcome = RefusedSkipped
@@ -66,12 +69,12 @@ func (o Outcome) Refused() bool { return o > Unchanged }
 // Result is the answer to one command, the same on every node.
 type Result struct {
 	Outcome Outcome
-	// Value is described in the comment of each command. After a refusal it is the number that
-	// caused the refusal.
+	// The meaning of Value is described in the comment of each command. After a refusal it is the
+	// number that caused the refusal, such as an id or a limit.
 	Value uint64
 }
 
-// Append appends r as [outcome, value].
+// Append appends the encoding of r, which is an array of the outcome and the value.
 func (r Result) Append(dst []byte) []byte { return codec.Append(dst, &r) }
 
 // ParseResult reads what Append appends.

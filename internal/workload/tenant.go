@@ -13,22 +13,24 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// stampBytes is the length of the timestamp that begins each value. It says when the value
-// was made.
+// stampBytes is the length of the timestamp that begins each value. It says when the value was
+// generated.
 const stampBytes = 8
 
-// tenant is the load on one keyspace, or on one etcd. It remembers enough of the acknowledged
-// writes to check reads and watch events, in memory that grows only with the number of keys:
+// tenant generates and checks the load on one keyspace, or on one etcd. It remembers enough of the
+// acknowledged writes to check reads and watch events, in memory that grows only with the number
+// of keys:
 //   - For each key it keeps the revision and a checksum of the latest write, to check reads.
 //   - For each resource it keeps a summary of all writes, to check the events. A resource is a key
 //     prefix, as in Kubernetes.
 //
-// Keys have numbers. Those below Mix.Keys are stored before the load begins, and are then only
-// updated. Requests of the kind Create take the later numbers, and Delete removes those keys again.
-// Key n belongs to resource n modulo Mix.Resources.
+// mix has the parameters of the load. Keys have numbers. Those below Mix.Keys are stored before the
+// load begins, and are then only updated. Requests of the kind Create take the later numbers, and
+// Delete removes those keys again. Key n belongs to resource n modulo Mix.Resources.
 //
 // Writes to one key may overlap, and the one with the highest revision counts. A write that failed
-// may be applied at any later time, so it makes its key and its resource uncertain from then on.
+// may still be applied at any later time. So its key and its resource are uncertain from then on,
+// which means that their exact content cannot be checked.
 type tenant struct {
 	Tenant
 	index   int
@@ -38,8 +40,10 @@ type tenant struct {
 	streams []*stream
 	leases  leases
 
+	// calls, updates and creates count requests, and select the next connection, the next key to
+	// update and the next key to create. spent is the growth that spend has counted.
 	calls, updates, creates, spent atomic.Int64
-	// contradiction is the first wrong answer.
+	// contradiction is the error for the first answer that contradicts the acknowledged writes.
 	contradiction atomic.Pointer[error]
 
 	mu sync.Mutex
@@ -47,10 +51,10 @@ type tenant struct {
 	stored    []version
 	created   map[int]version
 	deletable []int     // the created keys, oldest first
-	written   []summary // by resource, since the watches began
-	uncertain []int64   // failed writes by resource
+	written   []summary // for each resource, the writes since the watches began
+	uncertain []int64   // for each resource, the number of failed writes
 	// revision is that of the latest write. compactAt is the value that revision had when the last
-	// Compact was sent.
+	// Compact was sent, and is where the next one compacts.
 	revision, compactAt int64
 }
 
@@ -61,8 +65,10 @@ type version struct {
 	uncertain bool
 }
 
-// summary sums up writes, or their events, in a way that does not depend on their order. So a watch
-// has seen exactly the writes of its resource if the two summaries are equal.
+// summary condenses a set of writes, or their events, in a way that does not depend on their order.
+// It has their number, their highest revision, and a sum over their revisions and checksums. A
+// watch has seen exactly the writes of its resource if the summary of its events equals that of
+// the writes.
 type summary struct {
 	count, latest int64
 	digest        uint64
@@ -93,7 +99,8 @@ func newTenant(l *Load, given Tenant) *tenant {
 	}
 }
 
-// prepare uses each connection once, stores the keys, and starts the watches.
+// prepare readies the load. It opens each connection by using it once, stores the initial keys, and
+// starts the watches.
 func (t *tenant) prepare(ctx context.Context) error {
 	for i := range t.Conns {
 		// Each read goes to the next connection, so this loop uses them all. Only the revision from
@@ -160,8 +167,9 @@ func (t *tenant) value(size int) []byte {
 	return value[:size]
 }
 
-// spend counts the estimated bytes of some writes against MaxGrowth, the bound on the growth of the
-// tenant's database. It counts each byte twice, because the pages of a database may be half empty.
+// spend estimates how much some writes, each with a value of valueBytes, make the tenant's database
+// grow. It returns ErrNoQuota once the total exceeds MaxGrowth. It counts each byte twice, because
+// the pages of a database may be half empty.
 func (t *tenant) spend(writes, valueBytes int) error {
 	const overhead = 80 // the rest of the key, the revisions, and an entry in a page
 	if t.MaxGrowth > 0 && t.spent.Add(2*int64(writes)*int64(len(t.prefix)+valueBytes+overhead)) > t.MaxGrowth {
@@ -221,7 +229,8 @@ func (t *tenant) takeDeletable() (n int, ok bool) {
 	return n, true
 }
 
-// wrong returns an ErrWrong, and keeps the first for Check.
+// wrong returns an error that wraps ErrWrong, for an answer that is wrong. The first such error is
+// kept, and Check reports it.
 func (t *tenant) wrong(format string, args ...any) error {
 	err := fmt.Errorf("%w: %s", ErrWrong, fmt.Sprintf(format, args...))
 	t.contradiction.CompareAndSwap(nil, &err)

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// leaseBytes is what a lease takes in the two trees of its group, whose nodes may be
-	// half empty.
+	// leaseBytes is the memory that one lease takes in the Queue. Each group keeps its leases in
+	// two B-trees, whose nodes may be half empty.
 	leaseBytes = 192
 	// The last 1/reservePart of the queue's capacity is a reserve for small groups. A group is
 	// small while it holds at most 1/smallGroupPart of the capacity.
@@ -22,12 +22,13 @@ const (
 	maxCheckpoints  = 256
 	checkpointBytes = 24
 	checkpointSpan  = 250 * time.Millisecond
-	// All searches of a node together look at one lease per searchPace. After a pause they may run
-	// faster, to make up for at most searchSlack.
+	// A search reads leases from the state machine (see overflow). All searches of a node together
+	// look at one lease per searchPace, which is a million a second. After a pause they may run
+	// faster, to make up for at most searchSlack of unused time.
 	searchPace  = time.Microsecond
 	searchSlack = 100 * time.Millisecond
-	// maxSearched is the number of leases after which a Batch ends its search, so that the group's
-	// other leases do not wait.
+	// maxSearched is the most leases that one search looks at. The Batch then ends, so that the
+	// group's leases in the Queue get their turn to expire.
 	maxSearched = 1 << 15
 	// passInterval is the wait between two passes over the leases of a group.
 	passInterval = 250 * time.Millisecond
@@ -35,8 +36,12 @@ const (
 	never time.Duration = math.MaxInt64
 )
 
-// overflow stands for all leases of a group that do not fit in the Queue, which keeps a deadline in
-// memory for each of the others. Its size does not depend on their number.
+// overflow tracks the leases of one group that do not fit in the Queue.
+//
+// The Queue keeps a deadline in memory for each lease, up to a limit on memory. A group may have
+// more leases than that, and they must expire too. The overflow does not list them, so its size
+// does not depend on their number. All times in it are readings of the node's own clock, as
+// durations.
 //
 // The group's state machine has the TTL and the stamp of each lease. The stamp is the sequence
 // number of the lease's last grant or renewal. Stamps rise with time, so a few checkpoints tell for
@@ -44,24 +49,29 @@ const (
 // applied by 12:00:05, then a lease with stamp 850 and a TTL of 60 seconds is due by 12:01:05. Such
 // a deadline may be late, but is never early.
 //
-// When the first of these deadlines has come, the leader makes a pass over the machine's leases, to
-// find those that are due. A pass consists of searches, each of which fills one Batch.
+// When the first of these deadlines has come, the leader makes a pass over all the machine's
+// leases, to find those that are due. A pass is divided into searches. Each search fills one Batch,
+// whose leases the leader then proposes to expire.
 //
-// A short lease in the queue can be renewed in memory alone, which leaves its stamp as it is. A
-// search judges by the stamp, and would expire that lease too early. So searches skip the leases in
-// the queue, and a lease never leaves the queue while it lasts. Once a search may have found a
-// lease, it enters the queue only with a new stamp.
+// A short lease in the queue can be renewed in memory alone, which leaves its stamp unchanged. A
+// search judges by the stamp, and would expire that lease too early. Two rules prevent that:
+//   - Searches skip the leases in the queue, and a lease is never moved from the queue to the
+//     overflow.
+//   - Once a search may have found a lease, the lease enters the queue only with a new stamp. That
+//     stamp makes a pending expiry ineffective.
 type overflow struct {
 	checkpoints []checkpoint // by rising stamp; never empty
 	// elected is when this node last became the leader, or zero if that was before the
 	// overflow began.
 	elected time.Duration
-	// sealed keeps Queue.Adopt from putting leases into the queue. Adopt gets leases that were read
-	// from the machine earlier, and they may have been renewed, or found by a search, since then.
+	// sealed is set once the first pass has begun, and enforces the second rule: it keeps
+	// Queue.Adopt from putting leases into the queue. Adopt gets leases that were read from the
+	// machine earlier, and they may have been renewed, or found by a search, since then.
 	sealed bool
 
-	// next is when the next pass must begin. No deadline is earlier, except those that the running
-	// pass has yet to see.
+	// next is when the next pass must begin. It is the earliest deadline of the leases in the
+	// overflow. During a pass, it covers only the leases that the pass has seen or that were
+	// added since.
 	next time.Duration
 	// While passing is set, a pass over all leases is under way, and from is the lease id at which
 	// it goes on. notBefore is the earliest time for the next search.
@@ -70,21 +80,21 @@ type overflow struct {
 	notBefore time.Duration
 }
 
-// checkpoint says that the stamps after the previous checkpoint, up to this one, were applied by
-// the time last. The earliest was recorded at the time first.
+// checkpoint covers the stamps after that of the previous checkpoint, up to and including its own.
+// They were applied between the times first and last.
 type checkpoint struct {
 	stamp       uint64
 	first, last time.Duration
 }
 
-// hasCapacity reports whether g may put l into the queue. The rules keep one group from taking all
-// of it:
+// hasCapacity reports whether g may put l into the queue. q.tracked is the number of leases in the
+// queue, of all groups. These rules keep one group from taking the whole capacity:
 //
-//   - A small group may use the whole capacity, including the reserve.
-//   - Any other group may hold as many leases as are still free outside the reserve. Alone, it
-//     gets half.
-//   - For a short lease (InMemory) that bound is doubled. Outside the queue, such a lease suffers
-//     most from a late expiry, and needs the log for each renewal.
+//   - A small group may use any free space, including the reserve.
+//   - Any other group may add a lease while it holds fewer than there is free space outside the
+//     reserve. So a single such group gets half of that space.
+//   - For a short lease (InMemory), the group may hold twice as many as that. Outside the queue,
+//     such a lease suffers most from a late expiry, and needs a log entry for each renewal.
 func (q *Queue) hasCapacity(g *group, l Lease) bool {
 	own := int64(g.leases.Len())
 	free := q.capacity - q.capacity/reservePart - q.tracked
@@ -98,7 +108,7 @@ func (q *Queue) hasCapacity(g *group, l Lease) bool {
 }
 
 // Usage returns the memory that a group takes, the number of its leases in the queue, and whether
-// it may have others.
+// it has an overflow.
 func (q *Queue) Usage(id wire.GroupID) (bytes, leases int64, overflows bool) {
 	g := q.groups[id]
 	if g == nil {
@@ -111,7 +121,8 @@ func (q *Queue) Usage(id wire.GroupID) (bytes, leases int64, overflows bool) {
 	return bytes + leases*leaseBytes, leases, g.overflow != nil
 }
 
-// Estimate is Remaining for a lease that was read from the machine, and may not fit in the queue.
+// Estimate returns the time that the lease l has left, like Remaining. It also works for a lease in
+// the overflow, for which it needs l's stamp and TTL from the machine.
 func (q *Queue) Estimate(id wire.GroupID, l Lease, now time.Duration) (time.Duration, bool) {
 	if g := q.groups[id]; g != nil && g.overflow != nil && !g.has(l.ID) {
 		return max(g.overflow.deadline(l, now)-now, 0), true
@@ -119,17 +130,18 @@ func (q *Queue) Estimate(id wire.GroupID, l Lease, now time.Duration) (time.Dura
 	return q.Remaining(id, l.ID, now)
 }
 
-// Wants reports whether b has yet to find its leases. If so, the caller reads some of the machine's
-// leases from that id on, passes them to Queue.Search, and asks again. This happens only with a
-// queue from NewWithin.
+// Wants reports whether b is a search that needs more leases to look at. If so, the caller reads
+// some of the machine's leases, beginning at the id from, passes them to Queue.Search, and calls
+// Wants again. Only a queue from NewWithin, which has a limit on memory, makes searches.
 func (b Batch) Wants() (from int64, wants bool) { return b.searchFrom, b.searching }
 
-// Search adds to b the leases of page that are due and not in the queue. page has rising ids, and
-// is empty after the last lease.
+// Search adds to b the leases of page that are due and not in the queue. page has the next leases
+// that the caller has read from the machine, by rising id. An empty page says that there are
+// no more.
 func (q *Queue) Search(b *Batch, page []Lease, now time.Duration) {
 	g := q.groups[b.Group]
-	// The group's state was replaced or its leadership has changed since b was made, so end
-	// the search.
+	// If the group's state was replaced or its leadership has changed since b was made, end the
+	// search. b.from is the group as it was then.
 	if g != b.from || q.terms[b.Group] != b.Term {
 		b.searching = false
 		return
@@ -141,7 +153,8 @@ func (q *Queue) Search(b *Batch, page []Lease, now time.Duration) {
 	for _, l := range page {
 		switch deadline := o.deadline(l, now); {
 		case deadline > now && deadline >= o.next, g.has(l.ID):
-			// The next pass comes soon enough for this lease, or the queue takes care of it.
+			// Nothing to do. Either the lease is not due before the next pass, or it is in
+			// the queue.
 		case deadline > now:
 			o.next = deadline
 		default:
@@ -157,7 +170,7 @@ func (q *Queue) Search(b *Batch, page []Lease, now time.Duration) {
 	b.searching = o.passing && len(b.Leases) < MaxBatch && b.searched < maxSearched
 }
 
-// beginSearch has b go on with the running pass, or begin the next.
+// beginSearch makes b a search. It continues the running pass, or else begins a new one.
 func (o *overflow) beginSearch(b *Batch) {
 	if !o.passing {
 		o.passing = true
@@ -170,11 +183,12 @@ func (o *overflow) beginSearch(b *Batch) {
 	b.searchFrom = o.from
 }
 
-// endSearch is the part of Done for a search. If a whole pass has left no lease outside the queue,
-// the overflow ends.
+// endSearch is called by Queue.Done when the Batch b of a search is finished. If a whole pass has
+// found no lease that stays in the overflow, the overflow is removed.
 func (q *Queue) endSearch(b Batch, appliedIn wire.Term, now time.Duration) {
 	o := b.from.overflow
-	// Charge the search to the node's rate limit.
+	// Apply the node's rate limit. searchedUntil advances by searchPace for each lease that was
+	// looked at, and the group's next search waits until then.
 	q.searchedUntil = max(q.searchedUntil, now-searchSlack) + time.Duration(b.searched)*searchPace
 	o.notBefore = q.searchedUntil
 	// appliedIn is the term in which the batch's expiries were applied. If it is not the batch's
@@ -223,13 +237,15 @@ func (g *group) addToOverflow(l Lease, now time.Duration) {
 	o.next = min(o.next, o.deadline(l, now))
 }
 
-// covers reports whether a checkpoint has the stamp of l. o may be nil.
+// covers reports whether the stamp of l is covered by a checkpoint. o may be nil.
 func (o *overflow) covers(l Lease) bool {
 	return o != nil && l.Stamp <= o.checkpoints[len(o.checkpoints)-1].stamp
 }
 
-// mergeCheckpoints joins the two neighbouring checkpoints that cover the least time relative to
-// their age. So a lease expires late by only a small part of its TTL.
+// mergeCheckpoints makes room for a new checkpoint, by joining two neighbours. That makes the
+// leases of the earlier one expire later. So it picks the pair whose joint span of time is smallest
+// relative to its age. An old checkpoint matters only to leases with a long TTL, so each lease is
+// late by only a small part of its TTL.
 func (o *overflow) mergeCheckpoints(now time.Duration) {
 	best, minLoss := 0, math.Inf(1)
 	for i, c := range o.checkpoints[:len(o.checkpoints)-1] {
@@ -241,13 +257,13 @@ func (o *overflow) mergeCheckpoints(now time.Duration) {
 	o.checkpoints = slices.Delete(o.checkpoints, best, best+1)
 }
 
-// renewAll gives all leases their full time.
+// renewAll treats all leases of the overflow as if they were renewed at the time now.
 func (o *overflow) renewAll(now time.Duration) {
 	o.checkpoints = []checkpoint{{o.checkpoints[len(o.checkpoints)-1].stamp, now, now}}
 }
 
-// deadline returns when a lease outside the queue is due, including the Grace after an election. A
-// lease whose stamp is beyond all checkpoints counts as renewed at this moment.
+// deadline returns when a lease outside the queue is due. A lease whose stamp is beyond all
+// checkpoints counts as renewed at the time now.
 func (o *overflow) deadline(l Lease, now time.Duration) time.Duration {
 	i, _ := slices.BinarySearchFunc(o.checkpoints, l.Stamp, func(c checkpoint, stamp uint64) int {
 		return cmp.Compare(c.stamp, stamp)
@@ -256,8 +272,8 @@ func (o *overflow) deadline(l Lease, now time.Duration) time.Duration {
 	if i < len(o.checkpoints) {
 		renewed = o.checkpoints[i].last
 	}
-	// The lease has its full time from the renewal. From the election, it has its full time or the
-	// Grace, whichever is shorter.
+	// The lease lasts for its TTL after the renewal. After an election it also lasts at least for
+	// its TTL or for Grace, whichever is shorter, so that its holder can reconnect.
 	deadline := max(fullTime(l, renewed), min(fullTime(l, o.elected), o.elected+Grace))
 	// Stay below never, because overflow.next has that value when no lease is left.
 	return min(deadline, never-1)

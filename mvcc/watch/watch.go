@@ -2,30 +2,34 @@ package watch
 
 // Request is etcd's WatchCreateRequest.
 type Request struct {
-	// ID 0 lets the stream choose.
+	// ID is the watch's id on its stream. If it is 0, the stream chooses one.
 	ID int64
-	// An empty End means Key alone. End "\x00" means all keys from Key on.
+	// Key and End are the watched range. An empty End means Key alone, and "\x00" means all keys
+	// from Key on.
 	Key, End []byte
 	// Start is the first revision. 0 means the one after the current revision.
 	Start int64
 	Options
 }
 
-// Options say what a watch is sent.
+// Options are etcd's options of a watch. NoPut and NoDelete filter out events of those kinds.
+// PrevKV adds the previous value to each event. Fragment allows a large response to be split.
+// ProgressNotify asks for periodic responses while there are no events.
 type Options struct {
 	NoPut, NoDelete, PrevKV, Fragment, ProgressNotify bool
 }
 
-// Weight is what the watch counts towards a limit on watches: one, and one more for each KiB of
-// its keys.
+// Weight returns how much the watch counts towards a limit on the number of watches: one, and one
+// more for each KiB of its keys.
 func (r Request) Weight() int { return 1 + (len(r.Key)+len(r.End))>>10 }
 
-// Memory is how many bytes to count for the watch: its structures, and its keys as the allocator
-// may round them up.
+// Memory returns the bytes to count for the watch, which are at least 1 KiB. It allows 512 bytes
+// for the watch's structures, and adds a quarter to the size of its keys, because the allocator
+// rounds sizes up.
 func (r Request) Memory() int64 { return max(1<<10, 512+int64(len(r.Key)+len(r.End))*5/4) }
 
-// keys returns the watched range in one form: from key up to, but without, end. An empty end is
-// above all keys.
+// keys converts etcd's ways of giving a range to a single form: from key up to, but not including,
+// end. An empty end means that there is no upper bound.
 func (r Request) keys() (key string, end bound) {
 	key = string(r.Key)
 	if key == "" {
@@ -33,8 +37,8 @@ func (r Request) keys() (key string, end bound) {
 	}
 	switch string(r.End) {
 	case "":
-		// A single key is the range up to the next possible key. Both strings share their bytes,
-		// since Weight counts them only once.
+		// A single key is the range up to the next possible key. key is returned as a substring of
+		// end, so that the bytes are in memory only once, as Weight and Memory assume.
 		next := key + "\x00"
 		return next[:len(key)], bound(next)
 	case "\x00":
@@ -46,12 +50,19 @@ func (r Request) keys() (key string, end bound) {
 // watch is one watch of a client's stream.
 //
 // The keyspace's Hub hands each new event to the watches that want it. A watch is "live" while it
-// has all events up to the hub's revision, and the hub then feeds it. Otherwise it is "behind",
-// because it began in the past or its client was slow, and its stream reads the history for it.
+// has received all its events up to the hub's revision, and the hub then feeds it. Otherwise it is
+// "behind", because it began in the past or its client was slow. Its stream then reads the
+// keyspace's history for it.
 //
-// A watch that is behind catches up in one of two ways. A walk reads all events and filters them. A
-// Leap reads only the events of the watched keys. A Sieve is the hub's way to pass over a very
-// large revision, so that only the watches that want a part of it fall behind.
+// A watch that is behind catches up in one of two ways. A walk reads all events of the history and
+// filters them. A Leap reads only the events of the watched keys.
+//
+// The hub does not hand out a very large revision itself. It uses a Sieve to find the watches that
+// want a part of that revision. Those fall behind and read it from the history, and the others
+// stay live.
+//
+// id is the client's name for the watch, which the client may reuse. serial is unique in the hub.
+// weight, memory, key and end come from the Request's methods.
 type watch struct {
 	Options
 	stream *Stream
@@ -62,23 +73,26 @@ type watch struct {
 	key    string
 	end    bound
 	start  int64
-	// next is the lowest revision whose events the watch still needs. For a live watch it may be
-	// out of date, since that also has all events up to the hub's revision.
+	// next is the lowest revision whose events the watch may still need. It is not kept up to date
+	// while the watch is live.
 	next int64
-	// in is the index that holds the watch: Hub.live or Stream.behind. It is nil once the watch is
-	// canceled.
+	// in is the index, a search tree of watches by key, that holds this watch: Hub.live or
+	// Stream.behind. It is nil once the watch is canceled.
 	in *index
-	// open is the number of the watch's last response with events, counted from 1 on its stream.
-	// Further events are added to that response while it still waits in the stream's queue.
+	// open identifies the watch's last response with events. It is the number of that response
+	// among all responses of the stream, counted from 1. While that response still waits in the
+	// stream's queue, further events are added to it.
 	open int64
-	// busy is set if the watch had an event since the last Tick.
+	// busy is set if the watch has had an event since the last Stream.Tick. It then needs no
+	// progress notification.
 	busy bool
-	// wasLive is set once the watch has been live and has fallen behind. A compaction then does not
-	// cancel it for as long as a replica has its events.
+	// wasLive is set once the watch has fallen behind after being live. A compaction does not
+	// cancel such a watch as long as some replica still has its events.
 	wasLive bool
 	// walks is set while the watch must catch up by a walk, and is left out of leaps.
 	walks bool
-	// leap and sieve are the serial numbers of the last Leap and Sieve that included the watch.
+	// leap and sieve identify the last Leap and the last Sieve that included the watch, by their
+	// serial numbers.
 	leap, sieve uint64
 }
 
@@ -90,7 +104,8 @@ func (w *watch) wants(e *Event) bool {
 	return e.Revision >= w.next && !filtered
 }
 
-// moveTo moves the watch to another index, or takes it out of all if to is nil.
+// moveTo moves the watch to another index, or to none if to is nil. It keeps the hub's counts of
+// watches up to date.
 func (w *watch) moveTo(to *index) {
 	if w.in != nil {
 		w.in.remove(w)
@@ -103,8 +118,8 @@ func (w *watch) moveTo(to *index) {
 	}
 }
 
-// fallBehind takes a live watch off the hub. Its stream must then read the history for it, from
-// revision on.
+// fallBehind makes a live watch a watch that is behind. Its stream must then read the history for
+// it, from revision on.
 func (w *watch) fallBehind(revision int64) {
 	w.next, w.wasLive = revision, true
 	w.moveTo(&w.stream.behind)

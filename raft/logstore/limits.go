@@ -6,62 +6,73 @@ import (
 	"flotilla/raft/logstore/boltfile"
 )
 
-// Every bound of this package, each with its reason. A blob is the data of one commit. A segment is
-// one file of the log, a bbolt file, with its journal. A blob goes to the journal first, and waits
-// in memory, in the backlog, until it is flushed to bbolt.
+// The limits of this package. They use these words:
+//   - A blob is the data of one commit.
+//   - A segment is one file of the log, a bbolt file, with its journal. When it is full, the store
+//     rotates to a new one.
+//   - A blob is appended to the journal first. It then waits in memory, in the backlog, until it is
+//     flushed to bbolt.
 const (
-	// defaultRotateBytes: a segment is scanned whole at start, and 256 MiB take about a third of
-	// a second.
+	// defaultRotateBytes is the default size at which a segment is full. A segment is scanned whole
+	// at a start, and 256 MiB take about a third of a second.
 	defaultRotateBytes = 256 << 20
-	// minRotateBytes keeps a segment above what bbolt needs for itself.
+	// minRotateBytes is the smallest such size that may be configured. It is more than bbolt needs
+	// for its own pages.
 	minRotateBytes = 32 << 10
-	// maxRotateBytes keeps offsets in 32 bits and the mapping moderate.
+	// maxRotateBytes is the largest such size. It lets offsets fit in 32 bits, and limits the
+	// memory mapping.
 	maxRotateBytes = 2 << 30
 
-	// defaultLockTimeout is long enough for a previous process that is just closing. If the lock is
-	// held for longer, the operator has made a mistake.
+	// defaultLockTimeout is how long Open waits for the lock on the directory. It is enough for a
+	// previous process that is just closing. If the lock is held for longer, another node is
+	// running on the same directory.
 	defaultLockTimeout = 2 * time.Second
-	// lockPoll is how often a held lock is tried again; flock has no timeout of its own.
+	// lockPoll is the interval at which Open retries that lock, since flock has no timeout of
+	// its own.
 	lockPoll = 20 * time.Millisecond
 
-	// defaultReserveBytes is the free space below which entries are refused: several commits at
-	// their worst, so that a commit that was begun does not meet ENOSPC, which would halt
+	// defaultReserveBytes is the free disk space below which entries are refused. It is enough for
+	// several large commits. So a commit that has begun does not run out of space, which would halt
 	// the store.
 	defaultReserveBytes = 64 << 20
 	// copiesPerBlob is how often a blob is written at most: to the journal and to bbolt.
 	copiesPerBlob = 2
 
-	// ownBucketBytes: blobs larger than this get a bucket, and so pages, of their own. bbolt keeps
-	// up to four large values in its last leaf and writes that leaf again with each transaction.
+	// ownBucketBytes is the size above which a blob gets a bbolt bucket, and so pages, of its own.
+	// In the shared bucket, bbolt would keep up to four large blobs in the last leaf, and write
+	// them all again with each transaction.
 	ownBucketBytes = 8 * boltfile.PageSize
 
-	// directBytes: a blob of this size goes straight to bbolt. That takes a second sync, but an SSD
-	// needs about as long to write so many bytes a second time.
+	// directBytes is the size from which a blob skips the journal and goes straight to bbolt. That
+	// costs a second sync. But at this size, an SSD needs about as long to write the blob twice.
 	directBytes = 160 << 10
 
-	// maxJournalBytes bounds a journal, and so the blobs that wait in memory. Readers rely on it,
-	// so it is part of the format.
+	// maxJournalBytes bounds a journal, and so the backlog. Code that reads a journal relies on
+	// this bound, so it is part of the format.
 	maxJournalBytes = 8 << 20
-	// minJournalBytes lets even the smallest segment put several commits into a transaction.
+	// minJournalBytes is the least size of a journal. It lets even the smallest segment flush
+	// several commits in one bbolt transaction.
 	minJournalBytes = 64 << 10
-	// flushesPerJournal: the backlog is flushed to bbolt when a quarter of the journal is in use.
-	// The rest takes the commits that come meanwhile.
+	// The backlog is flushed to bbolt when it fills 1/flushesPerJournal of the journal. The rest of
+	// the journal has room for the commits that come during the flush.
 	flushesPerJournal = 4
 
-	// moveBytesPerCommit bounds the entries that one commit copies out of the oldest segment.
+	// moveBytesPerCommit bounds the entries that one commit copies out of the oldest segment, so
+	// that this segment can eventually be removed.
 	moveBytesPerCommit = 1 << 20
 
-	// maxBlobBytes bounds one commit. bbolt fails on values above 2 GiB; the engine admits 64 MiB
-	// at a time.
+	// maxBlobBytes bounds one commit. It is well below bbolt's limit of 2 GiB on a value, and above
+	// the 64 MiB that package multiraft commits at a time.
 	maxBlobBytes = 256 << 20
 
-	// minMmapBytes is the minimum that is mapped at once, so that the map never has to grow under
-	// readers.
+	// minMmapBytes is the least size of a segment's memory mapping. It is large so that bbolt never
+	// has to remap the file while readers use it.
 	minMmapBytes = 1 << 30
 
-	// maxReasonBytes bounds the stored reason of a quarantine.
+	// maxReasonBytes bounds the stored text that says why a group's log is quarantined.
 	maxReasonBytes = 512
 
-	// maxGroupsPerStore bounds what a marker may declare.
+	// maxGroupsPerStore bounds the groups that a segment's marker, the record that lists them, may
+	// claim to have.
 	maxGroupsPerStore = 1 << 20
 )

@@ -24,15 +24,20 @@ import (
 )
 
 const (
-	// magic ends every object. Its last byte is the format.
+	// This file has the format of the backup's objects in the bucket. An object is a sequence of
+	// sections, each with some data of one group, followed by an index that lists them and by a
+	// trailer. objectWriter shows the layout.
+	//
+	// magic ends every object. Its last byte is the version of the format.
 	magic = "FLBK\x01"
-	// trailerBytes is what follows the index: its SHA-256, its length, and magic.
+	// trailerBytes is the size of the trailer: the index's SHA-256, the index's length, and magic.
 	trailerBytes = sha256.Size + 4 + len(magic)
 	// maxIndexBytes bounds an index. tailBytes is how much of an object's end is fetched first,
 	// which usually includes the whole index.
 	maxIndexBytes = 64 << 20
 	tailBytes     = 128 << 10
-	// window is the memory that decompressing a section may take.
+	// window is the size of zstd's window when a section is compressed. Decompressing the section
+	// takes about that much memory.
 	window = 4 << 20
 )
 
@@ -50,39 +55,42 @@ var codec = record.Codec{Limits: record.Limits{
 type kind uint8
 
 const (
-	// kindBase is a keyspace's state, and kindChanges its commands.
+	// kindBase is a base, a full copy of a keyspace's state. kindChanges is a run of its commands.
 	kindBase kind = iota + 1
 	kindChanges
-	// kindSnapshot is the export of a group that is not a keyspace.
+	// kindSnapshot is a full copy of the state of a group that is not a keyspace.
 	kindSnapshot
-	// kindEnded holds nothing. It says that the group was found deleted.
+	// kindEnded has no content. It marks that the group was deleted.
 	kindEnded
-	// kindBegan holds nothing. Its extent keeps the time and the revision of the group's first
-	// base, after the retention has removed that base.
+	// kindBegan has no content. When old objects are deleted, it takes the place of the group's
+	// first base, and its extent preserves the time and the revision of that base.
 	kindBegan
-	// kindInventory is a part of the inventory, the stored list of the objects that the newest
-	// states need. It belongs to no group.
+	// kindInventory is a part of the inventory, the stored list of the objects that are needed to
+	// restore the newest states. It belongs to no group.
 	kindInventory
 )
 
-// extent says which part of a group's history a section or an object has.
+// extent says which part of a group's history a section or an object holds.
 type extent struct {
 	Kind  kind
 	Group wire.GroupID
-	// Name is the name under which a keyspace was first shipped. It is empty for other groups.
+	// Name is the name that a keyspace had when its data was first uploaded. It is empty for
+	// other groups.
 	Name string `max:"name"`
-	// Changes have the commands after From, up to To. A base or a snapshot is the state at To.
+	// From and To are log indexes. Changes have the commands after From, up to To. A base or a
+	// snapshot is the state at To.
 	From, To wire.Index
 	// Revision is the keyspace's revision at To. For changes that were cut off at a size limit, it
 	// may be a little lower.
 	Revision int64
-	// First and Last are the times of the first and the last command, or both that of the state, in
-	// Unix milliseconds. In a group's first base, First is the earliest time at which the group can
-	// have got its name.
+	// First and Last are the times of the first and the last command, in Unix milliseconds. For a
+	// base or a snapshot, both are the time of that state. The exception is a group's first base,
+	// where First is the earliest time at which the group can have got its name.
 	First, Last int64
 }
 
-// section is an entry of an object's index. Sum is the SHA-256 of its Length stored bytes.
+// section is an entry of an object's index. Length is the size of the section as it is stored, and
+// Sum is the SHA-256 of those bytes.
 type section struct {
 	Extent    extent
 	Encrypted bool
@@ -145,9 +153,9 @@ type objectWriter struct {
 	index      index
 }
 
-// add appends a section with the content that write writes. parent, unless zero, is stored before
-// the compressed content. It is a hash of the command that the section follows, by which a restore
-// checks that two sections belong to the same history.
+// add appends a section, whose content the function write must write. parent, unless it is zero, is
+// stored before the compressed content. It is a hash of the command that precedes the section in
+// the log. A restore uses it to check that two consecutive sections belong to the same history.
 func (w *objectWriter) add(e extent, parent parentHash, write func(io.Writer) error) error {
 	return w.encodeSection(e, func(out io.Writer) error {
 		if _, err := io.Copy(out, bytes.NewReader(parent.frame())); err != nil {
@@ -166,6 +174,8 @@ func (w *objectWriter) addSmall(e extent, parent parentHash, content []byte) err
 	})
 }
 
+// encodeSection appends what write writes, encrypted if w has recipients, and adds the section to
+// the index.
 func (w *objectWriter) encodeSection(e extent, write func(io.Writer) error) error {
 	sum := sha256.New()
 	stored := &byteio.CountingWriter{To: io.MultiWriter(w.out, sum)}
@@ -193,7 +203,7 @@ func (w *objectWriter) addEncoded(s section, stored io.Reader) error {
 	return err
 }
 
-// close writes the index.
+// close writes the index and the trailer.
 func (w *objectWriter) close() error {
 	b := codec.Marshal(&w.index)
 	sum := sha256.Sum256(b)
@@ -205,7 +215,8 @@ func (w *objectWriter) close() error {
 	return err
 }
 
-// putObject streams the object that fill writes to the bucket. If fill fails, nothing is stored.
+// putObject stores a new object under key. fill adds the sections to a copy of w, in another
+// goroutine, and they are uploaded while it does. If fill fails or panics, nothing is stored.
 func putObject(ctx context.Context, b bucket.Bucket, key string, w objectWriter, fill func(*objectWriter) error) error {
 	from, to := io.Pipe()
 	var filling sync.WaitGroup
@@ -254,6 +265,7 @@ func readIndex(
 	}
 
 	start := size - int64(trailerBytes) - length
+	// The index usually lies within the tail that was read. Otherwise fetch it separately.
 	body := tail[:len(tail)-trailerBytes]
 	if length <= int64(len(body)) {
 		body = body[int64(len(body))-length:]
@@ -303,7 +315,8 @@ func fetch(ctx context.Context, b bucket.Bucket, key string, offset, length int6
 	return content, nil
 }
 
-// watchedReader keeps the error of its reader, so that a broken connection is not taken for damage.
+// watchedReader records the error of the reader that it wraps. So a broken connection can be told
+// from damaged data, however the decoder reports it.
 type watchedReader struct {
 	r   io.Reader
 	err error
@@ -318,9 +331,10 @@ func (w *watchedReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// decodeSection passes the content of a section to use. The checksum is known only afterwards, so
-// whatever use has done is valid only if the result is nil. A failed checksum is reported in
-// preference to an error of use, because the damage may have caused that error.
+// decodeSection decrypts and decompresses the section s, and passes its content to the function
+// use. The checksum can be verified only after that. So whatever use has done is valid only if
+// decodeSection returns nil. A failed checksum is reported in preference to an error from use,
+// because the damage may have caused that error.
 func decodeSection(s section, stored io.Reader, identities []age.Identity, use func(io.Reader) error) error {
 	sum := sha256.New()
 	source := &watchedReader{r: io.LimitReader(stored, s.Length)}
@@ -329,7 +343,7 @@ func decodeSection(s section, stored io.Reader, identities []age.Identity, use f
 	if errors.Is(err, context.Canceled) {
 		return err
 	}
-	// Read what use has left, so that the checksum covers the whole section.
+	// Read the rest, which use may have left unread, so that the checksum covers the whole section.
 	_, _ = io.Copy(io.Discard, summed)
 	if source.err != nil {
 		return source.err

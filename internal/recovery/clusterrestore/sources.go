@@ -21,12 +21,13 @@ import (
 // offers a state of each group. The restore takes the newest state of each group, from whichever
 // source has it.
 type sources struct {
-	// all has the directories, then the archives, then the backup. Of two states that are equally
-	// new, the earlier one is used.
+	// all has the sources in this order: the directories, which together are one source, then the
+	// archives, then the backup. Of two states that are equally new, the one from the earlier
+	// source is used.
 	all []*saved.Cluster
-	// backup is the location of the backup among the sources, if there is one. A backup can hold
-	// several histories of a cluster, and life names the one that is restored. history maps each
-	// keyspace name to its revisions in that backup.
+	// backup is the location of the backup, if that is among the sources. A backup can hold several
+	// histories of a cluster, and life names the one that is restored. history maps each keyspace
+	// name to the revisions that it has had in that backup. notes are messages for the operator.
 	backup, life string
 	history      map[string][]revisions.Seen
 	notes        []string
@@ -112,8 +113,8 @@ func openSources(ctx context.Context, q *Request) (*sources, error) {
 }
 
 // openDirectories opens the data directories of stopped nodes as a single source. Package salvage
-// gets a group's state by replaying its log into a machine, which for a keyspace needs scratch
-// files. Those are discarded when the state is closed.
+// gets a group's state by replaying its log into a new state machine. A keyspace's machine needs
+// temporary (scratch) files for that, which Machines creates and discards.
 func openDirectories(ctx context.Context, dirs []string) (*saved.Cluster, error) {
 	machines := &Machines{}
 	c, err := salvage.Open(ctx, salvage.Config{
@@ -125,8 +126,9 @@ func openDirectories(ctx context.Context, dirs []string) (*saved.Cluster, error)
 		return nil, err
 	}
 
-	// Wrap the source's callbacks, so that the scratch files go into the directory that the restore
-	// provides, and are removed after each group and at the end.
+	// Wrap the source's callbacks. The restore passes a scratch directory to Begin, and the
+	// machines' files go there. They are discarded when each group's state is closed, and when the
+	// source is.
 	closeFiles := c.Close
 	c.Begin = func(scratch string) { machines.Parent = scratch }
 	c.Close = func() {
@@ -156,6 +158,7 @@ func (s *sources) add(c *saved.Cluster, err error) error {
 	}
 	s.all = append(s.all, c)
 	first := s.all[0]
+	// For the errors, name each source by the directory, file or bucket that has its group 0.
 	firstName := first.Groups[wire.MetadataGroup].From
 	name := c.Groups[wire.MetadataGroup].From
 	switch {
@@ -169,9 +172,12 @@ func (s *sources) add(c *saved.Cluster, err error) error {
 	return nil
 }
 
-// shareDisk reports whether two catalogs know the same data directory, which a node's generation
-// identifies. A cluster that is bootstrapped again has the id and the group numbers of the lost
-// one, so only a shared disk shows that two catalogs belong to one history.
+// shareDisk reports whether two catalogs list the same data directory for some node. A node's
+// Generation identifies its directory.
+//
+// The cluster's id is not enough to show that two catalogs belong to one history. A cluster that is
+// bootstrapped again with the same flags gets the id and the group numbers of the lost one, but has
+// new directories.
 func shareDisk(a, b *catalog.View) bool {
 	return slices.ContainsFunc(a.Topology.Nodes, func(n catalog.Node) bool {
 		other, _ := b.Topology.Find(n.ID)
@@ -179,10 +185,10 @@ func shareDisk(a, b *catalog.View) bool {
 	})
 }
 
-// newest returns the source with the newest catalog. An archive's catalog shows the groups that
-// were left out of the archive as deleted, so it is the less reliable one. An archive therefore
-// loses a tie, and an archive from which groups were left out (Partial) loses to any
-// complete source.
+// newest returns the source whose catalog the restore uses. That is normally the newest catalog.
+// But an archive may be Partial: groups without a leader were left out of it, and its catalog shows
+// them as deleted. So any complete source is preferred to a partial one. And between equally new
+// catalogs, one that is not from an archive is preferred.
 func (s *sources) newest() *saved.Cluster {
 	best := s.all[0]
 	for _, c := range s.all[1:] {

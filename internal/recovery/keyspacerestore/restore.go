@@ -1,14 +1,17 @@
-// Package keyspacerestore restores one keyspace from a backup or an archive. It runs in the client,
-// and applies the rules that a node cannot, because the node sees only the saved data:
+// Package keyspacerestore restores one keyspace from a backup or an archive. It runs in the client.
+// The node that receives the data sees nothing else of the backup, so this package applies the
+// rules that need more knowledge:
 //
-//   - The revision rises above the last one that the backup has for the name, so no client sees a
-//     revision twice.
-//   - A keyspace that replaces a live one keeps the live trust and settings, which are newer.
-//   - A keyspace whose name is free gets its saved policy (trust, settings and revocations).
-//     Revocations are applied before the data arrives, then whatever restricts access, and last
-//     whatever widens it. Access is widened only if the caller confirms.
+//   - The restored keyspace's revision is raised above the last one that the backup has for its
+//     name, so that no client sees a revision twice.
+//   - A keyspace that replaces a live one keeps the live keyspace's policy, which is newer. The
+//     policy is the trusted CAs, the settings and the revoked certificates.
+//   - A keyspace that is brought back under a free name gets its saved policy. The order is chosen
+//     so that nobody has access who should not. Revocations are applied before the data arrives.
+//     After the data comes whatever restricts access, and last whatever widens it. Access is
+//     widened only if the caller confirms.
 //   - Any part of the policy that is not restored is recorded in the catalog, so that status
-//     reports it. Package property has the rules.
+//     reports it. Package property says which parts each kind of restore carries over.
 package keyspacerestore
 
 import (
@@ -42,25 +45,28 @@ type Cluster interface {
 	TrustAuthorities(ctx context.Context, name string, authorities ...*x509.Certificate) error
 }
 
-// Request describes one restore. Its three functions are required.
+// Request describes one restore. Confirm, ConfirmAccess and Data must all be set.
 type Request struct {
-	// Name is that of the keyspace afterwards.
+	// Name is the name that the restored keyspace gets.
 	Name    string
 	Options client.RestoreOptions
-	Source  Source
+	// Source supplies what the backup knows besides the keys: the saved policy, and the amount by
+	// which to raise the revision (the bump). Its function for either is nil if the source does
+	// not know.
+	Source Source
 	// DataOnly leaves out the saved trust, settings and revocations.
 	DataOnly bool
 	// Timeout bounds each request to the cluster, except the transfer of the data.
 	Timeout time.Duration
 
-	// Confirm is called before anything is changed, and its error ends the restore. replaces says
-	// that a live keyspace has the name.
+	// Confirm is called before anything is changed. If it returns an error, the restore ends.
+	// replaces says that a live keyspace has the name.
 	Confirm func(replaces bool) error
-	// ConfirmAccess is called if the saved policy lets anybody in, because that access may have
-	// been withdrawn since. If it returns an error, the restore goes on without that access, and
-	// gives the error as the reason.
+	// ConfirmAccess is called with the saved policy if that gives anybody access, because the
+	// access may have been withdrawn since it was saved. If it returns an error, the restore goes
+	// on without granting that access, and reports the error as the reason.
 	ConfirmAccess func(backup.Terms) error
-	// Data returns what is restored. It is called after the confirmations.
+	// Data returns the keyspace's saved data. It is called after the confirmations.
 	Data func() io.Reader
 }
 
@@ -70,8 +76,8 @@ type Result struct {
 	// Applied lists the saved trust, settings and revocations that the restore has applied.
 	// Withheld lists the others, each with the reason.
 	Applied, Withheld []string
-	// Notes has Applied and Withheld as sentences. It also says what the restored trust does to the
-	// clients of other keyspaces.
+	// Notes has Applied and Withheld as sentences for the operator. It also says how the restored
+	// CAs affect the clients of other keyspaces.
 	Notes []string
 }
 
@@ -115,7 +121,8 @@ func Keyspace(ctx context.Context, c Cluster, q Request) (r Result, err error) {
 func (a *applier) liveRevision(ctx context.Context) int64 {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	// After an error the revision is 0, which can only make the bump larger.
+	// Ignore an error. With 0, which stands for an unknown revision, the bump can only be larger
+	// than needed.
 	st, _ := a.cluster.Survey(ctx)
 	for _, k := range st.Keyspaces {
 		if k.Name == a.name {
@@ -161,6 +168,8 @@ func (a *applier) prepare(ctx context.Context, q *Request) error {
 	}
 
 	a.policy = policy
+	// If the policy would let anybody in, ask the caller. An error in a.denied makes finish leave
+	// those parts out.
 	if len(a.accessChanges().That(certauth.Widens)) > 0 {
 		a.denied = q.ConfirmAccess(policy)
 	}

@@ -8,18 +8,21 @@ import (
 	"flotilla/internal/sys/pagecache"
 )
 
-// SyncAndVerify syncs the file, and reads back from the disk the nodes of v that were written since
-// the last call. Only the file's writer may call it.
+// SyncAndVerify syncs the file. If Pool.ReadBack is set, it then reads back from the disk the nodes
+// of v that were written since the last call, and verifies their checksums. Only the file's writer
+// may call it.
 //
-// Commit calls it first. After a commit the other copies of the data are deleted (the log, a
-// snapshot, or the file that this one replaces), so a write that the disk has garbled must be found
-// before. A large write also calls SyncAndVerify as it goes, which keeps the commit short. If the
-// nodes cannot be read back, SyncAndVerify calls Revert, which drops all that is not committed.
+// After a commit, the other copies of the data are deleted: the log, a snapshot, or the file that
+// this one replaces. So a write that the disk has garbled must be found before that, and Commit
+// calls SyncAndVerify first. A large write also calls it as it goes, which keeps the commit short.
+// If the nodes cannot be read back, SyncAndVerify calls Revert, which drops all that is not
+// committed.
 //
 // The file is only appended to, so a node is new if it lies beyond both the committed part
 // (File.kept) and the part that was read back before (File.verified). readBack walks the new nodes
 // from the root down. It bypasses the page cache, so each read waits for the disk. To need few
-// reads, it reads ahead into buffers of the type window.
+// reads, it reads ahead into windows. A window is a buffer that holds one segment, which is a range
+// of the file's bytes.
 func (v Version) SyncAndVerify() error {
 	f := v.File
 	if err := f.Sync(); err != nil || !f.pool.ReadBack {
@@ -32,23 +35,25 @@ func (v Version) SyncAndVerify() error {
 			return err // such as a lack of descriptors, after which the caller tries again
 		}
 
-		// The error must not be an ErrDamaged, because all that was committed is still intact.
+		// Do not wrap err, which is an ErrDamaged. The caller would take the file for damaged,
+		// although all that was committed is still intact.
 		return fmt.Errorf("read back what was written: %v: %w", err, syscall.EIO)
 	}
 	f.verified = f.end
 	return nil
 }
 
-// readBack verifies the new nodes in the subtree whose root is at. It reads that root through
-// buffer. A node is written after its children, so if a node is not new, none below it is.
+// readBack verifies the new nodes of a subtree. at is the ref (offset, size and checksum) of its
+// root, which is read through buffer. A node is written after its children, so if a node is not
+// new, none below it is.
 func (c *check) readBack(at ref, buffer *window) error {
 	if !c.file.isNew(at) {
 		return nil
 	}
 
-	// A branch lies among its leaves in the file, so c.leaves, the buffer of the leaves, may hold
-	// it already. In that case copy it from there into its own buffer, where fetch finds it without
-	// another read.
+	// A branch lies among its leaves in the file, so reading ahead may already have brought it into
+	// c.leaves, the window for leaves. In that case copy it into its own window. fetch, which reads
+	// a node and verifies it, then finds it there without another read.
 	if buffer != &c.leaves && c.leaves.has(at) {
 		buffer.segment = segment{
 			at.offset,
@@ -61,8 +66,8 @@ func (c *check) readBack(at ref, buffer *window) error {
 		return err
 	}
 
-	// Leaves have level 0, and all of them share one buffer. Children that are branches get a new
-	// buffer, because n points into the present one and must stay valid.
+	// Choose the window for the children. Leaves, which have level 0, all share c.leaves. Branches
+	// get a new window, because n points into the present one and must stay valid.
 	below := &c.leaves
 	if n.level() > 1 {
 		below = new(window)
@@ -77,8 +82,8 @@ func (c *check) readBack(at ref, buffer *window) error {
 	return err
 }
 
-// readRun reads ahead. Each read waits for the disk, so it fetches in one read the new leaves of
-// branch, from child i on, that follow each other in the file.
+// readRun reads ahead into c.leaves. With a single read, it fetches child i of branch and the new
+// leaves that closely follow it in the file, up to about maxRun bytes.
 func (c *check) readRun(branch node, i int) {
 	const maxRun = 1 << 20
 	run, w := branch.child(i), &c.leaves
@@ -86,7 +91,8 @@ func (c *check) readRun(branch node, i int) {
 		return
 	}
 
-	// Extend run, a range of the file, over each further new leaf that lies closely behind it.
+	// run is the range of the file to read. Extend it over each further new leaf, until one lies
+	// before its end or too far after it.
 	for i++; i < branch.count() && run.size < maxRun; i++ {
 		next := branch.child(i)
 		if !c.file.isNew(next) {
@@ -100,6 +106,7 @@ func (c *check) readRun(branch node, i int) {
 	if i == branch.count() { // The leaves of the next branches probably follow, so read further.
 		run.size = max(run.size, uint32(min(maxRun/2, c.file.end-run.offset)))
 	}
+	// Tell the file's owner that a read of the disk is in progress, until this function returns.
 	defer c.file.beginRead()()
 	_, _ = w.read(c.disk, run) // if this fails, fetch repeats the read and reports the error
 }

@@ -16,7 +16,9 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// SnapshotCommand returns "flotilla snapshot".
+// SnapshotCommand returns "flotilla snapshot". Its subcommands save the whole cluster to one file,
+// check such a file, and restore from it. The help calls that file a snapshot, and the code calls
+// it an archive.
 func SnapshotCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name: "snapshot", Usage: "save the whole cluster to a file, or check such a file",
@@ -60,7 +62,9 @@ func SnapshotCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// onArchive is FileAction for commands that read the archive in their first argument.
+// onArchive returns the action of a command that reads the archive in its first argument. Like
+// shell.FileAction, it adds hints to errors about the file. It also recognizes a snapshot of etcd
+// that was given by mistake, which would otherwise be reported as a corrupt archive.
 func onArchive(fn func(context.Context, *cmdline.Settings) error) cli.ActionFunc {
 	return shell.FileAction(func(ctx context.Context, s *cmdline.Settings) error {
 		err := fn(ctx, s)
@@ -75,9 +79,10 @@ func onArchive(fn func(context.Context, *cmdline.Settings) error) cli.ActionFunc
 	})
 }
 
-// isBoltFile reports whether the file at path begins as a bbolt database does.
+// isBoltFile reports whether the file at path begins like a bbolt database, which a snapshot of
+// etcd is.
 func isBoltFile(path string) bool {
-	// Check only regular files, because opening a pipe again would block.
+	// Check only regular files. A pipe has been read already, and opening it again would block.
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
 		return false
 	}

@@ -7,30 +7,33 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// Detail says how much of a group --help shows. --help-all describes every group. Detail affects
-// only the help: all commands and flags work, are completed and are suggested.
+// Detail says how much --help shows of a Group of commands or flags. --help-all shows every group
+// in full. Detail affects only the help. Commands and flags that it hides still work, and are still
+// offered by completion and by suggestions.
 type Detail int
 
 const (
-	// Described is for everyday commands and flags, which get a line each.
+	// Described is for everyday commands and flags. The help has a line of description for each.
 	Described Detail = iota
 	// Named is for the commands and flags of an occasional task. The help lists only their names.
 	Named
-	// OnRequest is for superseded and rare ones. Only --help-all shows them.
+	// OnRequest is for superseded or rarely used commands and flags. Only --help-all shows them.
 	OnRequest
 )
 
-// Group is the commands or the flags that serve one task.
+// Group is one section of the help: the commands or the flags that serve one task, under a title.
 type Group struct {
 	Title  string
 	Detail Detail
-	// Names are separated by spaces, and stand in the order of the help.
+	// Names has the names of the commands or flags, separated by spaces, in the order in which the
+	// help lists them.
 	Names string
 }
 
-// Layout groups the subcommands and the flags of commands. A key is a command's path, like
-// "keyspace", or "" for the program. Commands and flags that no group lists appear in an extra
-// group at the end.
+// Layout divides the long lists of the help into groups. Commands has the groups for each command's
+// subcommands, and Flags those for its flags. The key of both maps is the command's path, such as
+// "keyspace", or "" for the program itself. Commands and flags that no group lists appear in an
+// extra group at the end.
 type Layout struct{ Commands, Flags map[string][]Group }
 
 const layoutKey = "layout"
@@ -63,8 +66,8 @@ func flagGroups(app *cli.App, path string, c *cli.Command) []filledGroup[cli.Fla
 	})
 }
 
-// fill distributes items over groups, and leaves out empty groups. kind is the title of the items
-// that no group lists.
+// fill puts each of items into the group that names it, and leaves out empty groups. The remaining
+// items form a last group. kind, which is "Commands" or "Flags", is used for its title.
 func fill[T any](groups []Group, kind string, items []T, nameOf func(T) string) (filled []filledGroup[T]) {
 	// rest has the items that no group has taken yet.
 	rest := filledGroup[T]{Group: Group{Title: kind}, items: slices.Clone(items)}
@@ -77,7 +80,7 @@ func fill[T any](groups []Group, kind string, items []T, nameOf func(T) string) 
 			}
 		}
 		filled = append(filled, g)
-		// Once there is a group, the remaining items are "Other commands" or "Other flags".
+		// If there is any other group, the last one is titled "Other commands" or "Other flags".
 		rest.Title = "Other " + strings.ToLower(kind)
 	}
 	return slices.DeleteFunc(append(filled, rest), func(g filledGroup[T]) bool {
@@ -100,8 +103,8 @@ func eachInLayout(app *cli.App, path string, c *cli.Command, visit func(path str
 	}
 }
 
-// summary is what lists say about a command: its Usage up to the first semicolon. The command's own
-// help has the rest.
+// summary returns the short description of c for lists of commands: its Usage up to the first
+// semicolon. The command's own help shows the whole Usage.
 func summary(c *cli.Command) string {
 	text, _, _ := strings.Cut(c.Usage, ";")
 	return text

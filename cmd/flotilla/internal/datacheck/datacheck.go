@@ -43,7 +43,7 @@ type Finding struct {
 	Unreadable bool `json:"unreadable,omitempty"`
 }
 
-// String is a line for people.
+// String returns the finding as one line of text.
 func (f Finding) String() string {
 	if f.Keyspace != "" {
 		return fmt.Sprintf("%s: %s (keyspace %s)", f.Part, f.Message, f.Keyspace)
@@ -61,8 +61,8 @@ func withKeyspaceNames(view *catalog.View, report func(Finding)) func(Finding) {
 	}
 }
 
-// Verify reads every record in dir and reports what is wrong. If a node has dir open, Verify waits
-// for it to stop, for up to wait.
+// Verify reads all data in dir, and calls report for each finding. If a node has dir open, Verify
+// waits for it to stop, for at most the duration wait.
 func Verify(dir string, wait time.Duration, report func(Finding)) error {
 	var cluster wire.ClusterID
 	view, err := catalog.Inspect(filepath.Join(dir, "catalog.db"), wait)
@@ -73,8 +73,8 @@ func Verify(dir string, wait time.Duration, report func(Finding)) error {
 	case err != nil:
 		return err
 	default:
-		// With an intact catalog, findings get their keyspace's name, and the files of another
-		// cluster are noticed.
+		// The catalog is intact. Use it to add the keyspaces' names to the findings, and use its
+		// cluster id to recognize files of another cluster.
 		cluster, report = view.Identity.ClusterID, withKeyspaceNames(view, report)
 	}
 
@@ -106,8 +106,11 @@ func Verify(dir string, wait time.Duration, report func(Finding)) error {
 }
 
 // verifyStarts checks the file that records the node's starts. A missing file is fine, because
-// version 0.1 writes none. A damaged file is not harmless. The node's peers would remember starts
-// that it does not, so it would take its directory for an older copy, and discard it.
+// version 0.1 writes none.
+//
+// Damage to the file is not harmless. The node's peers would remember starts that the node has
+// forgotten. The node would conclude that its directory was replaced by an older copy, and discard
+// its data.
 func verifyStarts(path string, report func(Finding)) error {
 	b, err := os.ReadFile(path)
 	if err == nil {
@@ -127,6 +130,8 @@ func verifyStarts(path string, report func(Finding)) error {
 func verifyKeyspaces(dir string, cluster wire.ClusterID, report func(Finding)) error {
 	files, err := mvcc.Files(dir, cluster)
 	for _, f := range files {
+		// The node has renamed this file, because it is damaged or belongs to another cluster
+		// or group.
 		if f.Aside {
 			report(Finding{
 				Part:     "keyspaces",

@@ -8,10 +8,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// KeyspaceKind is the kind of every group that has a name.
+// KeyspaceKind is the kind of a group that is a keyspace. A group's kind names its state machine.
+// Only a group of this kind can have a name.
 const KeyspaceKind = "keyspace"
 
-// Keyspace is a group with a name.
+// Keyspace is an entry in View.Names, the index that maps the name of each keyspace to its group.
 type Keyspace struct {
 	Name  string
 	Group wire.GroupID
@@ -27,8 +28,8 @@ func CheckKeyspaceName(name string) error {
 	return nil
 }
 
-// Keyspace returns the group of the keyspace with that name. A keyspace that is being imported does
-// not count.
+// Keyspace returns the id of the group of the keyspace with that name, and whether there is one. It
+// does not find a keyspace that is still being imported.
 func (s *View) Keyspace(name string) (wire.GroupID, bool) {
 	i, found := s.searchName(name)
 	if !found {
@@ -37,7 +38,7 @@ func (s *View) Keyspace(name string) (wire.GroupID, bool) {
 	return s.Names[i].Group, true
 }
 
-// NameOf returns the name of group id, or "" if it is no keyspace.
+// NameOf returns the name of group id, or "" if that group is not a keyspace.
 func (s *View) NameOf(id wire.GroupID) string {
 	if i, found := s.searchGroup(id); found {
 		return s.Groups[i].Name
@@ -60,9 +61,9 @@ func (s *View) NameHolder(name string) (wire.GroupID, bool) {
 }
 
 // AwaitsVoters reports whether g is an imported keyspace that does not yet have a majority of the
-// voters that it should have. An import begins with a single voter, and sets Spreading. The
-// keyspace must accept no command until it has that majority, because too few disks would hold the
-// command.
+// voters that it should have. An import creates the keyspace with a single voter, and sets
+// Spreading while further voters are added. The keyspace must accept no command until it has that
+// majority, because too few disks would hold the command.
 func (s *View) AwaitsVoters(g *Group) bool {
 	if !g.Spreading {
 		return false
@@ -73,8 +74,9 @@ func (s *View) AwaitsVoters(g *Group) bool {
 			eligible++
 		}
 	}
-	// The keyspace should have as many voters as its replication factor says, or as there are
-	// eligible nodes if those are fewer. Half of that number is not yet a majority.
+	// The keyspace should have as many voters as its replication factor says, or as there are nodes
+	// that may be given replicas (eligible), if those are fewer. For example, if it should have 3
+	// voters, it waits while it has 1. If it should have 4 or 5, it waits while it has up to 2.
 	return uint64(len(g.Members.Voters)) <= min(s.ReplicationOf(g), eligible)/2
 }
 
@@ -84,7 +86,7 @@ func (s *View) searchName(name string) (int, bool) {
 	})
 }
 
-// namesOf returns View.Names for a table of groups.
+// namesOf builds the index View.Names from a table of groups.
 func namesOf(groups []Group) (names []Keyspace) {
 	for i := range groups {
 		if g := &groups[i]; g.Name != "" {
@@ -96,8 +98,9 @@ func namesOf(groups []Group) (names []Keyspace) {
 }
 
 // indexName updates s.Names, the index of the keyspaces by name, before g is put into the table of
-// groups. A name changes only by a deletion or a Swap. s.Names may be shared with the published
-// view, and is copied before its first change (ownsNames).
+// groups. An existing group changes its name only by a deletion, or by a Swap, with which a restore
+// replaces a keyspace. s.Names may be shared with the published view, which others read, so it is
+// copied before its first change (ownsNames).
 func (s *pendingView) indexName(g *Group) {
 	old, _ := s.FindGroup(g.ID)
 	if old.Name == g.Name {
@@ -120,7 +123,8 @@ func (s *pendingView) indexName(g *Group) {
 	}
 }
 
-// validName checks the name of a group or an import, which may have none.
+// validName checks the name of a group or an import of the given kind. The empty name is
+// always valid.
 func validName(name, kind string) error {
 	switch {
 	case name == "":
@@ -131,9 +135,10 @@ func validName(name, kind string) error {
 	return CheckKeyspaceName(name)
 }
 
-// validNames checks that no name is used twice. It also checks that s has UsesKeyspaces set if it
-// shows any sign of keyspaces. One sign is a name. The other is a Spent above 0, which says that
-// the rows of deleted groups were dropped, as only clusters with keyspaces do.
+// validNames checks that no name is used twice. It also checks that UsesKeyspaces is set if s shows
+// any sign of keyspaces. One sign is a name. The other is that s.Spent is above 0. That says that
+// the entries of deleted groups were dropped from the catalog, which happens only in clusters with
+// keyspaces.
 func validNames(s *View) error {
 	var names []string
 	for _, k := range namesOf(s.Groups) {

@@ -11,20 +11,24 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// Freeze implements flotilla.Durable.
+// Freeze returns the keyspace's present state, for a snapshot. It implements flotilla.Durable.
 //
-// This file hands out the keyspace's state as a stream, for snapshots, backups and the comparison
-// of replicas. Each way begins a draft (m.begin), which is a private view of the state at one
-// moment. Commands go on being applied, and the draft does not see them. Freeze also flushes the
-// changes in memory to the file first, because the Raft log may be discarded afterwards.
+// The state is also handed out for backups (Capture) and for the comparison of replicas
+// (FreezeToCompare). Each of these methods begins a draft (m.begin), which is a private view of the
+// state at one moment. Commands go on being applied, and the draft does not see them. The draft is
+// later written out as a stream, in the format of package state.
+//
+// Unlike the others, Freeze first flushes the changes in memory to the keyspace's file, because the
+// Raft log may be discarded after a snapshot.
 func (m *Machine) Freeze() (flotilla.Frozen, error) {
 	m.fileMu.Lock()
 	defer m.fileMu.Unlock()
 	return m.freeze()
 }
 
-// freeze flushes, and returns the state that the file then holds. The type flushed lets a snapshot
-// refer to the file, so that it need not copy the state. The caller holds m.fileMu.
+// freeze flushes the changes in memory, and returns the state that the file then holds. The result
+// has the type flushed, which lets a snapshot refer to the file instead of copying the state. The
+// caller holds m.fileMu.
 func (m *Machine) freeze() (flotilla.Frozen, error) {
 	if err := m.flush(); err != nil {
 		return nil, err
@@ -50,20 +54,21 @@ func (m *Machine) FreezeToCompare() (flotilla.Frozen, string, error) {
 	return &frozen{m, d}, compareFormat, nil
 }
 
-// WriteState writes the present state as a stream of package state. However slow w is, it delays
-// nothing else.
+// WriteState writes the present state to w, in the format of package state. However slow w is, it
+// delays nothing else.
 func (m *Machine) WriteState(w io.Writer) error {
 	return m.read(func(d *draft) error { return d.writeState(w) })
 }
 
-// Capture is the state after the command at Index, which had reached Revision. It must be closed.
+// Capture is the frozen state of a keyspace after the command at the log index Index. Revision is
+// the keyspace's revision in that state. A Capture must be closed.
 type Capture struct {
 	flotilla.Frozen
 	Index    flotilla.Index
 	Revision int64
 }
 
-// Capture freezes the present state, as FreezeToCompare does.
+// Capture freezes the present state. Like FreezeToCompare, it flushes nothing.
 func (m *Machine) Capture() (Capture, error) {
 	d, err := m.begin()
 	if err != nil {
@@ -84,7 +89,8 @@ func (m *Machine) Latest() (index flotilla.Index, revision int64) {
 // machine, and must not be changed.
 func (m *Machine) Head() state.Head { return m.view.Load().Head }
 
-// frozen implements flotilla.Frozen with a draft, which holds its view and file until Close.
+// frozen implements flotilla.Frozen with a draft. The draft keeps its version of the state, and the
+// file that holds it, available until Close.
 type frozen struct {
 	machine *Machine
 	draft   *draft
@@ -94,7 +100,8 @@ type frozen struct {
 func (f *frozen) WriteTo(w io.Writer) (int64, error) {
 	counted := byteio.CountingWriter{To: w}
 	err := f.draft.writeState(&counted)
-	// The failure is one of reading the keyspace's file, and not of writing to w.
+	// If data.Err is set, a read of the keyspace's file has failed, and not a write to w.
+	// handleFileError stops the machine if the file is damaged.
 	if data := &f.draft.data; data.Err != nil {
 		err = f.machine.handleFileError(data.Stored.File, data.Err)
 	}
@@ -117,13 +124,15 @@ func (d *draft) writeState(to io.Writer) error {
 	return err
 }
 
-// writeSegment writes one segment of the state's stream. The stream has, in this order:
+// writeSegment writes one segment of the state's stream. A caller can so produce a large state
+// piece by piece, and the segments together are the whole stream. The stream has, in this order:
 //   - the head;
 //   - the users and roles;
 //   - the leases;
-//   - the records, which are the changes of keys, except those that the last compaction has
-//     dropped;
-//   - the staged parts, which hold what has arrived so far of a replay from a followed source.
+//   - the records, which are the changes of keys. Those that the last compaction has dropped are
+//     left out, although they may still be in the file (see survives);
+//   - the staged parts, which hold what has arrived so far of a large message from a source that
+//     the keyspace follows.
 //
 // All but the head are stored in one ordered map, d.data. The first byte of a key in that map names
 // its table.
@@ -164,8 +173,8 @@ func (d *draft) writeSegment(to io.Writer, from []byte, limit int) (next []byte,
 		}
 		return err == nil
 	}
-	// The tables of users and roles lie between the leases and the records, so two scans are
-	// needed. The second covers the records and the staged parts.
+	// In the map, the tables of users and roles lie between the leases and the records. They are
+	// written already, so scan the leases, and then scan the records and the staged parts.
 	if err == nil && from[0] == tableLeases {
 		d.data.Scan(from, []byte{tableLeases + 1}, visit)
 		from = []byte{tableRecords}

@@ -11,11 +11,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// CreateGroup creates a group and returns its id once the creation is in the log. kind names the
-// state machine, "" for the default; an unknown kind is CodeBadRequest. If voters is empty, nodes
-// are chosen that are up, in different zones and have few replicas, up to the replication factor.
-// If too few are up for a majority, the error is CodeConflict. Placement may move the
-// replicas later.
+// CreateGroup creates a group, and returns its id once group 0 has committed the creation. kind
+// names the group's state machine, and is "" for the default one. For an unknown kind, the error is
+// CodeBadRequest.
+//
+// If voters is empty, CreateGroup chooses as many nodes as the replication factor says. It prefers
+// nodes that are up, lie in different zones, and have few replicas. If too few nodes are up to form
+// a majority, the error is CodeConflict. In any case, the cluster's automatic placement may move
+// the replicas later.
 func (a *Admin) CreateGroup(ctx context.Context, kind string, voters []wire.NodeID) (wire.GroupID, error) {
 	if err := a.s.cfg.Imports.Knows(kind); err != nil {
 		return 0, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
@@ -41,12 +44,13 @@ func (a *Admin) CreateGroup(ctx context.Context, kind string, voters []wire.Node
 	return made, err
 }
 
-// CreateGroups creates n groups of a kind, hundreds in one commit, and returns their sorted ids.
-// Replicas and preferred leaders are spread over the nodes. If the cluster has no space for n more,
-// the error is CodeConflict.
+// CreateGroups creates n groups of a kind, and returns their sorted ids. It is faster than
+// CreateGroup, because it puts hundreds of groups into one commit. Replicas and preferred leaders
+// are spread over the nodes. If the cluster has no room for n more groups, the error is
+// CodeConflict.
 //
-// It is not atomic. With an error it returns the groups that were created. After CodeUnknownOutcome
-// there may be more.
+// It is not atomic. With an error, it returns the groups that are known to be created. If the error
+// is CodeUnknownOutcome, further groups may have been created.
 func (a *Admin) CreateGroups(ctx context.Context, kind string, n int) ([]wire.GroupID, error) {
 	if err := a.s.cfg.Imports.Knows(kind); err != nil {
 		return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
@@ -90,11 +94,11 @@ func (a *Admin) CreateGroups(ctx context.Context, kind string, n int) ([]wire.Gr
 	return made, err
 }
 
-// sharedChooser lets overlapping calls that create groups share a placement.Chooser. A chooser
+// sharedChooser lets concurrent calls that create groups share a placement.Chooser. A chooser
 // counts the replicas on each node once, and then picks nodes for one new group after another,
-// adding each pick to its counts. With a chooser of its own, each call would repeat the counting.
-// It would also miss the picks of the other calls, which are not in the catalog yet, and so choose
-// the same nodes.
+// adding each pick to its counts. If each call had a chooser of its own, it would repeat the
+// counting. It would also miss the picks of the other calls, which are not in the catalog yet, and
+// so choose the same nodes.
 type sharedChooser struct {
 	mu      sync.Mutex
 	calls   int
@@ -116,8 +120,9 @@ func (b *sharedChooser) enter() (leave func()) {
 	}
 }
 
-// next chooses the members of one more group. It starts a new chooser if the nodes, the settings or
-// the conditions have changed.
+// next chooses the members of one more group, and returns the command that creates it. It starts a
+// new chooser if the catalog's nodes or settings have changed (Fits), or if the conditions c, such
+// as which nodes are down, have changed.
 func (b *sharedChooser) next(v *catalog.View, c placement.Conditions, kind string) catalog.CreateGroup {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -127,10 +132,10 @@ func (b *sharedChooser) next(v *catalog.View, c placement.Conditions, kind strin
 	return b.chooser.Next(kind)
 }
 
-// newGroup chooses the members of a new group. It refuses the group if a majority of the chosen
-// voters is down, since the group could elect no leader. But if this node does not even reach a
-// majority of group 0, it may be the one that is cut off. Then it does not refuse, and lets the
-// proposal succeed or fail.
+// newGroup chooses the members of a new group, and returns the command that creates it. It refuses
+// the group if a majority of the chosen voters is down, since the group could elect no leader. But
+// if this node does not even reach a majority of group 0, it may itself be the one that is cut off.
+// Then it does not refuse, and lets the proposal succeed or fail.
 func (s *Steward) newGroup(v *catalog.View, kind string) (catalog.CreateGroup, error) {
 	// The chooser avoids nodes that are unreachable (Down), have no disk space (Full), or have
 	// little of it left (Tight).

@@ -31,6 +31,9 @@ import (
 //	sequence:  ... next-2  next-1 | next  next+1 ...
 //	                 in bbolt     | in the backlog and in the journal
 //
+// Each transaction also rewrites the segment's end record. That record says where the blobs in
+// bbolt end, so that a start knows which blobs to take from the journal.
+//
 // The committing goroutine is the one that is inside the store's commit, and calls begin or append.
 // A flush may run beside it, in the background.
 //
@@ -45,9 +48,9 @@ type activeSegment struct {
 	files         fileSystem
 	stats         *counters
 	db            *bolt.DB
-	boltFile      *os.File        // db's file, for checkMeta
-	file          *os.File        // the journal's
-	journalWriter *journal.Writer // belongs to the committing goroutine
+	boltFile      *os.File        // the file of db, for reading it directly
+	file          *os.File        // the file of the journal
+	journalWriter *journal.Writer // only the committing goroutine uses it
 
 	// txToken is the lock for write transactions. Sending to it locks, and receiving unlocks.
 	// queued is set while a background flush is running or about to start.
@@ -60,15 +63,16 @@ type activeSegment struct {
 	}
 }
 
-// backlog holds the blobs that are in the journal but not yet in bbolt, with the state of
-// both files.
+// backlog holds the blobs that are in the journal but not yet in bbolt. It also has the sizes of
+// those two files, and bbolt's last error.
 type backlog struct {
-	// blobs have consecutive sequences, beginning with next.
+	// blobs have consecutive sequence numbers, beginning with next.
 	blobs [][]byte
 	next  uint64
 	// bytes is the total size of blobs, and journalSpace the space that they take in the journal.
 	bytes, journalSpace int64
-	// cursor is the position after the journal's last record. It is zero before the first.
+	// cursor is the position after the journal's last record. It is zero while the journal has had
+	// no record.
 	cursor journal.Cursor
 	// fileBytes is how much of its file bbolt uses. journalBytes is the length of the journal, as
 	// of its last record.
@@ -123,7 +127,7 @@ func (a *activeSegment) checkMeta() (err error) {
 	}
 }
 
-// journalFile is the file under a journal.Writer.
+// journalFile is the file to which a journal.Writer writes. It counts its syncs.
 type journalFile struct {
 	*os.File
 	files fileSystem
@@ -136,8 +140,8 @@ func (f journalFile) Sync() error {
 	return f.files.syncData(f.File)
 }
 
-// begin writes the segment's first blob straight to bbolt. In the same transaction it calls state,
-// which writes the present state of all groups.
+// begin writes the segment's first blob straight to bbolt. In the same transaction it calls the
+// function state, which writes the present state of all groups.
 func (a *activeSegment) begin(seq uint64, blob []byte, state func(*bolt.Tx) error) error {
 	a.mu.Lock()
 	a.mu.next = seq
@@ -146,7 +150,7 @@ func (a *activeSegment) begin(seq uint64, blob []byte, state func(*bolt.Tx) erro
 }
 
 // append makes blob durable, as a rule in the journal. If the blob is large or the journal is full,
-// append writes it to bbolt and waits for that. After wire.ErrNoSpace nothing was written.
+// append writes it to bbolt and waits for that. If it returns wire.ErrNoSpace, nothing was written.
 //
 // treeSuspect says that a background check (a scrub) may have found bbolt's tree damaged. A
 // transaction could then fail and halt the store, so even a large blob goes to the journal if
@@ -199,7 +203,7 @@ func (a *activeSegment) toJournal(seq uint64, blob []byte) error {
 	}
 	crashpoint.Here(crashpoint.JournalSynced)
 	a.stats.journalled.Add(1)
-	// The caller reuses its buffer.
+	// Copy the blob, because the caller reuses its buffer.
 	blob = bytes.Clone(blob)
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -215,7 +219,8 @@ func (a *activeSegment) toJournal(seq uint64, blob []byte) error {
 type txExtras struct {
 	// state, if set, writes the state of all groups. Only a segment's first transaction has it.
 	state func(*bolt.Tx) error
-	// blob follows the backlog and is not in the journal. Only the committing goroutine may set it.
+	// blob, if set, is one more blob, which follows those of the backlog and is not in the journal.
+	// Only the committing goroutine may set it.
 	blob []byte
 	// final says that no blob will follow in this segment. The end record notes that, so that a
 	// start does not need the journal.
@@ -334,10 +339,11 @@ func (a *activeSegment) finish() error {
 	return removeIfExists(a.files, journalPath(a.path))
 }
 
-// withBlobs calls use with get, a function that returns any blob from sequence minSeq on. The blobs
-// are valid until use returns. If all of them are in the backlog, the file is not touched.
+// withBlobs calls use with a function, get, that returns the blob with any sequence number from
+// minSeq on. The blobs are valid until use returns. If all of them are in the backlog, the bbolt
+// file is not touched.
 func (a *activeSegment) withBlobs(minSeq uint64, use func(get func(seq uint64) ([]byte, error)) error) error {
-	b := a.backlog() // first, so that the transaction below sees every blob before b.next
+	b := a.backlog() // read it first, so that the transaction below has every blob before b.next
 	var flushed *bolt.Bucket
 	get := func(seq uint64) ([]byte, error) {
 		if seq >= b.next && seq-b.next < uint64(len(b.blobs)) {
@@ -358,10 +364,10 @@ func (a *activeSegment) withBlobs(minSeq uint64, use func(get func(seq uint64) (
 	})
 }
 
-// view runs fn in a read transaction. key names the place that is read, for errors.
+// view runs fn in a read transaction. key names the place that is read, for use in errors.
 //
-// A read that the disk fails is an I/O error, which may be transient. Any other error, panic or
-// memory fault becomes a *CorruptionError, on which the caller treats the data as lost.
+// If the disk fails a read, view returns an I/O error, which may be transient. Any other error,
+// panic or memory fault becomes a *CorruptionError, which makes the caller treat the data as lost.
 func (a *activeSegment) view(key string, fn func(*bolt.Tx) error) (err error) {
 	var mapped uintptr
 	defer onPanic(func(v any) {
@@ -409,7 +415,8 @@ func (a *activeSegment) failedRead(v any, mapped uintptr) error {
 	return nil
 }
 
-// putBlob puts blob under seq: as a value, or in a bucket of its own if it is large.
+// putBlob stores blob under the key seq. A small blob is stored as a value, and a large one in a
+// nested bucket of its own.
 func putBlob(tx *bolt.Tx, seq uint64, blob []byte) error {
 	blobs := tx.Bucket(bucketBlobs)
 	blobs.FillPercent = 1 // keys only rise, so a page that was split half empty would never fill

@@ -12,11 +12,13 @@ import (
 	"flotilla/mvcc/watch"
 )
 
-// memoryWait is how long a response waits for its memory before its watch is canceled.
+// memoryWait is how long a response may wait for the memory budget to grant its memory. After that,
+// its watch is canceled.
 const memoryWait = time.Minute
 
-// SendEvents sends encoded events to the only watch of selection, as a fragment if more follow. It
-// must close reservation, which accounts for their memory.
+// SendEvents is a function that sends encoded events to the only watch in selection. If more is
+// true, the message is a fragment, and further events of the same revision follow. The function
+// must close reservation, which accounts for the events' memory.
 type SendEvents = func(selection *watch.Selection, events []byte, more bool, reservation *budget.Reservation) error
 
 // A Feed reads a keyspace's new events in batches of whole revisions, and gives them to a hub
@@ -25,7 +27,9 @@ type SendEvents = func(selection *watch.Selection, events []byte, more bool, res
 // only be used inside Feed.Do.
 //
 // A revision is large if its events do not fit in one batch, as when one command deletes a million
-// keys. Such a revision is read in slices (sliceWalk), and handled in two steps:
+// keys. Such a revision is read in slices. A sliceWalk does that: its method each calls a function
+// with the events of each slice, with whether more slices follow, and with the reservation of their
+// memory. A large revision is handled in two steps:
 //
 //  1. The feed's goroutine shows the events to a watch.Sieve, which finds the live watches that
 //     want any of them (passLarge). Those watches fall behind, and the others move past the
@@ -39,8 +43,9 @@ var errTooMany = errors.New("the events of one revision do not fit in the watch'
 var errNoneLive = errors.New("no watch is live")
 
 // passLarge moves the hub past its next revision, which is large. Only the watches that want some
-// of its events fall behind. If passLarge cannot tell which those are, all watches fall behind, and
-// each stream finds out for itself. It fails only if ctx ends or a read panics.
+// of its events fall behind. If a read fails, passLarge cannot tell which those are. All watches
+// then fall behind (Skip), and each stream finds out for itself. passLarge returns an error only if
+// ctx ends or a read panics.
 func (f *Feed) passLarge(ctx context.Context, revision int64) error {
 	var sieve *watch.Sieve
 	f.Do(func(h *watch.Hub) { sieve = h.Sieve() })
@@ -57,8 +62,9 @@ func (f *Feed) passLarge(ctx context.Context, revision int64) error {
 }
 
 // sift shows the events of a revision to sieve, which finds the watches that want any of them. If
-// the live watches want few events, a replica looks those up in its index. Otherwise sift reads the
-// whole revision.
+// the live watches cover only a few ranges of keys, sift first asks a replica for just the events
+// in those ranges. If there are too many ranges (Ranges returns nil), or too many such events, it
+// reads the whole revision.
 func (f *Feed) sift(ctx context.Context, sieve *watch.Sieve, revision int64) error {
 	var ranges []watch.Range
 	f.Do(func(*watch.Hub) { ranges = sieve.Ranges() })
@@ -74,7 +80,8 @@ func (f *Feed) sift(ctx context.Context, sieve *watch.Sieve, revision int64) err
 		if guard.Aborted(err) {
 			return err
 		}
-		// The batch has all the wanted events of the revision. Otherwise go on to the slices.
+		// If the batch reaches through the revision, it has all the wanted events. Otherwise go on
+		// to the slices.
 		if err == nil && h.Through >= revision {
 			f.Do(func(*watch.Hub) { sieve.Add(h.firstRevision()) })
 			return nil
@@ -92,9 +99,9 @@ func (f *Feed) sift(ctx context.Context, sieve *watch.Sieve, revision int64) err
 	})
 }
 
-// deliverLarge delivers a large revision to the watches of s that need it next. If they want only a
-// few of its events, those are queued. Otherwise each watch gets its events through send, or is
-// canceled if send is nil.
+// deliverLarge delivers a large revision to those watches of the stream s that need it next. If
+// they want only a few of its events, those are queued in the stream. Otherwise each watch gets its
+// events directly through send, or is canceled if send is nil.
 func (f *Feed) deliverLarge(ctx context.Context, s *watch.Stream, revision int64, send SendEvents) error {
 	var (
 		selection *watch.Selection
@@ -148,9 +155,10 @@ func (f *Feed) deliverLarge(ctx context.Context, s *watch.Stream, revision int64
 	return nil
 }
 
-// advanceOrCancel acts on err, the outcome of delivering a revision. Without an error it moves the
-// watches of selection past the revision. If the revision is compacted or too large, it cancels
-// them. It returns any other error.
+// advanceOrCancel acts on err, the outcome of delivering a revision. If err is nil, it moves the
+// watches of selection past the revision, and queues events for them. events is nil if they were
+// sent directly. If the revision is compacted, or too large for the queue or the memory budget, it
+// cancels the watches. It returns any other error.
 func (f *Feed) advanceOrCancel(
 	ctx context.Context,
 	s *watch.Stream,
@@ -175,7 +183,8 @@ func (f *Feed) advanceOrCancel(
 	return nil
 }
 
-// tooLarge tells a client why its watch ends at a revision, and how it can continue.
+// tooLarge returns the text that tells a client why its watch ends at a revision. If the memory
+// budget can never grant the response (Final), the text also says how the client can continue.
 func tooLarge(revision int64, err error) string {
 	const mib = 1 << 20
 	why := err.Error()
@@ -202,7 +211,8 @@ func (f *Feed) sendFragments(ctx context.Context, selection *watch.Selection, se
 		}
 		begun = true
 		size := encodedSize(events)
-		// Keep only the memory of the encoded events, which send releases.
+		// Split off the part of the reservation that covers the encoded events, and release the
+		// rest. send releases that part.
 		part := reservation.Split(int64(size))
 		reservation.Close()
 		return send(selection, appendEncoded(make([]byte, 0, size), events), more, part)
@@ -238,7 +248,8 @@ func (f *Feed) sendWhole(ctx context.Context, selection *watch.Selection, send S
 
 	body := make([]byte, 0, size)
 	building := f.walk(selection)
-	// The reservation above covers the slices too, provided that they are no larger than before.
+	// Tell the walk to reserve no memory. The reservation above covers its slices too, provided
+	// that they are no larger than in the first walk.
 	building.reserved = true
 	building.sliceBytes = measuring.sliceBytes
 	err = building.each(ctx, func(events []watch.Event, _ bool, _ *budget.Reservation) error {
@@ -253,7 +264,8 @@ func (f *Feed) sendWhole(ctx context.Context, selection *watch.Selection, send S
 	return send(selection, body, false, part)
 }
 
-// maxResponse leaves space for the header in the largest message of gRPC.
+// maxResponse is the largest size of the events in one response. It is gRPC's largest message, 2
+// GiB, less 1 KiB for the response's header.
 const maxResponse = 1<<31 - 1<<10
 
 // memoryOf estimates the memory of events: their encoded size, and 128 bytes of overhead for each.

@@ -9,8 +9,8 @@ import (
 	"flotilla/internal/tenant/retention"
 )
 
-// CatalogChanged logs the differences between two states of the catalog that matter to an operator.
-// Every node logs them.
+// CatalogChanged compares two states of the catalog, and logs those differences that matter to an
+// operator. Every node logs them.
 func CatalogChanged(log *slog.Logger, before, now *catalog.View) {
 	logSettingsAndZones(log, before, now)
 	logTenants(log, before, now)
@@ -19,7 +19,7 @@ func CatalogChanged(log *slog.Logger, before, now *catalog.View) {
 // logSettingsAndZones logs the changes of the cluster's settings and of zones. These lines explain
 // the moves of replicas and leaderships that follow.
 func logSettingsAndZones(log *slog.Logger, before, now *catalog.View) {
-	if w := now.Wishes(); !w.Equal(before.Wishes()) { // Wishes are the settings
+	if w := now.Wishes(); !w.Equal(before.Wishes()) { // Wishes returns the cluster's settings
 		compaction := "unset"
 		if p, set := retention.Stored(w); set {
 			compaction = p.String()
@@ -34,7 +34,8 @@ func logSettingsAndZones(log *slog.Logger, before, now *catalog.View) {
 	}
 }
 
-// logTenants logs what has happened to keyspaces and revocations.
+// logTenants logs the keyspaces that were created, deleted, renamed, suspended or resumed, and the
+// changes of revocations. Only a keyspace has a Name.
 func logTenants(log *slog.Logger, before, now *catalog.View) {
 	for g := range now.ChangedSince(before) {
 		was, _ := before.FindGroup(g.ID)
@@ -49,7 +50,8 @@ func logTenants(log *slog.Logger, before, now *catalog.View) {
 			log.Info("a keyspace was suspended", "keyspace", g.Name, "group", g.ID)
 		case was.Access.Suspended && !g.Access.Suspended:
 			log.Info("a keyspace was resumed", "keyspace", g.Name, "group", g.ID)
-		// Only group 0 has these lists, which hold the revocations of the whole cluster.
+		// The revocations have changed. Only group 0 has these two lists, which hold the
+		// revocations of the whole cluster.
 		case !slices.Equal(was.Access.Revoked, g.Access.Revoked),
 			!slices.Equal(was.Access.RevokedNames, g.Access.RevokedNames):
 			logRevocations(log, before, now)
@@ -58,9 +60,11 @@ func logTenants(log *slog.Logger, before, now *catalog.View) {
 }
 
 // logRevocations logs the revocations that were added or removed. The catalog keeps them in two
-// lists. Revoked has those of single certificates, and is searched in full. RevokedNames has the
-// keyspaces all of whose certificates are revoked. It can be very long, so only its difference
-// between the two catalogs is searched.
+// lists. Revoked has the revocations of single certificates. RevokedNames has those that cover all
+// certificates of a keyspace, and can be very long.
+//
+// The first loop looks for added revocations, and the second for removed ones. Each goes through
+// all of Revoked, but only through those of RevokedNames that differ between the two catalogs.
 func logRevocations(log *slog.Logger, before, now *catalog.View) {
 	old := before.ClusterAccess()
 	current := now.ClusterAccess()
@@ -72,8 +76,8 @@ func logRevocations(log *slog.Logger, before, now *catalog.View) {
 		}
 	}
 	for _, r := range slices.AppendSeq(slices.Clip(old.Revoked), dropped.All()) {
-		// The list also holds records that are no revocations, such as the bindings of CAs
-		// (IsRecord). Their removal is not logged.
+		// The list also holds records that are not revocations (IsRecord), such as those that bind
+		// a CA to a keyspace. Their removal is not logged.
 		if _, kept := now.FindRevocation(r.Kind, r.Name); !kept && !certauth.IsRecord(r) {
 			log.Info("a revocation was removed, or its certificate has expired", "revoked", r.String(), "note", r.Note)
 		}

@@ -1,6 +1,13 @@
-// Package httplimit bounds the connections of an HTTP/1 server without letting idle ones keep
-// others out. At the bound, the connection that has waited longest for its client is closed, and
-// busy ones are closed after their answer.
+// Package httplimit limits the number of connections of an HTTP/1 server, without letting idle
+// connections keep others out.
+//
+// Each connection has one of a fixed number of slots. It is "busy" while a handler works on a
+// request that has arrived completely. At all other times it is "waiting" for its client. While all
+// slots are taken, two rules make room:
+//   - A new connection takes the slot of the one that has been waiting longest, if that has waited
+//     for more than half a second. If there is none, the new connection waits for up to two
+//     seconds, and is then closed.
+//   - A connection that begins a request is closed after its answer.
 package httplimit
 
 import (
@@ -16,8 +23,9 @@ import (
 )
 
 const (
-	// grace is how long a connection may wait for its client before it can lose its slot. Health
-	// checks often wait one second.
+	// grace is how long a connection may wait for its client before it can lose its slot. A new
+	// connection may have to wait that long for a slot, so grace is below the timeout of a health
+	// check, which is often one second.
 	grace = 500 * time.Millisecond
 	// timeout is how long a new connection waits for a slot before it is closed. retry is the pause
 	// between its attempts.
@@ -25,7 +33,7 @@ const (
 	retry   = 5 * time.Millisecond
 )
 
-// connKey finds the connection in a request's context.
+// connKey is the key under which a request's context has its connection.
 type connKey struct{}
 
 // limiter gives each admitted connection one of limit slots.
@@ -35,16 +43,17 @@ type limiter struct {
 	conns map[net.Conn]*admitted
 }
 
+// admitted is the state of a connection that has a slot.
 type admitted struct {
 	// since is when the connection began to wait for its client to send a whole request. It is zero
-	// while a request is being handled.
+	// while the connection is busy.
 	since time.Time
-	// cancel ends the connection's request. Closing the connection is not enough, because the
-	// server does not notice that while a body is unread.
+	// cancel cancels the context of the connection's request. Closing the connection is not enough,
+	// because the server does not notice that while a body is unread.
 	cancel context.CancelFunc
 }
 
-// Apply limits s to that many connections. It wraps s.Handler and sets s.ConnContext and
+// Apply limits s to at most limit connections. It wraps s.Handler, and sets s.ConnContext and
 // s.ConnState.
 func Apply(s *http.Server, limit int) {
 	l := &limiter{limit: limit, conns: make(map[net.Conn]*admitted)}
@@ -67,7 +76,8 @@ func (l *limiter) admit(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, c)
 }
 
-// takeSlot reports whether it found or freed a slot for c.
+// takeSlot gives c a slot, and reports whether it could. If all slots are taken, it closes the
+// connection that has been waiting longest, provided that that is longer than grace.
 func (l *limiter) takeSlot(c net.Conn, cancel context.CancelFunc) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -89,7 +99,7 @@ func (l *limiter) takeSlot(c net.Conn, cancel context.CancelFunc) bool {
 	return true
 }
 
-// forget frees the slot of c; l.mu is held.
+// forget frees the slot of c, and cancels its request. The caller holds l.mu.
 func (l *limiter) forget(c net.Conn) {
 	if a := l.conns[c]; a != nil {
 		a.cancel()
@@ -102,9 +112,11 @@ func drop(c net.Conn) {
 	if secure, ok := c.(*tls.Conn); ok {
 		c = secure.NetConn()
 	}
-	_ = c.Close() // closed either way
+	_ = c.Close() // the connection is closed even after an error
 }
 
+// changed is the server's ConnState hook. It frees the slot of a connection that the server is
+// done with.
 func (l *limiter) changed(c net.Conn, state http.ConnState) {
 	if state == http.StateClosed || state == http.StateHijacked {
 		l.mu.Lock()
@@ -113,7 +125,8 @@ func (l *limiter) changed(c net.Conn, state http.ConnState) {
 	}
 }
 
-// setWaiting records since when c waits, and reports whether all slots are taken.
+// setWaiting records since when c has been waiting. A zero time marks c as busy. setWaiting reports
+// whether all slots are taken.
 func (l *limiter) setWaiting(c net.Conn, since time.Time) (full bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -133,11 +146,12 @@ func (l *limiter) watch(next http.Handler) http.Handler {
 		var since time.Time
 		if r.ContentLength != 0 {
 			since = time.Now()
-			// Copy the request, because the server inspects the original's body.
+			// Replace the body only in a copy of the request, because the server inspects the body
+			// of the original.
 			r = r.WithContext(r.Context())
 			r.Body = &body{r.Body, func() { l.setWaiting(c, time.Time{}) }}
 		}
-		// If all slots are taken, free this one after the answer.
+		// If all slots are taken, have the server close this connection after the answer.
 		if l.setWaiting(c, since) {
 			w.Header().Set("Connection", "close")
 		}
@@ -146,7 +160,7 @@ func (l *limiter) watch(next http.Handler) http.Handler {
 	})
 }
 
-// body calls ended when it has been read to its end.
+// body is a request's body that calls ended when it has been read to its end.
 type body struct {
 	io.ReadCloser
 	ended func()

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// DefaultLimit is how long a node serves without confirming that its catalog is current. It
-	// outlasts elections, restarts and short partitions.
+	// DefaultLimit is how long a node serves without confirming that its catalog is current. It is
+	// longer than elections, restarts and short partitions take.
 	DefaultLimit = 5 * time.Minute
 	// probesPerLimit is how many probes a node makes within the limit. A probe is one attempt to
 	// confirm the catalog. With the default limit there is one each minute, so a node that is cut
@@ -25,25 +25,31 @@ const (
 	probeTimeout = 10 * time.Second
 )
 
-// Contact bounds how long a node serves clients with a catalog that may lack a revocation or a
-// suspension. A node learns of neither while it is cut off from all its peers, or while its disk
-// hangs or is full. Run keeps confirming that the catalog is current, and Err fails once that has
-// not succeeded for Limit. A nil Contact never fails.
+// Contact limits how long a node serves clients while its catalog may be outdated.
+//
+// The catalog says which certificates are revoked, and which keyspaces are suspended. A node does
+// not learn of such changes while it is cut off from all its peers, or while its disk hangs or is
+// full. It would then admit clients that should be locked out.
+//
+// So Run regularly confirms that the catalog is current, by calling CatchUp. Once that has not
+// succeeded for Limit, Err returns an error, and the node refuses clients until a confirmation
+// succeeds again. A nil Contact never returns an error.
 type Contact struct {
-	// Limit is the bound. A negative value means no bound. Zero means DefaultLimit, or no bound in
-	// a cluster that may still go back to version 0.2.
+	// Limit is how long the node serves without a confirmation. A negative value means forever.
+	// Zero means DefaultLimit, except in a cluster that may still go back to version 0.2, where it
+	// means forever too.
 	Limit time.Duration
 	// View returns the node's catalog. CatchUp returns nil once the catalog has all changes that
 	// were acknowledged before the call.
 	View    func() *catalog.View
 	CatchUp func(context.Context) error
 	// Relax, if set, returns a context under which CatchUp also succeeds without a leader of group
-	// 0, by catching up with the peers in reach. It is used only if Limit is zero, so an explicit
-	// Limit is enforced strictly.
+	// 0, by catching up with the peers that it can reach. Relax is used only if Limit is zero, so a
+	// Limit that the operator has set is enforced strictly.
 	Relax func(context.Context) context.Context
-	// Provisional, if set, reports whether the node has started without group 0 and not heard from
-	// it since. With a positive Limit it must not serve then, or each restart would grant it the
-	// limit again.
+	// Provisional, if set, reports whether the node has started without a leader of group 0, and
+	// has not heard from one since. If Limit is positive, such a node must not serve. Otherwise
+	// each restart would let it serve for another Limit.
 	Provisional func() bool
 	// OnLoss, if set, is called in a goroutine of its own when the limit has passed.
 	OnLoss func()
@@ -67,6 +73,8 @@ func (c *Contact) Err() error {
 	if c.Limit > 0 && c.Provisional != nil && c.Provisional() {
 		return errors.New("this node has had no contact with the cluster since its start, so it cannot authorize clients: use another node")
 	}
+	// The node may serve if a probe has succeeded within the limit. It also may if Limit is not set
+	// and the cluster can still go back to version 0.2.
 	if !c.overdue.Load() || (c.Limit == 0 && !c.View().AfterVersion02()) {
 		return nil
 	}
@@ -74,7 +82,8 @@ func (c *Contact) Err() error {
 		c.limit())
 }
 
-// Run confirms the catalog again and again until ctx ends. The limit first counts from this call.
+// Run probes regularly until ctx ends. Until the first probe succeeds, the limit counts from the
+// call of Run.
 func (c *Contact) Run(ctx context.Context) {
 	limit := c.limit()
 	if limit < 0 {
@@ -93,8 +102,8 @@ func (c *Contact) Run(ctx context.Context) {
 	defer timer.Stop()
 
 	for delay := limit / probesPerLimit; syncutil.Sleep(ctx, delay) == nil; {
-		// Count the limit from the start of the probe, because a change that is acknowledged during
-		// the probe may be missing.
+		// After a success, count the limit from the start of the probe, and not from its end. The
+		// catalog may lack a change that was acknowledged during the probe.
 		began := time.Now()
 		probe, cancel := context.WithTimeout(ctx, min(limit/2, probeTimeout))
 		err := c.CatchUp(probe)

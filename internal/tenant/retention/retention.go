@@ -1,5 +1,11 @@
-// Package retention defines the setting "compaction": how much history a keyspace keeps, how people
-// write that, and whose value applies. Package server/keyspaces carries it out.
+// Package retention defines the setting "compaction", which says how much of its history a keyspace
+// keeps. Package server/keyspaces carries it out.
+//
+// An operator writes the setting as a duration such as "1h", as a number of revisions such as
+// "100", or as "off" to keep everything. Parse turns such a value into a Policy. The setting can be
+// made for one keyspace, for the whole cluster, or by a node's flag, and the first of these that is
+// set applies (Of). The catalog stores the settings of keyspaces and of the cluster in a
+// catalog.Wishes (Store, Stored).
 package retention
 
 import (
@@ -19,23 +25,24 @@ const (
 	// maxAge is the largest Policy.Age. The flag --etcd-auto-compaction-retention has the
 	// same limit.
 	maxAge = 3650 * day
-	// maxRevisions is more than any quota can hold.
+	// maxRevisions is the largest Policy.Revisions. It is more revisions than fit in any quota.
 	maxRevisions = 1_000_000_000_000
 )
 
-// Policy is the history that a keyspace keeps. The zero value keeps all of it. Only a program that
-// embeds a node can set both fields. A revision is then kept if either field asks for it.
+// Policy says how much history a keyspace keeps. The zero value keeps all of it. Normally at most
+// one field is set. Only a program that embeds a node can set both, and a revision is then kept if
+// either field asks for it.
 type Policy struct {
-	// Age keeps every revision that was the current one within this time.
+	// Age keeps every revision that was the current one at some moment within this time before now.
 	Age time.Duration
 	// Revisions keeps this many revisions before the current one.
 	Revisions int64
 }
 
-// Source says whose value applies to a keyspace.
+// Source says where the policy of a keyspace comes from.
 type Source string
 
-// The sources, by precedence.
+// These are the sources, from the highest precedence to the lowest.
 const (
 	FromKeyspace Source = "keyspace"
 	FromCluster  Source = "cluster"
@@ -57,9 +64,10 @@ func Of(v *catalog.View, id wire.GroupID, flags Policy) (Policy, Source) {
 	return flags, FromFlags
 }
 
-// Stored returns the policy in the settings w (catalog.Wishes), and whether there is one.
+// Stored returns the policy that is stored in the settings w, and whether one is set there.
 func Stored(w catalog.Wishes) (p Policy, set bool) {
-	// Zero in both fields means that the setting is unset, so "off" is stored as Never.
+	// Zero in both fields means that the setting is not set. So "off" needs another form, and is
+	// stored as Never.
 	if w.HistorySeconds == catalog.Never {
 		return Policy{}, true
 	}
@@ -67,7 +75,7 @@ func Stored(w catalog.Wishes) (p Policy, set bool) {
 	return p, !p.IsOff()
 }
 
-// Store puts p, which is a result of Parse, into w.
+// Store stores p in the settings w. p must be a result of Parse.
 func (p Policy) Store(w *catalog.Wishes) {
 	w.HistorySeconds = uint64(p.Age / time.Second)
 	w.HistoryRevisions = uint64(p.Revisions)
@@ -76,12 +84,13 @@ func (p Policy) Store(w *catalog.Wishes) {
 	}
 }
 
-// Inherits reports whether a value of the setting leaves the choice to the next Source.
+// Inherits reports whether a value of the setting means that the next Source applies. Parse does
+// not accept such a value.
 func Inherits(value string) bool { return value == "default" || value == "unset" }
 
-// Parse reads "off", a duration such as "90m" or "7d", or a number of revisions such as "100" or
-// "100 revisions". It refuses "0" as misleading: etcd takes 0 to keep all history, while 0
-// revisions would keep none.
+// Parse parses a value of the setting: "off", a duration such as "90m" or "7d", or a number of
+// revisions such as "100" or "100 revisions". It refuses "0" as misleading: etcd takes 0 to keep
+// all history, while 0 revisions would keep none.
 func Parse(value string) (Policy, error) {
 	if value == "off" {
 		return Policy{}, nil

@@ -14,23 +14,30 @@ const (
 	burstGroups = 128
 )
 
-// Bursts keeps an event that happens to many groups together from flooding the log, by replacing
-// most of its lines with a count. The zero value is ready, and safe for concurrent use.
+// Bursts keeps the log from being flooded when the same thing happens to many groups together, as
+// when a node with thousands of groups fails.
+//
+// The first event of a type opens a window of burstWindow for that type. In that window, the events
+// of the first burstGroups groups are logged normally. The events of further groups are logged only
+// at debug level, and are counted. When the window ends, one line reports that count.
+//
+// The zero value is ready for use. It is safe for concurrent use.
 type Bursts struct {
-	mu   sync.Mutex
+	mu sync.Mutex
+	// open has the current window of each type of event.
 	open map[reflect.Type]*burst
 }
 
 // burst is one window of one type of event.
 type burst struct {
 	named map[uint64]bool // the groups that are logged individually
-	more  int             // events of other groups
-	end   func()          // logs the sum; the caller holds the lock
+	more  int             // the number of events of other groups
+	end   func()          // closes the window and logs more; the caller holds the lock
 }
 
-// Write is like the function Write, for an event of a group. If too many groups have had such an
-// event lately, it logs at debug level, and a later line counts these events. Group 0 is always
-// logged at level.
+// Write logs an event of a group, like the package's function Write. If too many groups have had an
+// event of that type in the current window, it logs at debug level instead of at level. An event of
+// group 0 is always logged at level.
 func (b *Bursts) Write(log *slog.Logger, level slog.Level, source string, group uint64, event any) {
 	if group != 0 &&
 		log.Enabled(context.Background(), level) &&
@@ -40,7 +47,8 @@ func (b *Bursts) Write(log *slog.Logger, level slog.Level, source string, group 
 	Write(log, level, source, event)
 }
 
-// admit reports whether the group's event is logged individually, and otherwise counts it.
+// admit reports whether the group's event is to be logged normally. If not, it counts the event.
+// kind is the event's type.
 func (b *Bursts) admit(log *slog.Logger, level slog.Level, source string, group uint64, kind reflect.Type) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -84,7 +92,7 @@ func (b *Bursts) begin(kind reflect.Type, sum func(more int)) *burst {
 	return w
 }
 
-// Flush logs the pending sums and stops the timers.
+// Flush ends all windows now. It logs their counts, and stops their timers.
 func (b *Bursts) Flush() {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -2,8 +2,17 @@ package app
 
 import "flotilla/cmd/flotilla/internal/cmdline"
 
-// layout groups the long lists of the help by task, with the everyday ones first.
-// TestEverythingHasAGroup names what is missing.
+// layout says how the help arranges long lists of commands and flags. It divides them into groups
+// by task, with the everyday ones first.
+//
+// A key in the maps is the path of a command, such as "keyspace", or "" for the program itself. A
+// group's Names are its subcommands or flags, separated by spaces. Its Detail says how much the
+// help shows of them:
+//   - By default, each gets a line with its description.
+//   - With Named, only their names are listed.
+//   - With OnRequest, only --help-all shows them.
+//
+// TestEverythingHasAGroup fails if a command or a flag is missing here.
 var layout = cmdline.Layout{
 	Commands: map[string][]cmdline.Group{
 		"": {
@@ -68,6 +77,7 @@ var layout = cmdline.Layout{
 	},
 }
 
+// nodeFlags groups the flags that configure a node.
 var nodeFlags = []cmdline.Group{
 	{Title: "The node", Names: "node-id data listen advertise tls-dir zone config"},
 	{Title: "The first start", Names: "bootstrap initial-cluster join join-token-file cluster"},

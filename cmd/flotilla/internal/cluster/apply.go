@@ -24,11 +24,12 @@ import (
 )
 
 const (
-	// maxListedChanges is how many changes a finished run lists for people. More would push its
-	// warnings off the screen.
+	// maxListedChanges is the most changes that the text output lists after they were made. With
+	// more, it shows only the summary, because the list would push the warnings off the screen.
 	maxListedChanges = 100
-	// parsingMemory is the memory limit while files are parsed. It makes the runtime collect the
-	// garbage of one file before the next is parsed. Otherwise the heap may double, and pass 1 GiB.
+	// parsingMemory is the Go runtime's memory limit while files are parsed. It makes the runtime
+	// collect the garbage of one file before the next is parsed. Otherwise the heap may double, and
+	// pass 1 GiB.
 	parsingMemory = 512 << 20
 )
 
@@ -49,7 +50,7 @@ func ApplyCommand(sh *shell.Shell) *cli.Command {
 
 func dumpCommand(sh *shell.Shell) *cli.Command {
 	flags := connect.FlagsWithTimeoutHelp(connect.PerRequestTimeoutHelp)
-	// Replace the common --output by one with the formats of a file.
+	// Replace the usual flag --output with one that offers the formats of a file.
 	output := slices.IndexFunc(flags, func(f cli.Flag) bool { return f.Names()[0] == "output" })
 	flags[output] = cmdline.Text("output", "yaml", "`FORMAT` of the file: yaml or json")
 	return &cli.Command{
@@ -74,12 +75,12 @@ func (p perRequest) Command(_ context.Context, name string, request []byte) ([]b
 // function that is called like fmt.Errorf.
 var invalidFile = cmdline.Usagef("nothing was changed; docs/reference/apply.md describes the file")
 
-// readDeclared loads the files of -f and of the arguments. Arguments count because a shell expands
-// "-f *.yaml" into one flag and several arguments.
+// readDeclared loads the files that -f (--filename) and the arguments name. Arguments are accepted
+// because a shell expands "-f *.yaml" into one flag and several arguments.
 func readDeclared(sh *shell.Shell, s *cmdline.Settings) (declared.File, error) {
 	paths := s.Args
-	// Arguments replace a --filename from the environment or a file, and add to one on the
-	// command line.
+	// If --filename is on the command line, the arguments add to it. If it comes from the
+	// environment or a configuration file, the arguments replace it.
 	if len(paths) == 0 || !s.FromEnvOrFile("filename") {
 		paths = append(s.Paths("filename"), paths...)
 	}
@@ -90,7 +91,7 @@ func readDeclared(sh *shell.Shell, s *cmdline.Settings) (declared.File, error) {
 	} else if slices.Contains(paths, "") {
 		return declared.File{}, usage("the name of a file is empty")
 	}
-	oldLimit := debug.SetMemoryLimit(-1) // a negative limit only reads
+	oldLimit := debug.SetMemoryLimit(-1) // a negative argument only reads the limit
 	debug.SetMemoryLimit(min(oldLimit, parsingMemory))
 	defer debug.SetMemoryLimit(oldLimit)
 
@@ -162,7 +163,8 @@ func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	})
 }
 
-// applyPlan makes the changes of plan. Its error tells whether some of them were made.
+// applyPlan makes the changes of plan. If some fail and others succeed, its error says so, and has
+// the name "partly_applied".
 func applyPlan(c connect.Connection, sh *shell.Shell, plan *declared.Plan) error {
 	var applied []declared.Change
 	err := plan.Apply(c.BaseCtx, c.Client, declared.Options{
@@ -189,7 +191,8 @@ func applyPlan(c connect.Connection, sh *shell.Shell, plan *declared.Plan) error
 		return err
 	}
 
-	// Any other exit code would tell a script that nothing was changed.
+	// Use the exit code for an unknown outcome. Any other would tell a script that nothing was
+	// changed.
 	return exit.Named(
 		exit.Unknown,
 		"partly_applied",
@@ -198,7 +201,8 @@ func applyPlan(c connect.Connection, sh *shell.Shell, plan *declared.Plan) error
 	)
 }
 
-// applyResult is the JSON form of a plan. The numbers count keyspaces.
+// applyResult is the output of "flotilla apply". It is printed as JSON, or as text by String.
+// Created, Changed and Unchanged count keyspaces.
 type applyResult struct {
 	DryRun    bool              `json:"dry_run"`
 	Created   int               `json:"created"`
@@ -208,11 +212,17 @@ type applyResult struct {
 	Warnings  []string          `json:"warnings,omitempty"`
 	Standby   *standbyResult    `json:"standby,omitempty"`
 
+	// clusterSettings counts the changes of the cluster's own settings.
 	clusterSettings int
 	terminal        bool
 }
 
-// standbyResult names the keyspaces of an ops.StandbyPlan.
+// standbyResult is the part of the output for a cluster that is a standby. It sorts the names of
+// the source's keyspaces into four lists:
+//   - Copy: there is no complete copy here yet.
+//   - Update: there is a copy, but its quota, settings or access differ from the source's.
+//   - Current: there is a copy, and it matches.
+//   - Primary: the keyspace takes its writes here.
 type standbyResult struct {
 	Copy     []string `json:"to_copy,omitempty"`
 	Update   []string `json:"to_update,omitempty"`
@@ -246,7 +256,8 @@ func newApplyResult(plan *declared.Plan, keyspaces int, dryRun bool) applyResult
 		}
 	}
 
-	// Count each keyspace once. Its changes are adjacent, and its creation comes first.
+	// Count each keyspace once. The changes of one keyspace are adjacent in the plan, and its
+	// creation comes first.
 	for i, c := range plan.Changes {
 		switch {
 		case c.Keyspace == "":
@@ -333,9 +344,10 @@ func clusterDump(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	})
 }
 
-// omitFollowers takes the keyspaces that follow a source out of a dump. Applied to a rebuilt
-// cluster, the file would create each of them empty and writable, and let its clients in while the
-// source still takes writes.
+// omitFollowers removes the keyspaces that follow a source from a dump. If such a file were applied
+// to a rebuilt cluster, it would create each of them empty and writable, and let its clients in
+// while the source still takes writes. A keyspace whose link is Switched has taken over from its
+// source, and stays in the dump.
 func omitFollowers(c connect.Connection, sh *shell.Shell, file *declared.File, standby catalog.Standby) error {
 	ctx, cancel := c.OperationContext()
 	defer cancel()

@@ -70,9 +70,9 @@ func clusterGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 	})
 }
 
-// settingValue rewrites value so that nodes of every version can parse it. That matters only for
-// the duration in replace-after: this program accepts days, like 2d, but nodes know only
-// Go's units.
+// settingValue rewrites the value of a setting so that nodes of every version can parse it. That
+// matters only for the duration in replace-after. This program accepts days, like 2d, but nodes
+// know only Go's units, so 2d becomes 48h0m0s.
 func settingValue(name, value string) string {
 	if _, err := time.ParseDuration(value); err != nil && name == "replace-after" {
 		if d, ok := textutil.ParseDuration(value); ok {
@@ -120,12 +120,13 @@ func clusterUpgrade(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	})
 }
 
-// upgradeDetails lists the nodes, the features that wait for a higher upgrade level, and the
-// next step.
+// upgradeDetails returns a text that lists the nodes, the features that wait for a higher upgrade
+// level, and the operator's next step.
 //
 // The upgrade level says which features the cluster uses, and so how old its nodes may be. u.Level
-// is the present level, and u.Top the highest that is known. u.Blocker says what prevents raising
-// the level, and is empty if nothing does.
+// is the cluster's present level, and u.Top the highest level that is known. The Level of a node is
+// the highest that its program knows. u.Blocker says what prevents raising the cluster's level, and
+// is empty if nothing does.
 func upgradeDetails(u ops.Upgrade) string {
 	t := shell.NewTable("node", "state", "version", "top level")
 	for _, n := range u.Nodes {

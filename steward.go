@@ -19,8 +19,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// newSteward creates the node's steward, which creates and destroys replicas and changes
-// memberships to match the catalog. It also registers the services that go with it.
+// newSteward creates the node's steward. The catalog, which is the state of group 0, says which
+// nodes should hold each group. The steward creates and destroys replicas and changes memberships
+// to match it. This file connects the steward to the rest of the node: steward.Config describes
+// each callback, and stewardHost implements most of them.
+//
+// newSteward also registers three services that peers call: closing a group before its deletion,
+// reporting load (loadService), and sizing a group's initial state (initialService).
 func (h *Host) newSteward() *steward.Steward {
 	h.changed = h.engine.Follow()
 	closer := &closing.Closer{
@@ -78,18 +83,19 @@ func (h *Host) incarnations() map[NodeID]wire.Incarnation {
 }
 
 // stewardHost is the node as the steward sees it. The steward decides which replicas this node
-// should have and how their memberships should change. It knows neither the engine nor files, so
-// that the simulator can run it too. stewardHost carries its decisions out, through three
-// interfaces whose declarations describe the methods:
+// should have and how their memberships should change. It uses neither the engine nor files
+// directly, so that the simulator can run it too. stewardHost carries its decisions out, through
+// three interfaces:
 //
 //   - steward.Engine lists, creates and removes replicas, and changes members and leaders.
-//   - steward.Importer makes a new group from an exported state.
-//   - steward.KeyspaceHost has what only keyspaces need.
+//   - steward.Importer makes a new group from an exported state. The state is first "staged": it is
+//     verified and stored on this node's disk, and belongs to no group yet.
+//   - steward.KeyspaceHost has the methods that only keyspaces need.
 //
 // A replica consists of a Raft log and a state machine. A Durable machine keeps its state in files
-// of its own, which the engine does not manage. It must remove them in Close when its replica ends.
-// The node records for which groups it has written such state and so may erase it. That record is
-// called the ownership (machinestate.Ownership).
+// of its own, which the engine does not manage. The machine must remove those files in Close when
+// its replica ends. The node records the groups whose files it has written itself, and may erase
+// only those files. That record is called the ownership (machinestate.Ownership).
 type stewardHost struct{ *Host }
 
 // Held returns the groups that have a snapshot or a replica on this node.
@@ -109,6 +115,10 @@ func (h stewardHost) HasSnapshot(id GroupID) bool {
 	return has
 }
 
+// Replica describes this node's replica of a group in the steward's terms, and reports whether
+// there is one. Unfit are the followers that should not become leader, either in the engine's view
+// or because Group.LimitLeaders excludes them. Settled says that the leader has been the same for
+// long enough to be asked to hand over.
 func (h stewardHost) Replica(id GroupID) (steward.Replica, bool) {
 	s, here := h.engine.GroupStatus(id)
 	return steward.Replica{
@@ -127,8 +137,9 @@ func (h stewardHost) Replica(id GroupID) (steward.Replica, bool) {
 	}, here
 }
 
-// stableLeaderElections is how long a leader must have led, in election timeouts, before it is
-// asked to hand over. So leaderships follow preferences slowly, and never during an election.
+// stableLeaderElections is how long a leader must have led, in election timeouts, before the
+// steward asks it to hand over to the group's preferred leader. So leaderships move slowly, and
+// never during an election.
 const stableLeaderElections = 3
 
 // startingElections is how long a node counts as starting, in election timeouts. See
@@ -149,7 +160,8 @@ func (h stewardHost) electionsUntilStable() int {
 	return stableLeaderElections
 }
 
-// Create implements steward.Engine.
+// Create creates this node's replica of g, unless it exists. The new log begins with g.Origin, the
+// group's first membership.
 func (h stewardHost) Create(ctx context.Context, g *catalog.Group) error {
 	// An earlier call may have timed out while its work goes on. The group must not get a second
 	// machine then.
@@ -172,6 +184,7 @@ func (h stewardHost) Create(ctx context.Context, g *catalog.Group) error {
 func (h stewardHost) newReplicaConfig(g *catalog.Group) (multiraft.GroupConfig, error) {
 	_, hasLog := h.store.State(g.ID)
 	if !hasLog {
+		// The replica begins afresh, so forget what hash checks have found about an earlier one.
 		if err := h.checker.ResetReplica(g.ID); err != nil {
 			return multiraft.GroupConfig{}, fmt.Errorf("create a replica of group %d: %w", g.ID, err)
 		}
@@ -200,27 +213,33 @@ func (h stewardHost) newReplicaConfig(g *catalog.Group) (multiraft.GroupConfig, 
 	return c, nil
 }
 
+// Remove stops this node's replica of g, deletes its log, and drops what the host has recorded
+// about the replica.
 func (h stewardHost) Remove(ctx context.Context, g GroupID) error {
 	s, here := h.engine.GroupStatus(g)
 	if err := h.engine.RemoveGroup(ctx, g); err != nil {
 		return err
 	}
+	// machineUsers detects groups that share one machine, and g no longer uses any.
 	h.machineUsers.remove(g)
+	// The limit that Group.LimitLeaders has set is kept for as long as the group exists.
 	if h.catalogGroup(g).Deleted {
 		h.allowedLeaders.Delete(g)
 	}
-	// Release the ownership of the machine's state only if the engine has surely closed the
+	// Release the ownership of the machine's state only if the engine has certainly closed the
 	// machine, which removes that state. If there was no replica, or it had failed, there may have
-	// been no machine to close, and the state may still be there.
+	// been no machine to close, and the state may still be there. ErrGroupClosed is not such a
+	// failure: it marks a group that was shut down in order to be deleted.
 	if !here || s.Err != nil && !errors.Is(s.Err, multiraft.ErrGroupClosed) {
 		return nil
 	}
 	return machinestate.OwnershipIn(h.cfg.Dir).Release(g)
 }
 
+// Change proposes a change of g's members.
 func (h stewardHost) Change(ctx context.Context, g GroupID, set wire.ChangeSet) error {
 	// If the change leaves a keyspace with a single voter, first verify that voter's state, while
-	// peers can still repair it.
+	// peers can still repair it. guard.Do turns a panic in the keyspace into an error.
 	err := h.guard.Do(g, "a change of its members", func() error {
 		return h.repairer.PrepareLastVoter(ctx, g, set)
 	})
@@ -235,13 +254,15 @@ func (h stewardHost) Barrier(ctx context.Context, g GroupID) error {
 	return err
 }
 
-// Transfer implements steward.Engine. If no replica serves here, it forwards the request to
-// a member.
+// Transfer hands the leadership of g to the node "to". If no replica of g is in service here, it
+// forwards the request to a member.
 func (h stewardHost) Transfer(ctx context.Context, g GroupID, to NodeID) error {
 	if group := h.Group(g); !group.inService() {
 		_, err := tryOtherMembers(group, func(at NodeID) (struct{}, error) {
 			return struct{}{}, h.engine.TransferLeaderAt(ctx, at, g, to)
 		})
+		// If the members do not know the group, it may only be moving. confirmUnknown then makes
+		// the error retryable.
 		return group.confirmUnknown(ctx, err)
 	}
 	return h.engine.TransferLeader(ctx, g, to)
@@ -257,10 +278,12 @@ func (h stewardHost) Knows(kind string) error {
 	return err
 }
 
+// Stage reads an export and stages its state, with this node as the only member.
 func (h stewardHost) Stage(ctx context.Context, r io.Reader) (steward.Staged, error) {
 	return h.snapshotStore.Stage(ctx, r, wire.Membership{Voters: []NodeID{h.identity.NodeID}})
 }
 
+// Make creates this node's replica of the group that i imports, from a staged state.
 func (h stewardHost) Make(ctx context.Context, i *catalog.Import, state steward.Staged) error {
 	c, err := h.newReplicaConfig(&catalog.Group{ID: i.ID, Kind: i.Kind})
 	if err != nil {
@@ -283,8 +306,8 @@ func (h stewardHost) Make(ctx context.Context, i *catalog.Import, state steward.
 		}
 	}
 
-	// Install the state as the group's snapshot, create a log that begins after it, and start the
-	// replica, which restores the snapshot.
+	// Adopt installs the state as the group's snapshot. LayGroup creates a log that begins after
+	// the snapshot. CreateGroup starts the replica, which restores the snapshot.
 	s, err := state.Adopt(i.ID)
 	if err == nil {
 		err = h.engine.LayGroup(ctx, i.ID, s)
@@ -315,9 +338,11 @@ func (h *Host) keyspaceHost() steward.KeyspaceHost {
 // HostsKeyspaces reports whether node n is known to support keyspaces. HostsKeyspaces and the
 // methods below implement steward.KeyspaceHost.
 //
-// The answer comes from the profile that n has last advertised, even if n is down. n cannot have
-// gone back to a version without keyspaces, because such a version refuses n's data directory. So
-// the profile holds as long as it stems from that directory, which the generation identifies.
+// The answer comes from n's profile, the list of capabilities that n sent when it last connected,
+// even if n is down now. n cannot have gone back to a version without keyspaces, because such a
+// version refuses n's data directory. So the profile is valid as long as n has the same data
+// directory, which the generation identifies. n.Generation is 0 if n has not registered a directory
+// yet, and any profile is accepted then.
 func (h stewardHost) HostsKeyspaces(n catalog.Node) bool {
 	profile, generation := h.transport.Profile(n.ID)
 	return profile.Keyspaces && (n.Generation == 0 || n.Generation == generation)
@@ -327,20 +352,24 @@ func (h stewardHost) HostsKeyspaces(n catalog.Node) bool {
 // leader is down.
 const firstLeaderElections = 3
 
+// AwaitLeader waits until a new group has a leader, or for firstLeaderElections election timeouts.
 func (h stewardHost) AwaitLeader(ctx context.Context, id GroupID) {
 	ctx, cancel := context.WithTimeout(ctx, firstLeaderElections*h.cfg.ElectionTimeout)
 	defer cancel()
-	// Wait for the local replica first. If it were created only after this call, requests would go
-	// to a replica that does not know the leader yet.
+	// Wait for the local replica first. Otherwise it might be created just after AwaitLeader has
+	// returned, and requests would then go to a replica that does not know the leader yet.
 	if g := h.Group(id); g.awaitReplica(ctx) == nil {
-		_, _ = g.WaitLeader(ctx) // the next request reports what is wrong
+		_, _ = g.WaitLeader(ctx) // a lack of a leader shows in the caller's next request
 	}
 }
 
+// StageState is like Stage, but reads a machine's bare state instead of an export.
 func (h stewardHost) StageState(ctx context.Context, state io.Reader) (steward.Staged, error) {
 	return h.snapshotStore.StageState(ctx, state, wire.Membership{Voters: []NodeID{h.identity.NodeID}})
 }
 
+// SetQuota proposes a new quota to a keyspace, provided that the voters' logs have space for the
+// command (AdmitEntry).
 func (h stewardHost) SetQuota(ctx context.Context, id GroupID, bytes int64) error {
 	h.AwaitLeader(ctx, id)
 	if err := h.keyspaces.AdmitEntry(ctx, id); err != nil {

@@ -10,21 +10,22 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Aliases, so that an embedder needs to import only this package.
+// These aliases let a program that embeds flotilla import only this package.
 type (
 	NodeID  = wire.NodeID  // identifies a node within its cluster, from 1
 	GroupID = wire.GroupID // identifies a Raft group; 0 is the metadata group
 	Index   = wire.Index   // a position in a group's log, from 1
 	Term    = wire.Term    // a Raft term
-	Epoch   = epoch.Epoch  // the cluster's fence token
-	Shard   = wire.Shard   // one of the 1024 slots of the key space
+	// counts the leaderships of group 0; messages from an outdated epoch are refused
+	Epoch = epoch.Epoch
+	Shard = wire.Shard // one of the 1024 slots of the key space
 
-	// GroupStatus is one replica: Role, Leader, Term, Commit, Applied, members, and in Err why it
-	// is out of service.
+	// GroupStatus describes one replica, with its Role, Leader, Term, Commit and Applied indexes,
+	// and members. If the replica is out of service, Err gives the reason.
 	GroupStatus = multiraft.GroupStatus
-	// Error describes a failed request. With CodeNotLeader, Leader is the node to ask. Ambiguous
-	// reports whether the request may have been applied, Retryable whether it may succeed later or
-	// elsewhere.
+	// Error describes a failed request. If its code is CodeNotLeader, Leader is the node to ask.
+	// Ambiguous reports whether the request may have been applied. Retryable reports whether it may
+	// succeed later or at another node.
 	Error = wire.Error
 	// Code classifies an Error. Every code but CodeUnknownOutcome means that the request was not
 	// applied.
@@ -40,8 +41,9 @@ type (
 //	}
 type Command = multiraft.Command
 
-// Frozen is a Snapshotter's state at one moment, which later commands do not change. One goroutine
-// calls it, concurrently with the machine's methods.
+// Frozen is the state of a Snapshotter, a state machine that supports snapshots, at one moment.
+// Later commands do not change it. Its methods are called by one goroutine, concurrently with the
+// methods of the machine.
 //
 //	interface {
 //		// WriteTo writes the state and returns the number of bytes. Equal states must give equal
@@ -82,7 +84,7 @@ const (
 	CodeUnsafe         = wire.CodeUnsafe
 )
 
-// CodeOf returns the Code of err's chain, or 0 when it holds no *Error.
+// CodeOf returns the Code of the *Error that err is or wraps, or 0 if there is none.
 func CodeOf(err error) Code { return wire.CodeOf(err) }
 
 var (
@@ -91,16 +93,17 @@ var (
 	ErrNotBorn = birth.ErrNotBorn
 	// ErrRemoved says that this node was removed from its cluster and must not come back.
 	ErrRemoved = birth.ErrRemoved
-	// ErrSuperseded says that the cluster does not rely on the data in this directory. Open it
-	// again: the node empties it and rejoins.
+	// ErrSuperseded says that the cluster has registered another data directory for this node, and
+	// so does not rely on the data in this one. Call Open again: the node then empties the
+	// directory and rejoins the cluster.
 	ErrSuperseded = errors.New("the cluster knows this node by another data directory: open this one again to join with it")
 	// ErrNoSpace may be returned, wrapped or not, by an Apply or Restore that changed nothing
 	// because the disk is too full. The call is repeated later.
 	ErrNoSpace = wire.ErrNoSpace
 	// ErrDamaged may be returned, wrapped or not, by an Apply that finds its stored state corrupt.
 	// The replica goes out of service. If the other voters have a majority, the machine is closed
-	// and a new replica is filled from them. Wrapped together with ErrReopen, the node first tries
-	// its own snapshot and log.
+	// and a new replica gets its state from them. If the error also wraps ErrReopen, the node first
+	// tries to rebuild the state from its own snapshot and log.
 	ErrDamaged = repair.ErrDamaged
 )
 
@@ -109,6 +112,7 @@ type (
 	ConfigError = birth.ConfigError
 	// ContradictionError says that a Config and the data directory disagree. Nothing was changed.
 	ContradictionError = birth.ContradictionError
-	// UnsafeError says that starting from this data directory could break a promise of the cluster.
+	// UnsafeError says that starting from this data directory could break a guarantee of Raft, for
+	// example by letting the node vote twice in one term.
 	UnsafeError = birth.UnsafeError
 )

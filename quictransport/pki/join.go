@@ -21,18 +21,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// JoinProtocol is for nodes that ask to join the cluster. It is the only protocol that needs no
-// certificate, so that a new node can request one.
+// JoinProtocol is the TLS application protocol (ALPN) of nodes that ask to join the cluster. It is
+// the only protocol that needs no client certificate, so that a new node can request one.
 const JoinProtocol = "flotilla-join/1"
 
 // tokenPrefix begins the text of a join token, and names the version of its format.
 const tokenPrefix = "flotilla-join-1."
 
-// secretBytes is the length of a token's secret. Nobody can guess that much in the ten minutes for
-// which a token is valid.
+// secretBytes is the length of a token's secret. A secret of this length cannot be guessed in the
+// ten minutes for which a token is valid.
 const secretBytes = 24
 
-// maxHosts bounds the names in a request for a certificate.
+// maxHosts is the most host names and IP addresses that a request for a certificate may have.
 const maxHosts = 16
 
 // JoinToken lets a node without a certificate get one, in these steps:
@@ -49,7 +49,7 @@ type JoinToken struct {
 	caHash [sha256.Size]byte
 }
 
-// NewJoinToken draws a token for the cluster of c.
+// NewJoinToken returns a token with a new random secret. The token names the CA that signed c.
 func NewJoinToken(c *Credentials) (*JoinToken, error) {
 	issuer := c.issuer()
 	if issuer == nil {
@@ -90,7 +90,7 @@ func (t *JoinToken) Text() string {
 	return tokenPrefix + base64.RawURLEncoding.EncodeToString(t.secret) + "." + hex.EncodeToString(t.caHash[:])
 }
 
-// Secret returns the secret, which the bearer sends to the cluster.
+// Secret returns the secret, which the joining node sends to the cluster.
 func (t *JoinToken) Secret() []byte { return t.secret }
 
 // Hash returns the hash of the secret, which the cluster stores.
@@ -101,7 +101,7 @@ func HashSecret(secret []byte) [32]byte {
 	return sha256.Sum256(append([]byte("flotilla join token\x00"), secret...))
 }
 
-// Names reports whether the token names ca as the cluster's CA.
+// Names reports whether ca is the CA certificate whose hash the token contains.
 func (t *JoinToken) Names(ca *x509.Certificate) bool { return sha256.Sum256(ca.Raw) == t.caHash }
 
 // TLS returns the configuration for dialling a member with this token. The member must be signed by
@@ -130,7 +130,7 @@ func (t *JoinToken) TLS(cluster string) *tls.Config {
 	return conf
 }
 
-// issuer returns the CA that signed c.
+// issuer returns the CA that signed c's certificate, or nil if it is not among c.CAs.
 func (c *Credentials) issuer() *x509.Certificate {
 	leaf := c.Certificate.Leaf
 	i := slices.IndexFunc(c.CAs, func(ca *x509.Certificate) bool {
@@ -142,8 +142,9 @@ func (c *Credentials) issuer() *x509.Certificate {
 	return c.CAs[i]
 }
 
-// joinConfig is the server's side of JoinProtocol. A client certificate is optional, but must be a
-// node's. The server's chain includes the CA, because the bearer of a token knows only its hash.
+// joinConfig returns the server's TLS configuration for JoinProtocol. A client certificate is
+// optional, but if there is one, it must be a node's. The server's chain includes the CA, because a
+// joining node knows only the CA's hash.
 func (c *Credentials) joinConfig() *tls.Config {
 	conf := c.serverConfig(tls.VerifyClientCertIfGiven, JoinProtocol, RoleNode)
 	if issuer := c.issuer(); issuer != nil {
@@ -156,13 +157,14 @@ func (c *Credentials) joinConfig() *tls.Config {
 // Request is a node's new private key, with the request for its certificate.
 type Request struct {
 	Name Name
-	// CSR is the request, DER (RFC 2986).
+	// CSR is the certificate signing request (RFC 2986), in DER encoding.
 	CSR []byte
 	key *ecdsa.PrivateKey
 }
 
-// NewRequest makes a key and a certificate request for a node. Hosts are as in IssueNode. It
-// refuses hosts that SignNode would refuse, so that no token is wasted.
+// NewRequest makes a key and a certificate request for a node. hosts are the host names and IP
+// addresses for which the certificate is to be valid. NewRequest refuses hosts that SignNode would
+// refuse, so that the token is not spent on a request that must fail.
 func NewRequest(cluster string, id wire.NodeID, hosts []string) (*Request, error) {
 	name := NodeName(cluster, id)
 	if err := name.Validate(); err != nil {
@@ -202,6 +204,7 @@ func (q *Request) WriteDir(dir string, t *JoinToken, certificate, caPEM []byte) 
 	}
 
 	got, err := NameOf(leaf)
+	// The certificate must have the requested name and the request's key, and be signed by ca.
 	if err != nil || got != q.Name || !q.key.PublicKey.Equal(leaf.PublicKey) || leaf.CheckSignatureFrom(ca) != nil {
 		return errors.Join(fmt.Errorf("the certificate for %s that came back is not the one asked for", q.Name), err)
 	}
@@ -215,6 +218,7 @@ func (q *Request) WriteDir(dir string, t *JoinToken, certificate, caPEM []byte) 
 	return b.WriteNew(dir)
 }
 
+// oneCertificate parses PEM text that must contain exactly one certificate.
 func oneCertificate(text []byte) (*x509.Certificate, error) {
 	if len(text) > maxFile {
 		return nil, errors.New("certificate too large")
@@ -226,8 +230,8 @@ func oneCertificate(text []byte) (*x509.Certificate, error) {
 	return x509.ParseCertificate(block.Bytes)
 }
 
-// SignNode returns a PEM certificate for node id. The caller must have authenticated the node. Any
-// identity in csr is ignored.
+// SignNode returns a PEM certificate for node id. The caller must have authenticated the node. Only
+// the key and the hosts are taken from csr. Any identity that it claims is ignored.
 func (a *Authority) SignNode(csr []byte, cluster string, id wire.NodeID) ([]byte, error) {
 	request, err := x509.ParseCertificateRequest(csr)
 	if err != nil {
@@ -276,7 +280,7 @@ func splitHosts(hosts []string) (names []string, ips []net.IP) {
 	return names, ips
 }
 
-// checkHosts says what is wrong with the hosts of a request.
+// checkHosts returns an error if a request has too many hosts, or a malformed host name.
 func checkHosts(names []string, ips []net.IP) error {
 	if n := len(names) + len(ips); n > maxHosts {
 		return fmt.Errorf("%d hosts, %d at most", n, maxHosts)

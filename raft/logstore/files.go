@@ -15,7 +15,13 @@ import (
 	"flotilla/internal/sys/fileutil"
 )
 
-// Names in the directory.
+// These are the names of the files in the store's directory. The log is divided into numbered
+// segments. Segment 7, for example, consists of the bbolt file g-000007.db and the journal
+// g-000007.journal, which receives commits before bbolt does.
+//
+// A new bbolt file has tmpSuffix while it is being created. A name with badSuffix is a hard link
+// that preserves a file for manual recovery, after a group has lost data (setaside.go). The lock
+// file keeps a second process from using the directory.
 const (
 	lockName      = "lock"
 	segmentPrefix = "g-"
@@ -35,7 +41,8 @@ func journalPath(path string) string {
 	return strings.TrimSuffix(path, segmentSuffix) + journalSuffix
 }
 
-// segmentNumber reads a name made by segmentName.
+// segmentNumber returns the number in a file name, and reports whether the name is one that
+// segmentName produces.
 func segmentNumber(name string) (uint32, bool) {
 	digits := strings.TrimSuffix(strings.TrimPrefix(name, segmentPrefix), segmentSuffix)
 	n, err := strconv.ParseUint(digits, 10, 32)
@@ -51,15 +58,17 @@ type fileSystem interface {
 	// link makes a hard link. It is no error if to exists.
 	link(from, to string) error
 	remove(path string) error
-	// resync rewrites n bytes at off unchanged and syncs the file, including the writes of earlier
-	// processes.
+	// resync reads n bytes at off, writes them back unchanged, and syncs the file. That also makes
+	// the writes of earlier processes durable. The bytes are written again because Linux marks
+	// pages as clean after a failed sync, so that a further sync alone would skip them.
 	resync(path string, off, n int64) error
 	// syncDir makes the directory's entries durable: a rename without it may not survive a
 	// power cut.
 	syncDir(dir string) error
 	list(dir string) ([]string, error)
-	// syncData makes a journal durable. commit commits a transaction of bbolt.
+	// syncData makes the data written to the journal file f durable.
 	syncData(f *os.File) error
+	// commit commits a bbolt transaction, which syncs its file.
 	commit(tx *bolt.Tx) error
 }
 
@@ -105,7 +114,7 @@ func (osFiles) list(dir string) ([]string, error) {
 	return names, err
 }
 
-// removeIfExists removes a leftover file.
+// removeIfExists removes the file at path. It is no error if there is none.
 func removeIfExists(fs fileSystem, path string) error {
 	if err := fs.remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("remove leftover: %w", err)

@@ -13,29 +13,33 @@ import (
 // tick, the beacon, which stands for all groups. sleep.go describes the whole mechanism. A beacon
 // has these fields:
 //
-//   - Boot identifies the sender's process, so that the receiver notices a restart.
-//   - Hears echoes the receiver's Boot, if its beacons arrive at the sender. A peer counts as alive
-//     only while beacons pass in both directions.
+//   - Boot is the boot id, a number that identifies the sender's process. When it changes, the
+//     receiver knows that the sender has restarted.
+//   - Hears is the receiver's own boot id if the receiver's beacons arrive at the sender, and
+//     otherwise 0. A peer counts as alive only while beacons pass in both directions, and as lost
+//     when they stop.
 //   - Wake, if it is not 0, is a wake-up: it asks the receiver to wake its replica of that group.
 //   - Alarms counts the wake-ups so far, so that the receiver notices a lost one.
 //
 // beacons notifies the workers when a peer is lost, is back, or sends a wake-up. Each worker then
-// acts for those of its groups that rely on that peer (group.reliesOn). Groups that are awake act
-// on a lost peer too, which spares them the random part of their election timeouts. beacons is safe
-// for concurrent use.
+// acts for those of its groups that rely on that peer. A group relies on its leader's node or, if
+// it is led here, on the nodes of all other members. Groups that are awake also act when a peer is
+// lost, so they need not wait for the random part of their election timeouts.
 //
-// It changes a peer's state before it notifies the workers. So a replica that is about to sleep
-// either sees the new state, or is asleep when its worker gets the notification.
+// beacons changes a peer's state before it notifies the workers. So a replica that is about to
+// sleep either sees the new state, or is asleep when its worker gets the notification.
+//
+// beacons is safe for concurrent use.
 type beacons struct {
 	e      *Engine
 	bootID uint64         // names this process in its beacons, so that peers notice a restart
-	out    []wire.Message // scratch of the ticker
+	out    []wire.Message // a buffer that tick reuses
 
 	mu    sync.Mutex
-	peers []*peer // by rising id
+	peers []*peer // sorted by id
 }
 
-// peer is what this node knows of another one from the beacons in both directions.
+// peer is what this node knows about another node from the exchange of beacons.
 type peer struct {
 	id wire.NodeID
 
@@ -44,13 +48,14 @@ type peer struct {
 	// sharedGroups counts the replicas here that have the peer as a member. The peer gets beacons
 	// while there are any.
 	sharedGroups int
-	wakeUpsOut   uint64         // wake-ups for the peer since this process started, sent or not
-	unsent       []wire.GroupID // the groups of the wake-ups that leave with the next tick
+	// counts the wake-ups for the peer since this process started, including the unsent ones
+	wakeUpsOut uint64
+	unsent     []wire.GroupID // the groups for which the next tick sends a wake-up
 
 	// What this node has received.
-	bootID uint64 // names the process that sent the last beacon
-	// wakeUpsIn is that process's count of wake-ups, as far as this node has acted on them. A jump
-	// in the count shows that a wake-up was lost.
+	bootID uint64 // the Boot of the peer's last beacon
+	// wakeUpsIn is the highest count of wake-ups (Alarms) that this node has seen from the process
+	// bootID, and has acted on. A jump in the count shows that a wake-up was lost.
 	wakeUpsIn   uint64
 	silentTicks int  // ticks since the last beacon
 	alive       bool // beacons pass in both directions
@@ -77,7 +82,9 @@ func (b *beacons) peerState(id wire.NodeID) peer {
 	return *b.peer(id)
 }
 
-// setMembers records that g now has these members. Only g's worker calls it.
+// setMembers records that g now has these members, and updates sharedGroups of the former and the
+// new ones. g.sleep.members keeps the list, without this node, for the next call. A group that
+// never sleeps needs no beacons and is not counted. Only g's worker calls setMembers.
 func (b *beacons) setMembers(g *group, members []wire.NodeID) {
 	if !g.maySleep() {
 		return
@@ -95,8 +102,8 @@ func (b *beacons) setMembers(g *group, members []wire.NodeID) {
 	}
 }
 
-// wakeMembers raises a wake-up for each of g's other members. The next beacons carry them, and wake
-// g on those nodes. Only g's worker calls it.
+// wakeMembers queues a wake-up for each of g's other members. The next beacons carry the wake-ups,
+// and so wake g on those nodes. Only g's worker calls wakeMembers.
 func (b *beacons) wakeMembers(g *group) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -117,8 +124,9 @@ func (b *beacons) tick() {
 		if p.silentTicks > b.e.cfg.electionTicks() {
 			b.setAlive(p, false)
 		} else if p.alive && p.silentTicks > freshBeaconTicks {
-			// A beacon is overdue, so the peer may be gone and elections may follow. expectElection
-			// moves this node's ticks to a random phase, so that the nodes do not campaign at the
+			// A beacon is overdue, since without a loss one arrives every freshBeaconTicks ticks at
+			// the latest. The peer may be gone, and elections may follow. expectElection shifts
+			// this node's ticks by a random amount, so that the nodes do not campaign at the
 			// same moment.
 			b.e.expectElection()
 		}
@@ -132,7 +140,7 @@ func (b *beacons) tick() {
 		return
 	}
 
-	// Send the beacons of each peer, which are next to each other, in one frame.
+	// The beacons for one peer are adjacent in out. Send each such run in one frame.
 	for len(out) > 0 {
 		n := 1
 		for n < len(out) && out[n].To == out[0].To {
@@ -145,9 +153,10 @@ func (b *beacons) tick() {
 	}
 }
 
-// appendBeacons appends one beacon for each of p's unsent wake-ups, or else a plain beacon. A peer
-// that sends beacons gets them even if it seems to share no group with this node. A new or lagging
-// replica here may not know yet that the peer is a member.
+// appendBeacons appends one beacon for each of p's unsent wake-ups. If there are none, it appends
+// one beacon without a wake-up, provided that p shares a group with this node or is sending beacons
+// itself. The second case is needed because a new or lagging replica here may not know yet that p
+// is a member of its group.
 func (b *beacons) appendBeacons(out []wire.Message, p *peer) []wire.Message {
 	// Alarms is the wire's name for the count of wake-ups. It starts at the count before the unsent
 	// ones, and each of those raises it by one below.
@@ -168,8 +177,10 @@ func (b *beacons) appendBeacons(out []wire.Message, p *peer) []wire.Message {
 	return out
 }
 
-// isResponsive reports whether the replicas here would react if they were woken: the log has not
-// halted, and no worker has stopped ticking. Peers rely on that when they get a beacon.
+// isResponsive reports whether the replicas here would react if they were woken. That requires that
+// the log has not halted (failed permanently), and that each worker has handled a tick within the
+// last deadElections election timeouts. A peer that receives a beacon assumes that the sender is
+// responsive.
 func (e *Engine) isResponsive() bool {
 	hangs := func(w *worker) bool {
 		return e.sinceTick(w.ticked.Load()) > deadElections*e.cfg.ElectionTimeout
@@ -209,8 +220,9 @@ func (b *beacons) handleBeacon(from wire.NodeID, beacon wire.Beacon) {
 	b.setAlive(p, beacon.Hears == b.bootID)
 }
 
-// handlePeerEvent handles the transport's report that a peer has connected (up) or disconnected.
-// For a node that sends no beacons, that is the only sign that it is back.
+// handlePeerEvent handles the transport's report that a peer has connected (up) or disconnected. If
+// the peer runs a version without beacons, connecting is the only sign that it is back, so the
+// groups that rely on it are woken.
 func (b *beacons) handlePeerEvent(id wire.NodeID, up bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -221,8 +233,8 @@ func (b *beacons) handlePeerEvent(id wire.NodeID, up bool) {
 	}
 }
 
-// setAlive notifies the workers if p was lost or is back. The caller holds the lock, which keeps
-// these notifications in order.
+// setAlive sets p.alive, and notifies the workers if the value has changed. The caller holds the
+// lock, which keeps these notifications in order.
 func (b *beacons) setAlive(p *peer, alive bool) {
 	if p.alive == alive {
 		return
@@ -232,15 +244,16 @@ func (b *beacons) setAlive(p *peer, alive bool) {
 		b.e.expectElection()
 		b.forAllGroups((*worker).peerLost, p.id)
 	}
-	// Wake the groups that rely on the peer when it is back. Also wake them when the peer is lost
-	// while noBeacons is set. It has then connected again, perhaps with a version that sends no
-	// beacons, so it may never be seen to come back.
+	// Wake the groups that rely on the peer in two cases. In the first, the peer is back. In the
+	// second, it is lost while noBeacons is set, which means that it has reconnected but sends no
+	// beacons. It may have restarted with a version without beacons, and then no beacon will ever
+	// show that it is back.
 	if alive || p.noBeacons {
 		b.forAllGroups((*worker).wakeIfReliesOn, p.id)
 	}
 }
 
-// forAllGroups has the workers call do for each of their groups.
+// forAllGroups has each worker call do for each of its groups, with id as the last argument.
 func (b *beacons) forAllGroups(do func(*worker, *group, wire.NodeID), id wire.NodeID) {
 	for _, w := range b.e.workers {
 		w.inbox.enqueueTask(func(w *worker) {

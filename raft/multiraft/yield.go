@@ -20,14 +20,15 @@ import (
 // the transfer would be wasted. So a transfer becomes urgent once the log has grown by a certain
 // amount (urgentFrom), and transfers then stop yielding at both nodes.
 type foregroundLoad struct {
-	// seen says that a data group has had a command or a linearizable read during this tick.
+	// seen says that a group other than group 0 has had a command or a linearizable read during
+	// this tick.
 	seen atomic.Bool
-	// history holds the value of seen for each of the last 16 ticks, one bit per tick. The ticker
-	// writes it.
+	// history holds the value of seen for each of the last 16 ticks, one bit per tick, with the
+	// latest tick in the lowest bit. Only tick writes it.
 	history     atomic.Uint32
 	urgentUntil atomic.Int64 // the tick until which a transfer from or to this node is urgent
-	// usualCommit is the nanoseconds that a commit takes on this disk when nothing is in its way.
-	// The log writer writes it.
+	// usualCommit estimates how many nanoseconds a commit of the log takes on this disk when no
+	// other work competes with it. It is 0 before the first commit. Only the log writer changes it.
 	usualCommit atomic.Int64
 }
 
@@ -59,12 +60,14 @@ func (load *foregroundLoad) committed(took time.Duration) {
 		// Move a 32nd of the way up. One very slow commit counts only as twice the usual time.
 		usual += min(took-usual, usual) / 32
 	}
-	// A lower estimate would make no difference to Busy, which waits minLateCommit at least.
+	// Busy never counts a commit as late before minLateCommit, so a lower estimate than this would
+	// have no effect.
 	load.usualCommit.Store(int64(max(usual, minLateCommit/lateFactor)))
 }
 
-// Busy reports whether the current log commit is late for this disk. Background disk work should
-// slow down then.
+// Busy reports whether the log commit in progress is late: it has run for more than lateFactor
+// times the usual time, and for more than minLateCommit. Background disk work should slow
+// down then.
 func (e *Engine) Busy() bool {
 	since := e.log.since.Load()
 	// since is when the commit in progress began, or 0 if there is none.
@@ -83,22 +86,24 @@ func (e *Engine) Yielding() bool {
 	return busyTicks > 1 && e.ticks.Load() >= e.foreground.urgentUntil.Load()
 }
 
-// markUrgent records that a transfer from or to this node is urgent, for one election timeout.
-// Sender and receiver call it again with each heartbeat between them, as long as the transfer
-// stays urgent.
+// markUrgent records that a snapshot transfer from or to this node is urgent. The mark expires
+// after one election timeout. The sending and the receiving node renew it with each heartbeat
+// between them, as long as the transfer stays urgent.
 func (e *Engine) markUrgent() {
 	e.foreground.urgentUntil.Store(e.ticks.Load() + int64(e.cfg.electionTicks()))
 }
 
-// urgentFrom decides when a transfer of the snapshot at index to node to becomes urgent.
-// s.log.total counts the bytes that have been appended to the group's log, and the result is the
-// count from which the transfer is urgent.
+// urgentFrom decides when sending the snapshot at index to the node "to" becomes urgent. s is the
+// snapshot bookkeeping of one group: s.sends lists its transfers in progress, and s.log.total
+// counts all bytes ever appended to its log. The result is the value of s.log.total beyond which
+// the transfer is urgent.
 //
 // The headroom is how much the log may grow before the leader drops entries that follow the
-// snapshot. The transfer is urgent once 1/urgentShare of the headroom is used. For example, if the
-// leader keeps 100 MiB for followers and 20 MiB follow the snapshot already, the headroom is 80
-// MiB. The transfer is then urgent after another 20 MiB. A transfer that replaces another one to
-// the same node keeps the earlier value.
+// snapshot. The transfer is urgent once 1/urgentShare, a quarter, of the headroom is used. For
+// example, if the leader keeps 100 MiB for followers and 20 MiB follow the snapshot already, the
+// headroom is 80 MiB. The transfer is then urgent after another 20 MiB.
+//
+// If a transfer to the same node is in progress already, the new transfer inherits its value.
 func (w *worker) urgentFrom(s *snapshots, to wire.NodeID, index wire.Index) int64 {
 	for _, transfer := range s.sends {
 		if transfer.to == to {

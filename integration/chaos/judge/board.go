@@ -11,10 +11,12 @@ import (
 	"time"
 )
 
-// Name names a judge by what it demands.
+// Name identifies a judge, which is one check of what the clients saw during a chaos run. The name
+// states the property that the judge demands.
 type Name string
 
-// The judges.
+// These are the judges. NothingRefused does not forbid refusals: it demands that a refused write is
+// never applied. RealLoad demands that the run gave the other judges something to check.
 const (
 	Linearizable   Name = "keyspaces are linearizable"
 	Watches        Name = "watches miss nothing"
@@ -33,9 +35,9 @@ const (
 // Violation is one thing that a judge rejected, or could not decide.
 type Violation struct {
 	Judge Name
-	At    time.Time // when it was found; for a history, that is after its round
+	At    time.Time // when it was found; a recorded history is judged only after it has ended
 	Text  string
-	Files []string // the evidence
+	Files []string // the paths of the files with the evidence
 }
 
 // String returns the violation as one line.
@@ -49,17 +51,17 @@ func (v Violation) String() string {
 // Result is what one judge has found in a run.
 type Result struct {
 	Judge      Name
-	Checked    int // operations, events, keys or leases, as fits the judge
+	Checked    int // how many things were checked: operations, events, keys or leases
 	Rejected   int
-	Violations []Violation // the first few of the rejections
+	Violations []Violation // the first keptViolations of the rejections
 }
 
-// OK reports whether the judge rejected nothing. RealLoad rejects a run in which another judge had
-// nothing to check.
+// OK reports whether the judge rejected nothing. That is also true if it checked nothing, but the
+// judge RealLoad fails such a run.
 func (r Result) OK() bool { return r.Rejected == 0 }
 
-// keptViolations bounds the violations, and so the files, of one judge. One bug tends to be found
-// many times.
+// keptViolations is how many violations of one judge are kept with their evidence files. Further
+// ones are only counted, because one bug tends to be found many times.
 const keptViolations = 5
 
 // Board collects what the judges find. It is safe for concurrent use.
@@ -77,7 +79,7 @@ type Board struct {
 // NewBoard returns a board that writes evidence into dir, which it makes at the first violation.
 func NewBoard(dir string) *Board { return &Board{dir: dir, failed: make(chan struct{})} }
 
-// Failed is closed at the first violation.
+// Failed returns a channel that is closed at the first violation.
 func (b *Board) Failed() <-chan struct{} { return b.failed }
 
 // Violations returns the kept violations in the order in which they were found.
@@ -112,7 +114,8 @@ func (b *Board) Reject(judge Name, format string, args ...any) {
 	b.reject(judge, fmt.Sprintf(format, args...))
 }
 
-// evidenceFile is one file of evidence.
+// evidenceFile describes a file of evidence that is yet to be written. suffix ends the file's name,
+// and write creates the file at path.
 type evidenceFile struct {
 	suffix string
 	write  func(path string) error
@@ -173,8 +176,8 @@ func (b *Board) resultOf(judge Name) *Result {
 	return result
 }
 
-// catchPanic turns a panic into an error. The imported judges panic on some histories that no
-// correct store can cause.
+// catchPanic calls f, and turns a panic into an error. The checkers that this package imports from
+// other projects panic on some histories that no correct store can cause.
 func catchPanic(f func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {

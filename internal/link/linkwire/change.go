@@ -8,44 +8,56 @@ import (
 )
 
 // Step names a transition of a link. A link ties a keyspace to the source that it follows, and is
-// part of the keyspace's replicated state. Each step is a command in the keyspace's log.
+// part of the keyspace's replicated state. Each step is a command in the keyspace's log. A link has
+// one of these states:
 //
-// A planned switch moves the writes from the source to the keyspace. Begin starts an attempt, which
-// a number identifies. The leader then fences the source: it raises an alarm there that stops all
-// writes, with the attempt's number as the alarm's member id. Once the keyspace has caught up,
-// Commit ends the switch. After an Abort the alarm must be lifted, and the attempt is listed in
-// Link.Unlifted until that is done. Promote is the switch for a source that cannot be reached.
+//   - Copying: the keyspace awaits its first copy of the source.
+//   - Following: the source takes the writes, and the keyspace replays them.
+//   - Switching: the writes are being moved from the source to the keyspace.
+//   - Switched: the keyspace takes the writes. Link.Final is the last revision from the source.
+//   - Diverged: the copy differs from the source, and cannot be trusted.
 //
-// A link is "sealed" while a newer copy, its Successor, may take the keyspace's name at any moment.
-// A sealed link cannot switch. A link is "inherited" if it came with a restored cluster.
+// A planned switch starts with Begin. Each try is an "attempt", which a number identifies. The
+// leader then fences the source: it raises an etcd alarm there that stops all writes, with the
+// attempt's number as the alarm's member id. Once the keyspace has caught up, Commit ends the
+// switch. After an Abort the alarm must be lifted, and the attempt is listed in Link.Unlifted until
+// that is done. Promote is the switch for a source that cannot be reached.
+//
+// A link is "sealed" while a newer copy may take the keyspace's name at any moment. Link.Successor
+// is then the group of that copy, and is otherwise 0. A sealed link cannot switch. A link is
+// "inherited" if it came with a cluster that was restored from a snapshot. Its Cause is then
+// CauseInherited.
 type Step uint8
 
-// These are the steps. The comment on each begins with the fields of Change that it uses.
+// These are the steps.
 const (
-	Begin Step = iota + 1 // Attempt: from Following to Switching
-	// Attempt: back to Following. The alarm may be lifted only after this has succeeded.
+	Begin Step = iota + 1 // starts Attempt, and moves from Following to Switching
+	// Abort ends Attempt, and moves back to Following. The attempt's alarm may be lifted only after
+	// this has succeeded.
 	Abort
-	// Attempt, Revision: to Switched, if the keyspace is exactly at Revision
+	// Commit completes Attempt and moves to Switched, if the keyspace is exactly at Revision.
 	Commit
-	// Attempt, Bump: to Switched without the source; the keyspace raises its revision and compacts
+	// Promote moves to Switched without the source, as Attempt. The keyspace raises its revision by
+	// Bump, to skip the revisions that the source may have used, and compacts its history.
 	Promote
-	Fenced    // Attempt: the source of a promoted keyspace has been fenced
-	Lifted    // Attempt: the alarm of an aborted attempt is gone
-	Diverge   // Cause, Reason: to Diverged, which also aborts a switch
-	Breach    // Attempt, Cause, Reason: the fence has not held after the switch
-	Compared  // Revision: a comparison has found no difference
-	Configure // Source
-	Finish    // Attempt: from Switched to no link
-	Seal      // Successor: see Link.Successor
-	Unseal    // Successor: that group can no longer take the name
-	// Adopt turns an inherited link into an ordinary one, which may fence its source. An operator
-	// asks for that to declare that the restored cluster is the real standby, and no test. It needs
-	// upgrade level 5.
+	Fenced    // records that Attempt's alarm has reached the source of a promoted keyspace
+	Lifted    // records that the alarm of the aborted Attempt is gone
+	Diverge   // moves to Diverged with Cause and Reason, and aborts a switch
+	Breach    // records Cause and Reason if Attempt's fence has not held after the switch
+	Compared  // records that a comparison with the source at Revision found no difference
+	Configure // replaces the link's settings by Source
+	Finish    // removes a link that Attempt has moved to Switched
+	Seal      // seals the link for the group Successor
+	Unseal    // ends the seal, because the group Successor can no longer take the name
+	// Adopt turns an inherited link into an ordinary one, which may fence its source. With this
+	// step an operator declares that the restored cluster is the real standby, and was not restored
+	// for a test. It needs upgrade level 5.
 	Adopt
 )
 
-// Change is a transition of a link. It takes effect only in the state that it expects, so one that
-// arrives late does no harm. Repeating one that has just taken effect succeeds and changes nothing.
+// Change is a Step with its arguments. The comment on each step names the fields that it uses. A
+// change takes effect only in the state that it expects, so a change that arrives late does no
+// harm. Repeating a change that has just taken effect succeeds and changes nothing.
 type Change struct {
 	Step               Step
 	Attempt, Successor uint64
@@ -55,7 +67,8 @@ type Change struct {
 	Source             Source
 }
 
-// These are the numbers of the fields of an encoded Change. Number 1 is taken by ItemTerm.
+// These are the numbers of the fields of an encoded Change. Number 1 is reserved for ItemTerm, the
+// field with which InTerm restricts a command to one Raft term.
 const (
 	changeStep = iota + 2
 	changeAttempt
@@ -68,7 +81,8 @@ const (
 	changeSource
 )
 
-// Command returns the command for c. It is answered with the Link after it.
+// Command encodes c as a command for the keyspace's log. The answer to the command is the Link
+// after the change.
 func (c Change) Command() []byte {
 	b := appendInts([]byte{byte(mvccwire.OpLink)}, []int64{
 		changeStep:      int64(c.Step),
@@ -148,6 +162,7 @@ func (l Link) After(c Change, revision int64) (Link, error) {
 	return next, nil
 }
 
+// is reports whether l is in state s with the given attempt.
 func (l *Link) is(s State, attempt uint64) bool { return l.State == s && l.Attempt == attempt }
 
 // begin and the other transitions below change l if its state allows the step. They report whether
@@ -198,8 +213,9 @@ func (l *Link) commit(c Change, revision int64) bool {
 // under way.
 func (l *Link) promote(attempt uint64, revision int64) bool {
 	if l.State == Switched {
-		// Only a repetition of the promotion succeeds. A promoted link that was inherited has the
-		// attempt 0, whatever the command said (see below).
+		// Only a repetition of the promotion succeeds. If the link was inherited, the first
+		// promotion has stored the attempt 0 instead of its own (see below), so any attempt
+		// matches.
 		return l.Promoted && (l.Attempt == attempt || l.Attempt == 0)
 	}
 	l.endAttempt()
@@ -209,8 +225,8 @@ func (l *Link) promote(attempt uint64, revision int64) bool {
 		return false
 	}
 
-	// An inherited link must not fence its source, which the attempt 0 ensures. This cluster may be
-	// a standby that was restored for a test, and whose source is in production.
+	// An inherited link must not fence its source, because this cluster may have been restored for
+	// a test while the source is in production. A link whose attempt is 0 raises no alarm.
 	if l.Cause == CauseInherited {
 		attempt = 0
 	}
@@ -235,7 +251,8 @@ func (l *Link) diverge(c Change) bool {
 	return l.State == Diverged
 }
 
-// applyMinorStep applies the steps that do not change which side takes writes.
+// applyMinorStep applies the steps that do not change which side takes writes, and reports whether
+// l's state allows the step.
 func (l *Link) applyMinorStep(c Change) bool {
 	switch switched := l.is(Switched, c.Attempt); {
 	case c.Step == Fenced && switched:

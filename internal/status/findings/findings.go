@@ -1,14 +1,20 @@
 // Package findings declares every finding that a status can report, and links it to its entry in
-// the troubleshooting guide.
+// the troubleshooting guide. A finding is one problem of a cluster, such as a node that has failed.
+// Its code, such as "node_failed", identifies the kind of problem.
 //
-// The status, the page and the alert rules take their links from here, and
-// docs/reference/findings.md is generated from the table. To add a finding, declare it in table.go,
-// report it with package emit, and give it a section "### code" in docs/troubleshooting.md. If it
-// follows from another finding, say so in package causes. An alert belongs in the declaration of
-// the finding that it watches, or else gets a section "### Name" of its own. The tests in
-// integration/repocheck name whatever is missing.
+// The status command, the status page and the Prometheus alert rules take their links from here,
+// and docs/reference/findings.md is generated from Table. To add a finding:
 //
-// The text and the next step of a finding are for people. Programs read its code and its Facts.
+//  1. Declare it in table.go, and report it with package emit.
+//  2. Give it a section "### code" in docs/troubleshooting.md.
+//  3. If it is a consequence of another finding, record that in package causes.
+//
+// An alert rule that watches a finding is named in that finding's declaration, and shares its
+// section. Any other alert rule gets a section "### Name" of its own. The tests in
+// integration/repocheck report whatever is missing.
+//
+// A reported finding has a text and a suggested next step, which are meant for people. Programs
+// should read only its code and its structured details, the Facts.
 package findings
 
 import (
@@ -16,28 +22,30 @@ import (
 	"strings"
 )
 
-// Page is the troubleshooting guide. The path holds in the source tree, in the packages and at a
-// node's HTTP port.
+// Page is the path of the troubleshooting guide. The same relative path is valid in the source
+// tree, in the release packages and at a node's HTTP port.
 const Page = "docs/troubleshooting.md"
 
-// NodeFailedCode is the code of NodeFailed, which package survey exports as a constant.
+// NodeFailedCode is the code of the kind NodeFailed (table.go). It is declared separately because
+// package survey exports it as a constant.
 const NodeFailedCode = "node_failed"
 
 // Kind describes all findings with one code.
 type Kind struct {
 	Code string
-	// Level is "outage", "fault" or "warning". MayBeFault marks a warning that is a fault in
-	// some cases.
+	// Level is "outage", "fault" or "warning", from the worst to the mildest. MayBeFault marks a
+	// warning that FaultIf raises to a fault in serious cases.
 	Level      string
 	MayBeFault bool
 	// Alerts names the rules of deploy/prometheus/alerts.yaml that share this finding's entry.
 	Alerts []string
 }
 
-// Table has every kind in the order of table.go, the worst levels first.
+// Table lists every kind in the order of its declaration in table.go, the worst levels first.
 var Table []*Kind
 
 var (
+	// table.go declares each kind by calling one of these functions.
 	outage         = declarer("outage", false)
 	fault          = declarer("fault", false)
 	faultOrWarning = declarer("warning", true)
@@ -53,7 +61,8 @@ func declarer(level string, mayBeFault bool) func(code string, alerts ...string)
 	}
 }
 
-// FaultIf returns k as a fault if the case is serious and k may be one. Otherwise it returns k.
+// FaultIf returns a copy of k with the level "fault", if serious and k.MayBeFault are both true.
+// Otherwise it returns k.
 func (k *Kind) FaultIf(serious bool) *Kind {
 	if !serious || !k.MayBeFault {
 		return k
@@ -63,8 +72,8 @@ func (k *Kind) FaultIf(serious bool) *Kind {
 	return &raised
 }
 
-// Rank returns the position of a code in Table, by which causes of one level are sorted. An unknown
-// code comes last.
+// Rank returns the position of a code in Table, or len(Table) for an unknown code. Package causes
+// uses it to order findings of the same level.
 func Rank(code string) int {
 	if i := slices.IndexFunc(Table, func(k *Kind) bool { return k.Code == code }); i >= 0 {
 		return i
@@ -72,8 +81,8 @@ func Rank(code string) int {
 	return len(Table)
 }
 
-// Runbook returns the link to the entry of a finding. It is empty for an unknown code, as a newer
-// node or an embedder may report.
+// Runbook returns the link to a finding's entry in the troubleshooting guide. It returns "" for an
+// unknown code, which may come from a newer node or from a program that embeds flotilla.
 func Runbook(code string) string {
 	if Rank(code) == len(Table) {
 		return ""
@@ -81,8 +90,8 @@ func Runbook(code string) string {
 	return Page + "#" + code
 }
 
-// EntryOf returns the title of the entry for an alert. Case does not matter. A name that no finding
-// lists is its own title.
+// EntryOf returns the title of the guide's entry for an alert rule. That is the code of the kind
+// that lists the alert, ignoring case. If no kind lists it, the title is the alert's name.
 func EntryOf(alert string) string {
 	for _, k := range Table {
 		if slices.ContainsFunc(k.Alerts, func(name string) bool { return strings.EqualFold(name, alert) }) {

@@ -17,17 +17,20 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// NameKey holds the name of its keyspace, and the user app may read it.
+// NameKey is the key by which a client finds out which keyspace it has reached. A test stores each
+// keyspace's name under this key, and allows the user "app" to read it.
 const NameKey = "app/name"
 
-// Access is the keyspace that a client reaches, and what it may do there. The zero value is a
-// refusal.
+// Access describes which keyspace a client reaches, and what the client may do there, as measured
+// by Conn.ProbeAccess. Writes says that it may put a key under "app/". ReadsAll says that it may
+// also read a key outside that prefix. The zero value means that the client is refused altogether.
 type Access struct {
 	Keyspace         string
 	Writes, ReadsAll bool
 }
 
-// Within reports whether r has nothing that limit lacks.
+// Within reports whether r grants no more than limit: r is a refusal, or it reaches the same
+// keyspace and has no right that limit lacks.
 func (r Access) Within(limit Access) bool {
 	return r == Access{} ||
 		r.Keyspace == limit.Keyspace && (!r.Writes || limit.Writes) && (!r.ReadsAll || limit.ReadsAll)
@@ -40,7 +43,8 @@ type Conn struct {
 	Token string
 }
 
-// Method names a call for gRPC, and for the JSON gateway.
+// Method identifies a call of etcd's API. Name is its full name in gRPC, and Path its URL path at
+// the JSON gateway.
 type Method struct{ Name, Path string }
 
 var (
@@ -49,7 +53,9 @@ var (
 	putMethod   = Method{Name: pb.KV_Put_FullMethodName, Path: "/v3/kv/put"}
 	loginMethod = Method{Name: pb.Auth_Authenticate_FullMethodName, Path: "/v3/auth/authenticate"}
 
-	// Protocols are the three ways to the etcd port. An empty host stands for the address.
+	// Protocols lists the three protocols that a node's etcd port speaks. Connect opens a
+	// connection to d, and presents host as the server's host name. If host is empty, it presents
+	// d's address instead.
 	Protocols = [...]struct {
 		Name    string
 		Connect func(t *testing.T, d Endpoint, host string) *Conn
@@ -76,6 +82,7 @@ func readJSON(text []byte, err error, response proto.Message) error {
 	return err
 }
 
+// jsonConn connects to the JSON gateway over HTTP/1.
 func jsonConn(t *testing.T, d Endpoint, host string) *Conn {
 	transport := &http.Transport{DialContext: d.DialHTTP1(host)}
 	t.Cleanup(transport.CloseIdleConnections)
@@ -99,7 +106,7 @@ func jsonConn(t *testing.T, d Endpoint, host string) *Conn {
 	}
 }
 
-// webSocketConn makes a new connection for each call.
+// webSocketConn returns a Conn that opens a new WebSocket for each call.
 func webSocketConn(_ *testing.T, d Endpoint, host string) *Conn {
 	dialer := websocket.Dialer{NetDialContext: d.DialHTTP1(host)}
 	return &Conn{
@@ -110,7 +117,7 @@ func webSocketConn(_ *testing.T, d Endpoint, host string) *Conn {
 				return err
 			}
 			defer conn.Close()
-			// ReadMessage has the error
+			// If this write fails, ReadMessage fails too and reports the error.
 			_ = conn.WriteJSON(json.RawMessage(mustValue(protojson.Marshal(request))))
 			_, text, err := conn.ReadMessage()
 			return readJSON(text, err, response)
@@ -118,8 +125,9 @@ func webSocketConn(_ *testing.T, d Endpoint, host string) *Conn {
 	}
 }
 
-// LogIn gets a token for a name that stands for the user app. Like etcd's clients, it continues
-// without one if Auth is off.
+// LogIn logs in under name with the password of the user "app", and stores the token in c.Token. An
+// empty name means no login. Like etcd's clients, LogIn succeeds without a token if authentication
+// is disabled.
 func (c *Conn) LogIn(name string) error {
 	if name == "" {
 		return nil
@@ -133,14 +141,16 @@ func (c *Conn) LogIn(name string) error {
 	return err
 }
 
-// ProbeAccess finds out where the connection leads, and returns the refusals that it has met.
-func (c *Conn) ProbeAccess() (r Access, _ error) {
+// ProbeAccess finds out which keyspace the connection reaches and what it may do there. It reads
+// NameKey, puts a key under "app/", and reads a key outside that prefix. The error joins the errors
+// of those calls that were refused.
+func (c *Conn) ProbeAccess() (access Access, _ error) {
 	var name pb.RangeResponse
-	read := c.Call(RangeMethod, c.Token, &pb.RangeRequest{Key: []byte(NameKey)}, &name)
-	if read != nil {
-		return r, read
+	readErr := c.Call(RangeMethod, c.Token, &pb.RangeRequest{Key: []byte(NameKey)}, &name)
+	if readErr != nil {
+		return access, readErr
 	}
-	write := c.Call(putMethod, c.Token, &pb.PutRequest{Key: []byte("app/k")}, &pb.PutResponse{})
-	readAll := c.Call(RangeMethod, c.Token, &pb.RangeRequest{Key: []byte("secret")}, &pb.RangeResponse{})
-	return Access{string(name.Kvs[0].Value), write == nil, readAll == nil}, errors.Join(write, readAll)
+	writeErr := c.Call(putMethod, c.Token, &pb.PutRequest{Key: []byte("app/k")}, &pb.PutResponse{})
+	readAllErr := c.Call(RangeMethod, c.Token, &pb.RangeRequest{Key: []byte("secret")}, &pb.RangeResponse{})
+	return Access{string(name.Kvs[0].Value), writeErr == nil, readAllErr == nil}, errors.Join(writeErr, readAllErr)
 }

@@ -8,22 +8,29 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ours is one of our cores with its simulated disk. It plays the core's host, and is also its
-// LogReader. Its counterpart for etcd's raft is theirs.
+// ours is one side of a simulated node. This program compares two implementations of Raft, so each
+// node runs twice on the same inputs: with flotilla's core (ours) and with etcd's raft (the type
+// theirs). ours holds the core and a simulated disk. It carries out what the core asks for, and is
+// also the core's LogReader.
 //
-// After each input, drain takes all that the core has ready. A write that the core asks for goes
-// into pending, and into replicaLog.log, the log with all writes. It reaches replicaLog.durable,
-// the log on the disk, only when the simulation calls sync. A crash before that loses it. Both
-// slices keep every entry from index 1 on, with entry i at [i-1]. Compaction only raises
-// replicaLog.first, below which the core may not read.
+// After each input, drain handles all that the core has ready. A write that the core asks for goes
+// into pending, and into the slice log. It reaches the slice durable, the log on the disk, only
+// when the simulation calls sync. A crash before that loses it.
+//
+// The embedded replicaLog holds log and durable, and also:
+//
+//   - first, the first index that the core may read. Compaction only raises first. Both slices keep
+//     every entry from index 1 on, with entry i at [i-1].
+//   - hard, the term and vote on the disk.
+//   - snap, the newest stored snapshot.
 type ours struct {
 	replicaLog
 	id         wire.NodeID
 	seed       uint64
 	core       *raft.Core
-	membership wire.Membership // as it is on disk
-	// applied is the state machine's applied index. The machine counts as durable without a sync,
-	// but after a crash it is never ahead of the log on disk.
+	membership wire.Membership // the membership that is stored on the disk
+	// applied is the state machine's applied index. It survives a crash without a sync, unless it
+	// stems from a snapshot that is not durable yet.
 	applied   wire.Index
 	pending   []ourWrite
 	ready     raft.Ready
@@ -43,7 +50,7 @@ type ourWrite struct {
 	snap    wire.Snapshot // the snapshot to which the update resets the log, if any
 }
 
-// start makes a core from what is durable.
+// start creates a core from the state on the disk. Each start uses a new random seed.
 func (o *ours) start() {
 	o.seed++
 	core, err := raft.New(raft.Config{
@@ -54,7 +61,7 @@ func (o *ours) start() {
 	o.core = core
 }
 
-// crash loses what is not durable.
+// crash discards the writes that are not durable yet.
 func (o *ours) crash() {
 	o.applied = o.replicaLog.crash(o.applied)
 	o.pending = nil
@@ -97,8 +104,9 @@ func (o *ours) drain(stepNum int, out *output) {
 		for i := range rd.Messages {
 			out.messages = append(out.messages, fromOurs(&rd.Messages[i]))
 			if m := &rd.Messages[i]; m.Type == wire.MsgReadIndex || m.Type == wire.MsgReadIndexReply {
-				// Context is our core's own number for the read. translateReadIDs later replaces it
-				// by the simulation's number, which both sides share.
+				// Context is the number that our core has given to the read. translateReadIDs later
+				// replaces it by the simulation's number for the read, which is the same on
+				// both sides.
 				out.messages[len(out.messages)-1].read = m.Context
 			}
 		}
@@ -114,13 +122,15 @@ func (o *ours) drain(stepNum int, out *output) {
 		for _, need := range rd.NeedSnapshot {
 			o.send(need.Node, out)
 		}
+		// A Ready has a token only if it asks for a write.
 		if rd.Token != 0 {
 			o.pending = append(o.pending, ourWrite{
 				stepNum: stepNum,
 				token:   rd.Token,
 				update:  rd.Update,
 			})
-			// The write replaces the log by the snapshot that was just installed.
+			// If ResetTo is set, the write replaces the log by the snapshot that was just
+			// installed.
 			if rd.Update.ResetTo != 0 {
 				o.pending[len(o.pending)-1].snap = o.installed
 				o.replicaLog.beginReset(&o.installed, o.applied)
@@ -142,7 +152,8 @@ func (o *ours) send(n wire.NodeID, out *output) {
 	out.messages = append(out.messages, c)
 }
 
-// install installs a snapshot that came with a message, if the core wants it.
+// install installs a snapshot that came with a message, if the core wants it, and reports whether
+// it did.
 func (o *ours) install(s wire.Snapshot) bool {
 	if !o.core.WantsSnapshot(s.Index) {
 		return false
@@ -187,11 +198,13 @@ func (o *ours) sync(stepNum int) {
 	if n == 0 {
 		return
 	}
+	// Reporting the token of the last completed write covers the earlier writes too.
 	token := o.pending[n-1].token
 	o.pending = append(o.pending[:0], o.pending[n:]...)
 	o.core.Persisted(token)
 }
 
+// state returns the values that are compared with the other side after each step.
 func (o *ours) state() state {
 	st := o.core.Status()
 	s := state{

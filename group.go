@@ -14,13 +14,17 @@ import (
 )
 
 // Group is one Raft group as seen from this node, whether a replica is hosted here or not. All
-// methods are safe for concurrent use; the zero value is of no use.
+// methods are safe for concurrent use. Get a Group from Host.Group, since the zero value does
+// not work.
 //
 // A Group is only a handle, and each call finds its own way to the group. If this node has a
 // replica that is in service, the call goes to that replica, which forwards it to the leader if
 // needed. Otherwise the call looks up the group's members in the catalog, and asks them one by one.
 // It turns to the next member only if the last one certainly did nothing, so a command is never
 // applied twice.
+//
+// A handle that Monotonic has made also remembers the highest log index that it has seen, so that
+// its serializable reads never go back in time.
 type Group struct {
 	host *Host
 	id   GroupID
@@ -47,16 +51,19 @@ func (h *Host) GroupFor(key []byte) *Group {
 // ID is the group's id.
 func (g *Group) ID() GroupID { return g.id }
 
-// Propose replicates data, has the group's machine apply it and returns the result. If another node
-// leads, the command is forwarded. A planned hand-over only delays it. If no leader is known
-// otherwise, it fails immediately with CodeNoLeader; ProposeWait waits for one. Deadline and
-// retries are up to the caller, but the wait ends soon after the leader was lost or replaced.
+// Propose replicates the command data, has the group's state machine apply it, and returns the
+// result. If another node is the leader, the command is forwarded to it. While the leadership is
+// being handed over in an orderly way, the command waits. If no leader is known for any other
+// reason, Propose fails immediately with CodeNoLeader. Use ProposeWait to wait for a leader.
+//
+// Propose has no timeout of its own, and does not retry. But it stops waiting soon after the leader
+// was lost or replaced.
 //
 // Errors are *Error. Only after CodeUnknownOutcome may the command have been applied. Propose it
 // again only if that is harmless or your machine detects repeats.
 //
-// data is copied: the caller may reuse it when Propose has returned, with whatever error. The
-// result is the caller's.
+// Propose copies data, so the caller may reuse it when Propose has returned, even with an error.
+// The caller may keep and change the result.
 func (g *Group) Propose(ctx context.Context, data []byte) (Result, error) {
 	began := time.Now()
 	var result Result
@@ -80,7 +87,7 @@ func (g *Group) ProposeWait(ctx context.Context, data []byte) (Result, error) {
 		if refused == nil || refused.Ambiguous() || !refused.Retryable() || g.host.Err() != nil {
 			return result, err
 		}
-		// The sleep also ends early with ctx, which is handled below.
+		// sleep also returns an error if ctx ends. That case is handled below.
 		if ended := g.sleep(ctx, delay, err); CodeOf(ended) == CodeStopped {
 			return result, ended
 		}
@@ -112,8 +119,8 @@ func (g *Group) proposeAt(ctx context.Context, to NodeID, data []byte) (Result, 
 	defer cancel(nil)
 	interval := g.host.cfg.ElectionTimeout
 	watchdog := time.AfterFunc(interval, func() {
-		// refusals counts the checks in a row that did not confirm the leadership. The third check
-		// comes two election timeouts after the first.
+		// refusals counts the checks in a row that did not confirm the leadership. The third such
+		// check comes two election timeouts after the first, and ends the wait.
 		for refusals := 0; ctx.Err() == nil; _ = syncutil.Sleep(ctx, interval) {
 			refusals++
 			if g.host.engine.LeadsAt(ctx, to, g.id) == nil {
@@ -127,8 +134,9 @@ func (g *Group) proposeAt(ctx context.Context, to NodeID, data []byte) (Result, 
 	return g.host.engine.ProposeAt(ctx, to, g.id, data)
 }
 
-// proposed counts the outcome of a proposal and returns the error for its caller. A monotonic
-// handle also remembers the index of an applied command, so that its later reads see the command.
+// proposed is called at the end of each proposal. It counts the outcome in the node's statistics,
+// and returns the error for the caller. A handle from Monotonic also remembers the index of an
+// applied command, so that its later reads see the command.
 func (g *Group) proposed(ctx context.Context, began time.Time, result Result, err error) error {
 	switch {
 	case err == nil:
@@ -143,9 +151,10 @@ func (g *Group) proposed(ctx context.Context, began time.Time, result Result, er
 	return g.confirmUnknown(ctx, err)
 }
 
-// Query answers request linearizably: it sees everything acknowledged anywhere before the call. If
-// the replica here is missing, out of service, or new and still catching up, another member
-// answers. request is copied, and the answer is the caller's.
+// Query has the group's state machine answer request, linearizably: the answer reflects every
+// command that was acknowledged anywhere before the call. If the replica here is missing, out of
+// service, or new and still catching up, another member answers. Query copies request, and the
+// caller may keep and change the answer.
 func (g *Group) Query(ctx context.Context, request []byte) ([]byte, error) {
 	response, err := g.query(ctx, request)
 	return response, g.confirmUnknown(ctx, err)
@@ -155,8 +164,8 @@ func (g *Group) query(ctx context.Context, request []byte) ([]byte, error) {
 	entry, _ := peek.Group(g.host.catalog.View(), g.id)
 	s, here := g.host.engine.GroupStatus(g.id)
 	// The local replica answers if it is in service, and has applied the index at which it joined
-	// the group (SinceOf). Before that it is still catching up. Afterwards, a monotonic handle
-	// remembers how far that replica had come (recordLocalRead).
+	// the group (SinceOf). Before that it is still catching up. After the query, recordLocalRead
+	// makes a handle from Monotonic remember how far the replica has come.
 	if here && s.Err == nil && s.Applied >= entry.SinceOf(g.host.identity.NodeID) {
 		defer g.recordLocalRead()
 		return g.host.engine.Query(ctx, g.id, request)
@@ -167,9 +176,10 @@ func (g *Group) query(ctx context.Context, request []byte) ([]byte, error) {
 	})
 }
 
-// QueryStale answers request from this node's replica, however far behind it is. If none is in
-// service here, it calls Query, and if the group has no leader, any voter answers.
-// QuerySerializable also avoids a replica that is unhealthy or still replays.
+// QueryStale answers request from this node's replica, however far behind that is. If no replica is
+// in service here, it works like Query, except that any voter answers if the group has no leader.
+// QuerySerializable is similar, but also avoids a local replica that is unhealthy or is still
+// replaying its log.
 func (g *Group) QueryStale(ctx context.Context, request []byte) ([]byte, error) {
 	if g.inService() {
 		defer g.recordLocalRead()
@@ -192,10 +202,10 @@ func (g *Group) Wait(ctx context.Context, index Index) error {
 	return w.Wait(ctx, index)
 }
 
-// Snapshot has this node's replica write a snapshot of all that it has applied, and returns its
+// Snapshot makes this node's replica write a snapshot of all that it has applied, and returns its
 // index when it is durable. If there is such a snapshot already, nothing is written. Errors are
-// *Error: CodeUnknownGroup without a replica here, CodeBadRequest if the machine is no Snapshotter,
-// CodeStorage if writing failed.
+// *Error. The code is CodeUnknownGroup if there is no replica here, CodeBadRequest if the machine
+// is no Snapshotter, and CodeStorage if writing has failed.
 func (g *Group) Snapshot(ctx context.Context) (Index, error) {
 	if err := g.awaitReplica(ctx); err != nil {
 		return 0, err
@@ -216,11 +226,11 @@ func (g *Group) inService() bool {
 	return c != multiraft.Absent && c != multiraft.OutOfService
 }
 
-// tryOtherMembers calls ask for the other members of the group one by one, those in this zone
-// first, and follows their hints about the leader. It goes on to the next member only after an
-// error that rules out an effect. If there is no other member, it returns why the local replica
-// does not serve. While the leadership is changing hands it starts over, for an election timeout
-// at most.
+// tryOtherMembers calls ask for the other members of the group one by one, beginning with those in
+// this node's zone. If a refusal names the leader, it asks that node next. It goes on to another
+// node only after an error which proves that the request had no effect. If all refuse while the
+// leadership is changing hands, it starts over, for an election timeout at most. If there is no
+// other member, it returns the error of the local replica.
 func tryOtherMembers[T any](g *Group, ask func(NodeID) (T, error)) (T, error) {
 	for delay, waited := time.Millisecond, time.Duration(0); ; delay = min(2*delay, g.host.cfg.Heartbeat) {
 		out, moving, err := askMembers(g, ask)
@@ -231,10 +241,10 @@ func tryOtherMembers[T any](g *Group, ask func(NodeID) (T, error)) (T, error) {
 	}
 }
 
-// askMembers is one round of tryOtherMembers, in which each member is asked once at most. moving
-// says that all members have refused, and that the leadership seems to be changing hands. The sign
-// of that is a refusal which names as the leader a node that has already said that it does not
-// lead, or that it is stopping.
+// askMembers is one round of tryOtherMembers, in which each member is asked once at most. moving is
+// true if all members have refused, and the leadership seems to be changing hands. The sign of that
+// is that one node names another as the leader, although that other node has already answered that
+// it does not lead, or that it is stopping.
 func askMembers[T any](g *Group, ask func(NodeID) (T, error)) (out T, moving bool, err error) {
 	// This error is returned only if there is no other member to ask.
 	err = &Error{Code: CodeUnknownGroup, Group: g.id, Detail: "the cluster has no such group"}
@@ -274,9 +284,9 @@ func retryableElsewhere(err error) bool {
 	return ok && !refused.Ambiguous() && (refused.Retryable() || refused.Code == CodeUnknownGroup)
 }
 
-// TransferLeader hands the leadership of a group to another of its voters. It is cluster
-// administration: a node that has heard of an epoch it has not applied refuses with
-// *epoch.BehindError, which is retryable.
+// TransferLeader hands the leadership of a group to another of its voters. It counts as
+// administration of the cluster, which a node refuses while it knows that its catalog is out of
+// date. The error is then a *epoch.BehindError, and the call may be retried.
 func (g *Group) TransferLeader(ctx context.Context, to NodeID) error {
 	return g.host.Admin().TransferLeader(ctx, g.id, to)
 }
@@ -288,7 +298,7 @@ type Proposal struct {
 	err    error
 }
 
-// Done is closed when Result no longer waits.
+// Done returns a channel that is closed when the outcome is known, so that Result does not block.
 func (p *Proposal) Done() <-chan struct{} { return p.done }
 
 // Result waits for the outcome and returns what Group.Propose would have returned. It need not
@@ -298,12 +308,13 @@ func (p *Proposal) Result() (Result, error) {
 	return p.result, p.err
 }
 
-// ProposeAsync is Propose without the wait. It copies data before it returns; ctx bounds the whole
-// proposal. If too many bytes wait already, the outcome is CodeOverloaded.
+// ProposeAsync is like Propose, but returns without waiting for the outcome. It copies data before
+// it returns. ctx applies to the whole proposal. If too many bytes of commands are waiting already,
+// the proposal fails with CodeOverloaded.
 //
 // While this node leads the group, commands are applied in the order of the calls. Commands that
-// travel to another node may overtake each other, and each one may fail alone. If a command depends
-// on another, wait for that one's Result.
+// travel to another node may overtake each other. Any command may fail while later ones succeed. If
+// a command depends on another, wait for that one's Result.
 func (g *Group) ProposeAsync(ctx context.Context, data []byte) *Proposal {
 	began := time.Now()
 	var wait func() (Result, error)
@@ -338,7 +349,9 @@ func (g *Group) awaitReplica(ctx context.Context) error {
 	return nil
 }
 
-// sleep waits for d. If ctx ends first, the error includes lastErr.
+// sleep waits for d, between two attempts of a call. If ctx ends first, it returns CodeNoLeader
+// with lastErr, the error of the last attempt, as a cause. If the node stops, it returns
+// CodeStopped.
 func (g *Group) sleep(ctx context.Context, d time.Duration, lastErr error) error {
 	select {
 	case <-time.After(d):
@@ -371,9 +384,10 @@ func (g *Group) catchUpIfUnknown(ctx context.Context) error {
 	return nil
 }
 
-// confirmUnknown checks a CodeUnknownGroup, which callers take as final. It returns that error only
-// if the cluster really has no such group. If the replicas are only being created or moved, it
-// returns a retryable error instead. Other errors pass unchanged.
+// confirmUnknown double-checks an error with CodeUnknownGroup, because callers take that code as
+// final. A node gives that code whenever it has no replica of the group. confirmUnknown returns the
+// error only if the cluster really has no such group. If the replicas are only being created or
+// moved, it returns a retryable error instead. Other errors pass unchanged.
 func (g *Group) confirmUnknown(ctx context.Context, err error) error {
 	if err == nil || CodeOf(err) != CodeUnknownGroup {
 		return err
@@ -391,6 +405,7 @@ func (g *Group) confirmUnknown(ctx context.Context, err error) error {
 	}
 }
 
+// inCatalog reports whether this node's catalog has the group, and does not list it as deleted.
 func (g *Group) inCatalog() bool {
 	entry, found := peek.Group(g.host.catalog.View(), g.id)
 	return found && !entry.Deleted

@@ -15,10 +15,11 @@ import (
 )
 
 const (
-	// maxGaps bounds the memory for the key ranges that no file has.
+	// maxGaps bounds how many ranges of keys that no file has are recorded. With more, the repair
+	// gives up.
 	maxGaps = 1 << 16
-	// extraRawBytes is how much more than a leaf's size a donor is asked for, since it may have
-	// keys that the leaf lacks.
+	// When a donor is asked for the entries of a damaged leaf, it may send extraRawBytes more than
+	// the leaf's size, since it may have keys that the leaf lacks.
 	extraRawBytes = 32 << 10
 
 	// These are the lengths of keys in the file. A key has one byte for its table, and then numbers
@@ -29,28 +30,32 @@ const (
 // errIncomplete says that the files that are available do not add up to a state.
 var errIncomplete = errors.New("a part of the state is intact in none of the files that were read")
 
-// repairer recovers the state of one commit of a damaged file, the base. It gets help from donors,
-// which serve the entries of other files of the same keyspace (salvage.go). It has two ways to do
-// so. patch restores the bytes of single tree nodes. writeState rebuilds the state, taking each
-// range of keys (a fragment) from whichever file has it. A range that no file has is a gap.
+// repairer recovers the state of a keyspace from a damaged file. A file has one or two commits,
+// each with a whole state, and the base is the commit that is to be recovered. The repairer gets
+// help from donors, which serve the entries of other files of the same keyspace (salvage.go). It
+// has two ways to recover the state:
+//   - patch restores the original bytes of single tree nodes.
+//   - writeState rebuilds the state, taking each range of keys from whichever file has it. One
+//     file's entries for such a range are a fragment. A range that no file has is a gap.
 //
 // A file is one sorted map, in which the first byte of a key names a table. A record is one change
 // of a client's key, stored under its revision, and its "pair" is the encoded key and value. The
-// index leads from a client's key to its records. Parts are the pieces of a large message from a
-// source, and are "staged" until the last one has arrived.
+// index leads from a client's key to its records. A keyspace that follows a source receives a large
+// message in parts, which are "staged" in a table until the last one has arrived.
 //
 // The other files may be at other Raft indexes, and may have removed (swept) more or less of the
 // compacted history. The invariants are:
 //
-//   - A patch has the checksum that the parent of its node holds.
+//   - A patched node has the checksum that its parent holds.
 //   - A rebuilt entry comes from a leaf with the right checksum, and is part of the base's state
 //     (salvagedCommit.read).
-//   - So a rebuilt state can only lack entries. It lacks none if it has the size and the number of
-//     leases that the base's header gives.
+//   - So a rebuilt state can lack entries, but has no wrong ones. It lacks none if it has the size
+//     and the number of leases that the base's header gives.
 type repairer struct {
 	base   *salvagedCommit
 	donors []donor
-	// wait paces the repair. It is told the bytes that were read, and its error ends the work.
+	// wait limits the speed of the repair. It is called with the number of bytes that were read,
+	// and may sleep. If it returns an error, the repair stops.
 	wait func(bytes int) error
 
 	gaps []span // the ranges of the map that no file had, in the order in which they were met
@@ -74,8 +79,9 @@ func payload(e tree.Entry) int {
 	return len(readRecord(e.Key, e.Value).pair)
 }
 
-// fetchUnverified implements tree.Donors.Fetch. It yields each donor's entries in the range, as
-// candidates for a damaged leaf of that size. It asks for nothing beyond the base's last record or
+// fetchUnverified implements tree.Donors.Fetch. It yields each donor's entries with keys from from
+// up to to, as material for a damaged leaf of the given size. They need not be verified, because
+// the rebuilt leaf must match its checksum. It asks for nothing beyond the base's last record or
 // staged part, because a donor with a later state has entries there that the base never had.
 func (r *repairer) fetchUnverified(from, to []byte, size int) iter.Seq[[]tree.Entry] {
 	q := fragmentQuery{
@@ -103,7 +109,8 @@ func (r *repairer) fetchUnverified(from, to []byte, size int) iter.Seq[[]tree.En
 	}
 }
 
-// each yields the entries of a table that any file has, and records the gaps.
+// each calls yield for the entries of a table in the order of their keys, from whichever file has
+// them. It records the gaps in r.gaps.
 func (r *repairer) each(table byte, yield func(key, value []byte) error) error {
 	from, to := []byte{table}, []byte{table + 1}
 	if table == tableRecords {
@@ -129,14 +136,15 @@ func (r *repairer) each(table byte, yield func(key, value []byte) error) error {
 	return nil
 }
 
-// next returns the best fragment that begins at from. A fragment has the entries below Reached. If
-// its Resume is higher, its file lacks the keys up to Resume.
+// next returns the best fragment that begins at from and ends at or before to. A fragment has its
+// file's entries with keys from from up to its field Reached. If its field Resume is higher than
+// that, the file is damaged between the two, and can serve keys again from Resume on.
 //
-// next takes the first complete fragment, asking the base before the donors. A donor whose state is
-// later than the base's may have removed some entries, and its fragment is then incomplete. If
-// there are only such fragments, next takes the one from the earliest state. If there is none, it
-// records a gap and returns an empty fragment that spans the gap. So the result always reaches
-// beyond from.
+// A donor whose state is later than the base's may have removed some of the base's entries. Its
+// fragment is then only partial, and has the field Ahead set to the Raft index of that state. next
+// takes the first fragment that is not partial, asking the base before the donors. If there are
+// only partial ones, it takes the one from the earliest state. If there is none at all, it records
+// a gap and returns an empty fragment that spans the gap. So the result always reaches beyond from.
 func (r *repairer) next(from, to []byte) fragment {
 	q := fragmentQuery{From: from, To: to, Metadata: r.base.Metadata}
 	own := func(q fragmentQuery) []fragment {
@@ -154,8 +162,7 @@ func (r *repairer) next(from, to []byte) fragment {
 					to = minKey(to, f.Resume)
 				}
 			case f.Ahead == 0:
-				// Ahead is 0 for a complete fragment, and otherwise the Raft index of the
-				// donor's state.
+				// The fragment is not partial.
 				return f
 			case partial == nil || f.Ahead < partial.Ahead:
 				partial = &f
@@ -163,7 +170,7 @@ func (r *repairer) next(from, to []byte) fragment {
 		}
 	}
 
-	// Use the incomplete fragment only up to the key at which a better file can resume.
+	// Use the partial fragment only up to the key at which a better file can resume.
 	if partial != nil {
 		return r.filter(*partial, fragmentQuery{From: from, To: to})
 	}
@@ -195,9 +202,9 @@ func (r *repairer) filter(f fragment, q fragmentQuery) fragment {
 		if e.Unfiltered && table == tableRecords {
 			indexed := *r.base
 
-			// Use a copy of the base that claims to be still sweeping. Otherwise survives would
-			// skip the lookup, and assume that all obsolete records are gone. That is true of the
-			// base's own records, but not of a record from another file.
+			// Make the copy of the base claim that its sweep is still running. Otherwise survives
+			// would skip the lookup, and assume that all obsolete records are gone. That is true of
+			// the base's own records, but not of a record from another file.
 			indexed.sweep.running = true
 			if survives, known := indexed.survives(readRecord(e.Key, e.Value), indexed.Compacted); !known {
 				f.Reached, f.Resume = e.Key, append(slices.Clip(e.Key), 0)
@@ -240,8 +247,9 @@ func (r *repairer) writeComplete(to io.Writer) error {
 	return w.Close()
 }
 
-// writeState writes as much of the base's state as the files have, and does not close w. It adds a
-// placeholder record for each key in lost, which must be sorted by position.
+// writeState writes as much of the base's state as the files have, and does not close w. lost lists
+// keys whose latest record is in no file, sorted by the position of that record. For each,
+// writeState writes a placeholder record at that position.
 func (r *repairer) writeState(w *state.Writer, lost []lostKey) error {
 	r.gaps = nil
 	r.leases = 0
@@ -300,7 +308,7 @@ func (r *repairer) writeState(w *state.Writer, lost []lostKey) error {
 	})
 }
 
-// missing returns how much of the state's size writeState has not found.
+// missing returns how many bytes of the state's size the last writeState has not found.
 func (r *repairer) missing() int64 {
 	return r.base.size() - r.recordBytes - r.leases*leaseOverhead - r.authBytes
 }

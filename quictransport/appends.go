@@ -10,9 +10,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// appendLaneSet holds the append lanes of a connection: the QUIC streams that carry Raft's log
-// appends. Senders fill the outboxes, and one goroutine per lane writes them. One mutex guards all
-// lanes, so a batch is queued whole or not at all.
+// appendLaneSet holds the append lanes of a connection to a peer. These are the QUIC streams that
+// carry Raft's messages with log entries. A group always uses the same lane (laneOf), so its
+// messages stay in order.
+//
+// A sender never waits for the network. sendAppends encodes its messages into frames in the lane's
+// outbox, which is a buffer, and wakes the lane's goroutine. That goroutine, writeAppends, writes
+// the frames to the stream. One mutex guards the outboxes of all lanes, so that a batch of messages
+// is queued whole or not at all.
 type appendLaneSet struct {
 	mu sync.Mutex
 	// bytes is the size of the frames that are queued or being written, in all lanes together.
@@ -25,10 +30,12 @@ type appendLane struct {
 	box    framing.Outbox // guarded by the set's mutex
 	wake   chan struct{}
 	stream *quic.SendStream
-	stall  stallWatch
+	// stall lets the transport notice a write to the stream that hangs.
+	stall stallWatch
 }
 
-// laneOf maps a group to an append lane. Fibonacci hashing spreads consecutive ids.
+// laneOf returns the index of a group's append lane. It multiplies the id by 2^64 divided by the
+// golden ratio (Fibonacci hashing), which spreads the ids evenly over the lanes.
 func laneOf(g wire.GroupID) int {
 	return int(uint64(g) * 0x9e3779b97f4a7c15 >> 32 % appendLanes)
 }
@@ -86,8 +93,8 @@ func (c *conn) writeAppends(i int) {
 		out, lane.box = lane.box, out
 		set.mu.Unlock()
 		for f := range out.Frames() {
-			// Complete the frame's header with this node's current epochs, by which the receiver
-			// recognizes an outdated sender.
+			// Sealed completes the frame's header with this node's current epochs (Stamp), by which
+			// the receiver recognizes a sender that has missed a change of group 0's leader.
 			frame := out.Sealed(f, c.t.cfg.Fence.Stamp())
 			if !c.write(lane.stream, &lane.stall, frame) {
 				return

@@ -20,6 +20,12 @@ import (
 // RevokeCertificate makes all nodes refuse a client's certificate, and close the connections that
 // have shown it. The certificate may be from the cluster's CA, or from a CA that a keyspace trusts.
 // See Revoke for the errors.
+//
+// A revocation is an entry in the catalog. It covers either one certificate, or all certificates
+// that were issued for a keyspace's name up to its time At. The catalog has a list with a limited
+// number of places for revocations. From upgrade level 5 on, those of keyspaces' names are in a
+// separate, larger table. Package certauth also keeps records of its own in the list, such as the
+// names of deleted keyspaces. These take up places, but revoke nothing.
 func (a *Admin) RevokeCertificate(ctx context.Context, c *x509.Certificate) error {
 	if c.IsCA {
 		return badRequest("%.100q is a CA: use `flotilla keyspace distrust`, or replace the cluster's CA", c.Subject)
@@ -27,23 +33,23 @@ func (a *Admin) RevokeCertificate(ctx context.Context, c *x509.Certificate) erro
 	return a.Revoke(ctx, certauth.RevocationOf(c))
 }
 
-// Revoke is RevokeCertificate for a serial, or for all certificates that have been issued for a
-// keyspace's name so far. The caller must set r.Kind and r.Name. r.Until is when those certificates
-// expire, and zero stands for the expiry of the cluster's CA. A certificate that is issued after
-// the call has returned stays valid.
+// Revoke is like RevokeCertificate, but takes a revocation: of one serial number, or of all
+// certificates that have been issued for a keyspace's name so far. The caller must set r.Kind and
+// r.Name. r.Until is when those certificates expire, and zero stands for the expiry of the
+// cluster's CA. A certificate that is issued after the call has returned stays valid.
 //
-// If the certificate is known to be a member's, the call is refused with CodeUnsafe: remove the
-// node first. The call is safe to repeat. It is refused with CodeConflict while a node may run
-// version 0.2 or older.
+// If the certificate is known to be that of a node in the cluster, the call is refused with
+// CodeUnsafe, and the node must be removed first. The call is safe to repeat. It is refused with
+// CodeConflict while a node may run version 0.2 or older.
 func (a *Admin) Revoke(ctx context.Context, r catalog.Revocation) error {
 	// RepeatRevocation lowers this time to the present.
 	r.At = math.MaxUint64
 	return a.RepeatRevocation(ctx, r)
 }
 
-// RepeatRevocation is Revoke for a revocation from a backup. It keeps r.At, so the certificates
-// that a keyspace has got since then stay valid. A time in the future counts as now. It is exported
-// for flotilla's own packages.
+// RepeatRevocation is like Revoke, but for a revocation that was made earlier, and is read from a
+// backup. It keeps the time r.At, so the certificates that a keyspace has got since then stay
+// valid. A time in the future counts as now. It is exported for flotilla's own packages.
 func (a *Admin) RepeatRevocation(ctx context.Context, r catalog.Revocation) error {
 	if err := r.Validate(); err != nil {
 		return badRequest("%v", err)
@@ -57,7 +63,8 @@ func (a *Admin) RepeatRevocation(ctx context.Context, r catalog.Revocation) erro
 
 	now := time.Now()
 	r.At = min(r.At, uint64(now.Unix()))
-	// The revocation counts as this cluster's own, and not as one that a standby has copied.
+	// Origin is set only in a revocation that a standby cluster has copied from another. This one
+	// counts as the cluster's own.
 	r.Origin = 0
 	if r.Until == 0 {
 		for _, ca := range a.s.cfg.TLS.Current().CAs {
@@ -72,8 +79,8 @@ func (a *Admin) RepeatRevocation(ctx context.Context, r catalog.Revocation) erro
 		return revocationRefusal(result)
 	}
 
-	// Wait for the next second. A certificate's time has only whole seconds, so one that is issued
-	// in this second would be revoked too.
+	// Wait for the next second before returning. A certificate's time has only whole seconds, so
+	// one that the caller issued in this second would be revoked too.
 	if r.Kind == catalog.RevokedKeyspace {
 		// The revocation holds even if the wait is interrupted.
 		_ = syncutil.Sleep(ctx, time.Until(time.Unix(int64(r.At)+1, 0)))
@@ -98,7 +105,9 @@ func revocationRefusal(r catalog.Result) error {
 	)
 }
 
-// checkSpareRevocations keeps routine work from taking the last places in the list of revocations.
+// checkSpareRevocations returns an error if no more than reservedRevocations places are free in the
+// list of revocations. Routine work must leave those, so that a leaked certificate can still be
+// revoked.
 func checkSpareRevocations(v *catalog.View) error {
 	if f := v.Usage(time.Now()).Revocations; f.Limit-f.Used <= reservedRevocations {
 		return conflictError("the last %d of %d revocations are kept for `flotilla cert revoke`: %s",
@@ -107,8 +116,9 @@ func checkSpareRevocations(v *catalog.View) error {
 	return nil
 }
 
-// checkRoomForPastTenant refuses to delete a keyspace if the revocation of its name would use the
-// space that is kept for emergencies.
+// checkRoomForPastTenant is called before a keyspace is deleted and its name revoked. It returns an
+// error if that revocation would use the space that is kept for revoking leaked certificates. A
+// name that is revoked already needs no more space.
 func checkRoomForPastTenant(v *catalog.View, name string) error {
 	if _, found := v.FindRevocation(catalog.RevokedKeyspace, name); found {
 		return nil
@@ -125,9 +135,10 @@ func checkRoomForPastTenant(v *catalog.View, name string) error {
 	return nil
 }
 
-// checkNotNodeCertificate refuses to revoke the certificate of a member, because its groups might
-// lose their quorum. Below upgrade level 6 it also refuses that of a node which the cluster does
-// not know: a peer of an older version would still let that node in.
+// checkNotNodeCertificate returns an error if r revokes the certificate of a node in the cluster,
+// because that node's groups might lose their quorum. Below upgrade level 6 it also does so for a
+// node that the cluster does not know, because a peer of an older version would let that node in
+// despite the revocation.
 func (a *Admin) checkNotNodeCertificate(ctx context.Context, r catalog.Revocation) error {
 	id := r.Node
 	if id == wire.NoNode && r.Kind == catalog.RevokedSerial && a.s.cfg.NodeOfSerial != nil {
@@ -154,8 +165,10 @@ func (a *Admin) checkNotNodeCertificate(ctx context.Context, r catalog.Revocatio
 
 // Unrevoke removes the revocation with the Kind and Name of r. It is safe to repeat.
 func (a *Admin) Unrevoke(ctx context.Context, r catalog.Revocation) error {
-	// The revocation may be the only trace of a deleted keyspace's name. So first add a record of
-	// that name, which takes a place in the same list as the revocations.
+	// The revocation may be the only trace of a deleted keyspace's name, which must not be
+	// forgotten. So first add a record of that name. a.bind proposes the changes that its function
+	// returns. It fails with errBindingsFull if the list of revocations has no place for
+	// the record.
 	var keepName []catalog.Change
 	err := a.bind(ctx, func(v *catalog.View) []catalog.Change {
 		keepName = certauth.BeforeUnrevoke(v, r)
@@ -189,8 +202,9 @@ func (a *Admin) Revocations(ctx context.Context) ([]catalog.Revocation, error) {
 	return reported(slices.Clone(a.s.cfg.Meta.View().Revocations())), nil
 }
 
-// RevocationsInUse is Revocations, but may leave out the revocations of deleted keyspaces, except
-// those named in deleted. So its cost does not grow with past tenants.
+// RevocationsInUse is like Revocations, but may leave out the revocations of deleted keyspaces,
+// except those named in deleted. So its cost does not grow with the number of keyspaces that have
+// ever been deleted.
 func (a *Admin) RevocationsInUse(ctx context.Context, deleted ...string) ([]catalog.Revocation, error) {
 	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
 		return nil, err
@@ -210,8 +224,8 @@ func (a *Admin) RevocationsInUse(ctx context.Context, deleted ...string) ([]cata
 	return reported(slices.Compact(list)), nil
 }
 
-// reported filters list in place for a client. It drops expired revocations, and the records of
-// package certauth, which revoke nothing.
+// reported prepares a list of revocations for a client, in place. It drops the expired ones, and
+// the records of package certauth.
 func reported(list []catalog.Revocation) []catalog.Revocation {
 	now := uint64(time.Now().Unix())
 	list = slices.DeleteFunc(list, func(r catalog.Revocation) bool {
@@ -224,8 +238,9 @@ func reported(list []catalog.Revocation) []catalog.Revocation {
 }
 
 // SetKeyspaceSuspended suspends or resumes a keyspace. While it is suspended, the etcd port refuses
-// all its clients, and its leases do not expire. They get their full time when it resumes.
-// Suspending is refused like TrustAuthorities.
+// all its clients, and its leases do not expire. Each lease gets its full TTL again when the
+// keyspace is resumed. Suspending is refused with CodeConflict while a node may run version 0.2
+// or older.
 func (a *Admin) SetKeyspaceSuspended(ctx context.Context, name string, suspended bool) error {
 	return a.changeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
 		if g.Access.Suspended == suspended {
@@ -235,16 +250,17 @@ func (a *Admin) SetKeyspaceSuspended(ctx context.Context, name string, suspended
 	}, property.Suspension, property.Terms)
 }
 
-// DeleteKeyspaceAndRevoke is DeleteKeyspace, or ForceDeleteKeyspace, and then revokes all
-// certificates that the name has got so far. If only the deletion succeeds, the error is
-// CodeUnknownOutcome, and says so. Near the limit on revocations it deletes nothing, and the error
-// is CodeConflict.
+// DeleteKeyspaceAndRevoke deletes a keyspace as DeleteKeyspace or ForceDeleteKeyspace does,
+// depending on how. It then revokes all certificates that have been issued for its name so far. If
+// only the deletion succeeds, the error has CodeUnknownOutcome, and says so. If there is too little
+// space for the revocation, it deletes nothing, and the error has CodeConflict.
 func (a *Admin) DeleteKeyspaceAndRevoke(ctx context.Context, name string, how Removal) error {
 	if _, err := a.find(ctx, name, (*catalog.View).NameHolder); err != nil {
 		return err
 	}
 	if v := a.s.cfg.Meta.View(); !v.Upgraded {
-		// Check first that the level can rise, so that nothing is deleted where nothing can be
+		// A revocation needs upgrade level 3, which the cluster has not reached (Upgraded). Check
+		// first that the level can rise, so that the keyspace is not deleted if its name cannot be
 		// revoked.
 		if _, err := a.s.decideLevel3(v); err != nil {
 			return err
@@ -267,8 +283,9 @@ func (a *Admin) DeleteKeyspaceAndRevoke(ctx context.Context, name string, how Re
 	return nil
 }
 
-// NameWarning returns what the creator of a keyspace should know of earlier uses of its name,
-// or "".
+// NameWarning returns a warning for somebody who creates a keyspace with this name, or "". It warns
+// if the certificates of an earlier keyspace with the name may give access to the new one, and if a
+// host name of the cluster would from now on select the new keyspace.
 func (a *Admin) NameWarning(name string) string {
 	v := a.s.cfg.Meta.View()
 	var warnings []string
@@ -278,8 +295,8 @@ func (a *Admin) NameWarning(name string) string {
 	case v.HadTenant(name):
 		warnings = append(warnings, "an earlier keyspace had the name "+name+", and its certificates open this one too: "+advice)
 	case !v.Upgraded && (v.Spent > 0 || slices.ContainsFunc(v.Groups, func(g catalog.Group) bool { return g.Deleted })):
-		// Groups have been deleted, but before upgrade level 3 the catalog keeps no record of
-		// their names.
+		// Groups have been deleted, which shows in Spent or in a group marked Deleted. But before
+		// upgrade level 3 the catalog keeps no record of their names.
 		warnings = append(
 			warnings,
 			"this cluster has not recorded which names it has deleted; if "+name+

@@ -10,14 +10,17 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// compareHashes compares the hashes (etcd's HashKV) of the histories of the copy and its source.
-// The copy is the keyspace here. "ours" refers to it, and "theirs" to the source.
+// compareHashes compares the hashes (etcd's HashKV) of the histories of a keyspace and of the
+// source that it follows. It returns the difference, or nil. The keyspace is called the copy.
+// "ours" refers to it, and "theirs" to the source. c.r is the runner, which does the link's work at
+// the keyspace's leader. c.result is the report of the whole comparison, and c.result.Revision the
+// revision at which that compares.
 //
 // A hash covers the history from the compact revision on, so two hashes can match only if both
 // sides are compacted at the same revision. If the copy still follows its source (c.live), it is
 // therefore first compacted as far as the source is. The source may be compacted again at any
-// moment. A step that notices this returns errRaced, and confirmedWithRetry runs it again.
-// confirmedWithRetry also reports a difference only if it shows twice.
+// moment. A step that notices this returns errRaced, and confirmedWithRetry then runs the
+// comparison again. confirmedWithRetry also reports a difference only if it shows twice.
 func (c *comparer) compareHashes(ctx context.Context) (*Difference, error) {
 	revision := c.result.Revision
 	return c.confirmedWithRetry(ctx, "hashes", func(ctx context.Context) (_ *Difference, err error) {
@@ -26,8 +29,8 @@ func (c *comparer) compareHashes(ctx context.Context) (*Difference, error) {
 				return nil, err
 			}
 		}
-		// The copy is compacted at or after revision, so no history is left to hash. Move on to the
-		// latest revision that both sides have.
+		// If the copy is now compacted at or after revision, no history is left to hash there. Move
+		// on to the latest revision that both sides have.
 		if revision <= c.r.machine.Summary().Compacted {
 			revision, err = c.catchUp(ctx)
 			if err != nil {
@@ -38,9 +41,10 @@ func (c *comparer) compareHashes(ctx context.Context) (*Difference, error) {
 	})
 }
 
-// compareHashesAt compares the hashes up to a revision. Hashing stalls the member of the source
-// that does it. So the copy's hash is computed first, and the source is asked only if the two can
-// be compared.
+// compareHashesAt compares the hashes of the histories up to revision. Computing a hash holds up
+// the member of the source that does it. So the copy's hash is computed first, and the source is
+// asked only if the two can be compared. If they cannot, that is no difference, and only a note in
+// the report says so.
 func (c *comparer) compareHashesAt(ctx context.Context, revision int64) (*Difference, error) {
 	c.result.Hashed = false
 	var ours pb.HashKVResponse
@@ -82,16 +86,17 @@ func (c *comparer) compareHashesAt(ctx context.Context, revision int64) (*Differ
 }
 
 // compareWithSnapshot compares the two histories record by record, after their hashes have
-// differed. They may be equal nonetheless: etcd also hashes records that no client can read, such
-// as the permanent one that a restore with --bump-revision leaves.
+// differed. The histories may be equal nonetheless, because etcd also hashes records that no client
+// can read. For example, restoring an etcd with --bump-revision leaves such a record permanently.
 func (c *comparer) compareWithSnapshot(ctx context.Context, revision int64) (same bool, _ error) {
-	// The source's records come from a snapshot. A node fetches only a limited number at once.
+	// The source's records are read from a snapshot of it. This semaphore limits how many snapshots
+	// the node fetches at a time.
 	if err := c.r.m.snapshots.Acquire(ctx, 1); err != nil {
 		return false, err
 	}
 	defer c.r.m.snapshots.Release(1)
 
-	// The comparison covers the revisions from after+1 to revision.
+	// SameHistory sets after. It has compared the revisions from after+1 to revision.
 	var after int64
 	err := c.withSource(ctx, func(ctx context.Context, member *source.Client) error {
 		snapshot, err := member.Snapshot(ctx)
@@ -112,8 +117,8 @@ func (c *comparer) compareWithSnapshot(ctx context.Context, revision int64) (sam
 	return same, nil
 }
 
-// whyNotComparable returns why equal histories could have different hashes at revision, or "".
-// compacted is the copy's compact revision.
+// whyNotComparable returns the reason why even equal histories could have different hashes at
+// revision, or "" if there is none. compacted is the copy's compact revision.
 func (c *comparer) whyNotComparable(ctx context.Context, revision, compacted int64) (string, error) {
 	// Read the copy's first key, only to learn whether it has any key at revision.
 	var first pb.RangeResponse
@@ -145,5 +150,6 @@ func (c *comparer) whyNotComparable(ctx context.Context, revision, compacted int
 	return "", nil
 }
 
-// sameCompaction compares compact revisions. A compaction at revision 1 removes nothing.
+// sameCompaction reports whether two compact revisions are equivalent. A compaction at revision 1
+// removes nothing, and so is the same as none (0 or less).
 func sameCompaction(a, b int64) bool { return max(a, 1) == max(b, 1) }

@@ -15,16 +15,19 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// compareUsers compares users, roles and whether Auth is on, between the source and the keyspace
-// that follows it (the copy). It returns the first difference, or nil.
+// compareUsers compares the users, the roles and whether Auth (etcd's access control) is on,
+// between the source and the keyspace that follows it. It returns the first difference, or nil. The
+// keyspace is called the copy. "ours" refers to it, and "theirs" to the source. c.r is the runner,
+// which does the link's work at the keyspace's leader.
 //
-// No API shows passwords, so the Auth revision stands in for them. The source raises that revision
-// with each change of users or roles, and the link remembers the revision at which they were last
-// copied. Some releases of etcd cannot be asked for it, and source.Auth.Known is then false.
+// No API shows passwords, so they are compared by the Auth revision instead. The source raises that
+// revision with each change of users or roles, and the link remembers the revision at which they
+// were last copied. Some releases of etcd cannot be asked for it, and source.Auth.Known is
+// then false.
 //
-// The copy gets its users in the background, so it may merely lag behind the source. compareAccess
-// rules that out before it reports a difference. If it cannot, it returns errRaced, and
-// confirmedWithRetry repeats the comparison.
+// The runner copies the users in the background, so the copy may merely lag behind the source.
+// compareAccess rules that out before it reports a difference. If it cannot, it returns errRaced,
+// and confirmedWithRetry repeats the comparison.
 func (c *comparer) compareUsers(ctx context.Context) (*Difference, error) {
 	return c.confirmedWithRetry(ctx, "users and roles", func(ctx context.Context) (d *Difference, err error) {
 		// Keep the background copying of users from running during the comparison.
@@ -40,9 +43,9 @@ func (c *comparer) compareUsers(ctx context.Context) (*Difference, error) {
 	})
 }
 
-// compareAccess compares once, with one member of the source. If it finds a difference, it copies
-// the users again. It reports the difference only if that does not help, and the source's Auth
-// revision has stayed the same throughout.
+// compareAccess makes one comparison, with one member of the source. If it finds a difference, it
+// copies the users again. It reports the difference only if that does not remove it, and the
+// source's Auth revision has stayed the same throughout.
 func (c *comparer) compareAccess(ctx context.Context, member *source.Client) (*Difference, error) {
 	auth, err := member.Auth(ctx)
 	if err != nil {
@@ -120,7 +123,8 @@ func (r *runner) accessDifference(ctx context.Context, auth source.Auth, theirs 
 	), nil
 }
 
-// grantsDifference returns the first user or role that differs.
+// grantsDifference returns the first user or role that differs, or nil. noun is "user" or "role".
+// The maps lead from each user to its roles, or from each role to its permissions.
 func grantsDifference(noun string, ours, theirs map[string][]string) *Difference {
 	names := slices.AppendSeq(slices.Collect(maps.Keys(ours)), maps.Keys(theirs))
 	slices.Sort(names)

@@ -17,7 +17,8 @@ import (
 )
 
 var (
-	// ErrNoQuota means that a tenant would exceed its MaxGrowth.
+	// ErrNoQuota means that the load would make a tenant's database grow by more than
+	// Tenant.MaxGrowth.
 	ErrNoQuota = errors.New("the load would write more than it may")
 	// ErrWrong means that an answer or an event contradicts the acknowledged writes.
 	ErrWrong = errors.New("wrong answer")
@@ -27,32 +28,34 @@ var (
 // applied. A *grpc.ClientConn is such a Conn, and so is the ActiveConnection of etcd's client.
 type Conn = grpc.ClientConnInterface
 
-// Tenant is a keyspace or an etcd.
+// Tenant is one target of the load: a keyspace or an etcd.
 type Tenant struct {
 	// Name appears in errors.
 	Name  string
 	Conns []Conn
-	// Subprefix follows Config.Prefix in the keys. Tenants that may be the same database each need
-	// their own.
+	// Subprefix is appended to Config.Prefix in this tenant's keys. If two tenants may be the same
+	// database, they need different ones.
 	Subprefix string
-	// MaxGrowth bounds the bytes by which the load lets the tenant's database grow, by a generous
-	// estimate. Zero means no bound.
+	// MaxGrowth bounds the bytes by which the load may make the tenant's database grow. The load
+	// estimates that growth itself, and errs on the high side. Zero means no bound.
 	MaxGrowth int64
 }
 
-// Config says how a mix is played. The Mix describes one tenant: the keys and watches that it has,
-// and the requests that it gets, each kind at its own rate.
+// Config describes a load. Its Mix says what each tenant gets: how many keys and watches it has,
+// and which kinds of requests are sent to it, each at its own rate. To "play" a mix is to send
+// those requests.
 type Config struct {
 	Mix Mix
 	// Prefix begins every key. Nothing else may be stored below it.
 	Prefix string
-	// Paced sends the requests on a schedule, at the rates of the mix. Otherwise the load runs at
-	// full speed: each client sends its next request when it has the answer to the last. At full
-	// speed, if there are as many clients as tenants, each client stays with one tenant.
+	// If Paced is true, the requests are sent on a schedule, at the rates of the mix. Otherwise the
+	// load runs at full speed: each client sends its next request when it has the answer to the
+	// last. At full speed, if there are as many clients as tenants, each client stays with
+	// one tenant.
 	Paced bool
-	// Clients bounds the requests under way, since a client makes one request at a time. At full
-	// speed it is the number for all tenants together, and in a paced load for each tenant. Zero
-	// means 64.
+	// Clients is the number of clients. Each makes one request at a time, so it bounds the requests
+	// under way. At full speed it is the number for all tenants together, and in a paced load the
+	// number for each tenant. Zero means 64.
 	Clients int
 	// Timeout bounds one request, and also how long a request waits for a free client. Zero means
 	// 10 s.
@@ -97,6 +100,7 @@ func New(cfg Config, tenants []Tenant) (*Load, error) {
 			return nil, fmt.Errorf("%s has no connection", given.Name)
 		}
 		t := newTenant(l, given)
+		// Count the keys that Prepare will store against the tenant's MaxGrowth.
 		if err := t.spend(cfg.Mix.Keys, cfg.Mix.ValueBytes); err != nil {
 			return nil, err
 		}
@@ -109,8 +113,9 @@ func New(cfg Config, tenants []Tenant) (*Load, error) {
 	return l, nil
 }
 
-// Prepare uses every connection once, stores the keys and opens the watches. Watches and Check need
-// it. A load without them may skip Prepare, and play on keys that are there already.
+// Prepare uses every connection once, stores the keys and opens the watches. It must be called if
+// the mix has watches, or if Check will be called. Any other load may skip it, and play on keys
+// that are there already.
 func (l *Load) Prepare(ctx context.Context) error { return l.forTenants(ctx, (*tenant).prepare) }
 
 // Play sends requests for the duration d, and waits for their answers. A further call continues the
@@ -132,8 +137,9 @@ func (l *Load) Play(ctx context.Context, d time.Duration) (Result, error) {
 	return play(ctx), context.Cause(ctx)
 }
 
-// Counts returns the keys that Prepare has stored plus the leases that KeepAlive has granted, and
-// the requests of the latest Play so far.
+// Counts reports the progress of the load. stored is the number of keys that Prepare has stored,
+// plus the leases that were granted for requests of the kind KeepAlive. succeeded and failed count
+// the requests of the latest call of Play so far.
 func (l *Load) Counts() (stored, succeeded, failed int64) {
 	t := l.counters.Load()
 	return l.stored.Load(), t.succeeded.Load(), t.failed.Load()
@@ -159,7 +165,7 @@ func (l *Load) forTenants(ctx context.Context, do func(*tenant, context.Context)
 	return group.Wait()
 }
 
-// round is one call of Play.
+// round holds the state of one call of Play. Calling stop ends that call early, with an error.
 type round struct {
 	*Load
 	counts  *counters

@@ -33,27 +33,28 @@ var (
 //   - It dials a host name, or a URL with a path, that names the keyspace (host).
 //   - It logs in as USER@KEYSPACE, or sends the token of such a login (login).
 //
-// A client that names none reaches DefaultKeyspace. A client with a certificate from another CA is
-// different: it can only reach a keyspace that trusts that CA (foreign).
+// Each of these names may be empty, and a client that names none reaches DefaultKeyspace.
 //
-// Each name may be empty.
+// A client with a certificate from another CA (foreign) can only reach a keyspace that trusts that
+// CA. Several keyspaces may trust one CA. The CA is therefore "bound" to one keyspace's name, and
+// its clients reach that keyspace if they name none.
 type selectors struct {
 	// rights are what the connection's certificate allows. rights.Keyspace is set if the
 	// certificate is for one keyspace.
 	rights pki.Rights
-	// host is the keyspace that the dialled host names. hostCertified says that this name is
-	// certainly meant as a keyspace: the server has shown the client that keyspace's own
-	// certificate, or the client has named the keyspace in the path.
+	// host is the keyspace that the dialled host names, as shop.example.com names shop.
+	// hostCertified is true if this name is certainly meant as a keyspace: the server has shown the
+	// client that keyspace's own certificate, or the client has named the keyspace in the path.
 	host          string
 	hostCertified bool
 	// login is the keyspace that a token or a login names.
 	login string
-	// foreign says that the client's certificate is from another CA than the cluster's. Only then
+	// foreign is true if the client's certificate is from another CA than the cluster's. Only then
 	// are the next fields set:
 	//   - trustedBy are the keyspaces that trust the CA.
-	//   - boundKeyspace is the one among them that the CA is bound to, which its clients reach if
-	//     they name none.
-	//   - isBound says that the CA is bound to a name, even if that is not among trustedBy.
+	//   - boundKeyspace is the name that the CA is bound to, if that keyspace is among trustedBy.
+	//   - isBound is true if the CA is bound to any name, even that of a keyspace which is gone or
+	//     has stopped trusting it.
 	foreign       bool
 	trustedBy     []flotilla.GroupID
 	boundKeyspace string
@@ -72,9 +73,11 @@ type selection struct {
 	host string
 }
 
-// selectKeyspace returns the keyspace on which the certificate, the host name and the login agree.
-// It is a pure function.
+// selectKeyspace returns the keyspace of a call. The certificate's name takes precedence, then the
+// host's, and then the login's. It is an error if the login names another keyspace than the one
+// that is chosen. selectKeyspace has no side effects.
 func selectKeyspace(view *catalog.View, s selectors) (selection, error) {
+	// A certificate that is only for reading metrics may use no keyspace.
 	if s.rights.Scope == pki.ScopeMetrics {
 		return selection{}, status.Error(codes.PermissionDenied, "flotilla: "+s.rights.Refusal("use a keyspace"))
 	}
@@ -108,15 +111,17 @@ func selectKeyspace(view *catalog.View, s selectors) (selection, error) {
 		// client must not be sent to another one that trusts the CA.
 		return chosen, errTrustedBySeveral
 	}
+	// The client names no keyspace. Some keyspace trusts its CA, but the CA is not bound to
+	// that one.
 	return chosen, errNoBoundKeyspace
 }
 
 // hostCounts reports whether the dialled host takes part in the choice. The difficulty is that a
 // host name may be just the server's own name, and not that of a keyspace.
 //   - With a certificate for one keyspace, the host never counts.
-//   - If the keyspace follows from a login, or from being the only one that trusts the client's CA,
-//     the host counts only if it is certified or is known as the name of a keyspace, present or
-//     past. Any other name is taken for the server's own.
+//   - A login chooses a keyspace, and so does a CA that only one keyspace trusts (otherChooses).
+//     The host then counts only if hostCertified is set, or if a present or past keyspace has that
+//     name. Any other name is taken for the server's own.
 //   - Otherwise the host counts, so that a mistyped name fails instead of reaching another
 //     keyspace.
 func (s selectors) hostCounts(view *catalog.View) bool {

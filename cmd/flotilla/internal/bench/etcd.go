@@ -27,13 +27,21 @@ func benchEtcdCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// benchEtcd runs the load against etcd clusters. Each argument is one etcd, which the run treats as
-// one tenant.
+// benchEtcd carries out "flotilla bench etcd". Each argument lists the URLs of one etcd cluster's
+// members. It becomes one tenant, that is, one target of the load, with an endpoint for each URL.
+//
+// The run b also reports the servers' CPU time and memory, which b.meter reads from their metrics.
+// Unless the flag --metrics gives their URLs, b.findMetrics is set, and the metrics are read from
+// each endpoint.
+//
+// benchEtcd checks the arguments, makes sure that all endpoints answer, and then runs the
+// measurement.
 func benchEtcd(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	b := newLoadRun(sh, readLoadPlan(s, sh, len(s.Args)), "etcd")
 	identities := readIdentities(s)
 	b.meter.tls = identities[0].TLS
 	for i, arg := range s.Args {
+		// There is either one set of credentials for all arguments, or one for each.
 		id := identities[i%len(identities)]
 		urls, err := source.ParseEndpoints([]string{arg}, id.WantsTLS)
 		if err != nil {
@@ -69,6 +77,7 @@ func benchEtcd(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error 
 	}
 	return b.execute(ctx, func(ctx context.Context) error {
 		err := b.forTenants(ctx, "reaching the members", func(ctx context.Context, t *tenant) error {
+			// The function says which errors to ignore. Here that is none.
 			err := b.checkEndpoints(ctx, t, func(error) bool { return false })
 			if err != nil || !b.findMetrics {
 				return err
@@ -83,6 +92,7 @@ func benchEtcd(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error 
 	})
 }
 
+// countMembers asks the etcd how many members it has, and stores the number in t.members.
 func (b *loadRun) countMembers(ctx context.Context, t *tenant) error {
 	ctx, cancel := context.WithTimeout(ctx, b.Timeout)
 	defer cancel()
@@ -94,8 +104,9 @@ func (b *loadRun) countMembers(ctx context.Context, t *tenant) error {
 	})
 }
 
-// addUnnamedMembers records the members that no argument names as servers without metrics.
-// Otherwise the CPU time and memory of one member would be reported as those of the whole etcd.
+// addUnnamedMembers adds to the meter an entry without metrics for each member that no argument
+// names. Otherwise the CPU time and memory of one member would be reported as those of the
+// whole etcd.
 func (b *loadRun) addUnnamedMembers() {
 	counted := map[uint64]int{}
 	for _, t := range b.tenants {
@@ -111,7 +122,8 @@ func (b *loadRun) addUnnamedMembers() {
 	}
 }
 
-// readIdentities returns the content of each directory of --credentials, or one empty Identity.
+// readIdentities returns the credentials in each directory of --credentials. If the flag is not
+// given, it returns one Identity without credentials.
 func readIdentities(s *cmdline.Settings) []source.Identity {
 	x, dirs := s.Find("credentials"), s.Paths("credentials")
 	if len(dirs) > 1 && len(dirs) != len(s.Args) {

@@ -19,7 +19,7 @@ import (
 // Origin says where a setting's value came from.
 type Origin string
 
-// The origins, strongest first.
+// These are the origins of a value, in order of precedence.
 const (
 	FromFlag    Origin = "flag"
 	FromEnv     Origin = "environment"
@@ -33,8 +33,8 @@ type Setting struct {
 	Origin      Origin
 	Where       string // how errors name the source: the flag, the variable, or file:line
 
-	// parts are the pieces that Value was joined from: each use of the flag, or each item of a list
-	// in the file.
+	// parts are the pieces from which Value was joined. There is one for each use of the flag on
+	// the command line, or for each item of a list in the file.
 	parts      []string
 	overridden []string // values on the command line that a later one replaced
 }
@@ -58,9 +58,10 @@ type Settings struct {
 	context *cli.Context // kept for Reload
 }
 
-// Text declares a flag with a value. Whatever its type, the value is read as text and parsed by
-// Settings, so that errors look the same for flags, variables and files. If the placeholder in
-// usage has a comma, like `ID[,ID]`, the flag is a list, and repeating it adds items.
+// Text declares a flag that takes a value. The argument value is its default. Whatever its type,
+// the value is read as text and parsed by Settings, so that errors look the same for flags,
+// variables and files. usage is the help text, with the value's placeholder in backquotes. If the
+// placeholder has a comma, like `ID[,ID]`, the flag is a list, and repeating it adds items.
 func Text(name, value, usage string) cli.Flag {
 	f := &cli.StringFlag{Name: name, Value: value, Usage: usage + " [$" + EnvName(name) + "]"}
 	if name == "output" {
@@ -71,9 +72,9 @@ func Text(name, value, usage string) cli.Flag {
 	return f
 }
 
-// Toggle declares a flag without a value. The help names its environment variable, unless the flag
-// is in the list dangerous: such a flag overrides a safety check or gives up data, and the
-// environment cannot turn it on.
+// Toggle declares a flag without a value. Its help text names the environment variable that also
+// sets it, unless the flag is in the list dangerous. Such a flag overrides a safety check or gives
+// up data, and the environment cannot turn it on.
 func Toggle(name, usage string) cli.Flag {
 	if !slices.Contains(dangerous, name) {
 		usage += " [$" + EnvName(name) + "]"
@@ -126,8 +127,8 @@ func resolve(c *cli.Context) (*Settings, error) {
 		return nil, err
 	}
 
-	// Run, the package's entry point, has taken the flags off the command line itself. It passes
-	// their values in the context.
+	// given has the values of the flags on the command line. Run, the package's entry point, parses
+	// those itself instead of leaving it to urfave/cli, and passes them in the context.
 	given, _ := c.Context.Value(typedFlagsKey{}).(typedFlags)
 	var file configFile
 	if f := flagNamed(c.Command.Flags, "config"); f != nil {
@@ -227,7 +228,8 @@ func (s *Settings) Warn(text string) { fmt.Fprintln(s.context.App.ErrWriter, "fl
 // Warnings describes the input that the command ignores: overridden values of flags, and variables
 // that no command reads.
 func (s *Settings) Warnings() []string {
-	// Only these two commands read a node's configuration. They also warn about etcd's variables.
+	// Only these two commands read a node's configuration. They also warn if the environment has
+	// variables that would configure an etcd.
 	ofNode := s.Command == "serve" || s.Command == "config print"
 	warnings := strayVariables(s.context.App, os.Environ(), ofNode)
 	if ofNode {
@@ -261,7 +263,8 @@ func (s *Settings) FromEnvOrFile(name string) bool {
 // Text returns the value of a flag, unparsed.
 func (s *Settings) Text(name string) string { return s.Find(name).Value }
 
-// On returns the value of a toggle. A dangerous toggle that the environment turns on is an error.
+// On returns the value of a toggle. It is an error if a dangerous toggle is turned on by the
+// environment, or by a configuration file that the environment names (Inherited).
 func (s *Settings) On(name string) bool {
 	x := s.Find(name)
 	v, ok := textutil.ParseBool(x.Value)
@@ -281,7 +284,8 @@ func (s *Settings) Default(name string) string {
 	return describeFlag(flagNamed(s.context.Command.Flags, name)).defaultValue
 }
 
-// Number returns a whole number within [lo, hi]. A blank value is the default, or else 0.
+// Number returns the value of a flag, which must be a whole number within [lo, hi]. If the value is
+// empty, it takes the flag's default. If that is empty too, it returns 0.
 func (s *Settings) Number(name string, lo, hi uint64) uint64 {
 	x := s.Find(name)
 	x.Value = cmp.Or(x.Value, s.Default(name))
@@ -295,7 +299,7 @@ func (s *Settings) Number(name string, lo, hi uint64) uint64 {
 	return v
 }
 
-// Duration returns a duration within [lo, hi].
+// Duration returns the value of a flag, which must be a duration within [lo, hi].
 func (s *Settings) Duration(name string, lo, hi time.Duration) time.Duration {
 	x := s.Find(name)
 	v, ok := textutil.ParseDuration(x.Value)

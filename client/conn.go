@@ -14,12 +14,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// errLost says that a connection ended while a request was under way on it: it may have been
-// carried out.
+// errLost says that a connection has ended while a request was waiting for its reply. The request
+// may have been carried out.
 var errLost = errors.New("connection lost")
 
-// call is one pending request. Calls are pooled, so done must be empty on release. Only the
-// goroutine that removes a call from its connection's table may send on done, and at most once.
+// call is one request that waits for its reply.
+//
+// Calls are reused through a pool, so the channel done must be empty when a call is released. To
+// ensure that, only the goroutine that removes a call from its connection's table may send on done,
+// and only once.
 type call struct {
 	done  chan struct{}
 	reply protocol.Reply
@@ -38,12 +41,13 @@ func (c *call) release() {
 	callPool.Put(c)
 }
 
-// conn is one connection to one node, which many calls share.
+// conn is one connection to one node, which many calls share. The embedded link is the QUIC
+// connection, with the one stream that carries all requests and replies.
 //
-// Each call gets the next id (mu.last) and enters the table mu.calls. A protocol.Writer sends its
-// request. The reader goroutine finds the call by the id in the reply, removes it from the table,
-// and wakes the caller. A caller that gives up removes its call itself. When the connection ends,
-// fail sets mu.err and fails all calls in the table.
+// Each call gets the next id (mu.last) and enters the table mu.calls. out queues its request, and
+// the goroutine that runs write sends it. The goroutine that runs read finds the call by the id in
+// the reply, removes it from the table, and wakes the caller. A caller that gives up removes its
+// call itself. When the connection ends, fail sets mu.err and fails all calls in the table.
 type conn struct {
 	*link
 	addr string
@@ -58,14 +62,16 @@ type conn struct {
 		last  uint64
 		err   error
 		// replies counts the replies received. seen and quietSince belong to Client.watch, the
-		// goroutine that looks for unanswered calls. quietSince is when it last found the
-		// connection making progress, and seen is the value of replies at that time.
+		// goroutine that sets silent. quietSince is when it last found the connection making
+		// progress, and seen is the value of replies at that time.
 		replies, seen uint64
 		quietSince    time.Time
 	}
 }
 
-// handshake opens the stream on a fresh connection and exchanges hellos. ctx must have a deadline.
+// handshake opens the stream on a new connection. The client sends a hello with the protocol
+// versions that it speaks. The node answers with a welcome, which has the chosen version and the
+// node's identity. ctx must have a deadline.
 func (l *link) handshake(ctx context.Context) error {
 	stream, err := l.qc.OpenStreamSync(ctx)
 	if err != nil {
@@ -109,7 +115,7 @@ func newConn(addr string, l *link) *conn {
 	return c
 }
 
-// write runs the writing side until it ends.
+// write sends the queued requests until the connection ends.
 func (c *conn) write() {
 	if err := c.out.Run(c.stream); err != nil {
 		c.fail(err)
@@ -143,8 +149,8 @@ func (c *conn) deliver(body []byte, reply *protocol.Reply) {
 		return
 	}
 
-	// Copy the bytes that alias the frame, because the next frame overwrites them. A page has many
-	// such slices, so it is decoded again from a copy of the whole frame.
+	// The slices in reply point into body, which the next frame overwrites, so they must be copied.
+	// A page of keys has many such slices, so it is decoded again from a copy of the whole body.
 	if reply.Kind == protocol.ReplyPage {
 		pending.err = protocol.DecodeReply(bytes.Clone(body), &pending.reply)
 	} else {
@@ -209,8 +215,8 @@ func (c *conn) call(ctx context.Context, g wire.GroupID, q *protocol.Request) (_
 	return pending.reply, true, pending.err
 }
 
-// abandon removes pending from the table and reports whether it was answered first. Afterwards no
-// other goroutine touches pending.
+// abandon removes pending from the table. It reports whether the call had ended before that, by a
+// reply or by fail. Afterwards no other goroutine touches pending.
 func (c *conn) abandon(id uint64, pending *call) (answered bool) {
 	c.mu.Lock()
 	_, waiting := c.mu.calls[id]

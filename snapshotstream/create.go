@@ -7,8 +7,11 @@ import (
 	"flotilla/internal/util/assert"
 )
 
-// Writer creates a snapshot from the bytes that a state machine writes. Until Commit, the snapshot
-// is a temporary file (the embedded draft) that the next start removes.
+// Writer creates a snapshot from the bytes that a state machine writes.
+//
+// Store.Create returns a Writer. The machine writes its state to it, which becomes the snapshot's
+// body. The caller then calls Commit, or Abort. Until Commit, the snapshot is a temporary file, the
+// embedded draft. If the process dies, the next start removes that file.
 //
 // A group has at most one Writer, whose draft is in g.creating. Store.Drop, which discards the
 // group's snapshots, clears that field, and the Writer's Commit then fails.
@@ -19,9 +22,13 @@ type Writer struct {
 	g *group
 }
 
-// Create begins a snapshot of state. Errors: ErrBusy if the group has a Writer already; ErrHeld or
-// ErrOvertaken if it has a snapshot at that index or a later one; ErrHeader;
-// *fileutil.LowSpaceError; file system errors.
+// Create begins a snapshot. state gives its group, and its position in the group's log.
+//
+// Besides the errors of the file system, it returns:
+//   - ErrBusy if the group has a Writer already.
+//   - ErrHeld or ErrOvertaken if the group has a snapshot at that index or a later one.
+//   - ErrHeader if a field of state is out of range.
+//   - A *fileutil.LowSpaceError if the disk is nearly full.
 func (s *Store) Create(state State) (*Writer, error) {
 	h := Header{State: state, ChunkSize: s.cfg.ChunkSize}
 	w := &Writer{
@@ -75,14 +82,17 @@ func (w *Writer) Write(p []byte) (int, error) {
 	return w.draft.Write(p)
 }
 
-// Commit ends the body and publishes the snapshot durably. Errors: ErrOvertaken if a newer one
-// arrived meanwhile; ErrTakenOver after Store.Drop; those of Write; file system errors. After an
-// error the store does not list the snapshot. If only the sync of the directory failed, the next
-// start may still find the complete snapshot.
+// Commit ends the body, and durably adds the snapshot to the store.
+//
+// Besides the errors of Write and of the file system, it returns ErrOvertaken if a newer snapshot
+// has arrived meanwhile, and ErrTakenOver after Store.Drop. After an error the store does not list
+// the snapshot. If only the sync of the directory failed, the next start may still find the
+// complete snapshot.
 func (w *Writer) Commit() (Header, error) {
 	assert.That(!w.ended, "snapshot of group %d ends twice", w.header.Group)
 	err := w.writeTrailer()
 	if err == nil {
+		// publish renames the file. Just before that it calls w.current, under the group's lock.
 		err = w.publish(w.current)
 	}
 	if err != nil {
@@ -102,13 +112,15 @@ func (w *Writer) current() error {
 	return nil
 }
 
-// Abort throws the snapshot away. After Commit it does nothing.
+// Abort discards the snapshot. After Commit it does nothing.
 func (w *Writer) Abort() error {
 	w.g.mu.Lock()
 	defer w.g.mu.Unlock()
 	w.end()
+	// If w is no longer the group's Writer, its temporary file is gone. Another Writer may be using
+	// the same name by now, so remove nothing.
 	if w.current() != nil {
-		return nil // the file is gone, and another Writer may use the name by now
+		return nil
 	}
 	w.g.creating = nil
 	return removeIfExists(w.s.files, w.path)

@@ -10,26 +10,27 @@ import (
 // forward is a request that one simulated host has forwarded to another, such as a proposal for
 // the leader.
 //
-// Two hosts are joined by a link, on which they exchange frames. A forward takes up to three
-// frames: the request, the reply, and a cancellation if the caller gives up. Each of them points to
-// this struct, in place of a request id. The link lists the forwards that have no reply yet, so
-// that they can be failed if its connection ends.
+// Two hosts are joined by a link, on which they exchange frames. l.up says that the link has a
+// connection, and l.conn identifies that connection. A forward takes up to three frames: the
+// request, the reply, and a cancellation if the caller gives up. Each of them points to this
+// struct, in place of a request id. l.forwards lists the forwards that have no reply yet, so that
+// they can be failed if the connection ends.
 //
-// Either host may crash and restart meanwhile. An incarnation counts a host's starts, and runIn
-// drops a callback that belongs to an earlier one.
+// Either host may crash and restart meanwhile. An incarnation counts a host's starts.
+// h.runIn(incarnation, f) runs f only if the host has not restarted since that incarnation.
 type forward struct {
 	s             *Sim
 	id            int
 	from, to      *host
-	incarnation   int                 // the incarnation of from
-	toIncarnation int                 // the incarnation of to in which it got the request
+	incarnation   int                 // the incarnation of the caller, from
+	toIncarnation int                 // the incarnation in which the receiver, to, got the request
 	done          func([]byte, error) // the caller's callback; nil once it has stopped waiting
-	// serving is the call in the engine of to while that works on the request, and otherwise nil.
-	// Its method Leave tells the engine that the caller has gone.
+	// serving is the request's call in the receiver's engine, or nil if the engine is not working
+	// on it. Its method Leave tells the engine that the caller has gone.
 	serving *multiraft.Call
 }
 
-// forward implements multiraft.Forwarder.
+// forward implements multiraft.Forwarder. It sends a request from the host p.h to the node to.
 func (p *port) forward(to wire.NodeID, request []byte, done func([]byte, error)) (cancel func()) {
 	s, l := p.h.s, p.h.s.link(p.h.id, to)
 	if !l.up {
@@ -63,7 +64,7 @@ func (f *forward) complete(reply []byte, err error) {
 	})
 }
 
-// lost ends a request whose connection has ended, on both sides.
+// lost ends f at both hosts, after its connection has ended.
 func (f *forward) lost() {
 	if call := f.serving; call != nil {
 		f.serving = nil
@@ -72,7 +73,7 @@ func (f *forward) lost() {
 	f.complete(nil, &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "connection ended before the reply"})
 }
 
-// cancel gives up on a request and notifies the peer.
+// cancel stops waiting for the reply, and tells the receiver.
 func (f *forward) cancel(l *link) {
 	f.done = nil
 	l.forget(f)
@@ -90,7 +91,8 @@ func without[T comparable](list []T, x T) []T {
 	return slices.DeleteFunc(list, func(o T) bool { return o == x })
 }
 
-// forgetForwards drops the callbacks of the requests that a dead process had made or was serving.
+// forgetForwards is called when the process of h has died. It drops the callbacks of the requests
+// that h had made or was serving.
 func (s *Sim) forgetForwards(h *host) {
 	for _, l := range h.links {
 		for _, f := range l.forwards {
@@ -103,7 +105,7 @@ func (s *Sim) forgetForwards(h *host) {
 	}
 }
 
-// arriveForward handles a frame of a forward that has arrived at h and has passed h's checks.
+// arriveForward handles a request, reply or cancellation that has arrived at h.
 func (s *Sim) arriveForward(h *host, in *frame) {
 	f := in.forward
 	switch in.kind {
@@ -119,16 +121,17 @@ func (s *Sim) arriveForward(h *host, in *frame) {
 	}
 }
 
-// serve hands a forwarded request to h's engine, and sends the reply. The frame's stamp has the
-// sender's epochs, and the epoch fence admits the request only if the sender has applied the
-// current epoch. The deliberate bug blindFence skips that refusal, and the fence's checker must
-// then notice.
+// serve passes a forwarded request to h's engine, and sends the reply.
+//
+// The frame's stamp has the sender's epochs. The fence (AdmitAuthority) admits the request only if
+// the sender has applied the current epoch. A run can plant the bug blindFence, which skips that
+// refusal, to show that the fence's checker notices it.
 func (s *Sim) serve(h *host, in *frame) {
 	f, conn := in.forward, in.conn
 	l := in.link
 	reply := func(body []byte, err error) {
 		f.serving = nil
-		// The reply is lost unless the connection of the request still exists, and h still runs.
+		// The reply is lost if the connection on which the request came has ended, or if h is down.
 		if !l.up || l.conn != conn || !h.up {
 			return
 		}
@@ -144,8 +147,9 @@ func (s *Sim) serve(h *host, in *frame) {
 		return
 	}
 
-	// Have the checker confirm that the request was rightly admitted. true says that the sender
-	// must have applied the epoch, not merely heard of it.
+	// Have the checker confirm that the request was rightly admitted. h.known is the epoch that h
+	// has applied. The argument true says that the sender must have applied that epoch too, not
+	// merely heard of it.
 	s.failIf("fence", s.checks.fence.Reached(h.id, h.known, in.stamp, true))
 	f.toIncarnation = h.incarnation
 	// The engine may answer before HandleForward returns. There is then no call to record.
@@ -159,10 +163,11 @@ func (s *Sim) serve(h *host, in *frame) {
 	}
 }
 
-// roundTripped returns err after a round trip through the wire encoding.
+// roundTripped encodes and decodes err, so that the caller sees only what would cross a real
+// network.
 func roundTripped(err error) *wire.Error {
 	e := &wire.Error{Code: wire.CodeUnknownOutcome, Detail: err.Error()}
-	if w, ok := err.(*wire.Error); ok { // true of the engine's errors
+	if w, ok := err.(*wire.Error); ok { // the engine's errors have this type
 		e = w
 	}
 	return wire.ReadError(wire.NewReader(wire.AppendError(nil, e)))

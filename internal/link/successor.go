@@ -14,48 +14,56 @@ import (
 )
 
 // A link connects a keyspace (the copy) to the source that it follows. When a flotilla source or
-// its whole cluster is restored, the tenant goes on in a successor: a keyspace with the same tenant
-// id, but another history. This file finds the successor, by asking each of the source's URLs who
-// answers there. What happens next depends on the link:
+// its whole cluster is restored, another keyspace takes the source's place. That is its successor.
+// It has the same tenant id, but another history and another cluster id. This file finds the
+// successor, by asking each of the source's URLs who answers there. What happens next depends on
+// the link:
 //   - While the link follows, the copy is replaced by a snapshot of the successor.
 //   - Once the link has switched, the copy takes the writes, and the source is fenced by an alarm
 //     that makes it refuse writes. The successor is then fenced in the source's place.
 //
 // Any other cluster at the source's URLs is only reported, and neither copied nor fenced.
 //
+// The link's usual client is pinned: it accepts only answers with the source's ids. The search uses
+// unpinned clients, which accept any.
+//
 // leaderStateOf returns what the link has stored about its source. There, Flotilla says that the
-// source is a keyspace and not etcd. Restored, unless empty, says how the source's history has
-// contradicted the copy.
+// source is a keyspace and not etcd. Restored is a text that says how the source's history has
+// contradicted the copy, or is empty if it has not.
 
+// copyingSuccessor is the name under which setProblem records or clears a failure of this work.
 const copyingSuccessor = "copying the source's successor"
 
 // successorBehind is stored in leaderState.Restored when the successor has a lower revision than
-// the copy. Only an operator may then give up the copy. Released nodes store and compare this text,
-// so it never changes.
+// the copy. The copy is then replaced only on an operator's command. Released nodes store and
+// compare this text, so it never changes.
 const successorBehind = "the source was restored to a lower revision than the copy has, or the cluster from before its restore has come back"
 
-// wentBack reports whether a supposed successor at revision theirs is behind the copy at revision
-// copied, or was behind it earlier. A restore raises the revision, so such a keyspace may really be
-// a predecessor, and the copy the only place that has the later writes.
+// wentBack reports whether a supposed successor is behind the copy, or has been behind it earlier.
+// theirs is its revision, and copied is the copy's. It is false unless the copy is replaying the
+// source's changes.
+//
+// A restore raises the revision. So a keyspace that is behind may really be a predecessor of the
+// source, and the copy may be the only place that has the later writes.
 func wentBack(l linkwire.Link, copied, theirs int64) bool {
 	return l.Replays() && (theirs < copied || leaderStateOf(l).Restored == successorBehind)
 }
 
-// urlAnswer is what answers at one of the source's URLs, whichever cluster that is. Standing is how
-// the keyspace there describes itself, with its cluster id and tenant id.
+// urlAnswer describes the keyspace that answers at one of the source's URLs. Standing is how that
+// keyspace describes itself, with its cluster id and tenant id.
 type urlAnswer struct {
 	source.Standing
 	url string
-	// revision is that of a linearizable read, or 0 if that has failed, as it does at a follower or
-	// without a quorum.
+	// revision is the result of a linearizable read. It is 0 if the read has failed, as it does at
+	// a keyspace that has no quorum or follows a source itself.
 	revision int64
 }
 
 // serves reports whether the keyspace at the URL has a quorum and has not been replaced.
 func (a urlAnswer) serves() bool { return a.revision > 0 && !a.Retired }
 
-// dialOne returns a client for one of the source's URLs. It accepts only answers with the given
-// ids, in place of the link's. With 0 it accepts any.
+// dialOne returns a client for one of the source's URLs. The client accepts only answers with the
+// given ids, in place of the link's. An id of 0 accepts any.
 func (r *runner) dialOne(url string, clusterID, tenant uint64) (*source.Client, error) {
 	cfg := r.m.sourceConfig(r.id, r.link())
 	cfg.Endpoints = []string{url}
@@ -95,8 +103,8 @@ func (r *runner) askAllUnpinned(ctx context.Context) []urlAnswer {
 }
 
 // seekSuccessor looks for a keyspace that has taken the place of the source. If it finds one, it
-// copies it, or directs the fence at it if this keyspace has switched. It does nothing during its
-// backoff.
+// copies that keyspace, or fences it if the link has switched. It is called periodically, and does
+// nothing before w.nextSearch, or if the source is etcd.
 func (w *sourceWatch) seekSuccessor(ctx context.Context) {
 	if time.Now().Before(w.nextSearch) || !leaderStateOf(w.link()).Flotilla {
 		return
@@ -114,16 +122,19 @@ func (w *sourceWatch) seekSuccessor(ctx context.Context) {
 		}
 		found = soleSuccessor(answers, w.source.Tenant(), w.source.ClusterID())
 	case err == nil && leaderStateOf(w.link()).Restored != "" && w.link().Follows():
-		// The source answers with its old ids, but its history has contradicted the copy.
+		// The source answers with its old ids, but its history has contradicted the copy. It may
+		// have been recovered after a lost quorum.
 		found = w.recoveredInPlace(ctx, standing)
 	default:
+		// There is no sign of a successor.
 		w.searchDelay = 0
 		return
 	}
 
 	if found.serves() && w.link().State == linkwire.Switched {
 		w.log.Warn("the source was restored, so its successor is fenced in its place", "url", found.url)
-		// The fence is raised through this client, which accepts the successor's ids from here on.
+		// The fence is raised through w.source. Make that client accept the successor's ids from
+		// here on.
 		w.source.Accept(found.ClusterID, found.Tenant)
 		return
 	}
@@ -132,8 +143,9 @@ func (w *sourceWatch) seekSuccessor(ctx context.Context) {
 	delay := w.searchDelay
 	switch l := w.link(); {
 	case found.serves() && !wentBack(l, w.revision(), found.revision):
-		// Back off in case the copy has failed. After a success the backoff does no harm, because
-		// this runner ends with the group that was replaced.
+		// Copy the successor. Then wait with a growing delay, in case the copy has failed. After a
+		// success the delay does not matter, because the new copy is another group, with a runner
+		// of its own.
 		w.setProblem(copyingSuccessor, w.copySuccessor(ctx, found))
 		w.copyDelay = min(max(2*w.copyDelay, minRecopy), maxRecopy)
 		delay = w.copyDelay
@@ -150,8 +162,8 @@ func (w *sourceWatch) seekSuccessor(ctx context.Context) {
 }
 
 // soleSuccessor returns an answer from the successor of the source with these ids. It returns the
-// zero answer if there is none, or if several clusters take writes, because only an operator knows
-// which one the clients use.
+// zero answer if there is none. It also does so if several keyspaces serve at the URLs, because
+// only an operator knows which one the clients use.
 func soleSuccessor(answers []urlAnswer, tenant, clusterID uint64) urlAnswer {
 	answers = slices.DeleteFunc(slices.Clone(answers), func(a urlAnswer) bool {
 		return !a.serves()
@@ -168,15 +180,18 @@ func soleSuccessor(answers []urlAnswer, tenant, clusterID uint64) urlAnswer {
 	return answers[0]
 }
 
-// recoveredInPlace returns an answer from the source if a recovery has raised its revision, and
-// otherwise the zero answer. A recovered source keeps its cluster id, and counts as its own
-// successor. It is recognized by a compact revision that is far beyond the copy's revision. A
-// source whose disks were reverted keeps its ids too, but does not count: nobody has chosen its
+// recoveredInPlace returns an answer from the source if a recovery from a lost quorum has raised
+// its revision, and otherwise the zero answer.
+//
+// A recovered source keeps its cluster id, and counts as its own successor. It is recognized by a
+// compact revision that is far beyond the copy's revision (revisions.Skipped). A source whose disks
+// were reverted to an older state keeps its ids too, but does not count. Nobody has chosen its
 // state, and its revision has not jumped.
 func (r *runner) recoveredInPlace(ctx context.Context, s source.Standing) urlAnswer {
 	if !sameTenant(s.Tenant, r.source.Tenant(), s.ClusterID) {
 		return urlAnswer{}
 	}
+	// Pin makes a linearizable read, and returns a client for the member that has answered.
 	member, revision, err := r.source.Pin(ctx)
 	if err != nil {
 		return urlAnswer{}
@@ -188,8 +203,9 @@ func (r *runner) recoveredInPlace(ctx context.Context, s source.Standing) urlAns
 	return urlAnswer{s, member.String(), revision}
 }
 
-// copySuccessor replaces the keyspace by a snapshot of its source's successor. The runner of the
-// new copy decides whether the old one may expire (replaced.go).
+// copySuccessor replaces the keyspace by a snapshot of its source's successor, from the URL in a.
+// The old copy is kept for a while. The runner of the new copy decides when it may be deleted
+// (replaced.go).
 func (r *runner) copySuccessor(ctx context.Context, a urlAnswer) error {
 	client, err := r.dialOne(a.url, a.ClusterID, a.Tenant)
 	if err != nil {
@@ -203,6 +219,8 @@ func (r *runner) copySuccessor(ctx context.Context, a urlAnswer) error {
 	}
 	return r.withSnapshotOf(ctx, successor, func(snapshot io.Reader, revision int64) error {
 		imported, err := r.m.node.CopyAnew(ctx, r.id, snapshot, revision, func(l *linkwire.Link) {
+			// The new copy's link pins the successor's ids. It keeps only Coverage, which says how
+			// many of the source's members the URLs lead to.
 			next := leaderState{
 				Flotilla: true,
 				Coverage: leaderStateOf(*l).Coverage,
@@ -219,11 +237,13 @@ func (r *runner) copySuccessor(ctx context.Context, a urlAnswer) error {
 	})
 }
 
-// lastWritten tells real writes at a fenced source from a restore that has only raised (bumped) its
-// revision. revision is the source's present revision, and l.Final is the last that the keyspace
-// has taken from the source. lastWritten returns l.Final if a restore explains the difference, and
-// otherwise revision. A difference below minBump always counts as writes. The caller holds
-// r.fencing, which guards the cached result in r.examined.
+// lastWritten returns the revision of the last real write at a fenced source. revision is the
+// source's present revision, and l.Final is the last that the keyspace has copied from it.
+//
+// A restore raises the revision without any write. lastWritten returns l.Final if a restore
+// explains the difference between the two, and otherwise revision. A difference below minBump
+// always counts as writes. The caller holds r.fencing, which guards the cached result in
+// r.examined.
 func (r *runner) lastWritten(ctx context.Context, l linkwire.Link, revision int64) (int64, error) {
 	if revision-l.Final < minBump || !leaderStateOf(l).Flotilla {
 		return revision, nil
@@ -248,14 +268,15 @@ func (r *runner) lastWritten(ctx context.Context, l linkwire.Link, revision int6
 	return l.Final, nil
 }
 
-// followsThisKeyspace reports whether the answer comes from a standby of this keyspace.
+// followsThisKeyspace reports whether a comes from a keyspace that follows this one. a.Source is
+// the tenant id or the cluster id of what it follows.
 func (r *runner) followsThisKeyspace(a urlAnswer) bool {
 	view := r.m.host.View()
 	return a.Source == view.TenantOf(r.id) || a.Source == ClusterID(view, r.id)
 }
 
-// endLink ends a switched link whose source has become the keyspace's standby. Nothing is left to
-// fence there.
+// endLink ends a link that has switched, once its former source follows this keyspace. The source
+// need not be kept fenced any more.
 func (r *runner) endLink(ctx context.Context) {
 	r.log.Info("the link ends, because its source follows the keyspace")
 	// If this fails, the next search tries again.

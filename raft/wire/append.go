@@ -7,8 +7,10 @@ import (
 	"flotilla/internal/util/byteio"
 )
 
-// The msgpack codes this project writes and reads
-// (https://github.com/msgpack/msgpack/blob/master/spec.md).
+// These are the type codes of the msgpack format that this project writes and reads
+// (https://github.com/msgpack/msgpack/blob/master/spec.md). Each value begins with a code. A "fix"
+// code holds a small number or length in its own low bits, and the code that ends in Hi is the last
+// of that range.
 const (
 	codeFixIntMax  = 0x7f
 	codeFixArray   = 0x90
@@ -36,7 +38,8 @@ const (
 	codeArray32    = 0xdd
 )
 
-// AppendArray appends the header of an array of n elements, 0 <= n < 2^32; the elements follow.
+// AppendArray appends the header of an array of n elements, where 0 <= n < 2^32. The caller must
+// append the elements after it.
 func AppendArray(dst []byte, n int) []byte {
 	switch {
 	case n < 16:
@@ -64,8 +67,8 @@ func AppendUint(dst []byte, v uint64) []byte {
 	}
 }
 
-// AppendBytes appends b as binary of less than 2^32 bytes; a nil b is appended as nil, an empty one
-// as empty binary, so the difference survives.
+// AppendBytes appends b, which must be shorter than 2^32 bytes, as a binary value. A nil b is
+// encoded as msgpack's nil, so a reader can tell it from an empty one.
 func AppendBytes(dst, b []byte) []byte {
 	n := len(b)
 	switch {
@@ -105,5 +108,5 @@ func AppendBool(dst []byte, v bool) []byte {
 	return append(dst, codeFalse)
 }
 
-// AppendNil appends nil: "no value here".
+// AppendNil appends msgpack's nil, which stands for an absent value.
 func AppendNil(dst []byte) []byte { return append(dst, codeNil) }

@@ -21,15 +21,15 @@ import (
 )
 
 const (
-	// maxConcurrentKeyspaces bounds the keyspaces that are changed at a time. Concurrent changes
-	// share the commits of group 0.
+	// maxConcurrentKeyspaces is the most keyspaces that are changed at a time. Concurrent changes
+	// are faster, because group 0 commits them together.
 	maxConcurrentKeyspaces = 32
 	// maxFailures is the number of failed steps after which a run ends. So many failures mean that
 	// the cluster is at fault, and each further step would wait for its timeout.
 	maxFailures = maxConcurrentKeyspaces
-	// defaultTimeout outlasts several elections.
+	// defaultTimeout is the default time limit of a step. It is longer than several elections.
 	defaultTimeout = 30 * time.Second
-	// quotaPoll is the interval between two requests for a quota that no replica has reported.
+	// quotaPoll is how often setUnknownQuota asks for a keyspace's present quota.
 	quotaPoll = 250 * time.Millisecond
 )
 
@@ -37,9 +37,11 @@ const (
 // that a file declares. A step is one such change, and a run is one attempt to carry the plan out.
 //
 // A run may end after any step. So the order must never leave a keyspace with less protection than
-// it has before or after the whole run. For example, a keyspace is closed before any CA is added,
-// and opened only after its CAs are right. A keyspace inherits each of the cluster's settings for
-// which it has no value of its own.
+// it has before or after the whole run. For example, a keyspace that is open to clients without a
+// certificate is closed before any CA is added. And a keyspace is opened only after its trusted CAs
+// are right.
+//
+// A keyspace inherits each of the cluster's settings for which it has no value of its own.
 type phase int
 
 const (
@@ -51,8 +53,8 @@ const (
 	// creating creates keyspaces with their quota and settings. It also lets existing keyspaces
 	// inherit the cluster's settings again.
 	creating
-	// bindingCAs adds the trusted CAs that decide which keyspace a CA's clients reach, one at
-	// a time.
+	// bindingCAs adds the trusted CAs that are bound to a keyspace, one at a time. The clients of
+	// such a CA reach that keyspace if they name none.
 	bindingCAs
 	// admitting changes the other trusted CAs. Then it opens keyspaces, and resumes suspended ones.
 	admitting
@@ -64,7 +66,7 @@ const (
 )
 
 // Target is the cluster on which a plan is carried out. *client.Client implements it, and documents
-// the methods. They are called concurrently.
+// the methods. They must be safe for concurrent use.
 type Target interface {
 	ops.Sender
 	CreateKeyspace(ctx context.Context, name string) (wire.GroupID, error)
@@ -85,10 +87,10 @@ type step struct {
 
 // Options says how a plan is carried out. The zero value is fine.
 type Options struct {
-	// Timeout bounds each change. Zero is 30 seconds.
+	// Timeout is the time limit of each change. Zero means 30 seconds.
 	Timeout time.Duration
-	// Before, if set, is called before each change of a keyspace, concurrently. Its error counts as
-	// the failure of that change.
+	// Before, if set, is called before each change of a keyspace. It may be called concurrently. If
+	// it returns an error, the change fails with it.
 	Before func(ctx context.Context, keyspace string) error
 	// Done is called for each change that was made, by one goroutine at a time.
 	Done func(Change)
@@ -111,14 +113,14 @@ func (p *Plan) Apply(ctx context.Context, c Target, o Options) error {
 	r := run{Options: o, client: c}
 	for current := range phases {
 		steps := p.steps[current]
-		// In most phases the keyspaces are independent. The two others run one step at a time, and
-		// a failure there ends the run.
+		// In most phases the keyspaces are independent of each other. The phases defaulting and
+		// bindingCAs run one step at a time, and a failure in them ends the run.
 		if current != defaulting && current != bindingCAs {
 			r.concurrently(ctx, steps)
 			continue
 		}
-		// Do not change the cluster's settings after a failure in the phase before. A keyspace that
-		// has not got its own values there would inherit the new ones.
+		// Do not change the cluster's settings after a failure in the phase protecting. A keyspace
+		// that has not got its own values there would inherit the new ones.
 		if current == defaulting && len(steps) > 0 && len(r.failed) > 0 {
 			break
 		}
@@ -149,8 +151,8 @@ func (r *run) concurrently(ctx context.Context, steps []step) {
 	_ = running.Wait() // The failures are recorded in r.
 }
 
-// inOrder stops at the first step that fails or must be left out, and reports whether all
-// were made.
+// inOrder runs the steps one after the other. It stops at the first that fails or must be skipped,
+// and reports whether all have succeeded.
 func (r *run) inOrder(ctx context.Context, steps []step) bool {
 	timeout := cmp.Or(r.Timeout, defaultTimeout)
 	for _, s := range steps {
@@ -158,7 +160,7 @@ func (r *run) inOrder(ctx context.Context, steps []step) bool {
 			return false
 		}
 		timed, cancel := context.WithTimeoutCause(ctx, timeout, protocol.NoAnswer(timeout))
-		// Nodes run plans too, and a panic must not end them.
+		// Catch turns a panic into an error. Nodes run plans too, and a panic must not end a node.
 		err := guard.Catch(func() error { return r.carryOut(timed, s) })
 		cancel()
 		r.recordResult(s, err)
@@ -212,7 +214,8 @@ func create(ctx context.Context, c Target, name string) error {
 		if !uncertain && !errors.Is(err, client.ErrPrecondition) {
 			return err
 		}
-		// See whether the keyspace exists. If it does not, try again only after an unknown outcome.
+		// Either the answer was lost, or the name is taken. See whether the keyspace exists. If it
+		// does not, try again only if the answer was lost.
 		state, readErr := Read(ctx, c, name)
 		switch {
 		case readErr == nil && len(state.Keyspaces) > 0:
@@ -224,8 +227,8 @@ func create(ctx context.Context, c Target, name string) error {
 }
 
 // setUnknownQuota sets the quota of a keyspace whose present quota was unknown when the plan was
-// made, as it is right after a restart. It waits until a replica reports the present quota, and
-// sets quota only if the two differ. Otherwise such a run would set every quota again.
+// made. That happens right after a restart. It waits until a replica reports the present quota, and
+// sets quota only if the two differ. Otherwise a run after a restart would set every quota again.
 func setUnknownQuota(c Target, ctx context.Context, name string, quota int64) error {
 	for {
 		state, err := Read(ctx, c, name)

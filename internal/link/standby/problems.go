@@ -9,7 +9,7 @@ import (
 	"flotilla/internal/util/phrase"
 )
 
-// cause is one reason why some keyspaces are not protected as the standby's declaration says.
+// cause is one reason why a standby does not protect some keyspaces as it should.
 //
 // A standby is a cluster that keeps copies of the keyspaces of another cluster, its source, so that
 // it can take over if the source is lost. The declaration is the operator's list of what to copy.
@@ -17,10 +17,11 @@ import (
 // it switches, that is, begins to take writes itself. The keyspace that it has replaced is then
 // "fenced", and refuses writes.
 //
-// Status shows each cause as one finding: the names of the keyspaces, then text, and next as the
-// advice. In the advice, {keyspace} stands for a keyspace's name.
+// The cluster's status shows each cause as one finding. That has the names of the keyspaces, then
+// text, and then the advice in next. The first argument of phrase.Next is a name for the advice. In
+// the advice, {keyspace} stands for a keyspace's name.
 type cause struct {
-	// kind is the kind of the finding. It is nil if no finding is to be made, because the
+	// kind is the kind of the finding. It is nil for a cause that makes no finding, because the
 	// keyspace's link to its source reports the problem already.
 	kind *findings.Kind
 	text phrase.Phrase
@@ -28,6 +29,9 @@ type cause struct {
 }
 
 var (
+	// These are the fixed causes. StandbyConflict means that the two clusters disagree about a
+	// keyspace. StandbyOrphan means that a copy has no keyspace at the source any more.
+	// StandbyIncomplete means that a copy is missing or not up to date.
 	ownData = cause{
 		findings.StandbyConflict,
 		phrase.Words("both this cluster and its source have data under the name, so it is not protected"),
@@ -102,8 +106,8 @@ var (
 	replaced = cause{text: phrase.Words("the copy is of an earlier keyspace than the one that the source has under the name")}
 )
 
-// failed returns the cause for work that has failed and will be tried again. err is the error of
-// one of the keyspaces.
+// failed returns the cause for work that has failed and will be tried again. work describes it. If
+// it has failed for several keyspaces, err is the error of one of them.
 func failed(work string, err error) cause {
 	return cause{
 		findings.StandbyIncomplete,
@@ -131,6 +135,8 @@ func (p *problems) add(c cause, names ...string) {
 	p.names[c] = append(p.names[c], names...)
 }
 
+// describe returns the text of c with the names of its keyspaces, and its advice. The advice has
+// the keyspace's name filled in if there is exactly one.
 func (p *problems) describe(c cause) (text phrase.Phrase, next phrase.Step) {
 	names := p.names[c]
 	if len(names) == 0 {
@@ -149,8 +155,8 @@ func (p *problems) findings() (list []protocol.Finding) {
 	return list
 }
 
-// sentences returns each cause as plain text with its advice, if it has any. Unlike findings, it
-// includes the causes without a kind.
+// sentences returns each cause as plain text, followed by its advice if it has any. Unlike
+// findings, it includes the causes whose kind is nil.
 func (p *problems) sentences() (list []string) {
 	for _, c := range p.causes {
 		text, next := p.describe(c)

@@ -21,37 +21,46 @@ import (
 // newPlan combines them in four steps:
 //
 //  1. It takes the newest catalog among the sources.
-//  2. It adopts the keyspaces that are newer than that catalog, that is, it adds them to it.
+//  2. It adopts the keyspaces that are newer than that catalog, which means that it adds them to
+//     the catalog.
 //  3. For each group, it collects what each source has of the group. That is called an offer, and
 //     choice.best picks one offer to restore.
 //  4. It deletes from the catalog the groups that no source can restore, and records what is
 //     missing.
 //
-// A keyspace is "set aside" while it has a temporary name from a restore in place: either it has
-// been replaced, or it is being prepared to replace another. Such a keyspace is due to be deleted,
-// so the plan does not report its absence.
+// The embedded sources has the sources (all), the backup and life that were read, and notes for the
+// operator.
+//
+// A keyspace's policy is its access rules and settings. The constant property.Terms stands for that
+// policy, and has nothing to do with Raft's terms.
+//
+// A keyspace is "set aside" while it has a temporary name from the restore of a single keyspace.
+// Either it has been replaced, or it is being prepared to replace another. Such a keyspace is due
+// to be deleted, so the plan does not report its absence.
 type plan struct {
 	*sources
-	// base is the source of the catalog. view is a copy of that catalog, which the plan edits: it
-	// adds newer keyspaces, and deletes the groups that cannot be restored.
+	// base is the source whose catalog is used. view is a copy of that catalog, which the plan
+	// edits: it adds newer keyspaces, and deletes the groups that cannot be restored.
 	base *saved.Cluster
 	view *catalog.View
-	// choices has the data groups, by rising ids.
+	// choices has one element for each data group, in the order of their ids.
 	choices []*choice
 }
 
 // choice holds the states that the sources offer for one group.
 type choice struct {
 	group catalog.Group
-	// offers has one entry for each source that knows the group. An offer has a state that ends at
-	// the log index Index, and Committed is the last index that its source knows to be committed.
-	// Fault describes a certain loss, and Lacks a possible one. An offer whose Open is nil has no
-	// usable state, and its Fault says why.
+	// offers has one entry for each source that knows the group. These fields of an offer
+	// matter here:
+	//   - Open opens the state. If it is nil, the offer has no usable state, and Fault says why.
+	//   - Index is the log index at which the state ends.
+	//   - Committed is the last index that the source knows to be committed.
+	//   - Fault describes a certain loss, and Lacks a possible one.
 	offers []*saved.Group
 	// remark is set only for an adopted keyspace. It tells the operator what that keyspace lacks.
 	remark string
 	// replaces says that an adopted keyspace takes the place of an older one of the same name,
-	// whose policy (access and settings) is then lost.
+	// whose policy is then lost.
 	replaces bool
 }
 
@@ -79,9 +88,10 @@ func newPlan(ctx context.Context, s *sources) (*plan, error) {
 }
 
 // adoptNewKeyspaces adds to the catalog the keyspaces that a source has, but that were created or
-// restored after the catalog was saved, and returns a choice for each. An adopted keyspace does not
-// inherit the policy (access and settings) that the catalog has under its name, because the earlier
-// keyspace of that name may have been another tenant's.
+// restored after the catalog was saved. It returns a choice for each.
+//
+// An adopted keyspace does not inherit the policy that the catalog has under its name, because the
+// earlier keyspace of that name may have been another tenant's.
 func (p *plan) adoptNewKeyspaces() map[wire.GroupID]*choice {
 	adopted := map[wire.GroupID]*choice{}
 	groupByName := map[string]wire.GroupID{}
@@ -91,12 +101,15 @@ func (p *plan) adoptNewKeyspaces() map[wire.GroupID]*choice {
 
 	for _, source := range p.all {
 		for _, id := range slices.Sorted(maps.Keys(source.Groups)) {
-			// NewName is set only for a keyspace that the catalog may not know.
+			// A source sets NewName to the keyspace's name only if the catalog may not know that
+			// keyspace.
 			name := source.Groups[id].NewName
 			g, _ := p.view.FindGroup(id)
-			// Skip the group if the catalog has deleted it, or if a restore has taken its name
-			// (FormerName). Also skip it if the catalog gives the name to this group already, or to
-			// a newer one, which has a higher id.
+			// Skip the group in these cases:
+			//   - It has no NewName, or the catalog has deleted it.
+			//   - A restore has given its name to another group (FormerName).
+			//   - The catalog has the name for this group already, or for a newer one, which has a
+			//     higher id.
 			if name == "" || g.Deleted || g.FormerName != "" || groupByName[name] >= id {
 				continue
 			} else if source.Groups[id].Open == nil && groupByName[name] != 0 {
@@ -117,8 +130,9 @@ func (p *plan) adoptNewKeyspaces() map[wire.GroupID]*choice {
 			if c.replaces {
 				p.put(catalog.Group{ID: groupByName[name], Deleted: true})
 			}
-			// A group without voters makes the catalog invalid, so give it those of group 0. Which
-			// voters they are does not matter, because the restore places each group anew.
+			// A group without voters makes the catalog invalid, so give it those of group 0.
+			// Founded makes them its members too. Which voters they are does not matter, because
+			// the restore places each group anew.
 			meta, _ := p.view.FindGroup(wire.MetadataGroup)
 			p.put(catalog.Group{ID: id, Kind: catalog.KeyspaceKind, Name: name, Voters: meta.Voters}.Founded())
 			adopted[id] = c
@@ -126,8 +140,8 @@ func (p *plan) adoptNewKeyspaces() map[wire.GroupID]*choice {
 			p.view.UsesKeyspaces = true
 		}
 	}
-	// Drop the unfinished imports. They end with the cluster, and one of them may have the id of an
-	// adopted keyspace.
+	// Drop the unfinished imports of keyspaces. They cannot go on in the new cluster, and one of
+	// them may have the id of an adopted keyspace.
 	p.view.Imports = nil
 	return adopted
 }
@@ -152,11 +166,11 @@ func (p *plan) dropLeftOut() (err error) {
 		if c.leftOut() {
 			p.put(catalog.Group{ID: c.group.ID, Deleted: true})
 		}
-		// Record a keyspace that is left out as missing its keys, and an adopted keyspace as
-		// missing its policy (property.Terms). A group that is no keyspace gets no record, nor does
-		// one that describe leaves out of the report.
+		// A keyspace that is left out is recorded as missing its keys. An adopted keyspace, which
+		// has a remark, is recorded as missing its policy.
 		switch _, listed := c.describe(); {
 		case c.group.Name == "" || !listed:
+			// Record nothing for a group that is no keyspace, or that nobody will miss.
 		case c.leftOut():
 			missing = append(missing, catalog.Missing{
 				Keyspace: c.group.Name,
@@ -184,8 +198,9 @@ func (p *plan) dropLeftOut() (err error) {
 // records need upgrade level 5, so it raises the level if needed. That is harmless, because no node
 // of an earlier version runs in the new cluster.
 //
-// It raises the level also if only a protection of the whole cluster is lost, such as its backup
-// (carry.ClusterMissing). Package restore adds the record for that later.
+// carry.ClusterMissing lists what a restore never carries over for the whole cluster, such as its
+// backup. Package restore adds the records for that later, but recordMissing raises the level for
+// them too.
 func (p *plan) recordMissing(missing []catalog.Missing) {
 	// Leave the catalog alone if it is still at the level of version 0.2 (not Upgraded), or if
 	// nothing is missing.
@@ -243,21 +258,21 @@ func (c *choice) best() (best *saved.Group) {
 }
 
 // leftOut reports whether the new cluster lacks the group, because no source has a usable state. A
-// group of package kv (its Kind is empty) is never left out: keys are routed to it, so it comes
-// back empty.
+// group of the key-value store (package kv), whose Kind is empty, is never left out. Keys are
+// routed to it, so it is restored empty.
 func (c *choice) leftOut() bool { return c.best() == nil && c.group.Kind != "" }
 
-// describe says which source the group comes back from, and what it lacks. listed is false for a
-// group that is left out but that nobody will miss: a restore had set it aside, or it did not exist
-// yet at the restored point in time.
+// describe says from which source the group is restored, and what it lacks. listed says whether to
+// show the group to the operator. It is false for a group that is left out but that nobody will
+// miss: a restore had set it aside, or it did not exist yet at the restored point in time.
 func (c *choice) describe() (_ Group, listed bool) {
 	g, best := Group{ID: c.group.ID, Keyspace: c.group.Name}, c.best()
 	if best == nil {
 		for _, offer := range c.offers {
 			g.Lacks = join(g.Lacks, offer.Fault)
 		}
-		// A keyspace that no source reports a fault for was never saved, which does not count as a
-		// loss. A group of kv without a state always does.
+		// If no source reports a fault for a keyspace, it was never saved, which does not count as
+		// a loss. A group of kv without a state is always a loss.
 		g.Lost = g.Lacks != "" || c.group.Kind == ""
 		g.Lacks = "everything: " + cmp.Or(g.Lacks, "it was never saved")
 		// Until is set for a keyspace that a restore has set aside.
@@ -267,8 +282,8 @@ func (c *choice) describe() (_ Group, listed bool) {
 	g.From = best.From
 	g.Lacks = cmp.Or(best.Fault, best.Lacks)
 	g.Lost = best.Fault != "" || c.replaces
-	// Compare the chosen state with the other offers. Entries beyond it that may be uncommitted are
-	// only mentioned. Entries beyond it that any source knows to be committed are a loss.
+	// Other offers may reach beyond the chosen state. Entries there that may be uncommitted are
+	// only mentioned. Entries there that any source knows to be committed are a loss.
 	var committed wire.Index
 	for _, offer := range c.offers {
 		committed = max(committed, offer.Committed)

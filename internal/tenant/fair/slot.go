@@ -9,34 +9,39 @@ import (
 )
 
 const (
-	// slice is how long a computation runs before Yield lets others.
+	// slice is how long a computation runs before Yield lets other computations run.
 	slice = time.Millisecond
 	// slotSleepFactor says how long a Slot sleeps after a slice, as a multiple of the slice's
-	// duration. It is more than 1 because the slice causes further work: sending and reading the
-	// result of a scan costs more than the scan.
+	// duration. It is more than 1 because the slice causes further work. For example, sending and
+	// reading the result of a scan costs more than the scan.
 	slotSleepFactor = 5
-	// Slots sleep until the Scheduler's window has widened to noSleepFactor times its narrowest
-	// size. They must not stop sleeping as soon as it begins to widen. Their own sleeps make the
-	// processors look idle, which widens the window at the next poll. They would then run at full
-	// speed after every other poll.
+	// noSleepFactor says when Slots stop sleeping: once the Scheduler's window has widened to this
+	// many times its narrowest size.
+	//
+	// They must not stop as soon as the window begins to widen. Their own sleeps make the
+	// processors look idle, so the Scheduler widens the window at its next poll of the load. The
+	// Slots would then run at full speed after every other poll.
 	noSleepFactor = 32
-	// maxSleep bounds the sleep after one slice. A slice that took longer has waited for something
-	// else than a processor.
+	// maxSleep is the longest sleep after one slice. A slice that would call for more has probably
+	// waited for something else than a processor.
 	maxSleep = 20 * time.Millisecond
 )
 
-// Slot is the right to run one slice of a long computation: a scan, a catch-up or an import.
+// Slot keeps a long computation of one keyspace from taking the processors from other keyspaces.
+// Such a computation is a scan, a watch that catches up, or an import. It runs in short slices, and
+// must hold its Slot during each.
 //
-// There is contention if the processors are saturated while several keyspaces are active. The
-// Scheduler then narrows its window, which is how much work each lane of a keyspace may have under
-// way. At the narrowest window a keyspace has one slot at a time, and sleeps after each slice for a
-// multiple of the slice's duration.
+// A Share is one keyspace's set of queues, called lanes. The Scheduler's window is how much work
+// each lane may have under way. If the processors are saturated while several keyspaces are active,
+// there is contention, and the Scheduler narrows the window, down to its floor. At the floor, a
+// keyspace runs only one slice at a time, and sleeps after each for a multiple of the slice's
+// duration.
 //
 // A Slot belongs to one goroutine. While that goroutine holds it, it must not wait for a client, a
 // peer or another Slot, because the keyspace's other computations wait for it.
 type Slot struct {
 	share *Share
-	began time.Time // zero while it is not held
+	began time.Time // when the current slice began; zero while the slot is not held
 }
 
 // Slot returns a slot that is not held yet.
@@ -53,7 +58,8 @@ func (s *Slot) Yield(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	// A slot weighs as much as the narrowest window (floor), so under contention only one fits.
+	// Enter the lane for long computations. A slot counts as much work as the narrowest window
+	// allows, so at that window only one slot fits.
 	if err := s.share.long.Enter(ctx, s.share.scheduler.floor); err != nil {
 		return err
 	}
@@ -61,8 +67,8 @@ func (s *Slot) Yield(ctx context.Context) error {
 	return nil
 }
 
-// End gives the slot up, if it is held. Under contention it sleeps first, unless ctx has ended.
-// Yield may follow again.
+// End gives the slot up, if it is held. While the window is narrow, it sleeps first, unless ctx has
+// ended. Yield may be called again afterwards.
 func (s *Slot) End(ctx context.Context) {
 	if s.began.IsZero() {
 		return
@@ -78,9 +84,9 @@ func sleep(ctx context.Context, d time.Duration) {
 	_ = syncutil.Sleep(ctx, min(d, maxSleep)) // the caller checks ctx itself
 }
 
-// Reader wraps r to slow down the goroutine that reads from it. Under contention, a Read sleeps for
-// as long as the caller has worked since its earlier reads. It takes no slot, because the caller
-// may wait for a disk or a peer.
+// Reader wraps r to slow down the goroutine that reads from it. Under contention, a Read first
+// sleeps for as long as the caller has worked between its previous reads. It takes no Slot, because
+// the caller may wait for a disk or a peer.
 func (share *Share) Reader(ctx context.Context, r io.Reader) io.Reader {
 	return &throttled{ctx: ctx, share: share, move: r.Read}
 }
@@ -90,8 +96,9 @@ func (share *Share) Writer(ctx context.Context, w io.Writer) io.Writer {
 	return &throttled{ctx: ctx, share: share, move: w.Write}
 }
 
-// throttled implements Reader and Writer. worked is the time that the caller has spent between
-// calls since it last had the chance to sleep.
+// throttled implements Reader and Writer. worked adds up the time that the caller spends between
+// calls. When that reaches a slice, the next call sleeps if there is contention, and worked starts
+// again from zero.
 type throttled struct {
 	ctx      context.Context
 	share    *Share
@@ -108,6 +115,7 @@ func (r *throttled) pass(buf []byte) (int, error) {
 		r.worked += time.Since(r.returned)
 	}
 	if r.worked >= slice {
+		// Mark the keyspace as active, which the Scheduler needs to detect contention.
 		r.share.Touch()
 		if r.share.scheduler.Contended() {
 			sleep(r.ctx, r.worked)

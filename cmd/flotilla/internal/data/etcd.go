@@ -18,13 +18,17 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// etcdPageKeys is how many keys get --prefix asks for at a time. Even if each value has the largest
-// size that nodes allow by default, a page fits the memory that a node with 1 GiB grants one
-// keyspace.
+// etcdPageKeys is how many keys `get --prefix` asks for in one request. A node limits the memory of
+// each keyspace. A page of this size stays within that limit at a node with 1 GiB, even if each
+// value has the largest size that nodes allow by default.
 const etcdPageKeys = 100
 
 // EtcdCommand returns "flotilla etcd". It has a few of etcdctl's commands, so that a keyspace can
 // be tried with nothing else installed.
+//
+// Each subcommand first reads its arguments from the Settings s. s.Refuse and s.Invalid record a
+// mistake in them. etcdclient.WithKeyspace reports such mistakes, or else connects to the keyspace.
+// Its client k retries at other nodes, and k.Mode is the output format.
 func EtcdCommand(sh *shell.Shell) *cli.Command {
 	const once = "how long to try, a `DURATION`"
 	prefix := cmdline.Toggle("prefix", "select every key that begins with KEY ('' for all)")
@@ -64,7 +68,8 @@ func EtcdCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// readKeyRange reads the argument KEY and --prefix.
+// readKeyRange returns the keys that the argument KEY and --prefix select. Its End is nil for a
+// single key.
 func readKeyRange(s *cmdline.Settings) etcdclient.KeyRange {
 	if s.On("prefix") {
 		return etcdclient.PrefixRange([]byte(s.Args[0]))
@@ -79,7 +84,7 @@ func readEtcdKey(s *cmdline.Settings) []byte {
 	return []byte(s.Args[0])
 }
 
-// readRevision reads --rev, which is 0 if it is not given.
+// readRevision returns the value of --rev, or 0 if it is not given.
 func readRevision(s *cmdline.Settings) int64 { return int64(s.Number("rev", 0, math.MaxInt64)) }
 
 func etcdPut(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
@@ -178,8 +183,11 @@ func etcdList(ctx context.Context, sh *shell.Shell, k *etcdclient.Client, reques
 func etcdDel(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	keys, yes := readKeyRange(s), s.On("yes")
 	return etcdclient.WithKeyspace(ctx, sh, s, func(ctx context.Context, k *etcdclient.Client) error {
+		// loss describes what is deleted. ConfirmAndRun asks the user only if loss lists costs or
+		// deletions, or is Strict.
 		loss := shell.Loss{Question: "Delete them?", Yes: yes}
-		// An empty prefix is often an unset variable, so always insist on a confirmation.
+		// An empty prefix selects all keys, and often comes from an unset shell variable. So always
+		// insist on a confirmation.
 		if s.Args[0] == "" {
 			loss.Question = "Delete all keys of keyspace " + k.Name + "?"
 			loss.Strict = true
@@ -232,7 +240,8 @@ func etcdDel(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	})
 }
 
-// keyJSON is a key as scripts see it: base64 if it is not UTF-8.
+// keyJSON is the JSON form of a key. A key that is not valid UTF-8 is given in base64, and
+// KeyEncoding then says so.
 type keyJSON struct {
 	Key         string `json:"key"`
 	KeyEncoding string `json:"key_encoding,omitempty"`
@@ -242,8 +251,8 @@ func keyAsJSON(key []byte) keyJSON {
 	return keyJSON{protocol.AsText(key), protocol.EncodingOf(key)}
 }
 
-// pairJSON is a key of a keyspace with its value. Revision is that of its last change, which etcd
-// calls mod_revision.
+// pairJSON is the JSON form of a key with its value. Revision is the revision of its last change,
+// which etcd calls mod_revision.
 type pairJSON struct {
 	keyJSON
 	Value          string `json:"value"`

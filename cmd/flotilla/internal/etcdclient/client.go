@@ -20,17 +20,18 @@ import (
 )
 
 const (
-	// firstTimeout is how long a node has to answer before the next is tried. Each round in which
-	// all nodes fail adds another firstTimeout, up to maxTimeout, so that a slow network
-	// still works.
+	// firstTimeout is how long a node has to answer before the next is tried. Each time that all
+	// nodes have failed, the timeout grows by another firstTimeout, up to maxTimeout. So the client
+	// still works on a slow network.
 	firstTimeout = time.Second
 	maxTimeout   = 5 * time.Second
-	// RetryBackoff keeps the client from spinning while all nodes refuse connections.
+	// RetryBackoff is the pause after all nodes have failed. It keeps the client from spinning
+	// while they refuse connections.
 	RetryBackoff = 200 * time.Millisecond
 )
 
 // Client calls one keyspace over etcd's gRPC API, at one node at a time. When that node fails, it
-// goes on to the next. It is for one goroutine.
+// goes on to the next. It is not safe for concurrent use.
 //
 // A write whose answer is lost may have been applied, so it must not be sent again, and the command
 // must report an unknown outcome. To make that rare, every call begins with a probe: a linearizable
@@ -47,8 +48,8 @@ type Client struct {
 	nodes []*Endpoint
 	// conn is the connection to the node in use, or nil.
 	conn *grpc.ClientConn
-	// cursor is the index of the node in use, and failures counts the nodes that have failed since
-	// one last answered.
+	// cursor is the index in nodes of the node in use. failures counts the failed attempts since a
+	// node last answered.
 	cursor, failures int
 	// clusterID identifies the keyspace, which etcd's API presents as a cluster. It is 0 until a
 	// node has answered.
@@ -73,13 +74,13 @@ func Read[C, Q, R any](
 	return response, err
 }
 
-// Write is Read for a method that changes the keyspace. It goes on to another node only if the
-// write was not applied.
+// Write is like Read, for a method that changes the keyspace. It goes on to another node only if
+// the write was certainly not applied.
 func Write[C, Q, R any](
 	ctx context.Context, k *Client, stub func(grpc.ClientConnInterface) C, method Method[C, Q, R], request Q,
 ) (R, error) {
-	// Read tries the next node after a transient error. unknownOutcome turns such an error into a
-	// permanent one, so that the write is not sent again.
+	// Read tries the next node after a transient error. If the write may have been applied,
+	// unknownOutcome turns the error into a permanent one, so that the write is not sent again.
 	once := func(client C, ctx context.Context, request Q, _ ...grpc.CallOption) (R, error) {
 		response, err := method(client, ctx, request)
 		if err != nil && mayBeApplied(err) {
@@ -90,15 +91,18 @@ func Write[C, Q, R any](
 	return Read(ctx, k, stub, once, request)
 }
 
-// Stream runs a watch or a keep-alive, and moves to another node whenever it fails transiently. It
-// returns the first permanent error, or nil when ctx ends. run must call begun once the stream
-// works. The timeout applies only until the first such call.
+// Stream calls run, which runs a watch or a keep-alive on a connection to the node at addr. If that
+// fails with a transient error, Stream calls run again for another node. It returns the first
+// permanent error, or nil when ctx ends.
+//
+// run must call begun once its stream works. The client's timeout applies only until the first
+// such call.
 func (k *Client) Stream(
 	ctx context.Context,
 	sh *shell.Shell,
 	run func(ctx context.Context, conn *grpc.ClientConn, addr string, begun func()) error,
 ) error {
-	// trying ends at the timeout, unless the stream has begun to work by then.
+	// The context trying ends at the timeout, unless the stream has begun to work by then.
 	trying, cancel := context.WithCancel(ctx)
 	defer cancel()
 	timeout := time.AfterFunc(k.timeout, cancel)
@@ -127,7 +131,7 @@ func (k *Client) Stream(
 // atAnyNode runs call at the first node that passes the probe. After a transient error it tries the
 // next nodes in turn, until ctx ends.
 func (k *Client) atAnyNode(ctx context.Context, call func(*Endpoint) error) error {
-	reasons := make([]error, len(k.nodes)) // why each node has failed last
+	reasons := make([]error, len(k.nodes)) // the last error of each node
 	for ctx.Err() == nil {
 		n := k.nodes[k.cursor]
 		err := k.probe(ctx, n)
@@ -142,16 +146,18 @@ func (k *Client) atAnyNode(ctx context.Context, call func(*Endpoint) error) erro
 			return classifyError(err)
 		}
 
-		// If this client has refused the node's certificate, report that error. gRPC has kept only
-		// its text.
+		// If this client has refused the node's certificate, use the error that the TLS check has
+		// stored in n.certErr. The error from gRPC has only its text.
 		if certErr := n.certErr.Load(); certErr != nil {
 			reasons[k.cursor] = certificateError{*certErr}
 		} else if ctx.Err() == nil || reasons[k.cursor] == nil {
-			// Keep the earlier reason if the timeout cut this attempt short, because it says more.
+			// An attempt that the timeout has cut short does not replace an earlier error, which
+			// says more.
 			reasons[k.cursor] = err
 		}
 
-		// Move to the next node, and back off after each full round.
+		// Move to the next node. Once all nodes have failed, pause. Give up instead if the cause is
+		// a certificate at every node, since that will not change.
 		k.disconnect()
 		k.cursor = (k.cursor + 1) % len(k.nodes)
 		k.failures++
@@ -182,8 +188,8 @@ func (k *Client) probe(ctx context.Context, n *Endpoint) (err error) {
 		return err
 	}
 
-	// Refuse a keyspace that has the same name but another identity, as after a restart of
-	// `flotilla dev`. The revisions and lease ids that the command has seen mean nothing there.
+	// Refuse a keyspace that has the same name as before but another cluster id, as after a restart
+	// of `flotilla dev`. The revisions and lease ids that the command has seen mean nothing there.
 	id := r.GetHeader().GetClusterId()
 	if k.clusterID != 0 && id != k.clusterID {
 		err := fmt.Errorf("keyspace %s at %s is not the one with which this command began", k.Name, n.Addr)
@@ -198,7 +204,7 @@ func (k *Client) probe(ctx context.Context, n *Endpoint) (err error) {
 	return nil
 }
 
-// AttemptTimeout is how long a node has for a small request before the next is tried.
+// AttemptTimeout returns how long a node has for a small request before the next is tried.
 func (k *Client) AttemptTimeout() time.Duration {
 	return min(firstTimeout*time.Duration(1+k.failures/len(k.nodes)), maxTimeout)
 }
@@ -211,7 +217,8 @@ func (k *Client) disconnect() {
 	}
 }
 
-// requireLeader asks a node that has lost the keyspace's leader to say so, instead of waiting.
+// requireLeader returns a context whose calls fail at a node that knows no leader of the keyspace,
+// instead of waiting for one.
 func requireLeader(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
 }

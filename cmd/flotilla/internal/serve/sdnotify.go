@@ -15,7 +15,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// systemd reports the service's state, if systemd started it. See sd_notify(3).
+// systemd reports the node's state to systemd, if systemd has started it. Otherwise its methods
+// send nothing. See sd_notify(3).
+//
+// systemd passes the path of a socket in the variable NOTIFY_SOCKET. The service sends lines of the
+// form NAME=VALUE to it:
+//   - READY=1 says that the start, or a reload, is complete.
+//   - RELOADING=1 says that a reload has begun.
+//   - STOPPING=1 says that the service is shutting down.
+//   - STATUS= sets the line that `systemctl status` shows.
 type systemd struct {
 	log *slog.Logger
 	// started is set once READY was sent.
@@ -24,21 +32,24 @@ type systemd struct {
 	status string
 }
 
-// waiting says why the node is not ready.
+// waiting reports that the node is not ready yet, because it waits for the other nodes.
 func (d *systemd) waiting() {
 	d.status = "waiting for the other nodes; see: flotilla health"
 	d.send("STATUS=" + d.status)
 }
 
-// ready ends `systemctl start`.
+// ready reports that the node has started, which lets `systemctl start` return.
 func (d *systemd) ready(status string) {
 	d.started, d.status = true, status
 	d.send("READY=1\nSTATUS=" + status)
 }
 
-// reload runs fn between the two messages of Type=notify-reload. The protocol has no failed reload,
-// so an error goes into the status. Before the node was ready nothing is sent, because the closing
-// READY would end the start.
+// reload calls fn, which reloads the node's files. It sends RELOADING before and READY after, as a
+// unit of Type=notify-reload must. The protocol cannot report a failed reload, so an error is added
+// to the status line.
+//
+// If the node is not ready yet, nothing is sent, because systemd would take that READY for the end
+// of the start.
 func (d *systemd) reload(fn func() error) {
 	if !d.started {
 		_ = fn() // fn logs its error
@@ -54,9 +65,10 @@ func (d *systemd) reload(fn func() error) {
 	d.send("READY=1\nSTATUS=" + status)
 }
 
-// ended puts the error that ends the process into the status, and returns it. Under systemd, a
-// permission error gets an exit code that keeps the unit from restarting, because an operator must
-// fix it.
+// ended puts err, the error with which the process ends, into the status line, and returns it. If
+// systemd has started the process, a permission error is given the exit code exit.Usage. The unit
+// does not restart after that code, which is right because an operator must fix the
+// permissions first.
 func (d *systemd) ended(err error) error {
 	if err == nil || os.Getenv("NOTIFY_SOCKET") == "" {
 		return err
@@ -73,8 +85,8 @@ func (d *systemd) ended(err error) error {
 
 func (d *systemd) stopping() { d.send("STOPPING=1\nSTATUS=") }
 
-// send writes one datagram to NOTIFY_SOCKET. Package net takes a leading @ for an abstract socket,
-// as systemd does.
+// send writes one datagram to NOTIFY_SOCKET. A path that begins with @ names an abstract socket,
+// which package net handles in the same way as systemd.
 func (d *systemd) send(state string) {
 	path := os.Getenv("NOTIFY_SOCKET")
 	if path == "" {

@@ -16,12 +16,22 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Config is what a Transport is made from.
+// Config holds the settings of a Transport, and the callbacks that connect it to its node.
+//
+// Three kinds of callers connect to a Transport. A peer is another node of the cluster, a joiner is
+// a node that asks to become a member, and a client is a program that uses the cluster. Config has
+// the callbacks for joiners, clients and snapshots. Raft messages and forwarded requests go to a
+// Handler.
+//
+// A valid certificate is not enough for a peer to be accepted. Generations, Registration and Starts
+// keep out a peer that runs from a wrong or outdated data directory. Upgraded and Level keep out a
+// peer whose program is too old, and Revoked one whose certificate has been revoked.
 type Config struct {
-	// Cluster is the cluster's id, ClusterName the name in its certificates.
+	// Cluster is the cluster's id. ClusterName is the cluster's name as it appears in certificates.
 	Cluster     wire.ClusterID
 	ClusterName string
-	// Self, Incarnation and Generation are this node's identity.
+	// Self is this node's id. Generation identifies its data directory, and Incarnation counts its
+	// starts from that directory.
 	Self        wire.NodeID
 	Incarnation wire.Incarnation
 	Generation  wire.Generation
@@ -34,14 +44,15 @@ type Config struct {
 	Names *dnscache.Cache
 	// TLS holds this node's credentials; each handshake uses the current ones.
 	TLS *pki.Source
-	// Fence holds the node's epochs: outgoing frames are stamped with them, and incoming ones are
-	// checked against them. It belongs to the node, which raises it.
+	// Fence holds the node's epochs. An epoch counts the leaderships of group 0. Outgoing frames
+	// are stamped with the epochs, and incoming frames are checked against them, so that an
+	// outdated sender is refused. It is the node that raises the epochs when it applies a new one.
 	Fence *epoch.Holder
 	// ClientConn serves one client connection, in its own goroutine. It must return soon after the
 	// connection's context ends. If nil, clients are refused.
 	ClientConn func(*quic.Conn)
-	// RestrictedClients admits restricted certificates too. ClientConn must then enforce
-	// pki.PeerRights.
+	// RestrictedClients admits clients whose certificates give only limited rights. ClientConn must
+	// then enforce those rights, which pki.PeerRights returns.
 	RestrictedClients bool
 	// HandshakeFailed is called for each incoming handshake that has not finished, from many
 	// goroutines. It must not block. May be nil.
@@ -53,38 +64,44 @@ type Config struct {
 	// it returns. It must return soon after ctx ends, which happens when the connection or the
 	// transport closes. If nil, snapshots are refused.
 	Snapshot func(ctx context.Context, from wire.NodeID, s *Stream)
-	// Generations returns the data generation registered for a node, or 0. A peer with a different
-	// generation is refused. It must not block. If nil, generations are not checked.
+	// Generations returns the generation that the cluster's catalog has registered for a node, or 0
+	// if there is none. A peer with a different generation is refused. It must not block. If nil,
+	// generations are not checked.
 	Generations func(wire.NodeID) wire.Generation
-	// Registration returns what the catalog says about a peer. A peer whose catalog is newer is
-	// accepted in spite of Generations. It must not block. If nil, Generations alone decides.
+	// Registration returns the generation that this node's catalog has for a peer, and the index up
+	// to which that catalog is applied. Nodes compare these, because a catalog may be outdated: a
+	// peer whose catalog is newer can be accepted in spite of Generations. It must not block. If
+	// nil, Generations alone decides.
 	Registration func(wire.NodeID) wire.Registration
 	// Revoked returns an error if the certificate of a peer or a joiner is revoked. Such a node is
 	// refused, and loses its connection within Limits.Beacon. It must not block. May be nil.
 	Revoked func(*x509.Certificate) error
-	// Profile is sent to every peer.
+	// Profile describes the features of this node's program. It is sent to every peer.
 	Profile framing.Profile
-	// Upgraded reports whether peers without Profile.Upgraded are refused. It must not block. May
-	// be nil.
+	// Upgraded reports whether peers of version 0.2 or older must be refused. Such peers do not set
+	// Profile.Upgraded. It must not block. May be nil.
 	Upgraded func() bool
-	// Level returns the lowest Profile.Level with which a peer is accepted. It must not block. May
-	// be nil.
+	// Level returns the upgrade level that a peer's program must know (Profile.Level) for the peer
+	// to be accepted. It must not block. May be nil.
 	Level func() uint8
 	// Starts detects data directories that were reverted to an older copy. If nil, nothing is
 	// checked.
 	Starts Starts
-	// ResetKey lets a restarted process tell peers that the old one is gone. It must be the same at
-	// each start of a node and secret: derive it from the node's private key. Zero turns this off.
+	// ResetKey is the key for QUIC's stateless resets, with which a restarted process tells peers
+	// that their connections to the previous process are dead. It must be secret, and the same at
+	// each start of a node: derive it from the node's private key. Zero turns the resets off.
 	ResetKey [32]byte
-	// Events is called for each event, from many goroutines; it must not block. Nil is fine.
+	// Events is called for each Event of the Transport, from many goroutines. It must not block.
+	// May be nil.
 	Events func(Event)
+	// Limits has the timeouts and the size limits. A zero field stands for its default.
 	Limits Limits
 
 	// versions replaces the range of wire versions in tests.
 	versions framing.Versions
 }
 
-// Validate reports everything that is wrong with c, joined.
+// Validate returns an error that lists everything that is wrong with c, or nil if c is valid.
 func (c *Config) Validate() error {
 	var errs []error
 	if c.Cluster == (wire.ClusterID{}) {
@@ -134,6 +151,8 @@ func (l Limits) validate() error {
 	d := l.withDefaults()
 	switch {
 	case d.Beacon <= 0 || d.Silence < 2*d.Beacon:
+		// Beacon is the interval between a node's signs of life, and Silence is how long a peer may
+		// send nothing. One lost beacon must not be enough to exceed that time.
 		return fmt.Errorf("silence %v must be at least two beacons of %v", d.Silence, d.Beacon)
 	case d.BackoffMin <= 0 || d.BackoffMax < d.BackoffMin:
 		return fmt.Errorf("back-off from %v to %v", d.BackoffMin, d.BackoffMax)

@@ -10,8 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file finds the points in time that cannot be restored with certainty, because a clock
-// was wrong.
+// This file finds the points in time to which a backup cannot be restored with certainty, because a
+// clock was wrong.
 //
 // The log has the true order of the commands, and their times come from the clocks of its leaders.
 // A fall is a place where the times go backwards:
@@ -22,23 +22,29 @@ import (
 // Either a clock was ahead before the fall, or one was behind after it, and nothing says which. The
 // two cases give different states for a time such as 10:03, so that time is in doubt.
 //
-// The backup stores a log in pieces. A piece is a run of commands (changes), or a whole state (a
-// base, or for a group that is no keyspace a snapshot). Its extent can be had without reading it.
-// The extent says that the piece covers the indexes after From up to To, and the times from First
-// to Last, and that it leads to Revision.
+// The backup stores a log in pieces, which are of three kinds:
+//   - kindChanges is a run of commands.
+//   - kindBase, a base, is the whole state of a keyspace.
+//   - kindSnapshot is the whole state of a group that is not a keyspace.
+//
+// Each piece has an extent, which is known without downloading the piece. The extent says that the
+// piece covers the indexes after From up to To, and the times from First to Last, and that the
+// keyspace is at Revision after it.
 //
 // A timeline condenses the times into stretches, and begins a new one at each fall or pause of more
-// than a few seconds. fallBetween then works out which times each fall puts in doubt.
+// than a few seconds. fallBetween then works out which times each fall puts in doubt. All times of
+// type int64 are in Unix milliseconds.
 
 const (
-	// ordinarySkew is how far the times may fall, in milliseconds, without a clock counting
+	// ordinarySkew is how far the times may go backwards, in milliseconds, before a clock counts
 	// as wrong.
 	ordinarySkew = 5_000
-	// futureSkew is the same for a time that is ahead of this machine's clock, which may be a
-	// workstation's.
+	// futureSkew is how far a time may be ahead of this machine's clock, in milliseconds. It is
+	// larger than ordinarySkew, because this machine may be a workstation with a less exact clock.
 	futureSkew = 60_000
-	// noticedWithin says for how long a clock is assumed to have been wrong at most, as a multiple
-	// of its error: a day for an hour.
+	// noticedWithin limits how long a clock is assumed to have stayed wrong, as a multiple of its
+	// error. For example, a clock that is off by an hour is assumed to be corrected within
+	// 24 hours.
 	noticedWithin = 24
 )
 
@@ -47,7 +53,8 @@ func isFuture(at, now int64) bool { return at > now+futureSkew }
 
 // stretch is a run of a log whose times neither fall nor pause for more than ordinarySkew.
 type stretch struct {
-	// after is the index before its first command.
+	// after is the index before the stretch's first command. first and last are the times at which
+	// the stretch begins and ends.
 	after       wire.Index
 	first, last int64
 	// unread says that the stretch includes commands that were not read, so it may have pauses.
@@ -59,13 +66,15 @@ type stretch struct {
 // times in their extents.
 type timeline struct {
 	stretches []stretch
-	// pending are the pieces that the timeline has not passed yet. reached is the index up to which
-	// it has the times, and revision the highest revision of the passed pieces.
+	// pending are the pieces that pass has not consumed yet. reached is the index up to which the
+	// times are recorded. revision is the highest revision of the consumed pieces.
 	pending  []piece
 	reached  wire.Index
 	revision int64
 }
 
+// newTimeline returns a timeline in which all pieces of a group are pending. The method
+// history.history returns the bases and the changes in log order.
 func newTimeline(history *keyspaceHistory) *timeline {
 	t := &timeline{pending: append(history.history(), history.ofKind(kindSnapshot)...)}
 	// Begin with the time of the first base, because the pause between it and the first command may
@@ -91,9 +100,10 @@ func (t *timeline) add(at int64) {
 	}
 }
 
-// addBound records a time that is only an upper bound, such as that of a base from a replica that
-// was cut off. If it is later than the commands before it, that means nothing. So it counts only if
-// it is earlier, which shows a fall.
+// addBound records a time that is only an upper bound on the time of a command. An example is the
+// time of a base, which may come from a replica that was cut off and had an old state. A bound that
+// is later than the recorded times proves nothing, and is ignored. An earlier bound shows a fall,
+// and is recorded.
 func (t *timeline) addBound(at int64) {
 	if n := len(t.stretches); n > 0 && at < t.stretches[n-1].last-ordinarySkew {
 		t.add(at)
@@ -104,6 +114,7 @@ func (t *timeline) addBound(at int64) {
 // them. Any other has only the time at which a replica applied it, which is an upper bound, since
 // that replica may have lagged.
 func (t *timeline) addCommand(c change) {
+	// Consume the pieces before c. The argument true says that their commands have been read.
 	t.pass(c.Index-1, true)
 	if _, found := mvccwire.ReadTime(c.Data); found {
 		t.add(c.leaderTime())
@@ -157,19 +168,23 @@ func (t *timeline) addChanges(e extent) {
 
 // fall is a place at which the times go back. All its times are in Unix milliseconds.
 type fall struct {
-	// after is the last index before the fall. since is an index before all commands whose times
-	// are in doubt. The times fall from high to low.
+	// after is the last index before the fall. since is an earlier or equal index, which comes
+	// before all commands whose times are in doubt.
 	after, since wire.Index
-	high, low    int64
+	// high is the last time before the fall, and low is the first time after it.
+	high, low int64
 	// The times in doubt are those in [from, until).
 	from, until int64
-	// toNow says that low is the clock of this machine.
+	// toNow says that the log ends with a time in the future. low is then the present time on this
+	// machine.
 	toNow bool
 }
 
-// falls passes the remaining pieces, and returns all falls. The present comes after the last
-// command, so a command that is dated in the future is a fall too.
+// falls consumes the remaining pieces, and returns all falls. If the last command is dated in the
+// future, the step from its time back to the present counts as a fall too.
 func (t *timeline) falls() (falls []fall) {
+	// The commands of the remaining pieces have not been read (false), so their extents give
+	// the times.
 	t.pass(wire.MaxNumber, false)
 	for i := 1; i < len(t.stretches); i++ {
 		if t.stretches[i].first < t.stretches[i-1].last {

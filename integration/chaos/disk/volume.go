@@ -19,7 +19,7 @@ import (
 // rootID is the number that FUSE gives the root.
 const rootID = 1
 
-// node is a file or a directory.
+// node is a file or a directory of a volume, like an inode. It is not a node of the cluster.
 type node struct {
 	id       uint64 // the kernel's id and the inode number; never reused
 	mode     uint32 // type and permissions
@@ -28,35 +28,36 @@ type node struct {
 	links    uint32 // the number of names that refer to the node
 	lookups  uint64 // references that the kernel holds
 
-	entries map[string]*node // nil for a file
+	entries map[string]*node // a directory's children by name; nil for a file
 	content
 }
 
 func (n *node) isDir() bool { return n.entries != nil }
 
-// volume is a tree of files in memory that knows what a power cut may forget. The nodes under test
-// use it through FUSE. A cut that took more than POSIX allows would blame flotilla for losses that
-// no disk causes. So a cut follows these rules.
+// volume is a tree of files in memory that can simulate a power cut. The flotilla processes under
+// test use it through FUSE. If a cut lost more than POSIX allows, the tests would blame flotilla
+// for losses that no real disk causes. So a cut follows these rules.
 //
-// What a power cut never takes:
+// What a power cut never loses:
 //   - The bytes and the size that a file had at its last successful fsync or fdatasync, unless they
 //     were changed since.
 //   - The names that a directory had at its last successful fsync, unless they were changed since.
 //
-// What it may take, each by a seeded choice:
+// What it may lose, each by a seeded random choice:
 //   - A sector of 512 bytes that was written since the last sync is wholly old or wholly new,
-//     whatever becomes of the others. So a longer write may be torn, and a later write may survive
-//     an earlier one.
-//   - A file that grew has its old size, its new one, or a multiple of 512 between them. Forgotten
-//     sectors of the growth are zeros.
+//     whatever becomes of the others. So a longer write may be torn, and a write may survive
+//     although an earlier one is lost.
+//   - A file that grew has its old size, its new one, or a multiple of 512 between them. Lost
+//     sectors in the added part read as zeros.
 //   - A file that was shortened may have its old size and its old end again.
 //   - A create, mkdir, link, rename, unlink or rmdir is undone, whole. Syncing a file does not make
 //     its name durable, nor does syncing a directory make the directory's own name durable. A name
 //     may survive without the bytes of its file.
 //
-// Changes of one name or one file survive in their order. A change that removes or renames a
-// directory, or moves a file between two directories, survives only with all earlier changes of
-// names. Such a change is marked as ordered. Permissions and times are durable immediately.
+// A change of a name or of a file survives only if the earlier changes of the same name or file do.
+// A change that removes or renames a directory, or moves a file between two directories, survives
+// only with all earlier changes of any names. Such a change is marked as ordered. Permissions and
+// times are durable immediately.
 //
 // A failed sync behaves as on Linux. Some of the file's changed pages are not written, and never
 // will be unless they are written to again. The kernel's cache shows their new bytes until it drops
@@ -75,8 +76,8 @@ type volume struct {
 	// number of failed syncs depends on timing and must not shift the Disk's choices.
 	rng *rand.Rand
 
-	used, limit int64 // bytes
-	refused     int64 // calls that got ENOSPC
+	used, limit int64 // the bytes in use, and the most that may be in use
+	refused     int64 // the number of calls that got ENOSPC
 }
 
 func newVolume(seed uint64) *volume {
@@ -192,7 +193,8 @@ func (v *volume) release(n *node) {
 	}
 }
 
-// resizing runs a change of n's content, and accounts for the space.
+// resizing calls change, which modifies n's content, and updates v.used by the space that n has
+// gained or lost.
 func (v *volume) resizing(n *node, change func()) {
 	before := n.space()
 	change()
@@ -246,7 +248,7 @@ func (t *tally) count(unsynced, forgotten bool) {
 
 func (t tally) String() string { return fmt.Sprintf("%d of %d", t.forgotten, t.unsynced) }
 
-// losses is what one power cut did.
+// losses counts what one power cut has forgotten.
 type losses struct{ sectors, sizes, names tally }
 
 func (l losses) String() string {
@@ -254,9 +256,9 @@ func (l losses) String() string {
 		l.sectors, l.sizes, l.names)
 }
 
-// powerCut forgets unsynced changes, as far as the model allows. Each cut draws its own chance of
-// survival, because some bugs show only if nearly everything survives, and others only if
-// nothing does.
+// powerCut forgets some of the unsynced changes, within the rules described at volume. Each cut
+// first draws the probability with which a change survives, because some bugs show only if nearly
+// everything survives, and others only if nothing does.
 func (v *volume) powerCut(rng *rand.Rand) (lost losses) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -267,6 +269,7 @@ func (v *volume) powerCut(rng *rand.Rand) (lost losses) {
 	return lost
 }
 
+// wipe removes all files, as if the disk had been replaced with an empty one.
 func (v *volume) wipe() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -275,8 +278,8 @@ func (v *volume) wipe() {
 }
 
 // restart is called after a power cut or a wipe. It recounts links and space, and gives each node a
-// new id. The kernel caches pages by id, so with new ids it cannot bring back what was forgotten,
-// and files that are still open lead nowhere.
+// new id. The kernel caches pages by id, so with new ids its cache cannot bring back forgotten
+// bytes. Files that are still open keep their old ids, which refer to no node.
 func (v *volume) restart() {
 	v.nodes, v.used = map[uint64]*node{rootID: v.root}, 0
 	earlier := v.lastID
@@ -305,7 +308,8 @@ func (v *volume) known() []uint64 {
 	return slices.Collect(maps.Keys(v.nodes))
 }
 
-// fill lowers the limit so that leave bytes stay free. With Capacity, it restores the whole disk.
+// fill simulates a nearly full disk: it sets the limit so that only leave bytes are free.
+// fill(Capacity) makes the whole disk available again.
 func (v *volume) fill(leave int64) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -318,6 +322,7 @@ func (v *volume) usage() (used, refused int64) {
 	return v.used, v.refused
 }
 
+// list returns the paths of the files that are not empty.
 func (v *volume) list() (paths []string) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -329,8 +334,8 @@ func (v *volume) list() (paths []string) {
 	return paths
 }
 
-// edit calls change with the raw bytes and the size of the file at path, so that it can damage
-// them. It returns the file's id.
+// edit calls change with the raw bytes and the size of the file at path, so that change can damage
+// the file. It returns the file's id.
 func (v *volume) edit(path string, change func(rawFile, int64) error) (id uint64, err error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -341,8 +346,9 @@ func (v *volume) edit(path string, change func(rawFile, int64) error) (id uint64
 			return 0, fs.ErrNotExist
 		}
 	}
-	// Forget the pages that a failed sync has lost, and that exist only in the kernel's cache. The
-	// caller empties that cache immediately, or after Disk.Rot at a later time.
+	// n.cached has the pages that a failed sync has lost, but that the kernel's cache may still
+	// show. Forget them, because the file will be dropped from that cache. The caller normally does
+	// that immediately. Disk.Rot leaves it for later.
 	n.cached = nil
 	v.resizing(n, func() { err = change(rawContent{&n.content}, n.size) })
 	return n.id, err

@@ -19,10 +19,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// restoresFile holds the node's multiraft.RestoreNotes. It has the CRC-32 of the rest, then the
-// array [format, generation, notes] in which each note is [group, index, term, partial]. The
-// generation identifies the data directory, so that a directory that was emptied does not use
-// earlier notes.
+// restoresFile is the file in the data directory that holds the node's RestoreNotes. It begins with
+// the CRC-32 of the rest. Then comes the array [format, generation, notes], in which each note is
+// [group, index, term, partial]. The generation identifies the data directory, so that a directory
+// that was emptied does not use earlier notes.
 const (
 	restoresFile   = "restores"
 	restoresFormat = 1
@@ -34,12 +34,14 @@ type Log interface {
 }
 
 // RestoreNotes remembers, for each group on one node, the index and term of the snapshot that its
-// machine was last restored from. The methods are safe for concurrent use.
+// state machine was last restored from. The methods are safe for concurrent use.
 //
-// A machine on disk stores only the index of its state. After a restore, the group's log is reset
-// to begin after the snapshot, and a crash can come in between. The old log may then have other
-// entries up to that index than the state includes. Normally the snapshot shows that, by its term.
-// If the snapshot is lost as well, only the note does.
+// Installing a snapshot takes two steps: the machine is restored, and then the group's log is reset
+// to begin after the snapshot. A crash in between leaves the new state with the old log. Up to the
+// snapshot's index, that log may have entries that differ from those which the state was built
+// from. Comparing the terms at that index reveals this, but a machine on disk stores only the index
+// of its state. Normally the term is read from the snapshot. If the snapshot is lost as well, it is
+// read from the note.
 //
 // A note is dropped once the log begins after its index, so the file stays small.
 type RestoreNotes struct {
@@ -83,8 +85,10 @@ func (f *RestoreNotes) Store(id wire.GroupID, note multiraft.RestoreNote) error 
 	defer f.mu.Unlock()
 	notes := map[wire.GroupID]multiraft.RestoreNote{id: note}
 	// Keep the note of another group if that group still has a log, and one of these holds:
-	//   - The log's first index (state.First) is not beyond the note's index.
-	//   - The machine has claimed success without reading the whole snapshot (Partial).
+	//   - The log still has entries up to the note's index, so it may be the old log. state.First
+	//     is the log's first index.
+	//   - The machine reported a successful restore without reading the whole snapshot (Partial),
+	//     so its state may be incomplete.
 	for g, n := range f.notes {
 		if state, found := f.log.State(g); g != id && found && (n.Partial || state.First <= n.Index) {
 			notes[g] = n
@@ -97,10 +101,10 @@ func (f *RestoreNotes) Store(id wire.GroupID, note multiraft.RestoreNote) error 
 	return nil
 }
 
-// restoresRecord is what restoresFile has after its format.
+// restoresRecord is the content of restoresFile after the checksum and the format number.
 type restoresRecord struct {
 	Generation wire.Generation
-	Notes      []groupRestoreNote // by rising groups
+	Notes      []groupRestoreNote // sorted by group id
 }
 
 type groupRestoreNote struct {

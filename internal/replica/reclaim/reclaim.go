@@ -21,8 +21,8 @@ const (
 	// lowSpaceBytes is the free space below which a node frees what it can do without, even if it
 	// hosts no keyspace. It is twice the 128 MiB that the snapshot store leaves free for the log.
 	lowSpaceBytes = 256 << 20
-	// A node checks its free space every reclaimInterval. After work it sleeps reclaimBackoffFactor
-	// times as long as that took, up to maxReclaimBackoff.
+	// A node checks its free space every reclaimInterval. If a round of freeing space was slow, the
+	// node sleeps reclaimBackoffFactor times as long as the round took, up to maxReclaimBackoff.
 	reclaimInterval      = 500 * time.Millisecond
 	reclaimBackoffFactor = 4
 	maxReclaimBackoff    = 10 * time.Second
@@ -35,10 +35,10 @@ const (
 	// So a stuck machine, or snapshots that find no space, delay nothing else for long.
 	snapshotTimeout = 2 * time.Second
 	slowestSnapshot = 8 << 20
-	// A node tidies up every tidyInterval. If busyBytes were written to the log since the last
-	// time, the log is left alone: it will soon free its space automatically, and copying would
-	// slow its writers. Otherwise the log is shrunk in steps, with shrinkPause between them to let
-	// commits through.
+	// A node tidies up every tidyInterval. If at least busyBytes were written to the log during
+	// that interval, the log is left alone: further writes will soon free its space, and shrinking
+	// it, which copies entries, would slow those writes. Otherwise the log is shrunk in steps, with
+	// shrinkPause between them to let commits through.
 	tidyInterval = 5 * time.Minute
 	busyBytes    = 128 << 20
 	shrinkPause  = 20 * time.Millisecond
@@ -51,7 +51,11 @@ func Headroom(dir string) (int64, error) {
 	return free - lowSpaceBytes, err
 }
 
-// Engine is the part of multiraft.Engine that replaces a log by a snapshot.
+// Engine is the part of multiraft.Engine that replaces a log by a snapshot. Such a snapshot is
+// either a full copy of the state, or a reference to the keyspace's own file.
+//   - WouldRefer reports whether a snapshot of a state of size bytes would be a reference.
+//   - MakeAnySnapshot takes a snapshot of either kind.
+//   - DropTail discards the group's log up to its newest snapshot.
 type Engine interface {
 	GroupStatus(wire.GroupID) (multiraft.GroupStatus, bool)
 	WouldRefer(id wire.GroupID, size int64) bool
@@ -74,18 +78,19 @@ type Reclaimer struct {
 	Dir       string
 	Log       *logstore.Store
 	Snapshots *snapshotstream.Store
-	// Reader tells the index and the size of a group's newest snapshot.
+	// Reader is used to look up the index and the size of a group's newest snapshot.
 	Reader *snapshotstream.Shelf
 	Engine Engine
-	// SizesIfLowOnSpace is hooks.Admission.ShortOfRoom: the sizes of the keyspaces if disk space is
-	// low, and otherwise nil.
+	// SizesIfLowOnSpace returns the size of each local keyspace if disk space is so low that their
+	// growth may soon be refused. Otherwise it returns nil.
 	SizesIfLowOnSpace func() (sizes map[wire.GroupID]int64)
-	// Advance makes a group apply one more entry. It is hooks.IncomingAdmission.Advance.
+	// Advance adds an entry without effect to a group's log, so that the group's applied
+	// index rises.
 	Advance func(context.Context, wire.GroupID) error
 	// Reverted returns an error if the data directory was replaced with an older copy of itself.
 	// Nothing is removed from the directory then.
 	Reverted func() error
-	// Deleted reports whether the catalog has a group as deleted.
+	// Deleted reports whether a group has been deleted, according to the catalog.
 	Deleted func(wire.GroupID) bool
 }
 
@@ -116,7 +121,7 @@ func (r *Reclaimer) Run(ctx context.Context) {
 // written is the number of bytes written to the log since the last call.
 func (r *Reclaimer) tidy(ctx context.Context, written uint64) {
 	r.Snapshots.Forget(r.Deleted)
-	// Shrink does one step, and reports whether to go on.
+	// Shrink does one step of the work, and reports whether more remains.
 	for written < busyBytes && r.Log.Shrink() && syncutil.Sleep(ctx, shrinkPause) == nil {
 	}
 }
@@ -157,14 +162,15 @@ func (r *Reclaimer) shrinkKeyspaces(ctx context.Context, sizes map[wire.GroupID]
 		}
 
 		timed, cancel := context.WithTimeout(ctx, snapshotTimeout+time.Duration(size/slowestSnapshot)*time.Second)
-		// A snapshot that only refers to the keyspace's file replaces a full copy only if an entry
-		// was applied since the copy. An idle keyspace applies none, so make it apply one.
+		// A new snapshot replaces the newest one only if an entry has been applied in between. An
+		// idle keyspace applies none. So make it apply one, if a reference can then take the place
+		// of the full copy.
 		if s, _ := r.Engine.GroupStatus(id); useReference && s.Applied == newest.Index {
 			_ = r.Advance(timed, id) // the next round tries again
 		}
 		_, _ = r.Engine.MakeAnySnapshot(timed, id) // the engine logs a failure
 		cancel()
-		// Drop also the entries that the log normally keeps behind a snapshot.
+		// The log normally keeps some entries from before the snapshot. Drop those too.
 		r.Engine.DropTail(id)
 	}
 }

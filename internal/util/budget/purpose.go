@@ -3,37 +3,51 @@ package budget
 import "time"
 
 // Purpose is what a reservation is for. It decides how far the reservation may fill the budget.
+//
+// A Budget is the memory that a node's requests may use. Each keyspace reserves from it through its
+// own Account. Memory that is reserved for a request comes back soon, but idle connections and
+// watches could hold all of it indefinitely. So each long-lived purpose has a limit below the whole
+// budget, which leaves memory for requests. Watches have the lowest limit, so that clients can
+// still connect when no more watches fit.
+//
+// This file also defines Shortage, which tells whether an account lacks memory and who holds
+// that memory.
 type Purpose uint8
 
 // Reservations for Work and Call end when their request does. The others are long-lived: a client
 // can keep them for as long as it likes, at no cost to itself.
 const (
-	// Work is the bytes of requests, answers and events.
+	// Work is for the bytes of requests, answers and events.
 	Work Purpose = iota
-	// Call is the fixed cost of a call. A small request or a keep-alive needs nothing else.
+	// Call is for the fixed cost of a call. A small request or a keep-alive needs nothing else.
 	Call
-	// Waiting is watches, and the streams and records of those who wait for a change.
+	// Waiting is for watches, and for the streams and the bookkeeping of other clients that wait
+	// for a change.
 	Waiting
-	// Session is connections and the other streams. A client needs them to write at all, or to keep
-	// its leases.
+	// Session is for connections, and for the streams that do not count as Waiting. A client needs
+	// these to write at all, or to keep its leases.
 	Session
-	// Operator is connections with rights to the whole cluster. They share one account, whichever
-	// keyspaces they use.
+	// Operator is for connections with rights to the whole cluster. They share one account,
+	// whichever keyspaces they use.
 	Operator
 
+	// purposes is the number of purposes.
 	purposes
 )
 
-// These limits say how much of the budget may be filled, in units of 1/allParts of it.
+// The budget is divided into allParts equal parts, and these limits are numbers of parts. For
+// example, with a budget of 3200 MiB a part is 100 MiB, and a watch is refused if all long-lived
+// reservations together would exceed 2600 MiB.
 const (
 	allParts = 32
-	// A long-lived reservation is granted only while all long-lived reservations together stay
-	// within the parts of its purpose.
+	// A long-lived reservation is granted only if all long-lived reservations together, of any
+	// purpose, stay within the limit for its own purpose.
 	waitingParts  = 26
 	operatorParts = 27
 	sessionParts  = 28
-	// The last lateParts below each of those limits are kept for accounts that come late and hold
-	// little. An account may use them only while it holds at most 1/lateFactor of what is left.
+	// The last lateParts below each of those limits are kept for accounts that hold little, such as
+	// those that arrive when others have filled the budget. An account may use these parts only
+	// while it holds at most 1/lateFactor of the bytes that remain free below the limit.
 	lateParts  = 4
 	lateFactor = 16
 	// Only a reservation for Call may take the sum of all reservations beyond beforeCallParts.
@@ -41,10 +55,11 @@ const (
 )
 
 const (
-	// firstSession is what an account may hold for Session as long as any memory is free for that
-	// purpose. It is enough for two connections and a stream.
+	// firstSession is the number of bytes that any account may hold for Session, provided that the
+	// limit for that purpose is not reached. It is enough for two connections and a stream.
 	firstSession = 240 << 10
-	// nextClient is about what one more client needs. An account that cannot get it has a shortage.
+	// nextClient is about the number of bytes that one more client needs. An account that could not
+	// reserve that much has a shortage.
 	nextClient = 96 << 10
 	// refusalTTL is how long a refused request counts as a shortage.
 	refusalTTL = 15 * time.Second
@@ -68,13 +83,18 @@ func (a *Account) fitsLongLived(p Purpose, n int64) bool {
 	own := a.usedFor[p] + n                          // what the account would hold for p
 	free := b.parts(limitParts[p]) - b.longLived - n // what would remain below p's limit
 
-	// Operators, up to two thirds of the shared budget, and an account's first sessions need not
-	// leave room for other accounts.
+	// In two cases the account need not leave room for other accounts, and the bytes only have
+	// to fit:
+	//   - The operators hold at most two thirds of b.shared(), which is the budget without the
+	//     reserve for small accounts.
+	//   - The account's sessions take at most firstSession.
 	if p == Operator && own <= b.shared()/3*2 || p == Session && own <= firstSession {
 		return free >= 0
 	}
-	// Any other account may hold smallFactor times what stays free outside the lateParts. An
-	// account that holds very little may go into the lateParts too.
+	// Otherwise the account's share shrinks as the budget fills. It may hold smallFactor (2) times
+	// what stays free outside the lateParts, or 1/lateFactor of all that stays free if that is
+	// more. For example, let the lateParts be 400 MiB. If 600 MiB stay free, the account may hold
+	// 400 MiB. If 160 MiB stay free, it may hold 10 MiB.
 	return own <= max(smallFactor*(free-b.parts(lateParts)), free/lateFactor)
 }
 
@@ -86,7 +106,7 @@ const (
 	NoShortage Shortage = iota
 	// ShareFull means that the account itself holds most of what is in use.
 	ShareFull
-	// NodeFull means that other accounts hold most of it.
+	// NodeFull means that the other accounts together hold most of what is in use.
 	NodeFull
 )
 
@@ -101,8 +121,9 @@ func (a *Account) cause(n int64) Shortage {
 // recordRefusal records that a request has failed for lack of n bytes. The caller holds the lock.
 func (a *Account) recordRefusal(n int64) { a.refused, a.refusedAt = a.cause(n), time.Now() }
 
-// Shortage returns the account's shortage, if it has no memory for another client, or one of its
-// requests was refused recently.
+// Shortage reports whether the account lacks memory, and why. It does if it has no memory for
+// another client, or if one of its requests was refused recently. If both hold, the worse shortage
+// is returned.
 func (a *Account) Shortage() (s Shortage) {
 	a.budget.mu.Lock()
 	defer a.budget.mu.Unlock()

@@ -35,10 +35,12 @@ import (
 type tenant struct {
 	name      string
 	endpoints []*etcdclient.Endpoint
-	// metrics has an entry for each endpoint of an etcd that serves its metrics at its client URL.
+	// metrics holds the last reading of the metrics of each endpoint. It has entries only for those
+	// members of an etcd that serve their metrics at their client URL.
 	metrics map[*etcdclient.Endpoint]*meteredServer
 
-	conns     []*grpc.ClientConn
+	conns []*grpc.ClientConn
+	// clusterID is the id in the tenant's first answer to a probe, or zero before that.
 	clusterID uint64
 	// members is the number of members that an etcd reports, or zero.
 	members int
@@ -47,7 +49,8 @@ type tenant struct {
 	// before and after are the space that the tenant uses before and after the run, or nil if that
 	// is unknown.
 	before, after *usage
-	// needsCleanup says that the run may have made something that it must remove.
+	// needsCleanup says that the run may have created the keyspace or written keys to the tenant,
+	// and has not removed them yet.
 	needsCleanup bool
 }
 
@@ -98,9 +101,9 @@ func (b *loadRun) probe(ctx context.Context, t *tenant, conn *grpc.ClientConn) e
 // next byte.
 func (b *loadRun) prefixEnd() []byte { return []byte(strings.TrimSuffix(b.Prefix, "/") + "0") }
 
-// connect opens the connections of t, going round its endpoints. Each tenant begins at a different
-// endpoint, so that all servers get their share. For an existing tenant, connect also reads its
-// usage and its free quota.
+// connect opens as many connections to t as the workload (b.Mix) asks for, using the endpoints of t
+// in turn. Each tenant begins at a different endpoint, so that the connections are spread over all
+// servers. Unless t is a temporary keyspace, connect also reads its usage and its free quota.
 func (b *loadRun) connect(ctx context.Context, t *tenant) error {
 	first := slices.Index(b.tenants, t)
 	for i := range b.Mix.Connections {
@@ -155,6 +158,7 @@ func (b *loadRun) readFreeQuota(ctx context.Context, t *tenant) error {
 		case etcdclient.IsTransient(err):
 			return fmt.Errorf("%s: %w", e.Addr, err)
 		case st.GetDbSizeQuota() > 0:
+			// The status has the quota. If Status has failed, st is nil and the getter returns 0.
 			free = append(free, st.DbSizeQuota-st.DbSize)
 		case m != nil && m.last.quota > 0:
 			// Use the last reading of the metrics. An etcd before 3.6 reports its quota only there,
@@ -170,7 +174,8 @@ func (b *loadRun) readFreeQuota(ctx context.Context, t *tenant) error {
 	return nil
 }
 
-// removeKeys deletes the run's prefix at the first endpoint that can.
+// removeKeys deletes all keys below the run's prefix. It tries the endpoints of t in turn, until
+// one succeeds.
 func (b *loadRun) removeKeys(ctx context.Context, t *tenant) error {
 	var failures []error
 	for _, e := range t.endpoints {
@@ -210,6 +215,7 @@ func (b *loadRun) removeSome(ctx context.Context, kv pb.KVClient) (more bool, _ 
 	// If more keys follow the page, delete only up to and including its last key. Check that this
 	// key has the run's prefix, so that a wrong answer cannot widen the range.
 	if last := page.Kvs[len(page.Kvs)-1].Key; page.More && bytes.HasPrefix(last, from) {
+		// The end of a range is exclusive, and this is the smallest key after last.
 		to = append(last, 0)
 	}
 	_, err = kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: from, RangeEnd: to})

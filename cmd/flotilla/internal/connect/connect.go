@@ -20,38 +20,46 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// Flags are common to the commands that talk to a cluster.
+// Flags returns the given flags, followed by those that all commands have which talk to a cluster.
+//
+// Such a command declares its flags with Flags, and does its work inside WithClient. WithClient
+// finds the cluster through --endpoints and --tls-dir. If either is missing, it takes the value
+// from the file that a running "flotilla dev", the local cluster for development, has written to
+// the working directory. It then loads the client certificate, connects, and calls the command's
+// function with a Connection.
 func Flags(more ...cli.Flag) []cli.Flag {
 	return FlagsWithTimeoutHelp("how long to try, a `DURATION`", more...)
 }
 
-// FlagsWithTimeoutHelp is Flags with a different help text for --timeout.
-func FlagsWithTimeoutHelp(timeout string, more ...cli.Flag) []cli.Flag {
-	return FlagsWithTimeout("5s", timeout, more...)
+// FlagsWithTimeoutHelp is like Flags, but takes the help text of --timeout.
+func FlagsWithTimeoutHelp(help string, more ...cli.Flag) []cli.Flag {
+	return FlagsWithTimeout("5s", help, more...)
 }
 
-// FlagsWithTimeout is FlagsWithTimeoutHelp with a different default too.
-func FlagsWithTimeout(defaultValue, timeout string, more ...cli.Flag) []cli.Flag {
+// FlagsWithTimeout is like Flags, but takes the default value and the help text of --timeout.
+func FlagsWithTimeout(defaultValue, help string, more ...cli.Flag) []cli.Flag {
 	return append(more,
 		cmdline.Text("endpoints", "", "UDP addresses of nodes, `h:p[,h:p]` (default: those of a running dev in this directory)"),
 		cmdline.Text("tls-dir", "", "`DIR` with ca.crt, client.crt, client.key (default: that of a running dev)"),
-		cmdline.Text("timeout", defaultValue, timeout),
+		cmdline.Text("timeout", defaultValue, help),
 		shell.OutputFlag(), cmdline.ConfigFlag(),
 	)
 }
 
-// Connection is what a client command works with.
+// Connection is a client of the cluster, together with the command's common settings.
 type Connection struct {
 	*client.Client
-	// Timeout is the time for one operation; the context handed to fn has it already.
+	// Timeout is the time allowed for one operation, from --timeout. The context that WithClient
+	// passes to its callback already has this timeout.
 	Timeout time.Duration
-	// BaseCtx has no timeout. Only a signal ends it.
+	// BaseCtx is the command's context without the timeout. SIGINT and SIGTERM cancel it.
 	BaseCtx context.Context
 	// Mode is the output format, from --output.
 	Mode string
 }
 
-// WithClient connects, runs fn within the timeout, and closes.
+// WithClient connects to the cluster, calls fn, and closes the connection. Connecting and fn share
+// one timeout.
 func WithClient(
 	ctx context.Context,
 	sh *shell.Shell,
@@ -68,14 +76,15 @@ func WithClient(
 	})
 }
 
-// OperationContext returns a context with the whole timeout, for one of several operations of a
-// command.
+// OperationContext returns a context whose timeout starts afresh. A command that performs several
+// operations uses one such context for each.
 func (c Connection) OperationContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(c.BaseCtx, c.Timeout, protocol.NoAnswer(c.Timeout))
 }
 
-// WithEndpoints runs fn within the timeout, with a connection that has no client yet. Earlier
-// errors in the settings are reported first. SIGINT and SIGTERM end the context.
+// WithEndpoints is like WithClient, but does not connect. fn gets a Connection whose Client is nil,
+// and the configuration with which to dial. If the command has recorded errors in s while it read
+// its flags, WithEndpoints returns those and does not call fn. SIGINT and SIGTERM end the context.
 func WithEndpoints(
 	ctx context.Context,
 	sh *shell.Shell,
@@ -108,13 +117,14 @@ func WithEndpoints(
 	return exit.OrInterrupted(ctx, fn(timed, c, client.Config{Endpoints: endpoints, TLS: tls}))
 }
 
-// ErrNoCluster says that neither the flags nor a running dev name a cluster.
+// ErrNoCluster says that no endpoints were given, and that no "flotilla dev" runs in the working
+// directory. The first string is the hint for the user, and the second is the message.
 var ErrNoCluster = cmdline.Usagef(
 	"give --endpoints h:p and --tls-dir DIR, or run this where flotilla dev runs; on a node, 'flotilla health' needs neither",
 )("no cluster to talk to")
 
-// findCluster takes missing endpoints and a missing TLS directory from a dev running in the working
-// directory.
+// findCluster returns the endpoints and the TLS directory to use. It takes those that are missing
+// from a "flotilla dev" that runs in the working directory.
 func findCluster(endpoints []string, dir string) ([]string, string, error) {
 	if len(endpoints) > 0 && dir != "" {
 		return endpoints, dir, nil
@@ -140,8 +150,8 @@ func findCluster(endpoints []string, dir string) ([]string, string, error) {
 const PerRequestTimeoutHelp = "how long to try for each request, a `DURATION`"
 
 const (
-	// MaxParallel bounds the creations or deletions under way. Concurrent ones share the commits of
-	// the catalog.
+	// MaxParallel is the largest number of creations or deletions that a command runs concurrently.
+	// Running them concurrently is faster, because the catalog commits them together.
 	MaxParallel = 32
 	// TransferTimeoutHelp describes --timeout for the commands that move files.
 	TransferTimeoutHelp = "how long to try to reach the cluster, a `DURATION`; after that, the command fails if no data arrives for 30s"
@@ -150,8 +160,9 @@ const (
 // ForcedDeletionHelp describes --unsafe-force of the commands that delete.
 const ForcedDeletionHelp = "delete even if the group has no quorum: replicas that run but are cut off may go on taking writes, which are lost"
 
-// ConfirmAndRun is Shell.ConfirmAndRun for an operation on the cluster, which gets the whole
-// timeout however long the prompt has taken.
+// ConfirmAndRun lets the user confirm the loss l, as Shell.ConfirmAndRun does, and then calls do.
+// The timeout starts only after the prompt, so the time that the user takes to answer does
+// not count.
 func (c Connection) ConfirmAndRun(sh *shell.Shell, l shell.Loss, do func(context.Context) error) error {
 	return sh.ConfirmAndRun(c.BaseCtx, l, func() error {
 		ctx, cancel := c.OperationContext()
@@ -160,17 +171,20 @@ func (c Connection) ConfirmAndRun(sh *shell.Shell, l shell.Loss, do func(context
 	})
 }
 
-// UnconfirmedHint is the next step if some nodes have not confirmed a change.
+// UnconfirmedHint tells the user what to do if some nodes have not confirmed a change that takes
+// access away.
 const UnconfirmedHint = "a node that runs and is cut off may still let the clients in: stop it, or reconnect it and run `flotilla cluster confirm`"
 
-// WarnUnconfirmed is called after a change that takes access away. It names the nodes that may not
-// know of the change. The change is committed either way, so the exit code is not affected.
+// WarnUnconfirmed is called after a change that takes access away. It asks all nodes to confirm
+// that they have the change, and prints a warning that names those which have not. The change is
+// committed either way, so the exit code is not affected.
 func (c Connection) WarnUnconfirmed(sh *shell.Shell) {
 	ctx, cancel := c.OperationContext()
 	defer cancel()
 	switch r, err := ops.Confirm.Call(ctx, c, ops.None{}); {
 	case errors.Is(err, client.ErrUsage):
-		// The nodes are older than 0.4. They stop automatically when they are cut off.
+		// The nodes do not know this operation, so they are older than 0.4. No warning is needed,
+		// because such nodes stop serving when they are cut off.
 	case err != nil:
 		sh.PrintNotes([]string{
 			"warning: no node has confirmed this (" + escape.Line(err.Error()) + "): run `flotilla cluster confirm`",

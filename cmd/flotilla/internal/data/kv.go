@@ -18,7 +18,16 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// KVCommand returns "flotilla kv".
+// KVCommand returns "flotilla kv", the command for the plain key-value store. That store spreads
+// its keys over several Raft groups, and is separate from the keyspaces, which speak etcd's API.
+//
+// Each subcommand works in three steps:
+//  1. It reads its flags and arguments from the Settings s. A bad value does not end the command
+//     there: it is recorded in s, for example with s.Refuse.
+//  2. It calls connect.WithClient, which returns the recorded errors if there are any. Otherwise
+//     WithClient connects to the cluster, and passes the connection c to a callback.
+//  3. The callback makes the request, and prints the result in the format that --output has
+//     selected (c.Mode).
 func KVCommand(sh *shell.Shell) *cli.Command {
 	expect := cmdline.Text("expect-revision", "",
 		"write only if the key has revision `N`, which counts the writes of its group; 0: only if it does not exist")
@@ -61,8 +70,8 @@ func KVCommand(sh *shell.Shell) *cli.Command {
 // readExpectedRevision returns the value of --expect-revision, and whether the write is
 // conditional.
 func readExpectedRevision(s *cmdline.Settings) (client.Revision, bool) {
-	// A blank value often comes from an unset variable in a script, whose author has meant a
-	// condition.
+	// A blank value often comes from an unset variable in a script. The script's author wanted a
+	// conditional write, so warn that this write is unconditional.
 	if x := s.Find("expect-revision"); x.Origin == cmdline.FromFlag && x.Value == "" {
 		s.Warn("--expect-revision is blank, so the write has no condition")
 	}
@@ -144,8 +153,9 @@ func kvGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	})
 }
 
-// mentionKeyspaces adds a hint to the error for a missing key. "flotilla get" is short for
-// "flotilla kv get", so people who meant a keyspace may end up here.
+// mentionKeyspaces adds a hint about keyspaces to err, if err says that the key was not found.
+// "flotilla get" is short for "flotilla kv get", so people who want a key of a keyspace may run it
+// by mistake. verb is the subcommand that the hint suggests.
 func mentionKeyspaces(err error, verb string, key []byte) error {
 	if e, ok := errors.AsType[*client.Error](err); ok && errors.Is(e, client.ErrNotFound) {
 		e.Hint = fmt.Sprintf("kv shares no keys with keyspaces; for a key of a keyspace: flotilla etcd %s %s; "+
@@ -184,12 +194,16 @@ func kvScan(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	}
 
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		// A scan may take any time, so --timeout applies to each page of keys. The scan as a whole
+		// uses c.BaseCtx, which has no timeout.
 		o.PageTimeout = c.Timeout
 		t := shell.NewTable("key", "value", "revision", "group")
 		for item, err := range c.Scan(c.BaseCtx, []byte(s.Args[0]), o) {
 			if err != nil {
 				return err
 			}
+			// JSON is printed item by item. The rows of a table are collected, and printed at
+			// the end.
 			if c.Mode != "json" {
 				t.Row(printable(item.Key), printable(item.Value), item.Revision, item.Group)
 			} else if err := shell.PrintJSON(sh.Out, itemJSON(item)); err != nil {
@@ -200,6 +214,7 @@ func kvScan(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 			return nil
 		}
 
+		// The user may have meant a keyspace. The note is deferred so that it follows the table.
 		if !t.HasRows() && sh.Terminal {
 			defer sh.PrintNotes([]string{
 				"kv shares no keys with keyspaces; for those of a keyspace: flotilla etcd get " +
@@ -226,8 +241,8 @@ func itemJSON(i client.Item) any {
 	}
 }
 
-// printable formats b for a terminal. It quotes control characters and invalid UTF-8, but not the
-// letters of any script.
+// printable formats b for a terminal. It returns b unchanged if b is UTF-8 that needs no escapes,
+// in whatever language. Otherwise it returns b as a quoted Go string.
 func printable(b []byte) string {
 	q := fmt.Sprintf("%q", b)
 	if utf8.Valid(b) && q == `"`+string(b)+`"` {

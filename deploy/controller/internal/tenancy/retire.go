@@ -86,7 +86,7 @@ func (p *reconciliation) finalize(ctx context.Context) error {
 
 // settleClaims deals with the keyspaces that the record claims, for a resource that is deleted or
 // absent. It revokes access if a deletion was seen. It deletes data only if the resource asks for
-// that, and is the one that holds the record.
+// that and has the record's UID, so that another resource of the same name cannot delete the data.
 func (p *reconciliation) settleClaims(ctx context.Context) error {
 	if len(p.record.Claims) == 0 {
 		return nil
@@ -97,8 +97,9 @@ func (p *reconciliation) settleClaims(ctx context.Context) error {
 	if err := p.followRestores(ctx); err != nil {
 		return err
 	}
-	// The resource is only absent, so it keeps its access. keepWaiting merely passes on what the
-	// operator has revoked at the resource's main keyspace to its other keyspaces.
+	// The resource is absent but was not deleted, so it keeps its access. keepWaiting only passes
+	// on revocations: if the operator has revoked the resource's CA at its main (first) keyspace,
+	// the resource's other keyspaces distrust that CA too.
 	if p.record.UID != "" && !p.record.Deleted {
 		if err := p.loadCA(); err != nil {
 			// loadCA fails only while a restore of the keyspace is unfinished. The controller polls
@@ -124,9 +125,9 @@ func (p *reconciliation) discardsData() bool {
 		p.resource.Spec.DeletionPolicy == v1alpha1.PolicyDelete
 }
 
-// followRestores records the new group of a keyspace that a restore has replaced. Such a keyspace
-// is recognized by its trust in the resource's CA, so the group must be stored before that CA is
-// distrusted.
+// followRestores updates the claims after a restore, which replaces a keyspace by one with the same
+// name and a new group. The new keyspace is recognized as the resource's own because it trusts the
+// resource's CA. So its group must be stored before that CA is distrusted.
 func (p *reconciliation) followRestores(ctx context.Context) error {
 	if ca, err := p.record.parseCA(); err == nil {
 		for _, c := range p.record.Claims {
@@ -147,9 +148,10 @@ func (p *reconciliation) ownsKeyspace(c *claim) bool {
 	return exists && c.Phase != retained && (!c.Adopted || c.Group == actual.Group)
 }
 
-// deleteData deletes the resource's keyspaces. It revokes all access first, because that works
-// without the keyspaces' quorum and the deletion does not. It spares a keyspace whose group is not
-// the recorded one, since a record from a backup knows nothing of later keyspaces of that name.
+// deleteData deletes the resource's keyspaces. It revokes all access first, because revoking works
+// even if a keyspace has no quorum, whereas deleting does not. It spares a keyspace whose group is
+// not the recorded one: the record may come from a backup, and the keyspace may be a later one of
+// the same name.
 func (p *reconciliation) deleteData(ctx context.Context) error {
 	toDelete := slices.DeleteFunc(slices.Clone(p.record.Claims), func(c *claim) bool {
 		return !p.ownsKeyspace(c) || c.Group != 0 && c.Group != p.state.Keyspaces[c.Keyspace].Group
@@ -164,6 +166,7 @@ func (p *reconciliation) deleteData(ctx context.Context) error {
 		if err != nil && !errors.Is(err, client.ErrNotFound) {
 			return err
 		}
+		// recordWrite logs the step and counts it in a metric. It does not touch p.record.
 		p.recordWrite(ctx, keyspaceDeleted, c.Keyspace)
 	}
 	return p.readState(ctx)
@@ -206,8 +209,10 @@ func (p *reconciliation) retireExcept(ctx context.Context, keep []string) error 
 	return nil
 }
 
-// leavesNothing reports whether a claim has no data to retain: its keyspace was never created, or
-// is missing and would be deleted anyway.
+// leavesNothing reports whether a claim has no data to retain. That is so if its keyspace does not
+// exist, and one of these holds:
+//   - The keyspace was never created.
+//   - The resource's spec names the keyspace (p.wanted), and asks for its data to be deleted.
 func (p *reconciliation) leavesNothing(c *claim) bool {
 	_, exists := p.state.Keyspaces[c.Keyspace]
 	named := slices.ContainsFunc(p.wanted(), func(w want) bool { return w.keyspace == c.Keyspace })
@@ -218,8 +223,9 @@ func (p *reconciliation) leavesNothing(c *claim) bool {
 // retire ends the resource's access to one keyspace, and keeps the claim on its data as "retained".
 func (p *reconciliation) retire(ctx context.Context, c *claim) error {
 	// The keyspace is already retired. Distrust the resource's CAs again, because a restore of the
-	// cluster may have brought one back. changeTrust distrusts each CA that hasTrusted selects,
-	// which are those that were trusted for this resource.
+	// cluster may have brought one back. changeTrust makes the keyspace distrust each CA for which
+	// hasTrusted is true. Those are the CAs that the controller has added, as opposed to the
+	// operator.
 	if c.Phase == retained {
 		return p.changeTrust(ctx, c, p.record.hasTrusted)
 	}
@@ -228,7 +234,8 @@ func (p *reconciliation) retire(ctx context.Context, c *claim) error {
 			return err
 		}
 	} else {
-		// Distrust only the resource's own CAs. The keyspace's other clients keep their access.
+		// The keyspace is missing, or is not the resource's to lock. Distrust only the CAs that the
+		// controller has added, so that the keyspace's other clients keep their access.
 		if err := p.changeTrust(ctx, c, p.record.hasTrusted); err != nil {
 			return err
 		}

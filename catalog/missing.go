@@ -11,19 +11,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Missing records that a restore has not brought back a property, such as the backup or a
-// suspension. Status reports it until an operator sets that property, to any value.
-// docs/reference/properties.md has the names.
+// Missing records that a restore has not brought back a property, which is something that an
+// operator had configured, such as the backup or a suspension. `flotilla status` reports the record
+// until an operator sets that property, to any value. docs/reference/properties.md has the names.
 //
 // All records are in one sorted list, which is stored in the catalog's entry for group 0 (called
-// meta below). Only a cluster at the format level of release 0.5 or later may have them.
+// meta below). Only a cluster at the upgrade level of release 0.5 or later may have them.
 type Missing struct {
-	// Keyspace is empty for a property of the cluster. It is a name rather than a group id, so that
-	// it can be recorded before the keyspace exists.
+	// Keyspace is the keyspace whose property is missing, or empty for a property of the cluster.
+	// It is a name rather than a group id, so that it can be recorded before the keyspace exists.
 	Keyspace string `max:"name"`
 	// Name is the name of the property.
 	Name string `max:"name"`
-	// Value says what the property was. It may be empty.
+	// Value is the value that the property had, as a hint for the operator. It may be empty.
 	Value string `max:"hint"`
 }
 
@@ -70,10 +70,12 @@ func (s *View) Missing() []Missing {
 	})
 }
 
-// SetMissing changes the list of Missing records. Back names the properties that are back: their
-// records, matched by Keyspace and Name, are removed first. Then the records in Missing are added.
+// SetMissing is the catalog command that changes the list of Missing records. It first removes the
+// records of the properties in Back, which have been brought back. They are matched by Keyspace and
+// Name. It then adds the records in Missing.
+//
 // The outcome is RefusedInvalid if the records would exceed the catalog's limit, or the cluster's
-// format level is too low for them.
+// upgrade level is too low for them.
 type SetMissing struct {
 	Back, Missing []Missing `max:"missing"`
 }
@@ -98,8 +100,8 @@ func (c SetMissing) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// forgetMissing removes the records of a keyspace that is deleted, so that a later one of that name
-// starts without them.
+// forgetMissing removes the records of a keyspace that is deleted, so that a later keyspace of that
+// name starts without them. It does nothing for the empty name of a group that is not a keyspace.
 func (s *pendingView) forgetMissing(keyspace string) {
 	meta, _ := s.FindGroup(wire.MetadataGroup)
 	kept := without(meta.Missing, func(m Missing) bool {

@@ -12,14 +12,19 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// injectNetworkFault injects a fault of the network between the members. Clients can reach every
+// This file injects faults into the network between nodes. A link here is the path of packets from
+// one node to another. An activeFault is one fault of the run's schedule while it is in force. Its
+// field nodes has the nodes that it hits, and others has the remaining members. The fault records
+// what it has done in detail, and sets noEffect if it should not count.
+//
+// injectNetworkFault injects a fault between the members of the cluster. Clients can reach every
 // node throughout, so they can also ask a node that is cut off.
 func (r *run) injectNetworkFault(ctx context.Context, active *activeFault) error {
 	fault, links := linkFault(active, cluster.IDs(active.nodes), cluster.IDs(active.others))
 	return r.holdNetworkFault(ctx, active, fault, links)
 }
 
-// holdNetworkFault applies a network fault to the links for the time of the active fault, and
+// holdNetworkFault applies a network fault to the links for the duration of the active fault, and
 // records how many packets it affected.
 func (r *run) holdNetworkFault(
 	ctx context.Context,
@@ -59,8 +64,11 @@ func description(f network.Fault) string {
 
 // pauseCut produces a leader that has been replaced and cannot know it. Cutting its links is not
 // enough, because a leader that hears from nobody steps down before its successor begins. So the
-// leader is also paused together with its clock, like a suspended virtual machine. When it resumes,
-// only its quorum check keeps it from serving stale reads. In a run without clock faults the clock
+// leader, active.nodes[0], is also paused together with its clock, like a suspended virtual
+// machine.
+//
+// When it resumes, it believes that it still leads. Only the confirmation by a majority, which it
+// must get for each read, keeps it from serving stale data. In a run without clock faults the clock
 // cannot be stopped, and the leader sees that time has passed.
 func (r *run) pauseCut(ctx context.Context, active *activeFault) error {
 	heal, err := r.network.Inject(linkFault(active, cluster.IDs(active.nodes), cluster.IDs(active.others)))
@@ -76,8 +84,10 @@ func (r *run) pauseCut(ctx context.Context, active *activeFault) error {
 	return errors.Join(err, heal())
 }
 
-// cutSites injects a fault between some nodes of the cluster and the other site, a second cluster
-// that serves as standby or source. The links within each cluster stay intact.
+// cutSites injects a fault between some nodes of the cluster and the other site, which is a second
+// cluster that follows a keyspace of this one, or is followed by it. The links within each cluster
+// stay intact. The fault is a plain cut, a cut that comes and goes (Flapping), or a slow and lossy
+// path (Distant).
 func (r *run) cutSites(ctx context.Context, active *activeFault) error {
 	fault := network.Fault{Cut: true}
 	switch active.Variant {
@@ -100,33 +110,35 @@ func (r *run) linksToOtherSite(nodes []*cluster.Node) []network.Link {
 // linkFault translates an active fault into a network fault and the links that it applies to. side
 // has the ids of the fault's nodes, and others has the ids of the other members.
 func linkFault(active *activeFault, side, others []int) (network.Fault, []network.Link) {
-	between := func(low, high int) int { return low + active.rand.IntN(high-low+1) }
+	randomIn := func(low, high int) int { return low + active.rand.IntN(high-low+1) }
 	cut := network.Fault{Cut: true}
 	// everywhere is all links among the nodes of side, in both directions. The faults that use it
 	// have all members in side.
 	everywhere := network.OneWay(side, side)
 	switch active.Kind {
 	case schedule.OneWay:
+		// In the variant "deaf", the nodes of side can send, but receive nothing. Otherwise they
+		// can receive, but not send.
 		if active.Variant == "deaf" {
 			return cut, network.OneWay(others, side)
 		}
 		return cut, network.OneWay(side, others)
 	case schedule.Bridge:
 		// The last node of side is the bridge, and keeps all its links. The rest of side is cut off
-		// from the others, so a leader there loses its direct majority.
+		// from the others, so a leader there cannot reach a majority directly.
 		last := len(side) - 1
 		return cut, network.Between(side[:last], others)
 	case schedule.Flap:
-		cut.Flap = time.Duration(between(200, 1500)) * time.Millisecond
+		cut.Flap = time.Duration(randomIn(200, 1500)) * time.Millisecond
 	case schedule.Loss:
-		return network.Fault{Loss: float64(between(2, 20)) / 100}, everywhere
+		return network.Fault{Loss: float64(randomIn(2, 20)) / 100}, everywhere
 	case schedule.Delay:
-		delay := time.Duration(between(5, 80)) * time.Millisecond
+		delay := time.Duration(randomIn(5, 80)) * time.Millisecond
 		return network.Fault{Delay: delay, Jitter: delay / 2}, everywhere
 	case schedule.Duplicate:
-		return network.Fault{Duplicate: float64(between(10, 50)) / 100}, everywhere
+		return network.Fault{Duplicate: float64(randomIn(10, 50)) / 100}, everywhere
 	case schedule.SmallMTU: // The MTU ranges from IPv6's minimum to that of a typical tunnel.
-		return network.Fault{MTU: between(1280, 1420)}, everywhere
+		return network.Fault{MTU: randomIn(1280, 1420)}, everywhere
 	}
 	// The remaining kinds, and Flap, cut the links between the two sides in both directions.
 	return cut, network.Between(side, others)

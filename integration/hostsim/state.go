@@ -16,10 +16,12 @@ import (
 // This file saves and restores the state machines of a simulated node. The simulation wraps each
 // machine of the product: machine wraps kv or a keyspace, and metadata wraps group 0's catalog. The
 // wrappers report to the checkers, which verify the run, and inject the faults that the run's plan
-// (s.plan) asks for. m.h is a machine's simulated host, and m.h.s the simulation.
+// (s.plan) asks for. s.failIf ends the run if its error is not nil, and names the checker.
+//
+// m.h is a machine's simulated host, and m.h.s the simulation. m.state is the product's machine,
+// m.at the index that it has applied, and m.count its number of commands.
 //
 // A simulated machine's snapshot has four parts:
-//
 //   - the number of applied commands, for the checkers (8 bytes);
 //   - the size of the padding (8 bytes);
 //   - the padding, which makes a transfer take several chunks (Plan.Padding);
@@ -28,7 +30,8 @@ import (
 // stateHeaderBytes is the size of the first two.
 const stateHeaderBytes = 16
 
-// openState returns the command count of a state and the product's part of it.
+// openState parses a snapshot. It returns the number of commands, and the state of the product's
+// machine.
 func openState(b []byte) (commands int, body []byte, err error) {
 	if len(b) < stateHeaderBytes {
 		return 0, nil, fmt.Errorf("a state of %d bytes", len(b))
@@ -112,7 +115,7 @@ type persistedState struct {
 	at    wire.Index
 	count int
 	state []byte
-	// dir has the files of a keyspace, which may end before at.
+	// dir is the directory with the files of a keyspace. Their state may be older than at.
 	dir string
 }
 
@@ -127,7 +130,8 @@ func (m *machine) persist(perMille int) {
 	m.h.persisted[m.group] = persistedState{at: m.at, count: m.count, state: m.encode()}
 }
 
-// newMachine returns the machine of a data group, which may have kept its state.
+// newMachine returns the machine of a data group. If persist has saved a state for the group, the
+// machine starts from that.
 func (h *host) newMachine(g wire.GroupID) *machine {
 	if h.s.isKeyspace(g) {
 		return h.newKeyspaceMachine()
@@ -152,13 +156,16 @@ func (m *machine) Restore(at wire.Index, state io.Reader) error {
 		// this restore.
 		return wire.ErrNoSpace
 	case m.fails:
+		// The simulation has made this machine fail.
 		return errMachine
 	}
 
-	// Check the applied index that the engine reports for the group at this moment.
+	// Check that the applied index which the engine reports for the group is plausible, now that
+	// the machine is about to jump to at.
 	s.watch(h, m.group, at)
 	count, body, err := openState(raw)
-	// idleRestore is a deliberate bug, which the checkers must find: the restore does nothing.
+	// idleRestore is a deliberate bug that makes the restore do nothing. Tests use it to see that
+	// the checkers notice.
 	if err == nil && s.plan.sabotage != idleRestore {
 		err = m.state.Restore(at, bytes.NewReader(body))
 	}
@@ -168,7 +175,7 @@ func (m *machine) Restore(at wire.Index, state io.Reader) error {
 
 	s.restored(h, m.group, m.at, at, raw)
 	// Check that the machine has the state that it was given. Otherwise a wrong state would show
-	// only later, to whichever checker happened to look first.
+	// only later, in some other check, far from its cause.
 	if !s.isKeyspace(m.group) && !bytes.Equal(m.encode(), body) {
 		s.failIf("machines", fmt.Errorf(
 			"node %d has restored group %d at %d, and holds another state than it was given", h.id, m.group, at))
@@ -187,22 +194,26 @@ func (m *machine) Close() error {
 	return nil
 }
 
-// noSpace reports whether a machine has no space for a state.
+// noSpace reports whether a restore is to fail for lack of space: always if the disk is full, and
+// otherwise at the random rate that the plan sets.
 func (s *Sim) noSpace(full bool) bool { return full || chance(s.rng, s.rate(s.plan.NoSpace)) }
 
-// restored tells the checkers that the machine of group g has gone from index was to the snapshot
-// raw, at index at. It sometimes crashes the host.
+// restored tells the checkers that the machine of group g has gone from the index was to the
+// snapshot raw, at the index at. It also adds the event to the run's trace, and sometimes crashes
+// the host.
 func (s *Sim) restored(h *host, g wire.GroupID, was, at wire.Index, raw []byte) {
 	sum := check.Sum(raw)
 	s.trace.words(uint64(h.id)<<32|uint64(g), uint64(was), uint64(at), sum)
 	s.traceAndHash("node %d: the machine of group %d goes from %d to the state at %d", h.id, g, was, at)
-	// A forked host was given up in a recovery. Its history may differ from that of the others.
+	// A forked host was declared lost in a recovery. Its history may differ from that of the
+	// survivors, so it is not compared with theirs.
 	if !h.forked(g) {
 		s.failIf("snapshots", s.checks.snapshots.Restored(h.id, g, was, at, sum))
 	}
 	s.checks.imports.Restored(h.id, g, at)
 	s.stats.Restored++
-	// The delay makes the crash fall either before or after the log is reset to the snapshot.
+	// After a restore, the engine resets the log to the snapshot. The random delay makes the crash
+	// come either before or after that.
 	if chance(s.rng, s.rate(s.plan.CrashBeforeInstall)) {
 		h.afterInEngine(between(s.rng, 0, s.plan.SyncMax*2), func() { s.crashAndRestart(h) })
 	}
@@ -225,6 +236,7 @@ func (m *metadata) Restore(at wire.Index, state io.Reader) error {
 		// A full disk refuses the catalog's writes only once its reserve is gone too.
 		return wire.ErrNoSpace
 	case h.catalogOutcome == outcomeLost:
+		// The simulation has decided that the catalog's next transaction fails.
 		return errMachine
 	}
 

@@ -11,18 +11,22 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The application protocols (ALPN). They share one UDP port with JoinProtocol.
+// The application protocols (ALPN). PeerProtocol is spoken between nodes, and ClientProtocol
+// between a client and a node. They share one UDP port with JoinProtocol, by which a new node asks
+// to join.
 const (
 	PeerProtocol   = "flotilla-peer/1"
 	ClientProtocol = "flotilla-client/1"
 )
 
-// ServerConfig returns the configuration of a node's listener. Each handshake uses the current
-// credentials.
+// ServerConfig returns the TLS configuration of a node's listener. The credentials in s can be
+// reloaded, and each handshake uses the current ones.
 //
-// A certificate names its cluster and a role, which is node or client. PeerProtocol needs a node
-// certificate of this cluster, ClientProtocol a node or client certificate, and JoinProtocol a node
-// certificate or none.
+// A certificate names its cluster and a role, which is node or client. What the other side must
+// show depends on the protocol that it asks for:
+//   - PeerProtocol needs a node certificate of this cluster.
+//   - ClientProtocol needs a node or client certificate.
+//   - JoinProtocol needs a node certificate, or none at all.
 //
 // A client certificate is restricted if it has less than all Rights, for example only those to one
 // keyspace. This configuration refuses such certificates.
@@ -41,8 +45,8 @@ func (s *Source) ServerConfig() *tls.Config {
 	})
 }
 
-// serverConfig admits the unrestricted certificates of this cluster that have one of roles. auth
-// says whether the other side must show a certificate at all.
+// serverConfig returns a configuration that admits the unrestricted certificates of this cluster
+// that have one of roles. auth says whether the other side must show a certificate at all.
 func (c *Credentials) serverConfig(auth tls.ClientAuthType, protocol string, roles ...Role) *tls.Config {
 	conf := c.baseConfig(protocol)
 	conf.ClientAuth, conf.ClientCAs = auth, c.pool
@@ -54,13 +58,14 @@ func (c *Credentials) serverConfig(auth tls.ClientAuthType, protocol string, rol
 		if err == nil && !slices.Contains(roles, name.Role) {
 			err = &Error{Fault: FaultWrongRole, Detail: fmt.Sprintf("%s may not speak %s", name, protocol)}
 		}
+		// refuse attaches the presented certificate to an error, and returns nil for nil.
 		return refuse(cs, err)
 	}
 	return conf
 }
 
-// DialNode returns the configuration for dialling one node on the given protocol. The node that
-// answers must be the one asked for; NoNode accepts any node of the cluster.
+// DialNode returns the configuration for dialling the node id with the given protocol. The
+// handshake fails if another node answers. If id is NoNode, any node of the cluster is accepted.
 func (s *Source) DialNode(protocol string, id wire.NodeID) *tls.Config {
 	c := s.Current()
 	conf := c.baseConfig(protocol)
@@ -81,16 +86,17 @@ func (s *Source) DialNode(protocol string, id wire.NodeID) *tls.Config {
 	return conf
 }
 
-// HTTPConfig returns the configuration of a node's HTTPS listener. Callers need no certificate; one
-// that is shown must be of this cluster, and not restricted. Credentials are taken again for each
-// handshake.
+// HTTPConfig returns the configuration of a node's HTTPS listener. Callers need no certificate. If
+// a caller shows one, it must be of this cluster, and not restricted. Each handshake uses the
+// current credentials.
 func (s *Source) HTTPConfig() *tls.Config {
 	return perHandshake(func(*tls.ClientHelloInfo) (*tls.Config, error) {
 		return s.Current().serverConfig(tls.VerifyClientCertIfGiven, "http/1.1", RoleClient, RoleNode), nil
 	})
 }
 
-// baseConfig is what every configuration between cluster members shares.
+// baseConfig returns the settings that all configurations in this file share. c.pool holds the
+// trusted CAs.
 func (c *Credentials) baseConfig(protocols ...string) *tls.Config {
 	return &tls.Config{
 		MinVersion:             tls.VersionTLS13,
@@ -142,8 +148,9 @@ func (c *Credentials) verifyChain(chain []*x509.Certificate, usage x509.ExtKeyUs
 	for _, i := range chain[1:] {
 		opts.Intermediates.AddCert(i)
 	}
-	// A restricted certificate has a key usage of its own in place of clientAuth. withClientAuth
-	// lets it pass here, and leaves its rights to the caller.
+	// A restricted certificate has a key usage of its own in place of clientAuth, so the standard
+	// check would refuse it. withClientAuth lets it pass here. The caller must then check
+	// its rights.
 	return withClientAuth(chain[0]).Verify(opts)
 }
 

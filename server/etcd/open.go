@@ -9,10 +9,11 @@ import (
 // openUse records how an anonymous connection, which is one without a client certificate, has used
 // an open keyspace.
 //
-// An open keyspace admits anonymous callers without a login. If the operator ends that, the clients
-// that rely on it must lose their access, even in the middle of a long call such as a watch. So
-// disconnectIfClosed closes their connections. It spares a connection that has logged in to the
-// keyspace with a password, unless one of its calls from without a login is still running.
+// An open keyspace admits anonymous callers without a login. If the operator closes the keyspace,
+// the clients that rely on it being open must lose their access, even in the middle of a long call
+// such as a watch. So disconnectIfClosed closes their connections. It spares a connection that has
+// logged in to the keyspace with a password, unless a call that the connection made without a login
+// is still running.
 //
 // A connection has one openUse for each open keyspace that it has used. conn.mu guards it.
 type openUse struct {
@@ -44,9 +45,10 @@ func (c *conn) useOf(id flotilla.GroupID) *openUse {
 }
 
 // admitIfOpen reports whether a keyspace is open to callers without a certificate. If so, it
-// records that a call relies on that until done is closed.
+// records that a call relies on that. done is the call's Done channel.
 func (c *conn) admitIfOpen(id flotilla.GroupID, done <-chan struct{}) bool {
-	// before the catalog's view is read, so that disconnectIfClosed cannot miss this call
+	// Take the lock before reading the catalog (view). If the keyspace is closed after that read,
+	// disconnectIfClosed waits for the lock, and then finds this call.
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.listener.view().IsOpen(id) {
@@ -83,7 +85,7 @@ func (c *conn) recordLogin(id flotilla.GroupID) {
 	}
 }
 
-// disconnectIfClosed closes the connection if it relies on a keyspace that is no longer open. A
+// disconnectIfClosed closes the connection if it relies on a keyspace that has been closed. A
 // connection that has logged in relies on it only while a call that came in without a login
 // still runs.
 func (c *conn) disconnectIfClosed() {
@@ -102,8 +104,8 @@ func (c *conn) disconnectIfClosed() {
 }
 
 // needsAuth reports whether a password is the caller's only way into k: it has no certificate, and
-// k is not open. No password is checked while k has Auth off, so such a caller may do nothing
-// there then.
+// k is not open. If k has etcd's authentication (Auth) off, it checks no passwords, and such a
+// caller may do nothing there.
 func (c *call) needsAuth(k *keyspace) bool {
 	return c.conn.isAnonymous() && !c.server.host.View().IsOpen(k.id)
 }

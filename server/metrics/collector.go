@@ -1,7 +1,7 @@
 // Package metrics exports a node's counters to Prometheus.
 //
-// It keeps no counters of its own and reads the host's at each scrape. No metric has a label per
-// group, so ten thousand groups add no series.
+// It keeps no counters of its own, but reads those of the host at each scrape. No metric has a
+// label for the group, so the number of series does not grow with the number of groups.
 //
 //	registry.MustRegister(metrics.New(host))
 package metrics
@@ -27,18 +27,22 @@ import (
 // Collector implements prometheus.Collector for one host. Register it; unregister it when the host
 // is closed.
 type Collector struct {
-	host  *flotilla.Host
+	host *flotilla.Host
+	// short counts the under-replicated groups, and caches that count between scrapes.
 	short shortGroups
 }
 
 // New returns the collector of host.
 func New(host *flotilla.Host) *Collector { return &Collector{host: host} }
 
-// scrape is what one scrape learns from the host.
+// scrape holds what one scrape has read from the host. Collect fills it in. Its method collect then
+// sends the metrics, with the help of checks, transfers, engine and transport, each of which sends
+// those of one part of the node.
 type scrape struct {
 	flotilla.Stats
-	expires time.Time // of the node's certificate
-	expiry  pki.Expiry
+	expires time.Time // when the node's certificate expires
+	// expiry is earlier than expires if the CA expires first. Its field Authority is then set.
+	expiry pki.Expiry
 	// short counts the cluster's under-replicated groups.
 	short     int
 	level     level.Level
@@ -47,14 +51,15 @@ type scrape struct {
 	transfers []flotilla.Transfer
 	// behind counts this node's replicas that are in service but lag.
 	behind int
+	// limits says how close the cluster is to each of its fixed limits.
 	limits []headroom.Limit
 }
 
-// Describe implements prometheus.Collector. A registry knows a collector by its set of metrics, so
-// the set includes those that a scrape leaves out.
+// Describe implements prometheus.Collector. A registry identifies a collector by its set of
+// metrics, so that set must not vary. It includes the metrics that some scrapes leave out.
 func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
-	// Describe runs collect on an example, whose fields are set so that it sends every metric, also
-	// those that depend on a condition.
+	// Run collect on an example, whose fields are set so that it sends every metric, even those
+	// that depend on a condition.
 	example := scrape{expiry: pki.Expiry{Authority: true}, limits: headroom.OfCluster(&catalog.View{}, time.Time{})}
 	example.Engine.Errors = map[wire.Code]uint64{}
 	prometheus.CollectorFunc(example.collect).Describe(ch)
@@ -72,11 +77,13 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 		expiry:    credentials.Expiry(),
 		disk:      c.host.DiskUsage(),
 		transfers: c.host.Transfers(),
-		short:     c.short.count(view, reached) + shortByFaults(view, reached, c.host.NodeID(), awake),
-		health:    c.host.Health(),
-		level:     view.Level(),
-		behind:    countBehind(c.host.NodeID(), awake),
-		limits:    headroom.OfCluster(view, time.Now()),
+		// A group is under-replicated if too few of its voters are reachable, or if enough are
+		// reachable but too few of their replicas are in service.
+		short:  c.short.count(view, reached) + shortByFaults(view, reached, c.host.NodeID(), awake),
+		health: c.host.Health(),
+		level:  view.Level(),
+		behind: countBehind(c.host.NodeID(), awake),
+		limits: headroom.OfCluster(view, time.Now()),
 	}
 	r.collect(ch)
 }
@@ -85,6 +92,7 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 // names of metrics and labels (docs/reference/metrics.md), so they must not change.
 type sendFunc func(name, help string, value float64, labels ...string)
 
+// sender returns a sendFunc that sends metrics of the given kind to ch.
 func sender(ch chan<- prometheus.Metric, kind prometheus.ValueType) sendFunc {
 	return func(name, help string, value float64, labels ...string) {
 		var names, values []string
@@ -131,6 +139,7 @@ func (r *scrape) collect(ch chan<- prometheus.Metric) {
 			float64(n), "kind", kind)
 	}
 
+	// Free is -1 if it is not known.
 	if r.disk.Free >= 0 {
 		gauge("disk_free_bytes", "Free space on the file system of the data directory.", float64(r.disk.Free))
 	}

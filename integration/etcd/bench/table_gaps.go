@@ -17,19 +17,28 @@ import (
 )
 
 const (
-	// gapInterval is the time between two puts, which is the precision of a measured gap.
+	// This file measures the gap: the time for which a cluster takes no writes after its leader has
+	// failed. One round takes these steps:
+	//   1. A gapWriter starts a put at one of the followers every gapInterval.
+	//   2. The leader is killed or stopped (strike).
+	//   3. The writer goes on until puts succeed again. The gap is the longest time between two
+	//      successes.
+	//   4. The old leader is repaired, and all acknowledged puts are read back through it.
+	//
+	// gapInterval is also the precision of a measured gap.
 	gapInterval = 10 * time.Millisecond
-	// gapTimeout ends a put that has gone to the old leader.
+	// gapTimeout is the timeout of a put. It ends those that were passed to the failed leader.
 	gapTimeout = time.Second
 	// beforeFault is how long puts run before the fault, so that the node hit by the previous fault
 	// can settle.
 	beforeFault = time.Second
-	// A gap is over when this many puts have succeeded that began after the fault.
+	// The measurement ends when putsAfterFault puts that began after the fault have succeeded.
 	putsAfterFault = 10
 )
 
-// gapLoads returns the loads that measure the gap in service after a fault of the leader. Each
-// round yields one gap as its only latency, so the column for p99 shows the median of the gaps.
+// gapLoads returns the rows of the benchmark's table that measure the gap. Each round reports its
+// gap as its only latency, and the table shows the median over the rounds. So the column for p99
+// shows the median gap. The field worst adds the longest gap.
 func gapLoads() []tableLoad {
 	signal := func(s syscall.Signal) func(*rig.Member) error {
 		return func(m *rig.Member) error { return m.Signal(s) }
@@ -50,8 +59,8 @@ func gapLoads() []tableLoad {
 	}
 }
 
-// gap measures for how long no put at the followers succeeds after a fault of the leader, with
-// default timeouts.
+// gap returns a preparer whose rounds each measure one gap, with the cluster's default timeouts.
+// fault makes the leader fail, and repair undoes that.
 func gap(fault, repair func(*rig.Member) error) preparer {
 	return unprepared(func(ctx context.Context, m *meter) error {
 		leader, err := m.leader(ctx)
@@ -59,6 +68,7 @@ func gap(fault, repair func(*rig.Member) error) preparer {
 			return err
 		}
 
+		// m.direct has a client for each member. The writer gets all but the leader's.
 		w := &gapWriter{
 			clients: slices.Delete(slices.Clone(m.direct), leader, leader+1),
 			prefix:  fmt.Sprint(loadPrefix, rand.Uint64(), "/"),
@@ -69,7 +79,8 @@ func gap(fault, repair func(*rig.Member) error) preparer {
 
 		// The writer calls stop when the gap is over, which ends the wait for w.puts below.
 		w.puts.Go(func() { w.write(writing, stop) })
-		// The random wait keeps the fault from always meeting the same phase of a heartbeat.
+		// Let the puts run, and check that the leader is still the same. The random wait keeps the
+		// fault from always coming at the same time after a heartbeat.
 		err = errors.Join(
 			sleepFor(beforeFault)(ctx),
 			m.stillLeads(ctx, leader),
@@ -102,8 +113,8 @@ type gapWriter struct {
 
 	mu           sync.Mutex
 	acknowledged []string
-	// struck is when the fault was complete, and zero before that. last is the time of the latest
-	// success, or of the fault's start if that is later.
+	// struck is when the function that causes the fault has returned, and zero before that. last is
+	// the time of the latest success, or of the fault's start if that is later.
 	struck, last time.Time
 	// longest is the longest time without a success since the fault began: the gap.
 	longest time.Duration

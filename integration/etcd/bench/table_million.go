@@ -20,22 +20,31 @@ import (
 var listed = flag.Int("listed", 62_500, "table: keys in the lists of million-pages and million-stream; etcd takes minutes for all in pages")
 
 const (
+	// This file has the benchmarks that read from a keyspace of a million keys. Each is a load, and
+	// gives one row of the table that compares flotilla with etcd. A preparer sets a load up, and
+	// the load then runs in several rounds. A round measures through a meter m, and m.index is the
+	// round's number. m.repeat(c, n, op) times n calls of op by c clients, and m.once(n, op) times
+	// one call that counts as n operations. sized and scaled adjust a number to the flag -scale. To
+	// list is to read a range of keys.
+	//
 	// The million keys are divided into 16 parts, so that a load can read keys that the node has
-	// not read before. A load that measures such first reads takes another part in each round, and
-	// begins five parts after the previous load. So a part is read twice only with more than five
-	// rounds. The last part is for the loads that repeat their reads.
+	// not read before. A load that measures such first reads takes another part in each round. The
+	// three loads of that kind begin at the parts 0, 5 and 10. So a part is read twice only with
+	// more than five rounds. The last part is for the loads that repeat their reads.
 	parts, partsPerLoad = 16, 5
-	shortList           = 250
+	// shortList is the number of keys in a short list.
+	shortList = 250
 )
 
 func millionKeys() int { return max(parts, sized(1_000_000)) }
 
-// part returns the index of the first key of part i, or a lower index if fewer than n keys would
-// follow it.
+// part returns the index of the first key of part i, counted modulo parts. If fewer than n keys
+// begin there, it returns the index of the last n keys instead.
 func part(i, n int) int { return min(i%parts*(millionKeys()/parts), millionKeys()-n) }
 
-// millionLoads returns the loads on a keyspace of a million keys. They read from the leader alone,
-// so that a first or a repeated read is also a first or a repeated one for the node.
+// millionLoads returns the loads on a keyspace of a million keys. All but the last read from the
+// leader alone. So a read that is the client's first is also the node's first, and a repeated read
+// finds what the node has cached.
 func millionLoads() []tableLoad {
 	data := &dataset{fill: fillMillion, stored: fmt.Sprintf("%dx%d", millionKeys(), *valueBytes)}
 	return []tableLoad{
@@ -84,7 +93,7 @@ func millionLoads() []tableLoad {
 	}
 }
 
-// fillMillion writes the keys in a random order that is the same for each system.
+// fillMillion writes the keys in a random order, which is the same for flotilla and for etcd.
 func fillMillion(ctx context.Context, c *cluster) error {
 	order := rand.New(rand.NewPCG(1, 1)).Perm(millionKeys())
 	err := fillNamed(ctx, c.pool[0], len(order), *valueBytes, func(i int) string {
@@ -94,8 +103,8 @@ func fillMillion(ctx context.Context, c *cluster) error {
 		return err
 	}
 	// When etcd starts, it reads its log since the last snapshot into memory. It makes a snapshot
-	// every 10,000 entries. So write that many small entries, and a restart will not load the large
-	// entries of the fill.
+	// every 10,000 entries. So write that many small entries, 500 at a time. A restart will then
+	// not load the large entries of the fill, which would distort the figure for memory.
 	return inParallel(sized(10_000), 500, func(i int) error {
 		return fillNamed(ctx, c.pool.of(i), 1, 0, func(int) string { return loadPrefix + "filled" })
 	})
@@ -120,12 +129,12 @@ func firstShortLists(ctx context.Context, m *meter, client *clientv3.Client) err
 	})
 }
 
-// lister reads and checks n keys.
+// lister reads the n keys from the index first on, and checks them.
 type lister func(ctx context.Context, client *clientv3.Client, first, n int) error
 
-// afterTwoReads returns a load that times n reads, which cycle through a few adjacent lists of
-// keysEach keys. It reads each list twice beforehand, since a cache may admit data only at its
-// second read.
+// afterTwoReads returns a load that times n reads. They cycle through as many adjacent ranges as
+// lists says, each of keysEach keys. It reads each range twice beforehand, since a cache may admit
+// data only at its second read.
 func afterTwoReads(n, lists, keysEach int, read lister) preparer {
 	return atLeader(func(ctx context.Context, m *meter, client *clientv3.Client) error {
 		// All lists lie in the last part, and are shortened if they would not fit.
@@ -140,8 +149,8 @@ func afterTwoReads(n, lists, keysEach int, read lister) preparer {
 	})
 }
 
-// longList returns a load that reads -listed keys once in each round, beginning at the part
-// firstPart.
+// longList returns a load that reads as many keys as the flag -listed says, once in each round. The
+// first round reads the part firstPart, and each further round the next part.
 func longList(firstPart int, read lister) preparer {
 	return atLeader(func(ctx context.Context, m *meter, client *clientv3.Client) error {
 		n := min(sized(*listed), millionKeys())
@@ -153,7 +162,8 @@ func shortListOf(ctx context.Context, client *clientv3.Client, first, n int) err
 	return list(ctx, client, first, n)
 }
 
-// listInPages reads all pages at the revision of the first, as Kubernetes does.
+// listInPages is a lister that reads in pages. It reads all pages at the revision of the first, as
+// Kubernetes does.
 func listInPages(ctx context.Context, client *clientv3.Client, first, n int) error {
 	var revision int64
 	for end := first + n; first < end; first += workload.DefaultPage {
@@ -179,6 +189,7 @@ func listInPages(ctx context.Context, client *clientv3.Client, first, n int) err
 	return nil
 }
 
+// listAsStream is a lister that uses one call of RangeStream.
 func listAsStream(ctx context.Context, client *clientv3.Client, first, n int) error {
 	end := first + n
 	request := &pb.RangeRequest{Key: []byte(key(first)), RangeEnd: []byte(key(first + n))}

@@ -13,7 +13,11 @@ import (
 	"flotilla/internal/tenant/certauth"
 )
 
-// issuer says how the keyspaces of a file use one CA.
+// This file plans the changes to the CAs that keyspaces trust. The planner compares a file, the
+// input of `flotilla apply`, with the cluster, and builds a plan. p.add adds a step to the plan,
+// and p.refuse records a mistake in the file. p.rights and p.plan.Rights collect the warnings about
+// changes of access, which the user must confirm. p.trustBytes sums up by how much the stored
+// CAs grow.
 //
 // The first keyspace to trust a CA becomes its "home": it gets the CA's clients that name no
 // keyspace (ADR 0033). So if several keyspaces trust a CA, the file must decide which is first, and
@@ -23,19 +27,23 @@ import (
 //   - protecting removes the CAs that must make room for new ones;
 //   - bindingCAs adds the CAs whose home must be decided, one at a time;
 //   - admitting adds and removes all other CAs.
+//
+// issuer says how the keyspaces of a file use one CA.
 type issuer struct {
-	// first is the keyspace that the file declares as the home, in which case declared is set.
-	// Otherwise it is the first keyspace in the file that trusts the CA.
+	// first is the keyspace that is to trust the CA first. If the file declares a home for the CA,
+	// it is that keyspace, and declared is set. Otherwise it is the first keyspace in the file that
+	// trusts the CA.
 	first    string
 	declared bool
-	// shared says that several keyspaces trust the CA, and chained that the file also has its
-	// parent or its child.
+	// shared says that several keyspaces trust the CA. chained says that the file also has the CA
+	// that has signed this one, or one that this one has signed.
 	shared, chained bool
 }
 
 type issuers map[certauth.ID]*issuer
 
-// parsed returns a certificate that File.declaration or StateOf has checked.
+// parsed returns the certificate of ca. Parsing cannot fail, because File.declaration or StateOf
+// has checked the certificate before.
 func parsed(ca ops.TrustedCA) *x509.Certificate {
 	cert, _ := x509.ParseCertificate(ca.DER)
 	return cert
@@ -70,13 +78,14 @@ func (p *planner) findIssuers(q *ops.Declaration) {
 	}
 }
 
+// nameOf returns the subject of a CA and the start of its fingerprint, for messages.
 func nameOf(ca *x509.Certificate) string {
 	return fmt.Sprintf("%.60q (%.8x)", ca.Subject, sha256.Sum256(ca.Raw))
 }
 
 // addWarnings adds the cluster's warnings to the plan. A warning may advise the flag
-// --move-clients, which is replaced by its counterpart in a file. That takes an edit of the text,
-// because released nodes send nothing else.
+// --move-clients, whose counterpart in a file is `home: true`. addWarnings replaces that in the
+// text, because nodes of released versions send a warning only as text.
 func (p *planner) addWarnings(warnings []string) {
 	for _, w := range warnings {
 		p.plan.Rights = append(p.plan.Rights, strings.ReplaceAll(w, "--move-clients", "`home: true`"))
@@ -84,8 +93,8 @@ func (p *planner) addWarnings(warnings []string) {
 }
 
 // changeTrust plans the steps that make want the keyspace's list of trusted CAs. changes is the
-// difference between the current list and want. It adds CAs before it removes any, so that a
-// rotation locks nobody out. A CA is removed first only where the list would otherwise exceed
+// difference between the current list and want. The plan adds CAs before it removes any, so that
+// replacing a CA locks nobody out. A CA is removed first only where the list would otherwise exceed
 // catalog.MaxAuthorities.
 func (p *planner) changeTrust(want []ops.TrustedCA, current *ops.DescribedKeyspace, changes certauth.Difference) {
 	if current.TrustRefusal != "" {
@@ -98,6 +107,7 @@ func (p *planner) changeTrust(want []ops.TrustedCA, current *ops.DescribedKeyspa
 		if isNew {
 			p.addTrust(current.Name, parsed(ca))
 		}
+		// The file declares this keyspace the CA's home, and it is not that yet.
 		if ca.Home && (isNew || !current.Trust[indexOf(current.Trust, ca.DER)].Home) {
 			p.add(
 				bindingCAs,
@@ -110,8 +120,9 @@ func (p *planner) changeTrust(want []ops.TrustedCA, current *ops.DescribedKeyspa
 		}
 	}
 
-	// Remove the CAs that are not wanted. The list is longest when it has both the wanted CAs and
-	// those that are removed afterwards.
+	// Remove the CAs that are not wanted, which are the changes that restrict access. peakLength is
+	// the length of the list just before the late removals: the wanted CAs, and those still to be
+	// removed. A CA that would take it over the limit is removed early.
 	peakLength := len(want)
 	for _, c := range changes.That(certauth.Restricts) {
 		cert := parsed(ops.TrustedCA{DER: []byte(c.CA)})
@@ -121,6 +132,8 @@ func (p *planner) changeTrust(want []ops.TrustedCA, current *ops.DescribedKeyspa
 			when = protecting
 		}
 
+		// If a wanted certificate has the same subject and key, it replaces this one, and the CA's
+		// clients keep their access.
 		renewed := slices.ContainsFunc(want, func(ca ops.TrustedCA) bool {
 			return certauth.IDOf(parsed(ca)) == certauth.IDOf(cert)
 		})
@@ -139,13 +152,15 @@ func (p *planner) changeTrust(want []ops.TrustedCA, current *ops.DescribedKeyspa
 	}
 }
 
-// addTrust plans to trust cert in the keyspace name. If the order matters for the CA's home, the
-// home's step goes into an earlier phase.
+// addTrust plans to trust cert in the keyspace name. If the keyspace is to be the CA's home, and
+// the order of steps could change that, its step goes into the earlier phase bindingCAs.
 func (p *planner) addTrust(name string, cert *x509.Certificate) {
 	use, when := p.issuers[certauth.IDOf(cert)], admitting
 	if use.first == name && (use.shared || use.chained || use.declared) {
 		when = bindingCAs
 	}
+	// The Kubernetes controller makes a CA for each Keyspace resource. Only a file that comes from
+	// the controller (FromResource) may use such a CA.
 	if certauth.MadeByController(cert) && !p.file.FromResource {
 		p.refuse(
 			fieldRef{name, "trust"},

@@ -10,10 +10,12 @@ import (
 	"time"
 )
 
-// CPU measures whether the CPUs are saturated. It is for one goroutine at a time.
+// CPU measures whether the CPUs are saturated. It takes a reading of some counters at each call of
+// Saturated, and compares it with the previous one. It is not safe for concurrent use.
 type CPU struct {
+	// root is the file system in which /proc and the cgroups are read.
 	root fs.FS
-	// quotas are the directories of the cgroups that limit the process's processor time.
+	// quotas lists the directories of the cgroups that limit the process's processor time.
 	quotas []string
 	last   reading
 }
@@ -23,15 +25,16 @@ type reading struct {
 	at        time.Time
 	own       time.Duration // processor time of this process
 	idle      time.Duration // idle time of all the machine's processors; negative if unknown
-	throttled int64         // times that a cgroup has stopped the process
+	throttled int64         // how often a cgroup has paused the process for exceeding its quota
 }
 
-// NewCPU begins to measure.
+// NewCPU returns a CPU, and takes its first reading.
 func NewCPU() *CPU {
 	c := &CPU{root: os.DirFS("/")}
 	c.quotas = slices.DeleteFunc(cgroups(c.root, "cpu"), func(dir string) bool {
-		// Keep only the cgroups that have a quota. Only one of the two files exists, depending on
-		// the version of cgroups. Without a quota, it begins with "max" or -1.
+		// Drop the cgroups that have no quota. Only one of the two files exists, depending on the
+		// version of cgroups, and the other reads as "". Without a quota, the file begins with
+		// "max" or -1, for which number returns 0 or less.
 		quota, _, _ := strings.Cut(read(c.root, dir+"/cpu.max")+read(c.root, dir+"/cpu.cfs_quota_us"), " ")
 		return number(quota) <= 0
 	})
@@ -47,9 +50,14 @@ func (c *CPU) Saturated() bool {
 	return saturated(before, c.last, runtime.GOMAXPROCS(0))
 }
 
-// saturated reports whether the process was throttled between two readings, or it or the machine
-// had less than half a processor to spare (a quarter, if there is only one). With less than that,
-// work waits for a processor much of the time.
+// saturated reports whether one of these held between two readings:
+//   - A cgroup has throttled the process.
+//   - The process has left less than minIdle unused of the processors that it may use.
+//   - The whole machine was idle for less than minIdle.
+//
+// minIdle is half the time of one processor, or a quarter if there is only one. For example, a
+// process with 4 processors is saturated if it has used more than 3.5 seconds in one second. With
+// less to spare, work waits for a processor much of the time.
 func saturated(before, now reading, processors int) bool {
 	passed := now.at.Sub(before.at)
 	minIdle := passed * time.Duration(min(processors, 2)) / 4
@@ -73,8 +81,9 @@ func (c *CPU) read() reading {
 	return r
 }
 
-// idleTime adds the columns idle and iowait in the first line of /proc/stat, which counts
-// hundredths of a second. Some sandboxes leave all columns at 0.
+// idleTime returns the total idle time of the machine's processors. That is the sum of the columns
+// idle and iowait in the first line of /proc/stat, which count hundredths of a second. It returns
+// -1 if the time is unknown, as in some sandboxes, which leave all columns at 0.
 func idleTime(root fs.FS) time.Duration {
 	line, _, _ := strings.Cut(read(root, "proc/stat"), "\n")
 	columns := strings.Fields(line)

@@ -10,17 +10,20 @@ import (
 )
 
 const (
-	// defaultKeyspace is etcd.DefaultKeyspace.
+	// defaultKeyspace is the name of the default keyspace. It equals DefaultKeyspace of package
+	// server/etcd.
 	defaultKeyspace = "default"
-	// minKeyID is the length from which a key identifier is taken to be a hash of the key. Shorter
-	// ones are often constants that were copied from a tutorial, so unrelated CAs share them.
+	// minKeyID is the length from which a certificate's key identifier is trusted to be a hash of
+	// its key. Shorter ones are often constants that were copied from a tutorial, so unrelated CAs
+	// share them.
 	minKeyID = 16
-	// inheritedRank is the rank of a CA that has no stored binding, because a release that stored
-	// none has trusted it. See Binding for ranks. A CA that is trusted later gets a higher rank, so
-	// it yields to the older ones. A CA whose home an operator moves gets a lower rank, so it wins.
+	// inheritedRank is the rank of a CA that has no stored binding, for example because it was
+	// trusted under version 0.3. See Binding for bindings and ranks; the lowest rank wins. A CA
+	// that is trusted later gets a higher rank, so it yields to the older ones. A CA whose home an
+	// operator moves gets a lower rank, so it wins.
 	//
 	// A binding is stored in the form of a revocation, and its rank as that record's expiry time,
-	// in Unix seconds. This value is in the year 6325, so the record never expires.
+	// in Unix seconds. As a time, this value is in the year 6325, so the record never expires.
 	inheritedRank = 1 << 37
 )
 
@@ -36,10 +39,12 @@ func hash(parts ...[]byte) ID {
 // IDOf returns the ID of a CA.
 func IDOf(ca *x509.Certificate) ID { return hash(ca.RawSubject, keyOf(ca)) }
 
-// IssuerOf returns the ID of the CA that c names as its issuer. If c has no usable key identifier,
-// no CA has that ID.
+// IssuerOf returns the ID of the CA that c names as its issuer. If c lacks the identifier of its
+// issuer's key, or that is shorter than minKeyID, the result matches no CA.
 func IssuerOf(c *x509.Certificate) ID { return hash(c.RawIssuer, c.AuthorityKeyId) }
 
+// keyOf returns what stands for a CA's key in its ID: the key identifier if that is long enough,
+// and otherwise the public key itself.
 func keyOf(ca *x509.Certificate) []byte {
 	if len(ca.SubjectKeyId) >= minKeyID {
 		return ca.SubjectKeyId
@@ -79,8 +84,8 @@ func Inherited(keyspaces []string) (b Binding) {
 }
 
 // Merge returns the binding of a certificate whose chain has the CAs of both b and other. The lower
-// rank wins. Between equal ranks, a home in the default keyspace wins. If the ranks are equal and
-// the homes are two different other keyspaces, the result has no home.
+// rank wins. If the ranks are equal and the homes differ, the default keyspace wins. If neither
+// home is the default keyspace, the result has no home.
 func (b Binding) Merge(other Binding) Binding {
 	switch {
 	case other.rank == 0, b.rank != 0 && b.rank < other.rank:
@@ -97,8 +102,8 @@ func (b Binding) Merge(other Binding) Binding {
 	return b
 }
 
-// HasHome reports whether the clients are bound to a name, whether or not a keyspace of that name
-// exists and trusts the CA.
+// HasHome reports whether the binding names a keyspace. That keyspace need not exist, or trust
+// the CA.
 func (b Binding) HasHome() bool { return b.home != "" }
 
 // LeadsTo reports whether the keyspace of this name is the home.
@@ -106,8 +111,8 @@ func (b Binding) LeadsTo(keyspace string) bool {
 	return b.home != "" && b.home == shorten(keyspace)
 }
 
-// shorten makes a keyspace's name fit the note of a revocation, where bindings are stored (see
-// stored.go). The end of a long name is replaced by a hash.
+// shorten makes a keyspace's name fit the field Note of a revocation, in which a binding's home is
+// stored (see stored.go). The end of a long name is replaced by a hash.
 func shorten(name string) string {
 	if len(name) <= catalog.MaxRevocationNote {
 		return name

@@ -6,11 +6,12 @@ import (
 )
 
 const (
-	// sampleReadBytes bounds the leaves that a sample is expected to read. A leaf with a large
-	// value must be read whole for its checksum.
+	// sampleReadBytes limits the total size of the leaves that a sample is expected to read. The
+	// limit matters if values are large, because a leaf must be read whole to verify its checksum.
 	sampleReadBytes = 256 << 20
 	// maxFullBranchScan is the size of a map up to which a sample reads all lowest branches, which
-	// are the parents of the leaves. They make up about 1 % of the map.
+	// are the parents of the leaves. They make up about 1 % of the map. In a larger map, it reads
+	// only a random share of them.
 	maxFullBranchScan = 8 << 30
 )
 
@@ -21,15 +22,17 @@ const (
 // entry with a chance of 1 in 100 stands for 100 entries. So a weighted sum over the sample is an
 // unbiased estimate of the sum over the table.
 //
-// Sample descends the file's tree, draws some of the leaves, and picks one entry from each of them.
-// It then draws from the entries in the two layers of changes in memory, Recent and Sealed. These
-// layers may add entries to the table, but must never change stored ones, which would count twice.
+// The map consists of a tree in the file (Stored), and two layers of changes in memory (Recent and
+// Sealed). Sample descends the tree, draws some of the leaves, and picks one entry from each of
+// them. It then draws from the entries in the layers. The layers may add entries to the table, but
+// must never change stored ones, which would count twice.
 //
-// Key and value are valid only during the call of yield. Sample calls pause between its steps, and
-// ends once r.Err is set.
+// Key and value are valid only during the call of yield. Sample calls pause between its steps, so
+// that the caller can slow it down. It ends once r.Err is set.
 func (r *Reader) Sample(table byte, count int, pause func(), yield func(key, value []byte, weight float64)) {
+	// size is the size of the whole map in bytes, with all its tables.
 	size := float64(max(r.Stored.Live+r.Recent.Bytes+r.Sealed.Bytes, 1))
-	rng := rand.New(rand.NewPCG(1, 1)) // the same file gives the same estimate
+	rng := rand.New(rand.NewPCG(1, 1)) // A fixed seed makes the same file give the same estimate.
 	s := sampler{
 		Reader:       r,
 		from:         []byte{table},
@@ -55,8 +58,8 @@ func (r *Reader) Sample(table byte, count int, pause func(), yield func(key, val
 	})
 }
 
-// sampler is the state of one Sample. A branch has the sizes of its leaves, so they can be drawn by
-// size without being read.
+// sampler is the state of one Sample. from and to are the bounds of the table's keys. A branch of
+// the tree records the sizes of its children, so leaves can be drawn by size without being read.
 type sampler struct {
 	*Reader
 	from, to []byte
@@ -64,11 +67,12 @@ type sampler struct {
 	yield    func(key, value []byte, weight float64)
 
 	rng *rand.Rand
-	// A leaf is drawn with a chance of perByte for each of its bytes, but at most maxChance. A
-	// lowest branch is drawn with branchChance.
+	// A leaf is drawn with a chance of perByte times its size, but at most maxChance. A lowest
+	// branch is drawn with the chance branchChance.
 	perByte, maxChance, branchChance float64
 	leaves, branches                 stratifier
-	// buffers hold a leaf and a lowest branch. They keep the sample out of the cache
+	// buffers has one buffer for a leaf, and one for a lowest branch. Reading into them keeps the
+	// sampled nodes out of the file's cache.
 	buffers [2]window
 }
 
@@ -86,10 +90,12 @@ func (s *sampler) descend(n node, weight float64) {
 	for i, _ := n.search(s.from); i < n.count() && bytes.Compare(n.key(i), s.to) < 0 && s.Err == nil; i++ {
 		child, childWeight := n.child(i), 1.0
 		var buffer *window
-		// Leaves (the children of level 1) and the lowest branches (those of level 2) are drawn.
-		// Higher branches are all read. If n was drawn with a chance of one half, its weight is 2,
-		// and its leaves get twice the chance in return. childWeight is 0 for a child that is not
-		// drawn.
+		// Leaves (the children of level 1) and the lowest branches (those of level 2) are drawn by
+		// chance. Higher branches are all read. childWeight is 0 for a child that is not drawn.
+		//
+		// A leaf's chance is multiplied by the weight of its branch. For example, a branch that was
+		// drawn with a chance of one half has the weight 2. Its leaves get twice the chance, so
+		// their overall chance is as if all branches were read.
 		switch n.level() {
 		case 1:
 			childWeight = s.leaves.draw(weight * min(float64(child.size)*s.perByte, s.maxChance))
@@ -104,14 +110,15 @@ func (s *sampler) descend(n node, weight float64) {
 	}
 }
 
-// pick yields the entry at a random byte of a leaf.
+// pick chooses a random byte of a leaf, and yields the entry that has it, if that belongs to the
+// table. leaf.offset(i) is where entry i begins.
 func (s *sampler) pick(leaf node, weight float64) {
 	size := leaf.offset(leaf.count()) - leaf.offset(0)
 	at, i := leaf.offset(0)+s.rng.IntN(size), 0
 	for leaf.offset(i+1) <= at {
 		i++
 	}
-	// The entry's chance was its share of the leaf's bytes, so its weight grows by the inverse.
+	// The entry's chance was its share of the leaf's bytes, so its weight is divided by that share.
 	if key, value := leaf.entry(i); bytes.HasPrefix(key, s.from) {
 		s.yield(key, value, weight*float64(size)/float64(leaf.offset(i+1)-leaf.offset(i)))
 	}
@@ -130,7 +137,8 @@ type stratifier struct {
 	passed, next float64
 }
 
-// draw returns the weight of the next item, which is 1 on average, and 0 if the item is not drawn.
+// draw decides on the next item, which has the given chance. It returns 0 if the item is not drawn,
+// and otherwise its weight. The expected value of the result is 1.
 func (s *stratifier) draw(chance float64) (weight float64) {
 	if chance >= 1 {
 		return 1

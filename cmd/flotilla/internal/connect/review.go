@@ -12,12 +12,15 @@ import (
 	"flotilla/internal/admin/ops"
 )
 
-// Reviewer is declared.Review or declared.ReviewCreation.
+// Reviewer plans a change without making it. It is declared.Review, or declared.ReviewCreation for
+// keyspaces that are yet to be created.
 type Reviewer func(context.Context, ops.Sender, declared.File) (*declared.Plan, error)
 
 // Review returns the plan for the change that f describes, so that a command can give the same
-// warnings as "flotilla apply". A plan has three kinds of warnings. Costs (redundancy or data that
-// is given up) and Rights (changes of access) need the user's confirmation. Notices only inform.
+// warnings as "flotilla apply". A plan has three kinds of warnings:
+//   - Costs say what redundancy or data is given up. They need the user's confirmation.
+//   - Rights say who gains or loses access. They need confirmation too.
+//   - Notices only inform.
 //
 // Review never fails, because the command may be the one that repairs the cluster. If the cluster
 // does not answer in time, the plan's only warning says that the cost is unknown.
@@ -29,17 +32,20 @@ func (c Connection) Review(review Reviewer, f declared.File) *declared.Plan {
 	case err == nil:
 		return plan
 	case errors.Is(err, declared.ErrInvalid), errors.Is(err, client.ErrUsage) && !f.MayCost():
-		// There is nothing to warn of. Either the change is invalid, and the command's own request
-		// will say so. Or the nodes are older than 0.4 and cannot plan, and the change cannot have
-		// a cost.
+		// There is nothing to warn of. ErrInvalid means that the change is invalid, and the
+		// command's own request will say so. ErrUsage means that the nodes are older than 0.4 and
+		// cannot plan, which does not matter for a change that cannot have a cost.
 		return new(declared.Plan)
-	case f.MayCost(): // A cost makes the command ask for confirmation, and a notice does not.
+	case f.MayCost():
+		// The change may have a cost, so make the user confirm it. Otherwise a notice is enough.
 		return &declared.Plan{Costs: UnknownCost(err)}
 	}
 	return &declared.Plan{Notices: UnknownCost(err)}
 }
 
-// LossOf turns a plan into a confirmation prompt. A plan with only notices needs no confirmation.
+// LossOf turns a plan into a shell.Loss, which has the warnings to show and the question to ask.
+// Its field Yes skips the question. That is set if yes, the flag --yes, is true, or the plan has
+// only notices.
 func LossOf(plan *declared.Plan, question string, yes bool) shell.Loss {
 	return shell.Loss{
 		Question: question,
@@ -49,14 +55,14 @@ func LossOf(plan *declared.Plan, question string, yes bool) shell.Loss {
 	}
 }
 
-// WarnAfter is LossOf for a command that has no --yes. It never asks, and warns once the change
-// is made.
+// WarnAfter is like LossOf, for a command that has no flag --yes. The command never asks, and warns
+// once the change is made.
 func WarnAfter(plan *declared.Plan) shell.Loss {
 	return shell.Loss{Costs: plan.Warnings(), Yes: true}
 }
 
-// ChangeSetting reviews, confirms and sets a setting of a keyspace, or of the cluster if keyspace
-// is empty.
+// ChangeSetting changes the setting name of a keyspace, or of the cluster if keyspace is empty. It
+// first reviews the change, and has the user confirm any costs, unless yes is set.
 func (c Connection) ChangeSetting(sh *shell.Shell, keyspace, name, value string, yes bool) error {
 	settings := map[string]string{name: value}
 	f := declared.File{Cluster: declared.Cluster{Settings: settings}}

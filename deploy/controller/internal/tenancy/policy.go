@@ -16,15 +16,27 @@ import (
 	"flotilla/internal/util/textutil"
 )
 
-// policy is what the cluster's operator allows each namespace of Kubernetes to ask for in its
-// resources. It comes from a YAML file (parsePolicy), and is immutable.
+// policy holds the limits that the cluster's operator sets for each namespace of Kubernetes. Users
+// ask for keyspaces by creating Keyspace resources in their namespace, and the controller grants
+// what the policy allows. The policy is immutable, and comes from a YAML file such as:
+//
+//	default:
+//	  keyspaces: 5
+//	  storage: 64Gi
+//	namespaces:
+//	  team-a:
+//	    keyspaces: 20
+//
+// A namespace inherits the fields that it leaves out from default, and that inherits them from the
+// built-in limits.
 type policy struct {
 	// fallback applies to each namespace that is not in namespaces.
 	fallback   namespaceLimits
 	namespaces map[string]namespaceLimits
 }
 
-// namespaceLimits is what one namespace may have.
+// namespaceLimits holds the limits of one namespace. keyspaces is the number of keyspaces that it
+// may have.
 type namespaceLimits struct {
 	keyspaces int
 	// storageBytes bounds the sum, over the namespace's keyspaces, of quota times replicas.
@@ -34,15 +46,15 @@ type namespaceLimits struct {
 	// adopt has the names of the existing keyspaces that a resource may take over, by naming one in
 	// spec.existingKeyspace.
 	adopt []string
-	// reclaim lets a resource take back a keyspace that the controller has no record of, if the
-	// keyspace has the name that is derived from the resource. That is needed when the Kubernetes
-	// cluster was lost, and the controller's records with it.
+	// reclaim lets a resource take back a keyspace that the controller has no record of. The
+	// keyspace must have the name that the controller would give to a new one for that resource.
+	// This is needed when the Kubernetes cluster was lost, and the controller's records with it.
 	reclaim bool
-	// trust has the fingerprints of the CAs that spec.trust may give.
+	// trust has the SHA-256 fingerprints of the CAs that a resource may list in spec.trust.
 	trust []string
 }
 
-// policyEntry is a namespaceLimits as the file has it.
+// policyEntry is the form of namespaceLimits in the file. A nil or empty field is not set.
 type policyEntry struct {
 	Keyspaces *uint16         `json:"keyspaces"`
 	Storage   v1alpha1.Scalar `json:"storage"`
@@ -95,7 +107,7 @@ func parsePolicy(text string) (p policy, err error) {
 	return p, nil
 }
 
-// over returns base, overridden by the fields that e sets.
+// over returns the inherited limits base, overridden by the fields that e sets.
 func (e policyEntry) over(base namespaceLimits) (namespaceLimits, error) {
 	base.adopt = e.Adopt
 	if e.Reclaim != nil {
@@ -105,6 +117,7 @@ func (e policyEntry) over(base namespaceLimits) (namespaceLimits, error) {
 		base.keyspaces = int(*e.Keyspaces)
 	}
 	if e.Storage != "" {
+		// Kubernetes writes 64Gi. Accept 64GiB too.
 		size, err := resource.ParseQuantity(strings.TrimSuffix(string(e.Storage), "B"))
 		if err != nil || size.Sign() < 0 {
 			return base, fmt.Errorf("storage %q: want a size such as 64Gi", e.Storage)
@@ -113,7 +126,8 @@ func (e policyEntry) over(base namespaceLimits) (namespaceLimits, error) {
 		if size.CmpInt64(math.MaxInt64) < 0 { // a huge size stands for no limit
 			base.storageBytes = size.Value()
 		}
-		base.quotaBytes = 0 // an inherited quota was chosen to suit the inherited storage
+		// Drop an inherited quota, since it was chosen to suit the inherited storage.
+		base.quotaBytes = 0
 	}
 
 	if e.Quota != "" {
@@ -134,6 +148,7 @@ func (e policyEntry) over(base namespaceLimits) (namespaceLimits, error) {
 	return base, nil
 }
 
+// of returns the limits of a namespace.
 func (p policy) of(namespace string) namespaceLimits {
 	if limits, listed := p.namespaces[namespace]; listed {
 		return limits

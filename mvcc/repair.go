@@ -24,20 +24,27 @@ func (s *Store) Mender() repairapi.FileRepairer { return storeRepairer{s} }
 
 // storeRepairer repairs the keyspace files of a running node, and helps its peers repair theirs.
 //
-// A damaged file has been set aside by then (damage.go), and the group's machine has begun empty.
-// The node has two ways to get the state back. Both use donors, which are the group's other files
-// on this node and those of its peers:
+// When a keyspace's file is found damaged, it is set aside by renaming it (damage.go), and the
+// group's machine starts again empty. The file is a B+tree, and most of its tree nodes are usually
+// intact. The node has two ways to get the state back:
 //
 //   - Patch restores the damaged tree nodes in place, and puts the file back into use.
 //   - Stitch rebuilds the state into a new file, taking each range of keys (a fragment) from
 //     whichever file has it intact.
 //
-// Testify is the peer's side of both: it serves fragments.
+// Both get the missing data from donors, which are the group's other files on this node and those
+// of its peers. Testify is the peer's side of both: it serves fragments to the requester, the node
+// that repairs.
+//
+// A file has two headers, each of which describes one commit, that is, one state of the file. So a
+// repair can choose among up to two commits per file. The one that it repairs is called its base.
 type storeRepairer struct{ *Store }
 
 // openFiles opens the current file of g and those that were set aside as damaged, and lists their
-// commits, the latest first. since is the log index at which this replica joined the group. A
-// set-aside commit from before that index is left out, because it stems from an earlier replica,
+// commits, the latest first. mode is os.O_RDONLY or os.O_RDWR.
+//
+// since is the log index at which this replica joined the group. A commit in a set-aside file is
+// left out if it is from before that index. It then stems from an earlier replica on this node,
 // whose state may have diverged from the majority's.
 func (s storeRepairer) openFiles(g flotilla.GroupID, since flotilla.Index, mode int) *salvageSet {
 	s.createMu.Lock()
@@ -54,6 +61,7 @@ func (s storeRepairer) openFiles(g flotilla.GroupID, since flotilla.Index, mode 
 // encoded fragmentQuery. It reads the files directly and not through the machine, so damage that it
 // meets does not take this replica out of service.
 func (s storeRepairer) Testify(g flotilla.GroupID, since flotilla.Index, encoded []byte) ([]byte, error) {
+	// If the keyspace is to be left closed on this node, its files must not even be read.
 	if s.options.Guard.LeftClosed(g) {
 		return nil, &flotilla.Error{
 			Code:  flotilla.CodeQuarantined,
@@ -70,9 +78,10 @@ func (s storeRepairer) Testify(g flotilla.GroupID, since flotilla.Index, encoded
 		return nil, &flotilla.Error{Code: flotilla.CodeBadRequest, Group: g, Cause: err}
 	}
 
-	// Flush if the file is behind the requester's state, so that it has all the records that the
-	// requester needs. Do not wait for the lock. A rebuild on this node may be holding it while it
-	// queries the requester, and then each node would wait for the other.
+	// If the file is behind the requester's state, flush the recent changes to it, so that it has
+	// all the records that the requester needs. Do not wait for the lock. A rebuild on this node
+	// may be holding it while it queries the requester, and then each node would wait for
+	// the other.
 	if m := s.Lookup(g); m != nil && m.fileMu.TryLock() {
 		if m.stored.applied < requester.applied {
 			_ = m.flush() // if it fails, the file still has the older records
@@ -101,11 +110,12 @@ func peerDonor(ask func([]byte) ([]byte, error)) donor {
 }
 
 // tryCommits calls repair for each commit in the group's files, the latest first, until one call
-// succeeds. A commit is one state of a file. A file has two headers, and so up to two commits. The
-// commit under repair is the repairer's base, and all other commits and the peers are its donors.
+// succeeds. The repairer that it passes has that commit as its base, and all other commits and the
+// peers as its donors.
 //
-// It tries only commits from which the replica could continue. Such a commit is at the Raft index
-// job.Least or later, so that the log continues it, and is ahead of the current machine.
+// It tries only commits from which the replica could continue. Such a commit must be at the Raft
+// index job.Least or later, so that the log has all entries after it. It must also be ahead of the
+// current machine.
 func (s storeRepairer) tryCommits(job repairapi.Job, mode int, repair func(*Machine, *repairer) error) error {
 	machine := s.Lookup(job.Group)
 	if machine == nil {
@@ -137,8 +147,9 @@ func (s storeRepairer) tryCommits(job repairapi.Job, mode int, repair func(*Mach
 // and makes that file the group's again.
 func (s storeRepairer) Patch(job repairapi.Job) error {
 	return s.tryCommits(job, os.O_RDWR, func(machine *Machine, r *repairer) error {
-		// A file opens at its newer commit, so only that one is worth patching. Nor does patching
-		// help against damage that no checksum shows.
+		// A file is always opened at the newer of its commits, so only that one is worth patching.
+		// And patching finds damage by checksums, so it cannot help if the checksums are all
+		// correct.
 		if !r.base.newest || s.isIncoherent(job.Group) {
 			return repairapi.ErrNoUsableFile
 		}
@@ -149,7 +160,8 @@ func (s storeRepairer) Patch(job repairapi.Job) error {
 			return errors.Join(fmt.Errorf("%d tree nodes are repaired, and %d are not", repaired, left), r.base.ReadErr)
 		}
 
-		// All tree nodes are intact. Make sure that the file also opens at the patched commit.
+		// All tree nodes are intact. Make sure that the headers are too, on the disk as well as in
+		// the page cache, and that the file opens at the patched commit.
 		if _, err := s.pool.RepairHeaders(r.base.path); err != nil {
 			return err
 		}
@@ -170,10 +182,11 @@ func (s storeRepairer) Patch(job repairapi.Job) error {
 	})
 }
 
-// replaceFile stops m, and moves the file at path to the machine's path. The node then reopens the
-// group's machine from that file.
+// replaceFile stops m, and moves the file at path to the machine's path. The machine's error is
+// ErrReopen, which makes the node open a new machine from that file.
 func (m *Machine) replaceFile(path string) error {
-	// The lock keeps Close out, so that no file comes back after its replica has left the node.
+	// The lock excludes Close. Otherwise the file could be moved into place just after the replica
+	// was removed from this node.
 	m.fileMu.Lock()
 	defer m.fileMu.Unlock()
 	m.dropRewrite()
@@ -195,15 +208,16 @@ func (m *Machine) replaceFile(path string) error {
 		return err
 	}
 
-	// Mark the file as suspect, so that Machine.load syncs the directory and so makes the rename
-	// durable. This also replaces the error that was recorded for the earlier file.
+	// Mark the file as suspect, which makes Machine.load sync the directory before it uses the
+	// file. That makes the rename durable. The mark also replaces the error that was recorded for
+	// the earlier file.
 	m.store.setSuspect(m.group, errors.New("it was repaired"))
 	return nil
 }
 
 // Stitch implements repairapi.FileRepairer: it rebuilds the state from the intact fragments of all
-// files, and restores the machine from that state. It makes a dry run first, because the node
-// repeats failed attempts, and each would otherwise write most of a file.
+// files, and restores the machine from that state. It first makes a dry run that writes nothing.
+// The node repeats failed attempts, and each would otherwise write most of a file in vain.
 func (s storeRepairer) Stitch(job repairapi.Job) error {
 	return s.tryCommits(job, os.O_RDONLY, func(machine *Machine, r *repairer) error {
 		// The new file needs as much space as the live tree nodes of the old one (Live). While it

@@ -8,12 +8,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// operation is what a request asks for.
+// operation says what a request asks for.
 //
-// A request that this node cannot serve, such as a proposal at a follower, is forwarded to another
-// node. The sender encodes it as a forwardRequest (Engine.forward). The receiver serves it as if it
-// were its own, but never forwards it again (HandleForward, or StartForward for most proposals).
-// The reply has an index, a term and a value.
+// A request that this node cannot serve, such as a proposal at a follower, is forwarded to
+// another node:
+//  1. The sender encodes it as a forwardRequest, and passes it to the transport (Engine.forward).
+//  2. The receiver serves it as if it were its own, but never forwards it again (HandleForward).
+//     Most proposals take a cheaper way that needs no goroutine (StartForward).
+//  3. The reply has an index, a term and a value.
 //
 // The numbers up to maxForwardOp are therefore part of the wire format. In the comments below,
 // square brackets stand for an encoded array.
@@ -25,8 +27,8 @@ const (
 	// sends 0 for both numbers.
 	opQuery      operation = 2
 	opQueryStale operation = 3 // as opQuery
-	opChange     operation = 4 // data is a change; reply [index, term, nil]
-	opTransfer   operation = 5 // data is [node]; reply [0, 0, nil]
+	opChange     operation = 4 // data is a change of members; reply [index, term, nil]
+	opTransfer   operation = 5 // data is [the new leader]; reply [0, 0, nil]
 
 	maxForwardOp = opTransfer
 
@@ -102,8 +104,8 @@ func readForwardRequest(b []byte) (forwardRequest, error) {
 	return req, r.Done()
 }
 
-// ForwardedTo returns the group of a forwarded request. For a malformed one the result means
-// nothing.
+// ForwardedTo returns the group to which an encoded forwarded request is addressed. If the request
+// is malformed, the result is arbitrary.
 func ForwardedTo(request []byte) wire.GroupID {
 	req, _ := readForwardRequest(request)
 	return req.group
@@ -129,28 +131,28 @@ func readForwardReply(b []byte) (Result, error) {
 	return res, r.Done()
 }
 
-// ProposeAt is Propose at node to. If that node does not lead the group, it refuses and does not
-// forward again.
+// ProposeAt is like Propose, but sends the command to the node to. If that node does not lead the
+// group, it refuses and does not forward again.
 func (e *Engine) ProposeAt(ctx context.Context, to wire.NodeID, id wire.GroupID, data []byte) (Result, error) {
 	return e.forward(ctx, e.ctx, to, forwardRequest{group: id, op: opPropose, data: data})
 }
 
-// QueryAt is Query with the machine of node to, which must hold a replica.
+// QueryAt is like Query, but the machine on the node to answers. That node must hold a replica.
 func (e *Engine) QueryAt(ctx context.Context, to wire.NodeID, id wire.GroupID, request []byte) ([]byte, error) {
 	res, err := e.ReadAt(ctx, to, id, request, false)
 	return res.Value, err
 }
 
-// QueryStaleAt is QueryStale with the machine of node to. That node refuses unless its replica has
-// a state to show.
+// QueryStaleAt is like QueryStale, but the machine on the node to answers. That node refuses if its
+// replica is out of service, is still replaying its log, or is stuck and could not answer.
 func (e *Engine) QueryStaleAt(ctx context.Context, to wire.NodeID, id wire.GroupID, request []byte) ([]byte, error) {
 	res, err := e.ReadAt(ctx, to, id, request, true)
 	return res.Value, err
 }
 
-// ReadAt is QueryAt, or QueryStaleAt if stale is set. It also reports how far the replica on node
-// to was: the result has that replica's term, and an index that it had applied. A stale answer
-// reflects all entries up to that index. A node of version 0.2 reports 0 for both numbers.
+// ReadAt is QueryAt, or QueryStaleAt if stale is set. It also reports the progress of the replica
+// that has answered: the result has that replica's term, and an index that it had applied. A stale
+// answer reflects all entries up to that index. A node of version 0.2 reports 0 for both numbers.
 func (e *Engine) ReadAt(
 	ctx context.Context,
 	to wire.NodeID,
@@ -186,7 +188,7 @@ func readOnly(err error) error {
 }
 
 // forward sends req to another node and returns its answer. It gives up when either context ends.
-// ctx is the caller's. until is the engine's, or one that ends sooner.
+// ctx is the caller's context. until is the engine's context, or one that ends sooner.
 func (e *Engine) forward(ctx, until context.Context, to wire.NodeID, req forwardRequest) (Result, error) {
 	encoded, err := e.beginForward(&req)
 	if err != nil {
@@ -197,13 +199,13 @@ func (e *Engine) forward(ctx, until context.Context, to wire.NodeID, req forward
 	return e.endForward(req.group, reply, err)
 }
 
-// untilForwarder is a Transport whose Forward can watch a second context. That is much cheaper than
-// merging the two.
+// untilForwarder is a Transport with a variant of Forward that watches two contexts. That is much
+// cheaper than deriving one context from both.
 type untilForwarder interface {
 	ForwardUntil(ctx, until context.Context, to wire.NodeID, request []byte) ([]byte, error)
 }
 
-// sendForward is Transport.Forward, which also ends with until.
+// sendForward calls Transport.Forward, and makes it give up when either ctx or until ends.
 func (e *Engine) sendForward(ctx, until context.Context, to wire.NodeID, request []byte) ([]byte, error) {
 	if t, ok := e.cfg.Transport.(untilForwarder); ok {
 		return t.ForwardUntil(ctx, until, to, request)
@@ -244,8 +246,8 @@ func (e *Engine) beginForward(req *forwardRequest) ([]byte, error) {
 func (e *Engine) endForward(id wire.GroupID, reply []byte, err error) (Result, error) {
 	if err != nil {
 		failure := toWireError(id, err, wire.CodeUnknownOutcome)
-		// The transport knows no groups, and may give one error to many requests. Name the group in
-		// a copy.
+		// The transport knows nothing of groups, and may return the same error value for many
+		// requests. So set the group in a copy.
 		if failure.Group != id {
 			named := *failure
 			named.Group, failure = id, &named
@@ -292,8 +294,8 @@ func (e *Engine) decodeForwarded(from wire.NodeID, encoded []byte) (request, err
 	if err != nil {
 		return request{}, err
 	}
-	// Refuse commands and queries while requests pile up behind a stuck machine. They would use up
-	// the transport's capacity, which all groups share.
+	// Refuse commands and queries while requests pile up behind a stuck machine, one whose call
+	// does not return. They would use up the transport's capacity, which all groups share.
 	if req.op != opTransfer && req.op != opChange && g.isBackedUp() {
 		return request{}, e.countFailure(g.errorf(
 			wire.CodeOverloaded, "the state machine on node %d is stuck: try later", e.cfg.Self,
@@ -301,8 +303,8 @@ func (e *Engine) decodeForwarded(from wire.NodeID, encoded []byte) (request, err
 	}
 	// Refuse a stale read while the replica is still replaying its log, because its state may be
 	// older than one that clients have seen. Also refuse it if it would wait for a stuck machine.
-	// Only a machine that answers queries while it applies (g.readers is not nil) does not make
-	// it wait.
+	// It would not wait if the machine answers queries concurrently with Apply, in which case
+	// g.readers is not nil.
 	if req.op == opQueryStale {
 		condition := g.condition()
 		waitsForApplier := condition == Stuck && g.readers == nil
@@ -347,7 +349,7 @@ func toWireError(id wire.GroupID, err error, code wire.Code) *wire.Error {
 	return &wire.Error{Code: code, Group: id, Detail: err.Error(), Cause: err}
 }
 
-// toWireError returns a core's refusal as a *wire.Error of g.
+// toWireError returns err as a *wire.Error. Any other error is wrapped as an internal error of g.
 func (g *group) toWireError(err error) *wire.Error {
 	return toWireError(g.id, err, wire.CodeInternal)
 }
@@ -355,8 +357,8 @@ func (g *group) toWireError(err error) *wire.Error {
 // forwardedProposal is a proposal that another node forwarded, served by StartForward. No goroutine
 // waits for it. The goroutine that learns its outcome calls done.
 //
-// r.local is non-nil while the proposal waits in this node, and is cleared when r has its outcome.
-// So only the first of handleResponse and cancel calls done.
+// handleResponse and cancel may race. r.local is non-nil while the proposal waits in this node, and
+// is cleared when r has its outcome. Both check it under mu, so only the first of them calls done.
 type forwardedProposal struct {
 	mu   sync.Mutex // orders its start, its answer and its caller's cancellation
 	r    request
@@ -364,9 +366,9 @@ type forwardedProposal struct {
 }
 
 // StartForward is HandleForward for a proposal, but returns without waiting for the outcome. It
-// keeps nothing of encoded. It calls done once, before it returns or later from another goroutine,
-// and done must not block. Calling cancel has the same effect as the end of a context, and done has
-// run when cancel returns.
+// keeps no reference to encoded. It calls done once, before it returns or later from another
+// goroutine, and done must not block. Calling cancel has the same effect as the end of
+// HandleForward's context, and done has run when cancel returns.
 //
 // If the request cannot be started without blocking, StartForward does nothing and returns nil. The
 // caller must then pass it to HandleForward, on a goroutine of its own.
@@ -381,8 +383,9 @@ func (e *Engine) StartForward(
 	}
 
 	g := e.lookup(req.group)
-	// Leave refusals to HandleForward, and also a command whose check (GroupConfig.Vet) may be
-	// slow. Here that check would hold up the peer's requests for all groups.
+	// Leave refusals to HandleForward, and also a command whose validation (GroupConfig.Vet) may be
+	// slow. StartForward runs on the goroutine that receives the peer's requests, so a slow
+	// validation would delay those of all groups.
 	if g == nil || g.isBackedUp() || !g.validateIsQuick(req.data) {
 		return nil
 	}
@@ -398,7 +401,7 @@ func (e *Engine) StartForward(
 	// begin copies the data, so the reference to the transport's buffer can be dropped.
 	f.r.begin(e, nil)
 	f.r.data = nil
-	// The proposal was refused immediately.
+	// If the proposal is not waiting, begin has refused it, and it has its outcome already.
 	if f.r.local == nil {
 		f.finish()
 	}

@@ -18,16 +18,18 @@ import (
 	"flotilla/server/internal/activity"
 )
 
-// A call is unassigned if it counts for no keyspace, as a login does. Anybody who can connect can
-// make such calls. These constants bound how many of them a connection without rights may have, and
-// the size and the delay of their message.
+// A call is unassigned if it does not count against the limits of any keyspace, as is the case for
+// a login. Anybody who can connect can make such calls, so they have limits of their own.
+// maxUnassignedCalls bounds how many a connection without rights may have in progress.
+// maxUnassignedBytes bounds the size of the request, and unassignedTimeout the time that the client
+// may take to send it.
 const (
 	maxUnassignedCalls = 64
 	maxUnassignedBytes = 64 << 10
 	unassignedTimeout  = 10 * time.Second
 )
 
-// panicLabelRequest names the work for a call in the report of a panic.
+// panicLabelRequest is what the report of a panic calls the work of serving a call.
 const panicLabelRequest = "a request"
 
 // transport carries the messages of one call. A blocked recv or send ends once call.serve has
@@ -35,8 +37,8 @@ const panicLabelRequest = "a request"
 type transport interface {
 	// recv reads a message, after admit has accepted its size.
 	recv(admit admitFunc) ([]byte, error)
-	// send sends a message. Unless released is nil, send calls it when the message is written or
-	// lost, perhaps more than once.
+	// send sends a message. If released is not nil, it is called once the message has been written
+	// or dropped, and may be called more than once.
 	send(message encoded, released func()) error
 }
 
@@ -51,6 +53,10 @@ type transport interface {
 //
 // A method is unary if it has one request and one response, and a stream otherwise. It is
 // long-lived if it is a stream or may wait indefinitely, as Lock does.
+//
+// Each keyspace has a budget of memory (keyspace.tenant.Memory). A call reserves from it before it
+// allocates: for itself, for the client's messages, and for its responses. A response is "unread"
+// while it waits to be written to a slow client, and those bytes have a limit too.
 type call struct {
 	// The transport sets these fields when the call arrives.
 
@@ -60,12 +66,14 @@ type call struct {
 	server    *Server
 	conn      *conn
 	transport transport
-	window    *window
+	// window reserves the memory for what HTTP/2 may buffer of the client's messages. It is nil
+	// over HTTP/1.
+	window *window
 	// hostHeader is the host and port that the client asked for, in the header Host or :authority.
 	hostHeader string
 	// pathKeyspace is the keyspace named in the gRPC path, before the method, or "". Another
-	// cluster that follows a keyspace here selects it in this way. It counts in place of the
-	// host name.
+	// cluster that follows a keyspace here selects it in this way. If it is set, it is used instead
+	// of the host name.
 	pathKeyspace string
 	// token is what the client has sent as its token, if anything.
 	token string
@@ -76,46 +84,50 @@ type call struct {
 	// handler runs, so no handler reaches a keyspace unchecked.
 
 	keyspace *keyspace
-	// caller goes to the keyspace with every command and query. It is nil for the keyspace's owner.
+	// caller is the client's identity, which is sent with every command and query so that the
+	// keyspace can check its rights. It is nil for the keyspace's owner, who has all rights.
 	caller *mvccwire.Caller
 	// loginError is set if the caller has to log in, but its method may run before that
 	// (method.beforeLogin). The method then runs without a keyspace, and can return this error to
 	// make the client log in.
 	loginError error
-	// refusalCause is why the caller is not let in. It is for the log, since an anonymous caller
-	// gets another error.
+	// refusalCause is the real reason why the caller is refused, for the node's log. An anonymous
+	// caller is not told that reason, and gets another error.
 	refusalCause error
 	// requestedKeyspace is the name of the keyspace that the call is for, even if the caller is
 	// refused.
 	requestedKeyspace string
-	// hostKeyspace is the name of the keyspace if the dialled host has selected it.
+	// hostKeyspace is the name of the keyspace, if the client has selected it by the host name that
+	// it dialled.
 	hostKeyspace string
-	// tokenDigest is the digest of the client's token, if that is signed.
+	// tokenDigest is the digest of the client's token. It is zero unless the client has sent a
+	// signed token.
 	tokenDigest tokenDigest
 	// readOnly says that the client's certificate allows no writes.
 	readOnly bool
 
-	// How the method is served.
+	// These fields are set and used while the method is served.
 
 	// abort ends a long-lived method with an error, even while its send or recv is blocked.
 	abort context.CancelCauseFunc
 	// needsSlot says that the call's writes are throttled: each waits until the keyspace may have
 	// one more write in progress (proposeInSlot).
 	needsSlot bool
-	// audited says that a unary handler has put the call into the audit log.
+	// audited says that the handler has written the call to the audit log, so serve must not.
 	audited bool
 	// isDiagnostic says that the call reports on the node, so it accepts even the stale state of a
 	// replica that is cut off.
 	isDiagnostic bool
-	// answeredBySource says that the source which the keyspace follows has answered a query
-	// about leases.
+	// answeredBySource says that a query about leases was passed on to the cluster that the
+	// keyspace follows, its source, and was answered there.
 	answeredBySource bool
-	// stopwatch says where the call's time goes, and keysRead how many keys it has read.
+	// stopwatch records how long each phase of the call takes, and keysRead counts the keys that it
+	// has read. Both are for the diagnosis of slow keyspaces.
 	stopwatch diagnose.Stopwatch
 	keysRead  atomic.Int64
 
-	// These fields say what the call counts in the memory budget and the limits. When the handler
-	// returns, run releases all that was not passed on with a response.
+	// These fields record what the call holds of the memory budget and the limits. When the handler
+	// returns, run releases all of it, except the memory of a response that is still being sent.
 
 	// memory reserves the memory of the client's current message. responseMemory reserves that of
 	// the latest result of a read or write.
@@ -123,11 +135,14 @@ type call struct {
 	responseMemory atomic.Pointer[budget.Reservation]
 	// received is the size of the request that recvRequest has counted.
 	received int
-	// untrackedBytes is the memory of the messages that send has not counted yet.
+	// untrackedBytes is the size of the messages that were sent without a reservation. Once they
+	// add up to maxUntrackedBytes, send reserves memory for them together.
 	untrackedBytes int
-	// isScan says that the call has read many keys, so its response counts in usage.unreadLists.
+	// isScan says that the call has read many keys. Unread responses to such calls have a separate
+	// limit (usage.unreadLists).
 	isScan atomic.Bool
-	// refusedBy is the limit behind an error of tooMany.
+	// refusedBy is the limit that has refused the call with "too many requests", for the statistics
+	// (see tooMany).
 	refusedBy atomic.Pointer[activity.Limit]
 }
 
@@ -148,14 +163,16 @@ func (c *call) withContext(ctx context.Context) *call {
 	}
 }
 
-// releaseResponse gives back the memory of the latest response, unless that was sent.
+// releaseResponse releases the memory of the latest response. It does nothing if that response was
+// sent, because the reservation then goes with it.
 func (c *call) releaseResponse() { c.responseMemory.Swap(nil).Close() }
 
 // recv returns the client's next message, or io.EOF if it sends no more. The message's memory stays
 // reserved until recv is called again.
 func (c *call) recv() ([]byte, error) {
 	c.memory.Shrink(0)
-	// A client that only renews its lease still uses its token, which must not expire.
+	// Each message counts as a use of the token. Otherwise the token of a client that only renews a
+	// lease on this stream would expire.
 	if c.tokenDigest != (tokenDigest{}) {
 		c.keyspace.tokens.use(c.tokenDigest, time.Now())
 	}
@@ -191,8 +208,8 @@ func (c *call) admitUnassigned(size int, memory int64) error {
 // serve runs m if the client's rights and limits allow it. Errors are gRPC statuses.
 func (c *call) serve(m *method) (err error) {
 	// The deferred calls run from the last to the first: recover from a panic, turn the error into
-	// a gRPC status, log it, and adapt it to the client. The last step needs c.needsLeader as the
-	// client has sent it, since it may be cleared below.
+	// a gRPC status, log it, and adapt it to the client. That last step needs the value of
+	// c.needsLeader that the client has sent, so it is saved here. The field may be cleared below.
 	defer func(needsLeader bool) { err = m.forClient(err, needsLeader) }(c.needsLeader)
 	defer func() {
 		c.auditEnd(m, err)
@@ -202,8 +219,9 @@ func (c *call) serve(m *method) (err error) {
 	defer c.server.guard.Recover(guard.NoGroup, panicLabelRequest, &err)
 
 	c.stopwatch.Start()
-	// Count the calls that a disconnect would break, so that the connection can be closed at an
-	// idle moment. Clients resume watches and keep-alives on a new connection.
+	// Count the calls that a disconnect would break, so that the server can wait for an idle moment
+	// if it has to close the connection. Watches and keep-alives are not counted, because clients
+	// resume them on a new connection.
 	if !m.resumes() {
 		c.conn.callsBegun.Add(1)
 		defer c.conn.callsEnded.Add(1)
@@ -220,11 +238,12 @@ func (c *call) serve(m *method) (err error) {
 		c.keyspace, err = c.choose()
 		switch {
 		case err == nil, m.beforeLogin && asksForLogin(err):
-			// Either the caller is let in, or it has yet to log in and the method may run without a
-			// keyspace until then.
+			// Either the caller is admitted, and err is nil. Or it has yet to log in, and the
+			// method may run without a keyspace before that.
 			c.loginError = err
 		case m.ofNode != nil && c.asksAboutNode(err):
-			// The caller reaches no keyspace, but the method can describe the node instead.
+			// The caller has access to no keyspace, but the method has a second handler (ofNode)
+			// that describes the node instead. Use that one.
 			m = &method{name: m.name, unary: m.ofNode, kind: m.kind}
 		default:
 			return statusOf(err)
@@ -238,12 +257,13 @@ func (c *call) serve(m *method) (err error) {
 	} else {
 		c.keyspace = c.server.noKeyspace(c.conn.rights)
 		c.needsLeader = false
-		// The connection has no rights, so anybody may be calling.
+		// The connection has no certificate that grants rights, so anybody may be calling. Apply
+		// the limit on unassigned calls.
 		if c.conn.rights == (pki.Rights{}) {
 			limit := int32(maxUnassignedCalls)
 			refusal := rpctypes.ErrGRPCRequestTooManyRequests
-			// A watch that runs without a login only tells its client to log in. Such watches get
-			// half of the limit, so that the login itself still gets in.
+			// A watch that runs without a login does nothing but tell its client to log in. Such
+			// watches may use only half of the limit, so that there is room for the login itself.
 			if c.loginError != nil && m.isLongLived() {
 				limit, refusal = limit/2, errWatchNeedsLogin
 			}
@@ -254,7 +274,7 @@ func (c *call) serve(m *method) (err error) {
 		}
 	}
 
-	// Run the handler within the limits. The window counts the memory that gRPC may buffer of the
+	// Run the handler within the limits. First reserve the memory that gRPC may buffer of the
 	// client's messages.
 	if err := c.window.open(c.keyspace.tenant.Memory); err != nil {
 		return statusOf(err)
@@ -291,8 +311,8 @@ func (c *call) run(m *method) error {
 	purpose, memory := m.fixedCost()
 	fixed := c.keyspace.tenant.Memory.ReservationFor(purpose)
 	defer fixed.Close()
-	// fixed is the memory that the call itself takes, besides its messages. Refuse the call if that
-	// is not free. Waiting would not help, because a waiting call uses that memory too.
+	// fixed reserves the memory that the call itself takes, besides its messages. Refuse the call
+	// if that is not free. Waiting would not help, because a waiting call uses that memory too.
 	if err := fixed.TryTake(memory); err != nil {
 		return err
 	}
@@ -320,7 +340,8 @@ func (c *call) run(m *method) error {
 }
 
 // serveLongLived runs m until it returns or something ends the call. m runs in its own goroutine,
-// because only the return of gRPC's handler unblocks recv and send.
+// so that serveLongLived can return while m is blocked in recv or send. gRPC unblocks those only
+// when its handler has returned.
 func (c *call) serveLongLived(m *method) error {
 	k := c.keyspace
 	ctx, cancel := context.WithCancelCause(c.ctx)
@@ -334,7 +355,8 @@ func (c *call) serveLongLived(m *method) error {
 			return err
 		}
 		lifetime = c.server.leaderContext(k)
-		// This ends the interest in the leader that leaderContext has registered.
+		// leaderContext has registered this call as one that watches the leader. Undo that at
+		// the end.
 		defer k.leaderCheck.leave()
 	}
 	stop := context.AfterFunc(lifetime, func() { cancel(context.Cause(lifetime)) })
@@ -368,8 +390,9 @@ func (c *call) serveLongLived(m *method) error {
 	case <-ctx.Done():
 	}
 
-	// The only long-lived unary methods are Lock and Campaign. They may have written their key
-	// before they were ended, so lockError chooses the error.
+	// The call was ended from outside. The only long-lived unary methods are Lock and Campaign,
+	// which may have written their key by now. lockError replaces an error that would promise the
+	// client that nothing was written.
 	if m.unary != nil {
 		return lockError(context.Cause(ctx))
 	}

@@ -10,14 +10,16 @@ import (
 )
 
 // A keyspace checks its users' rights itself, so the server passes the caller's identity along with
-// each request. Some calls, such as a watch, are carried out by the server and never reach the
-// keyspace. For those the server asks the keyspace beforehand (permit).
+// each request. But some calls, such as a watch, are carried out by the server and never reach the
+// keyspace's state machine. Before such a call, the server asks the keyspace whether the caller has
+// the right (permit).
 //
 //   - c.caller is the caller's identity. It is nil for the keyspace's owner, whose rights are not
 //     checked.
 //   - "Auth is on" means that the keyspace checks users and roles, as after `etcdctl auth enable`.
-//   - An anonymous caller has no certificate. It gets in with a password while Auth is on, or if
-//     the operator has made the keyspace open to everybody.
+//   - A keyspace is "open" if the operator has allowed everybody to use it.
+//   - An anonymous caller has no certificate. While Auth is on, it needs a password. While Auth is
+//     off, no password is checked, so it is admitted only if the keyspace is open.
 
 // withCaller adds the identity of c's caller to an encoded command or query, whose first byte is
 // its op. Everything that call.write and call.query send to a keyspace goes through it.
@@ -26,9 +28,9 @@ func (c *call) withCaller(request []byte) []byte {
 		return request
 	}
 	caller := *c.caller
-	// NeedsAuth says that a password is the caller's only way in, so the keyspace must refuse it
-	// while Auth is off. Work that out again, because the keyspace may have stopped being open
-	// since the caller's stream began.
+	// NeedsAuth tells the keyspace to refuse the caller while Auth is off. It is set for an
+	// anonymous caller if the keyspace is not open. Check that again for each request, because the
+	// keyspace may have stopped being open since the caller's stream began.
 	caller.NeedsAuth = caller.NeedsAuth || c.needsAuth(c.keyspace)
 	return mvccwire.RequestAs(mvccwire.Op(request[0]), caller, request[1:])
 }
@@ -43,21 +45,21 @@ func (c *call) loginIsUnknown(answer []byte) bool {
 	return errors.Is(err, mvccwire.ErrInvalidAuthToken)
 }
 
-// asOwner returns a call that has all rights in k, for what the server itself must read there.
-// The caller must call its releaseResponse.
+// asOwner returns a copy of c that has all rights in k. The server uses it for reads of its own,
+// which the client need not be allowed. The caller must call its releaseResponse.
 func (c *call) asOwner(k *keyspace) *call {
 	owner := c.withContext(c.ctx)
 	owner.keyspace, owner.caller = k, nil
 	return owner
 }
 
-// permit asks the keyspace whether the caller has a right, and returns an error if not. key and end
-// give the range for NeedRead. checked is false if no check was needed, because the caller is the
-// owner or Auth is off.
+// permit asks the keyspace whether the caller has the right need, and returns an error if not. key
+// and end give the range for NeedRead. checked is false if no check was needed, because the caller
+// is the owner or Auth is off.
 //
-// The first query may be answered by a stale replica. As in etcd, that is enough to allow a call,
-// so that a watch needs no quorum. But a refusal is confirmed by a second, linearizable query,
-// since the replica may not have applied the user or the right yet.
+// The first query may be answered by a stale replica. As in etcd, its answer is enough to allow a
+// call, so that a watch needs no quorum. But a refusal is confirmed by a second, linearizable
+// query, since the replica may not have applied the user or the right yet.
 func (c *call) permit(need mvccwire.Need, key, end []byte) (checked bool, _ error) {
 	if c.caller == nil {
 		return false, nil
@@ -74,17 +76,17 @@ func (c *call) permit(need mvccwire.Need, key, end []byte) (checked bool, _ erro
 		}
 		checked = true
 	}
-	// While Auth is off (state.Enabled is false) a token proves nothing, so an anonymous caller
-	// gets in only if the keyspace is open. admittedTo checks that. It also records that the caller
-	// relies on it, so that the call ends if the operator closes the keyspace.
+	// While Auth is off (state.Enabled is false) a token proves nothing, so an anonymous caller is
+	// admitted only if the keyspace is open. admittedTo checks that. It also marks the call, so
+	// that it is ended if the keyspace stops being open.
 	if err == nil && !state.Enabled && !c.admittedTo(c.keyspace) {
 		return true, c.loginNeeded()
 	}
 	return checked || state.Enabled, err
 }
 
-// permitLatest is permit with a linearizable read. It is for calls that must never be allowed by a
-// right that was just revoked, such as a snapshot.
+// permitLatest is like permit, but always uses a linearizable read. It is for calls that must fail
+// if the right was revoked a moment ago, such as a snapshot.
 func (c *call) permitLatest(need mvccwire.Need) error {
 	if c.caller == nil {
 		return nil
@@ -93,8 +95,8 @@ func (c *call) permitLatest(need mvccwire.Need) error {
 	return err
 }
 
-// forAdmins returns a handler that runs handle for those who have the role root, or for all while
-// Auth is off.
+// forAdmins wraps the handler handle, so that it runs only for callers that have the role root.
+// While Auth is off, it runs for all callers.
 func forAdmins(handle func(*call, []byte) (encoded, error)) func(*call, []byte) (encoded, error) {
 	return func(c *call, message []byte) (encoded, error) {
 		if _, err := c.permit(mvccwire.NeedAdmin, nil, nil); err != nil {
@@ -107,7 +109,8 @@ func forAdmins(handle func(*call, []byte) (encoded, error)) func(*call, []byte) 
 // authState is the response to OpPermit or OpCredentials.
 type authState struct {
 	mvccwire.Credentials
-	// keyRevision is the keyspace's revision, for a header.
+	// keyRevision is the revision of the keyspace's keys, for the header of a response.
+	// Credentials.Revision instead counts the changes of users and roles.
 	keyRevision int64
 }
 

@@ -14,18 +14,24 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// quietKey is the key that most loads watch. It changes only when a load wants an event.
+// quietKey is the key that most loads watch. It is written only when a load needs an event.
 const quietKey = loadPrefix + "quiet"
 
 // watchLoads returns the rows about watches in the table that compares flotilla with etcd. Each
-// row's prepare sets its load up once, and returns a round, which is then run several times with a
-// meter. unprepared is for a load without a set-up. played(n, ...) is for a workload of which each
-// round sends about n requests.
+// row's prepare sets its load up once, and returns a round, which is a function that is then run
+// several times with a meter. unprepared makes a prepare for a round that needs no set-up.
+// played(n, ...) makes one for a workload of which each round sends about n requests.
 //
 // A round marks the part to be measured with m.timed, m.repeat or m.once. m.root is an
 // administrator's client, m.pool has the clients of the load, and m.direct has one client for each
-// node. scaled adjusts a number of requests to the flag -scale, and sized does that for an amount
-// of data or of clients.
+// node. pool.of(i) picks a client in rotation.
+//
+// These helpers are used throughout:
+//   - scaled adjusts a number of requests to the flag -scale, and sized does that for an amount of
+//     data or of clients.
+//   - key(i) is the name of the key with number i. fill(ctx, kv, n, size) writes the first n such
+//     keys, and list(ctx, kv, first, n) reads n of them.
+//   - inParallel(n, limit, f) calls f for 0 to n-1, with at most limit calls at a time.
 func watchLoads() []tableLoad {
 	return []tableLoad{
 		{
@@ -120,7 +126,8 @@ func touch(ctx context.Context, kv clientv3.KV, key string) (int64, error) {
 	return r.Header.Revision, nil
 }
 
-// newWatches adds watches to one stream, and then checks that each gets an event.
+// newWatches measures how fast one client creates watches on one stream at a follower. Afterwards
+// it checks that each watch gets an event.
 func newWatches(ctx context.Context, m *meter) error {
 	var all []clientv3.WatchChan
 	err := m.at(ctx, aFollower, func(client *clientv3.Client) error {
@@ -156,6 +163,7 @@ func watched(n, clients, keysEach, watchesEach int) preparer {
 			watches[i], err = watch(ctx, p.of(i), key(i/watchesEach))
 			return err
 		})
+		// The rate 0 means as fast as possible.
 		return p.repeat(clients, 0, func(ctx context.Context, client int) error {
 			k := client*keysEach + rand.N(keysEach)
 			put, err := p.of(client).Put(ctx, key(k), value)
@@ -205,7 +213,8 @@ func getsBesideCatchUp(ctx context.Context, c *cluster) (round, error) {
 				return inParallel(streams, streams, func(i int) error { return catchUp(ctx, i) })
 			})
 			g.Go(func() (err error) {
-				// The pause keeps the number of gets small, because their CPU time counts too.
+				// The pause keeps the number of gets small, because the nodes' CPU time for them
+				// would distort that of the catching up.
 				for more := true; more && err == nil; more = testbed.Sleep(gets, 5*time.Millisecond) {
 					began := time.Now()
 					err = list(ctx, m.pool[0], 0, 1, clientv3.WithSerializable())
@@ -218,7 +227,7 @@ func getsBesideCatchUp(ctx context.Context, c *cluster) (round, error) {
 	}, err
 }
 
-// busyChanges is how many other keys are written to make a long history.
+// busyChanges returns how many keys other than quietKey are written to make a long history.
 func busyChanges() int { return sized(50_000) }
 
 // writeHistory makes busyChanges changes of other keys between two writes of quietKey. It returns
@@ -236,8 +245,8 @@ func (c *cluster) writeHistory(ctx context.Context) (before, after int64, err er
 }
 
 // resumes returns a load of watches that resume from past revisions, each on its own stream and at
-// a different revision. They watch quietKey, or if moreKeys is above 0, a range that holds that
-// many more unchanged keys.
+// a different revision. With a moreKeys of 0, they watch only quietKey. Otherwise they watch the
+// prefix quietKey, under which that many more keys exist that never change.
 func resumes(moreKeys int) preparer {
 	return func(ctx context.Context, c *cluster) (round, error) {
 		var opts []clientv3.OpOption
@@ -298,8 +307,8 @@ func catchUp(ctx context.Context, c *cluster) (round, error) {
 }
 
 // deleteBesideWatches measures how much a large deletion delays watches of another key. It deletes
-// busyChanges keys, and then writes quietKey. For each watch, it times from sending the deletion
-// until the event of that write.
+// busyChanges keys, and then writes quietKey. The latency of each watch is the time from sending
+// the deletion until the watch has the event of that write.
 func deleteBesideWatches(ctx context.Context, m *meter) error {
 	watches := make([]clientv3.WatchChan, sized(300))
 	fillErr := fill(ctx, m.pool[0], busyChanges(), 16)
@@ -330,8 +339,8 @@ func deleteBesideWatches(ctx context.Context, m *meter) error {
 	})
 }
 
-// reconnect has all clients come back together on new connections, as after a load balancer's
-// restart. Each has missed an event.
+// reconnect measures many clients that connect at the same moment, as after a load balancer's
+// restart. Each reads a key, and resumes a watch that has missed one event.
 func reconnect(ctx context.Context, m *meter) error {
 	missed, err := touch(ctx, m.root, quietKey)
 	if err := errors.Join(err, fill(ctx, m.root, 1, *valueBytes)); err != nil {

@@ -12,22 +12,28 @@ import (
 	"flotilla/internal/util/latency"
 )
 
-// report is the outcome of all rounds, and the content of the JSON file.
+// report holds the results of the benchmark, and is the content of its JSON file.
+//
+// The benchmark measures several Raft systems under several kinds of load, which it calls shapes.
+// Each pair of a system and a shape is measured in several rounds, and has one row in the report. A
+// round yields a sample, which maps the names of figures to their values. The constants rate,
+// median and tail are such names, for the operations per second and the median and 99th percentile
+// of the latency.
 type report struct {
 	Machine string
 	Rows    []*row
 }
 
-// row is one system under one shape, that is, one kind of load. A sample maps the names of figures,
-// such as rate, to their values in one round.
+// row has the results of one system under one shape. Median has the median of each figure over all
+// Samples.
 type row struct {
 	System  string
 	Shape   shape
 	Samples []sample
 	Median  sample
-	// Ratio is the rate of the first system divided by this row's rate. OfBaseline is this row's
-	// rate divided by the rate of the same system under the simpler shape that shape.baseline
-	// returns.
+	// Ratio is the rate of the report's first system under this shape, divided by this row's rate.
+	// OfBaseline is this row's rate divided by the rate of the same system under a simpler shape
+	// (shape.baseline), such as one group instead of many.
 	Ratio      float64 `json:",omitempty"`
 	OfBaseline float64 `json:",omitempty"`
 }
@@ -62,7 +68,7 @@ func (r *report) add(system string, s shape, figures sample) {
 	to.Samples = append(to.Samples, figures)
 }
 
-// of returns the rows whose shapes are of these kinds.
+// of returns the rows whose shapes are of one of these kinds.
 func (r *report) of(kinds ...string) []*row {
 	return slices.DeleteFunc(slices.Clone(r.Rows), func(r *row) bool {
 		return !slices.Contains(kinds, r.Shape.Kind)
@@ -81,7 +87,8 @@ func (r *row) quantile(name string, q float64) float64 {
 	return latency.Quantile(values, q)
 }
 
-// summarize puts the rows of a shape together, and fills in medians and ratios.
+// summarize sorts the rows so that those of one shape are adjacent, and computes their medians
+// and ratios.
 func (r *report) summarize() {
 	shapes := distinct(r.Rows, func(r *row) shape { return r.Shape })
 	slices.SortStableFunc(r.Rows, func(a, b *row) int {
@@ -104,7 +111,8 @@ func (r *report) summarize() {
 	}
 }
 
-// tables returns the medians as Markdown.
+// tables returns the report as Markdown tables: one for the speed, and others for the remaining
+// figures.
 func (r *report) tables() string {
 	if len(r.Rows) == 0 {
 		return ""
@@ -128,7 +136,8 @@ func (r *report) tables() string {
 		figures("Writes to a group after a rest", r.of(kindWake))
 }
 
-// figures returns a table of all medians but those left out.
+// figures returns a table with a column for each figure that the rows have, except those named in
+// leftOut. The cells are the medians.
 func figures(title string, rows []*row, leftOut ...string) string {
 	all := sample{}
 	for _, r := range rows {

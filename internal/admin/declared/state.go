@@ -13,20 +13,23 @@ import (
 )
 
 // State is the current state of everything in a cluster that a File can declare. A File is the
-// operator's description of the settings and keyspaces that the cluster should have.
+// operator's description of the settings and keyspaces that the cluster should have, and is
+// compared with a State to find what must change. Level is the cluster's upgrade level. Standby
+// says which other cluster it keeps copies of, if any.
 type State struct {
 	Level level.Level
 	// Settings are those of the cluster.
 	Settings map[string]string
 	Standby  catalog.Standby
-	// Keyspaces has the requested keyspaces that exist.
+	// Keyspaces has, by name, those of the requested keyspaces that exist.
 	Keyspaces map[string]Actual
-	// Deleted names the requested keyspaces that the cluster remembers deleting. A keyspace that
-	// was lost with the volumes is not among them.
+	// Deleted names the requested keyspaces that the cluster remembers deleting. It tells a
+	// deliberate deletion from a loss: a keyspace that was lost with the nodes' disks is not in it.
 	Deleted []string
 }
 
-// Actual is the state of one keyspace.
+// Actual is the state of one keyspace. Trust has the CAs whose clients it accepts. Open says that
+// it accepts clients without a certificate, and Suspended that it accepts none at all.
 type Actual struct {
 	Group wire.GroupID
 	// Quota and Size are in bytes. Both are 0 if no replica has answered.
@@ -53,7 +56,8 @@ func Read(ctx context.Context, c ops.Sender, names ...string) (*State, error) {
 	return read(ctx, c, q)
 }
 
-// ReadAll is Read for all keyspaces, except those that a restore has set aside.
+// ReadAll is like Read, for all keyspaces. It leaves out the old copies that a restore has
+// replaced.
 func ReadAll(ctx context.Context, c ops.Sender) (*State, error) {
 	return read(ctx, c, ops.Declaration{All: true})
 }
@@ -66,7 +70,8 @@ func read(ctx context.Context, c ops.Sender, q ops.Declaration) (*State, error) 
 	return StateOf(&d)
 }
 
-// describe sends q in as many requests as it takes, and joins the replies.
+// describe asks the cluster to describe the keyspaces of q. One request or reply may not hold them
+// all, so it sends as many requests as it takes, and joins the replies.
 func describe(ctx context.Context, c ops.Sender, q ops.Declaration) (all ops.Description, _ error) {
 	// A reply may describe fewer keyspaces than were asked for. If q names keyspaces, rest has
 	// those that are not described yet. If q asks for all (q.All), the node sets More while it has
@@ -78,14 +83,16 @@ func describe(ctx context.Context, c ops.Sender, q ops.Declaration) (all ops.Des
 			return all, err
 		}
 
-		// A reply must make progress, and must not have more keyspaces than were asked for.
+		// Reject a reply that describes no keyspace although some are left, or more keyspaces than
+		// were asked for.
 		n := len(d.Keyspaces)
 		if n == 0 && (d.More || len(rest) > 0) || !q.All && n > len(q.Keyspaces) {
 			return all, errors.New("the node has described other keyspaces than it was asked for")
 		}
 
-		// The latest reply becomes the result, with the keyspaces of all replies and the largest
-		// free capacity that any has reported.
+		// The latest reply becomes the result, with the keyspaces of all replies. A reply reports
+		// the cluster's free capacity only if its own keyspaces need some, and 0 otherwise. So take
+		// the maximum.
 		d.FreeGroups = max(d.FreeGroups, all.FreeGroups)
 		d.FreeTrustBytes = max(d.FreeTrustBytes, all.FreeTrustBytes)
 		d.Keyspaces = append(all.Keyspaces, d.Keyspaces...)
@@ -107,7 +114,8 @@ func firstRequest(list []ops.DeclaredKeyspace) []ops.DeclaredKeyspace {
 	return list[:n]
 }
 
-// StateOf returns the state in a description, which may be that of another cluster.
+// StateOf converts a description, as a node sends it, to a State. The description may be that of
+// another cluster.
 func StateOf(d *ops.Description) (*State, error) {
 	s := &State{
 		Level:     d.Level,

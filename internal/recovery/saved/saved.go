@@ -1,7 +1,11 @@
-// Package saved describes the surviving data of a lost cluster in one form, whether the source is a
-// backup, an archive or data directories. So a restore can take each group from the source that has
-// the most of it, and write it without a copy in between. Any source becomes an archive by
-// Cluster.WriteArchive.
+// Package saved describes the surviving data of a lost cluster in one form, whether its source is a
+// backup, an archive or data directories. So a restore can compare the sources, take each group
+// from the one that has the most of it, and write it without a copy in between.
+//
+// A Cluster describes one source. It has a Group for each of the lost cluster's groups, which says
+// how far the source's copy reaches, without reading it. Once the restore has chosen a source for a
+// group, Group.Open returns a State, which can write the data. Cluster.WriteArchive turns any
+// source into an archive.
 package saved
 
 import (
@@ -16,14 +20,15 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
-// PartialSuffix ends the program's version in the manifest of an archive that lacks groups.
+// PartialSuffix marks an archive from which groups were left out. It is appended to the version of
+// the program in the archive's manifest.
 const PartialSuffix = "+partial"
 
-// ErrUnusable is the cause of an error of Group.Open if the source has no intact state of the group
-// after all. Another source may have one.
+// ErrUnusable is wrapped by an error of Group.Open if the source turns out to have no intact state
+// of the group. Another source may have one.
 var ErrUnusable = errors.New("it cannot be used")
 
-// Position says how much of a group's log a state includes.
+// Position says how much of a group's log a saved state includes. Index is the last entry in it.
 type Position struct {
 	Index wire.Index
 	// Term is that of the state's last command or of a later entry, or 0 if it is not known.
@@ -34,14 +39,17 @@ type Position struct {
 	Committed wire.Index
 }
 
-// Newer reports whether p is certain to have more of the group's history than o. This is Raft's
-// rule for an election. It prefers a later term to a longer log, which may be that of a leader that
-// was cut off. Without the terms, only committed entries count.
+// Newer reports whether p is certain to have more of the group's history than o. It uses Raft's
+// rule for an election: a later term wins, and within a term the higher index. A longer log of an
+// earlier term may be that of a leader that was cut off. If either term is unknown, only committed
+// entries count.
 func (p Position) Newer(o Position) bool {
 	switch {
 	case p.Term == 0 || o.Term == 0:
-		// p must be longer, and one of two things must hold: p is committed at least up to the end
-		// of o, or all of p is committed and reaches beyond what o knows to be committed.
+		// p is newer in two cases:
+		//   - p is longer than o, and is known to be committed at least up to the end of o.
+		//   - All of p is known to be committed, and it reaches beyond what o knows to be
+		//     committed.
 		return p.Index > o.Index && p.Committed >= o.Index || o.Committed < p.Index && p.Index <= p.Committed
 	case p.Term != o.Term:
 		return p.Term > o.Term
@@ -49,69 +57,73 @@ func (p Position) Newer(o Position) bool {
 	return p.Index > o.Index
 }
 
-// Group is what one source has of a group.
+// Group describes what one source has of a group.
 type Group struct {
 	Position
-	// FindTerm, if not nil, returns the Term, or 0. That takes a request, so it is left until two
-	// sources are compared.
+	// FindTerm, if not nil, looks up the Term, and returns 0 if that fails. The look-up costs a
+	// request to the source, so it is made only when two sources are compared.
 	FindTerm func(context.Context) wire.Term
 	// From names the directory, file or bucket.
 	From string
-	// Lacks says in words which writes may be missing. It is empty if the state has all that were
-	// acknowledged.
+	// Lacks is a text for the operator that says which writes may be missing. It is empty if the
+	// state has all acknowledged writes.
 	Lacks string
-	// Fault says what is known to be lost, or why Open is nil.
+	// Fault is a text for the operator that says what is certainly lost, or why Open is nil.
 	Fault string
-	// Damaged says that the state lacks keys from before its Index.
+	// Damaged says that damage has destroyed some keys that the state should have at its Index.
 	Damaged bool
-	// NewName, unless empty, is the name of a keyspace that may be newer than the catalog that is
-	// restored, and so may be missing from it.
+	// NewName, unless empty, is the name of a keyspace that may have been created after the
+	// source's catalog was saved. The catalog may then not list it.
 	NewName string
-	// Open makes the state ready to be written, and is nil if the source has none. Groups are
-	// opened one at a time, by rising ids.
+	// Open returns the group's state, ready to be written. It is nil if the source has no state of
+	// the group. Groups are opened one at a time, in the order of their ids.
 	Open func(context.Context) (State, error)
 }
 
 // State is a group's state that is ready to be written.
 type State struct {
 	Position
-	// Fault says why the state ends before the Position of its Group, if it does.
+	// Fault is set if the state ends before the Position that its Group has promised, and says why.
 	Fault string
 	// Notes describe damage that was worked around without a loss.
 	Notes []string
-	// Write writes the body of a snapshot. It is called at most once, unless Repeatable says that
-	// it writes the same bytes each time.
+	// Write writes the state as the body of a snapshot. It may be called only once, unless
+	// Repeatable is set, which promises the same bytes each time.
 	Write      func(io.Writer) error
 	Repeatable bool
-	// Encoded, if not nil, calls use with the state as a whole snapshot. WriteArchive then copies
-	// that snapshot, and needs neither Write nor the Position.
+	// Encoded is set if the source already has the state as a complete snapshot, with its header.
+	// It passes that snapshot to the function use. WriteArchive then copies it, and needs neither
+	// Write nor the Position.
 	Encoded func(use func(snapshot io.Reader) error) error
-	// Close frees the scratch space. It may be nil.
+	// Close removes the state's temporary files. It may be nil.
 	Close func() error
 }
 
-// Cluster is what one source has.
+// Cluster describes what one source has of the lost cluster.
 type Cluster struct {
 	ID   wire.ClusterID
 	Name string
-	// Catalog is group 0's state, and Groups has an entry for group 0 that says where it ends.
+	// Catalog is group 0's state. Groups has an entry for group 0 too, with the Position of
+	// that state.
 	Catalog *catalog.View
 	Groups  map[wire.GroupID]*Group
-	// Epoch is the highest that the source has seen.
+	// Epoch is the highest epoch that the source has seen.
 	Epoch epoch.Epoch
 	// Archive says that the source is an archive, and Partial that groups without a leader were
 	// left out of it.
 	Archive, Partial bool
-	// Faults are known losses that belong to no single group. Notes are what else an operator
-	// should know.
+	// Faults describe known losses that belong to no single group. Notes are further messages for
+	// the operator.
 	Faults, Notes []string
-	// Begin, if not nil, is called before the first group is opened. scratch is an empty directory.
+	// Begin, if not nil, is called before the first group is opened. scratch is an empty directory
+	// for temporary files.
 	Begin func(scratch string)
 	// Close releases the source, and leaves scratch empty. It may be called twice.
 	Close func()
 }
 
-// Snapshot is a group's state on its way into a new data directory.
+// Snapshot is the state of one group, as a Stream passes it on to be written into a new data
+// directory.
 type Snapshot struct {
 	Group wire.GroupID
 	Index wire.Index
@@ -122,19 +134,20 @@ type Snapshot struct {
 	History []revisions.Seen
 }
 
-// Stream is what a new data directory is made of.
+// Stream supplies the content of a restored node's new data directory: the catalog, and then the
+// state of each other group.
 type Stream interface {
 	Manifest() archive.Manifest
-	// Epoch is the highest that group 0's state has seen.
+	// Epoch returns the highest epoch that group 0's state has seen.
 	Epoch() epoch.Epoch
-	// Catalog returns group 0's state, and the entry at which it ends. After Each, the groups that
-	// Each left out are marked as deleted.
+	// Catalog returns group 0's state and its position. Once Each has returned, the groups that it
+	// has left out are marked as deleted in that state.
 	Catalog() (*catalog.View, Position)
-	// Each passes the snapshot of each data group to write. scratch is an empty directory on the
-	// node's disk.
+	// Each calls write with the snapshot of each group other than group 0. scratch is an empty
+	// directory for temporary files, on the node's disk.
 	Each(scratch string, write func(Snapshot) error) error
-	// Sum is a hash that tells streams apart, and Bytes is how much was read. Both are valid
-	// after Each.
+	// Sum returns a hash that identifies the stream's content, and Bytes returns how much was read.
+	// Both are valid after Each.
 	Sum() [32]byte
 	Bytes() uint64
 }

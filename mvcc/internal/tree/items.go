@@ -7,19 +7,21 @@ import (
 
 // A Layer holds recent changes of keys in memory. It keeps them in an arena: chunks of bytes in
 // which nothing is ever moved or freed. An address names one 32-bit word of the arena, and
-// addresses rise in the order of allocation. Type memory explains how the parts below work
-// together.
+// addresses rise in the order of allocation. The address 0 stands for none. m.from(a) returns the
+// arena's bytes from address a on, and m.word(a) a pointer to that word. Type memory explains how
+// the parts below work together.
 //
-// Each key of a layer is an item in the arena. These constants are the positions of the item's
-// words. The key's bytes follow the words, and then the bytes of its first value.
+// The first change of a key creates an item in the arena. An item consists of itemWords words, the
+// key's bytes, and the bytes of its first value. These constants are the positions of the words.
 const (
-	itemValue  = iota // the first value; see valueDeleted
+	itemValue  = iota // describes the first value; see valueBlob
 	itemNewest        // the newest change: the item itself, an update, or 0 if all were undone
 	itemKeyLength
 	itemWords
 )
 
-// Each later change of a key is an update, whose value's bytes follow these words.
+// Each later change of a key is an update. It consists of updateWords words and the bytes of its
+// value. These constants are the positions of the words.
 const (
 	updateValue    = iota
 	updatePrevious // the change before: an update, the item, or 0
@@ -58,7 +60,8 @@ const (
 //   - Each key has one item, which is in the table of the key's first byte and never leaves it.
 type memory struct {
 	arena
-	// the indexes that find a key's item, sorted by first byte; replaced, never changed
+	// tables has the indexes that find a key's item, one for each first byte of keys, sorted by
+	// that byte. The slice is never changed, only replaced.
 	tables atomic.Pointer[[]*table]
 }
 
@@ -70,8 +73,8 @@ func (m *memory) key(item address) []byte {
 	return b[itemWords*wordBytes : end : end]
 }
 
-// valueAt returns the value that item had at a watermark, and whether it had been changed by then.
-// A deleted key gives nil and true.
+// valueAt returns the value of item as a reader with this watermark sees it. found is false if the
+// key has no change below the watermark. For a deleted key, value is nil and found is true.
 func (m *memory) valueAt(item, watermark address) (value []byte, found bool) {
 	if item == 0 || item >= watermark {
 		return nil, false
@@ -110,7 +113,8 @@ func (m *memory) valueAt(item, watermark address) (value []byte, found bool) {
 	return b[start : start+word : start+word], true
 }
 
-// pack returns the word that describes a value, and the bytes that must be stored after it.
+// pack returns the word that describes a value, and the bytes that must be stored in the item or
+// update. Those are none for a deletion or a blob.
 func (m *memory) pack(value []byte) (word uint32, rest []byte) {
 	if value == nil {
 		return valueDeleted, nil
@@ -120,7 +124,8 @@ func (m *memory) pack(value []byte) (word uint32, rest []byte) {
 	return uint32(len(value)), value
 }
 
-// fill writes words that no reader can reach yet, and returns the bytes after them.
+// fill writes words at the address at, and returns the bytes after them. The stores are not atomic,
+// so no reader must be able to reach that address yet.
 func (m *memory) fill(at address, words ...uint32) []byte {
 	b := m.from(at)
 	for i, word := range words {

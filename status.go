@@ -16,17 +16,19 @@ import (
 	"flotilla/snapshotstream/courier"
 )
 
-// Status is a cluster as this node sees it.
+// Status describes a cluster as this node sees it.
 type Status struct {
 	Cluster   string
 	ClusterID string
 	Node      NodeID
-	// Epoch is the epoch that this node has applied, and Observed the highest that it has heard of.
-	// The epoch counts the leaderships of group 0. The two differ while this node catches up.
+	// The epoch counts the leaderships of group 0, which stores the cluster's catalog of nodes and
+	// groups. Epoch is the epoch that this node has applied, and Observed the highest that it has
+	// heard of. The two differ while this node catches up.
 	Epoch    Epoch
 	Observed Epoch
-	Serving  bool
-	Nodes    []NodeStatus
+	// Serving says that this node takes requests.
+	Serving bool
+	Nodes   []NodeStatus
 	// Groups are all groups of the cluster. Those without a replica here have no role, term or
 	// indexes.
 	Groups []GroupStatus
@@ -45,11 +47,12 @@ type NodeStatus struct {
 	// State is "up" or "down" for an active member, depending on this node's connection to it.
 	// Otherwise it is "listed" (before the first start), "draining", "leaving" or "removed".
 	State string
-	// Zone is its Config.Zone, once that is registered.
+	// Zone is the node's Config.Zone. It is empty until the node has registered it in the catalog.
 	Zone string
 }
 
-// Status returns what this node knows. It waits for nothing.
+// Status returns the state of the cluster as far as this node knows it. It asks no peer, and does
+// not block.
 func (h *Host) Status() Status {
 	view, epochs := h.catalog.View(), h.fence.Stamp()
 	s := Status{
@@ -103,42 +106,47 @@ func (h *Host) Reached() []NodeID {
 	return ids
 }
 
-// Replicas returns the groups that have a replica on this node, as Status has them.
+// Replicas returns the status of each replica on this node.
 func (h *Host) Replicas() []GroupStatus { return h.engine.Status() }
 
-// Replica returns this node's replica of one group, if it has one. It does not wake the group.
+// Replica returns the status of this node's replica of a group, and reports whether there is one.
+// It does not wake a group that sleeps because it is idle.
 func (h *Host) Replica(id GroupID) (GroupStatus, bool) { return h.engine.GroupStatus(id) }
 
 // Follow returns a feed that reports each replica on this node that is created or removed, or whose
 // leader or term changes. The feed loses no change. Close it after use.
 func (h *Host) Follow() *multiraft.Feed { return h.engine.Follow() }
 
-// AwakeReplicas is Replicas without those that sleep. It includes every replica that is out of
-// service, stuck or leaderless.
+// AwakeReplicas is like Replicas, but leaves out the replicas that sleep because their group is
+// idle. It includes every replica that is out of service, stuck or leaderless.
 func (h *Host) AwakeReplicas() []GroupStatus { return h.engine.Awake() }
 
-// Totals counts this node's replicas without visiting them.
+// Totals returns counts of this node's replicas. It reads counters, and so is cheap even with many
+// replicas.
 func (h *Host) Totals() multiraft.Totals { return h.engine.Totals() }
 
-// View returns the catalog as this node has applied it: the nodes, the wanted and the actual
-// members of each group, and the routing. It is immutable.
+// View returns the catalog as this node has applied it: the nodes, the planned and the actual
+// members of each group, and the routing. The result must not be modified, and never changes.
 func (h *Host) View() *catalog.View { return h.catalog.View() }
 
-// Routing returns the shard table; it is immutable.
+// Routing returns the table that assigns each shard of keys to a group. The result must not be
+// modified, and never changes.
 func (h *Host) Routing() *catalog.Routing { return &h.catalog.View().Routing }
 
 // Stats are a node's counters since its start.
 type Stats struct {
 	Epoch epoch.Stamp
-	// Proposals made at this node, by what became of them.
+	// Proposals counts the proposals made at this node, by their outcome.
 	Proposals struct{ Applied, NotApplied, Unknown uint64 }
 	Engine    multiraft.Stats
 	Transport quictransport.Stats
 	Log       logstore.Stats
-	Scrub     scrub.Stats
+	// Scrub describes the background reads that look for damage on the disk.
+	Scrub scrub.Stats
+	// Checks describes the comparisons of hashes between replicas.
 	Checks    hashcheck.Stats
 	Snapshots courier.Stats
-	// CommitTimes has how long the applied proposals took.
+	// CommitTimes is a histogram of how long the applied proposals took.
 	CommitTimes latency.Counts
 }
 

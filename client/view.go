@@ -10,23 +10,28 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A view is what one node knows without asking its peers: its routes, or its plain status. A node
-// that is cut off still has a view, which may be old. A view that names a leader of group 0 is
-// probably current, so the client prefers such a one (bestView).
+// A view is what one node knows without asking its peers. There are two kinds: the routes, which
+// say where the client should send its requests, and the plain status of the cluster. A survey is a
+// fuller status, for which the node does ask its peers.
 //
-// A survey is a fuller status, for which the node does ask its peers.
+// A node that is cut off from its cluster still answers with a view, which may be old. Group 0
+// holds the cluster's catalog and has a replica on every node, so a node that knows a leader of
+// group 0 is probably up to date. The client therefore prefers a view that names such a leader
+// (bestView).
+//
+// The endpoints are the addresses of nodes that the client was configured with.
 
 // StatusOf connects, asks for a survey of the cluster, and disconnects. Unlike Dial it needs no
 // node that is ready, so it works without a quorum. It prefers an endpoint that knows a leader of
-// group 0. If that node gives no survey, the result is its plain status, which has no overall
-// health (Verdict). Errors are *Error.
+// group 0. If that node fails to give a survey, StatusOf returns the node's plain status, in which
+// Verdict, the overall health, is empty. Errors are *Error.
 func StatusOf(ctx context.Context, cfg Config) (Status, error) {
 	c, err := newClient(cfg)
 	if err != nil {
 		return Status{}, err
 	}
 	r, err := c.firstView(ctx, protocol.KindStatus)
-	defer c.Close() // its error does not change the answer
+	defer c.Close() // an error in closing does not affect the result
 	if err != nil {
 		return Status{}, noEffectError("dial", nil, err)
 	}
@@ -36,8 +41,9 @@ func StatusOf(ctx context.Context, cfg Config) (Status, error) {
 // Status asks one node for its plain status. If that node knows no leader of group 0, an endpoint
 // that does is preferred. Errors are *Error.
 func (c *Client) Status(ctx context.Context) (Status, error) {
-	// Prefer the node that confirmed this client's last change, because others may not have applied
-	// it yet.
+	// Prefer the node that confirmed this client's last change to the cluster, because others may
+	// not have applied the change yet. If there is no such node, or it is not connected
+	// (ensureDialing returns false), choose one as for any request to group 0.
 	peer := c.changedAt.Swap(nil)
 	if !c.ensureDialing(peer) {
 		peer = c.target(wire.MetadataGroup)
@@ -53,7 +59,7 @@ func (c *Client) Status(ctx context.Context) (Status, error) {
 	}
 }
 
-// Survey is StatusOf over the connections that c has.
+// Survey is like StatusOf, but uses the connections that c already has.
 func (c *Client) Survey(ctx context.Context) (Status, error) {
 	own, err := c.Status(ctx)
 	if err != nil {
@@ -72,7 +78,7 @@ func (c *Client) view(ctx context.Context, p *peer, kind protocol.Kind) (protoco
 	if kind == protocol.KindRoutes && r.Routes == nil || kind != protocol.KindRoutes && r.Status == nil {
 		return protocol.Reply{}, errUnexpected
 	}
-	// p may be cut off from its cluster, so ask other nodes first for a while.
+	// p may be cut off from its cluster. avoid makes the client prefer other nodes for a while.
 	if !hasLeader(&r) {
 		p.avoid()
 	}
@@ -89,8 +95,9 @@ func hasLeader(view *protocol.Reply) bool {
 	})
 }
 
-// firstView asks the endpoints until one gives a view. It gives up early if all endpoints refuse
-// the certificates, or if one forbids the request.
+// firstView asks the endpoints until one gives a view. The timeout of an attempt doubles each time,
+// up to attemptTimeout. firstView gives up early if the certificates are refused at all endpoints,
+// or if one endpoint forbids the request.
 func (c *Client) firstView(ctx context.Context, kind protocol.Kind) (protocol.Reply, error) {
 	delay := newBackoff()
 	for timeout := firstTimeout; ; timeout = min(2*timeout, attemptTimeout) {
@@ -111,16 +118,19 @@ func (c *Client) firstView(ctx context.Context, kind protocol.Kind) (protocol.Re
 		for _, addr := range c.endpoints {
 			c.ensureDialing(c.peer(addr))
 		}
-		// If time is up, add what may explain the silence: an endpoint's refusal, or that an
-		// endpoint belongs to another cluster.
-		if w := delay.wait(ctx, err); w != nil {
-			return r, c.withConflict(c.withRefusal(w))
+		// wait fails when ctx ends. Add to its error what may explain why no view came: that an
+		// endpoint has refused the connection (withRefusal), or belongs to another cluster
+		// (withConflict).
+		if waitErr := delay.wait(ctx, err); waitErr != nil {
+			return r, c.withConflict(c.withRefusal(waitErr))
 		}
 	}
 }
 
-// bestView returns view if it names a leader of group 0. Otherwise it asks all endpoints for one
-// that does, and falls back on view. It leaves most of the caller's time for what comes next.
+// bestView returns view if it names a leader of group 0. Otherwise it asks all endpoints in
+// parallel, and returns the first view that does name one. If there is none, it returns view after
+// all. It uses at most a quarter of the time that ctx has left, so that the caller can still act on
+// the result.
 func (c *Client) bestView(ctx context.Context, kind protocol.Kind, view protocol.Reply) protocol.Reply {
 	if hasLeader(&view) {
 		return view

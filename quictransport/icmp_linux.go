@@ -21,15 +21,15 @@ import (
 )
 
 const (
-	// sendTries is how often a datagram is offered to a socket that keeps failing with the ICMP
-	// errors of earlier datagrams.
+	// sendTries is how many times WriteMsgUDP tries to send a datagram while the socket keeps
+	// failing with the ICMP errors of earlier datagrams.
 	sendTries = 4
 	// maxUnexplained is how many reads in a row may fail although the socket's error queue has no
 	// ICMP report that explains it. A few such failures are normal, because a writer may take the
 	// report off the queue first.
 	maxUnexplained = 1000
-	// maxReportsPerDrain bounds one visit to the error queue, so that a flood cannot hold a reader
-	// or writer there.
+	// maxReportsPerDrain is the most reports that one call of drainErrorQueue takes, so that a
+	// flood of ICMP errors cannot block a reader or writer.
 	maxReportsPerDrain = 64
 )
 
@@ -43,8 +43,11 @@ const (
 // The option has a price: each ICMP error, about whichever address, also makes the socket's next
 // read or write fail. QUIC would then close the transport, or a connection to a healthy peer. So
 // when a read or write fails with such an error, icmpSocket takes the reports off the queue and
-// tries again. It counts the reports. If the count has not risen, the failure was the call's own,
-// and is passed on after some more tries.
+// tries again.
+//
+// The same error codes can also mean that the call itself has failed. To tell the two apart,
+// icmpSocket counts the reports. If a call keeps failing and the count does not rise, no ICMP error
+// is the cause, and the error is returned to QUIC.
 type icmpSocket struct {
 	udpSocket
 	raw     syscall.RawConn
@@ -58,20 +61,21 @@ type icmpSocket struct {
 	reports atomic.Uint64 // ICMP errors so far
 }
 
-// udpSocket is what QUIC uses of a *net.UDPConn.
+// udpSocket has the methods of *net.UDPConn that QUIC uses.
 type udpSocket interface {
 	quic.OOBCapablePacketConn
 	SetWriteBuffer(bytes int) error
 }
 
-// batchReader reads datagrams of either family.
+// batchReader reads several datagrams in one call. Despite the type ipv4.Message, it works for
+// IPv6 too.
 type batchReader interface {
 	ReadBatch(ms []ipv4.Message, flags int) (int, error)
 }
 
-// withICMPErrors returns the socket for QUIC to use in place of conn. It calls closed, which must
-// not block, with each address that is said to have no listener. Anything but a plain UDP socket is
-// returned as it is.
+// withICMPErrors returns the socket for QUIC to use in place of conn. The socket calls closed,
+// which must not block, with each address for which an ICMP error reports a closed port. If conn is
+// not a real UDP socket, or refuses the option, conn itself is returned.
 func withICMPErrors(conn net.PacketConn, closed func(netip.AddrPort)) net.PacketConn {
 	var udp udpSocket
 	var batches batchReader
@@ -90,18 +94,20 @@ func withICMPErrors(conn net.PacketConn, closed func(netip.AddrPort)) net.Packet
 	}
 
 	var v4, v6 error
-	err = raw.Control(func(fd uintptr) { // a socket of both families needs both options
+	err = raw.Control(func(fd uintptr) { // a dual-stack socket needs both options
 		v4 = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_RECVERR, 1)
 		v6 = unix.SetsockoptInt(int(fd), unix.IPPROTO_IPV6, unix.IPV6_RECVERR, 1)
 	})
-	// One option is enough: a socket of a single family may refuse the other.
+	// Give up only if both options have failed, since a socket for only IPv4 or only IPv6 may
+	// refuse the other one.
 	if err != nil || v4 != nil && v6 != nil {
 		return conn
 	}
 	return &icmpSocket{udpSocket: udp, raw: raw, batches: batches, closed: closed}
 }
 
-// ReadBatch is how QUIC reads.
+// ReadBatch reads datagrams for QUIC. It tries again after a failure that an ICMP error may
+// have caused.
 func (s *icmpSocket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 	// unexplained counts the consecutive failed reads for which no ICMP report was found.
 	for unexplained := 0; ; {
@@ -117,7 +123,7 @@ func (s *icmpSocket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 			} else {
 				unexplained++
 				if unexplained > maxUnexplained {
-					return n, err // the socket's own error, as from a security policy
+					return n, err // the read itself fails, for example by a security policy
 				}
 			}
 		case strings.HasSuffix(err.Error(), "not pollable"):
@@ -132,8 +138,8 @@ func (s *icmpSocket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 	}
 }
 
-// WriteMsgUDP is how QUIC writes. It returns only the errors that a socket without
-// IP_RECVERR would.
+// WriteMsgUDP sends a datagram for QUIC. It returns only the errors that a socket without
+// IP_RECVERR would return.
 func (s *icmpSocket) WriteMsgUDP(b, oob []byte, to *net.UDPAddr) (n, oobn int, err error) {
 	before := s.reports.Load()
 	for range sendTries {
@@ -141,19 +147,21 @@ func (s *icmpSocket) WriteMsgUDP(b, oob []byte, to *net.UDPAddr) (n, oobn int, e
 		switch {
 		case err == nil:
 			return n, oobn, nil
-		case errors.Is(err, unix.ENOBUFS): // the network device has dropped the datagram
+		case errors.Is(err, unix.ENOBUFS):
+			// the device has dropped it, which counts as ordinary packet loss
 			return len(b), len(oob), nil
 		case !mayBeICMP(err):
 			return n, oobn, err
 		}
 		s.drainErrorQueue()
 	}
-	// Every try has failed. If ICMP reports about other datagrams were the cause, say that this one
-	// was sent. To QUIC it is then lost on the way, and QUIC sends its content again.
+	// Every try has failed. If ICMP errors about other datagrams were the cause, report this one as
+	// sent. That is the case if reports have arrived, or if the error is ECONNREFUSED, which only
+	// an ICMP error produces. QUIC then treats the datagram as lost, and sends its content again.
 	if s.reports.Load() != before || errors.Is(err, unix.ECONNREFUSED) {
 		return len(b), len(oob), nil
 	}
-	return n, oobn, err // its own error, such as a datagram that is too large
+	return n, oobn, err // the write itself fails, for example because the datagram is too large
 }
 
 // mayBeICMP reports whether err is one of those into which Linux translates ICMP and ICMPv6 errors.
@@ -173,7 +181,7 @@ func mayBeICMP(err error) bool {
 func (s *icmpSocket) drainErrorQueue() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	_ = s.raw.Control(func(fd uintptr) { // if the socket is closed, the caller's next try says so
+	_ = s.raw.Control(func(fd uintptr) { // if the socket is closed, the caller's next try fails
 		// A report quotes the datagram that caused it, which is not needed here. The error is in
 		// the control messages (oob), and the datagram's destination is returned as the address.
 		var quoted [1]byte

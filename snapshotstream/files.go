@@ -13,18 +13,18 @@ import (
 	"flotilla/internal/sys/pagecache"
 )
 
-// Files is the file system under a Store. It must be safe for concurrent use. Package snapshottest
-// has one in memory that simulates power cuts.
+// Files is the file system in which a Store keeps its snapshots. It must be safe for concurrent
+// use. Package snapshottest has an implementation in memory that simulates power cuts.
 type Files interface {
-	// Create creates a file for reading and writing, mode 0600. If the file exists, it fails with
-	// fs.ErrExist, because that file may have readers.
+	// Create creates a file for reading and writing, with mode 0600. If the file exists, Create
+	// fails with fs.ErrExist rather than truncate it, because that file may have readers.
 	Create(path string) (File, error)
 	// Open opens a file for reading and writing.
 	Open(path string) (File, error)
 	Rename(from, to string) error
 	// Remove removes a file or an empty directory.
 	Remove(path string) error
-	// Mkdir makes a directory, mode 0700; one that is there is no error.
+	// Mkdir creates a directory with mode 0700. It is no error if the directory exists.
 	Mkdir(dir string) error
 	// SyncDir makes a directory's entries durable: a rename without it may not survive a power cut.
 	SyncDir(dir string) error
@@ -46,6 +46,7 @@ type osFiles struct{}
 
 type osFile struct{ *os.File }
 
+// WriteAt writes b, and also has the system begin to write the file's completed parts to the disk.
 func (f osFile) WriteAt(b []byte, offset int64) (int, error) {
 	return pagecache.WriteAt(f.File, b, offset)
 }
@@ -61,9 +62,11 @@ func (f osFile) Size() (int64, error) {
 // readAheadBytes is how much fromDisk reads at a time.
 const readAheadBytes = 1 << 20
 
-// fromDisk returns a reader of the snapshot file with header h. It reads one byte beyond the
-// expected size, so that trailing bytes are noticed. For a real file it bypasses the page cache,
-// because a caller that has read a whole snapshot without an error relies on the copy on the disk.
+// fromDisk returns a reader of the snapshot file with header h. The reader allows one byte more
+// than the expected size, so that the caller notices if the file is too long.
+//
+// For a real file it bypasses the page cache. A caller that has read a whole snapshot without an
+// error assumes that the copy on the disk is intact, and the cache could hide damage there.
 func fromDisk(file io.ReaderAt, h *Header) io.Reader {
 	size := h.FileSize() + 1
 	if f, ok := file.(osFile); ok {
@@ -75,6 +78,7 @@ func fromDisk(file io.ReaderAt, h *Header) io.Reader {
 	return io.NewSectionReader(file, 0, size)
 }
 
+// opened converts the result of opening an os.File to a File.
 func opened(f *os.File, err error) (File, error) {
 	if err != nil {
 		return nil, err
@@ -88,9 +92,9 @@ func (osFiles) Create(path string) (File, error) {
 func (osFiles) Open(path string) (File, error) { return opened(os.OpenFile(path, os.O_RDWR, 0)) }
 func (osFiles) Remove(path string) error       { return os.Remove(path) }
 
-// Rename renames a file, or copies it if the two paths lie on different volumes. That can happen
-// when a received snapshot moves from recv/ to snap/. The copy is durable under its name before the
-// original is removed.
+// Rename renames a file, or copies it if the two paths lie on different volumes (EXDEV). That can
+// happen when a snapshot moves from recv/, the directory in which it was received, to snap/, where
+// snapshots are kept. The copy is durable under its name before the original is removed.
 func (osFiles) Rename(from, to string) error {
 	if err := os.Rename(from, to); !errors.Is(err, syscall.EXDEV) {
 		return err
@@ -140,8 +144,8 @@ func (osFiles) List(dir string) ([]string, error) {
 	return names, err
 }
 
-// readOnly is the real file system for inspection. It opens files read-only and treats a missing
-// directory as empty.
+// readOnly is the real file system for tools that only inspect snapshots. It opens files read-only
+// and treats a missing directory as empty.
 type readOnly struct{ osFiles }
 
 func (readOnly) Open(path string) (File, error) { return opened(os.Open(path)) }

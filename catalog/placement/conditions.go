@@ -9,15 +9,22 @@ import (
 
 // Conditions are what the planning node knows about the other nodes besides the catalog: which of
 // them are down, unreliable or short of disk space. The planning node is the leader of group 0,
-// which decides where the replicas of all groups should be.
+// which decides where the replicas of all groups should be. All other groups are called
+// data groups.
 //
 // Conditions are never stored. Every node keeps its own up to date, so a new leader of group 0 has
 // them immediately. The zero value means that all is well.
 //
-// A node that stays down passes through three lists. It is in Down immediately. It is also in
-// Absent once a restart would have ended, and then loses its vote in group 0. It is also in Overdue
-// after a configured time, and its voters in the data groups are then replaced by new replicas on
-// other nodes.
+// A node that stays down enters three lists, one after the other:
+//
+//  1. It is in Down immediately.
+//  2. It is also in Absent once it has been down for longer than a restart takes. It then loses its
+//     vote in group 0.
+//  3. It is also in Overdue after a configured time. Its voters in the data groups are then
+//     replaced by new replicas on other nodes.
+//
+// Steps 2 and 3 have no effect on a node that an operator has put into maintenance. Those nodes are
+// listed in the cluster's settings, which the catalog calls Wishes.
 type Conditions struct {
 	// Down are the nodes that the planning node is not connected to. Full are the nodes without
 	// disk space for another replica. Both keep their replicas, and get more only if a group needs
@@ -29,15 +36,16 @@ type Conditions struct {
 	// Absent are the nodes of Down that have been down for longer than a restart takes. Like the
 	// Overdue nodes, they lose their votes in group 0.
 	Absent []wire.NodeID
-	// Unsteady are the flapping nodes. Early are the nodes that are back from an outage while other
-	// nodes of the same outage are still down. No replica moves to either kind unless it has
-	// to move.
+	// Unsteady are the nodes that keep going down and coming back. Early are the nodes that are
+	// back from an outage while other nodes of the same outage are still down. A replica is moved
+	// to either kind only if it cannot stay where it is.
 	Unsteady, Early []wire.NodeID
-	// Tight are the nodes whose disks are filling (Disk.Filling), or close to that. They get more
-	// replicas only if a group cannot be spread over the zones otherwise.
+	// Tight are the nodes whose free disk space is below or near the minimum (Disk.Filling). They
+	// get more replicas only if a group cannot be spread over the zones otherwise.
 	Tight []wire.NodeID
-	// Shifts say how many replicas and leaderships each node has gained or lost through rebalancing
-	// for load or disk space (Relief). These differences between the nodes' counts are deliberate.
+	// Shifts say how many replicas and leaderships each node has gained or lost through moves that
+	// balance load or disk space. The planner normally evens out the nodes' counts, but must not
+	// undo these differences.
 	Shifts []Shift
 	// Load has the measured load of the groups and the state of the disks. It may be nil. Only the
 	// leader of group 0 measures it, so a new leader is without it at first.
@@ -72,8 +80,9 @@ func (c Conditions) Held(v *catalog.View) []wire.NodeID {
 		return nil
 	}
 	nodes := newNodeTable(v, c)
-	// wanted has the nodes that the catalog still plans as a voter of some data group. Any other
-	// node that is down has been replaced already.
+	// wanted has the nodes that are planned as voters of some data group. (g.Voters are the planned
+	// voters, not the actual ones.) A node that is down and not in wanted has been replaced
+	// already.
 	wanted := map[wire.NodeID]bool{}
 	for g := range v.Live() {
 		for _, n := range g.Voters {
@@ -82,9 +91,9 @@ func (c Conditions) Held(v *catalog.View) []wire.NodeID {
 		}
 	}
 
-	// The first case. missing has the nodes that are down and count: those that are not replaced,
-	// may be given replicas (eligible), and are not in maintenance according to the cluster's
-	// settings (Wishes).
+	// missing has the nodes that count for both cases: they are down, not yet replaced, eligible to
+	// hold replicas, and not in maintenance. The first case applies if they are at least a third of
+	// the eligible nodes.
 	missing := filter(c.Down, func(n wire.NodeID) bool {
 		return wanted[n] && nodes.eligible(n) && !slices.Contains(v.Wishes().Maintenance, n)
 	})
@@ -92,8 +101,9 @@ func (c Conditions) Held(v *catalog.View) []wire.NodeID {
 		return missing
 	}
 
-	// The second case: keep the nodes whose whole zone is down.
+	// The second case: return those of the missing nodes whose whole zone is down.
 	return filter(missing, func(n wire.NodeID) bool {
+		// zone has the eligible nodes in n's zone, including n.
 		zone := slices.DeleteFunc(slices.Clone(nodes), func(other nodeLoad) bool {
 			return !other.eligible || !nodes.find(n).sharesZone(&other)
 		})
@@ -101,7 +111,8 @@ func (c Conditions) Held(v *catalog.View) []wire.NodeID {
 	})
 }
 
-// dead returns the nodes whose voters are to be replaced now.
+// dead returns the nodes whose voters are to be replaced now: those that are Overdue, and neither
+// Held nor in maintenance.
 func (c Conditions) dead(v *catalog.View) []wire.NodeID {
 	if len(c.Overdue) == 0 {
 		return nil

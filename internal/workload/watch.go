@@ -19,34 +19,41 @@ import (
 
 var errCancelled = errors.New("the server cancelled a watch")
 
-// stream carries the watches of one connection of a tenant, which is one keyspace under the
-// generated load. The watches measure how long events take to arrive, and record them so that the
-// tenant can check them against its writes.
+// stream is the gRPC stream that carries the watches of one connection of a tenant. A tenant is one
+// keyspace that receives generated requests. tenant.mix says how many watches it has, and into how
+// many key prefixes ("resources") its keys are divided. tenant.load is the load generator that runs
+// all tenants, and holds the counters for the results.
+//
+// The watches serve two purposes. They measure how long an event takes to arrive after its write.
+// They also sum up their events, so that the tenant can check at the end that each watch has seen
+// exactly its writes.
 //
 // If the stream breaks, that counts as one failure. It is then reopened, and each watch continues
 // after its last event.
 type stream struct {
 	tenant *tenant
 	conn   Conn
-	// progress has the requests for progress that are not sent yet.
+	// progress queues the progress requests that feed has yet to send. Such a request asks the
+	// server up to which revision the watches are up to date.
 	progress chan struct{}
 
 	mu        sync.Mutex
 	watches   []watch // the id of a watch is its index plus one
-	broken    error   // nil while all watches run
+	broken    error   // why the stream has broken, or nil while all watches run
 	lastEvent time.Time
 }
 
-// watch is one watch of a stream. It covers one resource, which is a prefix of the tenant's keys.
-// seen sums up the events that it has received.
+// watch is one watch of a stream. It covers the keys of one resource. seen holds the number, the
+// latest revision and a checksum of the events that it has received.
 type watch struct {
 	resource int
-	next     int64 // the revision to go on from
+	next     int64 // the revision at which the watch continues if it is created again
 	seen     summary
 }
 
-// newStream returns the stream of the tenant's connection number conn. The watches are dealt out to
-// the connections in turn.
+// newStream returns the stream of the tenant's connection number conn. The watches are distributed
+// round-robin: with three connections, connection 1 gets the watches 1, 4, 7 and so on. Each watch
+// starts after the tenant's present revision.
 func newStream(t *tenant, conn int) *stream {
 	s := &stream{tenant: t, conn: t.Conns[conn], progress: make(chan struct{}, t.load.cfg.Clients)}
 	for w := conn; w < t.mix.Watches; w += len(t.Conns) {
@@ -55,7 +62,8 @@ func newStream(t *tenant, conn int) *stream {
 	return s
 }
 
-// start returns when all watches are created. They run until the load is closed.
+// start opens the stream in the background, and returns when all its watches are created. They run
+// until the load generator is closed.
 func (s *stream) start(ctx context.Context) error {
 	l := s.tenant.load
 	first := make(chan error, 1)
@@ -129,6 +137,7 @@ func (s *stream) run(ctx context.Context, allCreated func()) error {
 	}
 }
 
+// creations returns the requests that create the stream's watches.
 func (s *stream) creations() (requests []*pb.WatchCreateRequest) {
 	for i, w := range s.watches {
 		from, to := s.tenant.bounds(w.resource)
@@ -162,6 +171,7 @@ func (s *stream) feed(ctx context.Context, client pb.Watch_WatchClient, creation
 	}
 }
 
+// requestProgress queues a progress request. It fails if the queue stays full until the timeout.
 func (s *stream) requestProgress() error {
 	select {
 	case s.progress <- struct{}{}:
@@ -174,7 +184,7 @@ func (s *stream) requestProgress() error {
 // receive records the events of a response, and how long each took from its write.
 func (s *stream) receive(r *pb.WatchResponse) {
 	if r.WatchId < 1 || r.WatchId > int64(len(s.watches)) {
-		return // the answer to a request for progress
+		return // the answer to a progress request, which belongs to no single watch
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -185,14 +195,16 @@ func (s *stream) receive(r *pb.WatchResponse) {
 		value := e.Kv.GetValue()
 		revision := e.Kv.GetModRevision()
 		if revision <= w.seen.latest {
-			// The tenant keeps the error, and Check reports it.
+			// The events are out of order. wrong stores the error in the tenant, and the final
+			// Check reports it.
 			_ = s.tenant.wrong("a watch got revision %d of %s after revision %d", revision, key, w.seen.latest)
 		}
 		w.seen.add(versionOf(key, value, revision))
 		w.next = revision + 1
 		s.lastEvent = time.Now()
 		if len(value) >= stampBytes {
-			// The value begins with the time of its write, counted from the load's creation.
+			// The value begins with a timestamp of stampBytes bytes. It is the time of the write,
+			// counted from l.created.
 			writtenAt := time.Duration(binary.LittleEndian.Uint64(value))
 			l.counters.Load().events.add(s.lastEvent.Sub(l.created) - writtenAt)
 		}

@@ -5,29 +5,35 @@ import (
 	"slices"
 )
 
-// maxPendingProgress bounds the progress requests of a stream that wait for an answer. Further ones
-// share those answers.
+// maxPendingProgress is the most progress requests of a stream that can wait for an answer. Further
+// requests get no answer of their own, since the pending answers serve them too.
 const maxPendingProgress = 16
 
-// RequestProgress asks for a progress notification to all watches of the stream. It is sent when
-// each watch has had its events up to now.Revision. As in etcd, none is sent if the stream has no
-// watch, or has one that starts after the current revision.
+// RequestProgress handles a client's progress request, which asks up to which revision the client
+// has received all events. A stream is one client's connection with its watches, and now is the
+// keyspace's present position.
 //
-// A progress notification is a response without events. It tells the client that it has had all
-// events up to a revision. One that is sent under the watch id NoID applies to all watches of
-// the stream.
+// The answer is a progress notification: a response with a revision and no events. It carries the
+// watch id NoID, and so applies to all watches of the stream. It is therefore sent only when every
+// watch has had its events up to now.Revision. As in etcd, there is no answer if the stream has no
+// watch, or has a watch that starts after the current revision.
 //
-// The hub hands each new revision of the keyspace to the "live" watches. A watch that is behind
-// reads the history instead, and gets no notification until it is live again. s.wanted is the
-// lowest revision with which the pending requests may be answered.
+// The hub distributes the keyspace's events to the watches of all streams, and hub.revision is the
+// last revision that it has handed out. It hands them only to the "live" watches, those in the
+// index hub.live. A watch that is behind reads the history instead, and gets no notification until
+// it is live again. w.in is the index that holds the watch w.
+//
+// s.pendingProgress counts the unanswered requests, and s.wanted is the lowest revision with which
+// they may be answered.
 func (s *Stream) RequestProgress(now Position) {
 	s.pendingProgress = min(s.pendingProgress+1, maxPendingProgress)
 	s.wanted = max(s.wanted, now.Revision)
 	s.answerProgress()
 }
 
-// Tick ends a progress interval. It notifies the watches that asked for periodic notifications
-// (ProgressNotify) and had no event in the interval, which w.busy records.
+// Tick is called periodically. It sends a progress notification to each watch that has asked for
+// periodic notifications (ProgressNotify) and has had no event since the last Tick. w.busy records
+// whether it has had one.
 func (s *Stream) Tick() {
 	for _, id := range slices.Sorted(maps.Keys(s.watches)) {
 		w := s.watches[id]
@@ -40,20 +46,21 @@ func (s *Stream) Tick() {
 	}
 }
 
-// isCurrent reports whether w stands exactly at the hub's revision. It must be live, must have had
-// no event after that revision, and must not start after it. w.next is the lowest revision that w
-// still takes.
+// isCurrent reports whether w stands exactly at the hub's revision, so that a progress notification
+// may name that revision. w must be live, must have had no event after that revision, and must not
+// start after it. w.next is the lowest revision that w has yet to receive.
 //
-// After a reconnect, a client resumes after the revision of its last notification. A revision that
-// is too high would make it miss events, and one that is too low would make it get events twice.
+// The revision must be exact because a client that reconnects resumes after the revision of its
+// last notification. If it were too high, the client would miss events. If it were too low, the
+// client would get events twice.
 func (w *watch) isCurrent() bool {
 	h := w.stream.hub
 	return w.in == &h.live && w.next-1 <= h.revision && w.start <= h.revision
 }
 
 // answerProgress answers the pending progress requests if all watches are current. It drops the
-// requests if etcd would not answer them, and otherwise has the hub wake the stream with its next
-// revision.
+// requests if etcd would not answer them. In any other case it adds s to hub.waiting, so that the
+// hub's next revision wakes the stream for another try.
 func (s *Stream) answerProgress() {
 	if s.pendingProgress == 0 {
 		return
@@ -83,6 +90,7 @@ func (s *Stream) answerProgress() {
 	}
 }
 
+// stopWaiting removes s from hub.waiting. s.waits says whether it is in that list.
 func (s *Stream) stopWaiting() {
 	if s.waits {
 		s.waits = false

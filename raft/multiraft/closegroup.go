@@ -12,28 +12,29 @@ import (
 // Engine.CloseGroup.
 var ErrGroupClosed = wire.NewVerdict("the group is closed")
 
-// closingData is the data of the entry that closes a group.
+// closingData is the data of the log entry that closes a group.
 //
 // A group is closed before it is deleted, so that no replica which has missed the deletion goes on
 // serving. The leader proposes this entry (proposeClosing). Each replica that finds it committed
-// takes itself out of service (closeAt), by setting g.fault, the error that all its requests
-// then get.
+// takes itself out of service (closeAt). It does so by setting g.fault, the error with which all
+// its requests then fail. A replica that is out of service because of a failure has a fault too,
+// and is called quarantined.
 //
-// An ordinary entry holds a pack: an array of a format version and some commands. This entry is a
-// pack without commands, of version 0, which no ordinary pack has. An older release that does not
-// know the entry cannot unpack it, and so takes its replica out of service too. No replica applies
-// anything beyond the entry. So no snapshot includes it, and a replica that restarts meets
-// it again.
+// The data of an ordinary entry is a "pack": an array of a format version and some commands. This
+// entry is a pack of version 0 without commands, and no ordinary pack has that version. An older
+// release that does not know the entry cannot unpack it, and so takes its replica out of service
+// too. No replica applies this entry or any later one. So no snapshot includes the entry, and a
+// replica that restarts finds it in the log again.
 var closingData = wire.AppendUint(wire.AppendArray(nil, 1), 0)
 
 func isClosing(e *wire.Entry) bool {
 	return e.Kind == wire.EntryData && bytes.Equal(e.Data, closingData)
 }
 
-// CloseGroup ends a group that this node leads through the group's own log. Once it has returned
-// nil, no replica acknowledges a later command or answers a later linearizable read, whatever it
-// knows of the rest of the cluster. It does not wait for the state machine. Errors are those of
-// Propose, but nothing is forwarded.
+// CloseGroup closes a group that this node leads, by committing a final entry in the group's log.
+// Once it has returned nil, no replica acknowledges a later command or answers a later linearizable
+// read, even if it is cut off from the rest of the cluster. CloseGroup does not wait for the state
+// machine. It returns the same errors as Propose, but never forwards the request to the leader.
 //
 // Call it at every member, also at those that do not lead. The call lets the local replica use the
 // disk space that the log keeps in reserve, so that it can store the closing entry even on a
@@ -45,8 +46,9 @@ func (e *Engine) CloseGroup(ctx context.Context, id wire.GroupID) error {
 	}
 
 	e.log.markClosing(id)
+	// The proposal has neither a command nor a membership change. It only delivers the outcome.
 	p := e.newProposal(g, nil, nil)
-	p.cost = 0 // it takes no space in the queues, which may be full
+	p.cost = 0 // it reserves no bytes in the queues, which may be full
 	if !g.w.inbox.enqueueTask(func(w *worker) { w.proposeClosing(p) }) {
 		return g.stoppedError()
 	}
@@ -68,8 +70,9 @@ func (g *group) closed() bool {
 	return fault != nil && fault.Cause == ErrGroupClosed
 }
 
-// refuseCode returns the reason that peers are given when g is out of service. Peers warn of a
-// quarantined replica, so a replica that is only closed or being removed is reported as unknown.
+// refuseCode returns the reason that peers are given when g is out of service. A peer logs a
+// warning if it hears of a quarantined replica. A replica that is only closed or being removed
+// deserves no warning, so its group is reported as unknown.
 func (g *group) refuseCode() wire.RefuseCode {
 	if fault := g.fault.Load(); fault != nil && fault.Code == wire.CodeUnknownGroup {
 		return wire.RefuseUnknownGroup
@@ -81,6 +84,7 @@ func (g *group) refuseCode() wire.RefuseCode {
 // until closeAt ends the replica.
 func (w *worker) proposeClosing(p *proposal) {
 	g := p.g
+	// accept fails if the caller has cancelled the proposal.
 	if !p.accept() {
 		return
 	}
@@ -99,8 +103,8 @@ func (w *worker) proposeClosing(p *proposal) {
 			p.finish(Result{}, g.toWireError(err))
 			return
 		}
-		// A former leader gives up its pending proposals after a while, which deposedTicks counts.
-		// This node leads, so reset that count.
+		// deposedTicks counts the ticks since this replica lost the leadership, and after a while
+		// the pending proposals are failed. The replica leads now, so reset the count.
 		g.deposedTicks = 0
 		g.pending.add(pendingEntry{index: index, term: term, props: []*proposal{p}})
 	})
@@ -123,13 +127,16 @@ func (w *worker) closeAt(g *group, e *wire.Entry) bool {
 		Detail: "it is being deleted",
 	}
 	if g.fault.CompareAndSwap(nil, fault) {
+		// This counter includes every replica that has a fault, even a closed one.
 		w.e.stats.quarantined.Add(1)
 		// Status reports visit only the groups in the set awake, and must see this one.
 		w.e.awake.Store(g, nil)
 		g.changed()
-		// Wake the applier, which sees the fault and fails the reads that wait for it.
+		// Wake the applier, the goroutine that runs g's state machine. It sees the fault, and fails
+		// the reads that wait for the machine.
 		w.e.appliers.put(g, nil)
 	}
+	// Stop running g's Raft core.
 	w.evict(g)
 	return true
 }

@@ -8,16 +8,24 @@ import (
 	"strings"
 )
 
-// maxColumns bounds the points of a curve, whatever the length of the run.
+// maxColumns is the most points that a chart has, however long the run is.
 const maxColumns = 360
 
-// A scale turns a value into the y of the picture.
+// A scale converts a value to a y coordinate in the picture. As always in SVG, y grows downwards.
 type scale func(float64) float64
 
-// charts draws throughput, latency and errors.
+// charts adds three charts to the SVG picture t: throughput, latency and errors over time.
+//
+// t.window is the period that the picture shows. samples holds the results of the clients'
+// operations, in bins of binWidth each. charts divides the window into columns of equal duration,
+// and computes one value per column for each curve.
+//
+// The picture is built from the top down, and t.Height is its height so far. Each chart draws its
+// heading and grid there, raises t.Height, and returns the scale with which its values are then
+// drawn. The literal numbers are heights, margins and text offsets in the units of the picture. A
+// class is the CSS class of a shape or text.
 func (t *timeline) charts(samples *Samples) {
-	// Cut the window into at most maxColumns columns. Their width is rounded up to whole bins of
-	// samples.
+	// step is the duration of a column. It is rounded up to whole bins.
 	step := ((t.window.to-t.window.from)/maxColumns + binWidth - 1).Truncate(binWidth)
 	var columns []span
 	var succeeded, failed, median, p99 []float64
@@ -34,7 +42,7 @@ func (t *timeline) charts(samples *Samples) {
 
 	t.area("throughput", columns, succeeded, t.linearChart("Operations per second", 80, slices.Max(succeeded)))
 
-	// These two are the legend of the latency chart.
+	// Write the legend of the latency chart, which comes next.
 	t.write("key p99", "p99", 70, t.Height+20)
 	t.write("key median", "median", 106, t.Height+20)
 	y := t.latencyChart(slices.Concat(median, p99))
@@ -44,7 +52,8 @@ func (t *timeline) charts(samples *Samples) {
 	t.area("errors", columns, failed, t.linearChart("Errors per second", 48, slices.Max(failed)))
 }
 
-// linearChart adds a chart for values from 0 to maxValue.
+// linearChart adds the heading and grid of a chart for values from 0 to maxValue, and returns
+// its scale.
 func (t *timeline) linearChart(title string, height, maxValue float64) scale {
 	t.heading(title)
 	t.Height += height + 8
@@ -56,7 +65,8 @@ func (t *timeline) linearChart(title string, height, maxValue float64) scale {
 	return y
 }
 
-// roundUp returns a round number that is at least v and at least 1, and whose half is round too.
+// roundUp returns the lowest of 1, 2, 3, 4, 6, 8, 10, 20, 30 and so on that is at least v. Half of
+// such a number makes a short label for the middle grid line.
 func roundUp(v float64) float64 {
 	for power := 1.0; ; power *= 10 {
 		for _, digit := range []float64{1, 2, 3, 4, 6, 8} {
@@ -67,8 +77,9 @@ func roundUp(v float64) float64 {
 	}
 }
 
-// latencyChart adds a chart that spans whole powers of ten around the values, which are seconds. It
-// ignores zeros.
+// latencyChart adds the heading and grid of a logarithmic chart, and returns its scale. The chart
+// spans the whole powers of ten that enclose the values, which are in seconds. Zeros are ignored,
+// because they stand for columns without a measurement.
 func (t *timeline) latencyChart(values []float64) scale {
 	const height = 96
 	// low and high are exponents of ten. The chart spans at least 1 ms to 100 ms.

@@ -27,7 +27,8 @@ var (
 	recovery     = flag.Duration("recover", 5*time.Second, "fleets: time under load between a pause and a measurement")
 )
 
-// tenantLoads are the values of -loads.
+// tenantLoads maps each value of -loads to the title of its table and to the requests that each
+// active tenant sends.
 var tenantLoads = map[string]struct {
 	title string
 	mix   workload.Mix
@@ -44,12 +45,13 @@ var tenantLoads = map[string]struct {
 }
 
 // fleets measures what it costs to serve N tenants. It compares N keyspaces on three nodes of
-// flotilla with N etcds of three processes each.
+// flotilla with N etcd clusters of three processes each.
 //
 // It measures one cell after the other. A cell is one combination of a load and a number of
-// tenants, and the type subject describes it. For each cell, both systems are deployed on the same
-// site, which is three simulated machines. Each system is then measured in several rounds, and one
-// table shows the results.
+// tenants, and is held in a value of type subject. Only the cell's active tenants get the load, and
+// the others are idle. For each cell, both systems are deployed on the same site, which is three
+// simulated machines. Each system is then measured in several rounds, and one table shows the
+// results.
 func fleets(ctx context.Context) error {
 	cells, err := parseCells(*fleetLoads, *fleetTenants)
 	if err != nil {
@@ -81,6 +83,8 @@ func parseCells(loads, sizes string) (cells []subject, err error) {
 			return nil, fmt.Errorf("-loads: %q is none of %v", load, slices.Sorted(maps.Keys(tenantLoads)))
 		}
 		for size := range strings.SplitSeq(sizes, ",") {
+			// A size of "1000/50" means 1,000 tenants of which 50 are active. With "30", all
+			// are active.
 			all, some, partly := strings.Cut(size, "/")
 			if !partly {
 				some = all
@@ -113,7 +117,7 @@ func checkOpenFiles(cells []subject, maxEtcds int) error {
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
 		return err
 	}
-	// Besides the connections, allow 15 files for each etcd and 200 for everything else.
+	// Besides the connections, allow 15 files for each etcd cluster and 200 for everything else.
 	const otherFiles, perEtcd = 200, 15
 	for _, cell := range cells {
 		files := cell.Active * tenantLoads[cell.Load].mix.Connections
@@ -129,7 +133,7 @@ func checkOpenFiles(cells []subject, maxEtcds int) error {
 	return nil
 }
 
-// size puts the number of tenants into words.
+// size describes the number of tenants, as in "1000 tenants, 50 active".
 func (s subject) size() string {
 	switch {
 	case s.Tenants == 1:
@@ -140,9 +144,12 @@ func (s subject) size() string {
 	return fmt.Sprint(s.Tenants, " tenants")
 }
 
-// compareFleets measures one cell on both systems, in alternating rounds. Only one system runs at a
-// time, because 30 etcds take a core even at rest. The other system is paused and not ended,
-// because after a new start it would need time to settle again.
+// compareFleets measures one cell on both systems, in alternating rounds. ours is the deployment of
+// flotilla, and theirs that of etcd, which is left out if the cell has more tenants than -etcds.
+//
+// Only one system runs at a time, because 30 etcd clusters use a whole core even without load. The
+// other system is paused rather than stopped, because after a restart it would need time to
+// settle again.
 func compareFleets(ctx context.Context, s *site, cell subject) (err error) {
 	ours := &deployment{system: systems[0], site: s, cell: cell}
 	theirs := &deployment{system: systems[1], site: s, cell: cell}
@@ -151,8 +158,8 @@ func compareFleets(ctx context.Context, s *site, cell subject) (err error) {
 		return err
 	}
 
-	// Run the load for a while before measuring, because a keyspace first flushes its file only
-	// after 30 to 90 s. etcd commits every 100 ms, so it needs no such wait.
+	// Run the load for the time -settle before measuring, because a keyspace writes to its file for
+	// the first time only after 30 to 90 s. etcd does so every 100 ms, and needs no such wait.
 	if _, err := ours.play(ctx, *settle); err != nil {
 		return err
 	}
@@ -177,6 +184,7 @@ func compareFleets(ctx context.Context, s *site, cell subject) (err error) {
 			if err == nil {
 				err = dep.round(ctx)
 			}
+			// After the last round, finish verifies the tenants' keys and events.
 			if err == nil && round == *rounds-1 {
 				err = dep.finish(ctx)
 			}
@@ -192,8 +200,9 @@ func compareFleets(ctx context.Context, s *site, cell subject) (err error) {
 	return nil
 }
 
-// printFleets prints the table of one cell. It gives medians, and means where a median would miss
-// work that falls into only a few of the rounds.
+// printFleets prints the table of one cell, with a row for each system. Most columns are medians
+// over the rounds. Some are means, because a median would hide work that occurs in only a
+// few rounds.
 func printFleets(all ...*deployment) {
 	fmt.Println(
 		"\n| system | cores | mean cores | CPU per request, µs | anonymous MiB | proportional MiB | mean syncs/s | mean KiB/s written " +
@@ -214,8 +223,8 @@ func printFleets(all ...*deployment) {
 }
 
 // remarks says in how many rounds the system did not keep up with the rate of requests (was
-// saturated), and how many requests failed. The row has only means, so it multiplies them by the
-// number of rounds.
+// saturated), and how many requests failed. It gets these totals by multiplying the means per round
+// by the number of rounds.
 func (r row) remarks() string {
 	var remarks []string
 	rounds := float64(len(r.Samples))

@@ -24,21 +24,28 @@ var (
 	)
 )
 
-// site is the three simulated machines on which a fleet, the nodes that serve many tenants, runs.
-// It holds the speed of their disks and their network.
+// site is the environment of the benchmark "fleets": three simulated machines, with the speed of
+// their disks and of their network. A fleet, the set of server processes that serves many tenants,
+// runs there.
 //
-// Each place is the network of one machine. With -cloud, packets between the places are delayed,
-// and syncDelay is added to each sync. That delay comes from a syncs.Parent, a thread that starts
-// the nodes and intercepts their syncs. setting describes these conditions in the results.
+// By default, all three machines use this computer's loopback interface and its disk as they are.
+// The flag -cloud imitates the slower disks and network of a cloud:
+//
+//   - Each machine gets a network namespace, and packets between the namespaces are delayed.
+//   - Each sync is prolonged. For that, the servers are started by a syncs.Parent, a thread that
+//     intercepts the syncs of its child processes.
 type site struct {
-	places    []rig.Place
+	// places has the network of each machine. Place.Do runs a function in that network.
+	places []rig.Place
+	// syncDelay is the time that is added to each sync.
 	syncDelay time.Duration
-	setting   string
+	// setting describes these conditions, as a label for the results.
+	setting string
 	// syncTime and roundTrip are what probe measured before any node ran.
 	syncTime, roundTrip time.Duration
 }
 
-// withSite runs f on this machine as it is, or as -cloud changes it.
+// withSite sets up the site according to the flags, measures it, and calls f with it.
 func withSite(f func(*site) error) error {
 	s := &site{places: []rig.Place{rig.Loopback{}, rig.Loopback{}, rig.Loopback{}}}
 	if *withTLS {
@@ -64,7 +71,8 @@ func withSite(f func(*site) error) error {
 	})
 }
 
-// calibrate finds the added delay with which a sync takes -cloud-sync, to within a tenth.
+// calibrate adjusts s.syncDelay until a sync takes the time given by -cloud-sync, give or take 10%.
+// It gives up after ten tries.
 func (s *site) calibrate() error {
 	for range 10 {
 		// Correct the delay by the difference between the wanted time and the last measured one,
@@ -78,7 +86,7 @@ func (s *site) calibrate() error {
 		s.syncTime, *cloudSync)
 }
 
-// probe measures the time of a sync and of a round trip between two nodes.
+// probe measures the time of a sync and of a round trip between two machines, and stores both in s.
 func (s *site) probe() error {
 	parent, err := syncs.NewParent(s.syncDelay)
 	if err != nil {
@@ -105,6 +113,7 @@ func roundTrip(a, b rig.Place) (time.Duration, error) {
 		defer ends[i].Close()
 	}
 
+	// Time 51 round trips. The number is odd, so that the median is one of them.
 	took, datagram := make([]float64, 51), make([]byte, 100)
 	for n := range took {
 		began := time.Now()
@@ -125,7 +134,8 @@ func roundTrip(a, b rig.Place) (time.Duration, error) {
 	return time.Duration(latency.Quantile(took, 0.5)), nil
 }
 
-// options describes a cluster at the site whose nodes are children of parent.
+// options returns the options for starting a cluster of system (flotilla or etcd) at the site. Its
+// nodes will be child processes of parent.
 func (s *site) options(system *rig.Program, parent *syncs.Parent) rig.Options {
 	o := options(system)
 	o.Secure = *withTLS || *cloud

@@ -1,8 +1,14 @@
-// Package serving decides whether the clients of a keyspace can read and write, from the keyspace's
-// row in a survey.
+// Package serving decides whether the clients of a keyspace can read and write. It works from the
+// keyspace's entry in a survey, which is a status that merges the reports of all nodes.
 //
-// The findings of `flotilla status`, `flotilla keyspace show` and the condition Ready of a Keyspace
-// resource all come from Check, so they agree. The package does no I/O and reads no clock.
+// Three things can keep clients out: a Raft group that does not work, a keyspace that refuses
+// requests (it is suspended, full or has an alarm), and a link. A link makes the keyspace a copy of
+// a source, another etcd cluster or keyspace. The keyspace then takes no writes of its own until it
+// switches, that is, takes over from the source. Meanwhile it may forward requests there.
+//
+// The findings of `flotilla status`, the output of `flotilla keyspace show` and the condition Ready
+// of a Keyspace resource in Kubernetes all come from Check, so they agree. The package does no I/O
+// and reads no clock.
 package serving
 
 import (
@@ -21,7 +27,8 @@ type Obstacle struct {
 	// Reason is one word for programs. Text is for people, and completes the sentence "the
 	// keyspace ...".
 	Reason, Text string
-	// Next is the operator's next step. Its method For fills in the keyspace.
+	// Next is what the operator should do. Next.For replaces "{keyspace}" in its text by the
+	// keyspace's name.
 	Next phrase.Step
 	// Brief says that the obstacle ends or turns into another within seconds, and that requests
 	// wait meanwhile.
@@ -43,7 +50,7 @@ var (
 		"delete keys and compact, or raise the quota with `flotilla keyspace quota {keyspace} SIZE`")
 )
 
-// The results of Check.
+// These are the results of Check. None means that there is no obstacle.
 var (
 	None = Obstacle{}
 
@@ -123,8 +130,7 @@ var (
 	}
 )
 
-// stopForwarding lists those problems of a link that make requests fail when the keyspace forwards
-// them to its source.
+// stopForwarding lists those problems of a link that make forwarded requests fail.
 var stopForwarding = []*findings.Kind{
 	findings.SourceUnreachable, findings.SourceCredentials, findings.SourceSuspended,
 	findings.SourceRestored, findings.SourceReplaced,
@@ -149,9 +155,9 @@ func Check(k protocol.KeyspaceStatus) Obstacle {
 		return Alarmed
 	}
 
-	// An obstacle of the keyspace's link to a source comes before the remaining ones, unless it is
-	// brief. A brief one is returned only if nothing else is wrong. k.Measured says that some
-	// replica has reported its figures.
+	// A lasting obstacle of the link takes precedence over the obstacles below. A brief one is
+	// returned only if nothing else is wrong. k.Measured says that some replica has reported the
+	// keyspace's figures, such as its size.
 	link := checkLink(k.Link)
 	switch {
 	case link != None && !link.Brief:
@@ -193,16 +199,18 @@ func checkLink(l *protocol.KeyspaceLink) Obstacle {
 	return None
 }
 
-// IsFull reports whether k has reached its quota. k.Alarm is NOSPACE or empty. IsFull compares the
-// sizes too, because the alarm alone is not enough: after the quota was lowered, the alarm is
-// raised only by the next put.
+// IsFull reports whether k has reached its quota. k.Alarm is NOSPACE, etcd's alarm for a full
+// store, or else empty. IsFull also compares the size with the quota, because after the quota was
+// lowered, the alarm is raised only by the next put.
 func IsFull(k protocol.KeyspaceStatus) bool {
 	return k.Alarm != "" || k.QuotaBytes > 0 && k.SizeBytes >= k.QuotaBytes
 }
 
-// HasLeader reports whether a keyspace in this state has a leader that commits. The first three
-// states describe its Raft group. The other four say why the keyspace refuses clients although its
-// group works, and a survey puts them only in the place of a state for which HasLeader is true.
+// HasLeader reports whether a keyspace in this state has a leader that commits.
+//
+// The first three states in the list describe a Raft group that works: it is healthy, has a replica
+// that lags, or is short of voters. The other four say why the keyspace refuses clients. A survey
+// reports one of those only in place of one of the first three, so they imply a leader too.
 func HasLeader(state string) bool {
 	return slices.Contains([]string{
 		protocol.GroupOK, protocol.GroupLagging, protocol.GroupShort,

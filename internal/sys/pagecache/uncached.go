@@ -9,22 +9,26 @@ import (
 )
 
 const (
-	// blockBytes is the alignment that direct I/O asks of offsets, lengths and memory.
+	// blockBytes is the alignment that direct I/O requires of file offsets, lengths and memory
+	// addresses.
 	blockBytes = 4096
 	// chunkBytes is the most that one system call reads. It bounds an UncachedReader's memory.
 	chunkBytes = 1 << 20
 )
 
-// errReplaced says that the path no longer names the file.
+// errReplaced says that the reader's path has been removed, or names another file.
 var errReplaced = errors.New("the file was replaced or removed")
 
-// UncachedReader reads a file with direct I/O, which neither uses nor changes the page cache. Each
-// read waits for the disk, so callers should read large chunks. It holds no descriptor of its own
-// between reads, and is not safe for concurrent use.
+// UncachedReader reads what a file holds on the disk, rather than the copy in the page cache. It
+// uses direct I/O, which neither reads nor changes that cache. Each read waits for the disk, so
+// callers should read large chunks. It is not safe for concurrent use.
+//
+// The caller's file is not open for direct I/O. So each read opens the file again by its path,
+// checks that this is still the same file, and closes it afterwards.
 //
 // If the file system has no direct I/O, or the path no longer names the file, the reader asks the
-// system to drop the cached pages, and then reads normally. The system keeps pages that are mapped
-// or not yet written.
+// system to drop the cached pages, and then reads normally. That is less reliable, because the
+// system does not drop pages that are mapped or not yet written.
 type UncachedReader struct {
 	file   *os.File
 	path   string
@@ -52,6 +56,7 @@ func (r *UncachedReader) ReadAt(b []byte, offset int64) (int, error) {
 func (r *UncachedReader) evict(offset int64, n int) {
 	const huge = 2 << 20
 	from := offset / huge * huge
+	// The length reaches to the first boundary of a huge page after the end of the range.
 	Evict(r.file, from, (offset+int64(n)-from)/huge*huge+huge)
 }
 
@@ -70,9 +75,11 @@ func (r *UncachedReader) readDirect(b []byte, offset int64) (done int, _ error) 
 
 	for done < len(b) {
 		at := offset + int64(done)
+		// The read must begin at a block's start. skip is the number of unwanted bytes before at.
 		skip := int(at % blockBytes)
 		blocks := r.aligned(min(skip+len(b)-done, chunkBytes))
-		// Use Seek and Read, because ReadAt would follow a short read with an unaligned one.
+		// Use Seek and Read instead of ReadAt. After a short read, ReadAt would read again at an
+		// unaligned offset, which direct I/O refuses.
 		if _, err := direct.Seek(at-int64(skip), io.SeekStart); err != nil {
 			return done, err
 		}
@@ -108,12 +115,14 @@ func (r *UncachedReader) checkSameFile(opened *os.File, err error) (*os.File, er
 	return opened, nil
 }
 
-// aligned returns whole blocks of aligned memory for at least n bytes.
+// aligned returns a buffer whose address is a multiple of blockBytes, and whose length is n rounded
+// up to whole blocks. The next call reuses the buffer.
 func (r *UncachedReader) aligned(n int) []byte {
 	n = (n + blockBytes - 1) / blockBytes * blockBytes
 	if len(r.buffer) < n {
 		b := make([]byte, n+blockBytes)
-		// Skip to the first address that is a multiple of blockBytes.
+		// Skip to the first address that is a multiple of blockBytes. In unsigned arithmetic,
+		// -address % blockBytes is the distance to that address.
 		r.buffer = b[-uintptr(unsafe.Pointer(&b[0]))%blockBytes:]
 	}
 	return r.buffer[:n]

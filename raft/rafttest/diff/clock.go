@@ -8,27 +8,34 @@ import (
 	"flotilla/raft"
 )
 
-// These are the unexported fields of the two implementations that the harness reaches by
-// reflection.
+// This program, the harness, runs each simulated node twice on the same steps: with our Raft core,
+// and with etcd's raft, which is called the reference. It then compares the two sides.
 //
-// Election timeouts are random. Ours come from the seed, but the reference (etcd's raft) always
-// draws from the system's entropy. So that a schedule replays and both sides campaign at the same
-// tick, the harness reads our clock and sets the reference's timeout to ours. It never writes into
-// our core.
+// That works only if both sides campaign at the same tick, but election timeouts are random. Ours
+// come from a seed, whereas the reference always draws from the system's entropy. So the harness
+// reads our election clock, which is the ticks elapsed and the timeout, and copies it into the
+// reference. That also makes a run repeatable. The harness never writes into our core.
+//
+// The clocks are unexported fields, which the harness reaches by reflection through these
+// variables.
 var (
 	ourElapsed   = fieldOf[raft.Core, int]("elapsed")
 	ourTimeout   = fieldOf[raft.Core, int]("electionTimeout")
 	theirElapsed = fieldOf[etcd.RawNode, int]("raft", "electionElapsed")
 	theirTimeout = fieldOf[etcd.RawNode, int]("raft", "randomizedElectionTimeout")
-	// theirCommit is the reference's commit index. Our election messages carry a commit index, and
-	// the reference has no message that does the same. So the harness sets this field directly.
+	// theirCommit is the reference's commit index. A message of our elections can raise the
+	// receiver's commit index, and the reference has no such message. To keep the sides equal, the
+	// harness then sets this field directly.
 	theirCommit = fieldOf[etcd.RawNode, uint64]("raft", "raftLog", "committed")
 )
 
-// field is the path from an S to an unexported field of type T.
+// field locates an unexported field of type T within a struct of type S. It is a sequence of field
+// indexes, as reflect.Value.FieldByIndex takes it.
 type field[S, T any] []int
 
-// fieldOf looks a field up by names. It panics when a new version of either side has renamed one.
+// fieldOf returns the field that is reached from S by following the field names, as in
+// s.raft.raftLog.committed. Every name but the last must be that of a pointer. fieldOf panics if a
+// new version of either side has renamed a field.
 func fieldOf[S, T any](names ...string) (path field[S, T]) {
 	t := reflect.TypeFor[*S]()
 	for _, name := range names {
@@ -47,18 +54,19 @@ func (f field[S, T]) in(s *S) *T {
 	return (*T)(reflect.ValueOf(s).Elem().FieldByIndex(f).Addr().UnsafePointer())
 }
 
-// alignClock makes both halves of p campaign at the same tick, by copying our election clock to the
-// reference. A pair is one node in both implementations, and stim is the step that both have
-// just taken.
+// alignClock makes both sides of the node p campaign at the same tick, by copying our election
+// clock to the reference. stim is the step that both have just taken. p.before and p.now are the
+// node's state before and after that step.
 //
-// The clocks may differ only after the steps that the switch lists. Such an intended difference is
-// called a departure, and is counted. Any other difference fails the run.
+// The elapsed ticks may differ only after the steps that the switch lists. Such an intended
+// difference is called a departure, and is counted. Any other difference fails the run.
 func (w *simulation) alignClock(p *pair, stim *stimulus) {
 	if !p.alive {
 		return
 	}
 	elapsed, theirs := *ourElapsed.in(p.ours.core), theirElapsed.in(p.theirs.node)
 	*theirTimeout.in(p.theirs.node) = *ourTimeout.in(p.ours.core)
+	// A leader does not campaign, so its clocks need not agree.
 	if p.now.role == raft.Leader || *theirs == elapsed {
 		return
 	}
@@ -67,11 +75,14 @@ func (w *simulation) alignClock(p *pair, stim *stimulus) {
 	resetByTick := *theirs == 0 && stim.kind == doTick
 	switch {
 	case stim.kind == doRestart:
+		// After a restart, our core campaigns at its first tick if it is the only voter. The
+		// reference would wait for its timeout.
 		w.countDeparture(depSoleVoterClock)
 	case stim.kind == doCampaign, before.role != p.now.role, p.now.role != raft.Follower, resetByTick:
-		// Our clock restarts with every campaign and change of role, and the reference's on fewer
-		// occasions. So the clocks may differ after either event, and while the node is no
-		// follower. They may also differ after a tick that has reset the reference's clock.
+		// Our clock restarts with every campaign and every change of role, but the reference's does
+		// not. So the clocks may differ after a campaign, after a change of role, and while the
+		// node is a candidate. They may also differ after a tick that has reset the
+		// reference's clock.
 		w.countDeparture(depElectionClock)
 	default:
 		w.failf(p, "our election clock stands at %d, the reference's at %d", elapsed, *theirs)

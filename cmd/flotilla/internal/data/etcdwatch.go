@@ -14,12 +14,12 @@ import (
 	"google.golang.org/grpc"
 )
 
-// watcher prints each change of a range of keys once and in order. If its node fails, it goes on at
-// another one, with a new watch that begins at the revision next.
+// watcher prints each change of a range of keys once and in order. If its node fails, it continues
+// at another node, with a new watch that begins at the revision in the field next.
 //
 // That neither repeats nor misses a change, provided that a revision is never printed only in part.
-// So the watcher does not allow responses to be split into fragments, and each holds whole
-// revisions.
+// So the watcher does not set etcd's option Fragment, which would let the server split the events
+// of one revision over several responses.
 type watcher struct {
 	sh       *shell.Shell
 	keyspace *etcdclient.Client
@@ -29,6 +29,8 @@ type watcher struct {
 	next int64
 }
 
+// etcdWatch runs the command that watches keys in a keyspace. Stream calls watchAt, and calls it
+// again with another node after each transient failure.
 func etcdWatch(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	w := watcher{sh: sh, keys: readKeyRange(s), next: readRevision(s)}
 	return etcdclient.WithKeyspace(ctx, sh, s, func(ctx context.Context, k *etcdclient.Client) error {
@@ -37,8 +39,8 @@ func etcdWatch(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error 
 	})
 }
 
-// watchAt watches at the node addr and prints what it sends, until that fails. It calls begun once
-// the watch is created.
+// watchAt creates a watch at the node addr, and prints its events until the watch fails. It calls
+// begun once the watch is created, which ends the command's timeout.
 func (w *watcher) watchAt(ctx context.Context, conn *grpc.ClientConn, addr string, begun func()) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -53,7 +55,7 @@ func (w *watcher) watchAt(ctx context.Context, conn *grpc.ClientConn, addr strin
 		StartRevision:  w.next,
 		ProgressNotify: true,
 	}
-	// If Send fails, Recv says why.
+	// If Send fails, Recv fails too and reports the reason.
 	_ = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}})
 	for {
 		r, err := stream.Recv()
@@ -96,6 +98,7 @@ func (w *watcher) watchAt(ctx context.Context, conn *grpc.ClientConn, addr strin
 	}
 }
 
+// print prints one event, as a line of text or as JSON, depending on the output mode.
 func (w *watcher) print(e *mvccpb.Event) error {
 	kind := "put"
 	message := fmt.Sprintf("revision %d: put %s = %s", e.Kv.ModRevision, printable(e.Kv.Key), printable(e.Kv.Value))

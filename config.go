@@ -26,48 +26,53 @@ import (
 // Config configures a node. A zero field takes its default, or the value stored in the data
 // directory.
 type Config struct {
-	// Dir is the data directory; created with mode 0700. Required. Open resolves all relative paths
-	// once: the working directory may change afterwards.
+	// Dir is the data directory, and is required. It is created with mode 0700. Open makes all
+	// relative paths absolute, so the working directory may change afterwards.
 	Dir string
-	// NodeID is required on the first start from Dir; later it may be 0, and contradicting Dir is
-	// an error.
+	// NodeID is the node's id. It is required on the first start from Dir. Later it may be 0, and
+	// any other value must match the id stored in Dir.
 	NodeID NodeID
-	// Cluster is the cluster's name as in the certificates. Default "flotilla", or what Dir says.
+	// Cluster is the cluster's name, as it appears in the certificates. The default is the name
+	// stored in Dir, or "flotilla" on the first start.
 	Cluster string
 
-	// Listen is the UDP address for peers and native clients; default 127.0.0.1:7400, port 0 any
-	// that is free. Conn, when set, is used instead and is closed by the node. Unless it is a
-	// *net.UDPConn, a peer's death takes an election timeout to notice. If Listen has the machine's
-	// own name and that leads to loopback, as on Debian, the node listens on all addresses.
+	// Listen is the UDP address for peers and for clients of flotilla's own protocol. The default
+	// is 127.0.0.1:7400, and port 0 picks a free port. If Listen has the machine's own name and
+	// that name resolves to loopback, as on Debian, the node listens on all addresses.
+	//
+	// Conn, if set, is used instead of Listen, and is closed by the node. Only a *net.UDPConn
+	// reports that a peer's port has closed. With any other type, it takes an election timeout to
+	// notice that a peer has died.
 	Listen string
 	Conn   net.PacketConn
-	// Advertise is what others dial. Default: the address in InitialCluster, else the one
-	// listened on.
+	// Advertise is the address that other nodes dial to reach this one. The default is this node's
+	// address in InitialCluster, or else the address that it listens on.
 	Advertise string
-	// HTTPAddr is advertised to the cluster, so that clients find the node's HTTP side. May
-	// be empty.
+	// HTTPAddr is the address of the node's HTTP server. It is only advertised to the cluster, so
+	// that clients can find that server. It may be empty.
 	HTTPAddr string
-	// EtcdAddr is advertised to the peers, so that etcd's clients find this node: up to 512 visible
-	// ASCII characters. May be empty.
+	// EtcdAddr is the address at which etcd's clients reach this node. It is advertised to the
+	// peers. It has up to 512 visible ASCII characters, and may be empty.
 	EtcdAddr string
 	// Version is the program's version, shown in every node's status: up to 64 visible ASCII
 	// characters. May be empty.
 	Version string
-	// Zone names the nodes that may fail together with this one, such as a rack or a cloud's
+	// Zone is the name of a set of nodes that may fail together, such as a rack or a cloud's
 	// availability zone. Each group's voters are spread over the zones. It may be empty, and may
-	// differ at the next start. It takes effect once no node runs version 0.2 or older, and such
-	// nodes cannot take part afterwards.
+	// differ at the next start. Zones take effect once no node runs version 0.2 or older. After
+	// that, nodes of those versions cannot take part in the cluster.
 	Zone string
 
-	// InitialCluster is the fixed set of nodes that a new cluster starts with, the same at each of
-	// them. Bootstrap starts a new cluster of this node alone. One of the two is needed on the
-	// first start from Dir. At a later start, a list of the same nodes at other addresses moves
-	// them there (docs/reference/recovery.md).
+	// InitialCluster has the ids and addresses of the nodes that a new cluster starts with. It must
+	// be the same at each of them. Bootstrap instead starts a new cluster of this node alone. The
+	// first start from Dir needs one of the two, or Join. If a later start lists the same nodes
+	// with other addresses, the cluster adopts those addresses (docs/reference/recovery.md).
 	InitialCluster map[NodeID]string
 	Bootstrap      bool
-	// FoundingWait is how long a node that bootstraps a cluster alone listens before it is ready.
-	// If a member of an earlier cluster dials it, then or later, it fails with an *UnsafeError.
-	// Running members dial within ElectionTimeout plus 1.5 s. Default 0.
+	// FoundingWait is how long a node that bootstraps a cluster alone waits before it is ready.
+	// Such a node may really be a member of an existing cluster that has lost its data. If a member
+	// of that cluster dials the node, during the wait or later, the node fails with an
+	// *UnsafeError. Running members dial within ElectionTimeout plus 1.5 s. The default is 0.
 	FoundingWait time.Duration
 	// Join lists addresses of members of a running cluster. At the first start from Dir one of them
 	// admits this node, which then gets replicas automatically. Once Dir has taken part in a
@@ -75,8 +80,10 @@ type Config struct {
 	// obtains one.
 	Join      []string
 	JoinToken string
-	// Groups and Replication apply when the cluster is created: the data groups 1 to Groups, each
-	// with up to Replication voters. Defaults 4 and 3. Admin.Set changes the replication later.
+	// Groups and Replication are used only when the cluster is created. It then gets the data
+	// groups 1 to Groups, each with up to Replication voters. A data group is any group but group
+	// 0, which holds the cluster's catalog. The defaults are 4 and 3. Admin.Set changes the
+	// replication later.
 	Groups      int
 	Replication int
 
@@ -89,41 +96,50 @@ type Config struct {
 	// it before their first start. Read access to it gives all rights in the cluster.
 	CADir string
 
-	// Heartbeat is the tick of the node. ElectionTimeout is the shortest silence after which a
-	// leader is replaced. On Linux, a leader whose process has died on a machine that still answers
-	// is replaced immediately. Defaults 100 ms and 1 s.
+	// Heartbeat is the interval between a leader's heartbeats, and the node's unit of time (a
+	// tick). ElectionTimeout is how long a leader must at least be silent before it is replaced. On
+	// Linux, a leader is replaced immediately if its process has died and its machine still
+	// answers. The defaults are 100 ms and 1 s.
 	Heartbeat       time.Duration
 	ElectionTimeout time.Duration
 
 	// SnapshotThreshold is the number of log bytes after which a group writes a snapshot and
-	// discards the log before it. Default 64 MiB. A log that has 1 MiB and four times the size of
-	// its state gets one sooner, at a write after 300 election timeouts, unless the threshold is
-	// above the default. A machine that is no Snapshotter keeps its whole log. The log files, which
-	// all groups share, are four times this size, between 16 and 256 MiB; several exist at any
-	// time. The snapshots of a keyspace above a quarter of this size refer to its file instead of
-	// copying it.
+	// discards the log before it. The default is 64 MiB. A machine that is not a Snapshotter keeps
+	// its whole log. The threshold has three more effects:
+	//   - Unless it is above the default, a group with a small state writes a snapshot sooner. That
+	//     happens at a write after 300 election timeouts, if the log has at least 1 MiB and is four
+	//     times the size of the state.
+	//   - The log files, which all groups share, are four times its size, but between 16 and 256
+	//     MiB. Several exist at any time.
+	//   - If a keyspace is larger than a quarter of it, the keyspace's snapshots refer to its file
+	//     instead of copying the file.
 	//
-	// SnapshotChunk (bytes) and SnapshotRate (bytes per second) govern writing and sending
-	// snapshots. The chunk is 256 KiB by default, and is reduced so that it takes at most a quarter
-	// of a second. Without a rate, snapshots are written and exported at 32 MiB/s, and a transfer
-	// to a replica takes what clients leave free, or more if it must to outrun the log.
+	// SnapshotChunk is the size in bytes of the pieces in which snapshots are written and sent. It
+	// is 256 KiB by default, and is reduced so that a chunk takes at most a quarter of a second at
+	// SnapshotRate.
+	//
+	// SnapshotRate limits the bytes per second for writing and sending snapshots. If it is 0,
+	// snapshots are written and exported at 32 MiB/s. A transfer to a replica then uses the
+	// capacity that clients leave free, or more if that is needed to outrun the growth of the log.
 	SnapshotThreshold int64
 	SnapshotChunk     int64
 	SnapshotRate      int64
 	// ScrubInterval is the time between two passes that check all files for corruption. Default an
 	// hour; negative means never.
 	ScrubInterval time.Duration
-	// CheckInterval is the time between two passes in which the groups led here compare their
-	// replicas, if their machine is Comparable and has changed. The default, 0, is off: this node
-	// neither leads a check nor takes part in one. To switch checks on, set it on all nodes. An
-	// hour is a good value.
+	// CheckInterval is the time between two rounds of checks. In a check, the replicas of a group
+	// that this node leads compare hashes of their state. A group is checked only if its machine is
+	// Comparable and has changed. With the default, 0, this node neither leads a check nor takes
+	// part in one. To switch checks on, set it on all nodes. An hour is a good value.
 	CheckInterval time.Duration
 
-	// NewMachine creates the state machine of a data group, and OpenMachine is for a constructor
-	// that can fail. Exactly one is required. It is called for each group, four by default, and
-	// must return a separate machine for each (but see Shared). After an error, a panic or a nil
-	// machine the group is out of service on this node until its next start, and its data stays.
-	// After an error that may pass (see ErrReopen), the constructor is called again.
+	// NewMachine creates the state machine of a data group. OpenMachine does the same, but can
+	// return an error. Exactly one of them is required. It is called for each group, and must
+	// return a separate machine for each, unless the machine implements Shared.
+	//
+	// If it fails, panics or returns nil, the group is out of service on this node until the node's
+	// next start. The group's data is kept. The exception is a temporary error (see ErrReopen),
+	// after which the constructor is called again.
 	NewMachine  func(GroupID) StateMachine
 	OpenMachine func(GroupID) (StateMachine, error)
 	// MachineWorkers bounds how many machines of data groups run at the same time, and how many
@@ -139,27 +155,29 @@ type Config struct {
 	// a command takes the group out of service on every node. Any goroutine may call it. It must
 	// neither block nor change the command.
 	Vet func(command []byte) error
-	// Kinds are further kinds of machines by name, for groups created by Admin.CreateGroup. All
-	// nodes need the same.
+	// Kinds holds further kinds of state machines, by name, for groups created by
+	// Admin.CreateGroup. All nodes must have the same kinds.
 	Kinds map[string]Kind
 	// OpenKind creates the machines of the Kinds that have no New. It is for constructors that can
 	// fail, like OpenMachine.
 	OpenKind func(kind string, id GroupID) (StateMachine, error)
-	// Keyspaces says that Kinds has the machine of keyspaces, as catalog.KeyspaceKind. Groups of
-	// that kind are then created only with a name, and take commands of up to MaxKeyspaceCommand
-	// bytes. Its Vet must not block. Package server/keyspaces sets it.
+	// Keyspaces enables keyspaces, which are groups that speak etcd's API. Kinds must then have
+	// their machine under the name catalog.KeyspaceKind, and that kind's Vet must not block. Groups
+	// of that kind are then created only with a name, and accept commands of up to
+	// MaxKeyspaceCommand bytes. Package server/keyspaces sets it.
 	Keyspaces bool
-	// LeaveClosed names keyspaces that this node does not open, for a bug that ends the process
-	// although panics are caught. Their replicas here are out of service and keep their files, and
-	// the etcd port refuses their clients. They can still be deleted.
+	// LeaveClosed names keyspaces that this node does not open. It is an emergency measure for a
+	// keyspace that triggers a bug which ends the process, although the node catches panics. The
+	// replicas of these keyspaces on this node are out of service and keep their files, and the
+	// etcd port refuses their clients. The keyspaces can still be deleted.
 	LeaveClosed []string
 	// EtcdFiles imports and exports keyspaces. Package server/keyspaces sets it.
 	EtcdFiles EtcdFiles
-	// KeyspaceMemory returns the account in which a keyspace's replies to other nodes count.
-	// Package server/keyspaces sets it.
+	// KeyspaceMemory returns the memory budget of a keyspace. Requests that other nodes forward to
+	// this one, and the replies to them, are charged to it. Package server/keyspaces sets it.
 	KeyspaceMemory func(GroupID) *budget.Account
-	// ClientConn takes over connections that speak the client protocol, in a goroutine of their
-	// own; nil refuses them.
+	// ClientConn is called, in a new goroutine, to serve each connection that speaks the client
+	// protocol. If it is nil, such connections are refused.
 	ClientConn func(*quic.Conn)
 	// RestrictedClients promises that ClientConn enforces pki.PeerRights, as package server does.
 	// Without it, a client with a restricted certificate fails in the handshake.
@@ -167,9 +185,9 @@ type Config struct {
 	// HandshakeFailed is called for each handshake at Listen that has not finished, for an audit
 	// log. Anybody can cause calls, and they are concurrent. It must not block. May be nil.
 	HandshakeFailed func(from net.Addr, why error)
-	// Logger gets the node's events; default none. For its metrics, see package server/metrics.
-	// Without a Logger, two mistakes that lose data are still reported to slog.Default: a machine
-	// that groups share, and a machine that began with state.
+	// Logger receives the node's events. By default they are discarded, except for two mistakes
+	// that lose data, which are then reported to slog.Default: several groups share one machine, or
+	// a new machine already has state. For the node's metrics, see package server/metrics.
 	Logger *slog.Logger
 }
 
@@ -187,25 +205,29 @@ const (
 	defaultReplication = 3
 	defaultHeartbeat   = 100 * time.Millisecond
 	defaultElection    = time.Second
-	// Corruption is rare, and only has to be found before a second copy is corrupt too.
+	// defaultScrub can be long, because corruption is rare and only has to be found before a second
+	// copy is corrupt too.
 	defaultScrub = time.Hour
 
 	maxGroups   = 10_000 // tested up to here
 	maxReplicas = 9      // larger quorums only add cost
-	// minElectionHeartbeats keeps one lost heartbeat from costing a leadership.
+	// minElectionHeartbeats is the minimum ElectionTimeout, in heartbeats. It ensures that one lost
+	// heartbeat does not cause an election.
 	minElectionHeartbeats = 3
 	minHeartbeat          = time.Millisecond
-	// Snapshots at this rate do not delay heartbeats and votes.
+	// defaultRate is the default SnapshotRate. Snapshots at this rate do not delay heartbeats
+	// and votes.
 	defaultRate = 32 << 20
 	minRate     = 64 << 10
-	// chunksPerSecond is the minimum rate of chunks. Transfers share the bandwidth, and a silent
-	// one is cancelled.
+	// chunksPerSecond is the minimum number of snapshot chunks that SnapshotRate must allow per
+	// second. Concurrent transfers share that rate, and a transfer that is silent for too long is
+	// cancelled, so a chunk must not take long.
 	chunksPerSecond  = 4
 	defaultThreshold = 64 << 20
 	minThreshold     = 4 << 10
-	// A log file holds several thresholds, so disk use stays proportional to the live entries. The
-	// lower bound leaves room for entries copied forward from older files. The upper bound keeps a
-	// file quick to read at a start.
+	// The size of a log file is thresholdsPerLogFile times SnapshotThreshold, so that disk use
+	// stays proportional to the entries that are still needed. minLogFile leaves room for entries
+	// that are copied from older files. maxLogFile keeps a file quick to read when the node starts.
 	thresholdsPerLogFile = 4
 	minLogFile           = 16 << 20
 	maxLogFile           = 256 << 20
@@ -215,6 +237,7 @@ const (
 // Validate returns all errors of c, joined. It does not read the data directory; Open reports
 // contradictions with that.
 func (c Config) Validate() error {
+	// errs.If adds an error with the given text if its condition is true.
 	var errs birth.Faults
 	d := c.withDefaults()
 	errs.If(c.Dir == "", "no data directory: set Dir")
@@ -274,8 +297,9 @@ func (c *Config) logFile() int64 {
 	return max(minLogFile, thresholdsPerLogFile*min(c.SnapshotThreshold, maxLogFile/thresholdsPerLogFile))
 }
 
-// withDefaults returns c with its defaults filled in. Compare c with the catalog first, or a
-// default would count as a contradiction.
+// withDefaults returns c with its defaults filled in. A caller that checks c against the values
+// stored in the data directory must do so first. Otherwise a default could be taken for a setting
+// that contradicts them.
 func (c Config) withDefaults() Config {
 	c.Cluster = cmp.Or(c.Cluster, defaultCluster)
 	c.Listen = cmp.Or(c.Listen, defaultListen)
@@ -357,5 +381,5 @@ func guarded[T any](fallback T, f func() T) T {
 	return result
 }
 
-// electionTicks is the election timeout in the unit of GroupStatus.SteadyTicks.
+// electionTicks returns the election timeout as a number of heartbeat intervals (ticks).
 func (c *Config) electionTicks() int { return int(c.ElectionTimeout / c.Heartbeat) }

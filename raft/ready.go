@@ -2,7 +2,7 @@ package raft
 
 import "flotilla/raft/wire"
 
-// Role is what a replica is in its current term.
+// Role is the part that a replica plays in its current term.
 type Role uint8
 
 // The roles. A learner is a Follower that is not a voter.
@@ -18,18 +18,18 @@ func (r Role) String() string {
 	return [...]string{"follower", "pre-candidate", "candidate", "leader"}[r]
 }
 
-// Token identifies one Update that a core has handed out to be written to disk. Tokens rise, and 0
-// stands for none.
+// Token identifies one Update that a core has handed out to be written to disk. Each token is
+// greater than the one before. The zero Token means that there is nothing to write.
 type Token uint64
 
 // Read is the answer to one ReadIndex call.
 type Read struct {
-	// Context is the caller's number, as given to ReadIndex.
+	// Context is the number that the caller has passed to ReadIndex to identify the read.
 	Context uint64
 	// Index is the read index: the read is linearizable once the state machine has applied it.
 	Index wire.Index
-	// Err is nil, or why no index can be given (*wire.Error: not leader, no leader). The read may
-	// be tried again.
+	// Err, if not nil, is a *wire.Error that says why there is no Index: this replica is not the
+	// leader, or it knows no leader. The read may be tried again.
 	Err error
 }
 
@@ -49,17 +49,19 @@ type Ready struct {
 	// something is on disk, such as a vote, is held inside the core until Persisted.
 	Messages []wire.Message
 
-	// Token is not 0 when Update must reach the disk; Persisted(Token) follows when it has.
+	// Token is not 0 if Update must be written to disk. The caller calls Persisted(Token) once the
+	// write is durable.
 	Token Token
-	// Update is what to persist; Group and the Set flags are filled in. Valid until
-	// Persisted(Token).
+	// Update is the data to write. The core has filled in its Group, and the Set flags that say
+	// which of its fields apply. It stays valid until Persisted(Token).
 	Update wire.LogUpdate
 
-	// Committed are entries to apply, contiguous, all of them durable here. When the caller meets
-	// an EntryChange it calls Core.ApplyChange before it applies what follows.
+	// Committed are the next entries to apply. They are contiguous, and already durable on this
+	// replica. When the caller meets an EntryChange, which changes the membership, it must call
+	// Core.ApplyChange before it applies the following entries.
 	Committed []wire.Entry
 
-	// Reads are read indexes confirmed or refused since the last call.
+	// Reads are the answers to ReadIndex calls that have been completed since the last Ready.
 	Reads []Read
 
 	// NeedSnapshot lists followers whose next entry is compacted away (snapshot.go). While no
@@ -69,7 +71,8 @@ type Ready struct {
 	// index, and they were heard within an election timeout.
 	Promotable []wire.NodeID
 
-	// Role, Term and Leader are the present ones; Leader is NoNode when unknown.
+	// Role, Term and Leader are the core's current role, term and leader. Leader is NoNode if the
+	// core knows none.
 	Role   Role
 	Term   wire.Term
 	Leader wire.NodeID
@@ -79,12 +82,13 @@ type Ready struct {
 func (c *Core) HasReady() bool {
 	switch {
 	case len(c.reads.done) > 0, c.prevSoftState != c.soft():
-		// Answers to reads and changes of role, term or leader are handed out even after the core
-		// has failed (c.err).
+		// Answers to reads, and changes of the soft state (role, term and leader), are handed out
+		// even after the core has failed, which sets c.err.
 		return true
 	case c.err != nil:
 		return false
 	}
+	// c.out holds the messages that wait to be sent.
 	if len(c.out) > 0 || c.hasUpdate() || c.hasCommitted() {
 		return true
 	}
@@ -93,9 +97,9 @@ func (c *Core) HasReady() bool {
 	return c.lead.dirty || len(c.lead.snapshots) > 0 || c.shouldStartReadRound() || c.shouldLeaveJoint()
 }
 
-// hasUpdate reports whether something waits to be handed out for the disk. In the order of the
-// terms, that is a new term or vote, a commit index that is to be stored, a reset of the log to a
-// snapshot, a compaction, or new entries.
+// hasUpdate reports whether there is something to write to disk that has not been handed out. Its
+// five conditions stand for a new term or vote, a commit index that is to be stored, a reset of the
+// log to a snapshot, a compaction, and new entries.
 func (c *Core) hasUpdate() bool {
 	return c.persist.dirty ||
 		c.persist.commit ||
@@ -145,7 +149,8 @@ func (c *Core) soft() softState { return softState{role: c.role, term: c.term, l
 func (c *Core) takeFollowerNeeds(rd *Ready) {
 	rd.NeedSnapshot = append(rd.NeedSnapshot, c.lead.snapshots...)
 	c.lead.snapshots = c.lead.snapshots[:0]
-	// Name no learner while a change of the membership would be refused.
+	// List no learner as promotable while a change of the membership would be refused.
+	// whyChangeMustWait returns "" if a change may be proposed.
 	if len(c.membership.Learners) == 0 || c.membership.Joint() || c.whyChangeMustWait() != "" {
 		return
 	}

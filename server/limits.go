@@ -6,37 +6,44 @@ import (
 	"flotilla/client/protocol"
 )
 
-// Limits of a server, with the reason for each.
+// These are the limits of a Server, with the reason for each. A Server has two kinds of clients.
+// Native clients use flotilla's own protocol over QUIC, and each of their requests runs on a worker
+// goroutine from a pool. The other clients use HTTP.
 const (
-	// idleWorkers is how many goroutines wait for the next request rather than end.
+	// idleWorkers is the maximum number of workers that wait for a request. Any further worker
+	// exits when it has finished its request.
 	idleWorkers = 2048
-	// minLeaderBackoff to maxLeaderBackoff is the backoff between tries without a leader. A new
-	// leader is known within a heartbeat.
+	// While a request's group has no leader, the request is retried after a delay that grows from
+	// minLeaderBackoff to maxLeaderBackoff. A longer delay is pointless, because a node learns of a
+	// new leader within one heartbeat interval.
 	minLeaderBackoff = 5 * time.Millisecond
 	maxLeaderBackoff = 100 * time.Millisecond
-	// idleAfter is how long a native connection must have been unused before another can take
-	// its place.
+	// idleAfter is how long a native connection must have been unused before the server may close
+	// it to make room for a new connection.
 	idleAfter = time.Second
-	// httpTimeout bounds the work on one HTTP request.
+	// httpTimeout is the time limit for handling one HTTP request.
 	httpTimeout = 10 * time.Second
 
-	// maxBody bounds the body of an HTTP request: one value.
+	// maxBody is the maximum size of an HTTP request's body, which holds one value.
 	maxBody = protocol.MaxValueBytes
-	// bodyBytes bounds the large bodies of all HTTP requests together, and likewise those of all
-	// answers.
+	// bodyBytes is the memory for the large bodies of all HTTP requests together. The large bodies
+	// of all responses have a separate budget of the same size.
 	bodyBytes = 32 << 20
-	// smallBody is the size up to which a body never waits for others. The limit on connections
-	// bounds their sum.
+	// smallBody is the size up to which a body does not count against bodyBytes, and so never waits
+	// for memory. The total size of small bodies is bounded by the limit on connections.
 	smallBody = 16 << 10
-	// listedAtOnce is how many groups one listing asks at a time. Each answers with up to 1 MiB.
+	// listedAtOnce is the number of groups that a request to list keys queries concurrently. Each
+	// group answers with up to 1 MiB.
 	listedAtOnce = 4
-	// maxListedBytes bounds the keys of one page. JSON makes them up to six times as long.
+	// maxListedBytes is the maximum total size of the keys in one page of such a list. Escaping in
+	// JSON makes them up to six times as long.
 	maxListedBytes = 256 << 10
-	// maxPath bounds the key in a URL: every byte may be percent-encoded.
+	// maxPath is the maximum length of a key in a URL. Percent-encoding may turn each byte of the
+	// key into three.
 	maxPath = 3 * protocol.MaxKeyBytes
 )
 
-// limits are the limits of which tests use smaller ones. defaultLimits explains them.
+// limits holds the limits that tests need to lower. defaultLimits explains each field.
 type limits struct {
 	conns, inFlight, workers   int
 	requestBytes               int64
@@ -50,28 +57,36 @@ type limits struct {
 
 func defaultLimits() limits {
 	return limits{
-		// Native connections: each costs two goroutines and up to 16 MiB of replies not read.
+		// The number of native connections. Each costs two goroutines, and up to 16 MiB for replies
+		// that the client has not read.
 		conns: 512,
-		// The requests of one connection that are in progress: twice a client's window.
+		// The number of requests in progress on one connection. It is twice the number that package
+		// client keeps in flight.
 		inFlight: 4096,
-		// The requests in progress of all connections: a goroutine each, 8 KiB and a command.
+		// The number of requests in progress on all connections. Each costs a goroutine of 8 KiB,
+		// and the memory of its command.
 		workers: 16_384,
-		// The commands of one connection that are in progress. Above it the connection is not read,
-		// so QUIC's flow control slows the client down.
+		// The total size of the requests in progress on one connection. At this limit the server
+		// stops reading the connection, so QUIC's flow control slows the client down.
 		requestBytes: 16 << 20,
-		// A client's unread replies. Above it, gets and scans are refused as overload.
+		// The size of a client's unread replies above which its gets and scans are refused with an
+		// overload error.
 		replyBytes: 8 << 20,
-		// The backlog at which a client is cut off, because it does not even read its refusals.
+		// The size of a client's unread replies at which it is disconnected. Such a client does not
+		// even read the overload errors.
 		hardReply: 16 << 20,
-		// How long a fresh connection may stay silent; it costs a goroutine until then.
+		// How long a new connection may take to send its first message. It occupies a goroutine
+		// meanwhile.
 		helloTimeout: 5 * time.Second,
-		// One write to a client: one that reads nothing for so long is cut off.
+		// The time limit for one write to a client. A client that reads nothing for this long is
+		// disconnected.
 		writeTimeout: 10 * time.Second,
 		// The default of Config.LeaderWait: three default election timeouts.
 		leaderWait: 3 * time.Second,
-		// Concurrent exports. Each writes a snapshot to disk and reads it back.
+		// The number of concurrent exports. An export writes a group's snapshot to disk, and reads
+		// it back to send it to a client.
 		exports: 2,
-		// The bytes of an export that wait to be sent.
+		// The size of a connection's unsent output at which an export waits before it adds more.
 		exportBytes: 4 * protocol.MaxPieceBytes,
 		// The interval between keep-alives while an export has no data to send.
 		exportKeepAlive: time.Second,

@@ -22,14 +22,16 @@ import (
 	"flotilla/server/audit"
 )
 
-// Config says how a Server behaves. The zero value is fine.
+// Config configures a Server. The zero value is valid. Many fields connect the Server to optional
+// parts of a node, such as its keyspaces or its backup.
 type Config struct {
-	// Metrics are served at /metrics; nil serves none.
+	// Metrics is the source of the metrics at /metrics. If it is nil, none are served.
 	Metrics prometheus.Gatherer
-	// Registerer gets the Server's own metrics; nil for none.
+	// Registerer is where the Server registers its own metrics. It may be nil.
 	Registerer prometheus.Registerer
-	// Token, if not empty, is the bearer token that HTTP requests must carry. Terse health checks
-	// and the static page are exempt. Use it on listeners that are not on loopback.
+	// Token, if not empty, is the bearer token that HTTP requests must carry. Health checks that
+	// ask for no details, and the static web page, are exempt. Use it on listeners that are not on
+	// loopback.
 	Token []byte
 	// ClientCerts requires a client certificate, which the listener must verify. The same paths are
 	// exempt as for Token. Use it for HTTPS that is not on loopback and has no Token.
@@ -43,35 +45,40 @@ type Config struct {
 	LeaderWait time.Duration
 	// Debug serves profiles under /debug/pprof/.
 	Debug bool
-	// Version is what GET /version says, beside the versions of the protocols.
+	// Version is the program's version, which GET /version reports together with the versions of
+	// the protocols.
 	Version Version
-	// Keyspaces returns this node's figures of every keyspace, sorted by name, for status and
-	// metrics. It must not block. Node.Figures of package server/keyspaces fits. If it is nil, this
-	// node reports none.
+	// Keyspaces returns this node's statistics for every keyspace, sorted by name, for status and
+	// metrics. It must not block. It is meant for Node.Figures of package server/keyspaces. If it
+	// is nil, this node reports no keyspaces.
 	Keyspaces func() []protocol.KeyspaceStatus
-	// KeyspaceHistory returns the recent past of one keyspace. It may block until ctx ends, and may
-	// be nil. Node.Recent of package server/keyspaces fits.
+	// KeyspaceHistory returns the recent statistics of one keyspace. It may block until ctx ends,
+	// and may be nil. It is meant for Node.Recent of package server/keyspaces.
 	KeyspaceHistory func(ctx context.Context, name string) protocol.KeyspaceHistory
-	// Browse serves /v1/keyspaces/{keyspace}/{what}, the page's browser of keys. It must check the
-	// caller's rights in the keyspace itself. Server.Browse of package server/etcd fits. If it is
-	// nil, the page shows no keys.
+	// Browse serves /v1/keyspaces/{keyspace}/{what}, from which the web page reads the keys that it
+	// shows. The handler itself must check the caller's rights in the keyspace. It is meant for
+	// Server.Browse of package server/etcd. If it is nil, the page shows no keys.
 	Browse http.HandlerFunc
-	// Manual serves /docs/, where the links of findings lead. It is open to all callers. If it is
-	// nil, the answer names the file to read.
+	// Manual serves the documentation under /docs/, to which the findings in the status link. It is
+	// open to all callers. If it is nil, the Server answers with the name of the file to read.
 	Manual http.Handler
-	// Findings returns further findings for this node's part of the status. It must not block, and
-	// may be nil. Node.Findings of package server/keyspaces fits.
+	// Findings returns further findings, which are problems to report in this node's part of the
+	// status. It must not block, and may be nil. It is meant for Node.Findings of package
+	// server/keyspaces.
 	Findings func() []protocol.Finding
 	// ConfigureBackup carries out `flotilla backup configure`. It is meant for Shipper.Configure of
 	// package server/backup, and may be nil.
 	ConfigureBackup func(context.Context, catalog.Backup) error
-	// PrepareRecovery is called before a group is recovered, if the backup may hold writes that the
-	// group's survivors lack. It is meant for Shipper.PrepareRecovery, and may be nil.
+	// PrepareRecovery is called before a group that has lost its quorum is recovered from its
+	// surviving replicas, if the backup may hold writes that those replicas lack. keptUpTo is the
+	// last log index that the recovery keeps. newLife reports that the backup has begun a new
+	// history. It is meant for Shipper.PrepareRecovery, and may be nil.
 	PrepareRecovery func(ctx context.Context, group wire.GroupID, keptUpTo wire.Index) (newLife bool, _ error)
-	// Backup compares the backup with the survivors of a lost quorum. A Shipper of package
-	// server/backup fits. It may be nil.
+	// Backup compares the backup with the replicas that have survived the loss of a quorum. It is
+	// meant for a Shipper of package server/backup, and may be nil.
 	Backup ops.BackupRecovery
-	// Standby makes the cluster the standby of another. Only `flotilla serve` can set it.
+	// Standby carries out the commands that make this cluster the standby of another. Only
+	// `flotilla serve` can set it.
 	Standby ops.Standbys
 	// Links carries out `flotilla keyspace follow`, and the other commands that manage a keyspace's
 	// link to its source. Only `flotilla serve` can set it.
@@ -81,12 +88,12 @@ type Config struct {
 	BundleDocuments map[string]func() any
 	// Audit, if set, records administrative operations, exports and refusals. The caller closes it.
 	Audit *audit.Log
-	// CutOffAfter is how long the node serves data without updates from the cluster, and so without
-	// learning of revocations.
+	// CutOffAfter is how long the node keeps serving data while it gets no updates of the cluster's
+	// catalog, and so cannot learn that a client's access was revoked.
 	//   - A positive value is that time. Only updates from a leader of group 0 count.
 	//   - A negative value means forever.
-	//   - Zero means five minutes, and updates from any peer count. In a cluster that version 0.2
-	//     has founded, zero means forever until upgrade level 3.
+	//   - Zero means five minutes, and updates from any peer count. But in a cluster that was
+	//     created by version 0.2, zero means forever until the cluster is upgraded to level 3.
 	CutOffAfter time.Duration
 
 	// guard records panics. Open sets it.
@@ -109,24 +116,30 @@ type Version struct {
 	WireMax int    `json:"wire_max"`
 }
 
-// errClosed is why requests end when the server closes.
+// errClosed is the cause with which requests are cancelled when the server closes.
 var errClosed = errors.New("server closed")
 
-// Server serves the clients of one node. All methods are safe for concurrent use.
+// Server serves the clients of one node, over HTTP and over native connections, which use
+// flotilla's own protocol on QUIC. It passes their requests to a Host, which is normally a flotilla
+// node. All methods are safe for concurrent use.
 type Server struct {
-	host      Host
-	cfg       Config
-	limits    limits
-	pool      pool
-	exports   *fair.Gate // bounds concurrent exports
-	metrics   metrics
+	host   Host
+	cfg    Config
+	limits limits
+	// pool has the goroutines that run native requests.
+	pool    pool
+	exports *fair.Gate // bounds concurrent exports
+	metrics metrics
+	// surveys lets concurrent status requests share one survey, which collects the reports of
+	// all nodes.
 	surveys   surveys
 	handler   http.Handler
 	startedAt time.Time
 	// uploads and downloads bound the bytes of large HTTP bodies. They are separate, so that
 	// stalled writers delay no reader.
 	uploads, downloads *fair.Gate
-	// identity returns the node and its cluster, which never change.
+	// identity returns the ids of the node and its cluster. They never change, so they are read
+	// only once.
 	identity func() protocol.Welcome
 	// view returns the node's catalog, and contact tracks whether the node is cut off from the
 	// cluster. If the Host is not a flotilla node (see Over), the catalog is empty and contact
@@ -136,9 +149,11 @@ type Server struct {
 	// bundle answers requests for a debug bundle. It is nil unless New has made the Server.
 	bundle *bundle.Source
 
+	// wholeChecks limits the rate of the surveys that /readyz?whole causes.
 	wholeChecks wholeChecks
 
-	// ctx is cancelled when the server closes; tasks are the goroutines that Close joins.
+	// ctx is cancelled, by calling end, when the server closes. tasks counts the goroutines for
+	// which Close waits.
 	ctx   context.Context
 	end   context.CancelCauseFunc
 	tasks sync.WaitGroup
@@ -149,7 +164,8 @@ type Server struct {
 	}
 }
 
-// Over returns a Server in front of any Host. New does so for a node.
+// Over returns a Server that passes its requests to any implementation of Host. For a flotilla
+// node, use New.
 func Over(host Host, cfg Config) *Server { return newServer(host, cfg, defaultLimits()) }
 
 func newServer(host Host, cfg Config, l limits) *Server {
@@ -182,6 +198,7 @@ func newServer(host Host, cfg Config, l limits) *Server {
 
 	empty := &catalog.View{}
 	s.view = func() *catalog.View { return empty }
+	// Only a real flotilla node has a catalog. watchAccess points s.view to it, and sets s.contact.
 	if n, ok := host.(node); ok {
 		s.watchAccess(n.host)
 	}
@@ -189,9 +206,9 @@ func newServer(host Host, cfg Config, l limits) *Server {
 	return s
 }
 
-// Close refuses new work, closes the native connections with the shutdown code, ends the requests
-// in progress, and joins everything the server started, or returns ctx's error if that takes
-// longer. It is idempotent.
+// Close refuses new work, closes the native connections with protocol.CloseShutdown, and cancels
+// the requests in progress. It then waits for all of the server's goroutines, and returns ctx's
+// error if ctx ends first. It is idempotent.
 func (s *Server) Close(ctx context.Context) error {
 	s.mu.Lock()
 	s.mu.closed = true

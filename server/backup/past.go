@@ -37,23 +37,27 @@ import (
 // EmptyRevision is the revision of a keyspace that was never written to.
 const EmptyRevision = 1
 
-// Written is the last keyspace of a name that was written to.
+// Written describes the last keyspace that has had a given name and was written to.
 type Written struct {
-	// Life is the id of the life that has it.
+	// Life is the id of the life in which the keyspace's data is stored.
 	Life  string
 	Group wire.GroupID
-	// Revision and Time are those of its last state.
+	// Revision and Time are those of the keyspace's last state in the backup.
 	Revision int64
 	Time     time.Time
 
-	// ended says that the keyspace was found deleted. hidden says that the life has a later, empty
-	// keyspace of the same name.
+	// ended is set if the backup has recorded the keyspace's deletion. hidden is set if the life
+	// has a later, empty keyspace of the same name, which a restore by name would find instead.
 	ended, hidden bool
 }
 
-// namesakes has the last state of each group that has had one name in one life.
+// namesakes describes the keyspaces that have had the same name in one life, one after the other.
+// It maps the group of each to its last state.
 type namesakes map[wire.GroupID]Written
 
+// add merges one extent into the entry of its group. Only extents with data give the entry its
+// time. Those are a full state (kindBase) and a run of commands (kindChanges), and e.Last is the
+// time at which that data ends. An extent of kindEnded records a deletion.
 func (n namesakes) add(e extent) {
 	w := n[e.Group]
 	w.Group = e.Group
@@ -81,12 +85,14 @@ func (n namesakes) lastWritten() (Written, bool) {
 // thousands of packs, and those of an earlier life are never sorted. So each is read once, and not
 // again for every keyspace that is created.
 type packedNames struct {
+	// packs has the keys of the packs that have been read.
 	packs  map[string]bool
 	byName map[string]namesakes
 }
 
-// update reads the packs that are new. It starts over if a known pack is gone, because a purge may
-// have removed a keyspace.
+// update reads the indexes of the packs that are not in the cache yet. It starts over if a known
+// pack is gone, because a purge may have removed a keyspace. It replaces r.packs, the Reader's own
+// cache of indexes.
 func (p *packedNames) update(ctx context.Context, r *Reader) error {
 	r.packs = map[string][]locatedSection{}
 	for key := range p.packs {
@@ -94,12 +100,14 @@ func (p *packedNames) update(ctx context.Context, r *Reader) error {
 	}
 
 	listed, err := r.readPacks(ctx)
-	// The listing itself has failed. After any other error, some indexes may have been read.
+	// listed is nil if listing the packs has failed. After any other error, some indexes may have
+	// been read.
 	if listed == nil && err != nil {
 		return err
 	}
 
 	for key := range p.packs {
+		// readPacks has left only those packs in r.packs that still exist.
 		if _, still := r.packs[key]; !still {
 			*p = packedNames{}
 			return p.update(ctx, r)
@@ -123,13 +131,14 @@ func (p *packedNames) update(ctx context.Context, r *Reader) error {
 	return err
 }
 
-// pastSearch finds the keyspaces that have had some names. It is safe for concurrent use.
+// pastSearch searches the backup for the keyspaces that have had given names. It is safe for
+// concurrent use.
 type pastSearch struct {
 	// turn guards packed. It is a semaphore because it is held while packs are read, and a waiter
 	// must be able to give up.
 	turn   *semaphore.Weighted
 	packed map[wire.ClusterID]*packedNames
-	// lives are those that the last search has found, the present one first.
+	// lives lists the lives that the last search has found, the present one first.
 	lives atomic.Pointer[[]wire.ClusterID]
 }
 
@@ -137,8 +146,8 @@ func newPastSearch() *pastSearch {
 	return &pastSearch{turn: semaphore.NewWeighted(1), packed: map[wire.ClusterID]*packedNames{}}
 }
 
-// inPacks returns what the packs of a life have under some names. It forgets the packs of lives
-// that are no longer searched.
+// inPacks returns, for each name, the keyspaces of that name in the packs of the life that r reads
+// (r.cluster is that life's id). It also drops the caches of all lives that are not in lives.
 func (s *pastSearch) inPacks(
 	ctx context.Context,
 	r *Reader,
@@ -166,12 +175,12 @@ func (s *pastSearch) inPacks(
 	return found, nil
 }
 
-// find returns, for each name, the last keyspace that was written to, from the first of the lives
-// that has one. lives begins with the present life.
+// find returns, for each name, the last keyspace of that name that was written to. It searches
+// lives in order, beginning with the present life, and takes the first result for each name.
 //
-// The packs of the present life are soon sorted, so they can hold the only data of a name only if
-// its keyspace has existed recently. recent reports whether that is possible for a name. find skips
-// those packs if recent is false for all names.
+// The packs of the present life are sorted soon after their upload. So they can hold the only data
+// of a name only if its keyspace has existed recently. recent reports whether that is possible for
+// a name. find skips those packs if recent is false for all names.
 func (s *pastSearch) find(
 	ctx context.Context,
 	b bucket.Bucket,
@@ -182,6 +191,7 @@ func (s *pastSearch) find(
 	var mu sync.Mutex
 	found := map[string]Written{}
 	for i, life := range lives {
+		// Drop the names that were found in a newer life.
 		names = slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 			return found[name].Group != 0
 		})
@@ -223,8 +233,9 @@ func (s *pastSearch) find(
 	return found, nil
 }
 
-// lastWrittenOf joins the folder of a name with what the packs have of it. It may be called
-// concurrently.
+// lastWrittenOf returns the last keyspace of a name that was written to, in the life that r reads.
+// It lists the name's folder, and merges the result with packed, which is what the packs hold for
+// that name. It may be called concurrently.
 func (r *Reader) lastWrittenOf(ctx context.Context, name string, packed namesakes) (w Written, has bool, err error) {
 	all := namesakes{}
 	maps.Copy(all, packed)
@@ -259,6 +270,7 @@ func lineage(
 		return cmp.Compare(b.began, a.began)
 	})
 	for _, life := range newestFirst {
+		// Every remaining life had ended when next began, which was before since.
 		if next.began < since {
 			break
 		}
@@ -269,6 +281,7 @@ func lineage(
 			if life.name(ctx, b) != name {
 				continue
 			}
+			// These are the times at which the life was written to.
 			times, err := life.times(ctx, b)
 			if err != nil {
 				return nil, err
@@ -284,7 +297,7 @@ func lineage(
 }
 
 // LastWritten returns the last keyspace of a name that was ever written to, in the life that r
-// reads or in one of its predecessors. It needs no key.
+// reads or in one of its predecessors. It needs no private key.
 func (r *Reader) LastWritten(ctx context.Context, name string) (_ Written, found bool, _ error) {
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return Written{}, false, err
@@ -325,6 +338,8 @@ func (s *Shipper) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts, error
 	bounded, cancel := context.WithTimeout(ctx, maintenanceTimeout)
 	defer cancel()
 	var pasts ops.Pasts
+	// readLives opens the bucket as t, lists its lives within shipInterval, and calls the function.
+	// t.cluster is the id of the present life, and t.keep() is the retention period.
 	err := s.readLives(
 		bounded,
 		view.Backup(),
@@ -367,8 +382,9 @@ func (s *Shipper) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts, error
 	return pasts, nil
 }
 
-// Flags returns the flags by which `flotilla keyspace restore` selects w. life is "" if w is in the
-// present life. Otherwise it ends with a space.
+// Flags returns the flags with which `flotilla keyspace restore` selects w. present is the id of
+// the present life. The result life is "" if w is in that life, and otherwise "--life ID " with a
+// trailing space. The result moment is "--at TIME".
 func (w Written) Flags(present string) (life, moment string) {
 	if w.Life != present {
 		life = "--life " + w.Life + " "
@@ -380,10 +396,13 @@ func (w Written) Flags(present string) (life, moment string) {
 // life, and view is its catalog.
 func (w Written) describe(name string, present wire.ClusterID, view *catalog.View) ops.PastKeyspace {
 	life, moment := w.Flags(present.String())
+	// The keyspace was deleted, and not lost, if the backup has recorded that. For the present life
+	// (life == ""), the catalog may know it too.
 	k := ops.PastKeyspace{Name: name, Deleted: w.ended || life == "" && isDeleted(view, w.Group)}
 	k.Known = fmt.Sprintf("the backup has its revision %d of %s", w.Revision, formatTime(w.Time.UnixMilli()))
-	// Without a later keyspace of this name, the restore finds w without --at. The flag is then
-	// returned separately, for use after an empty keyspace has taken the name.
+	// If no later keyspace has this name, the restore finds w without --at, so the flag is left out
+	// of the command. It goes into k.Moment instead, because it will be needed once an empty
+	// keyspace has taken the name.
 	if !w.hidden {
 		k.Moment, moment = moment, ""
 	}
@@ -391,13 +410,14 @@ func (w Written) describe(name string, present wire.ClusterID, view *catalog.Vie
 	return k
 }
 
-// possiblePasts answers when the backup cannot be read. It returns the names that the catalog knows
-// as deleted, or all names if there may be earlier lives. So an outage of the bucket does not block
-// new tenants in a cluster that has lost no keyspace.
+// possiblePasts returns the result of Past if the backup cannot be read, for the reason why. It
+// returns the names that the catalog knows as deleted, or all names if there may be earlier lives.
+// So an outage of the bucket does not block new tenants in a cluster that has lost no keyspace.
 func (s *Shipper) possiblePasts(view *catalog.View, names []string, why string) ops.Pasts {
-	// The settings name a life only if the folder with the cluster's id holds another history, so a
-	// valid id suggests earlier lives. If the last search was for the present life, its result is
-	// used instead.
+	// Guess whether there are earlier lives. Normally a life has the id of its cluster, and the
+	// setting Life is empty. It is set only if the folder with the cluster's id already held
+	// another history, so a valid id there suggests earlier lives. If the last search began at the
+	// present life, its result replaces this guess.
 	present, hasEarlierLives := parseID(view.Backup().Life)
 	if lives := s.past.lives.Load(); lives != nil && (*lives)[0] == cmp.Or(present, s.cluster()) {
 		hasEarlierLives = len(*lives) > 1

@@ -7,17 +7,21 @@ import (
 	"flotilla"
 )
 
+// A client that logs in to a keyspace gets a signed token, and sends it with its later requests.
+// Signing a token and checking a signature are costly, so a node has two caches per keyspace.
+// issuedTokens saves signing, and tokensInUse saves checking. tokensInUse also decides when a token
+// expires. It identifies a token by its digest, which is the hash of the token's text.
 const (
-	// reissueFor is how long the logins of one user at one node get the same token. maxIssued is
-	// the number of a keyspace's users whose token is kept for that purpose.
+	// reissueFor is how long repeated logins of one user at one node get the same token. maxIssued
+	// is the maximum number of users per keyspace whose token is kept for that purpose.
 	reissueFor = 10 * time.Second
 	maxIssued  = 64
 )
 
-// issuedTokens has the tokens of one keyspace that this node has just signed, by user, so that
-// further logins can reuse them. etcd's Go client logs in for every stream, and for every try to
-// open one. With a new token for each login, many clients would fill tokensInUse and the other
-// nodes' queues for checking signatures.
+// issuedTokens holds the tokens of one keyspace that this node has just signed, by user, so that
+// further logins can reuse them. etcd's Go client logs in at every attempt to open a stream. With a
+// new token for each login, many clients would fill tokensInUse and the other nodes' queues for
+// checking signatures.
 type issuedTokens struct {
 	mu sync.Mutex
 	of map[string]token
@@ -35,8 +39,8 @@ func (i *issuedTokens) find(user string, login uint64) (_ token, found bool) {
 	return t, found && t.login == login && time.Since(t.issued.Round(0)).Abs() < reissueFor
 }
 
-// keep stores t for reuse, if there is room. The whole map is dropped reissueFor after its
-// first token.
+// keep stores t for reuse, if there is room. Tokens are not removed one by one. Instead, a timer
+// drops the whole map when reissueFor has passed since the map was created.
 func (i *issuedTokens) keep(t token) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -66,8 +70,8 @@ func (i *issuedTokens) keep(t token) {
 // No token evicts another. If there is no capacity for a new token, its signature is checked with
 // each request, and it expires tokenTTL after it was issued.
 type tokensInUse struct {
-	// verifiedQuota limits the verified tokens and learnedQuota the learned ones, so neither kind
-	// can crowd out the other. Each also counts towards a limit for the whole node.
+	// verifiedQuota counts and limits the verified tokens, and learnedQuota the learned ones, so
+	// neither kind can crowd out the other. Both also count towards limits for the whole node.
 	verifiedQuota, learnedQuota gauge
 
 	mu    sync.Mutex
@@ -77,11 +81,11 @@ type tokensInUse struct {
 	unannounced map[tokenDigest]struct{}
 }
 
-// tokenTimes says when a token was last used at any node, when this node last checked that its
-// login is valid, and when this node last announced it.
+// tokenTimes holds three times of a token: when it was last used at any node, when this node last
+// checked that its login is valid, and when this node last announced it.
 type tokenTimes struct {
 	used, checked, announced time.Time
-	// unverified says that only other nodes have seen the token.
+	// unverified is set for a learned token.
 	unverified bool
 }
 
@@ -135,8 +139,9 @@ func (u *tokensInUse) add(d tokenDigest, now time.Time) {
 	}
 }
 
-// learn records a use at another node. That prolongs the token. It does not verify the token, so
-// this node still checks the signature when it first gets the token from a client.
+// learn records a use that another node has announced, which postpones the token's expiry. It does
+// not verify the token, so this node still checks the signature when it first gets the token from
+// a client.
 func (u *tokensInUse) learn(use tokenUse) {
 	if len(use.Digest) != len(tokenDigest{}) {
 		return
@@ -147,6 +152,7 @@ func (u *tokensInUse) learn(use tokenUse) {
 	used := time.Now().Add(-time.Duration(use.IdleMillis) * time.Millisecond)
 	if last, known := u.times[d]; used.After(last.used) {
 		last.used = used
+		// A token that is new to this node becomes a learned one. A known token keeps its kind.
 		last.unverified = last.unverified || !known
 		u.set(d, last)
 	}
@@ -171,7 +177,8 @@ func (u *tokensInUse) set(d tokenDigest, times tokenTimes) bool {
 		if u.verifiedQuota.take(1) {
 			u.learnedQuota.add(-1)
 		} else {
-			// That quota is full. The token stays a learned one, and is checked with each request.
+			// verifiedQuota is full. The token stays a learned one, so its signature is checked
+			// with each request.
 			times.unverified = true
 		}
 	}
@@ -218,7 +225,7 @@ func (u *tokensInUse) isEmpty() bool {
 	return len(u.times) == 0
 }
 
-// list returns the last use of every token.
+// list returns the last use of every token. id is the keyspace's group.
 func (u *tokensInUse) list(id flotilla.GroupID) (uses []tokenUse) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -228,11 +235,14 @@ func (u *tokensInUse) list(id flotilla.GroupID) (uses []tokenUse) {
 	return uses
 }
 
+// asUse returns the record that is sent to other nodes. It gives the last use as the milliseconds
+// that have passed since, so the nodes' clocks need not agree.
 func (t tokenTimes) asUse(id flotilla.GroupID, d tokenDigest) tokenUse {
 	return tokenUse{id, d[:], uint32(time.Since(t.used).Milliseconds())}
 }
 
-// sweep forgets the expired tokens, and schedules itself again while any are left.
+// sweep forgets the expired tokens. It runs five times per tokenTTL for as long as any tokens are
+// left. set starts it again with the next token.
 func (u *tokensInUse) sweep() {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -20,17 +20,19 @@ const (
 	positionBackoff = 5 * time.Second
 )
 
-// sharedPosition lets the watch streams of a keyspace share linearizable reads of its position: the
-// current revision and the compact revision.
+// sharedPosition lets the watch streams of a keyspace share linearizable reads of its position,
+// which is its current revision and its compact revision. The streams of a keyspace at one node
+// have a common Feed, which supplies them with events and has one sharedPosition.
 //
-// One read is in progress at a time. It may miss a write that was acknowledged after it began, so
-// callers that arrive meanwhile wait, and share the next read.
+// Only one read is in progress at a time. A caller that arrives during a read cannot use its
+// result, because that read may miss a write that was acknowledged after it began. So all such
+// callers wait. The first of them makes the next read, and the others use its result.
 type sharedPosition struct {
 	reading *semaphore.Weighted // a lock that can be waited for with a context; held during a read
-	begun   atomic.Uint64       // counts the reads
+	begun   atomic.Uint64       // the number of reads that have begun
 
 	// Guarded by reading.
-	lastRead uint64 // the number of the read that gave position
+	lastRead uint64 // the number of the read that returned position
 	position watch.Position
 	noQuorum time.Time // when a read last timed out
 }
@@ -61,15 +63,18 @@ func (p *sharedPosition) get(
 	if err == nil {
 		p.lastRead, p.position = number, now
 	} else if limited.Err() != nil && ctx.Err() == nil {
+		// positionTimeout has expired, not the caller's context. Assume that the group has
+		// no quorum.
 		p.noQuorum = time.Now()
 	}
 	return now, err == nil
 }
 
-// Position returns the keyspace's current position, which includes every acknowledged write. A node
-// may acknowledge a forwarded write before its own replica has applied it. So only a leader whose
-// replica serves answers from that replica, and any other node makes a linearizable read. Without a
-// quorum the result is that of LocalPosition.
+// Position returns the keyspace's current position, which includes every acknowledged write. If
+// this node leads the group and its replica is in service, Position reads that replica. Any other
+// node makes a linearizable read, because it may have acknowledged a forwarded write that its own
+// replica has not applied yet. If that read fails, as it does without a quorum, Position returns
+// LocalPosition.
 func (f *Feed) Position(ctx context.Context) watch.Position {
 	host, group := f.node.Host(), f.replicas
 	if replica, _ := host.Replica(f.group); group.Condition().Serves() && replica.Leader == host.NodeID() {
@@ -84,11 +89,13 @@ func (f *Feed) Position(ctx context.Context) watch.Position {
 	return f.LocalPosition()
 }
 
-// Term returns the highest term of the replicas that have supplied the feed with events or
-// positions.
+// Term returns the highest Raft term of the replicas that have supplied the feed with events or
+// positions. f.replicas knows the terms of the local replica and of those that answered Position.
+// f.term is the highest term in other nodes' answers to reads of the history.
 func (f *Feed) Term() flotilla.Term { return max(f.replicas.Term(), flotilla.Term(f.term.Load())) }
 
-// LocalPosition returns the position of the local replica. It is zero if none serves.
+// LocalPosition returns the position of this node's replica, or the zero value if the node has no
+// replica in service.
 func (f *Feed) LocalPosition() watch.Position {
 	m, _ := f.node.servingMachine(f.group)
 	if m == nil {
@@ -97,6 +104,7 @@ func (f *Feed) LocalPosition() watch.Position {
 	return positionOf(m.Summary())
 }
 
+// queryPosition reads the position of the keyspace g linearizably.
 func queryPosition(ctx context.Context, g *flotilla.Group) (watch.Position, error) {
 	summary, err := dryrun.Summary(ctx, g)
 	return positionOf(summary), err

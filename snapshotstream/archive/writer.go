@@ -18,12 +18,21 @@ import (
 // valid catalog.
 var ErrGroup = errors.New("snapshot does not belong here")
 
-// Writer writes an archive: first group 0's snapshot, then one for each group in its catalog, in
-// order of id. An error is permanent and leaves the archive incomplete. A Writer is not safe for
-// concurrent use.
+// Writer writes an archive, which is the backup of a cluster in one file. The file has three parts:
+//
+//  1. A header with the manifest, which describes the backup. NewWriter writes it.
+//  2. One snapshot per group, each preceded by a record with its length. The caller asks Next which
+//     group is due, and passes that group's snapshot to Add.
+//  3. A trailer with the number of groups, and the size and checksum of all that precedes it. Close
+//     writes it.
+//
+// The first snapshot is that of group 0 (wire.MetadataGroup). Its state is the catalog, which lists
+// the other groups, called data groups. They follow in order of id.
+//
+// An error is permanent and leaves the archive incomplete. A Writer is not safe for concurrent use.
 type Writer struct {
 	out     *hashingWriter
-	catalog *catalog.View  // nil before group 0
+	catalog *catalog.View  // nil until group 0 has been added
 	left    []wire.GroupID // the groups that are still to be added
 	groups  int            // how many groups were added
 	sum     [32]byte
@@ -50,7 +59,8 @@ func (h *hashingWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// NewWriter writes the manifest to w. Errors: ErrManifest, or w's.
+// NewWriter writes the header with the manifest m to w, and returns a Writer for the rest. It fails
+// with ErrManifest if m is invalid, or with the error of w.
 func NewWriter(w io.Writer, m Manifest) (*Writer, error) {
 	if err := m.Validate(); err != nil {
 		return nil, err
@@ -79,8 +89,9 @@ func (aw *Writer) Bytes() uint64 { return aw.out.n }
 // Sum returns the archive's checksum, the same as Reader.Sum. It is valid after Close.
 func (aw *Writer) Sum() [32]byte { return aw.sum }
 
-// Add verifies and copies the snapshot of the group that Next names. r must hold exactly that
-// snapshot. Errors: ErrGroup; those of a snapshotstream.Decoder; I/O errors.
+// Add verifies the snapshot of the group that Next returns, and copies it to the archive. r must
+// hold exactly that snapshot. Add fails with ErrGroup, with an error of snapshotstream.Decoder, or
+// with an I/O error.
 func (aw *Writer) Add(r io.Reader) (snapshotstream.Header, error) {
 	assert.That(len(aw.left) > 0 && !aw.closed, "an archive has all its groups already")
 	if aw.err != nil {
@@ -89,7 +100,8 @@ func (aw *Writer) Add(r io.Reader) (snapshotstream.Header, error) {
 
 	h, err := aw.add(r)
 	if aw.out.err != nil {
-		// Report the failed write itself. The decoder has seen it only as a failed read.
+		// Writing the archive has failed. The decoder reads through a TeeReader, and so has
+		// reported that as a failed read. Report the real cause instead.
 		err = fmt.Errorf("write archive at byte %d: %w", aw.out.n, aw.out.err)
 	}
 	if err != nil {
@@ -151,7 +163,7 @@ func catalogOf(d *snapshotstream.Decoder) (*catalog.View, error) {
 	return s, err
 }
 
-// dataGroups returns the ids of the live data groups.
+// dataGroups returns the ids of the groups that are not deleted, except group 0.
 func dataGroups(s *catalog.View) (ids []wire.GroupID) {
 	for g := range s.Live() {
 		if g.ID != wire.MetadataGroup {
@@ -161,8 +173,8 @@ func dataGroups(s *catalog.View) (ids []wire.GroupID) {
 	return ids
 }
 
-// Close writes the trailer. It does not close what it writes to. It fails with ErrGroup while
-// groups are missing.
+// Close writes the trailer. It does not close the underlying writer. It fails with ErrGroup if a
+// group has not been added yet.
 func (aw *Writer) Close() error {
 	if aw.closed || aw.err != nil {
 		return aw.err

@@ -14,8 +14,9 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// Alarms returns the alarms that are raised, linearizably. etcd answers through its log, at the
-// cost of a write.
+// Alarms returns the alarms that are raised at the source, which is the cluster that a keyspace
+// follows. The result is linearizable. etcd passes the request through its Raft log, so it costs as
+// much as a write.
 func (c *Client) Alarms(ctx context.Context) ([]*pb.AlarmMember, error) {
 	return doValue(ctx, c, func(s *session, ctx context.Context) ([]*pb.AlarmMember, error) {
 		var r pb.AlarmResponse
@@ -24,18 +25,20 @@ func (c *Client) Alarms(ctx context.Context) ([]*pb.AlarmMember, error) {
 	})
 }
 
-// Fence raises the alarm CORRUPT, after which the source refuses all writes. That is how a keyspace
-// that has followed the source stops it, in order to take over (to switch).
+// Fence makes the source refuse all writes, by raising etcd's alarm CORRUPT there. A keyspace that
+// has followed the source does this before it takes over the source's clients, which is called the
+// switch. The raised alarm is called the fence.
 //
-// An alarm in etcd belongs to a member id. Fence passes attempt there, the id of this attempt to
-// switch, so that each attempt has an alarm of its own.
+// attempt is the id of this attempt to switch. In etcd an alarm belongs to a member id, and Fence
+// passes attempt as that id. So each attempt has an alarm of its own, which Lift can remove.
 //
-// The request is never repeated, so after a success no duplicate can arrive late and raise an alarm
-// that was lifted. After an error the alarm may be raised already, or be raised later.
+// Fence never sends the request twice. So after a success, no duplicate can arrive late and raise
+// an alarm that was lifted meanwhile. After an error, the alarm may already be raised, or may still
+// be raised later.
 func (c *Client) Fence(ctx context.Context, attempt uint64) error {
 	return c.do(ctx, func(s *session) error {
-		// Read the revision first, because that also checks the source's cluster id. If the source
-		// is a flotilla cluster, a restore can put another keyspace behind the same connection, and
+		// Read the revision only because that read checks the source's cluster id. If the source is
+		// a flotilla cluster, a restore can put another keyspace behind the same connection, and
 		// that keyspace must not be fenced.
 		if _, err := s.revision(ctx); err != nil {
 			return err
@@ -50,8 +53,8 @@ func (c *Client) Fence(ctx context.Context, attempt uint64) error {
 	})
 }
 
-// Lift disarms the alarm of one attempt, and leaves all others. It succeeds if that alarm is
-// not raised.
+// Lift removes the alarm that Fence has raised for attempt, and leaves all other alarms. It also
+// succeeds if that alarm is not raised.
 func (c *Client) Lift(ctx context.Context, attempt uint64) error {
 	request := &pb.AlarmRequest{
 		Action:   pb.AlarmRequest_DEACTIVATE,
@@ -70,16 +73,18 @@ func (c *Client) MayFence(ctx context.Context) error {
 	return c.Lift(ctx, unusedID)
 }
 
-// RefusesWrites tries a write at every member of an etcd, and reports whether all that answer
-// refuse it because of the fence. After the first refusal it waits no longer than grace for the
-// others. It fails only if no member answers.
+// RefusesWrites reports whether the fence works. It tries a write at every member of the source,
+// which is an etcd, and returns true if all members that answer refuse the write because of the
+// fence. After the first refusal it waits no longer than grace for the other members. It fails only
+// if no member answers.
 //
-// The list of alarms cannot tell whether the fence holds. A member of etcd 3.4 or 3.5 obeys only
-// the last change of an alarm, so raising or disarming NOSPACE ends the fence while CORRUPT stays
-// listed, until that member restarts.
+// The list of alarms cannot tell whether the fence works. A member of etcd 3.4 or 3.5 acts only on
+// the most recent change to any alarm. So if etcd's other alarm, NOSPACE, is raised or lifted, that
+// member accepts writes again until it restarts, although CORRUPT stays listed.
 //
-// The write revokes the lease 0, which cannot exist. It goes through the log, and each member
-// answers from its own state. A put would not do, because NOSPACE refuses puts too.
+// The write is a request to revoke lease 0, which cannot exist, so it changes nothing. It goes
+// through the log, and each member answers from its own state. A put would not do, because NOSPACE
+// refuses puts too.
 func (c *Client) RefusesWrites(ctx context.Context, grace time.Duration) (bool, error) {
 	var asking sync.WaitGroup
 	defer asking.Wait()
@@ -140,6 +145,7 @@ func (c *Client) FenceStopsRenewals(ctx context.Context) (bool, error) {
 		}
 		var r pb.AlarmResponse
 		err := s.call(ctx, pb.Maintenance_Alarm_FullMethodName, &pb.AlarmRequest{Action: pb.AlarmRequest_GET}, &r)
+		// Look for the field among those that etcd's AlarmResponse does not define.
 		for f := (mvccwire.Fields{Rest: r.ProtoReflect().GetUnknown()}); f.Next(); {
 			if f.Number == StopsRenewalsField {
 				return f.Int != 0, err

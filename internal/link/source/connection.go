@@ -36,13 +36,15 @@ type connection struct {
 	// after a failure until the next answer.
 	answered atomic.Pointer[time.Time]
 	// compacted caches the last compact revision that the member has reported. It stays 0 if the
-	// source is flotilla.
+	// source is flotilla, where a restore can lower that revision.
 	compacted atomic.Int64
+	// authCache holds the member's last answers about the source's users and roles.
 	authCache authCache
 
-	// handshakeMu guards the fields below. login is the outcome of the last login, or nil.
-	// identified says that the kind of server is known, and isFlotilla then says whether it is
-	// flotilla rather than etcd. isFlotilla does not change afterwards.
+	// handshakeMu guards the fields below, which are set when the connection is first used. login
+	// is the result of the last login, or nil if there was none. identified is set once it is known
+	// whether the server is etcd or flotilla. isFlotilla is valid from then on, and does
+	// not change.
 	handshakeMu            ctxMutex
 	login                  *login
 	identified, isFlotilla bool
@@ -57,7 +59,7 @@ func (c *connection) close() {
 	_ = c.grpc.Close()
 }
 
-// dial connects to m with the credentials s, and waits until m has answered in HTTP/2.
+// dial connects to m with the credentials s, and waits until m has sent its first HTTP/2 frame.
 func (m *member) dial(ctx context.Context, s *secrets) (*connection, error) {
 	tcp, err := m.cluster.cfg.Dial(ctx, m.url.Host)
 	if err != nil {
@@ -124,7 +126,8 @@ func (c *connection) awaitReady(ctx context.Context, sock *socket) error {
 	return nil
 }
 
-// handshakeError explains why a member that has accepted a TCP connection cannot be used.
+// handshakeError turns the error of a TLS or HTTP/2 handshake into one that tells the operator what
+// to check. s are the credentials that were used.
 func (m *member) handshakeError(err error, s *secrets) error {
 	_, wrongName := errors.AsType[x509.HostnameError](err)
 	_, unverified := errors.AsType[*tls.CertificateVerificationError](err)
@@ -155,6 +158,7 @@ func (m *member) handshakeError(err error, s *secrets) error {
 // a client learns only from that error that its certificate was refused.
 type socket struct {
 	net.Conn
+	// taken is set once gRPC has got the socket.
 	taken      atomic.Bool
 	reading    context.Context
 	endReading context.CancelCauseFunc

@@ -2,36 +2,47 @@ package source
 
 import "time"
 
+// These are the timeouts and limits of this package, which is a client of a source: the cluster of
+// etcd or flotilla that a keyspace follows. A member is one server of the source. A call tries one
+// member after the other until one answers. The credentials for the source are read from files,
+// which may be replaced at any time.
 const (
-	// maxEndpoints is more than any etcd has members. A call may have to try them all.
+	// maxEndpoints is the maximum number of addresses of one source. No etcd cluster has that many
+	// members. The limit exists because a call may have to try every address.
 	maxEndpoints = 16
 
-	// failoverTimeout is how long a member may take for a small request if another member is left
-	// to try, and lastTimeout if none is.
+	// failoverTimeout is the time limit for a small request if another member is left to try.
+	// lastTimeout is the limit at the last member.
 	failoverTimeout = 2 * time.Second
 	lastTimeout     = 5 * time.Second
-	// If the caller's own deadline ends a call, the member gets the blame only if the call has
-	// waited for at least suspectAfter.
+	// A member that fails a call becomes suspect, so that later calls begin at another member. If
+	// the call ended because of the caller's own deadline, the member becomes suspect only if the
+	// call had waited for at least suspectAfter.
 	suspectAfter = 500 * time.Millisecond
-	// If a connection has been silent for longer than confirmAfter, a write is preceded by a read.
-	// A read that meets a hung member can be repeated elsewhere, which a write cannot.
+	// If a connection has been silent for longer than confirmAfter, a write is preceded by a read,
+	// to confirm that the member still answers. If the member hangs, the read can be repeated at
+	// another member, whereas the write could not.
 	confirmAfter = 3 * time.Second
-	// writeTimeout is above the 7 s after which etcd gives up a request by default.
+	// writeTimeout is the time limit for a write. It exceeds the 7 s after which etcd, by default,
+	// fails a request itself.
 	writeTimeout = 15 * time.Second
-	// transferTimeout bounds a large answer, or a chunk of a snapshot, on a slow link.
+	// transferTimeout is the time limit for a large answer or a chunk of a snapshot. It allows for
+	// a slow network.
 	transferTimeout = 20 * time.Second
-	// siteTimeout bounds the description of a cluster. It is above the 7 s after which a node
-	// without a quorum says so.
+	// siteTimeout is the time limit for asking a flotilla cluster to describe itself
+	// (ops.SiteMethod). It exceeds the 7 s after which a node answers that it has no quorum.
 	siteTimeout = 10 * time.Second
-	// scanTimeout bounds work for which a member reads its whole database: a hash, or the file that
-	// flotilla builds for a snapshot.
+	// scanTimeout is the time limit for a request that makes a member read its whole database. That
+	// is a request for a hash, or for a snapshot, whose file flotilla must first build.
 	scanTimeout = 10 * time.Minute
 
-	// By default, etcd disconnects a client that pings more often than every 5 s, or without an
-	// open stream.
+	// pingAfter is the silence after which gRPC pings a member, and pingTimeout is how long it
+	// waits for the reply. By default, etcd disconnects a client that pings more often than every 5
+	// s, or that pings without having a stream open.
 	pingAfter   = 10 * time.Second
 	pingTimeout = 5 * time.Second
-	// alertWait is how long a failed write waits for the TLS alert that explains it.
+	// alertWait is how long a failed write to the socket waits for a TLS alert that may explain the
+	// failure.
 	alertWait = 200 * time.Millisecond
 
 	// rereadAfter is how long credentials are used before their files are checked again.
@@ -39,43 +50,49 @@ const (
 	// rereadWait is how long other calls wait for that check. On a hung disk, they then go on with
 	// the old credentials.
 	rereadWait = 500 * time.Millisecond
-	// renewalGrace is how long the old credentials stay in use while the files are invalid, as
-	// between a new key and its certificate.
+	// renewalGrace is how long the old credentials stay in use while the files are invalid. That
+	// happens during a renewal, when the key has been replaced and the certificate not yet.
 	renewalGrace = 3 * time.Second
-	// loginBackoff is the backoff between logins that are unlikely to help. Each costs the source a
-	// bcrypt hash.
+	// loginBackoff is the minimum time between logins that are unlikely to help, as after a refused
+	// password. Each login costs the source a bcrypt hash.
 	loginBackoff = 2 * time.Second
-	// maxFileBytes bounds a file of credentials.
+	// maxFileBytes is the maximum size of a file of credentials.
 	maxFileBytes = 1 << 20
 
-	// authStaysOn is how long a connection relies on having seen Auth on. It outlasts the time
-	// between two polls, and is too short for an operator to turn Auth off and roll a member back
-	// to etcd 3.4.
+	// authStaysOn is how long a connection assumes that the source's authentication (Auth) is still
+	// on after it has seen it on. This matters because the call AuthStatus crashes a member of etcd
+	// 3.4, and a member can be rolled back to 3.4 only while Auth is off. The value is longer than
+	// the time between two polls of the Auth state, and too short for an operator to turn Auth off
+	// and roll a member back.
 	authStaysOn = 15 * time.Second
 
-	// probeRetry is the wait before a probe asks a member again.
+	// probeRetry is how long a probe waits before it asks a member again. A probe checks which
+	// members of a source this node can reach.
 	probeRetry = time.Second
-	// readTimeout is how long a probe waits for the files of credentials.
+	// readTimeout is a probe's time limit for reading the files of credentials.
 	readTimeout = 2 * time.Second
-	// forgetAfter is how long a Prober keeps what nobody asks for.
+	// forgetAfter is how long a Prober keeps its results for a source or an address that is not
+	// probed again.
 	forgetAfter = 15 * time.Minute
 
-	// streamWindow is what gRPC buffers of a stream that is not being read. It allows 20 MiB/s at a
-	// round trip of 100 ms.
+	// streamWindow is the number of bytes that gRPC buffers for a stream that is not being read. It
+	// allows 20 MiB/s at a round trip of 100 ms. connWindow is the same for a whole connection.
 	streamWindow = 2 << 20
 	connWindow   = 8 << 20
-	// messageCopies is how often a message is in memory: encoded and decoded.
+	// messageCopies is the number of copies of a received message in memory: one encoded and one
+	// decoded.
 	messageCopies = 2
-	// eventBytes is the memory of a decoded event, apart from its key and value.
+	// eventBytes is the memory that a decoded event occupies, apart from its key and value.
 	eventBytes = 256
-	// nextResponseBytes is the memory that an account must have free before a watch reads on.
+	// nextResponseBytes is the memory that must be free in the keyspace's budget before a watch
+	// reads its next response.
 	nextResponseBytes = 16 << 10
-	// maxQuotedBytes bounds the text of a server in an error.
+	// maxQuotedBytes is the maximum length of a server's text that is quoted in an error.
 	maxQuotedBytes = 300
 
-	// parallelCalls bounds the calls or streams that one operation has open.
+	// parallelCalls is the maximum number of calls or streams that one operation has open.
 	parallelCalls = 16
-	// renewalsPerStream is how many keep-alives are sent before their answers are read. They fit
-	// into any flow control window.
+	// renewalsPerStream is the number of lease keep-alives that are sent before their answers are
+	// read. That many fit into any flow control window, so sending them cannot block.
 	renewalsPerStream = 128
 )

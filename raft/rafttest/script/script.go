@@ -10,8 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// settleLimit bounds the rounds of one settle: a group that does not become idle in so many is
-// livelocked.
+// settleLimit is the maximum number of rounds in one call of settle. A group that is not idle after
+// that many rounds is livelocked.
 const settleLimit = 2000
 
 // Script runs the commands of one transcript. A transcript is a test file with commands for a
@@ -27,27 +27,31 @@ const settleLimit = 2000
 // checks Raft's invariants. The first one that is broken is called the violation.
 type Script struct {
 	cluster *rafttest.Cluster
-	config  raft.Config
-	keep    wire.Index // entries that a compaction leaves for followers
+	// config is the configuration of the cores, as the command "nodes" has set it.
+	config raft.Config
+	keep   wire.Index // the number of entries that a compaction leaves for followers
 
+	// net holds the messages that have been sent and not yet delivered or dropped.
 	net  []packet
 	sent int // number of the last packet
 	// cuts are the routes on which messages are dropped.
 	cuts        map[route]bool
-	manualDisk  map[wire.NodeID]bool // disks that wait for the command persist
-	manualApply map[wire.NodeID]bool // state machines that wait for the command apply
-	auto        bool                 // new nodes are not put in manualDisk
-	// synced has, for each node, the write that the command sync has last made durable. The node's
-	// core learns of it only with the command notify.
+	manualDisk  map[wire.NodeID]bool // nodes that write only on the command "persist"
+	manualApply map[wire.NodeID]bool // nodes that apply only on the command "apply"
+	auto        bool                 // if set, new nodes are not put in manualDisk
+	// synced holds, for each node, the last write that the command "sync" has made durable. The
+	// node's core learns that the write is durable only with the command "notify".
 	synced map[wire.NodeID]raft.Token
-	// transit are snapshots on their way; arrived is the last one that each node has received.
+	// transit holds the snapshots that are on their way. arrived holds the last snapshot that each
+	// node has received.
 	transit []rafttest.Transfer
 	arrived map[wire.NodeID]rafttest.Transfer
 
+	// out collects the output of the current command, and level selects the events in it.
 	out      strings.Builder
 	level    level
 	reported bool // the violation has been reported
-	// expected says that the transcript provokes a violation on purpose.
+	// expected is set if the transcript provokes a violation on purpose.
 	expected bool
 }
 
@@ -96,8 +100,8 @@ func (s *Script) Run(name string, args []Arg) string {
 
 	s.level = cmd.shows
 	a := arguments(args)
-	// Each command has a default level, which one of these words overrides. They are in the order
-	// of the levels.
+	// cmd.shows is the command's default level. An argument "quiet", "brief" or "full" overrides
+	// it. The index of each word in this list is the value of its level.
 	for l, word := range []string{"quiet", "brief", "full"} {
 		if a.flag(word) {
 			s.level = level(l)
@@ -121,7 +125,7 @@ func (s *Script) reportError(format string, args ...any) {
 	fmt.Fprintf(&s.out, "error: "+format+"\n", args...)
 }
 
-// failed reports err in the output, if there is one.
+// failed reports whether err is not nil. If so, it also prints err to the command's output.
 func (s *Script) failed(err error) bool {
 	if err != nil {
 		s.reportError("%v", err)
@@ -174,7 +178,7 @@ func (s *Script) observe(e *rafttest.Event) {
 	s.show(e)
 }
 
-// show prints an event if the level asks for it.
+// show prints an event, unless the current level hides it.
 func (s *Script) show(e *rafttest.Event) {
 	if s.level == quiet {
 		return
@@ -196,7 +200,8 @@ func (s *Script) show(e *rafttest.Event) {
 
 	r := s.cluster.Model().Replica(e.Node)
 	appliesNoData := e.Kind == rafttest.EventApply && e.Entry.Kind != wire.EntryData
-	// Was and Now are the replica's state before and after the event.
+	// r is the cluster's own record of the replica. r.Was and r.Now are the replica's states before
+	// and after the event.
 	sameState := e.Kind == rafttest.EventState && r.Was == r.Now
 	if appliesNoData || sameState {
 		return // such a line would add nothing to the transcript
@@ -204,8 +209,9 @@ func (s *Script) show(e *rafttest.Event) {
 	fmt.Fprintln(&s.out, e.String())
 }
 
-// runAutomatic persists and applies on every node that is set to do so automatically, and reports
-// whether anything happened.
+// runAutomatic persists the writes of the nodes that are not in manualDisk, and applies the entries
+// of those that are not in manualApply, until nothing is left to do. It reports whether anything
+// happened.
 func (s *Script) runAutomatic() bool {
 	moved := false
 	for busy := true; busy && s.cluster.Err() == nil; {
@@ -214,6 +220,7 @@ func (s *Script) runAutomatic() bool {
 			if !s.manualDisk[n] && s.cluster.Up(n) && s.cluster.Persist(n) {
 				busy = true
 			}
+			// The limit of 1<<20 entries stands for all that are waiting.
 			if !s.manualApply[n] && s.cluster.Apply(n, 1<<20) > 0 {
 				busy = true
 			}
@@ -243,7 +250,8 @@ func (s *Script) settle() {
 	s.reportError("no rest after %d rounds", settleLimit)
 }
 
-// takePackets takes the packets out of the network that are not held and that match, in order.
+// takePackets removes from the network every packet that is not held and for which match is true.
+// It returns those packets in order.
 func (s *Script) takePackets(match func(*packet) bool) []packet {
 	var chosen []packet
 	s.net = slices.DeleteFunc(s.net, func(p packet) bool {
@@ -256,7 +264,8 @@ func (s *Script) takePackets(match func(*packet) bool) []packet {
 	return chosen
 }
 
-// deliver hands packets to their receivers, and drops those on cut links. It returns their number.
+// deliver hands packets to their receivers, but drops those whose route is cut. It returns the
+// number of packets, including the dropped ones.
 func (s *Script) deliver(packets []packet) int {
 	for i := range packets {
 		m := packets[i].m

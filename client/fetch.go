@@ -15,31 +15,40 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// Limits of prefetching. They keep 16 MiB of snapshots in memory at most.
+// These are the limits of prefetching. At most 256 snapshots of 64 KiB, or 16 MiB, are kept
+// in memory.
 const (
-	// minPrefetchGroups is the number of groups from which a Save prefetches.
+	// minPrefetchGroups is the number of groups above which the fetcher prefetches.
 	minPrefetchGroups = 64
-	// prefetchGroups is how many groups one round of prefetching covers, and prefetchBytes is the
-	// largest snapshot that it keeps.
+	// prefetchGroups is the number of groups that one call of prefetch covers. prefetchBytes is the
+	// size of the largest snapshot that it keeps.
 	prefetchGroups = 256
 	prefetchBytes  = 64 << 10
-	// prefetchWorkers bounds the exports that run at the same time. The groups of one leader share
-	// two workers. An export first commits a barrier, an entry that makes sure that the snapshot
-	// has all earlier writes. With two workers, the node commits the barrier for one export while
-	// it writes the snapshot of another.
+	// prefetchWorkers bounds the exports that run at the same time. The groups are divided by their
+	// leader into prefetchLeaders parts, and each part has two workers. An export first commits a
+	// barrier, an entry that makes sure that the snapshot has all earlier writes. With two workers,
+	// the node commits the barrier for one export while it writes the snapshot of another.
 	prefetchWorkers = 2 * prefetchLeaders
 	prefetchLeaders = 8
 )
 
-// fetcher exports the groups of a Save in order of id. The time for a small snapshot goes into
-// round trips and syncs, so the fetcher prefetches small ones from several leaders in parallel.
-// Large ones are streamed when the archive reaches them.
+// fetcher obtains the snapshots for Client.Save, which writes all groups of a cluster into one
+// archive, in order of id. To export a group is to ask a node for its snapshot.
+//
+// Exporting a small group takes little but round trips and syncs, so exporting thousands one after
+// the other would be slow. The fetcher therefore works ahead:
+//  1. When Save asks for a group that prefetch has not covered, prefetch exports that group and the
+//     following ones in parallel, and keeps the small snapshots in memory.
+//  2. export answers from memory if it can.
+//  3. Any other snapshot is streamed from a node when Save asks for it.
 type fetcher struct {
-	c          *Client
+	c *Client
+	// workers holds each worker's idle connections to the nodes. Exports outside prefetch use those
+	// of worker 0.
 	workers    [prefetchWorkers]exportLinks
 	prefetched sync.Map     // wire.GroupID -> []byte, verified
-	through    wire.GroupID // the last group that prefetch has covered
-	skipped    wire.GroupID // a group of the catalog that has no leader to fetch it from, or 0
+	through    wire.GroupID // the id of the last group that prefetch has covered
+	skipped    wire.GroupID // a group without a leader, which must not be prefetched, or 0
 }
 
 func newFetcher(c *Client) *fetcher {
@@ -56,8 +65,9 @@ func (f *fetcher) close() {
 	}
 }
 
-// export is Client.Export, but uses a prefetched snapshot if there is one. v is the catalog that is
-// being saved, or nil while group 0 itself is exported.
+// export passes the snapshot of group id to consume, like Client.Export, but uses a prefetched
+// snapshot if there is one. v is the catalog that is being saved. It is nil while group 0 is
+// exported, since the catalog comes from that group's snapshot.
 func (f *fetcher) export(ctx context.Context, v *catalog.View, id wire.GroupID, consume func(io.Reader) error) error {
 	if v == nil {
 		return f.c.export(ctx, f.workers[0], id, wire.NoNode, consume)

@@ -20,8 +20,13 @@ import (
 // copies whatever the sweep has left. When disk space is low, the rewrite can do the sweep's work
 // too, by leaving that history out of the copy (see goal).
 //
+// The old file is read through a draft, which is a private copy of the machine's current view of
+// its state. In both, data.Stored is the tree in the file, and its Live is the number of bytes that
+// are not garbage. m.plan is the schedule of the maintenance tasks.
+//
 // All of this runs under m.fileMu.
 type rewrite struct {
+	// copy is the tree in the new file, as far as it has been written.
 	copy tree.Version
 	next []byte // the first key of the next slice; the copy has all keys below it
 	// pendingBytes counts the bytes that were committed since the last slice. The next call of
@@ -34,8 +39,9 @@ type rewrite struct {
 }
 
 // hasMuchGarbage reports whether the file is worth rewriting. Normally it must have more garbage
-// than content. On a disk that is nearly full, a share of the content is enough (see Squeeze). In
-// both cases, a fraction of FlushBytes is the least garbage that is worth a rewrite's three syncs.
+// than live data. On a disk that is nearly full (Squeeze sets lowSpace), a quarter of the live data
+// is enough. In both cases the garbage must also exceed a fraction of FlushBytes, because a rewrite
+// costs three syncs however little it frees.
 func (m *Machine) hasMuchGarbage() bool {
 	stored := m.view.Load().data.Stored
 	if m.store.lowSpace.Load() &&
@@ -45,12 +51,12 @@ func (m *Machine) hasMuchGarbage() bool {
 	return stored.Garbage() > max(stored.Live, m.store.options.FlushBytes/32)
 }
 
-// rewriteSlice does one tick's share of the rewrite. It begins one if none is under way, and
-// installs the copy once that is complete. After an error the rewrite is dropped.
+// rewriteSlice does one tick's share of the rewrite. It begins a rewrite if none is under way, and
+// replaces the old file once the copy is complete. After an error the rewrite is dropped.
 func (m *Machine) rewriteSlice() error {
 	defer m.busyWith(choreRewrite)()
 	err := m.withFile(func(d *draft) error {
-		// Read only the file, without the changes in memory, and bypass the cache.
+		// Read only the file, without the changes in memory. Once makes the reads bypass the cache.
 		d.data = tree.Reader{Map: tree.Map{Stored: d.data.Stored}, Once: true}
 		if m.rewrite == nil {
 			// sweepByCopy returns a goal other than 0 if this rewrite is to do the sweep's work.
@@ -99,6 +105,8 @@ func (m *Machine) finishRewrite(s sweep) error {
 	r := m.rewrite
 	if r.goal != 0 {
 		// The copy has done the sweep's work, so record a sweep that has finished at the goal.
+		// m.stored is the summary of the state in the old file, and has the count of bytes that
+		// compactions have freed.
 		s = sweep{goal: r.goal, next: position{r.goal, 0}, removed: m.stored.reclaimed}
 	}
 	err := m.install(r.copy, m.stored, s, func(v *view) { v.data.Stored, v.sweep = r.copy, s })
@@ -151,6 +159,7 @@ func (m *Machine) mirror(changes []tree.Entry, size int64) {
 	}
 }
 
+// dropRewrite ends the rewrite that is under way, if any, and releases its file.
 func (m *Machine) dropRewrite() {
 	if m.rewrite != nil {
 		m.discard(m.rewrite.copy.File)

@@ -13,18 +13,20 @@ import (
 )
 
 // HandleJoin serves a request of a joiner, a node that wants to enter the cluster. from is the node
-// named in its certificate. It is NoNode for a joiner without a certificate, which may only ask for
-// one. A join is safe to repeat. Errors are *wire.Error, and a retryable error may be retried at
-// any member.
+// named in the joiner's certificate. It is NoNode for a joiner without a certificate, which may
+// only ask for a certificate. A join is safe to repeat. Errors are *wire.Error, and a retryable
+// error may be retried at any member.
 //
 // A join has these steps:
-//  1. A joiner without a certificate trades a join token for one (certify).
-//  2. The member that it has asked registers it in the catalog (admit), together with its
-//     generation, the number that identifies its data directory.
+//  1. A joiner without a certificate trades a join token for a certificate (certify).
+//  2. The member that receives the request registers the joiner in the catalog (admit). It also
+//     registers the joiner's generation, the number that identifies its data directory.
 //  3. The leader of group 0 adds the node to that group, and reports the new membership to the
 //     catalog.
 //  4. The joiner gets a copy of the catalog, from which its own replica of group 0 starts
 //     (Welcome).
+//
+// Throughout, s.cfg.Meta.View returns this node's current copy of the catalog.
 func (s *Steward) HandleJoin(ctx context.Context, from wire.NodeID, request []byte) ([]byte, error) {
 	req, err := readRequest(request)
 	if err != nil {
@@ -35,7 +37,8 @@ func (s *Steward) HandleJoin(ctx context.Context, from wire.NodeID, request []by
 		}
 	}
 
-	// A node whose epoch is behind may have an outdated catalog, and must not admit anybody.
+	// Administrable fails if this node knows of a newer leadership of group 0 (an epoch) than it
+	// has applied. Its catalog may then be outdated, so it must not admit anybody.
 	if err := s.cfg.Administrable(); err != nil {
 		return nil, &wire.Error{Code: wire.CodeStaleEpoch, Detail: err.Error()}
 	}
@@ -56,12 +59,15 @@ func (s *Steward) HandleJoin(ctx context.Context, from wire.NodeID, request []by
 // handleAdmit admits a node, waits until the leader of group 0 has added it as a member, and
 // returns the reply.
 func (s *Steward) handleAdmit(ctx context.Context, from wire.NodeID, req *admitRequest) ([]byte, error) {
+	// The joiner must have a certificate for the id that it asks for. That id must not be this
+	// node's, and the joiner must name its data directory.
 	if from == wire.NoNode || req.Node != from || req.Node == s.cfg.Self || req.Generation == 0 {
 		return nil, &wire.Error{
 			Code:   wire.CodeBadRequest,
 			Detail: fmt.Sprintf("node %d cannot join as node %d here", from, req.Node),
 		}
 	}
+	// Refuse an address that the other nodes could not connect to.
 	if err := dialable(req.Addr); err != nil {
 		return nil, err
 	}
@@ -98,16 +104,18 @@ func (s *Steward) handleAdmit(ctx context.Context, from wire.NodeID, req *admitR
 	}
 }
 
-// admit registers the data directory in req for its node. It does not replace a directory from
-// which the node is still connected.
+// admit registers req.Generation in the catalog as the data directory of req.Node. If another
+// directory is registered, admit replaces it, unless a process is still connected from there. It
+// tries again if yet another directory of the node was admitted in the meantime.
 func (s *Steward) admit(ctx context.Context, req *admitRequest) error {
 	for range maxAttempts {
 		c, err := Admission(s.cfg.Meta.View(), req.Node, req.Generation, req.Addr, req.Version)
 		if err != nil {
 			return err
 		}
-		// c.Old is the generation that is registered for the node, or 0 for a new node. If it is
-		// not the joiner's, no process may still be running from that directory.
+		// c.Old is the generation that is registered for the node, or 0 for a new node. If it
+		// differs from the joiner's generation, make sure that no process still runs from the old
+		// directory.
 		if c.Old != c.Generation {
 			if err := s.awaitDisconnected(ctx, c.ID, c.Old); err != nil {
 				return err
@@ -158,7 +166,7 @@ func Admitted(id wire.NodeID, outcome catalog.Outcome) (bool, error) {
 			Detail: fmt.Sprintf("node %d was removed from the cluster, "+
 				"and ids cannot be reused: join with a new id", id),
 		}
-	case outcome == catalog.RefusedVersion: // the upgrade level rose during the admission
+	case outcome == catalog.RefusedVersion: // the cluster has begun to require a newer version
 		return false, errNeedsUpgrade
 	case outcome == catalog.RefusedGeneration:
 		return false, nil
@@ -217,9 +225,12 @@ func checkCapacity(v *catalog.View, id wire.NodeID) error {
 	}
 }
 
-// Welcome returns the reply to an admitted node: the catalog and the start of its log of group 0.
-// It returns nil until the node is a reported member of group 0 and baseOf (see Config.Base)
-// succeeds. The caller then tries again with a newer view.
+// Welcome returns the encoded reply to an admitted node. The reply has the catalog and the base,
+// the position at which the node begins its log of group 0. baseOf computes the base for a view
+// (see Config.Base).
+//
+// Welcome returns nil unless view has generation as the node's data directory, view lists the node
+// as a member of group 0, and baseOf succeeds. After nil, the caller tries again with a newer view.
 func Welcome(
 	view *catalog.View,
 	id wire.NodeID,
@@ -283,6 +294,7 @@ func (s *Steward) certify(ctx context.Context, req *certifyRequest) ([]byte, err
 	if err != nil {
 		return nil, errNoCA
 	}
+	// Refuse an invalid id, and the id of a node that already has a registered data directory.
 	if n, _ := s.cfg.Meta.View().Topology.Find(req.Node); req.Node == wire.NoNode || n.Generation != 0 {
 		return nil, &wire.Error{
 			Code:   wire.CodeUnsafe,

@@ -14,16 +14,17 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// Kind names a problem of a link. Its value is the code of the finding that reports the problem in
-// the cluster's status.
+// Kind names a problem of a link, the relation by which a keyspace follows a source (an etcd or
+// another keyspace). Its value is the code of the finding that reports the problem in the
+// cluster's status.
 //
 // Problems are collected as follows. A runner, which does the work of one link on the keyspace's
-// leader, has several activities, such as connecting and replaying. Each activity passes its latest
-// error, or nil, to setProblem, which classifies the error and keeps one problem for each activity.
-// currentProblems merges those into the list that an operator sees.
+// leader, has several activities, such as connecting to the source and replaying its changes. Each
+// activity passes its latest error, or nil, to setProblem, which classifies the error and keeps one
+// problem for each activity. currentProblems merges those into the list that an operator sees.
 type Kind string
 
-// The problems of following.
+// These are the kinds of problem that a keyspace can have while it follows a source.
 var (
 	Unreachable = Kind(findings.SourceUnreachable.Code)
 	Credentials = Kind(findings.SourceCredentials.Code)
@@ -31,15 +32,15 @@ var (
 	Restored    = Kind(findings.SourceRestored.Code)
 	Replaced    = Kind(findings.SourceReplaced.Code)
 	QuotaFull   = Kind(findings.LinkQuota.Code)
-	Stalled     = Kind(findings.LinkStalled.Code) // for any other reason
+	Stalled     = Kind(findings.LinkStalled.Code) // following has stopped for any other reason
 )
 
-// bySeverity orders the kinds, the most severe first. Other files declare further kinds, such as
-// the problems of the fence, which is the alarm that stops writes at the source. A kind that is not
-// listed here sorts before all of these.
+// bySeverity orders the kinds, the most severe first. Moved means that the source's clients may be
+// writing somewhere else. Other files declare further kinds, such as the problems with the alarm
+// that stops writes at the source. A kind that is not listed here sorts before all of these.
 var bySeverity = []Kind{Restored, Replaced, Moved, Suspended, Credentials, QuotaFull, Unreachable, Stalled}
 
-// Problem is something wrong with a link that an operator should know.
+// Problem describes something that is wrong with a link, for the operator.
 type Problem struct {
 	Kind   Kind
 	Detail string
@@ -74,21 +75,22 @@ func problemFromError(err error) Problem {
 	return Problem{Stalled, err.Error()}
 }
 
-// problemSet has the current problem of each activity of a runner. An activity is a kind of work,
-// such as connecting or replaying, and is named by a string.
+// problemSet holds the current problem of each activity of a runner. Its map is keyed by the
+// activity's name, such as the constant connecting.
 type problemSet struct {
 	mu sync.Mutex
 	of map[string]Problem
 }
 
-// swap replaces the problem of an activity. The zero Problem stands for none.
-func (ps *problemSet) swap(work string, p Problem) (old Problem) {
+// swap sets the problem of an activity to p, and returns the previous one. The zero Problem means
+// that the activity has no problem.
+func (ps *problemSet) swap(activity string, p Problem) (old Problem) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	if ps.of == nil {
 		ps.of = map[string]Problem{}
 	}
-	old, ps.of[work] = ps.of[work], p
+	old, ps.of[activity] = ps.of[activity], p
 	return old
 }
 
@@ -108,22 +110,22 @@ func (ps *problemSet) any() bool {
 	return false
 }
 
-// setProblem records err as the problem of the activity named work. A nil err ends that activity's
+// setProblem records err as the problem of the named activity. A nil err ends that activity's
 // problem. It logs only a change of the problem's kind. A new problem also makes the runner check
 // its access to the source immediately (suspectAccess).
-func (r *runner) setProblem(work string, err error) {
+func (r *runner) setProblem(activity string, err error) {
 	var p Problem
 	if err != nil {
 		p = problemFromError(err)
 	}
-	switch old := r.problemSet.swap(work, p); {
+	switch old := r.problemSet.swap(activity, p); {
 	case old.Kind == p.Kind || r.ctx.Err() != nil:
 		// Log nothing if the kind is unchanged, or if the runner is ending.
 	case err != nil:
-		r.log.Warn("a keyspace's link has a problem", "work", work, "problem", p.Kind, "detail", p.Detail)
+		r.log.Warn("a keyspace's link has a problem", "work", activity, "problem", p.Kind, "detail", p.Detail)
 		r.suspectAccess()
 	default:
-		r.log.Info("a problem of a keyspace's link has ended", "work", work, "problem", old.Kind)
+		r.log.Info("a problem of a keyspace's link has ended", "work", activity, "problem", old.Kind)
 	}
 }
 
@@ -152,8 +154,8 @@ func (r *runner) currentProblems() (list []Problem) {
 		})
 	}
 
-	for _, work := range slices.Sorted(maps.Keys(all)) {
-		p := all[work]
+	for _, activity := range slices.Sorted(maps.Keys(all)) {
+		p := all[activity]
 		if p.Kind != "" && !slices.ContainsFunc(list, func(o Problem) bool { return o.Kind == p.Kind }) {
 			list = append(list, p)
 		}

@@ -3,10 +3,15 @@ package mvccwire
 import "strconv"
 
 // Refusal is the error with which a keyspace refuses a request. A refused request has changed no
-// key and no lease. Where etcd has the same error, the text and the gRPC code are etcd's.
+// key and no lease; ErrAnswerDropped is the only exception. Where etcd has the same error, the text
+// and the gRPC code are etcd's.
+//
+// The refusals from ErrFollowing on concern a keyspace that has a link: it follows a source, which
+// is an etcd or another keyspace, by replaying the source's changes.
 type Refusal byte
 
-// The refusals. The numbers travel between nodes.
+// These are the refusals. Nodes send them to each other as numbers, so their order must not change.
+// The table refusals below has the text and the gRPC code of each.
 const (
 	ErrMalformed Refusal = iota + 1
 	ErrEmptyKey
@@ -57,7 +62,7 @@ const (
 	ErrOutOfOrder
 )
 
-// Status codes of gRPC.
+// These are the status codes of gRPC that the refusals use.
 const (
 	unknown            = 2
 	invalidArgument    = 3
@@ -128,9 +133,10 @@ var refusals = [...]struct {
 	ErrOutOfOrder:   {failedPrecondition, "flotilla: the replayed changes do not continue where the keyspace stands"},
 }
 
+// known reports whether the table refusals has an entry for r.
 func (r Refusal) known() bool { return r > 0 && int(r) < len(refusals) }
 
-// Error returns the text that clients compare.
+// Error returns the text of the refusal. Clients recognize an error by comparing this text.
 func (r Refusal) Error() string {
 	if !r.known() {
 		return "flotilla: refusal " + strconv.Itoa(int(r))

@@ -16,26 +16,32 @@ import (
 )
 
 // Plan is the difference between a File, which declares keyspaces and settings, and a cluster. It
-// is made in three steps:
-//  1. The file is sent to a node, which describes the present state. The node also checks each
-//     declared setting that differs, and returns the result as a trial.
+// is made as follows:
+//  1. The file is sent to a node, which describes the present state. The node also checks whether
+//     the cluster would accept each declared setting that differs. The result of such a check is a
+//     trial (ops.Trial).
 //  2. A planner compares the file with that description. For each difference it adds a Change to
 //     show to the operator, and a step, which is the request that makes the change.
 //  3. The backup is searched for earlier data under the names of new keyspaces (CheckPast).
 //
-// The steps are grouped in phases, which run in this order: protecting, defaulting (the cluster's
-// settings), creating, bindingCAs, admitting and resizing. Because of that order, an interrupted
-// run leaves no keyspace with less protection than it has before or after the whole run.
+// The steps are grouped in phases. Their order ensures that an interrupted run leaves no keyspace
+// with less protection than it has before or after the whole run:
+//   - protecting closes and suspends keyspaces, and gives them their own values of settings.
+//   - defaulting changes the cluster's settings, which keyspaces inherit.
+//   - creating creates keyspaces.
+//   - bindingCAs adds the CAs that decide which keyspace a client reaches, the CA's "home".
+//   - admitting changes the other trusted CAs, and opens and resumes keyspaces.
+//   - resizing changes the quotas of existing keyspaces.
 //
 // A single command, such as one that changes a quota, is planned as a File too, to get the same
-// warnings. File.origin tells the two apart.
+// warnings. File.origin says whether a File stands for a real file or for such a command.
 type Plan struct {
-	// State is what the plan was made from.
+	// State is the state of the cluster with which the file was compared.
 	State *State
-	// Changes are in the order of the file.
+	// Changes lists the differences in the order of the file.
 	Changes []Change
-	// Costs say what redundancy or history is given up, and Rights who gains or loses access. Each
-	// is a sentence.
+	// Costs describe the redundancy or history that the plan gives up. Rights describe who gains or
+	// loses access. Each element is a sentence for the operator.
 	Costs, Rights []string
 	// Notices are warnings about changes that give nothing up, such as a new keyspace with one
 	// replica. They need no confirmation.
@@ -45,27 +51,28 @@ type Plan struct {
 	Replaced []ops.PastKeyspace
 	// Unmet describes the settings that PrepareWhatFits has left out.
 	Unmet []string
-	// Standby says what the cluster would follow as a standby, and what prevents that. It is nil
-	// unless the file declares a standby.
+	// Standby describes which other cluster this one would follow as a standby, and what prevents
+	// that. It is nil unless the file declares a standby.
 	Standby *ops.StandbyPlan
 
 	steps [phases][]step
-	// accepted has the values of settings as the cluster has accepted them in Review. Spelling
-	// returns them.
+	// accepted maps each setting to its value in the form in which the cluster has accepted it. The
+	// method Review fills it, and the method Spelling reads it.
 	accepted map[fieldRef]string
 }
 
 // Change is one difference. Keyspace is empty for a setting of the cluster.
 type Change struct {
 	Keyspace string `json:"keyspace,omitempty"`
-	// Field is quota, trust, home, open, suspended, standby or the name of a setting. It is
-	// keyspace for a creation.
+	// Field names what changes: "quota", "trust", "home", "open", "suspended", "standby" or the
+	// name of a setting. It is "keyspace" if the keyspace is created.
 	Field string `json:"field"`
-	// From is empty for what is added, and To for what is removed.
+	// From is the old value, and is empty for an addition. To is the new value, and is empty for a
+	// removal.
 	From string `json:"from,omitempty"`
 	To   string `json:"to,omitempty"`
 
-	// effect is zero unless the change is one of access.
+	// effect says how the change affects the access of clients. It is zero for other changes.
 	effect certauth.Effect
 }
 
@@ -102,9 +109,10 @@ func (c Change) ForPeople() string {
 	return c.String()
 }
 
-// Prepare checks all of f, and returns what it would change. Like Read, it writes nothing to the
-// cluster. It is as cheap as Read too, except that the backup is searched for each keyspace that is
-// to be created. Apart from the errors of its requests, it returns ErrInvalid and *HadDataError.
+// Prepare checks all of f, and returns what applying f would change. It writes nothing to the
+// cluster. It costs as little as Read, which fetches the cluster's state, except that the backup is
+// searched for each keyspace that is to be created. Apart from the errors of its requests, it
+// returns ErrInvalid and *HadDataError.
 func Prepare(ctx context.Context, c ops.Sender, f File) (*Plan, error) {
 	plan, err := PrepareWithoutPast(ctx, c, f)
 	if err == nil {
@@ -116,8 +124,8 @@ func Prepare(ctx context.Context, c ops.Sender, f File) (*Plan, error) {
 	return plan, nil
 }
 
-// PrepareWithoutPast is Prepare without the search of the backup. It is for a caller that has
-// cheaper reasons to refuse f, and then calls Plan.CheckPast.
+// PrepareWithoutPast is like Prepare, but does not search the backup. It lets a caller make cheaper
+// checks of its own first. The caller then searches the backup with Plan.CheckPast.
 func PrepareWithoutPast(ctx context.Context, c ops.Sender, f File) (*Plan, error) {
 	p, err := prepare(ctx, c, &f)
 	if err != nil {
@@ -130,8 +138,9 @@ func PrepareWithoutPast(ctx context.Context, c ops.Sender, f File) (*Plan, error
 	return &p.plan, nil
 }
 
-// PrepareWhatFits is Prepare for the keyspaces of another cluster. It leaves out the settings that
-// this one cannot meet or does not know, where Prepare would refuse the file.
+// PrepareWhatFits is like Prepare, for a file that describes the keyspaces of another cluster. It
+// leaves out the settings that the cluster behind c cannot meet or does not know, where Prepare
+// would refuse the file.
 func PrepareWhatFits(ctx context.Context, c ops.Sender, f File) (*Plan, error) {
 	p, err := prepare(ctx, c, &f)
 	if err != nil {
@@ -162,8 +171,10 @@ type planner struct {
 	// cluster has the settings of the cluster as they will be.
 	cluster                       map[string]string
 	costs, rights, notices, unmet warningSet
-	issuers                       issuers
-	// created and trustBytes are what the plan adds to the catalog.
+	// issuers records, for each CA in the file, which keyspaces trust it.
+	issuers issuers
+	// created is the number of keyspaces, and trustBytes the size of the trusted CAs, that the plan
+	// adds to the catalog. The catalog has a limit for both.
 	created, trustBytes int
 }
 
@@ -191,8 +202,8 @@ func newPlan(f *File, q *ops.Declaration, d *ops.Description) (*planner, error) 
 		}
 		before := len(p.plan.Changes)
 		p.keyspace(&f.Keyspaces[i], q.Keyspaces[i].Trust, &d.Keyspaces[i])
-		// Check whether these changes conflict with a Kubernetes resource that manages the
-		// keyspace.
+		// A Kubernetes resource may manage the keyspace. leaveToResource checks whether the changes
+		// that were just added conflict with that resource.
 		p.leaveToResource(f.Keyspaces[i].Name, p.plan.Changes[before:])
 	}
 
@@ -216,8 +227,8 @@ func (p *planner) exists(keyspace string) bool {
 	return found || keyspace == ""
 }
 
-// add adds a change to the plan, and the request that makes it to a phase. The changes of a new
-// keyspace come no earlier than its creation.
+// add adds the change c to the plan, and its request do to the phase when. If the keyspace does not
+// exist yet, the change has no old value, and its phase is no earlier than creating.
 func (p *planner) add(when phase, c Change, do func(context.Context, Target) error) {
 	if !p.exists(c.Keyspace) {
 		c.From, when = "", max(when, creating)
@@ -226,7 +237,8 @@ func (p *planner) add(when phase, c Change, do func(context.Context, Target) err
 	p.plan.steps[when] = append(p.plan.steps[when], step{c, do})
 }
 
-// keyspace plans the changes that turn current into want.
+// keyspace plans the changes that turn current into want. trust has the CAs that want declares, in
+// the form in which they were sent to the node.
 func (p *planner) keyspace(want *Keyspace, trust []ops.TrustedCA, current *ops.DescribedKeyspace) {
 	name := want.Name
 	if current.NameRefusal != "" {
@@ -278,8 +290,8 @@ func wantedAccess(want *Keyspace, trust []ops.TrustedCA, current *ops.DescribedK
 func (p *planner) changeSettings(keyspace string, written, current map[string]string, trials []ops.Trial) {
 	for _, t := range trials {
 		change := Change{Keyspace: keyspace, Field: t.Name, From: current[t.Name], To: t.Value}
-		// A keyspace's value is set after the cluster's settings, unless it does not depend on them
-		// (Early).
+		// A keyspace's setting is normally changed in the phase creating, after the cluster's
+		// settings. t.Early says that the value does not depend on those, so it is set before them.
 		when := creating
 		if t.Early {
 			when = protecting
@@ -287,8 +299,8 @@ func (p *planner) changeSettings(keyspace string, written, current map[string]st
 
 		switch _, known := current[t.Name]; {
 		case !known:
-			// A problem is recorded in two forms, here and in the next case. Prepare uses the
-			// refusal, and PrepareWhatFits the sentence in unmet.
+			// This case and the next record their problem in two forms. Prepare reports the mistake
+			// that refuse records, and PrepareWhatFits reports the sentence in unmet.
 			p.refuse(fieldRef{keyspace, t.Name}, "%s", unknown("setting", t.Name, slices.Sorted(maps.Keys(current))))
 			p.unmet.add(keyspace, fmt.Sprintf("the setting %.40s is not copied, because this version does not know it",
 				t.Name))
@@ -322,7 +334,8 @@ func (p *planner) changeSettings(keyspace string, written, current map[string]st
 // changeQuota plans the change to the quota that want declares. current is the present quota, or 0
 // if no replica has reported it yet. size is the keyspace's present size.
 func (p *planner) changeQuota(when phase, want *Keyspace, current, size int64) {
-	// Check for an unchanged quota first, since a program may have set one that ParseQuota refuses.
+	// There is nothing to do if the file declares no quota, or the present one. Check this before
+	// ParseQuota, since a program may have set a quota that ParseQuota refuses.
 	if n, _ := textutil.ParseSize(want.Quota); want.Quota == "" || n == current && current > 0 {
 		return
 	}
@@ -347,6 +360,7 @@ func (p *planner) changeQuota(when phase, want *Keyspace, current, size int64) {
 		p.costs.add(name, "the quota is below the present size, so puts are refused")
 	}
 
+	// A small number without a unit is probably a mistake, such as 8 for 8GB.
 	if _, err := strconv.Atoi(want.Quota); err == nil && quota < minBareQuota {
 		p.notices.add(name, fmt.Sprintf("quota %d has no unit, so it counts bytes", quota))
 	}
@@ -355,7 +369,8 @@ func (p *planner) changeQuota(when phase, want *Keyspace, current, size int64) {
 	})
 }
 
-// toggle plans a change of the field "open" or "suspended".
+// toggle plans a change of the field "open" or "suspended" of the keyspace name to the value to.
+// set is the method of Target that makes the change.
 func (p *planner) toggle(
 	name, field string,
 	to bool,

@@ -15,36 +15,46 @@ import (
 	"flotilla/raft/wire"
 )
 
-// run is one call of Recover. The embedded Result begins as the plan, and is updated as carryOut
-// executes it. Result.Done is only about group 0, and each entry of Result.Groups has a Done of
-// its own.
+// run is one call of Recover, which brings a cluster back after it has lost nodes permanently. The
+// remaining nodes are the survivors. A run first makes a plan, has the operator confirm it, and
+// then carries it out:
+//  1. recoverCatalog gives group 0 a quorum among the survivors, and removes the lost nodes.
+//  2. finalize raises the cluster's upgrade level, if the recovery of a keyspace needs that.
+//  3. Backup.Restrict repeats restrictions. A restriction is a revocation, or another limit on
+//     access, that the backup has and the recovered catalog has lost.
+//  4. recoverGroups brings back each data group: from its surviving replicas ("in place"), from the
+//     backup, or as a new, empty group.
 //
-// A restriction is a revocation, or another limit on access, that the backup has and the recovered
-// catalog has lost. The recovery repeats restrictions before it brings back any data group.
+// The embedded Result begins as the plan, and is updated as carryOut executes it. Result.Done is
+// only about group 0, and each entry of Result.Groups has a Done of its own. Result.KeptQuorum says
+// that group 0 never lost its quorum.
 type run struct {
 	Result
 	cluster Cluster
 	request Request
-	// lost names the lost nodes. Its WithQuorum lets the recovery go on although group 0 has its
-	// quorum. Nodes of version 0.4 do not know that field and can recover only group 0, so
-	// WithQuorum is false exactly when the nodes run that version.
+	// lost is the request that names the lost nodes. Its field WithQuorum asks the nodes to go on
+	// with the recovery even if group 0 still has its quorum. Nodes of version 0.4 do not know that
+	// field, and can recover only group 0. So planning clears the field for them, and
+	// !lost.WithQuorum means "the nodes run version 0.4".
 	lost ops.LostNodes
-	// needsLevel says that a keyspace waits for the upgrade to be finalized.
+	// needsLevel is true if some keyspace can be recovered only after the upgrade level is raised.
 	needsLevel bool
 	// restricts says that the latest plan has found a restriction to repeat.
 	restricts bool
-	// failureNote is the position in Notes of BackupPlan.Failure, counted from 1, or 0.
+	// failureNote is the position in Notes, counted from 1, of the note which says that the backup
+	// could not be checked for restrictions (BackupPlan.Failure). It is 0 if there is none.
 	failureNote int
-	// drained are the survivors whose drain must end, because they have to take replicas again.
+	// drained lists the survivors that are being drained of their replicas. Their drain must end,
+	// because they have to take replicas again.
 	drained []wire.NodeID
 }
 
-// Recover brings back group 0 and every other group that has no quorum without the nodes q.Gone, or
-// with q.DryRun only plans that.
+// Recover brings back group 0, and every other group that has no quorum once the nodes q.Gone are
+// removed. With q.DryRun it only returns the plan.
 //
 // An *IncompleteError comes with a valid Result. A *BegunError says that a step has failed after
-// the first change. Any other error is a refusal or that of q.Confirm, and nothing has changed. In
-// every case the call may be repeated.
+// the first change. Any other error is a refusal or comes from q.Confirm, and means that nothing
+// has changed. In every case the call may be repeated.
 func Recover(ctx context.Context, c Cluster, q Request) (Result, error) {
 	q.Timeout = cmp.Or(q.Timeout, time.Minute)
 	r := &run{
@@ -72,8 +82,10 @@ func Recover(ctx context.Context, c Cluster, q Request) (Result, error) {
 	return r.Result, err
 }
 
-// changesSomething reports whether the plan needs the operator's consent. A repeated restriction
-// does, because it may undo what the operator has allowed since the last run.
+// changesSomething reports whether the plan changes the cluster, and so needs the operator's
+// consent. That is so if it recovers group 0, raises the upgrade level, repeats a restriction, or
+// has a data group that can be recovered. A restriction counts because it may undo what the
+// operator has allowed since the last run.
 func (r *run) changesSomething() bool {
 	return !r.Done || r.needsLevel || r.restricts ||
 		slices.ContainsFunc(r.Groups, func(g ops.GroupRecovery) bool { return g.Problem == "" })
@@ -83,8 +95,8 @@ func (r *run) bounded(ctx context.Context) (context.Context, context.CancelFunc)
 	return context.WithTimeoutCause(ctx, r.request.Timeout, protocol.NoAnswer(r.request.Timeout))
 }
 
-// note adds the notes that the result does not have yet. The second plan repeats those of
-// the first.
+// note adds notes for the operator to the result. It skips duplicates, because the groups are
+// planned a second time after group 0 is back, which yields many of the same notes.
 func (r *run) note(notes ...string) {
 	for _, n := range notes {
 		if !slices.Contains(r.Notes, n) {
@@ -93,7 +105,7 @@ func (r *run) note(notes ...string) {
 	}
 }
 
-// noteFailure replaces the note on the failure of an earlier plan. An empty text only removes it.
+// noteFailure replaces the note at r.failureNote with text. An empty text only removes that note.
 func (r *run) noteFailure(text string) {
 	if r.failureNote != 0 {
 		r.Notes = slices.Delete(r.Notes, r.failureNote-1, r.failureNote)
@@ -148,19 +160,22 @@ func (r *run) carryOut(ctx context.Context) error {
 	return err
 }
 
-// recoverCatalog shuts the lost nodes out and removes them. It then plans the groups again, because
-// the first plan may be outdated. Only at this point has group 0 applied the end of its log, and
-// only from here on do the survivors ignore what the lost nodes still ship to the backup.
+// recoverCatalog recovers group 0: it makes the survivors refuse the lost nodes, and removes those
+// from the cluster. It then plans the data groups again, because the first plan may be outdated for
+// two reasons. Group 0 has only now applied the end of its log. And until now, a lost node that was
+// still running could add to the backup; from here on the survivors ignore such additions.
 func (r *run) recoverCatalog(ctx context.Context) error {
 	done, err := call(ctx, r, ops.Recover, r.lost)
 	if err != nil {
 		return err
 	}
+	// The reply replaces the plan for group 0, except for the facts that planning has established.
 	done.Source = r.Source
 	done.Finalizes = r.Finalizes
 	done.KeptQuorum = r.KeptQuorum && done.KeptQuorum
 	r.Recovery = done
 	if !r.lost.WithQuorum {
+		// Version 0.4 cannot recover the data groups, so each is given a Problem that says so.
 		r.leaveGroups()
 		return nil
 	}
@@ -181,8 +196,8 @@ func (r *run) finalize(ctx context.Context) error {
 	return err
 }
 
-// undrain ends the drains that the plan has named. If that fails, so do the groups that need it,
-// and the others go on.
+// undrain ends the drains of the nodes in r.drained. A failure is only noted. The recovery then
+// fails for the groups that need such a node, and goes on for the others.
 func (r *run) undrain(ctx context.Context) {
 	ctx, cancel := r.bounded(ctx)
 	defer cancel()
@@ -193,7 +208,8 @@ func (r *run) undrain(ctx context.Context) {
 	}
 }
 
-// recoverGroups brings all groups back side by side. Each ends with Done or with a Problem.
+// recoverGroups recovers all data groups, from the three sources concurrently. Afterwards each
+// group has either Done or Problem set.
 func (r *run) recoverGroups(ctx context.Context) {
 	inPlace := r.from(ops.FromSurvivor)
 	restored := r.from(ops.FromBackup)
@@ -257,10 +273,14 @@ func (r *run) rescue(ctx context.Context, groups []*ops.GroupRecovery) {
 		}
 
 		slices.Sort(q.Groups)
+		// The node lists the backup first, to compare it with the survivors. Until it has finished,
+		// reply.Listed is the number of objects listed so far, and whileListing repeats the
+		// request.
 		var reply ops.GroupPlans
 		err := whileListing(ctx, r.request.Timeout, func() (_ uint64, err error) {
 			reply, err = call(ctx, r, ops.RecoverGroups, q)
-			// The node does not wait for its listing of the backup, so neither do we.
+			// With WithoutBackup the node recovers the groups without waiting for its listing of
+			// the backup. Returning 0 tells whileListing not to wait either.
 			if q.WithoutBackup {
 				return 0, err
 			}
@@ -291,6 +311,7 @@ func (r *run) rescue(ctx context.Context, groups []*ops.GroupRecovery) {
 	}
 }
 
+// incomplete returns an *IncompleteError with the data groups that are not Done, or nil if all are.
 func (r *run) incomplete() error {
 	left := slices.DeleteFunc(slices.Clone(r.Groups), func(g ops.GroupRecovery) bool {
 		return g.Done

@@ -20,12 +20,21 @@ import (
 )
 
 // EvidenceDir is the directory, below the data directory, that holds the evidence of diverged
-// replicas: those whose hash a majority of their group has outvoted. Each such group has up to
-// three files: a report, the replica's state, and a marker. Only an operator removes a report or a
-// state, and nothing overwrites them.
+// replicas.
+//
+// In a check, each replica of a group hashes its state, and the hashes are compared as votes. A
+// replica that a majority outvotes has diverged. It is taken out of service and rebuilt, which
+// destroys the wrong state. So the node first saves up to three files for the group:
+//   - the state, a copy of the bytes that were hashed;
+//   - the report, which lists all votes;
+//   - the marker, which keeps the replica out of service after a restart.
+//
+// A group that has a report or a state is called a case. Only an operator removes a report or a
+// state, and nothing overwrites them. The node removes the marker before it creates the next
+// replica.
 const EvidenceDir = "diverged"
 
-// The name of each file is the group's id and one of these.
+// The name of each file is the group's id followed by one of these suffixes, as in "7.txt".
 const (
 	// reportSuffix names the report: a text for the operator, with all hashes.
 	reportSuffix = ".txt"
@@ -34,19 +43,21 @@ const (
 	// markerSuffix names the marker: a file which says that a replica has diverged. Without it, a
 	// restart would put that replica back into service, from its own file or snapshot.
 	//
-	// The marker holds the replica's Since, the index at which it was added, in decimal. That tells
-	// the replica from its successor, because a version without checks can create the successor and
+	// The marker holds, in decimal, the log index at which the replica was added to its group
+	// (called "since" in this file). The index distinguishes the replica from a later one on the
+	// same node. That is needed because a release without checks can create the later replica and
 	// leave the marker behind. An empty marker was made by an operator, and applies to whichever
 	// replica is there.
 	markerSuffix = ".out"
 )
 
 const (
-	// maxStates bounds the states that a node keeps. One fault may hit thousands of groups, and a
-	// few of them show it.
+	// maxStates bounds the number of state files on a node. One fault may hit thousands of groups,
+	// and the states of a few are enough to investigate it.
 	maxStates = 8
-	// A state is kept only if that leaves minFreeBytes free, and freeCopies times its size for the
-	// snapshot and file of the new replica.
+	// A state is kept only if the disk still has room afterwards for minFreeBytes and for
+	// freeCopies further copies of the state. Those copies are the snapshot and the file of the
+	// rebuilt replica.
 	minFreeBytes = 1 << 30
 	freeCopies   = 2
 	// syncBytes is how much of a state is written between two syncs, because one large sync would
@@ -58,12 +69,12 @@ const (
 type evidence struct {
 	dir  string
 	free func(dir string) (int64, error) // fileutil.FreeSpace, except in tests
-	// listed is what the directory had when it was last listed. It is replaced under mu, and read
-	// without waiting for the disk.
+	// listed is the latest listing of the directory. Writers hold mu. Readers do not, so they never
+	// wait for the disk.
 	listed atomic.Pointer[listing]
-	// mu is held while the directory changes. So a marker is either written while its replica is
-	// still in service, and removed before the next replica is created, or it is not written
-	// at all.
+	// mu is held while the directory changes. That orders keep, which writes a marker only while
+	// the replica is in service, against unmark, which runs before the next replica is created. So
+	// no marker can appear after unmark has run.
 	mu sync.Mutex
 	// marking is set while a marker may exist that is not in listed yet. While it is unset, unmark
 	// can trust listed and need not take mu.
@@ -88,7 +99,8 @@ func (l *listing) isMarked(g wire.GroupID, since wire.Index) bool {
 
 func markerText(since wire.Index) string { return strconv.FormatUint(uint64(since), 10) }
 
-// checkCanKeep returns an error if no state of g can be kept until an operator removes files.
+// checkCanKeep returns an error if g already has a case, or if the node has maxStates states. No
+// state of g can then be kept until an operator removes files.
 func (l *listing) checkCanKeep(g wire.GroupID) error {
 	switch {
 	case slices.Contains(l.cases, g):
@@ -136,7 +148,8 @@ func list(dir string) (*listing, error) {
 
 // MarkedIn reads the data directory of a stopped node. It returns, sorted, the groups whose replica
 // has diverged and has not been rebuilt. Their logs are intact, but their snapshots and machines'
-// files are not. since is Node.Since for that directory.
+// files are not. since returns the index at which the directory's replica of a group was added, as
+// Node.Since does.
 func MarkedIn(dataDir string, since func(wire.GroupID) wire.Index) ([]wire.GroupID, error) {
 	l, err := list(filepath.Join(dataDir, EvidenceDir))
 	if err != nil {
@@ -189,8 +202,10 @@ func (e *evidence) removeMarker(g wire.GroupID) error {
 	return nil
 }
 
-// keep stores the state, the report and the marker of the sampled replica, in that order. It stops
-// at the first failure.
+// keep stores the state, the report and the marker of this node's replica of g, in that order. It
+// stops at the first failure. sample is the request for which the replica wrote out its state, and
+// tells whether that replica is still in service. own is this node's vote, and votes are those to
+// list in the report.
 func (e *evidence) keep(
 	g wire.GroupID,
 	since wire.Index,
@@ -251,7 +266,8 @@ func (e *evidence) unmark(g wire.GroupID) error {
 	return e.refresh()
 }
 
-// cleanUp removes the markers of deleted groups, and notices what an operator has removed.
+// cleanUp removes the markers of deleted groups. It also lists the directory again, to notice the
+// files that an operator has removed.
 func (e *evidence) cleanUp(deleted func(wire.GroupID) bool) (err error) {
 	l := e.listed.Load()
 	if len(l.cases)+len(l.markers) == 0 {
@@ -268,7 +284,7 @@ func (e *evidence) cleanUp(deleted func(wire.GroupID) bool) (err error) {
 	return cmp.Or(err, e.refresh())
 }
 
-// unfinishedSuffix follows stateSuffix while the state is written.
+// unfinishedSuffix is appended to the name of a state file until the file is complete.
 const unfinishedSuffix = ".new"
 
 // stateCopy writes a replica's state to a file while the state is hashed. If the writing fails, the
@@ -279,7 +295,7 @@ type stateCopy struct {
 	path            string
 	file            *os.File // nil before the first write, and after discard
 	bytes, unsynced int64
-	err             error // why the copy is given up
+	err             error // the reason why copying was given up, or nil
 }
 
 // newCopy returns a stateCopy for the state of g. It does not touch the disk.
@@ -301,6 +317,8 @@ func (c *stateCopy) write(p []byte) {
 	}
 }
 
+// append writes p to the file, which it creates on the first call. It syncs after every syncBytes.
+// It checks the free space before the first write and after each sync.
 func (c *stateCopy) append(p []byte) (err error) {
 	c.bytes += int64(len(p))
 	if c.unsynced == 0 {
@@ -330,7 +348,7 @@ func (c *stateCopy) append(p []byte) (err error) {
 	return c.file.Sync()
 }
 
-// commit gives the file its name. The caller syncs the directory.
+// commit syncs the file and renames it to its final name. The caller syncs the directory.
 func (c *stateCopy) commit() error {
 	if c == nil {
 		return errors.New("it was not copied")

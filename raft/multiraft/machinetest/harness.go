@@ -13,14 +13,22 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Harness makes the machines under test and their input.
+// Harness tells Run how to create the state machines under test, and how to generate their input.
+//
+// Run calls each check in turn. A check creates machines with New, applies random commands to them,
+// and compares their results and their states. The state of a machine is the bytes of its snapshot:
+// Freeze captures a "frozen" state, and its WriteTo writes the bytes. The checks call a machine as
+// the engine (multiraft.Engine) does on a real node.
 type Harness struct {
-	// New returns an empty machine, the same each time. It registers any cleanup with t.
+	// New returns a new, empty machine. All machines that it returns must start in the same state.
+	// It registers any cleanup with t.
 	New func(t testing.TB) multiraft.Snapshotter
-	// Command returns a random command. The checks cover only what the commands reach, so they
-	// should add, replace, delete, repeat, and sometimes be refused.
+	// Command returns a random command. The checks cover only the code that the commands reach. So
+	// the commands should add, replace and delete data, and some should be repetitions or be
+	// refused by the machine.
 	Command func(rng *rand.Rand) []byte
-	// Query returns a random request. Leave it nil if the machine has no queries.
+	// Query returns a random request for the machine's Query method. Leave it nil if the machine
+	// has no queries.
 	Query func(rng *rand.Rand) []byte
 
 	// Reopen closes m's files and opens them again. It returns the new machine and its applied
@@ -31,7 +39,8 @@ type Harness struct {
 	Crash func(t testing.TB, m multiraft.Snapshotter) (multiraft.Snapshotter, wire.Index)
 }
 
-// Run checks the machines of h against the contract.
+// Run checks that the machines of h obey the contracts of multiraft.StateMachine and
+// multiraft.Snapshotter. Each check is a subtest.
 func Run(t *testing.T, h Harness) {
 	for i, c := range checks() {
 		t.Run(c.name, func(t *testing.T) {
@@ -43,7 +52,8 @@ func Run(t *testing.T, h Harness) {
 	}
 }
 
-// check is one requirement of the contract.
+// check is the test of one requirement of those contracts. If onDisk is set, it applies only to
+// machines that keep their state on disk.
 type check struct {
 	name   string
 	run    func(*checkRun)
@@ -73,11 +83,12 @@ func checks() []check {
 type checkRun struct {
 	testing.TB
 	*Harness
-	rng  *rand.Rand
+	rng *rand.Rand
+	// last is the log index of the latest command that next has generated.
 	last wire.Index
 }
 
-// checkRun begins the check with the given number, which seeds its commands.
+// checkRun returns a run for the check with the given number. The number seeds the random commands.
 func (h *Harness) checkRun(t testing.TB, number int) *checkRun {
 	return &checkRun{TB: t, Harness: h, rng: rand.New(rand.NewPCG(uint64(number+1), 1))}
 }
@@ -109,6 +120,8 @@ func (t *checkRun) restored(state []byte) multiraft.Snapshotter {
 	return m
 }
 
+// apply applies cmds to m in batches of the default size (the constant batch), and returns the
+// results. An error ends the check.
 func (t *checkRun) apply(m multiraft.StateMachine, cmds []multiraft.Command) [][]byte {
 	results, err := apply(m, cmds, batch)
 	t.must(err, "in batches of %d", batch)
@@ -121,29 +134,32 @@ func (t *checkRun) freeze(m multiraft.Snapshotter) multiraft.Frozen {
 	return f
 }
 
-// next returns n commands. Those of one entry share its index. Indexes have gaps, as entries
-// without a command are in the log too, and terms rise.
+// next generates the next n commands of the log. A log entry may hold several commands, which then
+// share its index. The indexes have gaps, because a real log also has entries without a command.
+// The term rises by one every 100 indexes.
 func (t *checkRun) next(n int) []multiraft.Command {
-	batch := make([]multiraft.Command, n)
-	for i := range batch {
+	cmds := make([]multiraft.Command, n)
+	for i := range cmds {
 		// Half of the commands begin a new entry. One new entry in three skips an index.
 		if i == 0 || t.rng.IntN(2) == 0 {
 			t.last += 1 + wire.Index(t.rng.IntN(3)/2)
 		}
-		batch[i] = multiraft.Command{
+		cmds[i] = multiraft.Command{
 			Index: t.last,
 			Term:  1 + wire.Term(t.last/100),
 			Data:  t.command(),
 		}
 	}
-	return batch
+	return cmds
 }
 
-// command returns a copy of a random command. As on a node, an empty one is not nil.
+// command returns a copy of a random command. An empty command is returned as an empty slice and
+// never as nil, because that is what a machine gets on a real node.
 func (t *checkRun) command() []byte { return append([]byte{}, t.Command(t.rng)...) }
 
-// applyBatch calls Apply as the engine does: the batch is cleared afterwards, and the data still
-// belongs to the log.
+// applyBatch calls Apply as the engine does, and so clears the slice of commands afterwards. It
+// returns an error if the machine has changed a command's data, which on a real node is shared with
+// the log.
 func applyBatch(m multiraft.StateMachine, cmds []multiraft.Command) ([][]byte, error) {
 	passed := slices.Clone(cmds)
 	data := make([][]byte, len(cmds))
@@ -160,7 +176,8 @@ func applyBatch(m multiraft.StateMachine, cmds []multiraft.Command) ([][]byte, e
 	return results, err
 }
 
-// query calls the method that the engine would, with a copy of the request, and copies the answer.
+// query sends a request to m. Like the engine, it uses QueryConcurrent if m has that method, and
+// Query otherwise. It copies both the request and the answer.
 func query(m multiraft.StateMachine, request []byte) ([]byte, error) {
 	ask := m.Query
 	if c, concurrent := m.(multiraft.ConcurrentQuerier); concurrent {
@@ -170,8 +187,8 @@ func query(m multiraft.StateMachine, request []byte) ([]byte, error) {
 	return bytes.Clone(answer), err
 }
 
-// apply applies cmds and returns all results. A batch ends with the entry in which it reaches
-// maxCommands commands.
+// apply applies cmds in batches of maxCommands, and returns all results. A batch is made longer
+// where it would otherwise split the commands of one entry.
 func apply(m multiraft.StateMachine, cmds []multiraft.Command, maxCommands int) ([][]byte, error) {
 	var all [][]byte
 	for len(cmds) > 0 {
@@ -184,7 +201,7 @@ func apply(m multiraft.StateMachine, cmds []multiraft.Command, maxCommands int) 
 		if err != nil {
 			return nil, fmt.Errorf("apply %d commands from %d on: %w", n, cmds[0].Index, err)
 		}
-		if results == nil { // as on a node, each caller gets an empty result
+		if results == nil { // Apply may return nil, which means an empty result for each command
 			results = make([][]byte, n)
 		}
 		if len(results) != n {
@@ -220,6 +237,7 @@ func write(f multiraft.Frozen, w io.Writer) error {
 	return nil
 }
 
+// counted is a writer that counts the bytes written to it.
 type counted struct {
 	io.Writer
 	n int64
@@ -232,7 +250,8 @@ func (c *counted) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// sameResults returns how a machine's results differ from those of another that did the same.
+// sameResults compares the results of two machines that have applied the same commands. It returns
+// an error that describes the first difference, or nil.
 func sameResults(want, got [][]byte) error {
 	if len(want) != len(got) {
 		return fmt.Errorf("%d results instead of %d", len(got), len(want))
@@ -245,7 +264,8 @@ func sameResults(want, got [][]byte) error {
 	return nil
 }
 
-// wantState checks that m has the state want. The format says when.
+// wantState ends the check unless m has the state want. format and args describe the situation, and
+// begin the message of the failure.
 func (t *checkRun) wantState(m multiraft.Snapshotter, want []byte, format string, args ...any) {
 	t.Helper()
 	got := t.stateOf(m)

@@ -7,9 +7,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// laggingElections is for how many election timeouts a replica must stay behind before it makes a
-// ready node unready. A burst of writes can put some replica on every node behind for a moment, and
-// must not make all nodes unready.
+// laggingElections is the number of election timeouts for which a replica must stay behind before a
+// node that was ready becomes unready. Without this delay, a burst of writes could make all nodes
+// unready together, because it can put some replica on every node behind for a moment.
 const laggingElections = 10
 
 // lagTracker finds the groups that keep this node from being ready, because its replica votes there
@@ -25,27 +25,30 @@ const laggingElections = 10
 // still watching from an earlier update.
 type lagTracker struct {
 	self NodeID
-	// firstStart says that this is the cluster's first start, so a group without a term has no
-	// history to be behind on.
-	firstStart      bool
-	election        time.Duration
-	leaderlessTicks int // after this many ticks without a leader, a group is not waited for
-	// since has the groups that are being watched, and when each was first seen behind. The time is
-	// zero for a group that has yet to hear from its leader.
+	// firstStart says that the cluster is starting for the first time. A group that has had no
+	// election yet (term 0) is then new, so its replica cannot be behind.
+	firstStart bool
+	// election is the election timeout.
+	election time.Duration
+	// leaderlessTicks is the number of ticks after which the node stops waiting for a group that
+	// has no leader.
+	leaderlessTicks int
+	// since maps each watched group to the time at which its replica was first seen behind. The
+	// time is zero if the replica has not been seen behind, as when it has yet to hear from
+	// its leader.
 	since map[GroupID]time.Time
 }
 
-// update returns the groups that keep the node from being ready, sorted. changed are the groups
-// whose replica has changed since the last call, local returns the status of a replica, and ready
-// says whether the node has been ready before.
+// update returns the groups that keep the node from being ready, sorted. changed lists the groups
+// whose replica has changed since the last call. local returns the status of this node's replica of
+// a group. wasReady says whether the node has been ready before.
 //
 // noLeader is set only while the node has not been ready yet. It says that some replica knows no
-// leader, and so cannot tell whether it is behind. A new group at the cluster's first start does
-// not count.
+// leader, and so cannot tell whether it is behind.
 func (t *lagTracker) update(
 	changed []GroupID,
 	local func(GroupID) (GroupStatus, bool),
-	ready bool,
+	wasReady bool,
 ) (behind []GroupID, noLeader bool) {
 	for _, id := range changed {
 		if _, known := t.since[id]; !known {
@@ -53,22 +56,27 @@ func (t *lagTracker) update(
 		}
 	}
 
+	// Only the last two cases below keep a group watched. Any other group is dropped until it
+	// changes again.
 	watched := map[GroupID]time.Time{}
 	for id, since := range t.since {
 		switch s, _ := local(id); {
 		case s.Err != nil || !s.Members.IsVoter(t.self):
-			// Only a voter that is in service counts.
+			// A replica that has failed or does not vote has no effect on readiness.
 		case s.Leader == wire.NoNode && s.SteadyTicks > t.leaderlessTicks:
-			// The group has had no leader for long. Waiting for it would not help.
+			// SteadyTicks counts the ticks since s.Leader last changed. So the group has had no
+			// leader for long, and waiting for it would not help.
 		case slices.Contains(s.Behind, t.self):
 			if since.IsZero() {
 				since = time.Now()
 			}
 			watched[id] = since
-			if !ready || time.Since(since) >= laggingElections*t.election {
+			if !wasReady || time.Since(since) >= laggingElections*t.election {
 				behind = append(behind, id)
 			}
-		case s.Leader == wire.NoNode && !ready && (s.Term > 0 || !t.firstStart):
+		case s.Leader == wire.NoNode && !wasReady && (s.Term > 0 || !t.firstStart):
+			// A node that has not been ready yet waits until the replica knows a leader. A new
+			// group at the cluster's first start is exempt.
 			watched[id] = since
 			noLeader = true
 		}

@@ -7,6 +7,11 @@ import (
 	"flotilla/raft/wire"
 )
 
+// The catalog is the state machine of group 0, and changes only through commands in that group's
+// log. Each command is a struct that implements Change. It is encoded as an array of
+// commandVersion, a number for its kind, and the fields of the struct in order. This file has the
+// kinds, and encodes and decodes the commands.
+//
 // commandVersion is the first value of every encoded command. To extend a command, add a new kind
 // rather than fields to an existing kind.
 const commandVersion = 1
@@ -15,7 +20,8 @@ const commandVersion = 1
 // not know.
 var errUnknownCommand = errors.New("unknown command")
 
-// The kinds of commands. Values never change, and are never used again.
+// The kinds of commands. They are stored in logs, so a number never changes, and is never given to
+// another kind.
 const (
 	kindEpochBump    = 1
 	kindRegisterNode = 2
@@ -68,7 +74,8 @@ const (
 	kindSetIssuers = 49
 )
 
-// readers has the function that decodes each kind.
+// readers maps each kind to the function that decodes it. The function's second argument is the
+// number of fields to read.
 var readers = map[uint64]func(*wire.Reader, int) Change{
 	kindEpochBump:      read[EpochBump],
 	kindAssignShards:   read[AssignShards],
@@ -117,14 +124,15 @@ var readers = map[uint64]func(*wire.Reader, int) Change{
 type Change interface {
 	// Append appends the command's encoding [version, kind, fields...].
 	Append(dst []byte) []byte
-	// apply carries the command out on s. Earlier views share the slices of s, so apply replaces a
-	// slice rather than writing to it. It is deterministic, and decides by s and the entry's
-	// term alone.
+	// apply carries the command out on s, the working copy of the catalog's state. s shares its
+	// slices with the views that were published earlier, so apply replaces a slice rather than
+	// writing to it. apply must be deterministic: its result depends only on the command, on s, and
+	// on term, which is the Raft term of the command's entry.
 	apply(s *pendingView, term wire.Term) Result
 }
 
-// EpochBump counts one acquisition of leadership of group 0. The new leader proposes it with its
-// term. Result.Value is the epoch after it.
+// EpochBump raises the cluster's epoch by one. The epoch counts the leaderships of group 0, so each
+// new leader proposes an EpochBump with its own term. The command's Result.Value is the new epoch.
 type EpochBump struct{ Term wire.Term }
 
 // Append implements Change.
@@ -140,8 +148,9 @@ func Encode(c Change) ([]byte, error) {
 	return b, nil
 }
 
-// VetChange returns an error unless command is a command of group 0. An application that proposes
-// other bytes most likely meant them for a data group.
+// VetChange returns an error unless command is a valid command of group 0. The error points to the
+// data groups, because an application that proposes other bytes most likely meant them for one
+// of those.
 func VetChange(command []byte) error {
 	if _, err := ParseChange(command); err != nil {
 		return fmt.Errorf("group 0 is the cluster's own, data groups begin at 1: %w", err)
@@ -153,6 +162,7 @@ func VetChange(command []byte) error {
 // because skipping it would make replicas differ.
 func ParseChange(b []byte) (Change, error) {
 	r := wire.NewReader(b)
+	// maxText serves here only as a generous bound on the number of values in the array.
 	fields := r.ArrayLen(maxText)
 	version, kind := r.Uint(), r.Uint()
 	if err := r.Err(); err != nil {
@@ -162,13 +172,14 @@ func ParseChange(b []byte) (Change, error) {
 		return nil, fmt.Errorf("%w: version %d, kind %d", errUnknownCommand, version, kind)
 	}
 
-	// The first two fields, the version and the kind, have been read.
+	// Two values of the array, the version and the kind, have been read already.
 	change := readers[kind](r, fields-2)
 	if len(b) > wire.MaxEntryData {
 		r.Fail("command", wire.ErrLimit)
 	}
-	// CreateGroup and BeginImport each have two kinds, one with the name of a keyspace and one
-	// without. The kind must agree with the name.
+	// CreateGroup and BeginImport each have two kinds, one for a command with the name of a
+	// keyspace and one for a command without. Reject a command that has a name but the nameless
+	// kind, or the other way round.
 	if hasName(change) != (kind == kindCreateKeyspace || kind == kindImportKeyspace) {
 		r.Fail("name of a keyspace", wire.ErrInvalid)
 	}
@@ -178,7 +189,7 @@ func ParseChange(b []byte) (Change, error) {
 	return change, nil
 }
 
-// appendChange appends the command that c points to.
+// appendChange appends the encoding of a command to dst. c must be a pointer to the command.
 func appendChange(dst []byte, kind uint64, c Change) []byte {
 	return codec.Append(dst, c, commandVersion, kind)
 }

@@ -8,7 +8,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The queries. Numbers never change.
+// A query is an encoded array of commandVersion, one of these operations, and the operation's
+// arguments. A client builds it with one of the Append functions, Machine.Query answers it, and the
+// client reads the answer with the matching Decode function. The numbers are part of the wire
+// format, and never change.
 const (
 	queryGet   = 1
 	queryScan  = 2
@@ -18,9 +21,11 @@ const (
 // Scan asks for a page of the keys that start with Prefix, in order.
 type Scan struct {
 	Prefix []byte
-	// After is the key to go on after: the last one of the page before, empty for the first page.
+	// After is the last key of the previous page, or empty for the first page. The page begins with
+	// the next key.
 	After []byte
-	// Limit bounds the items of the page; 0 and anything above MaxPageItems mean MaxPageItems.
+	// Limit is the largest number of items in the page. 0 and anything above MaxPageItems mean
+	// MaxPageItems.
 	Limit int
 }
 
@@ -31,14 +36,14 @@ type Page struct {
 	More bool
 }
 
-// Stats describes a machine.
+// Stats holds the counters of one Machine.
 type Stats struct {
 	Keys     uint64
 	Bytes    uint64
 	Revision Revision
 	Sessions uint64
-	// Results is how many results all sessions together have room for. A session keeps the results
-	// of its client's recent writes, to answer a write that is sent again.
+	// Results is the number of slots for results in all sessions together. A session keeps the
+	// results of its client's recent writes, to answer a write that is sent again.
 	Results uint64
 }
 
@@ -90,7 +95,7 @@ func (m *Machine) Query(request []byte) ([]byte, error) {
 	}
 }
 
-// get answers [status, revision, value].
+// get returns the answer to a query for key, which is the array [status, revision, value].
 func (m *Machine) get(key []byte) []byte {
 	it, ok := m.tree.Get(string(key))
 	status := StatusNotFound
@@ -103,7 +108,8 @@ func (m *Machine) get(key []byte) []byte {
 	return appendText(dst, it.value)
 }
 
-// scan answers [more, key, value, revision, key, ...].
+// scan returns the answer to s. It is an array of the flag Page.More, followed by the key, the
+// value and the revision of each item.
 func (m *Machine) scan(s Scan) []byte {
 	limit := cmp.Or(s.Limit, MaxPageItems)
 	prefix := string(s.Prefix)
@@ -118,7 +124,8 @@ func (m *Machine) scan(s Scan) []byte {
 		if !strings.HasPrefix(key, prefix) {
 			return false
 		}
-		// The page is full. It always takes its first item, however large.
+		// Stop if the page has reached its number of items, or if this item would make it too
+		// large. The first item is always included, however large it is.
 		if count == limit || count > 0 && len(body)+len(key)+len(it.value)+itemOverhead > MaxPageBytes {
 			more = true
 			return false
@@ -133,7 +140,8 @@ func (m *Machine) scan(s Scan) []byte {
 	return append(dst, body...)
 }
 
-// stats answers [keys, bytes, revision, sessions, results].
+// stats returns the answer to a query for Stats, which is the array [keys, bytes, revision,
+// sessions, results].
 func (m *Machine) stats() []byte {
 	dst := wire.AppendUint(wire.AppendArray(nil, 5), uint64(m.tree.Len()))
 	dst = wire.AppendUint(dst, m.bytes)
@@ -142,12 +150,12 @@ func (m *Machine) stats() []byte {
 	return wire.AppendUint(dst, uint64(m.sessions.results))
 }
 
-// appendText appends s as binary. The conversion copies nothing: the compiler sees that nobody
-// writes to it.
+// appendText appends s, encoded as a byte string. The conversion to []byte makes no copy, because
+// the compiler sees that nothing writes to the slice.
 func appendText(dst []byte, s string) []byte { return wire.AppendBytes(dst, []byte(s)) }
 
-// DecodeValue reads the answer to a get; the item's value aliases b, its key is not set. ok is
-// false when the key does not exist. Errors are *wire.DecodeError.
+// DecodeValue decodes the answer to a query from AppendGet. The item's Value points into b, and its
+// Key is not set. ok is false if the key does not exist. Errors are *wire.DecodeError.
 func DecodeValue(b []byte) (it Item, ok bool, err error) {
 	var r wire.Reader
 	r.Reset(b)
@@ -167,6 +175,7 @@ func DecodePage(b []byte) (Page, error) {
 	r.Reset(b)
 	n := r.ArrayLen(1 + 3*MaxPageItems)
 	p := Page{More: r.Bool()}
+	// The array has the flag More, and then three values for each item.
 	if r.Err() == nil && n%3 != 1 {
 		r.Fail("page", wire.ErrInvalid)
 	}

@@ -14,18 +14,27 @@ type outcome struct {
 	status   Status
 }
 
-// session remembers the outcomes of one client's recent writes, so that a repeated write is not
-// applied twice. acked is the client's mark: it never repeats a sequence number below that. ring
-// holds the outcomes of the sequences [acked, acked+len(ring)). Its length is a power of two, and
-// sequence q lies at q modulo that length.
+// session remembers the outcomes of one client's recent writes, so that a write which is sent again
+// is not applied twice.
+//
+// The client gives each write a sequence number. It also sends a mark, which is a promise never to
+// repeat a write with a lower number. The session keeps the highest mark in acked, and forgets the
+// outcomes below it.
+//
+// ring holds the outcomes of the sequence numbers from acked to acked+len(ring)-1. Its length is a
+// power of two, and the outcome of sequence q is at the index q modulo that length. For example,
+// with acked = 10 and 8 slots, the ring covers 10 to 17, and 10 is at index 2.
+//
+// A snapshot freezes the machine's state: it keeps the rings as they are, without copying them,
+// while writes go on. So a ring that existed at the last freeze must be copied before it is
+// changed. Each freeze begins a new era, which is how own recognizes such a ring.
 type session struct {
 	id    SessionID
 	acked Sequence
 	ring  []outcome
-	// era is the table's era when the ring was allocated. A ring of an earlier era may be shared
-	// with a frozen state, so it is copied before a write.
+	// era is the value of sessions.era when the ring was allocated.
 	era   uint64
-	place *list.Element // in sessions.byUse
+	place *list.Element // the session's element in sessions.byUse
 }
 
 // sessions is the table of a group's sessions. Never iterate over the map: its order is not
@@ -33,11 +42,11 @@ type session struct {
 type sessions struct {
 	byID  map[SessionID]*session
 	byUse list.List // of *session, the most recently used first
-	// last is the highest id that was given out.
+	// last is the highest session id that was given out.
 	last SessionID
-	// results is the total length of all rings.
+	// results is the total length of all rings, which MaxResults limits.
 	results int
-	// era counts how often the table was frozen.
+	// era counts how often the table was frozen for a snapshot.
 	era uint64
 }
 
@@ -56,7 +65,8 @@ func (t *sessions) open() *session {
 	return s
 }
 
-// use returns session id and makes it the most recently used one; nil if it is not known.
+// use returns the session with the given id, and marks it as the most recently used. It returns nil
+// if there is no such session.
 func (t *sessions) use(id SessionID) *session {
 	s := t.byID[id]
 	if s != nil {
@@ -73,7 +83,7 @@ func (t *sessions) drop(s *session) {
 	assert.That(t.results >= 0, "session results counted below zero")
 }
 
-// pushBack adds a session that was restored as the least recently used one.
+// pushBack adds s, which was read from a snapshot, at the least recently used end of the table.
 func (t *sessions) pushBack(s *session) {
 	s.place = t.byUse.PushBack(s)
 	t.byID[s.id] = s
@@ -82,8 +92,9 @@ func (t *sessions) pushBack(s *session) {
 		len(t.byID), t.results)
 }
 
-// fit grows s's ring to cover sequence q, which lies within MaxWindow of the mark. If that would
-// exceed MaxResults, the least recently used sessions are evicted.
+// fit grows the ring of s until it covers sequence q. q must lie within MaxWindow of s.acked. If
+// all rings together would then exceed MaxResults, fit first evicts the least recently used
+// sessions.
 func (t *sessions) fit(s *session, q Sequence) {
 	need := int(q-s.acked) + 1
 	if need <= len(s.ring) {
@@ -108,7 +119,7 @@ func (t *sessions) fit(s *session, q Sequence) {
 	s.ring, s.era = ring, t.era
 }
 
-// own copies s's ring if a frozen state may share it.
+// own makes the ring of s safe to write to. It copies the ring if a frozen state may share it.
 func (t *sessions) own(s *session) {
 	if s.era != t.era {
 		s.ring, s.era = slices.Clone(s.ring), t.era

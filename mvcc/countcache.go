@@ -8,42 +8,45 @@ import (
 )
 
 const (
-	// Cached counts get 1/countCacheShare of the memory for caches, and a single cached count at
-	// most 1/countCacheShare of that.
+	// countCacheShare is the divisor for two limits. All cached counts together get 1/16 of the
+	// node's memory for caches, and a single cached count gets at most 1/16 of that part.
 	countCacheShare = 16
-	// maxCachedCounts bounds the cached counts of one keyspace, because each count looks at all
-	// of them.
+	// maxCachedCounts is the largest number of cached counts in one keyspace. It is small because
+	// every request that counts a range searches through all of them.
 	maxCachedCounts = 64
 )
 
-// countCache bounds the memory of a node's cached range counts.
+// countCache limits the memory that a node uses for caching the numbers of keys in ranges.
 //
-// With each page of a list, etcd's API returns the count of all remaining keys. A rangeCount
-// (count.go) saves scanning the whole range for each page. It has a sample of the range's keys,
-// called milestones, and for each the number of keys from there to the end. A range is identified
-// by its end alone, because each page begins at another key.
+// A client lists a large range in pages. With each page, etcd's API returns the number of keys that
+// remain in the range. To avoid scanning the whole range for every page, the first scan leaves a
+// rangeCount (count.go), called a count here. It has a sample of the range's keys, the milestones,
+// and for each milestone the number of keys from there to the end of the range. A range is
+// identified by its end alone, because each page begins at another key.
 //
-// Each machine keeps its cached counts in a countList, and this one countCache of the node evicts
-// from all of those lists. A draft, which is a request's working copy of the keyspace, reads its
-// machine's list through a countSnapshot, and adds to it with keep.
+// Each keyspace's machine keeps its cached counts in a countList. The node has one countCache,
+// which evicts from all of those lists. A request works on a draft, which is its own copy of the
+// keyspace. The draft reads its machine's list through a countSnapshot, and adds to the list
+// with keep.
 //
-// Unlike cached tree nodes, the counts stay while a keyspace is idle: they are a thousand times
-// smaller, and a client may take long over a page.
+// Cached tree nodes are dropped when a keyspace is idle, but counts are not. They are a thousand
+// times smaller, and a client may pause for long between two pages.
 type countCache struct {
 	maxBytes int64
-	// the usual number of keys between milestones: milestoneKeys, except in tests
+	// gap is the usual number of keys between two milestones. It is milestoneKeys, except in tests.
 	gap  int64
 	uses atomic.Int64 // a counter that serves as the clock for cachedCount.used
 
 	mu    sync.Mutex // held while any countList changes; no other lock is taken under it
 	bytes int64
-	lists map[*countList]bool // those that are not empty
+	lists map[*countList]bool // the lists that are not empty
 }
 
 // countList has the cached counts of one machine. A Restore replaces the keyspace's history, and so
 // clears the list.
 type countList struct {
-	kept  atomic.Pointer[[]*cachedCount] // replaced, never changed in place
+	// the entries; the slice is replaced, never changed in place
+	kept  atomic.Pointer[[]*cachedCount]
 	bytes int64
 	// generation counts the calls of clear. keep compares it with the snapshot's, to reject a count
 	// that was made from the history before a Restore. Changing it needs both Machine.mu and
@@ -59,8 +62,8 @@ type cachedCount struct {
 	used atomic.Int64
 }
 
-// countSnapshot is a countList as it was when a draft began. So it has no cached count of a
-// revision that the draft lacks.
+// countSnapshot is a countList as it was when a draft began. Counts that are added later may be of
+// revisions which the draft does not have, and the snapshot hides them.
 type countSnapshot struct {
 	cache      *countCache
 	countList  *countList
@@ -80,8 +83,8 @@ func (c *countCache) open(list *countList) countSnapshot {
 	return countSnapshot{c, list, list.generation, list.entries()}
 }
 
-// clear empties list, and keeps drafts that began earlier from adding to it. The caller holds
-// Machine.mu.
+// clear empties list, and prevents the drafts that began earlier from adding to it. The caller
+// holds Machine.mu.
 func (c *countCache) clear(list *countList) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -89,13 +92,14 @@ func (c *countCache) clear(list *countList) {
 	c.setLocked(list, nil)
 }
 
-// keep caches count, and evicts others if the cache is then too full. known is the cached entry
-// whose milestones count has taken over unchanged, or nil.
+// keep adds count to the cache, and evicts other entries if the cache is then too full. If count
+// was made from a cached entry and has the same milestones, known is that entry. Otherwise known
+// is nil.
 func (snap *countSnapshot) keep(count rangeCount, known *cachedCount) {
 	c, list := snap.cache, snap.countList
-	// The milestones are the same, so only the flag past could differ. It says that the count has
-	// served a read at an older revision, as the later pages of a list are. If it is the same too,
-	// only mark the entry as used.
+	// A count's flag past says that it has served a read at an older revision, such as a later page
+	// of a list. If count has the milestones of known and the same flag, it adds nothing new. Then
+	// only mark known as used.
 	if known != nil && known.past == count.past {
 		known.used.Store(c.uses.Add(1))
 		return
@@ -124,8 +128,8 @@ func (snap *countSnapshot) keep(count rangeCount, known *cachedCount) {
 	}
 }
 
-// fit returns an entry for count, with its milestones thinned until it is small enough. It returns
-// nil if even a single milestone is too large.
+// fit returns a cache entry for count. It drops milestones until the entry is within the size limit
+// for a single count. It returns nil if even a single milestone is too large.
 func (c *countCache) fit(count rangeCount) *cachedCount {
 	// Double the gap between milestones in each round. The first round drops only those that are
 	// closer than half the usual gap.
@@ -141,10 +145,12 @@ func (c *countCache) fit(count rangeCount) *cachedCount {
 	}
 }
 
-// victimLocked chooses the list to evict from, after an entry was added to list. It takes the
-// larger of list and a random other one, so that one keyspace cannot push out all others. But if
-// list has only the few entries that paged reads need, it takes the other one even if that is
-// smaller, because that one may belong to a keyspace that nobody reads any more.
+// victimLocked chooses the list to evict from, after an entry was added to list. It compares list
+// with a random other list and returns the larger, so that one keyspace cannot push out all others.
+//
+// But if list has only a few entries, paged reads probably need them all. victimLocked then returns
+// the other list even if it is smaller, because it may belong to a keyspace that nobody reads
+// any more.
 func (c *countCache) victimLocked(list *countList) *countList {
 	const few = 4
 	// Go's order of map iteration supplies the random choice.

@@ -44,19 +44,20 @@ func parseName(file string) (g flotilla.GroupID, suffix string, ours bool) {
 	return flotilla.GroupID(n), suffix, ours && err == nil && strconv.FormatUint(n, 10) == number
 }
 
-// SetAside is Close for a replica that is to be rebuilt. Its file becomes one of the Leftovers,
-// even if that is intact.
+// SetAside closes the machine of a replica that is to be rebuilt. Its file is kept as one of the
+// Leftovers, even if the file is intact.
 func (m *Machine) SetAside() error {
-	// Close keeps a file that is marked as suspect of damage. Set that mark if the machine is
-	// healthy or has only panicked (guard.Aborted). After any other failure, the machine is closed
-	// or its file is suspect already.
+	// Close keeps a file only if it is marked as suspect of damage. So set that mark if the machine
+	// is healthy, or if it has failed through a panic (guard.Aborted). After any other failure, the
+	// machine is closed already or its file has the mark already.
 	if err := m.failure(); err == nil || guard.Aborted(err) {
 		m.store.setSuspect(m.group, errors.New("its replica is rebuilt"))
 	}
 	return m.Close()
 }
 
-// setAsideDamaged renames the file of g. The caller holds s.createMu.
+// setAsideDamaged renames the damaged file of g, and lists g among the leftovers. why is the damage
+// that was found. The caller holds s.createMu.
 func (s *Store) setAsideDamaged(g flotilla.GroupID, why error) error {
 	to := s.path(g) + damagedSuffix
 	if _, err := os.Lstat(to); err == nil {
@@ -77,6 +78,9 @@ func (s *Store) setAsideDamaged(g flotilla.GroupID, why error) error {
 	return s.syncDir(s.dir)
 }
 
+// setAsideForeign renames the foreign file that e describes. e.found is the cluster and group that
+// the file belongs to, and e.want those that it should belong to. applied is the last log index
+// that the file has applied.
 func (s *Store) setAsideForeign(e *foreignError, applied int64) error {
 	to := fmt.Sprintf("%s%s%s-%d-%d", e.path, foreignSuffix, e.found.cluster, e.found.group, applied)
 	if err := os.Rename(e.path, to); err != nil {
@@ -88,12 +92,13 @@ func (s *Store) setAsideForeign(e *foreignError, applied int64) error {
 	return s.syncDir(s.dir)
 }
 
-// Leftovers returns the groups that have a file which no machine uses: one that was set aside as
-// damaged, or one from which no machine could be made. The Store's owner knows when it is no longer
-// needed, and then calls DropLeftovers.
+// Leftovers returns the groups that have a file which no machine uses. Such a file was set aside as
+// damaged, or no machine could be made from it. The Store's owner calls DropLeftovers when the file
+// is not needed any more.
 func (s *Store) Leftovers() []flotilla.GroupID {
 	s.createMu.Lock()
 	defer s.createMu.Unlock()
+	// Search the directory once for the files that earlier processes have set aside.
 	if !s.listed {
 		files, err := os.ReadDir(s.dir)
 		s.listed = err == nil || errors.Is(err, fs.ErrNotExist)
@@ -107,9 +112,12 @@ func (s *Store) Leftovers() []flotilla.GroupID {
 	return slices.Sorted(maps.Keys(s.leftovers))
 }
 
-// DropLeftovers removes the files for which Leftovers lists g. replacement is the group's machine,
-// which must have caught up with the group, or nil if the keyspace has left this node. If the group
-// has another machine by now, or if replacement has failed, nothing is removed.
+// DropLeftovers removes the unused files of g, because of which Leftovers lists the group.
+// replacement is the group's machine, which must have caught up with the group. It is nil if the
+// keyspace has left this node, and then the group's regular file is removed too.
+//
+// DropLeftovers removes nothing and returns ErrClosed if the store is closed, if the group has
+// another machine by now, or if replacement has failed.
 func (s *Store) DropLeftovers(g flotilla.GroupID, replacement *Machine) error {
 	paths := []string{s.path(g) + damagedAgainSuffix, s.path(g) + damagedSuffix}
 	if replacement == nil {

@@ -16,7 +16,8 @@ const (
 	byTransfer                       // the leader ordered it; skip the pre-vote
 )
 
-// transferContext is MsgVote's Context when the leader ordered the election.
+// transferContext is the value of the field Context in a MsgVote that belongs to an election which
+// the leader has ordered, to hand over its leadership.
 const transferContext = 1
 
 // electable reports whether this node may campaign. All of these must hold:
@@ -37,8 +38,9 @@ func (c *Core) electable() bool {
 		c.term < wire.MaxNumber
 }
 
-// Campaign starts a (pre-)election now. It does nothing on a leader, on a node that is no voter,
-// and on one that may not campaign yet.
+// Campaign starts an election immediately, beginning with the pre-vote. It wakes a sleeping replica
+// first. It starts none on a leader, on a core that has failed, on a node that is no voter, or on a
+// node that may not campaign yet.
 func (c *Core) Campaign() {
 	c.Wake()
 	if c.err == nil && c.role != Leader && c.electable() {
@@ -47,8 +49,9 @@ func (c *Core) Campaign() {
 }
 
 // LeaderGone tells the core that peer has shut down on purpose. If peer was the leader, this node
-// grants votes again immediately and shortens its election timeout. The timeout stays random,
-// because voters that campaign together split the vote.
+// forgets that it has a leader. A follower grants no votes while it believes its leader to be
+// alive, so forgetting the leader lets it vote again immediately. It also shortens its election
+// timeout. The timeout stays random, because voters that campaign together split the vote.
 func (c *Core) LeaderGone(peer wire.NodeID) {
 	if c.err != nil || c.role != Follower || c.leader != peer || peer == wire.NoNode {
 		return
@@ -73,8 +76,8 @@ func (c *Core) campaign(why campaignReason) {
 	for _, n := range c.membership.AllVoters() {
 		if n != c.self {
 			m.To = n
-			// A pre-vote promises nothing, so it need not wait for a write to the disk. 0 sends it
-			// immediately.
+			// A pre-vote promises nothing, so it need not wait for a write to the disk. The second
+			// argument names the write to wait for, and 0 means none.
 			c.sendAfter(m, 0)
 		}
 	}
@@ -86,8 +89,8 @@ func (c *Core) campaign(why campaignReason) {
 func (c *Core) becomeCandidate(why campaignReason) {
 	c.setTermAndVote(c.term+1, c.self)
 	c.setRole(Candidate, wire.NoNode)
-	// Tokens number the writes to the disk, and the next write stores term and vote. When Persisted
-	// reports that write as durable, it counts our own vote and clears ownVoteToken.
+	// Each write to the disk has a number, its token. The next write stores the term and the vote.
+	// When Persisted reports that write as durable, it counts our own vote and clears ownVoteToken.
 	c.votes.ownVoteToken = c.persist.issued + 1
 	m := c.voteRequest(wire.MsgVote)
 	if why == byTransfer {
@@ -135,6 +138,8 @@ func (c *Core) decideElection() {
 		return
 	}
 
+	// During a change of membership, Outgoing has the former voters, and a winner needs a majority
+	// of both sets. While the election is undecided, no case applies.
 	switch c.votes.tally.Verdict(c.membership.Voters, c.membership.Outgoing) {
 	case quorum.Won:
 		switch {

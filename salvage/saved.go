@@ -11,16 +11,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Open examines the data directories of a lost cluster as Save does, but writes no archive. It is
-// for flotilla's own restore, which compares the groups with other sources. Of cfg it uses Dirs,
-// NewMachine and Kept.
+// Open examines the data directories of a lost cluster as Save does, but writes no archive. It
+// returns a description of each group that was found. flotilla's own restore uses it to compare the
+// directories with other sources, such as a backup. Of cfg, Open uses only Dirs, NewMachine
+// and Kept.
 //
-// A job does the work in three steps. It opens the directories, finds those that are outdated
-// copies (reverted), and traces a history for each group. A history is a saved state and the log
-// entries to apply to it, which may come from different directories. Each group also gets a
-// verdict, which says whether its history has all acknowledged writes. This file converts those
-// results to the types of package saved.
+// The work has three steps:
+//
+//  1. Open the directories.
+//  2. Find the directories that are outdated copies of a node's data, which are called reverted.
+//  3. Trace a history for each group. A history is a saved state and the log entries to apply to
+//     it, which may come from different directories. Each group also gets a Verdict, which says
+//     whether its history has all acknowledged writes.
 func Open(ctx context.Context, cfg Config) (*saved.Cluster, error) {
+	// terse leaves out the notes that say only where an intact state was found.
 	j := &job{cfg: cfg, terse: true}
 	for _, step := range []func(context.Context) error{j.open, j.findReverted, j.traceGroups} {
 		if err := step(ctx); err != nil {
@@ -32,7 +36,7 @@ func Open(ctx context.Context, cfg Config) (*saved.Cluster, error) {
 	return j.cluster(), nil
 }
 
-// cluster returns what the job has found.
+// cluster converts the job's findings to a saved.Cluster.
 func (j *job) cluster() *saved.Cluster {
 	c := &saved.Cluster{
 		ID:      j.dirs[0].view.Identity.ClusterID,
@@ -49,14 +53,17 @@ func (j *job) cluster() *saved.Cluster {
 	return c
 }
 
-// describe turns the verdict on a group into a saved.Group, which says in words what the group may
-// lack, and can write its state.
+// describe returns the saved.Group for the history h. found is the group's entry in the job's
+// report. The result says in words which writes the group may lack, and has a function that opens
+// its state.
 func (j *job) describe(h *history, found *Group) *saved.Group {
 	g := &saved.Group{
 		Position: saved.Position{Index: h.index, Term: h.term, Committed: found.Committed},
 		From:     h.from,
 		Damaged:  found.Damaged,
 	}
+	// h.from is the directory in which the history's last entry was found. If there is none, name
+	// the first directory.
 	if g.From == "" {
 		g.From = j.dirs[0].path
 	}
@@ -66,12 +73,17 @@ func (j *job) describe(h *history, found *Group) *saved.Group {
 		g.Fault = "no directory has a usable replica"
 		return g
 	case found.Verdict == Complete:
-		g.Committed = g.Index // a new leader would commit the end of the log
+		// The logs of a majority were read, and a new leader would commit all entries of the
+		// history. So they count as committed.
+		g.Committed = g.Index
 	case len(found.Absent) > 0:
-		// The logs of these voters were not given or are not intact, and may have had later writes.
+		// Absent lists the voters whose logs were not given or are not intact. They may have had
+		// later writes.
 		absent := strings.Trim(fmt.Sprint(found.Absent), "[]") // as in "2 3"
 		g.Lacks = "writes that reached only node " + strings.ReplaceAll(absent, " ", " or ")
 	default:
+		// No voter's log is absent, and yet the history is not known to be complete. Only the
+		// entries that are known to be committed are certain.
 		g.Lacks = fmt.Sprintf("writes after entry %d of its log", found.Committed)
 	}
 	if found.Damaged {

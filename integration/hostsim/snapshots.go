@@ -23,28 +23,31 @@ import (
 // Each simulated host has two disks, which fail separately: h.disk holds the Raft logs, and
 // h.snapDisk the snapshot store.
 type Snapshots struct {
-	// These are the engine's settings SnapshotBytes, TailBytes and SnapshotSends.
+	// SnapshotBytes, TailBytes and Sends are passed to each host's Raft engine, as the fields
+	// SnapshotBytes, TailBytes and SnapshotSends of multiraft.Config.
 	SnapshotBytes, TailBytes int64
 	Sends                    int
-	// Padding is the padding of each state in bytes, so that a transfer takes several chunks.
+	// Padding is the number of filler bytes in each machine's state. They make a snapshot so large
+	// that it is sent in several chunks.
 	Padding int
 	// Durable makes the machines of data groups persist their own state after some batches.
 	Durable bool
 	// ChunkMax is the longest that sending a chunk takes, and WriteMax the longest that writing a
 	// snapshot takes.
 	ChunkMax, WriteMax time.Duration
-	// Slow is the rate of applies that are delayed by up to SlowMax, as when a machine restores a
-	// large state.
+	// Slow is the rate at which applying entries is delayed, as when a machine restores a large
+	// state. SlowMax is the longest such delay.
 	Slow    int
 	SlowMax time.Duration
 	// Flips is the rate of chunks that are damaged in transit. CrashBeforeInstall is the rate of
 	// receivers that crash before they have installed a received snapshot.
 	Flips, CrashBeforeInstall int
-	// NoSpace is the rate of snapshots for which a machine has no space.
+	// NoSpace is the rate at which making a snapshot fails for lack of disk space.
 	NoSpace int
-	// PowerCutInterval, CorruptionInterval and SnapshotInterval are the mean times between power
-	// cuts during a write of the snapshot store, crashes that damage a group's newest snapshot, and
-	// requests for a snapshot.
+	// These are the mean times between events of three kinds:
+	//   - PowerCutInterval: the power is cut during a write of the snapshot store.
+	//   - CorruptionInterval: a crash damages a group's newest snapshot.
+	//   - SnapshotInterval: a host is asked to make a snapshot.
 	PowerCutInterval, CorruptionInterval, SnapshotInterval time.Duration
 }
 
@@ -52,15 +55,17 @@ type Snapshots struct {
 // changing it does not change the rest of a seed's plan.
 func (p *Plan) drawSnapshots() {
 	r := rand.New(rand.NewPCG(p.Seed, 0xe7037ed1a0b428db))
-	// One run in ten has no snapshots, unless the plan loses disks (LossInterval). A node that
-	// joins has the log of group 0 only from the point of its join on. So once all bootstrap nodes
-	// have lost their disks, nobody has the earlier entries, and only a snapshot can bring a
-	// lagging member up to date. The product always has snapshots of group 0.
+	// One run in ten has no snapshots. A plan in which hosts lose their disks (LossInterval > 0)
+	// always has them, for this reason: a node that joins gets the log of group 0 only from the
+	// point of its join on. So once all bootstrap nodes have lost their disks, nobody has the
+	// earlier entries, and only a snapshot can bring a lagging member up to date. A real cluster
+	// always has snapshots of group 0.
 	if chance(r, 100) && p.LossInterval == 0 {
 		return
 	}
 
 	s := &p.Snapshots
+	// SnapshotBytes is 512 B to 32 KiB, and TailBytes is between 1/32 of that and all of it.
 	s.SnapshotBytes = 512 << r.IntN(7)
 	s.TailBytes = max(s.SnapshotBytes>>r.IntN(6), 64)
 	s.Sends, s.Padding = pick(r, 1, 2, 2, 8), pick(r, 0, 1500, 5000, 12000)
@@ -86,7 +91,9 @@ func (p *Plan) drawSnapshots() {
 
 // openSnapDisk opens a host's snapshot store. It returns false if the power was cut meanwhile.
 func (s *Sim) openSnapDisk(h *host) bool {
-	if s.plan.PowerCutInterval > 0 && chance(s.rng, s.rate(50)) { // cut the power during the start
+	// In 5 % of the starts, cut the power within the first few changes to the disk. s.rate returns
+	// 0 once the faults have ended and the cluster heals.
+	if s.plan.PowerCutInterval > 0 && chance(s.rng, s.rate(50)) {
 		h.snapDisk.CutAfter(s.rng.IntN(8))
 	}
 	if err := h.snapDisk.Open(func() bool { return h.disk.full }); err != nil {
@@ -96,9 +103,12 @@ func (s *Sim) openSnapDisk(h *host) bool {
 		return false
 	}
 
+	// Count the snapshots that had been received completely before a crash, and to which Open has
+	// now given their final names.
 	s.stats.RecoveredAtStart += h.snapDisk.Recovered()
-	// Check that each new snapshot holds as many commands as are known to precede its index. Skip a
-	// host whose history has forked from that of the survivors of a disaster.
+	// Check that each new snapshot holds as many commands as are known to precede its index. In a
+	// simulated disaster, a majority of the nodes is lost and the survivors go on without them. The
+	// history of a lost node may then differ from theirs (forked), and is not checked.
 	h.snapDisk.Written = func(g wire.GroupID, snap wire.Snapshot, state []byte) {
 		sum := check.Sum(state)
 		s.trace.words(uint64(h.id)<<32|uint64(g), uint64(snap.Index), sum)
@@ -111,7 +121,8 @@ func (s *Sim) openSnapDisk(h *host) bool {
 	return true
 }
 
-// configure gives an engine what it needs for snapshots.
+// configure fills in the snapshot settings of cfg, the configuration of the engine of h. p is the
+// engine's simulated transport, which also carries the snapshots.
 func (s *Sim) configure(h *host, cfg *multiraft.Config, p *port) {
 	if s.plan.SnapshotBytes == 0 {
 		return
@@ -122,8 +133,8 @@ func (s *Sim) configure(h *host, cfg *multiraft.Config, p *port) {
 	cfg.SnapshotSends = s.plan.Sends
 }
 
-// crashSnapDisk crashes the snapshot store. After kill -9 all writes survive; after a power cut
-// unsynced ones may not.
+// crashSnapDisk simulates the effect of a crash on the snapshot store of h. After kill -9 all
+// writes survive. After a power cut, writes that were not synced may be lost.
 func (s *Sim) crashSnapDisk(h *host) {
 	// survives decides which unsynced writes are kept: all, a random part (Torn), or none.
 	survives := snapshottest.All
@@ -160,8 +171,9 @@ func (s *Sim) corruptSnapshot(h *host) {
 	if len(indexes) > 1 {
 		fallback = indexes[1]
 	}
-	// The catalog stores the state of group 0 itself, so the replica can also start from there. But
-	// if the catalog is ahead of the log, the replica needs the snapshot to finish an install.
+	// The catalog is the state of group 0 and is stored in a file of its own, so the replica can
+	// also start from there. But a catalog that is ahead of the log means that the replica is in
+	// the middle of installing the snapshot. It needs the snapshot to finish, so give up.
 	if g == wire.MetadataGroup {
 		fallback = max(fallback, min(h.catalog.Applied, st.Last))
 		if h.catalog.Applied > st.Last {
@@ -187,8 +199,8 @@ func (s *Sim) breakReplica(h *host) bool {
 		return false
 	}
 	for _, st := range h.disk.Groups() {
-		// Skip group 0, an import, a group whose log is complete from index 1, and one without
-		// snapshots.
+		// Skip group 0 and a group that is still being imported. Also skip a group whose log is
+		// complete from index 1, since it needs no snapshot, and a group that has no snapshots.
 		if st.Group == wire.MetadataGroup ||
 			s.groupStates[st.Group] == groupImported ||
 			st.First == 1 ||
@@ -197,7 +209,8 @@ func (s *Sim) breakReplica(h *host) bool {
 		}
 		s.stats.Broken++
 		s.traceAndHash("node %d: all snapshots of group %d are corrupted", h.id, st.Group)
-		// A store keeps two snapshots, so the nine newest are all of them.
+		// The 9 is how many of the newest snapshots to damage. A store keeps only two, so any
+		// larger number means all of them.
 		s.failIf("snapDisk", h.snapDisk.Corrupt(st.Group, 9, s.rng.IntN))
 		h.broken = st.Group
 		s.crashAndRestart(h)
@@ -206,7 +219,8 @@ func (s *Sim) breakReplica(h *host) bool {
 	return false
 }
 
-// endIfPowerCut ends a process whose disk has lost its power.
+// endIfPowerCut schedules the crash and the restart of h if its snapshot disk has lost its power.
+// h.dying says that the crash is scheduled already.
 func (s *Sim) endIfPowerCut(h *host) {
 	if h.dying || !h.snapDisk.PowerIsCut() {
 		return
@@ -220,18 +234,22 @@ func (s *Sim) endIfPowerCut(h *host) {
 	})
 }
 
-// makeSnapshot asks a host for a snapshot of a group.
+// makeSnapshot asks h for a snapshot of a random group. It checks that the snapshot includes all
+// entries that h had applied when it was asked.
 func (s *Sim) makeSnapshot(h *host) {
 	if !h.up || h.paused() {
 		return
 	}
 	g := wire.GroupID(s.rng.IntN(int(s.plan.groups())))
+	// A watcher reports how far the host's replica has applied its log. Without one, the group does
+	// not run on this host.
 	if h.watchers[g] == nil {
 		return
 	}
 
 	applied := h.watchers[g].Applied()
 	s.traceAndHash("node %d is asked for a snapshot of group %d", h.id, g)
+	// expect makes the run fail unless the request is answered exactly once, or the process dies.
 	answered := s.expect(h, fmt.Sprintf("a snapshot of group %d", g))
 	h.stepper.MakeSnapshot(g, func(made wire.Snapshot, err error) {
 		answered()
@@ -247,7 +265,8 @@ func (s *Sim) makeSnapshot(h *host) {
 	s.scheduleDueWork(h)
 }
 
-// snapshotEvent handles e if it is about snapshots, and else only traces it.
+// snapshotEvent traces an event of the engine of h. If the event is about snapshots, it also counts
+// it in the statistics.
 func (s *Sim) snapshotEvent(h *host, e multiraft.Event) {
 	switch e := e.(type) {
 	case multiraft.SnapshotMade:
@@ -263,7 +282,7 @@ func (s *Sim) snapshotEvent(h *host, e multiraft.Event) {
 	case multiraft.SnapshotInstalled:
 		s.stats.Installed++
 		if h.starting {
-			// The host has finished at its start an install that a crash had interrupted.
+			// A crash had interrupted the install, and the host has finished it while starting.
 			s.stats.Finished++
 		}
 		s.traceAndHash("node %d has installed a snapshot of group %d at %d, at its start %t",
@@ -278,8 +297,8 @@ func (s *Sim) snapshotEvent(h *host, e multiraft.Event) {
 	}
 }
 
-// appliedTerm returns the term of group 0's last applied entry. During an install only the snapshot
-// knows it.
+// appliedTerm returns the term of the last entry that h has applied in group 0. While a snapshot is
+// being installed, that entry is not in the log, so the term is taken from the snapshot.
 func (s *Sim) appliedTerm(h *host) wire.Term {
 	at := h.watchers[wire.MetadataGroup].Applied()
 	if newest, _, ok := h.snapDisk.Newest(wire.MetadataGroup); ok && newest.Index == at {
@@ -302,7 +321,7 @@ func (s *Sim) checkLogSizes() {
 	}
 }
 
-// logBytes is the size of a log.
+// logBytes returns the total size of the entries in the log of group g on h.
 func (s *Sim) logBytes(h *host, g wire.GroupID) (sum int64) {
 	first, last := h.disk.Bounds(g)
 	entries, err := h.disk.Entries(g, nil, first, last+1, 1<<30)
@@ -330,7 +349,7 @@ func (s *Sim) maxLog(h *host, g wire.GroupID) int64 {
 	return 2*interval + max(stateBytes, 4*s.plan.TailBytes) + slack
 }
 
-// membershipApplied reports to the checkers a membership that took effect.
+// membershipApplied tells the checkers that the membership m has taken effect in group g.
 func (s *Sim) membershipApplied(g wire.GroupID, m *wire.Membership) {
 	s.checks.recreations.MembershipApplied(g, m)
 	s.checks.snapshots.MembershipApplied(g, m)
@@ -343,7 +362,7 @@ func (s *Sim) cutPower(h *host) {
 	}
 }
 
-// crashWithCorruption is a crash that damages a snapshot.
+// crashWithCorruption crashes and restarts h. If h was running, the crash also damages a snapshot.
 func (s *Sim) crashWithCorruption(h *host) {
 	h.corruptOnCrash = h.up
 	s.crashAndRestart(h)

@@ -22,17 +22,28 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// probeService has a node try the settings in a probe.
+// An operator gives the backup its settings, such as the bucket, the encryption keys and the
+// retention. Every node ships to the bucket, so wrong settings must be found before they are
+// stored. Configure therefore goes through these steps:
+//
+//  1. It fills in defaults, and checks the limits.
+//  2. It writes a small test object to the bucket, and sends a probe to each node that is up.
+//  3. Each node reads that object, and writes, lists and deletes an object of its own.
+//  4. If all of them succeed, Configure stores the settings in the catalog.
+//
+// probeService is the call between nodes that carries a probe.
 var probeService = peerrpc.NewService("backup.probe", peerrpc.Record[probe](&codec), peerrpc.Empty)
 
-// probeTimeout bounds the whole probe.
+// probeTimeout is the time limit for probing all nodes.
 const probeTimeout = 25 * time.Second
 
-// Defaults and limits of the settings.
+// Defaults and limits of two settings. Keep is the retention, which is how far back a restore can
+// go. Every is the interval, catalog.Backup.EverySeconds.
 const (
 	DefaultKeep  = 30 * 24 * time.Hour
 	DefaultEvery = time.Hour
-	// MinKeep and MinEvery are small enough for experiments. MaxKeep bounds both settings.
+	// MinKeep and MinEvery are small enough for experiments. MaxKeep is the upper limit of both the
+	// retention and the interval.
 	MinKeep  = time.Minute
 	MinEvery = 10 * time.Second
 	MaxKeep  = 10 * 365 * 24 * time.Hour
@@ -45,6 +56,8 @@ type probe struct {
 	Key      string
 }
 
+// locationOf returns what is needed to connect to the bucket of b. In contrast, backupLocationOf
+// identifies the backup's folder, and serves to tell whether two settings use the same one.
 func locationOf(b catalog.Backup) bucket.Location {
 	return bucket.Location{
 		URL:         b.To,
@@ -55,7 +68,8 @@ func locationOf(b catalog.Backup) bucket.Location {
 }
 
 // open returns a target for the settings: the bucket, the cluster's folder in it (t.cluster), and
-// the keys to encrypt to. It makes no request to the bucket.
+// the keys to encrypt to. The folder is named after the id in b.Life, or after the cluster's id if
+// b.Life is empty. open makes no request to the bucket.
 func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
 	t = &target{settings: b, cluster: s.cluster(), audits: &s.audits}
 	if life, ok := parseID(b.Life); ok {
@@ -106,7 +120,9 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 	was := s.host.View().Backup()
 	if b.IsZero() {
 		if was.IsZero() {
-			// There is no backup to end. Only record that having none is intended.
+			// There is no backup to end. But a restore of the cluster may have left the backup's
+			// settings out, and marked them as missing. Clear that mark, since the operator wants
+			// no backup.
 			return s.host.Admin().SettleMissing(ctx, "", property.Backup)
 		}
 		soon, cancel := context.WithTimeout(ctx, shipNowTimeout)
@@ -118,7 +134,8 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 
 	b.KeepSeconds = cmp.Or(b.KeepSeconds, int64(DefaultKeep.Seconds()))
 	b.EverySeconds = cmp.Or(b.EverySeconds, int64(DefaultEvery.Seconds()))
-	// Keep the folder while the location stays the same. At a new location, probeNodes chooses it.
+	// b.Life names the folder. Keep it while the bucket's URL and endpoint stay the same. Otherwise
+	// clear it, and probeNodes chooses the folder.
 	b.Life = was.Life
 	if backupLocationOf(b) != backupLocationOf(was) {
 		b.Life = ""
@@ -149,16 +166,17 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 			Detail: fmt.Sprintf("the backup settings were not changed: %v", err),
 		}
 	}
-	// The same series goes on with new settings. Once they are stored, ask the nodes for an audit,
-	// which checks that the bucket has all that was uploaded.
+	// If the series continues, ask the nodes for an audit once the new settings are stored. An
+	// audit checks that the bucket has all that was uploaded. Despite its name, sendAuditResults
+	// sends only that request here (Wanted).
 	if b.Series == was.Series {
 		defer s.sendAuditResults(ctx, auditMessage{Series: b.Series, Wanted: true})
 	}
 	return s.host.Admin().SetBackup(ctx, t.settings)
 }
 
-// onlyShortens reports whether b differs from was in nothing but a shorter retention, and perhaps
-// its interval.
+// onlyShortens reports whether b has a shorter retention than was, and is otherwise equal to it. A
+// difference in the interval is ignored.
 func onlyShortens(was, b catalog.Backup) bool {
 	shorter := b.KeepSeconds < was.KeepSeconds
 	b.KeepSeconds = was.KeepSeconds
@@ -179,9 +197,10 @@ func checkLimits(b catalog.Backup) error {
 	return nil
 }
 
-// probeNodes checks that every node that is up can use the bucket. If the location differs from
-// that of was, the former settings, it then chooses the folder of t. Finally it stores the objects
-// by which readers find the backup (register).
+// probeNodes checks that every node that is up can use the bucket of t. was holds the settings
+// before the change. If t has another location than was, probeNodes then chooses the cluster's
+// folder in the bucket. Finally it calls register, which stores the objects by which a restore
+// finds the backup.
 func (s *Shipper) probeNodes(ctx context.Context, t *target, was catalog.Backup) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -216,9 +235,10 @@ func (s *Shipper) probeNodes(ctx context.Context, t *target, was catalog.Backup)
 	if backupLocationOf(t.settings) != backupLocationOf(was) {
 		err = s.chooseFolder(ctx, t)
 	} else if fork := s.mergeHistoryState(historyState{}).Fork; fork != "" && !s.mayBeginLife() {
-		// The location is unchanged, and its folder is known to hold another history; Fork says
-		// why. The cluster would have to move to a new folder, which its upgrade level does not
-		// allow. Merging an empty state, above, only reads this node's state.
+		// The location is unchanged, but its folder is known to hold another history of this
+		// cluster, and fork says how that was found out. (Merging an empty state only reads this
+		// node's state.) The cluster would have to begin a new life in a new folder, which its
+		// upgrade level does not allow.
 		err = fmt.Errorf("it has another history of this cluster, because %s: %s", fork, newLifeAdvice)
 	}
 	if err == nil {
@@ -243,15 +263,16 @@ func (s *Shipper) serveProbe(ctx context.Context, _ flotilla.NodeID, p probe) (p
 	return peerrpc.None{}, nil
 }
 
-// probeLocally checks that this node can write, list and delete in the bucket, and that it sees the
-// object with the key written. The content of a probe object is its own key.
-func probeLocally(ctx context.Context, t *target, written string) error {
+// probeLocally checks that this node can write, list and delete in the bucket. It also checks that
+// it can read the object that the probe's sender has written, whose key is writtenKey. The content
+// of each probe object is its own key.
+func probeLocally(ctx context.Context, t *target, writtenKey string) error {
 	own := probeKey(t.cluster)
 	if err := t.bucket.Put(ctx, own, strings.NewReader(own)); err != nil {
 		return err
 	}
-	content, err := fetch(ctx, t.bucket, written, 0, int64(len(written)))
-	if errors.Is(err, bucket.ErrMissing) || err == nil && !bytes.Equal(content, []byte(written)) {
+	content, err := fetch(ctx, t.bucket, writtenKey, 0, int64(len(writtenKey)))
+	if errors.Is(err, bucket.ErrMissing) || err == nil && !bytes.Equal(content, []byte(writtenKey)) {
 		err = errors.New("it does not see what another node has written there")
 	}
 	for _, failure := range t.bucket.List(ctx, t.cluster.String()+"/probes/") {

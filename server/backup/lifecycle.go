@@ -14,22 +14,31 @@ import (
 	"flotilla/server/backup/internal/storage"
 )
 
-// A bucket's lifecycle rules can take objects away in two ways. An expired object is missing from
-// the listing, with or without versioning. An archived object is listed as usual, but cannot be
-// read. An audit counts both as lost, so that the newest state is shipped again.
+// The owner of a bucket can give it lifecycle rules, which act on objects of a certain age. They
+// can take objects away from the backup in two ways:
 //
-// That does not bring earlier moments back, and the rule strikes again. So status warns for as long
-// as the bucket has such a rule, or has archived objects.
+//   - A rule expires an object. The object is then missing from the listing, whether or not the
+//     bucket keeps versions.
+//   - A rule archives an object, by moving it to a cold storage class. The object is listed as
+//     usual, but cannot be read.
+//
+// An audit, which compares the bucket with what was shipped, counts both as lost. The newest state
+// of the group is then shipped again. But the earlier states cannot be shipped again, and the rule
+// will take the new objects too. So `flotilla status` warns for as long as the bucket has such a
+// rule, or has archived objects.
 
-// lifecycleReport is what an audit has found of the bucket's lifecycle.
+// lifecycleReport lists the harmful lifecycle rules and the archived objects that an audit
+// has found.
 type lifecycleReport struct {
-	// rules is empty also if the nodes may not read them.
+	// rules are the rules that harm the backup. It is also empty if the nodes have no right to read
+	// the bucket's rules.
 	rules []storage.Rule
 	// archived names the groups that have archived objects, sorted.
 	archived []string
 }
 
-// describe returns the text and the advice of the warning, if there is one. r may be nil.
+// describe returns the text of the warning and the step that it advises. found is false if there is
+// nothing to warn of. r may be nil.
 func (r *lifecycleReport) describe() (text phrase.Phrase, next phrase.Step, found bool) {
 	switch {
 	case r == nil:
@@ -52,8 +61,9 @@ func (r *lifecycleReport) describe() (text phrase.Phrase, next phrase.Step, foun
 	return text, next, false
 }
 
-// harmfulRules returns the bucket's rules that harm the backup. Reading them needs a right that the
-// backup does not demand, and some servers have no rules, so a failure is no error.
+// harmfulRules returns the bucket's rules that harm the backup. It returns none if they cannot be
+// read. That is no error, because the right to read them is optional, and some servers do not
+// support rules.
 func (t *target) harmfulRules(ctx context.Context) []storage.Rule {
 	b, hasRules := t.bucket.(storage.RuleReader)
 	if !hasRules {
@@ -65,33 +75,45 @@ func (t *target) harmfulRules(ctx context.Context) []storage.Rule {
 	return rules
 }
 
-// archiveSearch finds the archived objects in the listing of an audit. A storage class only raises
-// the suspicion, and a read of one byte decides. A bucket with ordinary classes costs no request.
+// archiveSearch finds the archived objects among those that an audit lists.
+//
+// A listing gives the storage class of each object. Some classes mean that the object may be
+// archived, and such an object is a suspect. Only an attempt to read one byte of it tells for
+// certain. So the search makes no request in a bucket that has only ordinary classes.
+//
+// To save requests, the search often lets one object stand for the others of its class. It is more
+// careful with the objects that are needed, which means that a restore of a group's newest state
+// would read them.
 type archiveSearch struct {
 	bucket bucket.Bucket
-	// suspects has the storage.Class of each key that was listed, may be archived, and has not been
-	// decided yet.
+	// suspects maps the key of each suspect that has not been examined yet to its storage.Class.
 	suspects sync.Map
-	// verdicts says whether the last object that was read of each sample was archived.
+	// verdicts records, for each sample, whether the object of it that was read last was archived.
 	verdicts map[sample]bool
-	names    []string
+	// names lists the groups in which archived objects were found.
+	names []string
 }
 
-// sample stands for the objects of a class that a newest state needs, or for the others.
+// sample identifies a set of objects of which one may stand for the others. They have the same
+// storage class, and are either all needed or all not needed.
 type sample struct {
 	class  storage.Class
 	needed bool
 }
 
-// newArchiveSearch returns a search, and the context for the listings that it covers.
+// newArchiveSearch returns a search and a context. Every listing that is made with that context
+// adds its suspects to the search.
 func newArchiveSearch(ctx context.Context, b bucket.Bucket) (*archiveSearch, context.Context) {
 	a := &archiveSearch{bucket: retryingBucket{b}, verdicts: map[sample]bool{}}
 	return a, storage.WatchListings(ctx, func(key string, class storage.Class) { a.suspects.Store(key, class) })
 }
 
-// removeArchived takes the archived pieces out of a history. A section of a pack stays, because its
-// index has just been read.
+// removeArchived removes the archived pieces from history. A piece is one stored part of a group's
+// history: either a whole object, or a section of a pack, which is an object with the recent data
+// of many keyspaces.
 func (a *archiveSearch) removeArchived(ctx context.Context, history *keyspaceHistory) error {
+	// newest is the log index of the newest full copy of the state. The pieces that end at or after
+	// it are needed.
 	var newest wire.Index
 	for _, p := range history.pieces {
 		if p.Kind == kindBase || p.Kind == kindSnapshot {
@@ -101,6 +123,8 @@ func (a *archiveSearch) removeArchived(ctx context.Context, history *keyspaceHis
 
 	var readable []piece
 	subject := history.pieces[0].subject()
+	// Go from the newest piece to the oldest. An archived piece that is not kept by the second case
+	// below is dropped.
 	slices.SortStableFunc(history.pieces, func(x, y piece) int { return cmp.Compare(y.To, x.To) })
 	for _, p := range history.pieces {
 		needed := p.To >= newest
@@ -109,10 +133,14 @@ func (a *archiveSearch) removeArchived(ctx context.Context, history *keyspaceHis
 		case err != nil:
 			return err
 		case !archived || p.packed != nil || p.Kind == kindBegan || p.Kind == kindEnded:
-			// Of the last two, only the names are read.
+			// Keep a piece that is not archived. Keep a section of a pack, because the pack's index
+			// has just been read. Keep the marks for the beginning and the end of a group, because
+			// they have no content, and only their names are used.
 			readable = append(readable, p)
 		case needed:
-			newest = 0 // The newest state now depends on the older pieces.
+			// A needed piece is archived. The newest state may have to be built from older pieces,
+			// so all of those count as needed.
+			newest = 0
 		}
 	}
 	if len(readable) < len(history.pieces) {
@@ -122,8 +150,10 @@ func (a *archiveSearch) removeArchived(ctx context.Context, history *keyspaceHis
 	return nil
 }
 
-// isArchived decides on one object. Of those that no newest state needs, it reads one of each
-// class, so that the requests do not grow with the backup's age.
+// isArchived reports whether the object with the given key is archived. Of the suspects that are
+// not needed, it reads only one in each class and assumes the same of the rest. So the number of
+// requests does not grow with the backup's age. For a needed suspect, it reuses an earlier verdict
+// only if speaksForAll allows that.
 func (a *archiveSearch) isArchived(ctx context.Context, key string, needed bool) (bool, error) {
 	class, suspect := a.suspects.LoadAndDelete(key)
 	if !suspect {
@@ -141,6 +171,7 @@ func (a *archiveSearch) isArchived(ctx context.Context, key string, needed bool)
 	case err != nil && !errors.Is(err, storage.ErrArchived):
 		return false, fmt.Errorf("read %s: %w", key, err)
 	}
+	// The only error that gets here is storage.ErrArchived.
 	a.verdicts[of] = err != nil
 	return err != nil, nil
 }
@@ -149,15 +180,22 @@ func (a *archiveSearch) isArchived(ctx context.Context, key string, needed bool)
 func speaksForAll(class storage.Class, archived bool) bool {
 	switch class {
 	case storage.Tiering:
+		// This class archives each object separately, when it has not been read for a while.
 		return false
 	case storage.Glacier, storage.DeepArchive:
-		return archived // Somebody may have restored just this object.
+		// These classes archive all their objects. If one was readable, somebody may have restored
+		// just that one.
+		return archived
 	}
 	return true
 }
 
-// result returns the names of the groups with archived objects, once all histories were seen. The
-// suspects that are left then include the packs whose index could not be read.
+// result returns the sorted names of the groups that have archived objects. Call it after
+// removeArchived has seen all histories.
+//
+// It also examines the packs among the remaining suspects. The index of an archived pack cannot be
+// read, so the pack appears in no history, and its groups are unknown. It is reported as changes
+// that were not sorted into the groups' folders yet.
 func (a *archiveSearch) result(ctx context.Context) ([]string, error) {
 	for key := range a.suspects.Range {
 		if _, isPack := packTime(key.(string)); !isPack {

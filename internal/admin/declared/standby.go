@@ -14,8 +14,17 @@ import (
 	"flotilla/server/survey"
 )
 
-// Standby makes the cluster the standby of another, as catalog.Standby describes. The zero value
-// takes a declaration away.
+// Standby is the section of a file that makes the cluster a standby. A standby is a cluster that
+// keeps copies of the keyspaces of another cluster, its source. The section is called the
+// declaration. Its fields are those of catalog.Standby: Of lists the source's addresses, and
+// Keyspaces and Except are patterns that select the keyspaces to copy.
+//
+// A file may set the declaration, remove it by giving an empty one, or leave it alone by giving
+// none (File.Standby is nil).
+//
+// The methods in this file add to a Plan, which lists the changes that bring the cluster in line
+// with a file. A plan also has three lists of messages for the operator. Costs says what the
+// changes give up, Rights says how they change access, and Notices has the other warnings.
 type Standby struct {
 	Of          []string `json:"of" yaml:"of,flow"`
 	Credentials string   `json:"credentials,omitempty" yaml:"credentials,omitempty"`
@@ -23,6 +32,7 @@ type Standby struct {
 	Except      []string `json:"except,omitempty" yaml:"except,flow,omitempty"`
 }
 
+// stored converts s to the form in which the catalog stores a declaration.
 func (s *Standby) stored() catalog.Standby {
 	return catalog.Standby{
 		Of:          s.Of,
@@ -34,19 +44,14 @@ func (s *Standby) stored() catalog.Standby {
 
 var standbyField = fieldRef{field: "standby"}
 
-// addStandby adds the standby's part to the plan, which lists the changes that bring the cluster in
-// line with the file f.
+// addStandby adds the change of the declaration, if the file f has one, to the plan. d describes
+// the cluster's present state, and d.Standby is its stored declaration.
 //
-// A standby is a cluster that keeps copies of the keyspaces of another cluster, its source. Its
-// declaration names the source and the keyspaces to copy. A file may set the declaration, remove it
-// by giving an empty one, or leave it alone by giving none (f.Standby is nil).
-//
-// addStandby also checks the plan's other changes against the copies, because the standby would
-// undo a change to a copy. For that it asks the cluster to compare itself with the source, and gets
-// an ops.StandbyPlan. It asks only if f has a declaration, or if the plan changes a keyspace that
-// the stored declaration covers.
+// addStandby also checks whether the plan's other changes affect a copy, because the standby would
+// undo such a change. To learn which keyspaces are copies, it asks the cluster to compare itself
+// with the source. The answer is an ops.StandbyPlan. It asks only if f has a declaration, or if the
+// plan changes a keyspace that the stored declaration covers.
 func (p *Plan) addStandby(ctx context.Context, c ops.Sender, f *File, d *ops.Description) (err error) {
-	// d is the cluster's present state, and d.Standby its stored declaration.
 	changesCopy := slices.ContainsFunc(p.Changes, func(c Change) bool {
 		return c.Keyspace != "" && d.Standby.Covers(c.Keyspace)
 	})
@@ -65,7 +70,8 @@ func (p *Plan) addStandby(ctx context.Context, c ops.Sender, f *File, d *ops.Des
 		s, err = ops.PlanStandby.Call(ctx, c, f.Standby.stored())
 	}
 
-	// If the cluster refuses the request as wrong, that is a mistake in the file.
+	// If the cluster refuses the request as invalid (ClassUsage), report that as a mistake in the
+	// file. check collects such mistakes.
 	check := checker{file: f}
 	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Problem.Class == protocol.ClassUsage {
 		check.refuse(standbyField, "standby: %s", refusal.Problem.Message)
@@ -92,13 +98,17 @@ func isStored(given, stored catalog.Standby) bool {
 	if !slices.EqualFunc(given.Of, stored.Of, sameURL) {
 		return false
 	}
+	// Compare the remaining fields. The addresses have just been compared, and a file cannot give
+	// Life, which identifies the source's history.
 	given.Of, given.Life = stored.Of, stored.Life
 	return given.Equal(stored)
 }
 
-// removeStandby plans to take the declaration away. A restore of the cluster may have left the
-// declaration out, which StandbyMissing says. removeStandby then stores the empty one, to confirm
-// that none is wanted.
+// removeStandby plans to remove the stored declaration.
+//
+// If none is stored, that may be because a restore of the cluster has left it out
+// (d.StandbyMissing). removeStandby then plans to store the empty declaration, which confirms that
+// none is wanted.
 func (p *Plan) removeStandby(d *ops.Description) {
 	if !d.Standby.IsZero() {
 		p.Costs = append(
@@ -126,13 +136,14 @@ func (p *Plan) declareStandby(check *checker, s ops.StandbyPlan, d *ops.Descript
 	}
 
 	change := Change{Field: "standby", From: describeStandby(was), To: describeStandby(s.Declared)}
-	// The declarations differ only in Life, which identifies the source's history and changes when
-	// the source is rebuilt or restored.
+	// If the declarations differ but their descriptions are equal, they differ only in Life. Life
+	// identifies the source's history, and changes when the source is rebuilt or restored.
 	if change.From == change.To {
 		change.To = "the same source, which was rebuilt or restored"
 	}
-	// Accepting a rebuilt or restored source makes the copies in s.Update take over its access
-	// rules. p.Rights lists such changes of access for the operator.
+	// A changed Life means that the plan accepts a rebuilt or restored source. s.Update lists the
+	// copies whose settings or access differ from that source's. They will take over its access
+	// rules, so tell the operator.
 	if was.Life != 0 && was.Life != s.Declared.Life && len(s.Update) > 0 {
 		p.Rights = append(
 			p.Rights,
@@ -146,12 +157,13 @@ func (p *Plan) declareStandby(check *checker, s ops.StandbyPlan, d *ops.Descript
 	p.setStandby(change, s.Declared)
 }
 
-// setStandby adds the change c, which stores the declaration to. It is listed first, and is carried
-// out in the phase that changes the cluster's settings.
-func (p *Plan) setStandby(c Change, to catalog.Standby) {
+// setStandby adds the change c to the plan, with a step that stores the given declaration. The
+// change is listed first. The step runs in the phase called defaulting, which changes the settings
+// of the whole cluster.
+func (p *Plan) setStandby(c Change, declaration catalog.Standby) {
 	p.Changes = slices.Insert(p.Changes, 0, c)
 	p.steps[defaulting] = append(p.steps[defaulting], step{c, func(ctx context.Context, c Target) error {
-		_, err := ops.SetStandby.Call(ctx, c, to)
+		_, err := ops.SetStandby.Call(ctx, c, declaration)
 		return err
 	}})
 }
@@ -159,15 +171,16 @@ func (p *Plan) setStandby(c Change, to catalog.Standby) {
 // checkCopies refuses to create a keyspace in the place of a copy, and warns of changes that the
 // standby would undo.
 func (p *Plan) checkCopies(check *checker, s ops.StandbyPlan) {
-	// These are the keyspaces that the standby has yet to copy, has to update, or has up to date.
+	// A keyspace counts as a copy if the standby has yet to copy it (s.Copy), has to update it
+	// (s.Update), or has it up to date (s.Current).
 	isCopy := map[string]bool{}
 	for _, name := range slices.Concat(s.Copy, s.Update, s.Current) {
 		isCopy[name] = true
 	}
 
-	// To create a keyspace under a copy's name is refused if a file asks for it. A single command,
-	// which is planned as if it were a file, only gets a notice. Any other change to an existing
-	// copy would be undone by the standby.
+	// The plan comes either from a file or from a single command, which is planned as if it were a
+	// file. If it creates a keyspace under a copy's name, a command only gets a notice, but a file
+	// is refused. Any other change to an existing copy would be undone by the standby.
 	var undone, inTheWay []string
 	for _, c := range p.Changes {
 		if isCopy[c.Keyspace] && c.Creates() && check.file.origin != fromFile {
@@ -199,7 +212,7 @@ func (p *Plan) checkCopies(check *checker, s ops.StandbyPlan) {
 	}
 }
 
-// describeStandby returns "" if s declares nothing.
+// describeStandby returns s in words, for the list of changes. It returns "" if s declares nothing.
 func describeStandby(s catalog.Standby) string {
 	if s.IsZero() {
 		return ""

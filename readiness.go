@@ -50,14 +50,15 @@ func (h *Host) watchReadiness() {
 		since:           map[GroupID]time.Time{},
 		leaderlessTicks: leaderlessElections * h.cfg.electionTicks(),
 	}
-	// servedTicks counts the polls, one per heartbeat, in which the node has been serving but
-	// not ready.
+	// servedTicks counts the polls in which the node has been serving but not ready. Until the node
+	// is ready there is one poll per heartbeat, which is one tick.
 	servedTicks := 0
 	// The feed names the groups whose local replica has changed since the last Take.
 	for feed := h.engine.Follow(); ; {
 		changed := feed.Take()
 		missing := votes.update(h.catalog.View(), changed, h.engine.GroupStatus, ready)
 		h.missingVotes.Store(&missing)
+		// noLeader says that some local replica knows no leader.
 		behind, noLeader := lagging.update(changed, h.engine.GroupStatus, ready)
 		h.behind.Store(&behind)
 		if !ready && h.Serving() {
@@ -66,8 +67,8 @@ func (h *Host) watchReadiness() {
 
 		// awaited are the groups that keep the node from being ready.
 		awaited := behind
-		// A missing vote cannot come back while group 0 has no leader, so it is not waited
-		// for then.
+		// Giving a vote back to this node needs a leader of group 0. So the missing votes are
+		// waited for only if there is such a leader.
 		if !h.catalogLeaderless() {
 			awaited = slices.Concat(missing, behind)
 		}
@@ -97,18 +98,21 @@ func (h *Host) watchReadiness() {
 }
 
 // catalogLeaderless reports whether this node has known no leader of group 0 for longer than an
-// ordinary election takes.
+// ordinary election takes. SteadyTicks counts the ticks since the replica last saw the
+// leader change.
 func (h *Host) catalogLeaderless() bool {
 	s, _ := h.engine.GroupStatus(wire.MetadataGroup)
 	return s.Err == nil && s.Leader == wire.NoNode && s.SteadyTicks > stoppedElections*h.cfg.electionTicks()
 }
 
-// voteCount finds the groups that lack this node's vote. Each update visits only the groups that
-// have changed, and those in recheck: the groups that lacked the vote or were out of service at the
-// last update. view is the catalog at that update.
+// voteCount finds the groups that lack this node's vote. To save work, each update visits only the
+// groups that have changed, and those in recheck.
 type voteCount struct {
-	view    *catalog.View
-	voting  map[GroupID]bool // the groups in which the node votes, or is expected to
+	// view is the catalog as it was at the last update.
+	view   *catalog.View
+	voting map[GroupID]bool // the groups in which the node votes, or is expected to
+	// recheck has the groups that lacked the vote at the last update, or whose local replica was
+	// out of service.
 	recheck []GroupID
 	// stoppedTicks is stoppedElections in ticks.
 	stoppedTicks int
@@ -153,8 +157,8 @@ func (c *voteCount) update(
 		case !lacks:
 			c.voting[g.ID] = g.Members.IsVoter(view.Identity.NodeID)
 		case !ready || c.voting[g.ID]:
-			// Before the node is ready, every vote that it lacks counts. Remember the group, so
-			// that it keeps counting afterwards.
+			// The vote counts as missing, because the node is not ready yet or has held the vote
+			// before. Remember the group, so that it also counts once the node is ready.
 			missing = append(missing, g.ID)
 			c.voting[g.ID] = true
 		}
@@ -162,10 +166,11 @@ func (c *voteCount) update(
 	return missing
 }
 
-// stopped reports whether g is a keyspace that is out of service here, makes no progress elsewhere
-// either, and cannot get a peer's state. Such a keyspace does not keep the node from being ready.
-// Its other nodes are probably in the same state, and if they all turned unready, the loss of one
-// tenant would take the cluster from all other tenants.
+// stopped reports whether g is a keyspace that has stopped on all its nodes. That is assumed if its
+// replica here is out of service, it makes no progress elsewhere either, and no peer can supply its
+// state. Such a keyspace does not keep the node from being ready. Its other nodes are probably in
+// the same condition. If they all turned unready, one broken keyspace would make the cluster
+// unavailable to all others.
 func (c *voteCount) stopped(g *catalog.Group, replica *GroupStatus) bool {
 	// ErrNoState says that the replica waits for the state of a peer.
 	mayFetchState := errors.Is(replica.Err, multiraft.ErrNoState) && !c.noStateSource(g.ID)
@@ -176,8 +181,9 @@ func (c *voteCount) stopped(g *catalog.Group, replica *GroupStatus) bool {
 	return votesInKeyspace && stoppedEverywhere && !mayFetchState
 }
 
-// lacksVote reports whether g is a vote short until the replica on view's node has been created and
-// has caught up. If the node has no replica, replica is the zero value.
+// lacksVote reports whether g has a voter too few, and will have until this node's replica has been
+// created and has caught up. view is this node's catalog. If the node has no replica, replica is
+// the zero value.
 func lacksVote(view *catalog.View, g *catalog.Group, replica *GroupStatus) bool {
 	self := view.Identity.NodeID
 	votes := g.Members.IsVoter(self)
@@ -206,15 +212,15 @@ func lacksVote(view *catalog.View, g *catalog.Group, replica *GroupStatus) bool 
 		// assuming that they are all alive. Otherwise there is nothing to wait for.
 		return view.DecidesWithout(g, self, func(NodeID) bool { return true })
 	}
-	// The catalog has the node as a voter. since is the log index at which the node was added to
-	// the group, or 0 for an initial member, which has its vote. A later member has its vote once
-	// its own replica sees it as a voter. A new replica replays old memberships, so what it sees
-	// counts only once it has applied since.
+	// The catalog has the node as a voter. The variable since is the log index at which the node
+	// was added to the group. It is 0 for an initial member, which has its vote from the start. A
+	// later member has its vote once its own replica sees it as a voter. A new replica replays old
+	// memberships, so what it sees counts only once it has applied the log up to that index.
 	since := g.SinceOf(self)
 	return since != 0 && (replica.Applied < since || !replica.Members.IsVoter(self))
 }
 
-// whyUnready says in words what a node that is not ready waits for.
+// whyUnready returns a message that says what keeps the node from being ready.
 func (h *Host) whyUnready() string {
 	switch health := h.Health(); {
 	case health.Disk != nil:

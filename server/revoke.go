@@ -33,8 +33,9 @@ import (
 // confirming that the catalog is current. If that has failed for too long, the node has "lost
 // contact", and stops serving data (ADR 0025).
 
-// watchAccess begins the work that keeps a node's ports from serving callers who have lost
-// their access.
+// watchAccess starts the two goroutines that lock out callers who have lost their access. One keeps
+// confirming that the catalog is current, and the other closes the connections whose certificates
+// have been revoked.
 func (s *Server) watchAccess(host *flotilla.Host) {
 	s.view = host.View
 	s.contact = &certauth.Contact{
@@ -42,14 +43,14 @@ func (s *Server) watchAccess(host *flotilla.Host) {
 		View:  host.View,
 		Relax: catalogsync.BestEffort,
 		CatchUp: func(ctx context.Context) error {
-			// Reading the settings brings this node's own catalog up to date. Group.Query would not
-			// do, because another node may answer it.
+			// The settings are read only for the side effect, which is that this node's own catalog
+			// catches up. Group.Query would not do, because another node may answer it.
 			_, err := host.Admin().Settings(ctx)
 			return err
 		},
 	}
-	// A node is provisional if it has started without group 0. It must not gain a new grace period
-	// with each restart.
+	// A node is provisional if it has started without a leader of group 0, and has not heard from
+	// one since. Such a node must not serve for another CutOffAfter just because it was restarted.
 	s.contact.Provisional = host.Provisional
 	s.tasks.Go(func() { s.contact.Run(s.ctx) })
 	s.tasks.Go(func() {
@@ -65,13 +66,15 @@ func (s *Server) watchAccess(host *flotilla.Host) {
 	})
 }
 
+// disconnectRevoked closes the open connections whose certificate (c.leaf) is revoked.
 func (s *Server) disconnectRevoked() {
 	s.mu.Lock()
 	conns := slices.Collect(maps.Keys(s.mu.conns))
 	s.mu.Unlock()
 	for _, c := range conns {
 		if err := certauth.CheckRevoked(s.view(), c.leaf); err != nil {
-			// Closing blocks until the connection's own goroutine has noticed.
+			// reject blocks until the connection's own goroutine has noticed the close, so it runs
+			// in the background.
 			s.tasks.Go(func() { c.reject(err.Error()) })
 		}
 	}
@@ -126,11 +129,13 @@ func (s *Server) requireContact() *wire.Error {
 	return nil
 }
 
-// needsContact reports whether q is refused at a node that has lost contact
-// (Server.requireContact). Two kinds of requests are exempt. An operator needs the status of such a
-// node, including the operations for StatusReaders. And an administrator, who has all rights, may
-// have to rescue its data. Exempting an administrator's changes of the cluster does no harm,
-// because they fail there anyway.
+// needsContact reports whether q must be refused at a node that has lost contact
+// (Server.requireContact). There are two exemptions:
+//   - Requests for the status, because an operator needs to diagnose such a node. These include the
+//     administrative operations that need only the right ops.StatusReaders.
+//   - Administrative requests and exports of a caller with all rights, who may have to rescue the
+//     node's data. This also exempts that caller's changes of the cluster, which does no harm,
+//     because they fail at such a node anyway.
 func (c *clientConn) needsContact(q *protocol.Request) bool {
 	switch q.Kind {
 	case protocol.KindStatus, protocol.KindReport, protocol.KindSurvey, protocol.KindRoutes:
@@ -143,8 +148,8 @@ func (c *clientConn) needsContact(q *protocol.Request) bool {
 	return true
 }
 
-// showsData reports whether r is subject to Server.requireContact: all of the API is, except
-// the status.
+// showsData reports whether the HTTP request r must be refused at a node that has lost contact.
+// That is so for all of the API except the status.
 func showsData(r *http.Request) bool {
 	return strings.HasPrefix(r.URL.Path, "/v1/") && r.URL.Path != "/v1/status"
 }
@@ -159,7 +164,8 @@ func revocationOf(a protocol.Admin) (catalog.Revocation, error) {
 	return catalog.Revocation{}, badRequest("the revocation cannot be read")
 }
 
-// changeRevocation carries out OpRevoke or OpUnrevoke.
+// changeRevocation returns the handler for OpRevoke or OpUnrevoke. change is the method of Admin
+// that the handler calls with the request's revocation.
 func changeRevocation(change func(*flotilla.Admin, context.Context, catalog.Revocation) error) adminFunc {
 	return func(ctx context.Context, host *flotilla.Host, a protocol.Admin) (wire.GroupID, string, error) {
 		r, err := revocationOf(a)
@@ -170,6 +176,8 @@ func changeRevocation(change func(*flotilla.Admin, context.Context, catalog.Revo
 	}
 }
 
+// repeatRevocation revokes a keyspace's certificates again, for a revocation that was read from a
+// backup. It keeps the original time q.At, so certificates that were issued later stay valid.
 func repeatRevocation(ctx context.Context, t *task, q ops.RevocationRequest) (ops.None, error) {
 	r := catalog.Revocation{
 		Kind:  catalog.RevokedKeyspace,
@@ -180,8 +188,8 @@ func repeatRevocation(ctx context.Context, t *task, q ops.RevocationRequest) (op
 	return ops.None{}, t.host().Admin().RepeatRevocation(ctx, r)
 }
 
-// revokesItself reports whether t would revoke the certificate of its own caller, who would then
-// not even get the answer.
+// revokesItself reports whether the administrative request t would revoke the certificate of its
+// own caller. That caller would be disconnected before it got the answer.
 func (t *task) revokesItself() bool {
 	if t.admin.Op != protocol.OpRevoke || t.conn.leaf == nil {
 		return false
@@ -190,6 +198,8 @@ func (t *task) revokesItself() bool {
 	return err == nil && r.String() == certauth.RevocationOf(t.conn.leaf).String()
 }
 
+// listRevocations returns the cluster's revocations. Abridge cuts the list to the length that a
+// reply can hold.
 func listRevocations(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 	var list []catalog.Revocation
 	var err error
@@ -209,6 +219,8 @@ func listRevocations(ctx context.Context, t *task) (protocol.Reply, *wire.Error)
 	}, nil
 }
 
+// listRevokedNames returns the next part of the catalog's list of revoked names, after the name
+// q.After. More tells the client to ask again.
 func listRevokedNames(ctx context.Context, t *task, q ops.RevokedNamesRequest) (ops.RevokedNames, error) {
 	if err := t.conn.server.contact.CatchUp(ctx); err != nil {
 		return ops.RevokedNames{}, err
@@ -228,8 +240,8 @@ func listRevokedNames(ctx context.Context, t *task, q ops.RevokedNamesRequest) (
 }
 
 // confirmCatalog brings this node's catalog up to date, and returns the nodes that do not confirm
-// that theirs is as new. It insists on a leader of group 0 (Strict). Without one, the newest change
-// may be known only to nodes that are out of reach.
+// that their catalog is as new. Strict makes it fail if group 0 has no leader. Without a leader,
+// the newest change may be known only to nodes that are out of reach.
 func confirmCatalog(ctx context.Context, t *task, _ ops.None) (ops.Confirmation, error) {
 	if err := t.conn.server.contact.CatchUp(catalogsync.Strict(ctx)); err != nil {
 		return ops.Confirmation{}, err
@@ -239,14 +251,15 @@ func confirmCatalog(ctx context.Context, t *task, _ ops.None) (ops.Confirmation,
 	return ops.Confirmation{Unconfirmed: catalogsync.Unconfirmed(ctx, t.host(), t.host().View())}, nil
 }
 
-// accessFindings names the keyspaces that are suspended, and the protections that a restore of the
-// cluster has not brought back (carry.Reports). It also says if the node has stopped serving
-// because it has lost contact with the cluster.
+// accessFindings returns the warnings about access for the cluster's status. They report:
+//   - the keyspaces that are suspended;
+//   - the protections that a restore of the cluster has not brought back (carry.Reports);
+//   - that this node has stopped serving, because it has lost contact with the cluster.
 func (s *Server) accessFindings(self wire.NodeID) (list []protocol.Finding) {
 	var suspended []string
 	for g := range s.view().Live() {
-		// Skip the keyspaces that a restore has set aside, which have a time of deletion in Until.
-		// It is normal for them to be suspended.
+		// A restore suspends the keyspace that it replaces, and keeps it until the time g.Until.
+		// That needs no warning, so only keyspaces without such a time are listed.
 		if g.Access.Suspended && g.Until == 0 {
 			suspended = append(suspended, g.Name)
 		}

@@ -8,8 +8,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Plan decides where groups are wanted. It returns the commands that the leader of group 0 should
-// propose, or none if the placement is fine. It is deterministic and its result is bounded.
+// Plan decides which nodes should hold the replicas of each group. These nodes are the group's
+// wanted members, as opposed to its actual ones. Plan returns the commands that the leader of group
+// 0 should propose, or none if the placement is fine. It is deterministic, and the number of
+// commands is bounded.
 //
 // Propose the commands in order. Each requires the topology version that the previous one produces,
 // so it is refused if another change comes between. In that case stop and call Plan again.
@@ -17,7 +19,8 @@ import (
 // Plan does not modify v. The result shares only immutable lists with it.
 func Plan(v *catalog.View) []catalog.Change { return Conditions{}.Plan(v) }
 
-// Plan is the function Plan under the conditions c.
+// Plan is like the function Plan, but also takes into account c, which says for example which nodes
+// are down or full.
 func (c Conditions) Plan(v *catalog.View) []catalog.Change {
 	p := newPlanner(v, c)
 	if p.eligible == 0 {
@@ -34,7 +37,7 @@ func (c Conditions) Plan(v *catalog.View) []catalog.Change {
 // Large reports whether v has so many groups that PlanBulk applies.
 func Large(v *catalog.View) bool { return len(v.Groups) > bulkGroups }
 
-// Bulk says when PlanBulk plans.
+// Bulk says for which clusters PlanBulk makes a plan: for none, for large ones, or for all.
 type Bulk uint8
 
 // The values of Bulk. BulkAlways lets a simulation reach bulk plans with few groups.
@@ -44,8 +47,9 @@ const (
 	BulkAlways
 )
 
-// PlanBulk is Plan for the data groups of a large cluster, with limits that grow with their number.
-// If it returns nothing, call Plan: either there is little to do, or group 0 must be placed first.
+// PlanBulk is like Plan, but for the data groups (all groups but group 0) of a large cluster. It
+// moves more groups at a time, in proportion to their number. If it returns nothing, call Plan:
+// either there is little to do, or group 0 must be placed first.
 //
 // Propose the commands together, without waiting for each. They require no topology version,
 // because that version rises whenever a moving group reports its members, and they would nearly
@@ -55,7 +59,7 @@ func PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup {
 	return Conditions{}.PlanBulk(v, when)
 }
 
-// PlanBulk is the function PlanBulk under the conditions c.
+// PlanBulk is like the function PlanBulk, but also takes the conditions c into account.
 func (c Conditions) PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup {
 	if when == BulkNever || when == BulkIfLarge && !Large(v) {
 		return nil
@@ -70,13 +74,14 @@ func (c Conditions) PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup {
 		return nil
 	}
 
-	// Let one in bulkShare of the groups move at the same time, up to maxBulkMoving.
+	// Limit the groups that move at the same time to a share of all groups. For example, of 1,000
+	// groups 125 may move (bulkShare is 8).
 	maxInMotion := min(max(len(p.data), bulkGroups)/bulkShare, maxBulkMoving)
 	p.limits = limits{moving: maxInMotion, changes: maxBulkChanges, leaders: maxInMotion}
 	p.repair()
 	p.balance()
 	p.planLeaders()
-	// So little is to be done that an ordinary Plan can do it.
+	// Return nothing if the changed and the moving groups are few enough for an ordinary Plan.
 	if when == BulkIfLarge && len(p.chosen) <= maxMovingData && p.moving <= maxMovingData {
 		return nil
 	}
@@ -99,8 +104,8 @@ func (c Conditions) PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup {
 type planner struct {
 	v         *catalog.View
 	nodeTable nodeTable
-	// eligible counts the eligible nodes. zoned and anyDead say whether some node has a zone, or
-	// is dead.
+	// eligible is the number of eligible nodes. zoned says that at least one node has a zone, and
+	// anyDead that at least one is dead.
 	eligible       int
 	zoned, anyDead bool
 	// meta is group 0, and data are the live data groups in order of id. Both include the changes
@@ -110,10 +115,11 @@ type planner struct {
 	// moving counts the data groups that are moving. A group that waits for nodes that are down
 	// (stalled) does not count, because it copies nothing.
 	moving int
+	// limits bounds the moving groups, the commands and the changes of leader in one plan.
 	limits limits
-	// voting caches, for each node, the data groups that want it as a voter (votingOn). searched
-	// remembers, for each move between two nodes, how far the search for a movable group has got in
-	// the source node's list.
+	// voting and searched speed up the search for a group that can move from one node to another.
+	// voting caches, for each node, the data groups that want it as a voter. searched has, for each
+	// such pair of nodes, the position in the first node's list that the search has reached.
 	voting   map[wire.NodeID][]*plannedGroup
 	searched map[move]int
 	// chosen are the groups that this Plan changes, in that order.
@@ -122,8 +128,10 @@ type planner struct {
 	retired []wire.NodeID
 }
 
-// plannedGroup is a group with its planned members and leader. The embedded Group is its unchanged
-// row in the catalog, and Weight its measured load.
+// plannedGroup is a group with its planned members and leader, in the fields voters, learners and
+// leader. The embedded Group is its unchanged row in the catalog. There, Voters, Learners and
+// Leader are what was wanted before this plan, and Members are the actual members. Weight is the
+// group's measured load.
 type plannedGroup struct {
 	*catalog.Group
 	Weight
@@ -133,7 +141,8 @@ type plannedGroup struct {
 	// that this plan changes the group.
 	moving, changed bool
 	// meta is true for group 0. want is how many voters the group should have. leaderZones are the
-	// group's own, or else the cluster's.
+	// zones in which its leader should be, from the group's settings (Wishes) or else from the
+	// cluster's.
 	meta        bool
 	want        int
 	leaderZones []string
@@ -155,8 +164,8 @@ func (p *planner) newPlannedGroup(g *catalog.Group) plannedGroup {
 	}
 }
 
-// wantedVoters returns how many voters the data group g is to have in a cluster with that many
-// eligible nodes.
+// wantedVoters returns how many voters the data group g should have. That is its configured
+// replication, kept between 1 and wire.MaxMembers, but no more than the number of eligible nodes.
 func wantedVoters(v *catalog.View, g *catalog.Group, eligible int) int {
 	return min(max(int(min(v.ReplicationOf(g), wire.MaxMembers)), 1), eligible)
 }
@@ -177,8 +186,9 @@ func newPlanner(v *catalog.View, c Conditions) *planner {
 		}
 	}
 
-	// Start from the measured disks. countStored below subtracts the present replicas from each
-	// baseDisk, so that the planned replicas can be added instead.
+	// A node's baseDisk is the usage of its disk without any replicas, to which the planned
+	// replicas are added later. Begin with the measured usage. countStored, below, subtracts the
+	// replicas that the node holds at present.
 	load := cmp.Or(c.Load, &Load{})
 	for n, disk := range load.Disks {
 		if node := p.nodeTable.find(n); node != nil {
@@ -290,9 +300,9 @@ func (p *planner) isInUse(n wire.NodeID) bool {
 
 // retire finds the leaving nodes that are in no group any more, so that the plan removes them.
 //
-// It also waits for a node that the catalog shows only as a learner of group 0, until its removal
-// has been reported. That node may have become a voter since the last report, and stopping it could
-// then cost the quorum.
+// A node that the catalog shows only as a learner of group 0 is not removed either, until group 0
+// reports that the node has left it. That node may have become a voter since the last report, and
+// stopping it could then cost the quorum.
 func (p *planner) retire() {
 	for _, s := range p.nodeTable {
 		member := p.meta.Group != nil && (p.meta.Members.Contains(s.id) || p.meta.Wants(s.id))

@@ -8,12 +8,14 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// caIssuer issues the certificates of a release, which is one installation of the Helm chart, if it
-// does not use cert-manager. It keeps the CA in a Secret, with the files of "flotilla cert init".
-// No node mounts that Secret. Each certificate that it issues has a Secret of its own.
+// caIssuer issues the certificates of a release, which is one installation of the Helm chart. It is
+// used for the releases that do not use cert-manager. It keeps the CA in a Kubernetes Secret, which
+// has the same files as "flotilla cert init" writes. No node mounts that Secret. Each issued
+// certificate has a Secret of its own.
 //
-// Package pki reads and writes only directories. So inDirectory puts the given files into a
-// temporary directory, calls a function on it, and returns the files that it has then.
+// Package pki reads and writes only directories, whereas the data of a Secret is a map from file
+// names to contents. inDirectory converts between the two: it writes the given files to a temporary
+// directory, calls a function with that directory, and returns the files that are in it afterwards.
 type caIssuer struct {
 	release *Release
 	signer  *pki.Authority
@@ -41,6 +43,8 @@ func (r *Release) createCA(ctx context.Context) error {
 	return r.API.Apply(ctx, secretKind, r.caSecretName(), r.labels(), map[string]any{"data": data})
 }
 
+// openCA loads the CA from its Secret. If the Secret is missing or unusable, it returns a
+// RefusalError, whose two strings tell the operator the problem and the remedy.
 func (r *Release) openCA(ctx context.Context) (*caIssuer, error) {
 	data, err := r.readSecret(ctx, r.caSecretName())
 	if errors.Is(err, ErrNotFound) {
@@ -77,8 +81,8 @@ func (r *Release) openCA(ctx context.Context) (*caIssuer, error) {
 	return a, nil
 }
 
-// ensure issues the certificate c, unless c's Secret already has a certificate with the right names
-// (leafIn) that is not due for renewal.
+// ensure issues the certificate c if it is needed. It is not needed if c's Secret already holds a
+// certificate that matches c (leafIn), and that is not due for renewal.
 func (a *caIssuer) ensure(ctx context.Context, c certificate) error {
 	data, err := a.release.readSecret(ctx, c.secret)
 	if err != nil && !errors.Is(err, ErrNotFound) {
@@ -90,6 +94,8 @@ func (a *caIssuer) ensure(ctx context.Context, c certificate) error {
 	return a.issue(ctx, c)
 }
 
+// issue creates the certificate c with a new key, and stores both in c's Secret together with
+// ca.crt. The entries are named tls.crt (certKey) and tls.key (privateKey), as Kubernetes expects.
 func (a *caIssuer) issue(ctx context.Context, c certificate) error {
 	r := a.release
 	bundle, certFile, keyFile, err := a.sign(c)

@@ -4,15 +4,16 @@ const (
 	// responseBytes is the size at which a response is full. The events of one revision are never
 	// split, so a response may exceed it.
 	responseBytes = 256 << 10
-	// maxReserved is the largest number of responses for which an empty queue allocates space in
-	// advance. It has nothing to do with the reservation of bytes.
+	// maxReserved limits the capacity of a newly allocated list of responses. In spite of its name,
+	// it is unrelated to the function reserve and the field reserved.
 	maxReserved = 1024
 
 	// minMeteredBytes is the size from which a queue asks for a reservation of its memory. A
-	// shorter queue takes less memory than its stream does anyway.
+	// smaller queue is not worth reserving, because its stream takes more memory than that.
 	minMeteredBytes = 16 << 10
 
-	// What a queue counts for its own structures, in bytes.
+	// These are the bytes that a queue counts for the bookkeeping of each event, response and run,
+	// in addition to the keys and values.
 	eventCost    = 104
 	responseCost = 128
 	runCost      = 16
@@ -34,8 +35,10 @@ const (
 // may supply the function reserve, which the queue asks before it grows, and which may refuse.
 type queue struct {
 	maxBytes int
-	wake     func()
-	reserve  func(bytes int, exist bool) bool // nil if memory is not metered; see Stream.Meter
+	// wake tells the caller that the queue has become non-empty.
+	wake func()
+	// bytes is the memory that the queued responses and events take.
+	reserve func(bytes int, exist bool) bool // nil if memory is not metered; see Stream.Meter
 	// reserved is how many bytes reserve has counted since the queue was last empty.
 	reserved  int
 	responses []Response
@@ -43,14 +46,15 @@ type queue struct {
 	firstRuns []run // preallocated space for the first run of each coming response
 	bytes     int
 	taken     int64 // how many responses were taken so far
-	lastCount int   // how many were taken last time, up to maxReserved
-	sealed    int64 // the responses up to this number take no more events
+	lastCount int   // how many responses the last take returned, up to maxReserved
+	sealed    int64 // no more events may be added to the responses up to this number
 	admitted  int64 // the last revision that Publish began to queue
 }
 
-// admit reports whether Publish may queue an event of a revision. bytes is the size of all events
-// of that revision. admit decides at the first event, and then admits the others without a check,
-// so that a revision is queued whole or not at all.
+// admit reports whether Publish, which hands new events to the watches, may queue an event of the
+// given revision. bytes is the size of all events of that revision. admit decides at the revision's
+// first event: the queue must not be full, and the bytes must be reserved. It then admits the other
+// events without a check, so that a revision is queued whole or not at all.
 func (q *queue) admit(revision int64, bytes int) bool {
 	if q.admitted != revision && q.bytes < q.maxBytes && q.tryReserve(q.bytes+bytes, false) {
 		q.admitted = revision
@@ -72,10 +76,11 @@ func (q *queue) tryReserve(bytes int, inUse bool) bool {
 	return true
 }
 
-// reserveExisting reserves the memory of what is in the queue already.
+// reserveExisting makes the reservation cover all that is already queued. It cannot fail.
 func (q *queue) reserveExisting() { q.tryReserve(q.bytes, true) }
 
-// queuedSize returns the most that events take in a queue, without their responses.
+// queuedSize returns an upper bound on the bytes that events take in a queue, not counting the
+// responses that refer to them.
 func queuedSize(events []Event) (bytes int) {
 	for i := range events {
 		bytes += eventCost + events[i].size()
@@ -96,13 +101,15 @@ func (q *queue) push(r Response) int64 {
 	return q.taken + int64(len(q.responses))
 }
 
-// pushProgress queues a notification. It seals the responses before it, so that no later event is
-// sent ahead of it.
+// pushProgress queues a progress notification, which tells the watch id that it has all events up
+// to revision. It seals the earlier responses, so that no later event is added to them and sent
+// ahead of the notification.
 func (q *queue) pushProgress(id, revision int64) {
 	q.sealed = q.push(Response{ID: id, Revision: revision})
 }
 
-// openResponse returns the response that may take more events for w, or nil.
+// openResponse returns the last response of w if events may still be added to it, and
+// otherwise nil.
 func (q *queue) openResponse(w *watch) *Response {
 	if w.open <= q.sealed {
 		return nil
@@ -130,7 +137,8 @@ func (q *queue) deliver(w *watch, e *Event) {
 		r = q.openResponse(w)
 	}
 
-	// busy tells the next Tick that the watch has had an event.
+	// The hub's periodic Tick sends progress notifications to idle watches. busy tells it that this
+	// watch has had an event.
 	r.Revision, w.busy = e.Revision, true
 	r.bytes += e.size()
 	// Extend the response's last run if it ends just before e, or else begin a new run.
@@ -161,6 +169,7 @@ func (q *queue) take() []Response {
 	}
 
 	for i := range responses {
+		// The runs of each response are ranges of this shared list.
 		responses[i].events = q.events
 	}
 	q.reserveExisting()

@@ -29,8 +29,8 @@ import (
 //   - At the standby, a keyspace accepts the client certificates that the source has issued for it.
 //     The source's CA is called an issuer of that keyspace.
 
-// cutKeyspace splits a gRPC path that begins with source.KeyspacePath and a keyspace into that
-// keyspace and the method. It returns any other path unchanged, as the method.
+// cutKeyspace splits a gRPC path of the form /keyspace/NAME/SERVICE/METHOD into the keyspace NAME
+// and the method /SERVICE/METHOD. It returns any other path unchanged, as the method.
 func cutKeyspace(path string) (keyspace, method string) {
 	rest, found := strings.CutPrefix(path, source.KeyspacePath)
 	if end := strings.IndexByte(rest, '/'); found && end > 0 {
@@ -39,9 +39,9 @@ func cutKeyspace(path string) (keyspace, method string) {
 	return "", path
 }
 
-// describeSite serves ops.SiteMethod, which describes this cluster to its standby. known is the
-// digest of the description that the standby already has. Only certificates that may read every
-// keyspace may call it.
+// describeSite serves ops.SiteMethod, with which a standby asks its source for a description of the
+// source cluster (an ops.Site). known is the digest of the description that the standby already
+// has. Only certificates that may read every keyspace may call it.
 func (c *call) describeSite(known []byte) (encoded, error) {
 	if rights := c.conn.rights; rights.Scope != pki.ScopeStandby && rights.Scope != pki.ScopeCluster {
 		return nil, status.Error(codes.PermissionDenied, "flotilla: a standby needs a certificate of `flotilla cert client --role standby`, from this cluster's CA")
@@ -49,7 +49,7 @@ func (c *call) describeSite(known []byte) (encoded, error) {
 	site, err := retry(c, c.server.cfg.requestTimeout(), func(ctx context.Context) (*ops.Site, error) {
 		return dryrun.Site(ctx, c.server.host, c.server.Port(), known)
 	})
-	if flotilla.CodeOf(err) == flotilla.CodeConflict { // the upgrade is not finalized
+	if flotilla.CodeOf(err) == flotilla.CodeConflict { // this cluster's upgrade is not finalized
 		return nil, status.Error(codes.FailedPrecondition, "flotilla: "+err.Error())
 	} else if err != nil {
 		return nil, err
@@ -80,21 +80,23 @@ func (s *Server) Port() ops.Port {
 
 func (c *conn) isStandby() bool { return c.rights.Scope == pki.ScopeStandby }
 
-// standbyMayCall reports whether the role standby may call a method that is closed to read-only
-// certificates.
+// standbyMayCall reports whether a certificate with the role standby may call m, although m is
+// closed to other read-only certificates. The only such method is the one that renews leases.
 func standbyMayCall(m *method) bool { return m.name == pb.Lease_LeaseKeepAlive_FullMethodName }
 
-// standbyMayWrite reports whether the role standby may propose a command. It may do only what it
-// needs to take over a keyspace. That is to raise or lift the fence, an alarm that stops the
-// keyspace's writes at the source, and to renew leases before it raises the fence.
+// standbyMayWrite reports whether a certificate with the role standby may propose a command. It may
+// propose only the two kinds that a standby needs to take over a keyspace:
+//   - An alarm command raises or lifts the alarm that stops the keyspace's writes at the source.
+//   - A renewal keeps a lease alive before that alarm is raised.
 func standbyMayWrite(command []byte) bool {
 	op := mvccwire.Op(command[0])
 	return op == mvccwire.OpAlarm || op == mvccwire.OpLeaseRenew
 }
 
-// identifyByIssuer sets the credential of a client whose certificate another cluster has issued for
-// a keyspace, and reports whether that keyspace accepts it. name and rights are those that the
-// certificate claims.
+// identifyByIssuer authenticates a client whose certificate comes from another cluster. name and
+// rights are what the certificate claims, including a keyspace. If one of that keyspace's issuers
+// has signed the certificate, identifyByIssuer records the issuer and the rights in c, and
+// returns true.
 func (c *conn) identifyByIssuer(chain []*x509.Certificate, name pki.Name, rights pki.Rights) bool {
 	for _, issuer := range c.listener.view().Issuers(rights.Keyspace) {
 		ca, err := x509.ParseCertificate([]byte(issuer.CA))
@@ -108,14 +110,15 @@ func (c *conn) identifyByIssuer(chain []*x509.Certificate, name pki.Name, rights
 	return false
 }
 
-// lostIssuer reports whether the connection was let in by an issuer that its keyspace does not have
-// any more. That is also so if the keyspace was deleted and created again, because a new keyspace
-// has no issuers.
+// lostIssuer reports whether the connection was authenticated through an issuer that has since been
+// removed from its keyspace. That is also so if the keyspace was deleted and created again, because
+// a new keyspace has no issuers.
 func (c *conn) lostIssuer(view *catalog.View) bool {
 	return c.credential.issuer.CA != "" && !slices.Contains(view.Issuers(c.rights.Keyspace), c.credential.issuer)
 }
 
-// endsWithIssuer returns the earlier of a certificate's end and that of its issuer, if it has one.
+// endsWithIssuer returns the time at which the client's certificate stops being valid. That is end,
+// the certificate's own expiry, unless it was accepted through an issuer whose CA expires earlier.
 func (c *conn) endsWithIssuer(end time.Time) time.Time {
 	if ca := c.credential.issuerEnds; !ca.IsZero() && ca.Before(end) {
 		return ca

@@ -32,12 +32,12 @@ const (
 	announceInterval, reannounceAfter = time.Second, 30 * time.Second
 	// usesPerCall keeps a call far below peerrpc.MaxRequest.
 	usesPerCall = 2048
-	// askAgainAfter is how long a node is not asked again for the tokens of a keyspace. Its
-	// announcements arrive meanwhile.
+	// askAgainAfter is how long this node waits before it asks a peer again for the tokens of a
+	// keyspace. In the meantime it learns of new uses from that peer's announcements.
 	askAgainAfter = 10 * time.Second
-	// While a node does not answer, a client with an expired token cannot be told to log in,
-	// because that node may have seen the token in use. The wait for such a node ends once it has
-	// failed unreachableTries times in a row, over more than unreachableAfter.
+	// While a peer does not answer, a token that looks expired cannot be refused, because that peer
+	// may have seen it in use. This node stops waiting for the peer once it has failed
+	// unreachableTries times in a row, over more than unreachableAfter.
 	unreachableAfter, unreachableTries = 5 * time.Second, 3
 	// fetchInterval is how often a node that has just started looks for nodes whose tokens it has
 	// yet to fetch.
@@ -134,19 +134,19 @@ func (s *Server) serveTokenGroups(context.Context, flotilla.NodeID, peerrpc.None
 	return reply, nil
 }
 
-// fetchTokenUses learns the uses from before this node's start, once from each node that connects.
-// Otherwise a rolling restart between two uses of a token would leave no node that knows it. It
-// ends after tokenTTL, when those uses have expired anyway.
+// fetchTokenUses asks each peer once, when it connects, for the token uses from before this node's
+// start. Otherwise a rolling restart between two uses of a token would leave no node that knows the
+// token. fetchTokenUses returns after tokenTTL, when those uses have expired anyway.
 func (s *Server) fetchTokenUses() {
 	fetching, stop := context.WithTimeout(s.ctx, tokenTTL)
 	defer stop()
-	// left has the keyspaces that are still to be fetched, for each node that has listed its
-	// keyspaces.
+	// left maps each peer that has listed its keyspaces to those whose tokens are still to be
+	// fetched. A peer that is done keeps an empty entry, so that it is not asked again.
 	left := map[flotilla.NodeID][]flotilla.GroupID{}
 	for ticks.Sleep(fetching, fetchInterval) == nil {
 		nodes := slices.DeleteFunc(s.peers(), func(id flotilla.NodeID) bool {
-			_, named := left[id]
-			return named
+			_, listed := left[id]
+			return listed
 		})
 		ctx, cancel := context.WithTimeout(fetching, s.cfg.ElectionTimeout)
 		for answer := range tokenGroupsService.Each(ctx, s.host, nodes, peerrpc.None{}) {
@@ -164,8 +164,8 @@ func (s *Server) fetchTokenUses() {
 	}
 }
 
-// fetchTokensFrom learns a node's tokens of these keyspaces, and returns the keyspaces to
-// try again.
+// fetchTokensFrom asks node for its tokens of the given keyspaces, and records them. It returns the
+// keyspaces that must be tried again later.
 func (s *Server) fetchTokensFrom(node flotilla.NodeID, groups []flotilla.GroupID) (left []flotilla.GroupID) {
 	for i, id := range groups {
 		k, err := s.keyspaceOf(s.host.View().NameOf(id), id)
@@ -187,18 +187,21 @@ func (s *Server) fetchTokensFrom(node flotilla.NodeID, groups []flotilla.GroupID
 	return left
 }
 
-// lacksService reports whether err comes from a node that runs an older version, or has no etcd
-// port. Such a node gives CodeUnreachable although it is connected.
+// lacksService reports whether err comes from a node that does not offer the token services,
+// because it runs an older version or has no etcd port. A call to such a node fails with
+// CodeUnreachable although the node is connected.
 func (s *Server) lacksService(node flotilla.NodeID, err error) bool {
 	return flotilla.CodeOf(err) == flotilla.CodeUnreachable && slices.Contains(s.peers(), node)
 }
 
-// tokenLookup is what a node remembers of asking the others for the tokens of one keyspace.
+// tokenLookup tracks which peers this node has recently asked for the tokens of one keyspace, and
+// which of them have failed to answer.
 type tokenLookup struct {
 	// gate admits one call of usedElsewhere at a time, and guards the other fields.
 	gate *fair.Gate
-	// finished are the nodes that need not be asked again: those that have answered since the time
-	// began, and those for which the wait has ended. The list is cleared after askAgainAfter.
+	// finished are the peers that need not be asked again in the current period, because they have
+	// answered or have failed too often. began is the start of that period. After askAgainAfter, a
+	// new period begins with an empty list.
 	finished []flotilla.NodeID
 	began    time.Time
 	// failures has the nodes that did not answer when they were last asked.
@@ -211,8 +214,9 @@ type failureSeries struct {
 	count       int
 }
 
-// usedElsewhere reports whether another node has a token in use. It asks for all tokens of k, so
-// that any number of unknown tokens cost only one call to each node per askAgainAfter.
+// usedElsewhere reports whether the token with the digest d is still valid because it was recently
+// used at another node. It asks the peers for all tokens of k, so that any number of unknown tokens
+// cost only one call to each peer per askAgainAfter.
 //
 // Some clients take a refused token as final. So usedElsewhere returns an error instead of false
 // while it cannot be sure, which is in two cases:
@@ -233,7 +237,8 @@ func (c *call) usedElsewhere(k *keyspace, d tokenDigest) (bool, error) {
 		lookup.finished, lookup.began = nil, time.Now()
 	}
 
-	// The call that had the gate before this one may have learned of the token.
+	// Ask the peers, unless the call that had the gate before this one has learned of the token.
+	// complete is false if a peer's answer is still outstanding.
 	complete := k.tokens.isLive(d) || s.askForTokens(k)
 	g, _ := s.host.View().FindGroup(k.id)
 	switch {
@@ -246,8 +251,8 @@ func (c *call) usedElsewhere(k *keyspace, d tokenDigest) (bool, error) {
 	return false, nil
 }
 
-// askForTokens asks the nodes that are not finished, and reports whether all are now. The caller
-// holds the lookup's gate.
+// askForTokens asks the connected peers that are not in lookup.finished for their tokens of k. It
+// reports whether all of them are finished afterwards. The caller holds the lookup's gate.
 func (s *Server) askForTokens(k *keyspace) (complete bool) {
 	lookup := &k.tokenLookup
 	nodes := slices.DeleteFunc(s.peers(), func(id flotilla.NodeID) bool {
@@ -282,7 +287,7 @@ func (lookup *tokenLookup) recordReply(node flotilla.NodeID, answered bool) bool
 		lookup.failures = map[flotilla.NodeID]failureSeries{}
 	}
 	f, now := lookup.failures[node], time.Now()
-	// There is no recent failure, so a new series begins.
+	// If the node has not failed recently, a new series begins.
 	if now.Sub(f.last) > tokenTTL {
 		f = failureSeries{first: now}
 	}

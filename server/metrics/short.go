@@ -9,8 +9,13 @@ import (
 	"flotilla/internal/cluster/voters"
 )
 
-// shortGroups counts the groups that are short, or under-replicated: those with fewer reachable
+// shortGroups counts the groups that are short, or under-replicated: those with fewer working
 // voters than they should have. It caches the count until the catalog or the connections change.
+//
+// A group can be short for two reasons, which are counted separately. shortGroups counts those
+// whose voters are unreachable, removed or lost, which the catalog and the connections show.
+// shortByFaults counts those that are short only because a replica on a reachable node is out of
+// service.
 //
 // In this file, view is the catalog, and reached are the nodes that this node can reach. due
 // returns the number of voters that a group should have.
@@ -18,7 +23,8 @@ type shortGroups struct {
 	mu      sync.Mutex
 	view    *catalog.View
 	reached []flotilla.NodeID
-	n       int
+	// n is the count for view and reached.
+	n int
 }
 
 func (s *shortGroups) count(view *catalog.View, reached []flotilla.NodeID) int {
@@ -37,9 +43,9 @@ func (s *shortGroups) count(view *catalog.View, reached []flotilla.NodeID) int {
 	return s.n
 }
 
-// shortByFaults counts the groups that have enough reachable voters, but too few in service. Node
-// self knows which of its own replicas are out of service, and which followers in the groups that
-// it leads.
+// shortByFaults counts the groups that have enough reachable voters, but too few in service.
+// replicas are the statuses of the replicas on this node, self. They reveal only some faults: those
+// of this node's own replicas, and those of the followers in the groups that it leads.
 func shortByFaults(
 	view *catalog.View,
 	reached []flotilla.NodeID,
@@ -66,7 +72,8 @@ func shortByFaults(
 	return n
 }
 
-// working counts the working voters of g. The replicas on the nodes in out are out of service.
+// working counts the voters of g that work. A voter does not work if its node is removed or
+// unreachable, if its data is lost, or if it is in out, the nodes whose replica is out of service.
 func working(view *catalog.View, g *catalog.Group, reached, out []flotilla.NodeID) int {
 	return voters.CountMembers(&g.Members, func(id flotilla.NodeID) voters.Facts {
 		node, _ := view.Topology.Find(id)
@@ -78,7 +85,7 @@ func working(view *catalog.View, g *catalog.Group, reached, out []flotilla.NodeI
 }
 
 // countBehind counts the replicas of node self that are in service but behind: they await a
-// snapshot, or lack an entry that the leader applied long ago.
+// snapshot, or lack an entry that the leader applied several election timeouts ago.
 func countBehind(self flotilla.NodeID, replicas []flotilla.GroupStatus) (n int) {
 	for _, r := range replicas {
 		if r.Err == nil && slices.Contains(r.Behind, self) {

@@ -29,7 +29,7 @@ type node struct {
 	lookups  uint64 // references that the kernel holds
 
 	entries map[string]*node // a directory's children by name; nil for a file
-	content
+	content                  // a file's size and bytes, both current and as of the last sync
 }
 
 func (n *node) isDir() bool { return n.entries != nil }

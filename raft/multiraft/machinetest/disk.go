@@ -7,12 +7,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// checkReopen checks that a machine that is closed and opened again has the same state and applied
-// index, and continues from there. It also checks that right after a Restore.
+// checkReopen checks that a state machine on disk has the same state and applied index after it is
+// closed and opened again, and that it continues correctly from there. It checks this both after
+// applying commands and right after a Restore.
+//
+// The checks in this file compare the machine m with a second machine, reference, which gets the
+// same commands and is never reopened. They use these members of t:
+//   - t.machine(nil) returns a new, empty machine, and t.restored one that has restored a state.
+//   - t.next returns new commands. t.last is the index of the last command made so far.
+//   - t.stateOf returns a machine's state as bytes, and t.wantState compares it with given bytes.
+//   - t.Reopen and t.Crash are supplied by the machine's author. Each returns the machine that is
+//     found on the disk, and its applied index.
 func checkReopen(t *checkRun) {
-	// reference gets the same commands as m, and is never reopened. t.next makes new commands, and
-	// t.last is the index of the last one made so far. t.Reopen returns the reopened machine and
-	// its applied index.
 	m, reference := t.machine(nil), t.machine(nil)
 	m, at := t.Reopen(t.TB, m)
 	if at != 0 {
@@ -31,7 +37,8 @@ func checkReopen(t *checkRun) {
 
 		t.must(sameResults(want, got), "reopened at %d", at)
 		t.wantState(m, state, "reopened at %d", at)
-		// Restore the state into a new machine and reopen that. The next round goes on with it.
+		// Restore the state into a new machine and reopen that machine. It replaces m in the
+		// next round.
 		other := t.restored(state)
 		other, at = t.Reopen(t.TB, other)
 		if at != t.last {
@@ -42,11 +49,13 @@ func checkReopen(t *checkRun) {
 	}
 }
 
-// checkCrashes checks that a crash leaves some earlier state together with that state's index, so
-// that the log can be replayed from there. Nothing before a Freeze or a Restore may be lost.
+// checkCrashes checks that a crash leaves a state that the machine once had, together with that
+// state's index, so that the log can be replayed from there. Freeze, which begins a snapshot, and
+// Restore must make the state durable, so nothing from before those calls may be lost.
 func checkCrashes(t *checkRun) {
 	m, reference := t.machine(nil), t.machine(nil)
-	stateAt := map[wire.Index][]byte{0: t.stateOf(reference)} // what the state is after each batch
+	// the state after each batch, by index
+	stateAt := map[wire.Index][]byte{0: t.stateOf(reference)}
 	var log []multiraft.Command
 	for round := range 12 {
 		cmds := t.next(25)
@@ -66,7 +75,8 @@ func checkCrashes(t *checkRun) {
 			minIndex = t.last
 		}
 
-		// found is a machine on what a crash would leave on the disk now. m itself goes on.
+		// t.Crash opens what a crash at this moment would leave on the disk, as the machine found.
+		// m is not affected, and is used again in the next round.
 		found, at := t.Crash(t.TB, m)
 		state, existed := stateAt[at]
 		if !existed || at < minIndex {

@@ -8,16 +8,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// safety checks Raft's invariants (thesis figure 3.2) for one cluster: either all our cores, or all
-// nodes of the reference, etcd's raft. It sees each replica after each step, and every message that
-// is sent.
+// safety checks Raft's invariants (thesis figure 3.2) for one cluster. This program runs two
+// clusters side by side, one of our cores and one of etcd's raft, and each has its own safety. It
+// is shown each replica after each step (observe), and every message that is sent (checkMessage).
 //
 // It remembers what it has seen, and reports anything that contradicts that: the leader of each
 // term, each entry that any log has held, the committed entries, the vote of each node in each
 // term, and the last state of each node (seen).
 //
-// A replicaLog has a replica's log in two forms. log includes the writes that are pending, and
-// durable has only those on disk. In both, entry i is at [i-1].
+// A replica is passed as a state, which has its role, term and indexes, and a replicaLog. The
+// replicaLog has the log in two forms: log includes the writes that are pending, and durable has
+// only those on disk. In both, entry i is at [i-1]. Its field hard has the term and the vote that
+// are on disk.
 type safety struct {
 	leaders         map[wire.Term]incarnationOf
 	entries         map[entryID]history
@@ -28,11 +30,13 @@ type safety struct {
 }
 
 type (
+	// incarnationOf identifies one run of a node, from a start to the next restart.
 	incarnationOf struct{ node, incarnation uint64 }
 	entryID       struct {
 		index wire.Index
 		term  wire.Term
 	}
+	// ballot identifies the one vote that a node may give in a term.
 	ballot struct {
 		node wire.NodeID
 		term wire.Term
@@ -58,8 +62,8 @@ func newSafety() *safety {
 // committedUpTo returns the committed entries up to index i.
 func (f *safety) committedUpTo(i wire.Index) []wire.Entry { return f.committed[:i] }
 
-// restarted checks that a restarted replica remembers its vote, and forgets the volatile state that
-// was last seen of it.
+// restarted checks that a restarted replica remembers its vote. It then resets f.seen for that
+// replica, because the commit and applied indexes may fall in a restart.
 func (f *safety) restarted(id wire.NodeID, hard wire.HardState, applied wire.Index) error {
 	s := &f.seen[id]
 	if v := f.votes[ballot{id, hard.Term}]; v != 0 && v != hard.Vote {
@@ -70,7 +74,8 @@ func (f *safety) restarted(id wire.NodeID, hard wire.HardState, applied wire.Ind
 	return nil
 }
 
-// observe checks one replica. incarnation counts its restarts.
+// observe checks the state s and the log l of one replica after a step. incarnation counts the
+// replica's restarts.
 func (f *safety) observe(id wire.NodeID, incarnation int, s *state, l *replicaLog) error {
 	was := &f.seen[id]
 	defer func() { *was = *s }()
@@ -101,7 +106,9 @@ func (f *safety) observe(id wire.NodeID, incarnation int, s *state, l *replicaLo
 	return nil
 }
 
-// matching checks log matching for the entries written since the last check.
+// matching checks the log matching property: entries with the same index and term are equal, and
+// follow entries of the same term. It looks only at the entries written since the last check.
+// l.firstChanged is the lowest index among those, or 0 if there are none.
 func (f *safety) matching(id wire.NodeID, l *replicaLog) error {
 	if l.firstChanged == 0 {
 		return nil
@@ -146,8 +153,8 @@ func (f *safety) commits(id wire.NodeID, s *state, l *replicaLog, from wire.Inde
 
 // elected checks election safety and leader completeness for a new leader. A term has one leader,
 // and a node that restarts must not lead the same term again. The leader must hold every entry that
-// was committed in an earlier term. Delayed votes may elect it after later terms have begun, and it
-// need not hold the entries that those have committed.
+// was committed in an earlier term. It need not hold entries that were committed in later terms,
+// which can exist already if the votes for it were delayed.
 func (f *safety) elected(id wire.NodeID, incarnation int, s *state, l *replicaLog) error {
 	now := incarnationOf{uint64(id), uint64(incarnation)}
 	if old, ok := f.leaders[s.term]; ok && old != now {
@@ -163,7 +170,8 @@ func (f *safety) elected(id wire.NodeID, incarnation int, s *state, l *replicaLo
 	return nil
 }
 
-// checkMessage checks that what a message promises is durable, and that a vote is given once.
+// checkMessage checks that a vote or an acknowledgement of entries is sent only after it is durable
+// in the sender's log l, and that a node votes only once in a term.
 func (f *safety) checkMessage(m *message, l *replicaLog) error {
 	switch {
 	case m.typ == wire.MsgVote:

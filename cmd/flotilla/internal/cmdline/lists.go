@@ -9,6 +9,11 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+// This file handles the flags that take a list. Such a flag may be given several times, and each
+// value may have several items. combine joins the values when the command line is read. The command
+// then gets the list from Settings.Items, or from Settings.Paths if the items are files or
+// directories. Paths need their own rules, because a path may itself contain commas and spaces.
+//
 // isList reports whether f takes a list. That is so if its placeholder, the word for its value in
 // the help, has a comma, like HOST[,HOST]. Deciding by the placeholder keeps the help and the
 // parser in agreement.
@@ -17,7 +22,7 @@ func isList(f cli.Flag) bool { return strings.Contains(describeFlag(f).placehold
 // isPath reports whether the placeholder of f names files or directories.
 func isPath(f cli.Flag) bool { return pathKind(describeFlag(f).placeholder) != nil }
 
-// SplitList returns the items of text, which commas or white space separate.
+// SplitList splits text into items at commas and white space.
 func SplitList(text string) []string {
 	return strings.FieldsFunc(text, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
 }
@@ -29,11 +34,13 @@ func SplitList(text string) []string {
 func combine(f cli.Flag, values []string) (value string, overridden []string) {
 	last := values[len(values)-1]
 	if len(values) == 1 || !isList(f) {
+		// All values that differ from the last one are overridden.
 		return last, slices.DeleteFunc(slices.Clone(values), func(v string) bool {
 			return v == last
 		})
 	}
-	// A path may contain commas and spaces, so do not split it here. Paths does that.
+	// A path may contain commas and spaces, so do not split it here. Settings.Paths splits
+	// it later.
 	if isPath(f) {
 		return strings.Join(values, ","), nil
 	}
@@ -62,8 +69,8 @@ func combine(f cli.Flag, values []string) (value string, overridden []string) {
 	return strings.Join(all, ","), overridden
 }
 
-// mustBeList panics unless the flag is declared as a list: of paths if ofPaths is set, and else of
-// other items.
+// mustBeList panics unless the flag is declared as a list of the expected kind. That is a list of
+// paths if ofPaths is true, and a list of other items if it is false.
 func (s *Settings) mustBeList(name string, ofPaths bool) {
 	if f := flagNamed(s.context.Command.Flags, name); !isList(f) || isPath(f) != ofPaths {
 		panic(fmt.Sprintf("flag %s of %s: Items needs a placeholder like ID[,ID], and Paths one like FILE[,FILE]",
@@ -71,8 +78,9 @@ func (s *Settings) mustBeList(name string, ofPaths bool) {
 	}
 }
 
-// Items returns the items of a list, which commas or white space separate. A value of only
-// separators is an error, because "$A,$B" yields that if both variables are unset.
+// Items returns the items of the list x, which are separated by commas or white space. If the value
+// consists only of separators, Items records an error in s. Such a value is probably a mistake: a
+// script's "$A,$B" yields it if both variables are unset.
 func (s *Settings) Items(x Setting) []string {
 	s.mustBeList(x.Name, false)
 	list := SplitList(x.Value)
@@ -82,8 +90,9 @@ func (s *Settings) Items(x Setting) []string {
 	return list
 }
 
-// Paths returns a list of files or directories that are to be read. A blank item is returned as "".
-// A blank last item, as after a trailing comma, is dropped.
+// Paths returns the files or directories that the named flag lists. The flag must be for paths that
+// are read, since splitPaths relies on their existence. A blank item is returned as "". A blank
+// last item, as after a trailing comma, is dropped.
 func (s *Settings) Paths(name string) (paths []string) {
 	s.mustBeList(name, true)
 	// parts are the values as they were given, before combine joined them.
@@ -116,8 +125,11 @@ func splitPaths(text string) (paths []string) {
 			n--
 		}
 		path := strings.Join(pieces[:n], ",")
-		// Take the path as it is if it exists. Split it at white space only if the trimmed path
-		// does not exist and every word does. Otherwise trim it.
+		// Choose among three readings, in the order of the cases:
+		//   1. The path exists as it is written.
+		//   2. The path is one item with white space around it. This is also the fallback if it is
+		//      blank, or if one of its words does not exist.
+		//   3. The path is several existing paths, separated by white space.
 		switch trimmed, words := strings.TrimSpace(path), strings.Fields(path); {
 		case exists(path):
 			paths = append(paths, path)

@@ -26,10 +26,17 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// maxHealthBytes bounds the answer, which has a line for each check.
+// maxHealthBytes limits how much of a node's answer is read. The answer has a line for each check.
 const maxHealthBytes = 64 << 10
 
-// HealthCommand returns "flotilla health".
+// HealthCommand returns "flotilla health", which asks one node over HTTP whether it is healthy, and
+// reports the answer through its exit code. It is meant for probes and scripts.
+//
+// checkHealth turns the flags into a healthQuery. A healthProbe sends the query to the node's
+// /readyz or /livez, and healthQuery.await repeats it for as long as --wait allows.
+//
+// With --before-stop, the command runs as a hook before its own node is stopped. It then delays the
+// stop until the rest of the cluster is healthy, so that the stop costs no quorum.
 func HealthCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name:   "health",
@@ -39,8 +46,8 @@ func HealthCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// healthFlags include the flags of serve, so that a node's own configuration file can be given. The
-// flags that have no effect here are hidden.
+// healthFlags returns the flags of the health command. They include those of "flotilla serve", so
+// that a node's own configuration file can be given. The flags that have no effect here are hidden.
 func healthFlags() []cli.Flag {
 	flags := []cli.Flag{
 		cmdline.Toggle("live", "ask only whether the process works, regardless of its peers"),
@@ -135,8 +142,9 @@ const (
 
 var errWholeUnknown = errors.New("the node runs a version before 0.4, which cannot tell whether all nodes and replicas are up")
 
-// isDown reports whether the node has not answered, or fails a check that makes it useless to
-// every group.
+// isDown reports whether the node has not answered, or fails a check that makes it useless to every
+// group. Those are the checks that its process works (alive), that its replicas know leaders
+// (leaders), and that its disk works (disk).
 func (h nodeHealth) isDown() bool {
 	return len(h.Checks) == 0 || slices.ContainsFunc(h.Checks, func(line string) bool {
 		check, _, _ := strings.Cut(line, ":")
@@ -169,7 +177,9 @@ func (q healthQuery) await(
 			}
 			return h, nil
 		}
-		// Stop waiting if this node itself stays down, because the restart may be what repairs it.
+		// A node that is itself down may need the restart to recover, so its stop must not be
+		// delayed for long. Ask for the node's own readiness, with a query without switches, and
+		// stop waiting if the node stays down.
 		if q.beforeStop {
 			if own, err := ask(ctx, healthQuery{timeout: q.timeout}); !own.isDown() {
 				failures = 0
@@ -204,7 +214,8 @@ func newHealthProbe(s *cmdline.Settings) (*healthProbe, error) {
 
 	_, port, _ := net.SplitHostPort(addr)
 	if shell.DialableHost(addr) == "" {
-		// For either wildcard, Go listens on both IPv4 and IPv6.
+		// The node listens on a wildcard address, such as 0.0.0.0 or [::]. For either, Go listens
+		// on both IPv4 and IPv6, so the IPv4 loopback address reaches it.
 		addr = net.JoinHostPort("127.0.0.1", port)
 	}
 
@@ -248,7 +259,8 @@ func anyCredentials(dir string) (*pki.Credentials, error) {
 	return nil, &pki.Error{Fault: pki.FaultName, Path: path}
 }
 
-// ask returns the node's report on its health. An error means that there is none.
+// ask returns the node's report on its health. An unhealthy node is not an error: an error means
+// that no usable report was received.
 func (p *healthProbe) ask(ctx context.Context, q healthQuery) (nodeHealth, error) {
 	const hint = "is the node running? Give the --config, or the --http and --http-tls, that it was started with"
 	ctx, cancel := context.WithTimeoutCause(ctx, q.timeout, protocol.NoAnswer(q.timeout))
@@ -265,10 +277,12 @@ func (p *healthProbe) ask(ctx context.Context, q healthQuery) (nodeHealth, error
 	}
 
 	code, header, body, err := p.get(ctx, path)
-	// Only the list of checks needs authorization, so ask again without it.
+	// Only the list of checks needs authorization, so ask again for the verdict alone.
 	if (code == http.StatusUnauthorized || code == http.StatusForbidden) && !q.live {
 		code, header, body, err = p.get(ctx, terse)
 	}
+	// A problem with a certificate is returned as it is, without the hint that the node may
+	// be down.
 	if exit.HasCause[*pki.Error](err) {
 		return nodeHealth{}, err
 	}

@@ -16,25 +16,30 @@ import (
 // ErrClosed says that a machine's replica has left this node, or that its Store is closed.
 var ErrClosed = errors.New("the keyspace is closed on this node")
 
-// Machine is one replica's state. The methods that are not flotilla.Durable's may be called at any
-// time, from any goroutine.
+// Machine is the state machine of one replica of a keyspace. The methods of flotilla.Durable follow
+// that interface's rules. All other methods may be called at any time, from any goroutine.
 //
-// Three things use the state at once: Apply changes it, readers need it to hold still, and a flush
-// writes it to the file. None of them should wait for another, and a crash may come at any moment.
-// So the state is a series of views that never change. A view is a version of the file with two
-// layers in memory on top: the sealed one, which a flush is writing, and the recent one, which
-// Apply adds to. Earlier views do not see what it adds (tree.Layer). A flush seals the recent
-// layer, commits it to the file, and then publishes a view without it.
+// Three things use the state at once: Apply changes it by a batch of commands, readers need it to
+// hold still, and a flush writes it to the file. None of them should wait for another, and a crash
+// may come at any moment. So the state is a series of views that never change. A view is a version
+// of the file with two layers of changes in memory on top: the sealed layer, which a flush is
+// writing, and the recent layer, which Apply adds to. Earlier views do not see what Apply adds
+// (tree.Layer). A flush seals the recent layer, commits it to the file, and then publishes a view
+// without it.
+//
+// A head is the small part of the state that is always in memory, such as the applied index and the
+// revisions. The file's header has a copy of it. Background work such as a flush is started by
+// Store.Tick, and time is counted in its calls (ticks).
 //
 // The invariants:
 //
 //   - Every view is the state after a whole batch, or after a Restore.
 //   - The file's newest header describes the state after some batch too, together with that batch's
-//     index. stored is a copy of it. So the file is never ahead of the view, and never holds a part
-//     of a batch.
+//     index. The field stored has that header's head. So the file is never ahead of the view, and
+//     never holds a part of a batch.
 //   - A layer leaves the view only after the commit that contains it is on disk. If the commit
 //     fails, the layer stays sealed and the next flush writes it first.
-//   - The file at the machine's path is complete. A new one is built under newPath, and renamed
+//   - The file at the machine's path is complete. A new file is built under newPath, and renamed
 //     only after its first commit.
 //   - Once err is set, no further view is published.
 //
@@ -48,28 +53,31 @@ type Machine struct {
 	// Read without a lock.
 	view     atomic.Pointer[view] // replaced only under mu
 	progress atomic.Uint64        // see Progress
-	// like progress, but counts only work on the file
+	// fileSteps is like progress, but counts only work on the file.
 	fileSteps atomic.Uint64
-	// how many bytes of changes to gather before a flush; see flushBytes
+	// flushTarget is how many bytes of changes to gather before a flush; see flushBytes.
 	flushTarget atomic.Int64
 	attached    atomic.Pointer[func() (end func())] // the function that Attach was given, or nil
-	// a snapshot that waits for a flush (FreezeBeside), or nil
+	// pendingFreeze is a request for a snapshot (FreezeBeside) that waits for a flush, or nil.
 	pendingFreeze atomic.Pointer[freezeRequest]
-	// lastReadable caches the range of keys that a user was last found to have the right to read.
+	// lastReadable caches the result of the last check of a right to read: a user, and a range of
+	// keys that this user may read.
 	lastReadable atomic.Pointer[readableInterval]
 	chore        atomic.Int32 // the present work on the file, such as a flush; see type chore
-	// counts caches the numbers of keys in ranges.
+	// counts caches how many keys certain key ranges contain.
 	counts countList
 
-	// slows Apply down if flushes lag; nil before its first use; owned by the caller of Apply
+	// pacer slows Apply down if the flushes lag. It is nil before its first use. Only the goroutine
+	// that calls Apply uses it.
 	pacer *pacer
 
 	// The locks, in the order in which they are taken.
 	fileMu  sync.Mutex // held while a file is written
 	writeMu sync.Mutex // held while the next view is made
-	mu      sync.Mutex // held while the view is replaced, or its file is taken hold of or renamed
+	mu      sync.Mutex // held to replace the view, and to hold open or rename its file
 
-	// Under fileMu: what the file has, and the work on it.
+	// Under fileMu: the state of the file, and the work on it. plan says at which ticks the next
+	// flush and the other background tasks are due.
 	stored  head     // the head in the file's newest header
 	sealed  *head    // the head that goes with the view's sealed layer; nil without one
 	rewrite *rewrite // the copying of the live data to a new file; nil unless under way
@@ -126,8 +134,9 @@ func (m *Machine) Progress() *atomic.Uint64 { return &m.progress }
 // of its file, and end after it, so that the engine notices a read that hangs.
 func (m *Machine) Attach(beginRead func() (end func())) {
 	m.attached.Store(&beginRead)
-	// The file is from a release that did not store the owner (cluster and group) in the header.
-	// Have Store.Tick visit the machine, so that the owner is written soon.
+	// If ownerMissing is set, the file is from a release that did not store the owner (cluster and
+	// group) in the header. touchLocked makes Store.Tick visit the machine, so that the owner is
+	// written soon.
 	if m.ownerMissing {
 		m.mu.Lock()
 		defer m.mu.Unlock()
@@ -135,6 +144,8 @@ func (m *Machine) Attach(beginRead func() (end func())) {
 	}
 }
 
+// beginRead announces a read of the file to the function that Attach was given, if there is one.
+// The caller must call end after the read.
 func (m *Machine) beginRead() (end func()) {
 	if begin := m.attached.Load(); begin != nil {
 		return (*begin)()
@@ -142,8 +153,8 @@ func (m *Machine) beginRead() (end func()) {
 	return func() {}
 }
 
-// Close ends the replica and removes its file. A damaged file is set aside instead. Reads under
-// way finish.
+// Close stops the machine permanently and removes its file. A damaged file is set aside instead.
+// Reads that are in progress are allowed to finish.
 func (m *Machine) Close() error {
 	if !m.stop() {
 		return nil
@@ -267,7 +278,8 @@ func (d *draft) end() {
 	}
 }
 
-// read calls f with a draft of the current view.
+// read calls f with a draft of the current view. If reading the file fails, the draft records the
+// error in d.data.Err, and that error takes precedence over f's.
 func (m *Machine) read(f func(*draft) error) error {
 	d, err := m.begin()
 	if err != nil {

@@ -17,8 +17,9 @@ type fileOwner struct {
 	group   wire.GroupID
 }
 
-// The metadata in a file's header is a protobuf message. These are the numbers of its fields after
-// those of state.Head. A release that does not know them skips them.
+// The metadata in a file's header is a protobuf message. Its first fields are those of state.Head,
+// and these constants are the numbers of the further fields, which are called the origin here. A
+// release that does not know a field skips it.
 const (
 	metadataAuthBytes = 12
 	metadataTerm      = 13
@@ -26,8 +27,9 @@ const (
 	metadataCluster   = 15
 )
 
-// appendOrigin appends those fields of h, the state's counters, to the metadata in b. They are the
-// size of the users and roles, the term of the last applied entry, and the owner.
+// appendOrigin appends the fields of the origin to the metadata in b. They are the size in bytes of
+// the users and roles, the term of the last applied entry, and the owner. Their values come from h,
+// the part of a keyspace's state that is stored in the header.
 func (h *head) appendOrigin(b []byte) []byte {
 	b = mvccwire.AppendInt(b, metadataAuthBytes, h.authBytes)
 	b = mvccwire.AppendInt(b, metadataTerm, h.term)
@@ -41,6 +43,8 @@ func (h *head) appendOrigin(b []byte) []byte {
 // readOrigin reads what appendOrigin wrote. The owner stays nil if the file is from a release that
 // stored none.
 func (h *head) readOrigin(b []byte) error {
+	// Decode stores each integer field in n and each field of bytes in blobs, at the index that is
+	// the field's number.
 	var n [metadataGroup + 1]int64
 	var blobs [metadataCluster + 1][]byte
 	err := mvccwire.Decode(b, n[:], blobs[:])
@@ -66,8 +70,8 @@ func (e *foreignError) Error() string {
 	return fmt.Sprintf("%s is the file of group %d, not of group %d", e.path, e.found.group, e.want.group)
 }
 
-// check returns a *foreignError unless the file at path, whose owner is o, may belong to want. A
-// nil owner passes.
+// check returns a *foreignError if o, the owner that the file at path names, does not match want. A
+// nil o matches, since older files name no owner.
 func (o *fileOwner) check(path string, want fileOwner) error {
 	if o == nil {
 		return nil
@@ -80,8 +84,9 @@ func (o *fileOwner) check(path string, want fileOwner) error {
 	return &foreignError{path: path, found: *o, want: want}
 }
 
-// Identify implements flotilla.KeyspaceFiles. From then on file headers name the cluster, and those
-// of another are refused.
+// Identify implements flotilla.KeyspaceFiles. It tells the store which cluster it belongs to. From
+// then on the store writes that cluster into the headers of its files, and refuses files whose
+// header names another cluster.
 func (s *Store) Identify(cluster wire.ClusterID) {
 	s.createMu.Lock()
 	defer s.createMu.Unlock()

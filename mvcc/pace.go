@@ -13,10 +13,12 @@ const (
 	maxPause = 200 * time.Millisecond
 	// minPause is the shortest pause that is worth a timer. Shorter ones add up.
 	minPause = time.Millisecond
-	// maxHorizon bounds the time over which the pacer spreads the remaining room. The pacer also
-	// never assumes less room than Options.FlushBytes/lastRoomPart. Without these limits it would
-	// stretch the last bytes of room for ever while the file hangs. With them, the room soon runs
-	// out and Apply stops, and the engine reports the replica as stuck.
+	// maxHorizon bounds the time over which the pacer spreads the remaining room. lastRoomPart
+	// gives the least room that the pacer assumes: Options.FlushBytes/lastRoomPart.
+	//
+	// If the file hangs, a pacer without these two limits would pause ever longer and never use up
+	// the room. With them, the room soon runs out and Apply stops, so that the Raft engine notices
+	// and reports the replica as stuck.
 	maxHorizon   = 20 * time.Second
 	lastRoomPart = 4
 	// The log gets one warning for each reportInterval in which the pauses of a keyspace add up to
@@ -38,7 +40,8 @@ const (
 	chores
 )
 
-// busyWith notes a chore until done is called. The caller holds m.fileMu.
+// busyWith records that the chore c is in progress, until done is called. The caller holds
+// m.fileMu.
 func (m *Machine) busyWith(c chore) (done func()) {
 	m.chore.Store(int32(c))
 	return func() { m.chore.Store(int32(choreNone)) }
@@ -68,11 +71,12 @@ type pacer struct {
 	reported bool
 }
 
-// Pace pauses while changes come faster than the file takes them. Without it, Apply runs at full
-// speed until the memory for changes is used up, and then stops for seconds. Call it before each
-// Apply, from the same goroutine. It is the only method that reads the clock.
+// Pace pauses while changes come faster than they can be written to the file. Without it, Apply
+// runs at full speed until the memory for changes is used up, and then stops for seconds. Call it
+// before each Apply, from the same goroutine. It is the only method of Machine that reads
+// the clock.
 //
-// Tick normally starts the flushes. If a flush is long overdue, Pace starts it in another
+// Store.Tick normally starts the flushes. If a flush is long overdue, Pace starts it in another
 // goroutine. Pace does not wait for a disk that is full.
 func (m *Machine) Pace() {
 	if !m.fileIsBusy() {
@@ -86,10 +90,12 @@ func (m *Machine) Pace() {
 	p := m.pacer
 	p.charge(time.Now(), m.view.Load().dirty(), max(m.room(), m.store.options.FlushBytes/lastRoomPart, 1))
 	for m.fileIsBusy() {
-		// Sleep in steps of an eighth of the round's age, so that the pause ends soon after the
-		// flush does. A machine that has no room and whose flush is long overdue (behind) keeps
-		// waiting. Any other waits only until its batch is due, or until a flush has freed memory.
-		// p.seen is the present time here, because charge and pause both set it.
+		// Sleep in short steps, so that the pause ends soon after the flush does. A step is an
+		// eighth of the round's age, but between 1 and 25 ms. p.seen is the present time here,
+		// because charge and pause both set it.
+		//
+		// A machine that has no room and whose flush is long overdue (behind) keeps waiting. Any
+		// other machine waits only until its batch is due, or until a flush has freed memory.
 		step := max(min(p.seen.Sub(p.began), maxPause)/8, minPause)
 		if m.room() > 0 || !m.behind() {
 			step = min(step, p.due.Sub(p.seen))
@@ -101,8 +107,9 @@ func (m *Machine) Pace() {
 	}
 }
 
-// fileIsBusy reports whether somebody works on the file. If the machine's flush is long overdue
-// (Machine.behind) and nobody does, it starts that work.
+// fileIsBusy reports whether a chore is in progress. If none is and the machine's flush is long
+// overdue (Machine.behind), it tries to start the flush, and reports whether the file is being
+// worked on then.
 func (m *Machine) fileIsBusy() bool {
 	return chore(m.chore.Load()) != choreNone || m.behind() && m.startMaintenance()
 }
@@ -127,7 +134,8 @@ func (p *pacer) charge(now time.Time, dirty, room int64) {
 		p.began, p.due, p.dirty = now, now, dirty
 	}
 	horizon := min(max(now.Sub(p.began), p.recent), maxHorizon)
-	// The last batch has used a fraction of the room, and so costs that fraction of the horizon.
+	// The last batch has used a fraction of the room, so the next batch is due that fraction of the
+	// horizon after the last one was. The delay from now is at most maxPause.
 	share := time.Duration(float64(horizon) * min(float64(dirty-p.dirty)/float64(room), 1))
 	delay := p.due.Add(share).Sub(now)
 	p.due = now.Add(min(max(delay, 0), maxPause))
@@ -135,8 +143,8 @@ func (p *pacer) charge(now time.Time, dirty, room int64) {
 	p.dirty = dirty
 }
 
-// pause sleeps for d, and books the time to the chore that it waits for. It warns once in a
-// reportInterval if the pauses add up.
+// pause sleeps for d, and adds that time to the total of the chore that it waits for. It logs a
+// warning, at most once per reportInterval, when the pauses of that interval reach reportedPause.
 func (m *Machine) pause(d time.Duration) {
 	p := m.pacer
 	cause := max(chore(m.chore.Load()), choreFlush) // without a chore, a flush is about to begin

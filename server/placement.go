@@ -15,12 +15,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// placementFindings returns the warnings about zones, settings that cannot be met, and nodes that
-// are not replaced. reached are the nodes that this node can reach, and all others count as down.
+// placementFindings returns the warnings about zones, settings that cannot be met, and dead nodes
+// whose replicas are not rebuilt elsewhere ("replaced"). reached are the nodes that this node can
+// reach, and all others count as down.
 //
-// A finding is a problem that status shows, with a text and a next step for the operator. Every
-// node computes these findings from its view v of the catalog, and a survey merges the findings of
-// all nodes. The texts do not say which node has found them, so the survey can show each only once.
+// A finding is a problem that the status command shows, with a text and a next step for the
+// operator. Every node computes these findings from its view v of the catalog, and a survey of the
+// cluster merges the findings of all nodes. The texts do not say which node has found them. So all
+// nodes produce the same text for a problem, and the survey shows it only once.
 //
 // v.Wishes() are the cluster's settings. A node "takes replicas" if it is eligible for them, which
 // a drained or removed node is not.
@@ -31,6 +33,9 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 	conditions := placement.Conditions{
 		Down: placement.Down(v, func(n wire.NodeID) bool { return slices.Contains(reached, n) }),
 	}
+	// unmet lists groups by problem. AtRisk has, for each zone, the groups that would lose their
+	// majority if that zone failed. Each other field has the groups for which the available nodes
+	// cannot meet one setting.
 	unmet := conditions.Unmet(v)
 	for _, zone := range slices.Sorted(maps.Keys(unmet.AtRisk)) {
 		warn(
@@ -76,7 +81,9 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 		warn(findings.ReplacementOff, phrase.Words("the replicas of a dead node are not replaced"),
 			phrase.Next("turn_on", "turn that on with `flotilla cluster set replace-after 15m`"))
 	}
-	// 0 means that dead nodes are not replaced automatically.
+	// v.ReplaceAfter() is the setting in effect, and 0 means that dead nodes are not replaced
+	// automatically. It is 0 if the operator has chosen Never, and by default in a cluster that
+	// version 0.2 or older has bootstrapped. Only the operator's choice gets the warning above.
 	if v.ReplaceAfter() == 0 {
 		return list
 	}
@@ -119,8 +126,8 @@ func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
 			return voters.Facts{Removed: n.State == catalog.NodeRemoved}
 		}).HasQuorum()
 	}
-	// Sort the groups by how many voters they can have: one, two, or more but fewer than before
-	// nodes left.
+	// Divide the groups by how many voters they can have: one (single), two (pairs), or more than
+	// two but fewer than before nodes left (reduced).
 	var single, pairs, reduced []wire.GroupID
 	for g := range v.Live() {
 		switch possibleVoters := min(v.ReplicationOf(g), eligible); {
@@ -165,8 +172,8 @@ func flappingFindings(nodes []wire.NodeID) (list []protocol.Finding) {
 	return list
 }
 
-// tenantNames lists groups for people. If there are keyspaces among them, it names those and only
-// counts the rest.
+// tenantNames describes the groups ids for the text of a finding. If there are keyspaces among
+// them, it gives their names, and only the number of the other groups.
 func tenantNames(v *catalog.View, ids []wire.GroupID) phrase.Phrase {
 	var names []string
 	for _, id := range ids {

@@ -16,7 +16,7 @@ import (
 // latest rounds into a Load, which has a Weight for each group. Conditions.Relieve then plans moves
 // by that Load.
 type Weight struct {
-	// Work is its requests in a minute.
+	// Work is the group's rate of requests, in requests a minute.
 	Work int64
 	// Bytes is the size of one replica.
 	Bytes int64
@@ -27,18 +27,18 @@ type Weight struct {
 
 // Load is what the leader of group 0 has measured. It is immutable.
 type Load struct {
-	// Groups leaves out the groups whose load is negligible.
+	// Groups has the weight of each group, except those whose load is negligible.
 	Groups map[wire.GroupID]Weight
-	// Disks has the nodes that have answered.
+	// Disks has the disk of each node that has sent a reading.
 	Disks map[wire.NodeID]Disk
 }
 
-// Disk is how full a node is.
+// Disk describes how full a node's disk is.
 type Disk struct {
 	// Room is the free space: the bytes by which the node's files may grow before the node refuses
-	// growth. It is negative once they have grown beyond that.
+	// writes that need more space. It is negative once the files have grown beyond that limit.
 	Room int64 `max:"any"`
-	// Held is the total size of all its replicas.
+	// Held is the total size of the node's replicas, in bytes.
 	Held int64
 }
 
@@ -46,8 +46,9 @@ type Disk struct {
 // full, so replicas are to be moved away from it.
 func (d Disk) Filling() bool { return d.headroom() < 0 }
 
-// lowOnSpace reports whether the node is so close to filling that it gets no replica which could go
-// elsewhere. That is when its headroom is less than half of minFree.
+// lowOnSpace reports whether the node is close to filling: its headroom is less than half of
+// minFree. For example, with a minFree of 1 GB, a node is low on space below 1.5 GB of free space,
+// and filling below 1 GB. Such a node gets a new replica only if no other node can take it.
 func (d Disk) lowOnSpace() bool { return d.headroom() < d.minFree()/2 }
 
 // minFree returns the free space that the node is to keep: a fixed amount, plus half the size of
@@ -57,8 +58,9 @@ func (d Disk) minFree() int64 { return minFreeBytes + d.Held/2 }
 // headroom returns the free space beyond minFree. It is negative if the node is filling.
 func (d Disk) headroom() int64 { return d.Room - d.minFree() }
 
-// with returns d after replicas of that many bytes were added, or removed if that is negative. A
-// replica may take footprint times its size on disk.
+// with returns what d would be after adding replicas whose total size is bytes. A negative size
+// stands for removing replicas. A replica may take footprint times its size on disk, because of its
+// snapshots and garbage.
 func (d Disk) with(bytes int64) Disk {
 	return Disk{Room: d.Room - footprint*bytes, Held: d.Held + bytes}
 }
@@ -69,7 +71,7 @@ type Reading struct {
 	Groups []GroupReading
 }
 
-// GroupReading is a node's share of one group's weight.
+// GroupReading is the part of a node's Reading that concerns one group.
 type GroupReading struct {
 	ID wire.GroupID
 	// Work is the rate of requests since the last reading, in requests a minute. Each request
@@ -108,9 +110,9 @@ func NewReading(freeBytes int64, work, sizes map[wire.GroupID]int64) Reading {
 	return r
 }
 
-// Scales is an aggregator that turns the readings that come at regular intervals into a Load. It
-// keeps the recent work of each group, because a burst must not move anything. The zero value is
-// ready for use.
+// Scales turns the readings, which come at regular intervals, into a Load. It keeps each group's
+// work of the latest rounds and uses their median, so that a short burst of requests moves no
+// replica. The zero value is ready for use.
 type Scales struct {
 	recent map[wire.GroupID]rounds
 	load   *Load
@@ -128,13 +130,14 @@ func (r rounds) medianWeight(bytes int64) Weight {
 	return Weight{Work: r[medianRounds/2], Bytes: bytes, Busy: busy}
 }
 
-// Weigh adds a round of load reports. It returns the load, which is nil if there is no data, and
-// the nodes that are low on space (Conditions.Tight). While little changes it returns the same
-// pointer, so that nothing is planned again.
+// Weigh adds a round of readings. It returns the load, and the nodes that are low on space, which
+// the caller puts into Conditions.Tight. The load is nil if no group has a weight and no node is
+// low on space. As long as little changes, Weigh returns the same pointer, which tells the caller
+// that it need not plan again.
 //
 // complete says that every node that is up has answered. Otherwise the work of all groups is
-// forgotten, because the groups of a silent node would look idle, and that node would be
-// given more.
+// forgotten, because the groups of a silent node would look idle, and that node would be given
+// more work.
 func (s *Scales) Weigh(readings map[wire.NodeID]Reading, complete bool) (load *Load, lowOnSpace []wire.NodeID) {
 	groups := map[wire.GroupID]Weight{}
 	disks := map[wire.NodeID]Disk{}
@@ -171,8 +174,9 @@ func (s *Scales) Weigh(readings map[wire.NodeID]Reading, complete bool) (load *L
 
 	maps.DeleteFunc(groups, func(_ wire.GroupID, w Weight) bool { return w == Weight{} })
 	s.recent = recent
-	// Keep the previous Load unless a weight has changed, or a disk has changed noticeably: its
-	// headroom by more than a sixteenth of its free space, or of minFreeBytes if that is more.
+	// Keep the previous Load unless a weight has changed, or a disk has changed noticeably. Two
+	// readings of a disk are alike if their headrooms differ by at most a sixteenth of the free
+	// space: with 16 GB free, by 1 GB. A free space below minFreeBytes counts as minFreeBytes here.
 	alike := func(a, b Disk) bool {
 		return max(a.headroom()-b.headroom(), b.headroom()-a.headroom()) <= max(a.Room, minFreeBytes)/16
 	}

@@ -12,9 +12,11 @@ import (
 )
 
 var (
-	// ErrNoKeyspace says that no keyspace has the name. It comes with CodeUnknownGroup.
+	// ErrNoKeyspace means that no keyspace has the requested name. It is the Cause of a wire.Error
+	// with CodeUnknownGroup.
 	ErrNoKeyspace = wire.NewVerdict("no such keyspace")
-	// ErrKeyspaceExists says that a keyspace or an import has the name. It comes with CodeConflict.
+	// ErrKeyspaceExists means that the requested name belongs to a keyspace, or to one that is
+	// being imported. It is the Cause of a wire.Error with CodeConflict.
 	ErrKeyspaceExists = wire.NewVerdict("the keyspace exists")
 )
 
@@ -33,22 +35,29 @@ func isNeedsKeyspaces(err error) bool {
 	return ok && refused.Detail == errNeedsKeyspaces.Detail
 }
 
-// KeyspaceHost is what the administration of keyspaces needs of a node.
+// KeyspaceHost is the interface through which Admin reaches the keyspaces of its node. It is
+// Config.Keyspaces, which is nil in a program without keyspaces.
+//
+// The Admin methods in this file create, import and find keyspaces. A keyspace is a group that has
+// a name in the catalog, which is the state of group 0. In these methods a.s is the node's Steward,
+// and a.s.cfg.Meta gives access to group 0: View returns this node's copy of the catalog, and
+// CatchUp waits until that copy is up to date.
 type KeyspaceHost interface {
 	// HostsKeyspaces reports whether n is known to run a program with keyspaces.
 	HostsKeyspaces(n catalog.Node) bool
-	// AwaitLeader returns when a group takes commands through this node, or when that has taken
-	// longer than an election.
+	// AwaitLeader waits until this node can propose commands to the group id. It gives up after
+	// about the time of an election.
 	AwaitLeader(ctx context.Context, id wire.GroupID)
-	// StageState is like Importer.Stage, which stores the state for a new group on this node. But
-	// it reads only the stream that the machine's Restore takes, with nothing around it.
+	// StageState stores the initial state of a new keyspace on this node, as Importer.Stage does.
+	// But state must be exactly the stream that the machine's Restore reads, without any wrapping.
 	StageState(ctx context.Context, state io.Reader) (Staged, error)
-	// SetQuota has the machine of a keyspace apply a quota.
+	// SetQuota makes the state machine of the keyspace id apply a quota of the given size.
 	SetQuota(ctx context.Context, id wire.GroupID, bytes int64) error
 }
 
-// CreateKeyspace creates an empty keyspace and returns its group. It waits briefly for the first
-// leader, so that a write can follow. Concurrent calls share the commits of group 0.
+// CreateKeyspace creates an empty keyspace and returns its group. It waits briefly for the group's
+// first leader, so that the caller can write immediately. The commands of concurrent calls are
+// committed together in group 0.
 //
 // If the name is taken, the error is ErrKeyspaceExists, so a call with an unknown outcome is safe
 // to repeat. The first keyspace of a cluster is refused with CodeConflict until every node is known
@@ -63,15 +72,15 @@ func (a *Admin) CreateKeyspace(ctx context.Context, name string) (wire.GroupID, 
 	leaveChooser := a.s.chooser.enter()
 	defer leaveChooser()
 
-	c, err := a.s.newGroup(a.s.cfg.Meta.View(), catalog.KeyspaceKind)
+	create, err := a.s.newGroup(a.s.cfg.Meta.View(), catalog.KeyspaceKind)
 	if err != nil {
 		return 0, err
 	}
 
-	c.Name = name
-	c.Leader = a.s.firstUp(append([]wire.NodeID{c.Leader}, c.Voters...))
+	create.Name = name
+	create.Leader = a.s.firstUp(append([]wire.NodeID{create.Leader}, create.Voters...))
 	// r.Value is the id of the new group, or after RefusedName that of the group that has the name.
-	r, err := a.s.propose(ctx, c)
+	r, err := a.s.propose(ctx, create)
 	switch {
 	case err != nil:
 		return 0, err
@@ -89,8 +98,9 @@ func (a *Admin) CreateKeyspace(ctx context.Context, name string) (wire.GroupID, 
 	return wire.GroupID(r.Value), nil
 }
 
-// firstUp returns the first of nodes that is connected or is this node, or NoNode. A new group
-// whose preferred leader is down would wait for an election timeout.
+// firstUp returns the first of nodes that is connected or is this node, or NoNode. It chooses the
+// preferred leader of a new group, because a group whose preferred leader is down would wait for an
+// election timeout.
 func (s *Steward) firstUp(nodes []wire.NodeID) wire.NodeID {
 	if i := slices.IndexFunc(nodes, s.alive()); i >= 0 {
 		return nodes[i]
@@ -98,10 +108,10 @@ func (s *Steward) firstUp(nodes []wire.NodeID) wire.NodeID {
 	return wire.NoNode
 }
 
-// ImportKeyspaceState creates a keyspace from the stream that its machine's Restore reads. The name
-// leads to the keyspace only when the state is complete. Commands get CodeNotApplied until a
-// majority of its voters has the state. Results and errors are those of ImportGroup and
-// CreateKeyspace.
+// ImportKeyspaceState creates a keyspace from state, a stream in the format that its machine's
+// Restore reads. The keyspace can be found by its name only once the state is complete. Commands
+// fail with CodeNotApplied until a majority of the keyspace's voters has the state. Results and
+// errors are those of ImportGroup and CreateKeyspace.
 func (a *Admin) ImportKeyspaceState(ctx context.Context, name string, state io.Reader) (wire.GroupID, error) {
 	if err := a.admitName(ctx, name); err != nil {
 		return 0, err
@@ -110,6 +120,8 @@ func (a *Admin) ImportKeyspaceState(ctx context.Context, name string, state io.R
 	if err != nil {
 		return 0, stageError(err)
 	}
+	// The argument 0 means that the new keyspace replaces no other, and so has no time at which it
+	// is deleted.
 	return a.importStaged(
 		ctx,
 		catalog.Import{Kind: catalog.KeyspaceKind, Name: name},
@@ -176,7 +188,8 @@ func (a *Admin) find(
 	return id, nil
 }
 
-// administersKeyspaces returns why this node cannot change keyspaces now, or nil.
+// administersKeyspaces returns an error if this node cannot change keyspaces now: its program has
+// none, or its catalog lags behind the newest leadership of group 0 (Administrable).
 func (a *Admin) administersKeyspaces() error {
 	if a.s.cfg.Keyspaces == nil {
 		return &wire.Error{
@@ -187,7 +200,8 @@ func (a *Admin) administersKeyspaces() error {
 	return a.s.cfg.Administrable()
 }
 
-// admitName returns why no keyspace with that name can be created now, or nil.
+// admitName returns an error if a keyspace with the given name cannot be created now. Besides the
+// name, it checks the programs of the nodes, and the space on their disks (AdmitKeyspace).
 func (a *Admin) admitName(ctx context.Context, name string) error {
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return &wire.Error{Code: wire.CodeBadRequest, Cause: err}
@@ -223,12 +237,13 @@ func nameTaken(name string, holder wire.GroupID) error {
 // error that names the nodes for which that is not known. A node without keyspaces cannot read a
 // command with a keyspace's name, so its replica of group 0 would stop.
 //
-// The check is needed only before the first keyspace. From then on no such node can join the
-// cluster.
+// The check is needed only before the first keyspace. From then on a node without keyspaces cannot
+// join the cluster.
 func (s *Steward) allHostKeyspaces(v *catalog.View) error {
 	if v.UsesKeyspaces {
 		return nil
 	}
+	// Doubtful returns the nodes that apply group 0's log and for which the function is false.
 	unconfirmed := v.Doubtful(func(n catalog.Node) bool {
 		return s.cfg.Keyspaces != nil && s.cfg.Keyspaces.HostsKeyspaces(n)
 	})

@@ -10,13 +10,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// An idle group falls asleep: it stops its own heartbeats, and relies on the beacons that nodes
-// exchange. A sleeping replica is supported if it is a follower connected to its leader, or a
-// leader connected to a majority. An unsupported replica must wake up.
+// This file checks the sleep of groups. An idle group falls asleep: it stops its own heartbeats,
+// and relies on the beacons that nodes exchange. A sleeping replica is supported if it is a
+// follower connected to its leader, or a leader connected to a majority. The simulation checks
+// three rules:
+//   - An unsupported replica wakes up (watchSleepers).
+//   - A sleeping replica grants no vote (votesAsleep).
+//   - The groups fall asleep once the cluster has healed, that is, after the faults have ended
+//     (awakeMember).
 //
 // An unsupported replica may stay asleep for unsupportedTimeouts election timeouts, plus the time
-// that late frames take. It needs one timeout to notice. The rest allows for a peer's slow clock
-// and for lost beacons.
+// for which the simulated network may delay frames. The replica needs one timeout to notice that it
+// is unsupported. The rest allows for a peer's slow clock and for lost beacons.
 const unsupportedTimeouts = 4
 
 // sleepWatch is the state of watchSleepers for one process.
@@ -25,10 +30,13 @@ type sleepWatch struct {
 	unsupported []int // by group: consecutive samples without support
 }
 
-// drawSleep draws the plan's parameters that concern sleep. In half of the runs it makes the idle
-// phases nearly silent, by lengthening the clients' pauses (ThinkIdle). Otherwise their requests
-// would wake the groups, and hide a bug that keeps a group from waking up automatically. In 8 % of
-// the runs, one node sends no beacons, like a node of an older version.
+// drawSleep chooses the plan's parameters that concern sleep at random. The argument of chance is
+// in thousandths.
+//
+// In half of the runs, drawSleep lengthens the clients' pauses in the idle phases (ThinkIdle), so
+// that these phases are nearly silent. Otherwise the clients' requests would wake the groups, and
+// hide a bug that keeps a group from waking up automatically. In 8 % of the runs, one node sends no
+// beacons, like a node of an older version.
 func (p *Plan) drawSleep(r *rand.Rand) {
 	if chance(r, 500) {
 		p.ThinkIdle *= 6
@@ -38,8 +46,9 @@ func (p *Plan) drawSleep(r *rand.Rand) {
 	}
 }
 
-// watchSleepers runs at each tick of h. Once per election timeout, it checks that no replica sleeps
-// on without support.
+// watchSleepers runs at each tick of h, which is once per heartbeat interval. Once per election
+// timeout, it samples h's replicas, and fails the run if one has slept without support for
+// too long.
 func (s *Sim) watchSleepers(h *host) {
 	h.sleep.ticks++
 	if !h.up || h.sleep.ticks%int(s.plan.Election/s.plan.Heartbeat) != 0 {
@@ -70,9 +79,11 @@ func (s *Sim) watchSleepers(h *host) {
 	}
 }
 
-// supported reports whether a follower on h is connected to its leader, or a leader to a majority
-// that follows it.
+// supported reports whether the replica on h, whose status is st, is supported. A follower must be
+// connected to its leader. A leader must be connected to a majority that follows it.
 func (s *Sim) supported(h *host, st *multiraft.GroupStatus) bool {
+	// agrees reports whether node n is up, is h itself or is connected to h, and has the same term
+	// and leader as st.
 	agrees := func(n wire.NodeID) bool {
 		if n == wire.NoNode || !s.hosts[n-1].up || n != h.id && !s.link(h.id, n).up {
 			return false
@@ -93,7 +104,8 @@ func (s *Sim) supported(h *host, st *multiraft.GroupStatus) bool {
 	return votes > len(st.Voters)/2
 }
 
-// votesAsleep returns an error if m grants a vote or pre-vote of a sleeping replica.
+// votesAsleep returns an error if m, a message that h sends, grants a vote or pre-vote although h's
+// replica is asleep.
 func (h *host) votesAsleep(m *wire.Message) error {
 	if m.Reject || m.Type != wire.MsgPreVoteReply && m.Type != wire.MsgVoteReply {
 		return nil
@@ -131,21 +143,24 @@ func (s *Sim) hasUnawareRemovedVoter(g wire.GroupID) bool {
 	})
 }
 
-// quarantineSleeper sometimes takes a sleeping replica out of service, as a scrub does after
-// finding damage. This is a hard case for the replica's peers, because its node keeps sending
-// beacons as if all were well.
+// quarantineSleeper sometimes takes a sleeping replica out of service, as the background check of a
+// node's files does after finding damage. This is a hard case for the replica's peers, because its
+// node keeps sending beacons as if all were well.
 func (s *Sim) quarantineSleeper(h *host, st *multiraft.GroupStatus) {
 	perMille := 1
 	if st.Role == raft.Leader {
 		perMille = 15
 	}
+	// Do this only in a run with disk faults, and only on a node that has no halted log or
+	// quarantined group yet. s.rate returns 0 while the cluster heals.
 	if s.plan.DiskInterval > 0 && !h.failed && chance(s.rng, s.rate(perMille)) {
 		h.engine().Quarantine(st.ID, errMachine)
 		s.scheduleDueWork(h)
 	}
 }
 
-// countSleeps adds to the statistics how often replicas fell asleep in a process that is ending.
+// countSleeps adds to the statistics how often h's replicas have fallen asleep. It is called when
+// h's process ends. If h has no stepper, which runs its engine, there is nothing to count.
 func (s *Sim) countSleeps(h *host) {
 	if h.stepper != nil {
 		s.stats.Sleeps += int(h.engine().Stats().Sleeps)

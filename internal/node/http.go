@@ -16,26 +16,29 @@ import (
 	"flotilla/internal/sys/runtimeutil"
 )
 
-// Limits of the HTTP side, with the reason of each.
+// The limits of the HTTP server.
 const (
-	// keeps a flood of connections below the limit on open files
+	// maxHTTPConns keeps a flood of connections from using up the process's file descriptors.
 	maxHTTPConns   = 1024
 	maxHeaderBytes = 64 << 10 // a path may hold a key of 4 KiB, percent-encoded
-	// a client cannot hold a connection by sending headers slowly
+	// readHeaderTimeout keeps a client from holding a connection by sending its headers slowly.
 	readHeaderTimeout = 5 * time.Second
 	readTimeout       = 30 * time.Second // enough for a body of 1 MiB at 35 kB/s
 	writeTimeout      = 60 * time.Second // enough for a profile of 30 s, or a large answer
 	idleTimeout       = 2 * time.Minute
-	// handshakeLogInterval keeps unauthenticated callers from filling the log with failed
-	// handshakes.
+	// handshakeLogInterval is the least time between two log lines about failed TLS handshakes. It
+	// keeps unauthenticated callers from filling the log.
 	handshakeLogInterval = 10 * time.Second
 )
 
-// serveHTTP starts serving the HTTP port. stop lets the requests in progress finish until its
-// context ends, and waits for the serving goroutine.
+// serveHTTP starts serving the HTTP port, and returns a function that stops the server. stop lets
+// the requests in progress finish until its context ends, then closes their connections, and waits
+// for the serving goroutine.
 func (n *Node) serveHTTP(cfg Config) (stop func(context.Context) error) {
 	l := cfg.HTTPListener
 	if cfg.HTTPTLS {
+		// This configuration also admits certificates with restricted rights. The handler enforces
+		// those rights.
 		l = tls.NewListener(l, n.Host.TLS().HTTPConfigWithRights())
 	}
 
@@ -48,12 +51,13 @@ func (n *Node) serveHTTP(cfg Config) (stop func(context.Context) error) {
 		MaxHeaderBytes:    maxHeaderBytes,
 		ErrorLog:          log.New(&httpErrors{handshakes: rate.Sometimes{Interval: handshakeLogInterval}}, "", 0),
 	}
-	// HTTP may use at most an eighth of the process's file descriptors. Apply counts connections in
-	// server.ConnState, so the hook below must call that one too.
+	// HTTP may use at most an eighth of the process's file descriptors. httplimit.Apply enforces
+	// that by setting the hook server.ConnState. The code below replaces the hook, so the new hook
+	// must call the old one.
 	httplimit.Apply(server, min(maxHTTPConns, runtimeutil.OpenFiles()/8))
-	limit := server.ConnState
+	limitHook := server.ConnState
 	server.ConnState = func(c net.Conn, state http.ConnState) {
-		limit(c, state)
+		limitHook(c, state)
 		if secure, ok := c.(*tls.Conn); ok && state == http.StateClosed {
 			// Audit a failed TLS handshake. The connection is closed, so Handshake only returns the
 			// earlier result, and HandshakeFailed ignores nil.

@@ -15,33 +15,42 @@ import (
 	"flotilla/internal/sys/dnscache"
 )
 
-// Debian and many cloud images map a machine's own name to a loopback address. Who tells a node to
-// listen at that name means the machine as others reach it, and only the others know which address
-// that is. So such a port listens on all addresses, provided that it authenticates its callers.
+// Debian and many cloud images map a machine's own host name to a loopback address. A node that is
+// told to listen on that name would then be unreachable from other machines, which is not what the
+// operator means. The node cannot find the right address either, because only the other machines
+// know what the name resolves to for them.
+//
+// So the node widens such a port: it listens on all addresses instead of the loopback address. A
+// port is widened only if it authenticates its callers. The function widens has the exact rules.
+// Keeper, the type that caches a node's addresses and opens its sockets, records each widened port
+// in its map widened.
 
-// peerLookUpTimeout bounds the look-ups that show where the other nodes are. A name of loopback is
-// normally in the hosts file, which answers immediately.
+// peerLookUpTimeout bounds the look-ups of the other nodes' names in locatePeers. It can be short,
+// because a name that resolves to loopback is normally in the hosts file, which is read
+// immediately.
 const peerLookUpTimeout = time.Second
 
 // debianAlias is the address that Debian gives to a machine's own name.
 var debianAlias = netip.AddrFrom4([4]byte{127, 0, 1, 1})
 
-// Self is what a Keeper must know of its node to tell what a name of loopback means.
+// Self describes a Keeper's node. The Keeper uses it to decide whether to widen a port.
 type Self struct {
-	// Own are the node's addresses for its peers, as they were given. Nodes are the known addresses
-	// of the cluster's nodes, and may include those.
+	// Own are the addresses at which peers reach this node, as the operator has written them. Nodes
+	// are the known addresses of the cluster's nodes, and may include addresses from Own.
 	Own, Nodes []string
 	// Unguarded is the address of a port that does not authenticate its callers, or empty. That
-	// port listens only where its name leads.
+	// port is never widened.
 	Unguarded string
 	Log       *slog.Logger
 }
 
-// Introduce tells k of its node. Call it before k listens.
+// Introduce gives k the description of its node. Call it before k listens. Without it, k widens
+// no port.
 func Introduce(k *Keeper, self Self) { k.self = self }
 
-// Dialled returns the address that others dial to reach the socket of k.ListenUDP, which is bound
-// to bound. That is bound itself, unless the socket listens on all addresses in place of a name.
+// Dialled returns the address that other nodes must dial to reach the socket that k.ListenUDP has
+// opened. bound is the socket's local address, and is normally the result. If the port was widened,
+// the result has the configured host name instead: 0.0.0.0:7000 becomes myhost:7000.
 func Dialled(k *Keeper, bound string) string {
 	_, port, err := net.SplitHostPort(bound)
 	if err != nil || k.widened["udp"] == "" {
@@ -50,8 +59,8 @@ func Dialled(k *Keeper, bound string) string {
 	return net.JoinHostPort(k.widened["udp"], port)
 }
 
-// listenAsMeant is dnscache.Listen, but listens on all addresses if addr has the machine's own name
-// and that leads to loopback.
+// listenAsMeant resolves addr and calls listen with the result, as dnscache.Listen does. If the
+// result is a loopback address and the port is to be widened, it listens on all addresses instead.
 func listenAsMeant[L any](
 	ctx context.Context,
 	k *Keeper,
@@ -69,19 +78,25 @@ func listenAsMeant[L any](
 	})
 }
 
-// widens reports whether a port is to listen on all addresses, given that addr leads to the
-// loopback address ip. It logs what a user would not expect.
+// widens reports whether the port at addr, which resolves to the loopback address ip, is to listen
+// on all addresses. If a user might not expect the decision, widens logs it.
 func (k *Keeper) widens(ctx context.Context, addr string, ip netip.Addr) bool {
 	host := strings.ToLower(hostOf(addr))
 	namesLoopback := strings.Contains(host, "localhost") || host == "ip6-loopback"
+	// A literal IP address or a name such as localhost asks for loopback on purpose. Log is nil if
+	// Introduce has not been called.
 	if !dnscache.IsName(addr) || namesLoopback || k.self.Log == nil {
 		return false
 	}
 	here, elsewhere := k.locatePeers(ctx)
+	// All nodes are on this machine. They may use the same port number at different loopback
+	// addresses, so none of them may take that port on all addresses.
 	if here && !elsewhere {
-		return false // all nodes are on this machine, and may use one port at several addresses
+		return false
 	}
 
+	// Widen the port if its host name is the machine's own (namesMachine), or is the name by which
+	// peers on other machines reach this node (namesNode). Never widen the Unguarded port.
 	machine, _ := os.Hostname()
 	namesMachine := ip == debianAlias || strings.EqualFold(firstLabel(host), firstLabel(machine))
 	namesNode := elsewhere &&
@@ -96,8 +111,9 @@ func (k *Keeper) widens(ctx context.Context, addr string, ip netip.Addr) bool {
 	return true
 }
 
-// locatePeers reports whether some other node is on loopback, and whether some is not. A node whose
-// name is not found in time counts for neither.
+// locatePeers looks up the addresses of the other nodes. here is true if at least one resolves to
+// loopback, and elsewhere if at least one resolves to another address. A node whose name is not
+// resolved in time counts for neither.
 func (k *Keeper) locatePeers(ctx context.Context) (here, elsewhere bool) {
 	ctx, cancel := context.WithTimeout(ctx, peerLookUpTimeout)
 	defer cancel()

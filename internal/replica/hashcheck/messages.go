@@ -18,9 +18,9 @@ const (
 
 var codec = record.Codec{Limits: record.Limits{"format": maxFormat, "sum": 64, "votes": 256}}
 
-// service carries the steps of a round, in which a group's leader has all members hash their state
-// and compare the hashes. A node whose version lacks the service refuses the call, and so takes
-// no part.
+// service is the call between nodes that carries the steps of a round. A round is one check of one
+// group: the leader asks all members to hash their state, and the hashes are compared. A node whose
+// version lacks the service refuses the call, and so takes no part.
 var service = peerrpc.NewService(
 	"flotilla.check",
 	peerrpc.Record[request](&codec, protocol),
@@ -56,15 +56,15 @@ type request struct {
 	Votes []vote `max:"votes"`
 }
 
-// memberStatus is the status that a member reports.
+// memberStatus is a member's answer to a step.
 type memberStatus uint8
 
 const (
-	unable  memberStatus = iota // it takes no part, or no further part
+	unable  memberStatus = iota // it cannot take part in the round, or has dropped out
 	checked                     // after stepAsk: nothing has changed since its last check
 	due                         // after stepAsk: it needs a check
 	busy                        // after stepBegin: its node is in another round
-	working                     // after stepBegin and stepPoll
+	working                     // after stepBegin and stepPoll: it has no hash yet
 	hashed                      // after stepPoll: the reply has its vote
 )
 
@@ -75,7 +75,9 @@ type reply struct {
 	Vote  vote
 }
 
-// vote is the hash of one replica's state.
+// vote is the hash of the state that Node's replica had at the log index Index. Format names the
+// way in which the state machine has written that state for hashing. Only hashes of the same format
+// are compared.
 type vote struct {
 	Node   wire.NodeID
 	Index  wire.Index
@@ -83,8 +85,8 @@ type vote struct {
 	Sum    string `max:"sum"` // SHA-256, in hexadecimal
 }
 
-// serve answers a request from the node from. A node takes part in one round at a time, and
-// c.current is its session in that round, or nil.
+// serve answers the request q, which the node with the id from has sent. A node takes part in one
+// round at a time. c.current is this node's state for that round, or nil if it is in none.
 func (c *Checker) serve(ctx context.Context, from wire.NodeID, q request) (reply, error) {
 	var r reply
 	replica, here := c.cfg.Node.Replica(q.Group)
@@ -94,8 +96,8 @@ func (c *Checker) serve(ctx context.Context, from wire.NodeID, q request) (reply
 	case c.off():
 		// This node takes no part in checks. The zero reply has the status unable.
 	case !here || replica.Leader != from:
-		// The sender is not the leader, as far as this node knows. If it has begun the current
-		// round, cancel that round by ending it without votes.
+		// This node has no replica of the group, or does not know the sender as its leader. If the
+		// sender has begun the current round, cancel that round by ending it without votes.
 		if inRound {
 			current.end(nil)
 		}
@@ -117,6 +119,6 @@ func (c *Checker) serve(ctx context.Context, from wire.NodeID, q request) (reply
 func (c *Checker) call(ctx context.Context, to wire.NodeID, q request) reply {
 	ctx, cancel := context.WithTimeout(ctx, c.elections(callElections))
 	defer cancel()
-	r, _ := service.Call(ctx, c.cfg.Node, to, q) // after an error it is zero
+	r, _ := service.Call(ctx, c.cfg.Node, to, q) // r is zero after an error
 	return r
 }

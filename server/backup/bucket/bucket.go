@@ -1,8 +1,9 @@
-// Package bucket stores named objects in a directory or in an S3-compatible bucket. It is where
-// package backup ships to.
+// Package bucket stores named objects in a directory or in an S3-compatible bucket. Package backup
+// uses it to store its backups.
 //
-// An object appears whole or not at all, and is durable when Put returns. Keys are paths with
-// slashes, and no key is the folder of another.
+// An object appears whole or not at all, and is durable when Put returns. An object's key is a path
+// with slashes. A key must not also be the folder of another key: "a/b" and "a/b/c" cannot
+// both exist.
 package bucket
 
 import (
@@ -19,7 +20,7 @@ import (
 	"flotilla/internal/sys/dnscache"
 )
 
-// ErrMissing says that there is no object with a key.
+// ErrMissing means that no object has the requested key.
 var ErrMissing = errors.New("there is no such object")
 
 // ErrLocation is wrapped by every error of Open.
@@ -33,16 +34,17 @@ type Object struct {
 
 // Bucket holds objects. It is safe for concurrent use.
 type Bucket interface {
-	// Put stores all of r under key. If r fails, nothing is stored. After another error the object
-	// may be there, whole.
+	// Put stores all of r under key. If reading from r fails, nothing is stored. After any other
+	// error the object may or may not exist, but it is never partial.
 	Put(ctx context.Context, key string, r io.Reader) error
-	// Get returns length > 0 bytes of an object from offset on. If the object ends earlier, so does
-	// the reader.
+	// Get returns a reader of length bytes of an object, beginning at offset. length must be
+	// positive. If the object is too short, the reader returns fewer bytes.
 	Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error)
-	// List yields the objects below a folder, whose name ends with a slash. Those of one folder
-	// come one after the other. If the listing is incomplete, its last element is an error.
-	// Given the key of an object, it yields that object if it exists, and perhaps others whose keys
-	// begin alike.
+	// List yields the objects below folder, which ends with a slash. Objects that are in the same
+	// folder are yielded consecutively. If the listing is incomplete, its last element is an error.
+	//
+	// folder may also be the key of an object. List then yields that object if it exists, and
+	// perhaps others whose keys begin with that key.
 	List(ctx context.Context, folder string) iter.Seq2[Object, error]
 	// Delete removes objects. It is not an error if they are gone already.
 	Delete(ctx context.Context, keys []string) error
@@ -50,7 +52,7 @@ type Bucket interface {
 	Close()
 }
 
-// readCloser reads a part of what it closes.
+// readCloser combines a Reader with the Closer of the file or response body that it reads from.
 type readCloser struct {
 	io.Reader
 	io.Closer
@@ -60,28 +62,29 @@ type readCloser struct {
 type Location struct {
 	// URL is an absolute directory, or s3://BUCKET/PREFIX. The other fields are for S3.
 	URL string
-	// Endpoint is the server's URL. The default is Amazon's. Without a Region, the server is asked
-	// for it.
+	// Endpoint is the URL of the S3 server, by default Amazon's. If Region is empty, the server is
+	// asked for the bucket's region.
 	Endpoint, Region string
-	// Credentials is the path of a file with a key, or Metadata. If it is empty, the key is in the
-	// environment.
+	// Credentials says where the S3 access key comes from. It is the path of a file, or the
+	// constant Metadata. If it is empty, the access key is read from environment variables.
 	Credentials string
 }
 
-// Metadata is the Location.Credentials that lets a cloud's metadata service supply the key. Nothing
-// else makes this package ask one.
+// Metadata is the value of Location.Credentials that takes the access key from the cloud's metadata
+// service. With any other value, this package never contacts that service.
 const Metadata = "metadata"
 
 // IsS3 reports whether url names a bucket of S3.
 func IsS3(url string) bool { return strings.HasPrefix(strings.ToLower(url), "s3://") }
 
-// Open returns the bucket at l, and makes no request yet. It adds each request to requests, which
-// may be nil.
+// Open returns the bucket at l, and makes no request yet. The bucket counts its later requests in
+// requests, which may be nil.
 func Open(l Location, requests *atomic.Int64) (Bucket, error) {
 	return OpenWithNames(l, requests, dnscache.NewBucketCache())
 }
 
-// OpenWithNames is Open for a node, which keeps the addresses of the bucket's servers in names.
+// OpenWithNames is like Open, but caches the addresses of the S3 servers in the given DNS cache,
+// names. A node passes its own cache.
 func OpenWithNames(l Location, requests *atomic.Int64, names *dnscache.Cache) (Bucket, error) {
 	b, err := open(l, cmp.Or(requests, new(atomic.Int64)), names)
 	if err != nil {

@@ -9,14 +9,14 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// etcd's AlarmAction.
+// These are the values of etcd's enum AlarmAction.
 const (
 	alarmGet = iota
 	alarmActivate
 	alarmDeactivate
 )
 
-// etcd's AlarmType.
+// These are the values of etcd's enum AlarmType.
 const (
 	alarmNone = iota
 	alarmNoSpace
@@ -34,16 +34,19 @@ const (
 // ownAlarm is the NOSPACE that a keyspace raises and clears itself. It names no member.
 var ownAlarm = state.Alarm{Type: alarmNoSpace}
 
-// size returns the bytes that count towards the quota: uncompacted records, leases, users and
-// roles. written counts the bytes of all records, and reclaimed those that compactions have freed.
+// size returns the bytes that count towards the quota: the records of key changes that no
+// compaction has freed, the leases, and the users and roles (authBytes). written counts the bytes
+// of all records, and reclaimed those that compactions have freed.
 func (h *head) size() int64 {
 	return h.written - h.reclaimed + h.leases*leaseOverhead + h.authBytes
 }
 func (h *head) quota() int64     { return cmp.Or(h.Quota, mvccwire.DefaultQuota) }
 func (h *head) freeBytes() int64 { return h.quota() - h.size() }
 
-// summary returns the keyspace's statistics. Its SizeInUse leaves out the obsolete records that the
-// next compaction could free: replaced values, and deletions.
+// summary returns the keyspace's statistics. h.obsolete counts the bytes of all records of replaced
+// values and of deletions, including those that were reclaimed. So obsolete minus reclaimed is what
+// the next compaction could free, and SizeInUse leaves that out. An empty keyspace has revision 1,
+// so the number of writes is one less than the revision.
 func (h *head) summary() mvccwire.Summary {
 	return mvccwire.Summary{
 		Revision:     h.Revision,
@@ -65,6 +68,8 @@ func (h *head) alarmed(kind int32) bool {
 }
 
 // raise adds the alarm a, unless there are too many. It reports whether a is raised afterwards.
+// Like disarm, it never changes the array of h.Alarms in place, because copies of the head
+// share it.
 func (h *head) raise(a state.Alarm) bool {
 	if !slices.Contains(h.Alarms, a) && len(h.Alarms) < state.MaxAlarms {
 		h.Alarms = append(slices.Clip(h.Alarms), a)
@@ -81,7 +86,8 @@ func (h *head) disarm(a state.Alarm) bool {
 	return i >= 0
 }
 
-// admit refuses a command that adds cost bytes if they do not fit, or while NOSPACE is raised.
+// admit returns ErrNoSpace for a command that would add cost bytes, if they do not fit or NOSPACE
+// is raised. A command that adds nothing is always admitted.
 func (h *head) admit(cost int64) error {
 	if cost > 0 && (cost > h.freeBytes() || h.alarmed(alarmNoSpace)) {
 		return mvccwire.ErrNoSpace
@@ -89,19 +95,20 @@ func (h *head) admit(cost int64) error {
 	return nil
 }
 
-// updateAlarm runs after a command, whose error was outcome. freeBefore is what freeBytes returned
-// before the command. It raises NOSPACE if the command did not fit. It clears the keyspace's own
-// alarm if the command has freed bytes, and the keyspace is now below its quota.
-func (h *head) updateAlarm(freeBefore int64, outcome error) {
-	if outcome == mvccwire.ErrNoSpace && !h.alarmed(alarmNoSpace) {
+// updateAlarm raises or clears NOSPACE after a command. commandErr is the command's error, and
+// freeBefore is what freeBytes returned before the command. updateAlarm raises the alarm if the
+// command did not fit. It clears ownAlarm if the command has freed bytes, and the keyspace is now
+// below its quota.
+func (h *head) updateAlarm(freeBefore int64, commandErr error) {
+	if commandErr == mvccwire.ErrNoSpace && !h.alarmed(alarmNoSpace) {
 		h.raise(ownAlarm)
 	} else if h.freeBytes() > max(freeBefore, 0) {
 		h.disarm(ownAlarm)
 	}
 }
 
-// alarm carries out etcd's Alarm request, and answers with the alarms that it has listed, raised or
-// cleared.
+// alarm carries out etcd's Alarm request. It appends the alarms that it has listed, raised or
+// cleared to d.out, the encoded response. With alarmGet, the type alarmNone asks for all alarms.
 func (d *draft) alarm(action int64, a state.Alarm) error {
 	answer := func(a state.Alarm) {
 		d.out = mvccwire.AppendBytes(d.out, etcdfield.AlarmResponseAlarms, a.Append(nil))
@@ -122,8 +129,9 @@ func (d *draft) alarm(action int64, a state.Alarm) error {
 		}
 		answer(a)
 	case alarmDeactivate:
-		// A client names a member when it clears an alarm. The keyspace's own NOSPACE holds for
-		// every member, so clear that if the named member has no such alarm.
+		// A client names a member when it clears an alarm. ownAlarm applies to every member. So if
+		// the client clears NOSPACE, and the named member has no such alarm, clear ownAlarm
+		// instead.
 		if d.disarm(a) || a.Type == alarmNoSpace && d.disarm(ownAlarm) {
 			answer(a)
 		}

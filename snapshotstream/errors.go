@@ -5,12 +5,13 @@ import (
 	"fmt"
 )
 
-// Sentinels of the format.
+// These errors arise when a snapshot is encoded or decoded.
 var (
 	// ErrCorrupt means that the bytes are damaged or never were a snapshot. A *CorruptError has the
 	// details.
 	ErrCorrupt = errors.New("snapshot corrupt")
-	// ErrMismatch means that a body does not match its header. The output is incomplete.
+	// ErrMismatch means that the body being written does not match its header. What was written so
+	// far is not a complete snapshot.
 	ErrMismatch = errors.New("body is not what the header says")
 	// ErrHeader means that a field of a header is out of range.
 	ErrHeader = errors.New("snapshot header invalid")
@@ -18,15 +19,15 @@ var (
 
 // CorruptError locates damage in a snapshot. It matches ErrCorrupt.
 type CorruptError struct {
-	// What was being read: "header", "chunk", "trailer", "end", "frame", ...
+	// What names the part that was being read, such as "header", "chunk", "trailer" or "frame".
 	What string
 	// Offset counts bytes from the start of the file or, for chunks, of the body.
 	Offset uint64
-	// Err says what is wrong with it.
+	// Err says what is wrong with that part.
 	Err error
 }
 
-// Error names what, where and why.
+// Error returns a message with the damaged part, its offset and the reason.
 func (e *CorruptError) Error() string {
 	return fmt.Sprintf("snapshot corrupt: %s at byte %d: %v", e.What, e.Offset, e.Err)
 }
@@ -34,7 +35,12 @@ func (e *CorruptError) Error() string {
 // Unwrap returns ErrCorrupt and the reason.
 func (e *CorruptError) Unwrap() []error { return []error{ErrCorrupt, e.Err} }
 
-// Reasons of a CorruptError. Archives and the frames of a transfer share the exported ones.
+// These are the reasons that CorruptError.Err can hold. The exported ones are also used by the
+// packages archive and courier, for their own formats. The less obvious ones are:
+//   - ErrCanonical: the bytes can be decoded, but the encoder would have written them differently.
+//   - ErrWhole: each part is intact, but the checksum over all parts is wrong.
+//   - ErrPlace: a part is not the one that belongs at this position, such as a chunk with
+//     another offset.
 var (
 	errMagic     = errors.New("not a snapshot")
 	ErrChecksum  = errors.New("checksum does not match")
@@ -52,18 +58,19 @@ func corrupt(what string, offset uint64, err error) error {
 
 // VersionError reports data that looks intact but has a version that this program cannot read.
 type VersionError struct {
-	// What is "snapshot", "session" or "archive".
+	// What names the format. It is "snapshot", "archive", or "session" for the protocol of a
+	// transfer.
 	What    string
 	Version uint32
 }
 
-// Error names the version and the next step.
+// Error returns a message with the version, and advice for the operator.
 func (e *VersionError) Error() string {
 	return fmt.Sprintf("%s of version %d, this program reads version 1: use the program that wrote it",
 		e.What, e.Version)
 }
 
-// Sentinels of a Store.
+// These errors are returned by a Store.
 var (
 	// ErrHeld means that the store already has a snapshot with this index and term.
 	ErrHeld = errors.New("snapshot is here already")
@@ -73,32 +80,35 @@ var (
 	ErrNotHeld = errors.New("no such snapshot")
 	// ErrBusy says that a snapshot of the group is being made already.
 	ErrBusy = errors.New("a snapshot of the group is being made")
-	// ErrTakenOver means that another session has taken over the transfer, or that the group has
-	// left this node.
+	// ErrTakenOver means that the caller may no longer receive this snapshot. Either another
+	// session, which is another attempt at the transfer, has taken over, or the group has left
+	// this node.
 	ErrTakenOver = errors.New("transfer was taken over")
-	// ErrIncomplete means that Finish was called before all chunks had arrived.
+	// ErrIncomplete means that the receiver tried to finish a transfer before all chunks had
+	// arrived.
 	ErrIncomplete = errors.New("chunks are missing")
 )
 
-// QuarantinedError refuses a snapshot that arrived corrupt twice in a row. The sender should offer
-// a different one. The snapshot gets another chance after 16 refusals or a restart of the receiver.
+// QuarantinedError is the error with which a Store refuses a snapshot that arrived corrupt twice in
+// a row. The sender should offer a different one. The snapshot gets another chance after 16
+// refusals or a restart of the receiver.
 type QuarantinedError struct {
 	Header Header
-	// Err is the last corruption.
+	// Err describes the damage that was found last.
 	Err error
 }
 
-// Error names the snapshot and the next step.
+// Error returns a message that names the snapshot and asks for another one.
 func (e *QuarantinedError) Error() string {
 	return fmt.Sprintf("snapshot %s of group %d at %d is quarantined after corrupt chunks: offer another one: %v",
 		e.Header.ID, e.Header.Group, e.Header.Index, e.Err)
 }
 
-// Unwrap returns the last corruption.
+// Unwrap returns e.Err.
 func (e *QuarantinedError) Unwrap() error { return e.Err }
 
 // RefusedError tells a sender that the receiver refused the snapshot. It is declared here, not in
-// package courier, so that the engine can inspect it without depending on the transport.
+// package courier, so that package multiraft can inspect it without depending on the transport.
 type RefusedError struct {
 	Reason Reason
 	Detail string
@@ -112,15 +122,16 @@ func (e *RefusedError) Error() string {
 // Reason says why a receiver refused a snapshot.
 type Reason uint8
 
-// The reasons, as sent on the wire. An unknown value is a plain refusal.
+// These are the reasons, with the numbers that are sent on the wire. A sender treats an unknown
+// number as a refusal without a particular reason.
 const (
-	ReasonStale       Reason = 1 // the sender's epoch is behind
+	ReasonStale       Reason = 1 // the sender's cluster epoch is older than the receiver's
 	ReasonNotWanted   Reason = 2 // the receiver needs no such snapshot now
-	ReasonOvertaken   Reason = 3 // it has a newer one
-	ReasonQuarantined Reason = 4 // corrupt chunks twice: another snapshot has to be offered
+	ReasonOvertaken   Reason = 3 // the receiver has a newer snapshot
+	ReasonQuarantined Reason = 4 // see QuarantinedError; the sender must offer another snapshot
 	ReasonNoSpace     Reason = 5
-	ReasonCorrupt     Reason = 6 // a corrupt chunk: try once more
-	ReasonTakenOver   Reason = 7 // another session goes on with it
+	ReasonCorrupt     Reason = 6 // a chunk arrived corrupt; the sender should try once more
+	ReasonTakenOver   Reason = 7 // another session has taken over the transfer
 	ReasonVersion     Reason = 8
-	ReasonFailed      Reason = 9 // the receiver's disk, or another local problem
+	ReasonFailed      Reason = 9 // the receiver had a disk error or another local problem
 )

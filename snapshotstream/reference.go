@@ -13,9 +13,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Source is a frozen state that a machine keeps on disk itself, so that a snapshot can refer to it
-// instead of copying it. The machine may discard it at any time, except while Hold pins it. Its
-// methods are safe for concurrent use.
+// Source is a state machine's state as of one log index, which the machine keeps on disk itself. A
+// snapshot can refer to a Source instead of copying the state. The machine may discard the state at
+// any time, except while Hold pins it. The methods are safe for concurrent use.
 type Source interface {
 	// Size estimates the size of the state in bytes, in the same way on all replicas. It must
 	// not block.
@@ -25,10 +25,11 @@ type Source interface {
 	// Hold keeps the state readable until release is called. If the state was discarded, the error
 	// is ErrNotHeld.
 	Hold() (release func(), err error)
-	// AppendPiece appends to dst one piece, or segment, of the held state: the one that begins at
-	// the cursor from. It also returns the cursor of the next segment. A nil cursor stands for both
-	// the beginning and the end. The same cursor always gives the same segment. All segments
-	// together are the bytes that Frozen.WriteTo writes.
+	// AppendPiece appends to dst one segment of the state, which the caller must hold. The argument
+	// from is a cursor: an opaque position at which the segment begins. A nil from means the first
+	// segment. next is the cursor of the following segment, or nil after the last one. The same
+	// cursor always gives the same segment. All segments together are the snapshot's body, the same
+	// bytes that Frozen.WriteTo would write into a snapshot file.
 	AppendPiece(dst, from []byte) (segment, next []byte, err error)
 }
 
@@ -45,6 +46,7 @@ type Source interface {
 // never sent, so neither is computed when a reference is made. The first reader goes through the
 // state once to learn both, and leaves them in sourceIndex.
 type reference struct {
+	// state says which group and log index the snapshot is of. The data is in source.
 	state       State
 	source      Source
 	sourceIndex atomic.Pointer[sourceIndex]
@@ -65,8 +67,9 @@ type segment struct {
 }
 
 // addReference makes the state in source the newest snapshot of its group, and removes the group's
-// older files. A group keeps at most two references: the newest in g.latest, and the one that was
-// last sent in g.sent. The latter stays so that a broken transfer can resume.
+// older snapshot files (prune). A group keeps at most two references: the newest in g.latest, and
+// the one that was last sent to a peer in g.sent. The latter stays so that a broken transfer
+// can resume.
 func (s *Store) addReference(state State, source Source) {
 	g := s.group(state.Group)
 	g.latest.Store(&reference{state: state, source: source})
@@ -140,8 +143,8 @@ func (s *Store) openReference(r *reference, wait func(bytes int) error) (_ *Snap
 	}
 
 	index := r.sourceIndex.Load()
-	// If two readers find no index at the same time, both scan the source. Neither waits for the
-	// other's scan, which would end with the other's timeout.
+	// If two readers find no index at the same time, both scan the source. Sharing one scan would
+	// make both fail when the wait function of one of them fails, for example on a timeout.
 	if index == nil {
 		index, err = r.scanSource(s.cfg.ChunkSize, wait)
 		if err != nil {
@@ -168,7 +171,8 @@ func (s *Store) openReference(r *reference, wait func(bytes int) error) (_ *Snap
 	}, nil
 }
 
-// scanSource reads the whole state, which must be held.
+// scanSource reads the whole state and returns its index. The caller must have pinned the state
+// with Hold.
 func (r *reference) scanSource(chunkSize uint32, wait func(bytes int) error) (*sourceIndex, error) {
 	index := &sourceIndex{header: Header{State: r.state, ChunkSize: chunkSize}}
 	sum := sha256.New()
@@ -202,13 +206,15 @@ type virtualFile struct {
 	*sourceIndex
 	source          Source
 	release         func()
-	prefix, trailer []byte // the file's first and last bytes
-	trailerAt       int64
+	prefix, trailer []byte // the encoded header and trailer
+	// trailerAt is the position of the trailer in the file.
+	trailerAt int64
 
-	mu      sync.Mutex
-	data    []byte // the segment that was read last
-	dataAt  uint64 // its offset in the body
-	chunk   []byte // the chunk that was read last, with its prefix
+	mu     sync.Mutex
+	data   []byte // the segment that was read last
+	dataAt uint64 // its offset in the body
+	chunk  []byte // the chunk that was read last, with its ChunkLead bytes
+	// chunkAt is the offset in the body at which the data of chunk begins.
 	chunkAt uint64
 }
 
@@ -241,7 +247,8 @@ func (f *virtualFile) from(at int64) ([]byte, error) {
 	}
 
 	// In the file, each chunk has a prefix of ChunkLead bytes and then size bytes of data. Find the
-	// chunk in which at lies. offset is where its data begins in the body, which has no prefixes.
+	// chunk that contains the position. offset is where that chunk's data begins in the body, which
+	// has no prefixes.
 	offset := uint64(afterHeader / (ChunkLead + size) * size)
 	if len(f.chunk) == 0 || f.chunkAt != offset {
 		if err := f.readChunk(offset); err != nil {
@@ -258,8 +265,8 @@ func (f *virtualFile) from(at int64) ([]byte, error) {
 func (f *virtualFile) readChunk(offset uint64) error {
 	f.chunk = append(f.chunk[:0], make([]byte, ChunkLead)...)
 	f.chunkAt = offset
-	// Copy the body's bytes from at to end, and load the next segment whenever at leaves the
-	// cached one.
+	// Copy the chunk's range of the body. ChunkAt returns its length, which is shorter for the last
+	// chunk. Whenever the next byte is not in f.data, read the segment that has it.
 	for at, end := offset, offset+uint64(f.header.ChunkAt(offset)); at < end; {
 		if at < f.dataAt || at >= f.dataAt+uint64(len(f.data)) {
 			if err := f.readSegment(at); err != nil {

@@ -5,17 +5,21 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// Skip passes over a revision that is too large for a batch, such as a delete of a million keys. It
-// does nothing unless the revision comes right after the hub's Revision.
+// This file handles a revision whose events are too many to hold in memory, such as a delete of a
+// million keys.
 //
-// Normally the hub gets each revision whole, and feeds its events to the live watches. A large
-// revision would not fit in memory, so it is handled in two steps:
+// Normally the hub gets each revision whole, and feeds its events to the "live" watches (Hub.live),
+// which have seen all earlier revisions. Any other watch is "behind" (Stream.behind), and reads its
+// events from the history. w.next is the next revision that a watch needs. A large revision is
+// handled in two steps:
 //
 //  1. The hub moves past the revision without its events. The watches that may want some of them
-//     fall behind, which means that the hub stops feeding them. Skip does that to all live watches,
-//     and a Sieve only to those that need it.
+//     fall behind. Skip does that to all live watches, and a Sieve only to those that need it.
 //  2. Each stream with such watches reads the revision itself, and picks their events with a
 //     Selection. Stream.Pass then moves the watches past the revision.
+//
+// Skip moves the hub past a large revision, and lets all live watches that need it fall behind. It
+// does nothing unless the revision comes right after the hub's Revision.
 func (h *Hub) Skip(revision int64) { h.skip(revision, func(*watch) bool { return true }) }
 
 func (h *Hub) skip(revision int64, mayWant func(*watch) bool) {
@@ -31,17 +35,18 @@ func (h *Hub) skip(revision int64, mayWant func(*watch) bool) {
 	h.Publish(Batch{From: revision, Through: revision})
 }
 
-// Sieve is a Skip that lets only those watches fall behind that want some of the large revision.
-// The caller reads the revision once, passes its parts to Add, and then calls Finish. These methods
-// use the hub, so they must not overlap with other calls on it.
+// Sieve moves the hub past a large revision as Skip does, but a watch falls behind only if it wants
+// an event of that revision. The caller reads the revision once, passes it to Add in parts, and
+// then calls Finish. These methods use the hub, so they must not run concurrently with other calls
+// on it.
 type Sieve struct {
 	hub      *Hub
 	revision int64
 	serial   uint64
 }
 
-// Sieve begins to pass over the revision after Revision. It marks the watches that are live at this
-// moment, so that Finish can tell them from later ones.
+// Sieve returns a Sieve for the revision that follows the hub's Revision. It marks the watches that
+// are live at this moment with its serial number, so that Finish can tell them from later ones.
 func (h *Hub) Sieve() *Sieve {
 	h.serial++
 	for _, w := range h.live.all() {
@@ -50,14 +55,14 @@ func (h *Hub) Sieve() *Sieve {
 	return &Sieve{hub: h, revision: h.revision + 1, serial: h.serial}
 }
 
-// Ranges returns the merged key ranges of the live watches, outside of which no event matters. It
-// returns nil if they are more than a replica is asked to look up in its index (the limits of a
-// Leap). The caller must then read the whole revision.
+// Ranges returns the merged key ranges of the live watches. The caller needs to read only the
+// events in these ranges. Ranges returns nil if they are too many or too long for a replica to look
+// up in its index. The caller must then read the whole revision.
 func (x *Sieve) Ranges() (ranges []Range) {
 	keyBytes := 0
 	for _, w := range x.hub.live.all() {
-		// The watches come sorted by key. One that begins at or after the last range's end begins a
-		// new range.
+		// The watches come sorted by their first key. If a watch begins at or after the end of the
+		// last range, it starts a new range. end.above(key) reports whether key lies before end.
 		if n := len(ranges); n == 0 || !bound(ranges[n-1].End).above([]byte(w.key)) {
 			ranges = append(ranges, Range{w.key, string(w.end), x.revision})
 			keyBytes += len(w.key) + len(w.end)
@@ -74,8 +79,10 @@ func (x *Sieve) Ranges() (ranges []Range) {
 	return ranges
 }
 
-// Add takes a part of the revision's events, which need only their keys, revisions and kinds. It
-// reports whether the other parts still matter, which they do not once no watch is left live.
+// Add takes a part of the revision's events, and lets the live watches that want one of them fall
+// behind. Only the keys, revisions and kinds of the events are used. Add reports whether the caller
+// should go on with the next part. That is not needed once no live watch is left, or if the hub has
+// already moved past the revision.
 func (x *Sieve) Add(events []Event) (more bool) {
 	h := x.hub
 	if x.revision != h.revision+1 {
@@ -104,11 +111,13 @@ func (x *Sieve) Finish() {
 // Stream.Drop. It may be read while the hub is in use.
 type Selection struct {
 	revision int64
-	copies   index
-	matches  []*watch // scratch
+	// copies has the copied watches, in a search tree by key.
+	copies  index
+	matches []*watch // a buffer that Wants reuses
 }
 
-// Select returns the watches that are behind and need revision next.
+// Select returns a Selection of the watches that are behind and whose next revision is the
+// given one.
 func (s *Stream) Select(revision int64) *Selection {
 	sel := &Selection{revision: revision}
 	for _, w := range s.behind.all() {
@@ -119,7 +128,7 @@ func (s *Stream) Select(revision int64) *Selection {
 	return sel
 }
 
-// Each returns a selection for each of the watches.
+// Each splits sel into selections of one watch each.
 func (sel *Selection) Each() (each []*Selection) {
 	for _, w := range sel.copies.all() {
 		one := &Selection{revision: sel.revision}
@@ -132,7 +141,8 @@ func (sel *Selection) Each() (each []*Selection) {
 // Revision is the revision that the watches need.
 func (sel *Selection) Revision() int64 { return sel.revision }
 
-// Wants reports whether a watch gets a change of key, and whether one gets the previous record too.
+// Wants reports whether any selected watch wants the event that puts or deletes key. prev reports
+// whether any such watch also wants the key's previous value.
 func (sel *Selection) Wants(key []byte, deleted bool) (event, prev bool) {
 	sel.matches = sel.copies.root.appendMatches(sel.matches[:0], key)
 	for _, w := range sel.matches {
@@ -147,8 +157,9 @@ func (sel *Selection) Wants(key []byte, deleted bool) (event, prev bool) {
 // responses, called fragments. The selection must have exactly one watch, as those from Each do.
 func (sel *Selection) Fragment() bool { return sel.copies.root.Fragment }
 
-// AppendHead appends what precedes the events in a response to the selection's only watch. With
-// more, the response is a fragment.
+// AppendHead appends to header the fields that precede the events in a response to the selection's
+// only watch. If more is set, the response is marked as a fragment, which means that further events
+// of the revision follow.
 func (sel *Selection) AppendHead(header []byte, more bool) []byte {
 	b := mvccwire.AppendInt(header, etcdfield.WatchResponseWatchID, sel.copies.root.id)
 	return mvccwire.AppendBool(b, etcdfield.WatchResponseFragment, more)
@@ -180,8 +191,9 @@ func (s *Stream) selected(sel *Selection) (watches []*watch) {
 	return watches
 }
 
-// Pass moves the selected watches past the selection's revision. events must be all that the
-// selection wants, which Pass then queues, or nil if the caller has sent them itself.
+// Pass moves the selected watches past the selection's revision. events must be all events of that
+// revision that the selection wants, and Pass queues them for the client. If the caller has sent
+// the events to the client itself, it passes nil.
 func (s *Stream) Pass(sel *Selection, events []Event) {
 	for _, e := range events {
 		shared := e.clone()
@@ -193,11 +205,13 @@ func (s *Stream) Pass(sel *Selection, events []Event) {
 		}
 	}
 
+	// Count the memory of the events that were just queued.
 	s.reserveExisting()
 	for _, w := range s.selected(sel) {
-		// A watch that is busy gets no progress notification at the next tick. Queued events have
-		// set that already, and events that the caller has sent count too. walks had kept the watch
-		// from catching up by a Leap, which it may do again after this revision.
+		// A watch that has had an event is marked busy, so that it gets no progress notification at
+		// the next tick. deliver has done that for queued events, and it is done here for events
+		// that the caller has sent. Clearing walks allows the watch to catch up through the
+		// replica's index again (see Leap), instead of reading all events.
 		w.busy = w.busy || events == nil
 		w.walks = false
 		w.next++
@@ -207,8 +221,8 @@ func (s *Stream) Pass(sel *Selection, events []Event) {
 	}
 }
 
-// Drop cancels the selected watches, because a compaction has taken their revision or for
-// another reason.
+// Drop cancels the selected watches. If their revision was compacted, compacted is the keyspace's
+// compact revision. Otherwise reason says why. Both are sent to the client.
 func (s *Stream) Drop(sel *Selection, compacted int64, reason string) {
 	for _, w := range s.selected(sel) {
 		w.moveTo(nil)

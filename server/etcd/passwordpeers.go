@@ -35,8 +35,8 @@ const (
 
 var (
 	callCodec record.Codec
-	// passwordService answers whether the password is right. A request without a hash only asks for
-	// a liveness reply.
+	// passwordService is the call with which a node asks another whether a password is right. An
+	// empty request serves as a liveness probe: only the arrival of the answer matters.
 	passwordService = peerrpc.NewService(
 		"etcd.password",
 		peerrpc.Record[passwordRequest](&callCodec),
@@ -44,12 +44,14 @@ var (
 	)
 )
 
-// verify reports whether the password of a login at this node is right. Its plan says where the
-// password is hashed, if s.checks has no check that the login can share.
+// verify reports whether the password of a login at this node is right. If s.checks has a check of
+// the same user and password, the login shares it. Otherwise s.checks runs the checkPlan that is
+// chosen here, which hashes the password either at this node or at another.
 func (s *Server) verify(ctx context.Context, q passwordRequest) (bool, error) {
 	plan := checkPlan{compare: s.compareHere(q)}
-	// Ask another node only if this one is busy with a check already, but not with so many that too
-	// many calls could be open. A password that is too long is never sent.
+	// Ask another node only if this node has a check pending already. With maxRemoteChecks or more
+	// pending, hash here, so that the calls to a peer stay bounded. A password that is too long is
+	// never sent. The candidates (Reached) are this node and the peers that it is connected to.
 	if n := s.checks.pending(); n > 0 && n < maxRemoteChecks && len(q.Password) <= maxPasswordBytes {
 		if node := q.checker(s.host.Reached()); node != s.host.NodeID() {
 			plan = checkPlan{compare: s.compareAt(node, q), remote: true}
@@ -71,8 +73,8 @@ func (q passwordRequest) checker(nodes []flotilla.NodeID) flotilla.NodeID {
 	})
 }
 
-// compareHere returns a function that hashes the password at this node, once it is its turn in
-// the queue.
+// compareHere returns a function that hashes the password at this node. Hashing takes much CPU, so
+// the function first waits for its turn in the keyspace's queue in s.passwords.
 func (s *Server) compareHere(q passwordRequest) comparer {
 	return func(ctx context.Context) (matches bool, err error) {
 		defer s.guard.Recover(q.Group, "a login", &err)
@@ -88,7 +90,8 @@ func (s *Server) compareHere(q passwordRequest) comparer {
 	}
 }
 
-// compareAt returns a function that has node check the password, and checks it here if that fails.
+// compareAt returns a function that asks the given node to check the password. If that call fails,
+// the function checks the password at this node.
 func (s *Server) compareAt(node flotilla.NodeID, q passwordRequest) comparer {
 	return func(ctx context.Context) (_ bool, err error) {
 		defer s.guard.Recover(q.Group, "a login", &err)
@@ -120,6 +123,8 @@ func (s *Server) callWhileAlive(ctx context.Context, node flotilla.NodeID, q pas
 	return passwordService.Call(ctx, s.host, node, q)
 }
 
+// servePassword answers another node's call of passwordService. It never passes the check on to a
+// third node.
 func (s *Server) servePassword(ctx context.Context, _ flotilla.NodeID, q passwordRequest) (bool, error) {
 	// Answer "no" without hashing if the hash is invalid or too costly to check. A liveness probe
 	// has no hash, so it gets this answer too.

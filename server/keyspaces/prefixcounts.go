@@ -15,8 +15,9 @@ import (
 )
 
 const (
-	// countWaitTimeout is how long a caller waits for a count of the prefixes. The count goes on
-	// after the caller has left, for countTimeout at most.
+	// countWaitTimeout is how long a caller waits for a count, which is a search for the key
+	// prefixes that take most space in a keyspace. The count goes on after the caller has left, for
+	// countTimeout at most.
 	countWaitTimeout = 1500 * time.Millisecond
 	countTimeout     = 2 * time.Minute
 	// maxCounting bounds the counts that run at once. So it also bounds the goroutines that a hung
@@ -25,7 +26,8 @@ const (
 	// maxCounts bounds the keyspaces whose last count is kept, at up to 4 KiB each.
 	maxCounts = 256
 	// While a keyspace changes little, a count is reused for countReuse times as long as it took.
-	// So repeated questions about a busy keyspace take at most 1 % of a core.
+	// For example, a count that took 50 ms is reused for 5 s. So repeated questions about a
+	// keyspace that is being written take at most 1 % of a core.
 	countReuse = 100
 )
 
@@ -41,7 +43,8 @@ var errTooManyCounts = errors.New("too many keyspaces are being counted, so try 
 type prefixCounts struct {
 	running *semaphore.Weighted
 	mu      sync.Mutex
-	of      map[flotilla.GroupID]*prefixCount
+	// of has the latest count of each keyspace, whether running or finished. mu guards it.
+	of map[flotilla.GroupID]*prefixCount
 }
 
 func newPrefixCounts() *prefixCounts {
@@ -50,8 +53,8 @@ func newPrefixCounts() *prefixCounts {
 
 // prefixCount is one run of mvcc.Machine.LargestPrefixes.
 type prefixCount struct {
-	// previous is the listing of the keyspace's count before this one, if there was any. Callers
-	// get it until done is closed.
+	// previous is the result of the keyspace's preceding count, if there was one. A caller whose
+	// wait ends before done is closed gets previous instead.
 	previous diagnose.PrefixListing
 	done     chan struct{}
 
@@ -73,8 +76,9 @@ func (c *prefixCount) ended() bool {
 }
 
 // describes reports whether a finished count may be reused for a keyspace whose summary is now s. A
-// failed count is never reused. Nor is a count from before a compaction, or from before the size
-// has changed by a tenth, so that an operator immediately sees the effect of either.
+// failed count is never reused. Nor is a count reused once the keyspace has been compacted, or its
+// size has changed by more than a tenth. So an operator who frees space immediately sees
+// the effect.
 func (c *prefixCount) describes(s mvccwire.Summary, now time.Time) bool {
 	if c.err != nil || s.Compacted != c.state.Compacted {
 		return false
@@ -106,7 +110,8 @@ func (cs *prefixCounts) find(g flotilla.GroupID, s mvccwire.Summary) (_ *prefixC
 	return c, true, nil
 }
 
-// evict forgets any count that has ended, and reports whether there was one.
+// evict removes one arbitrary count that has ended, and reports whether there was one. The caller
+// holds cs.mu.
 func (cs *prefixCounts) evict() bool {
 	for g, c := range cs.of {
 		if c.ended() {
@@ -146,7 +151,8 @@ func (n *Node) largestPrefixes(
 	}
 }
 
-// countPrefixes fills c, within the tenant's share of memory and CPU.
+// countPrefixes carries out the count c on the replica m, and stores the result in c. It stays
+// within the memory and CPU of t, the keyspace's share of the node.
 func (n *Node) countPrefixes(c *prefixCount, t *Tenant, m *mvcc.Machine) error {
 	ctx, cancel := context.WithTimeout(n.ctx, countTimeout)
 	defer cancel()

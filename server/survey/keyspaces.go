@@ -16,19 +16,22 @@ import (
 // the status page use the same threshold.
 const nearlyFull = 0.8
 
-// mergeKeyspaces fills in the keyspaces of the view, which is the status of the whole cluster, from
-// the reports that the nodes give of themselves. The groups must be merged already.
+// mergeKeyspaces fills in the keyspaces of m.view, which is the status of the whole cluster. Its
+// input is m.reports, the status that each node has reported of itself. The groups of m.view must
+// be merged already.
 //
-// The list of keyspaces comes from the node with the newest catalog, among those that list any. The
-// other reports are matched to it by group, because a name may have been reused. Each keyspace gets
-// one row, whose parts come from different places:
+// The list of keyspaces comes from the node with the newest catalog, among those that list any.
+// That is the node that has applied the most of group 0 (MetadataGroup). The other reports are
+// matched to the list by group id, because a name may have been reused. Each keyspace gets one row,
+// whose parts come from different places:
 //
 //   - The clients' watches and usage are the sums over all nodes.
 //   - The figures of the contents, such as size and revision, come from the best replica. That is
 //     the leader, or else the one with the highest revision. Measured says that a report has such
 //     figures.
-//   - The state is that of the keyspace's group, such as ok or leaderless. A node reports a state
-//     of its own only if the keyspace refuses writes, and noteRefusal then puts that in its place.
+//   - The state is that of the keyspace's group, such as ok or leaderless. In a node's report, a
+//     keyspace's State is empty unless the keyspace refuses writes, and then gives the reason.
+//     noteRefusal replaces the group's state with that reason.
 func (m *merger) mergeKeyspaces() {
 	var newest *protocol.Status
 	for _, id := range m.reporters {
@@ -42,8 +45,8 @@ func (m *merger) mergeKeyspaces() {
 		return
 	}
 
-	// Begin with a row for each keyspace whose group is in the view. position maps a group to
-	// its row.
+	// Begin with a row for each keyspace whose group is in the view. For any other group, groupIn
+	// returns &unlisted. position maps a group to its row.
 	var list []protocol.KeyspaceStatus
 	position := make(map[wire.GroupID]int, len(newest.Keyspaces))
 	for _, k := range newest.Keyspaces {
@@ -70,7 +73,8 @@ func (m *merger) mergeKeyspaces() {
 			}
 
 			sum := &list[i]
-			// In an idle cluster, only the nodes that lack space know that the disks are full.
+			// In an idle cluster, only the nodes that lack space know that the disks are full. So
+			// any node's report of that counts, not only the best replica's.
 			disksFull[i] = disksFull[i] || k.State == protocol.GroupDisksFull
 			sum.Watches += k.Watches
 			sum.Usage.Connections += k.Usage.Connections
@@ -105,13 +109,16 @@ func (m *merger) mergeKeyspaces() {
 		m.noteRefusal(&list[i], reported[i])
 	}
 	m.view.Keyspaces, m.view.KeyspaceTotals = list, Totals(list)
-	// The count includes the keyspaces that did not fit into the report.
+	// A report lists only as many keyspaces as fit into it, but its Count includes all. Add those
+	// that it has left out.
 	m.view.KeyspaceTotals.Count += max(newest.KeyspaceTotals.Count-int64(len(newest.Keyspaces)), 0)
 }
 
-// noteRefusal gives k the state in which it refuses writes, if a node has reported one. A keyspace
-// without a leader keeps the state that says so. If it is also fenced, because another keyspace has
-// taken over from it, only the finding keyspace_fenced shows that.
+// noteRefusal sets k.State to state, the reported reason why the keyspace refuses writes. An empty
+// state means that it accepts them. A keyspace without a leader keeps the state that says so.
+//
+// A keyspace is fenced if another keyspace has taken over from it. Its name is added to m.fenced
+// even if it has no leader, so that the finding keyspace_fenced still lists it.
 func (m *merger) noteRefusal(k *protocol.KeyspaceStatus, state string) {
 	if state != "" && serving.HasLeader(k.State) {
 		k.State = state
@@ -121,8 +128,9 @@ func (m *merger) noteRefusal(k *protocol.KeyspaceStatus, state string) {
 	}
 }
 
-// checkKeyspaces adds the findings about full and fenced keyspaces. All are warnings, because such
-// a keyspace is not a fault of the cluster, and must not delay a rolling restart.
+// checkKeyspaces adds the findings about keyspaces that are full, nearly full or fenced. All are
+// warnings, because such a keyspace is not a fault of the cluster, and must not delay a rolling
+// restart.
 func (m *merger) checkKeyspaces() {
 	var full, filling []string
 	for _, k := range m.view.Keyspaces {
@@ -180,8 +188,8 @@ func QuotaUsed(k protocol.KeyspaceStatus) float64 {
 	return float64(k.SizeBytes) / float64(k.QuotaBytes)
 }
 
-// Busiest returns up to limit keyspaces, ordered by reads, writes and refusals together, then
-// watches, then size.
+// Busiest returns up to limit keyspaces, the busiest first. They are ordered by the sum of their
+// reads, writes and refusals, then by their watches, and then by their size.
 func Busiest(list []protocol.KeyspaceStatus, limit int) []protocol.KeyspaceStatus {
 	return slices.SortedFunc(slices.Values(list), busier)[:min(len(list), limit)]
 }
@@ -198,8 +206,13 @@ func busier(a, b protocol.KeyspaceStatus) int {
 		cmp.Compare(b.SizeBytes, a.SizeBytes), cmp.Compare(a.Name, b.Name))
 }
 
-// severity says how urgently k needs attention, from 0 (not at all) to 4 (it has no working
-// leader).
+// severity returns how urgently k needs attention:
+//   - 4: its group has no quorum, or is stuck.
+//   - 3: it refuses writes because of its quota, an alarm or full disks, or its link to a source
+//     has problems.
+//   - 2: it is nearly full, has recently refused requests, or its backup fails.
+//   - 1: its group is in some other abnormal state. Suspended and fenced count as normal.
+//   - 0: it needs no attention.
 func severity(k protocol.KeyspaceStatus) int {
 	switch obstacle := serving.Check(k); {
 	case obstacle == serving.NoQuorum, obstacle == serving.Stuck:

@@ -23,16 +23,21 @@ var (
 	saturateKeys = flag.Int("saturate-keys", 100_000, "table: keys that the load saturated overwrites")
 )
 
-// sweepDelay is the time after a compaction by which a keyspace has begun to remove the history
-// from its file. Etcd needs no such wait, because it answers only when it has removed the history.
+// sweepDelay is how long to wait after a compaction until flotilla has begun to remove the history
+// from the keyspace's file, which it does in the background. Etcd needs no such wait, because it
+// answers only when it has removed the history.
 const sweepDelay = 2300 * time.Millisecond
 
-// writeLoads returns the loads that write, each of which is one line of the benchmark's table.
+// writeLoads returns the loads that write. Each is one line of the table that compares the two
+// systems, flotilla and etcd.
 //
 // A load's prepare function runs once on each system. It returns a round, the function that is then
-// measured several times. played makes a preparer from a workload, and unprepared from a round that
-// needs no set-up. A round gets a meter, and only what it runs through the meter's timed, repeat or
-// play is measured. The code after that call checks that the system has answered correctly.
+// measured several times. There are two shortcuts for making a prepare function. played(n, f) sends
+// n requests of the workload that f describes. unprepared(r) is for a round r that needs no set-up.
+//
+// A round gets a meter m. Only what it runs through m.timed, m.repeat or m.play is measured. The
+// code after that call checks that the system has answered correctly. m.pool has the clients of the
+// load, and m.root is an administrator's client.
 //
 // scaled applies the flag -scale to a number of requests. sized applies it to a number of clients
 // or keys, which it only ever shrinks.
@@ -81,7 +86,8 @@ func puts(clients, n, keys, size int) preparer {
 	})
 }
 
-// saturate prepares the load that puts at full speed for the time -saturate, with compactions.
+// saturate prepares the load that puts at full speed while the history is compacted regularly. The
+// flag -saturate gives its duration.
 func saturate(ctx context.Context, c *cluster) (round, error) {
 	l := c.pool.shared(sized(1000), sized(*saturateKeys), workload.Request{Kind: workload.Put})
 	return func(ctx context.Context, m *meter) error {
@@ -89,6 +95,8 @@ func saturate(ctx context.Context, c *cluster) (round, error) {
 	}, l.warmUp(ctx, scaled(1000))
 }
 
+// updates returns the load in which each client repeatedly updates one key of its own, with a
+// transaction that compares and then puts. The rate 0 means full speed.
 func updates(_ context.Context, p pool) (*load, error) {
 	return p.separate(sized(100), 0, workload.Mix{Keys: 1}, workload.Request{Kind: workload.Update}), nil
 }
@@ -190,7 +198,8 @@ func transfers(context.Context, *cluster) (round, error) {
 	}, nil
 }
 
-// locks checks that the contenders get the lock in the order in which they asked for it.
+// locks prepares the load in which 30 clients contend for one lock. It checks that they get the
+// lock in the order in which they asked for it.
 func locks(ctx context.Context, c *cluster) (round, error) {
 	sessions := make([]*concurrency.Session, 1+sized(29))
 	err := inParallel(len(sessions), len(sessions), func(i int) (err error) {
@@ -218,8 +227,9 @@ func locks(ctx context.Context, c *cluster) (round, error) {
 
 // compaction overwrites some keys many times, and measures the removal of the old versions.
 func compaction(ctx context.Context, m *meter) error {
-	// There are at least 128 keys, because one transaction of the fill has up to that many puts and
-	// may not repeat a key.
+	// fillNamed writes the keys in turn, again and again, in transactions of up to 128 puts. A
+	// transaction may not repeat a key, so there must be at least 128 keys. versions is the number
+	// of writes that overwrite a key, each of which leaves an old version.
 	keys, versions := 128+sized(5000), sized(25_000)
 	err := fillNamed(ctx, m.pool[0], keys+versions, *valueBytes, func(i int) string {
 		return key(i % keys)
@@ -244,5 +254,6 @@ func compaction(ctx context.Context, m *meter) error {
 	if _, err := m.root.Get(ctx, key(0), clientv3.WithRev(1)); !errors.Is(err, rpctypes.ErrCompacted) {
 		return fmt.Errorf("a read of a compacted revision gave: %v", err)
 	}
+	// Check that every key has survived with its value.
 	return list(ctx, m.root, 0, keys)
 }

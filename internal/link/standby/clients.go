@@ -15,9 +15,17 @@ import (
 	"flotilla/server/survey"
 )
 
-// warnings describes what the source's clients would notice after a failover to this cluster:
-// differences in TLS, certificates, compaction and request limits. It compares the etcd port of one
-// node of each cluster. It also warns of a password that is sent without TLS.
+// A standby cluster keeps copies of the keyspaces of another cluster, its source. After a failover,
+// the source's clients connect to the standby. They fail there if the standby is set up
+// differently, even though all data is present. This file finds such differences in advance.
+//
+// In a comparison, c.here describes this cluster, the standby, and c.there describes the source.
+// Each has a Port, which describes how one node of that cluster serves etcd's API. c.declared is
+// the operator's declaration of the standby: the source's addresses (Of), the credentials for it,
+// and which keyspaces to follow (Covers).
+//
+// warnings returns one message for each difference in TLS, certificates, compaction and request
+// limits. It also warns if the password for the source is sent without TLS.
 func (c *comparison) warnings() (list []string) {
 	list = source.PasswordWarning(c.declared.Of, c.declared.Credentials)
 	here, there := c.here.Port, c.there.Port
@@ -30,6 +38,7 @@ func (c *comparison) warnings() (list []string) {
 		list = append(list, c.clientCertificates())
 		list = append(list, c.serverCertificates()...)
 	}
+	// Passwords says that a port admits clients that have no certificate.
 	if here.Serves && here.TLS && there.Passwords && !here.Passwords {
 		list = append(list, "clients without a certificate would be refused: start the nodes here with --etcd-passwords, as those of the source are")
 	}
@@ -46,6 +55,8 @@ func (c *comparison) warnings() (list []string) {
 	return append(list, c.requestLimits()...)
 }
 
+// requestLimits returns a warning for each limit on requests that is higher at the source than
+// here. A limit of 0 is unknown, and gives no warning.
 func (c *comparison) requestLimits() (list []string) {
 	ours := keyspaces.RequestLimits{Bytes: c.here.Port.RequestBytes, TxnOps: c.here.Port.TxnOps}
 	theirs := c.there.Port
@@ -60,9 +71,11 @@ func (c *comparison) requestLimits() (list []string) {
 	return list
 }
 
-// clientCertificates says which of the source's client certificates work at this cluster.
+// clientCertificates returns a message that says which of the source's client certificates work at
+// this cluster.
 func (c *comparison) clientCertificates() string {
-	// Issuers has a cluster's own CAs, each with the cluster's name.
+	// Issuers lists a cluster's own CAs, each with the cluster's name. The condition below holds if
+	// every issuer of the source is also one of this cluster.
 	unknownHere := func(i catalog.Issuer) bool { return !slices.Contains(c.here.Issuers, i) }
 	if !slices.ContainsFunc(c.there.Issuers, unknownHere) {
 		return "both clusters have the same name and CA, so every certificate of one works at the other, those of administrators too"
@@ -83,6 +96,8 @@ func (c *comparison) serverCertificates() (list []string) {
 		)
 	}
 
+	// Find the source's host names that the certificate here does not cover. The dummy certificate
+	// serves only to match names. A wildcard is no host name, so it is tested with an example.
 	names := &x509.Certificate{DNSNames: here.Names}
 	uncovered := slices.DeleteFunc(slices.Clone(there.Names), func(name string) bool {
 		return name == "localhost" || names.VerifyHostname(strings.Replace(name, "*", "any-keyspace", 1)) == nil
@@ -92,6 +107,8 @@ func (c *comparison) serverCertificates() (list []string) {
 			", so a client that dials one of those needs other endpoints, and not only another DNS record")
 	}
 
+	// Find the followed keyspaces that have a server certificate of their own at the source, but
+	// not here.
 	lacking := slices.DeleteFunc(slices.Clone(there.OwnCertificates), func(name string) bool {
 		return !c.declared.Covers(name) || slices.Contains(here.OwnCertificates, name)
 	})
@@ -105,8 +122,8 @@ func (c *comparison) serverCertificates() (list []string) {
 	return list
 }
 
-// verifiedAlike reports whether a client that verifies the source's server certificate can verify
-// that of this cluster.
+// verifiedAlike reports whether a client that trusts the source's server certificate would also
+// trust the server certificate of this cluster.
 func (c *comparison) verifiedAlike() bool {
 	ours := chainOf(c.here.Port)
 	theirs := chainOf(c.there.Port)
@@ -116,12 +133,15 @@ func (c *comparison) verifiedAlike() bool {
 	if c.signedBySource(theirs) {
 		return c.signedBySource(ours)
 	}
-	// The source's server certificate is not from its own CA, but was given with --etcd-cert. Its
-	// root may be missing from the chain. So compare the issuers at the top of both chains.
+	// The source's server certificate was not issued by the source's own CA, but was given with
+	// --etcd-cert. The root CA may be missing from such a chain. So compare who has issued the last
+	// certificate of each chain.
 	a, b := ours[len(ours)-1], theirs[len(theirs)-1]
 	return bytes.Equal(a.RawIssuer, b.RawIssuer) && bytes.Equal(a.AuthorityKeyId, b.AuthorityKeyId)
 }
 
+// signedBySource reports whether chain, which begins with a server certificate, leads to one of the
+// source's own CAs.
 func (c *comparison) signedBySource(chain []*x509.Certificate) bool {
 	options := x509.VerifyOptions{Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool()}
 	for _, issuer := range c.there.Issuers {

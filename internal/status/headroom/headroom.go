@@ -21,15 +21,16 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// nearPercent is the use from which a limit is a finding.
+// nearPercent is the percentage of a limit at which the finding limit_near appears.
 const nearPercent = 80
 
 // Limit is one fixed limit and its use.
 type Limit struct {
-	// label names it in the metric.
+	// label is the value of the metric's label "limit".
 	label string
 	catalog.Fill
-	// what names it in a finding, and next is the step that frees some of it.
+	// what describes the limit in the text of a finding. next is the advice on how to free some
+	// of it.
 	what phrase.Phrase
 	next phrase.Step
 }
@@ -44,22 +45,26 @@ func size(label string, f catalog.Fill, things phrase.Phrase, next phrase.Step) 
 	return Limit{label, f, phrase.Of("%d MiB for %s", f.Limit>>20, things), next}
 }
 
-// OfCluster returns the limits of the catalog, each with its use in the view v. The list has the
-// same limits for every view. Each entry gives the metric's label, the use and the maximum (a
-// catalog.Fill), the words that name the limit in a finding, and the advice on how to free some
-// of it.
+// OfCluster returns the cluster-wide limits, each with its use according to v, a view of the
+// catalog. The list has the same limits for every view. Each entry gives the metric's label, the
+// use and the maximum (a catalog.Fill), the words that name the limit in a finding, and the advice
+// on how to free some of it. phrase.Next makes such advice from an identifier and a text.
 func OfCluster(v *catalog.View, now time.Time) []Limit {
 	const removeExpired = "remove those whose certificates have expired: `flotilla cert revoked`, then `flotilla cert unrevoke`"
 	const newCluster = "only a restore into a new cluster frees them"
 	u := v.Usage(now)
 	unrevoke := phrase.Next("unrevoke", removeExpired)
 	freeRevocations := unrevoke
+	// Until the upgrade to 0.5 is finalized, the revocations of keyspaces count towards this limit
+	// too. Finalizing is then a second way to free some of it.
 	if v.Level() < level.Version05 {
 		freeRevocations = phrase.Next("finalize_or_unrevoke",
 			"run `"+level.FinalizeCommand+"`, after which those of keyspaces no longer count; or "+removeExpired)
 	}
 	freeGroups := phrase.Next("delete_groups",
 		"delete keyspaces or groups, or move tenants to another cluster; a restore needs a free one")
+	// Until the cluster has had a keyspace, the records of deleted groups count towards the limit.
+	// Deleting groups would then free nothing.
 	if !v.UsesKeyspaces {
 		freeGroups = phrase.Next("use_keyspaces",
 			"deleted groups count until the cluster has had a keyspace: create one with `flotilla keyspace create`, and delete it")
@@ -103,7 +108,8 @@ func OfCluster(v *catalog.View, now time.Time) []Limit {
 	}
 }
 
-// OfUsers returns the limit on the users and roles of a keyspace that has that many bytes of them.
+// OfUsers returns the limit on the size of a keyspace's users and roles. bytes is their
+// present size.
 func OfUsers(keyspace string, bytes int64) Limit {
 	return size(
 		"keyspace_users",
@@ -128,8 +134,9 @@ func Findings(limits ...Limit) (list []protocol.Finding) {
 	return list
 }
 
-// Metric returns the series of l. Its label is a constant one, so that several collectors of a
-// registry can each have some limits.
+// Metric returns the sample of flotilla_limit_used_ratio for l. The label "limit" is a constant
+// label, not a variable one. That allows different collectors in one Prometheus registry to report
+// different limits under the same metric name.
 func (l Limit) Metric() prometheus.Metric {
 	const help = "The part of a fixed limit that is used. For a limit of each keyspace, that of the fullest."
 	d := prometheus.NewDesc("flotilla_limit_used_ratio", help, nil, prometheus.Labels{"limit": l.label})

@@ -1,10 +1,15 @@
 // Package throttle limits the rate of background I/O, such as writing, sending and scrubbing
-// snapshots, so that commits and elections find the link and the disk free.
+// snapshots, so that it does not delay commits and elections, which use the same network and disk.
 //
-// rate.Limiter does not fit. It refuses a chunk that is larger than its burst, and here the burst
-// must be small: 50 ms at the lowest rate are 100 KiB, less than one chunk of a snapshot. It also
-// makes a chunk wait for its own bytes, which would delay every small snapshot. And it would only
-// replace the last three lines of Pacer.reserve, since it cannot back off.
+// The caller moves its data in chunks, and calls Pacer.Wait before each chunk. The Pacer keeps the
+// time at which the earlier chunks would be finished at the current rate, and Wait sleeps until
+// then. For example, with chunks of 1 MiB at 10 MiB/s, the first Wait returns immediately and the
+// second after 100 ms. The rate drops while the caller reports that more urgent work is waiting.
+//
+// The Limiter of golang.org/x/time/rate cannot lower its rate in that way. It also refuses a chunk
+// that is larger than its burst, and here the burst must be small: 50 ms at the lowest rate are 100
+// KiB, less than one chunk of a snapshot. And it makes a chunk wait for its own bytes, which would
+// delay every small snapshot.
 package throttle
 
 import (
@@ -16,25 +21,29 @@ import (
 )
 
 const (
-	// steps is the resolution of the rate. The rate never falls below one step, such as 2 MiB/s of
-	// 32 MiB/s, so the work finishes under any load.
+	// steps is the number of equal steps into which the full rate is divided. The rate never falls
+	// below one step, so the work finishes under any load. With a full rate of 32 MiB/s, a step is
+	// 2 MiB/s.
 	steps = 16
-	// recovery is the time to regain one step. The way up from the floor takes 4 s, the time of
-	// many commits.
+	// recovery is the time after which a lowered rate rises by one step. Going from the lowest rate
+	// to the full one takes about 4 s, which is long compared with a commit.
 	recovery = 250 * time.Millisecond
-	// burst is how much idle time may be made up for. A longer burst would delay commits.
+	// burst limits the credit for idle time. After a pause, the caller may move without waiting
+	// what the rate allows in this time. A longer burst would delay commits.
 	burst = 50 * time.Millisecond
 )
 
 // Pacer is a rate limit that backs off while more urgent work waits. It is safe for concurrent use.
 // A nil Pacer sets no limit.
 type Pacer struct {
-	full     float64 // bytes per second
-	busy     func() bool
+	full float64 // the highest rate, in bytes per second
+	// busy reports whether more urgent work is waiting. It may be nil.
+	busy func() bool
+	// adaptive is set by NewAdaptive. The rate then jumps between the lowest and the highest.
 	adaptive bool
 
 	mu      sync.Mutex
-	next    time.Time // when the bytes so far are paid for
+	next    time.Time // when the bytes reserved so far will have moved at the allowed rate
 	share   int       // the current rate is share/steps of full
 	changed time.Time // when share last changed
 }
@@ -49,9 +58,10 @@ func New(bytesPerSecond int64, busy func() bool) *Pacer {
 	return &Pacer{full: float64(bytesPerSecond), busy: busy, next: time.Now(), share: steps}
 }
 
-// NewAdaptive returns a Pacer for work that somebody waits for. It runs at bytesPerSecond while
-// busy returns true, and at 16 times that otherwise. It does not recover gradually, because a few
-// late commits a second would then keep it at the lowest rate.
+// NewAdaptive returns a Pacer for work whose end somebody is waiting for. It runs at bytesPerSecond
+// while busy returns true, and at 16 times that otherwise. Unlike a Pacer from New, it returns to
+// the high rate immediately. If it recovered gradually, a few calls a second at which busy is true
+// would keep it at the lowest rate.
 func NewAdaptive(bytesPerSecond int64, busy func() bool) *Pacer {
 	p := New(bytesPerSecond, busy)
 	if p != nil {
@@ -60,8 +70,8 @@ func NewAdaptive(bytesPerSecond int64, busy func() bool) *Pacer {
 	return p
 }
 
-// Wait blocks until n more bytes may move. If ctx has ended, it returns the cause. A nil Pacer
-// always returns nil.
+// Wait blocks until the caller may move n more bytes. If ctx has ended, it returns
+// context.Cause(ctx). A nil Pacer always returns nil.
 func (p *Pacer) Wait(ctx context.Context, n int) error {
 	if p == nil {
 		return nil
@@ -101,5 +111,5 @@ func (p *Pacer) reserve(n int, busy bool) time.Duration {
 	return wait
 }
 
-// rate is the current limit in bytes per second; mu is held.
+// rate returns the current limit in bytes per second. The caller holds p.mu.
 func (p *Pacer) rate() float64 { return p.full * float64(p.share) / steps }

@@ -15,24 +15,32 @@ import (
 // a leaf is only read into a buffer, unless there is a sign that it will be used again.
 
 const (
-	// One such sign is that the same lookup has missed the cache recently. The pool, which all
-	// files of the node share, remembers one miss for every cachedBytesPerMiss bytes of cache. That
-	// is twice as many misses as the cache can hold leaves. Once the cache is full, it remembers
-	// only a fifth as many as the cache holds. Otherwise a repeated list that does not fit in the
-	// cache would keep replacing its own leaves.
+	// One such sign is that the same lookup has missed the cache recently. The cache belongs to a
+	// pool that all files of the node share, and has a size of MaxCached bytes. The pool remembers
+	// recent misses in two sets, and these constants give their sizes. nodeBytes is the usual size
+	// of a leaf. For a cache that can hold 1,000 leaves:
+	//   - While the cache has free space, the set misses is used. It remembers 2,000 misses.
+	//   - Once the cache is full, the set missesWhenFull is used. It remembers only 200. Otherwise
+	//     a client that repeatedly lists more keys than fit in the cache would keep replacing the
+	//     leaves of its own list.
 	cachedBytesPerMiss, cachedBytesPerMissWhenFull = nodeBytes / 2, nodeBytes * 5
-	// missesPerBucket is more than one, so that two keys that take turns in a bucket do not erase
-	// each other each time.
+	// missesPerBucket is the number of slots in a bucket of recentMisses. With only one slot, two
+	// keys that fall into the same bucket and are looked up alternately would erase each other
+	// each time.
 	missesPerBucket = 4
 )
 
-// admits reports whether to cache a leaf that was read from the file for key. A leaf is cached in
-// these cases, unless it is too large:
-//   - The cache has free space, and the file's tree (v.Live bytes) takes at most half of the cache.
-//   - The cache has free space, and leaves of half the tree's size have been read without caching
-//     (bypassed). The leaves are then probably being read repeatedly.
-//   - The same key has missed this leaf recently. Another key in the same leaf does not count,
-//     because a single list of all keys comes to each leaf many times.
+// admits reports whether to cache a leaf that was read from the file to look up key. A leaf larger
+// than maxCacheNode is never cached. Any other leaf is cached in these cases:
+//   - The cache has free space, and the file's whole tree (v.Live bytes) would take at most half of
+//     the cache.
+//   - The cache has free space, and the bytes of the file's leaves that were read without being
+//     cached (f.cache.bypassed) add up to more than half of the tree. The leaves are then probably
+//     being read repeatedly.
+//   - A lookup of the same key in this leaf has missed the cache recently. Another key in the same
+//     leaf does not count, because a single list of all keys comes to each leaf many times.
+//
+// A lookup is identified by the hash of its key, combined with the leaf's checksum (leaf.sum).
 func (v Version) admits(leaf ref, key []byte) bool {
 	f, p := v.File, v.File.pool
 	switch {
@@ -53,8 +61,9 @@ type recentMisses struct {
 	buckets [][missesPerBucket]atomic.Uint32 // 0 is a free slot
 }
 
-// repeats reports whether a lookup with the hash sum has missed lately. If not, it stores the hash
-// in a free slot of its bucket, or else in a random one. The first call sets the number of slots.
+// repeats reports whether sum, the hash of a lookup, is in the set. If it is not, repeats stores it
+// in a free slot of its bucket, or else overwrites a random slot. slots is the capacity of the set.
+// Only the first call uses it, to allocate the buckets.
 func (m *recentMisses) repeats(sum uint32, slots int64) bool {
 	m.made.Do(func() {
 		m.buckets = make([][missesPerBucket]atomic.Uint32, 1+slots/missesPerBucket)

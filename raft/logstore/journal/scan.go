@@ -6,14 +6,27 @@ import (
 	"io"
 )
 
-// Record says where a record begins in the file, and how many bytes of data it has.
+// A journal is a file that is used as a ring of records with consecutive sequence numbers. This
+// file finds the records again after a restart, in an Image, which is the file's content in memory.
+//
+// The journal is divided into blocks, and each block into sectors. A record takes one or more whole
+// blocks (Room). Each sector ends in a trailer with the sequence number and length of its record,
+// and a checksum. A trailer is "intact" if that checksum is right.
+//
+// The trailers tell a crash from corruption. A crash may keep any subset of the sectors being
+// written. The record is then "torn": its other sectors still have the intact trailers of older
+// records. Corruption, in contrast, leaves trailers that are not intact.
+//
+// Record locates one record. Seq is its sequence number, Off is where it begins in the file, and
+// Len is the number of its data bytes.
 type Record struct {
 	Seq uint64
 	Off int64
 	Len int
 }
 
-// Read returns n bytes of the record's data from byte from on, in memory of their own.
+// Read returns n bytes of the record's data, starting at offset from within that data. The result
+// is newly allocated.
 func (r Record) Read(f io.ReaderAt, from, n int64) ([]byte, error) {
 	// Each sector holds dataBytes of data and then a trailer. Read the sectors [first, end) of
 	// the record.
@@ -30,16 +43,16 @@ func (r Record) Read(f io.ReaderAt, from, n int64) ([]byte, error) {
 	return b[from%dataBytes:][:n], nil
 }
 
-// Newest returns the highest sequence in the trailer of any sector, or 0. The trailer is the end of
-// a sector, and names the record that the sector belongs to.
+// Newest returns the highest sequence number in any intact trailer, or 0 if there is none.
 func (m Image) Newest() uint64 {
 	seq, _ := m.newest()
 	return seq
 }
 
-// newest returns two sequences. seq is the highest in any trailer. record is the highest in a
-// trailer of a real record. The two differ because a record may bypass the journal, and
-// Writer.Trace then writes only a mark with its sequence and the length traceLength.
+// newest returns two sequence numbers. seq is the highest in any trailer, and record is the highest
+// of a record whose data is in the journal. They can differ because the caller may store a record
+// elsewhere. Writer.Trace then writes only a marker to the journal, whose trailer has the special
+// length traceLength.
 func (m Image) newest() (seq, record uint64) {
 	for off := int64(0); off < int64(len(m.Bytes)); off += SectorBytes {
 		if s, ok := m.trailer(off); ok {
@@ -52,18 +65,13 @@ func (m Image) newest() (seq, record uint64) {
 	return seq, record
 }
 
-// Scan returns the records from sequence next on. It leaves out a last record that was torn by a
-// crash. An error means that acknowledged records may be missing after those returned. A crash
+// Scan returns the records from sequence number next on. It leaves out a last record that was torn
+// by a crash. An error means that acknowledged records may be missing after those returned. A crash
 // never causes an error.
 //
-// The file is a ring of records with consecutive sequence numbers. A record begins at a block
-// boundary, and consists of sectors. Each sector ends in a trailer with the sequence and length of
-// its record. A crash may keep any subset of the sectors being written, and the others then still
-// have the intact trailers of older records. Corruption, in contrast, leaves trailers that are
-// not intact.
-//
-// The cursor after is the position up to which the caller has the records already. The record next
-// begins there, or at the start of the file if the ring has wrapped.
+// The argument after is the last record of the journal that the caller has already: after.Seq is
+// its sequence number, and after.End is where it ends. Record number next begins there, or at the
+// start of the file if the ring has wrapped.
 func (m Image) Scan(after Cursor, next uint64) ([]Record, error) {
 	var records []Record
 	for end := after.End; ; next++ {
@@ -79,8 +87,8 @@ func (m Image) Scan(after Cursor, next uint64) ([]Record, error) {
 	}
 
 	// Make sure that the scan has stopped at the true end. A torn write may have left trailers of
-	// record next, but none of a later record. The file must also still reach the record at
-	// the cursor.
+	// record number next, but none of a later record. And the journal's newest record cannot be
+	// older than after.Seq, which the caller has already read from it.
 	switch newest, lastRecord := m.newest(); {
 	case newest > next:
 		return records, fmt.Errorf("record %d is missing, and %d was written after it", next, newest)
@@ -115,9 +123,10 @@ func (m Image) find(seq uint64, end int64) (_ Record, complete bool, err error) 
 
 var errTruncated = errors.New("the journal is truncated")
 
-// check reports whether the record at off, whose sectors should all have the trailer want, was
-// written to its end. Only an intact trailer of another record proves that it was not. A damaged
-// trailer is corruption, which the caller's own checksums deal with.
+// check reports whether the record at off was written completely. All its sectors should have the
+// trailer want. Only an intact trailer of another record proves that the write was torn. A record
+// with a damaged trailer counts as complete, and the caller's own checksums then show whether its
+// data is damaged too.
 func (m Image) check(off int64, want trailer) (_ Record, complete bool, err error) {
 	size := int64(len(m.Bytes))
 	if int64(want.length) > size {

@@ -8,7 +8,7 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// Summary returns the keyspace's figures from memory.
+// Summary returns the keyspace's revision, size and similar figures. It does not read the file.
 func (m *Machine) Summary() mvccwire.Summary { return m.view.Load().summary() }
 
 // AuthBytes returns the size of all users and roles, which state.MaxAuth bounds.
@@ -17,28 +17,33 @@ func (m *Machine) AuthBytes() int64 { return m.view.Load().authBytes }
 // Query implements flotilla.StateMachine.
 func (m *Machine) Query(request []byte) ([]byte, error) { return m.QueryConcurrent(request) }
 
-// QueryConcurrent implements flotilla.ConcurrentQuerier. A bad request gets a refusal in its
-// response, and no error.
+// QueryConcurrent implements flotilla.ConcurrentQuerier. A bad request is not an error. Its
+// response says why it was refused.
 func (m *Machine) QueryConcurrent(request []byte) (response []byte, err error) {
 	return m.QueryMetered(request, nil)
 }
 
-// QueryMetered is QueryConcurrent within what meter allows. Besides the errors of the file, it
-// returns ErrNoMemory and those of meter. A nil meter allows everything.
+// QueryMetered is like QueryConcurrent, but reports its work and its memory to meter, which may end
+// the query. It then returns ErrNoMemory or the meter's error. A nil meter allows everything.
 //
-// The query runs on a draft, which is a private working copy of the current state, and builds its
-// response in d.out. It can fail in three ways. A refusal (mvccwire.Refusal), such as a lack of
-// rights, becomes the response. A failed read of the file is recorded in d.data.Err, which
-// Machine.read handles. If the meter ends the query, its error is in d.stopped.
+// A request is one byte for the operation (op), followed by a protobuf message. The query runs on a
+// draft, which is a private working copy of the current state, and builds its response in d.out. It
+// can fail in three ways:
+//   - It is refused (mvccwire.Refusal), for example for a lack of rights. The refusal becomes the
+//     response.
+//   - A read of the file fails. That is recorded in d.data.Err, which Machine.read handles.
+//   - The meter ends the query. Its error is then in d.stopped.
 func (m *Machine) QueryMetered(request []byte, meter Meter) (response []byte, err error) {
 	err = m.read(func(d *draft) error {
 		d.meter = meter
 		d.isQuery = true
+		// Let the query use the machine's cache of the last check of a user's right to read.
 		d.lastReadable = &m.lastReadable
 		op, message := split(request)
 		err := d.answerQuery(op, message)
 		if err == nil {
-			// If another keyspace has taken over from this one, some answers must be withheld.
+			// If another keyspace is taking over from this one, which is then called fenced, refuse
+			// answers that would seem to confirm a lease.
 			err = d.checkFencedQuery(op, message)
 		}
 		// To end a query, the meter's error is also put into d.data.Err, so that all further reads
@@ -58,9 +63,10 @@ func (m *Machine) QueryMetered(request []byte, meter Meter) (response []byte, er
 	return response, nil
 }
 
-// answerQuery runs a query, twice if needed. When a response gets large or is refused memory, the
-// first run stops storing it, and only counts the remaining bytes in d.skipped. answerQuery then
-// allocates a buffer of the full length, and runs the query again.
+// answerQuery runs a query, twice if needed. A large response must not be built by growing a buffer
+// again and again. So when a response gets large, or the meter refuses it memory, the first run
+// stops storing it, and only counts the remaining bytes in d.skipped. answerQuery then allocates a
+// buffer of the full length, and runs the query again.
 func (d *draft) answerQuery(op mvccwire.Op, message []byte) error {
 	limit := responseLimit(op, message)
 	d.beginResponse(limit)
@@ -77,11 +83,11 @@ func (d *draft) answerQuery(op mvccwire.Op, message []byte) error {
 	if err := d.query(op, message); err != nil || d.skipped == 0 {
 		return err
 	}
-	return ErrNoMemory // the response had its buffer, but a sort found no memory
+	return ErrNoMemory // the buffer was large enough, so sorting the keys has lacked memory
 }
 
-// responseLimit returns the size that a query's response may have. A Range or Txn can lower it by
-// mvccwire.Within.
+// responseLimit returns the largest size that a query's response may have. A Range or Txn can ask
+// for a lower limit, in an extra field of its message that mvccwire.Within adds.
 func responseLimit(op mvccwire.Op, message []byte) int {
 	if op != mvccwire.OpRange && op != mvccwire.OpTxn {
 		return maxQueryResponse
@@ -93,7 +99,9 @@ func responseLimit(op mvccwire.Op, message []byte) int {
 	return maxQueryResponse
 }
 
-// query checks the caller's rights, and appends the answer to d.out.
+// query checks the caller's rights, and appends the answer to d.out. identify finds out who the
+// caller is. checkLinkedQuery applies to a keyspace that follows another cluster, and refuses a
+// query to which that cluster might give a newer answer.
 func (d *draft) query(op mvccwire.Op, message []byte) error {
 	if err := cmp.Or(d.identify(op, message), d.checkLinkedQuery(op, message)); err != nil {
 		return err
@@ -130,7 +138,8 @@ func (d *draft) query(op mvccwire.Op, message []byte) error {
 		return d.txn(&t)
 	}
 
-	// The requests of all other queries consist of numbers only.
+	// The requests of all other queries consist of numbers only. fields has them by their protobuf
+	// field numbers.
 	fields, err := parseNumbers(message)
 	if err == nil {
 		err = d.permitOther(op, fields)
@@ -143,6 +152,8 @@ func (d *draft) query(op mvccwire.Op, message []byte) error {
 		withKeys := fields[etcdfield.LeaseTimeToLiveRequestKeys] != 0
 		return d.leaseInfo(fields[etcdfield.LeaseTimeToLiveRequestID], withKeys)
 	case op == mvccwire.OpMayRenew && d.Retired:
+		// OpMayRenew asks what a renewal of a lease would answer. A keyspace that a restore has
+		// replaced (Retired) renews none.
 		return mvccwire.ErrRetired
 	case op == mvccwire.OpMayRenew:
 		d.answerRenewal(fields[etcdfield.LeaseKeepAliveRequestID])

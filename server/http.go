@@ -18,14 +18,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// kvPrefix is where keys begin in a path.
+// kvPrefix begins the paths of the key-value API. The rest of the path is the key.
 const kvPrefix = "/v1/kv/"
 
-// browsePrefix is where the paths about a single keyspace begin, such as those with which the live
-// page browses its keys (Config.Browse).
+// browsePrefix begins the paths about a single keyspace. The live page, which is the node's web
+// page at "/", uses them to browse the keyspace's keys (Config.Browse).
 const browsePrefix = "/v1/keyspaces/"
 
-// manualPrefix is where the paths of the manual (Config.Manual) begin.
+// manualPrefix begins the paths of the manual (Config.Manual).
 const manualPrefix = "/docs/"
 
 // Handler returns the HTTP handler for the key-value API, status, health, metrics and live page.
@@ -34,7 +34,8 @@ const manualPrefix = "/docs/"
 // routes, such as /debug/vars, to http.DefaultServeMux.
 func (s *Server) Handler() http.Handler { return s.handler }
 
-// routes puts the handlers together.
+// routes builds the handler that Handler returns. A mux has all routes except those of keys. It is
+// wrapped in a handler that first checks who is calling, and that serves the keys itself.
 func (s *Server) routes() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /livez", s.livez)
@@ -66,10 +67,11 @@ func (s *Server) routes() http.Handler {
 	mux.HandleFunc("OPTIONS /readyz", s.readyz)
 	mux.Handle("/", unrouted(mux))
 	keys := s.withErrors(s.kv)
-	// Tokens are compared by their hashes.
+	// Only the token's hash is needed; see bearer.
 	tokenHash := sha256.Sum256(s.cfg.Token)
 	var first sync.Once
-	// Every request passes here first: limits, headers, authorization, and then the routes above.
+	// Every request passes through root, which limits its body, sets common headers and authorizes
+	// it, before it reaches a route.
 	root := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		first.Do(func() { s.warnOfDefaultMux(r) })
 		r.Body = http.MaxBytesReader(w, r.Body, maxBody)
@@ -78,7 +80,8 @@ func (s *Server) routes() http.Handler {
 		if !isPublic(r) && !s.authorize(w, r, tokenHash) {
 			return
 		}
-		// A node that has been out of contact with the cluster for too long serves no data.
+		// A node that has been out of contact with the cluster for too long refuses the requests
+		// that would show data.
 		if err := s.requireContact(); err != nil && showsData(r) {
 			s.writeError(w, err)
 		} else if strings.HasPrefix(r.URL.EscapedPath(), kvPrefix) {
@@ -88,7 +91,8 @@ func (s *Server) routes() http.Handler {
 			mux.ServeHTTP(w, r)
 		}
 	})
-	// Another site's page must not write through the user's browser.
+	// Refuse cross-origin writes, which another site's page could otherwise make through the user's
+	// browser.
 	return http.NewCrossOriginProtection().Handler(root)
 }
 
@@ -105,7 +109,8 @@ func (s *Server) manual(w http.ResponseWriter, r *http.Request) {
 	s.cfg.Manual.ServeHTTP(w, r)
 }
 
-// withErrors makes a handler of serve, which either answers or returns the error to answer with.
+// withErrors turns serve into a handler. serve either writes its response and returns nil, or
+// returns an error, which the handler then writes.
 func (s *Server) withErrors(serve func(http.ResponseWriter, *http.Request) *wire.Error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if err := serve(w, r); err != nil {
@@ -145,8 +150,8 @@ func otherMethod(w http.ResponseWriter, r *http.Request, allowed string) {
 	}
 }
 
-// isPublic reports whether r needs no authorization. Terse health checks, the static page and the
-// manual reveal nothing.
+// isPublic reports whether r needs no authorization. That holds for the health checks without
+// details, the static live page and the manual, which reveal nothing about the data.
 func isPublic(r *http.Request) bool {
 	switch r.URL.Path {
 	case "/", "/livez":
@@ -160,12 +165,12 @@ func isPublic(r *http.Request) bool {
 // authorize reports whether r may be served. If it returns false, it has answered with a refusal.
 //
 // If r has a client certificate, that must be valid and must allow the request, whatever else r
-// presents. Then the first of these that is configured must hold:
+// presents. Then one more check applies, depending on the configuration:
 //
-//   - r has the bearer token whose hash is tokenHash.
-//   - r has a client certificate.
-//   - r's Host header is localhost or an IP address (LocalNames). That stops a web page that has
-//     pointed its own name at the loopback address.
+//   - With Config.Token, r must have that bearer token, whose hash is tokenHash.
+//   - Otherwise, with ClientCerts, r must have a client certificate.
+//   - Otherwise, with LocalNames, r's Host header must be localhost or an IP address. That stops
+//     DNS rebinding, in which a web page points its own host name at the loopback address.
 func (s *Server) authorize(w http.ResponseWriter, r *http.Request, tokenHash [sha256.Size]byte) bool {
 	if err := cmp.Or(s.permitCertificate(r), permitHTTP(r)); err != nil {
 		s.auditHTTP(r, err.Detail)
@@ -221,15 +226,16 @@ func writeJSON(w http.ResponseWriter, code int, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(code)
 	e := json.NewEncoder(w)
-	// A listing holds the URL of its next page. Leave its & unescaped, so that it can be copied.
+	// A listing of keys has the URL of its next page. Leave the & in it unescaped, so that a user
+	// can copy the URL.
 	_, listing := v.(*httpListing)
 	e.SetEscapeHTML(!listing)
-	_ = e.Encode(v) // a client that is gone is the only error
+	_ = e.Encode(v) // fails only if the client is gone
 }
 
-// writeProblem answers with a JSON error. Clients repeat a request without further thought if it
-// has Retry-After. So that is set only for ClassUnavailable, and never for a write that may have
-// happened.
+// writeProblem answers with a JSON error. HTTP clients may automatically repeat a request whose
+// response has Retry-After. So that header is set only for ClassUnavailable, which means that the
+// request has had no effect.
 func writeProblem(w http.ResponseWriter, code int, p protocol.Problem) {
 	if p.Class == protocol.ClassUnavailable {
 		w.Header().Set("Retry-After", "1")
@@ -237,7 +243,7 @@ func writeProblem(w http.ResponseWriter, code int, p protocol.Problem) {
 	writeJSON(w, code, p)
 }
 
-// writeError counts e and answers with the matching HTTP status.
+// writeError counts e in the metrics, and answers with the matching HTTP status.
 func (s *Server) writeError(w http.ResponseWriter, e *wire.Error) {
 	s.metrics.request(e)
 	p := protocol.ProblemOf(e)

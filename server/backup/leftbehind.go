@@ -14,32 +14,43 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A life is one history of a cluster, with a folder of its own in the bucket. A recovery that loses
-// changes begins a new life, and leaves the old one behind (ADR 0052).
+// A life is one history of a cluster, with a folder of its own in the bucket. When group 0 is
+// recovered from a lost quorum, its latest changes may be lost. The backup then begins a new life,
+// and leaves the old one behind (ADR 0052).
 //
-// The old life may have keyspaces and revocations that the recovered catalog lacks. A review lists
-// those keyspaces, and the lives that have a later catalog. `flotilla cluster recover` brings back
-// or reports what the review lists, and then settles each such life by writing a marker object.
-// Until then, the coordinator (the node that maintains the backup's folder) has status warn. No
-// recovery takes anything from the catalog of a settled life, so a keyspace that is deleted later
-// stays deleted.
+// The old life may have keyspaces and revocations that the recovered catalog lacks. They are dealt
+// with as follows:
+//  1. A review lists those keyspaces, and the lives whose saved catalog is later than the
+//     recovered one.
+//  2. The coordinator, the node that maintains the backup's folder, makes `flotilla status` warn
+//     about them.
+//  3. `flotilla cluster recover` brings back or reports what the review lists.
+//  4. That command then "settles" each such life, by having a marker object written to its folder.
+//     That ends the warning.
+//
+// No later recovery takes anything from the catalog of a settled life. So a keyspace that is
+// deleted afterwards stays deleted.
 
-// leftBehindInterval is how often the coordinator looks for the marker while it warns.
+// leftBehindInterval is how often the coordinator checks whether the lives that it warns about have
+// been settled.
 const leftBehindInterval = 3 * shipInterval
 
 func settledKey(life wire.ClusterID) string { return recoveriesFolder(life) + "settled" }
 
-// Review says what the backup has that the cluster lacks. With a name it is about that keyspace,
-// and otherwise about the changes that recoveries of group 0 have lost. An error means that the
-// backup cannot be read.
+// Review reports what the backup has that the cluster lacks. With an empty name, it reports all
+// that recoveries of group 0 have lost. Otherwise it reports only the backup's copy of that
+// keyspace, if the keyspace has lost its quorum or is missing. An error means that the backup
+// cannot be read.
 func (s *Shipper) Review(ctx context.Context, name string) (review ops.BackupReview, _ error) {
 	view, reached, hadLeader := s.host.View(), s.host.Reached(), s.catalogHasLeader()
+	// If the keyspace has lost its quorum, compare the backup with its surviving replicas.
 	var groups []survivors
 	id, exists := view.Keyspace(name)
 	if g, _ := view.FindGroup(id); exists && !hasMajority(g.Members.Voters, reached) {
 		groups = []survivors{{group: id, name: name, nodes: s.reachedMembers(&g)}}
 	} else if exists || view.Recovery().Index == 0 && hadLeader {
-		// Nothing is lost: the keyspace has its quorum, or group 0 works and was never recovered.
+		// Nothing is lost. Either the keyspace has its quorum, or group 0 has a leader and was
+		// never recovered (the Index of the last recovery is 0).
 		return review, nil
 	}
 
@@ -51,12 +62,14 @@ func (s *Shipper) Review(ctx context.Context, name string) (review ops.BackupRev
 	review = c.review()
 	if name == "" {
 		if s.catalogHasLeader() && hadLeader {
-			// Remember these lives, so that Settle need not list the backup again.
+			// Remember which lives the review has named, so that Settle need not list the
+			// backup again.
 			s.comparisons.setNamed(view, review.Lives())
 		}
 		return review, nil
 	}
 
+	// Prefer the copy of the group that has the name now. Otherwise look among the lost keyspaces.
 	found, has := copies[id]
 	i := slices.IndexFunc(review.Keyspaces, func(k ops.BackupCopy) bool { return k.Name == name })
 	if i >= 0 && !has {
@@ -72,9 +85,9 @@ func (c *comparison) review() ops.BackupReview {
 	return ops.BackupReview{Keyspaces: c.lostKeyspaces(), LaterCatalogs: c.laterCatalogs()}
 }
 
-// Settle marks lives as settled: the operator knows which of their changes the recoveries so far
-// have lost. It removes nothing. It ignores lives that Review does not name, because the cluster
-// may still be writing to those.
+// Settle marks lives as settled, which records that the operator has dealt with what the recoveries
+// so far have lost of them. It deletes nothing. It ignores lives that Review does not name, because
+// the cluster may still be writing to those.
 func (s *Shipper) Settle(ctx context.Context, lives []string) error {
 	view := s.host.View()
 	var err error
@@ -113,7 +126,8 @@ func (s *Shipper) Settle(ctx context.Context, lives []string) error {
 	return nil
 }
 
-// leftBehind is the coordinator's knowledge of the lives that are not settled.
+// leftBehind is what the coordinator knows about the lives that are not settled. review is the
+// latest review, or nil.
 type leftBehind struct {
 	review atomic.Pointer[ops.BackupReview]
 	// of says for which folder and which recovery the review was made, and checked is the time of
@@ -127,8 +141,9 @@ func (b *leftBehind) forget() {
 	b.of = reconciliation{}
 }
 
-// watchLeftBehind keeps the review up to date. It lists the earlier lives only once, because they
-// do not change. After that it only looks for their markers.
+// watchLeftBehind keeps the coordinator's review up to date. Making a review lists the earlier
+// lives, which is expensive. Those lives do not change, so it makes a new review only after another
+// recovery, or when it finds that one of them has been settled.
 func (s *Shipper) watchLeftBehind(view *catalog.View) {
 	b := &s.leftBehind
 	previous := b.review.Load()
@@ -150,6 +165,7 @@ func (s *Shipper) watchLeftBehind(view *catalog.View) {
 		// The review is outdated once one of its lives has been settled.
 		for i := 0; current && i < len(previous.Lives()); i++ {
 			id, _ := parseID(previous.Lives()[i])
+			// Only the second result is needed, which says whether the life has the marker.
 			_, settled, err := uncheckedForks(ctx, t.bucket, id, nil)
 			current = !settled
 			if err != nil {
@@ -169,7 +185,8 @@ func (s *Shipper) watchLeftBehind(view *catalog.View) {
 	})
 }
 
-// describe returns the text and the advice of the warning, and whether there is one.
+// describe returns the text of the warning for status, and the advice on what to do next. found is
+// false if there is nothing to warn about.
 func (b *leftBehind) describe(view *catalog.View) (text phrase.Phrase, next phrase.Step, found bool) {
 	review := b.review.Load()
 	if review == nil {
@@ -179,7 +196,8 @@ func (b *leftBehind) describe(view *catalog.View) (text phrase.Phrase, next phra
 	var names []string
 	var parts []phrase.Phrase
 	for _, k := range review.Keyspaces {
-		// Group ids rise, so the keyspace is still lost if its name has no group, or an older one.
+		// Skip a keyspace that has been brought back or created again since the review. Group ids
+		// rise, so it is still lost only if its name has no group, or one with a lower id.
 		if holder, _ := view.Keyspace(k.Name); holder < k.Group {
 			names = append(names, k.Name)
 		}

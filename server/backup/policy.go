@@ -13,8 +13,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Terms is a keyspace's policy as a saved catalog has it: its access rules, and its settings
-// (Wishes).
+// Terms is a keyspace's policy as the backup has saved it: its access rules (Access), and its
+// settings (Wishes). The name has nothing to do with Raft's terms.
 //
 // The policy is not part of a keyspace's data, but of the cluster's catalog, which the backup saves
 // whenever it changes. For a keyspace that still exists, the policy comes from the newest saved
@@ -25,27 +25,34 @@ import (
 type Terms struct {
 	Access catalog.Access
 	Wishes catalog.Wishes
-	// Saved is when that catalog was saved.
+	// Saved is when the catalog with this policy was saved.
 	Saved time.Time
 	// Revoked are the revocations of the whole cluster, from the newest saved catalog.
 	Revoked []catalog.Revocation
-	// Shared are the trusted CAs that also had clients of other keyspaces.
+	// Shared lists those of the keyspace's trusted CAs that other keyspaces also used.
 	Shared []catalog.Authority
-	// Routes has, for the CAs in Shared, the records that a cluster needs before it trusts that CA
-	// for the first time. They keep the clients of the other keyspaces out of this one. The records
-	// have the form of revocations, but revoke nothing. A CA that hundreds of keyspaces shared has
-	// no entry.
+	// Routes has records for each CA in Shared. A cluster must store them before it trusts that CA
+	// for the first time. Otherwise it would route the clients of the other keyspaces to this one,
+	// as the only keyspace that trusts their CA. The records are stored in the form of revocations,
+	// but revoke nothing. A CA that hundreds of keyspaces shared has no entry.
 	Routes map[catalog.Authority][]catalog.Revocation
-	// Tenant is the keyspace's tenant id, by which links know it.
+	// Tenant is the keyspace's tenant id, by which the keyspaces that follow it recognize it after
+	// a restore.
 	Tenant uint64
 }
 
-// Terms returns the last saved policy (access rules and settings) of the keyspace that was the
-// group id, as State.Group names it. It never returns the policy of an earlier moment, because
-// trust that was withdrawn since must not come back. For the same reason no older catalog is used
-// in place of a damaged one. If the name has passed to another group, the result admits only the
-// clients that both groups admit. The errors are those of Restore.
+// Terms returns the last saved policy of the keyspace that had this name and was the group id. The
+// caller gets that id from State.Group. The errors are those of Restore.
+//
+// The policy must never admit a client whose access was withdrawn later. So:
+//   - Terms returns the last policy, even if the data is restored to an earlier moment.
+//   - It fails if that catalog is damaged, instead of using an older one.
+//   - If the name has passed to another group, the result admits only the clients that both
+//     groups admit.
 func (r *Reader) Terms(ctx context.Context, name string, id wire.GroupID) (policy Terms, err error) {
+	// Both wrappers only retry. newestFirst first tries with the stored list of the newest objects,
+	// and then with a full listing. reread starts again if an object has vanished since it
+	// was listed.
 	err = r.newestFirst(ctx, func(need scope) error {
 		return reread(ctx, func() error {
 			all, err := r.allSnapshots(ctx)
@@ -83,7 +90,7 @@ func (r *Reader) findPolicy(
 	if err != nil {
 		return policy, err
 	}
-	// If a later group has had the name, admit only the clients that it admits too.
+	// If a later group has had the name, admit only the clients that its policy admits too.
 	if n := len(histories); n > 0 && histories[n-1].pieces[0].Group != id {
 		later, err := r.lastPolicy(ctx, catalogs, newest, name, histories[n-1].pieces[0].Group)
 		if err != nil {
@@ -96,8 +103,8 @@ func (r *Reader) findPolicy(
 }
 
 // lastPolicy returns the policy from the last catalog in which the group id, or the group that has
-// replaced it, has the name. c is the newest catalog. If the keyspace is gone there, a binary
-// search finds the last catalog that has it.
+// replaced it, has the name. The caller passes the newest catalog as c. If the keyspace is gone in
+// c, a binary search finds the last catalog that has it.
 func (r *Reader) lastPolicy(
 	ctx context.Context,
 	catalogs []piece,
@@ -115,8 +122,8 @@ func (r *Reader) lastPolicy(
 	if isGone(c) {
 		var readErr error // The error from reading c.
 		// The search leaves its result in c: the last catalog in which the keyspace is not gone. An
-		// unreadable catalog counts as such, so it causes an error only if it ends up as
-		// that result.
+		// unreadable catalog is treated as one that still has the keyspace. So it causes an error
+		// only if no later catalog turns out to have it.
 		sort.Search(len(catalogs)-1, func(i int) bool {
 			older, err := r.readCatalog(ctx, catalogs[i])
 			if err == nil && isGone(older) {

@@ -17,26 +17,31 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// This file decides the keyspace and the identity of every call. docs/reference/access.md has the
-// rules as tables. The keyspace itself checks what the caller may do, when it applies or answers
-// the request.
+// This file decides the keyspace and the caller's identity for every call. docs/reference/access.md
+// has the rules as tables. What the caller may do is checked later, by the keyspace itself.
 //
 // Three things can name a keyspace: the client's certificate, the host name that it has dialled,
-// and its login (USER@KEYSPACE) or the token from that login. selectKeyspace combines them. A link
-// from another cluster may put the name into the gRPC path instead of the host name (pathKeyspace).
+// and its login (USER@KEYSPACE) or the token from that login. selectKeyspace combines them. Another
+// cluster that follows a keyspace here may put the name into the gRPC path instead of the host name
+// (pathKeyspace). A "mismatch" is an error which says that these lead to no keyspace that the
+// caller may use.
 //
-// A client's certificate is "own" if the cluster's CA has issued it, and then carries rights. It is
-// "foreign" if it comes from a tenant's CA, and then admits only to keyspaces that trust that CA.
-// An anonymous caller has no certificate and is not on a plain loopback port. Such callers get the
-// same refusal whether a keyspace is missing or closed to them, and the true reason goes only to
-// the log (refusalCause).
+// There are these kinds of callers:
+//   - One with an "own" certificate, which the cluster's CA has issued. The certificate states
+//     its rights.
+//   - One with a "foreign" certificate, from a tenant's CA. It may use only keyspaces that trust
+//     that CA.
+//   - An anonymous caller, which has no certificate. (A client of a loopback port without TLS does
+//     not count as anonymous.) It gets the same refusal whether a keyspace is missing or closed to
+//     it, so that it cannot learn which names exist. The true reason goes only to the log
+//     (refusalCause).
 //
 // "Auth is on" means that the keyspace checks users and roles, as after `etcdctl auth enable`.
 
-// unverifiedLogin stands for a caller whose token is not flotilla's, has expired or has no
-// signature. A Caller with a Login and without a User tells the keyspace so. As in etcd, the
-// keyspace ignores such a token while Auth is off. While Auth is on, it tells the client to log
-// in again.
+// unverifiedLogin is the identity of a caller whose token is not flotilla's, has expired or has no
+// signature. The keyspace recognizes it by a Login other than 0 together with an empty User. As in
+// etcd, the keyspace ignores such a token while Auth is off. While Auth is on, it tells the client
+// to log in again.
 var unverifiedLogin = mvccwire.Caller{Login: 1}
 
 // choose returns the keyspace of a call other than a login, and sets c.caller.
@@ -46,7 +51,7 @@ func (c *call) choose() (*keyspace, error) {
 	// is not verified yet.
 	t, isToken := presented.token, presented.ours
 
-	// Find the keyspace. A token for a wrong or replaced keyspace calls for a new login.
+	// Find the keyspace. The token, if there is one, names a keyspace too.
 	k, err := c.keyspaceFor(t.keyspace)
 	if err != nil && isMismatch(err) {
 		c.refusalCause = err
@@ -77,19 +82,22 @@ func (c *call) choose() (*keyspace, error) {
 		c.conn.recordLogin(k.id)
 		c.caller = &mvccwire.Caller{User: t.user, Login: t.login, NeedsAuth: c.needsAuth(k)}
 	case !c.admittedTo(k):
-		// The caller is anonymous, has no valid token, and k is not open to such callers. Refuse
-		// here, because a replica of version 0.2 would not check the caller. Record the cause only
-		// for a client without a token. A client with a token will log in again, and that login is
-		// logged if it fails.
+		// The caller is anonymous, has no valid token, and k is not open to such callers. The
+		// keyspace would refuse it too, but a replica of version 0.2 would not, so refuse here.
+		//
+		// Record the cause only for a client without a token. A client with a token will log in
+		// again, and that login is logged if it fails.
 		if c.token == "" {
 			c.refusalCause = errNotOpen
 		}
 		return nil, c.loginNeeded()
 	case c.token != "":
+		// The client has sent a token, but not a valid one.
 		c.caller = &unverifiedLogin
 	case c.conn.credential.kind == ownCertificate && c.conn.rights.Scope != pki.ScopeProxy:
 		// A certificate of the cluster makes its holder the keyspace's owner, whose rights are not
-		// checked. A proxy's certificate does not.
+		// checked. A nil caller stands for the owner. A certificate for a proxy is the exception,
+		// since the proxy passes on the calls of others.
 		c.caller = nil
 	default:
 		// As in etcd, the common name of a foreign certificate is the user. For other callers the
@@ -97,6 +105,7 @@ func (c *call) choose() (*keyspace, error) {
 		c.caller = &mvccwire.Caller{User: c.conn.credential.commonName}
 	}
 
+	// enter makes the last checks, such as that k is not suspended.
 	if err := c.enter(k); err != nil {
 		return nil, err
 	}
@@ -122,17 +131,19 @@ func (c *conn) isAnonymous() bool { return c.credential.kind == noCertificate }
 // alice@shop may mean the user alice in the keyspace shop, or a user whose name contains an @.
 type loginTarget struct {
 	keyspace *keyspace
-	// shortName is the login name without its suffix @KEYSPACE, if the suffix names this keyspace.
-	// The whole name may be a user's name too.
+	// shortName is the login name without its suffix @KEYSPACE, if the suffix names this keyspace,
+	// and is empty otherwise. Either the short name or the whole name may be that of the user.
 	shortName string
-	// namesOtherKeyspace says that the suffix names another keyspace than the certificate or the
-	// host does. So the whole name can only be a user's name.
+	// namesOtherKeyspace says that the suffix seems to name another keyspace than the one that the
+	// certificate or the host name selects. The suffix was then ignored, and the whole name is
+	// taken as the user's.
 	namesOtherKeyspace bool
 }
 
 // chooseForLogin returns the keyspace for a login with this name. During a login, c.keyspace is a
-// placeholder that stands for no keyspace. An anonymous caller who names a wrong keyspace gets that
-// placeholder. The login then fails as with a wrong password.
+// placeholder that stands for no keyspace. If an anonymous caller names a wrong keyspace,
+// chooseForLogin returns that placeholder and no error. The login then fails as with a wrong
+// password, which does not reveal whether the keyspace exists.
 func (c *call) chooseForLogin(name string) (to loginTarget, err error) {
 	var named string
 	if at := strings.LastIndexByte(name, '@'); at > 0 && catalog.CheckKeyspaceName(name[at+1:]) == nil {
@@ -150,8 +161,8 @@ func (c *call) chooseForLogin(name string) (to loginTarget, err error) {
 	}
 	if isMismatch(err) {
 		c.refusalCause = err
-		// If no keyspace has ever had the suffix as its name, the suffix may be anything that the
-		// client has typed. Log a cause that does not quote it.
+		// If no keyspace has ever had the suffix as its name, the suffix may be any text that the
+		// client has typed. Keep that out of the log, by recording a cause that does not quote it.
 		loginNamesMissing := status.Code(err) == codes.NotFound && named != "" && c.hostKeyspace == ""
 		if loginNamesMissing && !certauth.IsKeyspaceName(c.server.host.View(), named) {
 			c.refusalCause = errLoginMismatch
@@ -163,7 +174,8 @@ func (c *call) chooseForLogin(name string) (to loginTarget, err error) {
 	return to, err
 }
 
-// isMismatch reports whether an error of keyspaceFor says that the caller has no such keyspace.
+// isMismatch reports whether an error of keyspaceFor says that the keyspace does not exist, or that
+// the caller's certificate, host name and login do not lead to one that it may use.
 func isMismatch(err error) bool {
 	return status.Code(err) == codes.NotFound ||
 		errors.Is(err, errTwoKeyspaces) ||
@@ -181,16 +193,18 @@ func (c *call) keyspaceFor(login string) (_ *keyspace, err error) {
 		login:         login,
 		foreign:       conn.credential.kind == foreignCertificate,
 	}
-	// A certificate for one keyspace decides alone. A path that names another keyspace is refused,
-	// and a host name that suggests another is only reported. For other callers, find out which
-	// keyspace the host name selects.
+	// A certificate that is limited to one keyspace decides alone. A path that names another
+	// keyspace is refused, and a host name that suggests another only causes a notice for the
+	// operator. For other callers, find out which keyspace the host name selects.
 	if facts.rights.Keyspace != "" {
 		if c.pathKeyspace != "" && c.pathKeyspace != facts.rights.Keyspace {
 			return nil, errOtherPath
 		}
 		c.recordWrongHost()
 	} else if facts.rights.Scope != pki.ScopeMetrics {
-		// A metrics certificate is refused anyway, so it must not cause a lookup in group 0.
+		// A certificate that allows only metrics is left out: its call is refused anyway, so it
+		// must not cause a lookup in group 0. For a foreign certificate, confirmHost makes sure
+		// that the local catalog is not too old to know the host name's keyspace.
 		facts.host, err = c.namedByHost()
 		if err == nil && facts.foreign && facts.host != "" && login == "" {
 			err = c.confirmHost(facts.host)
@@ -202,6 +216,8 @@ func (c *call) keyspaceFor(login string) (_ *keyspace, err error) {
 
 	view := c.server.host.View()
 	if facts.foreign {
+		// Find the keyspaces that trust the client's CA, and the one to which the CA is bound,
+		// which its clients get if they name none.
 		trusted := conn.trustResultAt(view)
 		facts.trustedBy = trusted.groups
 		facts.boundKeyspace = trusted.boundKeyspace
@@ -235,8 +251,8 @@ func (c *call) admittedTo(k *keyspace) bool {
 	return !c.conn.isAnonymous() || c.conn.admitIfOpen(k.id, c.ctx.Done())
 }
 
-// cachedKeyspace returns the same as Server.keyspaceOf. It avoids that method's lock if the
-// connection's last call was for the same keyspace.
+// cachedKeyspace returns the server's state for a keyspace, like Server.keyspaceOf. It avoids that
+// method's lock if the connection's last call was for the same keyspace.
 func (c *call) cachedKeyspace(name string, id flotilla.GroupID) (*keyspace, error) {
 	if last := c.conn.lastKeyspace.Load(); last != nil && last.id == id && last.name == name {
 		return last, nil
@@ -249,14 +265,16 @@ func (c *call) cachedKeyspace(name string, id flotilla.GroupID) (*keyspace, erro
 // find returns the keyspace of this name, even if another node has only just created it.
 func (c *call) find(name string) (*keyspace, error) { return c.lookUp(name, c.acceptsStaleNames()) }
 
-// acceptsStaleNames reports whether the call may conclude that a keyspace is missing while group 0
-// has no leader. Most callers are told to try again instead, since their keyspace may be new. There
-// are two exceptions. A health check must go on to check the node. An anonymous caller must get the
-// same answer for every name, or it would learn which names exist.
+// acceptsStaleNames reports whether the call may be told that its keyspace does not exist while
+// group 0 has no leader to confirm that. Most callers are told to try again instead, since their
+// keyspace may be new. There are two exceptions. A health check (isDiagnostic) must go on to check
+// the node. An anonymous caller must get the same answer for every name, or it would learn which
+// names exist.
 func (c *call) acceptsStaleNames() bool { return c.isDiagnostic || c.conn.isAnonymous() }
 
-// lookUp implements find. It asks group 0 if the local catalog lacks the name. With bestEffort, the
-// newest catalog in reach decides while group 0 has no leader.
+// lookUp implements find. It asks group 0 if the local catalog lacks the name. If group 0 has no
+// leader and bestEffort is set, it uses the newest catalog of any reachable node instead of
+// failing.
 func (c *call) lookUp(name string, bestEffort bool) (*keyspace, error) {
 	s := c.server
 	if id, found := s.host.View().Keyspace(name); found {
@@ -273,8 +291,8 @@ func (c *call) lookUp(name string, bestEffort bool) (*keyspace, error) {
 	}
 	defer lookups.add(-1)
 	// While the call waits for group 0, gRPC may buffer its message, up to the flow-control window.
-	// Reserve that memory. A login needs none, because it has read its message already. Only a
-	// login has c.keyspace set at this point.
+	// Reserve that memory, except for a login, which has read its message already. A login is the
+	// only call that has c.keyspace set at this point.
 	if c.keyspace == nil {
 		if err := c.window.open(c.conn.account.Load()); err != nil {
 			return nil, statusOf(err)

@@ -22,7 +22,9 @@ import (
 )
 
 const (
-	// keepAliveWindow is the number of one stream's keep-alives that may be in progress.
+	// A keep-alive is a request to renew a lease. A client sends any number of them on one
+	// LeaseKeepAlive stream. keepAliveWindow is how many of one stream's keep-alives may be in
+	// progress at a time.
 	keepAliveWindow = 1024
 	// renewalMemory is reserved for a keep-alive from its arrival until it is answered.
 	// renewingMemory is reserved in addition while its lease is being renewed.
@@ -30,8 +32,8 @@ const (
 	renewingMemory = 8 << 10
 )
 
-// minTTL is the shortest lease in seconds. As in etcd, it is longer than one and a half election
-// timeouts.
+// minTTL returns the shortest TTL of a lease, in seconds. As in etcd, it is one and a half election
+// timeouts, rounded up.
 func (c *Config) minTTL() int64 { return int64(math.Ceil(1.5 * c.ElectionTimeout.Seconds())) }
 
 func newLeaseID() int64 { return 1 + rand.Int64N(math.MaxInt64) }
@@ -62,9 +64,10 @@ func (c *call) leaseLeases([]byte) (encoded, error) {
 	return c.reply(answerOf(c.scan(mvccwire.Request(mvccwire.OpLeases, nil), false)))
 }
 
-// leaseTimeToLive serves LeaseTimeToLive. The machine knows only the granted TTL, so the time that
-// is left comes from the leader's clock. For a keyspace that follows a source, the source may have
-// answered instead, and its answer has the time left.
+// leaseTimeToLive serves LeaseTimeToLive. The state machine knows only the granted TTL. Deadlines
+// are kept on the leader's clock, so the leader is asked for the time that is left. The exception
+// is a keyspace that follows another cluster, its source. The source may have answered the query,
+// and its answer has the time left already.
 func (c *call) leaseTimeToLive(request []byte) (encoded, error) {
 	answer, err := answerOf(c.scan(mvccwire.Request(mvccwire.OpLeaseInfo, request), false))
 	if err != nil {
@@ -89,20 +92,21 @@ func (c *call) leaseTimeToLive(request []byte) (encoded, error) {
 	return encode(&r)
 }
 
-// renewal is one keep-alive of a stream. Its outcome is valid once finish has returned nil.
+// renewal is one keep-alive of a stream. response and err are its outcome, and are valid once
+// keepAlives.finish has returned nil.
 type renewal struct {
 	lease    int64
 	response encoded
 	err      error
-	// counted holds renewingMemory while the renewal counts as a request of the keyspace, and is
-	// nil otherwise; see countAsRequest.
+	// counted is the reservation of renewingMemory while the renewal counts against the keyspace's
+	// limit on requests. It is nil if the renewal is not counted; see countAsRequest.
 	counted *budget.Reservation
 	// done is closed when the outcome is set. It is nil if the stream's answering goroutine (see
 	// keepAlives) is to carry out the renewal itself.
 	done chan struct{}
-	// answered is set only if renewalMemory could not be reserved for this renewal. The reading
-	// goroutine must not read on then, and waits on this channel, which is closed once the response
-	// is sent.
+	// answered is nil unless renewalMemory could not be reserved for this renewal. The reading
+	// goroutine must then read no further request until this one is answered. It waits on this
+	// channel, which is closed once the response is sent.
 	answered chan struct{}
 }
 
@@ -111,10 +115,10 @@ type renewal struct {
 // answering goroutine (leaseKeepAlive) sends their responses in that order.
 //
 // A renewal is carried out in one of three ways:
-//   - The answering goroutine does it, if that is idle.
-//   - Otherwise a new goroutine does it.
-//   - If the keyspace's limit on requests or its memory allows neither, the reading goroutine does
-//     it. That slows the stream down.
+//   - The answering goroutine does it, if no other renewal is unanswered.
+//   - Otherwise a new goroutine does it, so that many renewals run concurrently.
+//   - Both need room in the keyspace's limit on requests and in its memory. Without that, the
+//     reading goroutine does it, which slows the stream down.
 type keepAlives struct {
 	*call
 	renewals chan *renewal
@@ -153,7 +157,7 @@ func (c *call) leaseKeepAlive() error {
 		if r.answered != nil {
 			close(r.answered)
 		} else {
-			// Release the memory of this one renewal.
+			// Release this renewal's share of the reservation.
 			k.queued.Split(renewalMemory).Close()
 		}
 	}
@@ -164,7 +168,7 @@ func (c *call) leaseKeepAlive() error {
 	return ended
 }
 
-// beginNext reads a keep-alive, and has it carried out.
+// beginNext reads one keep-alive, queues it, and starts its renewal in one of the three ways.
 func (k *keepAlives) beginNext() error {
 	var request pb.LeaseKeepAliveRequest
 	message, err := k.recv()
@@ -180,8 +184,8 @@ func (k *keepAlives) beginNext() error {
 		r.answered = make(chan struct{})
 	}
 
-	// If the answering goroutine is idle, it renews the lease itself. A new goroutine would first
-	// have to grow its stack.
+	// If the answering goroutine is idle, leave the renewal to it. That is cheaper than a new
+	// goroutine, which would first have to grow its stack.
 	if k.unanswered.Add(1) == 1 && k.countAsRequest(r) {
 		k.renewals <- r // the queue is empty, so this does not block
 		return nil
@@ -206,8 +210,8 @@ func (k *keepAlives) beginNext() error {
 		return nil
 	}
 
-	// The keyspace is at its limit, or has no memory. A refusal could cost the client its lease. So
-	// renew it here, and read no further request meanwhile.
+	// The keyspace is at its limit on requests, or has no memory. A refusal could cost the client
+	// its lease. So renew it in this goroutine, which reads no further request meanwhile.
 	k.execute(r)
 	if r.answered != nil {
 		select {
@@ -267,9 +271,11 @@ func (k *keepAlives) finish(r *renewal) error {
 	}
 }
 
-// renew gives a lease its full time. A leader that does not answer may be about to be replaced, and
-// the client's lease runs out while it waits. Renewing twice is harmless, so renew gives up a try
-// early and makes another. Each try gets twice the time of the last, so a slow leader still
+// renew renews the lease id, and retries after transient errors.
+//
+// A leader that does not answer may be about to be replaced, and the client's lease runs out while
+// it waits. Renewing twice is harmless. So renew gives the first try only one election timeout, and
+// then makes another. Each try gets twice the time of the last, so that a slow leader still
 // succeeds.
 func (c *call) renew(id int64) (mvccwire.Answer, error) {
 	cfg, try := &c.server.cfg, c.withContext(c.ctx)

@@ -16,9 +16,9 @@ import (
 // that it follows, up to the revision last. snapshot is an etcd snapshot of the source.
 //
 // It hashes the records of each side, where a record is one change of one key, and compares the
-// hashes. Either side may be compacted, so only the records above the higher of the two compact
-// revisions count. That revision is returned as after. The error is mvccwire.ErrCompacted if it
-// leaves nothing to compare.
+// hashes. Either side may have compacted its old records, so only those above the higher of the two
+// compact revisions are compared. That revision is returned as after. If no revision is left
+// between after and last, the error is mvccwire.ErrCompacted.
 func (n *Node) SameHistory(
 	ctx context.Context,
 	g flotilla.GroupID,
@@ -37,9 +37,11 @@ func (n *Node) SameHistory(
 	}
 	defer n.tempFiles.imports.Release(1)
 
+	// The work is charged to the keyspace's share of the CPUs.
 	share := n.Tenant(g).Share
-	// A producer writes a state in the keyspace's own format, so both sides are read in the same
-	// way. The snapshot's size is not limited.
+	// A producer is a function that writes a keyspace's state in the format of package state. There
+	// is one for an etcd snapshot and one for a replica, so hashRecords can read both sides in the
+	// same way. MaxInt64 means that the snapshot's size is not limited.
 	source := n.etcdSnapshotProducer(share, snapshot, math.MaxInt64)
 	theirs, after, err := hashRecords(ctx, source, machine.Summary().Compacted, last)
 	if err != nil {
@@ -55,9 +57,9 @@ func (n *Node) SameHistory(
 	return ours == theirs, max(after, 0), err
 }
 
-// hashRecords hashes the records that produce writes, as far as their revisions are in (after,
-// last]. If the state's compact revision is higher than after, that revision is the lower bound
-// instead. It returns the hash, and the lower bound that it has used.
+// hashRecords hashes the records of the state that produce writes, but only those with a revision
+// in (after, last]. If the state's compact revision is higher than after, that revision is the
+// lower bound instead. It returns the hash, and the lower bound that it has used.
 func hashRecords(ctx context.Context, produce producer, after, last int64) (sum [sha256.Size]byte, _ int64, err error) {
 	h := sha256.New()
 	err = scanState(ctx, produce, func(saved *state.Reader) error {
@@ -67,14 +69,14 @@ func hashRecords(ctx context.Context, produce producer, after, last int64) (sum 
 			if record.Revision <= after || record.Revision > last {
 				return nil
 			}
-			kv, _ := mvccwire.ReadKeyValue(record.KV) // the reader has checked it
-			// Only the key of a deletion counts.
+			kv, _ := mvccwire.ReadKeyValue(record.KV) // saved.Visit has validated it
+			// Of a deletion, hash only the key.
 			if record.Deleted {
 				kv = mvccwire.KeyValue{Key: kv.Key}
 			}
 			b = kv.Append(binary.BigEndian.AppendUint64(b[:0], uint64(record.Revision)))
-			// Hash the revision, the record and their length. The length keeps records from running
-			// into each other.
+			// Hash the revision, the key-value pair and their length. The length makes the
+			// boundaries between records unambiguous.
 			_, err := h.Write(binary.BigEndian.AppendUint64(b, uint64(len(b))))
 			return err
 		}})

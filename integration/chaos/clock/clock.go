@@ -1,11 +1,11 @@
 // Package clock makes the clocks of one Go process jump and drift while it runs. It needs Linux,
 // but no root, and it never touches the machine's clock.
 //
-// Go reads the time without libc and without a system call, so nothing can be put in between from
-// outside at little cost. Instead the program is built with Overlay, which patches the Go runtime
-// to take offset and rate from a shared file. The program's own source is unchanged. time.Now,
-// timers, tickers and deadlines follow the file. What the kernel times does not, such as TCP's
-// retransmissions and the dates of files.
+// Go reads the time without libc and without a system call, so the usual ways to intercept that do
+// not work. Instead the program is built with Overlay, which patches the Go runtime to take an
+// offset and a rate from a file. The test and the program both map that file into memory. The
+// program's own source is unchanged. time.Now, timers, tickers and deadlines follow the file. Times
+// that the kernel measures do not, such as TCP's retransmissions and the dates of files.
 //
 //	flag, err := clock.Overlay(ctx, dir) // then: go build FLAG ./cmd/server
 //	c, err := clock.New(filepath.Join(dir, "node1.clock"))
@@ -27,29 +27,32 @@ import (
 )
 
 const (
-	// variable is the environment variable that names the shared file to a patched runtime. Without
-	// it, the runtime uses the machine's clocks. It lacks the prefix FLOTILLA_, because a node
-	// warns of variables with that prefix that are not settings.
+	// variable is the environment variable that gives a patched runtime the path of the shared
+	// file. Without it, the runtime uses the machine's clocks. It lacks the prefix FLOTILLA_,
+	// because a node warns of variables with that prefix that are not settings.
 	variable = "CHAOS_CLOCK"
-	// million is the denominator of a rate. Rates are integers because the runtime reads the time
-	// in places where it must not use floating point.
+	// Rates are stored as integers, in millionths, because the runtime reads the time in places
+	// where it must not use floating point.
 	million = 1_000_000
 
 	minRate, maxRate = 0.01, 100
 )
 
-// shared is the content of the file, in the machine's byte order. runtime.go.txt declares the
-// same struct.
+// shared is the content of the file, in the machine's byte order. The patch for the runtime,
+// runtime.go.txt, declares the same struct.
 //
-// When the machine's monotonic clock shows t nanoseconds, the process's clocks are ahead by:
+// since is the machine's monotonic time at the last change, and lead is how far the process's
+// monotonic clock was ahead then. excess is how much faster it runs, in millionths: a rate of 1.5
+// is an excess of 500,000. jump is the sum of the wall clock's jumps. So when the machine's
+// monotonic clock shows t nanoseconds, the process's clocks are ahead by:
 //
 //	monotonic: lead + (t-since)*excess/million
 //	wall:      the same, plus jump
 //
 // A change of rate moves since to the present, so the monotonic clock neither jumps nor goes back.
-// That holds only if no reader pairs the old rate with a later t. So version works as a seqlock: it
-// is odd during a change, both sides read the machine's clock between two accesses to version, and
-// a reader that saw it odd or changed tries again.
+// That holds only if no reader combines the old rate with a t from after the change. So version
+// works as a seqlock. It is odd during a change. Writers and readers both read the machine's clock
+// between two accesses to version, and a reader that saw it odd or changed tries again.
 type shared struct {
 	version, since, lead, excess, jump atomic.Int64
 
@@ -57,9 +60,9 @@ type shared struct {
 	processes atomic.Int64
 }
 
-// A Clock is the time of the processes that were started with its Env. It goes on while none runs,
-// so a restarted node finds its clock as wrong as before. Its methods may be called from any
-// goroutine. After Close they have no effect.
+// A Clock controls the time of the processes that were started with its Env. Its error persists
+// while no process runs, so a restarted node finds its clock as wrong as before. Its methods may be
+// called from any goroutine. After Close they have no effect.
 type Clock struct {
 	path string
 
@@ -70,8 +73,8 @@ type Clock struct {
 	}
 }
 
-// New creates the file of a clock that is right. The file must not exist, and should not be on a
-// disk that gets faults.
+// New creates the file of a clock that shows the correct time. The file must not exist, and should
+// not be on a disk into which the test injects faults.
 func New(path string) (*Clock, error) {
 	path, err := filepath.Abs(path)
 	if err != nil {
@@ -126,7 +129,8 @@ func (c *Clock) Drift(rate float64) error {
 	return nil
 }
 
-// Heal gives both clocks the machine's speed, and sets the wall clock right. That is a jump too.
+// Heal gives both clocks the machine's speed, and makes the wall clock jump to the correct time.
+// The monotonic clock keeps the lead that it has gained.
 func (c *Clock) Heal() {
 	c.change(func(s *shared) {
 		s.excess.Store(0)

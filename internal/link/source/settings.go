@@ -25,41 +25,42 @@ import (
 
 // The source is the etcd cluster that a keyspace follows, and a member is one of its nodes. Before
 // the keyspace takes over, the operator should learn whether the source allows its clients more
-// than the keyspace will. But no call of etcd's API returns its flags.
+// than the keyspace will, such as larger requests. But no call of etcd's API returns its flags.
 //
 // So this file finds out the flags that limit what a client may do, mostly by sending requests that
 // exceed them. Those requests are also malformed on purpose: they lack a key. A member checks the
 // limit first and the key second, so its error shows whether the request was within the limit.
 // Either way it reads no key, and nothing enters its log.
 //
-// Each method runs in doValue, which chooses a member and passes a session with it.
+// Each method does its work in a function that it passes to doValue. doValue chooses a member, and
+// calls the function with a session, which is a connection to that member.
 
 const (
-	// MaxRequestBytes and MaxTxnOps are the highest limits that RequestBytes and TxnOps report. No
-	// keyspace can allow more.
+	// MaxRequestBytes and MaxTxnOps are the highest limits that RequestBytes and TxnOps find out
+	// exactly. No keyspace can be set to allow more.
 	MaxRequestBytes = 4 << 20
 	MaxTxnOps       = 1 << 16
-	// NoQuota is the quota of an etcd that has switched it off.
+	// NoQuota is the Space.Quota of an etcd that runs without a quota.
 	NoQuota = math.MaxInt64
 
-	// messageOverhead is the difference between two limits, in etcd and in flotilla alike. The
-	// limit on a gRPC message is the limit on a request plus messageOverhead.
+	// messageOverhead is the amount by which the limit on a gRPC message exceeds the limit on a
+	// request. It is the same in etcd and in flotilla.
 	messageOverhead = 512 << 10
-	// maxPageBytes bounds what is read of a page of HTTP. The metrics of etcd take about a tenth
-	// of it.
+	// maxPageBytes bounds how much of an HTTP response is read. The metrics of etcd take about a
+	// tenth of it.
 	maxPageBytes = 2 << 20
-	// quotaMetric begins the line of those metrics that has the quota.
+	// quotaMetric begins the line of etcd's metrics that has the quota.
 	quotaMetric = "etcd_server_quota_backend_bytes "
 )
 
-// oversizedRange is a RangeRequest without a key, and larger than any message that a keyspace
-// takes. All links share it.
+// oversizedRange returns an encoded RangeRequest without a key, which is larger than any message
+// that a keyspace accepts. It is built only once.
 var oversizedRange = sync.OnceValue(func() []byte {
 	return mvccwire.AppendBytes(nil, etcdfield.RangeRequestRangeEnd, make([]byte, MaxRequestBytes+messageOverhead))
 })
 
-// RequestBytes returns the size of the largest request that a member takes, or MaxRequestBytes+1
-// for any above that.
+// RequestBytes returns the size of the largest request that a member accepts. If that is above
+// MaxRequestBytes, it returns MaxRequestBytes+1.
 //
 // It sends an oversized request. gRPC refuses a message as soon as it has read the length in its
 // header, and the error names the limit. So usually only the beginning of the request is sent.
@@ -68,8 +69,8 @@ func (c *Client) RequestBytes(ctx context.Context) (int64, error) {
 		ctx, cancel := context.WithTimeout(s.outgoing(ctx), lastTimeout)
 		defer cancel()
 		conn := s.conn
-		// Use a separate connection for etcd. It may read the whole request, and the link's other
-		// requests must not wait behind that.
+		// If the source is a real etcd, use a separate connection. etcd may read the whole request,
+		// and other requests to the source must not wait behind that.
 		if !conn.isFlotilla {
 			own, err := s.member.dial(ctx, conn.secrets)
 			if err != nil {
@@ -95,9 +96,10 @@ func (c *Client) RequestBytes(ctx context.Context) (int64, error) {
 	})
 }
 
-// TxnOps returns how many operations a member allows in a transaction. It returns floor if the
-// limit is lower, and MaxTxnOps+1 if it is above MaxTxnOps. It searches for the limit with
-// transactions of different sizes. If the member allows no more than floor, one request is enough.
+// TxnOps returns how many operations a member allows in a transaction. It searches for the limit
+// with transactions of different sizes. The caller does not care about limits below floor, so
+// TxnOps returns floor for those, after a single request. If the limit is above MaxTxnOps, it
+// returns MaxTxnOps+1.
 //
 // Old versions of etcd answer any transaction with the alarm NOSPACE if their database has outgrown
 // its quota, so the caller must rule that out.
@@ -130,8 +132,8 @@ func (c *Client) TxnOps(ctx context.Context, floor int64) (int64, error) {
 // Space is the size of a member's database and its quota, in bytes. Quota is 0 if it is not known.
 type Space struct{ Size, Quota int64 }
 
-// Space asks a member for its status. etcd before 3.6 shows its quota only in its metrics, which it
-// may serve at another port.
+// Space returns the size and the quota of a member's database, from its status. etcd before 3.6
+// shows its quota only in its metrics. If it serves those at another port, the quota stays unknown.
 func (c *Client) Space(ctx context.Context) (Space, error) {
 	return doValue(ctx, c, func(s *session, ctx context.Context) (Space, error) {
 		status, err := s.status(ctx)
@@ -150,6 +152,7 @@ func (c *Client) Space(ctx context.Context) (Space, error) {
 	})
 }
 
+// quotaIn returns the quota in a page of etcd's metrics, or 0 if it has none.
 func quotaIn(metrics []byte) int64 {
 	for line := range bytes.Lines(metrics) {
 		if value, found := bytes.CutPrefix(line, []byte(quotaMetric)); found {
@@ -161,17 +164,18 @@ func quotaIn(metrics []byte) int64 {
 	return 0
 }
 
-// V2 says what etcd 3.4 or 3.5 does with API v2.
+// V2 says whether a member serves the old API v2, which etcd 3.4 and 3.5 can still do, and whether
+// it has keys there.
 type V2 uint8
 
-// The states of API v2.
+// The values of V2.
 const (
 	V2Off V2 = iota
-	V2On     // it has no keys, or does not show them
+	V2On     // API v2 is on, but has no keys or does not show them
 	V2HasKeys
 )
 
-// V2 lists the top directory of API v2 at a member.
+// V2 finds out the state of API v2 at a member, by listing its top directory.
 func (c *Client) V2(ctx context.Context) (V2, error) {
 	return doValue(ctx, c, func(s *session, ctx context.Context) (V2, error) {
 		switch code, page, err := s.get(ctx, "/v2/keys/"); {
@@ -189,9 +193,9 @@ func (c *Client) V2(ctx context.Context) (V2, error) {
 	})
 }
 
-// get fetches a page from the member's client port, on a connection of its own, and follows no
-// redirect. A failure does not mark the member as unhealthy, because etcd can serve HTTP at
-// another port.
+// get fetches a page by HTTP from the member's client port, on a connection of its own. It follows
+// no redirect. A failure does not mark the member as unhealthy, because a healthy etcd may serve
+// HTTP only at another port.
 func (s *session) get(ctx context.Context, path string) (code int, page []byte, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, failoverTimeout)
 	defer cancel()
@@ -224,7 +228,7 @@ func (s *session) fetch(ctx context.Context, path string) (code int, page []byte
 	limited := &io.LimitedReader{R: conn, N: maxPageBytes}
 	response, err := http.ReadResponse(bufio.NewReader(limited), nil)
 	if err != nil {
-		// Drop the error, which would quote the server's bytes.
+		// Do not return err, because it would quote arbitrary bytes from the server.
 		return 0, nil, errors.New("the response is not HTTP/1.1")
 	}
 	defer response.Body.Close()

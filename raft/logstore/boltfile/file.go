@@ -9,8 +9,8 @@ import (
 )
 
 // PageSize is the only page size that Open supports. A file begins with two meta pages, each of
-// which describes the file as of one transaction. With a fixed page size, the second can be found
-// even if the first, which would give the size, is damaged.
+// which describes the file as of one transaction. bbolt records the page size in the meta pages
+// themselves. Assuming a fixed size lets Open find the second even if the first is damaged.
 const PageSize = 4096
 
 const (
@@ -30,7 +30,12 @@ const (
 	maxDepth = 16
 )
 
-// File is one bbolt file. Its methods are safe for concurrent use.
+// File reads one bbolt database file directly, without the bbolt library. It checks what it reads,
+// and reports a malformed file as a *Damage. Its methods are safe for concurrent use.
+//
+// A bbolt file is an array of pages. The first two are meta pages, which transactions overwrite in
+// turn. The valid one with the higher transaction number describes the current state, and is kept
+// in meta. The other pages hold B+trees of branch and leaf pages.
 type File struct {
 	file Source
 	path string
@@ -42,21 +47,22 @@ type File struct {
 	lostMeta bool
 }
 
-// Damage says that the file is not what bbolt has written.
+// Damage is the error for a file whose content cannot be what bbolt has written.
 type Damage struct {
-	// Path is the file's, Key names the location: "meta", "page 17", "byte 4711".
+	// Path is the path of the file. Key names the place of the damage in it, such as "meta", "page
+	// 17" or "byte 4711".
 	Path, Key string
 	// Detail says what is wrong, in a few words.
 	Detail string
 }
 
-// Error names file, location and fault.
+// Error names the file, the place and the damage.
 func (d *Damage) Error() string {
 	return fmt.Sprintf("bbolt file %s at %s: %s", d.Path, d.Key, d.Detail)
 }
 
 // Open reads the meta pages of f and checks f's length against them. On success the File owns f.
-// path is only for messages. Errors: *Damage and I/O errors.
+// path is used only in messages. The error is a *Damage or an I/O error.
 func Open(f *os.File, path string) (*File, error) {
 	info, err := f.Stat()
 	if err != nil {
@@ -77,8 +83,9 @@ type Source interface {
 	io.Closer
 }
 
-// OpenForeign is like Open, for a file of size bytes that another program wrote. pageSize is from 1
-// KiB to 1 MiB. A page that, with its overflow, is longer than maxPage counts as damage.
+// OpenForeign is like Open, for a file of size bytes that another program wrote. pageSize must be
+// from 1 KiB to 1 MiB. A large page continues in overflow pages. If it is longer than maxPage with
+// those, it counts as damage.
 func OpenForeign(f Source, size, pageSize, maxPage int64) (*File, error) {
 	return loaded(&File{
 		file:     f,
@@ -96,15 +103,15 @@ func loaded(f *File) (*File, error) {
 	return f, nil
 }
 
-// LastTx is the number of the last transaction in the file. The meta page that says so has a
-// checksum.
+// LastTx returns the number of the last transaction in the file. It comes from a meta page whose
+// checksum was verified.
 func (f *File) LastTx() uint64 { return f.meta.Tx }
 
 // MetaAt returns the file offset of the meta page of LastTx. Transactions write the two meta pages
 // in turn.
 func (f *File) MetaAt() int64 { return int64(f.meta.Tx%2) * f.pageSize }
 
-// Bytes is how much of the file is in use.
+// Bytes returns the size of the part of the file that is in use.
 func (f *File) Bytes() int64 { return int64(f.meta.Pages) * f.pageSize }
 
 // LostMeta reports whether one of the two meta pages is invalid. If it was the newer one, the last
@@ -141,7 +148,8 @@ func (f *File) load() (err error) {
 	return nil
 }
 
-// readMeta reads meta page i and reports whether it is valid. It returns only I/O errors.
+// readMeta reads meta page i and reports whether it is valid. An invalid or missing page is no
+// error; only a failed read is.
 func (f *File) readMeta(i int64) (Meta, bool, error) {
 	m, err := ReadMeta(f.file, i*f.pageSize)
 	if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, ErrBadMeta) {

@@ -35,15 +35,16 @@ func marshalRow(g Group) []byte {
 // pageUpdate has the pages that one transaction removes and writes.
 type pageUpdate struct{ dropped, added RevokedNames }
 
-// withPages extends u, which is what one transaction will write, by the pages that differ between
-// the views was and now, and by the new seal. The file holds the view was, and old has its records
-// and checksums.
-func (u update) withPages(old stored, was, now *View) update {
-	pages := now.ClusterAccess().RevokedNames
+// withPages adds the changes of the revoked names to u, the update that one transaction will write.
+// It adds the pages that differ between the two views, and the new seal. before is the view that
+// the file holds, and after the view that it is to hold. old has the file's present records and
+// sums of checksums.
+func (u update) withPages(old stored, before, after *View) update {
+	pages := after.ClusterAccess().RevokedNames
 	if len(pages) == 0 && old.records[keyPages] == nil {
 		return u
 	}
-	u.pages.dropped, u.pages.added = pages.Diff(was.ClusterAccess().RevokedNames)
+	u.pages.dropped, u.pages.added = pages.Diff(before.ClusterAccess().RevokedNames)
 	u.pageSum = old.pageSum - sumOfChecksums(u.pages.dropped) + sumOfChecksums(u.pages.added)
 	u.records[keyPages] = tableSeal(len(pages), u.pageSum)
 	return u
@@ -79,7 +80,8 @@ func (u pageUpdate) store(tx *bbolt.Tx) error {
 	return nil
 }
 
-// loadPages reads the pages and checks them against their seal. It sets s.pageSum.
+// loadPages reads the pages and checks them against their seal. It leaves the sum of their
+// checksums in s.pageSum.
 func (s *stored) loadPages(tx *bbolt.Tx) (pages RevokedNames, _ error) {
 	if s.records[keyPages] == nil {
 		return nil, nil
@@ -92,6 +94,7 @@ func (s *stored) loadPages(tx *bbolt.Tx) (pages RevokedNames, _ error) {
 	size, c := 0, b.Cursor()
 	for k, v := c.First(); k != nil; k, v = c.Next() {
 		size += len(v)
+		// No valid catalog is this large or has so long a name, so the file is damaged.
 		if size > MaxState || len(k) > maxName {
 			return nil, &CorruptionError{Key: keyPages, Reason: "it holds more records than there are"}
 		}
@@ -115,29 +118,30 @@ func (s *stored) loadPages(tx *bbolt.Tx) (pages RevokedNames, _ error) {
 	return pages, nil
 }
 
-// parseFile builds and validates the view from the records that load has read and the pages that
-// loadPages has read.
+// parseFile builds the view from the file's content, and validates it. all has the records that
+// load has read, and pages is the result of loadPages.
 func parseFile(all records, pages RevokedNames) (*View, error) {
 	all = maps.Clone(all)
 	// The seal of the pages belongs to the file and not to the state, so parseState must not
 	// see it.
 	delete(all, keyPages)
-	s, err := parseState(all)
+	view, err := parseState(all)
 	if err != nil || len(pages) == 0 {
-		return s, err
+		return view, err
 	}
-	if !s.Born {
+	// A catalog that has not been bootstrapped cannot have revoked anything.
+	if !view.Born {
 		return nil, &CorruptionError{
 			Key:    keyPages,
 			Reason: fmt.Sprintf("%d pages in a catalog without an identity", len(pages)),
 		}
 	}
 
-	// Group 0 is the first row of every valid state.
-	meta := &s.Groups[wire.MetadataGroup]
+	// The revoked names are kept in the row of group 0, which is the first row of every valid view.
+	meta := &view.Groups[wire.MetadataGroup]
 	meta.Access.RevokedNames = pages
-	if err := validClusterAccess(s, meta.Access); err != nil {
+	if err := validClusterAccess(view, meta.Access); err != nil {
 		return nil, &CorruptionError{Key: keyPages, Reason: "it is invalid", Cause: err}
 	}
-	return s, nil
+	return view, nil
 }

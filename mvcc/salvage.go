@@ -11,8 +11,8 @@ import (
 	"flotilla/mvcc/internal/tree"
 )
 
-// maxFragment is the size at which a fragment ends. A fragment has at least one entry,
-// however large.
+// maxFragment is the size in bytes at which a fragment, the answer to one fragmentQuery, is cut
+// off. A fragment has at least one entry, however large.
 const maxFragment = 512 << 10
 
 // salvagedCommit is one commit of a keyspace's file that may be damaged. A file has two headers,
@@ -21,14 +21,16 @@ const maxFragment = 512 << 10
 //
 // A damaged commit is repaired with entries from other commits, in local files or at peers. The
 // damaged side is the "requester" (stitch.go), and the other side, which this file implements, is
-// the "donor". The donor's state may be older or newer than the requester's, so it must work out
-// which of its entries the requester's state has too.
+// the "donor". The requester sends a fragmentQuery for each range of keys that it has lost, and the
+// donor answers with fragments. The donor's state may be older or newer than the requester's, so it
+// must work out which of its entries the requester's state has too.
 //
 // A file is one sorted map, in which the first byte of a key names a table. A record is one change
 // of a client's key, stored under its revision. The index leads from a client's key to its
-// versions. In head, applied is the Raft index of the state, and Compacted its compact revision.
-// The sweep removes the records that a compaction has made obsolete, and sweep.goal is the compact
-// revision that it has reached or is working towards.
+// versions: tableKeys has the latest one, and tableHistory the earlier ones. In head, applied is
+// the Raft index of the state, and Compacted its compact revision. The sweep removes the records
+// that a compaction has made obsolete, and sweep.goal is the compact revision that it has reached
+// or is working towards.
 type salvagedCommit struct {
 	*tree.Salvager
 	head
@@ -43,7 +45,7 @@ type salvagedCommit struct {
 type salvageSet struct {
 	all   []*salvagedCommit
 	files []*os.File
-	err   error // why files that exist are left out
+	err   error // the errors of the files that exist but could not be used
 }
 
 // openSalvageSet opens those files at paths that exist and belong to the cluster and group in own.
@@ -98,15 +100,16 @@ func (set *salvageSet) close() {
 	}
 }
 
-// fragmentQuery asks for the entries with From <= key < To. It and fragment travel between nodes,
-// so their fields keep their order.
+// fragmentQuery asks for the entries with From <= key < To. Queries and fragments are sent between
+// nodes, so the order of their fields must not change.
 type fragmentQuery struct {
 	From, To []byte
 	// Metadata is the header metadata of the requester's commit. The donor returns only entries of
 	// that state. From and To must lie in one table.
 	Metadata []byte
-	// RawBytes, if not 0, asks instead for about that many bytes of unverified entries, of any
-	// state. They serve to patch a leaf, whose checksum then verifies them.
+	// RawBytes, if not 0, asks instead for about that many bytes of entries, unverified and
+	// regardless of the state that they belong to. The requester tries them as patches for a
+	// damaged leaf of its tree, and the leaf's checksum shows whether a patch is right.
 	RawBytes uint32
 }
 
@@ -115,8 +118,9 @@ type fragmentQuery struct {
 type fragment struct {
 	Entries         []fragmentEntry
 	Reached, Resume []byte
-	// Ahead is 0 if Entries is complete. Otherwise it is the applied index of the donor's state,
-	// which is later than the requester's and may have removed some of the entries.
+	// Ahead is 0 if Entries has all the entries that the requester's state has up to Reached.
+	// Otherwise it is the applied index of the donor's state, which is later than the requester's
+	// and may have removed some of the entries.
 	Ahead uint64
 }
 
@@ -131,8 +135,8 @@ type fragmentEntry struct {
 // donor returns none.
 type donor func(fragmentQuery) []fragment
 
-// serve is the donor for the set's commits. It stops at the first commit that gives a complete
-// fragment.
+// serve answers q from the set's commits, and so implements donor. It stops at the first commit
+// that gives a complete fragment.
 func (set *salvageSet) serve(q fragmentQuery) (fragments []fragment) {
 	requester, _, err := readMetadata(q.Metadata)
 	if err != nil || bytes.Compare(q.From, q.To) >= 0 {
@@ -147,7 +151,8 @@ func (set *salvageSet) serve(q fragmentQuery) (fragments []fragment) {
 		case q.RawBytes == 0 && len(q.From) > 0:
 			f := commit.read(q.From, q.To, &requester)
 			fragments = append(fragments, f)
-			// The fragment is complete, and covers at least some keys.
+			// No further commit is needed if this fragment is complete and covers at least
+			// some keys.
 			if f.Ahead == 0 && bytes.Compare(f.Reached, q.From) > 0 {
 				return fragments
 			}
@@ -213,6 +218,8 @@ func (c *salvagedCommit) coverage(from, to []byte, requester *head) (end, resume
 	case tableUsers, tableRoles:
 		complete = c.Auth.Revision == requester.Auth.Revision
 	case tableParts:
+		// This table holds the parts of a large revision that is being copied from a source. Staged
+		// summarizes the parts that have arrived.
 		complete = c.currentLink().Staged == requester.currentLink().Staged
 	case tableKeys:
 		complete = c.Revision == requester.Revision
@@ -228,16 +235,17 @@ func (c *salvagedCommit) coverage(from, to []byte, requester *head) (end, resume
 	case tableRecords:
 		// A record never changes, so any commit that has it can supply it, up to the lower of the
 		// two revisions. But this commit's sweep may have removed records that the requester's
-		// state still has. That cannot be if the sweep has not passed the requester's compact
+		// state still has. None can be missing if the sweep has not passed the requester's compact
 		// revision, or if the range begins above the sweep's goal.
 		end = minKey(to, revisionKey(min(c.Revision, requester.Revision)+1))
 		if c.sweep.goal <= max(requester.Compacted, 0) || bytes.Compare(from, revisionKey(c.sweep.goal+1)) >= 0 {
 			return end, to, true
 		}
 
-		// Records may be missing. The requester notices that, because its rebuilt state is then too
-		// small. But the deletions at its compact revision do not count in the size, so their loss
-		// would go unnoticed. Therefore stop before that revision, and resume after it.
+		// Records may be missing. The requester notices that, because its rebuilt state is then
+		// smaller than its header says. But the records of deletions at its compact revision do not
+		// count towards that size, so their loss would go unnoticed. Therefore stop before that
+		// revision, and resume after it.
 		after := revisionKey(requester.Compacted + 1)
 		if requester.Compacted > 0 && bytes.Compare(from, after) < 0 {
 			return minKey(end, revisionKey(requester.Compacted)), minKey(to, after), false
@@ -251,8 +259,9 @@ func (c *salvagedCommit) coverage(from, to []byte, requester *head) (end, resume
 	return from, to, false
 }
 
-// survives reports whether a compaction at the revision compacted keeps rec, as draft.survives
-// does. known is false if this commit is too old to tell, or if its index is damaged at that key.
+// survives reports whether a compaction at the revision compacted keeps rec. The rule is that of
+// draft.survives, which works on an intact state. known is false if this commit is too old to tell,
+// or if its index is damaged at that key.
 func (c *salvagedCommit) survives(rec record, compacted int64) (survives, known bool) {
 	switch {
 	case rec.revision > compacted || c.sweep.reached(compacted):
@@ -264,9 +273,10 @@ func (c *salvagedCommit) survives(rec record, compacted int64) (survives, known 
 		return false, false
 	}
 	key := rec.decode().Key
-	// The record survives if it is the key's version at the compact revision. That is the key's
-	// latest version, unless that is newer. In that case it is the newest earlier version up to the
-	// compact revision. Earlier versions are sorted newest first.
+	// The record survives if it is the version that the key had at the compact revision. Look up
+	// the key's latest version first. If that version was written after the compact revision, take
+	// the newest earlier version at or below that revision instead. The earlier versions are sorted
+	// newest first.
 	v, known := c.firstVersion(latestKey(nil, key), append(latestKey(nil, key), 0))
 	if known && v.revision > compacted {
 		v, known = c.firstVersion(historyKey(nil, key, endOf(compacted)), historyKey(nil, key, position{}))

@@ -18,7 +18,8 @@ const (
 	headerMagic = 0x464c5453 // "FLTS"
 	// formatVersion is the version of the format, in files and in transfers.
 	formatVersion = 1
-	// headerFixed is the size of the fields before the membership.
+	// headerFixed is the size in bytes of the fields before the membership, which is the only field
+	// of variable length. AppendHeader shows the layout.
 	headerFixed = 72
 	// HeaderLead is the size of a header's first fields: magic, version and length.
 	HeaderLead = 12
@@ -26,19 +27,21 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// AppendChecksum ends the record that begins at dst[start] with its CRC32C.
+// AppendChecksum appends the CRC32C of dst[start:] to dst. Those bytes and their checksum together
+// are called a record.
 func AppendChecksum(dst []byte, start int) []byte {
 	return binary.BigEndian.AppendUint32(dst, crc32.Checksum(dst[start:], castagnoli))
 }
 
-// Intact reports whether record ends with the checksum of its other bytes. It must have four bytes
-// at least.
+// Intact reports whether record ends with the checksum of its other bytes. record must be at least
+// four bytes long.
 func Intact(record []byte) bool {
 	n := len(record) - crc32.Size
 	return crc32.Checksum(record[:n], castagnoli) == binary.BigEndian.Uint32(record[n:])
 }
 
-// ID identifies a snapshot by its content: everything in the header but the epoch, and the body.
+// ID identifies a snapshot by its content. It is a hash of the body and of the header's other
+// fields, except for the epoch.
 type ID [16]byte
 
 // String returns 32 lower-case hex digits.
@@ -117,7 +120,7 @@ func (h *Header) at(offset uint64) int64 {
 // size returns the length of the encoded header.
 func (h *Header) size() int { return len(AppendHeader(nil, h)) }
 
-// ChunkAt is the length of the chunk that begins at offset.
+// ChunkAt returns the length of the chunk that begins at offset.
 func (h *Header) ChunkAt(offset uint64) int {
 	return int(min(uint64(h.ChunkSize), h.BodyLength-offset))
 }

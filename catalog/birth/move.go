@@ -40,9 +40,13 @@ type Move struct {
 }
 
 // Move returns the move that g.Nodes asks for, when the node restarts from the data directory dir.
-// It returns nil if there is no list, or the list was applied before. A list that is not a move
-// must pass CheckList, which accepts the cluster's first list and its present one. Errors:
-// *ContradictionError, *ConfigError, the file system's.
+// g is the operator's configuration: g.Nodes is the list of addresses, and g.Advertise, if set, is
+// the address at which the other nodes are to dial this one. view is the node's stored catalog, and
+// listen the address on which it listens.
+//
+// Move returns nil if there is no list, or the list was applied before. A list that is not a move
+// must pass CheckList, which accepts the cluster's first list and its present one. An error is a
+// *ContradictionError, a *ConfigError, or comes from the file system.
 func (g *Given) Move(view *catalog.View, ca *x509.Certificate, logs Logs, dir, listen string) (*Move, error) {
 	if len(g.Nodes) == 0 {
 		return nil, g.CheckList(view, ca, logs)
@@ -55,11 +59,14 @@ func (g *Given) Move(view *catalog.View, ca *x509.Certificate, logs Logs, dir, l
 	self, _ := view.Topology.Find(view.Identity.NodeID)
 	listed := g.Nodes[self.ID]
 	plan := Plan{Name: view.Identity.ClusterName, Authority: ca, Nodes: g.Nodes}
-	// Two kinds of list are no move. One is the list that was applied last. The other is the list
-	// from which the cluster was bootstrapped, which is often left in the configuration. A
-	// cluster's id is derived from that first list, so the id identifies it. The first list does
-	// count as a move back if another list was applied in the meantime, and this node listens on or
-	// advertises its first address again.
+	// Two kinds of list are not a move:
+	//   - The list that was applied last.
+	//   - The list from which the cluster was bootstrapped, which is often left in the
+	//     configuration. The cluster's id was derived from that first list, so comparing ids
+	//     recognizes it.
+	//
+	// There is one exception, backAtFirstAddr. The first list is a move back if another list was
+	// applied in the meantime, and this node listens on or advertises its first address again.
 	backAtFirstAddr := len(lastApplied) > 0 && (listed == listen || listed == g.Advertise)
 	if string(lastApplied) == ListText(g.Nodes) || plan.ClusterID() == view.Identity.ClusterID && !backAtFirstAddr {
 		// There is no move, so an advertised address must be the one that the catalog has.
@@ -73,7 +80,8 @@ func (g *Given) Move(view *catalog.View, ca *x509.Certificate, logs Logs, dir, l
 	if !namesMembers(g.Nodes, &view.Topology) || Untouched(logs) {
 		return nil, errors.Join(g.CheckList(view, ca, logs), (&Given{Advertise: g.Advertise}).Check(view))
 	}
-	// The list moves this node itself, so check that the others can reach it at the new address.
+	// If the list changes this node's own address, check that the others can reach it at the new
+	// one. Elsewhere reports whether two addresses clearly differ.
 	if listed != self.Addr {
 		if err := plan.CheckSelf(self.ID, g.Advertise); err != nil {
 			return nil, err
@@ -104,9 +112,9 @@ func namesMembers(list map[wire.NodeID]string, t *catalog.Topology) bool {
 	return named == len(list)
 }
 
-// Addr returns where to dial n. That is n's address in the list, as long as the catalog has the
-// same address for n as at this node's start. Once the catalog's address has changed, it is the
-// newer one, and is used instead.
+// Addr returns the address at which to dial n. n is the node's present entry in the catalog. The
+// list's address is used as long as that entry has the same address as at this node's start. If the
+// entry has changed since, it is newer than the list, and its address is used instead.
 func (m *Move) Addr(n catalog.Node) string {
 	if m == nil || m.nodes[n.ID] == "" {
 		return n.Addr
@@ -117,9 +125,9 @@ func (m *Move) Addr(n catalog.Node) string {
 	return m.nodes[n.ID]
 }
 
-// Announce has group 0 record this node's new address, and waits for a majority until ctx ends.
-// Call it after Register, in which the cluster accepts or refuses this node's data directory. A
-// node with a refused directory then cannot change the address.
+// Announce proposes this node's new address to group 0, and waits for a majority until ctx ends.
+// Call it after Register, in which the cluster accepts or refuses this node's data directory. That
+// order keeps a node with a refused directory from changing the address.
 func (m *Move) Announce(ctx context.Context, meta Meta) error {
 	if m == nil {
 		return nil

@@ -37,8 +37,8 @@ type journalled struct {
 	next         uint64
 	checkpointed journal.Cursor
 	freeBuffers  [][]byte // buffers of released records
-	// uncertain is the record whose sync has failed, if any. kept says that all of it reached the
-	// disk nevertheless.
+	// uncertain is the content of the record whose sync has failed, or nil. kept is true if that
+	// whole record reaches the disk nevertheless.
 	uncertain []byte
 	kept      bool
 }
@@ -49,6 +49,8 @@ type journalRecord struct {
 	after journal.Cursor
 }
 
+// newJournalled returns an empty journal for a disk that has made the given number of commits. A
+// record's sequence number is the number of its commit.
 func newJournalled(seed, commits uint64) (j *journalled, err error) {
 	j = &journalled{rng: rand.New(rand.NewPCG(seed, commits)), next: commits + 1}
 	j.writer, err = journal.Create(&j.file, 1, journalBytes)
@@ -70,8 +72,9 @@ func (j *journalled) encode(batch []wire.LogUpdate) (data []byte) {
 	return data
 }
 
-// commit appends batch to the journal. As in the real store, a part of the backlog is sometimes
-// checkpointed. If the journal is full, the whole backlog is, and the batch bypasses the journal.
+// commit appends batch to the journal. One time in three, it first checkpoints a random part of the
+// backlog. If the journal is full, it checkpoints the whole backlog, and the batch uses up a
+// sequence number without being written. The real store bypasses a full journal in the same way.
 func (j *journalled) commit(batch []wire.LogUpdate) error {
 	if j.rng.IntN(3) == 0 {
 		j.checkpoint(j.rng.IntN(len(j.backlog) + 1))
@@ -107,11 +110,12 @@ func (j *journalled) interrupt(data []byte, kept bool) {
 	}
 }
 
-// powerCut tears a write in progress. It then checks that the journal yields every acknowledged
-// record, and no torn one.
+// powerCut simulates a loss of power during a write, which is torn: only some of its bytes reach
+// the disk. It then checks that a scan of the journal yields every acknowledged record, and no
+// torn one.
 func (j *journalled) powerCut() error {
-	// Begin to write a record of junk, unless a failed write is pending already. Then choose one
-	// unsynced sector that is certain to be torn.
+	// Begin to write a record of junk that is not to be kept, unless a failed write is pending
+	// already. Then choose one unsynced sector that is certain to be torn.
 	j.interrupt(bytes.Repeat([]byte{0xa5}, j.rng.IntN(2*journal.BlockBytes)), false)
 	torn := j.rng.IntN(max(1, j.file.Unsynced()))
 	// The callback says how many bytes of each unsynced sector reach the disk. All of them do if

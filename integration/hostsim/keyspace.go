@@ -18,9 +18,9 @@ import (
 const (
 	// keyspaceGroup is the group that Plan.Keyspace turns into a keyspace.
 	keyspaceGroup wire.GroupID = 1
-	// One in keyspaceSeeds seeds has a keyspace. It is not more, because a keyspace's real files
-	// make a run slower. The first pinnedSeeds seeds have none, because tests and planted faults
-	// rely on the exact course of their runs.
+	// One seed in every keyspaceSeeds has a keyspace. The share is small because a keyspace's real
+	// files make a run slower. The first pinnedSeeds seeds have none, because tests and planted
+	// faults rely on the exact course of their runs.
 	keyspaceSeeds, pinnedSeeds = 8, 30
 	// expirySlack is how late a lease may expire without faults: time for one proposal that gets no
 	// answer, and for the next.
@@ -43,13 +43,14 @@ type keyspace struct {
 	leases    check.Leases
 	// txns maps the command of each transaction that was sent to its form in the model.
 	txns map[string]*check.Txn
-	// acknowledged is the latest revision that a client has seen, and lastLease the latest lease id
+	// acknowledged is the latest revision that a client has seen. lastLease is the latest lease id
 	// that a client has asked for.
 	acknowledged, lastLease int64
 	watchers                [3]keyWatcher
 	elected                 map[wire.Term]time.Duration // when each term's leader was elected
-	// steady is the time of the first check during healing that followed the latest election. It is
-	// 0 until that check. A lease can be overdue only if counted from then.
+	// steady is the time since which there have been no faults and no elections. A lease's TTL is
+	// counted from then to decide whether its expiry is overdue. The first call of keyspaceUnhealed
+	// after the latest election sets it, and it is 0 until then.
 	steady time.Duration
 }
 
@@ -60,11 +61,12 @@ type keyspaceNode struct {
 	frozen multiraft.Frozen // the state that was last frozen for a snapshot; it keeps its file open
 	// queue orders the leases by when they expire.
 	queue  *expiry.Queue
-	unread bool       // the machine's leases have yet to be loaded into the queue
-	hub    *watch.Hub // nil before the first watch
+	unread bool       // true if the machine's leases have yet to be loaded into the queue
+	hub    *watch.Hub // serves the watches; nil before the first watch
 }
 
-// drawKeyspace decides from the seed whether the run has a keyspace.
+// drawKeyspace decides from the seed whether the run has a keyspace. A run with a keyspace also
+// sets Plan.Durable.
 func (p *Plan) drawKeyspace() {
 	if p.Seed > pinnedSeeds && p.Seed%keyspaceSeeds == 0 {
 		p.Keyspace, p.Durable = true, true
@@ -73,7 +75,7 @@ func (p *Plan) drawKeyspace() {
 
 func (s *Sim) isKeyspace(g wire.GroupID) bool { return s.plan.Keyspace && g == keyspaceGroup }
 
-// must panics on an error with the run's temporary files.
+// must panics if err is not nil. It is for errors with the run's temporary files.
 func must(err error) {
 	if err != nil {
 		panic(err)
@@ -207,8 +209,10 @@ func (h *host) leadsKeyspace() wire.Term {
 	return 0
 }
 
-// expireLeases proposes the expiry of the leases that the product's queue finds due. Sometimes it
-// races a keep-alive against an expiry.
+// expireLeases proposes the expiry of the leases that are due according to h's expiry.Queue. The
+// queue yields them as one batch, and only while h leads the keyspace. It yields no further batch
+// until Done reports that all proposals were answered. Sometimes expireLeases also sends a
+// keep-alive for a lease, to race with its expiry.
 func (s *Sim) expireLeases(h *host) {
 	node := h.keyspace
 	if m := h.replica(); node.unread && m != nil {
@@ -223,15 +227,16 @@ func (s *Sim) expireLeases(h *host) {
 	node.queue.Lead(keyspaceGroup, h.leadsKeyspace(), s.now)
 	batch, _ := node.queue.Due(s.now)
 	unanswered := len(batch.Leases) // expiries without an answer
-	// The term in which the expiries were applied. It becomes 0 if any of them fails, or is applied
-	// in another term.
+	// appliedIn is the term in which the expiries were applied, which Done needs. It becomes 0 if
+	// any of them fails, or is applied in another term.
 	appliedIn := batch.Term
 	for _, lease := range batch.Leases {
-		if chance(s.rng, s.rate(50)) { // a keep-alive at the last moment
+		if chance(s.rng, s.rate(50)) { // race with a keep-alive that goes through the log
 			renew := request(mvccwire.OpLeaseRenew, etcdfield.LeaseKeepAliveRequestID, lease.ID)
 			s.submit(h, "keyspace's command", keyspaceGroup, renew, func(multiraft.Result, error) {})
 		} else if chance(s.rng, s.rate(100)) {
-			// Or race a keep-alive that goes to the leader's memory, where it comes too late.
+			// Race with a keep-alive that the leader handles in memory, without the log. It comes
+			// too late there.
 			s.extendLease(h, mvccwire.AppendInt(nil, etcdfield.LeaseKeepAliveRequestID, lease.ID), func(error) {})
 		}
 		s.submit(h, "keyspace's command", keyspaceGroup, batch.Command(lease), func(r multiraft.Result, err error) {
@@ -261,6 +266,7 @@ func (s *Sim) keyspaceUnhealed() string {
 		return fmt.Sprintf("%d leases live", k.leases.Count())
 	}
 
+	// w.Next is the next revision that a watcher expects, and Now is the model's latest revision.
 	for _, w := range k.watchers {
 		if w.Next <= k.revisions.Now() {
 			return fmt.Sprintf("a watch waits for revision %d of %d", w.Next, k.revisions.Now())

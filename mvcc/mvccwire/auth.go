@@ -7,36 +7,44 @@ import (
 	"flotilla/internal/format/ownfield"
 )
 
-// callerField is the number of the extension field that names a request's Caller.
+// callerField is the number of the protobuf field that holds a request's Caller. It is flotilla's
+// addition to etcd's messages.
 const callerField = 1001
 
-// callerTag begins a message that has a Caller.
+// callerTag is the protobuf tag of callerField. A message that has a Caller begins with it.
 var callerTag = binary.AppendUvarint(nil, callerField<<3|typeBytes)
 
 // callerHead is the length of an encoded Caller before its user's name: one byte for NeedsAuth, and
 // eight for Login.
 const callerHead = 9
 
-// Caller says on whose behalf a request is made. The node that gets a request finds out who the
-// client is, and puts a Caller into the command or query. The keyspace then checks that user's
-// rights. A request without a Caller counts as the owner's, who may do everything, and is not
-// checked.
+// Caller says on whose behalf a request is made.
+//
+// A request is an Op followed by a protobuf message. The node that gets a request finds out who the
+// client is, and puts a Caller at the start of the message (RequestAs). The keyspace takes it off
+// again (CutCaller), and checks that user's rights. A request without a Caller is not checked. It
+// counts as coming from the keyspace's owner, who may do everything.
+//
+// In this file, "Auth" is etcd's system of users and roles, which a keyspace can switch on or off.
+// The "Auth revision" counts the changes of users and roles.
 type Caller struct {
 	// User is empty if the caller has not said who it is.
 	User string
-	// Login is the Auth revision, which counts the changes of users and roles, at which the user's
-	// password was checked. It is 0 if a certificate names the user. A login stops being valid if
-	// the user is later recreated or gets a new password, or if Auth is switched on. A Login
-	// without a User stands for a token that is not valid.
+	// Login is the Auth revision at which the user's password was checked. It is 0 if a certificate
+	// names the user. A login stops being valid if the user is later recreated or gets a new
+	// password, or if Auth is switched on. A Login other than 0 with an empty User means that the
+	// client has sent an invalid token.
 	Login uint64
 	// NeedsAuth says that the caller may do nothing while Auth is off.
 	NeedsAuth bool
 }
 
-// RequestAs is Request on behalf of a caller. The caller becomes the first field of the message,
-// and a keyspace looks for it only there. So message may come from a client: a caller that the
-// client has forged in it is ignored.
+// RequestAs is like Request, but makes the request on behalf of c. The caller becomes the first
+// field of the message, and a keyspace looks for it only there. So message may safely come from a
+// client: a caller that the client has forged in it is ignored.
 func RequestAs(op Op, c Caller, message []byte) []byte {
+	// The layout is: op, the field's tag and length, NeedsAuth (1 byte), Login (8 bytes), User,
+	// message. The extra 16 bytes are ample room for op, tag and length.
 	b := append(make([]byte, 0, 16+callerHead+len(c.User)+len(message)), byte(op))
 	b = append(AppendLength(b, callerField, callerHead+len(c.User)), 0)
 	if c.NeedsAuth {
@@ -45,8 +53,9 @@ func RequestAs(op Op, c Caller, message []byte) []byte {
 	return append(append(binary.BigEndian.AppendUint64(b, c.Login), c.User...), message...)
 }
 
-// CutCaller returns the caller that a message begins with, and the rest of it. A caller that cannot
-// be decoded is one without a name and without rights, never the owner.
+// CutCaller returns the caller that a message begins with, and the rest of the message. If the
+// caller cannot be decoded, the result has no name and has NeedsAuth set. It thus has no rights,
+// and is never mistaken for the owner.
 func CutCaller(message []byte) (_ Caller, rest []byte, found bool) {
 	field, rest, found := cutCallerField(message)
 	if !found || len(field) < callerHead {
@@ -75,10 +84,10 @@ func cutCallerField(message []byte) (field, rest []byte, found bool) {
 // InternalRaftRequest.
 type AuthCall int
 
-// The calls of OpAuth. Those marked as queries change nothing. Authenticate is not among the calls,
-// because the node checks a password itself, against the answer to OpCredentials. The requests of
-// UserAdd and UserChangePassword must have the hash in their field hashedPassword, in base64. They
-// are refused if they have a plain password.
+// These are the calls that OpAuth carries. Those marked as queries change nothing. Authenticate is
+// not among the calls, because the node checks a password itself, against the answer to
+// OpCredentials. The requests of UserAdd and UserChangePassword must have the password's hash in
+// their field hashedPassword, in base64. They are refused if they have a plain password.
 const (
 	AuthEnable           AuthCall = 1000
 	AuthDisable          AuthCall = 1011
@@ -98,15 +107,16 @@ const (
 	RoleRevokePermission AuthCall = 1204
 )
 
-// Message returns the message of OpAuth for etcd's request of the call.
+// Message wraps request, which is etcd's encoded request for the call c, in a message for OpAuth.
 func (c AuthCall) Message(request []byte) []byte { return AppendBytes(nil, int(c), request) }
 
-// Need is a right that a caller must have. The query OpPermit does nothing but check one.
+// Need is a right that a caller must have. The query OpPermit checks whether a caller has such a
+// right, and does nothing else.
 type Need int
 
-// The needs.
+// These are the rights that OpPermit can check.
 const (
-	NeedUser  Need = iota + 1 // to have a name, and a login that still counts if it has one
+	NeedUser  Need = iota + 1 // to be a named user whose login, if any, is still valid
 	NeedRead                  // to be allowed to read a range
 	NeedWrite                 // to be allowed to write a range
 	NeedAdmin                 // to have the role root
@@ -120,23 +130,25 @@ func Permit(need Need, key, end []byte) []byte {
 	return AppendBytes(AppendBytes(b, ownfield.PermitKey, key), ownfield.PermitRangeEnd, end)
 }
 
-// AskCredentials returns the query of OpCredentials for a user, who may be empty.
+// AskCredentials returns the query (OpCredentials) that asks for the Credentials of user. The name
+// may be empty.
 func AskCredentials(user string) []byte {
 	return AppendBytes([]byte{byte(OpCredentials)}, ownfield.AskCredentialsUser, []byte(user))
 }
 
-// Credentials has what is needed to check a login.
+// Credentials is what a node needs to check a login. The first three fields describe the keyspace,
+// and the others the user that was asked for.
 type Credentials struct {
 	Enabled  bool   // whether Auth is on
 	Revision uint64 // the Auth revision, at least 1; it becomes Caller.Login
 	HasUsers bool
 
 	Found      bool   // whether the user exists
-	Hash       []byte // bcrypt's, of the user's password
+	Hash       []byte // the bcrypt hash of the user's password
 	NoPassword bool   // whether the user is known only by certificate
 }
 
-// The fields of encoded Credentials.
+// These are the protobuf field numbers of encoded Credentials.
 const (
 	credentialsEnabled = iota + 1
 	credentialsRevision
@@ -161,15 +173,15 @@ func (c Credentials) Append(b []byte) []byte {
 // ReadCredentials decodes the Message that answers OpCredentials or OpPermit. Hash points into
 // message.
 func ReadCredentials(message []byte) (Credentials, error) {
-	var n [credentialsNoPassword + 1]int64
-	var b [credentialsHash + 1][]byte
-	err := Decode(message, n[:], b[:])
+	var ints [credentialsNoPassword + 1]int64
+	var blobs [credentialsHash + 1][]byte
+	err := Decode(message, ints[:], blobs[:])
 	return Credentials{
-		Enabled:    n[credentialsEnabled] != 0,
-		Revision:   uint64(n[credentialsRevision]),
-		HasUsers:   n[credentialsHasUsers] != 0,
-		Found:      n[credentialsFound] != 0,
-		Hash:       b[credentialsHash],
-		NoPassword: n[credentialsNoPassword] != 0,
+		Enabled:    ints[credentialsEnabled] != 0,
+		Revision:   uint64(ints[credentialsRevision]),
+		HasUsers:   ints[credentialsHasUsers] != 0,
+		Found:      ints[credentialsFound] != 0,
+		Hash:       blobs[credentialsHash],
+		NoPassword: ints[credentialsNoPassword] != 0,
 	}, err
 }

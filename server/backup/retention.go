@@ -16,10 +16,12 @@ const dayMillis = 24 * 60 * 60 * 1000
 
 // applyRetention deletes the objects that are not needed to restore any moment within the retention
 // period, and marks the groups that were deleted. It returns when the next object will expire if
-// nothing more is shipped, or the zero time. view returns the present catalog.
+// nothing more is uploaded, or the zero time. t is the backup's bucket with its settings, and view
+// returns the present catalog.
 //
-// It looks at one group's history at a time. A history consists of pieces, and a piece's Last is
-// its time in Unix milliseconds. The kinds of pieces are:
+// It looks at one group's history at a time, which is a keyspaceHistory even if the group is not a
+// keyspace. A history consists of pieces. A piece's extent describes it, and there Last is its time
+// in Unix milliseconds. The kinds of pieces are:
 //   - a base, which is a keyspace's whole state at the log index To;
 //   - changes, which are a keyspace's commands up to To;
 //   - a snapshot, which is the state of any other group, such as the catalog;
@@ -42,8 +44,8 @@ func applyRetention(
 	return next, err
 }
 
-// applyRetentionOnce makes one pass over the folder. If it cannot write a marker object, it still
-// deletes everything that does not depend on a marker.
+// applyRetentionOnce makes one pass over the histories of all groups. If it cannot write a marker
+// object, it still deletes everything that does not depend on a marker.
 func applyRetentionOnce(
 	ctx context.Context,
 	t *target,
@@ -60,7 +62,8 @@ func applyRetentionOnce(
 	}
 	visit := func(history *keyspaceHistory) error {
 		e := history.pieces[0].extent
-		// A group that this catalog has never contained does not count as deleted.
+		// Write an end marker for a deleted group that has none yet. A group that this catalog has
+		// never contained does not count as deleted.
 		deleted := isDeleted(view(), e.Group)
 		if deleted && !slices.ContainsFunc(history.pieces, func(p piece) bool { return p.Kind == kindEnded }) {
 			ended := extent{
@@ -79,8 +82,9 @@ func applyRetentionOnce(
 		readErr = cmp.Or(readErr, err)
 		partlyExpired := len(expired) > 0 && len(expired) < len(history.pieces)
 		if partlyExpired && expired[0].Kind == kindBase && len(history.ofKind(kindBegan)) == 0 {
-			// Record when the group began. Otherwise the expired moments would seem to belong to an
-			// earlier keyspace of this name.
+			// The first base is about to expire while the rest of the history stays, so keep its
+			// time in a marker. Otherwise the expired moments would seem to belong to an earlier
+			// keyspace of this name.
 			began := expired[0].extent
 			began.Kind = kindBegan
 			if !putMarker(began) {
@@ -109,8 +113,9 @@ func putEmpty(ctx context.Context, t *target, e extent) error {
 	return t.putPiece(ctx, e, func(*objectWriter) error { return nil })
 }
 
-// safelyExpired is like expired, but first verifies the oldest base that stays, since it replaces
-// the older ones. A damaged base counts as absent.
+// safelyExpired is like expired, but first verifies the oldest base that stays, since restores will
+// depend on it once the older bases are gone. If that base is damaged, the expired pieces are
+// computed again as if it did not exist.
 func (history *keyspaceHistory) safelyExpired(
 	ctx context.Context,
 	t *target,
@@ -124,25 +129,25 @@ func (history *keyspaceHistory) safelyExpired(
 		return expired, due, nil
 	}
 
-	next := bases[expiredBases].object
+	oldestKept := bases[expiredBases].object
 	r := &Reader{bucket: retryingBucket{t.bucket}, cluster: t.cluster}
 	var bad []locatedSection
-	sections, err := r.indexOf(ctx, next)
+	sections, err := r.indexOf(ctx, oldestKept)
 	if err == nil {
-		bad, err = badSections(ctx, r.bucket, next.Key, sections)
+		bad, err = badSections(ctx, r.bucket, oldestKept.Key, sections)
 	}
 
 	switch {
 	case len(bad) > 0 || errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign):
 		t.reportDamage(bases[expiredBases].id())
 		rest := slices.DeleteFunc(slices.Clone(history.pieces), func(p piece) bool {
-			return p.object == next
+			return p.object == oldestKept
 		})
 		return (&keyspaceHistory{rest}).safelyExpired(ctx, t, deleted, now)
 	case errors.Is(err, storage.ErrArchived):
-		return nil, due, nil // All stays until a later base can be verified. The audit warns.
+		return nil, due, nil // The base is in cold storage. Keep everything; the audit warns of it.
 	case err != nil:
-		return nil, due, fmt.Errorf("read %s: %w", next.Key, err)
+		return nil, due, fmt.Errorf("read %s: %w", oldestKept.Key, err)
 	}
 	return expired, due, nil
 }
@@ -150,11 +155,12 @@ func (history *keyspaceHistory) safelyExpired(
 // expired returns the pieces that can be deleted at the time now, in the order in which to delete
 // them. due is when more pieces will expire, or 0 for never. The rules are:
 //   - A keyspace keeps its last base from before now-keep, and everything that follows that base.
-//   - A deleted group keeps as much until keep has passed since its end.
+//   - A deleted group follows the same rules until keep has passed since its end marker. Then all
+//     of its pieces expire.
 //   - A group that is not a keyspace keeps its newest snapshot, and the last one of each day
 //     within keep.
-//   - The catalogs on both sides of a deletion stay too, because the earlier one has the last trust
-//     and settings of the deleted keyspace.
+//   - The catalog's snapshots just before and just after the deletion of a group stay too. The
+//     earlier one has the last trusted CAs and settings of the deleted keyspace.
 func (history *keyspaceHistory) expired(deleted bool, now, keep int64) (expired []piece, due int64) {
 	dueAt := func(at int64) {
 		if at > now && (due == 0 || at < due) {
@@ -175,9 +181,11 @@ func (history *keyspaceHistory) expired(deleted bool, now, keep int64) (expired 
 		}
 	}
 
-	// A deleted keyspace stays for keep after its end was marked, and its catalogs must stay as
-	// long. The mark follows the deletion within one sorting and one run of the retention, which is
-	// within half of keep and within a few hours. markDelay covers that.
+	// A deleted keyspace stays for keep after its end marker was written, and the catalog's
+	// snapshots that describe it must stay as long. But the marker is written some time after the
+	// deletion. The backup's maintenance must first sort the uploads into the groups' folders, and
+	// then run applyRetention. That takes less than half of keep, and at most a few hours.
+	// markDelay is an upper bound on this delay.
 	snapshots := history.ofKind(kindSnapshot)
 	markDelay := min(keep, dayMillis)
 	for i := 0; i+1 < len(snapshots); i++ {
@@ -190,8 +198,10 @@ func (history *keyspaceHistory) expired(deleted bool, now, keep int64) (expired 
 		lastOfDay := p.Last/dayMillis != next.Last/dayMillis
 		followsDeletion := p.Revision != snapshots[max(i-1, 0)].Revision
 		if p.Revision != later.Revision && later.Last+keep+markDelay > now {
+			// p precedes a deletion, and the deleted keyspace may still be in the backup.
 			dueAt(later.Last + keep + markDelay)
 		} else if p.Last+keep <= now || !lastOfDay && !followsDeletion {
+			// p is older than the retention period, or no rule asks for it within that period.
 			expired = append(expired, p)
 		} else {
 			dueAt(p.Last + keep)

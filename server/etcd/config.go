@@ -20,13 +20,18 @@ const DefaultKeyspace = "default"
 // DefaultProgressInterval is the default of Config.ProgressInterval, the same as in etcd.
 const DefaultProgressInterval = 10 * time.Minute
 
-// DefaultSlowRequest is the duration from which etcd, too, warns of a request.
+// DefaultSlowRequest is the default of Config.SlowRequest. etcd warns of slow requests at the same
+// threshold.
 const DefaultSlowRequest = 100 * time.Millisecond
 
-// Config says how a Server serves. The zero value serves TLS within DefaultLimits.
+// Config configures a Server. With the zero value, the server uses TLS and DefaultLimits.
+//
+// By default a client needs a certificate. Passwords and UnsafePlain also admit clients without
+// one. Such a client can reach only two kinds of keyspace: those that have Auth (etcd's users and
+// passwords) switched on, and those that an operator has marked as open.
 type Config struct {
-	// Plain serves without TLS, so that every process of the machine reaches every keyspace. It
-	// needs a loopback listener.
+	// Plain turns TLS off, and lets every process on the machine reach every keyspace. The listener
+	// must be on a loopback address.
 	Plain bool
 	// UnsafePlain serves without TLS on any listener. Keys, passwords and tokens cross the network
 	// in the clear. Its callers count as having no certificate, so they reach only keyspaces that
@@ -35,27 +40,27 @@ type Config struct {
 	// Passwords lets clients connect over TLS without a certificate. They too reach only keyspaces
 	// that have Auth on or are marked as open.
 	Passwords bool
-	// Certificate, if set, is shown to clients in place of the node's, unless they dial a host that
-	// only the node's covers.
+	// Certificate, if set, is presented to clients in place of the node's own certificate. The
+	// exception is a client that dials a host name which only the node's certificate covers.
 	Certificate *pki.ServerCertificate
-	// CertificateDir, if set, has server certificates of single keyspaces, as KEYSPACE.crt and
-	// KEYSPACE.key. A client that dials a host name of one is shown that certificate, and reaches
-	// that keyspace.
+	// CertificateDir, if set, is a directory with server certificates for individual keyspaces, as
+	// KEYSPACE.crt and KEYSPACE.key. A client that dials a host name in one of these certificates
+	// is presented with that certificate, and reaches that keyspace.
 	CertificateDir string
 	// Limits bound what clients may ask for.
 	Limits Limits
-	// ElectionTimeout is that of the host, by default one second. The waits for a leader and for an
-	// outcome follow from it.
+	// ElectionTimeout is the Raft election timeout of the flotilla.Host, by default one second. The
+	// server derives from it how long to wait for a leader, and for the result of a request.
 	ElectionTimeout time.Duration
-	// ProgressInterval is the time between notifications to an idle watch that asks for them, by
-	// default DefaultProgressInterval. As in etcd, it is at least 100 ms.
+	// ProgressInterval is the time between the progress notifications that an idle watch gets if it
+	// has asked for them, by default DefaultProgressInterval. As in etcd, it is at least 100 ms.
 	ProgressInterval time.Duration
-	// Wrote, if set, is called with the outcome of each proposal. The method server.Server.Wrote
-	// fits. It must not block.
+	// Wrote, if set, is called with the start time and the error of each proposal. It can be set to
+	// the method server.Server.Wrote. It must not block.
 	Wrote func(began time.Time, err error)
 	// Read, if set, is called with the duration of each read of keys. Refused, if set, is called
-	// with the name of a limit each time that the limit refuses something to a keyspace's client.
-	// The methods of server.Server with these names fit. They must not block.
+	// with the name of a limit each time that a keyspace's client is refused because of that limit.
+	// They can be set to the methods of server.Server with the same names. They must not block.
 	Read    func(took time.Duration)
 	Refused func(limit string)
 	// Logger logs slow requests, refused connections, and clients whose access is set up wrongly.
@@ -67,58 +72,65 @@ type Config struct {
 	// CutOffAfter is how long the node serves without contact with the cluster, as in
 	// server.Config.
 	CutOffAfter time.Duration
-	// SlowRequest is the duration from which a request is recorded and logged as slow, by default
-	// DefaultSlowRequest.
+	// SlowRequest is the minimum duration of a request that is recorded and logged as slow, by
+	// default DefaultSlowRequest.
 	SlowRequest time.Duration
-	// LogNoKeys leaves the keys of slow requests out of the log.
+	// LogNoKeys, if set, omits the keys when a slow request is logged.
 	LogNoKeys bool
 	// Links forwards the requests of keyspaces that follow a source to that source. The flotilla
 	// program sets it. If it is nil, such requests are refused.
 	Links *link.Manager
 }
 
-// Limits bound what one node does for its clients. A zero field has the value of DefaultLimits. The
-// clients of a keyspace share its limits, so a tenant gains nothing from more connections or
-// certificates. One connection may use half of KeyspaceRequests, KeyspaceStreams and KeyspaceBytes.
-// The upper half of Calls and Bytes is kept for keyspaces that use little.
+// Limits bound what one node does for its clients. Each field is a maximum, and a zero field takes
+// its value from DefaultLimits.
+//
+// Connections, Calls and Bytes limit all keyspaces together. The second half of Calls and of Bytes
+// is reserved for keyspaces that use little, so that busy keyspaces cannot shut them out.
+//
+// The fields that begin with Keyspace limit each keyspace separately. All clients of a keyspace
+// share them, so a tenant gains nothing from more connections or certificates. One connection may
+// use half of KeyspaceRequests, KeyspaceStreams and KeyspaceBytes.
 type Limits struct {
-	// RequestBytes is the size of one request, at most MaxRequestBytes.
+	// RequestBytes limits the size of one request. It may be at most MaxRequestBytes.
 	RequestBytes int
-	// TxnOps is the number of comparisons of a transaction, and of operations in each branch.
+	// TxnOps limits the comparisons of a transaction, and the operations in each of its branches.
 	TxnOps int
-	// Connections is the number of all connections. It is lowered to three eighths of the limit on
-	// open files, and KeyspaceConnections then to half of that.
+	// Connections limits the connections of all clients. If it exceeds three eighths of the
+	// process's limit on open files, it is lowered to that, and KeyspaceConnections to at most half
+	// as much. With 1,024 files, for example, they become 384 and 192.
 	Connections int
-	// Calls is the number of all requests in progress. The same limit applies separately to all
-	// streams.
+	// Calls limits the requests in progress. The same limit applies separately to streams.
 	Calls int
-	// Bytes is the size of all requests in progress. The same limit applies separately to all
-	// unread responses.
+	// Bytes limits the total size of the requests in progress. The same limit applies separately to
+	// the responses that clients have yet to read.
 	Bytes int
-	// KeyspaceConnections is the number of connections of one keyspace: those with its
-	// certificates, and those that it has let in otherwise.
+	// KeyspaceConnections limits the connections of one keyspace. It counts those with a
+	// certificate for the keyspace, and those that the keyspace has admitted without one.
 	KeyspaceConnections int
-	// KeyspaceRequests is the number of one keyspace's requests in progress.
+	// KeyspaceRequests limits one keyspace's requests in progress.
 	KeyspaceRequests int
-	// KeyspaceStreams is the number of one keyspace's streams, waiting locks and campaigns.
+	// KeyspaceStreams limits one keyspace's streams, together with its calls that wait for a lock
+	// or to win an election.
 	KeyspaceStreams int
-	// KeyspaceWatches is the number of one keyspace's watches. Each KiB of a watch's keys counts as
-	// one more.
+	// KeyspaceWatches limits one keyspace's watches. Each KiB of a watch's keys counts as one
+	// more watch.
 	KeyspaceWatches int
-	// KeyspaceBytes is the size of one keyspace's requests in progress. It also bounds the
-	// responses that its clients have yet to read.
+	// KeyspaceBytes limits the total size of one keyspace's requests in progress. It also limits
+	// the responses that its clients have yet to read.
 	KeyspaceBytes int
-	// KeyspaceWrites is the number of one keyspace's puts, deletes and writing transactions that
-	// this node proposes at a time. Further ones wait in order. That caps the rate of every
-	// keyspace: with 10, and commits that take 5 ms, it is 2,000 writes a second through this node.
-	// By default a keyspace is throttled only while it competes with others for the processors.
+	// KeyspaceWrites limits how many of one keyspace's puts, deletes and writing transactions this
+	// node proposes at a time. Further ones wait in order. That caps the rate of every keyspace:
+	// with 10, and commits that take 5 ms, it is 2,000 writes a second through this node. By
+	// default a keyspace is throttled only while it competes with others for the processors.
 	KeyspaceWrites int
 }
 
-// MaxRequestBytes is the largest request that a keyspace's log takes.
+// MaxRequestBytes is the size of the largest request that fits into a keyspace's log.
 const MaxRequestBytes = keyspaces.MaxRequestBytes
 
-// DefaultLimits returns the limits of a zero Config. RequestBytes and TxnOps are etcd's.
+// DefaultLimits returns the limits that a zero Config has. RequestBytes and TxnOps have the same
+// defaults as in etcd.
 func DefaultLimits() Limits {
 	request := keyspaces.DefaultRequestLimits()
 	return Limits{
@@ -192,13 +204,13 @@ func (l *Limits) fitFiles(files int) {
 	}
 }
 
-// messageBytes is the largest message that is read. As in etcd, a request somewhat above
-// RequestBytes is read and then refused.
+// messageBytes returns the size of the largest gRPC message that the server reads. As in etcd, a
+// request of up to 512 KiB above RequestBytes is read and then refused.
 func (c *Config) messageBytes() int { return c.Limits.RequestBytes + 512<<10 }
 
 // requestTimeout bounds one proposal or query: time for a slow disk and two elections, as in etcd.
 func (c *Config) requestTimeout() time.Duration { return 5*time.Second + 2*c.ElectionTimeout }
 
-// leaderWait is how long a keyspace may be leaderless before clients that require a leader
-// are told.
+// leaderWait returns how long a keyspace may be without a leader before the server reports that to
+// the clients that require a leader.
 func (c *Config) leaderWait() time.Duration { return 3 * c.ElectionTimeout }

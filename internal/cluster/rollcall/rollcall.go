@@ -1,5 +1,8 @@
-// Package rollcall has the state with which a node that was away asks its peers whether it is still
-// a member (ADR 0032).
+// Package rollcall helps a node to find out whether it is still a member of its cluster (ADR 0032).
+//
+// A node may have been removed while it was stopped or its process was paused. So after such an
+// absence it asks its peers. A Presence tells the node when it has to ask, and a Roll tracks which
+// peers have answered. The package only holds that state; its caller sends the questions.
 package rollcall
 
 import (
@@ -17,11 +20,12 @@ import (
 type Roll struct {
 	mu      sync.Mutex
 	awaited []wire.NodeID
-	// complete is closed by the last answer.
+	// complete is closed when the last awaited node answers.
 	complete chan struct{}
 }
 
-// Begin replaces the list. Earlier answers do not count.
+// Begin starts to await answers from the nodes ids, in place of the previous list. Answers that
+// came before the call do not count.
 func (r *Roll) Begin(ids []wire.NodeID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -62,19 +66,23 @@ func (r *Roll) state() (silent []wire.NodeID, complete <-chan struct{}) {
 	return slices.Clone(r.awaited), r.complete
 }
 
-// Presence says whether a process has run without a long pause since it last asked its peers
-// whether it is still a member. It works like a lease that the process keeps renewing. It lapses by
-// the clock alone, so whichever goroutine runs first after a pause sees the lapse. One goroutine
-// renews it; any may call Lapsed.
+// Presence tracks whether a process has run without a long pause since it last asked its peers
+// whether it is still a member.
+//
+// It works like a lease. The process calls Confirm after it has asked, and from then on calls Renew
+// regularly. If it fails to do so for the duration pause, the presence lapses, and only Confirm can
+// restore it. Lapsed compares the deadline with the clock and depends on no timer, so whichever
+// goroutine runs first after a pause sees the lapse. One goroutine renews a Presence; any may
+// call Lapsed.
 type Presence struct {
 	origin time.Time
 	pause  time.Duration
-	// until is when it lapses, as a distance from origin.
+	// until is the time at which the presence lapses, in nanoseconds after origin.
 	until atomic.Int64
 }
 
-// NewPresence returns a Presence that has lapsed. It lapses again whenever it is not renewed
-// for pause.
+// NewPresence returns a Presence that is initially lapsed. Once confirmed, it lapses again if the
+// duration pause goes by without a renewal.
 func NewPresence(pause time.Duration) *Presence {
 	return &Presence{origin: time.Now(), pause: pause}
 }

@@ -8,18 +8,23 @@ import (
 	"flotilla/raft/wire"
 )
 
-// maxNodes is the largest cluster of a schedule, which is the list of steps of one run.
+// maxNodes is the largest number of nodes in a schedule. A schedule is the list of steps of
+// one run.
 const maxNodes = 5
 
 // group is the id of the only Raft group in a schedule.
 const group wire.GroupID = 1
 
 // electionTicks is the base election timeout of all nodes. Heartbeats go out at every tick, so it
-// does not matter that the two sides count towards the next heartbeat differently.
+// does not matter that our core and etcd's count towards the next heartbeat differently.
 const electionTicks = 10
 
-// state is the part of a replica that is compared after each step. Each node runs twice, on two
-// sides: with our core, and with the reference, etcd's raft.
+// state is the part of a replica that is compared after each step.
+//
+// This program, the harness, tests our Raft core against etcd's. It runs each node twice, once with
+// each implementation, and these two replicas are the node's "sides". Both sides take the same
+// steps. This file has what the harness keeps for each side: the state to compare, the log with its
+// simulated disk (replicaLog), and the output of a step.
 type state struct {
 	role             raft.Role
 	term             wire.Term
@@ -45,7 +50,7 @@ func (s *state) sameVoters(o *state) bool {
 	return s.voters == o.voters && s.outgoing == o.outgoing
 }
 
-// nodeSet has bit n for node n.
+// nodeSet is a set of nodes, in which bit n stands for node n.
 type nodeSet uint8
 
 func setOf[ID wire.NodeID | uint64](list []ID) (s nodeSet) {
@@ -66,7 +71,7 @@ func (s nodeSet) list() (out []wire.NodeID) {
 	return out
 }
 
-// String is the state on one line of a trace.
+// String formats the state as one line of a trace.
 func (s *state) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s term %d vote %d leader %d commit %d applied %d voters %v learners %v",
@@ -83,20 +88,23 @@ func (s *state) String() string {
 	return b.String()
 }
 
-// replicaLog is the log of one side of a node. log includes the writes that are still pending, and
-// durable only those that have reached the disk. In both, entry i is at [i-1].
+// replicaLog is the log of one side of a node. The field log includes the writes that are still
+// pending, and the field durable has only those that have reached the disk. In both, entry i is
+// at [i-1].
 type replicaLog struct {
 	log, durable []wire.Entry
-	hard         wire.HardState // as it is on disk
-	// firstChanged is the lowest index written since the last safety check, or 0 if none was.
+	hard         wire.HardState // the term, vote and commit index that are on disk
+	// firstChanged is the lowest index written since the harness last checked the logs for Raft's
+	// safety properties, or 0 if none was written.
 	firstChanged wire.Index
 	// first is the first index that the Raft implementation may read. The compacted entries below
 	// it are kept, so that the harness can compare them.
 	first wire.Index
 	// snap is the newest snapshot stored, with an Index of 0 for none.
 	snap wire.Snapshot
-	// pendingResets counts the snapshots that have replaced the log but are not durable yet. before
-	// is the applied index from before the first of them, to which a crash goes back.
+	// A reset is the replacement of the log by a snapshot. pendingResets counts the resets that are
+	// not durable yet. before is the applied index from before the first of them. A crash takes the
+	// replica back to that index.
 	pendingResets int
 	before        wire.Index
 	// committedUpTo returns this side's committed entries up to an index.
@@ -121,14 +129,15 @@ func (l *replicaLog) beginReset(s *wire.Snapshot, applied wire.Index) {
 	}
 }
 
-// finishReset does the same to the durable log, once the write of s completes.
+// finishReset records that snapshot s has reached the disk. It replaces l.durable by the committed
+// entries that s covers.
 func (l *replicaLog) finishReset(s *wire.Snapshot) {
 	l.pendingResets--
 	l.durable = append(l.durable[:0:0], l.committedUpTo(s.Index)...)
 	l.first, l.snap = s.Index+1, *s
 }
 
-// put writes entries over the end of list and returns it.
+// put truncates list at the index of the first of entries, appends entries, and returns the result.
 func put(list, entries []wire.Entry) []wire.Entry {
 	if len(entries) == 0 {
 		return list
@@ -169,6 +178,8 @@ func termAt(list []wire.Entry, i wire.Index) wire.Term {
 	return list[i-1].Term
 }
 
+// readResult is the answer to a request for a linearizable read. read identifies the request.
+// Unless it was refused, index is the log index that must be applied before reading.
 type readResult struct {
 	read    uint64
 	index   wire.Index

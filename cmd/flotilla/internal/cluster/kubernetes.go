@@ -18,8 +18,14 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// KubernetesCommand returns "flotilla kubernetes".
+// KubernetesCommand returns the command "flotilla kubernetes". Each of its subcommands is a job
+// that the Helm chart runs in a pod.
+//
+// This file only turns flags into a helm.Release, which describes one installation of the chart and
+// has a method for each job. The flags are read through cmdline.Settings. Its methods record a
+// mistake instead of returning it, and withRelease reports all mistakes together.
 func KubernetesCommand(sh *shell.Shell) *cli.Command {
+	// job returns a subcommand with the given flags, and with those that all jobs share.
 	job := func(
 		name, usage string,
 		run func(context.Context, *cmdline.Settings) error,
@@ -67,7 +73,8 @@ func KubernetesCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// withIssuerFlags adds the flags of a job that gives nodes their certificates.
+// withIssuerFlags returns own, followed by the flags that select an issuer of cert-manager. They
+// are for the jobs that give nodes their certificates.
 func withIssuerFlags(own ...cli.Flag) []cli.Flag {
 	return append(own,
 		cmdline.Text("issuer", "", "`NAME` of the issuer of cert-manager that makes the certificates (default: the jobs make them)"),
@@ -84,7 +91,7 @@ func readIssuer(s *cmdline.Settings) helm.Issuer {
 }
 
 func kubernetesPrepare(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	// This call only checks that the flag is given.
+	// ReadRequired records a mistake if the flag is missing. The next line parses its value.
 	shell.ReadRequired(s, "replicas")
 	replicas := int(s.Number("replicas", 1, helm.MaxReplicas))
 	return withRelease(ctx, sh, s, func(r *helm.Release, ctx context.Context) error {
@@ -104,8 +111,8 @@ func kubernetesFinish(ctx context.Context, sh *shell.Shell, s *cmdline.Settings)
 	})
 }
 
-// withRelease builds the Helm release from the flags, and runs job on it within the timeout.
-// Earlier errors in the settings are reported first.
+// withRelease builds the Helm release from the flags, and runs job on it within the timeout. If s
+// has recorded a mistake in a flag, here or in the caller, it returns that and does not run job.
 func withRelease(
 	ctx context.Context,
 	sh *shell.Shell,
@@ -113,7 +120,7 @@ func withRelease(
 	job func(*helm.Release, context.Context) error,
 ) (err error) {
 	var level slog.Level
-	// OneOf records any error.
+	// The error can be ignored, because OneOf records an invalid level in s.
 	_ = level.UnmarshalText([]byte(s.OneOf("log-level", "debug", "info", "warn", "error")))
 	r := &helm.Release{
 		Name:      shell.ReadRequired(s, "name"),
@@ -131,6 +138,7 @@ func withRelease(
 	}
 
 	for _, name := range r.Keyspaces {
+		// Each keyspace gets a certificate, so its name must be valid in one.
 		if err := (pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: name}).Validate(); err != nil {
 			s.Invalid(s.Find("keyspaces"), "%v", err)
 		}

@@ -15,11 +15,15 @@ import (
 
 // authRequest is a request of etcd's Auth service, which manages a keyspace's users and roles.
 //
-// All calls of that service share the op OpAuth. parseAuth decodes a call, and serveAuth carries it
-// out on a draft, which is a working copy of the keyspace's state. Users and roles are entries in
-// tables of that state. d.Auth says whether rights are checked ("Auth is on"), and has the Auth
-// revision. That revision counts the changes of users and roles, and is separate from the revision
-// of the keys. A login names the Auth revision at which its password was checked.
+// All calls of that service are encoded with the same operation code, OpAuth. parseAuth decodes a
+// call, and serveAuth carries it out on a draft d, which is a working copy of the keyspace's state.
+// Users and roles are entries in tables of that state. d.setUser and d.setRole store an entry, or
+// delete it if they are given nil. d.caller is the user who has sent the request.
+//
+// d.Auth.Enabled says whether rights are checked ("Auth is on"). d.Auth.Revision is the Auth
+// revision. It counts the changes of users and roles, and is separate from the revision of the
+// keys. The token of a login contains the Auth revision at which its password was checked, so that
+// later changes can invalidate it.
 //
 // The checks, their order and their errors follow etcd.
 type authRequest struct {
@@ -31,16 +35,19 @@ type authRequest struct {
 	permission *state.Permission // the permission that a role gets or loses
 }
 
-// parseAuth decodes the message of OpAuth. A node may have added fields to the message: the caller,
-// the leader's time, and a mark that admits the command to a retired keyspace. Apart from those,
-// the message must have exactly one field. The field's number says which call it is, and its
-// content is etcd's request for that call.
+// parseAuth decodes the protobuf message of OpAuth. The message has one field for the call. The
+// field's number says which call it is, and its content is etcd's request for that call.
+//
+// A node may have appended up to three more fields: the caller, the leader's time, and a mark that
+// lets the command write to a retired keyspace (one that a restore has replaced). No other field is
+// allowed.
 func parseAuth(message []byte) (r authRequest, err error) {
 	// Cut off the mark and the caller. Both have been checked before the call gets here.
 	message, _ = mvccwire.CutDespiteRetirement(message)
 	_, message, _ = mvccwire.CutCaller(message)
 	f := mvccwire.Fields{Rest: message}
-	var fields [etcdfield.AuthUserAddRequestHashedPassword + 1][]byte // no call has a higher field
+	// indexed by field number; this is the highest
+	var fields [etcdfield.AuthUserAddRequestHashedPassword + 1][]byte
 	if !f.Next() || f.Bytes == nil || mvccwire.Decode(f.Bytes, nil, fields[:]) != nil {
 		return r, mvccwire.ErrMalformed
 	}
@@ -78,7 +85,7 @@ func parseAuth(message []byte) (r authRequest, err error) {
 			End: fields[etcdfield.AuthRoleRevokePermissionRequestRangeEnd],
 		}
 	case mvccwire.AuthEnable, mvccwire.AuthDisable, mvccwire.UserDelete, mvccwire.RoleAdd, mvccwire.RoleDelete:
-		// These calls have no argument besides the name.
+		// These calls have no argument, or only the name.
 	default:
 		if !r.isQuery() {
 			err = mvccwire.ErrMalformed
@@ -106,7 +113,8 @@ func (r *authRequest) isQuery() bool {
 // revision is 0 until the first change.
 func (h *head) authRevision() uint64 { return max(h.Auth.Revision, 1) }
 
-// serveAuth carries out a command or answers a query of OpAuth.
+// serveAuth carries out a command or answers a query of OpAuth. A command comes from the Raft log
+// and may write. A query only reads.
 func (d *draft) serveAuth(message []byte) error {
 	r, err := parseAuth(message)
 	// A call that only reads must come as a query, and one that writes as a command.
@@ -114,8 +122,8 @@ func (d *draft) serveAuth(message []byte) error {
 		return mvccwire.ErrMalformed
 	}
 
-	// A call needs an administrator, with two exceptions: everybody may ask whether Auth is on, and
-	// a user may read itself and its roles.
+	// Only an administrator, a user with the role root, may make these calls, with two exceptions.
+	// Everybody may ask whether Auth is on, and users may read their own entry and their own roles.
 	own := r.call == mvccwire.UserGet && r.name != "" && r.name == d.caller.name ||
 		r.call == mvccwire.RoleGet && d.caller.hasRole(r.name)
 	if err := d.permitAdmin(); err != nil && !own && r.call != mvccwire.AuthStatus {
@@ -137,6 +145,7 @@ func (d *draft) serveAuth(message []byte) error {
 	case mvccwire.RoleAdd, mvccwire.RoleDelete, mvccwire.RoleGrantPermission, mvccwire.RoleRevokePermission:
 		err = d.changeRole(&r)
 	default:
+		// The remaining calls are the queries.
 		return d.describeAuth(&r)
 	}
 	d.spillIfFull()
@@ -146,14 +155,16 @@ func (d *draft) serveAuth(message []byte) error {
 // TryFirstAuth reports whether the message of a command of mvccwire.OpAuth would change a keyspace
 // that has never had a user or a role. If the keyspace would refuse it, the error is that refusal.
 func TryFirstAuth(message []byte) (changes bool, err error) {
-	// An empty draft stands for such a keyspace. It has no file, so its changes may take any amount
-	// of memory.
+	// An empty draft stands for such a keyspace. A draft normally writes its changes to the
+	// keyspace's file once they exceed overflow.limit bytes. This one has no file, so it gets
+	// no limit.
 	d := draft{overflow: overflow{limit: math.MaxInt64}}
 	err = d.serveAuth(message)
 	return err == nil && d.Auth.Revision > 0, err
 }
 
-// enableAuth leaves the Auth revision as it is, like etcd.
+// enableAuth turns Auth on. That requires a user root with the role root. As in etcd, it does not
+// raise the Auth revision.
 func (d *draft) enableAuth() error {
 	switch root, found := d.user(state.Root); {
 	case d.Auth.Enabled:
@@ -182,7 +193,7 @@ func (d *draft) changeUser(r *authRequest) error {
 	}
 
 	d.Auth.Revision = d.authRevision() + 1
-	// with Auth on, the user root and its role root must stay
+	// While Auth is on, the user root must not be deleted or lose the role root.
 	keepsRoot := d.Auth.Enabled && r.name == state.Root
 	switch {
 	case r.call == mvccwire.UserAdd && r.name == "":
@@ -223,7 +234,7 @@ func (d *draft) setPassword(u *state.User, hash []byte) (err error) {
 	if !u.NoPassword {
 		u.Hash, err = base64.StdEncoding.AppendDecode(nil, hash)
 		if err != nil {
-			return mvccwire.ErrNoPasswordUser // etcd's answer
+			return mvccwire.ErrNoPasswordUser // etcd gives this error for a malformed hash too
 		}
 	}
 	return d.setUser(u.Name, u)
@@ -269,8 +280,9 @@ func sameRange(a, b state.Permission) bool {
 	return bytes.Equal(a.Key, b.Key) && bytes.Equal(a.End, b.End)
 }
 
-// withPermission adds p to a list that is sorted by key. As in etcd, p replaces a permission for
-// the same range only if that is the first one with its key.
+// withPermission adds p to a list that is sorted by key. If the first permission with p's key has
+// the same range as p, p replaces it. Otherwise p is inserted after all permissions with that key,
+// even if a later one has the same range. etcd does the same.
 func withPermission(list []state.Permission, p state.Permission) []state.Permission {
 	at, _ := slices.BinarySearchFunc(list, p, func(a, b state.Permission) int {
 		return bytes.Compare(a.Key, b.Key)
@@ -296,8 +308,8 @@ func (d *draft) revokeFromAll(role string) error {
 			at, isMember = slices.BinarySearch(u.Roles, role)
 			return !isMember
 		})
-		// No user is left, or a read of the file has failed. The command's caller checks
-		// d.data.Err.
+		// Stop if no user with the role is left, or if a read of the file has failed. Such a
+		// failure stays in d.data.Err, which is checked after the command.
 		if !isMember || d.data.Err != nil {
 			return nil
 		}
@@ -342,7 +354,8 @@ func (d *draft) describeAuth(r *authRequest) error {
 		if !found {
 			return mvccwire.ErrRoleNotFound
 		} else if r.name == state.Root {
-			// The role root may read and write all keys, whatever it was granted.
+			// The role root may read and write all keys, whatever it was granted. In etcd's
+			// notation, an End of one zero byte means that the range has no end.
 			role.Permissions = []state.Permission{{Type: readWrite, End: []byte{0}}}
 		}
 		field = etcdfield.AuthRoleGetResponsePerm
@@ -353,6 +366,8 @@ func (d *draft) describeAuth(r *authRequest) error {
 	return d.appendList(field, slices.Values(items))
 }
 
+// listNames appends the names of all entries in a table to d.out, as the given field of the
+// response.
 func (d *draft) listNames(field int, table byte) error {
 	return d.appendList(field, func(yield func([]byte) bool) {
 		d.eachEntry(table, "", func(name, _ []byte) bool { return yield(name) })

@@ -27,7 +27,7 @@ const profilerPrefix = "/debug/pprof/"
 // serveProfile serves the same routes as net/http/pprof, without importing that package. A library
 // must not import it, because the import alone publishes the profiler on http.DefaultServeMux,
 // where no token guards it. If the embedding program has imported it, the request is passed on to
-// its handlers. Otherwise this file answers.
+// that package's handlers. Otherwise serveProfile produces the profile itself.
 func serveProfile(w http.ResponseWriter, r *http.Request) {
 	name := strings.TrimPrefix(r.URL.Path, profilerPrefix)
 	// The mutex and block profiles are sampled only while a request for them runs, so such a
@@ -57,12 +57,13 @@ func serveProfile(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 		fmt.Fprint(w, strings.Join(os.Args, "\x00"))
 	case "symbol":
-		// After an error, answer for the part that has arrived.
+		// If the read fails, answer for the part of the body that has arrived.
 		posted, _ := io.ReadAll(io.LimitReader(r.Body, 1<<20))
+		// Any count above 0 tells the pprof tool that symbols are available.
 		fmt.Fprintln(w, "num_symbols: 1")
 		// The query and the body list program counters, separated by "+".
 		for word := range strings.SplitSeq(r.URL.RawQuery+"+"+string(posted), "+") {
-			// A bad word gives 0, where there is no function.
+			// A word that is no number gives the address 0, which belongs to no function.
 			pc, _ := strconv.ParseUint(word, 0, 64)
 			if f := runtime.FuncForPC(uintptr(pc)); f != nil {
 				fmt.Fprintf(w, "%#x %s\n", pc, f.Name())
@@ -101,8 +102,8 @@ func recordProfile(
 		length = asked
 	}
 	if web, ok := r.Context().Value(http.ServerContextKey).(*http.Server); ok && web.WriteTimeout > 0 {
-		// Extend the deadline by the time of the recording. If that fails, the server's deadline
-		// applies.
+		// Extend the write deadline by the time of the recording. If that fails, the server's usual
+		// deadline stays in force.
 		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(length + web.WriteTimeout))
 	}
 	w.Header().Set("Content-Type", "application/octet-stream")
@@ -111,7 +112,7 @@ func recordProfile(
 		return
 	}
 	defer stop()
-	_ = syncutil.Sleep(r.Context(), length) // a client that leaves ends the recording
+	_ = syncutil.Sleep(r.Context(), length) // the recording ends early if the client disconnects
 }
 
 // writeProfile answers with a profile that the runtime keeps all the time, such as heap.
@@ -126,7 +127,7 @@ func writeProfile(w http.ResponseWriter, r *http.Request, name string) {
 			runtime.GC()
 		}
 		debug, _ := strconv.Atoi(r.FormValue("debug"))
-		_ = p.WriteTo(w, debug) // a client that is gone is the only error
+		_ = p.WriteTo(w, debug) // this fails only if the client has disconnected
 	}
 }
 
@@ -141,7 +142,7 @@ func recordDelta(w http.ResponseWriter, r *http.Request, p *pprof.Profile) {
 	})
 }
 
-// writeDelta writes p without the samples of an earlier copy of it.
+// writeDelta writes the difference between the profile p and before, an earlier copy of it.
 func writeDelta(w io.Writer, p *pprof.Profile, before io.Reader) error {
 	var now bytes.Buffer
 	if err := p.WriteTo(&now, 0); err != nil {
@@ -170,12 +171,13 @@ func writeDelta(w io.Writer, p *pprof.Profile, before io.Reader) error {
 }
 
 // warnOfDefaultMux logs a warning if r has come through http.DefaultServeMux, although the server
-// requires a token or client certificates. That mux has further routes that need neither: those of
-// expvar, which Prometheus's client imports, and those of x/net/trace, which gRPC imports. A
-// library can neither guard nor remove them.
+// requires a token or client certificates. The same port then also serves routes that require
+// neither. The packages expvar and x/net/trace register those on the default mux, and Prometheus's
+// client and gRPC import these packages. A library can neither guard nor remove those routes.
 func (s *Server) warnOfDefaultMux(r *http.Request) {
 	guarded := len(s.cfg.Token) > 0 || s.cfg.ClientCerts
-	// The request has come through the default mux if that mux has the very pattern that routed it.
+	// r.Pattern is the pattern by which some mux has routed r. If the default mux would choose the
+	// same pattern, assume that it was that mux.
 	if _, pattern := http.DefaultServeMux.Handler(r); guarded && pattern != "" && pattern == r.Pattern {
 		slog.Warn(
 			"flotilla: the node is mounted on http.DefaultServeMux, where /debug/vars shows the command line and memory statistics " +

@@ -15,12 +15,14 @@ import (
 	"flotilla/server/survey"
 )
 
-// task is one request of the native protocol, checked and ready for a worker of the pool. It does
-// not alias the request's frame.
+// task is one request of the native protocol, which package client speaks. It has been checked, and
+// is ready to be run by a worker of the server's pool. It shares no memory with the frame in which
+// the request arrived.
 //
-// prepare makes the task, and encodes its command or query for the machine of package kv. A worker
-// then calls run, which executes the task on the host and sends the reply. Administrative requests
-// have an op instead, and operate carries them out.
+// prepare makes the task. For a request about keys or sessions, it also encodes the command or
+// query for the state machine of package kv. A worker then calls run, which executes the task on
+// the host and sends the reply. An administrative request has an op instead, an entry in the table
+// of operations, and operate carries it out.
 type task struct {
 	conn        *clientConn
 	kind        protocol.Kind
@@ -32,9 +34,10 @@ type task struct {
 	keyspace    protocol.Keyspace
 	// op describes an administrative operation, and is nil for any other request.
 	op *ops.Op
-	// payload is the command or the query for the group's machine, or the Value of an operation.
+	// payload is the command or the query for the group's machine. For an administrative operation,
+	// it is the request's Value.
 	payload []byte
-	// cost is the number of bytes that the task has reserved in its connection's budget,
+	// cost is the number of bytes that the task has reserved in its connection's memory budget,
 	// clientConn.bytes. run releases them.
 	cost int64
 	// failure is for the audit log. It is set if an operation has returned no error, but its reply
@@ -103,8 +106,9 @@ func (c *clientConn) prepareWrite(t *task, q *protocol.Request) *wire.Error {
 	}
 	t.group = c.server.groupOf(q.Key)
 	if q.Session != protocol.NoSession && q.Group != t.group {
-		// A session belongs to one group, here q.Group. Only that group can recognize a repeated
-		// write by the session's sequence number, so the key must be in it.
+		// A session numbers a client's writes, so that a retried write is applied only once. It
+		// belongs to one group, here q.Group, and only that group can recognize a retry. So the key
+		// must be in that group.
 		return &wire.Error{
 			Code:   wire.CodeUnknownGroup,
 			Group:  q.Group,
@@ -132,7 +136,7 @@ func (t task) run() {
 	}()
 
 	var reply protocol.Reply
-	err := t.checkBacklog() // Do not spend a read on a reply that would be dropped.
+	err := t.checkBacklog() // Refuse a read early if its reply would be dropped anyway.
 	if err == nil {
 		ctx, cancel := context.WithTimeout(c.ctx, t.timeout)
 		reply, err = t.executeGuarded(ctx)
@@ -140,7 +144,8 @@ func (t task) run() {
 		t.audit(&reply, err)
 	}
 	if err == nil {
-		// Check again, because many concurrent reads may have passed the first check.
+		// Check again, because the replies of concurrent reads may have filled the backlog
+		// meanwhile.
 		err = t.checkBacklog()
 	}
 
@@ -172,7 +177,8 @@ func (t *task) withKeyspaceName(e *wire.Error) *wire.Error {
 	return &copied
 }
 
-// checkBacklog refuses a get or a scan while the client has too many unread replies.
+// checkBacklog refuses a get or a scan while the replies that wait to be sent to the client exceed
+// the limit replyBytes. That happens if the client does not read them.
 func (t *task) checkBacklog() *wire.Error {
 	c := t.conn
 	isRead := t.kind == protocol.KindGet || t.kind == protocol.KindScan
@@ -186,8 +192,8 @@ func (t *task) checkBacklog() *wire.Error {
 	}
 }
 
-// executeGuarded calls execute, and turns a panic into an unknown outcome, because the request may
-// have had its effect.
+// executeGuarded calls execute, and turns a panic into an error. The error is CodeUnknownOutcome,
+// because the request may have had its effect before the panic.
 func (t *task) executeGuarded(ctx context.Context) (reply protocol.Reply, refusal *wire.Error) {
 	s, group := t.conn.server, t.group
 	// Find the group to which a panic is to be attributed.
@@ -204,9 +210,12 @@ func (t *task) executeGuarded(ctx context.Context) (reply protocol.Reply, refusa
 	return reply, refusal
 }
 
-// execute carries the task out on the host. If the error is not nil, it is sent instead of the
-// reply. With redirectsReturned, an answer that points to another node goes to the client, which
-// follows it. A status is stripped of the fields that the client's version cannot decode.
+// execute carries the task out on the host. If the error is not nil, it is sent instead of
+// the reply.
+//
+// The argument redirectsReturned means that an answer which points to another node, such as the
+// leader, is passed to the client, and the client goes there itself. A status is stripped of the
+// fields that the client's version of the protocol cannot decode.
 func (t *task) execute(ctx context.Context) (protocol.Reply, *wire.Error) {
 	s := t.conn.server
 	switch t.kind {
@@ -247,8 +256,12 @@ func (t *task) execute(ctx context.Context) (protocol.Reply, *wire.Error) {
 	case protocol.KindAdmin, protocol.KindKeyspace, protocol.KindCommand:
 		return t.operate(ctx)
 	case protocol.KindReport:
+		// A report is this node's status with the problems that it has found.
 		return protocol.Reply{Kind: protocol.ReplyStatus, Status: forVersion(*s.report(), t.conn.version)}, nil
 	case protocol.KindSurvey:
+		// A survey merges the reports of all nodes. Its Traffic, the figures for each recent
+		// second, is served only over HTTP. Only clients from VersionAccess on know the state
+		// "suspended".
 		st := forVersion(*s.survey(), t.conn.version)
 		st.Traffic = nil
 		if t.conn.version >= protocol.VersionAccess {

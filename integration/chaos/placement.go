@@ -11,19 +11,30 @@ import (
 	"flotilla/raft/wire"
 )
 
+// This file has the two faults that test where the cluster places its replicas: the loss of a zone,
+// and a node that stays dead for long. Their checks are reported under the name judgePlacement.
+//
+// In an activeFault, nodes are the members that the fault strikes, and others are the rest.
+// r.Replication is the number of voters that each data group should have, and r.Nodes the number of
+// nodes that founded the cluster. r.eventually repeats a check until it passes, and records a
+// violation if that takes too long.
+
 // zones is the number of zones in a run that has the fault kill-zone.
 const zones = 3
 
-// killZone kills the nodes of one zone. Unless the cluster itself says that they cannot stop, all
-// groups must take writes without them.
+// killZone kills all nodes in the zone of the fault's first node, and restarts them when the
+// fault's duration is over. Meanwhile all groups must accept writes, unless the cluster has said
+// beforehand that it cannot do without that zone.
 func (r *run) killZone(ctx context.Context, fault *activeFault) error {
 	zone := fault.nodes[0].Zone
-	// Take all nodes of the zone, except the last founder if --spare protects it.
+	// Take all nodes of the zone. With the flag --spare, leave out the founding node with the
+	// highest id, which must run without a break so that leaks can show.
 	fault.nodes = slices.DeleteFunc(r.cluster.Members(), func(n *cluster.Node) bool {
 		return n.Zone != zone || r.Spare && n.ID == r.Nodes
 	})
 	fault.detail = fmt.Sprintf("zone %s, nodes %v", zone, cluster.IDs(fault.nodes))
-	// Three voters in three zones must survive the loss of a zone, whatever the cluster says.
+	// safe says that the groups must survive. With three voters in three zones, that is so whatever
+	// the cluster says. Otherwise ask it with `flotilla member can-stop`.
 	safe := r.Replication == zones ||
 		r.cluster.Command(ctx, r.cluster.Members(), "member", "can-stop", "--zone", zone) == nil
 	cluster.Kill(fault.nodes...)
@@ -35,8 +46,9 @@ func (r *run) killZone(ctx context.Context, fault *activeFault) error {
 	return r.restartLater(ctx, fault)
 }
 
-// awaitWrites waits until every steady writer has had a new write acknowledged. when describes the
-// situation, for the message of a rejection.
+// awaitWrites waits until every steady writer, a client that writes to one group without a pause,
+// has had a new write acknowledged. when describes the situation, for the message if that does
+// not happen.
 func (r *run) awaitWrites(ctx context.Context, when string) error {
 	since := time.Now()
 	return r.eventually(ctx, judgePlacement, "all groups take writes "+when, func(context.Context) error {
@@ -45,7 +57,8 @@ func (r *run) awaitWrites(ctx context.Context, when string) error {
 }
 
 // killForLong keeps a node down until all data groups have replaced it and have their full number
-// of voters again. No command tells the cluster that the node is dead.
+// of voters again. The cluster must notice by its own means that the node is dead. To make that
+// quick, the setting replace-after is shortened for the duration of the step.
 func (r *run) killForLong(ctx context.Context, fault *activeFault) error {
 	dead := wire.NodeID(fault.nodes[0].ID)
 	if err := r.retryCommand(ctx, "cluster", "set", "replace-after", schedule.ReplaceAfter.String()); err != nil {
@@ -78,8 +91,9 @@ func (r *run) killForLong(ctx context.Context, fault *activeFault) error {
 	if err := r.awaitWrites(ctx, fmt.Sprint("without node ", dead)); err != nil {
 		return err
 	}
+	// afterStep runs when all faults of this step of the run have ended.
 	fault.afterStep = func(ctx context.Context) error {
-		// Make the delay long again, so that later faults do not get a node replaced.
+		// Make replace-after long again, so that a node that a later fault stops is not replaced.
 		return r.retryCommand(ctx, "cluster", "set", "replace-after", "15m")
 	}
 	return r.restartLater(ctx, fault)

@@ -14,20 +14,25 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// A keyspace that follows a source, which is another cluster, has a runner at its leader. Only that
-// runner calls the source, whether to copy it, to forward writes, or to raise or lift the fence
-// that makes it refuse writes. So a leader that cannot reach the source hands over to a voter
-// that can:
+// A link makes a keyspace follow a source, which is another cluster. The link's work is done by a
+// runner at the keyspace's leader. Only that runner calls the source. It copies the source,
+// forwards writes to it, and raises or lifts the fence. The fence is an alarm that makes the source
+// refuse writes during a switch, in which the keyspace takes over from the source.
 //
-//  1. watchAccess notices that the runner's work fails.
-//  2. handOver measures this node's access to the source. An access is a rank: noAccess, then
-//     answered (the source replies but does not serve), then served.
-//  3. It runs a survey, which asks the other voters to measure theirs.
-//  4. If one has better access, chooseSuccessor picks it, and it gets the leadership.
+// So a leader that cannot reach the source hands over to a voter that can:
 //
-// The new leader's surveys then keep placement from moving the leadership back (limitLeaders).
+//   1. watchAccess notices that the runner's work fails.
+//   2. handOver measures this node's access to the source. There are three grades of access, from
+//      worst to best: noAccess, answered (the source replies, but with an error), and served.
+//   3. handOver runs a survey, which asks the other voters to measure their access.
+//   4. If some have better access, chooseSuccessor picks one, and it gets the leadership.
+//
+// The cluster's placement normally moves each leadership to the group's preferred leader
+// (Group.Leader in the catalog). The new leader keeps it from moving this one back to a node
+// without access (limitLeaders).
 
-// suspectAccess wakes watchAccess, so that it checks immediately. It does not block.
+// suspectAccess wakes watchAccess, so that it checks immediately whether to hand over. It does
+// not block.
 func (r *runner) suspectAccess() { syncutil.Notify(r.suspicion) }
 
 // watchAccess tries to hand over the leadership while the link's work fails, or while an aborted
@@ -40,19 +45,20 @@ func (r *runner) watchAccess(ctx context.Context) {
 	var backoff time.Duration
 	for ctx.Err() == nil {
 		changed := r.linkChanged()
-		// Unlifted lists the aborted tries to take over from the source whose fences may
-		// still stand.
+		// Unlifted lists the aborted switches whose fences may still be raised at the source.
+		// Follows says that the keyspace has not taken over.
 		mayBeFenced := r.link().Follows() && len(r.link().Unlifted) > 0
 		switch {
 		case !mayBeFenced && !r.inTrouble():
 			due, backoff = time.Time{}, 0
 		case time.Now().Before(due):
 			// The backoff has not passed yet.
-		case mayBeFenced: // urgent, because neither side may be taking writes
+		case mayBeFenced: // urgent, because possibly neither source nor keyspace takes writes
 			r.handOver(ctx, fencedProbeTimeout)
 			due = time.Now().Add(fenceInterval)
 		default:
-			// Some work fails. Try to hand over, less and less often.
+			// Some of the link's work fails. Try to hand over, with a backoff that doubles
+			// each time.
 			r.handOver(ctx, probeTimeout)
 			backoff = min(max(2*backoff, surveyInterval), maxSuccessorBackoff)
 			due = time.Now().Add(backoff)
@@ -70,10 +76,13 @@ func (r *runner) watchAccess(ctx context.Context) {
 	}
 }
 
-// inTrouble reports whether some work has failed, or the source has been silent for longer than its
-// periodic probe allows. The second test notices a hung source early, since a call that hangs takes
-// much longer to fail. It applies only while the link replays changes and is not copying a
-// snapshot, because there are no probes at other times.
+// inTrouble reports whether some work of the runner has a problem, or the source has been silent
+// for too long. The runner probes an idle source every idleProbeInterval, so an answer is overdue
+// after that interval plus probeTimeout.
+//
+// The test for silence notices a hung source early, since a call that hangs takes much longer to
+// fail. It applies only while the link replays changes and is not copying a snapshot, because there
+// are no probes at other times.
 func (r *runner) inTrouble() bool {
 	if r.problemSet.any() {
 		return true
@@ -83,13 +92,14 @@ func (r *runner) inTrouble() bool {
 }
 
 // handOver gives the leadership to a voter that has better access to the source than this node, if
-// there is one. All nodes get the same timeout, so that a slow source does not look better from
-// elsewhere.
+// there is one. All nodes measure with the same timeout, so that a slow source does not look better
+// from another node.
 func (r *runner) handOver(ctx context.Context, timeout time.Duration) {
 	candidates := slices.DeleteFunc(slices.Clone(r.voters()), func(n flotilla.NodeID) bool {
 		return !r.maySucceed(n)
 	})
-	// Do nothing if this node has handed the keyspace over within the last handOverInterval.
+	// Do nothing if no voter can take over, or if this node has handed the keyspace over within the
+	// last handOverInterval. The Manager's set handedOver lists such keyspaces.
 	if _, lately := r.m.handedOver.Load(r.id); lately || len(candidates) == 0 {
 		return
 	}
@@ -119,7 +129,8 @@ func (r *runner) handOver(ctx context.Context, timeout time.Duration) {
 }
 
 // ownAccess returns this node's access to the source, measured on the runner's own connections. It
-// asks the member that is in use first, and all members in parallel after stragglerWait.
+// first asks the member of the source that the runner is using. If it is not served within
+// stragglerWait, it asks all members in parallel. The best result counts.
 func (r *runner) ownAccess(ctx context.Context, timeout time.Duration) access {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -141,7 +152,8 @@ func (r *runner) ownAccess(ctx context.Context, timeout time.Duration) access {
 				got[i] = served
 				cancel()
 			case source.KindOf(err) != "":
-				// The kind of the error says whether the source has at least answered.
+				// The kind of the error says whether the source has at least answered. An error
+				// without a kind leaves got[i] at noAccess.
 				got[i] = accessOf(source.KindOf(err))
 			}
 		})
@@ -151,7 +163,8 @@ func (r *runner) ownAccess(ctx context.Context, timeout time.Duration) access {
 }
 
 // mayLead reports whether placement would leave the leadership at node n. Placement moves it away
-// from a node that is being drained or is losing its replica.
+// from a node that is being drained, is not among the planned voters (g.Voters), or has lost its
+// disk (g.Lost).
 func (r *runner) mayLead(n flotilla.NodeID) bool {
 	view := r.m.host.View()
 	g, _ := view.FindGroup(r.id)
@@ -159,8 +172,9 @@ func (r *runner) mayLead(n flotilla.NodeID) bool {
 	return node.State == catalog.NodeActive && slices.Contains(g.Voters, n) && !slices.Contains(g.Lost, n)
 }
 
-// maySucceed reports whether voter n can take the leadership from this node now, and would keep it.
-// It cannot if it declines to lead (Unfit), lags (Behind), or does not serve the group (Refusing).
+// maySucceed reports whether voter n can become this node's successor as leader now, and would stay
+// the leader. It cannot if it declines to lead (Unfit), lags (Behind), or does not serve the group
+// (Refusing).
 func (r *runner) maySucceed(n flotilla.NodeID) bool {
 	replica, _ := r.m.host.Replica(r.id)
 	return n != r.m.host.NodeID() &&
@@ -168,8 +182,9 @@ func (r *runner) maySucceed(n flotilla.NodeID) bool {
 		!slices.Contains(slices.Concat(replica.Unfit, replica.Behind, replica.Refusing), n)
 }
 
-// chooseSuccessor picks the next leader among the voters with the best access: the preferred
-// leader, or else one in its zone, or else any. The group's id decides among equals, so that many
+// chooseSuccessor picks the next leader among the voters with the best access. s.views has each
+// voter's answer to the survey. The first choice is the preferred leader, and the second a voter in
+// the preferred leader's zone. The group's id decides among equals, so that the leaderships of many
 // keyspaces spread over them.
 func (r *runner) chooseSuccessor(s surveyResult) flotilla.NodeID {
 	view := r.m.host.View()
@@ -196,8 +211,9 @@ func (r *runner) chooseSuccessor(s surveyResult) flotilla.NodeID {
 	return choice[uint64(r.id)%uint64(len(choice))]
 }
 
-// handsOver reports whether the leader of keyspace id, which has problem p, is about to hand over
-// to a voter that does not have it.
+// handsOver reports whether the leader of keyspace id, whose link has the problem p, is about to
+// hand over to a voter that the source serves. It asks the leader to survey its voters. Only
+// refused credentials and an unreachable source count as problems that another node may not have.
 func (m *Manager) handsOver(ctx context.Context, id flotilla.GroupID, p Problem) bool {
 	if p.Kind != Credentials && p.Kind != Unreachable {
 		return false

@@ -8,7 +8,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The errors that say why a membership, or a change of it, is not legal.
+// A membership lists the nodes of a Raft group. Voters elect the leader and commit entries, and
+// Learners only receive the log. It is changed by a log entry with a wire.ChangeSet, a set of
+// changes that each concern one node.
+//
+// While several voters are being changed, the membership is a "joint configuration". Voters are
+// then the new voters and Outgoing the old ones, and every decision needs a majority of both.
+// Demoted are those old voters that become learners when the joint configuration ends. All four
+// lists are sorted.
+
+// These errors say why a membership, or a change of it, is not legal.
 var (
 	// ErrMalformed says that a membership or a set of changes breaks the rules that package wire
 	// states for its type.
@@ -21,20 +30,21 @@ var (
 	ErrNotVoter = errors.New("not a voter")
 	// ErrLastVoter says that the change would leave no voter.
 	ErrLastVoter = errors.New("last voter")
-	// ErrIsVoter says that the node to add as a learner is a voter. Demote it instead.
+	// ErrIsVoter says that the node to add as a learner is a voter. The caller should demote it
+	// instead.
 	ErrIsVoter = errors.New("is a voter")
-	// ErrFull says that the membership has wire.MaxMembers members.
+	// ErrFull says that the change would result in more than wire.MaxMembers members.
 	ErrFull = errors.New("too many members")
 	// ErrJoint says that a joint configuration has to be left before anything else changes.
 	ErrJoint = errors.New("joint configuration")
 	// ErrNotJoint says that there is no joint configuration to leave.
 	ErrNotJoint = errors.New("no joint configuration")
-	// ErrBase says that the set was meant for another membership than the one it would change.
+	// ErrBase says that a set of changes was prepared for another membership than the current one.
 	ErrBase = errors.New("membership has changed")
 )
 
-// Validate says what is wrong with m, nil if nothing is. A membership without members is
-// well formed.
+// Validate returns an error that describes all that is wrong with m, or nil. A membership without
+// members is valid.
 func Validate(m *wire.Membership) error {
 	var faults []error
 	fault := func(format string, args ...any) {
@@ -57,9 +67,7 @@ func Validate(m *wire.Membership) error {
 		}
 	}
 
-	// In a joint configuration, Voters are the new voters and Outgoing the old ones. Demoted are
-	// those old voters that become learners when the joint configuration ends. So each must be an
-	// old voter, and must not be a new one.
+	// A demoted node must be an old voter, and must not be a new one.
 	for _, n := range m.Demoted {
 		if slices.Contains(m.Voters, n) || !slices.Contains(m.Outgoing, n) {
 			fault("node %d is demoted and no outgoing voter", n)
@@ -75,18 +83,17 @@ func Validate(m *wire.Membership) error {
 	return errors.Join(faults...)
 }
 
-// Next returns the membership that results when set is applied to m. index is the log entry that
-// holds set, and becomes the Index by which the new membership is known. If set has a Base, it
-// applies only to the membership with that Index.
+// Next returns the membership that results when set is applied to m. index is the position of the
+// log entry that holds set. It becomes the Index by which the new membership is known. If
+// set.SetBase is true, set applies only to the membership whose Index is set.Base.
 //
 // A set that adds or removes at most one voter takes effect in one step, because any majority of
 // the old voters then overlaps any majority of the new ones. A larger change takes two steps. The
-// first leads to a joint configuration, in which decisions need a majority of both the new voters
-// (Voters) and the old ones (Outgoing). The second step is an empty set, which leaves the joint
-// configuration.
+// first leads to a joint configuration. The second step is an empty set, which ends ("leaves") the
+// joint configuration.
 //
-// m and its slices stay as they are. The errors are sentinels of this package, wrapped with the
-// change they refuse.
+// Next modifies neither m nor its slices. Its errors wrap the Err values of this package, and
+// describe the change that was refused.
 func Next(m wire.Membership, index wire.Index, set *wire.ChangeSet) (wire.Membership, error) {
 	switch {
 	case set.SetBase && set.Base != m.Index:
@@ -130,9 +137,11 @@ func Next(m wire.Membership, index wire.Index, set *wire.ChangeSet) (wire.Member
 	return completeStep(m, next, demoted)
 }
 
-// completeStep completes next, which has the voters that m is to get. If more than one voter is
-// added or removed, next becomes a joint configuration, and the demoted nodes become learners only
-// when that is left. Otherwise they become learners immediately.
+// completeStep decides whether the change from m to next needs a joint configuration, and checks
+// the result. next has the new voters, and demoted the voters that are to become learners.
+//
+// If more than one voter is added or removed, next becomes a joint configuration, and the demoted
+// nodes become learners only when that is left. Otherwise they become learners immediately.
 func completeStep(m, next wire.Membership, demoted []wire.NodeID) (wire.Membership, error) {
 	if moved := Moved(m.Voters, next.Voters); moved > 1 {
 		next.Outgoing, next.Demoted = m.Voters, demoted
@@ -160,7 +169,8 @@ func leave(m wire.Membership, index wire.Index) (wire.Membership, error) {
 	}, nil
 }
 
-// Moved returns how many nodes are in exactly one of two sorted lists.
+// Moved returns how many nodes are in exactly one of two sorted lists. That is the number of
+// additions and removals that turn a into b.
 func Moved(a, b []wire.NodeID) int {
 	common := 0
 	for _, n := range a {
@@ -172,7 +182,7 @@ func Moved(a, b []wire.NodeID) int {
 	return len(a) + len(b) - 2*common
 }
 
-// check refuses a change that makes no sense for one node of m.
+// check returns an error if ch does not fit the present role of its node in m.
 func check(m *wire.Membership, ch wire.Change) error {
 	voter := m.IsVoter(ch.Node)
 	learner := m.IsLearner(ch.Node)
@@ -205,7 +215,7 @@ func verb(k wire.ChangeKind) string {
 	return fmt.Sprintf("change of kind %d on", uint8(k))
 }
 
-// merge returns a new sorted list of the nodes in two sorted ones, which have none in common.
+// merge returns the union of two sorted lists, sorted. It modifies neither.
 func merge(a, b []wire.NodeID) []wire.NodeID {
 	for _, n := range b {
 		a = With(a, n)

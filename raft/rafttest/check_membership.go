@@ -9,14 +9,20 @@ import (
 
 // membershipChain checks that a group's memberships form one sequence, which is the same on all
 // replicas and across restarts. Any majority of one membership must overlap any majority of the
-// next (thesis sections 4.1 and 4.3).
+// next (sections 4.1 and 4.3 of Ongaro's thesis on Raft).
+//
+// The simulation passes every Event of every replica to observe. A membership is identified by its
+// Index, the position of the log entry that created it. While several voters change, it is a joint
+// configuration: Voters are the new voters, Outgoing the old ones, and a majority must be a
+// majority of both lists.
 type membershipChain struct {
 	known map[wire.Index]wire.Membership  // every membership seen, by its log index
 	at    map[wire.NodeID]wire.Membership // each node's latest membership
 }
 
-// observe checks the membership that e shows, if any. It must equal the one that other nodes had at
-// its index, and its majorities must overlap those of the membership before it.
+// observe checks the membership in e, if e has one. That is so when a replica starts, changes its
+// state, or successfully applies a change (EventMembership). The membership must equal the one that
+// other nodes had at its index, and its majorities must overlap those of the membership before it.
 func (c *membershipChain) observe(_ *Model, e *Event) error {
 	showsMembership := e.Kind == EventStart || e.Kind == EventState || e.Kind == EventMembership
 	if !showsMembership || e.Err != nil {
@@ -28,7 +34,7 @@ func (c *membershipChain) observe(_ *Model, e *Event) error {
 	if got, want := FormatMembership(&now), FormatMembership(&old); seen && got != want {
 		return fmt.Errorf("%s has %s, another one had %s", e.Node, got, want)
 	}
-	// The first node to apply a change checks the step from its previous membership.
+	// Check the overlap once for each change, at the first node that applies it.
 	before, had := c.at[e.Node]
 	c.at[e.Node] = now
 	isNewSuccessor := e.Kind == EventMembership && had && !seen && now.Index > before.Index
@@ -40,27 +46,29 @@ func (c *membershipChain) observe(_ *Model, e *Event) error {
 }
 
 // majoritiesOverlap reports whether every majority of a overlaps every majority of b. It tries
-// every way to split the voters in two, and looks for a split in which one half is a majority of a
-// and the other one of b.
+// every way to split the voters into two parts. If one part is a majority of a and the other a
+// majority of b, those two majorities do not overlap.
 func majoritiesOverlap(a, b *wire.Membership) bool {
 	voters := slices.Concat(a.AllVoters(), b.AllVoters())
 	slices.Sort(voters)
 	voters = slices.Compact(voters)
 	for split := range 1 << len(voters) {
-		var halves [2][]wire.NodeID
-		// Bit i of split says which half gets voter i.
+		var parts [2][]wire.NodeID
+		// Bit i of split says which part gets voter i.
 		for i, n := range voters {
-			halves[split>>i&1] = append(halves[split>>i&1], n)
+			parts[split>>i&1] = append(parts[split>>i&1], n)
 		}
-		if isQuorum(a, halves[0]) && isQuorum(b, halves[1]) {
+		if isQuorum(a, parts[0]) && isQuorum(b, parts[1]) {
 			return false
 		}
 	}
 	return true
 }
 
-// jointIsLeft checks that the only change a leader appends in a joint configuration is the one that
-// leaves it (an empty set of changes), and that it appends that change at no other time.
+// jointIsLeft checks the membership changes that a leader writes to its log. In a joint
+// configuration, the only legal change is the empty set of changes, which leaves that
+// configuration. At any other time the empty set is illegal. m has what the checks know about each
+// replica: r.Now is its present role and term, and r.Membership the membership that it uses.
 func jointIsLeft(m *Model, e *Event) error {
 	r := m.Replica(e.Node)
 	if e.Kind != EventWrite || !isLeader(r.Now) {
@@ -68,6 +76,7 @@ func jointIsLeft(m *Model, e *Event) error {
 	}
 	for i := range e.Update.Entries {
 		entry := &e.Update.Entries[i]
+		// Only entries of the leader's own term were proposed by it.
 		if entry.Kind != wire.EntryChange || entry.Term != r.Now.Term {
 			continue
 		}
@@ -80,16 +89,16 @@ func jointIsLeft(m *Model, e *Event) error {
 }
 
 // isQuorum reports whether the nodes are a majority of m's voters. In a joint configuration they
-// must be a majority of each half.
+// must be a majority of both the new and the old voters.
 func isQuorum(m *wire.Membership, nodes []wire.NodeID) bool {
-	for _, half := range [...][]wire.NodeID{m.Voters, m.Outgoing} {
+	for _, voters := range [...][]wire.NodeID{m.Voters, m.Outgoing} {
 		n := 0
-		for _, v := range half {
+		for _, v := range voters {
 			if slices.Contains(nodes, v) {
 				n++
 			}
 		}
-		if len(half) > 0 && 2*n <= len(half) {
+		if len(voters) > 0 && 2*n <= len(voters) {
 			return false
 		}
 	}

@@ -16,21 +16,31 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// This file checks the backup's folder against a recovered catalog (ADR 0052).
+// This file checks the backup's folder against a recovered catalog (ADR 0052). The folder is the
+// part of the bucket that holds one history of the cluster, which is called a life. A target t is
+// the opened bucket, and t.cluster is the id of the life and names its folder. The folder consists
+// of pieces, each a part of one group's history, and an extent describes such a piece.
 //
-// A recovery of group 0 may lose the last changes of the catalog, and the lost nodes may have
-// shipped their effects: a later catalog, a new keyspace, or one that has replaced another. A
-// restore would take those for the newest state, and the retention could erase them. The catalog
-// has a catalog.Fork for each recovery, which says from where on changes may be lost.
+// When group 0 loses its quorum, it is recovered from the surviving nodes. That may lose the last
+// changes of the catalog, although the lost nodes have uploaded ("shipped") their effects already:
+// a later catalog, a new keyspace, or a keyspace that has replaced another. A restore would take
+// those for the newest state, and the expiry of old backups could erase them. The catalog has a
+// catalog.Fork for each recovery, which says from which point on changes may be lost. A Fork only
+// marks that possibility, and is identified by the recovery's epoch.
 //
-// So after a recovery the coordinator (the node that maintains the folder) compares the folder with
-// the catalog, before it saves a catalog there or deletes anything. If the folder has more, the
-// histories have really forked: the folder stays as it is, and the cluster begins another life (a
-// separate history) in a new folder. Otherwise the life continues, and a marker object tells later
-// coordinators that the catalogs after the recovery are the cluster's own. The keyspaces are
-// shipped throughout.
+// So after a recovery the coordinator, the node that maintains the folder, compares the folder with
+// the catalog. It does so before it saves a catalog there or deletes anything. There are two
+// outcomes:
+//
+//   - The folder has something that the catalog has lost. The histories have then really diverged.
+//     The folder stays as it is, and the cluster begins another life in a new folder.
+//   - Otherwise the life continues. The coordinator stores a marker object, which tells later
+//     coordinators that the catalogs after the recovery are the cluster's own.
+//
+// The keyspaces are shipped throughout.
 
-// reconciliation records that a folder agrees with the recovery at an index of group 0.
+// reconciliation records that the folder at location has been checked against a recovery and agrees
+// with it. index identifies the recovery by its place in the log of group 0.
 type reconciliation struct {
 	location backupLocation
 	index    wire.Index
@@ -47,7 +57,8 @@ func (s *Shipper) isReconciled(view *catalog.View) bool {
 }
 
 // reconcile compares the folder with each recovery in view for which the folder has no marker yet.
-// If it finds a fork, the next round acts on it.
+// If it finds the effect of a lost change, it only records that. The shipper's next round of work
+// then acts on it.
 func (s *Shipper) reconcile(ctx context.Context, t *target, view *catalog.View) error {
 	r := view.Recovery()
 	unchecked, _, err := uncheckedForks(ctx, t.bucket, t.cluster, r.Forks)
@@ -59,9 +70,9 @@ func (s *Shipper) reconcile(ctx context.Context, t *target, view *catalog.View) 
 		return nil
 	}
 
-	fork, err := t.findLostChanges(ctx, view, unchecked)
-	if err != nil || fork != "" {
-		s.mergeHistoryState(historyState{Series: t.settings.Series, Fork: fork})
+	evidence, err := t.findLostChanges(ctx, view, unchecked)
+	if err != nil || evidence != "" {
+		s.mergeHistoryState(historyState{Series: t.settings.Series, Fork: evidence})
 		return err
 	}
 
@@ -72,12 +83,15 @@ func (s *Shipper) reconcile(ctx context.Context, t *target, view *catalog.View) 
 	return err
 }
 
+// reconciledKey returns the key of the marker which says that the folder of life agrees with the
+// recovery of epoch e.
 func reconciledKey(life wire.ClusterID, e epoch.Epoch) string {
 	return fmt.Sprint(recoveriesFolder(life), uint64(e))
 }
 
-// uncheckedForks returns the forks (one for each recovery of group 0) that the folder of a life is
-// not known to agree with. It also reports whether an operator has settled that life (see Settle).
+// uncheckedForks returns those of the forks for which the folder of life has no marker yet. It also
+// reports whether that life is settled, which means that an operator has acknowledged the changes
+// that it has lost (see Settle).
 func uncheckedForks(
 	ctx context.Context,
 	b bucket.Bucket,
@@ -102,18 +116,20 @@ func uncheckedForks(
 	return unchecked, markers[settledKey(life)], nil
 }
 
-// leftPrefix begins the name of the marker that a recovered cluster puts into a folder which it
-// leaves. The epoch of the recovery follows.
+// leftPrefix begins the name of a second kind of marker. A recovered cluster puts it into the old
+// folder when it begins another life. The rest of the name is the epoch of the recovery.
 const leftPrefix = "left-"
 
-// checkNotShutOut fails if the folder has the marker of a recovery that view does not know. This
-// stops lost nodes that start again and reach no survivor. They must neither ship into the
-// survivors' folder, nor begin a life that would pass for the latest.
+// checkNotShutOut fails if the folder has a marker, of either kind, for a recovery that view does
+// not know. This node is then one of the lost nodes, which has started again and reaches no
+// survivor. It must not ship into the survivors' folder. Nor must it begin a new life, because a
+// restore would take that life for the latest.
 func (t *target) checkNotShutOut(ctx context.Context, view *catalog.View) error {
 	for o, err := range t.bucket.List(ctx, recoveriesFolder(t.cluster)) {
 		if err != nil {
 			return err
 		}
+		// e is the marker's epoch, or 0 for an object whose name has none.
 		e, _ := strconv.ParseUint(strings.TrimPrefix(path.Base(o.Key), leftPrefix), 10, 64)
 		if e > uint64(view.Epoch) {
 			return errors.New("the backup shows that the cluster was recovered without this node: stop it, or if it is to go on, give its backup another place")
@@ -122,8 +138,8 @@ func (t *target) checkNotShutOut(ctx context.Context, view *catalog.View) error 
 	return nil
 }
 
-// findLostChanges describes something in the folder that stems from a change which was lost at one
-// of forks, or returns "".
+// findLostChanges looks for a piece in the folder that stems from a change which was lost at one of
+// forks. It returns a description of the first such piece, or "" if there is none.
 func (t *target) findLostChanges(
 	ctx context.Context,
 	view *catalog.View,
@@ -143,14 +159,16 @@ func (t *target) findLostChanges(
 // lostAt describes the stored piece e if it may stem from a catalog change that was lost at the
 // fork f, and otherwise returns "". There are two cases:
 //   - e is a catalog from after f.Shared, the last index that both histories are sure to have.
-//   - e contradicts view, and is of a group that may date from before the recovery: its id is below
-//     f.FirstFree. That includes the ids which the recovery has skipped, since view never
-//     knows them.
+//   - e contradicts view, for example because view does not know its group (isForeign), and the
+//     group may date from before the recovery. Such groups have ids below f.FirstFree. The recovery
+//     has skipped some ids just below f.FirstFree, because the lost nodes may have used them. view
+//     knows none of those groups, so any piece of them counts.
 func lostAt(f catalog.Fork, view *catalog.View, e extent) string {
 	g, _ := view.FindGroup(e.Group)
-	// A restore creates a keyspace under a temporary name (Until is not 0), and then swaps it for
-	// the real name. If that swap was lost, e has the real name and the catalog still has the
-	// temporary one.
+	// A restore creates a keyspace under a temporary name, and then swaps it for the real name. If
+	// that swap was lost, e has the real name and the catalog still has the temporary one. In the
+	// catalog, Until is not 0 for a keyspace with a temporary name. FormerName is empty for the
+	// restored keyspace, and set for the one that it has replaced.
 	lostSwap := g.Until != 0 && g.FormerName == "" && !g.Deleted && g.Name != e.Name
 	switch {
 	case e.Group == wire.MetadataGroup && e.To > f.Shared:
@@ -161,11 +179,13 @@ func lostAt(f catalog.Fork, view *catalog.View, e extent) string {
 	return ""
 }
 
-// PrepareRecovery must precede the recovery of a data group whose log is kept up to the index
-// keptUpTo. If the folder has a later state of the group, or cannot be listed, the backup begins
-// another life, and PrepareRecovery reports true. In the old folder, the lost state would count as
-// the newest until the log had passed its index. It would then expire, although it is the last copy
-// of some writes.
+// PrepareRecovery must be called before a data group is recovered from its surviving replicas,
+// whose log reaches up to the index keptUpTo. If the folder has a later state of the group, or
+// cannot be listed, the backup begins another life, and PrepareRecovery reports true.
+//
+// The old folder must not be continued in that case. The state that the recovery loses would count
+// as the newest there until the group's log had passed its index. It would then expire, although it
+// is the last copy of some writes.
 func (s *Shipper) PrepareRecovery(
 	ctx context.Context,
 	id wire.GroupID,
@@ -184,11 +204,13 @@ func (s *Shipper) PrepareRecovery(
 	}
 	g, _ := s.host.View().FindGroup(id)
 	_, copies, err := s.compare(ctx, []survivors{{id, g.Name, s.reachedMembers(&g), keptUpTo}})
-	at, _, _ := s.tracker.position(id)
+	shipped, _, _ := s.tracker.position(id)
 	found := copies[id]
-	// The life can continue if the backup's copy is in an earlier life, or if neither the copy nor
-	// what is known to be shipped goes beyond the log that is kept.
-	if err == nil && (found.Earlier || !found.Ahead && max(found.Index, at.Index) <= keptUpTo) {
+	// found is the backup's copy of the group, and shipped is how far this node knows the group to
+	// be uploaded. The life can continue if the copy belongs to an earlier life. It can also
+	// continue if the copy has no more than the survivors (it is not Ahead), and neither index
+	// exceeds keptUpTo.
+	if err == nil && (found.Earlier || !found.Ahead && max(found.Index, shipped.Index) <= keptUpTo) {
 		return false, nil
 	}
 

@@ -1,13 +1,16 @@
 // Package peerrpc carries calls of named services between nodes.
 //
-// The transport has no lane for such calls. They use its forward lane, on which nodes pass clients'
-// writes and queries to each other, and are disguised as queries (see envelope). They must not
-// crowd out the clients' requests. So the calls to each peer have a budget of their own, and a
-// large reply is not sent whole. The serving node parks it and answers with a ticket, and the
-// caller uses the ticket to fetch the reply in chunks. docs/internals/format.md has the bytes.
+// The transport divides its traffic into lanes, and has no lane for such calls. They use its
+// forward lane, on which nodes pass clients' writes and queries to each other, and are disguised as
+// queries (see envelope).
 //
-// Exchange moves the bytes. The rest of flotilla declares each call as a Service, which gives its
-// request and reply Go types.
+// The calls must not crowd out the clients' requests. So the calls to each peer have a budget of
+// their own, and a large reply is not sent whole. The serving node "parks" it, which means that it
+// keeps the reply in memory, and answers with a ticket. The caller uses the ticket to fetch the
+// reply in chunks. docs/internals/format.md describes the encoding.
+//
+// Exchange sends and serves calls as plain bytes. The rest of flotilla declares each call as a
+// Service, which adds Go types for the request and the reply.
 package peerrpc
 
 import (
@@ -23,21 +26,24 @@ import (
 )
 
 const (
-	// PerPeer bounds the calls under way to one peer. The transport must allow that many requests
-	// in addition to the clients' forwarded ones.
+	// PerPeer is the most calls that may be under way to one peer. The transport must allow that
+	// many requests in addition to the clients' forwarded ones.
 	PerPeer = 4096
 	// bytesPerPeer bounds the total size of the requests of those calls. It is a quarter of what
 	// the transport allows for one peer.
 	bytesPerPeer = 2 << 20
-	// MaxRequest bounds one request, maxService the name of a service.
+	// MaxRequest is the greatest size of one request, and maxService the greatest length of a
+	// service's name.
 	MaxRequest = 1 << 20
 	maxService = 64
 )
 
-// envelope begins every call. It is the start of a forwarded request, [group, kind, payload], with
-// the group wire.MaxNumber and the kind 2, a query. The payload is [service, request]. No cluster
-// has that group, so a version that does not know calls refuses them as queries for an
-// unknown group.
+// envelope is the prefix of every encoded call. A forwarded request is the array [group, kind,
+// payload]. In a call, the group is wire.MaxNumber, the kind is 2 (a query), and the payload is the
+// array [service, request]. envelope holds all that precedes the payload.
+//
+// No cluster has a group with that number. So a release that does not know calls refuses them
+// harmlessly, as queries for an unknown group.
 var envelope = wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 3), wire.MaxNumber), 2)
 
 // Func has two uses. It is the type of a service's handler, for which peer is the node that calls.
@@ -52,7 +58,7 @@ type Exchange struct {
 
 	self     wire.NodeID
 	forward  Func
-	services sync.Map // of Func by name
+	services sync.Map // maps a service's name to its handler, a Func
 	parked   parkedReplies
 
 	mu    sync.Mutex
@@ -102,16 +108,15 @@ func (x *Exchange) Call(ctx context.Context, to wire.NodeID, service string, req
 	defer x.reserve(b, -1, -len(request))
 
 	reply, err := x.forward(ctx, to, encode(service, request))
-	// The refusal names the envelope's group. So the peer took the call for a real query, and its
-	// version does not know calls.
+	// If a refusal names the envelope's group, the peer took the call for a real query. Its release
+	// does not know calls.
 	if refused, ok := err.(*wire.Error); ok && refused.Group == wire.MaxNumber {
 		return nil, noService(to, service)
 	}
 	if err != nil {
 		return nil, err
 	}
-	// A small reply comes inline. For a large one the peer sends a ticket, with which it is fetched
-	// in chunks.
+	// A small reply follows the byte inlineTag. Any other answer is the ticket for a large reply.
 	if inline, ok := bytes.CutPrefix(reply, []byte{inlineTag}); ok {
 		return inline, nil
 	}
@@ -127,7 +132,8 @@ func (x *Exchange) budgetOf(peer wire.NodeID) *budget {
 	return x.peers[peer]
 }
 
-// reserve adds to b, unless that would exceed its limits. Negative numbers release a reservation.
+// reserve adds calls and bytes to b, unless that would exceed its limits, and reports whether it
+// did. Negative numbers release a reservation.
 func (x *Exchange) reserve(b *budget, calls, bytes int) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -144,7 +150,7 @@ func encode(service string, request []byte) []byte {
 	return wire.AppendBytes(bytes.Clone(envelope), call)
 }
 
-// IsCall reports whether a request on the forward lane is for Serve.
+// IsCall reports whether a request on the forward lane is a call, which Serve must handle.
 func IsCall(request []byte) bool { return bytes.HasPrefix(request, envelope) }
 
 // Serve answers a peer's call.
@@ -182,14 +188,15 @@ func (x *Exchange) run(
 	if !ok {
 		return nil, noService(x.self, service)
 	}
-	// Recover reports a panic. guard.Call also survives a handler that calls runtime.Goexit.
+	// Guard.Recover logs a panic and turns it into an error. guard.Call also returns an error if
+	// the handler calls runtime.Goexit.
 	err = guard.Call(func() (err error) {
 		defer x.Guard.Recover(guard.NoGroup, "the call "+service, &err)
 		reply, err = handler.(Func)(ctx, from, request)
 		return err
 	})
-	// An error needs a code to travel to the caller. If it has none, nothing is known about the
-	// handler's effect.
+	// Only an error with a wire.Code can be sent to the caller. An error without one does not say
+	// whether the handler had an effect, so it becomes CodeUnknownOutcome.
 	if err != nil && wire.CodeOf(err) == 0 {
 		return nil, &wire.Error{Code: wire.CodeUnknownOutcome, Detail: err.Error()}
 	}

@@ -19,18 +19,19 @@ import (
 )
 
 const (
-	// maxRate limits the requests per second of all tenants together. One process cannot
-	// schedule more.
+	// maxRate limits the requests per second of all tenants together. One process cannot send more
+	// at a steady pace.
 	maxRate = 1_000_000
-	// reservedFiles is the number of file descriptors kept for the connections that probe, read
-	// metrics and manage keyspaces.
+	// reservedFiles is the number of file descriptors that the load must leave free, for the
+	// connections with which the benchmark probes the servers, reads their metrics and manages
+	// keyspaces.
 	reservedFiles = 32 + 2*connect.MaxParallel
 )
 
 var loadNames = []string{"put", "get", "mixed", "update", "list", "rest", "kubernetes-idle", "kubernetes-busy"}
 
-// loadFlags are common to "bench keyspaces" and "bench etcd", so that one line of flags gives both
-// the same load.
+// loadFlags returns the flags that "bench keyspaces" and "bench etcd" share, together with a
+// command's own flags. The same arguments thus give both commands the same load.
 func loadFlags(own ...cli.Flag) []cli.Flag {
 	return slices.Concat([]cli.Flag{
 		cmdline.Text("load", "put", "`NAME` of each tenant's workload: "+strings.Join(loadNames, ", ")),
@@ -53,12 +54,17 @@ func loadFlags(own ...cli.Flag) []cli.Flag {
 	})
 }
 
-// loadPlan is the load that loadFlags describe. It is sent to each tenant, which is a keyspace or
-// an etcd.
+// loadPlan is the load that loadFlags describe. The benchmark sends it to each tenant, which is a
+// keyspace or an etcd cluster.
 //
-// In its Config, Mix lists the kinds of requests, each with a Rate. If Paced is true, those are
-// requests per second. Otherwise the load runs at full speed, and only the proportions of the rates
-// matter. readMix takes the mix from --load, and readRate then applies --rate to it.
+// In the embedded Config, Mix describes one tenant's keys, watches and connections. It also lists
+// the kinds of requests, each with a Rate. If Paced is true, the rates are requests per second.
+// Otherwise the load runs at full speed, and only the proportions of the rates matter. The two
+// Kubernetes loads imitate a kube-apiserver, and bring their own rates and sizes.
+//
+// The plan is read from the flags in three steps: readMix chooses the mix by --load, readRate
+// applies --rate to it, and checkMachine checks that this process can generate the load. Errors are
+// not returned. s.Invalid and s.Refuse record them in the Settings, and s.Err reports them.
 type loadPlan struct {
 	workload.Config
 	// run is the random name of this run, and load is the value of --load.
@@ -66,7 +72,9 @@ type loadPlan struct {
 	duration, warmup time.Duration
 	// maxGrowth is the value of --max-growth, or 0 for the default.
 	maxGrowth int64
-	compact   bool
+	// compact is the value of --compact, which permits the load to compact a tenant that existed
+	// before the run.
+	compact bool
 	// metrics has the URLs in --metrics. findMetrics says that the flag is not given, so that the
 	// metrics are read at each server.
 	metrics     []string
@@ -123,8 +131,10 @@ func (p *loadPlan) readMix(s *cmdline.Settings) {
 		mix.Requests = []workload.Request{{Kind: workload.Update, Rate: 1}}
 	case "list":
 		mix.Requests = []workload.Request{{Kind: workload.List, Rate: 1}}
+		// Put all keys under one prefix, so that each list covers them all.
 		mix.Resources = 1
 	case "rest":
+		// This load sends no requests. It measures tenants at rest.
 		p.Paced = true
 	case "kubernetes-idle":
 		mix, p.Paced = workload.KubernetesIdle(), true
@@ -135,6 +145,7 @@ func (p *loadPlan) readMix(s *cmdline.Settings) {
 	if strings.HasPrefix(p.load, "kubernetes") && s.Given("value-size") {
 		s.Invalid(s.Find("value-size"), "the load %s has its own sizes", p.load)
 	}
+	// s.Number returns 0 for a flag that is not given, and the mix then keeps its own value.
 	mix.Keys = cmp.Or(int(s.Number("keys", 1, 10_000_000)), mix.Keys)
 	mix.Connections = cmp.Or(int(s.Number("connections", 1, 2048)), mix.Connections)
 	if s.Given("watches") {
@@ -152,10 +163,10 @@ func (p *loadPlan) readRate(s *cmdline.Settings, tenants int) {
 	if !s.Given("rate") {
 		return
 	}
-	// --rate scales all requests of the mix, so leave out those that must not be sped up. Frequent
-	// compactions would remove revisions that lists and watches still need. Granted leases would
-	// pile up and outlive the run. An etcd revokes only a limited number of leases a second, so
-	// those of its other clients would then expire late.
+	// --rate scales all requests of the mix, so leave out two kinds that must not be sped up.
+	// Frequent compactions would remove revisions that lists and watches still need. Granted leases
+	// would pile up and outlive the run. Since etcd revokes only a limited number of leases a
+	// second, the leases of its other clients would then expire late.
 	p.Mix = p.Mix.Without(workload.Compact).Without(workload.Grant)
 	x := s.Find("rate")
 	switch rate, err := strconv.ParseFloat(strings.TrimSpace(x.Value), 64); {
@@ -191,7 +202,8 @@ func (p *loadPlan) checkMachine(s *cmdline.Settings, tenants int64) {
 			connections, need, have)
 	}
 
-	// message is the size of one request or answer. That of a list is a whole page.
+	// message is the size of one request or answer. The answer to a list holds a whole page
+	// of values.
 	message := int64(p.Mix.ValueBytes)
 	if p.load == "list" {
 		message *= int64(min(p.Mix.Keys, workload.DefaultPage))

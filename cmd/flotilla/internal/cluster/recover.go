@@ -19,7 +19,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// recoveryFlags returns own followed by the flags that all recovery commands share.
+// recoveryFlags returns a command's own flags, followed by the flags that all recovery
+// commands share.
 func recoveryFlags(own ...cli.Flag) []cli.Flag {
 	return connect.FlagsWithTimeout(
 		"1m",
@@ -31,7 +32,8 @@ func recoveryFlags(own ...cli.Flag) []cli.Flag {
 	)
 }
 
-// recoverySourceFlags returns the flags that choose what groups are recovered from.
+// recoverySourceFlags returns the flags that choose the data from which groups are recovered: the
+// surviving replicas, the backup, or nothing.
 func recoverySourceFlags() []cli.Flag {
 	return append([]cli.Flag{
 		cmdline.Toggle("accept-empty", "replace a group of kv that has no replica left by an empty one"),
@@ -50,6 +52,8 @@ func recoverCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
+// readGone returns the node ids in the flag --gone. It records any error in s, which reports
+// it later.
 func readGone(s *cmdline.Settings) (gone []wire.NodeID) {
 	x := s.Find("gone")
 	if x.Value == "" {
@@ -65,8 +69,14 @@ func readGone(s *cmdline.Settings) (gone []wire.NodeID) {
 	return gone
 }
 
-// clusterRecover brings a cluster back after it has lost its quorum. Package disaster does the
-// work. This function supplies the backup, asks for confirmation and prints the outcome.
+// clusterRecover brings a cluster back after it has permanently lost so many nodes that groups have
+// no majority. The remaining nodes are the survivors. disaster.Recover does the work:
+//
+//  1. It checks the survivors and the backup, and makes a plan of what is kept and lost.
+//  2. It calls request.Confirm with the plan. With --dry-run, it ends with the plan instead.
+//  3. It shuts the lost nodes out of the cluster, and recovers each group.
+//
+// This function supplies the backup, asks the user for confirmation and prints the outcome.
 func clusterRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	request := disaster.Request{
 		Gone:          readGone(s),
@@ -84,12 +94,16 @@ func clusterRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		defer bucket.Close()
 
 		request.Backup, request.Timeout = bucket, c.Timeout
+		// Use c.BaseCtx, which has no timeout, because the timeout applies to each step separately.
+		// ShowListing displays the progress of listing the backup until endListing is called.
 		ctx, endListing := backup.ShowListing(c.BaseCtx, sh)
 		request.Confirm = func(plan *disaster.Result) error {
 			endListing()
 			if yes {
 				return nil
 			} else if sh.Interactive {
+				// Show the plan. The arguments say that the recovery has not run yet, and that a
+				// long table may be cut down to the groups that need attention.
 				fmt.Fprintf(sh.Err, "%s\n\n", recoveryText(plan, false, false))
 			}
 			return sh.Confirm(c.BaseCtx, fmt.Sprintf(
@@ -99,6 +113,8 @@ func clusterRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		}
 		r, err := disaster.Recover(ctx, c, request)
 		endListing()
+		// Print the result also if only some groups were recovered. A dry run prints the plan, with
+		// all groups.
 		if err == nil || exit.HasCause[*disaster.IncompleteError](err) {
 			if err := sh.Show(c.Mode, recoveryText(&r, !request.DryRun, request.DryRun), reportOf(&r)); err != nil {
 				return err
@@ -108,7 +124,7 @@ func clusterRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	})
 }
 
-// classifyRecoveryError gives an error of disaster.Recover its exit code and its next step.
+// classifyRecoveryError adds an exit code and a hint for the user to an error of disaster.Recover.
 func classifyRecoveryError(err error) error {
 	const unreadableHint = "fix that and repeat the command; to go on with what the survivors have, add --without-backup"
 	clientErr, fromCluster := errors.AsType[*client.Error](err)
@@ -123,7 +139,8 @@ func classifyRecoveryError(err error) error {
 	case errors.Is(err, disaster.ErrBackupUnreadable):
 		return exit.Named(exit.Refused, "backup_unreadable", err, unreadableHint)
 	case exit.HasCause[*disaster.BegunError](err):
-		// Replace the usual hint, which may say that nothing has changed.
+		// The recovery has failed after it may have changed the cluster. Replace the usual hint,
+		// which may say that nothing has changed.
 		failed := *exit.Classify(err)
 		failed.Hint = "the named nodes may be shut out already: keep them off, and repeat the command"
 		return &failed

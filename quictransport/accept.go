@@ -11,11 +11,13 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// handshakeKey serves to count the incoming handshakes in progress. QUIC says when a handshake
-// begins, but not when one fails. So connContext registers a callback (context.AfterFunc) that
-// takes the end of the connection for a failed handshake, and accept stops that callback once the
-// handshake has succeeded. The function that stops it travels in the connection's context, under
-// handshakeKey.
+// handshakeKey is a context key, used to count the incoming handshakes in progress.
+//
+// An incoming connection passes connContext when its handshake begins, accept when the handshake
+// has succeeded, and then admitConn. connContext raises the count, and accept lowers it. But QUIC
+// does not report a handshake that fails. So connContext also registers a callback
+// (context.AfterFunc) that lowers the count when the connection ends, and accept cancels that
+// callback. The function that cancels it is stored in the connection's context under handshakeKey.
 type handshakeKey struct{}
 
 // errTooManyHandshakes refuses a handshake before it costs anything.
@@ -62,8 +64,9 @@ func (t *Transport) accept() {
 	}
 }
 
-// admitConn dispatches a connection by its negotiated protocol: it is that of a joining node, a
-// client or a peer. admitConn returns the reason to close the connection, or nil if it is admitted.
+// admitConn passes a connection to the handler for the protocol that TLS has negotiated: that for a
+// joining node, for a client or for a peer. It returns the reason to close the connection, or nil
+// if the connection is admitted.
 func (t *Transport) admitConn(qc *quic.Conn) *CloseError {
 	state := qc.ConnectionState().TLS
 	switch state.NegotiatedProtocol {

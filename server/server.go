@@ -52,8 +52,8 @@ type Config struct {
 	// metrics. It must not block. It is meant for Node.Figures of package server/keyspaces. If it
 	// is nil, this node reports no keyspaces.
 	Keyspaces func() []protocol.KeyspaceStatus
-	// KeyspaceHistory returns the recent statistics of one keyspace. It may block until ctx ends,
-	// and may be nil. It is meant for Node.Recent of package server/keyspaces.
+	// KeyspaceHistory returns the recent load and events of a keyspace. It may block until ctx
+	// ends, and may be nil. It is meant for Node.Recent of package server/keyspaces.
 	KeyspaceHistory func(ctx context.Context, name string) protocol.KeyspaceHistory
 	// Browse serves /v1/keyspaces/{keyspace}/{what}, from which the web page reads the keys that it
 	// shows. The handler itself must check the caller's rights in the keyspace. It is meant for

@@ -10,30 +10,34 @@ import (
 // errIO is the error of a failing disk.
 var errIO = errors.New("input/output error")
 
-// disk is a host's log store: an in-memory store with atomic commits and injected faults. A
-// successful commit is durable.
+// disk is the log store of a simulated node (a host). It is an in-memory store with atomic commits
+// and injected faults. A successful commit is durable. Each start of the node is a new process, and
+// gets a new disk value from crash.
 //
-// Each commit is also written to the product's journal (package journal), on a simulated file. At a
-// crash that file loses power, and what the journal then recovers must agree with the store. The
-// disk also reports all writes to the simulator's checkers, and failIf fails the run if one of them
-// returns an error.
+// Each commit is also written to the real journal (package journal), on a simulated file. At a
+// crash that file loses power, and what the journal then recovers must agree with the store.
+//
+// The disk also reports all writes to the checkers of the simulation, h.s, which verify Raft's
+// invariants. Sim.failIf fails the run if a checker returns an error.
 type disk struct {
 	*logstoretest.Memory
 	h *host
-	// full makes the disk refuse commits that add entries to a data group, except for the entry
-	// that closes the group. Other commits still succeed, as they do in the product, which keeps a
-	// reserve of space for them. If noReserve is set too, all commits and the catalog's
-	// transactions are refused.
+	// full makes the disk refuse commits that add entries to a group other than group 0, except for
+	// the last entry of a group that is being deleted (Closing). Other commits still succeed, as
+	// they do in the real store, which keeps a reserve of space for them. If noReserve is set too,
+	// all commits and the catalog's transactions are refused.
 	full, noReserve bool
-	// failing says that a commit failure was injected into this process.
+	// failing is set once a commit failure has been injected into the current process.
 	failing bool
 	// commits counts the commits that are known to be durable, as logstore.Store.Commits does.
 	commits uint64
-	// starts is the encoded starts.Record, as it was last saved.
+	// starts is the node's record of its own starts (an encoded starts.Record), as it was
+	// last saved.
 	starts []byte
-	// journal is nil before the first commit of a process.
+	// journal is the real journal on its simulated file. It is nil before the first commit of a
+	// process.
 	journal *journalled
-	// outcome says whether the commit that is made to fail reaches the disk anyway.
+	// outcome says whether the commit that FailNext makes fail reaches the disk anyway.
 	outcome logstoretest.Fate
 }
 
@@ -58,9 +62,9 @@ func (d *disk) Commit(batch []wire.LogUpdate) error {
 		}
 	}
 
-	// Check Raft's log matching: entries with the same index and term must follow the same entry on
-	// all nodes. Do so before the write, because a later update in the batch may replace the entry
-	// that an earlier update follows.
+	// Check Raft's log matching property: entries with the same index and term must follow the same
+	// entry on all nodes. The checker needs the term of the entry before each update. Find it
+	// before the write, because a later update in the batch may replace that entry.
 	for i := range batch {
 		if u := &batch[i]; len(u.Entries) > 0 {
 			d.h.s.failIf("logs", d.h.s.checks.logs.Stored(d.h.id, u.Group, d.termBefore(batch[:i], u), u.Entries))
@@ -74,7 +78,8 @@ func (d *disk) Commit(batch []wire.LogUpdate) error {
 	return nil
 }
 
-// FailNext is as in logstoretest.Memory, and fails the journal's sync too.
+// FailNext makes the next commit fail with err, in the store and in the journal. outcome says
+// whether a restart finds that commit anyway.
 func (d *disk) FailNext(err error, outcome logstoretest.Fate) {
 	d.outcome = outcome
 	d.Memory.FailNext(err, outcome)
@@ -101,15 +106,16 @@ func (d *disk) write(batch []wire.LogUpdate) (err error) {
 	return err
 }
 
-// termBefore returns the term of the entry that u's entries follow, after the earlier updates of
-// its batch.
+// termBefore returns the term of the entry just before u.Entries. earlier are the updates that
+// precede u in its batch, and are not on the disk yet. An update with ResetTo restarts the log
+// after a snapshot, whose last entry has the index ResetTo and the term ResetTerm.
 func (d *disk) termBefore(earlier []wire.LogUpdate, u *wire.LogUpdate) wire.Term {
 	at := u.Entries[0].Index - 1
 	if u.ResetTo != 0 && u.ResetTo == at {
 		return u.ResetTerm
 	}
 	// Look for the entry in the earlier updates of the same group, the latest first, and only then
-	// on the disk. An update with ResetTo restarts the log after a snapshot at that index.
+	// on the disk.
 	for i := len(earlier) - 1; i >= 0; i-- {
 		e := earlier[i].Entries
 		switch {
@@ -130,6 +136,8 @@ func (s *Sim) stored(h *host, batch []wire.LogUpdate) {
 	s.stats.Commits++
 	for i := range batch {
 		u := &batch[i]
+		// Add the update to the hash of the run, which shows whether runs with the same seed are
+		// identical.
 		s.trace.words(
 			uint64(h.id)<<32|uint64(u.Group),
 			uint64(u.HardState.Term),
@@ -144,7 +152,8 @@ func (s *Sim) stored(h *host, batch []wire.LogUpdate) {
 		}
 
 		state, found := h.disk.State(u.Group)
-		// A forked host was lost in a disaster, and its history differs from that of the
+		// Check that the stored membership fits the first index of the stored log. Skip a forked
+		// host: it was lost in a disaster, and its history differs from that of the
 		// recovered group.
 		if found && !h.forked(u.Group) {
 			s.failIf("snapshots", s.checks.snapshots.CheckStoredMembership(

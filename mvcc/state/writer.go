@@ -13,20 +13,23 @@ const bufferBytes = 64 << 10
 // Writer writes the state of a keyspace as a stream. After an error every call returns that error.
 //
 // A stream is a magic string followed by frames, each of which has a kind, a length and a body. The
-// first frame is the head, and the last marks the end. In between is one frame for each user, role,
-// lease, record and staged part. The Writer checks each item against the head and the item before
-// it (rules), so it fails rather than write an item out of order.
+// first frame is the head, with the values that exist once per keyspace. The last frame marks the
+// end. In between is one frame for each item: a user, a role, a lease, a record or a staged part.
+//
+// Each method encodes its item into the buffer body, has rules check the item against the head and
+// the item before it, and passes the result of that check to frame. So the Writer fails rather than
+// write an item out of order.
 type Writer struct {
 	w     *bufio.Writer
 	rules rules
 	body  []byte
 	err   error
-	// continued says that another Writer has written the users and roles. Close then skips the
-	// check that needs them, namely that somebody can administer the keyspace.
+	// continued is set if another Writer has written the users and roles. Close then skips the
+	// check that somebody can administer the keyspace, because that check needs them.
 	continued bool
 }
 
-// NewWriter begins a stream with its head.
+// NewWriter writes the beginning of a stream, up to the head h, and returns a Writer for the items.
 func NewWriter(to io.Writer, h Head) *Writer {
 	w := &Writer{
 		w:     bufio.NewWriterSize(to, bufferBytes),
@@ -63,8 +66,8 @@ func (w *Writer) Lease(l Lease) error {
 	return w.frame(frameLease, nil, w.rules.admitLease(l))
 }
 
-// Record writes the next record, which is one change of a key. The record may be one that the
-// compaction has made obsolete, and it may name a lease that is gone.
+// Record writes the next record, which is one change of a key. It accepts a record that a
+// compaction has made obsolete, and one that names a lease which does not exist any more.
 func (w *Writer) Record(r Record) error {
 	w.body = mvccwire.AppendInt(mvccwire.AppendInt(w.body, recordRevision, r.Revision), recordSub, r.Sub)
 	w.body = mvccwire.AppendBool(w.body, recordDeleted, r.Deleted)
@@ -72,8 +75,9 @@ func (w *Writer) Record(r Record) error {
 	return w.frame(frameRecord, r.KV, w.rules.admitRecord(r))
 }
 
-// Part writes the next staged part. A keyspace that follows a source gets a large revision in
-// parts, and stages them until it has all. Parts must come in the order of their indexes.
+// Part writes the next staged part. A keyspace that follows another cluster receives a large
+// revision in parts, and stages (stores) them until all have arrived. Parts must come in the order
+// of their indexes.
 func (w *Writer) Part(index int64, body []byte) error {
 	w.body = mvccwire.AppendLength(mvccwire.AppendInt(w.body, partIndex, index), partBody, len(body))
 	return w.frame(framePart, body, w.rules.admitPart(index, body))
@@ -89,7 +93,8 @@ func (w *Writer) Close() error {
 	return w.Pause()
 }
 
-// Pause passes on all that was written, and leaves the stream without an end.
+// Pause flushes the buffered frames to the underlying writer without ending the stream.
+// ContinueWriter can write the rest.
 func (w *Writer) Pause() error {
 	if w.err == nil {
 		w.err = w.w.Flush()
@@ -97,8 +102,9 @@ func (w *Writer) Pause() error {
 	return w.err
 }
 
-// frame writes w.body and tail as one frame. invalidErr is the result of checking the item. If it
-// is not nil, nothing is written, and it becomes the Writer's error.
+// frame writes one frame, whose body is w.body followed by tail. A large value is passed as tail,
+// which saves copying it into w.body. invalidErr is the result of checking the item. If it is not
+// nil, nothing is written, and it becomes the Writer's error.
 func (w *Writer) frame(kind byte, tail []byte, invalidErr error) error {
 	if w.err == nil {
 		w.err = invalidErr

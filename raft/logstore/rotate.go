@@ -19,32 +19,38 @@ type prepareResult struct {
 	err  error
 }
 
-// housekeeper does the slow work on segments in the background, so that commits need not wait. The
-// log is a series of segments. Each is a bbolt file, with a journal file that takes the writes
-// first. When the segment that takes the commits is full, the log rotates: it goes on in the next
-// segment. A segment goes through these stages:
+// housekeeper does the slow work on segments in the background, so that commits need not wait.
 //
-//   - prepared: its empty files exist. This happens when the active segment is half full.
+// The log is a series of numbered segments. Each consists of a bbolt file, and of a journal file to
+// which commits are written first. When the segment that receives the commits is full, the log
+// rotates: it goes on in the next segment. A segment goes through these stages:
+//
+//   - prepared: its empty files exist. They are created when the active segment is half full.
 //   - active: a commit has rotated to it, and all commits go there.
-//   - sealed: the next segment has taken over. Its journal is flushed and removed.
-//   - unlinked: it was the oldest and held no live entry, so its files are removed.
+//   - sealed: the next segment has taken over. The journal is flushed to the bbolt file and
+//     removed.
+//   - unlinked: it was the oldest and held no live entry, that is, none that a group still needs.
+//     Its files are removed.
 //
 // Readers reach a segment through its source, which is the open file with a count of its users. The
-// store is one of these users, until it retires the source. The last user closes the file.
+// store itself counts as one user, until it calls retire. The last user closes the file.
 //
-// The fields belong to the committing goroutine.
+// Only the goroutine that is committing may use the fields. The same goes for Store.writer.
 type housekeeper struct {
+	// work counts the background goroutines. A goroutine that prepares a segment sends its result
+	// to ready.
 	work  sync.WaitGroup
 	ready chan prepareResult
 	// pending is set while a preparation runs, or its result waits in ready.
 	pending bool
 	// prepared is the spare segment that the next rotation will use, or nil.
 	prepared *segment
-	// rotateEarly requests a rotation before the active file is full.
+	// rotateEarly requests a rotation before the active segment is full.
 	rotateEarly bool
 }
 
-// prepare starts preparing the next file unless one is ready or on its way.
+// prepare starts to prepare the next segment, unless one is prepared or being prepared. The new
+// segment's number follows s.writer.last, the highest number used so far.
 func (h *housekeeper) prepare(s *Store) {
 	if h.prepared != nil || h.pending {
 		return
@@ -78,12 +84,13 @@ func prepareSegment(opts *Options, stats *counters, num uint32) (_ *segment, err
 	a.journalWriter, err = journal.Create(file, num, opts.journalBytes())
 	if err == nil {
 		boltOpts := boltOptions(opts.files, opts.RotateBytes, opts.LockTimeout)
-		// This syncs the directory, and so the journal's name too.
+		// createSegment makes the bbolt file and syncs the directory. That also makes the directory
+		// entry of the journal durable.
 		a.db, err = createSegment(opts.files, opts.Dir, path, boltOpts)
 	}
 	if err == nil {
-		// Extend the file sparsely to its full size, with half as much again to spare. Otherwise
-		// bbolt would grow it in steps, each with an extra sync.
+		// Extend the bbolt file, as a sparse file, to 1.5 times the size at which the log rotates.
+		// Otherwise bbolt would grow it in steps, each with an extra sync.
 		err = resize(opts.files, path, opts.RotateBytes+opts.RotateBytes/2)
 		if err == nil {
 			a.boltFile, err = opts.files.open(path, os.O_RDONLY)
@@ -132,6 +139,7 @@ func (h *housekeeper) collect(s *Store) error {
 // be refused.
 func (h *housekeeper) rotationTarget(s *Store) (*segment, error) {
 	w := &s.writer
+	// w.segment is the active segment. There is none before the first commit.
 	if w.segment == nil {
 		return h.first(s)
 	}
@@ -139,16 +147,16 @@ func (h *housekeeper) rotationTarget(s *Store) (*segment, error) {
 	rotateBytes := s.opts.RotateBytes
 	size := w.segment.source.active.size()
 	due := size >= rotateBytes || h.rotateEarly
-	// The preparation of the next file begins when the active one is half full.
+	// The preparation of the next segment begins only when the active one is half full.
 	if !due && size < rotateBytes/2 {
 		return nil, nil
 	}
 
-	// If a rotation is due, take the result of the preparation if that is ready, and otherwise let
-	// the active file grow. Once the file has twice the intended size, wait for the result: the
-	// file must not outgrow bbolt's memory map.
+	// If a rotation is due, collect the prepared segment if it is ready, and otherwise let the
+	// active segment grow. But wait for the preparation once the active segment has twice the
+	// intended size, because its file must not outgrow bbolt's memory map.
 	if due && (len(h.ready) > 0 || size >= 2*rotateBytes) {
-		_ = h.collect(s) // on failure keep the active file; collect has emitted an event
+		_ = h.collect(s) // on failure keep the active segment; collect has emitted an event
 	}
 
 	h.prepare(s)
@@ -158,8 +166,9 @@ func (h *housekeeper) rotationTarget(s *Store) (*segment, error) {
 	return h.prepared, nil
 }
 
-// first returns the file for the first commit after Open. A full disk does not halt the store,
-// because nothing was written yet.
+// first returns the segment for the first commit after Open. It waits for the preparation that is
+// under way, and makes a new attempt if that has failed or there was none. A full disk only fails
+// the commit, because nothing was written yet. Any other error halts the store permanently.
 func (h *housekeeper) first(s *Store) (*segment, error) {
 	err := h.collect(s)
 	if err != nil || h.prepared == nil {
@@ -175,7 +184,8 @@ func (h *housekeeper) first(s *Store) (*segment, error) {
 	return h.prepared, nil
 }
 
-// stop waits for background work and removes the unused spare file.
+// stop waits for the background work, and removes the files of a prepared segment that was
+// never used.
 func (h *housekeeper) stop(s *Store) error {
 	_ = h.collect(s)
 	h.work.Wait()
@@ -183,8 +193,9 @@ func (h *housekeeper) stop(s *Store) error {
 		return nil
 	}
 	err := h.prepared.source.active.close()
-	// If the store has halted after a failed write (Fenced), the file stays. It may hold the commit
-	// that failed.
+	// Fenced returns an error if the store has halted after a failed write. Keep the files then,
+	// because the failed commit may have been a rotation to this segment, and may have
+	// reached them.
 	if s.Fenced() == nil {
 		err = errors.Join(
 			err,
@@ -196,8 +207,8 @@ func (h *housekeeper) stop(s *Store) error {
 	return err
 }
 
-// switchTo makes next the active segment, after its first commit, and seals the previous one in the
-// background.
+// switchTo makes next the active segment, and seals the previous one in the background. It is
+// called after the first commit to next has succeeded.
 func (s *Store) switchTo(next *segment) {
 	w := &s.writer
 	previous := w.segment
@@ -231,17 +242,18 @@ func (s *Store) seal(seg *segment, a *activeSegment) {
 	if err == nil {
 		file, err = openSealed(s.opts.files, seg.path)
 	}
-	if errors.Is(err, os.ErrNotExist) { // unlinked meanwhile
+	if errors.Is(err, os.ErrNotExist) { // the segment was unlinked meanwhile
 		return
 	}
 	if err == nil {
-		// Build the table of where each blob, the records of one commit, is in the file.
+		// The records of one commit are stored as one blob. Build the table that gives the position
+		// of each blob in the file. seg.base is the number of the segment's first blob.
 		err = file.locate(seg.base)
 		if err != nil {
 			err = errors.Join(err, file.Close())
 		}
 	}
-	if err != nil { // readers stay with bbolt
+	if err != nil { // readers go on using bbolt
 		s.opts.Events(HousekeepingFailed{What: "seal " + seg.path, Err: err})
 		return
 	}
@@ -277,8 +289,8 @@ func cutToLength(path string, size int64) error {
 func (s *Store) unlinkUnneeded() int {
 	w := &s.writer
 	n := 0
-	// counts says how many runs of live entries lie in each segment. The newest segment
-	// always stays.
+	// w.counts gives the number of runs of live entries in each segment, so 0 means that the
+	// segment is not needed. The newest segment always stays.
 	for n < len(w.oldestFirst)-1 && w.counts[w.oldestFirst[n].num] == 0 {
 		n++
 	}
@@ -299,7 +311,8 @@ func (s *Store) unlinkUnneeded() int {
 	return n
 }
 
-// unlink closes and removes the files of segments that have left the index.
+// unlink closes and removes the files of the segments that unlinkUnneeded has taken out of
+// s.mu.segments. sources has the source of each.
 func (s *Store) unlink(unneeded []*segment, sources []*source) {
 	var errs []error
 	for i, seg := range unneeded {

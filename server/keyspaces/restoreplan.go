@@ -15,11 +15,12 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// restorePlan has what is decided before a restore reads its data.
+// restorePlan holds the decisions that are made before a restore reads its data.
 //
 // A restore makes a keyspace from a saved state. If it replaces a keyspace of the same name, that
 // one is called the live keyspace. Both have a head, which is what a keyspace stores besides its
-// data: its revision, quota, alarms, and its link to a source that it follows.
+// data: its revision, quota, alarms, and its link to a source that it follows. A recovery (the
+// option Recover) is a restore of a keyspace that has lost its quorum or is missing.
 //
 // The head of the result is combined from the two heads. For example, a live keyspace may have a
 // fence, which is an alarm that stops its writes because another keyspace has taken over. A restore
@@ -63,7 +64,8 @@ func (n *Node) planRestore(ctx context.Context, name string, o flotilla.RestoreO
 
 	progress, head := n.askReplicas(ctx, id)
 	plan.liveRevision = progress.Revision
-	// The input is a snapshot of etcd, which has no quota. Default to that of the live keyspace.
+	// Without the option State, the input is a snapshot of etcd, which has no quota. Default to the
+	// quota of the live keyspace.
 	if !o.State {
 		plan.Quota = cmp.Or(o.Quota, progress.Quota)
 	}
@@ -103,6 +105,7 @@ type replicaHead struct {
 	Head  []byte
 }
 
+// serveHead answers a request of askReplicas with the head of this node's replica of group id.
 func (n *Node) serveHead(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (replicaHead, error) {
 	machine, err := n.localMachine(ctx, id)
 	if err != nil {
@@ -112,8 +115,9 @@ func (n *Node) serveHead(ctx context.Context, _ flotilla.NodeID, id flotilla.Gro
 	return replicaHead{index, machine.Head().Append(nil)}, nil
 }
 
-// askReplicas returns the progress and the head of the most advanced replica that answers. It needs
-// no quorum. The head is nil unless a replica that has applied something reports it.
+// askReplicas asks all replicas of a group for their heads and, in parallel, for their progress:
+// their applied index, revision and quota. Of each it returns the answer with the highest index. It
+// needs no quorum. head is nil if no replica that has applied an entry reports its head.
 func (n *Node) askReplicas(ctx context.Context, id flotilla.GroupID) (best replicaProgress, head *state.Head) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
@@ -137,14 +141,15 @@ func (n *Node) askReplicas(ctx context.Context, id flotilla.GroupID) (best repli
 }
 
 // followsAsKnown reports whether a keyspace follows a source, according to its head. If head is
-// nil, it asks any replica for the link, because replicas of version 0.4 tell their link but not
-// their head.
+// nil, it asks any replica for the link, because replicas of version 0.4 can report their link but
+// not their head.
 func (n *Node) followsAsKnown(ctx context.Context, id flotilla.GroupID, head *state.Head) (bool, error) {
 	if head != nil {
 		l, err := linkwire.Read([]byte(head.Link))
 		return l.Follows(), err
 	}
-	// A cluster below the level of version 0.4 has no links.
+	// level.Numbered is the upgrade level of version 0.4, which introduced links. Below it, no
+	// keyspace can follow a source.
 	if n.host.View().Level() < level.Numbered {
 		return false, nil
 	}
@@ -154,12 +159,12 @@ func (n *Node) followsAsKnown(ctx context.Context, id flotilla.GroupID, head *st
 	return l.Follows(), err
 }
 
-// carryHead edits the saved head h into the head of the restored keyspace, as plan.path demands,
-// and returns notes for the operator. raise is called to set the new revision in h.
+// carryHead turns the saved head h into the head of the restored keyspace, by the rules for
+// plan.path, and returns notes for the operator. It calls raise to set the new revision in h.
 //
 // If the saved keyspace followed a source and the restored one does not, carryHead records the lost
-// link in the catalog, so that status reports it before the keyspace can take a write. The catalog
-// takes such records from the level of version 0.5 on.
+// link in the catalog, so that status reports it before the keyspace can accept a write. The
+// catalog supports such records only from the upgrade level of version 0.5 on.
 func (n *Node) carryHead(
 	ctx context.Context,
 	plan *restorePlan,
@@ -168,8 +173,8 @@ func (n *Node) carryHead(
 ) ([]string, error) {
 	h.Quota = cmp.Or(plan.Quota, h.Quota)
 	if plan.live != nil && plan.Quota != 0 {
-		// carry.Head notes how the result differs from the live keyspace. A quota that was asked
-		// for needs no such note.
+		// carry.Head returns a note if the result's quota differs from that of the live keyspace.
+		// The operator has asked for this quota, so suppress the note by making the two equal.
 		plan.live.Quota = plan.Quota
 	}
 	carried, err := carry.Head(plan.path, h, plan.live, raise)

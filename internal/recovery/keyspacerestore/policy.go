@@ -19,7 +19,8 @@ import (
 	"flotilla/server/backup"
 )
 
-// RevokeError says that the cluster has not taken a saved revocation. Nothing was restored then.
+// RevokeError is returned if a revocation from the backup could not be repeated in the cluster.
+// Nothing has been restored in that case.
 type RevokeError struct {
 	Revocation catalog.Revocation
 	Err        error
@@ -33,11 +34,20 @@ func (e *RevokeError) Error() string {
 // Unwrap returns the cause.
 func (e *RevokeError) Unwrap() error { return e.Err }
 
+// errRevokedSince means that the keyspace's certificates were revoked after its policy was saved.
 var errRevokedSince = errors.New("the keyspace's certificates were revoked since")
 
-// applier gives a restored keyspace its saved policy (trust, settings and revocations), with the
-// same requests as an operator would make. Each part of the policy, such as the suspension or one
-// setting, is a property (see package property).
+// applier gives a restored keyspace its saved policy, with the same requests as an operator would
+// make. The policy is what the cluster's catalog, and not the keyspace's data, says about the
+// keyspace. Each part of it is a property (see package property):
+//
+//   - its suspension, which shuts out all clients;
+//   - its trust in CAs, and in issuers, which are other flotilla clusters whose certificates it
+//     accepts;
+//   - whether it is open to clients without a certificate;
+//   - each of its settings (Wishes).
+//
+// The saved policy also has the cluster's revocations of certificates.
 //
 // A restore can be interrupted between the data and the policy. So the catalog first gets a record
 // (catalog.Missing) for each property. Status reports the property as missing until it is set,
@@ -53,14 +63,18 @@ type applier struct {
 	timeout time.Duration
 	// policy is the saved policy. It stays zero if the keyspace is not to get it.
 	policy backup.Terms
-	// applied and withheld say what was done, and what was not and why.
+	// applied describes the parts of the policy that were restored. withheld describes those that
+	// were not, each with the reason.
 	applied, withheld []string
 	// warnings are further notes, such as what the restored trust does to the clients of other
 	// keyspaces.
 	warnings []string
-	// denied is the reason why no request may let more clients in, or nil.
+	// denied, if not nil, is the reason to skip every request that would let more clients in. For
+	// example, the operator has not confirmed the saved access, or the suspension could not be
+	// restored.
 	denied error
-	// unreadable says that the keyspace should get its saved policy, but that cannot be read.
+	// unreadable is set if the keyspace should get its saved policy, but the policy cannot be read
+	// from the backup.
 	unreadable bool
 	// announced lists the properties that announce tried to record as missing, and recordErr is the
 	// error of that attempt.
@@ -74,7 +88,8 @@ func (a *applier) call(ctx context.Context, request func(context.Context) error)
 	return request(ctx)
 }
 
-// apply makes a request, and lists what as applied or as withheld.
+// apply makes a request. It adds the description what to a.applied if the request succeeds, and
+// otherwise to a.withheld.
 func (a *applier) apply(ctx context.Context, what string, request func(context.Context) error) error {
 	err := a.call(ctx, request)
 	if err != nil {
@@ -86,7 +101,7 @@ func (a *applier) apply(ctx context.Context, what string, request func(context.C
 }
 
 // revoke repeats the saved revocations that can concern the keyspace and that the cluster lacks. It
-// comes before the restore, so that no revoked certificate reaches the data in between.
+// runs before the data is restored, so that a revoked certificate never has access to the data.
 func (a *applier) revoke(ctx context.Context) error {
 	var present []catalog.Revocation
 	list := func(ctx context.Context) (err error) {
@@ -114,8 +129,8 @@ func (a *applier) revoke(ctx context.Context) error {
 	}
 
 	for _, r := range slices.Concat(present, a.policy.Revoked) {
-		// If the keyspace's certificates were revoked after the save, as by "delete --revoke", let
-		// nobody in.
+		// If the keyspace's certificates were revoked after the policy was saved, as by "delete
+		// --revoke", do not restore any access.
 		if r.Kind == catalog.RevokedKeyspace && r.Name == a.name && r.At >= uint64(a.policy.Saved.Unix()) {
 			a.denied = errRevokedSince
 		}
@@ -124,8 +139,10 @@ func (a *applier) revoke(ctx context.Context) error {
 }
 
 // RepeatRevocation makes a saved revocation again, for a restore or a recovery. The revocation of a
-// keyspace keeps its original time, which decides which certificates it covers. Nodes that are too
-// old for that revoke all its certificates so far, and the operator gets a warning.
+// keyspace covers the certificates that were issued for it up to a certain time, and
+// RepeatRevocation keeps that original time. Nodes that are too old for this answer ErrUsage.
+// RepeatRevocation then revokes all certificates issued for the keyspace so far, and returns a
+// warning.
 func RepeatRevocation(ctx context.Context, c Cluster, r catalog.Revocation) (warnings []string, _ error) {
 	if r.Kind != catalog.RevokedKeyspace {
 		return nil, c.Revoke(ctx, r)
@@ -144,8 +161,10 @@ func RepeatRevocation(ctx context.Context, c Cluster, r catalog.Revocation) (war
 	}, nil
 }
 
-// concerns reports whether a revoked certificate might give access to the keyspace. A serial number
-// does not say which keyspace it belongs to, so it counts unless it is a node's.
+// concerns reports whether a certificate that r revokes might give access to the keyspace. A
+// certificate of another CA (RevokedForeign) might if the keyspace trusts any such CA. The
+// remaining kind of revocation gives a serial number, which does not tell the keyspace. So it
+// counts, unless the certificate is a node's.
 func (a *applier) concerns(r catalog.Revocation) bool {
 	switch r.Kind {
 	case catalog.RevokedKeyspace:
@@ -156,12 +175,13 @@ func (a *applier) concerns(r catalog.Revocation) bool {
 	return r.Node == wire.NoNode
 }
 
-// item is one request that gives back a property, or a part of it.
+// item is one request that restores a property, or a part of it, such as the trust in one CA.
 type item struct {
+	// property is the property's name. value is set only for a setting.
 	property, value string
-	// what describes it in the result.
+	// what describes the item in the notes for the operator.
 	what string
-	// widens says that it lets clients in.
+	// widens is set if the request lets more clients in.
 	widens bool
 	// ofResource says that the item restores the trust in a CA that the Kubernetes controller made
 	// for a Keyspace resource.
@@ -169,13 +189,15 @@ type item struct {
 	request    func(context.Context) error
 }
 
-// items returns the requests that restore the saved properties, in the order of property.Tenant.
+// items returns the requests that restore the saved properties. They follow the order of the table
+// property.Tenant, in which the properties that restrict access come before those that widen it.
 func (a *applier) items() (items []item) {
 	saved := groupOf(a.policy)
 	access := a.accessChanges()
 	for _, p := range property.Tenant {
-		// Skip a property that a restore under an unused name does not take from the backup, or
-		// that was not set.
+		// p.Rules says where each kind of restore takes the property from. Skip the property if a
+		// restore under an unused name (FreeName) does not take it from the backup, or if it was
+		// not set.
 		if p.Rules[property.FreeName] != property.Saved || p.Value(&saved) == "" {
 			continue
 		}
@@ -183,13 +205,14 @@ func (a *applier) items() (items []item) {
 		case property.Suspension:
 			items = append(items, a.accessItems(p.Name, access.Of(certauth.Suspension))...)
 		case property.Trust:
-			// One request sets all issuers, so the first stands for them.
+			// One request sets all issuers, so only the first issuer gets an item.
 			issuers := access.Of(certauth.TrustedIssuer)
 			trust := append(access.Of(certauth.TrustedCA), issuers[:min(len(issuers), 1)]...)
 			items = append(items, a.accessItems(p.Name, trust)...)
 		case property.Open:
 			items = append(items, a.accessItems(p.Name, access.Of(certauth.Openness))...)
 		default:
+			// Every other property is a setting.
 			value := steward.SettingOf(saved.Wishes, p.Name)
 			set := func(ctx context.Context) error {
 				return a.cluster.SetKeyspace(ctx, a.name, p.Name, value)
@@ -207,8 +230,8 @@ func (a *applier) accessChanges() certauth.Difference {
 	return certauth.CompareAccess(catalog.Access{}, saved)
 }
 
-// accessItems returns the requests that make some of accessChanges, which belong to the
-// property name.
+// accessItems returns an item for each of changes, which are the part of accessChanges that belongs
+// to the property name.
 func (a *applier) accessItems(name string, changes certauth.Difference) (items []item) {
 	for _, c := range changes {
 		var it item
@@ -236,15 +259,20 @@ func (a *applier) accessItems(name string, changes certauth.Difference) (items [
 	return items
 }
 
+// groupOf returns a catalog entry with the saved policy t, from which properties can read
+// their values.
 func groupOf(t backup.Terms) catalog.Group {
 	return catalog.Group{Access: t.Access, Wishes: t.Wishes}
 }
 
-// controllersFirst sorts CAs so that the newest one that the Kubernetes controller made for a
-// Keyspace resource comes first. The controller takes the absence of its CA for an operator's
-// distrust, unless the catalog records that trust is missing. Trusting any CA removes that record,
-// so the controller's CA must be the first to be trusted.
+// controllersFirst sorts CAs so that those which the Kubernetes controller made for a Keyspace
+// resource come first, the newest in front.
+//
+// If a keyspace does not trust the controller's CA, the controller concludes that an operator has
+// distrusted it, unless the catalog records that trust is missing. Trusting any CA removes that
+// record. So the controller's CA must be the first to be trusted.
 func controllersFirst(all []catalog.Authority) []catalog.Authority {
+	// made returns the time at which the controller made a CA, or 0 for any other CA.
 	made := func(der catalog.Authority) int64 {
 		if ca, err := x509.ParseCertificate([]byte(der)); err == nil && certauth.MadeByController(ca) {
 			return ca.NotBefore.Unix()
@@ -256,7 +284,8 @@ func controllersFirst(all []catalog.Authority) []catalog.Authority {
 	})
 }
 
-// trustItem returns the request that restores the trust in one CA.
+// trustItem returns the item that restores the trust in one CA. If the CA cannot be parsed, the
+// item's request fails with that error.
 func (a *applier) trustItem(der catalog.Authority) item {
 	it := item{what: fmt.Sprintf("trust in the CA %.8x", der.Fingerprint())}
 	authority, err := x509.ParseCertificate([]byte(der))
@@ -273,14 +302,15 @@ func (a *applier) trustItem(der catalog.Authority) item {
 // the restore is interrupted, status then reports them.
 func (a *applier) announce(ctx context.Context) {
 	var missing []catalog.Missing
+	// property.Terms stands for the whole policy.
 	if a.unreadable {
 		missing = append(missing, catalog.Missing{Name: property.Terms})
 	}
 	for _, it := range a.items() {
-		// An item that lets clients in is not recorded if that is denied. The exception is the CA
-		// of a Keyspace resource, unless the keyspace's certificates were revoked. Without the
-		// record, the controller would conclude that an operator has distrusted its CA, and end the
-		// resource's certificates permanently.
+		// Record the item, unless it lets clients in and a.denied forbids that. The CA of a
+		// Keyspace resource is recorded even then, except if the keyspace's certificates were
+		// revoked. Without the record, the controller would conclude that an operator has
+		// distrusted its CA, and would end the resource's certificates permanently.
 		if !it.widens || a.denied == nil || it.ofResource && a.denied != errRevokedSince {
 			missing = catalog.WithMissing(missing, catalog.Missing{Name: it.property, Value: it.value})
 		}
@@ -291,8 +321,8 @@ func (a *applier) announce(ctx context.Context) {
 	}
 }
 
-// record removes the records that announce has made (the request's Back), and adds those in
-// missing.
+// record replaces the catalog's records for a.announced with missing. The request's field Back
+// names the properties whose records are removed.
 func (a *applier) record(ctx context.Context, missing []catalog.Missing) error {
 	q := ops.MissingRequest{Keyspace: a.name, Missing: missing}
 	for _, m := range a.announced {
@@ -304,10 +334,11 @@ func (a *applier) record(ctx context.Context, missing []catalog.Missing) error {
 	})
 }
 
-// withdraw takes back what announce has recorded, after the cluster has refused the data.
+// withdraw removes the records that announce has made. It is called if the cluster has refused
+// the data.
 func (a *applier) withdraw(ctx context.Context) {
 	if len(a.announced) > 0 && a.recordErr == nil {
-		_ = a.record(ctx, nil) // Status shows leftover records only while a keyspace has the name.
+		_ = a.record(ctx, nil) // Harmless: status hides the records while no keyspace has the name.
 	}
 }
 
@@ -335,15 +366,17 @@ func (a *applier) finish(ctx context.Context) {
 	if len(missing) == 0 {
 		return
 	}
-	// Record the failures again, because trusting one CA removes the record for all CAs.
+	// Record the failures again, because trusting one CA removes the record for all CAs. Warn only
+	// if announce has failed to write its records too.
 	if err := a.record(ctx, missing); err != nil && a.recordErr != nil {
 		a.warnings = append(a.warnings, fmt.Sprintf("status will not remind you of what was not restored: %v", err))
 	}
 }
 
-// restoreTenantID gives the keyspace its saved tenant id, by which the links of other clusters
-// recognize it. If the request fails, as it does below upgrade level 5, those links take the
-// keyspace for a different one and report that.
+// restoreTenantID gives the keyspace its saved tenant id. Keyspaces in other clusters that follow
+// this one recognize it by that id. An error is ignored, because clusters below upgrade level 5
+// refuse the request. The following keyspaces then take this one for a different keyspace, and
+// report that.
 func (a *applier) restoreTenantID(ctx context.Context) {
 	if q := (ops.TenantRequest{Keyspace: a.name, Tenant: a.policy.Tenant}); q.Tenant != 0 {
 		_ = a.call(ctx, func(ctx context.Context) error {
@@ -387,6 +420,7 @@ func (a *applier) trustAgain(ctx context.Context, ca *x509.Certificate) error {
 	return nil
 }
 
+// notes returns the lines that tell the operator what was restored and what was not.
 func (a *applier) notes() (notes []string) {
 	for _, what := range a.applied {
 		notes = append(notes, fmt.Sprintf("also restored, as saved at %s: %s",

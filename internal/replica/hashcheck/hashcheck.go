@@ -1,23 +1,26 @@
 // Package hashcheck has the replicas of a group compare a hash of their state at one index, to find
 // a replica that differs. docs/internals/adr/0021-replicas-check-each-other.md gives the reasons.
 //
-// In a pass, a node checks all groups that it leads. For each group it runs a round, by calls to
-// all members and to itself:
+// In a pass, a node checks all groups that it leads. For each group it runs a round, in which it
+// sends these requests to all members, including itself:
 //
 //  1. ask: can you take part, and has anything changed since your last check? If nothing has, the
-//     round ends and the group sleeps on.
-//  2. begin: hash your state at the next entry without commands. The leader then appends such
-//     an entry.
-//  3. poll, until each member has its hash or has stopped making progress, and then once more.
+//     round ends without waking the group.
+//  2. begin: hash your state at the next entry without commands. The leader then appends such an
+//     entry, so that all members hash at the same index.
+//  3. poll: is your hash ready? The leader repeats this until each member has its hash or has
+//     stopped making progress. It then polls once more, so that no hash counts from a replica that
+//     has gone out of service meanwhile.
 //  4. end: here are all hashes.
 //
-// The leader only carries hashes. Each member judges its own replica, and acts only if two rounds
-// in a row give the same result. The leader repeats a round immediately if the hashes differ. A
-// member that cannot safely discard its outvoted replica keeps it in service, and only reports it.
+// The leader only collects and distributes the hashes. Each member judges its own replica, and acts
+// only if two rounds in a row give the same result. The leader repeats a round immediately if the
+// hashes differ. A replica is outvoted if a majority has another hash. If a member cannot safely
+// discard its outvoted replica, it keeps the replica in service, and only reports it.
 //
 // # Files
 //
-//	hashcheck.go   Checker, its ports and limits; the passes over all groups
+//	hashcheck.go   Checker, its interfaces and limits; the passes over all groups
 //	messages.go    the requests and replies
 //	round.go       the leader's side
 //	session.go     a member's side
@@ -49,8 +52,8 @@ const (
 	// bytesPerSecond is the rate of hashing on a node that is not busy. It is the default rate of
 	// snapshots.
 	bytesPerSecond = 32 << 20
-	// firstPass bounds the delay before the first pass, so that a node which restarts often still
-	// makes one.
+	// firstPass is the longest delay between the node's start and its first pass, so that a node
+	// which restarts often still makes a pass.
 	firstPass = 5 * time.Minute
 	// After a check, passes skip a group for idleFactor times as long as its hashing took, so that
 	// a large group takes a bounded share of a node's time.
@@ -72,18 +75,20 @@ const comparison = "the comparison of replicas"
 
 // Replica is what a check needs to know of a replica on this node.
 type Replica struct {
-	// Checkable says that its machine can be compared, and that it applies what its group commits.
+	// Checkable is set if the replica is in service, and its state machine supports being compared.
 	Checkable bool
-	// Leader is the leader that it knows, if any.
+	// Leader is the group's leader as far as the replica knows, or NoNode.
 	Leader wire.NodeID
-	// Changed is the index of the last change of its state, 0 if there has been none.
+	// Changed is the log index at which the replica's state last changed, or 0 if it never has.
 	Changed wire.Index
 	Applied wire.Index
 	Members wire.Membership
 }
 
-// Sample is a request to a replica to write out its state at one index. multiraft.Sample
-// implements it.
+// Sample is a request to a replica to write out its state at one index, for hashing.
+// multiraft.Sample implements it. Done is closed when the writing has ended, and Result then
+// returns the index and the format of that state. InService reports whether the sampled replica
+// still serves, and Quarantine takes it out of service.
 type Sample interface {
 	Done() <-chan struct{}
 	Result() (index wire.Index, format string, err error)
@@ -91,8 +96,8 @@ type Sample interface {
 	Quarantine(cause error)
 }
 
-// Node is the node as a Checker sees it. Any goroutine may call it. Only the methods with a context
-// may block.
+// Node is what a Checker needs of the node that it runs on. Its methods are safe for concurrent
+// use. Only those with a context may block.
 type Node interface {
 	peerrpc.Server
 	peerrpc.Caller
@@ -102,38 +107,41 @@ type Node interface {
 	Replica(wire.GroupID) (Replica, bool)
 	// Deleted reports whether a group is known to be deleted.
 	Deleted(wire.GroupID) bool
-	// Sample is multiraft.Engine.Sample.
+	// Sample starts to write the state of g to w, as of the first entry without commands whose
+	// index is greater than after.
 	Sample(ctx context.Context, g wire.GroupID, after wire.Index, w io.Writer) (Sample, error)
-	// Barrier has a group that is led here commit an entry without commands.
+	// Barrier commits an entry without commands in a group that this node leads.
 	Barrier(context.Context, wire.GroupID) error
 	// Alarm notifies a group's machine that the hashes of its replicas differ, and that none of
 	// them can get a majority.
 	Alarm(context.Context, wire.GroupID) error
-	// Since returns catalog.Group.ReplicaSince for this node. If the node's replica of a group is
-	// removed and made again, the new replica has another value.
+	// Since identifies this node's replica of a group, by its catalog.Group.ReplicaSince. If the
+	// replica is removed and made again, the new replica has another value.
 	Since(wire.GroupID) wire.Index
 	// DecidesWithout reports whether a group still has a majority without this node's replica,
 	// counting only the voters in others.
 	DecidesWithout(g wire.GroupID, others []wire.NodeID) bool
 	// QuarantineDiverged takes the sampled replica out of service, to be rebuilt.
 	QuarantineDiverged(s Sample, why error)
-	// Busy reports whether more urgent work waits.
+	// Busy reports whether the node has more urgent work, for which hashing slows down.
 	Busy() bool
 }
 
 // Config configures a Checker. All fields but Guard are required.
 type Config struct {
-	Self       wire.NodeID
+	Self wire.NodeID
+	// Generation identifies the node's data directory.
 	Generation wire.Generation
 	// Dir is the data directory.
 	Dir string
-	// Interval is the time between two passes over the groups that are led here. Unless it is
-	// positive, the node takes no part.
+	// Interval is the time between two passes over the groups that this node leads. If it is not
+	// positive, checks are off: the node neither leads rounds nor takes part in them.
 	Interval        time.Duration
 	ElectionTimeout time.Duration
 	Node            Node
 	Log             *slog.Logger
-	Guard           *guard.Guard
+	// Guard catches and reports panics in the Checker's work.
+	Guard *guard.Guard
 }
 
 // Stats are the counters of a Checker since its start, and what it has found.
@@ -164,13 +172,14 @@ type Checker struct {
 	pacer    *throttle.Pacer
 	checkLog *checkLog
 	evidence *evidence
-	results  [results]atomic.Uint64
-	bytes    atomic.Uint64
+	// results counts the rounds by their result, and bytes counts the hashed bytes.
+	results [results]atomic.Uint64
+	bytes   atomic.Uint64
 
 	// slot is a semaphore that allows one session at a time to use this node's disk and processor.
 	// A session is this node's part in one round.
 	slot chan struct{}
-	// begun hands a session that has the slot to Run, which carries it out.
+	// begun passes a new session, which has taken the slot, to Run, which carries it out.
 	begun   chan *session
 	current atomic.Pointer[session] // the latest session
 
@@ -213,7 +222,7 @@ func Open(cfg Config) (*Checker, error) {
 	return c, err
 }
 
-// Run does the node's part until ctx ends.
+// Run runs the passes, the sessions and the periodic clean-up until ctx ends.
 func (c *Checker) Run(ctx context.Context) {
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
@@ -264,7 +273,8 @@ func (c *Checker) pass(ctx context.Context) {
 	}
 }
 
-// cleanUp forgets what concerns replicas and groups that are gone, and writes the checkLog.
+// cleanUp drops the unconfirmed differences of replicas that are out of service, and the markers
+// that evidence keeps for deleted groups. It then writes the checkLog.
 func (c *Checker) cleanUp() {
 	guard.Locked(&c.mu, func() {
 		maps.DeleteFunc(c.unconfirmed, func(_ wire.GroupID, d suspicion) bool {
@@ -291,6 +301,7 @@ func (c *Checker) isHere(g wire.GroupID) bool {
 
 func (c *Checker) off() bool { return c.cfg.Interval <= 0 }
 
+// elections returns the duration of n election timeouts.
 func (c *Checker) elections(n int) time.Duration { return time.Duration(n) * c.cfg.ElectionTimeout }
 
 // Stats returns the counters.

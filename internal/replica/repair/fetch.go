@@ -16,10 +16,10 @@ import (
 // MayRefer reports whether a snapshot may be a reference to the keyspace's file instead of a full
 // copy. It implements multiraft.Config.MayRefer.
 //
-// If the file is damaged, a replica with only a reference has lost its state. It must then fetch
-// the state from a peer, as the rest of this file does. So snapshots are full copies where no peer
-// could help: if the catalog wants only one voter for the keyspace, and while any node may run
-// version 0.2, which cannot serve its state.
+// If the file is damaged, a replica with only a reference has lost its state, although it still has
+// its log. It must then fetch the state from a peer (see fetchState). So snapshots are full copies
+// where no peer could help: if the catalog wants only one voter for the keyspace, and while any
+// node may run version 0.2, which cannot serve its state.
 func (r *Repairer) MayRefer(id wire.GroupID) bool {
 	view := r.cfg.Catalog.View()
 	entry := r.cfg.Catalog.Entry(id)
@@ -29,7 +29,8 @@ func (r *Repairer) MayRefer(id wire.GroupID) bool {
 	if view.Upgraded { // the cluster admits no node of version 0.2
 		return true
 	}
-	// Doubtful lists the nodes that are not known to be later than version 0.2.
+	// Node.Upgraded is set for a node that is known to run a version after 0.2. Doubtful lists the
+	// nodes for which that is not certain.
 	oldNodes := view.Doubtful(func(n catalog.Node) bool { return n.Upgraded })
 	return len(oldNodes) == 0
 }
@@ -44,7 +45,7 @@ func (r *Repairer) Fetching() []wire.GroupID {
 }
 
 // FetchFailed reports whether this node has failed to get the state of group id from any peer, and
-// does not expect it.
+// no peer seems to be sending it.
 func (r *Repairer) FetchFailed(id wire.GroupID) bool { return r.stateTransfers.hasFetchFailed(id) }
 
 // Transferring reports whether this node is fetching or serving the state of group id.
@@ -53,25 +54,32 @@ func (r *Repairer) Transferring(id wire.GroupID) bool {
 	return found
 }
 
-// ownCopy returns the index of the newest snapshot of group id that is a full copy in a file, or 0
-// if there is none. continued reports whether the log on this node continues from that index.
+// ownCopy returns the index of this node's newest snapshot of group id that is a full copy and not
+// a reference, or 0 if there is none. continued reports whether the local log has no gap after
+// that index.
 func (r *Repairer) ownCopy(id wire.GroupID) (at wire.Index, continued bool) {
 	file, _, _ := r.cfg.SnapshotReader.Newest(id)
 	first, _ := r.cfg.LogBounds(id)
 	return file.Index, file.Index+1 >= first
 }
 
-// fetchState fetches and stores a snapshot of group id from which the log on this node can
-// continue. If no peer sends one, attempt says how far the fetch came.
+// fetchState makes one attempt to get a snapshot of group id from a peer, for a replica that has
+// lost its state. The snapshot must be recent enough for the local log to continue from it. If no
+// peer sends one, attempt says how far the fetch came.
 //
-// It asks the other members in turn. The snapshot does not come in the reply. The peer sends it as
-// a leader sends any snapshot, so it arrives through OfferSnapshot and InstallSnapshot below. Those
-// recognize it by the stateTransfer that is registered meanwhile.
+// It asks the other members in turn:
+//
+//  1. fetchStateFrom registers a stateTransfer, and sends the request.
+//  2. The peer does not put the snapshot into its reply, but sends it as a leader sends any
+//     snapshot.
+//  3. So the snapshot arrives through OfferSnapshot and InstallSnapshot below. They recognize it by
+//     the stateTransfer, and keep it from the engine, which runs the Raft groups and handles
+//     ordinary snapshots.
 //
 // r.stateTransfers also keeps track of whether the state is "expected", that is, whether it seems
 // to be on its way. Fetching and FetchFailed report that.
 func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt failedFetch, _ error) {
-	// A usable snapshot is here already, because it arrived after the last attempt had ended.
+	// A usable snapshot may be here already, if it arrived after the last attempt had ended.
 	if at, ok := r.ownCopy(id); ok && at > 0 {
 		r.stateTransfers.expect(id)
 		return attempt, nil
@@ -79,8 +87,8 @@ func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt fai
 
 	began := time.Now()
 	first, _ := r.cfg.LogBounds(id)
-	// Note how much of a snapshot has arrived so far, to tell afterwards whether this attempt made
-	// progress.
+	// Staged returns the header of a partly received snapshot, and the number of its bytes that
+	// have arrived. Note both, to tell afterwards whether this attempt made progress.
 	partBefore, bytesBefore, _ := r.cfg.Staged(id)
 	failures := []error{errors.New("no other replica has sent its state")}
 	for _, peer := range r.cfg.Catalog.Entry(id).Members.Members() {
@@ -89,7 +97,10 @@ func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt fai
 		}
 		// The log begins at first, so the snapshot must reach at least the entry before that.
 		peerHasState := r.hasApplied(ctx, peer, id, first-1)
-		if peerHasState { // a peer that lacks the state is asked too, because its refusal says why
+		// a peer without the state is asked too, because its refusal gives the reason
+		if peerHasState {
+			// A peer is silent while it prepares its snapshot. So if it does not refuse soon, the
+			// state counts as expected.
 			r.stateTransfers.recordRequest(id, r.cfg.ElectionTimeout)
 		}
 
@@ -120,8 +131,8 @@ func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt fai
 	return attempt, errors.Join(failures...)
 }
 
-// adviceAfterFailedFetch returns the operator's next step. disk is the error of this node's disk,
-// or nil.
+// adviceAfterFailedFetch returns the text that tells the operator what to do next. disk is the
+// error of this node's disk, or nil.
 func adviceAfterFailedFetch(disk error, peerHasState bool) string {
 	switch {
 	case disk != nil:
@@ -153,8 +164,8 @@ func (r *Repairer) fetchStateFrom(ctx context.Context, transfer *stateTransfer) 
 	}
 }
 
-// hasApplied reports whether the replica of group id at peer is in service and has come as far as
-// minIndex.
+// hasApplied reports whether the replica of group id at peer is in service and has applied the log
+// at least up to minIndex.
 func (r *Repairer) hasApplied(ctx context.Context, peer wire.NodeID, id wire.GroupID, minIndex wire.Index) bool {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.ElectionTimeout)
 	defer cancel()

@@ -5,24 +5,30 @@ import (
 	"sync"
 )
 
-// Map is an ordered map: a Version of a file under two layers of changes in memory. A key in a
-// layer hides the same key below it.
+// Map is an ordered map from keys to values. It consists of a B+tree in a file, and two layers of
+// newer changes in memory. A key is looked up in Recent, then in Sealed, and then in Stored, and
+// the first that has the key decides. A change with a nil value is a deletion.
 type Map struct {
 	Recent Layer
-	Sealed Layer // older than Recent, and on its way to the file
+	Sealed Layer // changes that are being written to the file
+	// Stored is the tree as it was in the file at one time.
 	Stored Version
 }
 
-// Reader reads a Map for one goroutine, which must keep the Map's file open meanwhile (File.Hold).
-// What the Reader returns must not be changed, and stays valid unless a comment says otherwise. If
-// Err is set, the results so far are incomplete.
+// Reader reads a Map. It is for one goroutine, which must keep the Map's file open meanwhile
+// (File.Hold). The slices that a Reader returns must not be changed, and stay valid unless a method
+// says otherwise. If Err is set, a read has failed and the results so far are incomplete.
 //
-// A node of the file is read in one of two ways. Without a buffer, it goes to the shared cache, and
-// stays valid. With a buffer (a window), it bypasses the cache, and is valid only until that buffer
-// is used again.
+// The tree consists of nodes. A leaf has level 0, and holds keys and values. A branch has a higher
+// level, and holds a ref for each child, which is the child's offset and size in the file.
+//
+// A node is read in one of two ways, which the argument buffer of several methods selects. If
+// buffer is nil, the node goes to the cache that all Readers share, and stays valid. Otherwise it
+// is read into that buffer (a window), bypasses the cache, and is valid only until the buffer is
+// used again.
 type Reader struct {
 	Map
-	Once bool // makes scans bypass the cache; what they yield is then valid only during the yield
+	Once bool // if set, scans bypass the cache, and an entry is valid only during its yield
 	Err  error
 
 	// Neighbouring keys are often asked for in a row, so the Reader keeps three nodes. got is the
@@ -34,13 +40,13 @@ type Reader struct {
 
 type visit = func(key, value []byte) bool
 
-// largeBuffers has the buffers into which Readers have read large values. Allocating one costs more
-// than the read. Emptied puts such a buffer here and not into the next Reader, because a Reader
-// that serves only small reads would keep it from being collected.
+// largeBuffers is a pool of the buffers into which Readers have read large values. Allocating such
+// a buffer costs more than the read. Emptied puts it here instead of passing it to the next Reader,
+// which might serve only small reads and would keep it from being garbage collected.
 var largeBuffers sync.Pool
 
-// Emptied returns an empty Reader that takes over r's buffer, if that is small. What r has returned
-// from its buffer is invalid then.
+// Emptied returns an empty Reader to use in place of r. The new Reader takes over r's buffer if
+// that is small. Values that r has returned from its buffer become invalid.
 func (r *Reader) Emptied() (next Reader) {
 	if cap(r.buffer.data) <= maxReadAhead {
 		next.buffer.data = r.buffer.data[:0]
@@ -53,11 +59,13 @@ func (r *Reader) Emptied() (next Reader) {
 // Get returns the value of key, or nil.
 func (r *Reader) Get(key []byte) []byte { return r.find(key, cacheAlways) }
 
-// GetUncached is Get for many lookups that would flood the cache. The value is valid until the next
-// GetUncached or GetSparingly.
+// GetUncached is like Get, but does not add the leaf to the cache. It is for long series of
+// lookups, which would evict everything else. The value is valid until the next GetUncached or
+// GetSparingly.
 func (r *Reader) GetUncached(key []byte) []byte { return r.find(key, cacheNever) }
 
-// GetSparingly is GetUncached, but caches the leaf once that is likely to pay (admission.go).
+// GetSparingly is like GetUncached, but does cache a leaf that is likely to be read often enough
+// (admission.go).
 func (r *Reader) GetSparingly(key []byte) []byte { return r.find(key, cacheIfAdmitted) }
 
 // caching says whether a lookup caches a leaf that it has read from the file.
@@ -78,7 +86,8 @@ func (r *Reader) find(key []byte, how caching) []byte {
 		return value
 	}
 
-	// A leaf that is read with a nil buffer goes to the cache.
+	// Choose the field in which the leaf is remembered, and the buffer to read it into. With a nil
+	// buffer the leaf goes to the cache.
 	leaf, buffer := &r.uncached, &r.buffer
 	if how == cacheAlways {
 		leaf, buffer = &r.got, nil
@@ -93,6 +102,7 @@ func (r *Reader) find(key []byte, how caching) []byte {
 		for n != nil && n.level() > 0 {
 			i, _ := n.search(key)
 			r.parent = n
+			// The children of a branch at level 1 are leaves.
 			if how == cacheIfAdmitted && n.level() == 1 {
 				n = r.admittedLeaf(n.child(i), key)
 			} else {
@@ -113,9 +123,9 @@ func (r *Reader) find(key []byte, how caching) []byte {
 	return nil
 }
 
-// admittedLeaf returns the leaf with the ref at, in which key is looked up. A leaf that is not
-// cached yet enters the cache only if admits (admission.go) finds that worthwhile. Otherwise it is
-// read into r's buffer.
+// admittedLeaf returns the leaf at the given place in the file, for a lookup of key. A leaf that is
+// not cached yet enters the cache only if admits (admission.go) finds that worthwhile. Otherwise it
+// is read into r's buffer.
 func (r *Reader) admittedLeaf(at ref, key []byte) node {
 	if n := r.Stored.File.cache.get(at); n != nil && r.Err == nil {
 		return n
@@ -139,6 +149,8 @@ func (r *Reader) Scan(from, to []byte, yield func(key, value []byte) bool) {
 		buffer = new(window)
 	}
 
+	// layers yields the changes of both layers in key order. For a key in both, it yields that
+	// of Recent.
 	layers := overlay{r.Recent.seek(from, to), r.Sealed.seek(from, to)}
 	// emit reports whether the scan goes on. It skips a deletion, which has a nil value.
 	emit := func(key, value []byte) bool {
@@ -170,8 +182,8 @@ func (r *Reader) Scan(from, to []byte, yield func(key, value []byte) bool) {
 	}
 }
 
-// walk yields the entries under n, beginning at the key from. It reports whether it has reached the
-// end of n.
+// walk yields the entries of the subtree n, beginning at the key from. It returns false if yield
+// has stopped it or a read has failed.
 func (r *Reader) walk(n node, from []byte, buffer *window, yield visit) bool {
 	if n == nil {
 		return r.Err == nil
@@ -202,7 +214,8 @@ func (r *Reader) child(n node, i int, buffer *window) node {
 	return r.node(n.child(i), buffer)
 }
 
-// node reads the node with the ref at. It returns nil for the empty tree, and once r.Err is set.
+// node reads the node at the given place in the file. It returns nil for the zero ref, which stands
+// for the empty tree, and once r.Err is set.
 func (r *Reader) node(at ref, buffer *window) (n node) {
 	// For a large leaf that the Reader's own buffer cannot hold, borrow one from the pool.
 	if buffer == &r.buffer && at.size > maxReadAhead && cap(buffer.data) < int(at.size) {

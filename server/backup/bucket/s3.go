@@ -21,23 +21,35 @@ import (
 
 const (
 	amazon = "https://s3.amazonaws.com"
-	// tries is how often a request is made that fails for a reason that may be transient. Callers
-	// try again later themselves.
+	// tries is the number of attempts that the S3 client makes for a request that fails with a
+	// possibly transient error. It can be small, because callers retry later themselves.
 	tries = 4
 )
 
-// s3 is a Bucket at an S3-compatible server.
+// s3 is a Bucket at an S3-compatible server. It uses minio's S3 client, whose HTTP requests pass
+// through three layers:
+//
+//  1. pacer spaces them out if the server asks for fewer requests.
+//  2. checkingTransport counts them, and checks the answers to listings.
+//  3. transport sends them.
+//
+// Calls of the client are wrapped in s3.do, which repeats them while the server throttles them.
 type s3 struct {
-	client       *minio.Client
-	transport    *transport
-	addressing   *addressing
-	pacer        *pacer
+	client    *minio.Client
+	transport *transport
+	// addressing decides whether requests have the bucket's name in the path or in the host name.
+	addressing *addressing
+	pacer      *pacer
+	// name is the bucket's name. prefix is put before every key, and is empty or ends with a slash.
 	name, prefix string
-	// These are the constants of the same names, except in tests.
+	// partBytes is the size of the parts of a large upload, and abortTimeout is the time limit for
+	// aborting a failed upload. They equal the constants of the same names, except in tests.
 	partBytes    int64
 	abortTimeout time.Duration
 }
 
+// openS3 returns the Bucket at l, whose URL has the form s3://NAME/PREFIX. It counts its HTTP
+// requests in requests, and resolves host names through names.
 func openS3(l Location, requests *atomic.Int64, names *dnscache.Cache) (Bucket, error) {
 	name, prefix, _ := strings.Cut(l.URL[len("s3://"):], "/")
 	if err := s3utils.CheckValidBucketName(name); err != nil {
@@ -61,7 +73,9 @@ func openS3(l Location, requests *atomic.Int64, names *dnscache.Cache) (Bucket, 
 	}
 
 	secure := endpoint.Scheme == "https"
-	// A service account's token is exchanged over TLS.
+	// The first argument says whether the transport needs TLS. With the cloud's credentials
+	// (Metadata), it does even for a plain HTTP endpoint, because a service account's token is
+	// exchanged for keys over TLS.
 	transport, err := newTransport(secure || l.Credentials == Metadata, names)
 	if err != nil {
 		return nil, err
@@ -84,8 +98,9 @@ func openS3(l Location, requests *atomic.Int64, names *dnscache.Cache) (Bucket, 
 	if err != nil {
 		return nil, fmt.Errorf("the endpoint: %w", err)
 	}
-	// By default the client replaces a host of Amazon's by its twin for IPv6, which firewalls and
-	// private endpoints do not know.
+	// By default the client replaces an Amazon host name with its dual-stack (IPv4 and IPv6)
+	// variant, which firewalls and private endpoints do not know. Allow that only if the endpoint
+	// is such a name already.
 	client.SetS3EnableDualstack(strings.Contains(endpoint.Host, ".dualstack."))
 	return &s3{client, transport, addressing, pacer, name, prefix, partBytes, abortTimeout}, nil
 }
@@ -96,8 +111,8 @@ func isPlainEndpoint(u *url.URL) bool {
 	return isHTTP && u.User == nil && strings.Trim(u.Path, "/") == ""
 }
 
-// explain adds the server's error code or advice to an error of the client. Many servers leave the
-// message empty.
+// explain makes an error of the S3 client more helpful, by adding advice or the server's error
+// code. The code matters because many servers leave the message empty.
 func explain(err error) error {
 	if r := minio.ToErrorResponse(err); isGuessedNotFound(r) {
 		return errors.New("the endpoint answers 404, but not as S3 does: is it a proxy, or another server?")
@@ -109,8 +124,9 @@ func explain(err error) error {
 	return err
 }
 
-// isGuessedNotFound reports whether the client has guessed that a key or a bucket is missing. It
-// does so for any 404, such as that of a proxy whose server is down.
+// isGuessedNotFound reports whether r is a 404 without S3's XML error document, which leaves
+// XMLName empty. The client reports any 404 as a missing key or bucket, even that of a proxy whose
+// server is down.
 func isGuessedNotFound(r minio.ErrorResponse) bool {
 	return r.StatusCode == http.StatusNotFound && r.XMLName.Local == ""
 }
@@ -143,7 +159,7 @@ func (b *s3) Get(ctx context.Context, key string, offset, length int64) (io.Read
 	case err != nil:
 		return nil, explain(err)
 	case offset > 0 && !strings.HasPrefix(header.Get("Content-Range"), fmt.Sprintf("bytes %d-", offset)):
-		// HTTP allows a server to ignore the range.
+		// HTTP allows a server to ignore the range, and to send the object from its start.
 		_ = body.Close() // Closing a download cannot lose data.
 		return nil, errors.New("the endpoint ignores the range of a request")
 	}

@@ -24,23 +24,27 @@ const batchBytes = 1 << 20
 //	(up to 100)      101..180    181..200          201..203
 //	base             committed   committed         tail: a new leader would commit it
 //
-// trace builds it in three steps. It chooses a base with the methods named startAt. It follows the
-// logs as far as any of them is committed. Last it adds the tail, which is the entries that are not
-// known to be committed, from the log that would win an election.
+// trace builds it in three steps. It chooses a base with the methods whose names begin with
+// startAt. It follows the logs as far as any of them is committed. Last it adds the tail, which is
+// the entries that are not known to be committed, from the log that would win an election.
 //
 // There are three kinds of bases: a snapshot, a node's catalog (for group 0), and a disk state,
 // which is the file in which a Durable machine keeps its own state.
+//
+// In this file, a replica r is the group's log in one directory. It has the entries r.First to
+// r.Last, and knows them to be committed up to r.commit. The job j is the whole salvage. It has the
+// directories, and a report with notes for the operator.
 type history struct {
 	group    wire.GroupID
 	replicas []*replica // the intact logs
 
-	// The base is view if set (group 0 only), else diskState or snapshot if set, else the
-	// empty state.
+	// The base is the first of view, diskState and snapshot that is not nil. If all are nil, it is
+	// the empty state. view is a catalog, and is used only for group 0.
 	view      *catalog.View
 	diskState *diskState
 	snapshot  *snapshot
 	ranges    []logRange
-	// partial is the newest state that could be repaired only in part.
+	// partial is the newest damaged disk state that could be repaired only in part, or nil.
 	partial *diskState
 
 	// index and term are those of the last entry that the history has reached so far. from is the
@@ -51,7 +55,7 @@ type history struct {
 	written time.Time
 	// committed is the highest index that any file shows to be committed, even a damaged file.
 	committed wire.Index
-	// cut says that some log may continue the history, but was not followed.
+	// cut says that the history may be incomplete: some log may continue it, but was not followed.
 	cut bool
 }
 
@@ -96,9 +100,13 @@ func (j *job) trace(ctx context.Context, g wire.GroupID) (*history, error) {
 	notesTo := len(j.report.Notes)
 
 	// A disk state may reach further than the snapshots and logs. Try the disk states from the most
-	// to the least trustworthy: the intact ones, the intact ones that are marked Doubtful, the
-	// damaged ones that can be repaired completely, and last the one that can be repaired only in
-	// part. Each function reports whether it has replaced the base.
+	// to the least trustworthy:
+	//   1. the intact ones;
+	//   2. the intact ones that their machine had set aside as possibly damaged (Doubtful);
+	//   3. the damaged ones that can be repaired completely;
+	//   4. the one that can be repaired only in part.
+	//
+	// Each function reports whether it has replaced the base.
 	trusted := func(h *history) bool { return j.startAtDiskState(ctx, h, false) }
 	doubtful := func(h *history) bool { return j.startAtDiskState(ctx, h, true) }
 	repaired := func(h *history) bool { return j.startAtRepaired(ctx, h) }
@@ -136,7 +144,7 @@ func (j *job) followCommitted(h *history) {
 }
 
 // followTail ends h with the entries that are not known to be committed, but that a new leader
-// would commit.
+// would commit. With the option CommittedOnly, it only notes that they are left out.
 func (j *job) followTail(h *history) {
 	if r := h.bestTail(); r != nil && j.cfg.CommittedOnly {
 		h.cut = true
@@ -146,8 +154,8 @@ func (j *job) followTail(h *history) {
 	}
 }
 
-// startAtSnapshot makes the newest readable snapshot the base. Any node's will do, since snapshots
-// hold committed entries only.
+// startAtSnapshot makes the newest readable snapshot the base. It may come from any node, since
+// snapshots hold only committed entries.
 func (j *job) startAtSnapshot(ctx context.Context, h *history) {
 	var all []snapshot
 	for _, d := range j.dirs {
@@ -158,9 +166,11 @@ func (j *job) startAtSnapshot(ctx context.Context, h *history) {
 		return cmp.Compare(b.Header.Index, a.Header.Index)
 	})
 	for _, s := range all {
+		// Even a snapshot that turns out to be damaged shows that its index was committed.
 		if s.Header.Group == h.group {
 			h.committed = max(h.committed, s.Header.Index)
 		}
+		// Read the snapshot only to find out whether it is intact.
 		err := retryRead(ctx, func() error { return s.read(func(io.Reader) error { return nil }) })
 		if err != nil {
 			j.addNote("group %d: %s is not used: %v", h.group, s.Path, j.explain(err))
@@ -242,9 +252,11 @@ func (r *replica) checkEntry(dir string, index wire.Index, term wire.Term) error
 func (h *history) bestTail() (best *replica) {
 	bestTerm, bestLast := h.term, h.index
 	for _, r := range h.replicas {
+		// A log continues h only if it has h's last entry, with the same term.
 		if term, known := r.term(h.index); !known || term != h.term {
 			continue
 		}
+		// As in an election, the higher last term wins, and with equal terms the longer log.
 		if term, _ := r.term(r.Last); term > bestTerm || term == bestTerm && r.Last > bestLast {
 			best, bestTerm, bestLast = r, term, r.Last
 		}

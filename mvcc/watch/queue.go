@@ -137,8 +137,8 @@ func (q *queue) deliver(w *watch, e *Event) {
 		r = q.openResponse(w)
 	}
 
-	// The hub's periodic Tick sends progress notifications to idle watches. busy tells it that this
-	// watch has had an event.
+	// The periodic Stream.Tick sends progress notifications to idle watches. busy tells it that
+	// this watch has had an event.
 	r.Revision, w.busy = e.Revision, true
 	r.bytes += e.size()
 	// Extend the response's last run if it ends just before e, or else begin a new run.

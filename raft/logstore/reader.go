@@ -11,14 +11,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Reader reads the log of a stopped node and never writes. The node cannot start until Close.
+// Reader reads the log of a stopped node, and never writes to it. It locks the directory, so the
+// node cannot start until the Reader is closed. Inside it is a Store that is filled only as far as
+// reading needs.
 type Reader struct {
 	store   Store
 	written time.Time
 }
 
-// OpenReader replays the log in dir. Damage is no error: it is passed to found, and the groups
-// concerned have GroupState.Err set. Errors: ErrInUse, *FormatError, the disk's.
+// OpenReader reads the log in dir, and rebuilds the state of its groups in memory. A damaged log
+// does not make it fail. Each damaged place is passed to found, and the affected groups have
+// GroupState.Err set. OpenReader returns ErrInUse, a *FormatError, or an error of the file system.
 func OpenReader(dir string, found func(Corrupted)) (*Reader, error) {
 	r := &Reader{}
 	r.store.opts = Options{Dir: dir}.withDefaults()
@@ -35,6 +38,7 @@ func OpenReader(dir string, found func(Corrupted)) (*Reader, error) {
 	return r, nil
 }
 
+// load replays the log's files, and fills r.store with the result.
 func (r *Reader) load(found func(Corrupted)) error {
 	s := &r.store
 	replayed := newReplay(s.opts.files, found)
@@ -44,13 +48,15 @@ func (r *Reader) load(found func(Corrupted)) error {
 	}
 
 	replayed.finish()
-	// replayed.next is the sequence number of the next commit, or 0 for an empty log.
+	// Commits are numbered from 1. replayed.next is the number of the next one, or 0 for an empty
+	// log. So the number of commits is one less, but not below 0.
 	s.commits.Store(max(replayed.next, 1) - 1)
 	s.mu.groups, s.mu.segments = replayed.groups, map[uint32]*segment{}
 	for _, seg := range replayed.segments {
 		s.mu.segments[seg.num] = seg
-		// The segments are the log's files, oldest first, and each may have a journal beside it. So
-		// written ends up as the time of the newest segment or its journal.
+		// The segments are the log's files, oldest first, and each may have a journal file beside
+		// it. Every iteration overwrites r.written, so it ends up as the modification time of the
+		// newest segment, or of that segment's journal if that is later.
 		if info, err := os.Stat(seg.path); err == nil {
 			r.written = info.ModTime()
 		}
@@ -61,21 +67,22 @@ func (r *Reader) load(found func(Corrupted)) error {
 	return nil
 }
 
-// Written is the modification time of the newest file that holds records; zero if there is none.
+// Written returns the modification time of the newest file that holds records, or the zero time if
+// there is none.
 func (r *Reader) Written() time.Time { return r.written }
 
-// Commits is as Store.Commits.
+// Commits returns the number of commits in the log, like Store.Commits.
 func (r *Reader) Commits() uint64 { return r.store.Commits() }
 
-// State is as Store.State.
+// State returns the stored state of a group and whether the log has the group, like Store.State.
 func (r *Reader) State(id wire.GroupID) (wire.GroupState, bool) { return r.store.State(id) }
 
-// Term is as Store.Term.
+// Term returns the term of entry i of a group, like Store.Term.
 func (r *Reader) Term(id wire.GroupID, i wire.Index) (wire.Term, error) {
 	return r.store.Term(id, i)
 }
 
-// Entries is as Store.Entries.
+// Entries reads a group's entries from lo up to but not including hi, like Store.Entries.
 func (r *Reader) Entries(id wire.GroupID, dst []wire.Entry, lo, hi wire.Index, maxBytes int) ([]wire.Entry, error) {
 	return r.store.Entries(id, dst, lo, hi, maxBytes)
 }

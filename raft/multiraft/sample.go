@@ -13,8 +13,8 @@ import (
 type Comparable interface {
 	StateMachine
 	// FreezeToCompare returns a view of the current state that later calls do not change, and the
-	// name of the format in which it is written. It must be cheap and change nothing. An error or a
-	// panic, also of the Frozen, fails only this Sample.
+	// name of the format in which it is written. It must be cheap and change nothing. If it or the
+	// returned Frozen fails or panics, only the Sample fails, and the replica stays in service.
 	FreezeToCompare() (state Frozen, format string, err error)
 }
 
@@ -23,31 +23,32 @@ type Comparable interface {
 //
 // Each replica applies the log in batches of its own, so replicas rarely stop at the same index.
 // But all of them pass the same entries, and an empty entry can serve as a common mark:
-//   - The caller begins a sample on each node, with the same index after.
+//   - The caller calls Engine.Sample on each node, with the same value for the argument after.
 //   - It then appends an empty entry with Barrier. Nodes of every version can apply such an entry.
-//   - On each node, the applier ends its batch at the first entry without commands after that
-//     index, and freezes the machine there (sampleAt). Another goroutine writes the frozen state.
+//   - On each node, the applier, which is the goroutine that runs the machine, ends its batch at
+//     the first entry without commands beyond that index. It freezes the machine there (sampleAt),
+//     and another goroutine writes the frozen state.
 //
 // A sample that was begun too late misses the entry, and is taken at a later one. Its Result then
 // has another index.
 //
-// An engine has one waiting sample at most, in Engine.sampling. The goroutine that takes it from
-// there is responsible for the call of finish.
+// An engine has at most one waiting sample, in Engine.sampling. The goroutine that removes it from
+// there must make sure that finish is called.
 type Sample struct {
 	g     *group
 	after wire.Index
 	to    io.Writer
 	done  chan struct{}
 
-	// Set before done is closed.
+	// These are the result. They are set before done is closed.
 	index  wire.Index
 	format string
 	err    error
 }
 
-// LastCommand returns the index from which the state of group id's machine has stayed the same:
-// that of its last command, or of the snapshot that it has restored since. ok is false if there is
-// no replica, or its machine is not Comparable. It wakes no group.
+// LastCommand returns the index at which the state of group id's machine last changed. That is the
+// index of its last command, or of a snapshot that it has restored since. ok is false if there is
+// no replica, or its machine is not Comparable. LastCommand does not wake a sleeping group.
 func (e *Engine) LastCommand(id wire.GroupID) (index wire.Index, ok bool) {
 	g := e.lookup(id)
 	if g == nil {
@@ -59,7 +60,8 @@ func (e *Engine) LastCommand(id wire.GroupID) (index wire.Index, ok bool) {
 
 // Sample writes a state of group id to w: the state at the first entry without commands whose index
 // is greater than after. Another goroutine does the writing, while the machine continues. ctx ends
-// the wait for that entry, and an error of w ends the writing. Sample wakes no group.
+// the wait for that entry, and an error of w ends the writing. Sample does not wake a
+// sleeping group.
 func (e *Engine) Sample(ctx context.Context, id wire.GroupID, after wire.Index, w io.Writer) (*Sample, error) {
 	g, err := e.servingGroup(id)
 	if err != nil {
@@ -85,18 +87,18 @@ func (e *Engine) Sample(ctx context.Context, id wire.GroupID, after wire.Index, 
 // Done is closed when the sample has ended, and its writer is no longer used.
 func (s *Sample) Done() <-chan struct{} { return s.done }
 
-// Result returns the index and format of the state that was written. After an error, what was
-// written means nothing. Call it after Done.
+// Result returns the index and format of the state that was written. If err is not nil, the written
+// bytes must be discarded. Call Result after Done is closed.
 func (s *Sample) Result() (index wire.Index, format string, err error) {
 	return s.index, s.format, s.err
 }
 
-// InService reports whether the very replica that was sampled still serves. One that has taken its
-// place does not count.
+// InService reports whether the sampled replica is still in service. If that replica has been
+// replaced by a new one on this node, it returns false.
 func (s *Sample) InService() bool { return s.g.fault.Load() == nil }
 
-// Quarantine takes the replica that was sampled out of service, and never one that has taken
-// its place.
+// Quarantine takes the sampled replica out of service. A new replica that has replaced it on this
+// node is not affected.
 func (s *Sample) Quarantine(cause error) { s.g.quarantine(cause) }
 
 func (s *Sample) finish(err error) {
@@ -104,9 +106,9 @@ func (s *Sample) finish(err error) {
 	close(s.done)
 }
 
-// sampleAt freezes g's machine if a sample waits for the entry at index. That entry has no commands
-// and is the last of the batch. The error is that of applying the batch. An error of the sample
-// goes to its Result.
+// sampleAt freezes g's machine if a sample waits for the entry at index. That entry has no
+// commands, and is the last of the applier's batch. sampleAt returns an error only if applying the
+// batch fails. An error of the sample goes to its Result.
 func (a *applier) sampleAt(g *group, index wire.Index) error {
 	s := a.e.sampling.Load()
 	if s == nil || s.g != g || index <= s.after {
@@ -141,8 +143,9 @@ func (s *Sample) write(frozen Frozen) error {
 	to := &snapshotWriter{to: s.to, g: g, call: new(machineCall)}
 	counted := int64(0)
 	err := g.e.callIsolated(g.id, methodWriteTo, func(c *machineCall) (err error) {
-		// Stop the timing of this call. Nothing waits for a sample, so a slow one must not make the
-		// replica count as stuck.
+		// The engine times the calls of a machine, to detect one that is stuck. Stop the timing of
+		// this call: nothing waits for a sample, so a slow one must not make the replica count
+		// as stuck.
 		c.pause()
 		counted, err = frozen.WriteTo(to)
 		return err

@@ -48,7 +48,8 @@ func (w *worker) turn() (again bool) {
 	return again
 }
 
-// drainInbox moves the content of the inbox to w.inboxItems, and runs the tasks among it.
+// drainInbox moves the content of the inbox to w.inboxItems, and runs the tasks among it. A task is
+// a function that another goroutine wants to have run on this worker.
 //
 // Proposals stay in the inbox while the disk is behind, that is, while the worker has
 // maxOutstandingBatches log batches that are not yet written. They are packed together later. If
@@ -70,8 +71,8 @@ func (w *worker) drainInbox() {
 	}
 }
 
-// tick ticks the groups on the ticking list, if a tick has passed, and takes those off the list
-// that have fallen asleep.
+// tick ticks the groups in w.ticking if a tick of the clock has passed. It then removes the groups
+// that have fallen asleep from that list.
 func (w *worker) tick() {
 	if w.inboxItems.ticks == 0 || w.halted {
 		return
@@ -101,7 +102,11 @@ func (w *worker) tick() {
 
 // tickGroup does everything that is timed for one group, including the tick of its core. Besides
 // Raft's own timeouts, that is noticing members that are behind (behind.go), handing the leadership
-// over if this replica is unfit to lead (condition.go), and falling asleep (sleep.go).
+// over if this replica is unfit to lead (condition.go), and falling asleep (sleep.go). It also
+// times out waiting proposals, reads and transfers of the leadership.
+//
+// Like every function that calls a core, it defers quarantineOnPanic. A panic then takes only this
+// replica out of service, which is called a quarantine.
 func (w *worker) tickGroup(g *group) {
 	defer w.quarantineOnPanic(g)
 	g.tickRequiredIndex()
@@ -116,7 +121,8 @@ func (w *worker) tickGroup(g *group) {
 		g.tickDeposed()
 	}
 	if g.noSpace.Load() {
-		// The machine had no disk space for a batch. Have an applier try it again.
+		// The machine had no disk space for a batch of entries. The nil job makes an applier try
+		// that batch again.
 		w.e.appliers.put(g, nil)
 	}
 
@@ -130,6 +136,8 @@ func (w *worker) tickGroup(g *group) {
 	if g.reads.tick(g, 2*w.e.cfg.electionTicks()) {
 		w.activate(g)
 	}
+	// The later phases must visit g if its core has output or has failed, or if proposals are
+	// waiting.
 	if g.core.HasReady() || g.core.Err() != nil || len(g.incoming) > 0 {
 		w.activate(g)
 	}
@@ -141,6 +149,7 @@ func (w *worker) step() {
 	if w.halted {
 		return
 	}
+	// The log writer has finished this many batches, so the disk is not stalled.
 	if w.inboxItems.batches > 0 {
 		w.outstanding -= w.inboxItems.batches
 		w.stallTicks = 0
@@ -159,8 +168,9 @@ func (w *worker) step() {
 
 	for _, applied := range w.inboxItems.applied {
 		w.withActiveCore(applied.g, func(core *raft.Core) { core.Applied(applied.index) })
-		// snaps.applied is the highest applied index that the core has been told. It never falls: a
-		// snapshot that was installed after these entries may have been reported before them.
+		// Record the highest applied index that the core has been told, in snaps.applied. The
+		// report may be outdated, because a snapshot that was installed after these entries can be
+		// reported before them.
 		if applied.index > applied.g.snaps.applied {
 			applied.g.appliedTerm, applied.g.snaps.applied = applied.term, applied.index
 		}
@@ -173,7 +183,8 @@ func (w *worker) step() {
 	w.handleDeaths()
 }
 
-// withCore calls do with the core of g, if it has one.
+// withCore calls do with the core of g, unless g is out of service. The call may wake the core, so
+// g is put on the ticking list.
 func (w *worker) withCore(g *group, do func(*raft.Core)) {
 	if g.core != nil {
 		defer w.quarantineOnPanic(g)
@@ -182,7 +193,8 @@ func (w *worker) withCore(g *group, do func(*raft.Core)) {
 	}
 }
 
-// withActiveCore is withCore, and puts g on this turn's list.
+// withActiveCore is like withCore, but also adds g to w.active, so that this turn collects the
+// core's output.
 func (w *worker) withActiveCore(g *group, do func(*raft.Core)) {
 	if g.core != nil {
 		w.activate(g)
@@ -209,7 +221,7 @@ func (w *worker) stepMessage(in *inboundMessage) {
 		delete(g.refused, in.m.From)
 		g.publishRefusing()
 	}
-	// Tell a node that campaigns although it is no member that it was removed.
+	// A node that asks for a vote although it is not a member has been removed. Tell it so.
 	if w.isVoteFromNonMember(g, &in.m) {
 		w.out.add(refusal(&in.m, wire.RefuseRemoved))
 		return
@@ -218,7 +230,7 @@ func (w *worker) stepMessage(in *inboundMessage) {
 	// is one exception. If the disk has no space (e.full) and this group may use the space that the
 	// log keeps in reserve, its entries bypass the waiting ones, and so are accepted.
 	if len(in.m.Entries) > 0 && w.e.log.full() && !(w.e.full.Load() && w.e.log.mayUseReserve(g.id)) {
-		w.e.stats.dropped.Add(1) // the leader probes until the disk has caught up
+		w.e.stats.dropped.Add(1) // the leader keeps retrying until this disk has caught up
 		return
 	}
 
@@ -247,7 +259,8 @@ func (w *worker) stepMessage(in *inboundMessage) {
 	g.publishWake()
 }
 
-// propose packs what came in for each group into as few entries as the limits allow.
+// propose appends the proposals from the inbox to the logs of their groups. It packs those of each
+// group into as few entries as the limits allow.
 func (w *worker) propose() {
 	for _, p := range w.inboxItems.proposals {
 		switch g := p.g; {
@@ -278,17 +291,19 @@ func (w *worker) proposeGroup(g *group) {
 		return
 	}
 
+	// Drop the proposals whose callers have given up. accept marks the others as begun.
 	g.incoming = slices.DeleteFunc(g.incoming, func(p *proposal) bool {
 		accepted := p.accept()
 		if !accepted {
-			g.release(p.cost) // its caller has cancelled with CodeTimeout (caller.cancel)
+			g.release(p.cost) // give back the bytes that the proposal has reserved
 		}
 		return !accepted
 	})
 	for len(g.incoming) > 0 {
 		n := batchOf(g.incoming)
 		w.proposeEntry(g, g.incoming[:n:n])
-		// only now, so that evict finds and fails them if the core panics
+		// Remove the proposals only after the call. If the core panics in it, evict must find them
+		// in g.incoming to fail them.
 		g.incoming = g.incoming[n:]
 	}
 	g.incoming = nil
@@ -356,8 +371,9 @@ func (w *worker) collect() {
 }
 
 // readiesPerTurn is how many times a turn takes a Ready from one core. It is 2 because the loop may
-// propose in response to the first Ready. A new leader of group 0 does that (Config.EpochBump), and
-// its empty entry and that command then share one write.
+// propose a command in response to the first Ready. That happens when this node becomes the leader
+// of group 0, and proposes Config.EpochBump. With the second Ready, that command is written
+// together with the empty entry that every new leader appends.
 const readiesPerTurn = 2
 
 // collectGroup takes the Ready of g's core, and sorts its parts into the lists that the later
@@ -380,10 +396,12 @@ func (w *worker) collectGroup(g *group) {
 		w.publishLeadership(g, rd)
 		for i := range rd.Messages {
 			w.annotateMessage(g, &rd.Messages[i])
-			// Core.Spare reports whether the message is a redundant heartbeat.
+			// Core.Spare reports whether the message is a heartbeat whose answer is probably not
+			// needed. The outbox may delay such a message.
 			w.out.put(&rd.Messages[i], g.core.Spare(&rd.Messages[i]))
 		}
-		// A token means that the Ready has an update for the log.
+		// A nonzero token means that the Ready has an update for the log. step gives the token back
+		// to the core once the update is durable.
 		if rd.Token != 0 {
 			g.trackWritten(rd.Update.Entries)
 			w.batch.add(g, rd)
@@ -408,7 +426,7 @@ func (w *worker) collectGroup(g *group) {
 	}
 }
 
-// annotateMessage adds to a message of g's core what only the loop knows.
+// annotateMessage adds information to an outgoing message that the loop has and the core does not.
 func (w *worker) annotateMessage(g *group, m *wire.Message) {
 	switch {
 	case m.Type == wire.MsgSleep:
@@ -421,7 +439,7 @@ func (w *worker) annotateMessage(g *group, m *wire.Message) {
 	}
 }
 
-// sendBatches sends what the groups have for each peer, together.
+// sendBatches sends this turn's messages, in one batch for each peer.
 func (w *worker) sendBatches() { w.out.flush(w) }
 
 // persist hands this turn's log updates of all groups to the log writer.
@@ -440,7 +458,8 @@ func (w *worker) submitLog(b *logBatch) {
 	w.e.log.submit(w, b)
 }
 
-// apply lets changes of membership take effect and hands committed entries to the machines.
+// apply makes the committed changes of membership take effect, and hands the committed entries to
+// the appliers.
 func (w *worker) apply() {
 	for i := range w.toApply {
 		w.applyGroup(&w.toApply[i])

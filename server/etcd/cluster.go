@@ -36,9 +36,10 @@ func (c *call) memberList(message []byte) (encoded, error) {
 	if c.keyspace.group == nil {
 		return c.membersBeforeLogin(&request)
 	}
-	// The keyspace's summary is read only for the effects of a read: it checks for a quorum or a
-	// leader, and brings the header's term up to date. The read may be stale unless the request is
-	// linearizable.
+	// The result of summary is not needed. It is called because a read fails without a quorum or a
+	// leader, and brings the term in the response's header up to date. needsLeader says that the
+	// client wants an error from a node that knows no leader. The argument allows a stale read
+	// unless the request is linearizable. If no check is needed, learnTerm updates only the term.
 	if request.Linearizable || c.needsLeader {
 		if _, err := c.summary(!request.Linearizable); err != nil {
 			return nil, err
@@ -49,15 +50,17 @@ func (c *call) memberList(message []byte) (encoded, error) {
 	return encode(&pb.MemberListResponse{Header: c.header(0), Members: c.members()})
 }
 
-// membersBeforeLogin is memberList for an anonymous caller. It tells where to dial, and nothing
-// about any keyspace. Patroni asks for the members before it logs in.
+// membersBeforeLogin answers MemberList for a caller that has not logged in. Some clients, such as
+// Patroni, ask for the members first. The answer has the client URLs, but reveals nothing about any
+// keyspace.
 func (c *call) membersBeforeLogin(request *pb.MemberListRequest) (encoded, error) {
 	if request.Linearizable || !c.conn.isAnonymous() {
 		return nil, c.loginNeeded()
 	}
 	var err error
-	// Find the keyspace that the host name suggests, whether or not it exists. For a caller with a
-	// token, the earlier selection (choose) has set hostKeyspace only if that keyspace exists.
+	// Set hostKeyspace to the keyspace that the host name suggests, whether or not it exists, so
+	// that the URLs do not reveal whether it does. For a caller with a token, the earlier selection
+	// of the keyspace (choose) has set the field only if that keyspace exists.
 	c.hostKeyspace, err = c.namedByHost()
 	if err != nil {
 		return nil, err
@@ -72,6 +75,8 @@ func (c *call) membersBeforeLogin(request *pb.MemberListRequest) (encoded, error
 	return encode(response)
 }
 
+// members returns an entry for each node that is not removed, and that has a client URL for this
+// caller. This node always has one.
 func (c *call) members() (members []*pb.Member) {
 	for _, n := range c.server.host.View().Topology.Nodes {
 		urls := c.clientURLs(n.ID)
@@ -90,15 +95,16 @@ func (c *call) members() (members []*pb.Member) {
 	return members
 }
 
-// clientURLs returns the URL at which this client finds its keyspace at a node, or nil. Clients
-// replace their endpoints with these URLs. So a client that has chosen its keyspace by host name
-// must never get a node's bare address, which would lead to another keyspace.
+// clientURLs returns the URL at which this client finds its keyspace at the given node, or nil if
+// there is none. Clients replace their endpoints with these URLs. So a client that has chosen its
+// keyspace by host name must never get a node's bare address, which is its URL as advertised and
+// would lead to another keyspace.
 func (c *call) clientURLs(node flotilla.NodeID) []string {
 	s := c.server
 	u, dialled := s.advertised(node), c.dialled()
 	// Leave out a node that advertises no URL. Also leave out a node that uses TLS while this one
-	// does not, or the reverse. Without TLS, the client's certificate would not select its
-	// keyspace.
+	// does not (cfg.Plain), or the reverse. Without TLS, the client's certificate would not select
+	// its keyspace.
 	if u.Host == "" || (u.Scheme == "http") != s.cfg.Plain {
 		return nil
 	}
@@ -113,14 +119,19 @@ func (c *call) clientURLs(node flotilla.NodeID) []string {
 	case c.hostKeyspace == "" ||
 		c.pathKeyspace != "" ||
 		c.hostKeyspace == DefaultKeyspace && c.conn.credential.kind != foreignCertificate:
-		// The client does not rely on the host name, so u stays as advertised. Either the host has
-		// selected no keyspace, or the path selects it, or it is the default keyspace, which a bare
-		// address leads to as well. The last does not hold for a client with a certificate of a
-		// tenant's CA (foreignCertificate), whom a bare address leads to the keyspace of that CA.
+		// The client does not rely on the host name, so u stays as advertised. That is so in
+		// three cases:
+		//   - The host name has selected no keyspace.
+		//   - The gRPC path selects the keyspace.
+		//   - The host name has selected the default keyspace, to which a bare address leads as
+		//     well. This excludes a client with a certificate of a tenant's own CA
+		//     (foreignCertificate), because a bare address would lead that client to the tenant's
+		//     keyspace.
 	case dialled == c.hostKeyspace+"."+hostOf(own.Host) && !isAddress(u.Hostname()):
 		// The client has dialled KEYSPACE.HOST, where HOST is what this node advertises. So each
-		// node has its own wildcard name. Put the keyspace before the listed node's host, which is
-		// a name and no IP address.
+		// node has its own wildcard name. For example, a client that has dialled
+		// shop.n1.example.com gets shop.n2.example.com for the node n2.example.com. That needs the
+		// listed node to advertise a name, and not an IP address.
 		u.Host = c.hostKeyspace + "." + u.Host
 	case port == "" || port == own.Port():
 		// The client has dialled this node's own port. Keep its host name, with the other

@@ -29,10 +29,10 @@ import (
 const (
 	// handshakeTimeout bounds the TLS handshake and the wait for a connection's first bytes.
 	handshakeTimeout = 20 * time.Second
-	// maxHandshakes bounds the connections that are still in their handshake. The oldest is
-	// evicted, so silent connections keep nobody out.
+	// maxHandshakes limits the connections that are still in their handshake. Beyond it the oldest
+	// one is closed, so connections that send nothing cannot keep new clients out.
 	maxHandshakes = 2048
-	// http2Start begins every HTTP/2 connection, and no HTTP/1 request.
+	// http2Start is the first bytes of every HTTP/2 connection. No HTTP/1 request begins with them.
 	http2Start = "PRI "
 )
 
@@ -61,14 +61,16 @@ type listener struct {
 	maxAnonymous  int
 	// refused queues the rejected connections for the server that tells them why (reject.go).
 	refused *connQueue
-	// keyspaceCerts are the server certificates of single keyspaces, from Config.CertificateDir.
+	// keyspaceCerts are the server certificates of those keyspaces that have their own, from
+	// Config.CertificateDir.
 	keyspaceCerts keyspaceCertificates
-	// memory returns the account in which the connections of a keyspace count. It may be nil.
+	// memory returns the account that is charged for the memory of a keyspace's connections. The
+	// field may be nil.
 	memory func(flotilla.GroupID) *budget.Account
-	// meter returns where the connections of a keyspace are counted. It may be nil.
+	// meter returns the meter that counts a keyspace's connections. The field may be nil.
 	meter func(flotilla.GroupID) *activity.Meter
 	// view returns the node's catalog. catchUp waits until the catalog has all acknowledged
-	// changes, and catchUps limits how often handshakes may do so.
+	// changes. catchUps limits how often handshakes may call catchUp.
 	view     func() *catalog.View
 	catchUp  func(context.Context)
 	catchUps *rate.Limiter
@@ -84,7 +86,7 @@ type listener struct {
 	mu sync.Mutex
 	// handshaking has the connections that are not yet admitted, oldest first.
 	handshaking []net.Conn
-	// admitted says for each admitted connection in which limits it counts.
+	// admitted maps each admitted connection to the limits that it is counted against.
 	admitted map[*conn]limitScope
 	// restricted counts, by keyspace, the admitted connections that fall under
 	// Limits.KeyspaceConnections. Connections with all rights do not.
@@ -92,7 +94,8 @@ type listener struct {
 	// anonymous has the anonymous connections, which are not among admitted. The oldest is first.
 	anonymous []anonymousConn
 	// While the anonymous pool is full, new gRPC connections wait in line before they evict another
-	// (evictionDelay). nextEviction is when the last one in that line goes on.
+	// (evictionDelay). nextEviction is the time at which the wait of the last one in that
+	// line ends.
 	nextEviction time.Time
 }
 
@@ -113,7 +116,7 @@ func newListener(ctx context.Context, socket net.Listener, cfg *Config, source *
 		maxHandshakes: min(maxHandshakes, max(files/8, 1)),
 		maxAnonymous:  min(maxAnonymous, max(files/16, 1)),
 		view:          func() *catalog.View { return &catalog.View{} },
-		// 20 a second, in bursts of up to 100.
+		// Allow 20 calls a second, in bursts of up to 100.
 		catchUps: rate.NewLimiter(20, 100),
 	}
 }
@@ -147,7 +150,8 @@ func (l *listener) run() {
 
 func (l *listener) warn(addr net.Addr, err error) {
 	if failed, ok := errors.AsType[*net.OpError](err); ok && failed.Addr != nil {
-		err = failed.Err // without the client's port, which would make each connection a new reason
+		// drop the client's port, so that equal refusals have equal texts in the log
+		err = failed.Err
 	}
 	// Do not log EOF, because a load balancer's check connects and leaves.
 	if !errors.Is(err, io.EOF) && l.ctx.Err() == nil {
@@ -170,7 +174,7 @@ func (l *listener) route(raw net.Conn) {
 	// gRPC's clients reconnect immediately when they are evicted. If the anonymous pool is full,
 	// wait before evicting one, or the clients would keep cutting each other off.
 	if err == nil && c.isAnonymous() && c.onlyGRPC() {
-		// admit notices if l.ctx has ended
+		// If l.ctx ends during the sleep, admit fails below.
 		_ = syncutil.Sleep(l.ctx, l.evictionDelay(originOf(raw)))
 	}
 
@@ -186,8 +190,9 @@ func (l *listener) route(raw net.Conn) {
 	if c.refusal != nil {
 		c.auditRefusal(c.refusal)
 	} else if err == nil {
-		// After a revocation, followAccess checks only the connections that are counted already. So
-		// check here for a revocation between the handshake and admit.
+		// When a certificate is revoked, Server.followAccess closes its connections, but it sees
+		// only those that admit has counted. So check here for a revocation between the handshake
+		// and admit.
 		c.disconnectIfRevoked()
 	}
 
@@ -199,9 +204,9 @@ func (l *listener) route(raw net.Conn) {
 	case c.refusal != nil:
 		l.refused.put(c)
 	case c.onlyGRPC():
-		// linkPings saves system calls by delaying the answers to a quiet client's pings.
-		// scheduleRecheck has the client reconnect before its certificate is due for a warning
-		// of expiry.
+		// linkPings wraps the connection to delay the answers to an idle client's pings, which
+		// saves system calls. scheduleRecheck makes the client reconnect shortly before this node
+		// would warn that its certificate expires soon.
 		c.Conn = &linkPings{Conn: c.Conn}
 		c.scheduleRecheck()
 		l.grpc.put(c)
@@ -243,21 +248,23 @@ type conn struct {
 	net.Conn
 	// raw is the connection below TLS.
 	raw net.Conn
-	// peeked are the bytes that authenticateConn has taken, and that Read has yet to return.
+	// peeked are the first bytes of the connection. authenticateConn has consumed them to detect
+	// HTTP/2, so Read returns them before any others.
 	peeked   []byte
 	listener *listener
-	// ctx ends with the connection. Calling disconnect closes it, and releases its count in
-	// the limits.
+	// ctx ends with the connection. Calling disconnect closes the connection, and stops counting it
+	// against the limits.
 	ctx        context.Context
 	disconnect context.CancelFunc
 
-	// What the client has presented. authenticateConn sets these fields before any request is read,
-	// and they never change.
+	// The following fields describe what the client has presented. authenticateConn sets them
+	// before any request is read, and they never change.
 
 	credential credential
 	// leaf is the client's own certificate, or nil. It has not been verified if there is a refusal.
 	leaf *x509.Certificate
-	// rights allow nothing unless the credential is ownCertificate or plainLoopback.
+	// rights are what the client may do. They allow nothing unless the client has a certificate of
+	// the cluster's own CA (ownCertificate), or uses the plain loopback port (plainLoopback).
 	rights pki.Rights
 	// refusal is why the client is rejected, or nil. A connection that has one goes to
 	// listener.refused.
@@ -272,14 +279,15 @@ type conn struct {
 	// certificate describes leaf for diagnoses. It is nil unless leaf was accepted.
 	certificate *diagnose.Use
 
-	// These cache what the latest request has looked up. A request uses a cached value only if it
-	// asks for the same thing, so concurrent calls may overwrite them.
+	// The following fields cache the keyspace, the host name and the token that the latest request
+	// has looked up. A request uses a cached value only if it asks for the same thing, so
+	// concurrent calls may overwrite them.
 
 	lastKeyspace atomic.Pointer[keyspace]
 	lastHost     atomic.Pointer[hostChoice]
 	lastToken    atomic.Pointer[presentedToken]
 
-	// What all calls of the connection count together.
+	// The following fields are shared by all calls of the connection, mostly as counters.
 
 	usage usage
 	// unassigned counts the calls in progress that have no keyspace yet, and so fall under no
@@ -290,23 +298,25 @@ type conn struct {
 	unreadReplies, longLived atomic.Int32
 	// callsBegun and callsEnded count the calls that would fail if the connection were closed.
 	callsBegun, callsEnded atomic.Uint32
-	// wrote says that a write was answered on this connection. Its serializable reads then do not
-	// fall back on a replica that is cut off from the leader.
+	// wrote says that a write was answered on this connection. From then on, its serializable reads
+	// do not fall back on a replica that is cut off from the leader, and so might lack that write.
 	wrote atomic.Bool
 	// peer is the identity under which the connection's calls are recorded. The first call sets it.
 	peer atomic.Pointer[diagnose.Peer]
 	// counted is the meter of the keyspace that counts this connection, if any.
 	counted atomic.Pointer[activity.Meter]
 
-	// Changed under listener.mu, together with the connection's count in the limits.
+	// The following fields are changed under listener.mu, when the connection is counted against
+	// other limits.
 
-	// account is where the connection's memory counts. assigned says that assignToKeyspace has
-	// moved the connection into the limits of a keyspace that let it in.
+	// account is the account that is charged for the connection's memory. assigned says that a
+	// keyspace has let the connection in, and that assignToKeyspace has moved it into that
+	// keyspace's limits.
 	account  atomic.Pointer[budget.Account]
 	assigned atomic.Bool
 
-	// The keyspaces that have let the client in without a password. If one of them revokes that,
-	// the connection is closed.
+	// The following fields record the keyspaces that have let the client in without a password. If
+	// one of them withdraws that permission, the connection is closed.
 
 	// mu is held to replace trustResult, and guards openUses.
 	mu sync.Mutex
@@ -338,8 +348,8 @@ func (c *conn) Close() error {
 // LocalAddr returns the local address as a connAddr, through which a handler finds c.
 func (c *conn) LocalAddr() net.Addr { return connAddr{c.raw.LocalAddr(), c} }
 
-// connAddr leads from a request to its connection: both gRPC and net/http tell a handler the local
-// address.
+// connAddr is a local address that also carries its connection. gRPC and net/http do not give a
+// handler the connection of a request, but both give it the local address.
 type connAddr struct {
 	net.Addr
 	conn *conn

@@ -10,22 +10,27 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Names lists ids for people: "group 1", or "groups 1, 2". It spells out only so many that a
-// finding with the list fits protocol.MaxTextBytes, and counts the rest.
+// Names formats a list of ids for a message: "group 1", or "groups 1, 2". It shortens a long list,
+// as in "groups 1, 2 and 7 more", so that a message with the list fits protocol.MaxTextBytes.
 func Names[ID ~uint64 | ~string](noun string, ids []ID) string { return phrase.List(noun, ids).Long }
 
 var (
-	// groupsInText matches "group 7", "groups 3, 4" and "in groups 3". number matches one id in
-	// such a list. An id that is followed by " (" must get no name. So both patterns include that "
-	// (" in their match: NameGroups then fails to parse "7 (" as a number, and leaves it alone.
+	// groupsInText finds the mentions of groups in a text, such as "group 7", "groups 3, 4" and "in
+	// groups 3". number finds each id within such a mention.
+	//
+	// An id that is already followed by a bracket should not get a name. For that purpose the
+	// patterns can end with an optional space and opening bracket. NameGroups then fails to parse
+	// the match as a number, and leaves it unchanged.
 	groupsInText = regexp.MustCompile(`\bgroup \d+\b( \()?|\bgroups \d+(, \d+)+\b|\bin groups \d+(, \d+)*\b( \()?`)
 	number       = regexp.MustCompile(`\d+( \()?`)
 )
 
-// NameGroups adds the names of keyspaces to a sentence for people: "group 7" becomes "group 7
-// (team-a)". name returns "" for a group that is not a keyspace. Working on the finished text also
-// covers the reasons of lower layers and the findings of older nodes. It adds no name that would
-// take the text beyond protocol.MaxTextBytes, and none before a bracket.
+// NameGroups adds the names of keyspaces to a message: "group 7" becomes "group 7 (team-a)". The
+// function name returns the name of a group's keyspace, or "" if the group is not a keyspace.
+//
+// NameGroups works on the finished text, so it also covers messages from code that knows no names,
+// such as lower layers and older nodes. It leaves out any name that would make the text longer than
+// protocol.MaxTextBytes.
 //
 // The result is only for display: nothing in flotilla reads the names back.
 func NameGroups(text string, name func(wire.GroupID) string) string {
@@ -44,6 +49,7 @@ func NameGroups(text string, name func(wire.GroupID) string) string {
 			bytesLeft -= len(found) + len(" ()")
 			return digits + " (" + found + ")"
 		})
+		// Use the clearer wording if it fits too.
 		if apart := setLastApart(named); len(apart)-len(named) <= bytesLeft {
 			bytesLeft -= len(apart) - len(named)
 			return apart

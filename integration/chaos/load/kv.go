@@ -12,11 +12,18 @@ import (
 	"flotilla/internal/testutil/history"
 )
 
-// kvKeys is the number of keys in a round of kv.
+// kvKeys is the number of keys in a kvRound.
 const kvKeys = 4
 
-// kvRound is one round of the workload KV: a few fresh keys, and the history of all calls on them.
-// Clients use the keys for roundLength, and then each key's history is checked for linearizability.
+// kvRound is one round of the workload KV, which checks that the plain key-value store is
+// linearizable. A round has a few fresh keys, and records all calls on them:
+//  1. play lets several clients read and write the keys at random, for roundLength.
+//  2. verify reads each key a last time, and gives its history to l.board, which collects the
+//     verdicts. The next round is played meanwhile.
+//
+// The loops in this file are driven by l.pace(ctx, d). It sleeps for d, waits while the load is
+// paused, and returns false once ctx has ended. The context l.running ends when the clients are to
+// stop. l.ctx ends later, when the load is abandoned and even the final reads are given up.
 type kvRound struct {
 	load  *Load
 	began time.Time
@@ -24,9 +31,10 @@ type kvRound struct {
 
 	mu    sync.Mutex
 	calls map[string][]history.Op
-	known map[string]int64 // a recent revision of each key
+	known map[string]int64 // a recent revision of each key, for conditional writes
 }
 
+// startKV starts a goroutine that plays one round after another, until the clients are to stop.
 func (l *Load) startKV(context.Context) error {
 	l.tasks.Go(func() {
 		slots := make(chan struct{}, openRounds)
@@ -55,8 +63,7 @@ func (l *Load) startKV(context.Context) error {
 }
 
 // play runs the round's clients until the round ends. For each node there is one client that talks
-// only to that node. Two more find the leader automatically, and the zero Node stands for each of
-// those two.
+// only to that node. Two more clients may talk to any node, and are represented by the zero Node.
 func (r *kvRound) play() {
 	l := r.load
 	ctx, cancel := context.WithCancel(l.running)
@@ -67,6 +74,7 @@ func (r *kvRound) play() {
 	for i, n := range nodes {
 		clients.Go(func() {
 			for random := l.random(r.keys[0], i); l.pace(ctx, jitter(random, pause)); {
+				// Get is listed twice, so that half of the calls are reads.
 				kind := pick(random, []history.Kind{history.Get, history.Get, history.Put, history.PutIfRevision})
 				_ = r.call(n, history.Op{Client: i + 1, Kind: kind, Key: pick(random, r.keys)})
 			}
@@ -77,7 +85,8 @@ func (r *kvRound) play() {
 	clients.Wait()
 }
 
-// call makes and records the call that op describes, at n or, if n is zero, at any node.
+// call makes the call that op describes, and adds it to the key's history. It sends the call to
+// node n, or to any node if n is zero.
 func (r *kvRound) call(n Node, op history.Op) (err error) {
 	l, key := r.load, op.Key
 	write := op.Kind != history.Get
@@ -89,7 +98,7 @@ func (r *kvRound) call(n Node, op history.Op) (err error) {
 	op.IfRevision = r.known[key]
 	r.mu.Unlock()
 	op.Begin = time.Since(r.began)
-	// The timeout is long enough for an election, so that the client can repeat a write at the
+	// refusalTimeout is long enough for an election, so that the client can repeat a write at the
 	// new leader.
 	sample := Sample{Workload: KV, Group: "kv", Node: n.ID, Write: write}
 	op.Outcome, err = l.request(sample, refusalTimeout, func(ctx context.Context) error {
@@ -113,9 +122,10 @@ func (r *kvRound) call(n Node, op history.Op) (err error) {
 	return err
 }
 
-// send sends the call that op describes, and fills in its answer. A conflict is an answer, not
-// an error.
+// send sends the call that op describes, and stores the answer in op. A conflict, which is a
+// conditional write that finds another revision, counts as an answer and not as an error.
 func (r *kvRound) send(ctx context.Context, n Node, op *history.Op) (err error) {
+	// The client native asks any node. pinned has a client for each single node.
 	via := r.load.native
 	if n != (Node{}) {
 		via, err = r.load.pinned.to(ctx, n)
@@ -144,7 +154,7 @@ func (r *kvRound) send(ctx context.Context, n Node, op *history.Op) (err error) 
 	return err
 }
 
-// verify reads each key a last time, judges its calls and deletes it.
+// verify reads each key a last time, has the key's history checked, and deletes the key.
 func (r *kvRound) verify() {
 	l := r.load
 	for _, key := range r.keys {
@@ -160,7 +170,8 @@ func (r *kvRound) verify() {
 			l.board.Reject(judge.KVLinearizable, "undecided: read %s back: %v", key, err)
 			return
 		}
-		// Judge whether the calls are a linearizable history of a register, that is, of one value.
+		// Register checks that the calls are a linearizable history of a single value. Such a value
+		// is called a register.
 		l.board.Register(r.calls[key])
 		ctx, cancel := context.WithTimeout(l.ctx, refusalTimeout)
 		_, _ = l.native.Delete(ctx, []byte(key)) // A leftover key does no harm.

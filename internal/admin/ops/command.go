@@ -10,11 +10,13 @@ import (
 )
 
 const (
-	// CommandsSince is the first version of the client protocol that has commands.
+	// CommandsSince is the first version of the client protocol that supports a Command.
 	CommandsSince = 6
-	// MaxRequestBytes bounds the record of a request, which holds arguments and never a file.
+	// MaxRequestBytes limits the encoded size of a request. A request holds only arguments, never
+	// the content of a file.
 	MaxRequestBytes = 256 << 10
-	// MaxReplyBytes bounds the record of a reply, so that it fits a frame.
+	// MaxReplyBytes limits the encoded size of a reply, so that it fits one frame of the client
+	// protocol.
 	MaxReplyBytes = 1 << 20
 )
 
@@ -39,6 +41,7 @@ var limits = record.Limits{
 }
 
 var (
+	// strict refuses to decode a record that has unknown fields, and tolerant skips such fields.
 	strict   = record.Codec{Limits: limits}
 	tolerant = record.Codec{Limits: limits, SkipUnknown: true}
 )
@@ -46,21 +49,25 @@ var (
 // ErrNewerRequest says that a request sets a field which this program does not know.
 var ErrNewerRequest = errors.New("the request has a field of a newer version")
 
-// Command is an operation that is sent as its name and a record. Request and Reply are structs by
-// the rules of package record.
+// Command is an administrative operation that a client sends to a node as a name and a record. A
+// record is a struct that package record encodes, and Request and Reply must both be such structs.
+// The embedded Op has the name and the other properties of the operation.
 //
-// Both may grow by optional fields at the end, which are not sent while they are zero. A client
-// skips the fields of a reply that it does not know. A node does not skip those of a request,
-// because ignoring an option such as "dry run" would do harm. It answers that it is too old, and
-// the client asks another node.
+// The client uses Call. The node uses DecodeRequest, carries out the operation, and answers with
+// EncodeReply.
+//
+// Later versions may add optional fields at the end of either struct. Those are not sent while they
+// are zero. A client skips the fields of a reply that it does not know. A node does not skip those
+// of a request, because ignoring an option such as "dry run" would do harm. It answers that it is
+// too old, and the client asks another node.
 type Command[Request, Reply any] struct{ *Op }
 
 // None is the record of a command without arguments, or without a result.
 type None struct{}
 
-// FailureReporter is implemented by a reply that carries its own failure, because the caller needs
-// the reply's other fields in that case too. The error appears in the audit log, so it must not
-// name a key.
+// FailureReporter is implemented by a reply that reports a failure in one of its own fields. Such a
+// reply is used where the caller needs the other fields even after a failure. The error appears in
+// the audit log, so it must not contain a stored key.
 type FailureReporter interface{ Failure() error }
 
 // NewCommand adds o to the table of operations. Call it only to initialize a package variable. It
@@ -76,13 +83,14 @@ func NewCommand[Request, Reply any](o Op) Command[Request, Reply] {
 	return Command[Request, Reply]{&o}
 }
 
-// Sender takes an encoded command to a node that knows it, and blocks until it has the encoded
-// reply. A *client.Client is one.
+// Sender sends an encoded request to a node that knows the named command, and waits for the encoded
+// reply. *client.Client implements it.
 type Sender interface {
 	Command(ctx context.Context, name string, request []byte) ([]byte, error)
 }
 
-// Call has the cluster carry out c. It returns the errors of s unchanged.
+// Call sends the request q through s, and returns the decoded reply. It returns the errors of s
+// unchanged.
 func (c Command[Request, Reply]) Call(ctx context.Context, s Sender, q Request) (r Reply, _ error) {
 	encoded, err := s.Command(ctx, c.Name, strict.Marshal(&q))
 	if err != nil {
@@ -94,7 +102,8 @@ func (c Command[Request, Reply]) Call(ctx context.Context, s Sender, q Request) 
 	return r, nil
 }
 
-// DecodeRequest reads what Call has sent. The error is ErrNewerRequest or a *wire.Error.
+// DecodeRequest decodes a request that Call has sent. The error is ErrNewerRequest or a
+// *wire.Error.
 func (c Command[Request, Reply]) DecodeRequest(encoded []byte) (q Request, _ error) {
 	if err := CheckRequestSize(encoded); err != nil {
 		return q, err
@@ -110,7 +119,7 @@ func (c Command[Request, Reply]) DecodeRequest(encoded []byte) (q Request, _ err
 	return q, ErrNewerRequest
 }
 
-// EncodeReply returns what Call reads. The error is a *wire.Error.
+// EncodeReply encodes r for Call. It returns a *wire.Error if the result exceeds MaxReplyBytes.
 func (c Command[Request, Reply]) EncodeReply(r Reply) ([]byte, error) {
 	encoded := strict.Marshal(&r)
 	if len(encoded) > MaxReplyBytes {
@@ -133,5 +142,5 @@ func CheckRequestSize(encoded []byte) error {
 	return nil
 }
 
-// EncodedSize returns the bytes that a part of a request or a reply takes.
+// EncodedSize returns the encoded size of part, which is a record within a request or a reply.
 func EncodedSize[Record any](part *Record) int { return len(strict.Marshal(part)) }

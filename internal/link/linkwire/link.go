@@ -7,8 +7,9 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// A Link is stored in the header of the keyspace's file, which holds 4,000 bytes in all. These
-// limits keep it below MaxLink.
+// A Link is stored in the header of the keyspace's file, which has 4,000 bytes for all its content.
+// MaxLink is the most that an encoded Link may take of those. The other limits keep it below
+// that size.
 const (
 	MaxLink     = 3200
 	MaxSource   = 2 << 10 // bytes of an encoded Source
@@ -17,8 +18,9 @@ const (
 	maxReason   = 400
 )
 
-// The values of Link.Cause that are found without asking the source. They go with the state
-// Diverged, but CauseInherited also occurs in the states Copying and Following.
+// These are the values of Link.Cause for the problems that the keyspace finds without asking the
+// source. They occur in the state Diverged. CauseInherited also occurs in the states Copying and
+// Following.
 const (
 	CauseReplay    = "replay"    // an event of the source does not fit the copy
 	CauseInherited = "inherited" // the keyspace came with a restored cluster; see Link.Inherit
@@ -31,7 +33,7 @@ type State uint8
 // The states.
 const (
 	None State = iota // there is no link
-	// the source takes writes; the keyspace is empty and awaits its first copy
+	// In Copying, the source takes writes, and the keyspace is empty and awaits its first copy.
 	Copying
 	Following // the source takes writes, and the keyspace replays them
 	Switching // neither side takes writes, once the source is fenced
@@ -47,11 +49,13 @@ func (s State) String() string {
 	return [...]string{"", "copying", "following", "switching", "switched", "diverged"}[s]
 }
 
-// Source is what an administrator has said about the cluster that a keyspace follows.
+// Source is the configuration of the cluster that a keyspace follows, as an administrator has
+// given it.
 type Source struct {
 	Endpoints   []string
 	Credentials string // a directory on each node, with the credentials for the source
-	// Forward has the keyspace pass its clients' writes to the source, until the switch.
+	// Forward makes the keyspace pass its clients' writes on to the source, until it takes over the
+	// writes itself (the switch).
 	Forward bool
 	Options []byte // opaque to the keyspace
 }
@@ -74,11 +78,12 @@ type Link struct {
 	State State
 	// ClusterID is the source's cluster id.
 	ClusterID uint64
-	// AuthRevision is the source's Auth revision at which the users and roles were copied. The
-	// keyspace's own Auth revision may be higher.
+	// AuthRevision is the revision of the source's users and roles at which they were copied. etcd
+	// counts their changes separately from those of the keys. The keyspace's own count may
+	// be higher.
 	AuthRevision uint64
-	// Attempt is the attempt whose alarm fences the source, in Switching and Switched. If it is 0,
-	// the keyspace asks for no fence.
+	// Attempt is the attempt whose alarm fences the source, in the states Switching and Switched.
+	// If it is 0, no alarm is to be raised.
 	Attempt uint64
 	// Unlifted has the aborted attempts whose alarms may still be raised at the source, or may
 	// arrive there late.
@@ -90,13 +95,14 @@ type Link struct {
 	Promoted, Fenced bool
 	// Since is the time of the last change of State, in Unix milliseconds.
 	Since int64
-	// Cause is a code for what is wrong in Diverged or Switched, and Reason a sentence.
+	// Cause and Reason say what is wrong, if anything, mainly in the states Diverged and Switched.
+	// Cause is a short code, and Reason a sentence.
 	Cause, Reason string
 	// Compared and ComparedAt are the revision and time of the last comparison with the source that
 	// found no difference.
 	Compared, ComparedAt int64
-	// Successor is the group of a newer copy that may take the keyspace's name at any moment. No
-	// switch can begin meanwhile.
+	// Successor is the group of a newer copy of the source, which may replace this keyspace under
+	// the same name at any moment. It is 0 if there is none. No switch can begin while it is set.
 	Successor uint64
 	Staged    Staged
 }
@@ -114,10 +120,11 @@ func (l Link) Follows() bool { return l.State != None && l.State != Switched }
 // Replays reports whether the keyspace takes the changes of its source.
 func (l Link) Replays() bool { return l.State == Following || l.State == Switching }
 
-// Inherit returns what becomes of l in a cluster that is restored from a snapshot. The cluster from
-// which the snapshot was taken may still run, or may have switched since, so the restored one must
-// not interfere with the source. The result therefore has no attempt with which to fence or unfence
-// the source, and forwards nothing to it. The keyspace takes writes only if it did so under l.
+// Inherit returns the link that replaces l in a cluster that is restored from a snapshot. The
+// cluster from which the snapshot was taken may still run, or may have switched since, so the
+// restored one must not interfere with the source. The result therefore has no attempt with which
+// to fence or unfence the source, and forwards nothing to it. A keyspace that already took writes
+// loses its link, and any other keeps refusing writes.
 func (l Link) Inherit() Link {
 	if !l.Follows() {
 		return Link{}
@@ -139,16 +146,16 @@ func (l Link) Inherit() Link {
 	return next
 }
 
-// Recovered returns what becomes of l in a new group that replaces a lost one. It is like InPlace,
-// and also forgets the staged parts, which are sent again, and the successor, since no other copy
-// is about to take the name.
+// Recovered returns the link that replaces l when a new group replaces a lost one. It makes the
+// same changes as InPlace. It also forgets the staged parts, which are sent again, and the
+// successor, since no other copy is about to take the name.
 func (l Link) Recovered() Link {
 	l.Successor, l.Staged = 0, Staged{}
 	return l.InPlace(l.Since)
 }
 
-// InPlace returns what becomes of l when its group is recovered from the loss of its quorum. millis
-// is the time of the recovery, in Unix milliseconds.
+// InPlace returns the link that replaces l when its group is recovered from the loss of its quorum,
+// and remains the same group. millis is the time of the recovery, in Unix milliseconds.
 //
 // Only a link in Switching changes. The lost replicas may have completed that switch, and then
 // taken writes. So the switch is neither completed nor aborted, and the link becomes Diverged. The
@@ -165,7 +172,7 @@ func (l Link) InPlace(millis int64) Link {
 	return l
 }
 
-// The fields of a Source.
+// These are the protobuf field numbers of an encoded Source.
 const (
 	sourceEndpoint = iota + 1 // repeated
 	sourceCredentials
@@ -173,7 +180,7 @@ const (
 	sourceOptions
 )
 
-// Check returns why s cannot be stored, or nil.
+// Check returns an error if s cannot be stored, because it has no endpoint or is too large.
 func (s Source) Check() error {
 	if len(s.Endpoints) == 0 {
 		return errors.New("the source has no endpoint")
@@ -220,7 +227,7 @@ func readSource(message []byte) (s Source, _ error) {
 	return s, f.Err
 }
 
-// The fields of a Link.
+// These are the protobuf field numbers of an encoded Link.
 const (
 	linkState = iota + 1
 	linkClusterID
@@ -270,6 +277,7 @@ func (l Link) Append(b []byte) []byte {
 	for _, attempt := range l.Unlifted {
 		b = mvccwire.AppendInt(b, linkUnlifted, int64(attempt))
 	}
+	// l.append is the method of the embedded Source.
 	b = appendText(b, linkSource, string(l.append(nil)))
 	return appendText(appendText(b, linkCause, l.Cause), linkReason, l.Reason)
 }

@@ -11,8 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// sockaddr is a struct sockaddr_in or sockaddr_in6. Both begin with two bytes each of family
-// and port.
+// sockaddr holds an address in the kernel's format, as a struct sockaddr_in or sockaddr_in6. Both
+// begin with two bytes for the family and two for the port. The methods return the bytes of the
+// respective field.
 type sockaddr [unix.SizeofSockaddrInet6]byte
 
 func (a *sockaddr) port() []byte  { return a[2:4] }
@@ -20,7 +21,9 @@ func (a *sockaddr) ipv4() []byte  { return a[4:8] }
 func (a *sockaddr) ipv6() []byte  { return a[8:24] }
 func (a *sockaddr) scope() []byte { return a[24:] }
 
-// header returns the msghdr that describes one datagram to the kernel. It points buffer at data.
+// header returns the msghdr that describes one datagram to the kernel. peer is the remote address,
+// data the payload, and oob the control messages. The msghdr refers to data through buffer, which
+// header fills in.
 func header(peer *sockaddr, buffer *unix.Iovec, data, oob []byte) unix.Msghdr {
 	buffer.Base = unsafe.SliceData(data)
 	buffer.SetLen(len(data))
@@ -35,7 +38,7 @@ func header(peer *sockaddr, buffer *unix.Iovec, data, oob []byte) unix.Msghdr {
 	return h
 }
 
-// encode stores the destination in a, in the socket's family.
+// encode stores the address to in a, as IPv4 or IPv6 according to the socket's family.
 func (c *Conn) encode(a *sockaddr, to *net.UDPAddr) error {
 	if to == nil {
 		return unix.EINVAL
@@ -78,8 +81,9 @@ func (c *Conn) decode(a *sockaddr) *net.UDPAddr {
 // zonesTTL is how long the list of interfaces is cached.
 const zonesTTL = time.Second
 
-// zones translates between the names and the numbers of interfaces, which are part of link-local
-// addresses.
+// zones translates between the names and the numbers of network interfaces. A link-local IPv6
+// address includes an interface, its zone, as in fe80::1%eth0. Go gives the zone by name, and the
+// kernel by number. list caches the interfaces as of the time listed.
 type zones struct {
 	mu     sync.Mutex
 	listed time.Time

@@ -1,10 +1,11 @@
-// Package simtcp stands in for TCP on loopback inside a testing/synctest bubble, where a goroutine
-// that waits on a real socket would keep the clock from advancing. Package quictest does the same
-// for UDP.
+// Package simtcp simulates TCP on the loopback interface, for tests that run inside a
+// testing/synctest bubble. Such tests cannot use real sockets, because a goroutine that waits on
+// one keeps the bubble's fake clock from advancing. Package quictest does the same for UDP.
 //
-// Connections have TCP addresses, which the servers' rules on callers need, and deadlines. Bytes
-// take time to arrive, so a client that polls without a pause still lets the clock advance. A write
-// never blocks: tests of TCP's back pressure need real sockets.
+// Connections support deadlines. They also have TCP addresses, because the servers decide some
+// things by a caller's address. Bytes take time to arrive, so a client that polls without a pause
+// still lets the clock advance. A write never blocks, so tests of TCP's back pressure need real
+// sockets.
 package simtcp
 
 import (
@@ -31,7 +32,7 @@ func NewNetwork(delay time.Duration) *Network {
 	return &Network{delay: delay, listeners: map[string]*listener{}, lastPort: 1 << 15}
 }
 
-// Listen listens on IP:PORT. Port 0 stands for a new port.
+// Listen listens on addr, which has the form IP:PORT. If the port is 0, Listen chooses one.
 func (n *Network) Listen(addr string) (net.Listener, error) {
 	parsed, err := netip.ParseAddrPort(addr)
 	if err != nil {

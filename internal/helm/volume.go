@@ -25,22 +25,23 @@ import (
 // This file gathers the evidence that a pod's volume is lost, so that a job of the Helm chart may
 // replace the pod's node.
 //
-// A pod's silence proves nothing, because its node may be slow or cut off. But a StatefulSet runs
-// each pod only once, so if the pod itself says that it has no data, its old node runs nowhere. The
-// pod checks its volume with HoldsData, and says so with AnnounceEmpty. The job asks with askEmpty.
+// A pod's silence proves nothing, because its node may be slow or cut off. But a StatefulSet never
+// runs two copies of a pod at the same time. So if the pod itself says that it has no data, its old
+// node runs nowhere. The pod checks its volume with HoldsData. If it finds no data, it announces
+// that with AnnounceEmpty. The job collects these announcements with askEmpty.
 //
-// Pods are numbered by ordinals from 0. The roster says which node id each pod has. A pod whose
-// node was removed gets a new and higher id, and each id has a directory of its own on the volume.
-// A claim is the PersistentVolumeClaim for that volume.
+// Pods are numbered by ordinals from 0. The roster is the list that says which node id each pod
+// has. A pod whose node was removed gets a new and higher id, and each id has a directory of its
+// own on the volume. A claim is the PersistentVolumeClaim for that volume.
 
 const (
-	// emptyHeader is in each answer of a pod that has no data and waits to be admitted to the
-	// cluster.
+	// emptyHeader is the HTTP header by which a pod says that it has no data, and waits to be
+	// admitted to the cluster.
 	emptyHeader = "Flotilla-Empty"
-	// probeTimeout bounds one question to a pod. It is needed because a node that is still reading
-	// its log at the start accepts the connection and says nothing.
+	// probeTimeout is the time limit for one request to a pod. It is needed because a starting node
+	// accepts connections but does not answer until it has read its log.
 	probeTimeout = 3 * time.Second
-	// nodeDirPrefix and a node's id name its directory on the volume.
+	// A node's directory on the volume is named nodeDirPrefix followed by the node's id.
 	nodeDirPrefix = "node-"
 )
 
@@ -51,9 +52,10 @@ var (
 
 func (r *Release) claim(ordinal int) string { return "data-" + r.pod(ordinal) }
 
-// HoldsData reports whether a volume may have data of node id, or of a later node of the same pod,
-// which an outdated roster does not know. Earlier nodes do not count, because they were removed.
-// Anything that cannot be read counts as data. No node may be running on the volume.
+// HoldsData reports whether the volume may have data of the node with the given id. A directory of
+// a higher id counts too, because id may come from an outdated roster. Lower ids do not count,
+// because those nodes were removed. Anything that cannot be read counts as data. The caller must
+// make sure that no node is running on the volume.
 func HoldsData(volume string, id wire.NodeID) bool {
 	entries, err := os.ReadDir(volume)
 	if err != nil {
@@ -83,9 +85,9 @@ func hasCatalog(volume string, id wire.NodeID) bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// AnnounceEmpty serves l, the listener of a node's HTTPS port, until the node itself is ready to.
-// It answers every request by saying that the node has no data. It returns the listener to give to
-// the node. The answers end when the node first accepts from that listener, or closes it.
+// AnnounceEmpty answers every request on l by saying that the node has no data. l is the listener
+// of the node's HTTPS port. AnnounceEmpty returns a wrapper of l, which the caller gives to the
+// node. The announcements end when the node first calls Accept or Close on the wrapper.
 func AnnounceEmpty(l *net.TCPListener, identity *pki.Source, errorLog *log.Logger) net.Listener {
 	server := &http.Server{
 		ReadHeaderTimeout: probeTimeout, ErrorLog: errorLog,
@@ -102,7 +104,8 @@ func AnnounceEmpty(l *net.TCPListener, identity *pki.Source, errorLog *log.Logge
 		_ = server.Serve(tls.NewListener(borrowedListener{l}, identity.HTTPConfig()))
 	}()
 	return &returnedListener{l, sync.OnceFunc(func() {
-		// The error of Close can only be the listener's, which the node's next call gets too.
+		// Close can fail only if the listener is broken, and the node's next call of the listener
+		// reports that too.
 		_ = server.Close()
 		<-done
 		_ = l.SetDeadline(time.Time{})
@@ -141,7 +144,7 @@ func (r *Release) askEmpty(ctx context.Context, pods int) ([]wire.NodeID, error)
 	return r.askPods(ctx, pods, func(h http.Header) bool { return h.Get(emptyHeader) != "" })
 }
 
-// anyPodAnswers reports whether a node runs in one of the first pods.
+// anyPodAnswers reports whether a node answers in any pod with an ordinal below pods.
 func (r *Release) anyPodAnswers(ctx context.Context, pods int) bool {
 	running, _ := r.askPods(ctx, pods, func(http.Header) bool { return true })
 	return slices.ContainsFunc(running, isNode)
@@ -149,9 +152,10 @@ func (r *Release) anyPodAnswers(ctx context.Context, pods int) bool {
 
 func isNode(id wire.NodeID) bool { return id != wire.NoNode }
 
-// askPods sends a request to each pod's HTTPS port. The result has, by ordinal, the id of the node
-// that answered if counts accepts the answer's headers, and otherwise NoNode.
-func (r *Release) askPods(ctx context.Context, pods int, counts func(http.Header) bool) ([]wire.NodeID, error) {
+// askPods sends a request to the HTTPS port of each pod with an ordinal below pods. The result is
+// indexed by ordinal. It has the id of the pod's node if the pod has answered and accept returns
+// true for the answer's headers, and NoNode otherwise.
+func (r *Release) askPods(ctx context.Context, pods int, accept func(http.Header) bool) ([]wire.NodeID, error) {
 	credentials, err := r.adminCredentials(ctx)
 	if err != nil {
 		return nil, err
@@ -170,7 +174,7 @@ func (r *Release) askPods(ctx context.Context, pods int, counts func(http.Header
 	for ordinal := range pods {
 		request, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+r.host(ordinal)+":7480/livez", nil)
 		if err != nil {
-			continue // no pod has such a name
+			continue // the host name is invalid, so no pod has it
 		}
 		asking.Go(func() {
 			response, err := transport.RoundTrip(request)
@@ -178,10 +182,10 @@ func (r *Release) askPods(ctx context.Context, pods int, counts func(http.Header
 				return
 			}
 			defer response.Body.Close()
-			// A stale address may lead to another pod, so the certificate says whose answer
-			// this is.
+			// A stale DNS record may lead to another pod. So take the node's id from its
+			// certificate, and check that the id belongs to this ordinal.
 			name, err := pki.PeerName(*response.TLS)
-			if err == nil && counts(response.Header) && ordinalOf(name.Node) == ordinal {
+			if err == nil && accept(response.Header) && ordinalOf(name.Node) == ordinal {
 				nodes[ordinal] = name.Node
 			}
 		})
@@ -203,6 +207,7 @@ func (r *Release) neverStarted(ctx context.Context, ordinal int) bool {
 // provideClaim makes the first pod's claim if it is missing, as the StatefulSet would. The job that
 // restores a cluster mounts that volume before any pod exists.
 func (r *Release) provideClaim(ctx context.Context) error {
+	// RestoreClaim is the spec of the claim to make.
 	if r.RestoreClaim == nil {
 		return nil
 	}

@@ -16,8 +16,10 @@ import (
 
 var errSilentWatch = errors.New("the source has later revisions, but its watch delivers none")
 
-// session is one watch at one member of the source, the cluster that a keyspace (the copy) follows.
-// It belongs to the runner, which works on that link at the keyspace's leader.
+// session is one watch through which a keyspace follows another cluster. That cluster is called the
+// source, and the keyspace the copy. The watch stays at one member of the source. The session
+// belongs to the runner, which maintains the link to the source on the node that leads the
+// keyspace.
 //
 // A source that is restored from a backup gets another history, which the copy must not mix with
 // its own. A member cannot be restored without breaking its watches. So the source's history is
@@ -40,17 +42,19 @@ type session struct {
 	checked chan struct{}
 	queue   *eventQueue
 
-	// responses counts the watch's responses, and through is the last revision that they had.
+	// responses counts the watch's responses. through is the last revision that the watch has
+	// delivered.
 	responses, through atomic.Int64
-	// listening says that the session is blocked in reading the watch. Otherwise it is busy here,
-	// as with a full queue, and a lack of responses is not the source's fault.
+	// listening is true while receive waits for the watch's next response. It is false while
+	// receive does other work, such as waiting for room in the queue. A lack of responses is then
+	// not the source's fault.
 	listening atomic.Bool
 	// activity is notified at each response.
 	activity chan struct{}
 }
 
-// runSession follows the source through one member until that fails. It never returns nil. timeout
-// is how long the watch may stay silent while the source has later revisions.
+// runSession follows the source through one member until the session fails. It never returns nil.
+// timeout is how long the watch may stay silent while the source has later revisions.
 func (r *runner) runSession(ctx context.Context, timeout time.Duration) error {
 	member, revision, err := r.pinMember(ctx)
 	if err != nil {
@@ -69,6 +73,8 @@ func (r *runner) runSession(ctx context.Context, timeout time.Duration) error {
 	}
 	defer s.queue.close()
 
+	// start runs loop in a goroutine, under the node's guard against panics. name describes the
+	// loop in reports.
 	start := func(name string, loop func(context.Context) error) {
 		work.Go(func() error {
 			return r.m.node.Guard().Persist(r.id, name, func() error { return loop(ctx) })
@@ -83,8 +89,9 @@ func (r *runner) runSession(ctx context.Context, timeout time.Duration) error {
 	return work.Wait()
 }
 
-// publish waits until the history is checked, and stores the session in runner.verified for others
-// to use. Then it polls for what the watch does not show.
+// publish waits until the source's history is checked, and then stores the session in
+// runner.verified, where awaitSession finds it. After that it runs mirrorLoop, which polls the
+// source for what a watch does not show: leases, users and compactions.
 func (s *session) publish(ctx context.Context) error {
 	select {
 	case <-s.checked:
@@ -92,9 +99,10 @@ func (s *session) publish(ctx context.Context) error {
 		return ctx.Err()
 	}
 
-	// Restored is set if an earlier session has found that the source contradicts the copy.
-	// Although this session's check has passed, clear the mark only after the copy has replayed the
-	// source up to s.first. Only that proves that the right source is back.
+	// Restored is a mark in the link's replicated state. An earlier session has set it if it found
+	// that the source contradicts the copy. Although this session's check has passed, clear the
+	// mark only after the copy has replayed the source up to s.first. Nothing less proves that the
+	// source has the copy's history again.
 	if leaderStateOf(s.r.link()).Restored != "" {
 		if err := s.r.m.node.AwaitRevision(ctx, s.r.id, s.first); err != nil {
 			return err
@@ -104,7 +112,8 @@ func (s *session) publish(ctx context.Context) error {
 		}
 	}
 
-	// Clear the problems that status shows for the activities that have now succeeded.
+	// The runner keeps the last problem of each of its activities, for status. Clear the problems
+	// of the activities that have now succeeded.
 	s.r.setProblem(connecting, nil)
 	s.r.setProblem(copyingSnapshot, nil)
 	if s.r.revision() >= s.first {
@@ -119,8 +128,9 @@ func (s *session) publish(ctx context.Context) error {
 }
 
 // probeLoop reads the member's revision periodically, and more often while events arrive. It
-// returns when the member hangs, has lost its quorum, or is ahead of a watch that stays silent for
-// longer than timeout.
+// returns an error if the member hangs or has lost its quorum. It also returns one if the member
+// has revisions that the watch has not delivered, and the watch stays silent for longer than
+// timeout.
 func (s *session) probeLoop(ctx context.Context, timeout time.Duration) error {
 	idle := time.NewTimer(idleProbeInterval)
 	defer idle.Stop()
@@ -142,9 +152,9 @@ func (s *session) probeLoop(ctx context.Context, timeout time.Duration) error {
 		revision, err := s.r.probe(limited, s.member)
 		cancel()
 		after := s.responses.Load()
-		// End the session if the probe fails. The exception is a probe without an answer
-		// (Unreachable) while the watch delivers, because the answer may be stuck behind
-		// many events.
+		// End the session if the probe fails. But go on if the probe only got no answer
+		// (Unreachable) and the watch has delivered something meanwhile. The answer may then be
+		// stuck behind many events.
 		if err != nil && (after == before || source.KindOf(err) != source.Unreachable) {
 			return err
 		}
@@ -158,12 +168,12 @@ func (s *session) probeLoop(ctx context.Context, timeout time.Duration) error {
 	}
 }
 
-// probe reads the source's revision linearizably, and records it for the lag. It fails if that
-// revision is below the one that the copy had before the call, which means that the source has
-// gone back.
-func (r *runner) probe(ctx context.Context, at *source.Client) (int64, error) {
+// probe reads the source's revision linearizably at member, and records it for measuring the lag.
+// It fails if that revision is below the one that the copy had before the call, which means that
+// the source has gone back to an earlier state.
+func (r *runner) probe(ctx context.Context, member *source.Client) (int64, error) {
 	asked, applied := time.Now(), r.revision()
-	revision, err := at.Revision(ctx)
+	revision, err := member.Revision(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -175,8 +185,8 @@ func (r *runner) probe(ctx context.Context, at *source.Client) (int64, error) {
 	return revision, nil
 }
 
-// awaitSession waits for a verified session. It fails immediately if the link has a problem that
-// prevents one.
+// awaitSession waits until there is a verified session, and returns it. It fails immediately if the
+// link is not in a state in which it replays the source, or has a problem that prevents a session.
 func (r *runner) awaitSession(ctx context.Context) (*session, error) {
 	for delay := time.Millisecond; ; delay = min(2*delay, minReconnect) {
 		if s := r.verified.Load(); s != nil && s.ctx.Err() == nil {
@@ -200,7 +210,7 @@ func (r *runner) awaitSession(ctx context.Context) (*session, error) {
 // withMember calls do with the member of a verified session. If the member fails, it calls do again
 // in the next session.
 func (r *runner) withMember(ctx context.Context, do func(context.Context, *source.Client) error) (err error) {
-	// Allow one try for each member, and two to spare.
+	// Allow one try for each of the source's addresses, and two to spare.
 	for range len(r.dialed.Endpoints) + 2 {
 		var s *session
 		s, err = r.awaitSession(ctx)

@@ -15,15 +15,22 @@ import (
 	"flotilla/internal/util/phrase"
 )
 
+// The methods in this file are hooks. Through them, the server for flotilla's own protocol (package
+// server) reaches the node's other parts:
+//   - Links returns the manager of the links through which keyspaces follow other clusters.
+//   - standby keeps copies of another cluster's keyspaces.
+//   - Shipper returns the part that uploads the backup.
+//   - Etcd returns the server for etcd's API.
+//
+// That first server starts before these parts, so a part may still be nil when a hook is called.
+//
+// linkAdmin returns the administrative interface of the links. It holds the method Links rather
+// than its result, so it can be made before their manager exists.
 func (n *Node) linkAdmin() link.Admin {
 	return link.Admin{Keyspaces: n.Keyspaces, Manager: n.Links}
 }
 
-// findings returns the problems that the node's parts add to its status.
-//
-// The methods in this file are the hooks through which the native server (package server) reaches
-// the node's other parts: the links to sources, the standby, the backup's shipper and the etcd
-// server. The native server starts before those, so a part may still be nil when a hook is called.
+// findings returns the problems that the node and its parts add to the node's status.
 func (n *Node) findings() []protocol.Finding {
 	list := append(n.Keyspaces.Findings(), n.linkAdmin().Findings()...)
 	if k := n.standby.Load(); k != nil {
@@ -40,11 +47,13 @@ func (n *Node) findings() []protocol.Finding {
 		list = append(list, n.trustReplaced())
 	}
 
+	// checksOff names the flags that the operator has set to 0, to switch off a check for damage.
 	for _, flag := range n.checksOff {
 		list = append(list, emit.OnNode(n.Host.NodeID(), findings.ChecksOff,
 			phrase.Of("node %d runs with %s 0, so damage to its replicas may go unnoticed", n.Host.NodeID(), flag),
 			phrase.Next("restart", "restart it without that setting")))
 	}
+	// This is about the node's log messages, and not about its Raft log.
 	if n.logStalled != nil && n.logStalled() {
 		list = append(list, emit.OnNode(n.Host.NodeID(), findings.LogStalled,
 			phrase.Of("the log of node %d is not being read", n.Host.NodeID()),
@@ -58,6 +67,8 @@ func (n *Node) findings() []protocol.Finding {
 	return list
 }
 
+// etcdPort describes the port on which the node serves etcd's API. It returns the zero Port if no
+// such server runs.
 func (n *Node) etcdPort() ops.Port {
 	if s := n.Etcd(); s != nil {
 		return s.Port()
@@ -65,8 +76,8 @@ func (n *Node) etcdPort() ops.Port {
 	return ops.Port{}
 }
 
-// browse serves the requests with which the status page browses a keyspace's keys. The etcd server
-// answers them, so a node without an etcd port shows keys to nobody.
+// browse serves the requests with which the status page browses a keyspace's keys. It passes them
+// to the etcd server, and answers with an error if the node has none.
 func (n *Node) browse(w http.ResponseWriter, r *http.Request) {
 	if s := n.Etcd(); s != nil {
 		s.Browse(w, r)
@@ -86,6 +97,9 @@ func (n *Node) configureBackup(ctx context.Context, b catalog.Backup) error {
 	return ops.ErrStarting
 }
 
+// prepareRecovery tells the backup that group id is about to be recovered from a lost quorum, with
+// its log kept up to keptUpTo. newHistory says that the backup has begun a new life, so as not to
+// mix the recovered state with a later one that is lost.
 func (n *Node) prepareRecovery(
 	ctx context.Context,
 	id flotilla.GroupID,
@@ -97,8 +111,9 @@ func (n *Node) prepareRecovery(
 	return false, ops.ErrStarting
 }
 
-// parts returns the parts that have started. Starting says that a missing part has yet to start,
-// and is not left out of this program.
+// parts returns the parts that have started, for the administrative operations. It always sets
+// Starting. That tells an operation that a nil part has yet to start, rather than that this program
+// does not have it.
 func (n *Node) parts() ops.Parts {
 	parts := ops.Parts{Starting: true}
 	if s := n.Shipper(); s != nil {

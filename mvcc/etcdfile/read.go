@@ -15,8 +15,9 @@ import (
 )
 
 const (
-	// maxLeaf bounds the memory for one page. bbolt does not split a leaf of up to four values,
-	// however large.
+	// maxLeaf is the size of the largest leaf page that is read into memory. bbolt does not split a
+	// leaf of up to four values, however large they are. So the limit has room for four records of
+	// the largest size, and for their keys and headers.
 	maxLeaf = 5 * state.MaxRecord
 	// newestMinor is the minor version of the newest etcd 3 whose database format is known.
 	newestMinor = 7
@@ -27,25 +28,30 @@ const (
 // Summary describes a file that was read.
 type Summary struct {
 	Revision int64
-	Size     int64 // as the quota counts it
-	// Notes name what was left out or could not be checked.
+	Size     int64 // in bytes, as the quota counts them
+	// Notes are messages for the user about what was left out or could not be checked.
 	Notes []string
-	// HasAuth says that the file has users or roles. Version 0.2 cannot read the state then.
+	// HasAuth says that the file has users or roles. Version 0.2 of flotilla cannot read the
+	// resulting state then.
 	HasAuth bool
-	// Largest is set by ToState and PrefixToState.
+	// Largest describes the largest writes in the file's history. It is set by ToState and
+	// PrefixToState.
 	Largest Largest
 }
 
 // ToState reads a snapshot of etcd 3.4 to 3.7 from r, and writes it to w as the state of a
-// keyspace. It also takes a member's bare database, and either one compressed with gzip. quota is 0
-// for the default. The temporary file is made in dir.
+// keyspace. Instead of a snapshot, r may have a copy of a member's database file, which lacks the
+// checksum. Either may be compressed with gzip. quota is the keyspace's quota in bytes, or 0 for
+// the default. The database is kept in a temporary file in dir meanwhile.
 //
-// Errors are Fault, *QuotaError, and those of ctx, r, w and the disk. After an error w has no
-// complete state.
+// Errors are Fault, *QuotaError, and those of ctx, r, w and the disk. After an error, the state
+// that was written to w is incomplete.
 func ToState(ctx context.Context, w io.Writer, r io.Reader, dir string, quota int64) (Summary, error) {
 	return toState(ctx, w, r, dir, quota, nil)
 }
 
+// toState implements ToState and PrefixToState. only selects the keys to take, and is nil for all
+// of them.
 func toState(ctx context.Context, w io.Writer, r io.Reader, dir string, quota int64, only *tenant) (Summary, error) {
 	f, err := temporary(dir)
 	if err != nil {
@@ -59,8 +65,9 @@ func toState(ctx context.Context, w io.Writer, r io.Reader, dir string, quota in
 	}
 
 	d := &database{
-		// Compacted is -1 until a compaction is found. A keyspace numbers the grants and renewals
-		// of its leases with stamps. etcd does not, so all leases get the stamp 1.
+		// Compacted is -1 until a compaction is found. A keyspace gives each grant and renewal of a
+		// lease a serial number, its stamp. etcd has no such numbers, so all leases get the
+		// stamp 1.
 		head:     state.Head{Compacted: -1, Quota: quota, Stamp: 1},
 		tenant:   only,
 		fileSize: temp.size,
@@ -89,13 +96,16 @@ func toState(ctx context.Context, w io.Writer, r io.Reader, dir string, quota in
 	}, err
 }
 
-// database is etcd's database while it is converted.
+// database converts etcd's database to the state of a keyspace.
 //
 // The database is a bbolt file, whose sorted tables are called buckets. The bucket "key" has the
 // history: one record for each change of a key, stored under its position, which is a revision and
 // a number within that revision (Sub). Other buckets have the leases, the users and roles, and the
-// metadata. convert reads them in the order of a keyspace's state: the head, the users and roles,
-// the leases, and the records.
+// metadata.
+//
+// A keyspace's state is a stream with four parts: the head, which has the revisions and the
+// settings, the users and roles, the leases, and the records. convert reads the buckets in
+// that order.
 //
 // tenant is set if only the keys with one prefix are to be taken, and the users and roles are left
 // out then. A nil tenant takes everything, and its methods accept every lease and record.
@@ -104,7 +114,7 @@ type database struct {
 	head   state.Head
 	tenant *tenant
 	notes  []string
-	size   int64 // of what was read, as the quota counts it
+	size   int64 // the bytes read so far, as the quota counts them
 
 	fileSize int64
 	largest  Largest
@@ -114,6 +124,8 @@ func (d *database) convert(to io.Writer) error {
 	if err := d.readHead(); err != nil {
 		return err
 	}
+	// For the whole database, add the settings of Auth to the head. For a tenant, find instead
+	// which leases its keys use.
 	prepare := d.readAuthHead
 	if d.tenant != nil {
 		prepare = d.findTenant
@@ -129,8 +141,8 @@ func (d *database) convert(to io.Writer) error {
 		}
 	}
 
-	// A state has its leases by rising signed id, but etcd sorts ids as unsigned numbers. So copy
-	// the negative ones first.
+	// A state lists its leases in the order of their ids as signed numbers, but etcd sorts them as
+	// unsigned numbers. So copy the negative ids in a first pass, and the others in a second.
 	for _, negative := range []bool{true, false} {
 		if err := d.copyLeases(w, negative); err != nil {
 			return err
@@ -155,9 +167,10 @@ func (d *database) each(bucket string, use func(key, value []byte) error) error 
 	return w.Walk(root)
 }
 
-// readHead finds the revision and the compact revision that etcd would start with. A scheduled
-// compaction counts, because etcd finishes it when it starts. The revision is at least the compact
-// revision, because a compaction may have removed the last records.
+// readHead sets the current revision and the compact revision in d.head, to the values that etcd
+// would have after a start from this file. A compaction that is only scheduled counts, because etcd
+// finishes it when it starts. The current revision is that of the last record, but at least the
+// compact revision, because a compaction may have removed the last records.
 func (d *database) readHead() error {
 	// Both buckets must exist. The bucket "key" comes last, so keysRoot is its root page
 	// afterwards.
@@ -183,6 +196,8 @@ func (d *database) readHead() error {
 	return err
 }
 
+// readMeta handles one entry of the bucket "meta". It takes the compact revision from the scheduled
+// or the finished compaction, whichever is later, and refuses a format that is too new.
 func (d *database) readMeta(key, value []byte) error {
 	switch string(key) {
 	case scheduledKey, finishedKey:
@@ -199,7 +214,7 @@ func (d *database) readMeta(key, value []byte) error {
 	return nil
 }
 
-// reportOmissions adds notes on what the import leaves behind.
+// reportOmissions adds notes on what the import does not carry over from etcd, such as its alarms.
 func (d *database) reportOmissions() error {
 	alarms := 0
 	err := d.each(alarmBucket, func(_, _ []byte) error {
@@ -214,9 +229,9 @@ func (d *database) reportOmissions() error {
 }
 
 // reportFlags is called for each entry of the bucket "cluster", and acts on the one with the
-// cluster's version. It adds notes on what the etcd may have had set by flags, which do not move
-// with the data: API v2, and a higher quota. A file that was exported from a keyspace has no
-// cluster version, and so gets no such note.
+// cluster's version. It adds notes on two things that the source may have enabled with command-line
+// flags, and that a snapshot does not carry: API v2, and a higher quota. A file that was exported
+// from a keyspace has no cluster version, and so gets no such note.
 func (d *database) reportFlags(key, version []byte) error {
 	var minor int
 	_, err := fmt.Sscanf(string(version), "3.%d", &minor)
@@ -243,6 +258,8 @@ func (d *database) reportFlags(key, version []byte) error {
 // copyLeases copies the leases with negative ids if negative is set, and otherwise the rest.
 func (d *database) copyLeases(w *state.Writer, negative bool) error {
 	return d.each(leaseBucket, func(key, value []byte) error {
+		// A lease is a protobuf message. Decode stores each integer field in this array, at the
+		// index of its field number.
 		var field [etcdfield.LeaseTTL + 1]int64
 		if mvccwire.Decode(value, field[:], nil) != nil {
 			return faultf("the file is damaged: lease %.8x is malformed", key)
@@ -259,8 +276,8 @@ func (d *database) copyLeases(w *state.Writer, negative bool) error {
 	})
 }
 
-// copyRecords copies the history. Beyond the quota it stops writing, but reads on so that the error
-// can name the whole size.
+// copyRecords copies the history. Once the size exceeds the quota, it stops writing, but reads on
+// so that the error can name the whole size.
 func (d *database) copyRecords(w *state.Writer) error {
 	quota := cmp.Or(d.head.Quota, mvccwire.DefaultQuota)
 	var last state.Record
@@ -276,8 +293,8 @@ func (d *database) copyRecords(w *state.Writer) error {
 			return nil
 		}
 
-		// Records of other tenants have been left out of this revision, so number the remaining
-		// ones from 0 again.
+		// The records of other tenants are left out, which would leave gaps in Sub. So number the
+		// remaining records of each revision from 0 again.
 		if d.tenant != nil {
 			r.Sub = 0
 			if r.Revision == last.Revision {

@@ -46,13 +46,14 @@ type snapshots struct {
 	age            *logAge    // nil until the log has had minSnapshotBytes or a snapshot
 
 	// Making a snapshot, which may be a reference (snapshotrefer.go).
-	requests    []snapshotRequest // waiting callers of MakeSnapshot
-	wantedAfter wire.Index        // if not 0, only a snapshot after this index satisfies wanted
-	quietTicks  int32             // ticks since the machine was last given an entry
-	backoff     int32             // ticks until the next try after a failure
-	saving      bool              // a state is being frozen or written
-	wanted      bool              // a snapshot is to be made as soon as the group is free
-	// missed says that a snapshot came due while the group was not free. Once the machine has been
+	requests []snapshotRequest // waiting callers of MakeSnapshot
+	// if not 0, wanted stays set until a snapshot is beyond this index
+	wantedAfter wire.Index
+	quietTicks  int32 // ticks since the machine was last given an entry
+	backoff     int32 // ticks until the next try after a failure
+	saving      bool  // a state is being frozen or written
+	wanted      bool  // a snapshot is to be made as soon as canStart allows
+	// missed says that a snapshot came due while canStart was false. Once the machine has been
 	// given no entry for an election timeout, tick clears missed and sets wanted.
 	missed      bool
 	referable   bool // the group allows references (GroupConfig.Referable)
@@ -81,34 +82,35 @@ type logAge struct {
 	// bytes (logSizes.total) at that moment, and tick is the engine's tick.
 	index       wire.Index
 	total, tick int64
-	// The entries up to agedOut are too old to be kept as the tail.
+	// agedOut is the index up to which entries are too old to be kept as the tail.
 	agedOut wire.Index
 }
 
-// snapshotRequest is a caller of MakeSnapshot.
+// snapshotRequest is a call of MakeSnapshot that waits for its snapshot.
 type snapshotRequest struct {
 	from   wire.Index // any snapshot at this index or later will do
-	file   bool       // a reference will not do
+	file   bool       // the snapshot must be a file, and not a reference
 	onDone func(wire.Snapshot, error)
 }
 
-// snapshotDue counts an entry on its way to the machine, and reports whether to take a snapshot
-// right after it. A snapshot is due whenever the log has grown by a threshold of bytes. This rule
-// uses no clock, so that all replicas take their snapshots at the same indexes, and a new leader
-// can resume the old one's transfer. Only a small state also gets snapshots by the clock
-// (dueByAge).
+// snapshotDue is called for each entry that is handed to the machine. It counts the entry's bytes,
+// and reports whether to take a snapshot right after it. A snapshot is due whenever the log has
+// grown by a threshold of bytes. This rule uses no clock, so all replicas take their snapshots at
+// the same indexes. A new leader therefore has the snapshot that the old leader was sending, and
+// can resume the transfer. Only a small state also gets snapshots by the clock (dueByAge).
 //
-// On a node with many groups the threshold shrinks, to bound the sum of their logs. For a large
-// state it grows. It grows only by doubling, so that replicas which know slightly different sizes
-// of the state still arrive at the same threshold.
+// On a node with many groups the threshold shrinks (shareOf), to bound the sum of their logs. For a
+// large state it grows. It grows only by doubling, so that replicas which know slightly different
+// sizes of the state still arrive at the same threshold.
 func (w *worker) snapshotDue(g *group, e *wire.Entry) bool {
 	s := &g.snaps
 	size := int64(e.Size())
 	if s.machine == nil {
 		return false
 	}
-	// s.log records a checkpoint each time the log has grown by a fixed fraction of the tail. add
-	// then returns true, and the oldest part of the tail may be dropped.
+	// s.log notes the log's size at some indexes, its checkpoints. It adds one each time the log
+	// has grown by a fixed fraction of the tail's size. add then returns true, and a compaction may
+	// be able to drop the oldest part of the tail.
 	if s.log.add(e.Index, size, w.tail(s)/checkpointsPerTail) {
 		s.compact = true
 	}
@@ -117,7 +119,8 @@ func (w *worker) snapshotDue(g *group, e *wire.Entry) bool {
 	s.quietTicks = 0
 	threshold := w.shareOf(w.e.cfg.SnapshotBytes, minSnapshotBytes)
 	// Raise the threshold to at least 1/share of the size of the state, so that the cost of
-	// snapshots stays in proportion to the writes.
+	// snapshots stays in proportion to the writes. With a share of 4, a state of 4 GiB is saved
+	// again after 1 GiB of log.
 	share := int64(stateShare)
 	if s.isReference {
 		share = referredShare
@@ -132,19 +135,21 @@ func (w *worker) snapshotDue(g *group, e *wire.Entry) bool {
 
 	s.bytesSinceLast = 0
 	s.age = &logAge{index: e.Index, total: s.log.total, tick: w.e.ticks.Load()}
-	// If the group is not free, skip this snapshot: a delayed one would match no other replica's.
-	// tick makes up for it once the group is quiet.
+	// If no snapshot can start now, skip this one, because a delayed snapshot would be at another
+	// index than those of the other replicas. tick makes up for it once the machine gets no more
+	// entries.
 	s.missed = !s.canStart()
 	return !s.missed
 }
 
-// dueByAge reports whether a log that grows slowly has outgrown its state, so that a snapshot is
-// due after the entry at index. The log of a group with few writes would otherwise grow for days,
-// to hundreds of times its state. After such a snapshot, the log is kept only back to the
-// previous one.
+// dueByAge reports whether a snapshot is due after the entry at index, because the log is old and
+// much larger than the state. Without this rule, the log of a group with few writes would grow for
+// days, to hundreds of times its state. After such a snapshot, the log is kept only back to the
+// previous snapshot.
 //
-// Replicas take these snapshots at different indexes, which costs little with so small a state.
-// bytesSinceLast goes on counting, so they still agree on the snapshots that are due by size.
+// Replicas take these snapshots at different indexes, so a transfer cannot be resumed by a new
+// leader. That costs little with so small a state. bytesSinceLast goes on counting, so the replicas
+// still agree on the snapshots that are due by size.
 //
 // The rule is off if the configuration asks for more log than the default, because a program that
 // does so may want to read old commands from the log.
@@ -173,8 +178,8 @@ func (w *worker) dueByAge(s *snapshots, index wire.Index) bool {
 	return true
 }
 
-// takeSnapshot queues a freeze behind the entries already handed to the machine. If that is not
-// possible now, wanted stays set, and tick or finishSave tries again.
+// takeSnapshot asks the applier to freeze the state, after the entries that were already handed to
+// the machine. If no snapshot can start now, wanted stays set, and tick or finishSave tries again.
 func (w *worker) takeSnapshot(g *group) {
 	s := &g.snaps
 	s.wanted = true
@@ -183,6 +188,8 @@ func (w *worker) takeSnapshot(g *group) {
 		return
 	}
 
+	// The snapshot must be a file if the group may not use references, or if a waiting caller needs
+	// a file.
 	needsFile := !g.mayRefer(&g.view.Load().members) ||
 		slices.ContainsFunc(s.requests, func(req snapshotRequest) bool { return req.file })
 	s.refresh(w.e, g)
@@ -213,6 +220,8 @@ func (s *snapshots) canStart() bool {
 func (w *worker) finishSave(g *group, state wire.Snapshot, err error) {
 	s := &g.snaps
 	s.saving = false
+	// There is nothing more to do if the replica has stopped (it has no core), or if the node's log
+	// has failed permanently (halted).
 	if g.core == nil || w.halted {
 		return
 	}
@@ -232,9 +241,9 @@ func (w *worker) finishSave(g *group, state wire.Snapshot, err error) {
 	}
 }
 
-// refresh asks the store for g's newest snapshot, and shows it in g's status. A reference counts
-// even if the machine has since replaced the file that it refers to, because the new file has that
-// state too.
+// refresh updates newest, bytes and isReference from the store, and publishes the index in g's
+// status. A reference counts even if the machine has since replaced the file that it refers to,
+// because the new file has that state too.
 func (s *snapshots) refresh(e *Engine, g *group) {
 	if e.cfg.Snapshots == nil {
 		return
@@ -268,13 +277,13 @@ func (w *worker) snapshotFailed(g *group, err error) {
 	})
 }
 
-// completeRequests answers the callers of MakeSnapshot that are satisfied by the snapshot state.
-// isFile says that the snapshot is known to be a file, and not a reference.
-func (s *snapshots) completeRequests(state wire.Snapshot, isFile bool) {
+// completeRequests answers the callers of MakeSnapshot for which snap is good enough. isFile says
+// that snap is known to be a file, and not a reference.
+func (s *snapshots) completeRequests(snap wire.Snapshot, isFile bool) {
 	s.requests = slices.DeleteFunc(s.requests, func(req snapshotRequest) bool {
-		served := state.Index >= req.from && (isFile || !req.file)
+		served := snap.Index >= req.from && (isFile || !req.file)
 		if served {
-			req.onDone(state, nil)
+			req.onDone(snap, nil)
 		}
 		return served
 	})
@@ -288,7 +297,8 @@ func (s *snapshots) failRequests(why *wire.Error) {
 	s.requests = nil
 }
 
-// tick advances the counters and retries what was put off.
+// tick advances the counters, and retries the snapshots and compactions that had to wait. It also
+// cancels the transfers that the core does not wait for any more.
 func (s *snapshots) tick(w *worker, g *group) {
 	if s.backoff > 0 {
 		s.backoff--
@@ -344,7 +354,8 @@ func (e *Engine) MakeAnySnapshot(ctx context.Context, id wire.GroupID) (wire.Sna
 	return e.awaitSnapshot(ctx, id, false)
 }
 
-// awaitSnapshot requests a snapshot and waits for it. file says that a reference will not do.
+// awaitSnapshot requests a snapshot and waits for it. If file is true, the snapshot must be a file,
+// and not a reference.
 func (e *Engine) awaitSnapshot(ctx context.Context, id wire.GroupID, file bool) (wire.Snapshot, error) {
 	type answer struct {
 		s   wire.Snapshot
@@ -384,6 +395,7 @@ func (w *worker) requestSnapshot(g *group, file bool, onDone func(wire.Snapshot,
 	case w.halted:
 		onDone(wire.Snapshot{}, g.haltedError())
 	case g.core == nil:
+		// The replica has stopped, and g.fault says why.
 		onDone(wire.Snapshot{}, g.fault.Load())
 	case s.machine == nil:
 		onDone(wire.Snapshot{}, g.errorf(wire.CodeBadRequest, "its state machine makes no snapshots"))

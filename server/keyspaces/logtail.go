@@ -15,46 +15,51 @@ import (
 
 // This file exports a keyspace that has no leader, without losing its last writes.
 //
-// A client is told that a write is committed before the followers are, and a follower may forget
-// that news in a crash. So once the leader is gone, a follower's log may end with acknowledged
-// writes that it will never apply. The entries after the applied ones are called the tail.
+// The leader tells a client that its write is committed before it tells the followers. A follower
+// may also forget in a crash how far its log is committed. So once the leader is gone, a follower's
+// log may end with acknowledged writes that the follower will never apply. The entries after the
+// applied ones are called the tail.
 //
-// An export must include the tail. But the replica itself must not apply it, because the leader may
-// return and overwrite those entries. So the export copies the replica's state into a scratch
-// store, applies the tail there, and writes out the result.
+// An export must include the tail. But the replica itself must not apply it, because the tail may
+// also have entries that were never committed, which a later leader can overwrite. So the export
+// copies the replica's state into a scratch store, applies the tail there, and writes out
+// the result.
 
 const (
-	// scratchDir holds the scratch store, in the data directory. One name is enough, because
-	// exports are made one at a time.
+	// scratchDir is the name of the scratch store's directory, in the data directory. One name is
+	// enough, because exports are made one at a time.
 	scratchDir = "export.tmp"
-	// scratchMemory is the scratch store's mvcc.Options.Memory. Its cache and its unwritten changes
-	// each take a sixteenth of that.
+	// scratchMemory is the memory limit of the scratch store (mvcc.Options.Memory). The store uses
+	// only a sixteenth of it for its cache, and another sixteenth for its unwritten changes.
 	scratchMemory = 128 << 20
 )
 
-// logEnd is the last entry of a replica's log.
+// logEnd identifies the last entry of a replica's log.
 type logEnd struct {
 	Term  flotilla.Term
 	Index flotilla.Index
 }
 
-// compare orders logs as an election does.
+// compare orders two logs as a Raft election does: by the term of the last entry, and then by its
+// index. The greater log is the more up to date.
 func (e logEnd) compare(other logEnd) int {
 	return cmp.Or(cmp.Compare(e.Term, other.Term), cmp.Compare(e.Index, other.Index))
 }
 
+// serveLogEnd answers another node that asks where this node's log of group id ends.
 func (n *Node) serveLogEnd(_ context.Context, _ flotilla.NodeID, id flotilla.GroupID) (end logEnd, err error) {
 	end.Index, end.Term, err = n.host.Group(id).LogEnd()
 	return end, err
 }
 
 func (f *tempFiles) removeScratch() {
-	_ = os.RemoveAll(filepath.Join(f.dir, scratchDir)) // the next export or start tries again
+	// after a failure, the next export or start tries again
+	_ = os.RemoveAll(filepath.Join(f.dir, scratchDir))
 }
 
-// writeWithTail is a stateWriter. It writes the state that results from applying the whole local
-// log, including its tail. live is the replica's own machine. The caller holds
-// tempFiles.converting, which lets only one export run.
+// writeWithTail writes to w the state that results from applying the whole local log of group id,
+// including its tail. live is the replica's own machine. The caller holds tempFiles.converting,
+// which lets only one export run.
 func (n *Node) writeWithTail(ctx context.Context, id flotilla.GroupID, live *mvcc.Machine, w io.Writer) error {
 	last, _, err := n.host.Group(id).LogEnd()
 	if err != nil {
@@ -79,8 +84,11 @@ func (n *Node) writeWithTail(ctx context.Context, id flotilla.GroupID, live *mvc
 	if err != nil {
 		return err
 	}
+	// Abandon closes the store without writing its changes to disk.
 	defer scratch.Abandon()
 
+	// Machine creates the group's machine in the scratch store, and Lookup returns it as a
+	// *mvcc.Machine.
 	if _, err := scratch.Machine(id); err != nil {
 		return err
 	}
@@ -96,7 +104,8 @@ func (n *Node) writeWithTail(ctx context.Context, id flotilla.GroupID, live *mvc
 	return copied.WriteState(w)
 }
 
-// replayTail gives copied the state of live, and applies the rest of the log to it.
+// replayTail copies the state of the machine live into the machine copied, and then applies the
+// rest of the log to copied.
 func (n *Node) replayTail(ctx context.Context, id flotilla.GroupID, live, copied *mvcc.Machine) error {
 	// The capture is a frozen copy of live's state. Read the status first, so that the capture has
 	// every command up to status.Applied.
@@ -112,6 +121,8 @@ func (n *Node) replayTail(ctx context.Context, id flotilla.GroupID, live, copied
 	defer writing.Wait()
 	defer from.Close()
 
+	// Stream the capture through the pipe into Restore. The guard turns a panic into an error, and
+	// Share.Writer charges the work to the keyspace's share of the CPUs.
 	writing.Go(func() {
 		to.CloseWithError(n.guard.Do(id, "an export", func() error {
 			_, err := capture.WriteTo(n.Tenant(id).Share.Writer(ctx, to))
@@ -122,8 +133,9 @@ func (n *Node) replayTail(ctx context.Context, id flotilla.GroupID, live, copied
 		return err
 	}
 
-	// Apply the entries that the copy lacks. status.Applied is beyond the capture's index if the
-	// last applied entries were no commands of the keyspace.
+	// Apply the entries that the copy lacks. Start after status.Applied if that is higher than the
+	// capture's index. That happens if the last applied entries were Raft's own, such as membership
+	// changes, which the machine does not see.
 	return n.host.Group(id).ReadLogTail(max(capture.Index, status.Applied), func(batch []flotilla.Command) error {
 		_, err := copied.Apply(batch)
 		return errors.Join(err, ctx.Err())

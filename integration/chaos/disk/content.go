@@ -10,8 +10,9 @@ import (
 )
 
 const (
-	sectorSize = 512  // a power cut keeps or forgets a sector whole
-	pageSize   = 4096 // the unit of memory, of space, and of what a failed sync loses
+	sectorSize = 512 // a power cut keeps or loses each sector as a whole
+	// memory and disk space are counted in pages, and a failed sync loses whole pages
+	pageSize = 4096
 )
 
 type page [pageSize]byte
@@ -31,20 +32,23 @@ func copyOf(p *page) *page {
 	return c
 }
 
-// content is a file's bytes in two versions: what reads see, and what the last sync made durable.
-// They share all pages that have not changed since, so a sync costs only as much as was written.
-// The zero value is an empty file. The volume's lock guards it.
+// content holds the bytes of a simulated file, in such a way that a power cut or a failed sync can
+// lose the writes that were not synced.
 //
-// The current version is size and pages. The durable version is syncedSize and the same pages,
-// except where synced has an entry. In both versions, all bytes beyond the size are zero. A power
-// cut makes a random mix of the two.
+// It keeps two versions of the bytes. The current version is what reads see, and consists of size
+// and pages. The durable version is what the last sync has stored. It consists of syncedSize and
+// the same pages, except for those that have changed since that sync, whose old bytes are in
+// synced. So a sync costs only as much as was written. In both versions, all bytes beyond the size
+// are zero. A power cut makes a random mix of the two versions.
 //
-// minSize records truncations since the last sync. The durable bytes from minSize on have been cut
-// off in the current version, even if the file has grown again since. minSize is never above size
-// or syncedSize.
+// minSize records truncations since the last sync. For example, a file that had 100 bytes at the
+// sync, was cut to 40 and has grown to 70 has syncedSize 100, minSize 40 and size 70. minSize is
+// never above size or syncedSize.
 //
 // The nodes use this file through FUSE, so the kernel's page cache lies above it. After a failed
 // sync, that cache may still hold bytes that the disk has lost. cached tracks those pages.
+//
+// The zero value is an empty file. The lock of the file's volume guards all fields.
 type content struct {
 	size  int64
 	pages map[int64]*page // by number; a missing page is a hole
@@ -76,15 +80,16 @@ func (c *content) ReadAt(b []byte, at int64) (n int, err error) {
 	return n, err
 }
 
-// evicted records that the kernel has read these bytes from the disk. That proves that its cache
-// has dropped any lost pages in the range.
+// evicted records that the kernel has read length bytes at the offset at from the disk. The kernel
+// reads only what its cache lacks, so the pages of that range are removed from cached.
 func (c *content) evicted(at int64, length int) {
 	for number := at / pageSize; len(c.cached) > 0 && number*pageSize < at+int64(length); number++ {
 		delete(c.cached, number)
 	}
 }
 
-// growth returns the additional space that a write would take.
+// growth returns the additional disk space that a write of length bytes at the offset at
+// would take.
 func (c *content) growth(at int64, length int) (space int64) {
 	for number := at / pageSize; number*pageSize < at+int64(length); number++ {
 		if c.pages[number] == nil {
@@ -116,7 +121,8 @@ func (c *content) change(number int64) *page {
 	if c.saveDurable(number) || p == nil {
 		p = copyOf(p)
 	}
-	// The kernel still has the lost page, and writes all of it back.
+	// A failed sync has lost this page, but the kernel's cache still has it. The kernel writes
+	// pages back whole, so this write also brings back the lost bytes.
 	if lost := c.cached[number]; lost != nil {
 		p = lost
 		delete(c.cached, number)
@@ -194,19 +200,20 @@ func (c *content) failSync(rng *rand.Rand) {
 // below returns how many bytes of the page with the given number lie before offset in the file.
 func below(offset, number int64) int64 { return min(max(offset-number*pageSize, 0), pageSize) }
 
-// powerCut keeps each unsynced change with the given chance and forgets the others, which it counts
-// in lost. What survives is durable afterwards.
+// powerCut simulates a loss of power. Each change since the last sync survives with the probability
+// chance, and is forgotten otherwise. The forgotten changes are counted in lost. What survives is
+// durable afterwards.
 func (c *content) powerCut(rng *rand.Rand, chance float64, lost *losses) {
-	// First choose the size. A truncation is undone whole or not at all. The bytes that it removed
-	// never mix with those written there since, because a file system gives the new ones
-	// new blocks.
+	// First choose the size. A truncation is undone completely or not at all. The bytes that it
+	// removed never mix with bytes that were written at the same offsets later, because a file
+	// system puts the later bytes in new blocks.
 	truncationUndone := c.minSize < c.syncedSize && rng.Float64() >= chance
 	size := c.size
 	switch {
 	case truncationUndone:
 		size = c.syncedSize
 	case c.size > c.minSize && rng.Float64() >= chance:
-		// The file's growth is forgotten: all of it, or the part after a random sector.
+		// The file's growth is forgotten, either completely or from a random sector on.
 		size = c.minSize
 		if chance > 0 && rng.IntN(2) == 0 {
 			size = max(c.minSize, (c.minSize+rng.Int64N(c.size-c.minSize))/sectorSize*sectorSize)
@@ -223,8 +230,9 @@ func (c *content) powerCut(rng *rand.Rand, chance float64, lost *losses) {
 	for _, number := range slices.Sorted(maps.Keys(c.synced)) {
 		current := copyOf(c.pages[number])
 		result := copyOf(c.synced[number])
-		end := int64(pageSize) // Only the bytes before end may be new.
-		// If the truncation is undone, the old bytes stay from minSize on. Otherwise they are gone.
+		end := int64(pageSize) // Only the bytes before end may be taken from the current version.
+		// If the truncation is undone, the page keeps its durable bytes from minSize on. Otherwise
+		// those bytes are cleared.
 		if truncationUndone {
 			end = below(c.minSize, number)
 		} else {
@@ -247,8 +255,8 @@ func (c *content) powerCut(rng *rand.Rand, chance float64, lost *losses) {
 	c.sync()
 }
 
-// rawContent is content as injected damage sees it: a change goes into both versions, and no sync
-// is needed.
+// rawContent gives direct access to a content, for injecting damage. Its changes go into both the
+// current and the durable version, so they need no sync.
 type rawContent struct{ *content }
 
 // WriteAt implements io.WriterAt for bytes within the file.

@@ -19,24 +19,40 @@ import (
 
 const (
 	guardedKeyspace = "guarded"
-	// The user may read and write below its prefix, and nothing else.
+	// The user may read and write the keys that begin with userPrefix, and no others. foreignKey is
+	// a key outside that prefix.
 	user, userPrefix, foreignKey = "app", "app/", "other/key"
 	password                     = "for tests only"
 
-	// A session logs in once and uses the token for stepsPerLogin steps, about loginPause apart,
-	// because a login costs a node tens of milliseconds of processor time.
+	// A session logs in once, and then uses its token for stepsPerLogin steps, with a pause of
+	// about loginPause before each. Logins are kept rare because each costs a node tens of
+	// milliseconds of processor time.
 	loginPause, stepsPerLogin = 500 * time.Millisecond, 8
-	userKeys                  = 64
+	// userKeys is the number of different keys that the user writes.
+	userKeys = 64
 )
 
-// logins is the client of the workload Logins. It works in a keyspace with Auth on, and checks that
-// a user's token gives exactly that user's rights at every node.
+// logins is the client of the workload Logins. It checks that a user's token gives exactly that
+// user's rights at every node, while faults are injected.
+//
+// It works in a keyspace with Auth on, and runs one session after another. A session logs in at a
+// random node, and presents the token to random nodes. Requests within the user's rights must
+// behave normally, and requests beyond them must be denied.
+//
+// Every allowed put is recorded in writeLog, which checks the results of later reads. Violations go
+// to the load's board, which collects the run's verdicts under the names of judges, such as
+// judge.Rights.
+//
+// Every request is counted as a sample of the workload. The method read sends a request that counts
+// as a read, whatever the request does. The method pace of the load sleeps, and returns false once
+// the clients are to stop.
 type logins struct {
 	*keyspace
 	random   *rand.Rand
 	writeLog *judge.WriteLog
 }
 
+// startLogins creates the keyspace and its user, turns Auth on, and starts the client.
 func (l *Load) startLogins(ctx context.Context) error {
 	k, err := l.compactedKeyspace(ctx, guardedKeyspace)
 	if err != nil {
@@ -64,13 +80,15 @@ func (l *Load) startLogins(ctx context.Context) error {
 			client.session()
 		}
 	})
+	// The functions in readBacks run once all clients have ended.
 	l.readBacks = append(l.readBacks, client.readBack)
 	return nil
 }
 
-// rootLogin returns a function that adds root's token to a context. It is for keyspace.asRoot,
-// through which the load's own tasks, such as reading everything back, get all rights. The function
-// caches its token for adminTimeout, so that one login serves a task that visits all nodes.
+// rootLogin returns a function that adds the token of the user root to a context. The load's own
+// tasks, such as reading everything back, call it as keyspace.asRoot to get all rights. The
+// function reuses a token for the duration adminTimeout, so that a task that visits all nodes logs
+// in only once.
 func rootLogin() func(context.Context, *grpc.ClientConn) (context.Context, error) {
 	type fresh struct {
 		token string
@@ -98,8 +116,8 @@ func withToken(ctx context.Context, token string) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, token)
 }
 
-// session logs in at one node and uses the token at the others, within the user's rights and
-// beyond them.
+// session logs in at one node, and then uses the token at random nodes, both within the user's
+// rights and beyond them. One session in four ends by trying a wrong password.
 func (client *logins) session() {
 	l := client.load
 	var token string
@@ -138,7 +156,8 @@ func (client *logins) session() {
 func (client *logins) putAndGet(token string) {
 	l := client.load
 	key, value := userPrefix+strconv.Itoa(client.random.IntN(userKeys)), l.value()
-	// Note the put before it is sent. ended adds its outcome, against which later reads are judged.
+	// Record the put before it is sent. The call of ended adds its outcome, against which later
+	// reads are judged.
 	ended := client.writeLog.Put(key, value)
 	var revision int64
 	sample := Sample{Workload: Logins, Write: true}
@@ -165,8 +184,9 @@ func (client *logins) putAndGet(token string) {
 	})
 }
 
-// mustFail makes a request that no node may grant. The expected denial counts as a success. Any
-// other error may come from a fault, and is not judged.
+// mustFail sends a request that every node must deny with the error denial. what describes the
+// request for the report. If the node grants it, the judge Rights fails. Any error other than
+// denial may come from an injected fault, and is not judged.
 func (client *logins) mustFail(what string, denial error, send sender) {
 	n, board := client.load.anyNode(client.random), client.load.board
 	_ = client.read(Logins, n, func(ctx context.Context, conn *grpc.ClientConn) error {
@@ -181,7 +201,8 @@ func (client *logins) mustFail(what string, denial error, send sender) {
 	})
 }
 
-// readBack reads the whole keyspace, so the write log also finds a forbidden put that was applied.
+// readBack reads the whole keyspace at the end of the run, and has writeLog check what it finds.
+// That also reveals a forbidden put that was applied, because writeLog has no record of it.
 func (client *logins) readBack() {
 	began := time.Now()
 	err := retry(client.load.ctx, refusalTimeout, func(ctx context.Context) error {

@@ -9,21 +9,30 @@ import (
 	"time"
 )
 
-// retention is how long a WriteLog keeps a write after an acknowledged write has replaced it. A put
-// with an unknown outcome may be applied late. If it has been dropped by then, its value looks like
-// one that nobody put. No fault delays a request for nearly so long.
+// retention is how long a WriteLog keeps a write after an acknowledged write has replaced it. It
+// must exceed the longest delay of a request, because a put with an unknown outcome may be applied
+// late. If the WriteLog had dropped that put by then, a read of its value would be reported as a
+// value that nobody has put. No injected fault delays a request for nearly so long.
 const retention = 5 * time.Minute
 
-// WriteLog records the puts of a workload, so that CheckRead can tell which values a key may hold.
-// Keys may be put again and again but are never deleted. Old writes are dropped, so its size
-// follows the number of keys and not the length of the run.
+// WriteLog checks that the reads of a test workload see the right writes.
 //
-// The zero value is for keys that do not exist yet. It is safe for concurrent use.
+// The workload calls Put before it sends a put, and reports the outcome afterwards: OK if the put
+// was acknowledged, Refused if it was certainly not applied, and Unknown otherwise. CheckRead then
+// compares the result of a read with the recorded puts of its key. It finds a put by its value, so
+// every put of a key must have another value. Keys may be put again and again but are never
+// deleted.
+//
+// Old writes are dropped, so the log's size depends on the number of keys and not on the length of
+// the run.
+//
+// The zero value is an empty log, for a workload whose keys do not exist yet. A WriteLog is safe
+// for concurrent use.
 type WriteLog struct {
 	mu     sync.Mutex
 	keys   map[string][]*Write
-	counts [3]int     // by Outcome
-	lost   [][2]int64 // the arguments of Lose
+	counts [3]int     // the number of ended puts, indexed by Outcome
+	lost   [][2]int64 // the ranges of lost revisions, without their two ends
 }
 
 // Write is one put, and what its client knows of it.
@@ -34,7 +43,7 @@ type Write struct {
 	Revision   int64
 }
 
-// Item is what a read found under a key. The zero value says that there was nothing.
+// Item is what a read found under a key. The zero value says that the key did not exist.
 type Item struct {
 	Value    string
 	Revision int64
@@ -65,9 +74,9 @@ func (l *WriteLog) Put(key, value string) (done func(o Outcome, revision int64))
 	}
 }
 
-// Lose records that the revisions above final and below next are lost, and that the cluster has
-// announced this. No read has to find the writes of those revisions, even if they are acknowledged
-// after this call.
+// Lose records that the cluster has announced the loss of the revisions between final and next. For
+// example, Lose(10, 14) means the revisions 11 to 13. Reads need not find the writes of those
+// revisions, even if the writes are acknowledged after this call.
 func (l *WriteLog) Lose(final, next int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -80,8 +89,8 @@ func (l *WriteLog) isLost(revision int64) bool {
 	})
 }
 
-// newestBefore returns the index of the write with the highest revision among those acknowledged
-// before t and not lost, or -1.
+// newestBefore returns the index in l.keys[key] of the write with the highest revision, among those
+// that were acknowledged before t and are not lost. It returns -1 if there is none.
 func (l *WriteLog) newestBefore(key string, t time.Time) int {
 	writes, newest := l.keys[key], -1
 	for i, w := range writes {
@@ -118,9 +127,12 @@ func (l *WriteLog) Writes(key string) (writes []Write) {
 	return writes
 }
 
-// CheckRead checks a linearizable read. It must return a value that was put and not refused. Its
-// revision must be at least that of every put of the key that was acknowledged before the read
-// began. An acknowledged value must have the acknowledged revision.
+// CheckRead checks the result of a linearizable read of key, which began at the given time. It
+// returns an error unless all of these hold:
+//   - The revision found is at least that of every put of the key that was acknowledged before the
+//     read began.
+//   - The value found, if there is one, comes from a put that was not refused.
+//   - If that put was acknowledged, the revision found is the one in the acknowledgement.
 func (l *WriteLog) CheckRead(began time.Time, key string, found Item) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -133,6 +145,7 @@ func (l *WriteLog) CheckRead(began time.Time, key string, found Item) error {
 		err = fmt.Errorf("%q was acknowledged at revision %d, %v before the read",
 			w.Value, w.Revision, began.Sub(w.End))
 	case found == Item{}:
+		// The key does not exist, and the case above has found no put that the read had to see.
 		return nil
 	case source < 0:
 		err = errors.New("nobody has put that")

@@ -25,7 +25,8 @@ import (
 
 const metricsTimeout = 5 * time.Second
 
-// readMetricsURLs reads --metrics. The scheme defaults to http, and the path to /metrics.
+// readMetricsURLs returns the URLs that the flag --metrics lists. In each, the scheme defaults to
+// http, and the path to /metrics.
 func readMetricsURLs(s *cmdline.Settings) (urls []string) {
 	x := s.Find("metrics")
 	if x.Value == "none" {
@@ -48,16 +49,22 @@ func readMetricsURLs(s *cmdline.Settings) (urls []string) {
 	return urls
 }
 
-// serverMeter reads the servers' CPU time and memory from their Prometheus metrics.
+// serverMeter measures how much CPU time and memory the servers use during a benchmark.
+//
+// Each call of read scrapes the Prometheus metrics of all servers. The meter keeps the last two
+// readings of each server, and their difference is what the server has used in between. A server
+// that cannot be scraped, or that has restarted between two readings, is left out from then on.
 type serverMeter struct {
 	servers []*meteredServer
 	tls     *tls.Config
-	token   []byte
+	// token is the bearer token to send with each scrape, or nil.
+	token []byte
 }
 
-// meteredServer has the last two readings of a server. After an error it is not read again.
+// meteredServer holds the last two readings of one server. Once err is set, the server is not
+// read again.
 type meteredServer struct {
-	name         string      // its URL, if it has one
+	name         string      // the URL of its metrics, if that is known
 	tls          *tls.Config // nil means serverMeter.tls
 	before, last reading
 	err          error
@@ -69,6 +76,7 @@ type reading struct {
 	started, seconds, resident, size, quota float64
 }
 
+// add returns the server whose metrics are at url, and adds it to the meter if it is new.
 func (m *serverMeter) add(url string) *meteredServer {
 	if i := slices.IndexFunc(m.servers, func(s *meteredServer) bool { return s.name == url }); i >= 0 {
 		return m.servers[i]
@@ -88,10 +96,11 @@ func (m *serverMeter) read(ctx context.Context) {
 		running.Go(func() error {
 			s.before = s.last
 			s.last, s.err = m.scrape(ctx, s)
-			// Two readings can be compared only if they come from the same process. A restart shows
-			// as less CPU time than before, or as another start time. The start time is derived
-			// from the clock, so allow it to move by two seconds. s.before is zero at the first
-			// reading.
+			// Two readings can be compared only if they come from the same process. After a
+			// restart, the server reports less CPU time than before, or another start time. The
+			// reported start time depends on the server's clock, so it may move by two seconds
+			// without a restart. At the first reading, s.before is zero and there is nothing to
+			// compare.
 			restarted := s.last.seconds < s.before.seconds || math.Abs(s.last.started-s.before.started) > 2
 			if s.err == nil && s.before != (reading{}) && restarted {
 				s.err = errors.New("it has restarted, or several processes answer there")
@@ -99,10 +108,11 @@ func (m *serverMeter) read(ctx context.Context) {
 			return nil
 		})
 	}
-	_ = running.Wait() // each server has its own error
+	_ = running.Wait() // the goroutines return nil, and store their errors in s.err
 }
 
-// scrape uses no proxy and follows no redirect, so the token goes only where it was meant to.
+// scrape fetches the metrics of s. It uses no proxy and follows no redirect, so that the token is
+// sent only to s.
 func (m *serverMeter) scrape(ctx context.Context, s *meteredServer) (reading, error) {
 	ctx, cancel := context.WithTimeout(ctx, metricsTimeout)
 	defer cancel()
@@ -155,6 +165,7 @@ func parseReading(metrics io.Reader) (reading, error) {
 	return r, lines.Err()
 }
 
+// ownProcessorTime returns the CPU time that this process has used, in user and system mode.
 func ownProcessorTime() time.Duration {
 	var usage syscall.Rusage
 	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &usage) // it fails only for wrong arguments

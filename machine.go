@@ -143,8 +143,8 @@ func (h *Host) createMachine(c *multiraft.GroupConfig, kind string) error {
 		}
 		return err
 	})
-	// An obstacle, such as a full disk or a lack of descriptors, may pass. ErrReopen has the node
-	// try again.
+	// multiraft.Obstacle recognizes errors that may be temporary, such as a full disk or a lack of
+	// descriptors. Wrapping them in ErrReopen makes the node try again.
 	if multiraft.Obstacle(err) && !errors.Is(err, ErrReopen) {
 		return fmt.Errorf("%w: %w", ErrReopen, err)
 	} else if err != nil {
@@ -153,9 +153,10 @@ func (h *Host) createMachine(c *multiraft.GroupConfig, kind string) error {
 
 	h.warnOfMethods(c.ID, m)
 	if err := h.admitMachine(c, kind, m); err != nil {
+		// Undo registerMachine, with which admitMachine has recorded that this group uses m.
 		h.machineUsers.remove(c.ID)
-		// If the program has set no Logger, nobody would see the engine's report of this error.
-		// alertLog then differs from log, and goes to the default logger.
+		// If the program has set no Logger, nobody would see the engine's report of this error. In
+		// that case h.alertLog is the default logger, and differs from h.log.
 		if risksDataLoss(err) && h.alertLog != h.log {
 			h.alertLog.Error("a state machine is refused", "group", c.ID, "error", err)
 		}
@@ -187,7 +188,7 @@ func (h *Host) admitMachine(c *multiraft.GroupConfig, kind string, m StateMachin
 	}
 
 	// shared says that another group uses the same machine. takeOwnership below refuses a Durable
-	// machine whose state is not this node's to write.
+	// machine if its state belongs to another group, or was not written by this node.
 	shared := !keyspace && h.registerMachine(c.ID, m)
 	var applied Index
 	if d, durable := m.(Durable); durable {
@@ -253,8 +254,13 @@ func (h *Host) callMachine(id GroupID, method string, f func() error) error {
 	return nil
 }
 
-// groupConfig returns the engine's configuration of g. Group 0 gets the catalog's machine, and any
-// other group a new machine. If it sets Fault, the replica starts out of service.
+// groupConfig returns the configuration with which the engine runs the local replica of g. Group 0
+// gets the catalog's machine (h.meta), and any other group a new machine. If the result has Fault
+// set, the replica starts out of service.
+//
+// In the result, Since is the log index at which this node became a member. Restored is the record
+// of the machine's last Restore. Campaign makes the replica stand for election immediately. Vet
+// checks each command before it is proposed.
 func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 	c := multiraft.GroupConfig{
 		ID:       g.ID,
@@ -267,7 +273,8 @@ func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 		return c
 	}
 	// The operator may have asked this node to leave the keyspace closed, and so to do no work for
-	// it. Here that applies to names that the catalog did not know at the start (see leaveClosed).
+	// it. leaveClosed has handled the names that the catalog knew when the node started. This
+	// handles the remaining names.
 	if slices.Contains(h.cfg.LeaveClosed, g.Name) {
 		h.guard.LeaveClosed(g.ID)
 	}
@@ -286,6 +293,9 @@ func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 		c.Fault = errDiverged
 	}
 	if h.cfg.isKeyspace(g.Kind) {
+		// A keyspace's Vet never blocks (QuickVet). Its commands pass through the engine's hook
+		// Stamp before they are proposed (Stamped). Its snapshots may refer to its file instead of
+		// copying it (Referable).
 		c.QuickVet, c.Stamped, c.Referable = true, true, true
 	}
 	// A group without voters is still being imported. Gate refuses commands until the import

@@ -9,14 +9,19 @@ import (
 	"flotilla/raft/multiraft"
 )
 
-// item is what the tree holds under a key. The value is a string because strings cannot be changed:
-// copies of the tree share them.
+// item is the value of a key, with the revision of the put that stored it. A snapshot's copy of the
+// tree shares the values with the live tree. So a value is a string, which cannot be changed.
 type item struct {
 	value    string
 	revision Revision
 }
 
-// Machine is one group's replicated map. See the package comment; New makes one.
+// Machine is the state machine of one group's replicated map. Create one with New.
+//
+// tree holds the keys in order, and bytes is the total size of all keys and values. revision counts
+// the changes: each successful put or delete raises it by one. sessions has the open sessions of
+// clients. A session keeps the results of a client's recent writes, so that a write which the
+// client repeats is not applied twice (see writeOnce). The package comment has the details.
 type Machine struct {
 	tree     *btree.Map[string, item]
 	bytes    uint64
@@ -29,13 +34,14 @@ func New() *Machine {
 	return &Machine{tree: btree.NewMap[string, item](0), sessions: &sessions{byID: make(map[SessionID]*session)}}
 }
 
-// Apply implements multiraft.StateMachine. A command that cannot be understood is an error, never
-// skipped: it may mean something to a replica of a newer version, and skipping it would make the
-// two differ.
+// Apply implements multiraft.StateMachine. If it cannot decode a command, it returns an error and
+// does not skip the command. A replica of a newer version may be able to apply that command, and
+// the two replicas would then differ.
 func (m *Machine) Apply(batch []multiraft.Command) ([][]byte, error) {
 	results := make([][]byte, len(batch))
 
-	// One buffer holds all results. It never grows, so the slices of it stay valid.
+	// One buffer holds all results. A result takes at most resultBytes, so the buffer is never
+	// reallocated.
 	buf := make([]byte, 0, len(batch)*resultBytes)
 	for i := range batch {
 		c, err := DecodeCommand(batch[i].Data)
@@ -73,13 +79,14 @@ func (m *Machine) execute(c *Command) Result {
 	}
 }
 
-// writeOnce executes a session's command, or returns its kept result if it has been
-// executed before.
+// writeOnce executes a write that belongs to a session. If the write has been executed before, it
+// returns the stored result instead.
 //
-// A client numbers the writes of its session, and repeats a write under the same number if the
-// answer is lost. The session keeps results in a ring, for the numbers from s.acked on, and for at
-// most MaxWindow numbers. The client raises s.acked by sending c.Acked, with which it promises
-// never to repeat a lower number. A command whose number lies outside this window is refused.
+// A client numbers the writes of its session (c.Sequence), and repeats a write under the same
+// number if the answer is lost. With each write it also sends c.Acked, a promise never to repeat a
+// lower number. The session keeps the highest such promise in s.acked. It stores results in a ring,
+// for the MaxWindow numbers that begin at s.acked. A command whose number lies outside this window
+// is refused.
 func (m *Machine) writeOnce(c *Command) Result {
 	s := m.sessions.use(c.Session)
 	switch {
@@ -111,6 +118,8 @@ func (m *Machine) writeOnce(c *Command) Result {
 	return Result{Status: kept.status, Revision: kept.revision}
 }
 
+// write executes a put or a delete. c.Require may demand that the key has a certain revision, and
+// write then changes nothing if the key has another.
 func (m *Machine) write(c *Command) Result {
 	if len(c.Key) == 0 || len(c.Key) > MaxKeyBytes || len(c.Value) > MaxValueBytes {
 		return Result{Status: StatusInvalid}

@@ -10,16 +10,24 @@ import (
 	"flotilla/raft/wire"
 )
 
-// metrics count what clients do.
+// metrics holds the Prometheus metrics of client connections and requests.
+//
+// This package is the node's native front end, that is, the server for flotilla's own clients.
+// Other front ends of the node, such as the server of etcd's API, add to the same metrics through
+// the methods Server.Wrote, Server.Read and Server.Refused.
 type metrics struct {
 	conns    prometheus.Gauge
 	requests *prometheus.CounterVec
-	ok       prometheus.Counter
-	// reads and writes time the requests that reached a group, whatever their outcome.
+	// ok is the counter in requests for the outcome "ok". Keeping it saves a look-up for each
+	// request.
+	ok prometheus.Counter
+	// reads and writes record the durations of the requests that reached a group, whatever their
+	// outcome.
 	reads, writes prometheus.Observer
-	// refusals counts by the names of protocol.Refusals.
+	// refusals counts what each limit has refused. Its labels are the names that
+	// protocol.Refusals.ByLimit gives to the limits.
 	refusals *prometheus.CounterVec
-	// written has the successful writes, for the status.
+	// written records the durations of recent successful writes, which the node's status shows.
 	written *latency.Recent
 }
 
@@ -34,6 +42,8 @@ func newMetrics(r prometheus.Registerer) metrics {
 		}, []string{"outcome"}),
 	}
 	m.ok = m.requests.WithLabelValues("ok")
+	// Create the counter of each outcome now, so that it is exported as 0 before its first use. The
+	// same is done below for each limit.
 	for _, code := range wire.Codes() {
 		m.requests.WithLabelValues(protocol.ProblemOf(&wire.Error{Code: code}).Code)
 	}
@@ -59,11 +69,12 @@ func newMetrics(r prometheus.Registerer) metrics {
 	return m
 }
 
-// read times a read that ends now.
+// read records the duration of a read that started at began and ends now.
 func (m *metrics) read(began time.Time) { m.reads.Observe(time.Since(began).Seconds()) }
 
-// Wrote counts a write that has just been answered, in the status's traffic and the request times.
-// Other front ends of this node call it too.
+// Wrote records a write that started at began and has just been answered, with the error err. Every
+// write counts in the histogram of request durations, and a successful one also in the node's
+// status. Other front ends of this node call Wrote too.
 func (s *Server) Wrote(began time.Time, err error) {
 	took := time.Since(began)
 	s.metrics.writes.Observe(took.Seconds())
@@ -72,14 +83,14 @@ func (s *Server) Wrote(began time.Time, err error) {
 	}
 }
 
-// Read counts a read that another front end of this node has answered, in the request times.
+// Read records the duration of a read that another front end of this node has answered.
 func (s *Server) Read(took time.Duration) { s.metrics.reads.Observe(took.Seconds()) }
 
-// Refused counts something that another front end of this node has refused. limit is a name of
-// protocol.Refusals.ByLimit.
+// Refused counts a request, watch or connection that another front end of this node has refused.
+// limit is one of the names from protocol.Refusals.ByLimit.
 func (s *Server) Refused(limit string) { s.metrics.refusals.WithLabelValues(limit).Inc() }
 
-// request counts one request; e is nil if it was answered.
+// request counts one request by its outcome. e is nil if the request succeeded.
 func (m *metrics) request(e *wire.Error) {
 	if e == nil {
 		m.ok.Inc()

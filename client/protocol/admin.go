@@ -5,27 +5,31 @@ import (
 	"flotilla/raft/wire"
 )
 
-// AdminOp is an administrative operation. The numbers never change. Newer operations have none, and
-// are sent as KindCommand.
+// AdminOp identifies an administrative operation in a request of the kind KindAdmin. The numbers
+// never change. Operations that were added later have no number, and are sent by name in a request
+// of the kind KindCommand.
 type AdminOp uint8
 
-// The operations. Which fields of Admin each uses is documented with it.
+// The operations. In their comments, Node, Group, Text and Voters are the fields of the request's
+// Admin, unless the comment says that they are the reply's.
 const (
-	// OpAddNode announces Node at the address Text before it joins.
+	// OpAddNode announces a node before it joins. Node is its id, and Text its address.
 	OpAddNode AdminOp = 1
 	// OpRemoveNode moves the replicas off Node, and then takes it out of the cluster.
 	// OpForceRemoveNode takes it out immediately.
 	OpRemoveNode      AdminOp = 2
 	OpForceRemoveNode AdminOp = 3
-	// OpDrainNode takes leaderships and replicas from Node, OpUndrainNode ends that.
+	// OpDrainNode moves the leaderships and replicas off Node. OpUndrainNode lets Node have
+	// them again.
 	OpDrainNode   AdminOp = 4
 	OpUndrainNode AdminOp = 5
 	// OpMoveNode changes the address of Node to Text.
 	OpMoveNode AdminOp = 6
-	// OpJoinToken makes a token, the reply's Text.
+	// OpJoinToken creates a token with which a node can join the cluster, and returns it in the
+	// reply's Text.
 	OpJoinToken AdminOp = 7
-	// OpCreateGroup makes a group of machine kind Text with Voters, none for the cluster's choice.
-	// The reply has its id in Group.
+	// OpCreateGroup creates a group whose state machine is of the kind Text. Voters are its voters.
+	// If Voters is empty, the cluster chooses them. The reply's Group is the id of the new group.
 	OpCreateGroup AdminOp = 8
 	// OpDeleteGroup deletes Group permanently.
 	OpDeleteGroup AdminOp = 9
@@ -34,35 +38,36 @@ const (
 	// OpSnapshot makes Node write a snapshot of its replica of Group. The reply's Text is the
 	// snapshot's index, in decimal.
 	OpSnapshot AdminOp = 11
-	// OpForceDeleteGroup is OpDeleteGroup without closing Group first, for a group without a
-	// majority.
+	// OpForceDeleteGroup is like OpDeleteGroup, but does not first close Group by a last entry in
+	// its log. It is for a group that has lost its majority, and so cannot commit that entry.
 	OpForceDeleteGroup AdminOp = 12
 	// OpSettings reads the settings of the cluster. The reply's Text has a line NAME=VALUE
 	// for each.
 	OpSettings AdminOp = 13
 	// OpSet changes one setting. Text is NAME=VALUE.
 	OpSet AdminOp = 14
-	// OpRevoke adds a revocation and OpUnrevoke removes one. Text is a list of that one revocation,
-	// in base64.
+	// OpRevoke adds a revocation of certificates, and OpUnrevoke removes one. Text is an encoded
+	// list of revocations with that one element, in base64.
 	OpRevoke   AdminOp = 15
 	OpUnrevoke AdminOp = 16
-	// OpRevocations lists the revocations, in the Value of a ReplyAccess. Text may be "only",
-	// followed by names that are separated by spaces. The node may then leave out the revocations
-	// of deleted keyspaces that are not named.
+	// OpRevocations lists the revocations, in the Value of a reply of the kind ReplyAccess. Text
+	// may be "only", followed by names of keyspaces that are separated by spaces. The node may then
+	// leave out the revocations of deleted keyspaces that are not named.
 	OpRevocations AdminOp = 17
 )
 
+// row returns the operation's row in the table of package ops, which has its properties.
 func (o AdminOp) row() *ops.Op { return ops.Admin(uint8(o)) }
 
-// Action names the operation in error messages.
+// Action returns the words that name the operation in error messages.
 func (o AdminOp) Action() string { return o.row().Action }
 
-// Repeatable reports whether doing the operation twice is harmless, so that a try of unknown
-// outcome may be repeated.
+// Repeatable reports whether doing the operation twice is harmless, so that an attempt whose
+// outcome is unknown may be repeated.
 func (o AdminOp) Repeatable() bool { return o.row().Repeatable() }
 
-// Local reports whether the operation must be sent to Admin.Node. Any node accepts the other
-// operations.
+// Local reports whether the operation must be sent to the node that Admin.Node names. The other
+// operations may be sent to any node.
 func (o AdminOp) Local() bool { return o.row().Has(ops.AtNode) }
 
 // AllowedIn reports whether the operation may be sent on a connection of version v.

@@ -23,15 +23,16 @@ type span struct {
 	seq     uint64
 	segment uint32
 	count   uint32
-	// off is the record's offset in the blob. bytes is the sum of Entry.Size, or an estimate once
-	// the span was trimmed.
+	// off is the record's offset in the blob. bytes is the sum of Entry.Size over the span's
+	// entries. After trim it is only an estimate.
 	off   uint32
 	bytes uint32
 }
 
 func (s *span) end() wire.Index { return s.first + wire.Index(s.count) }
 
-// trim narrows s to [lo, hi), which must be inside and not empty.
+// trim narrows s to the indexes [lo, hi), which must lie within s and must not be empty. It scales
+// s.bytes down in proportion.
 func (s *span) trim(lo, hi wire.Index) {
 	assert.That(s.first <= lo && lo < hi && hi <= s.end(), "span [%d,%d) trimmed to [%d,%d)", s.first, s.end(), lo, hi)
 	if n := uint32(hi - lo); n != s.count {
@@ -80,11 +81,12 @@ type group struct {
 	prevTerm   wire.Term
 	runs       []termRun
 	spans      []span
-	// err is set if a start found the group damaged. The other fields are then meaningless.
+	// err is set if the group was found damaged when the log was opened. The other fields are then
+	// meaningless.
 	err error
 	// damage is set if Scrub, which verifies the segments while the log is open, has found that
-	// entries are lost. The group then refuses reads and, as an exception to I3, has no spans for
-	// its earlier entries. It still accepts updates.
+	// entries are lost. The group then refuses reads, but still accepts updates. As an exception to
+	// I3, it has no spans for the entries that it held when the damage was found.
 	damage error
 }
 
@@ -133,15 +135,15 @@ func (g *group) apply(rec *record, seg uint32, seq uint64, counts spanCounts) {
 	}
 }
 
-// setHardState stores h but never lowers the commit index: h may have been built from an
-// older state.
+// setHardState stores h, the group's term, vote and commit index. It never lowers the commit index,
+// because h may have been built from an older state.
 func (g *group) setHardState(h wire.HardState) {
 	h.Commit = max(h.Commit, g.hard.Commit)
 	g.hard = h
 }
 
-// append adds entries, which lie in the span at. They supersede the entries that the log held from
-// their first index on.
+// append adds entries, whose place on the disk is the span at. Any entries that the log holds at or
+// after at.first are removed first.
 func (g *group) append(entries []wire.Entry, at span, counts spanCounts) {
 	assert.That(at.first >= g.first && at.first <= g.last+1, "group %d holds [%d,%d], append at %d",
 		g.id, g.first, g.last, at.first)
@@ -165,7 +167,7 @@ func sizeOf(entries []wire.Entry) uint32 {
 	return uint32(n)
 }
 
-// truncate removes the entries from i on; i >= first.
+// truncate removes the entries from index i on. i must be at least g.first.
 func (g *group) truncate(i wire.Index, counts spanCounts) {
 	if i > g.last {
 		return
@@ -179,7 +181,7 @@ func (g *group) truncate(i wire.Index, counts spanCounts) {
 	}
 }
 
-// compact removes the entries up to and including i; first <= i <= last.
+// compact removes the entries up to and including index i, which must be in [g.first, g.last].
 func (g *group) compact(i wire.Index, counts spanCounts) {
 	assert.That(i <= g.last, "group %d compacted to %d beyond its last index %d", g.id, i, g.last)
 	g.prevTerm = g.term(i)
@@ -201,7 +203,7 @@ func (g *group) clipRuns() {
 	// Run k-1 contains the first entry, and is the first to keep.
 	k := sort.Search(len(g.runs), func(k int) bool { return g.runs[k].first > g.first })
 	if g.last < g.first {
-		k = len(g.runs) + 1 // an empty log keeps no run
+		k = len(g.runs) + 1 // an empty log keeps no run, so all are deleted below
 	}
 	if k > 1 {
 		g.runs = slices.Delete(g.runs, 0, k-1)
@@ -263,7 +265,7 @@ func (g *group) cutSpans(lo, hi wire.Index, counts spanCounts) int {
 	return at
 }
 
-// release takes one span off the count of segment seg.
+// release subtracts one span from the count of segment seg.
 func release(counts spanCounts, seg uint32) {
 	counts[seg]--
 	assert.That(counts[seg] >= 0, "edition %d has fewer than no spans", seg)

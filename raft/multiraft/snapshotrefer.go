@@ -22,8 +22,8 @@ import (
 // file. The log may still be compacted up to a lapsed reference, because the new file has that
 // state too. A transfer or an export then asks for a new reference, which is cheap.
 
-// referable is a Frozen whose state stays readable after Close, until the machine replaces
-// its file.
+// referable is a Frozen (the result of a machine's Freeze) to which a reference can be made. Its
+// Source stays readable after the Frozen is closed, until the machine replaces its file.
 type referable interface {
 	Source() snapshotstream.Source
 }
@@ -53,8 +53,9 @@ func (e *Engine) newestReference(id wire.GroupID) (wire.Snapshot, snapshotstream
 	return wire.Snapshot{}, nil
 }
 
-// newestReadable returns the newest snapshot of group id that can be read. Its index is 0 if there
-// is none. With fileOnly, references do not count.
+// newestReadable returns the newest snapshot of group id that can be read: a reference that has not
+// lapsed, or else the newest snapshot file. Its index is 0 if there is none. If fileOnly is set,
+// references are ignored.
 func (e *Engine) newestReadable(id wire.GroupID, fileOnly bool) wire.Snapshot {
 	file, _, ok := e.cfg.Snapshots.Newest(id)
 	if !ok {
@@ -66,10 +67,10 @@ func (e *Engine) newestReadable(id wire.GroupID, fileOnly bool) wire.Snapshot {
 	return file
 }
 
-// isSmallState reports whether a state of size bytes is so small that it is always copied.
-// SnapshotBytes is the amount of log after which a snapshot is due, and a small state is at most a
-// fraction of that. So the copy costs little compared with writing that log, and it lets the
-// replica repair itself.
+// isSmallState reports whether a state of size bytes is so small that it always gets a snapshot
+// file. SnapshotBytes is the amount of log after which a snapshot is due, and a small state is at
+// most a quarter (1/stateShare) of that. So the copy costs little compared with writing that log,
+// and the replica can rebuild a damaged machine from it without a peer.
 func (e *Engine) isSmallState(size int64) bool { return size <= e.cfg.SnapshotBytes/stateShare }
 
 // WouldRefer reports whether MakeAnySnapshot would now make a reference for group id, and so take
@@ -79,13 +80,14 @@ func (e *Engine) WouldRefer(id wire.GroupID, size int64) bool {
 	return g != nil && !e.isSmallState(size) && g.mayRefer(&g.view.Load().members)
 }
 
-// saveReference queues a job that stores a reference to frozen, if the state is large. It reports
-// whether it has queued one.
+// saveReference queues a job that stores a reference to frozen, if the state is large. snapshot
+// describes the new snapshot, such as its index. saveReference reports whether it has queued
+// the job.
 //
-// The only work for the disk is to remove older snapshot files. So the job goes to e.remover, the
-// queue for removing snapshots. In the queue for saving them it could wait behind the copy of
+// The job's only work on the disk is to remove older snapshot files. So the job goes to e.remover,
+// the queue for removing snapshots. In the queue for saving them it could wait behind the copy of
 // another group's state.
-func (e *Engine) saveReference(g *group, state wire.Snapshot, frozen Frozen) bool {
+func (e *Engine) saveReference(g *group, snapshot wire.Snapshot, frozen Frozen) bool {
 	r, ok := frozen.(referable)
 	if !ok {
 		return false
@@ -93,7 +95,7 @@ func (e *Engine) saveReference(g *group, state wire.Snapshot, frozen Frozen) boo
 
 	var source snapshotstream.Source
 	var size int64
-	// These calls run the machine's code, so contain a panic.
+	// These calls run the machine's code, which may panic. guard.Catch turns a panic into an error.
 	err := guard.Catch(func() error {
 		source = r.Source()
 		size = source.Size()
@@ -113,9 +115,9 @@ func (e *Engine) saveReference(g *group, state wire.Snapshot, frozen Frozen) boo
 			// been dropped, and this one would be left behind.
 			err := e.stopReason(g)
 			if err == nil {
-				e.cfg.Snapshots.(referenceStore).Refer(g.id, state, source)
+				e.cfg.Snapshots.(referenceStore).Refer(g.id, snapshot, source)
 			}
-			e.endSave(g, state, frozen, err)
+			e.endSave(g, snapshot, frozen, err)
 		},
 		refuse: func() { e.discard(g, frozen) },
 	})
@@ -123,15 +125,15 @@ func (e *Engine) saveReference(g *group, state wire.Snapshot, frozen Frozen) boo
 }
 
 // lacksOwnCopy reports whether g needs a snapshot file from which to rebuild its machine, and has
-// none because references took the place of files. That happens when g may not use references any
-// more, for example because members has only one voter.
+// none because it has made references instead. That happens when g may not use references any more,
+// for example because it has only one voter left in members.
 func (g *group) lacksOwnCopy(members *wire.Membership) bool {
 	if !g.snaps.referable || g.mayRefer(members) {
 		return false
 	}
 	first, _ := g.e.cfg.Log.Bounds(g.id)
-	// The copy is lacking if the newest snapshot file ends before the log begins. It is also
-	// lacking if a snapshot is being made or the newest one is a reference, because the log is
-	// about to be compacted up to that.
+	// The copy is lacking if there is a gap between the newest snapshot file and the first entry of
+	// the log. It is also lacking if a snapshot is being made or the newest one is a reference,
+	// because the log is about to be compacted up to that snapshot.
 	return g.snaps.saving || g.snaps.isReference || g.e.newestReadable(g.id, true).Index+1 < first
 }

@@ -24,14 +24,15 @@ import (
 const (
 	// logReserve is the free space below which the log takes no entries. A snapshot is stored only
 	// if some space stays free afterwards: minReserve plus the snapshot's size, but no more than
-	// snapshotReserve.
+	// snapshotReserve. So a snapshot of 10 MiB must leave 58 MiB free, and one of 1 GiB must leave
+	// 128 MiB.
 	logReserve      = 64 << 20
 	minReserve      = 48 << 20
 	snapshotReserve = 128 << 20
 	// The folders of the log and of the snapshots in a data directory.
 	logFolder, snapshotFolder = "log", "snap"
-	// logMargin is the space above logReserve that growth may not use. It is left for the entries
-	// of group 0, and for deletes, compactions and expiries.
+	// logMargin is the space above logReserve that writes which make a keyspace grow may not use.
+	// It is left for the entries of group 0, and for deletes, compactions and expiries.
 	logMargin = 12 << 20
 	// diskAmplification is how many bytes of disk one written byte may eventually take. The worst
 	// case is a byte of a long key: 1 in the log, 1 in the snapshot, 4 in the file, and 8 in the
@@ -40,8 +41,8 @@ const (
 	// A node is low on space, and frees whatever it can, once its headroom is no more than
 	// lowHeadroom plus the size of its largest keyspace.
 	lowHeadroom = 192 << 20
-	// surveyTTL is how long a survey of the nodes is used, and surveyTimeout how long it waits for
-	// one of them.
+	// surveyTTL is how long the result of a survey (see diskSpace) counts as fresh. surveyTimeout
+	// is how long a survey waits for a node's report.
 	surveyTTL     = 500 * time.Millisecond
 	surveyTimeout = 250 * time.Millisecond
 	// fullNodeTTL is how long a node that a survey has found full counts as full. Only writes cause
@@ -74,11 +75,15 @@ type diskSpace struct {
 	node *Node
 	// low says that this node had little space when it last measured, or has just started.
 	low atomic.Bool
-	// logLow says that the free space for this node's log was near logReserve.
-	logLow             atomic.Bool
-	incomingSnapshots  incomingSnapshots
+	// logLow says that the free space for this node's log was near logReserve when it was last
+	// measured.
+	logLow atomic.Bool
+	// incomingSnapshots has the space that is reserved for snapshots which peers are sending.
+	incomingSnapshots incomingSnapshots
+	// deleteReservations has the space that is reserved for deletes which may not be applied yet.
 	deleteReservations deleteReservations
-	lastShortage       atomic.Pointer[shortage]
+	// lastShortage caches which keyspaces cannot grow, for the node's status.
+	lastShortage atomic.Pointer[shortage]
 
 	mu sync.Mutex
 	// reports are the result of the last survey. The map is replaced, never changed.
@@ -90,7 +95,7 @@ type diskSpace struct {
 }
 
 // quorumHasSpace reports whether keyspace g may grow on the voters ids: a majority has space, or no
-// voter is known to lack it. The function has decides whether one voter's headroom suffices.
+// voter is known to lack it. The function suffices decides whether one voter's headroom is enough.
 //
 // A voter without a report is down or of an earlier version. It blocks no write, but does not count
 // towards the majority.
@@ -98,14 +103,15 @@ func quorumHasSpace(
 	reports map[flotilla.NodeID]diskReport,
 	g flotilla.GroupID,
 	ids []flotilla.NodeID,
-	has func(headroom int64) bool,
+	suffices func(headroom int64) bool,
 ) bool {
 	anyFull := false
 	tally := voters.Count(ids, func(id flotilla.NodeID) voters.Facts {
 		report, known := reports[id]
-		full := known && !has(report.headroomFor(g))
+		full := known && !suffices(report.headroomFor(g))
 		anyFull = anyFull || full
-		// SureOfQuorum counts only the voters that are neither down nor uncertain.
+		// A full voter is passed as Uncertain, because SureOfQuorum counts only the voters that are
+		// neither Down nor Uncertain.
 		return voters.Facts{Down: !known, Uncertain: full}
 	})
 	return !anyFull || tally.SureOfQuorum()
@@ -226,7 +232,7 @@ func (disk *diskSpace) survey(before map[flotilla.NodeID]diskReport, spent int64
 			} else if report, known := before[answer.Node]; known &&
 				report.lacksSpace() &&
 				flotilla.CodeOf(answer.Err) == flotilla.CodeUnknownOutcome {
-				// a node that lacked space and is slow to answer stays full
+				// A node that lacked space and has not answered in time still counts as full.
 				reports[answer.Node] = report
 			}
 		case <-late.Done():
@@ -256,7 +262,7 @@ func (disk *diskSpace) measure() (smallest int64, sizes map[flotilla.GroupID]int
 	for _, g := range groups {
 		if m := disk.node.store.Lookup(g); m != nil {
 			var f mvcc.Footprint
-			// Persist contains a panic of the machine. The keyspace then counts as empty.
+			// guard.Persist catches a panic of the machine. The keyspace then counts as empty.
 			_ = disk.node.guard.Persist(g, panicLabelDiskSpace, func() error {
 				f = m.Footprint()
 				return nil
@@ -270,9 +276,9 @@ func (disk *diskSpace) measure() (smallest int64, sizes map[flotilla.GroupID]int
 	smallest = math.MaxInt64
 	for _, v := range volumes {
 		left := v.headroomLeft(keyspaces, flotilla.DiskUsage{})
-		// With an empty DiskUsage, the estimate keeps back space as if no keyspace's file had been
-		// written yet. Measuring the files on disk gives a better one, but is costly. Do that only
-		// if the first estimate keeps back more than half of the free space.
+		// With an empty DiskUsage, headroomLeft keeps back space as if no keyspace's file had been
+		// written yet. Measuring the files on disk gives a better estimate, but is costly. Do that
+		// only if the first estimate keeps back more than half of the free space.
 		if left < v.free/2 {
 			left = v.headroomLeft(keyspaces, disk.node.host.DiskUsage())
 		}
@@ -315,8 +321,9 @@ func (n *Node) ShortOfRoom() (sizes map[flotilla.GroupID]int64) {
 	return sizes
 }
 
-// Room returns the disk headroom: by how many bytes the local keyspaces may grow before that is
-// refused, and their sizes. The host asks, so that replicas can move away in time.
+// Room returns this node's headroom, which is how many bytes the local keyspaces may grow before
+// growth is refused. It also returns their sizes. The host calls it, so that replicas can be moved
+// away before the disk is full.
 func (n *Node) Room() (headroom int64, sizes map[flotilla.GroupID]int64, err error) {
 	if !n.hasHost.Load() {
 		return 0, nil, errors.New("the keyspaces have not started")
@@ -391,9 +398,9 @@ func (v volume) headroomLeft(keyspaces []mvcc.Footprint, used flotilla.DiskUsage
 		files += f.File
 		largest = max(largest, f.File)
 	}
-	// A copy or snapshot that is being written (Unfinished) has taken a part of the maintenance
-	// space already. That figure is a sum over both folders, so it applies only to a volume
-	// with both.
+	// used.Unfinished is the size of the file copies and snapshots that are being written. They
+	// have taken a part of the maintenance space already. The figure is a sum over the folders of
+	// the keyspaces and of the snapshots, so it applies only to a volume that has both.
 	if v.files && v.snapshots {
 		keep -= min(used.Unfinished, largest)
 	}

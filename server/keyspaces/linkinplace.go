@@ -13,22 +13,25 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// decideTimeout bounds the callback expires of FollowInPlace, which may have to read all keys of
-// the old keyspace.
+// decideTimeout is the time limit of FollowInPlace's callback expires, which may have to read all
+// keys of the old keyspace.
 const decideTimeout = time.Minute
 
-// FollowInPlace makes the name of keyspace g, which has data of its own, follow the source in the
-// link l.
+// FollowInPlace replaces the keyspace g, which has data of its own, by a keyspace of the same name
+// that follows a source. To follow means to copy the source's data and then replay its changes. The
+// link l describes the source, and quota is the new keyspace's quota.
 //
-// A keyspace that follows must begin as a copy of its source, so g itself cannot. Instead:
+// A keyspace that follows must begin as a copy of its source, so g itself cannot follow. Instead:
 //  1. A new, empty keyspace is made with the link. It waits for its first copy of the source.
-//  2. If confirm agrees, the new keyspace takes the name, the access and the settings of g. g is
-//     set aside under another name.
+//  2. If confirm returns nil, the new keyspace takes the name, the access and the settings of g. g
+//     is set aside under another name.
 //  3. expires says whether g's data may be given up. If so, g is retired, and is deleted after
 //     a day.
 //
 // If expires returns false, or this node fails before that step, g stays until an operator deletes
-// it, and status says so.
+// it, and the cluster's status says so.
+//
+// The cluster must have upgrade level 4 (level.Numbered), that of version 0.4.
 func (n *Node) FollowInPlace(ctx context.Context, g flotilla.GroupID, quota int64, l linkwire.Link,
 	confirm func(context.Context) error, expires func(context.Context) bool,
 ) (flotilla.Imported, error) {
@@ -38,6 +41,8 @@ func (n *Node) FollowInPlace(ctx context.Context, g flotilla.GroupID, quota int6
 	name := n.nameOf(g)
 	l.State = linkwire.Copying
 	confirmMove := func(ctx context.Context, _ flotilla.GroupID) error { return confirm(ctx) }
+	// createWith, at the end, produces the state of an empty keyspace with the link, and passes it
+	// to install as r. install creates the new keyspace from r, and takes steps 2 and 3.
 	install := func(ctx context.Context, r io.Reader) (flotilla.Imported, error) {
 		id, err := n.host.Admin().SucceedKeyspace(ctx, name, g, r, confirmMove)
 		if err != nil {
@@ -56,14 +61,17 @@ func (n *Node) FollowInPlace(ctx context.Context, g flotilla.GroupID, quota int6
 		cancel()
 		return flotilla.Imported{Group: id}, nil
 	}
+	// The work is charged to g's share of the processors. The 0 lets withLink accept a state at any
+	// revision.
 	return n.createWith(ctx, name, n.Tenant(g).Share, withLink(emptyState(quota), l, 0), install)
 }
 
 // ReadHead returns the head of keyspace g, which is its state apart from the keys, leases, users
 // and roles. The head reflects every command that was committed before the call.
 func (n *Node) ReadHead(ctx context.Context, g flotilla.GroupID) (state.Head, error) {
-	// Commit an entry without effect: a renewal that names no lease. Then ask the members, and take
-	// the head of the first that has applied that entry.
+	// Commit an entry that has no effect: a renewal that names no lease. A replica that has applied
+	// this entry has applied all earlier commands too. Then ask the members for their heads, and
+	// return the first head that includes the entry.
 	barrier, err := n.host.Group(g).ProposeWait(ctx, mvccwire.Request(mvccwire.OpLeaseRenew, nil))
 	if err != nil {
 		return state.Head{}, err

@@ -14,17 +14,18 @@ import (
 	"flotilla/server/internal/activity"
 )
 
-// Clients and their requests may hold three eighths of a node's memory, and the deadlines of leases
-// a sixteenth. The store takes up to three sixteenths for its caches and recent changes. The rest
-// is for the logs, the transport, and the garbage between two collections.
+// These constants divide a node's memory. Clients and their requests may hold three eighths of it
+// (budgetEighths), and the deadlines of leases a sixteenth (leaseMemoryDivisor). The store of
+// keyspaces takes up to three sixteenths for its caches and recent changes. The rest is for the
+// logs, the transport, and the garbage that builds up between two runs of Go's collector.
 const (
 	budgetEighths      = 3
 	leaseMemoryDivisor = 16
 )
 
-// Tenant is what one keyspace has of a node. Memory is its account in the node's memory budget.
-// Share is its claim on the processors, which are divided among the active keyspaces while they are
-// saturated. Meter counts what it uses.
+// Tenant holds the resources that a node grants to one keyspace. Memory is the keyspace's account
+// in the node's memory budget. Share is its claim on the processors: while these are saturated,
+// their time is divided among the active keyspaces. Meter records the keyspace's activity.
 //
 // It is exported for package server/etcd, and of no use to other programs.
 type Tenant struct {
@@ -33,12 +34,13 @@ type Tenant struct {
 	Meter  *activity.Meter
 }
 
-// tenants divides a node between its keyspaces.
+// tenants holds the Tenant of each keyspace, and the node's resources that they share. budget hands
+// out the memory accounts, scheduler the shares of the processors, and sampler the meters.
 type tenants struct {
 	budget    *budget.Budget
 	scheduler *fair.Scheduler
 	sampler   *activity.Sampler
-	byGroup   sync.Map // of *Tenant
+	byGroup   sync.Map // maps a flotilla.GroupID to its *Tenant
 }
 
 func newTenants(memory int64) *tenants {
@@ -49,6 +51,7 @@ func newTenants(memory int64) *tenants {
 	}
 }
 
+// of returns the Tenant of keyspace id, and creates it on first use.
 func (ts *tenants) of(id flotilla.GroupID) *Tenant {
 	t, found := ts.byGroup.Load(id)
 	if !found {
@@ -61,10 +64,10 @@ func (ts *tenants) of(id flotilla.GroupID) *Tenant {
 	return t.(*Tenant)
 }
 
-// forgetDeleted drops the tenants whose keyspaces are deleted in view. It visits all tenants, not
-// only those deleted lately, because a request that was still running may have created a dropped
-// tenant again. A tenant that still holds memory stays until a later call, so that its memory is
-// reported.
+// forgetDeleted drops the tenants of the keyspaces that the catalog view marks as deleted. It
+// visits all tenants, not only those deleted lately, because a request that was still running may
+// have created a dropped tenant again. A tenant that still holds memory stays until a later call,
+// so that its memory is reported.
 func (ts *tenants) forgetDeleted(view *catalog.View) {
 	for id, t := range ts.byGroup.Range {
 		if g, _ := peek.Group(view, id.(flotilla.GroupID)); g.Deleted && t.(*Tenant).Memory.Used() == 0 {
@@ -81,8 +84,9 @@ func (ts *tenants) meter(id flotilla.GroupID) *activity.Meter {
 	return nil
 }
 
-// observe has the store tell the scheduler (Touch) whenever a local replica applies a write or
-// changes a lease. So a keyspace counts as active here even if its clients are at other nodes.
+// observe registers callbacks with store. They mark a keyspace as active (Share.Touch) whenever its
+// local replica applies a write or changes a lease. So the scheduler counts a keyspace as active
+// here even if its clients are at other nodes.
 func (ts *tenants) observe(store *mvcc.Store) {
 	store.Observe(mvcc.Observer{
 		Advanced: func(id flotilla.GroupID, _ int64) { ts.of(id).Share.Touch() },

@@ -14,8 +14,15 @@ import (
 //go:embed runtime.go.txt
 var addition string
 
-// Each patch replaces a text that must occur once in a file of package runtime. So a release of Go
-// that has moved one gives an error, and not a clock that is half patched.
+// patches are the changes to the source of Go's runtime that let a test shift a program's clocks.
+// They insert calls of functions that are defined in addition, the text of a new file of package
+// runtime:
+//   - chaosAttach runs at the start, and maps the file through which the test controls the clock.
+//   - chaosNanotime and chaosNow take the place of the monotonic clock and the wall clock.
+//   - chaosSleep adjusts how long the runtime sleeps until the next timer.
+//
+// The text old must occur exactly once in its file. So a release of Go that has changed such a text
+// causes an error, and not a clock that is half patched.
 var patches = []struct{ file, old, new string }{
 	{"proc.go", "\tgoenvs()\n", "\tgoenvs()\n\tchaosAttach()\n"},
 	{"time_nofake.go", "\treturn nanotime1()\n", "\treturn chaosNanotime()\n"},
@@ -23,9 +30,9 @@ var patches = []struct{ file, old, new string }{
 	{"netpoll_epoll.go", "\tvar waitms int32\n", "\tdelay = chaosSleep(delay)\n\tvar waitms int32\n"},
 }
 
-// Overlay writes patched copies of a few files of the Go runtime into dir, and returns the flag
-// with which "go build" uses them. The first such build recompiles every package. Later ones use
-// the build cache, whatever dir is.
+// Overlay writes patched copies of a few files of the Go runtime into dir. It returns the flag
+// -overlay=FILE, which makes "go build" compile the copies instead of the originals. The first such
+// build recompiles every package. Later builds use the build cache, even with another dir.
 func Overlay(ctx context.Context, dir string) (flag string, err error) {
 	out, err := exec.CommandContext(ctx, "go", "env", "-json", "GOROOT", "GOMODCACHE", "GOVERSION").Output()
 	var env struct{ GOROOT, GOMODCACHE, GOVERSION string }
@@ -47,10 +54,11 @@ func Overlay(ctx context.Context, dir string) (flag string, err error) {
 	return flag, nil
 }
 
-func writeOverlay(runtime, dir string) (flag string, err error) {
+// writeOverlay does the work of Overlay. runtimeDir is the source directory of package runtime.
+func writeOverlay(runtimeDir, dir string) (flag string, err error) {
 	files := map[string]string{"chaosclock.go": addition}
 	for _, p := range patches {
-		source, err := os.ReadFile(filepath.Join(runtime, p.file))
+		source, err := os.ReadFile(filepath.Join(runtimeDir, p.file))
 		if err != nil {
 			return "", err
 		}
@@ -70,12 +78,13 @@ func writeOverlay(runtime, dir string) (flag string, err error) {
 
 	replace := map[string]string{}
 	for name, text := range files {
-		// The suffix keeps go from taking the copies for a package, if dir is inside a module.
+		// If dir is inside a module, go would treat files that end in .go as a package of that
+		// module. The suffix .txt prevents that.
 		patched := filepath.Join(dir, name+".txt")
 		if err := os.WriteFile(patched, []byte(text), 0o644); err != nil {
 			return "", err
 		}
-		replace[filepath.Join(runtime, name)] = patched
+		replace[filepath.Join(runtimeDir, name)] = patched
 	}
 
 	index, err := json.Marshal(map[string]any{"Replace": replace})

@@ -31,6 +31,8 @@ func (s *shape) check(dst []byte, r *wire.Reader) (_ []byte, zero bool) {
 	case kindBytes, kindFixedBytes, kindBinaryText:
 		v := r.Bytes()
 		n := uint64(len(v))
+		// Fixed bytes must have their exact length. Binary text, a string that is encoded as bytes,
+		// must not be empty.
 		tooShort := (s.kind == kindFixedBytes && n < s.limit) || (s.kind == kindBinaryText && n == 0)
 		if n > s.limit || tooShort {
 			r.Fail(s.name, wire.ErrInvalid)
@@ -45,6 +47,8 @@ func (s *shape) check(dst []byte, r *wire.Reader) (_ []byte, zero bool) {
 		v := wire.ReadNodes(r)
 		return appendNodeSet(dst, v), v == nil
 	case kindMembership:
+		// A Raft membership has a reader of its own in package wire. The library needs it as a
+		// struct: its log index, followed by its four sets of nodes.
 		m := wire.ReadMembership(r)
 		dst = wire.AppendUint(wire.AppendArray(dst, len(s.fields)), uint64(m.Index))
 		zero = m.Index == 0
@@ -58,6 +62,8 @@ func (s *shape) check(dst []byte, r *wire.Reader) (_ []byte, zero bool) {
 	return s.checkFields(dst, r, s.countFields(r, 0))
 }
 
+// checkElements checks the next n values of r as the elements of the list s. Its results are those
+// of check.
 func (s *shape) checkElements(dst []byte, r *wire.Reader, n int) (_ []byte, zero bool) {
 	if n == 0 {
 		return wire.AppendNil(dst), true
@@ -90,6 +96,8 @@ func (s *shape) countFields(r *wire.Reader, head int) int {
 // field is optional and zero. This rule gives each value only one encoding, so that equal values
 // have equal checksums.
 func (s *shape) checkFields(dst []byte, r *wire.Reader, n int) (_ []byte, zero bool) {
+	// Refuse a struct that lacks a required field, or that has unknown fields although it is
+	// not open.
 	if n < s.required || n > len(s.fields) && !s.open {
 		r.Fail(s.name, wire.ErrInvalid)
 		return dst, true
@@ -117,11 +125,12 @@ func (s *shape) checkFields(dst []byte, r *wire.Reader, n int) (_ []byte, zero b
 	return dst, zero
 }
 
-// skip reads n values of any kind. It counts the elements of nested arrays and does not recurse, so
-// deep nesting costs no stack.
+// skip reads and discards n values of any kind. It adds the elements of a nested array to n instead
+// of calling itself, so deep nesting costs no stack.
 func skip(r *wire.Reader, n int) {
-	// A Reader cannot peek. So consumes runs read on a copy of r, and moves r forward only if the
-	// read succeeds.
+	// A Reader cannot tell the kind of the next value without reading it. So skip tries each kind
+	// in turn. consumes runs read on try, a copy of r, and moves r forward only if the read
+	// succeeds.
 	var try wire.Reader
 	consumes := func(read func()) bool {
 		try = *r

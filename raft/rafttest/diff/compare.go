@@ -29,8 +29,9 @@ func (w *simulation) compareState(p *pair) {
 	}
 
 	// A leader's next index for a follower may differ between the sides, so it is not compared.
-	// Only record in p.inStep for which followers the sides agreed before this step, since both
-	// must then send those followers the same entries.
+	// p.theirNext still has the reference's next indexes from before this step. Record in p.inStep
+	// for which followers the sides agreed then, since both sides must send those followers the
+	// same entries.
 	p.inStep = [maxNodes + 1]bool{}
 	for n, next := range p.before.next {
 		p.inStep[n] = next != 0 && next == p.theirNext[n]
@@ -64,6 +65,7 @@ func (w *simulation) compareLogs(p *pair) {
 		return
 	}
 
+	// The entry with index 1 is at position 0 of a log.
 	for i := low - 1; int(i) < len(ours); i++ {
 		if !sameEntry(ours[i], theirs[i]) {
 			w.failf(p, "logs differ at %d: %s, %s", i+1, entriesString(ours[i:i+1]), entriesString(theirs[i:i+1]))
@@ -72,10 +74,12 @@ func (w *simulation) compareLogs(p *pair) {
 	}
 }
 
-// verify updates p.verified, the index up to which p's log is known to equal its leader's. A new
-// role, term or leader voids that knowledge. It also voids the read index that p has got as a
-// follower, and the rounds of heartbeats that p's followers have answered. Committed entries always
-// count as verified.
+// verify updates p.verified, the index up to which p's log is known to equal its leader's.
+// Committed entries always count as verified.
+//
+// A change of role, term or leader resets p.verified. It also resets p.readIndex, the read index
+// that p has got as a follower, and p.answered, the highest round of heartbeats that each of p's
+// followers has answered.
 func (w *simulation) verify(p *pair) {
 	if p.now.role != p.before.role || p.now.term != p.before.term || p.now.lead != p.before.lead {
 		p.verified = 0
@@ -85,7 +89,8 @@ func (w *simulation) verify(p *pair) {
 	p.verified = max(p.verified, p.before.commit)
 }
 
-// verifyAppend raises p.verified to the end of append m, if p has accepted it from its leader.
+// verifyAppend raises p.verified to the last entry of the append message m, if p has accepted m
+// from its leader.
 func (p *pair) verifyAppend(m *message) {
 	last := m.index + wire.Index(len(m.entries))
 	if m.term != p.now.term || p.now.lead != m.from {
@@ -100,7 +105,9 @@ func (p *pair) verifyAppend(m *message) {
 }
 
 // compareReads checks that the reads which ended in this step ended on both sides with the same
-// index, or that a departure (an intended difference) explains why not.
+// index, or that a departure (an intended difference) explains why not. stim is the input of the
+// step. p.out has each side's output of the step. p.asked has a record of each read: its fields
+// done, refused and index hold our answer, and theirsDone and theirsIndex the reference's.
 func (w *simulation) compareReads(p *pair, stim *stimulus) {
 	// Record our answers. None may be stale, that is, below asked.floor, the highest commit index
 	// of any node when the read was asked for.
@@ -117,9 +124,11 @@ func (w *simulation) compareReads(p *pair, stim *stimulus) {
 		w.tracef("        read %d: %d refused %v\n", answer.read, answer.index, answer.refused)
 	}
 
-	// Each answer of the reference must match one of ours. There are two exceptions: our core
-	// refuses a read that the reference may answer later, and as a sole voter it waits for a commit
-	// in its term while the reference answers immediately.
+	// Each answer of the reference must match one of ours. There are three exceptions:
+	//   - The reference answers a read a second time, or answers one from before a restart.
+	//   - Our core has refused a read that the reference answers later.
+	//   - As a sole voter, our core waits for a commit in its term, while the reference answers
+	//     immediately.
 	for _, answer := range p.out[sideTheirs].readResults {
 		asked := p.asked[answer.read]
 		if asked == nil || asked.theirsDone { // asked is nil for a read from before a restart.
@@ -174,9 +183,10 @@ func (w *simulation) batched(p *pair) bool {
 		if i > 0 {
 			before = list[i-1]
 		}
-		// The list has an item for each of our rounds, with the reference's position at that time.
-		// The position counts single reads. So if it has risen by more than one since the previous
-		// round, several reads share this round.
+		// The list has an item for each round of heartbeats that our leader has begun. The
+		// reference begins a round for each read, and position is how many reads it had counted at
+		// that time. So if position has risen by more than one since the previous item, several
+		// reads share our round.
 		if m.position > before.position+1 {
 			return true
 		}

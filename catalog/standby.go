@@ -26,15 +26,15 @@ type Standby struct {
 	// empty, all are selected.
 	Keyspaces []string `max:"patterns" binary:"name" json:"keyspaces,omitzero"`
 	Except    []string `max:"patterns" binary:"name" json:"except,omitzero"`
-	// Life is the source's View.Life as it was last accepted. A source that shows another life was
-	// rebuilt or restored.
+	// Life is the source's View.Life, a number that identifies its history, as this cluster last
+	// accepted it. If the source reports another number, it was rebuilt or restored.
 	Life uint64 `json:"life,string,omitzero"`
 }
 
 // IsZero reports whether s declares nothing.
 func (s Standby) IsZero() bool { return s.Equal(Standby{}) }
 
-// Equal reports whether s and o are alike.
+// Equal reports whether all fields of s and o are equal.
 func (s Standby) Equal(o Standby) bool {
 	return equalLists(s.Of, o.Of) &&
 		s.Credentials == o.Credentials &&
@@ -78,7 +78,8 @@ func (s Standby) Check() error {
 	return nil
 }
 
-// Standby returns the cluster's declaration.
+// Standby returns the cluster's declaration, which is stored in the entry of group 0
+// (MetadataGroup).
 func (s *View) Standby() Standby {
 	if i, found := s.searchGroup(wire.MetadataGroup); found {
 		return s.Groups[i].Standby
@@ -86,12 +87,12 @@ func (s *View) Standby() Standby {
 	return Standby{}
 }
 
-// Life identifies the history of this catalog, and is never 0. It changes whenever the catalog may
-// have lost changes, because it is a hash of:
-//   - the cluster's id, which differs in a restored cluster
-//   - the epoch of the last recovery of group 0
-//   - the generation of the first registered node, which identifies its data directory. It differs
-//     in a cluster that was bootstrapped again with the same flags, and so has the same id
+// Life returns a number that identifies the history of this catalog, and is never 0. It changes
+// whenever the catalog may have lost changes, because it is a hash of three things:
+//   - The cluster's id. It differs in a restored cluster.
+//   - The epoch of the last recovery of group 0.
+//   - The generation of the first registered node, which identifies its data directory. A cluster
+//     that was bootstrapped again with the same flags has the same id, but another generation.
 //
 // So the life also changes if the first node gets a new disk, although nothing is lost then. That
 // errs on the safe side.
@@ -105,17 +106,19 @@ func (s *View) Life() uint64 {
 	return hashedID(b)
 }
 
-// PausesLink reports whether the link of keyspace id, which copies a source keyspace into it, must
-// stop because the keyspace is suspended.
+// PausesLink reports whether the link that copies a source's keyspace into keyspace id must pause.
+// That is so while keyspace id is suspended, with one exception.
 //
-// The link goes on if the standby's declaration covers the keyspace. In that case the suspension is
-// only a copy of the source's. The suspended tenant's data must still be copied, so that it can
-// take part in a failover.
+// The link goes on if the standby's declaration covers the keyspace. The suspension here then only
+// mirrors a suspension at the source. The suspended tenant's data must still be copied, so that it
+// can take part in a failover.
 func (s *View) PausesLink(id wire.GroupID) bool {
 	return s.IsSuspended(id) && !s.Standby().Covers(s.NameOf(id))
 }
 
-// SetStandby replaces View.Standby. If that is no longer Was, the outcome is RefusedVersion.
+// SetStandby is the change that replaces the declaration with Standby. Was is the declaration that
+// the caller has read. If the stored one has changed since, the result is RefusedVersion. Clusters
+// below the feature level of version 0.5 refuse the change.
 type SetStandby struct{ Was, Standby Standby }
 
 // Append implements Change.
@@ -152,8 +155,8 @@ func (s *View) Issuers(keyspace string) []Issuer {
 	return slices.Clip(s.accessOf(id).Issuers)
 }
 
-// SetIssuers replaces Access.Issuers of a keyspace. The same limits on number and size apply as to
-// the command Trust.
+// SetIssuers is the change that replaces the issuers of keyspace ID. Their number and size have the
+// same limits as the CAs that a keyspace trusts through the change Trust.
 type SetIssuers struct {
 	ID      wire.GroupID
 	Issuers []Issuer `max:"authorities"`
@@ -169,6 +172,9 @@ func (c SetIssuers) apply(s *pendingView, _ wire.Term) Result {
 	return s.changeAccess(c.ID, func(a *Access) { a.Issuers = c.Issuers })
 }
 
+// validStandby checks the invariants of the declarations and issuers in a view. Both need the
+// feature level of version 0.5. Only group 0 may have a declaration, and only other groups may have
+// issuers.
 func validStandby(s *View) error {
 	for i := range s.Groups {
 		switch g := &s.Groups[i]; {

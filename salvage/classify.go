@@ -11,12 +11,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// classify gives the verdict on the group g: whether its history h has every acknowledged write.
+// classify decides whether h, the history that was salvaged for the group g, has every acknowledged
+// write. The answer is the Verdict of the result. g and nodes come from the catalog.
 //
 // The history is the longest sequence of entries that could be put together from the data
-// directories. It begins at a base, which is a snapshot, a machine's own file (h.diskState) or, for
-// group 0, a catalog (h.view). It continues with ranges of the intact logs (h.replicas), up to
-// h.index. h.committed is the highest index that any file shows to be committed.
+// directories. It begins at a base, which is a snapshot, a state machine's own file (h.diskState)
+// or, for group 0, a catalog (h.view). It continues with ranges of entries (h.ranges) from the
+// intact logs (h.replicas), up to h.index. h.committed is the highest index that any file shows to
+// be committed.
 //
 // An acknowledged write is in the logs of a majority of the voters, and any two majorities overlap.
 // So h has all such writes if the logs of a majority were read, for every membership that may have
@@ -37,7 +39,8 @@ func (h *history) classify(ctx context.Context, g *catalog.Group, nodes *catalog
 		Absent:    []wire.NodeID{},
 		Keyspace:  g.Name,
 	}
-	// Check each possible membership. A joint one needs a majority of its outgoing voters too.
+	// Check each possible membership. During a change of voters, a membership is joint: Outgoing
+	// has the old voters, and a majority of them is needed too. Otherwise Outgoing is empty.
 	hasMajority := true
 	for _, m := range possible {
 		for _, voters := range [][]wire.NodeID{m.Voters, m.Outgoing} {
@@ -52,8 +55,9 @@ func (h *history) classify(ctx context.Context, g *catalog.Group, nodes *catalog
 	slices.Sort(out.Absent)
 	out.Absent = slices.Compact(out.Absent)
 
-	// A reverted directory is an older copy, and lacks writes. If it was started, it may also have
-	// helped to overwrite them in the other logs.
+	// A reverted directory is an older copy of a node's directory, and lacks writes that the node
+	// has acknowledged. If a node was started on it, its vote may have elected a leader without
+	// those writes, which has then overwritten them in the other logs.
 	reverted := slices.ContainsFunc(h.replicas, func(r *replica) bool { return r.dir.reverted })
 	switch {
 	case h.diskState != nil && len(h.diskState.loss.Notes) > 0:
@@ -63,8 +67,8 @@ func (h *history) classify(ctx context.Context, g *catalog.Group, nodes *catalog
 		out.LostKeys = h.diskState.loss.Keys
 	case hasMajority && !reverted && !h.cut && out.Index >= out.Committed:
 		// A majority was read, no directory is an older copy, and the history reaches the last
-		// entry that is known to be committed. h.cut would say that some log may continue the
-		// history, but was not followed.
+		// entry that is known to be committed. Also, no log is left that might continue the history
+		// (h.cut).
 		out.Verdict = Complete
 	case out.Index == 0 && h.view == nil:
 		// Neither an entry nor, for group 0, a catalog was found.
@@ -79,10 +83,11 @@ func (h *history) classify(ctx context.Context, g *catalog.Group, nodes *catalog
 	return out, nil
 }
 
-// hasVoter reports whether one of the logs holds all that the voter id has acknowledged. A log of
-// that node does not count in three cases:
-//   - The catalog has the node's replica as lost.
-//   - The log is on a disk that has since been replaced, which shows as another generation.
+// hasVoter reports whether one of the logs that were read holds all that the voter id has
+// acknowledged. A log of that node does not count in three cases:
+//   - The catalog lists the node's replica as lost (g.Lost).
+//   - The log is from a disk that has since been replaced. Its generation, which identifies the
+//     data directory, then differs from the one in the catalog.
 //   - The replica was rebuilt, and its commit index has not yet reached the index at which it
 //     joined the group again (ReplicaSince).
 func (h *history) hasVoter(id wire.NodeID, g *catalog.Group, nodes *catalog.Topology) bool {
@@ -93,8 +98,9 @@ func (h *history) hasVoter(id wire.NodeID, g *catalog.Group, nodes *catalog.Topo
 	})
 }
 
-// memberships returns the memberships that may have been in effect: the last one that is known to
-// be committed, and then those that later entries make.
+// memberships returns the memberships that may have been in effect, oldest first. The first is the
+// last one that is known to be committed. The others result from later entries. A membership's
+// Index is the log index of the entry that made it.
 func (h *history) memberships(ctx context.Context, g *catalog.Group) ([]wire.Membership, error) {
 	last := g.Members
 	if h.snapshot != nil && h.snapshot.Header.Membership.Index > last.Index {
@@ -107,9 +113,9 @@ func (h *history) memberships(ctx context.Context, g *catalog.Group) ([]wire.Mem
 			last = r.Membership
 		}
 
-		// Group 0 may begin at a catalog, and h.ranges then has only the entries after it. The
-		// membership that a log has stored can be older than that catalog, so read the entries in
-		// between too.
+		// The history of group 0 may begin at a catalog, and h.ranges then has only the entries
+		// after the catalog's applied index. The membership that a log has stored can be older than
+		// that catalog, so read the entries in between too.
 		if h.view != nil && r.commit >= h.view.Applied {
 			ranges = append(ranges, logRange{r, max(r.First, r.Membership.Index+1), h.view.Applied})
 		}

@@ -20,7 +20,12 @@ import (
 	"flotilla/server/survey"
 )
 
-// labelledKeyspaces bounds the keyspaces that have series of their own in one scrape.
+// This file prepares the statistics of keyspaces, their "figures", for three consumers: clients of
+// the protocol (forVersion, showKeyspace), the HTTP path /v1/status (chooseKeyspaces), and
+// Prometheus (keyspaceCollector). All three start from lists that other requests may share, so a
+// list is cloned before it is changed.
+//
+// labelledKeyspaces is the most keyspaces that get metrics labelled with their name in one scrape.
 const labelledKeyspaces = 100
 
 // forVersion returns a copy of st without the fields that a client of version v cannot decode. st
@@ -72,15 +77,15 @@ func forVersion(st protocol.Status, v protocol.Version) *protocol.Status {
 	return &st
 }
 
-// httpStatus is the answer to /v1/status. The request's parameters may cut the status's lists
-// short. The other fields have what the client could then no longer work out from those lists.
+// httpStatus is the answer to /v1/status. The request's parameters may shorten the lists in Status.
+// The other fields give what a client can work out only from the complete lists.
 type httpStatus struct {
 	protocol.Status
 	// Overview groups the findings by their causes. It is nil without the parameter ?causes.
 	*causes.Overview
-	// Matches counts the keyspaces that ?name has kept.
+	// Matches is the number of keyspaces whose names match the parameter ?name.
 	Matches int `json:"keyspaces_matched,omitzero"`
-	// GroupNames has the names of the listed groups that are keyspaces.
+	// GroupNames maps each group in Status.Groups that is a keyspace to the keyspace's name.
 	GroupNames map[wire.GroupID]string `json:"group_names,omitzero"`
 }
 
@@ -148,7 +153,8 @@ func chooseKeyspaces(
 }
 
 // narrowToKeyspace returns st with only the keyspace of this name and its group. Both lists are
-// empty if there is no such keyspace. It also fills in the keyspace's History.
+// empty if there is no such keyspace. It also fills in the keyspace's History, its recent
+// statistics.
 func (s *Server) narrowToKeyspace(ctx context.Context, st protocol.Status, name string) protocol.Status {
 	i := slices.IndexFunc(st.Keyspaces, func(k protocol.KeyspaceStatus) bool {
 		return k.Name == name
@@ -184,8 +190,8 @@ func (s *Server) withSuspensions(list []protocol.KeyspaceStatus) []protocol.Keys
 	return list
 }
 
-// showKeyspace answers protocol.KeyspaceShow. It needs no quorum, because it is wanted most when
-// something is wrong.
+// showKeyspace answers the request protocol.KeyspaceShow. It uses only the nodes' reports and the
+// local catalog. So it works without a quorum, when an operator needs it most.
 func (s *Server) showKeyspace(ctx context.Context, host *flotilla.Host, name string) (protocol.Reply, *wire.Error) {
 	st := s.narrowToKeyspace(ctx, *s.survey(), name)
 	if len(st.Keyspaces) == 0 {
@@ -194,18 +200,20 @@ func (s *Server) showKeyspace(ctx context.Context, host *flotilla.Host, name str
 	st.Keyspaces = s.withSuspensions(st.Keyspaces)
 	k := &st.Keyspaces[0]
 	g, _ := host.View().FindGroup(k.Group)
+	// Add the access rules, which the catalog has and the nodes' reports lack.
 	k.Open = g.Access.Open
 	k.Authorities = int64(len(g.Access.Authorities))
 	st.Traffic = nil
 	return protocol.Reply{Kind: protocol.ReplyStatus, Status: &st}, nil
 }
 
-// keyspaceCollector turns Config.Keyspaces into metrics. A cluster without keyspaces has none
-// of them.
+// keyspaceCollector exports the statistics that figures returns as Prometheus metrics. It exports
+// nothing in a cluster without keyspaces.
 type keyspaceCollector struct {
 	figures  func() []protocol.KeyspaceStatus
 	findings func() []protocol.Finding // may be nil
-	guard    *guard.Guard
+	// guard recovers from a panic during a scrape.
+	guard *guard.Guard
 }
 
 // Describe implements prometheus.Collector. It derives the descriptions by collecting from a
@@ -271,7 +279,8 @@ func (c keyspaceCollector) Collect(ch chan<- prometheus.Metric) {
 		}
 	}
 
-	// A keyspace whose backup is behind need not be busy, so these series have their own selection.
+	// The loop above covers only the busiest keyspaces, but a keyspace whose backup is behind need
+	// not be busy. So for this metric, choose the keyspaces that are furthest behind.
 	backedUp := slices.DeleteFunc(slices.Clone(list), func(k protocol.KeyspaceStatus) bool {
 		return k.Backup == nil
 	})

@@ -17,34 +17,39 @@ import (
 )
 
 const (
-	// livesFolder has a seriesEntry for each series of each life.
+	// livesFolder is the folder of the bucket that holds the objects described by seriesEntry.
 	livesFolder = "lives/"
 	// maxNameBytes bounds what is read of a cluster's name.
 	maxNameBytes = 1024
 )
 
-// LatestLife is the Source.Life that stands for the life which began last, among those that
-// have any objects.
+// LatestLife is a special value of Source.Life. It selects the life that began last, among those
+// that have any data.
 const LatestLife = "latest"
 
-// Life is one history of a cluster, with a folder of its own in the backup. A cluster that is
-// bootstrapped again with the same settings and CA, or whose disks are all reverted, keeps its id
-// and begins another life.
+// Life is one history of a cluster, with a folder of its own in the backup.
+//
+// A cluster that is bootstrapped again with the same settings and CA keeps its id. So does one
+// whose disks are all reverted to older copies. Its new data does not continue the old backup, so
+// it begins another life. One bucket can thus hold several lives of a cluster, and the lives of
+// several clusters. A restore must choose exactly one. This file lists the lives (findLives), and
+// picks the one that the operator's Source selects (chooseLife).
 type Life struct {
 	// ID and Cluster are in hexadecimal. A cluster's first life at a location has the cluster's id
 	// as its ID.
 	ID      string `json:"life"`
 	Cluster string `json:"cluster_id"`
 	Name    string `json:"name"`
-	// Began is when the life's backup was configured. Last is about when it was last written
-	// to. Either is zero if nothing says it.
+	// Began is when the life's backup was configured. Last is roughly when the backup was last
+	// written to. Both are zero if the bucket has no object that shows a time.
 	Began time.Time `json:"began,omitzero"`
 	Last  time.Time `json:"last,omitzero"`
 }
 
-// seriesEntry is an object that records which life's folder a series is shipped to. (A series is a
-// run of the backup with one location and one set of keys.) The object's key encodes all the
-// fields, and its content is the cluster's name.
+// seriesEntry is a small object in the bucket, which records that a series is stored in the folder
+// of a life. A series is a period in which the backup runs with one location and one set of
+// encryption keys. All four fields are encoded in the object's name (key). The object's content is
+// the cluster's name.
 type seriesEntry struct {
 	life, cluster wire.ClusterID
 	series        uint64
@@ -119,7 +124,7 @@ func findLives(ctx context.Context, b bucket.Bucket) (map[wire.ClusterID]foundLi
 					nameObject: o,
 					hasMarker:  l.hasMarker,
 					series:     append(l.series, e.series),
-					// the time of the earliest entry
+					// keep the earlier time; l.began is 0 at the first entry
 					began: min(cmp.Or(l.began, e.time), e.time),
 				}
 			}
@@ -128,7 +133,7 @@ func findLives(ctx context.Context, b bucket.Bucket) (map[wire.ClusterID]foundLi
 	return lives, nil
 }
 
-// hasHistory reports whether anything was shipped to the folder of a life.
+// hasHistory reports whether the folder of the life id has any backed-up data.
 func hasHistory(ctx context.Context, b bucket.Bucket, id wire.ClusterID) (bool, error) {
 	for _, folder := range []string{groupsFolder(id), packsFolder(id), keyspacesFolder(id, "")} {
 		// The first result of the listing decides.
@@ -153,6 +158,8 @@ func Lives(ctx context.Context, at bucket.Location) ([]Life, error) {
 	return describeLives(ctx, b, found)
 }
 
+// describeLives reads the name and the times of each found life, and returns the lives
+// oldest first.
 func describeLives(
 	ctx context.Context,
 	b bucket.Bucket,
@@ -175,7 +182,8 @@ func describeLives(
 	return lives, nil
 }
 
-// name returns the cluster's name. It is only a label, so its loss stops nothing.
+// name returns the cluster's name, or "unknown" if it cannot be read. The name is only shown to the
+// operator, so a failure is no error.
 func (f *foundLife) name(ctx context.Context, b bucket.Bucket) string {
 	if f.nameObject.Size > 0 {
 		if name, err := fetch(ctx, b, f.nameObject.Key, 0, min(f.nameObject.Size, maxNameBytes)); err == nil {
@@ -185,8 +193,8 @@ func (f *foundLife) name(ctx context.Context, b bucket.Bucket) string {
 	return "unknown"
 }
 
-// times returns when the objects of a life were made. It leaves out the folders of the
-// keyspaces, whose listing takes long.
+// times returns the times that the names of a life's objects contain, in no order. It leaves out
+// the folders of the keyspaces, whose listing takes long.
 func (f *foundLife) times(ctx context.Context, b bucket.Bucket) (times []int64, _ error) {
 	if f.began != 0 {
 		times = append(times, f.began)
@@ -206,16 +214,17 @@ func (f *foundLife) times(ctx context.Context, b bucket.Bucket) (times []int64, 
 	return times, nil
 }
 
-// chooseLife returns the one life that s selects. It never guesses, because the wrong life would
-// restore without an error, but to other data.
+// chooseLife returns the one life that s selects. If there is none or several, the error wraps
+// ErrNoMoment and lists the candidates. It never guesses, because a restore from the wrong life
+// would succeed, but with the wrong data.
 func chooseLife(ctx context.Context, b bucket.Bucket, s Source) (foundLife, error) {
 	all, err := findLives(ctx, b)
 	if err != nil {
 		return foundLife{}, fmt.Errorf("read %s: %w", s.URL, err)
 	}
 
-	// A full id finds a life even if its marker and its series entries are lost. So if the listings
-	// lack that id, look into the life's folder.
+	// If the operator has given a whole id and not only a prefix, the life can be found even if its
+	// marker and its series entries are lost. So if all lacks that id, look into the life's folder.
 	if id, isFullID := parseID(cmp.Or(s.Life, s.Cluster)); isFullID && all[id].id != id {
 		if has, err := hasHistory(ctx, b, id); err != nil {
 			return foundLife{}, fmt.Errorf("read %s: %w", s.URL, err)
@@ -245,7 +254,8 @@ func chooseLife(ctx context.Context, b bucket.Bucket, s Source) (foundLife, erro
 		return slices.Collect(maps.Values(fitting))[0], nil
 	}
 
-	// No single life fits. Unless LatestLife settles it, list the candidates in the error.
+	// No life fits, or several do. If LatestLife cannot choose among them, the error lists the
+	// candidates.
 	offered := fitting
 	problem := "several clusters, or several histories of one"
 	if len(fitting) == 0 {
@@ -276,9 +286,9 @@ func chooseLife(ctx context.Context, b bucket.Bucket, s Source) (foundLife, erro
 		ErrNoMoment, s.URL, problem, strings.Join(offers, ", "))
 }
 
-// latestOf returns the last of lives, which are sorted oldest first, that has any objects. It skips
-// empty lives, which a failed Configure can leave. It finds none if the lives may belong to
-// unrelated clusters, because they have different names or ran at the same time.
+// latestOf returns the last of lives that has any data. lives are sorted oldest first. A life
+// without data is left behind if configuring the backup fails. found is false if the lives may
+// belong to unrelated clusters, because they have different names or ran at the same time.
 func latestOf(ctx context.Context, b bucket.Bucket, lives []Life) (id wire.ClusterID, found bool, _ error) {
 	if slices.ContainsFunc(lives, func(l Life) bool { return l.Name != lives[0].Name }) {
 		return id, false, nil
@@ -288,8 +298,8 @@ func latestOf(ctx context.Context, b bucket.Bucket, lives []Life) (id wire.Clust
 		if has, err := hasHistory(ctx, b, id); err != nil {
 			return id, false, fmt.Errorf("list life %s: %w", id, err)
 		} else if has {
-			// Accept this life unless an earlier one of another cluster was still written to after
-			// it began.
+			// Accept this life, unless an earlier life of another cluster was still being written
+			// to after this one began.
 			return id, !slices.ContainsFunc(lives[:i], func(l Life) bool {
 				return l.Cluster != last.Cluster && l.Last.After(last.Began)
 			}), nil

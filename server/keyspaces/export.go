@@ -15,8 +15,8 @@ import (
 const (
 	// exportRetryDelay is the delay between two tries of a call.
 	exportRetryDelay = 100 * time.Millisecond
-	// exportTimeout is how long a call is retried. Time in which the holder is only busy with other
-	// exports does not count.
+	// exportTimeout is how long a failing call is retried. The time starts again whenever the other
+	// node answers that it is busy with other exports.
 	exportTimeout = 15 * time.Second
 )
 
@@ -37,7 +37,8 @@ type Snapshot struct {
 	ticket uint64
 }
 
-// Export implements flotilla.EtcdFiles. Programs call Admin.ExportKeyspace.
+// Export implements flotilla.EtcdFiles. It writes keyspace id to w as a snapshot file of etcd.
+// Programs do not call it directly, but through Admin.ExportKeyspace.
 func (n *Node) Export(ctx context.Context, id flotilla.GroupID, w io.Writer) (revision int64, err error) {
 	s, err := n.Snapshot(ctx, id)
 	if err != nil {
@@ -72,7 +73,8 @@ func (n *Node) Snapshot(ctx context.Context, id flotilla.GroupID) (*Snapshot, er
 		if err == nil {
 			return n.snapshotOf(handle), nil
 		}
-		// An unknown group may only have moved, unless the catalog has deleted it.
+		// CodeUnknownGroup is normally retried, because the replica may have moved to another node.
+		// Do not retry if the catalog says that the group was deleted.
 		entry, _ := host.View().FindGroup(id)
 		if entry.Deleted || !isRetryableExportError(err) {
 			return nil, err
@@ -99,9 +101,9 @@ func isRetryableExportError(err error) bool {
 		e.Code != wire.CodeStopped
 }
 
-// Send passes the file to send in chunks, and then frees the file. send may keep the chunks. The
-// last chunk is the checksum. If one call of send takes longer than a minute, the holder gives up
-// the file.
+// Send fetches the file, and calls send with each chunk. The last chunk is the checksum. send may
+// keep the chunks. Send frees the file at the holder before it returns. If one call of send takes
+// longer than a minute, the holder discards the file, and Send fails.
 func (s *Snapshot) Send(ctx context.Context, send func(chunk []byte) error) error {
 	defer func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)

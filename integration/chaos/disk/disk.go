@@ -10,15 +10,16 @@ import (
 	"time"
 )
 
-// Capacity is the size of a mounted disk in bytes. Only what is written takes memory.
+// Capacity is the size of a mounted disk in bytes. The disk is kept in memory, but uses only as
+// much as has been written.
 const Capacity = 4 << 30
 
 var (
-	// ErrNoFUSE is wrapped by the error of Mount on a machine that cannot mount, and returned for a
-	// fault that a plain disk lacks.
+	// ErrNoFUSE means that FUSE is not available. Mount wraps it on a machine that cannot mount. A
+	// plain disk returns it for a fault that only a mounted disk can inject.
 	ErrNoFUSE = errors.New("power cuts and slow, hung, full or failing disks are left out, because they need root and /dev/fuse")
-	// ErrNoFile is wrapped by the error of Flip and Cut if the disk has no file of the kind with
-	// anything in it.
+	// ErrNoFile is wrapped by the error of Flip and Cut if the disk has no non-empty file of the
+	// requested Kind.
 	ErrNoFile = errors.New("no such file to damage")
 )
 
@@ -27,13 +28,13 @@ type Calls uint8
 
 // The kinds of calls.
 const (
-	Reads  Calls = 1 << iota // of a file's bytes, also through a mapping
-	Writes                   // of bytes, sizes and names
-	Syncs                    // of files and directories
+	Reads  Calls = 1 << iota // reading a file, also through a memory mapping
+	Writes                   // writing a file, and changing sizes and names
+	Syncs                    // syncing a file or a directory
 )
 
-// Stats show whether a fault has affected any call. The counts run from Mount on. A plain disk has
-// only zeros.
+// Stats counts the calls to a disk since Mount, so that a test can tell whether a fault has
+// affected any call. For a plain disk all counts are zero.
 type Stats struct {
 	Reads, Writes, Syncs int64 // calls that reached the disk; the kernel's cache answers most reads
 	Delayed, Hung        int64 // calls that Slow and Hang held up
@@ -42,18 +43,19 @@ type Stats struct {
 }
 
 // Disk is one node's disk in a chaos run, with methods that inject faults. A data directory may be
-// Dir itself or lie below it. The methods are safe for concurrent use.
+// Dir itself or lie below it. The methods are safe for concurrent use. In their comments, "the
+// process" is the node that uses the disk.
 //
 // There are two sorts of disks:
 //
 //   - A mounted disk (Mount) is a FUSE file system. Its files are in memory, in a volume that knows
 //     what has been synced. Each read, write and sync first passes a gate, which can delay, block
-//     or fail it. Such a disk has every fault.
+//     or fail it. Such a disk supports every fault.
 //   - A plain disk (Plain) is an ordinary directory, for machines without FUSE. Its files can only
 //     be damaged or wiped.
 //
-// Slow, Hang, Fill and Fail add to each other and last until Heal, also through PowerCut and Wipe.
-// A Kind selects a sort of file in a data directory.
+// The faults Slow, Hang, Fill and Fail can be combined. They last until Heal, even across PowerCut
+// and Wipe. A Kind selects a sort of file in a data directory, such as the log.
 type Disk struct {
 	dir   string
 	store store
@@ -68,21 +70,23 @@ type Disk struct {
 type store interface {
 	// list returns the regular files that are not empty, always in the same order.
 	list() ([]string, error)
-	// edit lets change work on a file. Its changes are durable, and no fault applies to it.
+	// edit calls change with the file at path and its size. The changes are durable, and bypass
+	// all faults.
 	edit(path string, change func(f rawFile, size int64) error) error
 	wipe() error
 	copyTo(dir string) error
 }
 
-// rawFile is a file as the disk itself sees it.
+// rawFile gives direct access to a file's bytes, without passing the injected faults.
 type rawFile interface {
 	io.ReaderAt
 	io.WriterAt
 	Truncate(size int64) error
 }
 
-// Mount makes dir if it is missing, and mounts an empty disk there. The seed decides all that the
-// faults choose. If this process cannot mount, the error wraps ErrNoFUSE and gives the reason.
+// Mount makes dir if it is missing, and mounts an empty disk there. The seed determines all random
+// choices of the faults. If this process cannot mount, the error wraps ErrNoFUSE and gives
+// the reason.
 func Mount(dir string, seed uint64) (*Disk, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
@@ -106,12 +110,12 @@ func Plain(dir string, seed uint64) (*Disk, error) {
 // Dir returns the root of the disk.
 func (d *Disk) Dir() string { return d.dir }
 
-// Mounted reports whether the disk came from Mount, and so has every fault.
+// Mounted reports whether the disk came from Mount, and so supports every fault.
 func (d *Disk) Mounted() bool { return d.mount != nil }
 
-// PowerCut forgets a part of what was not synced, and describes how much. Kill the process first
-// and wait for its end: files that are still open are unusable afterwards. The comment on the type
-// volume describes the model.
+// PowerCut discards a random part of what was not synced, and returns a description of how much.
+// Kill the process first and wait for its end: files that are still open are unusable afterwards.
+// The comment on the type volume says what may be lost.
 func (d *Disk) PowerCut() (string, error) {
 	if d.mount == nil {
 		return "", ErrNoFUSE
@@ -126,7 +130,8 @@ func (d *Disk) Slow(delay time.Duration) error {
 	return d.set(func(f *faults) { f.delay = delay })
 }
 
-// SetSyncTime makes each sync take that long, as on a network disk. Heal does not end it.
+// SetSyncTime makes each sync take the time t, as on a network disk. It is not a fault, so Heal
+// does not undo it.
 func (d *Disk) SetSyncTime(t time.Duration) error {
 	return d.set(func(f *faults) { f.syncTime = t })
 }
@@ -164,7 +169,8 @@ func (d *Disk) Fail(calls Calls) error {
 	return d.DropCache()
 }
 
-// Heal ends Slow, Hang, Fill and Fail. Blocked calls go on. Damage stays.
+// Heal ends Slow, Hang, Fill and Fail, and lets blocked calls continue. It does not repair damaged
+// files. It also drops the pages that the kernel has cached.
 func (d *Disk) Heal() {
 	if d.mount == nil {
 		return
@@ -176,9 +182,10 @@ func (d *Disk) Heal() {
 	_ = d.mount.dropPages() // fails only once the disk is unmounted, and then nothing is cached
 }
 
-// Flip inverts one bit in a file of the kind, and describes which, beginning with the file's path
-// below Dir. It aims at bytes that are in use. The process may be running, and reads the wrong bit
-// from then on. Errors: ErrNoFile.
+// Flip inverts one bit in a file of the given kind. It aims at bytes that hold data, not at unused
+// space. It returns a description of the bit, which begins with the file's path below Dir. The
+// process may be running, and reads the wrong bit from then on. If there is no such file, the error
+// wraps ErrNoFile.
 func (d *Disk) Flip(kind Kind) (string, error) { return d.damage(d.store, kind, nil, flip) }
 
 // FlipIn is like Flip, but picks a file whose bytes in use contain text, and inverts a bit of

@@ -25,27 +25,30 @@ import (
 const timeout = time.Minute
 
 // Round is the whole history of one keyspace in a chaos run: what its clients asked, what they were
-// answered, and what its watches delivered. Board.Round judges it. A judge is one named demand,
-// such as NothingLost, and the Board counts each judge's checks and records its rejections.
+// answered, and what its watches delivered. Board.Round judges it.
+//
+// A judge is one named property that must hold. The Board counts each judge's checks, and records a
+// rejection for each violation. A round has four judges: NothingLost (every acknowledged write was
+// applied), NothingRefused (no refused write was applied), Linearizable and Watches.
 //
 // The reference for all checks is Log, the events of one watch of all keys. The steps are:
 //
-//  1. Log must lead to the final state of the keyspace.
+//  1. Replaying Log must give the final state of the keyspace.
 //  2. No refused write may be in Log, and every acknowledged put must be.
 //  3. The validators of etcd's robustness tests ("etcd's judges", packages model and validate)
 //     check that the operations are linearizable, and that the watches keep etcd's guarantees.
 //  4. Each watch is compared with Log.
 //
-// Every branch of a request that writes must put a value that no other request puts. That value
-// must be shorter than 20 bytes, because etcd's model keeps only a hash of a longer one. Log then
-// shows whether a request of unknown outcome was applied, and Porcupine need not try both cases
-// for each.
+// Every branch of a request that writes must put a value that no other request puts. Log then shows
+// whether a request that got no answer was applied, and Porcupine need not try both cases. The
+// value must be shorter than 20 bytes, because etcd's model keeps only a hash of a longer one.
 type Round struct {
 	Keyspace string
 	// Clients holds the operations of each client, as model.AppendableHistory records them. One of
-	// the operations must be a read at revision 1.
+	// the operations must be a read that was answered at revision 1, while the keyspace was empty.
 	Clients [][]porcupine.Operation
-	// Refused holds the values of the writes that were refused, which are not in Clients.
+	// Refused holds the values of the writes that the cluster has refused. Those writes are not in
+	// Clients.
 	Refused []string
 	Watches []check.Watch
 	// Final is a read of all keys that began after all clients and watches had ended. Log holds
@@ -96,6 +99,7 @@ func (b *Board) round(r Round, limit time.Duration) {
 	result, logged, err := validateRound(reports, r.persisted(), limit)
 	switch {
 	case err != nil:
+		// The judges have panicked. A round that could not be judged is rejected too.
 		reject(Linearizable, fmt.Errorf("undecided: %w", err))
 	case result.Linearization.Status == validate.Failure:
 		reject(Linearizable, result.Error(), visualization(result.Linearization.Model, result.Linearization.Info))
@@ -115,8 +119,8 @@ func (b *Board) round(r Round, limit time.Duration) {
 	}
 }
 
-// validateRound runs etcd's judges. logged is the first error that they logged, which names the
-// client and the event.
+// validateRound runs etcd's judges, for at most the time limit. logged is the first error that they
+// logged, which names the client and the event. err is set only if they panic.
 func validateRound(reports []report.ClientReport, persisted []model.EtcdRequest, limit time.Duration) (
 	result validate.RobustnessResult, logged []byte, err error,
 ) {
@@ -148,14 +152,14 @@ func (r Round) written() map[string]int64 {
 	return revisions
 }
 
-// acknowledgedIn checks that each acknowledged put was written at the revision of its answer, and
-// counts them.
+// acknowledgedIn checks that each acknowledged put was written at the revision that its response
+// gave. It returns the number of puts that it has checked. written is the result of r.written.
 func (r Round) acknowledgedIn(written map[string]int64) (n int, err error) {
 	for _, op := range slices.Concat(r.Clients...) {
 		request := op.Input.(model.EtcdRequest)
 		response := op.Output.(model.MaybeEtcdResponse)
-		// The model records every put as a transaction. Anything else is a read, a compaction or a
-		// request without an answer.
+		// The model records every put as a transaction. A response that is no transaction belongs
+		// to a read, a compaction or a request that got no answer.
 		if response.Txn == nil {
 			continue
 		}

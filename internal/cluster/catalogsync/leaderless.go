@@ -7,12 +7,23 @@ import (
 	"flotilla/raft/wire"
 )
 
-// timeoutElections is how many election timeouts a starting node waits for a leader of group 0
-// while other groups have leaders. That is enough for an election, and for the reports of all
-// connected peers.
+// This file lets a node work while group 0, whose state is the catalog, has no leader.
+//
+// A node normally asks that leader whether its own catalog is current. Without a leader, the best
+// that it can get is the newest catalog among its peers. So the nodes report to each other how much
+// of group 0 they have applied, and a node that is behind gets a snapshot of the catalog from a
+// peer. A peer "offers" its catalog if it is able to send such a snapshot. Two things wait until no
+// peer offers a newer one: the start of a node (AwaitLeaderless), and work that is marked with
+// BestEffort (TolerateNoLeader).
+//
+// s.replica() is the status of this node's replica of group 0. Constants whose names end in
+// Elections are durations, counted in election timeouts.
+//
+// timeoutElections is how long a starting node waits for a leader of group 0 before it goes on
+// without one. That is enough for an election, and for the reports of all connected peers.
 const timeoutElections = 3
 
-// peerSummary sums up the recent reports in which peers have said how far their catalog is.
+// peerSummary sums up the peers' recent reports.
 type peerSummary struct {
 	hasPeers  bool       // at least one peer has reported
 	peerLeads bool       // a peer leads a group
@@ -35,8 +46,9 @@ func (s *Syncer) peerSummary() (summary peerSummary) {
 	return summary
 }
 
-// ReachesLeader reports whether any group has a leader that this node can reach, with or without a
-// replica of that group.
+// ReachesLeader reports whether this node can reach the leader of any group. That is so if one of
+// its own replicas is neither quarantined nor without a leader, or if a peer reports that it leads
+// a group.
 func (s *Syncer) ReachesLeader() bool {
 	t := s.cfg.Engine.Totals()
 	return t.Groups > t.Quarantined+t.Leaderless || s.peerSummary().peerLeads
@@ -66,20 +78,20 @@ func (s *Syncer) AwaitLeaderless(ctx context.Context, alone bool) error {
 
 type bestEffortKey struct{}
 
-// effort is the value of bestEffortKey.
+// effort is the value that a context has under bestEffortKey. evenAlone is set by EvenAlone.
 type effort struct{ evenAlone bool }
 
 // BestEffort marks the context of work that uses the cluster but does not change its catalog. While
 // group 0 has no leader, such work relies on the newest reachable catalog, and does not fail. That
-// catalog may lack a change that was made beyond a partition, so it must not be used to decide
-// a change.
+// catalog may lack a change that was made on the other side of a network partition, so it must not
+// be used to decide a change.
 func BestEffort(ctx context.Context) context.Context {
 	return context.WithValue(ctx, bestEffortKey{}, effort{})
 }
 
-// EvenAlone is BestEffort for the work of recovering from a disaster. A node that reaches no peer
-// then relies on its own catalog. Under plain BestEffort such a node refuses, so that the client
-// asks another node.
+// EvenAlone is like BestEffort, but also lets a node that reaches no peer rely on its own catalog.
+// It is for the recovery from a disaster. Under plain BestEffort such a node refuses, so that the
+// client asks another node.
 func EvenAlone(ctx context.Context) context.Context {
 	return context.WithValue(ctx, bestEffortKey{}, effort{evenAlone: true})
 }
@@ -107,6 +119,8 @@ func (s *Syncer) TolerateNoLeader(ctx context.Context, err error) error {
 	if !peers.hasPeers && !ctx.Value(bestEffortKey{}).(effort).evenAlone {
 		return err
 	}
+	// A node waits awaitSnapshotElections for one peer's snapshot, and then asks another peer.
+	// Allow time for two such attempts.
 	ctx, cancel := context.WithTimeout(ctx, 2*awaitSnapshotElections*s.cfg.ElectionTimeout)
 	defer cancel()
 	for s.replica().Applied < peers.furthest {

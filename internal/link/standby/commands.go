@@ -25,18 +25,20 @@ func init() {
 	ops.Register(ops.SetStandby, ops.Standbys.Declare)
 }
 
-// Show implements ops.Standbys.
-//
 // This file has the operator's commands for a standby, which is a cluster that keeps copies of the
-// keyspaces of another cluster, its source. The declaration (catalog.Standby) names the source and
-// the keyspaces to copy. Declare stores it. The Keeper's loop on the leader of group 0 then
-// compares the two clusters again and again, and makes the copies. A plan is the result of such a
-// comparison: what is to be done, and which problems stand in the way.
+// keyspaces of another cluster, its source. The keyspace at the source is the copy's "original".
 //
-// Show returns the plan for the stored declaration, and Plan does so for a proposed one. With
-// q.Cached, Show returns the loop's last plan, which is available even if the source is lost.
+// The declaration (catalog.Standby) names the source and the keyspaces to copy. Declare stores it.
+// The Keeper's loop on the leader of group 0 then compares the two clusters again and again, and
+// makes the copies. A plan is the result of such a comparison: what is to be done, and which
+// problems stand in the way. A keyspace's policy, which is its access rules and settings, is
+// copied too.
+//
+// Show implements ops.Standbys. It returns the plan for the stored declaration. With q.Cached, it
+// returns the loop's last plan, which is available even if the source is lost.
 func (k *Keeper) Show(ctx context.Context, q ops.StandbyRequest) (ops.StandbyPlan, error) {
-	if _, err := k.local.Settings(ctx); err != nil { // this catches up with group 0
+	// called only to bring the local catalog up to date
+	if _, err := k.local.Settings(ctx); err != nil {
 		return ops.StandbyPlan{}, err
 	}
 	if q.Cached {
@@ -47,7 +49,8 @@ func (k *Keeper) Show(ctx context.Context, q ops.StandbyRequest) (ops.StandbyPla
 
 var codec = record.Codec{Limits: record.Limits{"text": 512, "name": 63, "urls": 16, "patterns": 64}, SkipUnknown: true}
 
-// lastPlanService asks the leader of group 0 for Keeper.last.
+// lastPlanService asks the leader of group 0 for Keeper.last, the plan from the last time that its
+// loop could read the source.
 var lastPlanService = peerrpc.NewService(
 	"standby.last", peerrpc.Record[peerrpc.None](&codec), peerrpc.Record[ops.StandbyPlan](&codec),
 )
@@ -56,8 +59,9 @@ func (k *Keeper) serveLastPlan(context.Context, flotilla.NodeID, peerrpc.None) (
 	return *cmp.Or(k.last.Load(), &ops.StandbyPlan{}), nil
 }
 
-// noLastPlan is the problem that a failover is shown if group 0 has changed its leader since the
-// source was lost. The new leader has never read the source.
+// noLastPlan is the problem that is reported when no last plan is available. That happens if group
+// 0 has changed its leader since the source was lost, because the new leader has never read
+// the source.
 const noLastPlan = "the leader of group 0 has no list of the source's keyspaces, so one that had no copy yet is not named; " +
 	"compare `flotilla keyspace list` with your tenants"
 
@@ -71,8 +75,9 @@ func (k *Keeper) lastPlan(ctx context.Context) (ops.StandbyPlan, error) {
 	d := k.host.View().Standby()
 	if leader, err := k.host.Group(wire.MetadataGroup).WaitLeader(asking); err == nil {
 		p, _ := lastPlanService.Call(asking, k.host, leader, peerrpc.None{})
-		// Compare only what the operator has declared. Life identifies the source's history, and
-		// the loop itself stores it.
+		// Use the leader's plan only if it was made for the current declaration. Life is left out
+		// of the comparison, because the loop sets that field, not the operator. It identifies the
+		// source's history.
 		if withoutLife(p.Declared).Equal(withoutLife(d)) {
 			return p, nil
 		}
@@ -81,7 +86,8 @@ func (k *Keeper) lastPlan(ctx context.Context) (ops.StandbyPlan, error) {
 	return ops.StandbyPlan{Declared: d, Orphans: orphans, Problems: []string{noLastPlan}}, err
 }
 
-// Plan implements ops.Standbys.
+// Plan implements ops.Standbys. It returns the plan for the proposed declaration d, and stores
+// nothing.
 func (k *Keeper) Plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, error) {
 	d, err := normalize(d)
 	if err != nil {
@@ -92,7 +98,8 @@ func (k *Keeper) Plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, 
 	return k.plan(ctx, d)
 }
 
-// Declare implements ops.Standbys. It does not read the source, which Plan has done.
+// Declare implements ops.Standbys. It checks the declaration d and stores it. It does not contact
+// the source, because the operator's command has called Plan for that.
 func (k *Keeper) Declare(ctx context.Context, d catalog.Standby) (ops.None, error) {
 	d, err := normalize(d)
 	if err != nil {
@@ -117,7 +124,8 @@ func normalize(d catalog.Standby) (catalog.Standby, error) {
 		err = errors.New("a URL names one keyspace: give only https://HOST:PORT, and choose with `keyspaces`")
 	}
 	if err == nil {
-		// The options must fit into the link of a keyspace with any name, so try the longest.
+		// Each copy stores link options that contain its name, and their size is limited. Check
+		// them with the longest possible name.
 		const longestName = 63
 		err = cmp.Or(d.Check(), optionsOf(d, strings.Repeat("x", longestName)).Check())
 	}
@@ -127,9 +135,10 @@ func normalize(d catalog.Standby) (catalog.Standby, error) {
 	return d, nil
 }
 
-// optionsOf returns the options for the link through which one copy follows its original. NoAdvice
-// turns off the link's own advice on differing quotas and limits. That is not needed, because the
-// standby copies the quota, and comparison.warnings compares the limits for all keyspaces.
+// optionsOf returns the options for the link through which the copy with this name follows its
+// original. A link normally warns if the quota or the limits differ between its two ends. NoAdvice
+// turns that off, because the standby copies the quota, and comparison.warnings compares the limits
+// once for all keyspaces.
 func optionsOf(d catalog.Standby, name string) link.Options {
 	return link.Options{
 		Endpoints:   source.OfKeyspace(d.Of, name),
@@ -138,8 +147,9 @@ func optionsOf(d catalog.Standby, name string) link.Options {
 	}
 }
 
-// adviceOn names the likely mistakes in a new declaration whose source cannot be reached. It gives
-// no advice for the stored addresses and credentials, which have worked before.
+// adviceOn returns text to append to err, which names the likely mistakes in a new declaration d
+// whose source cannot be reached. It returns "" if the addresses and credentials are the stored
+// ones, because those have worked before.
 func adviceOn(err error, d, stored catalog.Standby) (advice string) {
 	unchanged := slices.Equal(d.Of, stored.Of) && d.Credentials == stored.Credentials
 	if source.KindOf(err) != source.Unreachable || unchanged {
@@ -174,8 +184,9 @@ func (k *Keeper) plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, 
 		return p, err
 	}
 	c := r.compare(d)
-	// A pair is one name's keyspaces here and at the source. Plan for the existing copies, and for
-	// those that are yet to be made.
+	// A pair is the two keyspaces of one name, here and at the source. Plan for the existing
+	// copies, and for those that are yet to be made. c.incomplete has the names without a
+	// complete copy.
 	pairs := slices.Clone(c.copies)
 	for _, name := range c.incomplete {
 		if !c.isCopy(name) {
@@ -183,20 +194,24 @@ func (k *Keeper) plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, 
 		}
 	}
 
-	c.mirror(pairs) // adds a problem if the source's rules for certificates cannot be copied
+	// mirror works out which of the source's rules for certificates are to be copied. It is called
+	// here only because it adds a problem to c for a rule that cannot be copied.
+	c.mirror(pairs)
 	policy, err := c.planPolicy(ctx, k.local, pairs)
 	if err != nil {
 		return p, err
 	}
-	// These copies keep their policy for now, because the source was restored or rebuilt and has
-	// other access rules.
+	// Report the copies whose policy is held back until an operator decides. That happens if the
+	// source was restored or rebuilt, because its access rules may then be older than those of
+	// the copies.
 	if held := c.heldBack(); len(held) > 0 {
 		c.problems.add(heldBack, held...)
 	}
 
 	changed := policy.changed()
-	// mirror(nil) has only the source's revocations of certificates. One that has not been copied
-	// yet may concern any keyspace, so all count as changed.
+	// Without pairs, mirror returns only the source's revocations of certificates. A revocation
+	// that has not been copied yet may concern any keyspace, so all keyspaces then count as
+	// changed.
 	if len(c.mirror(nil).Changes(k.host.View())) > 0 {
 		changed = slices.Sorted(maps.Keys(c.local))
 	}

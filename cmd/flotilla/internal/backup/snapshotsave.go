@@ -21,6 +21,12 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
+// snapshotSave runs "flotilla snapshot save". It writes an archive: one file with a manifest, which
+// describes the cluster, and a snapshot of each group. An existing file is replaced only with
+// --force.
+//
+// The snapshot of a group is made by its leader, so one group without a leader fails the whole
+// save. With --partial, such groups are left out, and the archive is marked as partial.
 func snapshotSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	path, policy := s.Args[0], archive.Fresh
 	if s.On("force") {
@@ -39,11 +45,11 @@ func snapshotSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			return err
 		}
 
-		var without []wire.GroupID
-		var names string
+		var omitted []wire.GroupID
+		var omittedNames string
 		if partial {
-			without, names = leaderless(c)
-			if len(without) > 0 {
+			omitted, omittedNames = leaderless(c)
+			if len(omitted) > 0 {
 				// Program is the version of the saving program, and a suffix to it marks the
 				// archive as partial. The field may have 64 bytes, so the version is cut to leave
 				// room for the suffix.
@@ -57,9 +63,10 @@ func snapshotSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		}
 
 		p := sh.Progress()
-		// There may be much to save, so use BaseCtx, which has no timeout. SaveWithout fails by its
-		// own timeout if data stops coming.
-		groups, err := c.SaveWithout(c.BaseCtx, file, without, func(now client.Saving) {
+		// There may be much to save, so use BaseCtx, which lacks the command's timeout. SaveWithout
+		// saves all groups except the omitted ones. It has its own timeout, for when data
+		// stops coming.
+		groups, err := c.SaveWithout(c.BaseCtx, file, omitted, func(now client.Saving) {
 			reportSaving(p, &now)
 		})
 		p.End()
@@ -69,8 +76,8 @@ func snapshotSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 
 		return sh.Done("saved to "+path, func() error {
 			warnDashFile(sh, path)
-			if len(without) > 0 {
-				sh.PrintNotes([]string{"left out, for lack of a leader: " + names})
+			if len(omitted) > 0 {
+				sh.PrintNotes([]string{"left out, for lack of a leader: " + omittedNames})
 			}
 			return printSummary(sh, c.Mode, path, archive.Summary{
 				Manifest: manifest,
@@ -91,25 +98,28 @@ func warnDashFile(sh *shell.Shell, path string) {
 	}
 }
 
-func reportSaving(p *progress.Progress, now *client.Saving) {
-	what := fmt.Sprintf("group %s (%d of %d)", shell.GroupLabel(now.Header.Group, now.Keyspace), now.Nth, now.Of)
+// reportSaving shows the progress of the group that is being saved. The group is waiting for its
+// snapshot, has been saved, or is being transferred.
+func reportSaving(p *progress.Progress, saving *client.Saving) {
+	what := fmt.Sprintf("group %s (%d of %d)", shell.GroupLabel(saving.Header.Group, saving.Keyspace), saving.Nth, saving.Of)
 	switch {
-	case now.Header.Index == 0:
+	case saving.Header.Index == 0:
 		// The group's header has not arrived yet.
 		p.Waiting(what + ": the node that leads it writes its snapshot")
-	case now.Saved:
-		p.Step(fmt.Sprintf("%s: %s at index %d", what, progress.Size(int64(now.Header.BodyLength)), now.Header.Index))
+	case saving.Saved:
+		p.Step(fmt.Sprintf("%s: %s at index %d", what, progress.Size(int64(saving.Header.BodyLength)), saving.Header.Index))
 	default:
-		p.Transferred(what, now.Done, now.Total)
+		p.Transferred(what, saving.Done, saving.Total)
 	}
 }
 
-// leaderless returns the groups that have no leader and will not soon have one, and their names as
-// a list for messages.
+// leaderless returns the groups that a survey of all nodes shows in the state leaderless. names
+// lists them in words, for messages.
 func leaderless(c connect.Connection) (ids []wire.GroupID, names string) {
 	ctx, cancel := context.WithTimeout(c.BaseCtx, c.Timeout)
 	defer cancel()
-	st, _ := c.Survey(ctx) // If the survey fails, the save reports what is wrong.
+	// A failed survey gives no groups, and the save then reports the problem.
+	st, _ := c.Survey(ctx)
 	keyspaces := map[wire.GroupID]string{}
 	for _, k := range st.Keyspaces {
 		keyspaces[k.Group] = k.Name
@@ -132,7 +142,8 @@ func leaderless(c connect.Connection) (ids []wire.GroupID, names string) {
 	return ids, strings.Join(list, ", ")
 }
 
-// classifySaveError says what to do about a group that is gone, or has no leader.
+// classifySaveError adds an exit code and a hint to the error of a save that has failed because a
+// group has no leader, or was deleted meanwhile. It returns any other error unchanged.
 func classifySaveError(c connect.Connection, err error) error {
 	if e, ok := errors.AsType[*client.Error](err); ok && e.Class == protocol.ClassUnavailable {
 		if ids, names := leaderless(c); len(ids) > 0 {

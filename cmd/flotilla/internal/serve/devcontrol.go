@@ -23,22 +23,30 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// "dev kill" and "dev restart" reach the running "flotilla dev" over a TCP port on loopback. Each
-// connection carries one devRequest and one devReply as JSON. The port and a secret are in the file
-// that dev writes (connect.DevFile), which only its owner can read.
+// "flotilla dev" runs a whole cluster in one process, called the dev. The commands "dev kill" and
+// "dev restart" run in another process, and stop or start one of its nodes. This file has
+// both sides:
+//
+//  1. The dev listens on a TCP port on loopback (listenForControl). It writes the port and a secret
+//     to a file that only its owner can read (connect.DevFile).
+//  2. The command reads that file, connects, and sends one devRequest as JSON (devControlAction).
+//  3. The dev kills or starts the node (handleRequest), and answers with one devReply.
+//
+// In a devCluster, d.nodes has the running nodes, and d.killed has the ids of the others.
 
 const (
-	// devRequestTimeout and maxDevMessageBytes bound what a connection costs before it has shown
-	// the secret.
+	// devRequestTimeout and maxDevMessageBytes limit the time and memory that a connection can use
+	// before its secret has been checked.
 	devRequestTimeout  = 5 * time.Second
 	maxDevMessageBytes = 16 << 10
 )
 
-// The states of a node of dev that a request can ask for, and a reply can name.
+// These are the states of a node. A request asks for killed or ready, and a reply may have any of
+// the three.
 const (
 	devNodeKilled  = "killed"
 	devNodeReady   = "ready"
-	devNodeWaiting = "waiting" // it runs, but too few others do for it to become ready
+	devNodeWaiting = "waiting" // the node runs, but cannot become ready without a quorum
 )
 
 type devRequest struct {
@@ -78,8 +86,8 @@ func devControlCommands(sh *shell.Shell) []*cli.Command {
 	}
 }
 
-// devControlAction returns the command that asks for a node to be in the state want. Asking twice
-// does no harm.
+// devControlAction returns the action of the command that asks the dev to bring a node into the
+// state want. The command succeeds if the node is in that state already.
 func devControlAction(sh *shell.Shell, want string) func(context.Context, *cmdline.Settings) error {
 	return func(ctx context.Context, s *cmdline.Settings) error {
 		id := int(s.Argument(0, "node", 1, maxDevNodes))
@@ -139,8 +147,8 @@ type devControl struct {
 	running sync.WaitGroup
 }
 
-// listenForControl opens d.control. The function that it returns closes the port and waits for its
-// goroutines.
+// listenForControl opens the control port, stores it in d.control, and serves it in the background.
+// The function that it returns closes the port and waits for its goroutines.
 func (d *devCluster) listenForControl(ctx context.Context) (stop func(), _ error) {
 	l, err := net.Listen("tcp", shell.Loopback(0))
 	if err != nil {
@@ -184,7 +192,7 @@ func (d *devCluster) serveControl(ctx context.Context, conn net.Conn) {
 		e := exit.Classify(err)
 		reply = devReply{Exit: e.Code, Error: e.Error(), Hint: e.Hint}
 	}
-	_ = json.NewEncoder(conn).Encode(reply) // The command may have given up waiting.
+	_ = json.NewEncoder(conn).Encode(reply) // An error means that the command has stopped waiting.
 }
 
 // handleRequest runs the request on devCluster.eventLoop, and returns the node's state. It waits

@@ -11,22 +11,24 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Comparable is a StateMachine whose replicas can check each other. That is off unless
-// Config.CheckInterval is set. In every such interval in which the group has changed, they hash
-// their state at one index. A replica that differs from a majority of the voters twice in a row
-// goes out of service and is rebuilt, as after ErrDamaged. Nothing is discarded if no majority
-// agrees, if the group needs the replica, or if no copy of its state can be kept. Health reports
-// each case.
+// Comparable is a StateMachine whose replicas can check each other. Checks are off unless
+// Config.CheckInterval is set. In every such interval in which the group has changed, its replicas
+// hash their state at the same log index, and compare the hashes.
 //
-// So replicas that have applied the same commands must write the same bytes, also if one was
-// restored from a snapshot. Otherwise intact replicas are discarded. Package
-// raft/multiraft/machinetest tests that.
+// A replica that differs from a majority of the voters twice in a row goes out of service. Its
+// state is discarded and rebuilt, as after ErrDamaged. Nothing is discarded if no majority agrees,
+// if the group needs the replica for its quorum, or if no copy of the state can be kept for
+// inspection. Host.Health reports each of these cases.
+//
+// Replicas that have applied the same commands must therefore write the same bytes, even if one of
+// them was restored from a snapshot. Otherwise intact replicas are discarded. Package
+// raft/multiraft/machinetest tests a machine for that.
 type Comparable interface {
 	StateMachine
-	// FreezeToCompare returns the present state, to be written while Apply goes on. It must be
-	// quick and change nothing. A Snapshotter can return what Freeze returns, if two of those may
-	// be open at once. An error or a panic, also of the Frozen, only leaves this replica out of
-	// this check.
+	// FreezeToCompare captures the present state, which is then written out while Apply goes on. It
+	// must be quick and change nothing. A Snapshotter can return what Freeze returns, if it allows
+	// two frozen states to be open at the same time. An error or a panic, in this method or in the
+	// Frozen, only leaves this replica out of this check.
 	//
 	// format names the way in which the state is written, in up to 64 bytes. States of different
 	// formats are never compared. Change it with any version of your program that writes other
@@ -52,8 +54,8 @@ func (h *Host) openChecker(context.Context) (err error) {
 	return err
 }
 
-// checkedHost implements hashcheck.Node. It is the node as seen by the checker, which compares the
-// replicas of Comparable machines.
+// checkedHost implements hashcheck.Node, which documents the methods. It is the node as seen by the
+// checker, which compares the replicas of Comparable machines.
 type checkedHost struct{ *Host }
 
 func (h checkedHost) Led() (ids []GroupID) {
@@ -67,6 +69,7 @@ func (h checkedHost) Led() (ids []GroupID) {
 
 func (h checkedHost) Replica(id GroupID) (hashcheck.Replica, bool) {
 	s, here := h.engine.GroupStatus(id)
+	// changed is the log index at which the machine's state last changed.
 	changed, isComparable := h.engine.LastCommand(id)
 	return hashcheck.Replica{
 		Checkable: isComparable && s.Condition.Serves(),
@@ -91,7 +94,8 @@ func (h checkedHost) Barrier(ctx context.Context, id GroupID) error {
 	return err
 }
 
-// Alarm raises etcd's alarm CORRUPT in a keyspace. Other machines know no alarms.
+// Alarm raises etcd's alarm CORRUPT in a keyspace. It does nothing for other groups, which have
+// no alarms.
 func (h checkedHost) Alarm(ctx context.Context, id GroupID) error {
 	if !h.cfg.isKeyspace(h.catalogGroup(id).Kind) {
 		return nil
@@ -99,10 +103,13 @@ func (h checkedHost) Alarm(ctx context.Context, id GroupID) error {
 	return hooks.RaiseCorrupt(ctx, h.Group(id))
 }
 
+// Since returns the log index at which this node's replica was added to the group.
 func (h checkedHost) Since(id GroupID) wire.Index {
 	return h.catalogGroup(id).ReplicaSince(h.identity.NodeID)
 }
 
+// DecidesWithout reports whether the group has a majority without this node's replica. Only those
+// voters count that are in others and are connected to this node.
 func (h checkedHost) DecidesWithout(id GroupID, others []NodeID) bool {
 	return h.catalog.View().DecidesWithout(h.catalogGroup(id), h.identity.NodeID, func(n NodeID) bool {
 		return slices.Contains(others, n) && h.isConnected(n)

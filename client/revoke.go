@@ -15,8 +15,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// RevokeCertificate makes all nodes refuse a client's certificate, and cut the connections that
-// have shown it. The certificate may come from the cluster's CA, or from a CA that a keyspace
+// RevokeCertificate makes all nodes refuse a client's certificate, and close the connections that
+// were made with it. The certificate may come from the cluster's CA, or from a CA that a keyspace
 // trusts. See Revoke for the errors.
 func (c *Client) RevokeCertificate(ctx context.Context, cert *x509.Certificate) error {
 	if cert.IsCA {
@@ -28,10 +28,13 @@ func (c *Client) RevokeCertificate(ctx context.Context, cert *x509.Certificate) 
 	return c.Revoke(ctx, certauth.RevocationOf(cert))
 }
 
-// Revoke is RevokeCertificate for a serial number, or for all certificates issued for a keyspace's
-// name so far. Set r.Kind and r.Name. Revoking the certificate of this client, or of a node that is
-// not removed, is refused as unsafe. Every node must run a version after 0.2, and older versions
-// cannot take part in the cluster afterwards.
+// Revoke is like RevokeCertificate, but does not need the certificate itself. r.Kind and r.Name say
+// what to revoke: the certificate with a serial number, or all certificates that have been issued
+// so far for a keyspace's name.
+//
+// Revoking the certificate of this client, or of a node that is not removed, is refused as unsafe.
+// Every node must run a version after 0.2, and older versions cannot take part in the cluster
+// afterwards.
 func (c *Client) Revoke(ctx context.Context, r catalog.Revocation) error {
 	return c.changeRevocation(ctx, protocol.OpRevoke, r)
 }
@@ -68,9 +71,10 @@ func (c *Client) Revocations(ctx context.Context) ([]catalog.Revocation, error) 
 	return c.revocations(ctx, "")
 }
 
-// RevocationsInUse is Revocations, but may leave out the revocations of deleted keyspaces other
-// than the named ones. So its cost does not grow with the number of past tenants. If the names take
-// more than about 500 bytes, they do not fit into the request, and it returns all revocations.
+// RevocationsInUse is like Revocations, but may leave out the revocations of deleted keyspaces,
+// except for those named in deleted. Its cost therefore does not grow with the number of past
+// tenants. If the names take more than about 500 bytes, they do not fit into the request, and it
+// returns all revocations.
 func (c *Client) RevocationsInUse(ctx context.Context, deleted ...string) ([]catalog.Revocation, error) {
 	if filter := "only " + strings.Join(deleted, " "); len(filter) <= protocol.MaxTextBytes {
 		return c.revocations(ctx, filter)
@@ -78,6 +82,11 @@ func (c *Client) RevocationsInUse(ctx context.Context, deleted ...string) ([]cat
 	return c.Revocations(ctx)
 }
 
+// revocations fetches the revocations that pass filter. An empty filter passes all.
+//
+// One reply holds at most catalog.MaxRevocations. Only the revocations of keyspaces' names can make
+// the list longer than that. So if the reply is full, revokedNames fetches all of those separately,
+// and they are merged into the list.
 func (c *Client) revocations(ctx context.Context, filter string) (list []catalog.Revocation, _ error) {
 	r, err := c.read(ctx, nil, &protocol.Request{
 		Kind:  protocol.KindAdmin,
@@ -93,13 +102,15 @@ func (c *Client) revocations(ctx context.Context, filter string) (list []catalog
 		return list, nil
 	}
 
-	// A full reply may have left out revocations of keyspaces. Fetch those, and merge them in.
+	// The reply is full, so it may lack some revocations of keyspaces' names.
 	names, err := c.revokedNames(ctx)
-	// ErrUsage means that the nodes lack the command. Their first reply was then complete.
+	// ErrUsage means that the nodes are too old for that request. Their first reply was then
+	// complete.
 	if err != nil && !errors.Is(err, ErrUsage) {
 		return nil, err
 	}
 
+	// Remove the revocations that names has too, so that none is listed twice.
 	list = slices.DeleteFunc(list, func(r catalog.Revocation) bool {
 		_, found := certauth.Revocations(names).Find(r.Kind, r.Name)
 		return found
@@ -109,8 +120,8 @@ func (c *Client) revocations(ctx context.Context, filter string) (list []catalog
 	return list, nil
 }
 
-// revokedNames returns the unexpired revocations of keyspaces, sorted. There may be more of them
-// than one reply holds.
+// revokedNames returns the unexpired revocations of keyspaces' names, sorted. It makes as many
+// requests as necessary, each for the names after the last one received.
 func (c *Client) revokedNames(ctx context.Context) (list []catalog.Revocation, _ error) {
 	for after := ""; ; {
 		q := ops.RevokedNamesRequest{After: after}
@@ -118,11 +129,12 @@ func (c *Client) revokedNames(ctx context.Context) (list []catalog.Revocation, _
 		if err != nil {
 			return nil, err
 		}
-		// The first page may begin with names that an earlier reply had. Skip those, and the
-		// revocations that have expired.
+		// The node stores the names in pages, and sends whole pages. So a reply may begin with
+		// names that an earlier reply had. Skip those, and the revocations that have expired by the
+		// node's clock.
 		for r := range part.Pages.All() {
 			if r.Name > after && r.Until >= part.Now {
-				r.Origin = 0 // The reply to OpRevocations has no Origin either.
+				r.Origin = 0 // Drop the cluster of origin, which OpRevocations omits too.
 				list = append(list, r)
 			}
 			after = max(after, r.Name)
@@ -144,21 +156,22 @@ func (c *Client) SetKeyspaceSuspended(ctx context.Context, name string, suspende
 	return c.changeAccess(ctx, protocol.KeyspaceResume, name, nil)
 }
 
-// DeleteKeyspaceAndRevoke is DeleteKeyspace, and also revokes all certificates that the name has
-// got so far.
+// DeleteKeyspaceAndRevoke is like DeleteKeyspace, but also revokes all certificates that have been
+// issued so far for the keyspace's name.
 func (c *Client) DeleteKeyspaceAndRevoke(ctx context.Context, name string) error {
 	_, err := c.changeKeyspace(ctx, protocol.Keyspace{Op: protocol.KeyspaceDeleteRevoke, Name: name})
 	return err
 }
 
-// ForceDeleteKeyspaceAndRevoke is the same for ForceDeleteKeyspace.
+// ForceDeleteKeyspaceAndRevoke is like ForceDeleteKeyspace, but also revokes all certificates that
+// have been issued so far for the keyspace's name.
 func (c *Client) ForceDeleteKeyspaceAndRevoke(ctx context.Context, name string) error {
 	_, err := c.changeKeyspace(ctx, protocol.Keyspace{Op: protocol.KeyspaceForceDeleteRevoke, Name: name})
 	return err
 }
 
-// CreateKeyspaceWithWarning is CreateKeyspace. If the certificates of an earlier tenant may open
-// the name, it also returns a sentence that says so.
+// CreateKeyspaceWithWarning is like CreateKeyspace. It also returns a warning if the certificates
+// of an earlier keyspace with this name may give access to the new one.
 func (c *Client) CreateKeyspaceWithWarning(ctx context.Context, name string) (_ wire.GroupID, warning string, _ error) {
 	r, err := c.changeKeyspace(ctx, protocol.Keyspace{Op: protocol.KeyspaceCreate, Name: name})
 	return r.Group, r.Text, err

@@ -9,10 +9,16 @@ import (
 )
 
 // peerRequirements says which program version and which data directory a peer must have to be
-// accepted. A generation identifies a data directory.
+// accepted.
+//
+// A generation identifies a data directory. The catalog registers one generation for each node, so
+// that a process which still runs from a replaced directory is refused. The transport reads the
+// catalog through functions in its Config (requirementsFor). It then compares the result with what
+// the peer says about itself (refuse). The peer's Profile describes its program, and its
+// Registration what its own catalog says.
 type peerRequirements struct {
-	upgraded   bool            // the peer must have Profile.Upgraded
-	level      uint8           // and at least this Profile.Level
+	upgraded   bool            // whether the peer must run a version after 0.2
+	level      uint8           // the upgrade level that the peer's program must know
 	registered wire.Generation // the peer's generation in this node's catalog; 0 if unknown
 	own        wire.Generation // this node's generation
 	applied    wire.Index      // how far this node's catalog has applied its log

@@ -13,7 +13,7 @@ import (
 // StepKind says what Open does with a file that the previous process left behind.
 type StepKind uint8
 
-// The steps of a start.
+// These are the kinds of Step.
 const (
 	// StepRemove removes a file.
 	StepRemove StepKind = iota + 1
@@ -27,10 +27,10 @@ const (
 type Step struct {
 	Kind StepKind
 	Path string
-	To   string // where it goes, unless it is removed
+	To   string // the file's new path; empty for StepRemove
 	Why  string
-	// Group and Err describe a snapshot that is set aside. Without it, the group may lack the state
-	// that its log starts from.
+	// Group and Err are set only for StepSetAside. They are the snapshot's group and its damage.
+	// Without that snapshot, the group may lack the state that its log starts from.
 	Group wire.GroupID
 	Err   error
 }
@@ -121,10 +121,10 @@ func planSetAside(f Listed, earlier []Listed) (steps []Step) {
 	})
 }
 
-// planStaged returns the steps for the snapshots that were being received. It adopts those whose
-// checkpoint is sealed (complete and verified), and adds them to stored. Of the others it keeps the
-// newest of each group, so that its transfer can resume. It drops any snapshot for which stored has
-// one that is at least as new.
+// planStaged returns the steps for the snapshots that were being received. A snapshot whose
+// checkpoint is sealed is complete and verified, so it is adopted and added to stored. Of the
+// partial snapshots, the newest of each group is kept, so that its transfer can resume. A snapshot
+// of either kind is dropped if stored has one of its group that is at least as new.
 func planStaged(contents *dirContents, paths layout, stored map[wire.GroupID][]Header) []Step {
 	var steps []Step
 	drop := func(f *stagedFile, why string) {

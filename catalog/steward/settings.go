@@ -14,10 +14,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Limits of settings. Together with checkLength they make sure that all settings, as text, fit one
-// reply of the client protocol.
+// These are the limits of the settings. Together with checkLength, they make sure that the text of
+// all settings fits into one reply of the client protocol.
 const (
-	// maxReplication is the same bound as at a cluster's first start. Larger quorums only add cost.
+	// maxReplication is the largest number of voters of a group. The same limit applies when a
+	// cluster is bootstrapped. Larger quorums only add cost.
 	maxReplication  = 9
 	maxReadReplicas = 9
 	maxMaintenance  = 8
@@ -32,17 +33,23 @@ const (
 	wordNone    = "none"
 	wordOff     = "off"
 	wordOn      = "on"
-	wordDefault = "default" // a keyspace follows the cluster
-	wordUnset   = "unset"   // the cluster leaves it to the flags of each node
+	wordDefault = "default" // a keyspace inherits the cluster's value
+	wordUnset   = "unset"   // each node uses the value of its own flags
 )
 
-// setting turns one stored setting into text and back. The catalog stores the settings of a group
-// in its field Wishes. g is either a keyspace, or group 0 (wire.MetadataGroup), whose Wishes are
-// the settings of the whole cluster. g is a copy, so a change to it takes effect only when it is
-// proposed.
+// setting converts one stored setting to text and back.
+//
+// Operators read and write settings as pairs of a name and a text. The catalog stores them in a
+// struct, the field Wishes of a group. The tables clusterSettings and keyspaceSettings map each
+// name to its setting. To change one, Admin.set takes a copy of the group from the catalog, has the
+// setting parse the text into that copy, and proposes the resulting Wishes to group 0.
+//
+// In both functions, v is the present catalog and g is that copy. g is either a keyspace, or group
+// 0 (wire.MetadataGroup), whose Wishes are the settings of the whole cluster.
 type setting struct {
 	show func(v *catalog.View, g *catalog.Group) string
-	// set changes g.Wishes, or says why the value is wrong or cannot be met.
+	// set parses value into g.Wishes. It returns an error if the value is invalid, or if the
+	// present nodes cannot meet it.
 	set func(v *catalog.View, g *catalog.Group, value string) error
 }
 
@@ -68,8 +75,8 @@ var (
 	}
 )
 
-// Settings returns the settings of the cluster by name, as Set takes them. It sees every change
-// that was acknowledged before the call.
+// Settings returns the settings of the cluster by name, in the form that Set accepts. It sees every
+// change that was acknowledged before the call.
 func (a *Admin) Settings(ctx context.Context) (map[string]string, error) {
 	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
 		return nil, err
@@ -97,7 +104,7 @@ func (a *Admin) Set(ctx context.Context, name, value string) error {
 	return a.set(ctx, wire.MetadataGroup, clusterSettings, name, value)
 }
 
-// KeyspaceSettings is Settings for one keyspace.
+// KeyspaceSettings is like Settings, but returns the settings of one keyspace.
 func (a *Admin) KeyspaceSettings(ctx context.Context, keyspace string) (map[string]string, error) {
 	id, err := a.FindKeyspace(ctx, keyspace)
 	if err != nil {
@@ -106,10 +113,13 @@ func (a *Admin) KeyspaceSettings(ctx context.Context, keyspace string) (map[stri
 	return a.show(id, keyspaceSettings), nil
 }
 
-// SetKeyspace is Set for one keyspace. It has replication, leader-zones and compaction, where the
-// value default stands for the cluster's, and read-replicas: the number of its replicas that serve
-// reads and watches and never vote, 0 to 9. With audit-writes on, the nodes put its writes into
-// their audit logs.
+// SetKeyspace is like Set, but changes a setting of one keyspace. The names and values are:
+//
+//	replication    as for Set, or default for the cluster's value
+//	leader-zones   likewise
+//	compaction     likewise
+//	read-replicas  the replicas that serve reads and watches but never vote, 0 to 9
+//	audit-writes   on, to record the keyspace's writes in the nodes' audit logs, or off
 func (a *Admin) SetKeyspace(ctx context.Context, keyspace, name, value string) error {
 	if err := a.administersKeyspaces(); err != nil {
 		return err
@@ -121,7 +131,8 @@ func (a *Admin) SetKeyspace(ctx context.Context, keyspace, name, value string) e
 	if err := a.set(ctx, id, keyspaceSettings, name, value); err != nil {
 		return err
 	}
-	// If the catalog lists this setting as missing for the keyspace, the operator has supplied it.
+	// A restore that could not bring this setting back has listed it as missing in the catalog. The
+	// operator has now supplied it, so take it off that list.
 	return a.SettleMissing(ctx, keyspace, name)
 }
 
@@ -159,6 +170,7 @@ func (a *Admin) set(ctx context.Context, id wire.GroupID, table map[string]setti
 		if err := checkLength(v, &g, table); err != nil {
 			return nil, err
 		}
+		// requireSetting fails if the cluster's upgrade level is too low for this setting.
 		return catalog.SetWishes{ID: id, Was: was, Wishes: g.Wishes}, requireSetting(v, name)
 	})
 }
@@ -181,13 +193,15 @@ func conflictError(format string, args ...any) error {
 	return &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf(format, args...)}
 }
 
+// eligibleNodes returns the nodes that may be given replicas.
 func eligibleNodes(v *catalog.View) []catalog.Node {
 	return slices.DeleteFunc(slices.Clone(v.Topology.Nodes), func(n catalog.Node) bool {
 		return !v.Eligible(n)
 	})
 }
 
-// emptyWord is the value of a setting of g that is not set.
+// emptyWord returns the word that stands for a setting without a value: "none" for the cluster, and
+// "default" for a keyspace.
 func emptyWord(g *catalog.Group) string {
 	if g.ID == wire.MetadataGroup {
 		return wordNone
@@ -195,7 +209,7 @@ func emptyWord(g *catalog.Group) string {
 	return wordDefault
 }
 
-// items splits a list at commas and spaces, and sorts it.
+// items splits a list at commas and spaces, and returns its distinct items in sorted order.
 func items(list string) []string {
 	return slices.Compact(slices.Sorted(strings.FieldsFuncSeq(list, func(r rune) bool {
 		return r == ',' || r == ' '
@@ -275,7 +289,8 @@ func showReplaceAfter(v *catalog.View, g *catalog.Group) string {
 	// Prefer the value in g, which may have just been set and not be in v yet. 0 means that g
 	// has none.
 	if seconds := g.Wishes.ReplaceAfter; seconds != 0 {
-		after = time.Duration(seconds%catalog.Never) * time.Second // Never becomes 0
+		// catalog.Never, for off, becomes 0
+		after = time.Duration(seconds%catalog.Never) * time.Second
 	}
 	if after == 0 {
 		return wordOff
@@ -360,21 +375,21 @@ func setCompaction(_ *catalog.View, g *catalog.Group, value string) error {
 	return nil
 }
 
-// boolSetting returns the setting for a boolean field. Users write the word no for false, which is
-// the default, and the word yes for true.
-func boolSetting(name, no, yes string, field func(*catalog.Wishes) *bool) setting {
+// boolSetting returns the setting for a boolean field of Wishes. falseWord and trueWord are the
+// words that users write for its two values. False is the default.
+func boolSetting(name, falseWord, trueWord string, field func(*catalog.Wishes) *bool) setting {
 	return setting{
 		show: func(_ *catalog.View, g *catalog.Group) string {
 			if *field(&g.Wishes) {
-				return yes
+				return trueWord
 			}
-			return no
+			return falseWord
 		},
 		set: func(_ *catalog.View, g *catalog.Group, value string) error {
-			if value != no && value != yes {
-				return badRequest("%s %.40q: %s or %s", name, value, no, yes)
+			if value != falseWord && value != trueWord {
+				return badRequest("%s %.40q: %s or %s", name, value, falseWord, trueWord)
 			}
-			*field(&g.Wishes) = value == yes
+			*field(&g.Wishes) = value == trueWord
 			return nil
 		},
 	}

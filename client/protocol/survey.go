@@ -10,13 +10,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The values of Status.Verdict, which is the overall health of a cluster.
+// A survey is the part of a cluster's Status that is merged from the reports of all nodes. It has
+// findings, which are things that an operator should know, a state for each group and each replica,
+// and a verdict on the whole. This file declares those values and their encoding.
+//
+// These are the values of Status.Verdict, which is the overall health of a cluster.
 const (
-	// Healthy: there is no finding beyond warnings.
+	// Healthy means that no finding is worse than a warning.
 	Healthy = "healthy"
-	// Degraded: there is a fault, but no outage.
+	// Degraded means that there is a fault, but no outage.
 	Degraded = "degraded"
-	// Unavailable: some group takes no writes.
+	// Unavailable means that some group takes no writes.
 	Unavailable = "unavailable"
 )
 
@@ -78,7 +82,7 @@ const ReasonBorrowing = "it has lost its state, and is getting that of a peer"
 // operator has asked for it.
 const ReasonLeftClosed = "it is left closed (--leave-closed)"
 
-// The position in these lists is a state's number on the wire. An unknown number reads as "".
+// A state is encoded as its position in one of these lists. An unknown number is decoded as "".
 var (
 	groupStates = []string{
 		"", GroupLeaderless, GroupStuck, GroupElecting, GroupShort, GroupUnknown, GroupLagging, GroupOK,
@@ -97,29 +101,30 @@ type Finding struct {
 	Code  string `json:"code" cut:"text"`
 	Text  string `json:"text" cut:"text"`
 	Next  string `json:"next" cut:"text"`
-	// Node is set if a node found this on itself.
+	// Node is set if the finding is a node's report about itself.
 	Node wire.NodeID `json:"node,string,omitzero"`
-	// From and To are the ends of a link that is down, the lower id first. They travel from
-	// VersionAccess on.
+	// From and To are two nodes whose connection is down, the lower id first. They are sent only in
+	// protocol versions from VersionAccess on.
 	From wire.NodeID `json:"from,string,omitzero" record:",optional"`
 	To   wire.NodeID `json:"to,string,omitzero" record:",optional"`
-	// Facts lets flotilla merge, group and shorten findings without reading Text and Next. It
-	// travels from VersionFacts on. Other programs should not read it, and leave it zero in the
-	// findings that they make.
+	// Facts lets flotilla merge, group and shorten findings without reading Text and Next. It is
+	// sent only in protocol versions from VersionFacts on. Other programs should not read it, and
+	// leave it zero in the findings that they make.
 	Facts findings.Facts `json:"-" record:",optional"`
 }
 
 // MarshalJSON adds the field "runbook", the link to the finding's entry in the manual. It is
 // relative to a node's HTTP address.
 func (f Finding) MarshalJSON() ([]byte, error) {
-	type fields Finding // without this method
+	type fields Finding // lacks MarshalJSON, which would otherwise call itself
 	return json.Marshal(struct {
 		fields
 		Runbook string `json:"runbook,omitzero"`
 	}{fields(f), findings.Runbook(f.Code)})
 }
 
-// Summary counts nodes and groups. Removed nodes do not count.
+// Summary counts nodes and groups. Removed nodes do not count. GroupsLed counts the groups that
+// have a leader, and GroupsShort those with too few working voters.
 type Summary struct {
 	Nodes       int `json:"nodes" max:"groups"`
 	NodesUp     int `json:"nodes_up" max:"groups"`
@@ -128,16 +133,17 @@ type Summary struct {
 	GroupsShort int `json:"groups_short" max:"groups"`
 }
 
-// Second sums up the writes of clients that succeeded in one second. Durations are in microseconds.
+// Second has statistics on the clients' writes that succeeded in one second: their number, the sum
+// of their durations, and the longest duration. Durations are in microseconds.
 type Second struct {
 	Writes    uint64 `json:"writes"`
 	SumUS     uint64 `json:"sum_us"`
 	SlowestUS uint64 `json:"slowest_us"`
 }
 
-// NodeReport is what only a node itself knows.
+// NodeReport has the facts about a node that only the node itself can report.
 type NodeReport struct {
-	// CertificateExpires is the end of the node's certificate, or of its CA if that comes first.
+	// CertificateExpires is when the node's certificate expires, or its CA if that comes first.
 	CertificateExpires time.Time `json:"certificate_expires"`
 	DiskUsedBytes      int64     `json:"disk_used_bytes"`
 	// DiskFreeBytes is -1 if it is not known.
@@ -149,8 +155,9 @@ type NodeReport struct {
 type ReplicaStatus struct {
 	Node  wire.NodeID `json:"node,string"`
 	State string      `json:"state"`
-	// Lag is the distance from Applied to the highest commit index reported. Both are 0 unless the
-	// node has reported the replica.
+	// Applied is the replica's applied index. Lag is the distance from Applied to the highest
+	// commit index that any replica of the group has reported. Both are 0 unless the node has
+	// reported the replica.
 	Applied wire.Index `json:"applied"`
 	Lag     uint64     `json:"lag"`
 	// Reason says why it is stuck or out of service. A node gives reasons only for its first few
@@ -164,8 +171,8 @@ type NodeTransfer struct {
 	TransferStatus
 }
 
-// surveyRecord points to the fields of a Status with which a survey begins. A survey is the part of
-// a status that is merged from the reports of all nodes.
+// surveyRecord points to the five fields of a Status with which an encoded survey begins. codec
+// encodes them by reflection. A tag "cut" names the limit to which a field is truncated.
 type surveyRecord struct {
 	Verdict      *string `cut:"text"`
 	Summary      *Summary
@@ -178,16 +185,18 @@ func surveyOf(s *Status) *surveyRecord {
 	return &surveyRecord{&s.Verdict, &s.Summary, &s.Findings, &s.Traffic, &s.AllTransfers}
 }
 
-// appendSurvey appends the fields of s that VersionSurvey has added, as an array of seven: the five
-// fields of surveyRecord, a row for each node, and a row for each group.
+// appendSurvey appends the survey in s, which the protocol has from VersionSurvey on. It is an
+// array of seven elements: the five fields of surveyRecord, a list with a row for each node, and a
+// list with a row for each group. The rows have these fields:
 //
 //	node     HTTP, Reached, Report, and Zone if any node has one
-//	group    State, VotersDue, Short, and a row for each replica
+//	group    State, VotersDue, Short, and a list with a row for each replica
 //	replica  Node, State, Applied, Lag, Reason
 //
-// Nodes and groups follow the order of the status. Their rows are written by hand, because they
-// hold states and times as numbers and continue structs that the status has begun. If replicas is
-// false, the groups have no rows for their replicas.
+// The nodes and groups are in the same order as in the status, which has been encoded with their
+// other fields already. The rows are written by hand rather than by codec, because they hold only
+// some fields of their structs, and encode states and times as numbers. If replicas is false, the
+// groups have no rows for their replicas.
 func appendSurvey(dst []byte, s *Status, replicas bool) []byte {
 	dst = codec.AppendFields(wire.AppendArray(dst, 7), surveyOf(s))
 	zoned := slices.ContainsFunc(s.Nodes, func(n NodeStatus) bool { return n.Zone != "" })
@@ -205,7 +214,7 @@ func appendSurvey(dst []byte, s *Status, replicas bool) []byte {
 	})
 	limit := 0
 	if replicas {
-		// MaxReplicas bounds voters and learners separately.
+		// A group may have MaxReplicas voters and as many learners.
 		limit = 2 * MaxReplicas
 	}
 
@@ -301,7 +310,8 @@ func readState(r *wire.Reader, states []string) string {
 	return ""
 }
 
-// appendList appends up to limit elements, each as an array of so many fields.
+// appendList appends the first limit elements of list. Each becomes an array whose length is
+// fields, and whose content the function element appends.
 func appendList[T any](dst []byte, list []T, limit, fields int, element func([]byte, *T) []byte) []byte {
 	list = list[:min(len(list), limit)]
 	dst = wire.AppendArray(dst, len(list))

@@ -22,7 +22,8 @@ import (
 // ASCII. It removes byte-order marks at any position, because bundles are made by joining files.
 var toASCII = strings.NewReplacer("\x00", "", "\xef\xbb\xbf", "", "\xff\xfe", "", "\xfe\xff", "")
 
-// toLines unifies line ends, and separates blocks that were joined without one.
+// toLines turns all line ends into "\n". It also inserts one between two PEM blocks that were
+// joined without a line end.
 var toLines = strings.NewReplacer("\r\n", "\n", "\r", "\n", "----------BEGIN", "-----\n-----BEGIN")
 
 // pemBlocks returns the intact PEM blocks of a file and ignores the text around them. damage
@@ -65,11 +66,12 @@ func pemBlocks(data []byte) (blocks []*pem.Block, damage error) {
 	return blocks, damage
 }
 
-// withDamage adds to err a note on damaged PEM blocks in the files at paths.
+// withDamage adds to err a note on damaged PEM blocks in the files at paths. It modifies the *Error
+// in err, and returns err.
 //
-// A file with a damaged block is still used if it has an intact certificate. The loss of the other
-// certificate then shows only later, for example as an unknown CA. The note is added only to the
-// faults that such a loss can cause.
+// A file with a damaged block is still used if it also has an intact certificate. The loss of the
+// damaged certificate then shows only later, for example as an unknown CA. The note is added only
+// to the faults that such a loss can cause.
 func withDamage(err error, paths ...string) error {
 	explainable := []Fault{FaultUnknownCA, FaultKeyMismatch, FaultName, FaultExpired, FaultExists}
 	e, ok := errors.AsType[*Error](err)
@@ -105,7 +107,7 @@ func notFound(wanted string, data []byte, blocks []*pem.Block) error {
 	return fmt.Errorf("no %s in PEM form found%s", wanted, found)
 }
 
-// parseCertificates returns the certificates of a PEM file; at least one, or an error.
+// parseCertificates returns the certificates of a PEM file. It is an error if there are none.
 func parseCertificates(data []byte) ([]*x509.Certificate, error) {
 	blocks, damage := pemBlocks(data)
 	var certs []*x509.Certificate
@@ -153,6 +155,7 @@ func parseKey(data []byte) (crypto.Signer, error) {
 	return nil, cmp.Or(damage, notFound("private key", data, blocks))
 }
 
+// anyMode is the checkMode of readFile that accepts all permissions.
 func anyMode(fs.FileInfo) error { return nil }
 
 func readCertificates(path string) ([]*x509.Certificate, error) {

@@ -1,11 +1,11 @@
-// Package snapdisk holds the snapshots of a simulated node. It runs the product's store on an
-// in-memory disk that loses power, fills up and corrupts files on demand. It implements
+// Package snapdisk holds the snapshots of a simulated node. It runs the real snapshotstream.Store
+// on an in-memory disk that loses power, fills up and corrupts files on demand. It implements
 // multiraft.SnapshotStore, never blocks and is deterministic.
 //
 //	d := snapdisk.New()
-//	err := d.Open(full)                 // as a node's start does
+//	err := d.Open(full)                 // the node starts
 //	d.CutAfter(17)                      // 17 more changes succeed, then all fail
-//	d.Crash(snapshottest.Torn(rng))     // what the next Open finds
+//	d.Crash(snapshottest.Torn(rng))     // decides what the next Open finds
 package snapdisk
 
 import (
@@ -63,7 +63,7 @@ func (d *Disk) Crash(survives snapshottest.Survival) {
 	d.Shelf = nil
 }
 
-// Image returns a copy of a disk that is not open.
+// Image returns an independent copy of d, which must not be open.
 func (d *Disk) Image() *Disk {
 	// Each call of Kill returns an independent copy of the files: one for d, and one for the image.
 	was := d.disk
@@ -71,7 +71,7 @@ func (d *Disk) Image() *Disk {
 	return &Disk{disk: was.Kill()}
 }
 
-// CutAfter lets n more changes succeed, then cuts the power.
+// CutAfter lets n more changes to the disk succeed, and then cuts the power, so that all fail.
 func (d *Disk) CutAfter(n int) { d.disk.CutAfter(n) }
 
 // PowerIsCut reports whether the power is cut.
@@ -127,7 +127,8 @@ func (d *Disk) Indexes(g wire.GroupID) (list []wire.Index) {
 	return list
 }
 
-// Save makes a snapshot.
+// Save stores a snapshot of group g, whose state the function write produces. It is Shelf.Save with
+// the call of d.Written added.
 func (d *Disk) Save(g wire.GroupID, s wire.Snapshot, write func(io.Writer) error) error {
 	var state bytes.Buffer
 	err := d.Shelf.Save(g, s, func(w io.Writer) error {
@@ -143,7 +144,8 @@ func (d *Disk) Save(g wire.GroupID, s wire.Snapshot, write func(io.Writer) error
 	return nil
 }
 
-// Staged returns the files of imports that were staged, and neither adopted nor discarded.
+// Staged returns the files of pending imports. An import is a snapshot from outside the cluster. It
+// is first staged in a temporary file, and later either adopted as a group's snapshot or discarded.
 func (d *Disk) Staged() []string {
 	return slices.DeleteFunc(d.disk.Paths(), func(file string) bool {
 		return !strings.HasSuffix(file, ".import")

@@ -35,16 +35,21 @@ import (
 	"flotilla/internal/format/level"
 )
 
-// Op is a row of the table. Every exported field but Traits is required, so zero is not a valid
-// value of any of them.
+// Op is a row of the table, and describes one operation. Every exported field but Traits is
+// required, so zero is not a valid value of any of them.
+//
+// A request identifies its operation in one of three ways. A protocol.Admin and a protocol.Keyspace
+// each have a number. A Command, which has a typed request and reply, is sent under its name. The
+// functions Admin, Keyspace and Named find the row for each.
 type Op struct {
 	// Name is the command line that asks for the operation, and its action in the audit log. A
 	// Command is sent under this name, so the name never changes.
 	Name string
 	// Action names the operation in a client's error messages.
 	Action string
-	// Level is the cluster level below which a node refuses the operation. If only some arguments
-	// need a higher level, they are refused when they are proposed.
+	// Level is the upgrade level that the cluster must have reached, or else a node refuses the
+	// operation. If only some of its arguments need a higher level, a request with those is refused
+	// later, when the change is proposed.
 	Level  level.Level
 	Rights Rights
 	Retry  Retry
@@ -55,18 +60,19 @@ type Op struct {
 	since uint16
 }
 
-// Rights says whose certificate allows an operation.
+// Rights says which callers may ask for an operation. A caller's rights are in its certificate.
 type Rights uint8
 
 const (
 	// Admins are the callers with all rights.
 	Admins Rights = iota + 1
-	// DataReaders also include read-only certificates for the whole cluster. A node that has lost
-	// contact with the metadata quorum refuses those, because it would not know of their
-	// revocation.
+	// DataReaders are the Admins and the callers with a read-only certificate for the whole
+	// cluster. A node that has lost contact with the quorum of group 0 refuses the read-only
+	// certificates, because it would not learn of their revocation.
 	DataReaders
 	// StatusReaders are the same callers as DataReaders. The difference is that a node which has
-	// lost contact with the metadata quorum still admits them, as it does for the status.
+	// lost contact with the quorum of group 0 still admits them, as it does when they ask for
+	// the status.
 	StatusReaders
 )
 
@@ -79,8 +85,9 @@ const (
 	// Idempotent is for a change that is harmless to make twice. The client tries again, and
 	// reports an unknown outcome unless a later try succeeds.
 	Idempotent
-	// Once is for any other change. The client reports an unknown outcome. Deleting a keyspace is
-	// one, because its name may belong to a new keyspace by the second try.
+	// Once is for any other change. The client does not try again, and reports an unknown outcome.
+	// An example is deleting a keyspace, because its name may belong to a new keyspace by the
+	// second try.
 	Once
 	// UntilUpload is for a change that needs a file from the client. The client tries again until a
 	// node has asked for the file.
@@ -107,15 +114,15 @@ const (
 	// LongTimeout gives one attempt the longest timeout of the protocol, for an operation that
 	// cannot be tried at another node.
 	LongTimeout Traits = 1 << iota
-	// AtNode sends a protocol.Admin to the node that it names.
+	// AtNode makes the client send its protocol.Admin to the node that the request names.
 	AtNode
-	// WithValue appends Request.Value to a protocol.Keyspace.
+	// WithValue means that the operation's protocol.Keyspace is followed by Request.Value.
 	WithValue
 	// Anytime makes a node answer even while it is not serving, that is, after it has failed or
 	// before it has first heard from group 0.
 	Anytime
-	// Untimed lets a Command outlast the longest timeout. Like an import, it has a connection of
-	// its own, on which the node sends keep-alives. Closing that connection cancels it.
+	// Untimed lets a Command outlast the longest timeout. The command gets a connection of its own,
+	// on which the node sends keep-alives. Closing that connection cancels the command.
 	Untimed
 )
 
@@ -154,7 +161,8 @@ func keyspace(number uint8, o Op) *Op {
 // All returns the rows of the table.
 func All() iter.Seq[*Op] { return slices.Values(rows) }
 
-// Admin returns the row of a protocol.AdminOp, or a cautious stand-in if the number is unknown.
+// Admin returns the row of a protocol.AdminOp. For an unknown number it returns the default row
+// that unknown describes.
 func Admin(number uint8) *Op {
 	if o := byAdmin[number]; o != nil {
 		return o
@@ -164,8 +172,8 @@ func Admin(number uint8) *Op {
 	return unknown(fmt.Sprint("admin operation ", number), 3)
 }
 
-// Keyspace returns the row of a protocol.KeyspaceOp, or a cautious stand-in if the number is
-// unknown.
+// Keyspace returns the row of a protocol.KeyspaceOp. For an unknown number it returns the default
+// row that unknown describes.
 func Keyspace(number uint8) *Op {
 	if o := byKeyspace[number]; o != nil {
 		return o
@@ -179,7 +187,8 @@ func Keyspace(number uint8) *Op {
 	return unknown(fmt.Sprint("keyspace operation ", number), since)
 }
 
-// Named returns the row of a Command, or a cautious stand-in if the name is unknown.
+// Named returns the row of a Command. For an unknown name it returns the default row that unknown
+// describes.
 func Named(name string) *Op {
 	if o := byName[name]; o != nil {
 		return o
@@ -187,8 +196,8 @@ func Named(name string) *Op {
 	return unknown(name, CommandsSince)
 }
 
-// unknown describes an operation of a newer program: it needs all rights, is not repeated, and
-// is logged.
+// unknown returns the row for an operation that only a newer program knows. It assumes the worst:
+// the operation needs all rights, is not repeated, and is logged as a change.
 func unknown(name string, since uint16) *Op {
 	return &Op{
 		Name:   name,

@@ -9,12 +9,13 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// PlaceholderTTL is the TTL in seconds of a lease that the keyspace grants automatically, because a
-// replayed put names a lease that it does not have yet. An ItemGrant later corrects the TTL.
+// PlaceholderTTL is the TTL in seconds of a placeholder lease. A keyspace that follows a source
+// grants one when it repeats a put whose lease it does not have yet. A later ItemGrant corrects
+// the TTL.
 const PlaceholderTTL = 61
 
-// LeaseWarning says what may have become of a lease that a source granted just before its keyspace
-// stopped following it. The argument names that lease, and begins the sentence.
+// LeaseWarning returns a warning about a lease that the source granted just before the keyspace
+// stopped following it. The sentence begins with lease, a phrase that names that lease.
 func LeaseWarning(lease string) string {
 	return fmt.Sprintf("%s may be missing, or have a TTL of %d s in place of its own", lease, PlaceholderTTL)
 }
@@ -44,13 +45,15 @@ const (
 	ItemTime
 )
 
-// The fields of the message of a revision, in the order of its events.
+// These are the field numbers in the message of a revision. The message has one field for each
+// event, in the order of the events.
 const (
-	EventPut    = iota + 1 // etcd's KeyValue
-	EventDelete            // a key
+	EventPut    = iota + 1 // the KeyValue, in etcd's encoding
+	EventDelete            // the deleted key
 )
 
-// The fields of the message that replaces users and roles.
+// These are the field numbers in the message that replaces all users and roles. The function Users
+// describes their content.
 const (
 	UsersRevision = iota + 1
 	UsersEnabled
@@ -61,7 +64,7 @@ const (
 // Lease is a lease of the source, with the TTL that it was granted.
 type Lease struct{ ID, TTL int64 }
 
-// The fields of a Lease.
+// These are the field numbers of an encoded Lease.
 const (
 	leaseID = iota + 1
 	leaseTTL
@@ -83,14 +86,14 @@ type Chunk struct {
 	// command to the log, and has no effect when the command is applied.
 	Growth int64
 
-	// Only a part has these. Index counts the parts of a message from 0, and Last marks the
-	// final one.
+	// Index, Sum and Last are set only in a part of a message. Index counts the parts from 0, and
+	// Last marks the final one.
 	Index int64
 	Sum   uint64 // see SumAfter
 	Last  bool
 }
 
-// The fields of a Chunk.
+// These are the field numbers of an encoded Chunk.
 const (
 	chunkRevision = iota + 1
 	chunkGrowth
@@ -124,7 +127,7 @@ func (p Chunk) appendAs(b []byte, item int) []byte {
 	return append(append(mvccwire.AppendLength(b, item, len(head)+len(p.Body)), head...), p.Body...)
 }
 
-// ReadChunk decodes an ItemWhole or ItemPart. Body is part of item.
+// ReadChunk decodes an ItemWhole or ItemPart. The returned Body points into item.
 func ReadChunk(item []byte) (Chunk, error) {
 	var n [chunkLast + 1]int64
 	var b [chunkBody + 1][]byte
@@ -139,9 +142,9 @@ func ReadChunk(item []byte) (Chunk, error) {
 	}, err
 }
 
-// Leases returns the commands that drop and grant leases, without making a revision. Granting a
-// known lease corrects its TTL. A lease that has keys is not dropped, since the source's deletes
-// are yet to come.
+// Leases returns the commands that drop and grant leases. They create no new revision. Granting a
+// lease that the keyspace has already corrects its TTL. A lease that still has keys is not dropped,
+// since the deletions of those keys have yet to arrive from the source.
 func Leases(grant []Lease, drop []int64) [][]byte {
 	var e Encoder
 	for _, id := range drop {
@@ -153,17 +156,22 @@ func Leases(grant []Lease, drop []int64) [][]byte {
 	return e.Flush()
 }
 
-// Compact returns the command that compacts at a revision, unless the keyspace is compacted
-// that far.
+// Compact returns the command that compacts the keyspace at a revision. The command does nothing if
+// the keyspace is already compacted that far.
 func Compact(revision int64) []byte {
-	// Encode the revision by hand, because AppendInt would leave out a 0, and a compaction at 0
-	// shows in HashKV. ItemCompact << 3 is the protobuf tag of that field as a varint.
+	// Encode the revision by hand, because AppendInt would leave out a 0. Even a compaction at 0
+	// must be repeated, since it is visible in the answer to etcd's call HashKV. ItemCompact << 3
+	// is the protobuf tag of that field as a varint.
 	return binary.AppendUvarint([]byte{byte(mvccwire.OpReplay), ItemCompact << 3}, uint64(revision))
 }
 
-// Users returns the commands that replace all users and roles atomically. users and roles are
-// encoded as etcd stores them. A user whose password stays the same stays logged in. The commands
-// do nothing if sourceRevision is not 0 and lies before Link.AuthRevision.
+// Users returns the commands that replace all users and roles atomically. enabled says whether the
+// source has authentication on. users and roles are encoded as etcd stores them. A user whose
+// password stays the same stays logged in.
+//
+// sourceRevision is the source's Auth revision, which counts its changes of users and roles. The
+// commands do nothing if it is not 0 and is lower than the revision that was copied last
+// (Link.AuthRevision).
 func Users(sourceRevision uint64, enabled bool, users, roles [][]byte) [][]byte {
 	var e Encoder
 	body := mvccwire.AppendBool(mvccwire.AppendInt(nil, UsersRevision, int64(sourceRevision)), UsersEnabled, enabled)
@@ -208,7 +216,7 @@ func Growth(command []byte) (size int64) {
 		case ItemGrant:
 			size += entryBytes
 		case ItemWhole, ItemPart:
-			p, _ := ReadChunk(f.Bytes) // the keyspace refuses a malformed one
+			p, _ := ReadChunk(f.Bytes) // if it is malformed, the keyspace will refuse it
 			size += p.Growth
 		}
 	}
@@ -237,8 +245,8 @@ func MayBump(command []byte) bool {
 	return len(command) > 0 && mvccwire.Op(command[0]) == mvccwire.OpRecover
 }
 
-// TruncateAfter removes the revisions after last from a replay command, and reports whether it
-// had any.
+// TruncateAfter removes the revisions after last from a replay command. It returns the resulting
+// command, and reports whether it has removed anything.
 func TruncateAfter(command []byte, last int64) (_ []byte, shortened bool) {
 	f := items(command)
 	// rest is the end of the command, from the current item on.

@@ -91,8 +91,9 @@ func groupTransfer(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 	})
 }
 
-// namedStatus is Client.Status with the keyspace names filled in. Only a survey of all nodes has
-// the names, and a name that the survey misses stays empty.
+// namedStatus is like Client.Status, but also fills in the names of keyspaces. The plain status
+// lacks them, so they are taken from Client.Survey, which asks all nodes. A name that the survey
+// misses stays empty.
 func namedStatus(ctx context.Context, c connect.Connection) (client.Status, error) {
 	st, err := c.Status(ctx)
 	if slices.ContainsFunc(st.Groups, func(g client.GroupStatus) bool { return g.Kind == catalog.KeyspaceKind }) {
@@ -105,11 +106,11 @@ func namedStatus(ctx context.Context, c connect.Connection) (client.Status, erro
 	return st, err
 }
 
-// nameTimeout bounds the search for a name that only makes a message clearer.
+// nameTimeout bounds keyspaceOf. It is short, because the name only makes a message clearer.
 const nameTimeout = 3 * time.Second
 
-// keyspaceOf returns the name of a group, or "" if it is no keyspace or the cluster does
-// not answer.
+// keyspaceOf returns the name of the keyspace that is group id. It returns "" if the group is not a
+// keyspace, or if the cluster does not answer.
 func keyspaceOf(c connect.Connection, id wire.GroupID) string {
 	ctx, cancel := context.WithTimeout(c.BaseCtx, min(c.Timeout, nameTimeout))
 	defer cancel()
@@ -122,8 +123,8 @@ func keyspaceOf(c connect.Connection, id wire.GroupID) string {
 
 // unknownGroup replaces an unknown_group error by a clearer one if the cluster's status confirms
 // that the group does not exist. The error alone does not prove that, because it may come from a
-// node that has yet to learn of the group. For the same reason the client has retried it until its
-// timeout, so the status is read with a new context.
+// node that has yet to learn of the group. For the same reason the client has retried the request
+// until its context expired, so the status is read with a new context.
 func unknownGroup(c connect.Connection, id wire.GroupID, err error) error {
 	if refused, ok := errors.AsType[*client.Error](err); !ok || refused.Code != "unknown_group" {
 		return err
@@ -156,7 +157,8 @@ func groupCreate(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	})
 }
 
-// readNodeIDs reads a list of node ids.
+// readNodeIDs reads the flag name as a list of node ids, and returns them sorted. It records any
+// mistake in s.
 func readNodeIDs(s *cmdline.Settings, name string) (ids []wire.NodeID) {
 	x := s.Find(name)
 	for _, part := range s.Items(x) {
@@ -184,9 +186,10 @@ func groupDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		loss := shell.Loss{Question: fmt.Sprintf("Delete group %d for good?", group), Yes: yes}
-		// The prompt lists costs, such as lost redundancy, apart from deletions of data. c.Costs is
-		// used here only to survey the cluster: the callback describes the group's data as a
-		// deletion, and returns no cost. If the survey fails, Costs returns a cost that says so.
+		// The confirmation prompt shows two lists: Deletions, for data that is destroyed, and
+		// Costs, for losses such as that of redundancy. c.Costs fetches the cluster's status and
+		// passes it to the callback. Here the callback uses it only to describe the deletion, and
+		// returns no cost. If the status cannot be fetched, c.Costs returns a cost that says so.
 		var state []string
 		loss.Costs = c.Costs(ctx, func(st *client.Status) []string {
 			state = describeState(st, group)

@@ -29,11 +29,12 @@ import (
 // that was left out is allowed again.
 type Access struct {
 	api kube.Client
-	// watched has only metav1.NamespaceAll if the controller serves all namespaces.
+	// watched lists the namespaces that the controller is configured to serve. If it serves all
+	// namespaces, the only element is metav1.NamespaceAll.
 	watched []string
 	// leftOut are the namespaces that were forbidden at the start.
 	leftOut []string
-	// fault points to the error of the last check, which is nil if all went well.
+	// fault holds the error of the last check. That error is nil if the check succeeded.
 	fault     atomic.Pointer[error]
 	forbidden *prometheus.GaugeVec
 }
@@ -58,7 +59,7 @@ func NewAccess(api kube.Client, namespaces []string) *Access {
 // namespaces. It fails if every watched namespace is forbidden.
 func (a *Access) Served(ctx context.Context) ([]string, error) {
 	_, a.leftOut = a.check(ctx)
-	// If all are forbidden, return the check's error.
+	// If all namespaces are forbidden, return the error of the check, which ready fetches.
 	if len(a.leftOut) == len(a.watched) {
 		return nil, a.ready(nil)
 	}
@@ -67,17 +68,18 @@ func (a *Access) Served(ctx context.Context) ([]string, error) {
 	}), nil
 }
 
-// AddTo has the manager run a, and report it at /readyz.
+// AddTo registers a with the manager m, which then calls Start and reports the result of the last
+// check at /readyz. It also registers the metric.
 func (a *Access) AddTo(m manager.Manager) error {
 	metrics.Registry.MustRegister(a.forbidden)
 	return errors.Join(m.Add(a), m.AddReadyzCheck("namespaces", a.ready))
 }
 
-// NeedLeaderElection implements manager.LeaderElectionRunnable. A pod that waits for the Lease
-// reports its readiness too.
+// NeedLeaderElection implements manager.LeaderElectionRunnable. It returns false, because a pod
+// that is not the leader must report its readiness too.
 func (*Access) NeedLeaderElection() bool { return false }
 
-// Start implements manager.Runnable.
+// Start implements manager.Runnable. It repeats the check until ctx ends or recheck fails.
 func (a *Access) Start(ctx context.Context) error {
 	for syncutil.Sleep(ctx, accessInterval) == nil {
 		if err := a.recheck(ctx); err != nil {

@@ -13,21 +13,25 @@ import (
 var errOverflow = errors.New("the changes of a batch do not fit in memory")
 
 // overflow bounds the memory that the changes of a batch of commands take. The length of the
-// commands says nothing about that memory: a few bytes delete a million keys, or repeat a large
-// value with ignore_value.
+// commands says nothing about that memory: a command of a few bytes can delete a million keys, or
+// store a large value again with etcd's option ignore_value.
 //
 // overflow is a part of a draft, the working copy of the keyspace to which a batch is applied. A
 // draft's data consists of the keyspace's file (data.Stored) and of a layer in memory with the
-// changes that are not in the file yet (data.Recent). The draft's undo list can revert the current
-// command's changes to the layer. The Meter is the caller's account of memory.
+// changes that are not in the file yet (data.Recent). A flush writes the layer to the file and
+// commits the file. The draft's undo list can revert the current command's changes to the layer.
+// Any failure is stored in data.Err, and ends the batch.
+//
+// The Meter is the keyspace's memory budget. Meter.Stage asks it for memory for the batch's
+// changes, and reports whether there is enough.
 //
 // A batch is applied in at most two attempts:
 //
 //  1. The first keeps all changes in the layer. If the layer outgrows limit, or the Meter has no
 //     memory for it, the attempt ends with errOverflow and the draft is dropped.
-//  2. The second, in applyLarge, spills the layer each time that happens: it merges the layer into
-//     the file without a commit, and goes on with an empty one. One commit at the end makes the
-//     whole batch durable, so the file never shows a part of it.
+//  2. The second, in applyLarge, "spills" the layer each time that happens: it merges the layer
+//     into the file without a commit, and goes on with an empty layer. One commit at the end makes
+//     the whole batch durable, so the file never shows a part of it.
 type overflow struct {
 	limit   int64  // the size of the draft's layer above which it must be spilled
 	to      *Store // the store to spill to; nil in the first attempt
@@ -41,7 +45,7 @@ type overflow struct {
 	// These fields keep the Meter informed of the layer's growth.
 	base      int64 // bytes of the layer that belong to earlier batches
 	staged    int64 // the total that was last passed to Meter.Stage
-	minSpill  int64 // a smaller batch is not spilled, even if the Meter has no memory
+	minSpill  int64 // changes of fewer bytes are not spilled, even if the Meter has no memory
 	mustSpill bool  // the Meter has no memory, so the layer is spilled at the next chance
 }
 
@@ -49,12 +53,13 @@ type overflow struct {
 // that stays below it makes no call.
 const stageStep = 64 << 10
 
-// A batch may keep Options.FlushBytes/minSpillPart of changes in memory, even if the Meter has no
-// memory left. That allowance is small, because hundreds of keyspaces may apply at the same time.
+// minSpillPart determines overflow.minSpill, which is an eighth of Options.FlushBytes. A batch may
+// keep that many bytes of changes in memory even if the Meter has no memory left. The allowance is
+// small, because hundreds of keyspaces may apply at the same time.
 const minSpillPart = 8
 
-// stage tells the meter that a change of about that many bytes is going to be made. If the meter
-// has no memory for it, the next spillIfFull spills the layer.
+// stage asks the Meter for memory for an upcoming change of about that many bytes. If the Meter has
+// none, the next spillIfFull spills the layer.
 func (d *draft) stage(bytes int) {
 	o := &d.overflow
 	batchBytes := d.data.Recent.Bytes - o.base
@@ -66,7 +71,7 @@ func (d *draft) stage(bytes int) {
 }
 
 // applyLarge applies a batch straight to the file, as one commit. It first flushes the changes of
-// earlier batches, so that the layers are empty.
+// earlier batches (catchUp), so that none are left in memory.
 func (m *Machine) applyLarge(batch []flotilla.Command, meter Meter) ([][]byte, error) {
 	m.fileMu.Lock()
 	defer m.fileMu.Unlock()
@@ -80,7 +85,8 @@ func (m *Machine) applyLarge(batch []flotilla.Command, meter Meter) ([][]byte, e
 		_ = m.rewriteSlice() // a failure also ends the rewrite, and Tick begins another
 	}
 
-	// A keyspace that has never been flushed needs an empty file to spill to.
+	// A keyspace that has never been flushed has no file yet. Create one with an empty tree, so
+	// that there is something to spill to. v is the machine's current state.
 	if v := m.view.Load(); v.data.Stored.File == nil {
 		err := m.withFile(func(*draft) error {
 			return m.commit(tree.Version{}, tree.Layer{}, v.head, v.sweep)
@@ -90,9 +96,10 @@ func (m *Machine) applyLarge(batch []flotilla.Command, meter Meter) ([][]byte, e
 		}
 	}
 
-	// If this batch has filled the disk before, largeNeeds is the space that it needs at least.
-	// Fail early until that much is free. The node retries with each tick, and each attempt would
-	// fill the disk again and stop the log of all other keyspaces.
+	// If an earlier attempt at this batch has filled the disk, largeNeeds is the least space that
+	// the batch needs. Otherwise it is 0. Fail early until that much is free. The node retries with
+	// each tick, and each attempt would fill the disk again and so stop the Raft log of all other
+	// keyspaces.
 	if err := m.store.checkFreeSpace(m.plan.largeNeeds); err != nil {
 		return nil, m.classify(err)
 	}
@@ -100,9 +107,12 @@ func (m *Machine) applyLarge(batch []flotilla.Command, meter Meter) ([][]byte, e
 	return m.applyBatch(batch, meter, true)
 }
 
-// commitLarge spills the rest of d's changes and commits the file. If that fails, it sets
-// d.data.Err and takes all spilled changes out of the file again. After a full disk, it also
-// records how much space the next attempt needs at least.
+// commitLarge spills the rest of d's changes and commits the file. The commit also stores d.head,
+// which has the keyspace's revision and other counters, and d.sweep, the progress of removing
+// compacted history.
+//
+// If that fails, commitLarge sets d.data.Err and takes all spilled changes out of the file again.
+// If the disk was full, it also records how much space the next attempt needs at least.
 func (m *Machine) commitLarge(d *draft) {
 	d.spillLayer()
 	if d.data.Err == nil {
@@ -119,6 +129,7 @@ func (m *Machine) commitLarge(d *draft) {
 		return
 	}
 	m.stored = d.head
+	// The file has grown, so a sweep that is under way must do more work to keep ahead.
 	m.addSweepWork(d.overflow.written)
 }
 

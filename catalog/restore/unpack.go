@@ -25,9 +25,10 @@ import (
 // Restored describes the result of Run.
 type Restored struct {
 	Identity catalog.Identity
-	// Epoch is the new cluster's initial epoch.
+	// Epoch is the new cluster's initial epoch, the number by which nodes recognize outdated peers.
 	Epoch epoch.Epoch
-	// From is the archive's manifest, Sum its checksum.
+	// From is the archive's manifest, which describes the saved cluster. Sum is the archive's
+	// checksum.
 	From archive.Manifest
 	Sum  [32]byte
 	// Nodes is the number of nodes and Groups the number of groups. Here is the number of groups
@@ -39,14 +40,26 @@ type Restored struct {
 	Revision int64
 	// Bytes is how much of the archive was read.
 	Bytes uint64
-	// Notes says what was not carried over, such as the backup, in one sentence for each line.
+	// Notes tells the operator what the restore has not carried over, such as the settings of the
+	// backup. It has one sentence per line.
 	Notes string
 }
 
-// Run creates the data directory. After an error it removes what it wrote; after a crash the next
-// Run does. Errors: *birth.ConfigError, *NotEmptyError, ErrInUse, *pki.Error,
-// snapshotstream.ErrCorrupt, *snapshotstream.VersionError, wire.ErrNoSpace, the file system's, the
-// cause of ctx.
+// Run creates the data directory of one node of a new cluster, from the archive of a saved cluster.
+// Every node of the new cluster runs it on the same archive. It takes these steps:
+//
+//  1. It reads the saved catalog, and plans the new cluster: its nodes, its epoch, and the members
+//     of each group.
+//  2. It writes a snapshot of each group that gets a replica on this node.
+//  3. It creates an empty log for each of those groups, which begins after the snapshot.
+//  4. It writes the new catalog into a temporary subdirectory, and then moves it into place. Only
+//     that makes the directory usable.
+//
+// After an error Run removes what it wrote. After a crash the next Run does so.
+//
+// The error may be a *birth.ConfigError, *NotEmptyError, *pki.Error or
+// *snapshotstream.VersionError. It may also be ErrInUse, snapshotstream.ErrCorrupt,
+// wire.ErrNoSpace, an error of the file system, or the cause of ctx.
 func Run(ctx context.Context, cfg Config) (Restored, error) {
 	if err := cfg.Validate(); err != nil {
 		return Restored{}, err
@@ -63,8 +76,8 @@ func Run(ctx context.Context, cfg Config) (Restored, error) {
 	return RunFrom(cfg, src)
 }
 
-// RunFrom is Run for flotilla's own sources, which need no file in between. Config.Archive only
-// names them in errors.
+// RunFrom is like Run, but reads the saved cluster from src instead of from an archive file.
+// Config.Archive then serves only as the name of the source in errors.
 func RunFrom(cfg Config, src saved.Stream) (Restored, error) {
 	if err := cfg.Validate(); err != nil {
 		return Restored{}, err
@@ -91,7 +104,8 @@ func run(cfg *Config, src saved.Stream) (Restored, error) {
 	}
 
 	old, _ := src.Catalog()
-	// The revocations are restored too, so no other node would accept this one.
+	// The saved catalog's list of revoked certificates is restored too. If this node's certificate
+	// is on it, no other node would accept this node.
 	if err := certauth.CheckRevoked(old, credentials.Certificate.Leaf); err != nil {
 		return Restored{}, &birth.ConfigError{
 			Text: fmt.Sprintf("node %d: %v: issue a new one with 'flotilla cert node'", cfg.NodeID, err),
@@ -103,6 +117,8 @@ func run(cfg *Config, src saved.Stream) (Restored, error) {
 		Old:  old,
 	}
 	b.plan.OldID = src.Manifest().ClusterID
+	// BumpRevision and BumpTime say how far each keyspace's revision is raised, so that no revision
+	// which the saved cluster may have used since is used again.
 	b.plan.BumpRevision = cfg.BumpRevision
 	if !cfg.BumpTime.IsZero() {
 		b.plan.BumpTime = cfg.BumpTime.UnixMicro()
@@ -128,23 +144,28 @@ func run(cfg *Config, src saved.Stream) (Restored, error) {
 // builder writes the contents of a data directory: a snapshot of each group that has a replica on
 // this node, a log for each that begins after its snapshot, and the catalog.
 type builder struct {
-	cfg  *Config
-	src  saved.Stream
+	cfg *Config
+	src saved.Stream
+	// plan describes the new cluster, and is the same at every node. plan.Old is the saved catalog.
 	plan birth.Refounding
 	last epoch.Epoch // the highest epoch in the archive
 	// bases says, for each group on this node, at which index and term its log begins.
-	bases       []birth.Base
+	bases []birth.Base
+	// spaceNeeded is the further disk space that the node will need at its first start.
 	spaceNeeded spaceNeeded
-	revision    int64 // the highest revision that a keyspace has got
-	// keyspaceNotes has the names of the keyspaces to which each note applies.
+	revision    int64 // the highest revision with which a keyspace here begins
+	// keyspaceNotes maps each note for the operator to the names of the keyspaces that it concerns.
 	keyspaceNotes map[string][]string
 }
 
-// build writes the snapshots and logs into dir, and the catalog into building.
+// build writes the snapshots and logs into the data directory dir, and the catalog into the
+// temporary directory building.
 func (b *builder) build(dir, building string) (Restored, error) {
 	if err := b.writeSnapshots(dir, filepath.Join(building, scratchName)); err != nil {
 		return Restored{}, err
 	}
+	// Get the saved catalog again. Now that the source has been read to its end, the groups that it
+	// has left out are marked as deleted.
 	b.plan.Old, _ = b.src.Catalog()
 	b.plan.Archive = b.src.Sum()
 	groups := b.plan.Groups()
@@ -186,7 +207,8 @@ func (b *builder) build(dir, building string) (Restored, error) {
 }
 
 // writeSnapshots reads the source to its end and writes the snapshots of this node's groups. Group
-// 0 needs no snapshot, because its state is the catalog.
+// 0 needs no snapshot, because its state is the catalog. scratch is the path for a directory of
+// temporary files.
 func (b *builder) writeSnapshots(dir, scratch string) error {
 	store, err := snapshotstream.Open(snapshotstream.Config{Dir: dir, Free: b.cfg.Free})
 	if err == nil {
@@ -206,12 +228,15 @@ func (b *builder) writeSnapshots(dir, scratch string) error {
 		}
 		group, _ := view.FindGroup(g.Group)
 		if group.Kind == catalog.KeyspaceKind {
+			// noteKeyspace adds to the plan, which must be the same at every node. So call it even
+			// if the keyspace gets no replica here.
 			g.Body, err = b.noteKeyspace(&group, g.Body)
 			if err != nil {
 				return fmt.Errorf("group %d: %w", g.Group, err)
 			}
 		}
-		// Origin is the group's first membership in the new cluster.
+		// Skip a group that gets no replica on this node. Origin is the group's first membership in
+		// the new cluster.
 		if !group.Origin.Contains(b.cfg.NodeID) {
 			return nil
 		}
@@ -229,7 +254,8 @@ func (b *builder) writeSnapshots(dir, scratch string) error {
 	return b.checkSpace(dir)
 }
 
-// writeSnapshot writes one group's snapshot with the new membership.
+// writeSnapshot writes one group's snapshot, with origin as its membership. The state of a keyspace
+// goes through writeKeyspace, which raises its revision. Any other state is copied unchanged.
 func (b *builder) writeSnapshot(store *snapshotstream.Store, g saved.Snapshot, origin wire.Membership) error {
 	w, err := store.Create(snapshotstream.State{
 		Group:      g.Group,

@@ -11,29 +11,33 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// Errors from adding a frame to a Writer.
+// These are the errors of adding a frame to a Writer.
 var (
-	// ErrBacklog says that too many bytes wait to be written: the other side does not read. Nothing
-	// was added.
+	// ErrBacklog says that too many bytes wait to be written, because the other side does not read
+	// them fast enough. The frame was not added.
 	ErrBacklog = errors.New("too many bytes wait to be written")
-	// ErrWriterClosed says that the Writer has ended. Nothing was added.
+	// ErrWriterClosed says that the Writer has been closed. The frame was not added.
 	ErrWriterClosed = errors.New("writer closed")
 )
 
-// Stream is the sending side that a Writer owns; *quic.Stream is one.
+// Stream is the destination of a Writer. *quic.Stream implements it.
 type Stream interface {
 	io.Writer
 	SetWriteDeadline(t time.Time) error
 }
 
-// Writer collects frames from many goroutines and writes them in batches. Adding never blocks: a
-// frame is appended to the buffer pending. One goroutine calls Run, which takes that whole buffer
-// as a batch and writes it, while new frames go to a second buffer. The two buffers then swap
-// roles. The backlog is the bytes in both.
+// Writer collects frames, which are encoded requests or replies, from many goroutines and writes
+// them to a stream in batches. Adding a frame never blocks: the frame is appended to the buffer
+// pending. One goroutine calls Run, which takes that whole buffer as a batch and writes it.
+// Meanwhile new frames go to a second buffer. When the batch is written, its buffer is kept in
+// reusable, and the two swap roles for the next batch.
+//
+// The backlog is the number of bytes in both buffers. Once it has reached limit, new frames are
+// refused.
 type Writer struct {
 	limit   int
 	timeout time.Duration
-	// wake has an element while Run may have something to do.
+	// wake signals Run that a frame was added or the Writer was closed.
 	wake chan struct{}
 	mu   struct {
 		sync.Mutex
@@ -55,18 +59,19 @@ func NewWriter(limitBytes int, timeout time.Duration) *Writer {
 	return &Writer{limit: limitBytes, timeout: timeout, wake: make(chan struct{}, 1)}
 }
 
-// Request adds a frame with q. The slices of q are not kept.
+// Request adds a frame with q. It keeps no reference to the slices of q.
 func (w *Writer) Request(q *Request) error {
 	return w.add(func(dst []byte) []byte { return AppendRequest(dst, q) })
 }
 
-// Reply adds a frame with p. The slices of p are not kept.
+// Reply adds a frame with p. It keeps no reference to the slices of p.
 func (w *Writer) Reply(p *Reply) error {
 	return w.add(func(dst []byte) []byte { return AppendReply(dst, p) })
 }
 
+// add adds one frame, whose content the function body appends.
 func (w *Writer) add(body func(dst []byte) []byte) error {
-	defer syncutil.Notify(w.wake) // after the unlock
+	defer syncutil.Notify(w.wake) // deferred first, so that it runs after the unlock
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch {
@@ -79,7 +84,7 @@ func (w *Writer) add(body func(dst []byte) []byte) error {
 	return nil
 }
 
-// Backlog returns the number of bytes not yet taken over by the stream.
+// Backlog returns the number of bytes that have been added but not yet written to the stream.
 func (w *Writer) Backlog() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -113,7 +118,7 @@ func (w *Writer) Below(ctx context.Context, bytes int) error {
 	}
 }
 
-// notify wakes the goroutines in Below; w.mu is held.
+// notify wakes the goroutines that wait in Below. The caller holds w.mu.
 func (w *Writer) notify() {
 	if w.mu.progressed != nil {
 		close(w.mu.progressed)
@@ -121,11 +126,13 @@ func (w *Writer) notify() {
 	}
 }
 
-// Run writes to s what is added, until Close or the first error of s, which it returns. After it
-// nothing can be added.
+// Run writes the added frames to s. It returns nil after Close, once all frames are written. If s
+// fails, Run closes the Writer and returns the error.
 func (w *Writer) Run(s Stream) error {
 	for range w.wake {
 		batch, closed := w.take()
+		// Write the batch in chunks, each with its own deadline, because a slow link could not take
+		// a whole batch in time.
 		for chunk := range slices.Chunk(batch, writeStep) {
 			err := s.SetWriteDeadline(time.Now().Add(w.timeout))
 			if err == nil {
@@ -144,7 +151,8 @@ func (w *Writer) Run(s Stream) error {
 	return nil
 }
 
-// take returns everything pending, and whether the Writer is closed and nothing can follow.
+// take removes all pending frames and returns them as a batch. It also reports whether the Writer
+// is closed, in which case this batch is the last.
 func (w *Writer) take() (batch []byte, closed bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -165,7 +173,8 @@ func (w *Writer) finishBatch(batch []byte) {
 	}
 }
 
-// Close lets Run write what has been added and end. It is idempotent.
+// Close makes the Writer refuse further frames. Run still writes those that have been added, and
+// then returns. Close may be called more than once.
 func (w *Writer) Close() {
 	w.mu.Lock()
 	w.mu.closed = true

@@ -11,8 +11,8 @@ import (
 // is on.
 const Root = "root"
 
-// Limits of users and roles, in bytes as their Size counts them. The text of
-// mvccwire.ErrAuthTooLarge names them.
+// These are the limits for users and roles, in bytes as their Size methods count them. The text of
+// mvccwire.ErrAuthTooLarge repeats the numbers.
 const (
 	MaxAuth = 16 << 20 // all users and roles of a keyspace
 	MaxUser = 64 << 10
@@ -27,21 +27,29 @@ const (
 	membershipOverhead = 8
 )
 
-// Auth says whether a keyspace checks its callers' rights, and counts the changes to its users and
-// roles. It is part of the Head, and is zero until the first such change.
+// Auth is the state of etcd's access control in a keyspace. It is part of the Head, the fixed
+// fields that begin a keyspace's saved state, and is zero until the first change to a user or role.
+//
+// While Enabled is true ("Auth is on"), the keyspace checks its callers' rights. A user has roles,
+// and a role has permissions for ranges of keys. Revision, the Auth revision, counts the changes to
+// users and roles, and is separate from the revision of the keys. A login carries the Auth revision
+// at which it was made. It is invalid if that is below EnabledAt, or below the Since of its user.
+//
+// Users, roles and permissions are encoded as etcd's protobuf messages, whose field numbers are in
+// package etcdfield.
 type Auth struct {
-	Revision  uint64 // counts the changes, from 1 as in etcd
+	Revision  uint64 // as in etcd, it counts from 1; 0 means that nothing has changed yet
 	Enabled   bool
-	EnabledAt uint64 // the Revision at which Auth was last switched on; earlier logins do not count
+	EnabledAt uint64 // the Revision at which Auth was last switched on
 }
 
 // User is one of etcd's users.
 type User struct {
 	Name       string
-	Hash       []byte   // bcrypt's, of the password
+	Hash       []byte   // the bcrypt hash of the password
 	Roles      []string // sorted by name
 	NoPassword bool
-	// Since is the Auth revision that gave the user its password. Earlier logins do not count.
+	// Since is the Auth revision at which the user's password was set. Earlier logins are invalid.
 	Since uint64
 }
 
@@ -51,19 +59,21 @@ type Role struct {
 	Permissions []Permission
 }
 
-// Permission allows something in a range of keys, which is written as in a RangeRequest.
+// Permission allows reading, writing or both in a range of keys. Key and End give the range as in
+// etcd's RangeRequest.
 type Permission struct {
-	Type     int32 // etcd's: 0 read, 1 write, 2 both
+	Type     int32 // as in etcd: 0 read, 1 write, 2 both
 	Key, End []byte
 }
 
-// The fields of an encoded User that a check of rights reads without decoding the rest.
+// These are the numbers of two fields of an encoded User. A check of rights reads just those,
+// without decoding the rest.
 const (
 	UserRoleField  = etcdfield.UserRoles
 	UserSinceField = 5 // flotilla's own, after the fields of etcd's User
 )
 
-// Size returns what u counts towards the quota and MaxAuth.
+// Size returns the number of bytes that u counts towards the quota and MaxAuth.
 func (u User) Size() int64 {
 	size := authOverhead + len(u.Name) + len(u.Hash)
 	for _, role := range u.Roles {
@@ -72,7 +82,7 @@ func (u User) Size() int64 {
 	return int64(size)
 }
 
-// Size returns what r counts towards the quota and MaxAuth.
+// Size returns the number of bytes that r counts towards the quota and MaxAuth.
 func (r Role) Size() int64 {
 	size := authOverhead + len(r.Name)
 	for _, p := range r.Permissions {
@@ -111,7 +121,7 @@ func (r Role) Append(b []byte) []byte {
 	return b
 }
 
-// Append appends p as etcd's message of that name.
+// Append appends p, encoded as etcd's message Permission.
 func (p Permission) Append(b []byte) []byte {
 	b = mvccwire.AppendInt(b, etcdfield.PermissionPermType, int64(p.Type))
 	b = appendUnlessEmpty(b, etcdfield.PermissionKey, p.Key)
@@ -125,8 +135,9 @@ func appendUnlessEmpty(b []byte, number int, v []byte) []byte {
 	return mvccwire.AppendBytes(b, number, v)
 }
 
-// ReadUser decodes what User.Append wrote. Hash is part of message.
+// ReadUser decodes what User.Append wrote. The result's Hash shares memory with message.
 func ReadUser(message []byte) (User, error) {
+	// Decode puts each field at the index of its number: integers in n, and bytes in b.
 	var n [UserSinceField + 1]int64
 	var b [etcdfield.UserOptions + 1][]byte
 	var options [etcdfield.UserAddOptionsNoPassword + 1]int64
@@ -141,7 +152,8 @@ func ReadUser(message []byte) (User, error) {
 		NoPassword: options[etcdfield.UserAddOptionsNoPassword] != 0,
 		Since:      uint64(n[UserSinceField]),
 	}
-	// A user beyond the limit is refused anyway, so a long message need not be decoded to its end.
+	// The roles are a repeated field, so collect them in a second pass. Stop once there are more
+	// than fit into MaxUser, because such a user is refused anyway.
 	for f := (mvccwire.Fields{Rest: message}); f.Next() && len(u.Roles) <= MaxUser/membershipOverhead; {
 		if f.Number == UserRoleField && f.Bytes != nil {
 			u.Roles = append(u.Roles, string(f.Bytes))
@@ -150,7 +162,9 @@ func ReadUser(message []byte) (User, error) {
 	return u, nil
 }
 
-// ReadRole decodes what Role.Append wrote. The keys of its permissions are parts of message.
+// ReadRole decodes what Role.Append wrote. The keys of its permissions share memory with message.
+// It stops once there are more permissions than fit into MaxRole, because such a role is
+// refused anyway.
 func ReadRole(message []byte) (r Role, err error) {
 	f := mvccwire.Fields{Rest: message}
 	for err == nil && f.Next() && len(r.Permissions) <= MaxRole/authOverhead {
@@ -168,7 +182,7 @@ func ReadRole(message []byte) (r Role, err error) {
 	return r, nil
 }
 
-// ReadPermission decodes what Permission.Append wrote. Key and End are parts of message.
+// ReadPermission decodes what Permission.Append wrote. Key and End share memory with message.
 func ReadPermission(message []byte) (Permission, error) {
 	var n [etcdfield.PermissionPermType + 1]int64
 	var b [etcdfield.PermissionRangeEnd + 1][]byte
@@ -184,15 +198,20 @@ func (a Auth) valid() bool {
 	return a.Revision <= maxRevision && a.EnabledAt <= a.Revision && (a.Revision > 0 || !a.Enabled)
 }
 
-// authRules is the part of the type rules that checks users and roles, while a state is written or
-// read. A stream has all users by rising name, then all roles by rising name, and both before any
-// lease or record.
+// authRules is embedded in rules, the type that validates a stream (a keyspace's saved state) while
+// it is written or read. Each admit method checks the stream's next item. After the head, a stream
+// must have all users, sorted by name, and then all roles, sorted by name. The leases and the
+// records of keys come only after those.
 type authRules struct {
 	user, role string // the names of the last user and the last role, or ""
-	authSize   int64
-	hasRoot    bool
+	// authSize is the total Size of the users and roles so far.
+	authSize int64
+	// hasRoot says that a user root with the role root was among them.
+	hasRoot bool
 }
 
+// admitUser checks the next user. It must sort after the previous user, come before all roles, have
+// no password from a future Auth revision, and be within the limits.
 func (r *rules) admitUser(u User) error {
 	if u.Name <= r.user || r.role != "" || u.Since > r.head.Auth.Revision || !u.Fits() {
 		return invalid("user %.40q is out of order or too large", u.Name)
@@ -228,8 +247,8 @@ func (r *rules) admitAuth(size int64) error {
 	return nil
 }
 
-// admitEnd refuses a keyspace that nobody could administer. It also catches a copy that has kept
-// Auth on but left the users out.
+// admitEnd is called at the end of the stream. It refuses a keyspace that has Auth on but no
+// administrator. That also catches a copy that has kept Auth on but left the users out.
 func (r *rules) admitEnd() error {
 	if r.head.Auth.Enabled && !r.hasRoot {
 		return invalid("Auth is on, but there is no user root with the role root")

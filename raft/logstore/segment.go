@@ -17,11 +17,17 @@ import (
 	"flotilla/raft/logstore/boltfile"
 )
 
-// segment is one numbered part of the log: a bbolt file, with a journal file that takes the writes
-// first. It holds blobs, one for each commit, under consecutive sequence numbers. A blob is a
-// series of records, each with its own checksum, so that one record can be read and verified alone.
+// segment is one numbered part of the log: a bbolt file, with a journal file that receives the
+// writes first. It holds blobs, one for each commit, under consecutive sequence numbers. A blob is
+// a series of records, each with its own checksum, so that one record can be read and
+// verified alone.
 //
-// The newest segment is active, and takes the commits. The others are sealed, and never change. To
+// The bbolt file has three buckets. bucketBlobs holds the blobs. bucketState holds the state
+// records, which describe the groups as they were when the segment began. bucketEnd holds the
+// record that marks the segment's end.
+//
+// The newest segment is active, and receives the commits. When it has grown to about rotateBytes,
+// the store rotates: it begins a new segment. The older segments are sealed, and never change. To
 // read from a segment, acquire its source.
 type segment struct {
 	num  uint32
@@ -36,10 +42,10 @@ type segment struct {
 	source    *source
 }
 
-// source is the open file of a segment, to read records from. Either active or file is set. While
-// the segment is active, reads go through bbolt. Once it is sealed, they read the file directly,
-// with pread (see boltfile). A source is closed when the store has given it up (retire) and the
-// last reader has released it.
+// source is the open file of a segment, from which records are read. While the segment is active,
+// the field active is set, and reads go through bbolt. Once it is sealed, the field file is set
+// instead, and reads go directly to the file (package boltfile). A source is closed when the store
+// has given it up (retire) and the last reader has released it.
 type source struct {
 	active *activeSegment
 	file   *sealed
@@ -48,7 +54,7 @@ type source struct {
 	// refs counts the readers, plus one for the store until it retires the source.
 	refs    atomic.Int64
 	retired sync.Once
-	err     error // of closing
+	err     error // the error of closing the file; valid once closed is closed
 }
 
 func newSource(a *activeSegment, file *sealed) *source {
@@ -57,8 +63,8 @@ func newSource(a *activeSegment, file *sealed) *source {
 	return s
 }
 
-// acquire keeps the source open until release. Callers hold the store's lock, under which sources
-// are retired, so a retired one is never acquired.
+// acquire keeps the source open until release. The caller holds the store's lock. Sources are
+// retired under that lock too, so a retired source is never acquired.
 func (s *source) acquire() { s.refs.Add(1) }
 
 // retire closes the source, now or when the last reader releases it.
@@ -80,13 +86,14 @@ func (s *source) release() {
 // blob seq.
 type recordReader func(seg *segment, seq uint64, off uint32) ([]byte, error)
 
-// withRecords calls use with a reader for the blobs from sequence minSeq on.
+// withRecords calls use with a recordReader, which can read the blobs whose sequence numbers are at
+// least minSeq.
 func (s *source) withRecords(minSeq uint64, use func(recordReader) error) error {
 	if s.active == nil {
 		return use(s.file.record)
 	}
-	// get returns a whole blob, which is valid only during this call. So the record's payload
-	// is copied.
+	// get returns a whole blob, whose memory is valid only until withBlobs returns. So the record's
+	// payload is copied.
 	return s.active.withBlobs(minSeq, func(get func(uint64) ([]byte, error)) error {
 		return use(func(seg *segment, seq uint64, off uint32) ([]byte, error) {
 			blob, err := get(seq)
@@ -120,6 +127,7 @@ func lostBlob(path string, seq uint64) error {
 	return &CorruptionError{File: path, Key: blobName(seq), Detail: "blob is missing"}
 }
 
+// blobName names a blob in error messages. "j" is the name of bucketBlobs.
 func blobName(seq uint64) string { return fmt.Sprintf("j/%d", seq) }
 
 // verifiedRecord reads the record at offset off of blob seq, and returns its payload if the
@@ -176,7 +184,7 @@ func verifiedRecord(
 func boltOptions(fs fileSystem, rotateBytes int64, lockTimeout time.Duration) *bolt.Options {
 	// A file may reach about twice rotateBytes before it is rotated. Map twice that.
 	mapped := max(minMmapBytes, 4*rotateBytes)
-	if strconv.IntSize == 32 { // address space is scarce
+	if strconv.IntSize == 32 { // on a 32-bit system, address space is too scarce for that
 		mapped = 0
 	}
 	return &bolt.Options{
@@ -191,8 +199,9 @@ func boltOptions(fs fileSystem, rotateBytes int64, lockTimeout time.Duration) *b
 	}
 }
 
-// createSegment makes a durable file with empty buckets. The state records are written with its
-// first blob.
+// createSegment creates the bbolt file of a segment at path, durably and with empty buckets. It
+// builds the file under a temporary name, so that a crash leaves no incomplete file at path. The
+// state records are written later, with the first blob.
 func createSegment(fs fileSystem, dir, path string, opts *bolt.Options) (*bolt.DB, error) {
 	tmp := path + tmpSuffix
 	if err := removeIfExists(fs, tmp); err != nil {
@@ -208,7 +217,8 @@ func createSegment(fs fileSystem, dir, path string, opts *bolt.Options) (*bolt.D
 	return db, nil
 }
 
-// publish puts the empty buckets into db, open at tmp, and makes it durable at path.
+// publish creates the empty buckets in db, whose file is named tmp. It then renames the file to
+// path, durably.
 func publish(fs fileSystem, db *bolt.DB, dir, tmp, path string) error {
 	err := db.Update(func(tx *bolt.Tx) error {
 		_, errS := tx.CreateBucket(bucketState)

@@ -14,23 +14,38 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Without an inventory a comparison lists the whole backup, which can take longer than any request
-// may. So it runs as a job. A request that runs out of time leaves the job parked and reports its
-// progress, and the same request, sent again, goes on waiting for it.
+// Before groups are recovered from a lost quorum, the backup is compared with their surviving
+// replicas, to find out which has the later state. A comparison reads the backup's lives, which are
+// the separate histories of the cluster in the bucket.
+//
+// A comparison is quick if the backup has an inventory, a stored list of the objects that matter.
+// Otherwise it must list the whole backup, which can take longer than any request may. So it runs
+// in the background, as a job:
+//
+//  1. A request starts the job, and waits for it.
+//  2. If the request runs out of time, it "parks" the job and reports the progress so far. A parked
+//     job keeps running, and is stored under a text that identifies the request, the question.
+//  3. The client sends the same request again, which finds the job and goes on waiting for it.
+//
+// A parked job that no request asks for within parkTimeout is cancelled.
 
 const (
-	// parkTimeout is how long a job waits for the next request. It also bounds the age of a result.
+	// parkTimeout is how long a parked job waits for the next request. It thus also bounds the age
+	// of a result that a request can pick up.
 	parkTimeout = 3 * shipInterval
-	// silenceTimeout ends a comparison that makes no progress, even if its request has time left.
+	// silenceTimeout is how long a request waits for a job that makes no progress, even if the
+	// request has more time.
 	silenceTimeout = stallTimeout + outageTimeout
-	// indexesKeptFor is how long the indexes that one comparison has read are kept for the next.
+	// indexesKeptFor is how long the readIndexes of one comparison are kept for the next.
 	indexesKeptFor = time.Minute
 )
 
-// compareJob is one comparison. The fields after done are valid once that is closed.
+// compareJob is one comparison that runs in the background. The fields result, copies and err are
+// valid once done is closed.
 type compareJob struct {
 	cancel context.CancelFunc
-	// listed counts the objects so far, and progressed is when it last rose, or nil.
+	// listed counts the objects that have been listed so far. progressed is when that count last
+	// rose, or nil if it has not yet.
 	listed     atomic.Uint64
 	progressed atomic.Pointer[time.Time]
 	// expiry cancels the job while it is parked.
@@ -46,24 +61,27 @@ type compareJob struct {
 type comparisons struct {
 	mu     sync.Mutex
 	parked map[string]*compareJob
-	// indexes has what was read of each life. Objects never change, so only the listings have to
-	// be repeated. forget empties it.
+	// indexes has the readIndexes of each life. Stored objects never change, so the next comparison
+	// has to repeat only the listings. The timer forget empties the map.
 	indexes map[wire.ClusterID]readIndexes
 	forget  *time.Timer
-	// named are the lives that the last review has named, after the recovery at namedAfter.
+	// named are the lives in which the last Review has found lost changes. namedAfter identifies
+	// the latest recovery of group 0 at that time, by its log index.
 	named      []string
 	namedAfter wire.Index
 }
 
-// readIndexes are the fields of the same names of a Reader. Nothing changes them once they
-// are read.
+// readIndexes is what a Reader has learned about the content of one life. packs has the table of
+// contents of each pack, an object with data of many keyspaces. inventory is the life's inventory.
+// Neither is modified once it has been read.
 type readIndexes struct {
 	packs     map[string][]locatedSection
 	inventory *inventory
 }
 
-// compare returns what the backup has of each of the groups. It returns before ctx ends, with an
-// *ops.StillListing if another call would get further.
+// compare returns the listing of the backup, and the backup's copy of each of the groups. It
+// returns a little before ctx ends. If the job is then still making progress, the error is an
+// *ops.StillListing, and the caller should call again.
 func (s *Shipper) compare(
 	ctx context.Context,
 	groups []survivors,
@@ -73,6 +91,8 @@ func (s *Shipper) compare(
 		return &comparison{view: view}, nil, nil
 	}
 
+	// The question has everything that the result depends on, so a job is reused only if none of
+	// that has changed.
 	question := fmt.Sprint(view.Backup(), view.Recovery().Index, s.catalogHasLeader(), groups)
 	job := s.comparisons.unpark(question)
 	if job == nil {
@@ -93,6 +113,7 @@ func (s *Shipper) compare(
 		}
 	}
 
+	// The request cannot wait any longer. Park the job only if it is making progress.
 	if !job.progressedWithin(reachTimeout) {
 		job.cancel()
 		return nil, nil, s.tooSlow(view.Backup())
@@ -101,6 +122,7 @@ func (s *Shipper) compare(
 	return nil, nil, &ops.StillListing{Node: s.host.NodeID(), Place: view.Backup().To, Objects: job.listed.Load()}
 }
 
+// beginCompare starts a job that lists the backup's lives and finds the groups' copies in them.
 func (s *Shipper) beginCompare(view *catalog.View, groups []survivors) *compareJob {
 	ctx, cancel := context.WithCancel(s.ctx)
 	job := &compareJob{cancel: cancel, done: make(chan struct{})}
@@ -134,6 +156,8 @@ func (j *compareJob) progressedWithin(d time.Duration) bool {
 	return at != nil && time.Since(*at) < d
 }
 
+// park stores a job for the next request with the same question. If a job is parked for that
+// question already, it cancels the new one.
 func (c *comparisons) park(question string, job *compareJob) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -156,7 +180,8 @@ func (c *comparisons) park(question string, job *compareJob) {
 	})
 }
 
-// unpark returns the job that is parked for a question, or nil.
+// unpark removes and returns the job that is parked for a question. It returns nil if there
+// is none.
 func (c *comparisons) unpark(question string) *compareJob {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -168,7 +193,7 @@ func (c *comparisons) unpark(question string) *compareJob {
 	return job
 }
 
-// lendIndexes gives r what an earlier comparison has read of its life.
+// lendIndexes gives r what an earlier comparison has read of r's life, whose id is r.cluster.
 func (c *comparisons) lendIndexes(r *Reader) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -191,13 +216,15 @@ func (c *comparisons) keepIndexes(r *Reader) {
 	c.forget.Reset(indexesKeptFor)
 }
 
+// setNamed records the lives that a Review has reported.
 func (c *comparisons) setNamed(view *catalog.View, lives []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.named, c.namedAfter = lives, view.Recovery().Index
 }
 
-// hasNamed reports whether the last review has named all of the lives, since the last recovery.
+// hasNamed reports whether the last Review has reported all of the lives, and group 0 has not been
+// recovered again since.
 func (c *comparisons) hasNamed(view *catalog.View, lives []string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -20,14 +20,16 @@ import (
 const (
 	// scratchReserve is the space that package mvcc leaves free on any disk.
 	scratchReserve = 48 << 20
-	// recordBytes is the overhead of one record in a keyspace's file, including its entry in the
-	// index, but not its key and value.
+	// recordBytes is the overhead of one record (one version of a key) in a keyspace's file. It
+	// includes the record's entry in the index, but not its key and value.
 	recordBytes = 128
-	// The backup knows only compressed sizes. Measuring the real size downloads a keyspace a second
-	// time, so it is done only where space is short. Space is not short if it holds usualRatio
-	// times the compressed size, plus a margin for data that compresses extremely well. That margin
-	// is extremeRatio times the compressed size, but at most ampleBytes. So 1 MiB needs about 4 GiB
-	// to go unmeasured, and 1 GiB needs about 32 GiB.
+	// These constants estimate a keyspace's real size from its compressed size in the backup. Data
+	// usually expands by usualRatio at most. Some data compresses extremely well, so a margin is
+	// added: extremeRatio times the compressed size, but at most ampleBytes. For example, 1 MiB in
+	// the backup is assumed to fit into about 4 GiB, and 1 GiB into about 32 GiB (see ample).
+	//
+	// Only if the disk has less space than that is the real size measured, because measuring
+	// downloads the keyspace a second time.
 	usualRatio, extremeRatio, ampleBytes = 16, 4096, 16 << 30
 )
 
@@ -43,7 +45,7 @@ func (r *Reader) free(dir string) (int64, error) {
 	return fileutil.FreeSpace(dir)
 }
 
-// wrapScratchError marks an error of a replay that has run out of space.
+// wrapScratchError wraps ErrScratch around an error that says that the disk is full.
 func wrapScratchError(err error) error {
 	if fileutil.IsDiskFull(err) && !errors.Is(err, ErrScratch) {
 		return fmt.Errorf("%w: %w", ErrScratch, err)
@@ -55,14 +57,16 @@ func wrapScratchError(err error) error {
 // while it is replayed, and archive what all keyspaces take in an archive.
 type footprint struct{ scratch, archive int64 }
 
-// checkSpace fails early if a restore would run out of disk. A restore rebuilds each keyspace from
-// a chain, which is a base (a full copy) and the commands after it, both stored in pieces. It
-// replays the chain up to the moment m, in a temporary directory, the scratch space. A restore of a
-// whole cluster then writes all keyspaces to an archive in archiveDir, if that is given.
+// checkSpace fails early if a restore would run out of disk space. A restore rebuilds each keyspace
+// from a chain, which is a base (a full copy) and the commands after it. The chain is stored as a
+// series of pieces. The restore replays it up to m, the time or revision to restore, in a temporary
+// directory that is called the scratch space. A restore of a whole cluster then writes all
+// keyspaces to an archive in archiveDir, if that is given.
 //
 // So each chain must fit into the scratch space, and all chains together into archiveDir.
 // checkSpace returns the scratch space that they need.
 func (r *Reader) checkSpace(ctx context.Context, chains []chain, m Moment, archiveDir string) (int64, error) {
+	// Create and remove a directory, to check that the scratch space can be written.
 	probe, err := os.MkdirTemp(r.tempDir, "flotilla-restore-")
 	if err != nil {
 		return 0, fmt.Errorf("%w: %w", ErrScratch, err)
@@ -122,13 +126,14 @@ func sameVolume(a, b string) bool {
 	return syscall.Stat(a, &x) == nil && syscall.Stat(b, &y) == nil && x.Dev == y.Dev
 }
 
-// ample returns the space in which so many stored bytes are assumed to fit.
+// ample returns the disk space that is assumed to be enough for a keyspace which takes stored bytes
+// in the backup.
 func ample(stored int64) int64 {
 	return scratchReserve + usualRatio*stored + min(extremeRatio*stored, ampleBytes)
 }
 
-// until returns the pieces of c that a replay to m needs: the base, and the changes up to and
-// including the first piece that m precedes.
+// until returns the pieces of c that a replay up to m needs. Those are the base, and the pieces of
+// changes up to and including the first one that lies after m.
 func (c *chain) until(m Moment) []piece {
 	changes := c.changes
 	if i := slices.IndexFunc(changes, m.precedes); i >= 0 {
@@ -145,7 +150,8 @@ func storedBytes(pieces []piece) (n int64) {
 }
 
 // measure computes the footprint of a chain by reading its base and changes without storing them.
-// It stops at an unusable piece, and leaves that problem to the replay.
+// If a piece is damaged or missing, it returns the footprint up to there without an error, because
+// the replay will deal with that piece.
 func (r *Reader) measure(ctx context.Context, c chain, m Moment) (footprint, error) {
 	f, baseBytes := footprint{scratch: scratchReserve}, int64(0)
 	add := func(data []byte) {
@@ -170,13 +176,15 @@ func (r *Reader) measure(ctx context.Context, c chain, m Moment) (footprint, err
 
 		err := readChanges(content, func(c change) error {
 			add(c.Data)
-			// A compaction, by a client or replayed from a source, may discard all changes so far.
-			// So the archive may shrink to the size of the base.
+			// A compaction may discard all changes so far, so assume that the archive shrinks to
+			// the size of the base. The command is either a client's compaction, or one that the
+			// keyspace has replayed from a source that it follows.
 			if len(c.Data) > 0 && mvccwire.Op(c.Data[0]) == mvccwire.OpCompact || linkwire.Compacts(c.Data) {
 				f.archive = baseBytes
 			}
 			return nil
 		})
+		// Stop at the chain's last log index, or once the changes have passed m.
 		if err == nil && (e.To >= c.end.To || m.precedes(piece{extent: e})) {
 			return errStopReading
 		}

@@ -13,19 +13,22 @@ import (
 )
 
 const (
-	// eventsShown bounds the events of all nodes together.
+	// eventsShown is the most events that Recent returns, for all nodes together.
 	eventsShown = 30
-	// sameEventWithin is how far apart two nodes may notice one change of the catalog.
+	// sameEventWithin is the greatest difference between the times at which two nodes notice the
+	// same change of the catalog.
 	sameEventWithin = time.Minute
 )
 
-// Recent returns the recent load and events of the named keyspace. Each node records only what it
-// has seen itself, so Recent asks all reachable nodes and merges their answers. The load is a
-// series of activity.Steps intervals of time, the steps.
+// Recent returns the recent load and events of the named keyspace. The load is given for each of
+// the last activity.Steps intervals of two seconds, which are called steps. An event is something
+// that an operator may want to know, such as a refusal by a limit. It is not the event of a watch.
 //
-// Recent is meant for server.Config.KeyspaceHistory. A node that has not answered when ctx ends is
-// left out. The call wakes no group.
+// Each node records only what it has seen itself, so Recent asks all reachable nodes
+// (recentService) and merges their answers. A node that has not answered when ctx ends is left out.
+// The call wakes no sleeping group. Recent is meant for server.Config.KeyspaceHistory.
 func (n *Node) Recent(ctx context.Context, name string) protocol.KeyspaceHistory {
+	// The node has not started yet, so the history is empty.
 	if !n.hasHost.Load() {
 		return mergeRecent(nil)
 	}
@@ -40,12 +43,15 @@ func (n *Node) Recent(ctx context.Context, name string) protocol.KeyspaceHistory
 	return mergeRecent(parts)
 }
 
+// serveRecent handles a call of recentService.
 func (n *Node) serveRecent(_ context.Context, _ flotilla.NodeID, name []byte) (protocol.KeyspaceHistory, error) {
 	return n.recentHere(string(name)), nil
 }
 
-// recentHere returns this node's part of Recent. Each limit that has refused something gives just
-// one event, so a flood of refusals hides no other event.
+// recentHere returns this node's part of Recent: the events that it has recorded, and the figures
+// of its meter, which counts the keyspace's requests here. For each limit that has refused
+// something, it adds one event with the total count. A flood of refusals thus cannot crowd out
+// other events.
 func (n *Node) recentHere(name string) protocol.KeyspaceHistory {
 	h := protocol.KeyspaceHistory{Events: n.events.of(name)}
 	id, found := n.host.View().Keyspace(name)

@@ -1,7 +1,9 @@
-// Package cover reports which functions of storage, repair and backup a program has entered.
+// Package cover reports which functions of storage, repair and backup were called during a chaos
+// run. The nodes are built with Go's coverage counters (BuildFlags), and write those into a
+// directory. Read evaluates the directory with "go tool covdata".
 //
-// A function goes by its file and name, as in "mvcc/load.go:Machine.load". The name has no line, so
-// a list stays valid after most edits.
+// A function is identified by its file and name, as in "mvcc/load.go:Machine.load". That contains
+// no line number, so a list of functions stays valid after most edits.
 package cover
 
 import (
@@ -13,11 +15,12 @@ import (
 
 const module = "flotilla/"
 
-// Roots are the packages that are counted, each with those below it.
+// Roots are the packages whose functions are counted, together with their subpackages.
 var Roots = []string{"mvcc", "snapshotstream", "raft/logstore", "server/backup", "internal/replica/repair"}
 
-// BuildFlags returns the flags of go build for a program with coverage counters. Only atomic
-// counters can be written while a program runs, and only if its main package is instrumented too.
+// BuildFlags returns the flags of go build for a node with coverage counters. A node must be able
+// to save its counters while it is running. Go allows that only with -covermode=atomic, and only if
+// the main package, cmd/flotilla, is instrumented too.
 func BuildFlags() []string {
 	packages := module + "cmd/flotilla"
 	for _, root := range Roots {
@@ -42,11 +45,13 @@ func Read(ctx context.Context, dir string) (map[string]bool, error) {
 	return parse(string(functions), string(blocks)), nil
 }
 
-// parse reads the output of "covdata func" and "covdata textfmt", and reports for each function
-// whether it was entered. The blocks are needed for functions without statements, which always show
-// 0 %.
+// parse reports for each function whether it was entered. functions is the output of "covdata
+// func", which gives the percentage of each function's statements that have run. That is always 0%
+// for a function with an empty body. So parse also needs blocks, the output of "covdata textfmt",
+// which says how often each block of code has run.
 func parse(functions, blocks string) map[string]bool {
-	ran := map[string]bool{}                  // by "FILE:LINE:"
+	// The lines of the two inputs have the formats that are noted at the loops.
+	ran := map[string]bool{}                  // the keys are "FILE:LINE:"
 	for line := range strings.Lines(blocks) { // FILE:LINE.COLUMN,LINE.COLUMN STATEMENTS COUNT
 		file, rest, _ := strings.Cut(line, ":")
 		// A block with a count above 0 has run. Note its first line.

@@ -15,20 +15,31 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// LinkHeader marks each request as coming from a link, by which a keyspace follows a source. A
-// keyspace that forwards its writes to a source of its own refuses reads with this header, and so
-// cannot be followed. A follower that takes over must stop the writes at its source. Stopping them
-// at a keyspace that forwards would leave the real source taking writes.
+// LinkHeader is a gRPC metadata key that marks each request as coming from a link, by which a
+// keyspace follows a source.
+//
+// It prevents chains. Suppose that keyspace B follows A and forwards its writes to A. If C could
+// follow B and then take over from it, C would stop the writes at B only, while A went on taking
+// writes. So B refuses reads that carry this header.
 const LinkHeader = "flotilla-link"
 
-// session is one attempt of a call to the source, at one member and on one connection. If it fails,
-// the client may make another attempt at another member. The errors of its methods are of
-// type *Error.
+// session is one attempt of a call to the source, the cluster that a keyspace follows. A member is
+// one server of the source, and member.cluster holds what is known about the source as a whole. A
+// session uses one connection to one member. If it fails, the client may make another attempt, with
+// a new session at another member.
+//
+// run connects, logs in if necessary, and then calls the work of the attempt. That work sends
+// single requests with call, or starts a stream with open. Every answer is checked to come from the
+// expected cluster (checkCluster).
+//
+// The errors of a session's methods are of type *Error, whose Kind, such as Unreachable or
+// Replaced, says what is wrong with the source.
 type session struct {
-	member  *member
-	conn    *connection
+	member *member
+	conn   *connection
+	// login holds the token to send with each request. If it is nil, none is sent.
 	login   *login
-	timeout time.Duration // of each request
+	timeout time.Duration // the time limit of each request
 	// sent says that a request may have had an effect, which rules out another attempt.
 	sent bool
 }
@@ -62,7 +73,8 @@ func (s *session) run(ctx context.Context, work func(*session) error) (err error
 	return err
 }
 
-// handshake logs in and identifies the server, unless that has been done on this connection.
+// handshake logs in, and finds out whether the server is etcd or flotilla. It skips each step that
+// has been done on this connection already.
 func (s *session) handshake(ctx context.Context) error {
 	waiting, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
@@ -76,8 +88,9 @@ func (s *session) handshake(ctx context.Context) error {
 	return s.identifyServer(ctx)
 }
 
-// markSuspect is called when the member has failed. It makes later calls begin at the next member,
-// and clears the time of the connection's last answer.
+// markSuspect is called when the member has failed. If it is the member that calls try first
+// (preferred), the next member takes that place. markSuspect also clears the time of the
+// connection's last answer, so that the connection does not count as recently working.
 func (s *session) markSuspect() {
 	m := s.member
 	m.cluster.preferred.CompareAndSwap(m.index, (m.index+1)%int32(len(m.cluster.members)))
@@ -96,8 +109,9 @@ func (s *session) anonymous() *session {
 	return &session{member: s.member, conn: s.conn, timeout: s.timeout}
 }
 
-// outgoing returns ctx with the request's metadata, in place of any of the caller's. The metadata
-// has the token, and asks a member without a leader to refuse immediately.
+// outgoing returns ctx with the gRPC metadata for a request, which replaces any metadata of the
+// caller. The metadata has the token and LinkHeader, and asks a member without a leader to refuse
+// the request immediately.
 func (s *session) outgoing(ctx context.Context) context.Context {
 	md := metadata.Pairs(rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader, LinkHeader, "true")
 	if s.login != nil && s.login.token != "" {
@@ -111,7 +125,8 @@ func (s *session) call(ctx context.Context, method string, request proto.Message
 	ctx, cancel := context.WithTimeout(s.outgoing(ctx), s.timeout)
 	defer cancel()
 	err := s.conn.grpc.Invoke(ctx, method, request, into)
-	// An election at the source has interrupted the request, which is no fault of this member.
+	// An election at the source has interrupted the request. That is no fault of this member, so
+	// try once more.
 	if errors.Is(err, rpctypes.ErrGRPCLeaderChanged) {
 		err = s.conn.grpc.Invoke(ctx, method, request, into)
 	}
@@ -121,12 +136,13 @@ func (s *session) call(ctx context.Context, method string, request proto.Message
 	return s.checkCluster(into.GetHeader().GetClusterId())
 }
 
-// checkCluster fails if id, the cluster id in an answer, is not the source's. The source's id is
-// called pinned once it is known. An id of 0 passes, because snapshots and the alarms of etcd 3.4
-// come without one. checkCluster also records that the connection has answered.
+// checkCluster fails if id, the cluster id in an answer, is not the source's. Another cluster then
+// runs at the source's address. The source's id is called pinned once it is known. An id of 0
+// passes, because snapshots and the alarms of etcd 3.4 come without one. checkCluster also records
+// that the connection has answered.
 func (s *session) checkCluster(id uint64) error {
 	pinned := &s.member.cluster.id
-	// If no id is pinned yet, this answer pins its own.
+	// If no id is pinned yet, pin this one. Otherwise it must equal the pinned id.
 	if id != 0 && !pinned.CompareAndSwap(0, id) && pinned.Load() != id {
 		return s.member.errorf(Replaced, "its cluster id is %x instead of %x", id, pinned.Load())
 	}
@@ -142,6 +158,7 @@ func (s *session) wrapError(ctx context.Context, err error) error {
 	cause := refusal{status.Convert(err)}
 	switch kind, advice := classify(cause.status); {
 	case ended(ctx) && (kind == Unreachable || errors.Is(err, ctx.Err())):
+		// The context has ended, and the error is only the consequence of that.
 		return s.member.errorf(Unreachable, "no answer in time: %w", context.DeadlineExceeded)
 	case advice != "":
 		return s.member.errorf(kind, "%w: %s", cause, advice)
@@ -192,7 +209,7 @@ func (s *session) open(
 	return st, nil
 }
 
-// limit ends the stream unless the timer is stopped in time.
+// limit cancels the stream after timeout, unless the caller stops the returned timer first.
 func (st *stream) limit(timeout time.Duration) *time.Timer {
 	return time.AfterFunc(timeout, func() { st.cancel(context.DeadlineExceeded) })
 }
@@ -208,7 +225,7 @@ func (st *stream) receive(into response, timeout time.Duration) error {
 	return st.session.checkCluster(into.GetHeader().GetClusterId())
 }
 
-// expect is receive for a message that must come.
+// expect is like receive, but treats the end of the stream as a failure.
 func (st *stream) expect(into response, timeout time.Duration) error {
 	err := st.receive(into, timeout)
 	if errors.Is(err, io.EOF) {
@@ -217,7 +234,9 @@ func (st *stream) expect(into response, timeout time.Duration) error {
 	return err
 }
 
-// fail closes a stream that has outlived its attempt, and returns the error for its reader.
+// fail is called by the reader of a stream that has failed with err after its session's work has
+// returned. It closes the stream, marks the member as suspect if it is at fault, and returns the
+// error to report.
 func (st *stream) fail(err error) error {
 	defer st.close()
 	// Check whether the caller has ended the stream. A timeout from limit cancels the context too,

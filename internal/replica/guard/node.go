@@ -20,30 +20,33 @@ const (
 	// maxBackoff.
 	minBackoff = time.Second
 	maxBackoff = time.Minute
-	// logInterval is the least time between two log lines about the same work of a group. Without a
-	// limit, clients could flood the log by repeating a request that panics.
+	// logInterval is the least time between two log lines about panics in the same work of the same
+	// group. Without a limit, clients could flood the log by repeating a request that panics.
 	logInterval = time.Minute
-	// recordTTL is how long a record outlasts its last panic.
+	// recordTTL is how long a Record is kept after its last panic.
 	recordTTL = 24 * time.Hour
 )
 
 // NoGroup stands for work that all keyspaces share, or whose keyspace is not known.
 const NoGroup wire.GroupID = 0
 
-// ErrLeftClosed is why a replica is out of service if the operator has asked for that.
+// ErrLeftClosed is the error of a replica that the operator has told the node not to open.
 var ErrLeftClosed = errors.New("the keyspace is left closed at this node (--leave-closed)")
 
 // Guard catches the panics in one node's work for its keyspaces, so that a bug which one keyspace
-// meets does not end the node for all. It turns each panic into an error of type *Fault, logs it,
-// and keeps a Record for each group and kind of work. The methods differ in what happens
-// afterwards:
+// meets does not end the node for all. It turns each panic into an error of type *Fault, and
+// "reports" it: it logs it, and keeps a Record for each group and kind of work. The methods differ
+// in what happens afterwards:
 //
 //   - Recover, Do and Try only catch and report.
 //   - Persist and Attempt also skip the work for a while, until a backoff has passed.
 //   - Keep runs the work again.
 //
-// A Guard also knows the keyspaces that the operator has told the node to leave closed. Its methods
-// are safe for concurrent use. A nil Guard catches panics too, and reports nothing.
+// An operator has two ways to contain a keyspace that keeps causing panics. A keyspace that is
+// suspended refuses its clients, and Attempt does not retry its work. A keyspace that is "left
+// closed" at this node gets no work at all. The Guard knows both kinds.
+//
+// Its methods are safe for concurrent use. A nil Guard catches panics too, and reports nothing.
 type Guard struct {
 	// Log is required. Name returns the name of a keyspace, and IsSuspended whether it is
 	// suspended. Those two may be nil.
@@ -58,29 +61,32 @@ type Guard struct {
 	records map[task]Record
 }
 
+// task identifies one kind of work for one group. It is the key of a Record.
 type task struct {
 	group wire.GroupID
 	work  string
 }
 
-// Record has the panics of one kind of work for one group.
+// Record sums up the panics of one kind of work for one group.
 type Record struct {
-	// Fault is the last one, which happened at Last.
+	// Fault is the latest panic, and Last is its time. Count counts all the panics.
 	Fault *Fault
 	Last  time.Time
 	Count int
 
+	// logged is when a panic of this work was last logged.
 	logged  time.Time
 	backoff time.Duration
-	// failing says that no attempt has ended without a panic since Last.
+	// failing is set by a panic, and cleared when Persist has run the work without one.
 	failing bool
 }
 
 // Recover must be deferred. It stops a panic, reports it, and stores a *Fault in *err unless err is
 // nil. work is a noun for messages, such as "the flush".
 //
-// If there is no panic, it looks at the error that the function returns in *err. A helper goroutine
-// may have caught a panic with Catch, and Recover then reports that Fault.
+// If there is no panic, Recover looks at *err, the error that the deferring function is returning.
+// That may be a Fault which the function Catch has made from a panic in another goroutine. Recover
+// then reports it.
 func (g *Guard) Recover(id wire.GroupID, work string, err *error) {
 	if r := recover(); r != nil {
 		f := g.report(id, work, faultOf(r))
@@ -101,14 +107,15 @@ func (g *Guard) Do(id wire.GroupID, work string, f func() error) (err error) {
 	return f()
 }
 
-// Try is Do for work whose outcome nobody waits for.
+// Try is like Do, for work that returns no error.
 func (g *Guard) Try(id wire.GroupID, work string, f func()) {
 	defer g.Recover(id, work, nil)
 	f()
 }
 
-// Persist is Do for work that the node repeats by itself. While the work backs off after a panic,
-// Persist returns that panic's Fault and does not call f.
+// Persist is like Do, for work that the node repeats periodically. After a panic, the work is
+// skipped until a backoff has passed. During that time Persist returns the panic's Fault and does
+// not call f.
 func (g *Guard) Persist(id wire.GroupID, work string, f func() error) error {
 	t := task{id, work}
 	before := g.recordOf(t)
@@ -128,9 +135,9 @@ func (g *Guard) Persist(id wire.GroupID, work string, f func() error) error {
 	return err
 }
 
-// Attempt is Persist, except that work which has panicked is not tried again while its keyspace is
-// suspended. Work that brings replicas back into service must not stop then, and so must use
-// Persist.
+// Attempt is like Persist, except that work which has panicked is not tried again while its
+// keyspace is suspended. Work that brings replicas back into service must continue during a
+// suspension, and so must use Persist.
 func (g *Guard) Attempt(id wire.GroupID, work string, f func() error) error {
 	if r := g.recordOf(task{id, work}); r.failing && g.Suspended(id) {
 		return r.Fault
@@ -152,11 +159,11 @@ func (g *Guard) Keep(ctx context.Context, work string, loop func()) {
 	}
 }
 
-// RecordCaught records a panic that the caller has caught with Call or Run, and has logged. It
-// ignores any other error.
+// RecordCaught records a panic that the caller has caught with this package's function Call or Run,
+// and has logged already. It ignores any other error.
 func (g *Guard) RecordCaught(id wire.GroupID, work string, err error) {
-	// Call and Run return an *Abort. A *Fault wraps an *Abort too, but Recover records it, so skip
-	// it here.
+	// Call and Run describe a panic by an *Abort. A *Fault wraps an *Abort too, but Recover records
+	// each Fault, so skip it here.
 	if abort, ok := errors.AsType[*Abort](err); ok && g != nil && !errors.As(err, new(*Fault)) {
 		g.record(&Fault{Group: id, Work: work, abort: abort})
 	}
@@ -179,7 +186,8 @@ func (g *Guard) report(id wire.GroupID, work string, caught *Fault) *Fault {
 	return f
 }
 
-// record names the keyspace of f and counts it. It reports whether a line in the log is due.
+// record sets f.Keyspace, adds f to the Record of its work, and doubles the backoff. It returns the
+// number of panics in that Record, and whether a line in the log is due.
 func (g *Guard) record(f *Fault) (count int, log bool) {
 	if g.Name != nil {
 		f.Keyspace = g.Name(f.Group)
@@ -234,7 +242,7 @@ func (g *Guard) Suspended(id wire.GroupID) bool {
 	return g != nil && g.IsSuspended != nil && g.IsSuspended(id)
 }
 
-// LeaveClosed has LeftClosed report true for a group until the node ends.
+// LeaveClosed marks a group as left closed, for as long as the node runs.
 func (g *Guard) LeaveClosed(id wire.GroupID) { g.closed.Store(id, nil) }
 
 // LeftClosed reports whether this node must do no work at all for a keyspace.
@@ -254,5 +262,6 @@ func (g *Guard) AllLeftClosed() (ids []wire.GroupID) {
 	return ids
 }
 
-// Note is the released name of RecordCaught, which programs reach through keyspaces.Node.Guard.
+// Note is the same as RecordCaught. It is kept for compatibility with programs that call it through
+// keyspaces.Node.Guard.
 func (g *Guard) Note(id wire.GroupID, work string, err error) { g.RecordCaught(id, work, err) }

@@ -1,9 +1,13 @@
 // Package activity measures how the clients of each keyspace use one node.
 //
-// A request costs a few atomic additions to its keyspace's Meter. Every two seconds, Sampler.Run
-// turns the totals of the meters that are in use into one step of their history. A meter that has
-// counted nothing for two minutes drops its history, and the sampler no longer visits it. While no
-// meter is in use, the sampler has no timer. All methods are safe for concurrent use.
+// Each keyspace has a Meter with running totals, so a request costs only a few atomic additions.
+// Time is divided into steps of two seconds, and a meter's history is its load in each of the last
+// 60 steps. At the end of each step, Sampler.Run visits the meters and appends the growth of their
+// totals to their histories.
+//
+// Idle keyspaces cost nothing. A meter is "in use" from the time it counts something until it has
+// counted nothing for two minutes. It then drops its history, and the sampler stops visiting it.
+// While no meter is in use, the sampler has no timer. All methods are safe for concurrent use.
 package activity
 
 import (
@@ -25,7 +29,8 @@ const (
 	stepTime = protocol.StepSeconds * time.Second
 )
 
-// Limit names a counter of protocol.Refusals.
+// Limit names a limit that can refuse a client. protocol.Refusals has a counter for each, and
+// describes them.
 type Limit string
 
 // The limits, with the names that protocol.Refusals.ByLimit gives them.
@@ -44,9 +49,9 @@ const (
 // Meter counts the requests, bytes and refusals of one keyspace's clients. Its history is a series
 // of steps, each with the load of two seconds.
 type Meter struct {
-	// Connections is raised and lowered by whoever holds the connections.
+	// Connections is the number of open client connections. The servers that accept them update it.
 	Connections atomic.Int64
-	// Applying runs while the replica at this node applies writes.
+	// Applying measures the time during which the replica at this node applies writes.
 	Applying diagnose.ApplyClock
 
 	reads, writes            timings
@@ -59,7 +64,7 @@ type Meter struct {
 	refused protocol.Refusals
 	// refusedAt has the time of each limit's latest refusal. It is nil until there is one.
 	refusedAt map[Limit]time.Time
-	// sampled is what Total returned for the latest step.
+	// sampled is the result of Total at the end of the previous step.
 	sampled protocol.Load
 	// steps is the history, oldest first. It is nil unless the meter is in use. idle counts the
 	// empty steps at its end.
@@ -77,8 +82,9 @@ func (t *timings) add(took time.Duration) {
 	syncutil.StoreMax(&t.slowest, took.Microseconds())
 }
 
-// step is a protocol.Load in half the memory. The method load shows which element is which field.
-// The seven digits of a float32 are more than any chart shows.
+// step is the load of one step. It holds the fields of a protocol.Load as float32, which takes half
+// the memory. The method load shows which element is which field. The seven digits of a float32 are
+// more than any chart shows.
 type step [9]float32
 
 func (s step) load() protocol.Load {
@@ -95,13 +101,13 @@ func (s step) load() protocol.Load {
 	}
 }
 
-// Read counts a read.
+// Read counts a read and the time that it took.
 func (m *Meter) Read(took time.Duration) {
 	m.reads.add(took)
 	m.use()
 }
 
-// Wrote counts a write.
+// Wrote counts a write and the time that it took.
 func (m *Meter) Wrote(took time.Duration) {
 	m.writes.add(took)
 	m.use()
@@ -144,7 +150,8 @@ func (m *Meter) use() {
 	}
 }
 
-// Total returns all that was counted so far, without the slowest times.
+// Total returns all that was counted so far. The fields for the slowest read and write are 0, since
+// they are kept only per step.
 func (m *Meter) Total() protocol.Load {
 	return protocol.Load{
 		Reads:         m.reads.count.Load(),
@@ -268,7 +275,8 @@ func (s *Sampler) take() []*Meter {
 // nodes can be added up.
 func (s *Sampler) Run(ctx context.Context) {
 	// ended is when the previous step ended. Each call of add signals woken, and the end of a step
-	// adds the meters that are still in use. So the loop goes on for as long as there is one.
+	// calls add for the meters that are still in use. So the loop keeps running while any meter is
+	// in use, and otherwise waits in the select.
 	for ended := (time.Time{}); ; {
 		select {
 		case <-s.woken:

@@ -10,10 +10,13 @@ import (
 
 // A cluster uses a new feature only when all its nodes know it. The features are grouped in
 // numbered upgrade levels, so each node must tell the cluster the highest level that its program
-// knows. It does so through suffixes of the version with which it registers and joins.
-// "0.4+l4+born+c5", for example, is version 0.4, which knows level 4, in a cluster that was
-// bootstrapped after version 0.2. Node holds the parts: Version, TopLevel, BornUpgraded and
-// Upgraded, in that order.
+// knows. It does so through suffixes of the version that it sends when it joins, and when it
+// registers (records itself in the catalog). For example, "0.4+l4+born+c5" has these parts, each of
+// which is a field of Node:
+//   - "0.4" is the program's Version.
+//   - "+l4" is TopLevel: the program knows level 4.
+//   - "+born" is BornUpgraded: the cluster was bootstrapped after version 0.2.
+//   - "+c5" is Upgraded: the program knows at least level 3. The 5 is not a level.
 //
 // Older programs store and pass on the text as it is, so the suffixes are safe in a mixed cluster.
 // If an older program starts on the node's directory, it registers its own version, which removes
@@ -29,13 +32,13 @@ const (
 	upgradedSuffix = "+c5"
 )
 
-// MarkVersion returns what a node of this build registers and joins with as its version. A long one
-// is cut to make space for the suffixes.
+// MarkVersion adds the suffixes of this build to version. The result is the version with which a
+// node joins and registers. A long version is cut to make space for the suffixes.
 func MarkVersion(version string) string {
 	return Node{Version: version, Upgraded: true, TopLevel: level.Top}.Registered()
 }
 
-// Registered returns n's version as the node has registered it: with the suffixes that it had.
+// Registered returns n's version with its suffixes, exactly as the node has registered it.
 func (n Node) Registered() string {
 	if !n.Upgraded && !n.BornUpgraded {
 		return n.Version
@@ -83,8 +86,8 @@ func (s *View) bootstrappedUpgraded() bool {
 	return slices.ContainsFunc(s.Topology.Nodes, func(n Node) bool { return n.BornUpgraded })
 }
 
-// AnyRegistered reports whether a node has ever registered. Until then the cluster has served no
-// request.
+// AnyRegistered reports whether a node has ever registered, which sets its Generation. Until then
+// the cluster has served no request.
 func (s *View) AnyRegistered() bool {
 	return slices.ContainsFunc(s.Topology.Nodes, func(n Node) bool { return n.Generation != 0 })
 }

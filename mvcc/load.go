@@ -39,7 +39,8 @@ func (m *Machine) load() error {
 			"group", m.group, "error", err)
 	}
 
-	// A file is suspect if an error of it has stopped the group's previous machine.
+	// A file is suspect if an error in reading or writing it has stopped the group's previous
+	// machine. suspect is that error, or nil.
 	suspect := s.suspectReason(m.group)
 	v, err := m.readFile(*own, suspect)
 	foreign, isForeign := errors.AsType[*foreignError](err)
@@ -59,12 +60,17 @@ func (m *Machine) load() error {
 	}
 
 	if v == nil {
+		// Begin empty. As in etcd, the first revision is 1, and Compacted is -1 before the first
+		// compaction.
 		v = &view{head: head{Head: state.Head{Revision: 1, Compacted: -1}, owner: own}}
 	}
 
-	// m.stored is the head that the file has. Make own the view's owner if the file names no owner,
-	// or if the file names no cluster although the store knows its own. The view then differs from
-	// m.stored, so the next flush writes the owner. Attach triggers that flush.
+	// A head is the part of the state that the file's header holds, such as the revisions and the
+	// owner. m.stored is the head that is in the file.
+	//
+	// Make own the view's owner if the file names no owner, or if the file names no cluster
+	// although the store knows its cluster. The view then differs from m.stored, so the next flush
+	// writes the owner. Attach triggers that flush.
 	m.stored = v.head
 	if v.owner == nil || *v.owner != *own && own.cluster != (fileOwner{}).cluster {
 		v.owner, m.ownerMissing = own, true
@@ -72,11 +78,13 @@ func (m *Machine) load() error {
 
 	m.view.Store(v)
 
-	// The machine gathers more changes before a flush the more garbage it expects. Expect the most,
-	// so that the log can be applied again without waiting for a flush.
+	// Each flush leaves garbage in the file, so a machine that expects much garbage gathers more
+	// changes before it flushes. Expect the maximum, so that the entries of the log can be applied
+	// again after the start without waiting for a flush.
 	m.expectGarbage(math.Inf(1))
-	// Tick must visit the machine if work is outstanding: a flush, a rewrite to drop garbage, or
-	// the sweep that removes compacted history from the file.
+	// m.active makes Store.Tick, which starts the background work, visit the machine. That is
+	// needed if work is outstanding: a flush, a rewrite to drop garbage, or the sweep that removes
+	// compacted history from the file.
 	m.active = m.unflushed() || m.hasMuchGarbage() || !m.view.Load().sweep.reached(m.stored.Compacted)
 	s.setSuspect(m.group, nil)
 	return nil
@@ -91,6 +99,7 @@ func (m *Machine) readFile(own fileOwner, suspect error) (*view, error) {
 		return nil, err
 	}
 
+	// With these callbacks the Raft engine can tell a file that hangs from one that is only busy.
 	stored.File.BeginRead = m.beginRead
 	stored.File.Advanced = m.fileAdvanced
 	v := &view{data: tree.Map{Stored: stored}}

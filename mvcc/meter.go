@@ -3,21 +3,22 @@ package mvcc
 import "errors"
 
 // Meter bounds the memory and the processor time of one query, or of one batch of commands. The
-// machine calls it from the goroutine of that call. Sizes are totals, in bytes: all that the call
-// will then hold.
+// machine calls its methods from the goroutine that runs the query or batch. Each argument total is
+// in bytes, and is not an increment: a query that holds 1 MB and needs 2 MB more calls Reserve with
+// 3 MB.
 type Meter interface {
 	// Reserve is called before an allocation, and reports whether it is allowed.
 	Reserve(total int64) bool
-	// Insist is a Reserve that cannot be refused. It is called before an allocation that a command
-	// must have.
+	// Insist is like Reserve, but cannot refuse. It is called before an allocation that a command
+	// cannot do without.
 	Insist(total int64)
 	// Stage is called before a batch makes changes, with the total size of the changes that the
-	// batch will then have in memory. That total is separate from those of Reserve and Insist. The
-	// changes are made whatever Stage returns. False asks the batch to free their memory, by
-	// writing them to the file as soon as it has enough of them.
+	// batch will then have in memory. That total is separate from the total of Reserve and Insist.
+	// The changes are made whatever Stage returns. The result false asks the batch to free their
+	// memory, by writing them to the file as soon as they are enough for a write.
 	Stage(total int64) (ok bool)
-	// Yield is called between the slices of a long query, and may block. An error ends the query,
-	// which returns it.
+	// Yield is called at intervals during a long query, and may block. If it returns an error, the
+	// query ends with that error.
 	Yield() error
 }
 
@@ -25,7 +26,7 @@ type Meter interface {
 // amount that was last refused is available.
 var ErrNoMemory = errors.New("the query needs more memory")
 
-// yieldSteps is how many keys or records a query passes between two calls of Meter.Yield. That
+// yieldSteps is how many keys or records a query visits between two calls of Meter.Yield. That
 // takes 0.1 to 2 ms.
 const yieldSteps = 1024
 
@@ -44,16 +45,17 @@ type metering struct {
 	kept    int64 // bytes of the responses to earlier commands of the batch
 	scratch int64 // bytes that the current operation has gathered
 	steps   int
-	stopped error // from Meter.Yield; data.Err has it too
+	stopped error // the error of Meter.Yield, if any; it is also stored in the draft's data.Err
 }
 
-// total returns what the draft holds once it has allocated more bytes.
+// total returns how many bytes the draft will hold after allocating the number of bytes in more.
 func (d *draft) total(more int64) int64 { return d.kept + int64(cap(d.out)) + d.scratch + more }
 
 // reserve asks the meter whether the draft may allocate more bytes.
 func (d *draft) reserve(more int64) bool { return d.meter == nil || d.meter.Reserve(d.total(more)) }
 
-// reserveScratch is reserve for scratch memory. It counts until the operation sets d.scratch to 0.
+// reserveScratch is like reserve, but also adds the bytes to d.scratch. They count until the
+// operation sets d.scratch to 0.
 func (d *draft) reserveScratch(bytes int64) bool {
 	if !d.reserve(bytes) {
 		return false
@@ -62,8 +64,8 @@ func (d *draft) reserveScratch(bytes int64) bool {
 	return true
 }
 
-// requireScratch is reserveScratch for memory without which the operation would fail. A query may
-// be refused that memory. A command always gets it, because its outcome must be the same at all
+// requireScratch is like reserveScratch, for memory without which the operation would fail. A query
+// may be refused that memory. A command always gets it, because its outcome must be the same at all
 // replicas, however much memory each has.
 func (d *draft) requireScratch(bytes int64) error {
 	if d.reserveScratch(bytes) {
@@ -76,8 +78,9 @@ func (d *draft) requireScratch(bytes int64) error {
 	return nil
 }
 
-// step counts one key or record. If the meter ends the query, the draft finds nothing more, as
-// after a failed read.
+// step counts one key or record, and yields after yieldSteps of them. If the meter ends the query,
+// d.data.Err is set. All further look-ups in the draft then find nothing, as after a failed read of
+// the file.
 func (d *draft) step() {
 	d.steps++
 	if d.steps >= yieldSteps {
@@ -97,7 +100,8 @@ func (d *draft) yield() {
 	}
 }
 
-// stepBytesRead is step for a record, which counts once more for each KiB.
+// stepBytesRead is like step for a record of the given size. The record counts as one step, plus
+// one for each KiB.
 func (d *draft) stepBytesRead(bytes int) {
 	d.steps += bytes >> 10
 	d.step()

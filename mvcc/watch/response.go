@@ -8,8 +8,13 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// Response is etcd's WatchResponse, before it is encoded. Its events are always those of whole
-// revisions. It does not copy them: it points into a queue of events, which other responses share.
+// Response is etcd's WatchResponse, before it is encoded. It has either all of its watch's events
+// of a revision or none of them. It does not copy the events: it points into a queue of events,
+// which other responses share.
+//
+// ID identifies the watch. Created and Canceled say that the response announces the watch's
+// creation or its end. Compacted and Reason are etcd's fields compact_revision and cancel_reason,
+// which say why a watch was canceled.
 type Response struct {
 	ID int64
 	// Revision goes into the response's header. Unless Created or Canceled is set, it promises that
@@ -30,7 +35,8 @@ type Response struct {
 // run is the range events[begin:end] of a Response.
 type run struct{ begin, end int }
 
-// Progress reports whether r is a progress notification.
+// Progress reports whether r is a progress notification, which has no events and only tells the
+// watch's revision.
 func (r *Response) Progress() bool { return !r.Created && !r.Canceled && len(r.runs) == 0 }
 
 // Events yields the events in order. Their bytes must not be changed.
@@ -50,14 +56,16 @@ func (r *Response) Events() iter.Seq[Event] {
 	}
 }
 
-// sharedBytes is the size from which a record is not copied into a message. A record is an encoded
-// key and value: the KV or Prev of an Event. All watches then send the same memory.
+// sharedBytes is the size from which a message refers to a record instead of copying it, so that
+// all watches send the same memory. A record is an encoded key and value: the KV or Prev of
+// an Event.
 const sharedBytes = 256
 
-// flagBytes is the size of a bool field.
+// flagBytes is the encoded size of a bool field that is true: a tag and a value.
 const flagBytes = 2
 
-// blockBytes bounds how much an Encoder allocates in advance, for the later responses of one call.
+// blockBytes bounds how much an Encoder allocates in advance, for the later responses of one call
+// of Encode.
 const blockBytes = 16 << 10
 
 // Encoder turns responses into protobuf messages.
@@ -70,10 +78,11 @@ const blockBytes = 16 << 10
 type Encoder struct {
 	// AppendHeader appends the header of a response, with its tag.
 	AppendHeader func(dst []byte, revision int64) []byte
-	// If a watch allows fragments, each of its messages is below FragmentBytes or has one event.
+	// FragmentBytes limits the messages of a watch that allows fragments. Each of them is smaller
+	// than FragmentBytes, or has only one event.
 	FragmentBytes int
-	// Send takes a message in parts. It may keep the parts, but not their list, and must not
-	// change them.
+	// Send sends one message, which is given as a list of parts. It may keep the parts, but not the
+	// list, and must not change them.
 	Send func(parts [][]byte) error
 
 	header []byte
@@ -134,7 +143,7 @@ func (enc *Encoder) encode(m *message, r *Response) error {
 	return enc.Send(m.cut())
 }
 
-// appendHead appends all but the events.
+// appendHead appends the encoded header and all other fields of r to b, except the events.
 func (r *Response) appendHead(b, header []byte) []byte {
 	b = mvccwire.AppendInt(append(b, header...), etcdfield.WatchResponseWatchID, r.ID)
 	b = mvccwire.AppendBool(b, etcdfield.WatchResponseCreated, r.Created)
@@ -196,5 +205,6 @@ func fieldSize(n int) int {
 	if n == 0 {
 		return 0
 	}
+	// The tag takes one byte, and a varint takes one byte for each 7 bits.
 	return 1 + (bits.Len(uint(n))+6)/7 + n
 }

@@ -1,10 +1,11 @@
 package wire
 
-// messageOverhead bounds the encoding of a message without its entries: 11 numbers of 9 bytes, the
-// type, the bool and two array headers, rounded up.
+// messageOverhead is an upper bound on the encoded size of a message without its entries: 11
+// numbers of up to 9 bytes, the type, the field Reject and two array headers, rounded up.
 const messageOverhead = 112
 
-// Size bounds the encoding of m; an entry counts as Entry.Size.
+// Size returns an upper bound on the encoded size of m, in bytes. Each entry counts with its
+// Entry.Size.
 func (m *Message) Size() int {
 	n := messageOverhead
 	for i := range m.Entries {
@@ -13,8 +14,9 @@ func (m *Message) Size() int {
 	return n
 }
 
-// AppendMessages appends msgs as an array of arrays. ReadMessages refuses a batch above
-// MaxBatchMessages or MaxBatchEntries.
+// AppendMessages appends the batch msgs to dst, as an array with one array for each message. The
+// caller must keep the batch within MaxBatchMessages and MaxBatchEntries, because ReadMessages
+// refuses a larger one.
 func AppendMessages(dst []byte, msgs []Message) []byte {
 	dst = AppendArray(dst, len(msgs))
 	for i := range msgs {
@@ -46,12 +48,14 @@ func AppendMessage(dst []byte, m *Message) []byte {
 	return dst
 }
 
-// ReadMessages decodes a batch into dst[:0]. On an error, ignore the messages. Entry data aliases
-// the input. The old Entries slices in dst are not reused, so callers may keep them.
+// ReadMessages decodes a batch into dst[:0]. If it returns an error, the caller must ignore the
+// messages. The data of the entries refers to r's input, and is not copied. The Entries slices of
+// the old messages in dst are not reused, so callers may keep them.
 //
-// Each message has a known type, a sender, a receiver and numbers in range. Only an append has
-// entries. They follow Index without a gap, and their terms never fall and lie between LogTerm
-// and Term.
+// ReadMessages validates each message. It must have a known type, a sender, a receiver and numbers
+// in range. Only a MsgAppend may have entries. Its fields Index and LogTerm describe the entry
+// before them. The entries must follow that entry without a gap. Their terms must never fall, and
+// must lie between LogTerm and the message's Term.
 func ReadMessages(r *Reader, dst []Message) ([]Message, error) {
 	dst = dst[:0]
 	left := MaxBatchEntries

@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	// DefaultQuota is that of a new keyspace.
+	// DefaultQuota is the quota of a new keyspace, in bytes.
 	DefaultQuota = mvccwire.DefaultQuota
 	// MinQuota is the smallest quota that an operator can set. A smaller one is probably a size
 	// whose unit was left out.
@@ -29,22 +29,27 @@ const (
 	MaxQuota = 1 << 40
 
 	// minBareQuota is the smallest quota without a unit that is taken as bytes without a notice. A
-	// smaller one may be meant as MiB.
+	// smaller number, such as 512, may be meant as MiB.
 	minBareQuota = 1 << 20
-	// maxSettings and maxSettingBytes are far above what a cluster accepts. With them, any keyspace
-	// fits one request.
+	// maxSettings bounds the number of settings of a keyspace or cluster, and maxSettingBytes the
+	// size of one setting's name and value. Both are far above what a cluster accepts. They only
+	// ensure that the description of any keyspace fits into one request.
 	maxSettings, maxSettingBytes = 32, 400
-	// maxMistakes bounds the mistakes that one error lists. A generated file repeats the same one
-	// for every keyspace.
+	// maxMistakes bounds the mistakes that one error lists, because a generated file may repeat the
+	// same mistake for every keyspace.
 	maxMistakes = 10
 )
 
-// ErrInvalid says that a description is wrong, or that the cluster cannot meet it. Nothing has been
-// changed.
+// ErrInvalid means that a description (see File) is wrong, or that the cluster cannot meet it.
+// Nothing has been changed.
 var ErrInvalid = errors.New("the description is not valid")
 
 // File is a description of a cluster, or of a part of it, as `flotilla apply` reads it. It says
-// what the settings and the keyspaces should be, and the cluster is then changed to match.
+// what the settings and the keyspaces should be, and the cluster is then changed to match. What the
+// description omits stays as it is.
+//
+// Parse makes a File from text. The method declaration then checks it with a checker, which
+// collects all mistakes with their lines, and converts it to the request for the nodes.
 type File struct {
 	Cluster Cluster `json:"cluster,omitzero" yaml:"cluster,omitempty"`
 	// Standby makes the cluster a standby of another. If it is nil, that setting stays as it is.
@@ -54,14 +59,14 @@ type File struct {
 	// Keyspace resource. Only such a description may change a keyspace that a resource manages.
 	FromResource bool `json:"-" yaml:"-"`
 
-	// places says where Parse has found each field.
+	// places has the file and line at which Parse has found each field, for error messages.
 	places map[fieldRef]place
 	// origin says whether the File is a real file, or was built by a single command such as
 	// `flotilla keyspace set`.
 	origin origin
 }
 
-// place is a line of a file. The zero value is none.
+// place is a position in a file. The zero value means that the position is unknown.
 type place struct {
 	file string
 	line int
@@ -72,19 +77,22 @@ func (p place) String() string { return fmt.Sprintf("%s:%d", p.file, p.line) }
 // fieldRef names a field of a keyspace, or of the cluster if keyspace is empty.
 type fieldRef struct{ keyspace, field string }
 
-// Cluster has the settings of `flotilla cluster set`.
+// Cluster describes the settings of the whole cluster, which are those of `flotilla cluster set`.
 type Cluster struct {
 	Settings map[string]string `json:"settings,omitempty" yaml:"settings,omitempty"`
 }
 
-// Keyspace describes one keyspace. A field that is nil or "" stays as it is.
+// Keyspace describes one keyspace. A field that is nil or "" leaves that property of the keyspace
+// unchanged.
 type Keyspace struct {
 	Name string `json:"name" yaml:"name"`
 	// Quota is a size like 8GiB.
 	Quota string `json:"quota,omitempty" yaml:"quota,omitempty"`
 	// Settings are those of `flotilla keyspace set`.
 	Settings map[string]string `json:"settings,omitempty" yaml:"settings,omitempty"`
-	// Trust is the complete list of trusted CAs, unless it is nil.
+	// Trust is the complete list of the CAs that the keyspace trusts, unless it is nil. Open admits
+	// callers without a certificate, while etcd's authentication is off in the keyspace. Suspended
+	// keeps all clients out.
 	Trust     CAs   `json:"trust,omitzero" yaml:"trust,omitempty"`
 	Open      *bool `json:"open,omitempty" yaml:"open,omitempty"`
 	Suspended *bool `json:"suspended,omitempty" yaml:"suspended,omitempty"`
@@ -100,7 +108,7 @@ type Keyspace struct {
 // omitted.
 type CAs []CA
 
-// CAsOf returns the list that trusts these certificates.
+// CAsOf returns a list with one entry for each of certs. The list is never nil.
 func CAsOf(certs []*x509.Certificate) CAs {
 	list := CAs{}
 	for _, c := range certs {
@@ -109,21 +117,22 @@ func CAsOf(certs []*x509.Certificate) CAs {
 	return list
 }
 
-// IsZero tells the encoders to omit a nil list only.
+// IsZero makes the JSON and YAML encoders omit a nil list, but not an empty one.
 func (list CAs) IsZero() bool { return list == nil }
 
-// CA is one entry of that list. It holds the certificates of one or more authorities.
+// CA is one entry of CAs. It holds the certificates of one or more authorities.
 type CA struct {
 	PEM string `json:"pem,omitempty" yaml:"pem,omitempty"`
-	// File is a path. Only Parse reads files, and it puts their content into PEM.
+	// File is the path of a file with the certificates. Only Parse reads such files, and it puts
+	// their content into PEM.
 	File string `json:"file,omitempty" yaml:"file,omitempty"`
-	// Home routes the CA's clients to this keyspace if they name none, even if another keyspace has
-	// had them so far (ADR 0033).
+	// Home makes this keyspace the one that serves the CA's clients when they name no keyspace.
+	// That applies even if another keyspace has served them so far (ADR 0033).
 	Home bool `json:"home,omitempty" yaml:"home,omitempty"`
 }
 
-// WithDefaults returns k with the quota, settings and trust of a new keyspace in place of those
-// that it omits.
+// WithDefaults returns a copy of k in which an omitted quota, setting or trust has the value that
+// it has in a new keyspace.
 func (k Keyspace) WithDefaults() Keyspace {
 	settings := defaultSettings()
 	maps.Copy(settings, k.Settings)
@@ -150,7 +159,8 @@ func ParseQuota(text string) (int64, error) {
 	return quota, nil
 }
 
-// mistakes are the mistakes in a description.
+// mistakes is an error that lists the mistakes in a description, one on each line. It matches
+// ErrInvalid.
 type mistakes []string
 
 func (list mistakes) Is(target error) bool { return target == ErrInvalid }
@@ -199,8 +209,8 @@ func unknown(kind, word string, known []string) string {
 	return fmt.Sprintf("unknown %s %+.40q: the known ones are %s", kind, word, strings.Join(known, ", "))
 }
 
-// declaration checks f, and converts it to the request that the nodes take. The keyspaces keep
-// their order.
+// declaration checks f, and converts it to the request that is sent to the nodes. The keyspaces
+// keep their order.
 func (f *File) declaration() (ops.Declaration, error) {
 	c := checker{file: f}
 	seen := map[string]bool{}
@@ -254,7 +264,8 @@ func settingForNodes(name, value string) string {
 	return value
 }
 
-// trust returns the CAs of k without duplicates. A CA has Home if any of its entries has.
+// trust returns the CAs of k without duplicates. If a CA is listed several times, it has Home set
+// if any of those entries has.
 func (c *checker) trust(k Keyspace) (list []ops.TrustedCA) {
 	at := fieldRef{k.Name, "trust"}
 	for _, entry := range k.Trust {
@@ -287,11 +298,12 @@ func indexOf(list []ops.TrustedCA, der []byte) int {
 	return slices.IndexFunc(list, func(ca ops.TrustedCA) bool { return slices.Equal(ca.DER, der) })
 }
 
-// pemMarker finds the lines around a block, also where YAML has folded them into one.
+// pemMarker matches the BEGIN and END markers of a PEM block. YAML may have folded a block into one
+// line, so certificates uses pemMarker to put each marker on a line of its own again.
 var pemMarker = regexp.MustCompile(`\s*(-----(?:BEGIN|END) [A-Z0-9 ]+-----)\s*`)
 
-// certificates returns all certificates in a PEM text. Unlike pki.ParseAuthorities it fails on a
-// damaged one, because skipping it would remove it from the trusted CAs.
+// certificates returns all certificates in a PEM text. Unlike pki.ParseAuthorities, it fails if a
+// certificate is damaged, because skipping that certificate would remove it from the trusted CAs.
 func certificates(text string) (certs []*x509.Certificate, _ error) {
 	unfolded := pemMarker.ReplaceAllString(text, "\n$1\n")
 	for block, rest := pem.Decode([]byte(unfolded)); block != nil; block, rest = pem.Decode(rest) {

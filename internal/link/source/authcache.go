@@ -9,33 +9,38 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// authCache has a connection's last answers about the source's users and roles.
+// authCache holds the last answers that one connection has got about the users and roles of the
+// source, the etcd that a keyspace follows.
 //
-// etcd answers reads of those through its log, so each read adds an entry and costs every member an
-// fsync. But an answer can only change with a new entry. So the cache remembers etcd's commit
-// index, and its answers stay valid while the log has gained no other entries than those of the
-// cache's own reads. Polling an idle etcd then writes nothing.
+// etcd sends even a read of its users and roles through its Raft log. So each such read adds an
+// entry, and costs every member an fsync. But an answer can only change with a new entry. So the
+// cache remembers etcd's commit index. Its answers stay valid as long as the only new entries are
+// those of the cache's own reads. Polling an idle etcd then writes nothing.
 type authCache struct {
 	// mu guards the fields below. It is held during the reads, so that no other read on this
 	// connection adds an entry that the holder does not count.
 	mu ctxMutex
-	// index is etcd's commit index up to which auth and access are known to hold. auth says whether
-	// Auth is on, and access has the users and roles. Each is nil if it is not cached.
+	// index is etcd's commit index up to which auth and access are known to be valid. auth says
+	// whether etcd's authentication is on, and access has the users and roles. Each is nil if it is
+	// not cached.
 	index  uint64
 	auth   *Auth
 	access *Access
-	// enabled is when Auth was last known to be on.
+	// enabled is the time at which this connection last saw that authentication was on. It is zero
+	// if the last read did not find it on.
 	enabled time.Time
 }
 
-// authReader reads users and roles of etcd, and counts the entries that it adds to the log.
+// authReader reads etcd's users and roles, and counts in entries how many entries its reads add to
+// etcd's log. The embedded session is the connection to one member of etcd.
 type authReader struct {
 	*session
 	before  *pb.StatusResponse // the status of the member before the reads
 	entries atomic.Uint64
 }
 
-// logged is session.call for a request that goes through etcd's log.
+// logged sends a request that goes through etcd's log, as session.call does, and counts its entry
+// if it succeeds.
 func (r *authReader) logged(ctx context.Context, method string, request proto.Message, into response) error {
 	err := r.call(ctx, method, request, into)
 	if err == nil {
@@ -59,7 +64,8 @@ func cachedAuthRead[T any](
 	}
 	defer cache.mu.unlock()
 
-	// After this linearizable read, the member's commit index includes every acknowledged change.
+	// s.revision is a linearizable read. After it, the member's commit index includes every
+	// acknowledged change.
 	if _, err := s.revision(ctx); err != nil {
 		return answer, err
 	}

@@ -12,11 +12,14 @@ import (
 	"flotilla/internal/admin/ops"
 )
 
-// KeyspacePath begins the path of a URL that chooses a keyspace of a flotilla cluster, as in
-// https://host:2379/keyspace/NAME. So one certificate and one list of addresses serve all keyspaces
-// of that cluster. The path is sent before the name of each gRPC method, and not in a header. A
-// server that does not know such paths then refuses the call, whereas it would ignore a header and
-// answer for another keyspace.
+// KeyspacePath is the prefix of a URL's path that chooses a keyspace of a flotilla cluster, as in
+// https://host:2379/keyspace/NAME. With it, one certificate and one list of addresses serve all
+// keyspaces of that cluster.
+//
+// The client puts the path before the name of each gRPC method, as in
+// /keyspace/NAME/etcdserverpb.KV/Range. A server that does not know such paths refuses the call. If
+// the keyspace were named in a header instead, such a server would ignore the header and answer for
+// another keyspace.
 const KeyspacePath = "/keyspace/"
 
 // OfKeyspace returns the URLs of a keyspace. ports are the URLs of its cluster's etcd ports, as
@@ -38,15 +41,16 @@ func CutKeyspace(urls []string) (ports []string, keyspace string) {
 	return ports, keyspace
 }
 
-// pathOf returns the path of a URL without a final slash, and whether it is empty or names a
-// keyspace.
+// pathOf returns the path of u without a final slash. The path is valid if it is empty, or is
+// KeyspacePath followed by a valid name of a keyspace.
 func pathOf(u *url.URL) (path string, valid bool) {
 	path = strings.TrimRight(u.Path, "/")
 	keyspace, named := strings.CutPrefix(path, KeyspacePath)
 	return path, path == "" || named && catalog.CheckKeyspaceName(keyspace) == nil
 }
 
-// prefixUnary and prefixStream put the path of the member's URL before each method.
+// prefixUnary and prefixStream are gRPC interceptors. They put the path of the member's URL before
+// the name of each method. A member is one server of the source.
 func (m *member) prefixUnary(
 	ctx context.Context,
 	method string,
@@ -69,9 +73,12 @@ func (m *member) prefixStream(
 	return open(ctx, d, c, m.url.Path+method, o...)
 }
 
-// Site reads the description of a whole flotilla cluster, from the first member that gives it. The
-// client's URLs must name no keyspace. known is the digest of an earlier description. If that is
+// Site reads the description of a whole flotilla cluster, which a standby of that cluster needs. It
+// asks the members in turn, beginning with the preferred one, until one answers. The client's URLs
+// must name no keyspace. known is the digest of an earlier description. If that description is
 // still current, the result has only the digest.
+//
+// If all members fail, worst is the most informative of their errors.
 func (c *Client) Site(ctx context.Context, known []byte) (_ *ops.Site, worst error) {
 	first := int(c.cluster.preferred.Load())
 	for i := range c.members {
@@ -80,8 +87,8 @@ func (c *Client) Site(ctx context.Context, known []byte) (_ *ops.Site, worst err
 		if err == nil {
 			return site, nil
 		}
-		// Make later calls prefer another member. Of the errors, keep the first that says more than
-		// Unreachable.
+		// markSuspect makes later calls prefer another member. Keep the first error whose kind is
+		// not Unreachable, or else the last error.
 		s.markSuspect()
 		if worst == nil || KindOf(worst) == Unreachable {
 			worst = err
@@ -93,8 +100,8 @@ func (c *Client) Site(ctx context.Context, known []byte) (_ *ops.Site, worst err
 	return nil, worst
 }
 
-// site reads the description at one member. Other calls go through session.run, which first logs in
-// and identifies the source. site does not, because that would need a keyspace.
+// site reads the description from the session's member. Other calls go through session.run, which
+// first logs in and identifies the source. site skips those steps, because they need a keyspace.
 func (s *session) site(ctx context.Context, known []byte) (_ *ops.Site, err error) {
 	dialing, cancel := context.WithTimeout(ctx, s.timeout)
 	s.conn, err = s.member.connect(dialing)

@@ -18,12 +18,13 @@ var (
 // Query says what Gather is to report.
 type Query struct {
 	Group wire.GroupID
-	// Keys includes the ranges of keys that clients have read or written. Set it only for a caller
-	// who may read every key of the keyspace.
+	// Keys says whether the report shows the ranges of keys that clients have read or written. Set
+	// it only for a caller who may read every key of the keyspace.
 	Keys bool
 }
 
-// Serve makes a node answer the calls of Gather. local returns the node's own report on a keyspace.
+// Serve registers the handler with which a node answers Gather. at is the node's server for calls
+// from peers, and local returns the node's own report on a keyspace.
 func Serve(at peerrpc.Server, local func(wire.GroupID) Report) {
 	reportService.Serve(at, func(_ context.Context, _ wire.NodeID, g wire.GroupID) (Report, error) {
 		r := local(g)
@@ -32,17 +33,18 @@ func Serve(at peerrpc.Server, local func(wire.GroupID) Report) {
 	})
 }
 
-// Gather reports who is using a keyspace, for an operator who looks for the cause of a load. Each
-// node knows only the clients that are connected to it. So Gather asks nodes, which should be all
-// members of the cluster, and merges their reports into one:
+// Gather reports who is using a keyspace, for an operator who looks for the cause of a high load.
+// Each node knows only the clients that are connected to it. So Gather asks the given nodes, which
+// should be all members of the cluster, and merges their reports into one:
 //
 //   - The counts of the same client, known by its Identity, are added up.
 //   - The lists of slow requests and of expiring certificates are joined.
 //   - Each list is then sorted and cut to its limit. Clients are ranked by their load, which is an
-//     estimate of the CPU time that their requests have taken. Those that are cut are summed
-//     in Others.
+//     estimate of the CPU time that their requests have taken. The counts of the clients that are
+//     cut from the list are summed in Report.Others.
 //
-// Gather needs no quorum, wakes no group and returns within gatherTimeout.
+// The nodes that do not answer are listed in Report.Missing. Gather needs no quorum, wakes no group
+// and returns within gatherTimeout.
 func Gather(ctx context.Context, via peerrpc.Caller, nodes []wire.NodeID, q Query) Report {
 	ctx, cancel := context.WithTimeout(ctx, gatherTimeout)
 	defer cancel()
@@ -88,15 +90,19 @@ func (r *Report) merge(node wire.NodeID, part *Report) {
 	r.Certificates = append(r.Certificates, part.Certificates...)
 }
 
-// merge adds what one node knows of a client to c. A client may have several connections, but only
-// one source port is shown: that of part if it has at least the load of the nodes merged so far.
+// merge adds part, which is what one node knows of a client, to c. A client may have several
+// connections, but only one source port is shown. The port of part is chosen if its load is at
+// least that of all the nodes merged so far.
 func (c *Client) merge(node wire.NodeID, part *Client) {
 	if part.load() >= c.load() {
 		c.Port = part.Port
 	}
 	c.add(&part.Counts)
+	// Seconds is the length of the period that the counts cover.
 	c.Seconds = max(c.Seconds, part.Seconds)
 	c.Nodes = slices.Compact(append(c.Nodes, node))
+	// Reads has an entry for each range of keys that the client has read. Add up the entries of the
+	// same range.
 	for _, read := range part.Reads {
 		i := slices.IndexFunc(c.Reads, func(known Read) bool { return known.Range == read.Range })
 		if i < 0 {
@@ -167,11 +173,12 @@ func (r *Report) trimCertificates() {
 	r.Certificates = r.Certificates[:min(len(r.Certificates), shownCertificates)]
 }
 
-// readLoad estimates the cost of a range that was read the given number of times, and has returned
-// the given number of keys in all.
+// readLoad estimates the load that the reads of one range of keys have caused. times is the number
+// of reads, and keys the total number of keys that they have returned.
 func readLoad(times, keys int64) int64 { return (&Counts{Gets: times, Keys: keys}).load() }
 
-// mergeCertificates lists each certificate once for each keyspace, the earliest to expire first.
+// mergeCertificates merges the entries of list that have the same certificate and keyspace, and
+// adds up their connections. In the result, the certificate that expires first comes first.
 func mergeCertificates(list []Certificate) (merged []Certificate) {
 	order := func(a, b Certificate) int {
 		return cmp.Or(

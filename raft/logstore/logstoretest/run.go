@@ -14,7 +14,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Store is multiraft.LogStore plus Groups and Close.
+// Store is the interface of the store under test: multiraft.LogStore, plus Groups and Close.
 type Store interface {
 	Commit(batch []wire.LogUpdate) error
 	State(g wire.GroupID) (wire.GroupState, bool)
@@ -25,13 +25,14 @@ type Store interface {
 	Close() error
 }
 
-// Harness makes one store for one test.
+// Harness has the functions with which one test opens, crashes and checks its store.
 type Harness struct {
-	// Open opens the store: empty at first, later with what a Close or Crash left.
+	// Open opens the store. The first call returns an empty store. A later call returns it with
+	// what a Close or Crash has left on disk.
 	Open func(t testing.TB) Store
 	// Crash stops the store as a crash would. Open may be called afterwards.
 	Crash func(t testing.TB, s Store)
-	// Check looks at what the store left behind, after the last Close.
+	// Check verifies the store's files after the last Close.
 	Check func(t testing.TB)
 }
 
@@ -76,7 +77,8 @@ func Run(t *testing.T, fresh func(t *testing.T) *Harness) {
 	}
 }
 
-// storeUnderTest is the store of one test, through its restarts.
+// storeUnderTest is the store of one test. Its methods crash and reopen replace the embedded Store
+// by a newly opened one.
 type storeUnderTest struct {
 	Store
 	t *testing.T
@@ -107,8 +109,8 @@ func (s *storeUnderTest) reopen() {
 	s.Store = s.h.Open(s.t)
 }
 
-// testRandom commits random batches and compares the store with the model, across restarts and
-// crashes.
+// testRandom commits random batches, and compares the store with a Model, which keeps the expected
+// logs in memory. It also does so after restarts and crashes.
 func testRandom(t *testing.T, s *storeUnderTest, seed uint64) {
 	m := NewModel(seed)
 	steps := 400
@@ -117,6 +119,8 @@ func testRandom(t *testing.T, s *storeUnderTest, seed uint64) {
 	}
 
 	for step := range steps {
+		// Batch makes a legal batch for up to 7 groups, and applies it to the model. compareSome
+		// checks one random range of one group, and compare checks everything.
 		must(t, s.Commit(m.Batch(7)))
 		m.compareSome(t, s)
 		// Each of these rare events follows about one step in 60.
@@ -356,7 +360,8 @@ func readTable(t *testing.T, s Store, es []wire.Entry) {
 	}
 }
 
-// testSupersede: entries replace what was held from their index on, also after a restart.
+// testSupersede checks that appended entries replace all entries from their first index on, also
+// after a crash.
 func testSupersede(t *testing.T, s *storeUnderTest) {
 	s.commit(create, put(1, entries(1, 1, 1, 2, 3, 4, 5)...))
 	s.commit(put(1, entries(3, 2, 30)...))
@@ -372,7 +377,7 @@ func testSupersede(t *testing.T, s *storeUnderTest) {
 	}
 }
 
-// testHardState: term and vote are there after a restart; the commit index never goes back.
+// testHardState checks that term and vote survive a crash, and that the commit index never falls.
 func testHardState(t *testing.T, s *storeUnderTest) {
 	s.commit(create)
 	s.commit(wire.LogUpdate{Group: 1, SetHardState: true, HardState: wire.HardState{Term: 5}})
@@ -413,11 +418,12 @@ func testMembership(t *testing.T, s *storeUnderTest) {
 	}
 }
 
-// testCompactAll: a log compacted to its last entry remembers its index and term, and continues.
+// testCompactAll checks that a log which is compacted up to its last entry remembers that entry's
+// index and term, and accepts the next entry.
 func testCompactAll(t *testing.T, s *storeUnderTest) {
 	s.commit(create, put(1, entries(1, 1, 1, 2, 3)...))
 	s.commit(wire.LogUpdate{Group: 1, CompactTo: 3})
-	s.commit(wire.LogUpdate{Group: 1, CompactTo: 2}) // again, lower: nothing happens
+	s.commit(wire.LogUpdate{Group: 1, CompactTo: 2}) // a lower index has no effect
 	for range 2 {
 		s.crash()
 		st, _ := s.State(1)
@@ -683,6 +689,8 @@ func testConcurrentReaders(t *testing.T, s *storeUnderTest) {
 	wg.Wait()
 }
 
+// readUntil reads random ranges of group 1's log, and checks each entry's data, until done
+// is closed.
 func readUntil(t *testing.T, s Store, rng *rand.Rand, done <-chan struct{}) {
 	var dst []wire.Entry
 	for {

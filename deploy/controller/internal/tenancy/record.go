@@ -10,12 +10,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// recordFormat is the version of a record's JSON. A controller refuses any other.
+// recordFormat is the version of a record's JSON. A controller refuses a record of any other
+// version.
 const recordFormat = 1
 
 // record is the controller's memory of what one Keyspace resource owns. It is stored as JSON in a
 // Secret in the controller's namespace, where the tenant cannot change it. It belongs to the
-// resource's name, and outlives the resource for as long as data is retained.
+// resource's name. If the resource is deleted and its keyspaces are kept (retained), the record is
+// kept too.
 //
 // A resource owns these things:
 //   - Keyspaces: a main one, and one more for each of spec.shards. The record has a claim on each.
@@ -28,15 +30,17 @@ const recordFormat = 1
 type record struct {
 	Format   int                  `json:"format"`
 	Resource types.NamespacedName `json:"resource"`
-	// UID is that of the resource that holds the claims. It is empty once its access is revoked.
+	// UID is the Kubernetes UID of the resource that holds the claims. It is empty once that
+	// resource's access is revoked.
 	UID    types.UID `json:"uid,omitempty"`
 	Claims []*claim  `json:"claims"`
 	// CA has the certificate and key of the resource's CA, in PEM. The key is erased once the main
 	// keyspace has stopped trusting the CA.
 	CA string `json:"ca,omitempty"`
-	// RevokedAt is when an operator had last revoked the keyspace's certificates (`cert revoke
-	// keyspace:NAME`) before the CA was made. If flotilla reports a revocation with a later time,
-	// the CA is replaced. Both times come from flotilla, so the controller's clock does not matter.
+	// RevokedAt lets the controller notice when an operator revokes the keyspace's certificates
+	// (`cert revoke keyspace:NAME`). It is the time of the last such revocation before the CA was
+	// made. If flotilla reports a revocation with a later time, the CA is replaced. Both times come
+	// from flotilla, so the controller's clock does not matter.
 	RevokedAt uint64 `json:"revokedAt,omitempty"`
 	// Secrets has the names of the Secrets, and Trust the fingerprints of the tenant's CAs, that
 	// the controller has set up. They must be removed when the spec drops them.
@@ -55,12 +59,12 @@ type record struct {
 	// revoke says that the operator has put revokeAnnotation on the record's Secret, to end the
 	// access of a resource that is absent. The next write of the record removes the annotation.
 	revoke bool
-	// stored and version are the JSON and the resourceVersion at the API server. They are empty for
-	// a new record.
+	// stored is the record's JSON as the Kubernetes API server has it, and version is the
+	// resourceVersion of its Secret. Both are empty for a new record.
 	stored, version string
 }
 
-// claim is the ownership of one keyspace.
+// claim records that the resource owns one keyspace.
 type claim struct {
 	Keyspace string `json:"keyspace"`
 	// Shard names the entry of spec.shards that the keyspace is for. It is empty for the main
@@ -68,32 +72,36 @@ type claim struct {
 	Shard string `json:"shard,omitempty"`
 	Phase phase  `json:"phase"`
 	// Group is the Raft group that the keyspace had when the resource was last given access to it.
-	// It is 0 before that, and once the claim is retained. If no keyspace has the name, Group tells
-	// a keyspace that was lost from one that is yet to be created. If one has, Group tells the
-	// keyspace that was adopted from a later one of the same name.
+	// It is 0 before that, and once the claim is retained. It answers two questions:
+	//   - If no keyspace has the name: was the keyspace lost (Group is set), or is it yet to be
+	//     created?
+	//   - If a keyspace has the name: is it the one that was adopted, or a later one of the
+	//     same name?
 	Group wire.GroupID `json:"group,omitempty"`
 	// Bytes is the larger of the keyspace's quota and its size. Bytes times Replicas counts against
-	// the namespace's limit on storage. During a change, each is the larger of its old and
-	// new value.
+	// the namespace's limit on storage. While Bytes or Replicas is being changed, the field holds
+	// the larger of its old and its new value.
 	Bytes    int64 `json:"bytes"`
 	Replicas int64 `json:"replicas"`
 	// Settings names the settings that the spec has set. They must be reset when the spec
 	// drops them.
 	Settings []string `json:"settings,omitempty"`
-	// Adopted says that the controller did not create the keyspace.
+	// Adopted says that the keyspace existed already, and the controller has taken it over instead
+	// of creating it.
 	Adopted bool `json:"adopted,omitempty"`
 	// Suspended says that the controller has suspended the keyspace, and may therefore resume it.
 	Suspended bool `json:"suspended,omitempty"`
 }
 
+// phase is the state of a claim.
 type phase string
 
 const (
-	// pending is a keyspace that may not exist, or may lack its quota.
+	// pending means that the keyspace may not exist yet, or may lack its quota.
 	pending phase = "pending"
-	// active is a keyspace that the tenant may use.
+	// active means that the tenant may use the keyspace.
 	active phase = "active"
-	// retained is a keyspace whose access is revoked.
+	// retained means that the keyspace's data is kept, but the tenant's access is revoked.
 	retained phase = "retained"
 )
 
@@ -123,8 +131,9 @@ func (r *record) active() []*claim {
 	return append(main, shards...)
 }
 
-// given returns the claims on the keyspaces to which Secrets may have given access. main is the
-// claim on the main keyspace among them, or nil.
+// given returns the claims on the keyspaces to which the tenant has been given access, through the
+// certificates in its Secrets. Those are the claims whose Group is set. main is the claim on the
+// main keyspace among them, or nil.
 func (r *record) given() (all []*claim, main *claim) {
 	for _, c := range r.Claims {
 		if c.Group == 0 {
@@ -146,7 +155,9 @@ func (r *record) hasTrusted(ca *x509.Certificate) bool {
 	return certauth.MadeByController(ca) || slices.Contains(r.Trust, fingerprint(ca))
 }
 
-// supersedes reports whether the record's CA replaces ca, so that ca is to be distrusted.
+// supersedes reports whether ca is a CA that the controller has made and that is not listed in
+// Earlier. The record's CA replaces such a CA, so keyspaces are to stop trusting it. The result is
+// also true for the record's own CA, which the caller must exclude.
 func (r *record) supersedes(ca *x509.Certificate) bool {
 	return certauth.MadeByController(ca) && !slices.Contains(r.Earlier, fingerprint(ca))
 }

@@ -28,8 +28,10 @@ func (p *planner) planMeta() {
 	voters := filter(g.voters, p.nodeTable.eligible)
 	g.want = p.metaSize(voters)
 	// Choose the voters again if the group is not moving. While it is moving, its wanted voters
-	// stay as they are, except in three cases: one of them is no longer eligible, one of them
-	// should be replaced, or there are too many and one of them is absent (shrinks).
+	// stay as they are, except in three cases:
+	//   - One of them is not eligible any more, so that voters is shorter than g.voters.
+	//   - One of them is dead or in a bad zone, and findReplacement has found a node to replace it.
+	//   - There are too many, and one of them is absent (shrinks).
 	shrinks := len(voters) > g.want &&
 		slices.ContainsFunc(voters, func(n wire.NodeID) bool { return p.nodeTable.find(n).absent })
 	_, replacement := p.findReplacement(g, voters)
@@ -39,8 +41,8 @@ func (p *planner) planMeta() {
 
 	// All other nodes are learners. That includes a joining node, because it gets the catalog only
 	// as a member of group 0. A leaving node stays a learner while other groups still use it. Once
-	// a leaving node has been dropped from the wanted members, it is not added again, because its
-	// old replica of group 0 was never destroyed.
+	// a leaving node has been dropped from the wanted members (g.Wants), it is not added again,
+	// because it still has its old replica of group 0, which was never destroyed.
 	var learners []wire.NodeID
 	for i := range p.nodeTable {
 		node := &p.nodeTable[i]
@@ -66,23 +68,25 @@ func (p *planner) planMeta() {
 // metaSize returns how many voters group 0 should have. voters are its wanted voters that are still
 // eligible.
 //
-// The size is metaVoters (five), or the number of living nodes if that is lower, because a voter
-// that is gone only raises the quorum. But lost nodes never take the size below three, because two
-// voters of two survive no more failures than two of three.
+// The size is metaVoters (five), or the number of living nodes if that is lower. A voter that is
+// gone would raise the quorum without ever voting. But lost nodes never take the size below three
+// (few), because a group of two voters needs two votes, just as a group of three does.
 //
-// Four or five voters may put a majority into one zone where three would not. The size is then
+// Four or five voters may put a majority into one zone where three would not. For example, five
+// voters on nodes in the zones A, A, A, B and C lose their majority with zone A. The size is then
 // three, unless the cluster's replication asks for more.
 func (p *planner) metaSize(voters []wire.NodeID) int {
 	const few = 3
 	// living has the eligible nodes that are up, and the voters that are down but not yet absent. A
-	// node that is down and has no vote is left out even if it is not absent. It may have been down
-	// for long, which a leader that has just started cannot know.
+	// node that is down and has no vote is left out even if it is not absent. Such a node may have
+	// been down for long without being marked absent, if the planning leader has only just started.
 	living := slices.DeleteFunc(slices.Clone(p.nodeTable), func(node nodeLoad) bool {
 		return !node.eligible || node.absent || node.down && !slices.Contains(voters, node.id)
 	})
 	// In a cluster without zones, more than metaVoters voters can only have been placed by an
 	// operator. The number that the operator chose is stored nowhere else, so once lowered it would
-	// never grow back. Therefore lower it only for dead nodes.
+	// never grow back. Therefore keep that number, unless voters are dead and there are too few
+	// living nodes to replace them.
 	if !p.zoned && len(voters) > metaVoters {
 		staying := filter(voters, func(n wire.NodeID) bool { return !p.nodeTable.find(n).dead })
 		return min(max(len(living), len(staying), few), len(voters))
@@ -96,14 +100,14 @@ func (p *planner) metaSize(voters []wire.NodeID) int {
 	return size
 }
 
-// canSurviveZone reports whether that many voters can be spread over the nodes in such a way that
-// the loss of any one zone leaves a majority.
+// canSurviveZone reports whether the given number of voters can be spread over the nodes in such a
+// way that the loss of any one zone leaves a majority.
 func (nodes nodeTable) canSurviveZone(voters int) bool {
 	perZone := map[string]int{}
 	capacity := 0
 	for _, node := range nodes {
-		// A zone may hold at most a minority of the voters. A node without a zone fails alone, so
-		// it always counts.
+		// capacity counts the nodes that may get a voter. A zone may hold at most a minority of the
+		// voters, such as 2 of 5. A node without a zone fails alone, so it always counts.
 		if node.zone == "" || perZone[node.zone] < (voters-1)/2 {
 			perZone[node.zone]++
 			capacity++

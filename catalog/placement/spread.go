@@ -23,26 +23,28 @@ type urgency uint8
 
 const (
 	wellPlaced urgency = iota
-	// misplaced: the group is wanted on a draining node, has too few or too many voters, or has the
-	// wrong read replicas.
+	// misplaced means that the group is wanted on a draining node, has too few or too many voters,
+	// or has the wrong learners. The learners of a data group are its read replicas.
 	misplaced
-	// poorlySpread: the group's voters could be spread better over the zones.
+	// poorlySpread means that the group's voters could be spread better over the zones.
 	poorlySpread
-	// leaving: the group is wanted on a leaving node.
+	// leaving means that the group is wanted on a leaving node.
 	leaving
-	// memberLost: the group is wanted on a removed node, or on a dead node that can be replaced.
+	// memberLost means that the group is wanted on a removed node, or on a node that is dead and
+	// can be replaced. A node is dead once it has been down for a configured time.
 	memberLost
-	// imported: the keyspace takes no writes until it has voters, so it does not wait for
-	// other moves.
+	// imported means that the group is a newly imported keyspace with too few voters. It takes no
+	// writes until it has them, so it does not wait for other moves.
 	imported
-	// rerouted: the group is moving to a node that has stopped being a good choice. The group
-	// already counts towards maxMoving.
+	// rerouted means that the group is moving to a node that has stopped being a good choice.
+	// Changing its target does not add to the number of moving groups.
 	rerouted
 )
 
 // repair chooses new members for the data groups that need them, within the limits. The most urgent
 // groups come first. Among those that have lost a member, the groups closest to losing their
-// majority come first.
+// majority come first. quorumMargin measures that, as the voters that are up minus those that
+// are down.
 func (p *planner) repair() {
 	var queues [rerouted + 1][]*plannedGroup
 	for i := range p.data {
@@ -70,8 +72,8 @@ func (p *planner) repair() {
 // mayMove reports whether another data group may be set in motion.
 func (p *planner) mayMove() bool { return p.moving < p.limits.moving }
 
-// urgencyOf says how urgently g needs other members. A moving group is left alone while all its
-// targets are good ones.
+// urgencyOf returns how urgently g needs other members. A moving group counts as wellPlaced as long
+// as all the nodes that it is moving to remain good choices.
 func (p *planner) urgencyOf(g *plannedGroup) urgency {
 	// Spreading is set while a freshly imported keyspace does not yet have a majority of
 	// its voters.
@@ -102,9 +104,10 @@ func (p *planner) urgencyOf(g *plannedGroup) urgency {
 	if worst != wellPlaced {
 		return worst
 	}
-	// All wanted members are eligible. findReplacement looks for a voter that is dead or in a bad
-	// zone, and to is nil if it finds none that it can replace. The last case checks the number of
-	// voters, and the read replicas.
+	// All wanted members are eligible. findReplacement looks for a voter, from, that is dead or in
+	// a bad zone, and for a node, to, that can replace it. If it finds no such pair, to is nil. The
+	// last case checks the number of voters, and whether the learners are those that readReplicas
+	// asks for.
 	switch from, to := p.findReplacement(g, g.voters); {
 	case to != nil && g.moving:
 		return rerouted
@@ -135,9 +138,9 @@ func (p *planner) replace(g *plannedGroup, voters []wire.NodeID) {
 	p.change(g)
 }
 
-// balance moves voters from nodes with many replicas to nodes with few. Each move lowers the sum of
-// the squares of the nodes' counts, so the moves come to an end. It makes no move that would only
-// swap two counts, or that would spread a group worse.
+// balance moves voters from nodes with many replicas to nodes with few. It makes no move that would
+// only swap two counts, or that would spread a group worse over the zones. Each move lowers the sum
+// of the squares of the nodes' counts, so the moves come to an end.
 func (p *planner) balance() {
 	for p.mayChangeMore() && p.mayMove() {
 		g, from, to := p.nextMove()
@@ -162,8 +165,9 @@ func (p *planner) nextMove() (g *plannedGroup, from, to *nodeLoad) {
 			if source.down || source.replicas-target.replicas < 2 {
 				break
 			}
-			// Skip a difference that rebalancing for load has made on purpose. Also skip a target
-			// that is low on disk space, unless the source is too.
+			// Rebalancing for load may give a node fewer replicas on purpose, and hasMoreReplicas
+			// ignores such a difference. Also skip a target that is low on disk space, unless the
+			// source is too.
 			if !source.hasMoreReplicas(target) || target.lowOnSpace && !source.lowOnSpace {
 				continue
 			}
@@ -181,8 +185,8 @@ func (p *planner) nextMove() (g *plannedGroup, from, to *nodeLoad) {
 	return nil, nil, nil
 }
 
-// movable returns a group that is not moving and can move between the two nodes, or nil. It prefers
-// a group that from does not lead.
+// movable returns a group that is not moving and can move a voter between the two nodes, or nil. It
+// prefers a group whose preferred leader is not the node from.
 func (p *planner) movable(from, to *nodeLoad) *plannedGroup {
 	candidates := p.votingOn(from.id)
 	for _, m := range [...]move{{from: from, to: to, led: false}, {from: from, to: to, led: true}} {
@@ -200,7 +204,8 @@ func (p *planner) movable(from, to *nodeLoad) *plannedGroup {
 	return nil
 }
 
-// votingOn returns the data groups that wanted n as a voter before this plan, by id.
+// votingOn returns the data groups that wanted n as a voter before this plan, in order of
+// their ids.
 func (p *planner) votingOn(n wire.NodeID) []*plannedGroup {
 	if p.voting == nil {
 		p.voting = map[wire.NodeID][]*plannedGroup{}
@@ -219,9 +224,14 @@ type move struct {
 	led      bool
 }
 
-// allows reports whether g may make the move m to even out the numbers of replicas. The target must
-// have space, or be no worse off than the source. The move must also give rebalancing for load no
-// cause to undo it.
+// allows reports whether g may make the move m to even out the numbers of replicas. All of these
+// must hold:
+//   - g is of the kind that m looks for, either led by the source or not (m.led).
+//   - The move is possible (canMove).
+//   - The target has space for g. If the source is low on space, it is enough that the target would
+//     still have as much to spare (headroom) as the source has before the move.
+//   - The move does not make the nodes' load so uneven, in requests or in bytes, that rebalancing
+//     would undo it (keepsBalance).
 func (p *planner) allows(m move, g *plannedGroup) bool {
 	return (g.leader == m.from.id) == m.led && p.canMove(g, m.from, m.to) &&
 		(m.to.hasSpaceFor(g) ||
@@ -229,10 +239,12 @@ func (p *planner) allows(m move, g *plannedGroup) bool {
 		p.keepsBalance(replicaWork, g, m.from, m.to) && p.keepsBalance(replicaBytes, g, m.from, m.to)
 }
 
-// canMove reports whether g's replica can move between the two nodes. g must not be moving or be
-// wanted on the target already, and a majority of its voters must be up. The move must not spread
-// its voters worse over the zones, which do not matter for a learner. g must not be wanted on a
-// removed node, because the catalog would refuse the command.
+// canMove reports whether g's replica can move between the two nodes. All of these must hold:
+//   - g is not moving, and is not wanted on the target already.
+//   - The replica is a learner, or the voters are spread over the zones no worse than before. A
+//     higher zoneCost means a worse spread.
+//   - A majority of g's voters is up.
+//   - g is not wanted on a removed node, because the catalog would then refuse the command.
 func (p *planner) canMove(g *plannedGroup, from, to *nodeLoad) bool {
 	return !g.moving && !g.Wants(to.id) &&
 		(slices.Contains(g.learners, from.id) ||

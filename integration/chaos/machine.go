@@ -12,16 +12,18 @@ import (
 	"flotilla/integration/chaos/schedule"
 )
 
-// slowDisk delays the calls to a node's disk by 10 to 300 ms.
-//
-// Like the other faults of a machine in this file, it runs within a step of the run's schedule, and
-// follows this pattern:
+// This file has the faults of a node's machine, that is, of its disk and its clock. Each runs
+// within a step of the run's schedule, and follows this pattern:
 //   - If the fault may make the node exit, r.exits.expect allows that exit code, and names the
-//     remedy that brings the node back.
+//     remedy that brings the node back, such as restart.
 //   - It breaks the disk or the clock. holdFault waits for the fault's duration, and then the fault
 //     is undone.
 //   - fault.detail says what happened, for the report. fault.noEffect is set if the fault found
 //     nothing to act on, so that it is not counted.
+//
+// The load is the clients that run during the faults, and its judges check what those clients see.
+//
+// slowDisk delays the calls to a node's disk by 10 to 300 ms.
 func (r *run) slowDisk(ctx context.Context, fault *activeFault) error {
 	d := fault.nodes[0].Disk
 	delay := time.Duration(10+fault.rand.IntN(290)) * time.Millisecond
@@ -54,8 +56,9 @@ func (r *run) hangDisk(ctx context.Context, fault *activeFault) error {
 	return err
 }
 
-// fillDisk fills a node's disk, and leaves either less free space than the log's reserve, or none
-// at all. Only the second case may halt the node: see docs/reference/limits.md.
+// fillDisk fills a node's disk. It leaves either 20 MiB free, which is less than the space that the
+// node reserves for its log, or nothing at all. Only in the second case may the node exit: see
+// docs/reference/limits.md.
 func (r *run) fillDisk(ctx context.Context, fault *activeFault) error {
 	n := fault.nodes[0]
 	// leave is the free space that remains, in bytes.
@@ -75,8 +78,8 @@ func (r *run) fillDisk(ctx context.Context, fault *activeFault) error {
 	return err
 }
 
-// failDisk answers calls with EIO. A node whose commit fails must end, and is started again when
-// its disk works.
+// failDisk makes some kinds of calls to a node's disk fail with EIO. A node that cannot write its
+// log must exit. It is started again when its disk works.
 func (r *run) failDisk(ctx context.Context, fault *activeFault) error {
 	n := fault.nodes[0]
 	i := fault.rand.IntN(4)
@@ -105,9 +108,10 @@ var fileKinds = map[string]disk.Kind{
 	schedule.RecordFile:   disk.Small,
 }
 
-// damage flips a bit in a file, or truncates one. The step does not end before the node has read
-// all its files, because undetected damage would add to the damage of later steps. Only a start
-// reads every kind of file, so the node is usually killed first.
+// damage flips a bit in a file, or truncates one. The step lasts until the node has read all its
+// files, because undetected damage would add to the damage of later steps. A node reads every kind
+// of file only when it starts, so it is usually killed before the damage, and started again
+// afterwards.
 func (r *run) damage(ctx context.Context, fault *activeFault) error {
 	// Only snapshots and keyspace files are also damaged under a running node, half of the time.
 	mayRun := fault.Variant == schedule.SnapshotFile || fault.Variant == schedule.KeyspaceFile
@@ -118,8 +122,9 @@ func (r *run) damage(ctx context.Context, fault *activeFault) error {
 
 	var damages []string
 	// A scrub is a node's background check of its files, and the node counts the passes that it has
-	// completed. scrubs has, for each damaged node, the count that proves a whole pass since the
-	// damage. That is 1 for a node that is restarted, because it counts from 0.
+	// completed. scrubs has, for each damaged node, the count to wait for, which proves that a
+	// whole pass has run since the damage. That is 1 for a node that is restarted, because it
+	// counts from 0.
 	scrubs := map[*cluster.Node]float64{}
 	for _, n := range fault.nodes {
 		corrupt := n.Disk.Flip
@@ -140,8 +145,9 @@ func (r *run) damage(ctx context.Context, fault *activeFault) error {
 		damages = append(damages, fmt.Sprintf("node %d: %s", n.ID, description))
 		scrubs[n] = 1
 		r.exits.recordDamage(n)
-		// The node may discard its data directory and rejoin. The load's judges allow for that
-		// until the cluster has healed.
+		// The node may discard its data directory and rejoin. DiskMayBeLost tells the load's judges
+		// to allow for that. It returns the function that ends the allowance, which is called once
+		// the cluster has healed.
 		fault.onHealed = append(fault.onHealed, r.load.DiskMayBeLost(n.ID))
 		if running {
 			// The pass under way may have missed the damage, so wait for two. If the node does not
@@ -162,8 +168,8 @@ const scrubPasses = "flotilla_scrub_passes_total"
 // awaitScrubs waits until each node's count of scrub passes has reached the wanted one.
 func (r *run) awaitScrubs(ctx context.Context, wanted map[*cluster.Node]float64) error {
 	// A scrub yields to commits, and may slow to 0.5 MiB/s. Each of two passes may have to read the
-	// large keyspace three times: in its file, in a snapshot and in the log. That makes 12 seconds
-	// for each MiB.
+	// large keyspace, of r.sizeMiB, three times: in its file, in a snapshot and in the log. Six
+	// reads of 2 seconds make 12 seconds for each MiB.
 	limit := r.healTimeout + time.Duration(r.sizeMiB)*12*time.Second
 	for n, want := range wanted {
 		err := r.eventuallyWithin(
@@ -195,8 +201,9 @@ func (r *run) awaitScrubs(ctx context.Context, wanted map[*cluster.Node]float64)
 	return nil
 }
 
-// jumpClock moves a node's wall clock by anything from a second to some hours. A node whose clock
-// is set back to before its certificate is valid rightly refuses to start.
+// jumpClock moves a node's wall clock by anything from a second to some hours. If the clock is set
+// back to before the node's certificate became valid, the node may refuse to start, which is
+// correct.
 func (r *run) jumpClock(ctx context.Context, fault *activeFault) error {
 	n := fault.nodes[0]
 	// The jump is a power of two, from one second to about nine hours.
@@ -219,8 +226,9 @@ func (r *run) driftClock(ctx context.Context, fault *activeFault) error {
 	if fault.Variant == "slow" {
 		rate = 1 / rate
 	} else {
-		// Leases expire sooner by a fast clock. FastClock tells the load's judges, and returns the
-		// function that ends the allowance.
+		// A fast clock makes leases expire early. FastClock tells the load's judges to allow for
+		// that. It returns the function that ends the allowance, and that function is what is
+		// deferred.
 		defer r.load.FastClock(rate)()
 	}
 	fault.detail = fmt.Sprintf("at %.2f times the rate", rate)

@@ -13,6 +13,12 @@ import (
 	"flotilla/internal/testutil/crashpoint"
 )
 
+// This file has the faults of a node's process: it is killed, paused, upgraded, crashed at a chosen
+// place, or loses power. Each function carries out one fault on fault.nodes. holdFault waits for
+// the fault's duration. fault.detail says what happened, for the report, and fault.noEffect marks a
+// fault that found nothing to act on. r.exits.expect announces that a node may exit, and how it is
+// to be brought back.
+//
 // kill kills the fault's nodes, and restarts them when the fault ends.
 func (r *run) kill(ctx context.Context, fault *activeFault) error {
 	cluster.Kill(fault.nodes...)
@@ -33,7 +39,8 @@ func (r *run) pause(ctx context.Context, fault *activeFault) error {
 	return errors.Join(n.Signal(syscall.SIGSTOP), r.holdFault(ctx, fault), n.Signal(syscall.SIGCONT))
 }
 
-// upgrade replaces one node's program as docs/upgrading.md says.
+// upgrade stops one node gracefully and starts it with the new program, as docs/upgrading.md
+// describes.
 func (r *run) upgrade(ctx context.Context, fault *activeFault) error {
 	n := fault.nodes[0]
 	fault.detail = "from " + n.Version()
@@ -44,7 +51,8 @@ func (r *run) upgrade(ctx context.Context, fault *activeFault) error {
 	return n.Start()
 }
 
-// stop ends n with SIGTERM, and judges how it ends.
+// stop ends n with SIGTERM. If n does not exit properly and in time, stop records that as a failure
+// of the run on r.board, and returns errRejected.
 func (r *run) stop(ctx context.Context, n *cluster.Node) error {
 	bounded, cancel := context.WithTimeout(ctx, r.healTimeout)
 	defer cancel()
@@ -56,21 +64,26 @@ func (r *run) stop(ctx context.Context, n *cluster.Node) error {
 	return err
 }
 
-// crashTimeout bounds the wait for a node to reach a crash point. The churn writer makes a node
-// reach each point within a few seconds.
+// crashTimeout limits the wait for a node to reach a crash point. The run has a background writer
+// (churnWriter) that keeps the storage busy, so a node normally reaches each point within a few
+// seconds.
 const crashTimeout = 10 * time.Second
 
-// crash has a node kill itself at a crash point. Half the time, the power fails at that moment too.
+// crash has a node kill itself at a crash point, which is a named place in its code. fault.Variant
+// is that name. Half the time, the power fails at that moment too, if the node has a
+// simulated disk.
 func (r *run) crash(ctx context.Context, fault *activeFault) error {
 	n := fault.nodes[0]
 	r.exits.expect(n, fault, restart, testbed.Killed)
 	if err := n.CrashAt(crashpoint.Point(fault.Variant)); err != nil {
 		return err
 	}
+	// The node reaches these points only during the import of a keyspace, so run one.
 	if fault.Kind == schedule.CrashImport {
 		r.importAt(ctx, fault.nodes)
 	}
 
+	// Wait for the node to exit. The result is an error if it has not.
 	stillRuns := retry(ctx, crashTimeout, func(context.Context) error {
 		if n.Running() {
 			return errors.New("it runs")
@@ -89,9 +102,9 @@ func (r *run) crash(ctx context.Context, fault *activeFault) error {
 	return r.restartLater(ctx, fault)
 }
 
-// cutPower kills the nodes, and has their disks forget what was not synced. A sync in memory takes
-// microseconds, so the cut would hardly ever meet one. That is why the disks are slowed for a
-// moment first.
+// cutPower kills the nodes, and has their disks forget what was not synced. The simulated disks are
+// in memory, where a sync takes microseconds, so the cut would hardly ever interrupt one. That is
+// why the disks are slowed for a moment first.
 func (r *run) cutPower(ctx context.Context, fault *activeFault) error {
 	var errs []error
 	for _, n := range fault.nodes {

@@ -23,10 +23,10 @@ import (
 // s.r is the link's runner. It has the copy's state machine, and records the link's current problem
 // for each activity (setProblem), which the status shows.
 func (s *session) mirrorLoop(ctx context.Context) error {
-	// poll pauses after a slow call, to spare the source. These functions give the longest such
-	// pause. A poll of compactions or leases may be slow only because it had to wait for the copy
-	// or the source, and not because it was expensive. So compactions get no pause, and leases only
-	// one in proportion to their number.
+	// poll pauses after a slow call, to spare the source. Each of these three functions returns the
+	// longest pause for one kind of poll. Copying users may be expensive for the source, so it may
+	// get the full pause. The other polls may be slow only because they had to wait for the copy or
+	// the source. So compactions get no pause, and leases only one in proportion to their number.
 	none := func() time.Duration { return 0 }
 	byLeases := func() time.Duration {
 		return time.Duration(s.r.machine.Summary().Leases) * backoffPerLease
@@ -39,9 +39,10 @@ func (s *session) mirrorLoop(ctx context.Context) error {
 	return polls.Wait()
 }
 
-// poll calls mirror every mirrorInterval while the link is in the state Following. It reports
-// errors as the problem of the activity, whose name is work. After a slow call it pauses for
-// mirrorBackoffFactor times as long as the call took, and for maxBackoff at most.
+// poll calls mirror every mirrorInterval while the link is in the state Following. work is the name
+// of the activity, under which its errors are recorded as the link's problem. After a slow call,
+// poll pauses for mirrorBackoffFactor times as long as the call took, but for no longer than
+// maxBackoff returns.
 func (s *session) poll(
 	ctx context.Context,
 	work string,
@@ -54,7 +55,7 @@ func (s *session) poll(
 			continue
 		}
 		began := time.Now()
-		// The guard turns a panic into an error.
+		// Guard().Persist calls the function, and turns a panic into an error.
 		err := s.r.m.node.Guard().Persist(s.r.id, work, func() error {
 			return mirror(ctx, s.member)
 		})
@@ -62,8 +63,8 @@ func (s *session) poll(
 			failures = 0
 			s.r.setProblem(work, nil)
 		} else {
-			// Most failures pass, so report only the second in a row. Wrong credentials and a full
-			// quota need an operator, and are reported immediately.
+			// Most failures are transient, so report a failure only from the second in a row. Wrong
+			// credentials and a full quota need an operator, and are reported immediately.
 			failures++
 			kind := problemFromError(err).Kind
 			lasting := failures > 1 || kind == Credentials || kind == QuotaFull
@@ -79,7 +80,8 @@ func (s *session) poll(
 }
 
 // reconcileCompaction lets the copy catch up, and then compacts it at the same revision as the
-// source. Their hashes can be compared only then.
+// source. A hash covers the history since the last compaction, so the hashes of copy and source can
+// be compared only after this.
 func (r *runner) reconcileCompaction(ctx context.Context) error {
 	if _, err := r.catchUp(ctx); err != nil {
 		return err
@@ -87,6 +89,8 @@ func (r *runner) reconcileCompaction(ctx context.Context) error {
 	return r.withMember(ctx, r.mirrorCompaction)
 }
 
+// mirrorCompaction asks member for the revision at which the source is compacted, and compacts the
+// copy there.
 func (r *runner) mirrorCompaction(ctx context.Context, member *source.Client) error {
 	compacted, err := member.CompactRevision(ctx)
 	if err != nil {
@@ -95,8 +99,8 @@ func (r *runner) mirrorCompaction(ctx context.Context, member *source.Client) er
 	return r.compactTo(ctx, compacted)
 }
 
-// compactTo compacts the copy at a revision, or at its current revision if it has not reached that
-// one yet.
+// compactTo compacts the copy at the given revision. If the copy has not reached that revision yet,
+// it is compacted at its current one.
 func (r *runner) compactTo(ctx context.Context, revision int64) error {
 	now := r.machine.Summary()
 	revision = min(revision, now.Revision)

@@ -29,8 +29,8 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// etcdDrain limits how long Close waits for etcd clients, so that a client that does not read still
-// leaves the host time to hand over its leaderships.
+// etcdDrain limits how long Close waits for etcd's clients. Otherwise a client that does not read
+// its answers could use up the time that the host needs to hand over its leaderships.
 const etcdDrain = 2 * time.Second
 
 // Node is one running node. End it with one call of either Close or Kill.
@@ -52,7 +52,7 @@ type Node struct {
 
 	log      *slog.Logger
 	registry *prometheus.Registry
-	// recorder keeps the latest lines of log for the debug bundle.
+	// recorder keeps the latest log lines for the debug bundle.
 	recorder *bundle.Recorder
 
 	// The remaining parts are nil if the configuration leaves them out.
@@ -70,18 +70,18 @@ type Node struct {
 
 	// reloadFailed says that the last reload of the certificates has failed.
 	reloadFailed atomic.Bool
-	// formerTrust has the credentials from before a reload that replaced every trusted CA. It is
-	// nil if there was no such reload.
+	// formerTrust is set if a reload of the certificates has replaced every trusted CA, which the
+	// status warns of. It then has the credentials from before that reload.
 	formerTrust atomic.Pointer[pki.Credentials]
 	// checksOff names the flags with which the operator has switched off checks for damage.
 	checksOff []string
-	// logStalled reports whether nobody is reading the node's log output. It may be nil.
+	// logStalled reports whether the log output is blocked because nobody reads it. It may be nil.
 	logStalled func() bool
 }
 
 // Start opens a node, and does not wait until it is ready. HTTP is served immediately, but the
 // paths that need a ready node answer 503 until it is. The node owns the listeners of cfg, and
-// closes them also if Start fails.
+// closes them even if Start fails.
 func Start(ctx context.Context, cfg Config) (*Node, error) {
 	recorder := new(bundle.Recorder)
 	if cfg.Host.Logger != nil {
@@ -120,14 +120,15 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 			return nil, errors.Join(err, n.Close(ctx))
 		}
 	} else {
-		// There is no etcd port. Still answer a diagnosis, with an empty report, or it would list
-		// this node as missing.
+		// There is no etcd port, and so there are no clients to report on. Answer the requests of a
+		// diagnosis anyway, with an empty report. Otherwise the diagnosis would list this node as
+		// missing.
 		diagnose.Serve(n.Host, func(flotilla.GroupID) diagnose.Report { return diagnose.Report{} })
 	}
 	return n, nil
 }
 
-// open starts everything but the TCP ports.
+// open starts all parts of the node except the HTTP port and the etcd port.
 func (n *Node) open(ctx context.Context, cfg Config) (err error) {
 	if cfg.AuditDir != "" {
 		n.audit, err = audit.Open(cfg.AuditDir, cfg.Audit)
@@ -136,8 +137,9 @@ func (n *Node) open(ctx context.Context, cfg Config) (err error) {
 		}
 	}
 	if cfg.Host.NewMachine == nil {
-		// A group that is no keyspace runs package kv by default. Vet validates its commands before
-		// they are proposed, and NoGoexit promises that kv never calls runtime.Goexit.
+		// A group that is not a keyspace runs the plain key-value store kv by default. Vet
+		// validates its commands before they are proposed. NoGoexit promises that kv never calls
+		// runtime.Goexit, so the host need not guard against that.
 		cfg.Host.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return kv.New() }
 		cfg.Host.Vet, cfg.Host.NoGoexit = kv.Vet, true
 	}
@@ -181,7 +183,8 @@ func (n *Node) open(ctx context.Context, cfg Config) (err error) {
 	return nil
 }
 
-// openHost opens the host, with the native server in front of it.
+// openHost opens the host. Unless the node is bare, it opens the native server too, and gives it
+// the callbacks through which it reaches the other parts.
 func (n *Node) openHost(ctx context.Context, cfg Config, registry *prometheus.Registry) (err error) {
 	if cfg.Bare {
 		n.Host, err = flotilla.Open(ctx, cfg.Host)
@@ -211,6 +214,7 @@ func (n *Node) openHost(ctx context.Context, cfg Config, registry *prometheus.Re
 		c.BundleDocuments["flags"] = cfg.Flags
 	}
 
+	// Some parts start after the server, so it calls n.parts to look them up for each request.
 	service, err := server.Open(ops.WithParts(ctx, n.parts), cfg.Host, c)
 	if err != nil {
 		return err
@@ -253,11 +257,12 @@ func (n *Node) serveEtcd(cfg Config) error {
 // Etcd returns the server of the etcd port, or nil if there is none.
 func (n *Node) Etcd() *etcd.Server { return n.etcd.Load() }
 
-// Links returns the node's part of the links between keyspaces and their sources. It is nil only
-// while the node starts.
+// Links returns the manager of this node's links between keyspaces and their sources. It is nil
+// only while the node starts.
 func (n *Node) Links() *link.Manager { return n.links.Load() }
 
-// Shipper returns the node's part of the continuous backup, or nil if the node is bare.
+// Shipper returns the shipper that writes this node's share of the continuous backup, or nil if the
+// node is bare.
 func (n *Node) Shipper() *backup.Shipper { return n.shipper.Load() }
 
 // AuditError is the error of Close if the last lines of the audit log could not be written.
@@ -269,10 +274,11 @@ func (e *AuditError) Error() string { return e.Err.Error() }
 // Unwrap returns Err.
 func (e *AuditError) Unwrap() error { return e.Err }
 
-// Close stops the node gracefully until ctx ends. The etcd port closes first: a closing host would
-// refuse writes, and etcd clients do not retry a refused write. The host closes before the native
-// and HTTP servers, so that these can still deliver the answers to the requests that the host
-// finishes.
+// Close stops the node gracefully, and cuts that short when ctx ends. The order matters:
+//   - The etcd port closes first, because a closing host would refuse writes, and etcd's clients do
+//     not retry a refused write.
+//   - The host closes before the native and HTTP servers, so that these can still deliver the
+//     answers to the requests that the host finishes.
 func (n *Node) Close(ctx context.Context) error {
 	var errs []error
 	if s := n.Etcd(); s != nil {
@@ -314,7 +320,8 @@ func (n *Node) Kill() error {
 	cancelledCtx, cancel := context.WithCancel(context.Background())
 	cancel()
 	if s := n.Etcd(); s != nil {
-		// The errors of this and of stopHTTP only report the connections that were cut.
+		// With a cancelled context, this call and stopHTTP below cut all connections. Their errors
+		// only report that, and are ignored.
 		_ = s.Close(cancelledCtx)
 	}
 	if s := n.Shipper(); s != nil {

@@ -12,15 +12,16 @@ import (
 // pass of the worker through its loop: it takes all items, steps the Raft cores of its groups, and
 // submits what they want written as one batch to the log writer.
 type inboxItems struct {
+	// ticks is 1 if the clock has ticked since the last turn, and otherwise 0.
 	ticks     int
 	messages  []inboundMessage
 	proposals []*proposal
 	reads     []*read
 	durable   []durableNotice
-	batches   int // log batches of this worker that became durable
+	batches   int // how many log batches of this worker have become durable
 	applied   []appliedNotice
 	tasks     []task
-	bytes     int // the size of messages
+	bytes     int // the total size of the messages
 }
 
 // inboundMessage is one message for a group of this worker.
@@ -29,8 +30,9 @@ type inboundMessage struct {
 	m wire.Message
 }
 
-// durableNotice says that the write with token of g's core is durable. A write that comes from no
-// core (commitUpdates) has done in place of g and token, and the worker calls that.
+// durableNotice tells the worker w that a write to the log is durable. If the core of group g has
+// asked for the write, token is the number by which that core knows it. Other writes
+// (commitUpdates) have no g or token, but a function done, which the worker calls.
 type durableNotice struct {
 	w     *worker
 	g     *group
@@ -38,7 +40,8 @@ type durableNotice struct {
 	done  func()
 }
 
-// appliedNotice says that a group's machine has applied up to index, an entry of term.
+// appliedNotice says that g's state machine has applied all entries up to index. term is the term
+// of the entry at index.
 type appliedNotice struct {
 	g     *group
 	index wire.Index
@@ -62,17 +65,22 @@ func (in *inboxItems) reset() {
 	}
 }
 
-// inbox collects a worker's pending items, which each turn swaps for an empty set. After close it
-// accepts nothing, so every request is either answered by the shutdown or refused immediately.
+// inbox is the queue through which other goroutines hand work to a worker. They add items under its
+// lock and signal wake. At the start of each turn, the worker takes all items by swapping them for
+// an empty set.
 //
 // While the disk is behind with the worker's earlier batches, proposals are held: a turn takes the
 // other items, and leaves the proposals here (see swap).
+//
+// After close the inbox accepts nothing. So a request is either returned by close, and answered
+// during the shutdown, or it is refused immediately.
 type inbox struct {
 	wake chan struct{} // capacity 1
-	// maxBytes bounds the messages waiting; more of them are dropped, which raft survives.
+	// maxBytes limits the size of the waiting messages. Further messages are dropped, which is safe
+	// because Raft tolerates lost messages.
 	maxBytes int
-	// callers counts the callers that were just answered, so that the worker can wait a moment for
-	// their next requests.
+	// callers counts the callers that have just been answered. They are likely to send another
+	// request, so the worker can wait a moment and handle those requests in one turn.
 	callers syncutil.Coalescer
 
 	mu struct {
@@ -92,13 +100,15 @@ func newInbox(maxBytes int) *inbox {
 	return &inbox{wake: make(chan struct{}, 1), maxBytes: maxBytes}
 }
 
-// put lets f add to the pending items, and wakes the worker. It returns false after close.
+// put calls f under the lock to add to the pending items, and wakes the worker. It returns false
+// after close.
 func (b *inbox) put(f func(in *inboxItems)) bool {
 	defer syncutil.Notify(b.wake)
 	return b.putNoWake(f)
 }
 
-// putNoWake is put for items that can wait until something else wakes the worker.
+// putNoWake is like put, but does not wake the worker. It is for items that can wait for the
+// next turn.
 func (b *inbox) putNoWake(f func(in *inboxItems)) bool {
 	b.mu.Lock()
 	open := !b.mu.closed
@@ -131,17 +141,17 @@ func (b *inbox) requests() int {
 	return len(b.mu.in.proposals) + len(b.mu.in.reads)
 }
 
-// mayStartBurst guesses whether more requests are about to arrive. It reports true if exactly one
-// request waits, and its group differs from that of the last request that came alone. That suggests
-// clients of several groups. A single client that repeats its requests to one group is never taken
-// for the start of a burst.
+// mayStartBurst guesses whether more requests are about to arrive, so that the worker should wait
+// for them. It returns true if exactly one request waits, and its group differs from that of the
+// last request that came alone. That suggests clients of several groups. A single client that
+// repeats its requests to one group never makes it return true twice in a row.
 func (b *inbox) mayStartBurst() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	in, last := &b.mu.in, b.mu.lastLoneGroup
 	switch {
 	case len(in.proposals)+len(in.reads) != 1:
-		// No request is alone. lastLoneGroup stays as it is, so the result is false.
+		// No request waits, or several do. lastLoneGroup stays as it is, so the result is false.
 	case len(in.proposals) == 1:
 		b.mu.lastLoneGroup = in.proposals[0].g.id
 	default:
@@ -182,8 +192,8 @@ func (b *inbox) deliver(inbound []inboundMessage) (dropped int) {
 	return dropped
 }
 
-// tick records a tick. Ticks missed during a slow turn count as one, so that an overloaded node
-// does not mistake its peers for silent.
+// tick records a tick. Ticks that pass during a slow turn count as one. Otherwise an overloaded
+// node's election timeouts would expire before it has read its peers' messages.
 func (b *inbox) tick() { b.put(func(in *inboxItems) { in.ticks = 1 }) }
 
 // persisted tells the worker that the given number of its log batches are durable, and which
@@ -195,7 +205,7 @@ func (b *inbox) persisted(notices []durableNotice, batches int) {
 	})
 }
 
-// applied reports how far a machine got.
+// applied tells the worker up to which index a machine has applied its entries.
 func (b *inbox) applied(notice appliedNotice) {
 	b.put(func(in *inboxItems) { in.applied = append(in.applied, notice) })
 }
@@ -233,7 +243,7 @@ func (b *inbox) freeBuffers() {
 	in.applied = append([]appliedNotice(nil), in.applied...)
 }
 
-// close refuses everything from now on and returns what had come in.
+// close makes the inbox refuse all further items, and returns those that are pending.
 func (b *inbox) close() inboxItems {
 	b.mu.Lock()
 	defer b.mu.Unlock()

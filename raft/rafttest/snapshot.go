@@ -14,12 +14,13 @@ import (
 //	at the leader    TakeSnapshot, Compact, SendSnapshot
 //	at the follower  Receive, BeginInstall, and then Installed or AbandonInstall
 //
-// A simulated machine is just the list of the data entries that it has applied. c.guard makes a
-// call into a node's core and handles the results; it does nothing if the node is down. c.emit
-// shows an event to the checkers.
+// A simulated machine is just the list of the data entries that it has applied, and sumOf is its
+// checksum. c.guard runs a function that calls a node's core, and then handles the core's output.
+// It does nothing if the node is down. c.emit passes an event to the checkers of Raft's invariants.
+// A host, in these comments, is the code that runs a core on a real node.
 
-// Snapshot is a state of a node's machine, with its index, term and membership. Storing one is
-// instant and durable.
+// Snapshot is a state of a node's machine, with its index, term and membership. In the simulation,
+// storing a snapshot takes no time, and it is durable immediately.
 type Snapshot struct {
 	wire.Snapshot
 	machine []wire.Entry
@@ -53,14 +54,15 @@ func (n *node) newest() *Snapshot {
 	return n.snaps[len(n.snaps)-1]
 }
 
-// continuesFrom reports whether the log on disk continues where s ends.
+// continuesFrom reports whether the log on disk can be applied on top of s. That is so if the log
+// knows the term at s.Index, and that term is the snapshot's.
 func (d *Disk) continuesFrom(s *Snapshot) bool {
 	term, err := d.Term(s.Index)
 	return err == nil && term == s.Term
 }
 
-// restorable discards the snapshots that the log on disk does not continue, and returns the newest
-// remaining one or nil.
+// restorable returns the newest snapshot from which n can restart, or nil. It first discards the
+// snapshots that do not fit the log on disk.
 func (n *node) restorable() *Snapshot {
 	n.snaps = slices.DeleteFunc(n.snaps, func(s *Snapshot) bool { return !n.disk.continuesFrom(s) })
 	return n.newest()
@@ -94,6 +96,8 @@ func (c *Cluster) Stored(id wire.NodeID) wire.Index {
 func (c *Cluster) Compact(id wire.NodeID, to, keep wire.Index) (i wire.Index) {
 	n := c.nodes[id]
 	to = min(to, c.Stored(id))
+	// The second argument is the index up to which entries are discarded even if followers need
+	// them. For example, it is 90 if to is 100 and keep is 10.
 	c.guard(n, func() { i = n.core.Compact(to, to-min(to, keep)) })
 	return i
 }
@@ -180,15 +184,16 @@ func (c *Cluster) AbandonInstall(id wire.NodeID) {
 	})
 }
 
-// FinishInstall is for a node that has stopped in the middle of an install: its machine has loaded
-// the snapshot, but its log on disk was not reset to it. FinishInstall resets the log, as a host
-// does at start, and reports whether that was needed. Without it, Restart discards that snapshot.
+// FinishInstall repairs a node that has stopped in the middle of an install: its machine has loaded
+// the snapshot, but its log on disk was not reset to begin after it. FinishInstall resets the log,
+// as a host does at start, and reports whether that was needed. If a test does not call it, Restart
+// discards that snapshot.
 func (c *Cluster) FinishInstall(id wire.NodeID) bool {
 	n := c.nodes[id]
 	s := n.newest()
 	hard, _ := n.disk.Restore()
-	// Nothing is needed unless the newest snapshot came from a leader, the log does not continue
-	// it, and it lies beyond the stored commit index.
+	// The log must be reset only if the newest snapshot came from a leader, does not fit the log,
+	// and lies beyond the stored commit index.
 	if s == nil || s.announced == 0 || n.disk.continuesFrom(s) || s.Index <= hard.Commit {
 		return false
 	}

@@ -19,13 +19,13 @@ import (
 
 const (
 	chunkBytes = 512 << 10
-	// maxExports bounds the export files that a node holds. maxExportsEach bounds those of one
-	// keyspace, so that the slow clients of one keyspace cannot take all the places.
+	// maxExports limits the export files that a node holds. maxExportsEach limits those of one
+	// keyspace, so that the slow clients of one keyspace cannot prevent the exports of all others.
 	maxExports     = 8
 	maxExportsEach = 2
 	// exportIdleTimeout is how long a file is held without a read.
 	exportIdleTimeout = time.Minute
-	// catchUpTimeout is how long an export waits for this node's replica.
+	// catchUpTimeout is how long an export waits for this node's replica to catch up.
 	catchUpTimeout = 10 * time.Second
 )
 
@@ -50,9 +50,11 @@ type chunkRequest struct {
 // etcd's format, store keeps the file under the ticket, and serveChunk serves it. The file is freed
 // by a read at its end, or after exportIdleTimeout without a read.
 type tempFiles struct {
-	dir     string
+	dir string
+	// imports limits the imports that run at the same time.
 	imports *fair.Gate
-	// converting lets one export be made at a time, which bounds their use of processor and disk.
+	// converting lets only one export be made at a time, which limits the use of processor
+	// and disk.
 	converting *fair.Gate
 	mu         sync.Mutex
 	exports    map[uint64]*export // by ticket; nil after close
@@ -113,14 +115,15 @@ func (f *tempFiles) store(ticket uint64, db *etcdfile.Database) error {
 	defer f.mu.Unlock()
 	e := f.exports[ticket]
 	if e == nil {
-		_ = db.Close() // it was temporary
+		_ = db.Close() // the file is temporary, so a failure loses nothing
 		return errExportExpired
 	}
 	e.db, e.idle = db, time.AfterFunc(exportIdleTimeout, func() { f.free(ticket) })
 	return nil
 }
 
-// use returns the file of a ticket, or nil.
+// use returns the file of a ticket and restarts its idle timeout. It returns nil if there is no
+// such file.
 func (f *tempFiles) use(ticket uint64) *etcdfile.Database {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -152,10 +155,12 @@ func (f *tempFiles) close() {
 func (e *export) close() {
 	if e != nil && e.db != nil {
 		e.idle.Stop()
-		_ = e.db.Close() // it was temporary
+		_ = e.db.Close() // the file is temporary, so a failure loses nothing
 	}
 }
 
+// serveChunk returns the next chunk of an export. At the end of the file it returns no bytes, and
+// frees the file.
 func (f *tempFiles) serveChunk(_ context.Context, _ flotilla.NodeID, q chunkRequest) ([]byte, error) {
 	db, offset := f.use(q.Ticket), q.Offset
 	if db == nil {
@@ -172,18 +177,18 @@ func (f *tempFiles) serveChunk(_ context.Context, _ flotilla.NodeID, q chunkRequ
 	return chunk, nil
 }
 
-// machineFinder returns the machine that an export is made of.
+// machineFinder returns this node's state machine of a keyspace, from which an export is made.
 type machineFinder func(context.Context, flotilla.GroupID) (*mvcc.Machine, error)
 
-// stateWriter writes the state of a machine that goes into an export.
+// stateWriter writes the state that is to be exported, in the machine's own format.
 type stateWriter func(context.Context, flotilla.GroupID, *mvcc.Machine, io.Writer) error
 
 func writeApplied(_ context.Context, _ flotilla.GroupID, m *mvcc.Machine, w io.Writer) error {
 	return m.WriteState(w)
 }
 
-// serveExport makes an export that has every write that was acknowledged before the call. That
-// needs a quorum.
+// serveExport makes an export that includes all writes acknowledged before the call. That needs
+// a quorum.
 func (n *Node) serveExport(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (exportHandle, error) {
 	return n.makeExport(ctx, id, n.caughtUp, writeApplied)
 }
@@ -211,8 +216,8 @@ func (n *Node) makeExport(
 		db, err = n.makeFile(ctx, id, find, write)
 		return err
 	})
-	// guard.Do has caught a panic of the export. CodeStorage makes the caller ask the other
-	// replicas, without retrying here.
+	// guard.Do turns a panic into an error, which Aborted recognizes. CodeStorage makes the caller
+	// ask the other replicas, without retrying here.
 	if guard.Aborted(err) {
 		err = &wire.Error{Code: wire.CodeStorage, Group: id, Detail: err.Error()}
 	}
@@ -243,6 +248,7 @@ func (n *Node) caughtUp(ctx context.Context, id flotilla.GroupID) (*mvcc.Machine
 
 	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
+	// Check that the voters have disk space for the entry.
 	if err := n.AdmitEntry(ctx, id); err != nil {
 		return nil, err
 	}
@@ -255,11 +261,13 @@ func (n *Node) caughtUp(ctx context.Context, id flotilla.GroupID) (*mvcc.Machine
 	} else if err != nil {
 		return nil, &wire.Error{Code: wire.CodeNoLeader, Group: id, Detail: err.Error()}
 	}
+	// Give up if the local replica does not apply the entry in time, or has been replaced
+	// meanwhile.
 	if group.Wait(ctx, barrier.Index) != nil || n.Store().Lookup(id) != machine {
 		return nil, absent
 	}
-	// The keyspace is empty until its first copy of the source has arrived, and an empty snapshot
-	// could be mistaken for a backup.
+	// A keyspace that follows another cluster, its source, is empty until the first copy of that
+	// source has arrived. Refuse it, because an empty export could be mistaken for a backup.
 	if machine.Link().State == linkwire.Copying {
 		return nil, &wire.Error{
 			Code:   wire.CodeConflict,
@@ -270,7 +278,8 @@ func (n *Node) caughtUp(ctx context.Context, id flotilla.GroupID) (*mvcc.Machine
 	return machine, nil
 }
 
-// makeFile converts this node's replica to a database file of etcd.
+// makeFile converts this node's replica to a database file of etcd. One goroutine writes the
+// replica's state into a pipe, and etcdfile.FromState builds the file from the other end.
 func (n *Node) makeFile(
 	ctx context.Context,
 	id flotilla.GroupID,

@@ -1,5 +1,14 @@
-// Package yamlflags reads a YAML or JSON mapping as the values of flags. A list becomes "a,b", and
-// a mapping "k=a,l=b".
+// Package yamlflags reads a YAML or JSON mapping as the values of flags. Each key names a flag, and
+// its value is flattened to the text that the command line would have. A list becomes "a,b", and a
+// mapping "k=a,l=b".
+//
+// Parse works in these steps:
+//  1. The YAML library parses the text. It knows only YAML 1.1, so normalize first rewrites the
+//     version directive of YAML 1.2, and the escapes of JSON.
+//  2. If that fails, sanitize and respell rewrite other input that the library wrongly refuses, and
+//     it tries again.
+//  3. If that fails too, the first error is returned, to which explain has added a likely cause.
+//  4. Otherwise a reader turns each key into an Entry.
 package yamlflags
 
 import (
@@ -18,25 +27,30 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// MaxBytes bounds a file, and all its values together once aliases are expanded.
+// MaxBytes limits the size of a file. It also limits the total size of its values once aliases are
+// expanded.
 const MaxBytes = 1 << 20
 
-// maxDepth bounds the nesting of a value. It also ends an alias that contains itself.
+// maxDepth limits the nesting of a value. It also stops the expansion of an alias that
+// contains itself.
 const maxDepth = 4
 
 // Entry is one key of the mapping.
 type Entry struct {
 	Key, Value string
 	Line       int
-	// Items are the values of a list, which may have commas of their own.
+	// Items are the separate values of a list, and nil for anything else. They cannot be recovered
+	// from Value, because an item may itself contain commas.
 	Items []string
 	// Compound is set if Value was made from a mapping, or from a list of several values.
 	Compound bool
-	// Marked is set if the value is a block scalar or an alias, or has an anchor or a tag.
+	// Marked is set if the value uses one of YAML's special indicators: it is a block scalar (| or
+	// >) or an alias (*), or has an anchor (&) or a tag (!).
 	Marked bool
 }
 
-// Parse returns the entries of all documents of text, in order. Errors begin with name.
+// Parse returns the entries of all YAML documents in text, in order. name is the name of the file,
+// with which errors begin.
 func Parse(name, text string) ([]Entry, error) {
 	documents, err := Documents(name, text)
 	if err != nil {
@@ -51,8 +65,8 @@ func Parse(name, text string) ([]Entry, error) {
 	return r.entries, nil
 }
 
-// Documents returns the body of each document of text, for a reader with a structure of its own.
-// Errors begin with name.
+// Documents returns the root node of each YAML document in text. It is for callers whose files are
+// not plain mappings of flags. name is the name of the file, with which errors begin.
 func Documents(name, text string) ([]*yaml.Node, error) {
 	documents, err := parse(name, text)
 	if err == nil || errors.Is(err, errTooComplex) {
@@ -68,8 +82,8 @@ func Documents(name, text string) ([]*yaml.Node, error) {
 	return nil, err
 }
 
-// changesValues reports whether sanitize has replaced a character in a value, and not only in
-// comments.
+// changesValues reports whether sanitize has replaced a character in a key or a value of the tree
+// n. A replacement in a comment does not count.
 func changesValues(n *yaml.Node) bool {
 	return strings.ContainsRune(n.Value, utf8.RuneError) || slices.ContainsFunc(n.Content, changesValues)
 }
@@ -104,8 +118,8 @@ var (
 func respell(text string) string {
 	text = dashAndTab.ReplaceAllString(text, "$1 ")
 	text = documentEnd.ReplaceAllString(text, "---$1")
-	// Replacing an escaped backslash by itself keeps its second half from being taken as the start
-	// of \/.
+	// The first pair matches an escaped backslash and leaves it unchanged. Without that pair, the
+	// end of \\/ would be mistaken for an escaped slash.
 	slashes := strings.NewReplacer(`\\`, `\\`, `\/`, `/`)
 	return quotedOrList.ReplaceAllStringFunc(text, func(s string) string {
 		// The last character tells which alternative of quotedOrList has matched.
@@ -148,8 +162,8 @@ var (
 	versionDirective = regexp.MustCompile(`(?m)^%YAML 1\.2\b`)
 )
 
-// normalize rewrites what the parser does not know: the directive of YAML 1.2, and JSON's \/ and
-// surrogate pairs.
+// normalize rewrites what the parser does not know. In YAML, it replaces the directive "%YAML 1.2".
+// In JSON, it quotes each string anew, which removes the escape \/ and surrogate pairs.
 func normalize(text string) string {
 	if !json.Valid([]byte(text)) || !utf8.ValidString(text) {
 		return versionDirective.ReplaceAllString(text, "%YAML 1.1")
@@ -174,8 +188,9 @@ var commonMistakes = []struct {
 	{regexp.MustCompile(`^[^#]*"[^"]*\\`), "has a backslash in double quotes: use single ones"},
 }
 
-// explain adds a likely cause to a syntax error. It looks for the first line with a common mistake.
-// Without one, it finds the line at fault if the parser has named only the block that contains it.
+// explain adds a likely cause to the syntax error err. It reports the first line that has one of
+// the commonMistakes. If there is none, and the parser has named only the beginning of a broken
+// block, explain searches for the line that breaks it.
 func explain(name, text string, err error) error {
 	number := 0
 	for line := range strings.SplitSeq(text, "\n") {
@@ -222,7 +237,8 @@ type reader struct {
 	size    int // bytes of all values so far
 }
 
-// document adds the entries of one document. With an error it returns the line at fault.
+// document adds the entries of one document. If it fails, it also returns the number of the
+// faulty line.
 func (r *reader) document(body *yaml.Node) (line int, err error) {
 	if body.Tag == "!!null" {
 		return 0, nil
@@ -256,7 +272,7 @@ func (r *reader) document(body *yaml.Node) (line int, err error) {
 	return 0, nil
 }
 
-// plainTags leave the text of a value as it is written.
+// plainTags are the YAML tags that do not change how the text of a value is read.
 var plainTags = []string{"!!str", "!!int", "!!float", "!!bool", "!!null", "!!seq", "!!map"}
 
 // IsPlain reports whether n has no tag that would change its meaning, such as !!binary or !include.
@@ -302,7 +318,8 @@ func (r *reader) flatten(e *Entry, n *yaml.Node, depth int) (string, error) {
 			e.Items = append(e.Items, part)
 		}
 	}
-	// A mapping with one pair has two children too, its key and its value.
+	// A list of several values is compound, and so is any mapping that is not empty. Both have more
+	// than one child, since a mapping's keys and values are separate children.
 	e.Compound = e.Compound || len(n.Content) > 1
 	return b.String(), nil
 }

@@ -31,9 +31,9 @@ func currentLife(ctx context.Context, c connect.Connection) (string, error) {
 	return cmp.Or(b.Life, st.ClusterID), nil
 }
 
-// isOwnBackup reports whether r reads the cluster's current life. source is what the flags have
-// chosen. The answer matters because a group in any other life is unrelated to the cluster's group
-// of the same number.
+// isOwnBackup reports whether r reads the cluster's current life. source is the backup that the
+// flags have chosen, in which an empty field means that its flag was not given. The answer matters
+// because a group in any other life is unrelated to the cluster's group of the same number.
 func isOwnBackup(c connect.Connection, r *backup.Reader, source backup.Source) bool {
 	if source.URL != "" {
 		return false // A backup that --from names counts as foreign.
@@ -47,16 +47,17 @@ func isOwnBackup(c connect.Connection, r *backup.Reader, source backup.Source) b
 	return err == nil && own == r.Life()
 }
 
-// suggestOtherLives adds a hint that names the other lives in the backup, if err says that r's life
-// lacks a keyspace or a point in time. After a cluster is rebuilt, the data that the user wants is
-// often in the previous life.
+// suggestOtherLives returns err with a hint that names the other lives in the backup, if err says
+// that r's life lacks the keyspace name or the requested point in time. Otherwise it returns err
+// unchanged. After a cluster is rebuilt, the data that the user wants is often in the
+// previous life.
 func suggestOtherLives(ctx context.Context, r *backup.Reader, name string, err error) error {
-	// ErrNoMoment says that the life lacks what was asked for. If that is due to a faulty object
-	// (ObjectError), another life is not the answer.
+	// ErrNoMoment says that the life lacks what was asked for. If the cause is a faulty object in
+	// the backup (ObjectError), choosing another life would not help.
 	if !errors.Is(err, backup.ErrNoMoment) || exit.HasCause[*backup.ObjectError](err) {
 		return err
 	}
-	others, _ := r.OtherLives(ctx) // err is useful without the hint.
+	others, _ := r.OtherLives(ctx) // If this fails, err is returned without the hint.
 	if len(others) == 0 {
 		return err
 	}
@@ -65,6 +66,9 @@ func suggestOtherLives(ctx context.Context, r *backup.Reader, name string, err e
 		r.Life(), strings.Join(others, " or --life "), name))
 }
 
+// backupLives runs "flotilla backup lives", which lists the lives in a backup. Without --from,
+// source.URL is empty, and the cluster is asked where its own backup is. With --from, no cluster
+// is needed.
 func backupLives(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	source := backup.Source{Location: readLocation(s)}
 	if source.URL == "" {
@@ -86,7 +90,8 @@ func backupLives(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	return printLives(ctx, sh, mode, source)
 }
 
-// listedLife is the JSON form of a line of backup lives.
+// listedLife is the JSON form of one line that "flotilla backup lives" prints. Present marks the
+// life that the cluster currently writes to.
 type listedLife struct {
 	backup.Life
 	Present bool `json:"present,omitzero"`

@@ -11,8 +11,9 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// maxSourceAuthRevision bounds the Auth revision that a source may report, so that the keyspace's
-// own stays far below the highest that a state can hold.
+// maxSourceAuthRevision is the highest Auth revision (see replaceUsers) that a source may report.
+// The keyspace's own Auth revision is raised to the source's, and must stay far below the largest
+// value that can be stored.
 const maxSourceAuthRevision = 1 << 60
 
 // sourceUsers is a decoded linkwire.Users message, which has all users and roles of the source that
@@ -59,32 +60,36 @@ func (s *sourceUsers) add(f mvccwire.Fields) error {
 	return nil
 }
 
-// replaceUsers replaces the users and roles of a keyspace with those of the source that it follows.
-// It works on d, the working copy of the keyspace's state. It compares the source's complete list
-// with the stored entries, removes those that are gone or differ, and stores those that are new
+// replaceUsers replaces the users and roles of a keyspace with those of the source, the cluster
+// that it follows. d is the working copy of the keyspace's state. fields iterates over a
+// linkwire.Users message, which has the source's complete list. replaceUsers compares that list
+// with the stored entries. It removes those that are gone or differ, and stores those that are new
 // or differ.
 //
-// The Auth revision counts the changes of users and roles. Three of them are involved:
+// Auth is etcd's authentication, and an Auth revision counts the changes of users and roles. Three
+// Auth revisions are involved:
 //
 //   - source.revision is the source's, as the message gives it.
-//   - d.link.AuthRevision is the highest of the source's that has been applied here. It exposes an
-//     outdated message.
+//   - d.link.AuthRevision is the highest source.revision that has been applied here. A message with
+//     a lower revision is outdated, and is ignored.
 //   - d.Auth.Revision is the keyspace's own. Logins and caches depend on it, so every change here
-//     raises it, even if it then passes the source's.
+//     raises it, even if it then exceeds the source's. d.authRevision returns it as etcd counts it,
+//     that is, as 1 before the first change.
 func (d *draft) replaceUsers(fields fieldSource) error {
 	source := sourceUsers{users: map[string]state.User{}, roles: map[string]state.Role{}}
 	switch err := fields(source.add); {
 	case err != nil:
 		return err
 	case source.enabled && !slices.Contains(source.users[state.Root].Roles, state.Root):
+		// Auth may be enabled only if the user root exists and has the role root.
 		return mvccwire.ErrRootRoleMissing
 	case source.revision != 0 && source.revision < d.link.AuthRevision:
 		return nil // the keyspace has newer users already
 	}
 
-	// next is the keyspace's Auth revision if this call changes anything. A user's Since is the
-	// Auth revision at which it got its password, and earlier logins are invalid. So Since moves to
-	// next only if the user is new or its password has changed.
+	// next is the Auth revision that the keyspace will have if this call changes anything. A user's
+	// Since is the Auth revision at which the user got its password, and earlier logins are
+	// invalid. So Since is set to next only if the user is new or its password has changed.
 	next := max(d.Auth.Revision+1, source.revision)
 	for name, u := range source.users {
 		u.Since = next
@@ -95,8 +100,8 @@ func (d *draft) replaceUsers(fields fieldSource) error {
 		source.users[name] = u
 	}
 
-	// Make all removals first, so that the limit on the size holds at every step. Afterwards source
-	// holds only the users and roles that must be stored.
+	// Make all removals first, so that the total size never exceeds its limit (state.MaxAuth) along
+	// the way. Afterwards source holds only the users and roles that must be stored.
 	removed := removeOutdated(d, tableUsers, source.users, d.setUser)
 	removed += removeOutdated(d, tableRoles, source.roles, d.setRole)
 	if err := cmp.Or(storeAll(d, source.users, d.setUser), storeAll(d, source.roles, d.setRole)); err != nil {
@@ -121,9 +126,9 @@ func (d *draft) replaceUsers(fields fieldSource) error {
 	return nil
 }
 
-// removeOutdated removes the entries of a table that wanted lacks or has in another form, and
-// returns their number. It deletes the unchanged entries from wanted, so that they are not
-// stored again.
+// removeOutdated removes the stored entries of a table that are missing from wanted or differ from
+// it, and returns their number. It removes an entry by calling set with nil. It also deletes the
+// unchanged entries from wanted, so that the caller does not store them again.
 func removeOutdated[T interface{ Append([]byte) []byte }](
 	d *draft,
 	table byte,
@@ -146,9 +151,9 @@ func removeOutdated[T interface{ Append([]byte) []byte }](
 	return len(outdated)
 }
 
-// storeAll stores entries with set, in the order of their names, so that all replicas do the same.
-// The entries may be large: stage asks for the memory of each, and spillIfFull moves the changes so
-// far out of memory if they have become too many.
+// storeAll stores entries by calling set, in the order of their names, so that all replicas do the
+// same. The entries may be large. So d.stage reserves memory for each, and d.spillIfFull moves the
+// pending changes out of memory when they have grown too large.
 func storeAll[T interface{ Size() int64 }](d *draft, entries map[string]T, set func(string, *T) error) error {
 	for _, name := range slices.Sorted(maps.Keys(entries)) {
 		d.stage(int(entries[name].Size()))

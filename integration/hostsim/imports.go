@@ -19,10 +19,14 @@ import (
 // Imports is the part of a simulation's plan about Admin.ImportGroup (docs/internals/adr/0008).
 //
 // An import makes a new group from the export of another cluster's group. Group 0 first reserves an
-// id (BeginImport), and the simulation then has the group in the state groupImported. The importing
-// node makes the group's only replica, and announces that to group 0 (EndImport). The group is then
-// live. An import that fails or is interrupted is cancelled, and its id counts as deleted.
-// importCall plays these steps.
+// id (BeginImport), and the simulation records the group's state as groupImported, which means that
+// it is still being imported. The importing node makes the group's only replica, and announces that
+// to group 0 (EndImport). The group is then live. An import that fails or is interrupted is
+// cancelled, and its id counts as deleted.
+//
+// An importCall, named im here, performs these steps. im.h is the importing node, and
+// im.incarnation identifies the process of that node in which the call began. im.over is set once
+// the call has returned.
 //
 // This file makes the exports, and reports each stage to the checkers (s.checks), which verify the
 // run. s.failIf fails the run if its error is not nil.
@@ -31,8 +35,8 @@ type Imports struct {
 	Imported int
 	// ImportInterval is the mean time between two imports.
 	ImportInterval time.Duration
-	// StepMax bounds the delay between two steps. TimeoutMax bounds the timeout of a caller that
-	// has one.
+	// StepMax is the longest delay between two steps of an import. TimeoutMax is the longest
+	// timeout that a caller sets.
 	StepMax, TimeoutMax time.Duration
 	// Damaged is the chance that an export is damaged. Leave is the chance that the caller gives up
 	// at a step. Both are in thousandths.
@@ -43,7 +47,9 @@ type Imports struct {
 // change the rest of a seed's plan.
 func (p *Plan) drawImports() {
 	r := rand.New(rand.NewPCG(p.Seed, 0x589965cc75374cc3))
-	// Imports need a managed cluster that takes snapshots. Even then, three runs in ten have none.
+	// Imports need a cluster in which stewards place the groups (p.Managed) and snapshots are
+	// taken. Even then, three runs in ten have no imports: chance takes a probability in
+	// thousandths.
 	if !p.Managed || p.SnapshotBytes == 0 || chance(r, 300) {
 		return
 	}
@@ -61,15 +67,16 @@ var constantKey = []byte("lasting")
 type export struct {
 	bytes   []byte // as Group.Export writes it
 	damaged bool
-	// at is where the export's log ends, and state is the encoded state inside bytes. items are its
-	// keys, and last is its latest revision.
+	// at is where the exported group's log ends. state is the encoded state that bytes contains.
+	// items are the keys and values of that state, and last is its latest revision.
 	at    wire.Snapshot
 	state []byte
 	items []kv.Item
 	last  kv.Revision
 }
 
-// newExport makes an export with foreign members, constantKey, and some keys that clients use.
+// newExport makes a random export. Its members are nodes that this cluster does not have. Its keys
+// are constantKey and up to three of the keys that clients use.
 func (s *Sim) newExport() *export {
 	exported := &export{
 		at: wire.Snapshot{
@@ -105,7 +112,8 @@ func (s *Sim) newExport() *export {
 	f, err := m.Freeze()
 	s.failIf("imports", err)
 	var state, out bytes.Buffer
-	// The state counts no commands, since none of this cluster led to it.
+	// s.freeze adds the simulation's header, which has the number of commands that were applied to
+	// the state. That number is 0, because no command of this cluster has led to the state.
 	_, err = s.freeze(0, f.WriteTo, f.Close).WriteTo(&state)
 	s.failIf("imports", errors.Join(err, f.Close()))
 	exported.state = state.Bytes()
@@ -145,6 +153,8 @@ func (s *Sim) importBegun(im *importCall, g wire.GroupID) {
 		return bytes.Equal(item.Key, constantKey)
 	})
 	sum := check.Sum(exported.items[constant].Value)
+	// The checker remembers the checksum of constantKey's value for checkImportedValue. The last
+	// argument tells it whether the id was in use already, which is a fault.
 	s.failIf("imports", s.checks.imports.Begun(g, im.h.id, exported.at.Index, sum, s.groupStates[g] != groupNotCreated))
 	im.reservedID = g
 	s.groupStates[g] = groupImported
@@ -153,8 +163,9 @@ func (s *Sim) importBegun(im *importCall, g wire.GroupID) {
 	at.Membership = wire.Membership{Voters: []wire.NodeID{im.h.id}}
 	s.memberships[g] = at.Membership
 	s.membershipApplied(g, &at.Membership)
-	// Register the export as a snapshot that holds no commands of this cluster (the two zeros), and
-	// its keys as the group's initial values.
+	// Register the export as a snapshot. The two zeros are the numbers of commands in the state and
+	// in the log before it. Then give the checkers of the clients' operations the initial revision
+	// and values.
 	s.failIf("snapshots", s.checks.snapshots.Made(im.h.id, g, &at, check.Sum(exported.state), 0, 0))
 	s.checks.sessions[g].Begin(exported.last)
 	for _, item := range exported.items {
@@ -162,29 +173,32 @@ func (s *Sim) importBegun(im *importCall, g wire.GroupID) {
 	}
 }
 
-// importEnded records that group 0 has applied an EndImport. made says whether that has made the
-// group, or cancelled the import.
+// importEnded records that group 0 has applied an EndImport. made is true if the group now exists,
+// and false if the import was cancelled.
 func (s *Sim) importEnded(im *importCall, made bool) {
 	g := im.reservedID
 	if !made {
-		working := im.h.up && im.h.incarnation == im.incarnation && !im.over
-		s.importCancelled(im, working)
+		stillRunning := im.h.up && im.h.incarnation == im.incarnation && !im.over
+		s.importCancelled(im, stillRunning)
 		return
 	}
 	s.stats.Imported++
 	s.traceAndHash("group %d is there, imported by node %d", g, im.h.id)
 	s.groupStates[g] = groupLive
 	s.startClients(g)
+	// im.first is the first index of the new replica's log, which must lie after the
+	// imported state.
 	s.failIf("imports", s.checks.imports.Made(g, im.first))
 }
 
-// importCancelled records a cancelled import. working says that the import's node was still running
-// it. The checker reports that as a fault, because only an abandoned import may be cancelled.
-func (s *Sim) importCancelled(im *importCall, working bool) {
+// importCancelled records a cancelled import. stillRunning is true if the import's node was still
+// running it. The checker reports that as a fault, because only an abandoned import may be
+// cancelled.
+func (s *Sim) importCancelled(im *importCall, stillRunning bool) {
 	s.stats.Cancelled++
 	s.traceAndHash("the import of group %d by node %d is cancelled", im.reservedID, im.h.id)
 	s.groupStates[im.reservedID] = groupDeleted
-	s.failIf("imports", s.checks.imports.Ended(im.reservedID, working))
+	s.failIf("imports", s.checks.imports.Ended(im.reservedID, stillRunning))
 }
 
 // endImports records that the imports of node n were cancelled, because it was removed or lost
@@ -197,7 +211,8 @@ func (s *Sim) endImports(n wire.NodeID) {
 	}
 }
 
-// countInterruptedImports counts the imports that die with the process of h.
+// countInterruptedImports counts the imports that are running in the current process of h, which is
+// about to end.
 func (s *Sim) countInterruptedImports(h *host) {
 	for _, im := range s.imports {
 		if im.h == h && im.incarnation == h.incarnation && !im.over {
@@ -215,8 +230,10 @@ func (s *Sim) announcing(h *host) bool {
 }
 
 // quarantineExpected reports whether err is a legitimate reason to take the replica of g on h out
-// of service. There are two: a group that is not live, as during its import, has found no space; or
-// the group is deleted, and its snapshot is already gone (ErrInconsistent).
+// of service. There are two such reasons:
+//   - The disk was full, and the group is not live, for example because it is being imported.
+//   - The group is deleted, and its snapshot is already gone, so that the replica's log and
+//     snapshot no longer fit together (ErrInconsistent).
 func (s *Sim) quarantineExpected(h *host, g wire.GroupID, err error) bool {
 	known, _ := h.catalog.FindGroup(g)
 	return s.groupStates[g] != groupLive && errors.Is(err, wire.ErrNoSpace) ||

@@ -22,22 +22,27 @@ type keyPage struct {
 	from  []byte
 	limit int64
 
-	// comparePage sets these. next is the from of the next page, or nil after the last page. keys
-	// and bytes measure this page.
+	// comparePage sets these three fields. next is the key at which the next page begins, or nil
+	// after the last page. keys is the number of keys in this page, and bytes is the size of their
+	// keys and values.
 	next        []byte
 	keys, bytes int64
 }
 
-// compareKeys compares all keys of the copy, which is the keyspace here, with those of the source
-// that it follows. It goes through them in order, a page at a time, and reads both sides at
-// c.result.Revision. It returns the first difference, or nil. A difference counts only if a second
-// read shows it too (c.confirmed).
+// compareKeys compares all keys of a keyspace (the copy) with those of the cluster that it follows
+// (the source). It returns the first difference, or nil. It goes through the keys in order, a page
+// at a time, and reads both sides at the revision c.result.Revision. A difference counts only if a
+// second read shows it too, which c.confirmed checks.
 //
 // A compaction may remove the revision that is being compared. That is called a race. compareKeys
-// then continues from the same key at a newer revision. Starting over would never end for a
-// keyspace that takes longer to read than its source keeps history.
+// then continues from the same key at a newer revision. It does not start over, because it would
+// never finish if reading all keys takes longer than the source keeps its history.
+//
+// c.r is the runner, which replays the source's writes at the keyspace's leader. c.r.comparing
+// holds the progress of the comparison.
 func (c *comparer) compareKeys(ctx context.Context) (*Difference, error) {
 	firstRevision := c.result.Revision
+	// The key {0} is the smallest possible key.
 	page := keyPage{from: []byte{0}, limit: comparePageKeys}
 	races := 0
 	for page.from != nil {
@@ -46,12 +51,12 @@ func (c *comparer) compareKeys(ctx context.Context) (*Difference, error) {
 		})
 		switch {
 		case source.KindOf(err) == source.TooLarge && page.limit > 1:
-			// The source's response was too large, so it has larger values than the copy. Try a
-			// smaller page.
+			// The page was small enough in the copy, but the source's response was too large. So
+			// the source has larger values in this range. Try a smaller page.
 			page.limit /= 2
 		case c.raced(err) && races < comparePageTries:
-			// Wait until the copy has the source's present revision, and try the page again at
-			// that one.
+			// Wait until the copy has reached the source's current revision, and try the page again
+			// at that revision.
 			races++
 			c.result.Revision, err = c.catchUp(ctx)
 			if err != nil {
@@ -85,6 +90,7 @@ func (c *comparer) compareKeys(ctx context.Context) (*Difference, error) {
 func (c *comparer) comparePage(ctx context.Context, page *keyPage) (*Difference, error) {
 	reservation := c.r.tenant.Memory.Reservation()
 	defer reservation.Close()
+	// In etcd's API, a RangeEnd of {0} means that the range has no upper end.
 	request := &pb.RangeRequest{
 		Key:      page.from,
 		RangeEnd: []byte{0},
@@ -92,6 +98,8 @@ func (c *comparer) comparePage(ctx context.Context, page *keyPage) (*Difference,
 		Revision: c.result.Revision,
 	}
 	var ours pb.RangeResponse
+	// OpRangeChunk is a Range that stops after about 1 MiB. The memory of its response is charged
+	// to reservation.
 	err := c.r.callCopy(budget.WithCopy(ctx, reservation), mvccwire.OpRangeChunk, request, &ours)
 	if err != nil {
 		return nil, err
@@ -108,7 +116,7 @@ func (c *comparer) comparePage(ctx context.Context, page *keyPage) (*Difference,
 		page.bytes += int64(len(kv.Key) + len(kv.Value))
 	}
 
-	request.Limit = page.keys + 1 // one more shows a key that the copy lacks
+	request.Limit = page.keys + 1 // the extra key reveals a key that the copy lacks
 	var theirs *pb.RangeResponse
 	asked := time.Now()
 	err = c.withSource(ctx, func(ctx context.Context, member *source.Client) (err error) {
@@ -119,7 +127,7 @@ func (c *comparer) comparePage(ctx context.Context, page *keyPage) (*Difference,
 		return nil, err
 	}
 
-	// the response is held both encoded and decoded
+	// Charge the source's response twice, because it is in memory both encoded and decoded.
 	reservation.Count(2 * int64(proto.Size(theirs)))
 	// Compare the pages, and give their memory back before throttleSource sleeps.
 	d := firstDifference(ours.Kvs, theirs.Kvs)
@@ -130,14 +138,17 @@ func (c *comparer) comparePage(ctx context.Context, page *keyPage) (*Difference,
 	return d, throttleSource(ctx, asked)
 }
 
-// throttleSource waits as long as a request to the source has taken, so a busy source is read
-// more slowly.
+// throttleSource sleeps for as long as a request to the source took, up to maxCompareSleep. asked
+// is when the request was sent. A busy source answers slowly, and is therefore read less often.
 func throttleSource(ctx context.Context, asked time.Time) error {
 	return syncutil.Sleep(ctx, min(time.Since(asked), maxCompareSleep))
 }
 
-// firstDifference compares the sorted keys of the copy with those of the source.
+// firstDifference returns the first difference between the keys of the copy (ours) and those of the
+// source (theirs), or nil. Both lists are sorted.
 func firstDifference(ours, theirs []*mvccpb.KeyValue) *Difference {
+	// The lists are equal before position i. So if one list has ended at i, or has the greater key
+	// there, it lacks the other list's key.
 	for i := range max(len(ours), len(theirs)) {
 		switch {
 		case i == len(ours) || i < len(theirs) && bytes.Compare(theirs[i].Key, ours[i].Key) < 0:
@@ -175,6 +186,8 @@ func firstDifference(ours, theirs []*mvccpb.KeyValue) *Difference {
 	return nil
 }
 
+// keyDiffers returns a Difference of the given kind that concerns key. A key longer than
+// maxNamedKey is truncated.
 func keyDiffers(kind string, key []byte, format string, args ...any) *Difference {
 	name := fmt.Sprintf("the key %q ", key[:min(len(key), maxNamedKey)])
 	if len(key) > maxNamedKey {

@@ -11,13 +11,17 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// timer schedules one Request of the mix for one tenant. next is when it is due, counted from the
-// beginning of the round.
+// timer schedules one kind of request for one tenant. next is when the request is due, counted from
+// the beginning of the round, and period is the time between two such requests.
 //
-// A load simulates several tenants. The mix lists the kinds of requests that each tenant sends,
-// with their rates. A round is one measured stretch of the load. In a paced round, requests are
-// sent when they are due, however slow the server is. If the server cannot keep up, they queue, and
-// the round is reported as saturated.
+// A load simulates several tenants. Its mix lists the kinds of requests that each tenant sends,
+// with their rates. A round is one measured stretch of the load. This file implements paced rounds,
+// in which requests become due at those rates, however slow the server is:
+//
+//  1. paced waits for the earliest timer, and adds its request to the tenant's backlog (offer).
+//  2. The tenant's clients, which are goroutines, take requests from the backlog and send them
+//     (drain).
+//  3. If the server cannot keep up, the backlogs grow, and the round is reported as saturated.
 type timer struct {
 	next, period time.Duration
 	tenant       int
@@ -27,13 +31,14 @@ type timer struct {
 // schedule is a heap with the earliest timer first.
 type schedule []timer
 
-// newSchedule starts each timer at a random point of its period, as with independent tenants.
-// Tenants that sent in step would let a server batch their writes.
+// newSchedule returns a timer for each tenant and each kind of request. Each timer starts at a
+// random point of its period, as it would with independent tenants. If the tenants sent their
+// requests at the same moments, a server could batch their writes.
 func newSchedule(cfg Config, tenants int) (s schedule) {
 	seeds := rand.NewPCG(cfg.Seed, 0)
 	for tenant := range tenants {
-		// Each tenant has its own generator. So removing the last request from a mix does not
-		// change when the others are due.
+		// Each tenant has its own random generator. With a shared one, removing the last kind of
+		// request from the mix would change the start times of all later tenants.
 		random := rand.New(rand.NewPCG(seeds.Uint64(), seeds.Uint64()))
 		for i, r := range cfg.Mix.Requests {
 			period := float64(time.Second) / r.Rate
@@ -74,17 +79,18 @@ type backlog struct {
 	clients int
 }
 
+// dueRequest is a request together with the time at which it was due.
 type dueRequest struct {
 	*Request
 	at time.Time
 }
 
-// paced plays one round by the schedule, at the rates of the mix.
+// paced runs one round, in which requests are sent at the rates of the mix.
 func (r *round) paced(ctx context.Context) Result {
 	p := pacer{round: r, backlogs: make([]backlog, len(r.tenants))}
 	var due int64
-	// Take the earliest timer, sleep until it is due, queue its request, and set it again. due
-	// counts the requests.
+	// Take the earliest timer, sleep until it is due, queue its request, and advance the timer by
+	// one period. due counts the requests. lateness records how late this loop itself was.
 	for ; len(r.schedule) > 0 && r.schedule[0].next < r.length; due++ {
 		first := &r.schedule[0]
 		at := r.began.Add(first.next)
@@ -97,10 +103,10 @@ func (r *round) paced(ctx context.Context) Result {
 		heap.Fix(&r.schedule, 0)
 	}
 
-	_ = syncutil.Sleep(ctx, r.length-time.Since(r.began)) // Play checks ctx
+	_ = syncutil.Sleep(ctx, r.length-time.Since(r.began)) // the caller, Play, checks ctx
 	played := min(time.Since(r.began), r.length)
 	open := p.open.Load()
-	// The next round goes on where this one ends.
+	// Shift the timers, so that the next round continues the schedule where this round ends.
 	for i := range r.schedule {
 		r.schedule[i].next -= played
 	}
@@ -123,6 +129,7 @@ func (p *pacer) offer(ctx context.Context, tenant int, request dueRequest) {
 	b := &p.backlogs[tenant]
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	// Each tenant has an equal share of maxBacklog.
 	if len(b.waiting) > maxBacklog/len(p.backlogs) {
 		p.missed.Add(1)
 		return
@@ -135,7 +142,8 @@ func (p *pacer) offer(ctx context.Context, tenant int, request dueRequest) {
 	}
 }
 
-// drain is one client. It sends the tenant's waiting requests until there are none.
+// drain is the goroutine of one client. It sends the tenant's waiting requests until there
+// are none.
 func (p *pacer) drain(ctx context.Context, tenant int) {
 	for ctx.Err() == nil {
 		request, ok := p.backlogs[tenant].take()
@@ -151,7 +159,8 @@ func (p *pacer) drain(ctx context.Context, tenant int) {
 	}
 }
 
-// take returns the oldest request. If there is none, the calling client must end.
+// take removes and returns the oldest request. If there is none, it counts the calling client as
+// ended, and that client must return.
 func (b *backlog) take() (request dueRequest, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -8,16 +8,19 @@ import (
 
 // packVersion is the version of the format in which commands are packed into a log entry.
 //
-// An entry of kind EntryData holds one to maxPackedCommands commands: [version, command...] with
-// each command as binary. Results are addressed by the entry's index and the command's position.
+// Commands that are proposed together share one entry. The data of an entry of kind EntryData is a
+// MessagePack array. Its first element is the version, and one to maxPackedCommands commands follow
+// as byte strings. The result of a command is identified by the entry's index and the command's
+// position.
 const packVersion = 1
 
-// maxUnpackedCommands bounds the commands that are read from one entry. It is more than is ever
-// written, so that the limit for writing may rise while nodes of two versions run together.
+// maxUnpackedCommands bounds the commands that are read from one entry. It is higher than
+// maxPackedCommands, the limit for writing. So a later release can raise that limit, and nodes of
+// this release can still read its entries.
 const maxUnpackedCommands = 1 << 16
 
-// packOverhead bounds the bytes that packing adds to one command, which are the header with
-// its length.
+// packOverhead is the most bytes that packing adds to one command: a header with the
+// command's length.
 const packOverhead = 5
 
 // batchOf returns how many of props go into the next entry, at least one. Commands are packed up to
@@ -45,7 +48,7 @@ func packOne(data []byte) []byte {
 
 // pack encodes the commands of props into one entry's data, in an allocation of its own.
 func pack(props []*proposal) []byte {
-	// Leave room for the array's header and the version.
+	// The version takes one byte. The rest is enough for the array's header.
 	size := 2 + packOverhead
 	for _, p := range props {
 		size += len(p.data) + packOverhead

@@ -17,37 +17,41 @@ var errNotAwaited = errors.New("the snapshot is not awaited any more")
 // errStalled cancels a transfer that made no progress for too long; a new one replaces it.
 var errStalled = errors.New("it made no progress for too long: another transfer takes its place")
 
-// snapshotSend is one transfer of a snapshot to a follower. The worker owns it.
+// snapshotSend is one transfer of a snapshot to a follower. Only the worker, the goroutine that
+// runs the group, may use it.
 //
-// A follower needs a snapshot if it lacks entries that the leader has compacted away. That goes as
-// follows:
+// A follower needs a snapshot if it lacks entries that the leader has compacted away. It gets one
+// as follows:
 //
-//  1. The group's Raft core reports the need. It repeats that every election timeout until it
-//     is met.
-//  2. startTransfers picks a stored snapshot that is recent enough, or has one made. It takes one
-//     of the node's slots, which limit the number of transfers.
-//  3. send gives the snapshot to the courier, which carries it in another goroutine and reports its
-//     progress and its end back to the worker.
-//  4. The transfer stays listed until the follower accepts entries again (cancelUnawaited). Until
-//     then it holds back compaction, so that the entries after the snapshot are still there.
+//  1. The group's Raft core reports the need, which is noted in g.snaps.needs. The core repeats it
+//     every election timeout until it is met.
+//  2. startTransfers picks a stored snapshot that is recent enough, or starts making one. It takes
+//     one of the node's slots, which limit the number of transfers.
+//  3. send gives the snapshot to the courier, which sends it in another goroutine. The courier
+//     reports the progress and the result back to the worker.
+//  4. The transfer stays listed in g.snaps.sends until the follower accepts entries again
+//     (cancelUnawaited). Until then it holds back compaction, so that the entries after the
+//     snapshot are still there.
 //
-// A snapshot is either a file of its own, or a reference to the file in which the machine keeps its
-// state. A reference becomes unreadable when the machine replaces that file.
+// A snapshot is either a file of its own, or a reference to the file in which the state machine
+// keeps its state. A reference becomes unreadable when the machine replaces that file.
+//
+// In this file, g.snaps is a group's bookkeeping of snapshots, and w.e is the node's Engine.
 type snapshotSend struct {
 	to       wire.NodeID
-	term     wire.Term  // in which the transfer began
+	term     wire.Term  // the term in which the transfer began
 	minIndex wire.Index // the log after this index is kept for the follower
 	cancel   context.CancelCauseFunc
-	// A transfer normally slows down to leave the disk to clients. It stops doing so once the log
-	// has grown too far, which is when the running count of log bytes (logSizes.total) passes
-	// urgentFrom.
+	// urgentFrom is the point from which the transfer stops slowing down for the sake of clients,
+	// because the log has grown too far meanwhile. It is compared with the total bytes ever
+	// appended to the group's log (logSizes.total).
 	urgentFrom int64
 }
 
 // startTransfers starts transfers to the followers for which the core has asked for a snapshot in
-// this turn. Each such need names the follower, the term, and the lowest snapshot index that will
-// do. If all SnapshotSends slots are taken, a follower is skipped, and the core asks again within
-// an election timeout.
+// this turn of the worker. Each such need names the follower, the term, and the lowest snapshot
+// index that is acceptable. If all SnapshotSends slots are taken, a follower is skipped, and the
+// core asks again within an election timeout.
 func (w *worker) startTransfers(g *group) {
 	needs := g.snaps.needs
 	// The list is refilled in place with the needs that are postponed.
@@ -58,20 +62,21 @@ func (w *worker) startTransfers(g *group) {
 
 	term := g.core.Status().Term
 	for i, need := range needs {
-		// A postponed need may have outlasted its term, or the core may have repeated it.
+		// Skip a postponed need if its term has ended, or if the list has a newer need for the same
+		// follower.
 		sameFollower := func(n raft.SnapshotNeed) bool { return n.Node == need.Node }
 		if need.Term != term || slices.ContainsFunc(needs[i+1:], sameFollower) {
 			continue
 		}
 
-		// A replica is reported as behind if it lacks the required index (behind.go). Raise that
-		// index, so that this follower is.
+		// The group's status reports a replica as behind if it lacks the entry at g.required.index.
+		// Raise that index, so that this follower is reported.
 		g.required.index = max(g.required.index, min(need.Index, g.snaps.applied))
-		// false means that a reference will do as well as a file.
-		state := w.e.newestReadable(g.id, false)
-		// No snapshot is recent enough. The newest was damaged, or is a reference to a file that
-		// the machine has replaced since.
-		if state.Index == 0 || state.Index < need.Index {
+		// The argument false means that references are accepted as well as files.
+		snapshot := w.e.newestReadable(g.id, false)
+		// If no readable snapshot is recent enough, make one. This happens if the newest snapshot
+		// was damaged, or is a reference to a file that the machine has replaced since.
+		if snapshot.Index == 0 || snapshot.Index < need.Index {
 			if !g.snaps.saving {
 				w.takeSnapshot(g)
 			}
@@ -80,23 +85,28 @@ func (w *worker) startTransfers(g *group) {
 		}
 
 		for _, transfer := range g.snaps.sends {
-			// An earlier transfer to this follower has failed or is silent. Cancel it, but keep it
-			// listed, so that it holds back compaction until it is replaced.
+			// The core asks again, so an earlier transfer to this follower has failed or makes no
+			// progress. Cancel it, but keep it listed, so that it holds back compaction until it is
+			// replaced.
 			if transfer.to == need.Node {
 				transfer.cancel(errStalled)
 			}
 		}
 
+		// Transfers of group 0 and transfers to voters have priority for a slot (see beginSend).
 		urgent := g.id == wire.MetadataGroup || !slices.Contains(g.view.Load().members.Learners, need.Node)
 		if w.e.beginSend(urgent) {
-			w.send(g, need, state)
+			w.send(g, need, snapshot)
 		}
 	}
 }
 
-// postpone keeps need until the snapshot that is being made is there, so that it is sent
-// immediately. It does so only if that snapshot may be a reference. A busy machine might replace
-// its file before the core asks again, each time anew, and the follower would never get a snapshot.
+// postpone keeps need until the snapshot that is being made (s.saving) is ready, so that the
+// transfer then starts immediately. It does so only if that snapshot may be a reference
+// (s.referable). Otherwise it drops need, and the core repeats it later.
+//
+// A reference cannot wait for that repetition. A busy machine might replace its file first every
+// time, and the follower would never get a snapshot.
 func (s *snapshots) postpone(need raft.SnapshotNeed) {
 	if s.saving && s.referable {
 		s.needs = append(s.needs, need)
@@ -104,7 +114,7 @@ func (s *snapshots) postpone(need raft.SnapshotNeed) {
 }
 
 // send starts a transfer. The caller has taken a slot with beginSend.
-func (w *worker) send(g *group, need raft.SnapshotNeed, state wire.Snapshot) {
+func (w *worker) send(g *group, need raft.SnapshotNeed, snapshot wire.Snapshot) {
 	// Give the slot back if the core refuses or panics. Once the courier has the transfer, its
 	// callback gives the slot back.
 	releaseSlot := true
@@ -114,7 +124,7 @@ func (w *worker) send(g *group, need raft.SnapshotNeed, state wire.Snapshot) {
 		}
 	}()
 
-	m, err := g.core.SendSnapshot(need.Node, state)
+	m, err := g.core.SendSnapshot(need.Node, snapshot)
 	if err != nil {
 		return // the follower caught up, or the core wants a newer snapshot and will ask again
 	}
@@ -123,21 +133,21 @@ func (w *worker) send(g *group, need raft.SnapshotNeed, state wire.Snapshot) {
 	ctx, cancel := context.WithCancelCause(w.e.ctx)
 	transfer := &snapshotSend{to: need.Node, term: need.Term, minIndex: need.Index, cancel: cancel}
 	s := &g.snaps
-	transfer.urgentFrom = w.urgentFrom(s, transfer.to, state.Index)
+	transfer.urgentFrom = w.urgentFrom(s, transfer.to, snapshot.Index)
 	s.sends = slices.DeleteFunc(s.sends, func(old *snapshotSend) bool { return old.to == need.Node })
 	s.sends = append(s.sends, transfer)
 	report := func(r raft.SnapshotReport) {
 		g.w.inbox.enqueueTask(func(w *worker) { w.report(g, transfer, r) })
 	}
-	w.e.emit(SnapshotSending{Group: g.id, Peer: transfer.to, Index: state.Index})
+	w.e.emit(SnapshotSending{Group: g.id, Peer: transfer.to, Index: snapshot.Index})
 	w.e.cfg.Courier.Send(ctx, m, need.Index, func() { report(raft.SnapshotProgress) }, func(err error) {
 		w.e.endSend()
-		g.w.inbox.enqueueTask(func(w *worker) { w.finishSend(g, transfer, state.Index, err) })
+		g.w.inbox.enqueueTask(func(w *worker) { w.finishSend(g, transfer, snapshot.Index, err) })
 	})
 }
 
-// report tells the core about a transfer's progress. It ignores a transfer that is no longer
-// listed, because the core would take the report for one about its replacement.
+// report tells the core about a transfer's progress or result. It ignores a transfer that is no
+// longer listed, because the core would attribute the report to the transfer that has replaced it.
 func (w *worker) report(g *group, transfer *snapshotSend, r raft.SnapshotReport) {
 	if slices.Contains(g.snaps.sends, transfer) {
 		g.snaps.followerCatchingUp = r != raft.SnapshotFailed
@@ -150,6 +160,7 @@ func (w *worker) report(g *group, transfer *snapshotSend, r raft.SnapshotReport)
 func (w *worker) finishSend(g *group, transfer *snapshotSend, index wire.Index, err error) {
 	transfer.cancel(nil)
 	w.e.emit(SnapshotSent{Group: g.id, Peer: transfer.to, Index: index, Err: err})
+	// There is nobody to tell if the node's log has failed or the replica has stopped.
 	if w.halted || g.core == nil {
 		return
 	}
@@ -189,16 +200,18 @@ func (s *snapshots) cancelUnawaited(core *raft.Core) {
 		transfer.cancel(errNotAwaited)
 		return true
 	})
+	// If a transfer was removed, try to compact the log in the next turn.
 	s.compact = s.compact || len(s.sends) < n
 }
 
-// requestNewerSnapshot asks for a snapshot at a later index than any stored one. An idle group
-// needs an empty entry for that.
+// requestNewerSnapshot starts making a snapshot whose index is higher than that of any stored
+// snapshot. In an idle group it proposes an empty entry, so that there is a higher index.
 func (w *worker) requestNewerSnapshot(g *group, core *raft.Core) {
 	g.snaps.refresh(w.e, g)
 	g.snaps.wantedAfter = g.snaps.newest
-	// If the newest snapshot already includes every applied entry, a newer one needs a further
-	// entry. Propose an empty one, unless uncommitted entries are on their way anyway.
+	// g.handedOut is the last entry that was handed out to be applied. If the newest snapshot
+	// already includes that entry, a newer snapshot needs a further entry. Propose an empty one,
+	// unless uncommitted entries are on their way anyway.
 	if st := core.Status(); g.snaps.wantedAfter >= g.handedOut && st.Last == st.Commit {
 		// it fails if this node no longer leads, and then no snapshot is needed
 		_, _, _ = core.ProposeEmpty()
@@ -206,8 +219,9 @@ func (w *worker) requestNewerSnapshot(g *group, core *raft.Core) {
 	w.takeSnapshot(g)
 }
 
-// isSnapshotUnusable reports whether sending this snapshot again is pointless: it is damaged here,
-// or has arrived damaged twice.
+// isSnapshotUnusable reports whether sending this snapshot again is pointless. That is so if the
+// local file is damaged, or if the receiver has quarantined the snapshot because it arrived
+// damaged twice.
 func isSnapshotUnusable(err error) bool {
 	refused, ok := errors.AsType[*snapshotstream.RefusedError](err)
 	return errors.Is(err, snapshotstream.ErrCorrupt) || ok && refused.Reason == snapshotstream.ReasonQuarantined
@@ -215,9 +229,10 @@ func isSnapshotUnusable(err error) bool {
 
 // beginSend takes one of the node's SnapshotSends slots. It returns false if all are taken.
 //
-// A transfer is urgent here if it goes to a voter or is of group 0. After an urgent transfer has
-// found no slot, the other transfers leave one free for a while, unless there is only one.
-// Otherwise the urgent one would have to compete with the learners of hundreds of moving groups.
+// urgent gives the transfer priority for a slot, and is unrelated to snapshotSend.urgentFrom. After
+// an urgent transfer has found no slot, the other transfers leave one slot free until the tick
+// e.urgentUntil, unless the node has only one slot. Without that, the urgent transfer would have to
+// compete with the learners of hundreds of groups that are being moved.
 func (e *Engine) beginSend(urgent bool) bool {
 	slots := int64(e.cfg.SnapshotSends)
 	now := e.ticks.Load()
@@ -226,7 +241,7 @@ func (e *Engine) beginSend(urgent bool) bool {
 	}
 	if e.sends.Add(1) > slots {
 		e.endSend()
-		if urgent { // the core asks again within one election timeout; two leave a margin
+		if urgent { // the core asks again within one election timeout, so two timeouts are ample
 			e.urgentUntil.Store(now + 2*int64(e.cfg.electionTicks()))
 		}
 		return false

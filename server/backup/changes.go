@@ -11,22 +11,26 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// change is a command of a keyspace as the backup stores it, with its time in Unix milliseconds. A
-// section of kind kindChanges, which is one keyspace's part of an uploaded object, is a sequence of
-// changes.
+// change is a command of a keyspace as the backup stores it, together with a time in Unix
+// milliseconds. The backup uploads objects that consist of sections, each of which belongs to one
+// keyspace. A section of kind kindChanges is a sequence of changes.
 //
-// The times let a restore stop at a given moment. A command's time is the one that its leader has
-// written into it. If it has none, or the local replica has applied it earlier, the time of
-// applying is used (timeOf). Leaders' clocks differ, so the time can fall from one command to the
-// next. encodeChanges smooths a small fall by repeating the previous time.
+// The times let a restore stop at a given moment. The time of a change is found in two steps:
+//
+//  1. timeOf takes the time that the leader wrote into the command when it proposed it. It takes
+//     the time at which the local replica applied the command instead, if that is earlier or the
+//     leader wrote no time.
+//  2. The clocks of successive leaders differ, so the time can go backwards (fall) from one command
+//     to the next. encodeChanges smooths a small fall by repeating the previous time. For example,
+//     the times 1000, 990 and 1010 are stored as 1000, 1000 and 1010.
 type change struct {
 	flotilla.Command
 	time int64
 }
 
-// leaderTime returns the time that the leader gave the command, or c.time if that is earlier. This
-// undoes the smoothing, which may have made c.time later than the leader's time. Release 0.4
-// smoothed falls of any size.
+// leaderTime returns the time that the leader gave the command, or c.time if that is earlier or the
+// leader gave none. This undoes the smoothing, which may have made c.time later than the leader's
+// time. The difference can be large in a backup of release 0.4, which smoothed even large falls.
 func (c change) leaderTime() int64 {
 	if proposedAt, found := mvccwire.ReadTime(c.Data); found {
 		return min(c.time, proposedAt)
@@ -34,33 +38,33 @@ func (c change) leaderTime() int64 {
 	return c.time
 }
 
-// appendChange encodes c as four varints and the data: index, term, time and length. The index and
-// the time are deltas from the change before. For the first change of a section, before is the
-// zero change.
-func appendChange(b []byte, c, before change) []byte {
-	b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(c.Index-before.Index)), uint64(c.Term))
-	b = binary.AppendUvarint(binary.AppendVarint(b, c.time-before.time), uint64(len(c.Data)))
+// appendChange appends the encoding of c to b: four varints (index, term, time and length of the
+// data), and then the data. The index and the time are stored as differences from those of
+// previous. For the first change of a section, previous is the zero change.
+func appendChange(b []byte, c, previous change) []byte {
+	b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(c.Index-previous.Index)), uint64(c.Term))
+	b = binary.AppendUvarint(binary.AppendVarint(b, c.time-previous.time), uint64(len(c.Data)))
 	return append(b, c.Data...)
 }
 
-// encodeChanges returns the content of a section with the commands. If there are any, it sets
-// e.First and e.Last to the times of the first and the last. e is the description of the section,
-// and appliedPoints say when the local replica has applied which commands.
+// encodeChanges encodes commands as the content of a section. e is the description of that section.
+// If there are any commands, encodeChanges sets e.First and e.Last to the times of the first and
+// the last. appliedPoints record when the local replica applied which commands.
 //
-// Where the time falls by no more than ordinarySkew, encodeChanges repeats the previous time. It
-// keeps a greater fall, so that readers can see from the sections' descriptions that a clock
-// was wrong.
+// Where the time falls by no more than ordinarySkew (5 s), encodeChanges repeats the previous time.
+// It keeps a greater fall, so that the descriptions of the sections show that a clock was wrong.
 func encodeChanges(e *extent, commands []flotilla.Command, appliedPoints []appliedPoint) (content []byte) {
-	now, before := time.Now().UnixMilli(), change{}
+	now, previous := time.Now().UnixMilli(), change{}
 	for i, command := range commands {
 		c := change{command, timeOf(command, appliedPoints, now)}
-		// Smooth over a small fall. Do so for any fall if the previous command had no time from its
-		// leader, since its time is then only when a replica applied it.
-		if _, timed := mvccwire.ReadTime(before.Data); !timed || c.time >= before.time-ordinarySkew {
-			c.time = max(c.time, before.time)
+		// Smooth a small fall. If the previous command had no time from its leader, smooth a large
+		// fall too. That command's time only says when the replica applied it, so the fall does not
+		// prove that a clock was wrong.
+		if _, timed := mvccwire.ReadTime(previous.Data); !timed || c.time >= previous.time-ordinarySkew {
+			c.time = max(c.time, previous.time)
 		}
-		content = appendChange(content, c, before)
-		before = c
+		content = appendChange(content, c, previous)
+		previous = c
 		e.Last = c.time
 		if i == 0 {
 			e.First = c.time

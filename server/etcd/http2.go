@@ -7,40 +7,44 @@ import (
 
 const (
 	// maxHTTP2Streams bounds the concurrent requests on one connection of the HTTP server. Proxies
-	// and HTTP clients open a further connection when one is full. gRPC's libraries do so only if
-	// the server tells them to, which serveGRPCOverHTTP does.
+	// and HTTP clients open another connection when they reach this limit. gRPC's client libraries
+	// queue their calls instead, so serveGRPCOverHTTP explicitly asks them for a new connection.
 	maxHTTP2Streams = 250
-	// freeReplies is how many unread short replies a connection may have without counting against
-	// any shared limit. So health checks get through whatever other clients do.
+	// freeReplies is how many unread short replies a connection may have before they count against
+	// the limits of the node (see limitUnread). Thanks to this allowance, a health check is
+	// answered even if other clients have exhausted those limits.
 	freeReplies = 16
 )
 
+// http2Limits returns the HTTP/2 settings of the HTTP server.
 func http2Limits() *http.HTTP2Config {
 	return &http.HTTP2Config{
 		MaxConcurrentStreams: maxHTTP2Streams,
 		MaxReadFrameSize:     16 << 10,
 		SendPingTimeout:      pingAfter,
 		PingTimeout:          pingTimeout,
-		// The socket needs a timeout of its own, because a stream's deadline does not end a write
-		// to it.
+		// A write to the socket needs its own timeout, because the deadline of a stream does not
+		// interrupt such a write.
 		WriteByteTimeout: writeTimeout,
-		// A stream's window is how much its client may send ahead. The connection's buffer holds
-		// the windows of all streams, so no request blocks another.
+		// A stream's window is how many bytes the client may send before the handler reads them.
+		// The connection's buffer is large enough for the windows of all streams, so an unread
+		// request cannot block another request.
 		MaxReceiveBufferPerStream:     streamWindow,
 		MaxReceiveBufferPerConnection: maxHTTP2Streams * streamWindow,
 	}
 }
 
-// limitUnread bounds the memory that an HTTP/2 client can tie up by not reading its replies.
+// limitUnread wraps a handler. It bounds the memory that an HTTP/2 client can tie up by not reading
+// its replies.
 //
-// net/http sends a short reply, such as a refusal, only after the handler has returned. It keeps
-// the request and its body until the client takes that reply. No limit counts that memory, because
-// the handler has ended.
+// net/http buffers a short reply, such as a refusal, and sends it only after the handler has
+// returned. It keeps the request and its body in memory until the client has read that reply. The
+// server's other limits miss this memory, because they count only running handlers.
 //
-// So limitUnread flushes the reply itself, and counts the request while it waits for the client. If
-// the connection has more than freeReplies such waits, each further one counts as an unassigned
-// call, which is a call without a keyspace. If the limit on those calls is reached, the stream
-// is reset.
+// So limitUnread flushes the reply before it returns, and counts the request for as long as the
+// flush waits for the client. The first freeReplies waiting requests of a connection are always
+// allowed. Each further one is counted in s.unassigned, which limits the calls that belong to no
+// keyspace. If that limit is reached, the stream is reset.
 func (s *Server) limitUnread(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.ProtoMajor != 2 {
@@ -48,8 +52,8 @@ func (s *Server) limitUnread(next http.HandlerFunc) http.HandlerFunc {
 			return
 		}
 		if r.Method != http.MethodPost {
-			// Only the body of a POST is ever read and counted, so net/http must not buffer
-			// any other.
+			// Handlers read only the body of a POST, and only such a body is charged to a memory
+			// budget. Close any other body, so that net/http does not buffer it.
 			_ = r.Body.Close()
 		}
 
@@ -60,13 +64,13 @@ func (s *Server) limitUnread(next http.HandlerFunc) http.HandlerFunc {
 			return
 		}
 
-		// The listener's connections return a connAddr as their local address, which points back to
-		// the connection.
+		// Find the connection of the request. This package's connections return a connAddr as their
+		// local address, and a connAddr has a pointer to its connection.
 		c := r.Context().Value(http.LocalAddrContextKey).(connAddr).conn
 		defer c.unreadReplies.Add(-1)
 		if c.unreadReplies.Add(1) > freeReplies {
 			if !s.unassigned.takeFor(c, maxUnassignedCalls) {
-				// This is how a handler has net/http reset the stream.
+				// net/http resets the stream when a handler panics with this value.
 				panic(http.ErrAbortHandler)
 			}
 			defer s.unassigned.releaseFor(c)
@@ -88,7 +92,7 @@ func (b *bufferedReply) Write(p []byte) (int, error) {
 	return b.ResponseWriter.Write(p)
 }
 
-// FlushError and Unwrap are for http.ResponseController.
+// FlushError flushes the reply. http.ResponseController calls this method and Unwrap.
 func (b *bufferedReply) FlushError() error {
 	b.pending = false
 	return http.NewResponseController(b.ResponseWriter).Flush()

@@ -19,13 +19,18 @@ import (
 	"flotilla/server/internal/dryrun"
 )
 
-// sealTimeout bounds the commit that seals a copy for its successor (see CopyAgain).
+// sealTimeout is the time allowed for committing a seal. CopyAgain explains seals.
 const sealTimeout = 30 * time.Second
 
-// ImportLinked makes a keyspace that follows a source, from a snapshot of that source. Such a
-// keyspace is called a copy. Its link, which names the source and says how far following has come,
-// is part of its first state. Without a snapshot the keyspace is empty, and in the state
-// linkwire.Copying until CopyAgain replaces it.
+// ImportLinked makes a keyspace that follows a source, from a snapshot of that source. The source
+// is another cluster, and the keyspace, which replays the source's writes, is called a copy.
+//
+// The copy's link is part of its first state. The link names the source, and its State says how far
+// following has come. With a snapshot, that is Following. If snapshot is nil, the keyspace is empty
+// and its State is Copying, until CopyAgain replaces it.
+//
+// All functions here build a new keyspace from a producer, which is a function that writes the
+// keyspace's first state. Wrappers such as withLink change what a producer writes.
 func (n *Node) ImportLinked(
 	ctx context.Context,
 	name string,
@@ -37,6 +42,7 @@ func (n *Node) ImportLinked(
 	if err := source.Check(); err != nil {
 		return flotilla.Imported{}, &flotilla.Error{Code: flotilla.CodeBadRequest, Detail: err.Error()}
 	}
+	// Following needs the features of release 0.4, whose feature level is named Numbered.
 	if err := n.host.Admin().RequireLevel(ctx, level.Numbered, "following a source"); err != nil {
 		return flotilla.Imported{}, err
 	}
@@ -45,9 +51,12 @@ func (n *Node) ImportLinked(
 	if snapshot == nil {
 		link.State, produce = linkwire.Copying, emptyState(quota)
 	}
+	// The argument false means that an existing keyspace of this name is not replaced.
 	return n.create(ctx, name, false, withLink(produce, link, 0))
 }
 
+// emptyState returns a producer of a keyspace without keys. As in a new etcd, its revision is 1,
+// and Compacted is -1 because there has been no compaction.
 func emptyState(quota int64) producer {
 	return func(_ context.Context, w io.Writer) (etcdfile.Summary, error) {
 		return etcdfile.Summary{}, state.NewWriter(w, state.Head{
@@ -69,19 +78,23 @@ func withLink(produce producer, link linkwire.Link, minRevision int64) producer 
 				minRevision,
 			)}
 		}
+		// Record which version of the source's users the state has (etcd counts from 1), and when
+		// the link entered its State.
 		link.AuthRevision, link.Since = max(h.Auth.Revision, 1), time.Now().UnixMilli()
 		h.Link = string(link.Append(nil))
 		return nil
 	})
 }
 
-// CopyAgain replaces keyspace g, which follows a source and has not begun to switch, by a new group
-// (its successor) that is made from a snapshot of the source.
+// CopyAgain replaces the copy g by a new group, its successor, that is made from a snapshot of the
+// source. The successor takes over the keyspace's name. g must follow its source, and must not have
+// begun to switch.
 //
-// A switch makes g take over the writes from its source. The name moves to the successor in group
-// 0, while a switch is committed in g. If both happened, the writes after the switch would be lost.
-// So just before the name moves, g is sealed through its own log, which bars a switch. It is
-// unsealed only after group 0 has deleted the successor.
+// A switch makes g take over the writes from its source. If g switched and also lost its name, the
+// writes after the switch would be lost. No single log orders the two events: a switch is committed
+// in g, and the name moves in group 0. So just before the name moves, a seal is committed in g's
+// own log, and a sealed group cannot switch. If the replacement is abandoned, the seal is lifted
+// only after group 0 has deleted the successor.
 func (n *Node) CopyAgain(
 	ctx context.Context,
 	g flotilla.GroupID,
@@ -91,8 +104,8 @@ func (n *Node) CopyAgain(
 	return n.CopyAgainIf(ctx, g, snapshot, clusterID, nil)
 }
 
-// CopyAgainIf is CopyAgain, but lets check read the new group before that gets the name. If check
-// fails, g stays and the new group is deleted. check may be nil.
+// CopyAgainIf is like CopyAgain, but calls check with the successor before the successor gets the
+// name. If check fails, g stays and the successor is deleted. check may be nil.
 func (n *Node) CopyAgainIf(ctx context.Context, g flotilla.GroupID, snapshot io.Reader, clusterID uint64,
 	check func(successor *flotilla.Group, s mvccwire.Summary) error,
 ) (flotilla.Imported, error) {
@@ -101,15 +114,17 @@ func (n *Node) CopyAgainIf(ctx context.Context, g flotilla.GroupID, snapshot io.
 		return flotilla.Imported{}, err
 	}
 	setClusterID := func(link *linkwire.Link) { link.ClusterID = clusterID }
+	// The snapshot must be at least as new as g. The argument true lets g expire after it is
+	// replaced.
 	return n.replaceCopy(ctx, g, snapshot, summary.Revision, setClusterID, check, true)
 }
 
-// CopyAnew is CopyAgain for a source that need not continue the history of g. The snapshot must
-// have reached the revision minRevision. edit adjusts the link of the new group. Without a snapshot
-// the new group is empty, and waits for its first copy.
+// CopyAnew is like CopyAgain, but for a source whose history may differ from that of g. The
+// snapshot must have reached the revision minRevision. edit adjusts the link of the new group. If
+// snapshot is nil, the new group is empty, and waits for its first copy.
 //
-// With a snapshot, g may have writes that the source has lost. So CopyAnew does not retire g, which
-// would let it expire.
+// If there is a snapshot, g may have writes that the source has lost. So in that case CopyAnew
+// keeps g, instead of letting it expire.
 func (n *Node) CopyAnew(
 	ctx context.Context,
 	g flotilla.GroupID,
@@ -121,8 +136,10 @@ func (n *Node) CopyAnew(
 }
 
 // replaceCopy implements CopyAgainIf and CopyAnew. If expires is set, it retires g after the
-// replacement, so that g is deleted after a while. It does not if check is given and the source's
-// revision has made a jump like that of a recovery or a restore, because g may then have writes
+// replacement, which means that g is deleted after a while.
+//
+// There is one exception, which applies only if check is not nil. If the source's revision has made
+// a large jump, as it does in a recovery or a restore, g is not retired. It may then have writes
 // that the source has lost.
 func (n *Node) replaceCopy(
 	ctx context.Context,
@@ -145,7 +162,8 @@ func (n *Node) replaceCopy(
 		return flotilla.Imported{}, err
 	}
 
-	// kept returns the part of a link that the successor inherits.
+	// kept returns the part of a link that the successor inherits. Unlifted lists the aborted
+	// switches whose alarms may still have to be disarmed at the source.
 	kept := func(link linkwire.Link) linkwire.Link {
 		next := linkwire.Link{
 			Source:    link.Source,
@@ -153,19 +171,24 @@ func (n *Node) replaceCopy(
 			ClusterID: link.ClusterID,
 			Unlifted:  link.Unlifted,
 		}
-		// CauseInherited says that the keyspace came with a restored cluster. The successor keeps
-		// that cause, unless it replaces a diverged copy, which takes an operator's request.
+		// The Cause of a link is a code for what is wrong with it. CauseInherited means that the
+		// keyspace came with a restored cluster. The successor keeps that cause, unless it replaces
+		// a copy that differs from its source (Diverged). Such a copy is replaced only at an
+		// operator's request.
 		if link.Cause == linkwire.CauseInherited && link.State != linkwire.Diverged {
 			next.Cause = link.Cause
 		}
 		return next
 	}
-	// seal runs just before the name moves. It fails if the inherited part of the link has changed.
+	// seal runs just before the name moves. It calls check, and then commits the seal in g. It
+	// fails if the result of kept has changed since old was read, because the successor's link is
+	// then outdated.
 	seal := func(ctx context.Context, successor flotilla.GroupID) error {
 		if check != nil {
 			s, err := dryrun.Summary(ctx, n.host.Group(successor))
 			if err == nil {
 				err = check(n.host.Group(successor), s)
+				// Skipped detects the jump, from g's revision to the successor's last compaction.
 				expires = expires && !revisions.Skipped(summary.Revision, s.Compacted)
 			}
 			if err != nil {
@@ -176,6 +199,7 @@ func (n *Node) replaceCopy(
 		// A long check may have used up the time of ctx.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), sealTimeout)
 		defer cancel()
+		// The argument 0 lets the change take effect in any Raft term.
 		now, _, err := n.ChangeLink(ctx, g, 0, linkwire.Change{Step: linkwire.Seal, Successor: uint64(successor)})
 		if err == nil && !bytes.Equal(kept(now).Append(nil), kept(old).Append(nil)) {
 			return mvccwire.ErrLinkChanged
@@ -200,18 +224,23 @@ func (n *Node) replaceCopy(
 	return n.createWith(ctx, name, share, withLink(produce, next, minRevision), install)
 }
 
-// retireCopy lets a copy that a newer one has replaced expire, if expires says so. It is not
-// deleted immediately, because it may have the only trace of keys that the source has lost. But the
-// empty keyspace from before the first copy is deleted as soon as the nodes know of its successor.
-func (n *Node) retireCopy(g flotilla.GroupID, was linkwire.State, expires bool) {
-	notified, cancel := context.WithTimeout(n.ctx, swapTimeout)
+// retireCopy disposes of the copy g after a successor has replaced it. oldState is the State that
+// g's link had.
+//
+// If expires is set, g is retired, so that it is deleted after a while. It is not deleted
+// immediately, because it may have the only trace of keys that the source has lost. If oldState is
+// Copying, g is the empty keyspace from before the first copy. It is then deleted as soon as the
+// nodes know of its successor.
+func (n *Node) retireCopy(g flotilla.GroupID, oldState linkwire.State, expires bool) {
+	notifyCtx, cancel := context.WithTimeout(n.ctx, swapTimeout)
 	defer cancel()
-	if expires || was == linkwire.Copying {
-		n.retire(notified, g)
+	if expires || oldState == linkwire.Copying {
+		n.retire(notifyCtx, g)
 	}
-	// Wait until the connected nodes have the catalog with the successor.
-	catalogsync.Unconfirmed(notified, n.host, n.host.View())
-	if was != linkwire.Copying {
+	// Wait until the connected nodes have the catalog with the successor. Unconfirmed does the
+	// waiting, and its result, the nodes that did not confirm, is not needed.
+	catalogsync.Unconfirmed(notifyCtx, n.host, n.host.View())
+	if oldState != linkwire.Copying {
 		return
 	}
 	ctx, cancel := context.WithTimeout(n.ctx, swapTimeout)
@@ -221,8 +250,8 @@ func (n *Node) retireCopy(g flotilla.GroupID, was linkwire.State, expires bool) 
 	}
 }
 
-// unseal discards the successor for which the local replica is sealed, if there is one, and lifts
-// the seal. It fails if the successor has already taken the name.
+// unseal lifts the seal of g, if its local replica shows one. It first deletes the successor that
+// the seal names. It fails if that successor has already taken the keyspace's name.
 func (n *Node) unseal(ctx context.Context, g flotilla.GroupID) error {
 	link, _ := n.LocalLink(g)
 	if link.Successor == 0 {
@@ -247,18 +276,20 @@ func (n *Node) UsersOf(
 	snapshot io.Reader,
 	revision uint64,
 ) (commands [][]byte, err error) {
+	// The records are not needed, so stop at the first one.
 	return n.ReadSnapshot(ctx, g, snapshot, revision, func(state.Head, state.Record) error {
 		return io.EOF
 	})
 }
 
-// ReadSnapshot is UsersOf, and also passes the snapshot's records to use, by rising revision, until
-// that returns an error. io.EOF only ends the reading. A record is valid during the call. The whole
-// snapshot has arrived and is verified before the first one.
+// ReadSnapshot is like UsersOf, and also calls use with each record of the snapshot, by rising
+// revision. It stops when use returns an error, and treats io.EOF as success. A record is valid
+// only during the call. The whole snapshot has arrived and is verified before the first call.
 func (n *Node) ReadSnapshot(ctx context.Context, g flotilla.GroupID, snapshot io.Reader, revision uint64,
 	use func(state.Head, state.Record) error,
 ) (users [][]byte, err error) {
-	// The temporary file is as large as that of an import, so it takes an import's slot.
+	// The snapshot is stored in a temporary file, as in an import. So it counts against the limit
+	// on concurrent imports.
 	if err := n.tempFiles.imports.Acquire(ctx, 1); err != nil {
 		return nil, err
 	}
@@ -266,14 +297,14 @@ func (n *Node) ReadSnapshot(ctx context.Context, g flotilla.GroupID, snapshot io
 
 	produce := n.etcdSnapshotProducer(n.Tenant(g).Share, snapshot, math.MaxInt64)
 	err = scanState(ctx, produce, func(saved *state.Reader) error {
-		var listed, roles [][]byte
+		var encodedUsers, encodedRoles [][]byte
 		err := saved.Visit(state.Visitor{
 			User: func(u state.User) error {
-				listed = append(listed, u.Append(nil))
+				encodedUsers = append(encodedUsers, u.Append(nil))
 				return nil
 			},
 			Role: func(r state.Role) error {
-				roles = append(roles, r.Append(nil))
+				encodedRoles = append(encodedRoles, r.Append(nil))
 				return nil
 			},
 			Record: func(r state.Record) error { return use(saved.Head(), r) },
@@ -286,7 +317,7 @@ func (n *Node) ReadSnapshot(ctx context.Context, g flotilla.GroupID, snapshot io
 		if auth.Revision != 0 {
 			revision = auth.Revision
 		}
-		users = linkwire.Users(revision, auth.Enabled, listed, roles)
+		users = linkwire.Users(revision, auth.Enabled, encodedUsers, encodedRoles)
 		return nil
 	})
 	return users, fileError(err)

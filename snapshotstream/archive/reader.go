@@ -28,13 +28,15 @@ type Reader struct {
 	in       io.Reader
 	seen     *hashingWriter // counts and hashes all bytes read from in
 	manifest Manifest
-	meta     snapshotstream.Header
-	catalog  *catalog.View
-	left     []wire.GroupID // the groups that are still to come
-	groups   int            // how many groups were begun
-	current  *Group         // the group that Next returned last; nil for none
-	sum      [32]byte
-	err      error
+	// meta is the header of the snapshot of group 0, the metadata group.
+	meta    snapshotstream.Header
+	catalog *catalog.View
+	left    []wire.GroupID // the groups that are still to come
+	groups  int            // how many groups were begun
+	current *Group         // the group that Next returned last; nil for none
+	// sum is the checksum of the whole archive. It is set once the trailer is verified.
+	sum [32]byte
+	err error
 }
 
 // Group is one group's snapshot. Read returns its state, which is verified once Read has
@@ -49,8 +51,9 @@ type Group struct {
 // Read implements io.Reader. Errors are those of a snapshotstream.Decoder.
 func (g *Group) Read(p []byte) (int, error) { return g.body.Read(p) }
 
-// NewReader reads the manifest and group 0's state. Errors: *snapshotstream.CorruptError,
-// *snapshotstream.VersionError, or r's, wrapped.
+// NewReader reads the manifest and group 0's state from r. It returns a
+// *snapshotstream.CorruptError if the archive is damaged, and a *snapshotstream.VersionError if its
+// version is not supported. An error of r is wrapped.
 func NewReader(r io.Reader) (*Reader, error) {
 	seen := &hashingWriter{w: io.Discard, sum: sha256.New()}
 	ar := &Reader{in: io.TeeReader(bufio.NewReaderSize(r, bufferBytes), seen), seen: seen}
@@ -70,6 +73,7 @@ func NewReader(r io.Reader) (*Reader, error) {
 	ar.catalog, err = catalogOf(g.body)
 	switch {
 	case errors.Is(err, ErrGroup):
+		// Here ErrGroup means that the state is not a valid catalog.
 		return nil, corrupt("catalog", at, err)
 	case err != nil:
 		return nil, fmt.Errorf("group 0: %w", err)
@@ -78,13 +82,13 @@ func NewReader(r io.Reader) (*Reader, error) {
 	return ar, nil
 }
 
-// Manifest says what was saved.
+// Manifest returns the archive's manifest, which describes what was saved.
 func (ar *Reader) Manifest() Manifest { return ar.manifest }
 
 // Meta returns the header of group 0's snapshot.
 func (ar *Reader) Meta() snapshotstream.Header { return ar.meta }
 
-// Catalog is group 0's state: settings, topology, groups, routing.
+// Catalog returns group 0's state, which has the cluster's settings, nodes, groups and routes.
 func (ar *Reader) Catalog() *catalog.View { return ar.catalog }
 
 // Bytes returns the number of bytes read so far.
@@ -142,6 +146,8 @@ func (ar *Reader) begin(id wire.GroupID) (*Group, error) {
 	}
 
 	g.Header = g.body.Header()
+	// The snapshot must be of the expected group, and as long as the record says. ErrPlace reports
+	// data that is intact but does not belong at this position.
 	if g.Group != id || uint64(g.FileSize()) != length {
 		return nil, corrupt("group", at, snapshotstream.ErrPlace)
 	}

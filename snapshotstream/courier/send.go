@@ -14,15 +14,15 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// greetingTimeout bounds each of the two steps before the session (see send): opening a stream, and
-// the greeting. The greeting takes one frame in each direction, and one turn of the receiver's
-// Raft loop.
+// greetingTimeout is the time allowed for opening a stream, and again for the greeting, which is
+// the first phase of a transfer (see send). The greeting is quick: it takes one frame in each
+// direction, and one turn of the receiver's Raft loop.
 const greetingTimeout = 10 * time.Second
 
 // Send implements multiraft.Courier. In the background, it sends the snapshot that the Raft message
 // m announces to node m.To. The receiver may choose an older snapshot instead, whose index is at
-// least minIndex. Send calls onProgress while the work advances, and done when it has ended.
-// Neither of them may wait for Close.
+// least minIndex. Send calls onProgress while the work advances, and done when it has ended. Close
+// waits for these callbacks, so they must not wait for Close.
 //
 // done gets an ErrCorrupt if the local file is damaged, and a *snapshotstream.RefusedError or
 // *wire.Error if the receiver refused.
@@ -34,8 +34,8 @@ func (c *Courier) Send(ctx context.Context, m wire.Message, minIndex wire.Index,
 	c.cfg.Go(func() {
 		defer c.running.Done()
 		ctx, cancel := c.withCloseCancel(ctx)
-		// Persist turns a panic into an error, and holds further attempts back for a while
-		// after one.
+		// Persist runs the function, and turns a panic into an error. After a panic, it holds back
+		// further attempts for a while.
 		err := c.cfg.Guard.Persist(m.Group, "sending a snapshot", func() error {
 			return c.send(ctx, m, minIndex, onProgress)
 		})
@@ -55,10 +55,10 @@ func (c *Courier) Send(ctx context.Context, m wire.Message, minIndex wire.Index,
 // Both sides put a stamp with their epochs on what they send (Fence.Stamp), and check the stamp on
 // what they receive (Fence.Admit). So a node with an outdated epoch is refused.
 func (c *Courier) send(ctx context.Context, m wire.Message, minIndex wire.Index, onProgress func()) error {
-	// Slow down the local reading that precedes the greeting. A Pacer limits the rate, and a Duty
-	// sleeps while the node has other work. One of the two is nil, and its methods then do nothing.
-	// If this step gets a Pacer, it is that of urgent transfers, and not c.out, which limits
-	// ordinary sending.
+	// Slow down the local reading that precedes the greeting. pacing returns either a Pacer, which
+	// limits the rate, or a Duty, which sleeps while the node has other work. The other result is
+	// nil, and its methods do nothing. The Pacer here is c.urgent, the limit for urgent transfers.
+	// The limit for ordinary sending, c.out, applies only to the session below.
 	pacer, duty := c.pacing(c.urgent, m.Group, m.Index)
 	// A reference is a snapshot without a file, which is read from the machine's own state. The
 	// greeting names each snapshot by its ID, and learning the ID of a reference may take a pass
@@ -89,6 +89,7 @@ func (c *Courier) send(ctx context.Context, m wire.Message, minIndex wire.Index,
 
 	closeAllBut(references, snap)
 	h := snap.Header()
+	// List the transfer among those in progress, so that it is visible to operators.
 	transfer := c.track(Transfer{
 		Group:     m.Group,
 		Peer:      m.To,
@@ -112,14 +113,15 @@ func (c *Courier) send(ctx context.Context, m wire.Message, minIndex wire.Index,
 		Admit:   c.cfg.Fence.Admit,
 		Progress: func(durable uint64) {
 			transfer.advance(durable)
-			// durable is how much of the body the receiver has on disk. It had Before bytes of that
-			// when this transfer began.
+			// durable is how many bytes of the body the receiver has on disk. transfer.x.Before is
+			// how many it had when this transfer began.
 			count(durable - transfer.x.Before)
 			onProgress()
 		},
 	})
 	count(sent.Bytes) // includes bytes that were never confirmed
-	// ErrCorrupt always concerns the local file here, so take that out of use.
+	// An ErrCorrupt from sendSnapshot always means that the local file is damaged, so take that
+	// file out of use.
 	if errors.Is(err, snapshotstream.ErrCorrupt) {
 		err = errors.Join(err, c.cfg.Store.SetAside(h))
 	} else {
@@ -225,12 +227,14 @@ type sentRange struct {
 	From, Bytes uint64
 }
 
-// sendSnapshot runs the sender's side of a session: it offers snap and sends the chunks that the
-// receiver lacks. If it returns nil, the receiver holds the complete snapshot durably.
+// sendSnapshot runs the sender's side of a session: it sends the header of snap, and then the
+// chunks that the receiver lacks. If it returns nil, the receiver holds the complete snapshot
+// durably.
 //
-// Errors: *RefusedError; ErrCorrupt, only if the local file is damaged; ErrPeer; errors of Admit
-// and of the connection. Except after the first two, any node that holds the snapshot can resume on
-// a new connection.
+// It returns a *RefusedError if the receiver refuses, and ErrCorrupt only if the local file is
+// damaged. After any other error, any node that holds the snapshot can resume the transfer on a new
+// connection. Those other errors are ErrPeer, which means that the receiver broke the protocol, and
+// the errors of Admit and of the connection.
 func sendSnapshot(ctx context.Context, conn link, snap *snapshotstream.Snapshot, cfg sessionConfig) (sentRange, error) {
 	s := &sending{session: newSession(ctx, conn, cfg), x: snap, h: snap.Header()}
 	defer s.release()
@@ -321,7 +325,8 @@ func (s *sending) finish() error {
 		return s.preferRefusal(err)
 	}
 
-	// The receiver reads the whole file again before it answers. Allow it time for that.
+	// The receiver reads the whole file again to verify it before it answers. Allow it time
+	// for that.
 	verifying := time.Duration(s.h.BodyLength/verifyBytesPerSecond) * time.Second
 	if verifying > 0 {
 		defer s.keepReporting()()
@@ -334,9 +339,9 @@ func (s *sending) finish() error {
 	return err
 }
 
-// keepReporting reports progress while the receiver verifies the snapshot, until stop is called.
-// The engine replaces a transfer that is silent for ten election timeouts, and the new transfer
-// would make the receiver verify from the beginning again.
+// keepReporting reports progress periodically while the receiver verifies the snapshot, until stop
+// is called. Without these reports, the Raft engine would replace the transfer after ten election
+// timeouts, and the receiver would have to verify from the beginning again.
 func (s *sending) keepReporting() (stop func()) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	var running sync.WaitGroup
@@ -362,14 +367,15 @@ func (s *sending) readResponse(extraTime time.Duration) (response, error) {
 
 	switch {
 	case errors.Is(err, snapshotstream.ErrCorrupt):
-		// Do not wrap err. The caller would take ErrCorrupt for damage of the local file, and set
-		// that aside.
+		// The response arrived damaged. Do not wrap err, because the caller would take ErrCorrupt
+		// for damage of the local file, and set that file aside.
 		return response{}, fmt.Errorf("%w: %s", ErrPeer, err.Error())
 	case err != nil:
 		return response{}, err
 	case resp.outcome == outcomeRefused:
 		return resp, &snapshotstream.RefusedError{Reason: resp.reason, Detail: resp.detail}
 	case resp.outcome == outcomeContinue && !s.h.Boundary(resp.offset):
+		// A transfer can continue only at the boundary of a chunk.
 		return response{}, fmt.Errorf("%w: it wants bytes from %d on", ErrPeer, resp.offset)
 	}
 	return resp, nil
@@ -378,7 +384,8 @@ func (s *sending) readResponse(extraTime time.Duration) (response, error) {
 // preferRefusal replaces a write error with the receiver's refusal, if the receiver sent one before
 // it stopped reading.
 func (s *sending) preferRefusal(err error) error {
-	// The receiver has no part in damage to the local file, or in a cancellation.
+	// If the local file is damaged or the transfer was cancelled, the receiver did not cause the
+	// error, so there is no refusal to look for.
 	if errors.Is(err, snapshotstream.ErrCorrupt) || s.ctx.Err() != nil {
 		return err
 	}

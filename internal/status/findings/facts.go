@@ -5,23 +5,31 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Facts has what flotilla's own programs need to know about a finding, so that none of them reads
-// its text or its next step. Package emit fills it in. It is a record of the native protocol, and
-// no part of JSON.
+// Facts is the machine-readable part of a finding.
 //
-// The findings of releases up to 0.5, and those of an embedder, have no facts.
+// A finding is a problem that a cluster's status reports. It has a code for its kind, a text for
+// people, and a next step, which is advice on what the operator should do. flotilla's own programs
+// merge, shorten and reword findings. They use the facts for that, so that none of them has to
+// parse the text or the next step.
+//
+// Package emit fills in the facts. They are sent in the native protocol, and left out of JSON. A
+// string with the tag cut is truncated to the protocol's limit for texts when it is encoded.
+//
+// A finding has no facts if it comes from a release up to 0.5, or from an embedder, which is a
+// program that uses flotilla as a library.
 type Facts struct {
-	// ID is a digest of the step's name and of the values that the text mentions, such as nodes,
-	// groups, keyspaces and errors. Two findings with one code and one ID report the same thing. It
-	// is 0 if the finding has no facts.
+	// ID is a digest of the next step's name and of the values that the text mentions, such as
+	// nodes, groups, keyspaces and errors. Two findings with the same code and the same ID report
+	// the same thing. ID is 0 if the finding has no facts.
 	ID uint64
 	// Subject is the node that the finding is about, if another node has found it.
 	Subject wire.NodeID
-	// Step and Target identify the next step; see phrase.Step.
+	// Step is the name of the next step, which stays the same when its wording changes. Target has
+	// the keyspaces or other names that the step applies to. See phrase.Step.
 	Step   string `cut:"text"`
 	Target string `cut:"text"`
-	// Short is the text for the first screen, in which long lists are counts and groups are
-	// keyspaces. It is "" if it is the same as the text.
+	// Short is a shorter form of the text, for the summary of a status. It replaces long lists by
+	// their lengths, and names keyspaces instead of groups. It is "" if it equals the text.
 	Short string `cut:"text"`
 	// Detail is the part of the text that gives the reason, usually an error. It may be "".
 	Detail string `cut:"text"`
@@ -33,21 +41,24 @@ type Facts struct {
 // Known reports whether the finding has facts.
 func (f Facts) Known() bool { return f.ID != 0 }
 
-// CheckLaggingNode is the step for ReplicaLagging, which both a survey and a leader report.
+// CheckLaggingNode is the next step of the finding ReplicaLagging. It is shared, because both a
+// survey of all nodes and the leader of a group report that finding.
 var CheckLaggingNode = phrase.Next("check_node", "if it does not catch up, check that node's disk and network")
 
-// These name the steps that go on without the nodes that had a quorum.
+// These are the names of the next steps that advise a recovery. A recovery lets a cluster continue
+// without the nodes that it needs for a quorum.
 const (
-	// StartOrRecover is for nodes that are down.
+	// StartOrRecover applies if those nodes are down.
 	StartOrRecover = "start_or_recover"
-	// RecoverRemoved is for nodes that were removed.
+	// RecoverRemoved applies if those nodes were removed.
 	RecoverRemoved = "recover_removed"
-	// RecoverRemovedAndDown is for nodes that were removed while others are down.
+	// RecoverRemovedAndDown applies if some nodes were removed and others are down.
 	RecoverRemovedAndDown = "recover_removed_and_down"
 )
 
-// RecoveryStep words the step with this name, and reports whether it is a recovery. command is how
-// the operator recovers, which depends on whether the Helm chart runs the cluster.
+// RecoveryStep returns the step with this name, including its text, if name is one of the three
+// above. Otherwise isRecovery is false. command is the command line that the text tells the
+// operator to run. It differs if the cluster was installed with the Helm chart.
 func RecoveryStep(name, command string) (_ phrase.Step, isRecovery bool) {
 	const removed = "waiting does not help: make sure that the removed nodes are off, and run "
 	var text string

@@ -8,28 +8,39 @@ import (
 )
 
 const (
-	// slice is how much work is done between two sleeps, and so about how long a request waits for
-	// a processor because of it.
+	// slice is how long a Duty lets the work run between two sleeps. A client's request that needs
+	// the same processor waits about this long.
 	slice = 500 * time.Microsecond
 	// A Duty sleeps sleepFactor times as long as it has worked.
 	sleepFactor = 3
-	// minRate is the rate, in bytes per second, below which a Duty never slows the work. It is
-	// above the rate at which the sender of a snapshot expects the receiver to verify it.
+	// minRate is the rate, in bytes per second, below which a Duty never slows the work. The sender
+	// of a snapshot times out if the receiver verifies the snapshot too slowly, and minRate is high
+	// enough to avoid that.
 	minRate = 20 << 20
-	// maxLead bounds Duty.lead in both directions, and so also the length of one sleep.
+	// Duty.lead stays between -maxLead and maxLead. No sleep is longer than the lead, so none is
+	// longer than maxLead.
 	maxLead = 250 * time.Millisecond
 )
 
-// Duty paces one pass over a large state by time instead of by bytes, as a duty cycle. While
-// nothing else needs the node, the pass runs at full speed. Otherwise it works for a quarter of the
-// time, in short slices. A slice takes longer when the disk or the processors are slow or
-// contended, and so does the sleep after it. So a Duty need not know the speed of either.
+// Duty slows down a background job that goes through a large state, such as sending a snapshot, so
+// that the job leaves the disk and the processors to clients. It limits the job's share of the time
+// (its duty cycle) instead of its bytes per second, so it need not know how fast the machine is.
 //
-// Its calls must not overlap. A nil Duty never sleeps.
+// The job calls Record after each piece of work. While nothing else needs the node, Record returns
+// immediately. Otherwise Record sleeps three times as long as the job has worked: after 0.5 ms of
+// work, for example, it sleeps for 1.5 ms.
+//
+// Sleeping must not push the job below minRate. So the Duty tracks the lead, which is how far the
+// job is ahead of one that runs at exactly minRate. For example, 1 MiB takes 50 ms at minRate. If
+// the job needed 20 ms for it, the lead grows by 30 ms, and the Duty sleeps for 30 ms instead of
+// 60 ms.
+//
+// Calls of its methods must not overlap. A nil Duty never sleeps.
 type Duty struct {
+	// yield reports whether other work needs the node.
 	yield func() bool
 	since time.Time     // when the present piece of work began
-	owed  time.Duration // sleep that is due; negative if a timer was late
+	owed  time.Duration // sleep that is due; negative after oversleeping
 	lead  time.Duration // how far the work is ahead of a pass at minRate
 }
 
@@ -41,16 +52,17 @@ func NewDuty(yield func() bool) *Duty {
 	return &Duty{yield: yield, since: time.Now()}
 }
 
-// Resume says that the time since the last call was spent waiting for a peer. If that counted as
-// work, two nodes would sleep ever longer because of each other's sleeps.
+// Resume tells d that the time since the last call of Record or Resume was spent waiting for a
+// peer, and is not work. If it counted as work, two nodes would sleep ever longer because of each
+// other's sleeps.
 func (d *Duty) Resume() {
 	if d != nil {
 		d.since = time.Now()
 	}
 }
 
-// Record says that the time since the last call was spent on n bytes. It sleeps if that is due,
-// unless ctx has ended.
+// Record tells d that the time since the last call of Record or Resume was spent working on n
+// bytes. It then sleeps if a sleep is due, unless ctx has ended.
 func (d *Duty) Record(ctx context.Context, n int) {
 	if d == nil {
 		return
@@ -76,7 +88,8 @@ func (d *Duty) Record(ctx context.Context, n int) {
 	_ = syncutil.Sleep(ctx, d.owed) // the caller checks ctx itself
 	d.since = time.Now()
 	slept := d.since.Sub(now)
-	// A timer that fires late earns a credit, of at most one slice.
+	// If the sleep was longer than intended, subtract the excess from the next sleep, but no more
+	// than one slice.
 	d.owed = max(d.owed-slept, -slice)
 	d.lead -= slept
 }

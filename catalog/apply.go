@@ -7,21 +7,28 @@ import (
 
 // Command is one committed command of group 0's log.
 type Command struct {
-	// Index and Term are those of the entry that carried it. Commands of one entry share an index.
+	// Index and Term are those of the log entry that carried the command. Commands of one entry
+	// share an index.
 	Index wire.Index
 	Term  wire.Term
-	// Data is what Change.Append wrote.
+	// Data is a Change, as its method Append encodes it.
 	Data []byte
 }
 
-// Apply applies commands in log order and moves the applied index to through, all in one
-// transaction. through must be at least the index of the last command, and all commands of one
-// entry must come in one call. Apply returns an encoded Result for each command. Commands at or
-// below the applied index are skipped with a nil result, so replay is harmless.
+// Apply applies committed commands of group 0 to the catalog. It computes a new View from the
+// current one, stores it in one transaction, and then publishes it to readers.
 //
-// If a command cannot be parsed, the whole call fails with a *CommandError and no command is
-// applied. If the error is wire.ErrNoSpace, nothing was applied either, and the same call may be
-// made again. If it is ErrFenced, the commands may or may not have been stored.
+// cmds must be in log order, and all commands of one entry must come in one call. The argument
+// through becomes the new applied index, and must be at least the index of the last command. Apply
+// returns an encoded Result for each command. Commands at or below the old applied index are
+// skipped with a nil result, so replay is harmless.
+//
+// Errors:
+//   - A *CommandError means that a command cannot be parsed. No command was applied.
+//   - ErrUnborn means that the catalog is not bootstrapped yet (View.Born).
+//   - wire.ErrNoSpace means that nothing was applied, and the same call may be made again.
+//   - ErrFenced means that the catalog has halted after a failed commit. The commands may or may
+//     not have been stored.
 func (c *Catalog) Apply(through wire.Index, cmds []Command) ([][]byte, error) {
 	var results [][]byte
 	err := c.change("apply metadata", func(s View) (next View, err error) {
@@ -34,6 +41,7 @@ func (c *Catalog) Apply(through wire.Index, cmds []Command) ([][]byte, error) {
 		next, results, err = s.after(&pending, through, cmds)
 		c.mu.table = pending.table
 		if err == nil && next.Applied == s.Applied {
+			// This tells c.change that there is nothing to store. It then returns nil.
 			err = errUnchanged
 		}
 		return next, err
@@ -79,9 +87,9 @@ func (s *View) after(pending *pendingView, through wire.Index, cmds []Command) (
 }
 
 // apply raises the epoch, which counts the leaderships of group 0. Each new leader proposes an
-// EpochBump with its term in c.Term, and term is that of the log entry. If the two differ, the
-// command was delayed into a later leadership, and is refused. s.EpochTerm is the term of the last
-// bump, so a repeated command changes nothing.
+// EpochBump with its own term in c.Term. The parameter term is the term of the log entry that
+// carries the command. If the two differ, the command was delayed into a later leadership, and is
+// refused. s.EpochTerm is the term of the last bump, so a repeated command changes nothing.
 func (c EpochBump) apply(s *pendingView, term wire.Term) Result {
 	if c.Term != term {
 		return Result{RefusedTerm, uint64(term)}

@@ -30,7 +30,9 @@ import (
 //
 // The file uses these parts of the simulation:
 //
-//   - s.plan has the settings of the run. Its rates are in thousandths, as chance takes them.
+//   - s.plan has the settings of the run. Its rates are in thousandths, so chance(s.rng, 400) is
+//     true in 40% of the calls. In a run that is Managed, a steward on each node creates and
+//     removes the replicas, as in the product.
 //   - s.checks has the checkers, and s.failIf fails the run if one of them returns an error.
 //   - A sabotage is a deliberate bug, which proves that the checkers would notice it.
 //   - A host is forked in a group if it was lost in a disaster, and the survivors have recovered
@@ -40,7 +42,7 @@ type host struct {
 	id   wire.NodeID
 	tick time.Duration // the time between two ticks of its skewed clock
 
-	links []*link // to each other host
+	links []*link // the connections to the other hosts
 
 	directory
 	// known is the epoch that the catalog had after the last transaction that is known to have
@@ -55,11 +57,12 @@ type host struct {
 	// reverted says that the directory was replaced by an older copy of itself.
 	reverted bool
 
-	// incarnation counts starts; tasks of an earlier incarnation are stale.
+	// incarnation identifies the present process. It rises whenever a process starts or ends, so
+	// the tasks of an earlier process are recognized and dropped.
 	incarnation int
 	// pausedTo is the simulated time at which a pause of the process ends.
 	pausedTo time.Duration
-	// broken is the data group whose snapshots on this disk were all damaged, or 0.
+	// broken is the data group whose snapshots on this disk were all damaged by a fault, or 0.
 	broken wire.GroupID
 	process
 }
@@ -67,7 +70,7 @@ type host struct {
 // process is the part of a host that is reset at each start.
 type process struct {
 	up       bool
-	courier  *hostCourier // nil before its first use
+	courier  *hostCourier // sends and receives snapshots; nil before its first use
 	stepper  *multiraft.Stepper
 	fence    *epoch.Holder
 	starts   starts.Record
@@ -75,7 +78,8 @@ type process struct {
 	watchers []*multiraft.Watcher
 	keyspace *keyspaceNode
 	tries    []*try // pending client requests
-	// adminRequests are the pending requests that do not come from a client.
+	// adminRequests are the pending requests that do not come from a client. Each pointer only
+	// identifies its request to the checker s.checks.callers.
 	adminRequests  []*int
 	turning        bool // a turn is scheduled
 	applying       bool
@@ -86,11 +90,12 @@ type process struct {
 	ready          bool
 	stopping       bool
 	failed         bool // its log has halted, or a group is quarantined
-	// catalogOutcome applies to the catalog's next transaction.
+	// catalogOutcome is the result that the catalog's next transaction will have. A fault sets it.
 	catalogOutcome catalogOutcome
-	hung           time.Duration // if set, how long the log's next commit takes
+	hung           time.Duration // if not 0, the duration of the log's next commit
 	steward        stewardState
-	sleep          sleepWatch
+	// sleep is the state of the check that no replica sleeps without reason.
+	sleep sleepWatch
 }
 
 // catalogOutcome says whether a transaction succeeds, fails and is lost, or fails although it
@@ -183,8 +188,8 @@ func (s *Sim) initialCatalog(id wire.NodeID) catalog.View {
 	for g := range wire.GroupID(s.plan.Groups + 1) {
 		c.Groups = append(c.Groups, catalog.Group{ID: g, Voters: s.plan.voters(g)}.Founded())
 	}
-	// A recovery needs a finalized upgrade. Simulated nodes register no version and so cannot
-	// finalize one, so the catalog starts finalized.
+	// The recovery from a disaster (plan.Lost) needs a finalized upgrade. Simulated nodes register
+	// no version and so cannot finalize one. So the catalog starts finalized.
 	if s.plan.Lost > 0 {
 		c.Upgraded, c.Finalized = true, level.Top
 	}
@@ -230,6 +235,7 @@ func (s *Sim) start(h *host) {
 		Events:          func(e multiraft.Event) { s.event(h, e) },
 		Now:             s.clock,
 	}
+	// A run may have one node that does not support the sleep of idle groups.
 	cfg.NoSleep = h.id == s.plan.NoBeacons
 	h.sleep = sleepWatch{unsupported: make([]int, s.plan.groups())}
 	s.configure(h, &cfg, port)
@@ -269,7 +275,7 @@ func (s *Sim) start(h *host) {
 		if l.up {
 			s.disconnect(l, wire.PeerDown) // the previous process's connection is reset
 		} else {
-			// This schedules a new connection.
+			// review schedules the attempt to connect.
 			s.review(l)
 		}
 	}
@@ -285,7 +291,7 @@ func (h *host) groupConfig(id wire.GroupID) multiraft.GroupConfig {
 		Applied: h.catalog.Applied,
 		Vet:     catalog.VetChange,
 	}
-	if h.s.plan.Managed { // Only in managed runs does the catalog follow the changes of members.
+	if h.s.plan.Managed { // Only with stewards does the catalog record when replicas join.
 		cfg.Since = g.ReplicaSince(h.id)
 	}
 	if id != wire.MetadataGroup {
@@ -308,7 +314,8 @@ func (s *Sim) watchGroup(h *host, g wire.GroupID) {
 	s.failIf("engine", err)
 }
 
-// reportDiskState reports to the checkers what is on the disk.
+// reportDiskState tells the durability checker which term, vote and last index h's log has on disk,
+// for each group.
 func (s *Sim) reportDiskState(h *host) {
 	for g := range s.plan.groups() {
 		st, _ := h.disk.State(g)
@@ -329,6 +336,7 @@ func (s *Sim) crash(h *host) {
 	}
 	s.traceAndHash("node %d crashes; commit under way kept %t", h.id, kept)
 	s.discardProcess(h)
+	// The peers may notice the crash early, because they find the node's port closed.
 	s.detectCrash(h)
 }
 
@@ -388,7 +396,8 @@ func (s *Sim) stop(h *host) {
 	s.scheduleDueWork(h)
 }
 
-// stopped ends a node that has had time to drain, and checks that it has answered all clients.
+// stopped ends the process of a node that has had time to stop gracefully. It checks that the node
+// has answered all clients.
 func (s *Sim) stopped(h *host) {
 	s.traceAndHash("node %d has stopped, drained %t", h.id, h.stepper.Drained())
 	h.stepper.Kill()
@@ -437,7 +446,8 @@ func (s *Sim) scheduleDueWork(h *host) {
 	s.endIfPowerCut(h)
 }
 
-// delay draws a duration of up to usual or, perMille times in a thousand, of up to slow.
+// delay returns a random duration. Normally it is between 0 and usual. In perMille of a thousand
+// calls, it is between 0 and slow.
 func (s *Sim) delay(usual time.Duration, perMille int, slow time.Duration) time.Duration {
 	if chance(s.rng, s.rate(perMille)) {
 		return between(s.rng, 0, slow)
@@ -488,6 +498,8 @@ func (s *Sim) runApply(h *host) {
 	h.applying = false
 	h.stepper.Apply()
 	for g := range h.watchers {
+		// Check the applied index that the group's Watcher reports. The 0 means that no entry is
+		// being applied.
 		s.watch(h, wire.GroupID(g), 0)
 	}
 	s.scheduleDueWork(h)
@@ -504,16 +516,17 @@ func (s *Sim) event(h *host, e multiraft.Event) {
 		h.ready = true
 		s.failIf("readiness", s.checks.readiness.BecameReady(h.id, h.incarnation, e.Term, s.appliedTerm(h)))
 	case multiraft.GroupQuarantined:
-		// A quarantine is a violation unless an injected fault explains it: a failing machine, a
-		// power cut, a full disk or a deletion (quarantineExpected), or damage to all snapshots of
-		// the group h.broken.
+		// A quarantine takes a replica out of service. It fails the run, unless an injected fault
+		// explains it. The cases below are, in order: a failing machine, a power cut, and a full
+		// disk or a deletion (quarantineExpected). The last case fails the run, except for the
+		// inconsistency that is expected in h.broken, whose snapshots were all damaged.
 		s.stats.Quarantined++
 		s.traceAndHash("node %d: group %d is quarantined: %v", h.id, e.Group, e.Err)
 		switch {
 		case errors.Is(e.Err, errMachine):
 			s.fail(h, 20*time.Second)
 		case h.snapDisk.PowerIsCut():
-			// without power, damaged files cannot be set aside, so expect anything
+			// Without power, damaged files cannot be set aside, so any error is possible.
 		case s.quarantineExpected(h, e.Group, e.Err):
 		case h.broken != e.Group || !errors.Is(e.Err, raft.ErrInconsistent):
 			s.failIf("quarantine", fmt.Errorf("node %d, group %d: %w", h.id, e.Group, e.Err))
@@ -541,14 +554,14 @@ func (s *Sim) event(h *host, e multiraft.Event) {
 	}
 }
 
-// fail schedules the restart of a failed process.
+// fail marks the process of h as failed, and schedules its restart.
 func (s *Sim) fail(h *host, within time.Duration) {
 	h.failed = true
 	s.restart(h, within)
 }
 
-// restart schedules the next start of h at a random time within the given one. If its process still
-// runs then, it crashes first.
+// restart schedules the next start of h after a random delay of at most within. If its process
+// still runs then, it crashes first.
 func (s *Sim) restart(h *host, within time.Duration) {
 	h.after(between(s.rng, time.Millisecond, within), func() {
 		s.crash(h)
@@ -558,8 +571,8 @@ func (s *Sim) restart(h *host, within time.Duration) {
 	})
 }
 
-// leaderChanged reports a leader that h has learned of to the checkers. If h itself is the first to
-// announce that it leads the term, its log must also hold all committed entries.
+// leaderChanged tells the checkers that h has learned of a leader. If h itself is that leader, and
+// is the first to report it, leaderChanged also checks that h's log holds all committed entries.
 func (s *Sim) leaderChanged(h *host, e *multiraft.LeaderChanged) {
 	if e.Leader == wire.NoNode || h.forked(e.Group) {
 		return
@@ -574,8 +587,10 @@ func (s *Sim) leaderChanged(h *host, e *multiraft.LeaderChanged) {
 	}
 
 	s.stats.Elections++
+	// If this is the first election after a disaster, the lost hosts become forked in the group.
 	s.forkIfRescued(h, e.Group, e.Term)
 	if s.isKeyspace(e.Group) {
+		// An election restarts the period after which the checker expects leases to have expired.
 		s.keyspace.elected[e.Term], s.keyspace.steady = s.now, 0
 	}
 

@@ -13,18 +13,19 @@ import (
 	"flotilla"
 )
 
-// An encoded state has the version (1 byte) and the number of accounts (8 bytes). Then follow, for
-// each account in rising order, its name (8 bytes) and its balance (8 bytes).
+// A snapshot of a ledger is called a state. It begins with the format's version (1 byte) and the
+// number of accounts (8 bytes). Then follow, for each account in rising order, its name (8 bytes)
+// and its balance (8 bytes). An account with the balance 0 is not stored.
 const (
 	stateHeadSize = 1 + 8
 	stateItemSize = 8 + 8
 )
 
-// frozen is a read transaction. bbolt keeps the pages it sees unchanged while later
-// transactions write.
+// frozen is a ledger's state at one moment, held by a read transaction. bbolt keeps the pages that
+// the transaction sees unchanged while later transactions write.
 type frozen struct {
 	tx       *bbolt.Tx
-	accounts *bbolt.Bucket // nil for none
+	accounts *bbolt.Bucket // nil if the ledger has no bucket of accounts yet
 	count    uint64
 }
 
@@ -46,8 +47,10 @@ func (f *frozen) Close() error { return f.tx.Rollback() }
 
 // WriteTo implements flotilla.Frozen.
 func (f *frozen) WriteTo(to io.Writer) (int64, error) {
-	// bufio.NewWriterSize may return its argument if that is a bufio.Writer already. The wrapper
-	// prevents this, so that w.Buffered below counts only bytes of this call.
+	// WriteTo must return how many bytes have reached the destination, which is those that w has
+	// accepted minus those that it still buffers. bufio.NewWriterSize may return its argument if
+	// that is a bufio.Writer already, and Buffered would then count earlier bytes too. Wrapping it
+	// in a struct prevents that.
 	w := bufio.NewWriterSize(struct{ io.Writer }{to}, bufferBytes)
 	accepted, err := w.Write(binary.BigEndian.AppendUint64([]byte{version}, f.count))
 	if f.accounts != nil && err == nil {
@@ -99,10 +102,10 @@ func (l *Ledger) Restore(at flotilla.Index, state io.Reader) error {
 	// Fill the spare bucket. Then delete the live one and write the new head, in one transaction.
 	next.accounts, err = l.bringIn(next, bufio.NewReaderSize(state, bufferBytes))
 	if err != nil {
-		gone := l.update(func(tx *bbolt.Tx) error {
+		cleanupErr := l.update(func(tx *bbolt.Tx) error {
 			return tx.Bucket(l.name).DeleteBucket(next.bucket())
 		})
-		return fmt.Errorf("restore the ledger as of %d: %w", at, errors.Join(err, gone))
+		return fmt.Errorf("restore the ledger as of %d: %w", at, errors.Join(err, cleanupErr))
 	}
 
 	err = l.update(func(tx *bbolt.Tx) error {
@@ -120,8 +123,9 @@ func (l *Ledger) Restore(at flotilla.Index, state io.Reader) error {
 	return err
 }
 
-// bringIn writes a state into the spare bucket and returns the number of accounts. It reads outside
-// of transactions, because the stream may be slow and other groups write to the same file.
+// bringIn reads a state from r, checks it, and writes it into the spare bucket, which next names.
+// It returns the number of accounts. It reads each batch before it opens the transaction for it,
+// because the stream may be slow and other groups write to the same file.
 func (l *Ledger) bringIn(next head, r *bufio.Reader) (uint64, error) {
 	start := make([]byte, stateHeadSize)
 	if _, err := io.ReadFull(r, start); err != nil {
@@ -134,7 +138,7 @@ func (l *Ledger) bringIn(next head, r *bufio.Reader) (uint64, error) {
 			start[0], count, version, MaxAccounts)
 	}
 
-	last := make([]byte, 0, 8) // a copy, because the next batch overwrites the buffer
+	last := make([]byte, 0, 8) // the previous account; copied, because batch is reused
 	batch := make([]byte, stateItemSize*min(count, restoreBatch))
 	for left := count; left > 0; {
 		items := batch[:stateItemSize*min(left, restoreBatch)]
@@ -144,7 +148,8 @@ func (l *Ledger) bringIn(next head, r *bufio.Reader) (uint64, error) {
 
 		for item := range slices.Chunk(items, stateItemSize) {
 			account, balance := item[:8], item[8:]
-			if string(account) <= string(last) { // the first one is above the empty string
+			// last is empty at first, so the first account passes
+			if string(account) <= string(last) {
 				return 0, errors.New("accounts are out of order")
 			}
 			if binary.BigEndian.Uint64(balance) == 0 {
@@ -182,7 +187,7 @@ func fill(accounts *bbolt.Bucket, items []byte) error {
 	return nil
 }
 
-// cutOff turns io.EOF into io.ErrUnexpectedEOF.
+// cutOff turns io.EOF into io.ErrUnexpectedEOF, for a state that ends too early.
 func cutOff(err error) error {
 	if errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF

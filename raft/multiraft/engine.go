@@ -10,33 +10,36 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Engine drives all groups of a node. Its methods are safe for concurrent use.
+// Engine drives all Raft groups of a node. Its methods are safe for concurrent use.
 //
-// Raft needs the network, the disk and the state machine, and each of them can be slow or hang. The
-// engine gives each its own goroutines, so that none holds up the others: workers run the cores,
-// one log writer commits for all groups, appliers run the machines, savers write snapshots, and one
-// ticker keeps the time. They pass work to each other through queues.
+// Each replica has a core, which is the Raft algorithm without any I/O. The core needs the network,
+// the disk and the state machine, and each of them can be slow or hang. The engine gives each its
+// own goroutines, so that none holds up the others: workers run the cores, one log writer commits
+// for all groups, appliers run the machines, savers write snapshots, and one ticker keeps the time.
+// They pass work to each other through queues. An idle group sleeps, which means that it sends no
+// heartbeats.
 //
 // Invariants:
 //
 //   - A group always belongs to the same worker, which its id determines.
 //   - At most one creation, restart or removal of a group is in progress at a time.
-//   - The requests that wait in the node have reserved their bytes, within Config.NodeBytes. Those
-//     that wait for a stuck machine count only against Config.GroupBytes.
-//   - After a log commit with an unknown outcome, the engine has halted permanently, and no group
-//     acts here any more.
-//   - A stop closes each queue before it empties it, so every request is either answered or refused
-//     immediately.
+//   - The requests that wait in the node take at most Config.NodeBytes. Those that wait for a
+//     machine that is stuck in a call are exempt from that, and are limited only by
+//     Config.GroupBytes.
+//   - If a commit of the log fails and may or may not be on disk, the engine halts permanently, and
+//     no group acts on this node any more.
+//   - When the engine stops, it closes each queue before it empties it. So every request is either
+//     answered or refused immediately.
 type Engine struct {
-	// The parts. They are set up before the first use and never replaced; each says what guards its
-	// own state. The last five are small helpers:
-	//   - beacons exchanges the signs of life on which sleeping groups rely.
+	// These are the engine's components. They are set up before the first use and never replaced.
+	// Each one's type says what guards its state. The last five are small:
+	//   - beacons exchanges the signs of life that sleeping groups use in place of heartbeats.
 	//   - early keeps election messages that arrive before their group's replica is made.
 	//   - calls tracks the calls of state machines, to notice those that are stuck.
 	//   - slowness judges whether the log is slow.
 	//   - foreground measures the work for clients, to which background work yields.
 	cfg           Config
-	stepped       bool // driven by a Stepper: no goroutine is started
+	stepped       bool // a Stepper drives the engine in a simulation, without goroutines
 	workers       []*worker
 	log           *logWriter
 	appliers      *applyPool
@@ -49,8 +52,8 @@ type Engine struct {
 	slowness      logSlowness
 	foreground    foregroundLoad
 
-	// The replicas. groups has them all. awake and outOfSpaceGroups are subsets, so that a status
-	// report need not visit thousands of sleeping replicas.
+	// groups has all replicas of this node. awake and outOfSpaceGroups are subsets of it, so that a
+	// status report need not visit thousands of sleeping replicas.
 	groups           sync.Map // wire.GroupID -> *group
 	awake            sync.Map // set of *group: those that do not sleep
 	outOfSpaceGroups sync.Map // set of *group: those whose machine has no space
@@ -61,41 +64,44 @@ type Engine struct {
 
 	sampling atomic.Pointer[Sample] // a call of Engine.Sample that waits for its entry, or nil
 
-	// Memory that is reused, so that a request or a frame of messages need not allocate.
+	// These pools reuse memory, so that a request or a frame of messages need not allocate.
 	proposals      sync.Pool // of *proposal
 	reads          sync.Pool // of *read
 	routingBuffers sync.Pool // of *routingBuffer
 
-	// The limits that all groups share. Any goroutine writes these counters. To reserve, it adds
-	// first, and subtracts again if the sum is over the limit.
-	bytes atomic.Int64 // of waiting requests, within nodeCapacity
-	sends atomic.Int64 // outgoing snapshot transfers, within Config.SnapshotSends
+	// bytes and sends count the use of the limits that all groups share. Any goroutine writes them.
+	// To reserve, it adds first, and subtracts again if the sum is over the limit.
+	bytes atomic.Int64 // bytes of waiting requests, at most nodeCapacity
+	sends atomic.Int64 // outgoing snapshot transfers, at most Config.SnapshotSends
 	// urgentUntil is the tick until which one of the Config.SnapshotSends slots is kept free for
-	// urgent transfers.
+	// urgent transfers. It is set when an urgent transfer has found no slot (see beginSend).
 	urgentUntil atomic.Int64
 	stats       counters
-	workCounts  workTracker
+	// workCounts lists the groups that have had requests, for the measurement of load.
+	workCounts workTracker
 
-	// The time, written by the ticker.
-	ticks atomic.Int64 // since the start
+	// The ticker writes the engine's time.
+	ticks atomic.Int64 // ticks since the start
 	// nextTick is closed and replaced at each tick, so that a waiting read needs no timer of
 	// its own.
 	nextTick atomic.Pointer[chan struct{}]
-	electing chan struct{} // signals the ticker: see expectElection
+	electing chan struct{} // asks the ticker to shift its phase before an election
 
-	// Readiness, written once by the worker of group 0: isReady is set, then ready is closed.
+	// The worker of group 0 reports once that the node is ready. It sets isReady, and then
+	// closes ready.
 	isReady atomic.Bool
 	ready   chan struct{}
 
-	// The state of the log, written by the log writer. halt sets halted, stores failure and closes
-	// failedCh, once and in that order.
+	// The log writer writes these fields, which give the state of the log. halt sets halted, stores
+	// failure and closes failedCh, once and in that order.
 	full     atomic.Bool // the last commit found no space; this is temporary
 	halted   atomic.Bool
 	failure  atomic.Pointer[error]
 	failedCh chan struct{}
 
-	// Start and stop (shutdown.go). A stop sets closing, lets the workers drain, cancels ctx,
-	// closes done, and waits for looping and then for running.
+	// These fields serve the start and the stop (shutdown.go). A stop sets closing, lets the
+	// workers finish their requests (drain), cancels ctx, closes done, and waits for the wait
+	// groups looping and running, in that order.
 	started atomic.Bool
 	closing atomic.Bool   // new work is refused
 	killed  chan struct{} // closed by Kill, to skip the draining
@@ -103,7 +109,7 @@ type Engine struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc // cancels ctx
 	done   chan struct{}           // closed when the goroutines are to return
-	// looping counts the workers and the ticker, which never wait for anything outside.
+	// looping counts the workers and the ticker, which never block on the disk or a machine.
 	looping sync.WaitGroup
 	// running counts the log writer, appliers and savers, which may hang in the disk or in a
 	// machine.
@@ -112,7 +118,7 @@ type Engine struct {
 	stopErr error // written within once.stop
 }
 
-// errStopped is the cause with which everything in flight ends.
+// errStopped is the cause with which all work in progress is canceled when the engine stops.
 var errStopped = errors.New("engine stopped")
 
 // New returns an engine without groups. Nothing runs before Start.
@@ -144,9 +150,10 @@ func New(cfg Config) (*Engine, error) {
 	return e, nil
 }
 
-// AddGroup starts a replica whose log is in the store, before or after Start. If its records or its
-// state are damaged, the replica is added in quarantine, which means that it is out of service.
-// AddGroup returns nil even then, and the replica's status and an event report the damage.
+// AddGroup starts a replica whose log is in Config.Log. It may be called before or after Start. If
+// the replica's log or state is damaged, the replica is added in quarantine, which means that it is
+// out of service. AddGroup returns nil even then, and the replica's status and an event report the
+// damage. cfg.Machine may be nil only if cfg.Fault says why there is no machine.
 func (e *Engine) AddGroup(cfg GroupConfig) error {
 	if cfg.Machine == nil && cfg.Fault == nil {
 		return fmt.Errorf("add group %d: state machine is missing", cfg.ID)
@@ -172,7 +179,7 @@ func (e *Engine) AddGroup(cfg GroupConfig) error {
 	return nil
 }
 
-// Start sets the engine going. Call it once.
+// Start starts the engine's goroutines. Call it once.
 func (e *Engine) Start() {
 	e.once.start.Do(func() {
 		e.started.Store(true)
@@ -188,12 +195,12 @@ func (e *Engine) Start() {
 	})
 }
 
-// workerOf returns the owner of group id.
+// workerOf returns the worker that runs group id. mix is a hash function.
 func (e *Engine) workerOf(id wire.GroupID) *worker {
 	return e.workers[mix(uint64(id))%uint64(len(e.workers))]
 }
 
-// lookup returns group id, nil when it is not here.
+// lookup returns this node's replica of group id, or nil if it has none.
 func (e *Engine) lookup(id wire.GroupID) *group {
 	if v, ok := e.groups.Load(id); ok {
 		return v.(*group)

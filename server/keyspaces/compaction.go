@@ -19,17 +19,17 @@ import (
 const (
 	// maxCompacting is the number of keyspaces whose compactions may be in progress at once.
 	maxCompacting = 8
-	// compactTimeout bounds one proposal. A later round repeats it.
+	// compactTimeout bounds the proposal of one compaction. If it fails, a later round tries again.
 	compactTimeout = 5 * time.Second
-	// minRoundInterval and maxRoundInterval bound the time between two visits of all replicas.
+	// minRoundInterval and maxRoundInterval bound the time between two rounds of the compactor.
 	minRoundInterval = time.Second
 	maxRoundInterval = 10 * time.Second
 	// panicLabelCompaction names this work in the report of a panic.
 	panicLabelCompaction = "the automatic compaction"
 )
 
-// Retention is the history that AutoCompact keeps. If both fields are set, it keeps what either
-// asks for.
+// Retention says how much history AutoCompact keeps. If both fields are set, a revision is kept if
+// either of them asks for it.
 type Retention struct {
 	// Age keeps every revision that was the current one within this time.
 	Age time.Duration
@@ -48,6 +48,7 @@ func (n *Node) AutoCompact(r Retention) {
 	n.log.Info("automatic compaction discards older history of every keyspace that this node leads, unless the setting compaction applies to it",
 		"age", r.Age, "revisions", r.Revisions)
 	n.compactor.flags.Store(&p)
+	// Warn in the status if other nodes have a different retention.
 	n.runPeriodically(compareFlagsInterval, n.compactor.compareFlags)
 }
 
@@ -58,9 +59,9 @@ func (n *Node) retentionOf(g flotilla.GroupID) (retention.Policy, retention.Sour
 }
 
 // compactor compacts the keyspaces that this node leads, which discards their old revisions. A
-// policy says how much history a keyspace keeps, and its step is the time between two compactions.
-// The compactor works in rounds: each round visits all local replicas, and proposes the compactions
-// that are due.
+// policy says how much history a keyspace keeps. Its step is the time between two compactions, such
+// as 6 minutes for a policy that keeps one hour. The compactor works in rounds: each round visits
+// all local replicas, and proposes the compactions that are due.
 //
 // To keep history by age, it must know when each revision was current. A revision carries no time,
 // and writing times to a keyspace would keep it from sleeping. So each replica keeps a timeline,
@@ -69,10 +70,10 @@ func (n *Node) retentionOf(g flotilla.GroupID) (retention.Policy, retention.Sour
 //  1. No age is overestimated. Ages come from the monotonic clock alone, so the time for which a
 //     node is down does not count.
 //  2. Ages survive a change of leader, a restart and the move of a replica: followers record them
-//     too, nodes store them, and a new replica asks the others for them (inheritAges).
+//     too, nodes store them in a file, and a new replica asks the others for them (inheritAges).
 //  3. A keyspace with nothing to free has no timeline, and gets no proposal.
-//  4. Group 0 is never asked. The settings come from the node's own catalog, once the node has
-//     caught up after its start.
+//  4. The compactor never waits for group 0. The settings come from the node's own catalog, once
+//     the node has caught up after its start (Serving).
 //
 // The continuous backup ships commands from the Raft log and does not read the history, so no
 // compaction waits for it.
@@ -81,7 +82,8 @@ type compactor struct {
 	// flags is the policy of AutoCompact, which comes from the node's command-line flags. It is
 	// never nil.
 	flags atomic.Pointer[retention.Policy]
-	// flagsDiffer is the warning for status if other nodes have other flags, or else nil.
+	// flagsDiffer is the warning that the status shows if other nodes have a different policy in
+	// their flags. Otherwise it is nil.
 	flagsDiffer atomic.Pointer[protocol.Finding]
 
 	// mu guards the map of timelines and the timelines in it. Only the goroutine of tick changes
@@ -89,17 +91,18 @@ type compactor struct {
 	mu        sync.Mutex
 	timelines map[flotilla.GroupID]*timeline
 
-	// The rest belongs to the goroutine of tick.
+	// Only the goroutine that runs tick uses the fields below.
 
 	file      timelineFile
 	lastRound time.Time
-	// minStep caches the shortest step among the settings in view. It is 0 if no setting asks for
-	// compaction.
+	// minStep caches the shortest step among the keyspaces' settings, and view is the catalog's
+	// view from which it was computed. minStep is 0 if no setting asks for compaction.
 	view    *catalog.View
 	minStep time.Duration
 }
 
-// compaction is a compaction that is due, with the policy that made it due.
+// compaction is a compaction that is due, with the policy that made it due. The zero value means
+// that none is due.
 type compaction struct {
 	revision int64
 	policy   retention.Policy
@@ -154,6 +157,7 @@ func (c *compactor) shortestStep() time.Duration {
 	if v := c.node.host.View(); v != c.view {
 		c.view, c.minStep = v, 0
 		for g := range v.Live() {
+			// Wishes are the group's settings.
 			p, _ := retention.Stored(g.Wishes)
 			c.minStep = shorter(c.minStep, p)
 		}
@@ -186,7 +190,8 @@ func (c *compactor) observeAll() map[flotilla.GroupID]compaction {
 	return due
 }
 
-// observe returns the timeline of g if it needs one, and its compaction if one is due.
+// observe records the present revision of keyspace g in its timeline. It returns that timeline, or
+// nil if g needs none. It also returns the compaction that is due, if any.
 func (c *compactor) observe(g flotilla.GroupID) (*timeline, compaction) {
 	n, line := c.node, c.timelines[g]
 	machine := n.store.Lookup(g)
@@ -215,7 +220,8 @@ func (c *compactor) observe(g flotilla.GroupID) (*timeline, compaction) {
 	case line == nil:
 		line = new(timeline)
 	case !leads && summary.Revision < line.newest().revision:
-		// the replica is catching up, as after a restart, so keep its timeline
+		// The replica is catching up, as after a restart, and is behind its own timeline. Keep the
+		// timeline unchanged.
 		return line, compaction{}
 	case summary.Size == summary.SizeInUse:
 		return nil, compaction{}
@@ -224,8 +230,9 @@ func (c *compactor) observe(g flotilla.GroupID) (*timeline, compaction) {
 	// Read the clock after Summary, so that the revision is never taken for older than it is.
 	now := time.Now()
 	line.record(policy, summary.Revision, now)
-	// Only the leader compacts, and not while the keyspace is suspended. A keyspace that follows a
-	// source repeats the compactions of that source instead.
+	// Only the leader compacts. It does not while the guard has suspended the keyspace's optional
+	// work after panics. A keyspace that follows a source repeats the compactions of that source
+	// instead.
 	if !leads || suspended || machine.Link().Follows() {
 		return line, compaction{}
 	}
@@ -239,13 +246,14 @@ func (c *compactor) observe(g flotilla.GroupID) (*timeline, compaction) {
 //   - A keyspace that a restore has replaced is kept for the sake of its contents.
 func inService(v *catalog.View, id flotilla.GroupID) bool {
 	g, _ := v.FindGroup(id)
-	// Until is the time at which a keyspace that is set aside will be deleted, and 0 for
-	// all others.
+	// Until is the time at which a replaced keyspace will be deleted. It is 0 for all other
+	// keyspaces.
 	return g.Name != "" && g.Until == 0
 }
 
-// compactAll proposes the compactions in due. It begins no proposal after maxRoundInterval. The
-// order is random, so keyspaces without a quorum cannot starve the others.
+// compactAll proposes the compactions in due. It starts no further proposal once it has run for
+// maxRoundInterval. A keyspace without a quorum holds it up until a timeout. But the order of the
+// map is random, so such keyspaces cannot starve the others in every round.
 func (c *compactor) compactAll(due map[flotilla.GroupID]compaction) {
 	n, began := c.node, time.Now()
 	var proposals errgroup.Group

@@ -6,15 +6,24 @@ import (
 	"time"
 )
 
-// MinGap is the shortest gap. Anything shorter shows only as latency.
+// This file finds the outages of a chaos run, called gaps, in the record of the clients' writes.
+// All times are durations since the start of the run.
+//
+// A silence is a stretch in which a group acknowledged no write. It does not prove an outage, since
+// perhaps nobody was writing. A wait is a stretch in which some write was failing or slow. A gap is
+// a part of a silence that is covered by waits, and by the short pauses between a client's tries.
+// For example, if a silence lasts from second 10 to second 20, and writes fail from second 15 on,
+// the gap is from 15 to 20.
+//
+// MinGap is the shortest outage that is reported as a gap. A shorter one shows only as latency.
 const MinGap = 200 * time.Millisecond
 
 const (
-	// maxRetryBackoff is the longest that a client is taken to pause after a failure. After a
-	// longer pause the load has stopped.
+	// maxRetryBackoff is the longest pause between a client's failure and its next try. A longer
+	// pause is taken to mean that the clients have stopped writing.
 	maxRetryBackoff = 2 * time.Second
-	// faultGrace is how long after its end a fault can still start a gap, as when a node that comes
-	// back takes over a group.
+	// faultGrace is how long after its end a fault can still cause a gap. For example, a node that
+	// has just come back may take over the leadership of a group.
 	faultGrace = 2 * time.Second
 )
 
@@ -27,16 +36,16 @@ type Gap struct {
 	// unavailable for longer.
 	Open bool
 
-	// Causes are indexes into Run.Faults: the faults that were active when the gap started or began
-	// during it. If there are none, they are those that had ended up to two seconds before. A gap
-	// may have no cause.
+	// Causes lists the faults that may have caused the gap, as indexes into Run.Faults. They are
+	// the faults that overlap the gap. If none does, they are the faults that ended within the two
+	// seconds before it. Causes may be empty.
 	Causes []int
 }
 
 // Length returns how long the gap lasted.
 func (g Gap) Length() time.Duration { return g.End - g.Start }
 
-// Gaps returns the gaps of all groups, by their start.
+// Gaps returns the gaps of all groups with their causes, sorted by their start.
 func (r Run) Gaps() []Gap {
 	gaps := r.Samples.gaps()
 	slices.SortFunc(gaps, func(a, b Gap) int {
@@ -63,12 +72,6 @@ func (r Run) faultsDuring(s span) (indexes []int) {
 func (f Fault) end() time.Duration { return max(f.Start, f.End) }
 
 // gaps returns the gaps of all groups, without their causes.
-//
-// A silence is a stretch in which a group acknowledged no write. It does not prove an outage, since
-// perhaps nobody was writing. A wait is a stretch in which some write was failing or slow. A gap is
-// a part of a silence that waits cover, together with the short pauses between a client's tries.
-// For example, if a silence lasts from second 10 to second 20, and writes fail from second 15 on,
-// the gap is from 15 to 20.
 func (s *Samples) gaps() (gaps []Gap) {
 	if s == nil {
 		return nil
@@ -101,13 +104,13 @@ func (s *Samples) gaps() (gaps []Gap) {
 	return gaps
 }
 
-// silences returns the stretches of at least MinGap without an acknowledgement. The last has
-// no end.
+// silences returns the stretches of at least MinGap without an acknowledgement. The last one runs
+// from the last acknowledgement to infinity.
 func (w *writes) silences() (silences []span) {
 	const never = 1 << 62
 	var last time.Duration
-	// Each slot is a short stretch of the run. It holds the times of its first and last
-	// acknowledgement, or zeros if it has none.
+	// w.acks divides the run into short slots of time. Each slot holds the times of its first and
+	// last acknowledgement, or zeros if it has none.
 	for _, slot := range w.acks {
 		if slot == (span{}) {
 			continue
@@ -140,7 +143,8 @@ func underLoad(silence span, waits []span) (parts []span) {
 		}
 	}
 
-	// If the acknowledgement came within a client's pause, the last part lasts until then.
+	// The silence ends with an acknowledgement. If only a client's pause lies between the last part
+	// and that acknowledgement, extend the part to it.
 	if n := len(parts); n > 0 && silence.to <= parts[n-1].to+maxRetryBackoff {
 		parts[n-1].to = silence.to
 	}

@@ -18,25 +18,31 @@ import (
 // measured.
 const steady = 500 * time.Millisecond
 
-// warmUp runs before the first load of a cluster, so that its files and its heap have grown.
+// warmUp is the load that runs before the first measured load of a cluster, so that the cluster's
+// files and heap have already grown. It is 1,024 clients that write to one group.
 var warmUp = shape{Kind: kindWrite, Groups: 1, Busy: 1, Clients: 1024}
 
-// settings are the flags that a job needs. Time is how long a load is measured, and Idle how long
-// an idle cluster is. Settle is how long the cluster rests before a measurement that needs it idle.
+// settings holds the values of the flags that a job needs:
+//   - Time is how long a load is measured, and Idle is how long an idle cluster is measured.
+//   - Settle is how long the cluster rests before a measurement that needs it idle.
+//   - Timeout is the margin that limit adds to these times.
+//   - Dir is the directory for the cluster's data. Profiles is the directory for CPU profiles,
+//     or "".
 type settings struct {
 	Time, Idle, Settle, Timeout time.Duration
 	Dir, Profiles               string
 }
 
-// limit returns the time limit for the start of a cluster, and for each shape.
+// limit returns the time limit for starting a cluster, and also for measuring one shape.
 func (s *settings) limit() time.Duration { return s.Timeout + s.Settle + max(s.Idle, 3*s.Time) }
 
-// warming is how long a load runs before it is measured.
+// warming returns how long a load runs before its measurement begins.
 func (s *settings) warming() time.Duration { return min(s.Time/5, time.Second) }
 
-// job is the work of one cluster, from its start to its end: it measures some shapes, which are
-// kinds of load, on one system. Each job runs in a process of its own, which gets the exported
-// fields as JSON.
+// job is one run of the benchmark on one cluster. It starts a cluster of one system, which is one
+// of the Raft implementations that are compared. It then measures some shapes, which are kinds of
+// load, and prints a sample, the measured figures, for each. Each job runs in a process of its own,
+// which gets the exported fields as JSON.
 //
 // Most shapes send requests for a fixed time. Two need a cluster that has rested: kindIdle measures
 // it without any requests, and kindWake measures the first writes after the rest.
@@ -45,16 +51,18 @@ type job struct {
 	System string
 	Shapes []shape // all with the same number of groups
 
-	cluster   system.Cluster
+	cluster system.Cluster
+	// leaders has the node that leads each group.
 	leaders   []int
-	startTime time.Duration // the time until every group had its lasting leader
+	startTime time.Duration // the time from the start until the leaders stopped changing
 	used      time.Time     // when the last load ended
 	warm      bool          // the cluster has had a load
 }
 
 func (j *job) String() string { return fmt.Sprintf("%s, groups=%d", j.System, j.Shapes[0].Groups) }
 
-// serveJob runs a job and prints a sample for each shape.
+// serveJob is the main function of a job's process. encoded is the job as JSON, and known lists the
+// systems that it may name.
 func serveJob(encoded string, known []system.System) error {
 	var j job
 	if err := json.Unmarshal([]byte(encoded), &j); err != nil {
@@ -90,14 +98,15 @@ func (j *job) start(sys system.System) (err error) {
 		return err
 	}
 	err = j.findLeaders(ctx)
-	// findLeaders has waited for steady after the last change, which is not part of the start.
+	// findLeaders returns only when the leaders have not changed for the duration steady. That wait
+	// is not part of the start.
 	j.startTime = time.Since(began) - steady
 	j.used = time.Now()
 	return err
 }
 
-// findLeaders returns immediately if j.leaders still lead. Otherwise it waits until the new leaders
-// have stayed for the time steady.
+// findLeaders updates j.leaders. It returns immediately if they are unchanged. Otherwise it waits
+// until every group has a leader, and none has changed for the duration steady.
 func (j *job) findLeaders(ctx context.Context) error {
 	// changed is when the leaders last changed. It stays the zero time, which is long ago, if
 	// j.leaders still lead.

@@ -32,13 +32,24 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// shippingTimeout is how long a command waits for the backup to catch up with a keyspace. A
-// keyspace's leader ships (uploads) its changes in rounds, and one round is usually enough.
+// This file has the subcommands of "flotilla backup", which set up and examine the continuous
+// backup. It uses these words:
+//   - To ship is to upload. A keyspace's leader ships its changes in rounds. The lag
+//     (BehindSeconds) is the age of the oldest change that it has not shipped yet.
+//   - A base is a full copy of a keyspace, and the shipped changes continue from it.
+//   - A span is a stretch of a keyspace's history in the backup without a gap.
+//   - A life is one history of a cluster. A restore or a recovery begins a new one.
+//   - A survey is the status that is collected from all nodes.
+//   - backup.ErrNoMoment means that the backup lacks the state that was asked for.
+//
+// The commands that read the backup also work without a cluster. c.Client is then nil.
+//
+// shippingTimeout is how long a command waits for the backup to catch up with a keyspace. One round
+// of shipping is usually enough.
 const shippingTimeout = 12 * time.Second
 
-// surveyTime allows for the age of a survey, which is the status that is collected from all nodes.
-// A lag in a survey was measured a little earlier, and so understates how old the unshipped
-// changes are.
+// surveyTime is the assumed age of a survey. A lag in a survey was measured that much earlier, so
+// the unshipped changes are that much older than the lag says.
 const surveyTime = time.Second
 
 // Command returns "flotilla backup".
@@ -124,11 +135,12 @@ func backupConfigure(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	}
 	for _, key := range s.Items(s.Find("encrypt-to")) {
 		b.Recipients = append(b.Recipients, key)
-		if !strings.HasPrefix(key, "age1") { // A private key must not leave this machine.
+		if !strings.HasPrefix(key, "age1") { // It may be a private key, which must not be sent.
 			s.Refuse("--encrypt-to takes public keys of age, which begin with age1")
 		}
 	}
 
+	// bucket.Metadata is a keyword that stands in place of a file's path.
 	if b.Credentials != "" && b.Credentials != bucket.Metadata && !filepath.IsAbs(b.Credentials) {
 		s.Refuse("--credentials names a file at the nodes: give its absolute path")
 	}
@@ -233,7 +245,8 @@ func backupStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 	yes := s.On("yes")
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		was, err := c.BackupSettings(ctx)
-		// Stop the backup even if none is reported, because the node that answered may be behind.
+		// Send the request even if was is zero, because the node that answered may not know of the
+		// backup yet.
 		if err == nil {
 			l := shell.Loss{
 				Question: "Stop the backup?",
@@ -278,8 +291,8 @@ func runningKeyspaces(c connect.Connection) map[wire.GroupID]protocol.KeyspaceSt
 	return byGroup
 }
 
-// listedSpan is the JSON form of a line of backup list. A span is a stretch of a keyspace's history
-// without a gap. Behind is set only for the last span of a running keyspace.
+// listedSpan is the JSON form of a line of "backup list". Behind is the lag, which is set only for
+// the last span of a running keyspace.
 type listedSpan struct {
 	backup.Span
 	Behind *float64 `json:"behind_seconds,omitempty"`
@@ -294,8 +307,8 @@ func backupList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 			return err
 		}
 		if len(spans) == 0 && name != "" {
-			// Only the cluster's current life (history in the backup) will receive the running
-			// keyspaces.
+			// A running keyspace will be shipped only to the cluster's current life. With --life,
+			// another life may be meant, so do not suggest waiting for the keyspace.
 			if s.Given("life") {
 				runningKeyspaces = nil
 			}
@@ -355,8 +368,9 @@ func notInBackup(name string, running map[wire.GroupID]protocol.KeyspaceStatus) 
 	return fmt.Errorf("%w: it has no keyspace %s", backup.ErrNoMoment, name)
 }
 
-// liveHashes returns the state hashes of the running keyspaces, for verify to compare with. It then
-// waits a while for the backup to reach the hashed states.
+// liveHashes returns the state hashes of the running keyspaces, for "backup verify" to compare
+// with. An empty name means all keyspaces. There are no hashes if the backup is of another cluster.
+// Before it returns, it waits a while for the backup to reach the hashed states.
 func liveHashes(c connect.Connection, name string, cluster wire.ClusterID) map[wire.GroupID]flotilla.StateHash {
 	hashes := map[wire.GroupID]flotilla.StateHash{}
 	if c.Client == nil {
@@ -382,14 +396,16 @@ func liveHashes(c connect.Connection, name string, cluster wire.ClusterID) map[w
 	return hashes
 }
 
-// canBeCompared reports whether k is backed up, and has a leader to hash it. Otherwise verify would
-// wait in turn for each keyspace that has lost its quorum, just when a restore is wanted.
+// canBeCompared reports whether k is backed up, and has a leader to hash it. Without the second
+// condition, "backup verify" would run into a timeout for each keyspace that has lost its quorum.
+// It would then be slowest in a disaster.
 func canBeCompared(k protocol.KeyspaceStatus) bool {
 	return k.Backup != nil && serving.HasLeader(k.State)
 }
 
-// awaitShipping waits, for at most shippingTimeout, until the backup has the changes made before
-// at. An empty name means all keyspaces. It returns the last status that it read of the keyspaces.
+// awaitShipping waits, for at most shippingTimeout, until the backup has the changes that were made
+// before the time at. An empty name means all keyspaces. It returns the last status that it read of
+// the keyspaces.
 func awaitShipping(c connect.Connection, name string, at time.Time) map[wire.GroupID]protocol.KeyspaceStatus {
 	for began := time.Now(); ; {
 		runningKeyspaces, waits := runningKeyspaces(c), false
@@ -405,7 +421,8 @@ func awaitShipping(c connect.Connection, name string, at time.Time) map[wire.Gro
 // restoringName matches the name that a keyspace has until its restore is done.
 var restoringName = regexp.MustCompile(`-restoring-[a-z2-7]{6}$`)
 
-// willShip reports whether changes of k from before at are still on their way to the backup.
+// willShip reports whether keyspace k has changes from before the time at that are not yet in the
+// backup, and are expected to arrive.
 func willShip(k protocol.KeyspaceStatus, at time.Time) bool {
 	if k.Backup != nil {
 		return lagsBehind(k.Backup, at.Add(surveyTime)) && k.Backup.Error == ""
@@ -416,7 +433,9 @@ func willShip(k protocol.KeyspaceStatus, at time.Time) bool {
 	return hasHealthyGroup(k) && !catalog.IsReplaced(k.Name, k.Group) && !restoringName.MatchString(k.Name)
 }
 
-// lagsBehind reports whether a keyspace's backup lacks changes from before that time.
+// lagsBehind reports whether a keyspace's backup lacks changes from before the time at. For
+// example, a lag of 10 s means that it lacks a change from 10 s ago, and so from before a time 3
+// s ago.
 func lagsBehind(b *protocol.KeyspaceBackup, at time.Time) bool {
 	return b != nil && b.BehindSeconds > 0 && b.BehindSeconds >= time.Since(at).Seconds()
 }
@@ -428,9 +447,9 @@ type verifiedSpan struct {
 	Error  string `json:"error,omitzero"`
 }
 
-// backupVerify restores the backup on this machine, and prints a verdict for each span (a stretch
-// of a keyspace's history without a gap) and for each other saved group. If a cluster is running,
-// it also checks that the backup reaches the revisions that the cluster has shipped.
+// backupVerify restores the backup on this machine, and prints a verdict for each span and for each
+// saved group that is not a keyspace. If a cluster is running, it also checks that the backup
+// reaches the revisions that the cluster has shipped.
 func backupVerify(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	name := readOptionalName(s)
 	verify := (*backup.Reader).Verify
@@ -487,8 +506,9 @@ func backupVerify(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	})
 }
 
-// missingObjects returns an error if the cluster has shipped more of a keyspace than the backup
-// has. The backup alone cannot show that.
+// missingObjects returns an error if the cluster reports that it has shipped keyspace k beyond
+// reached, the last revision that was found in the backup. The newest objects have then been lost,
+// which the backup alone cannot show.
 func missingObjects(k protocol.KeyspaceStatus, reached int64) error {
 	if k.Backup == nil || k.Backup.Revision <= reached {
 		return nil
@@ -497,9 +517,13 @@ func missingObjects(k protocol.KeyspaceStatus, reached int64) error {
 		backup.ErrNoMoment, k.Name, k.Backup.Revision, reached)
 }
 
-// describeVerification returns the line that verify prints for v. A verdict without a Name is about
-// a group that is not a keyspace, or about a pack (an object with the data of many keyspaces) that
-// cannot be read. Bytes is 0 if there is no stored span to describe.
+// describeVerification returns the line that "backup verify" prints for v. v.Bytes is 0 if nothing
+// stored could be described. The verdict is about one of these:
+//   - With a Name and Bytes, a span of a keyspace.
+//   - With a Name only, a keyspace whose data is missing.
+//   - With Bytes only, a saved group that is not a keyspace.
+//   - With neither, such a group that is missing (ErrNoMoment), or else an unreadable pack, which
+//     is an object with the data of many keyspaces.
 func describeVerification(v backup.Verdict) string {
 	what := fmt.Sprintf("keyspace %s, revisions %d to %d", v.Name, v.FromRevision, v.ToRevision)
 	switch {
@@ -528,6 +552,9 @@ func describeVerification(v backup.Verdict) string {
 	return "sound  " + what
 }
 
+// backupAssemble writes the state of the whole cluster from the backup into one archive file. With
+// ErrPartial, the file was written but lacks some parts. The command then prints its result, and
+// still fails.
 func backupAssemble(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	path, policy, at := s.Args[0], archive.Fresh, readAt(s)
 	if s.On("force") {
@@ -548,6 +575,7 @@ func backupAssemble(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			return exit.ClassifyFileError(err)
 		}
 
+		// Name the unusable objects that were worked around, and the parts that the file lacks.
 		sh.PrintNotes(slices.Concat(assembled.Avoided, assembled.Lacking))
 		message := fmt.Sprintf("%s has %d keyspaces, with changes up to %s\nnext, at one new node: flotilla cluster restore --from %[1]s",
 			path, assembled.Keyspaces, assembled.Newest.Format(TimeLayout))
@@ -605,6 +633,7 @@ func backupCosts(was, next catalog.Backup) (costs []string) {
 		))
 	}
 
+	// dropped has the encryption keys that are in the old settings but not in the new ones.
 	dropped := slices.DeleteFunc(slices.Clone(was.Recipients), func(key string) bool {
 		return slices.Contains(next.Recipients, key)
 	})
@@ -625,6 +654,7 @@ func LagUnknown(k protocol.KeyspaceStatus) bool {
 	return leaderless && k.Backup != nil && k.Backup.BehindSeconds == 0
 }
 
+// hasHealthyGroup reports whether k's group has a leader, all its voters, and no lagging replica.
 func hasHealthyGroup(k protocol.KeyspaceStatus) bool {
 	return serving.HasLeader(k.State) && k.State != protocol.GroupShort && k.State != protocol.GroupLagging
 }

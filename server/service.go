@@ -26,9 +26,9 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
-// Service is a node with a Server in front of it, whatever its state machines are. The commands
-// `flotilla status`, `member`, `group` and `snapshot` work against it, and it has a status page,
-// health checks, metrics and backups.
+// Service is a node together with a Server for its clients. It works with any kind of state
+// machine. The commands `flotilla status`, `member`, `group` and `snapshot` work against it, and it
+// has a status page, health checks, metrics and backups.
 type Service struct {
 	*flotilla.Host
 	// Server serves the node's clients.
@@ -66,22 +66,23 @@ func (r *registrations) undo() {
 	})
 }
 
-// Open is flotilla.Open for a Service. It overwrites node.ClientConn, so that the Server gets the
-// connections of clients. It sets node.RestrictedClients, because the Server enforces the rights in
-// clients' certificates.
+// Open is like flotilla.Open, but also starts a Server for the node. It overwrites node.ClientConn,
+// so that the Server gets the connections of clients. It sets node.RestrictedClients, which admits
+// client certificates with limited rights, because the Server enforces those rights.
 //
 // The node's metrics are registered with cfg.Registerer until the node is closed. If cfg has
 // neither Registerer nor Metrics, they go into a registry of their own.
 func Open(ctx context.Context, node flotilla.Config, cfg Config) (*Service, error) {
-	// The node takes connections before there is a Server for them. It refuses them until serving
-	// is set.
+	// The node begins to accept connections inside flotilla.Open, before the Server exists.
+	// ClientConn below closes them until serving is set.
 	var serving atomic.Pointer[Server]
 	node.RestrictedClients = true
 	cfg.guard = hooks.GuardOf(node.EtcdFiles, node.Logger)
 	// EtcdFiles is the hook through which the host reaches keyspaces. In a node with keyspaces it
 	// is the *keyspaces.Node. Otherwise cfg.keyspaces stays nil.
 	cfg.keyspaces, _ = node.EtcdFiles.(keyspaceNode)
-	// flotilla's own packages and tests pass further settings in ctx.
+	// flotilla's own packages and tests pass further settings in ctx: the node's optional parts,
+	// such as the backup, and the socket to use when the node acts as a client.
 	cfg.parts = ops.PartsFrom(ctx)
 	cfg.clientSocket = probe.From(ctx).ClientSocket
 	node.ClientConn = func(conn *quic.Conn) {
@@ -91,6 +92,8 @@ func Open(ctx context.Context, node flotilla.Config, cfg Config) (*Service, erro
 		}
 		_ = conn.CloseWithError(quic.ApplicationErrorCode(protocol.CloseShutdown), "the node is starting")
 	}
+	// Record failed TLS handshakes in the audit log, and still call the hook that the caller has
+	// set. "native" names flotilla's own port, as opposed to etcd's.
 	callersHook := node.HandshakeFailed
 	if cfg.Audit != nil {
 		node.HandshakeFailed = func(from net.Addr, why error) {
@@ -125,9 +128,10 @@ func Open(ctx context.Context, node flotilla.Config, cfg Config) (*Service, erro
 	return s, nil
 }
 
-// Handler returns the node's HTTP side: the status page, /v1/status, /livez, /readyz and /metrics.
-// Mount it at "/", beside your own routes. If the machines are those of package kv, it also reads
-// and writes their keys. So off loopback, set Config.Token or ClientCerts.
+// Handler returns the node's HTTP handler, which serves the status page, /v1/status, /livez,
+// /readyz and /metrics. Mount it at "/", beside your own routes. If the machines are those of
+// package kv, it also lets callers read and write their keys. So set Config.Token or
+// Config.ClientCerts unless you serve it on a loopback address.
 func (s *Service) Handler() http.Handler { return s.Server.Handler() }
 
 // Backup saves all groups of the cluster in one file, for flotilla.Restore or `flotilla snapshot
@@ -168,8 +172,8 @@ func (s *Service) Backup(ctx context.Context, path string) error {
 	return nil
 }
 
-// Close stops the node as Host.Close does. The Server closes after it, so that the requests that
-// the node finishes are answered.
+// Close stops the node as Host.Close does. It closes the Server only afterwards, so that the
+// requests that the node finishes meanwhile are still answered.
 func (s *Service) Close(ctx context.Context) error {
 	defer s.registered.undo()
 	return errors.Join(s.Host.Close(ctx), s.Server.Close(ctx))

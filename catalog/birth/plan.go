@@ -29,15 +29,15 @@ import (
 // group down.
 const metaVoters = 5
 
-// Plan says what a cluster is bootstrapped with. It is the same at each of its nodes.
+// Plan describes the cluster to bootstrap. All initial nodes must use the same Plan.
 type Plan struct {
 	// Name is the cluster's name, as in the certificates. Authority is the CA that signed them.
 	Name      string
 	Authority *x509.Certificate
 	// Nodes are the first members and their addresses.
 	Nodes map[wire.NodeID]string
-	// Groups is the number of data groups. Replication is the number of voters of each, if there
-	// are that many nodes.
+	// Groups is the number of data groups. Replication is the number of voters of each. If there
+	// are fewer nodes than that, every node is a voter.
 	Groups, Replication int
 }
 
@@ -57,7 +57,8 @@ func (p *Plan) Of(self wire.NodeID) catalog.Birth {
 		Routing:  catalog.Routing{Version: 1},
 	}
 	b.Topology.Nodes = p.listed()
-	// Deal the shards round robin to the data groups, whose ids begin at 1.
+	// Each key of package kv belongs to a shard. Assign the shards round robin to the data groups,
+	// whose ids begin at 1.
 	for s := range b.Routing.Shards {
 		b.Routing.Shards[s] = wire.GroupID(1 + s%p.Groups)
 	}
@@ -90,19 +91,19 @@ func (p *Plan) ClusterID() wire.ClusterID {
 	return p.clusterID([]byte("flotilla-cluster"))
 }
 
-// clusterID hashes the parts in kind, which say how the cluster came about, and then the plan's
-// name, nodes and CA.
+// clusterID computes a cluster id as a hash. It covers the byte strings in kind, which say how the
+// cluster came about, and then the plan's name, nodes and CA.
 func (p *Plan) clusterID(kind ...[]byte) wire.ClusterID {
 	h := sha256.New()
 	for _, part := range append(kind, []byte(p.Name), []byte(ListText(p.Nodes)), p.Authority.RawSubjectPublicKeyInfo) {
-		// The length keeps one part from running into the next.
+		// Write each part's length, so that "ab", "c" hashes differently from "a", "bc".
 		h.Write(binary.BigEndian.AppendUint64(nil, uint64(len(part))))
 		h.Write(part)
 	}
 	return wire.ClusterID(h.Sum(nil)[:16])
 }
 
-// AuthorityOf returns the CA that signed c; a bundle may hold others too.
+// AuthorityOf returns the CA that signed the certificate in c. c.CAs may hold other CAs too.
 func AuthorityOf(c *pki.Credentials) *x509.Certificate {
 	leaf := c.Certificate.Leaf
 	i := slices.IndexFunc(c.CAs, func(ca *x509.Certificate) bool {
@@ -112,9 +113,9 @@ func AuthorityOf(c *pki.Credentials) *x509.Certificate {
 	return c.CAs[max(i, 0)]
 }
 
-// ResetKey derives the transport's stateless reset key from the node's private key. With it, a
-// restarted process tells its peers that their old connections are gone. For that, the reset key
-// must be secret, and the same at each start.
+// ResetKey derives the key for QUIC's stateless resets from the node's private key. With such a
+// reset, a restarted process tells its peers that their old connections are gone. For that, the
+// reset key must be secret, and the same at each start.
 func ResetKey(c *pki.Credentials) ([32]byte, error) {
 	der, err := x509.MarshalPKCS8PrivateKey(c.Certificate.PrivateKey)
 	if err != nil {
@@ -136,6 +137,7 @@ func (p *Plan) place() []catalog.Group {
 	return out
 }
 
+// meta returns the initial group 0, the metadata group.
 func (p *Plan) meta() catalog.Group {
 	nodes := p.ids()
 	voters := min(len(nodes), metaVoters)
@@ -146,8 +148,9 @@ func (p *Plan) meta() catalog.Group {
 	}.Founded()
 }
 
-// voters returns Replication nodes, or all nodes if there are fewer. It starts at the n-th node and
-// wraps around.
+// voters returns Replication nodes, or all nodes if there are fewer. It starts at position n in the
+// sorted list of nodes, and wraps around. With nodes 1 to 4 and a Replication of 3, voters(2) is 1,
+// 3 and 4.
 func (p *Plan) voters(n int) []wire.NodeID {
 	nodes := p.ids()
 	var members []wire.NodeID

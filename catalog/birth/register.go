@@ -16,12 +16,12 @@ const (
 	registerTimeout = 2 * time.Second
 )
 
-// Meta is the part of group 0 that a registration uses.
+// Meta gives access to group 0, the metadata group, whose state is the catalog.
 type Meta interface {
 	// View returns the catalog as this node has applied it.
 	View() *catalog.View
-	// ProposeMeta has a command applied by group 0 and returns its result once it has taken
-	// effect here.
+	// ProposeMeta proposes a command to group 0. It returns the result once this node has applied
+	// the command.
 	ProposeMeta(ctx context.Context, command []byte) ([]byte, error)
 }
 
@@ -32,7 +32,9 @@ type Meta interface {
 func Register(ctx context.Context, meta Meta, httpAddr, version string) error {
 	identity := meta.View().Identity
 	self, _ := meta.View().Topology.Find(identity.NodeID)
-	// Propose nothing if the catalog has all of this already.
+	// Propose nothing if the catalog has all of this already. A version is registered with suffixes
+	// that describe the node's program. Registered returns the stored version in that form, and
+	// VersionToRegister the one that this node would store.
 	if self.Generation == identity.Generation &&
 		self.HTTP == httpAddr &&
 		self.Registered() == meta.View().VersionToRegister(version) {
@@ -69,8 +71,8 @@ func Register(ctx context.Context, meta Meta, httpAddr, version string) error {
 	return err
 }
 
-// proposeUntilDone repeats a proposal until it has a result or ctx ends. Applying it twice must do
-// no harm.
+// proposeUntilDone calls propose until it returns a result or ctx ends. The command may be applied
+// more than once, so it must be safe to repeat.
 func proposeUntilDone(ctx context.Context, propose func(context.Context) ([]byte, error)) (catalog.Result, error) {
 	for {
 		try, cancel := context.WithTimeout(ctx, registerTimeout)

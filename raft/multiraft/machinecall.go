@@ -17,6 +17,9 @@ import (
 // ticker goroutine ages the listed calls. A call that has shown no progress for stuckElections
 // election timeouts is "stuck". The ticker reports it, and keeps the requests that wait behind it
 // from using up the capacity of the node.
+//
+// Two kinds of goroutine make most of these calls. A group's "applier" applies its committed
+// commands, and a "saver" writes snapshots.
 type machineCall struct {
 	group  wire.GroupID
 	method string
@@ -27,31 +30,33 @@ type machineCall struct {
 	progress *atomic.Uint64
 	position int          // its index in its callList, whose lock guards it
 	age      atomic.Int64 // ticks since the call last made progress
-	seen     uint64       // the machine's progress at the last tick; owned by the ticker
-	inEngine atomic.Bool  // it has called back into the engine, to read or write a snapshot
+	seen     uint64       // the value of the progress counter at the last tick; owned by the ticker
+	inEngine atomic.Bool  // set while the machine has called back into the engine; see pause
 }
 
-// pause stops the call's clock until resume. The time that a call spends in the snapshot store must
-// not make its machine count as stuck.
+// pause stops the ageing of the call until resume. It is used while the machine calls back into the
+// engine to read or write a snapshot. The time spent in the snapshot store must not make the
+// machine count as stuck.
 func (c *machineCall) pause() { c.inEngine.Store(true) }
 
-// resume starts the call's clock from zero.
+// resume ends a pause, and resets the call's age to zero.
 func (c *machineCall) resume() {
 	c.age.Store(0)
 	c.inEngine.Store(false)
 }
 
-// Progressor is a state machine that shows that a long call is still at work. Without that, a call
-// that takes two election timeouts counts as stuck.
+// Progressor is a state machine that can show that a long call is still making progress. For other
+// machines, a call that takes longer than two election timeouts counts as stuck.
 type Progressor interface {
 	StateMachine
 	// Progress returns a counter that the machine raises whenever it has done a part of its work,
-	// and never while it only waits. Concurrent queries must leave it alone, or they would hide an
+	// and never while it only waits. Concurrent queries must not raise it, or they would hide an
 	// Apply that hangs. Progress is called once.
 	Progress() *atomic.Uint64
 }
 
-// progressed returns the counter of g's machine, or 0 if it has none.
+// progressed returns the value of the progress counter of g's machine. It returns 0 if g is nil or
+// the machine is not a Progressor.
 func (g *group) progressed() uint64 {
 	if g == nil || g.progress == nil {
 		return 0
@@ -59,8 +64,8 @@ func (g *group) progressed() uint64 {
 	return g.progress.Load()
 }
 
-// These name the methods that run concurrently with a group's applier, the goroutine that calls
-// Apply. The last two are called by a saver, a goroutine that writes snapshots.
+// These are the values of machineCall.method for the calls that run concurrently with a group's
+// applier. The last two are made by a saver.
 const (
 	methodValidate        = "Vet"
 	methodQueryConcurrent = "QueryConcurrent"
@@ -88,7 +93,7 @@ func blocksApplier(method string) bool {
 type callWatch struct {
 	lists [callShards]callList                          // by group id
 	stuck atomic.Pointer[map[wire.GroupID]MachineStuck] // immutable; replaced by the ticker
-	// stuckBytes is the size of the requests that wait in stuck groups.
+	// stuckBytes is the total size of the requests that wait in stuck groups.
 	stuckBytes atomic.Int64
 }
 
@@ -98,10 +103,12 @@ type callList struct {
 	calls []*machineCall
 }
 
-// callInline runs f, which calls method of group id's machine, in this goroutine. Then it passes
-// f's error, or a *guard.Abort, to ended. After a runtime.Goexit in f, ended still runs, but
-// callInline does not return. c is memory that the caller may reuse afterwards. Every call into a
-// machine or a Vet goes through here, so that the ticker finds those that are stuck.
+// callInline runs f, which calls method of group id's machine, in this goroutine. Then it calls
+// ended with f's error, or with a *guard.Abort if f has panicked or called runtime.Goexit. After a
+// runtime.Goexit, callInline itself does not return.
+//
+// callInline overwrites c, and the caller may reuse it afterwards. Every call into a machine or a
+// Vet goes through here, so that the ticker finds those that are stuck.
 func (e *Engine) callInline(c *machineCall, id wire.GroupID, method string, f func() error, ended func(error)) {
 	*c = machineCall{group: id, method: method}
 	list := &e.calls.lists[id%callShards]
@@ -114,9 +121,10 @@ func (e *Engine) callInline(c *machineCall, id wire.GroupID, method string, f fu
 	guard.Run(f, &err)
 }
 
-// callIsolated is callInline for a goroutine that must survive a runtime.Goexit in f. It runs f in
-// another goroutine and waits for it. It does without that goroutine if Config.NoGoexit is set, or
-// if a Stepper drives the engine, which must start none.
+// callIsolated is like callInline, for a goroutine that must survive a runtime.Goexit in f. It runs
+// f in another goroutine and waits for it. It calls f directly if Config.NoGoexit is set. It also
+// does so if a Stepper drives the engine (e.stepped), because such an engine must start no
+// goroutines.
 func (e *Engine) callIsolated(id wire.GroupID, method string, f func(*machineCall) error) error {
 	// One struct, so that the three variables cost one allocation.
 	var c struct {
@@ -167,8 +175,9 @@ func (w *callWatch) continueAsFlush(c *machineCall, progress *atomic.Uint64) {
 	c.method, c.progress = methodFlush, progress
 }
 
-// progressed returns the counter that shows that c is still at work, or 0 if there is none. g is
-// its group.
+// progressed returns the value of the counter that shows c's progress, or 0 if there is none. g is
+// c's group. A flush has a counter of its own. The machine's counter applies to the applier's own
+// calls, and so neither to concurrent calls nor to a single read of the file.
 func (c *machineCall) progressed(g *group) uint64 {
 	switch {
 	case c.method == methodFlush:
@@ -204,7 +213,8 @@ func (w *callWatch) stuckNow() map[wire.GroupID]MachineStuck {
 // machine's code.
 //
 // A concurrent query never counts as stuck. It holds up only its caller, and may rightly take long
-// if the caller has asked for much. The single reads of a FileMachine are watched instead.
+// if the caller has asked for much. If the machine keeps its state in a file (a FileMachine), each
+// read of that file is watched instead, as a call of methodRead.
 func (w *callWatch) tick(e *Engine) (stuck map[wire.GroupID]MachineStuck, savers int) {
 	stuck = map[wire.GroupID]MachineStuck{}
 	w.each(func(c *machineCall) {
@@ -212,7 +222,7 @@ func (w *callWatch) tick(e *Engine) (stuck map[wire.GroupID]MachineStuck, savers
 			return
 		}
 		g := e.lookup(c.group)
-		if c.method == methodRead && c.reader != g { // the read is that of an earlier replica
+		if c.method == methodRead && c.reader != g { // the group's replica has since been replaced
 			return
 		}
 		if c.group != wire.MetadataGroup && calledBySaver(c.method) {
@@ -229,7 +239,8 @@ func (w *callWatch) tick(e *Engine) (stuck map[wire.GroupID]MachineStuck, savers
 			return
 		}
 		// This call is stuck. other is the stuck call that was found earlier for the group, or the
-		// zero value.
+		// zero value. If other blocks the applier, it stays. Otherwise this call replaces it if
+		// this call blocks the applier or is older.
 		other := stuck[c.group]
 		outranksOther := !blocksApplier(other.Method) && (blocksApplier(c.method) || age > other.For)
 		if outranksOther {
@@ -265,12 +276,13 @@ func (e *Engine) watchMachines() {
 			e.wakeGroup(id)
 		}
 	}
+	// Start another saver if all present ones are held up in machines.
 	e.addSaverIfBlocked(savers)
 }
 
-// nodeCapacity is how many bytes of requests may wait in the node. The bytes that wait for stuck
-// machines are added to the limit, or a few such groups would leave no capacity for the others.
-// GroupBytes still bounds each of those groups.
+// nodeCapacity returns how many bytes of requests may wait in the node. The bytes that wait for
+// stuck machines are added to Config.NodeBytes, or a few such groups would leave no capacity for
+// the others. Config.GroupBytes still bounds each of those groups.
 func (e *Engine) nodeCapacity() int64 { return int64(e.cfg.NodeBytes) + e.calls.stuckBytes.Load() }
 
 // isBackedUp reports whether requests pile up behind a stuck machine. Forwarded requests for g are

@@ -35,31 +35,33 @@ type worker struct {
 	e      *Engine
 	number int // its index in Engine.workers
 	inbox  *inbox
-	// ticked is Engine.ticks at the last tick processed. It shows that the worker does not hang.
+	// ticked is the value of Engine.ticks at the last tick that the worker has processed. Other
+	// goroutines can tell from it whether the worker hangs.
 	ticked  atomic.Int64
-	drained chan struct{} // closed once when a draining worker has nothing left
+	drained chan struct{} // closed when a draining worker has no work left
 
-	// The groups, by how much attention they need.
+	// These are the worker's groups, by how much attention they need.
 	groups         []*group  // all of them
 	ticking        []*group  // those that get ticks: all but the sleeping ones
 	active         []*group  // those to be visited in this turn, each once
 	expiredTenures []*tenure // past leaderships whose proposals may still be answered
 
-	// What one phase of a turn leaves for a later one. The memory is reused from turn to turn.
+	// These buffers hold what one phase of a turn leaves for a later phase, which the comments
+	// name. Their memory is reused from turn to turn.
 	inboxItems  inboxItems        // taken out of the inbox
-	died        []wire.NodeID     // for handleDeaths
-	rd          raft.Ready        // of the core that is being collected
-	out         outbox            // for sendBatches
-	batch       logBatch          // for persist
-	toApply     []applyJob        // for apply
+	died        []wire.NodeID     // nodes found dead, for handleDeaths
+	rd          raft.Ready        // the output of the core that is being visited
+	out         outbox            // messages, for sendBatches
+	batch       logBatch          // log writes, for persist
+	toApply     []applyJob        // committed entries, for apply
 	readResults []readIndexResult // for handleReadIndexes
-	// peakTicking is the most groups that were ticking since freeBuffers last freed the
-	// buffers above.
+	// peakTicking is the largest length of ticking since freeBuffers last freed the buffers above.
+	// They are freed again once far fewer groups are awake than that.
 	peakTicking int
 
-	// How far the disk is behind this worker.
+	// These fields say how far the disk is behind this worker.
 	outstanding int // log batches on their way to the disk
-	stallTicks  int // ticks for which some have been outstanding and none has become durable
+	stallTicks  int // ticks for which batches have been outstanding and none became durable
 	// stalled says that stallTicks has reached an election timeout, and that the leaderships were
 	// offered to other nodes.
 	stalled bool
@@ -67,10 +69,11 @@ type worker struct {
 	halted  bool // the log has failed permanently
 
 	overload overload // whether turns take so long that ticks are withheld
-	draining bool     // Close has asked it to hand its leaderships over and finish the requests
+	draining bool     // set by Close: hand over the leaderships and finish the requests
 }
 
-// readIndexResult is the answer of a core to one read index round.
+// readIndexResult is a core's answer to a linearizable read: the log index that group g must have
+// applied before the read is served.
 type readIndexResult struct {
 	g    *group
 	read raft.Read
@@ -86,7 +89,7 @@ func newWorker(e *Engine, number int) *worker {
 	}
 }
 
-// loop turns whenever there is something to do, until done is closed.
+// loop runs a turn whenever there is something to do, until done is closed.
 func (w *worker) loop(done <-chan struct{}) {
 	w.out.clock.start(w)
 	defer w.out.clock.timer.Stop()
@@ -109,11 +112,11 @@ func (w *worker) loop(done <-chan struct{}) {
 }
 
 // yieldToCallers lets callers that are ready to run add their requests to the next turn. Go runs
-// the worker as soon as the first of them has woken it, so each would otherwise get a turn,
-// datagrams and a sync of its own.
+// the worker as soon as the first caller has woken it. Without a pause, each request would
+// therefore get a turn, datagrams and a sync of its own.
 //
 // There are two cases. Callers that have just got an answer are likely to send their next request,
-// so the worker waits briefly for them. A burst of requests to many quiet groups cannot be foreseen
+// so Gather waits briefly for them. A burst of requests to many quiet groups cannot be foreseen
 // like that. So the worker also yields once if the waiting request may be the first of a burst.
 func (w *worker) yieldToCallers() {
 	w.inbox.callers.Gather(w.inbox.requests)
@@ -122,7 +125,8 @@ func (w *worker) yieldToCallers() {
 	}
 }
 
-// activate puts g on this turn's list unless it is there.
+// activate adds g to the groups that this turn visits, unless it is among them. It also makes sure
+// that g gets ticks.
 func (w *worker) activate(g *group) {
 	if !g.active {
 		g.active = true
@@ -172,9 +176,9 @@ func (w *worker) removeGroup(g *group) {
 func (w *worker) evict(g *group) {
 	g.core = nil
 	// The other members must wake up, since they cannot rely on this replica any more. deactivate
-	// publishes a new view, which sends them a wake-up if slept is set. Set it in any case: they
-	// may be asleep even if this replica never was, because it may have missed the leader's
-	// MsgSleep.
+	// publishes a new view, which is the replica's status for other goroutines. Publishing sends
+	// the members a wake-up if slept is set. Set slept even if this replica never slept: it may
+	// have missed the MsgSleep with which the leader has put the others to sleep.
 	g.sleep.slept = true
 	g.deactivate(g.fault.Load())
 }
@@ -188,8 +192,9 @@ func (g *group) deactivate(why *wire.Error) {
 	g.publish(&view{role: raft.Follower, term: v.term, members: v.members})
 }
 
-// failAll fails the requests that the worker holds for g. Commands in the log get
-// CodeUnknownOutcome, because other replicas or the next start may still apply them.
+// failAll fails the requests that the worker holds for g. The commands that are in the log already
+// (g.pending) get CodeUnknownOutcome, because other replicas or the next start may still apply
+// them. All other requests get the error why.
 func (g *group) failAll(why *wire.Error) {
 	g.pending.drop(&wire.Error{
 		Code:   wire.CodeUnknownOutcome,

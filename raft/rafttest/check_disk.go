@@ -6,7 +6,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// voteIn returns the voter, term and candidate of the vote that a sent message reveals, if any. A
+// The checkers in this file verify that a replica's messages promise only what its disk holds. Each
+// gets every Event of a simulated run, together with the Model of all replicas, and returns an
+// error for a violation. A ballot is a pair of a voter and a term.
+//
+// voteIn returns the ballot and the candidate of the vote that a sent message reveals, if any. A
 // granted vote reveals one, and so does a vote request, since a candidate votes for itself.
 func voteIn(e *Event) (ballot, wire.NodeID, bool) {
 	msg := &e.Message
@@ -20,8 +24,9 @@ func voteIn(e *Event) (ballot, wire.NodeID, bool) {
 	return ballot{}, wire.NoNode, false
 }
 
-// voteDurability checks that a vote is on disk before it is granted, and a candidate's own vote
-// before it asks for others. It holds the durable votes.
+// voteDurability checks that a vote is on disk before it is granted, and that a candidate's own
+// vote is on disk before it asks for other votes. The map has the candidate of each vote that is
+// on disk.
 type voteDurability map[ballot]wire.NodeID
 
 // observe records durable votes and checks those that are sent.
@@ -37,7 +42,7 @@ func (durable voteDurability) observe(_ *Model, e *Event) error {
 }
 
 // singleVote checks that a replica votes for only one candidate in a term, even across crashes
-// (thesis section 3.4). It holds the votes sent so far.
+// (section 3.4 of the Raft thesis). The map has the candidate of each vote that was sent so far.
 type singleVote map[ballot]wire.NodeID
 
 // observe compares a vote that is sent with the one sent before.
@@ -66,8 +71,8 @@ func ackDurability(m *Model, e *Event) error {
 		return fmt.Errorf("%s acknowledges %d to %s and has %d on disk", e.Node, msg.Index, msg.To, r.Durable.Last())
 	}
 
-	// The entry can be compared only while the receiver still leads that term. View is its log
-	// including the pending writes.
+	// The entry can be compared only while the receiver still leads that term. Now is a replica's
+	// present status. View is its log including the pending writes, and Durable its log on disk.
 	leader := m.Replica(msg.To)
 	if !leader.Alive || !isLeader(leader.Now) || leader.Now.Term != msg.Term {
 		return nil

@@ -11,17 +11,20 @@ import (
 )
 
 // The retention deletes old objects by this node's clock, so a clock that jumps ahead would delete
-// the whole history. The retention therefore runs only if the other nodes confirm the time. A node
-// that has no peer to ask waits for a while after its own clock has jumped.
+// the whole history. Before each run, checkClock therefore asks the other nodes for their time. The
+// run is skipped if most of those that answer disagree with this node. If none answers, a jumpWatch
+// decides: the run is skipped for a while after this node's own clock has jumped.
 
 const (
-	// maxClockError is how wrong the clock may be for the retention.
+	// maxClockError is the largest difference between clocks, or jump of a clock, at which the
+	// retention still runs.
 	maxClockError = 10 * time.Minute
-	// jumpTrustedAfter is how long a clock must keep a new time before that counts as right.
+	// jumpTrustedAfter is how long after a jump the clock's new time is accepted as right.
 	jumpTrustedAfter = retentionInterval
 )
 
-// clockReading is the request and the reply of clockService. Nodes of release 0.4 do not answer.
+// clockReading is the request and the reply of clockService, with which a node asks another for its
+// time. Nodes of release 0.4 do not answer.
 type clockReading struct{ UnixMilli int64 }
 
 var clockService = peerrpc.NewService(
@@ -32,7 +35,8 @@ func (s *Shipper) serveClock(context.Context, flotilla.NodeID, clockReading) (cl
 	return clockReading{time.Now().UnixMilli()}, nil
 }
 
-// jumpWatch compares the wall clock with the time that has really passed.
+// jumpWatch detects jumps of the wall clock. It compares the wall clock with the process's uptime,
+// which is measured by the monotonic clock and cannot jump.
 type jumpWatch struct {
 	mu sync.Mutex
 	// zero is the wall time at which the process started, according to the last trusted reading. It

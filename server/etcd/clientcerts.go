@@ -20,8 +20,8 @@ const (
 	// ownBackdate is how far package pki backdates the start of a certificate that it issues. That
 	// hour does not count as a part of the certificate's lifetime.
 	ownBackdate = time.Hour
-	// labelledExpiries is the most keyspaces for which the metrics show when a client certificate
-	// expires. Each of them takes a time series.
+	// labelledExpiries is the maximum number of keyspaces for which the metrics show when a client
+	// certificate expires. There is a limit because each of them takes a time series.
 	labelledExpiries = 100
 )
 
@@ -71,10 +71,10 @@ func (l *listener) recordCertificate(c *conn) {
 }
 
 // certificateUse returns c.certificate with its keyspace filled in. That is the keyspace that c has
-// used last. If c has used none, it is the keyspace under whose limits c was admitted (p.keyspace).
-func (c *conn) certificateUse(p limitScope) diagnose.Use {
+// used last. If c has used none, it is scope.keyspace, against whose limits c is counted.
+func (c *conn) certificateUse(scope limitScope) diagnose.Use {
 	use := *c.certificate
-	use.Keyspace = p.keyspace
+	use.Keyspace = scope.keyspace
 	if k := c.lastKeyspace.Load(); k != nil {
 		use.Keyspace = k.name
 	}
@@ -83,9 +83,9 @@ func (c *conn) certificateUse(p limitScope) diagnose.Use {
 
 // recordClosed remembers the certificate of a connection that has closed. It skips a revoked
 // certificate, which nobody needs to renew.
-func (l *listener) recordClosed(c *conn, p limitScope) {
+func (l *listener) recordClosed(c *conn, scope limitScope) {
 	if c.certificate != nil && certauth.CheckRevoked(l.view(), c.leaf) == nil {
-		l.certificates.Closed(c.certificateUse(p))
+		l.certificates.Closed(c.certificateUse(scope))
 	}
 }
 
@@ -95,9 +95,9 @@ func (l *listener) recordClosed(c *conn, p limitScope) {
 func (l *listener) expiringCertificates() []diagnose.Certificate {
 	l.mu.Lock()
 	open := make([]diagnose.Use, 0, len(l.admitted))
-	for c, p := range l.admitted {
+	for c, scope := range l.admitted {
 		if c.certificate != nil {
-			open = append(open, c.certificateUse(p))
+			open = append(open, c.certificateUse(scope))
 		}
 	}
 	l.mu.Unlock()
@@ -125,22 +125,25 @@ func (l *listener) overdueCertificates() (earliest []diagnose.Certificate, count
 	return earliest, count
 }
 
-// clientCertificateFindings returns at most one finding. It names no user and no address, because
-// more roles may read the status than may see a keyspace's clients.
+// clientCertificateFindings returns a finding for the cluster's status if any client certificate is
+// overdue, and otherwise none. The finding names no user and no address, because the status is
+// shown to callers who may not see a keyspace's clients.
 func (s *Server) clientCertificateFindings() []protocol.Finding {
 	earliest, count := s.listener.overdueCertificates()
 	if count == 0 {
 		return nil
 	}
 
+	// The finding describes the certificate that expires first. Its text is built from phrases,
+	// which are formatted like Sprintf. next is the step that the operator is advised to take.
 	first, self := earliest[0], s.host.NodeID()
-	of := phrase.Words("the cluster")
+	owner := phrase.Words("the cluster")
 	verb := phrase.Words("expires")
 	ends := time.UnixMilli(first.EndsUnixMS)
 	const renew = "renew it and have the client reconnect"
 	next := phrase.Next("renew", renew)
 	if first.Keyspace != "" {
-		of = phrase.Of("keyspace %s", first.Keyspace)
+		owner = phrase.Of("keyspace %s", first.Keyspace)
 		next = phrase.Next("renew_in_keyspace", renew+"; `flotilla keyspace show {keyspace}` names the client").
 			For(first.Keyspace)
 	}
@@ -149,7 +152,7 @@ func (s *Server) clientCertificateFindings() []protocol.Finding {
 	}
 
 	text := phrase.Of("a client of %s uses node %d with a certificate that %s on %s (serial %.40s)",
-		of, self, verb, ends.UTC().Format(time.RFC3339), first.Serial)
+		owner, self, verb, ends.UTC().Format(time.RFC3339), first.Serial)
 	if count > 1 {
 		var names []string
 		for _, c := range earliest {

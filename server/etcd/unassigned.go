@@ -7,9 +7,10 @@ import (
 	"flotilla/internal/util/budget"
 )
 
-// maxUnassigned bounds the unassigned calls of all anonymous connections together. With little
-// memory the bound is lower (anonymousCapacity). A call is unassigned if it counts against no
-// keyspace's limits, such as a login or a health check.
+// maxUnassigned bounds the unassigned calls of all anonymous connections together. A call is
+// unassigned if it counts against no keyspace's limits, such as a login or a health check. A
+// connection is anonymous if it belongs to no keyspace yet. With little memory the bound is lower
+// (anonymousCapacity).
 const maxUnassigned = 2048
 
 // unassignedCalls counts the unassigned calls by client machine, which is known by its IP address
@@ -24,13 +25,15 @@ type unassignedCalls struct {
 	all gauge
 
 	mu sync.Mutex
-	// of has only the machines with calls in progress.
+	// of maps a machine's address (see originOf) to its gauge. It has only the machines with calls
+	// in progress.
 	of map[netip.Prefix]*gauge
 }
 
-// anonymousCapacity returns how many connections and calls fit into the memory account of anonymous
-// connections. Connections get a quarter of it and calls a half, so that neither can starve the
-// other. A connection takes connMemory, and a call takes streamMemory plus its receive window.
+// anonymousCapacity returns how many connections and calls fit into memory, the account that all
+// anonymous connections share. Connections get a quarter of it and calls a half, so that neither
+// can starve the other. A connection takes connMemory, and a call takes streamMemory plus its
+// receive window. However little memory there is, one connection and two calls are allowed.
 func anonymousCapacity(memory *budget.Account) (connections, calls int) {
 	limit := memory.MaxReservation()
 	connections = int(min(max(limit/4/connMemory, 1), maxAnonymous))
@@ -38,8 +41,9 @@ func anonymousCapacity(memory *budget.Account) (connections, calls int) {
 	return connections, calls
 }
 
-// takeFor counts a call of connection c, and reports whether it may go ahead. It may if c has fewer
-// than limit such calls, and its machine is within its share. The caller must then call releaseFor.
+// takeFor reports whether an unassigned call of connection c may go ahead, and if so counts it. The
+// call may go ahead if c has fewer than limit such calls, and c's machine is within its share. The
+// caller must then call releaseFor when the call ends.
 func (u *unassignedCalls) takeFor(c *conn, limit int32) bool {
 	if c.unassigned.Add(1) <= limit && u.take(originOf(c.raw)) {
 		return true
@@ -53,7 +57,8 @@ func (u *unassignedCalls) releaseFor(c *conn) {
 	c.unassigned.Add(-1)
 }
 
-// take counts a call if the limit allows it. The caller must then call release.
+// take counts a call of the machine from, and reports whether its share allows the call. If so, the
+// caller must call release when the call ends.
 func (u *unassignedCalls) take(from netip.Prefix) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -28,8 +28,8 @@ const (
 )
 
 var (
-	// ErrStarting is the answer of a node whose part has not started yet. It has the code for a
-	// missing leader, so that the request is tried again.
+	// ErrStarting is the answer of a node whose part has not started yet. It uses CodeNoLeader,
+	// because clients retry after that code.
 	ErrStarting = &wire.Error{Code: wire.CodeNoLeader, Detail: "the node is starting"}
 
 	// ErrNoBackup is the answer of a program that leaves out the backup.
@@ -47,13 +47,13 @@ var (
 	}
 )
 
-// Parts are the optional parts that one node runs at one moment.
+// Parts holds the optional parts that a node is running. A part that does not run is nil.
 type Parts struct {
 	Backup  BackupRecovery
 	Links   Links
 	Standby Standbys
-	// Starting says that the parts which are nil have yet to start. Otherwise the program leaves
-	// them out.
+	// Starting is true if the parts that are nil have yet to start. If it is false, the program
+	// does not have them.
 	Starting bool
 }
 
@@ -77,8 +77,9 @@ func (p Parts) find(which part) (running any, refusal *wire.Error) {
 
 type partsKey struct{}
 
-// WithParts returns a context for server.Open. That server calls parts for each request, and
-// ignores the parts in its Config. This is for a node whose parts start after its server.
+// WithParts returns a context to pass to server.Open. The server then calls the function parts for
+// each request, and ignores the parts in its Config. This is for a node whose parts start after
+// its server.
 func WithParts(ctx context.Context, parts func() Parts) context.Context {
 	return context.WithValue(ctx, partsKey{}, parts)
 }
@@ -89,11 +90,12 @@ func PartsFrom(ctx context.Context) func() Parts {
 	return parts
 }
 
-// Node is what a PartCommand needs of the node that has received it.
+// Node has what a PartCommand needs from the node that has received it. View is that node's
+// catalog.
 type Node struct {
 	Parts
 	View *catalog.View
-	// CheckTakesReplicas fails if the node is drained.
+	// CheckTakesReplicas returns an error if the node is drained, and so takes no replicas.
 	CheckTakesReplicas func() error
 }
 
@@ -106,8 +108,8 @@ type partRow[Request, Reply any] struct {
 	subject func(Request) (keyspace, target string)
 	// admit may refuse a request before the part is looked for. It may be nil.
 	admit func(Node, Request) error
-	// withoutPart is the reply of a node at which the part does not run. If it is nil, such a node
-	// refuses the command.
+	// withoutPart returns the reply of a node at which the part does not run. If it is nil, such a
+	// node refuses the command.
 	withoutPart func(Parts) Reply
 }
 
@@ -133,7 +135,8 @@ var partCommands []PartCommand
 // PartCommands returns the commands that parts carry out.
 func PartCommands() iter.Seq[PartCommand] { return slices.Values(partCommands) }
 
-// inPart says that a part carries out c. Call it only to initialize a package variable.
+// inPart declares that the part row.part carries out c, and returns c. Call it only to initialize a
+// package variable.
 func (c Command[Request, Reply]) inPart(row partRow[Request, Reply]) Command[Request, Reply] {
 	partCommands = append(partCommands, &partCommand[Request, Reply]{command: c, partRow: row})
 	return c
@@ -213,7 +216,7 @@ func (p *partCommand[Request, Reply]) Do(ctx context.Context, at Node, request a
 	return p.handler(ctx, at.Parts, q)
 }
 
-// unavailable is the answer of a node at which the part does not run.
+// unavailable returns the answer of a node at which the part does not run.
 func (p *partCommand[Request, Reply]) unavailable(parts Parts) (none Reply, _ error) {
 	if p.withoutPart != nil {
 		return p.withoutPart(parts), nil

@@ -29,7 +29,13 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// accessCommands are the subcommands of keyspace that control access.
+// accessCommands returns the subcommands of "flotilla keyspace" that control who may use a
+// keyspace. Besides the certificates of the cluster's own CA, a keyspace can accept those of other
+// CAs, which it is said to trust. An open keyspace also admits clients without a certificate.
+//
+// A command that changes rights describes the change in a shell.Loss, which is the content of a
+// confirmation prompt. Connection.ConfirmAndRun shows it, asks the user if necessary, and then
+// makes the change.
 func accessCommands(sh *shell.Shell) []*cli.Command {
 	setOpen := func(open bool) cli.ActionFunc {
 		return cmdline.Action(func(ctx context.Context, s *cmdline.Settings) error {
@@ -110,7 +116,8 @@ func caResults(certs []*x509.Certificate) ([]caResult, *shell.Table) {
 	return results, t
 }
 
-// readCAs returns the CAs in a file, and warns of the certificates that it leaves out.
+// readCAs returns the CAs in a file, or in standard input if path is "-". It prints a warning for
+// each certificate in the file that cannot be used as a CA.
 func readCAs(sh *shell.Shell, path string) ([]*x509.Certificate, error) {
 	in := sh.In
 	if path != "-" {
@@ -172,8 +179,8 @@ func keyspaceTrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 				Authority: ca.Raw,
 				Move:      move,
 			})
-			// Nodes older than 0.4 refuse the request for a plan. Go on without one, unless a flag
-			// depends on it.
+			// Nodes older than 0.4 refuse the request for a plan with ErrUsage. Go on without a
+			// plan, unless --move-clients or --dry-run is given, which such nodes do not support.
 			if errors.Is(err, client.ErrUsage) && !move && !dryRun {
 				break
 			} else if err != nil {
@@ -202,8 +209,8 @@ func keyspaceTrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 	})
 }
 
-// trust adds cas to the keyspace. With move, it also routes to this keyspace the clients of those
-// CAs that name no keyspace.
+// trust makes the keyspace trust cas. If move is set, the clients of those CAs also reach this
+// keyspace from then on whenever they do not name a keyspace.
 func trust(ctx context.Context, c connect.Connection, name string, cas []*x509.Certificate, move bool) error {
 	if err := c.TrustAuthorities(ctx, name, cas...); err != nil || !move {
 		return err
@@ -257,9 +264,10 @@ var fingerprintLike = regexp.MustCompile(`^[0-9a-f]{8,64}$`)
 // namedCAs returns the CAs that a command-line argument selects. The argument, selector, is a file,
 // a fingerprint or "all".
 //
-// It looks among trusted first. If none matches, it calls issuers, which returns the CAs of other
-// clusters whose certificates the keyspace accepts. Finding none there either is an error, because
-// a mistyped argument must not look as if access had been taken away.
+// It first looks among trusted, the CAs that the keyspace trusts. If none matches, it calls
+// issuers, which returns the CAs of other flotilla clusters whose certificates the keyspace
+// accepts. Finding none there either is an error, because a mistyped argument must not look as if
+// access had been taken away.
 func namedCAs(
 	sh *shell.Shell,
 	selector string,
@@ -271,7 +279,8 @@ func namedCAs(
 	if selector == "all" {
 		return trusted, nil
 	}
-	// The argument is a fingerprint only if it looks like one and no file has that name.
+	// The argument is a fingerprint only if it looks like one and no file has that name. Otherwise
+	// read it as a file.
 	if _, err := os.Stat(selector); !fingerprintLike.MatchString(prefix) || !errors.Is(err, os.ErrNotExist) {
 		inFile, err := readCAs(sh, selector)
 		if err != nil {
@@ -337,7 +346,8 @@ func keyspaceDistrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings)
 			fingerprints = nil
 		}
 		// Get the warnings that "flotilla apply" would give for trusting only the remaining CAs.
-		// They are printed after the change.
+		// review makes that plan, and WarnAfter has its warnings printed after the change, without
+		// a question.
 		kept := slices.DeleteFunc(access.Authorities, func(ca *x509.Certificate) bool {
 			return slices.ContainsFunc(gone, ca.Equal)
 		})

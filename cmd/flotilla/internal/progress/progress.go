@@ -20,10 +20,10 @@ const (
 	linesInterval = 10 * time.Second
 )
 
-// Progress reports on a transfer. One goroutine at a time uses it.
+// Progress prints the progress of a transfer. It is not safe for concurrent use.
 type Progress struct {
 	w    io.Writer
-	live bool // w is a terminal, where a line can change
+	live bool // whether w is a terminal, on which a line can be redrawn
 	now  func() time.Time
 
 	lastPrinted time.Time
@@ -32,7 +32,7 @@ type Progress struct {
 	what  string
 	since time.Time
 	from  int64
-	width int // of the line on the terminal
+	width int // the width of the line now on the terminal, or 0 if there is none
 }
 
 // New returns a Progress that writes to w and ignores write errors. live says that w is a terminal.
@@ -64,8 +64,8 @@ func (p *Progress) Waiting(text string) {
 	}
 }
 
-// Working shows the state of work that is no transfer. Unlike Waiting, it also prints a line now
-// and then where there is no terminal.
+// Working shows the state of work other than a transfer. Unlike Waiting, it also prints a line now
+// and then if the output is not a terminal.
 func (p *Progress) Working(text string) {
 	if now := p.now(); p.live || now.Sub(p.lastPrinted) >= linesInterval {
 		p.lastPrinted = now
@@ -135,7 +135,7 @@ func formatTransfer(done, total int64, separator string, moved int64, took time.
 	return text
 }
 
-// Size is n bytes for people to read.
+// Size formats n bytes for people to read, as in "1.5 GiB".
 func Size(n int64) string {
 	for i, unit := range []string{"GiB", "MiB", "KiB"} {
 		// The units are 2^30, 2^20 and 2^10 bytes.

@@ -9,7 +9,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Sentinels of BeginInstall.
+// These errors are returned by BeginInstall.
 var (
 	// ErrSnapshotOld says that the replica or its log already holds everything in the snapshot.
 	ErrSnapshotOld = errors.New("snapshot is not needed")
@@ -23,26 +23,27 @@ var (
 // A replica that lacks entries which its leader has already discarded catches up from a snapshot.
 // The core never sees the snapshot's data. The host, which is the code that drives the core,
 // receives the data and has the state machine load it. The core decides whether the snapshot is
-// needed, and afterwards moves its own log and indexes to it. Meanwhile it hands out no committed
-// entries to be applied. Labels such as I18 name the invariants in doc.go.
+// needed, and afterwards moves its own log and indexes to it. Labels such as I18 name the
+// invariants in doc.go.
 //
-// The host makes these calls (snapshotstream/DESIGN.md describes the whole install):
+// The steps of an install are these (snapshotstream/DESIGN.md has more):
 //
-//	Step(MsgSnapshot)   with the announcement, the message that precedes the data; if the sender's
-//	                    term is old or nothing is lacking, the next Ready has a reply
-//	WantsSnapshot       to ask whether the data is worth receiving
-//	BeginInstall        when the data is verified and durable; the core stops handing out
-//	                    entries and campaigning (I18)
-//	...                 entries already handed out are applied or dropped, and the machine loads
-//	                    the data
-//	Installed           the next Update moves log, commit index and membership; the leader is told
-//	                    once it is durable
-//	AbandonInstall      instead of Installed, if the machine is unchanged
+//   1. The host passes the announcement to Step. That is the MsgSnapshot which precedes the data.
+//      If the sender's term is old, or the replica lacks nothing, the next Ready has a reply.
+//   2. The host calls WantsSnapshot, to ask whether the data is worth receiving.
+//   3. When the data is verified and durable, the host calls BeginInstall. The core stops handing
+//      out committed entries, and stops campaigning (I18).
+//   4. The host applies or drops the entries that it has already got, and has the machine load
+//      the data.
+//   5. The host calls Installed, or AbandonInstall if the machine is unchanged. After Installed,
+//      the next Update moves the log, the commit index and the membership to the snapshot. The
+//      leader gets its acknowledgement once that Update is durable.
 //
-// A crash before that Update is durable leaves the log as it was. If a machine that keeps its state
-// on disk is then ahead of the log, the host uses MoveTo before New.
+// A crash before that Update is durable leaves the log as it was. A machine that keeps its state on
+// disk may then be ahead of the log. In that case the host applies the update from MoveTo before it
+// calls New.
 
-// install is a snapshot on its way into this replica.
+// install tracks a snapshot from its announcement until it is installed at this replica.
 type install struct {
 	// announced is the highest index of a snapshot that a leader has announced and that we lack.
 	announced wire.Index
@@ -82,13 +83,14 @@ func (c *Core) handleSnapshot(m wire.Message) error {
 	return nil
 }
 
-// AnnounceCommitted takes the place of Step for a MsgSnapshot whose sender need not lead. A
-// snapshot holds only committed entries, so a replica that has no leader can catch up from any
-// other replica. The sender does not become its leader, and gets no reply.
+// AnnounceCommitted is called instead of Step for a MsgSnapshot whose sender need not be the
+// leader. A snapshot holds only committed entries, so a replica that has no leader can catch up
+// from any other replica. The sender does not become its leader, and gets no reply.
 //
 // m.Term must be the sender's current term, which the replica adopts if it is higher. Otherwise the
-// replica could go on following the leader of an earlier term. That leader may lack the snapshot's
-// entries, and would misread their acknowledgement as one of its own entries.
+// replica could go on following the leader of an earlier term. That leader may have other entries
+// at the snapshot's indexes. When the replica acknowledged the snapshot, the leader would wrongly
+// conclude that the replica holds those other entries.
 //
 // Errors are those of Step.
 func (c *Core) AnnounceCommitted(m wire.Message) error {
@@ -115,9 +117,10 @@ func (c *Core) AnnounceCommitted(m wire.Message) error {
 	return c.err
 }
 
-// commitIfInLog takes the knowledge that the entry of term t at index i is committed, and reports
-// whether our log holds that entry. If so, the log equals the leader's up to i (c.verified), the
-// commit index rises to i, and later entries stay.
+// commitIfInLog is called when the entry of term t at index i is known to be committed. It reports
+// whether our log holds that entry. If so, the log equals the leader's up to i, so c.verified,
+// which records how far the two are known to be equal, rises to i. So does the commit index. Later
+// entries stay.
 func (c *Core) commitIfInLog(i wire.Index, t wire.Term) (bool, error) {
 	inLog, err := c.log.matches(i, t)
 	if err != nil || !inLog {
@@ -128,15 +131,16 @@ func (c *Core) commitIfInLog(i wire.Index, t wire.Term) (bool, error) {
 	return true, nil
 }
 
-// WantsSnapshot reports whether a snapshot up to i that a leader has announced is still lacking
-// here, and no other one is being installed.
+// WantsSnapshot reports whether the replica needs the data of a snapshot up to index i. It does if
+// such a snapshot was announced, the replica has not committed that far, and no snapshot is being
+// installed.
 func (c *Core) WantsSnapshot(i wire.Index) bool {
 	return c.err == nil && c.role != Leader && !c.install.active && i > c.commit && i <= c.install.announced
 }
 
 // BeginInstall tells the core that the data of s is complete and durable, and that the machine is
-// about to load it. Errors, all without effect: ErrSnapshotOld, ErrInstalling, ErrNotAnnounced,
-// ErrMalformed.
+// about to load it. If it fails with ErrSnapshotOld, ErrInstalling, ErrNotAnnounced or
+// ErrMalformed, no install has begun.
 func (c *Core) BeginInstall(s wire.Snapshot) error {
 	if err := c.installable(&s); err != nil {
 		return fmt.Errorf("install snapshot %d of group %d: %w", s.Index, c.group, err)
@@ -180,8 +184,9 @@ func (c *Core) installable(s *wire.Snapshot) error {
 func (c *Core) AbandonInstall() { c.install.active, c.install.snap = false, nil }
 
 // Installed tells the core that the machine holds the snapshot's state. If the log lacks the
-// snapshot's last entry, the whole log is discarded; otherwise it stays. Applied index and
-// membership move in either case.
+// snapshot's last entry, the whole log is discarded. Otherwise the log stays. In either case the
+// applied index moves to the snapshot's index, and the core adopts the snapshot's membership if
+// that is newer.
 func (c *Core) Installed() {
 	assert.That(c.install.active, "I18: a snapshot is installed that was never begun")
 	s := *c.install.snap
@@ -219,8 +224,8 @@ func (c *Core) Installed() {
 }
 
 // resetLog empties the log, so that it starts after s. Acknowledgements that still wait for a write
-// are dropped, because they would confirm entries that are now discarded. So is a pending
-// compaction.
+// are dropped, because they would confirm entries that are now discarded. A pending compaction is
+// dropped too.
 func (c *Core) resetLog(s *wire.Snapshot) {
 	c.persist.drop((*wire.Message).IsAck)
 	// Forget all membership changes of the discarded log.
@@ -228,11 +233,12 @@ func (c *Core) resetLog(s *wire.Snapshot) {
 	c.log.reset(s.Index, s.Term)
 	c.setCommit(s.Index)
 	c.verified = s.Index
-	c.persist.membership = true // stored with the reset log, changed or not
+	c.persist.membership = true // a reset always stores the membership, changed or not
 	c.persist.compact = 0
 }
 
-// skipTo records that the state machine holds the state at i.
+// skipTo records that the state machine has loaded the state at index i, so that no entry up to i
+// is left to hand out or to apply.
 func (a *applyTracker) skipTo(i wire.Index) {
 	assert.That(i >= a.handedOut, "I7: the state machine goes back")
 	a.handedOut, a.applied = i, i

@@ -12,22 +12,27 @@ import (
 	"flotilla/internal/link/linkwire"
 )
 
-// Report is the status of a link, by which a keyspace (the copy) follows a source. The keyspace's
-// leader makes it, and Node is that leader. In a switch the keyspace takes over, and stops
-// following.
+// Report is the status of a link. A link makes a keyspace, called the copy, follow a source, which
+// is an etcd or a keyspace of another cluster. The copy first loads a snapshot of the source, and
+// then replays its changes. In a switch the copy takes over from the source, and stops following.
+//
+// The link's work is done by a runner at the copy's leader, so the report is made there.
 type Report struct {
+	// Group and Name identify the copy, and Node is its leader.
 	Group flotilla.GroupID
 	Name  string
 	Node  flotilla.NodeID
-	Link  linkwire.Link
-	// Copying says that a snapshot of the source is being copied or awaited. CopiedBytes is how
-	// much of it has arrived.
+	// Link is the link as the copy has stored it in its replicated state.
+	Link linkwire.Link
+	// Copying is set while the copy is loading a snapshot of the source, or waits for one.
+	// CopiedBytes is how much of the snapshot has arrived.
 	Copying     bool
 	CopiedBytes int64
-	// ComparedKeys is how many keys a running comparison with the source has covered, or 0.
+	// ComparedKeys is the number of keys that have been compared with the source so far, if a
+	// comparison is running. Otherwise it is 0.
 	ComparedKeys int64
-	// Revision is the keyspace's, and SourceRevision the highest that the source is known to
-	// have had.
+	// Revision is the copy's revision. SourceRevision is the highest revision that the source is
+	// known to have had.
 	Revision, SourceRevision int64
 	// Lag is the age of the oldest write that the copy may lack. It grows while the source is
 	// silent, and is 0 after a switch.
@@ -35,16 +40,17 @@ type Report struct {
 	// Contact is the time since the source last answered. If it has not answered this leader yet,
 	// it is the time since this leadership began. It is 0 after a switch.
 	Contact time.Duration
-	// Confirmed says that this leader has seen the copy catch up. Until then Lag is only a
-	// lower bound.
+	// Confirmed is set once this leader has seen the copy catch up with the source. Until then Lag
+	// is only a lower bound.
 	Confirmed bool
 	// Troubles are the link's current problems, the most severe first.
 	Troubles []Problem
-	// Warnings are problems that the keyspace's other voters have in reaching the source. They
-	// would matter if one of those had to lead, and the link may work well despite them.
+	// Warnings are problems that the copy's other voters have in reaching the source. They would
+	// matter only if one of those voters became the leader, so the link may work well despite them.
 	Warnings []Problem `record:",optional"`
 }
 
+// reportService routes a request for a report to the runner at the copy's leader.
 var reportService = newLeaderService[peerrpc.None, Report]("link.report")
 
 // Report asks the leader of a keyspace for the report on its link. Without a link, the error is
@@ -72,6 +78,7 @@ func (r *runner) serveReport(context.Context, peerrpc.None) (Report, error) {
 	return r.report(), nil
 }
 
+// report returns the current status of r's link.
 func (r *runner) report() Report {
 	report := Report{
 		Group:    r.id,

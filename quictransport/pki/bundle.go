@@ -14,7 +14,8 @@ import (
 	"flotilla/internal/sys/fileutil"
 )
 
-// The names of the files in a TLS directory and in a CA directory.
+// These are the names of the files in a TLS directory, which holds the certificate and key of one
+// node or client and the CAs that it trusts, and in a CA directory, which holds a CA and its key.
 const (
 	CAFile        = "ca.crt"
 	CAKeyFile     = "ca.key"
@@ -29,24 +30,31 @@ const (
 	keyBlock  = "PRIVATE KEY"
 )
 
-// Bundle is a freshly issued certificate with its key and the CAs to trust.
+// Bundle is a newly issued certificate, with its private key and the CAs that its holder should
+// trust. Three methods write it to a TLS directory. They differ in what they may overwrite:
+//   - WriteDir overwrites everything.
+//   - Replace overwrites the key and certificate of the same holder, but not the trusted CAs.
+//   - WriteNew overwrites nothing.
 type Bundle struct {
+	// Name is the holder's identity: its cluster, its role, and for a node its id.
 	Name        Name
 	Certificate *x509.Certificate
-	CAs         []*x509.Certificate
-	key         *ecdsa.PrivateKey
+	// CAs begins with the CA that has signed Certificate.
+	CAs []*x509.Certificate
+	key *ecdsa.PrivateKey
 }
 
 // WriteDir writes ca.crt, NAME.crt and NAME.key to dir, where NAME is node or client. The key gets
-// mode 0600 and a new dir 0700. Each file is replaced atomically, the key first. A concurrent
-// Reload may find a mismatch and fail; the next one succeeds.
+// mode 0600, and dir is created with mode 0700 if necessary. Each file is replaced atomically, the
+// key first. So a concurrent Source.Reload may find a key that does not match the certificate, and
+// fail. The next Reload succeeds.
 func (b *Bundle) WriteDir(dir string) error {
 	return b.write(dir, file{CAFile, encodeCertificates(b.CAs...), 0o644})
 }
 
-// WriteNew is like WriteDir, but fails if the key or certificate exists. An existing ca.crt must
-// contain the signer or its parent. It is left unchanged, so that issuing a certificate never
-// changes what a node trusts.
+// WriteNew is like WriteDir, but fails if the key or the certificate exists. An existing ca.crt is
+// left unchanged, so that issuing a certificate never changes what a node trusts. That file must
+// contain the signing CA, or the CA that has issued the signing CA.
 func (b *Bundle) WriteNew(dir string) error {
 	certFile, keyFile := fileNames(b.Name.Role)
 	if err := refuseExisting(filepath.Join(dir, keyFile), filepath.Join(dir, certFile)); err != nil {
@@ -55,8 +63,8 @@ func (b *Bundle) WriteNew(dir string) error {
 	return b.Replace(dir)
 }
 
-// Replace is like WriteNew, for a directory that may hold an earlier key and certificate. It fails
-// if they belong to another node or cluster.
+// Replace is like WriteNew, but overwrites an earlier key and certificate. It fails if they belong
+// to another node or cluster.
 func (b *Bundle) Replace(dir string) error {
 	certFile, _ := fileNames(b.Name.Role)
 	// Ignore the error: a certificate that is missing or damaged may be replaced.
@@ -78,6 +86,7 @@ func (b *Bundle) Replace(dir string) error {
 	case err != nil:
 		return err
 	case !slices.ContainsFunc(trusted, b.trustedBy):
+		// The right CA may be in a damaged part of the file. withDamage mentions any such damage.
 		return withDamage(&Error{Fault: FaultExists, Path: path, Detail: "a CA other than the signing one"}, path)
 	}
 	return b.write(dir)
@@ -101,8 +110,9 @@ func (b *Bundle) Credentials() (*Credentials, error) {
 	return newCredentials(b.Name, b.chain(), b.key, b.CAs, origin{})
 }
 
-// chain returns the certificates that the holder presents. It includes an intermediate CA, because
-// others may trust only the root.
+// chain returns the certificates that the holder presents in a handshake. Besides its own, those
+// are the intermediate CAs, whose subject differs from their issuer, because others may trust only
+// the root.
 func (b *Bundle) chain() []*x509.Certificate {
 	chain := []*x509.Certificate{b.Certificate}
 	for _, ca := range b.CAs {
@@ -113,7 +123,7 @@ func (b *Bundle) chain() []*x509.Certificate {
 	return chain
 }
 
-// trustedBy reports whether ca is the signing CA or its parent.
+// trustedBy reports whether ca is the signing CA, or has issued the signing CA.
 func (b *Bundle) trustedBy(ca *x509.Certificate) bool {
 	signer := b.CAs[0]
 	return signer.Equal(ca) || bytes.Equal(signer.RawIssuer, ca.RawSubject) && signer.CheckSignatureFrom(ca) == nil

@@ -16,18 +16,19 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
-// ErrPartial says that an archive was written, but lacks something that cannot be recovered from
-// the backup. It wraps the first cause too.
+// ErrPartial means that an archive was written, but lacks something that cannot be recovered from
+// the backup. It is returned together with the first cause, and errors.Is finds both.
 var ErrPartial = errors.New("the file was written, but is not complete")
 
-// errLeftOut says that a keyspace proved unrecoverable while the archive was being written, and was
-// removed from the plan.
+// errLeftOut means that a keyspace proved unrecoverable while the archive was being written, and
+// was removed from the plan.
 var errLeftOut = errors.New("a keyspace is left out")
 
-// Assembled describes an archive that was made from a backup.
+// Assembled describes an archive that was made from a backup. An archive is one file with the state
+// of a whole cluster, whereas the backup consists of many objects in a bucket.
 type Assembled struct {
 	Keyspaces int `json:"keyspaces"`
-	// Newest is the time of the last change of any keyspace in it.
+	// Newest is the time of the last change to any keyspace in the archive.
 	Newest time.Time `json:"newest,omitzero"`
 	// Lacking describes each part of the cluster that is missing from the archive, or ends early.
 	Lacking []string `json:"lacking"`
@@ -54,13 +55,15 @@ type assembly struct {
 	truncated []error
 }
 
-// Assemble writes an archive with the latest state of the whole cluster to path, as `flotilla
-// snapshot save` would have. flotilla.Restore makes a new cluster of it. program is the caller's
-// version, and report, which may be nil, is called for each group that is done.
+// Assemble writes an archive with the latest state of the whole cluster to path, like one from
+// `flotilla snapshot save`. flotilla.Restore can create a new cluster from that archive. policy
+// says what to do if path exists. program is the caller's version. report, which may be nil, is
+// called after each group.
 //
-// A group of which the backup has nothing yet is deleted in the archive. If an object is missing or
-// cannot be used, and no other can replace it, its keyspace ends before it or is left out, and the
-// error is ErrPartial. Assembled.Lacking names all of these. After any other error no file is left.
+// If the backup has nothing yet of a group, the archive shows that group as deleted. If an object
+// is missing or unusable, and no other can replace it, the keyspace that needs it is written in an
+// earlier state or left out, and the error is ErrPartial. Assembled.Lacking lists all these cases.
+// After any other error no file is left.
 func (r *Reader) Assemble(
 	ctx context.Context,
 	path string,
@@ -84,6 +87,7 @@ func (r *Reader) AssembleAt(
 	report func(done, all int),
 ) (Assembled, error) {
 	to := saved.Target{Path: path, Policy: policy, Saved: cmp.Or(at, time.Now()), Program: program, Progress: report}
+	// reread repeats the whole function if an object has vanished since it was listed.
 	var a *assembly
 	err := reread(ctx, func() error {
 		p, err := r.newPlan(ctx, at, wholeHistory)
@@ -100,8 +104,8 @@ func (r *Reader) AssembleAt(
 		if err != nil {
 			return err
 		}
-		// Cache the objects that several keyspaces share, in the scratch space that is not needed
-		// otherwise.
+		// Cache the objects that several keyspaces share, until this function returns. The cache
+		// (the spool) uses the temporary disk space beyond what the replays need.
 		defer r.beginSpool(chains, needed)()
 
 		// An archive begins with the list of its groups, so start again if a group drops out.
@@ -116,6 +120,8 @@ func (r *Reader) AssembleAt(
 		return Assembled{}, err
 	}
 
+	// Add a remark for each truncated keyspace. Every remark goes into Lacking, and the first one
+	// with a fault becomes the error.
 	for _, err := range a.truncated {
 		a.addFault(0, err)
 	}
@@ -131,6 +137,8 @@ func (r *Reader) AssembleAt(
 
 // write creates the archive. It leaves no file if it fails.
 func (a *assembly) write(ctx context.Context, to saved.Target) error {
+	// c begins with only group 0. Each other group is added with a function that WriteArchive calls
+	// to get its state. A stored snapshot is copied as it is (Encoded), and a keyspace is replayed.
 	c := a.catalogOnly(ctx)
 	for id, snapshot := range a.snapshots {
 		c.Groups[id] = &saved.Group{Open: func(ctx context.Context) (saved.State, error) {
@@ -169,9 +177,9 @@ func (a *assembly) openKeyspace(ctx context.Context, id wire.GroupID) (saved.Sta
 	return s.saved(), nil
 }
 
-// dryRunAfter replays the keyspaces after id without writing them, so that all others that cannot
-// be recovered are removed from the plan too. The archive is then written twice in total, and not
-// once for each such keyspace.
+// dryRunAfter is called when the keyspace id has been left out. It replays the later keyspaces
+// without writing them, so that any others that cannot be recovered are removed from the plan too.
+// The archive is then written twice in total, and not once for each such keyspace.
 func (a *assembly) dryRunAfter(ctx context.Context, id wire.GroupID) error {
 	for _, later := range slices.Sorted(maps.Keys(a.keyspaces)) {
 		if later < id {
@@ -194,11 +202,13 @@ func (a *assembly) stateOf(ctx context.Context, id wire.GroupID) (s *State, err 
 	source := a.keyspaces[id]
 	err = reread(ctx, func() (err error) {
 		s, err = a.replayWithFallback(ctx, source.history, source.chain, a.moment)
+		// isPieceError and IsUnsound both mean that data in the backup is damaged or missing.
 		if source.inventoried && (isPieceError(err) || IsUnsound(err)) {
 			s, err = a.replayListed(ctx, source, s)
 		}
-		// After a transient error, an object may have moved since it was listed. List the history
-		// again for the next try, and take its new chain if that reaches as far as the old one.
+		// A transient error may mean that an object has moved since it was listed, and reread will
+		// try again. List the history anew for that try, and use its new chain if that reaches as
+		// far as the old one.
 		if !isTransient(err) {
 			return err
 		}
@@ -252,7 +262,9 @@ func (a *assembly) replayListed(ctx context.Context, source *keyspaceSource, fai
 	}
 	s, err := a.replayWithFallback(ctx, source.history, c, a.moment)
 	if err == nil {
-		// Fail if the new chain ends before the chain from the inventory did.
+		// Fail if the new chain ends before the chain from the inventory did. completeUntil makes
+		// that comparison, given a watermark (a record of how far a group was uploaded) at the old
+		// chain's end.
 		_, err = watermarks{c.base.Group: {To: source.chain.end.To}}.completeUntil(c)
 	}
 	return s, err

@@ -21,20 +21,23 @@ import (
 // temporary store, and applying (replaying) the commands that followed. The words of this file:
 //   - A piece is a stored base, or a stored run of commands (changes). It consists of sections,
 //     which are decoded one by one.
+//   - An extent describes a piece or a section. It has the commands after the log index From, up to
+//     the index To. Last is the time of its last command, in Unix milliseconds.
 //   - A history is all the pieces of one group. A name has several histories if several groups have
 //     had that name.
 //   - A chain is a base and the changes that follow it without a hole.
 //   - A watermark is a separate record of how far a keyspace was once shipped (uploaded). It shows
 //     whether the end of a history is lost.
+//   - A Moment is the time or the revision to restore. The zero Moment is the latest state.
 //
 // restore chooses a chain, has it replayed, and checks that the result is the state that was
 // asked for.
 //
-// maxBatch and maxBatchBytes bound the commands that are applied at once.
+// maxBatch and maxBatchBytes limit the number and the total size of the commands in one batch.
 const maxBatch, maxBatchBytes = 1024, 4 << 20
 
-// errHole says that the sections of an object do not follow each other, although their checksums
-// are right.
+// errHole means that commands are missing between two sections of an object, although the checksums
+// of the sections are right.
 var errHole = fmt.Errorf("%w: it lacks the commands", ErrDamaged)
 
 // State is a keyspace as it was at some moment, in a temporary directory. It must be closed.
@@ -42,15 +45,16 @@ type State struct {
 	// Group is the group that held the keyspace at that time.
 	Group    wire.GroupID
 	Revision int64
-	// Time is that of the last command of the state, or when its base was made.
+	// Time is the time of the last command in the state. If no command was replayed, it is the time
+	// of the base.
 	Time time.Time
-	// Latest says that the backup has nothing later of this group.
+	// Latest is set if the backup has no later state of this group.
 	Latest bool
-	// Complete is set if the state is the Latest. It is the time up to which the keyspace is known
-	// to have had this state. A later write may never have been shipped.
+	// Complete is the time up to which the keyspace is known to have had this state. A write after
+	// that time may never have been shipped. Complete is zero unless Latest is set.
 	Complete time.Time
-	// Successor is a group that has taken the name after the Latest state, and of which the backup
-	// has no base. It is 0 without one.
+	// Successor is a later group that has taken over the keyspace's name, but cannot be restored
+	// because the backup has no base of it. It is 0 if there is no such group.
 	Successor wire.GroupID
 	// Avoided has a sentence for each unusable object that the restore has worked around.
 	Avoided []string
@@ -58,13 +62,15 @@ type State struct {
 	dir     string
 	store   *mvcc.Store
 	machine *mvcc.Machine
-	// index and term are those of the last command that is applied or in batch.
+	// batch holds the commands that have been read and wait for flush to apply them. index and term
+	// are those of the last command read, whether it is applied or still in batch.
 	index      flotilla.Index
 	term       flotilla.Term
 	batch      []flotilla.Command
 	batchBytes int
-	// parentHash is the hash of the last command in the entry at index. The next section must have
-	// the same hash for that index, or it belongs to another history.
+	// parentHash is the hash of the last command in the log entry at index. The next section
+	// records the hash of the command that it follows. If the two differ, that section continues a
+	// different log.
 	parentHash parentHash
 	// through, unless 0, is the revision at which the replay stops. A keyspace that follows a
 	// source copies several of the source's revisions with one command, and such a command is cut
@@ -88,10 +94,10 @@ func (s *State) Close() error {
 	return os.RemoveAll(s.dir)
 }
 
-// Restore rebuilds the keyspace with that name as it was at a moment. It has checked every byte
-// that it used when it returns. Where an object cannot be used, it takes any other chain to the
-// same state. It refuses a time that a wrong clock has put in doubt. Errors are ErrNoMoment,
-// *ObjectError, ErrScratch, and those of the bucket.
+// Restore rebuilds the keyspace with the given name as it was at the moment m. It verifies all data
+// that it uses. If an object cannot be used, it tries other chains that lead to the same state. It
+// fails if m is a time, and a wrong clock makes it uncertain which state that time means. Errors
+// are ErrNoMoment, *ObjectError, ErrScratch, and those of the bucket.
 func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, err error) {
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return nil, err
@@ -110,10 +116,11 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 	return s, err
 }
 
-// restore does the work of Restore. need says how much of the histories to list.
+// restore does the work of Restore. need says whether to list the whole histories, or only their
+// newest parts. reread repeats the work if an object has vanished since it was listed.
 func (r *Reader) restore(ctx context.Context, name string, m Moment, need scope) (s *State, err error) {
 	err = reread(ctx, func() error {
-		// An error is tolerated: without watermarks, less of the backup counts as complete.
+		// Ignore an error. Without watermarks, State.Complete is merely earlier than it could be.
 		watermarks, _, _ := readWatermarks(ctx, r.bucket, r.cluster)
 		histories, err := r.historiesFor(ctx, name, need)
 		if err == nil {
@@ -136,8 +143,9 @@ func (r *Reader) restore(ctx context.Context, name string, m Moment, need scope)
 			return err
 		}
 
-		// A state can come with an error. With errClock, the times of its commands are in doubt.
-		// With any other error, it is the furthest state that the usable pieces reach.
+		// replayWithFallback may return both a state and an error. With errClock, the times of the
+		// state's commands are in doubt. With any other error, the state is the furthest that the
+		// usable pieces reach.
 		s, err = r.replayWithFallback(ctx, historyOf(histories, c), c, m)
 		if errors.Is(err, errClock) {
 			return errors.Join(err, s.Close())
@@ -147,6 +155,7 @@ func (r *Reader) restore(ctx context.Context, name string, m Moment, need scope)
 				s.Close(),
 			)
 		}
+		// The wanted revision never existed, because one command made the revision jump over it.
 		if err == nil && s.through > 0 && s.Revision > s.through {
 			return errors.Join(
 				fmt.Errorf("%w: %s has skipped revision %d at a recovery or a promotion, and went on at %d",
@@ -172,8 +181,8 @@ func (r *Reader) restore(ctx context.Context, name string, m Moment, need scope)
 			)
 		}
 
-		// An error says that the changes after s.Complete are lost. That does not affect a restore
-		// to a time up to s.Complete.
+		// completeUntil fails if the watermark shows that changes after s.Complete are lost. That
+		// does not affect a restore to a time up to s.Complete.
 		s.Complete, err = watermarks.completeUntil(c)
 		if err != nil && (m.Time.IsZero() || m.Time.After(s.Complete)) {
 			return errors.Join(err, s.Close())
@@ -195,12 +204,13 @@ func (r *Reader) restore(ctx context.Context, name string, m Moment, need scope)
 	return s, nil
 }
 
-// replay loads the base of a chain, and applies its changes up to m. stopped says that it has met a
-// command after m. If m is a time, the times of the applied commands are recorded in times.
+// replay loads the base of a chain, and applies its changes up to m. stopped reports that the chain
+// goes on beyond m. If m is a time, the times of the applied commands are recorded in times, from
+// which the caller can detect a wrong clock.
 //
-// The commands up to minIndex are applied even if they seem to be after m. minIndex is the index of
-// the base that was first chosen for m. A chain that replaces that base by an older one must get at
-// least as far.
+// The commands up to minIndex are applied even if their times are after m. minIndex is the index of
+// the base that was first chosen for m. If that base is unusable and c begins at an older one, the
+// replay must still get at least as far.
 func (r *Reader) replay(
 	ctx context.Context,
 	c chain,
@@ -237,6 +247,7 @@ func (r *Reader) replay(
 	if err != nil {
 		return nil, false, errors.Join(err, s.Close())
 	}
+	// The replay has also stopped early if the last command was cut off at the wanted revision.
 	return s, stopped || s.shortened && s.Revision == s.through, nil
 }
 
@@ -248,7 +259,7 @@ func (s *State) mayReach(revision int64) bool {
 	return s.Revision+int64(n) >= revision || n > 0 && linkwire.MayJumpRevision(s.batch[n-1].Data)
 }
 
-// loadBase returns the state of a base.
+// loadBase creates a temporary store, and loads a base into it.
 func (r *Reader) loadBase(ctx context.Context, base piece) (*State, error) {
 	dir, err := os.MkdirTemp(r.tempDir, "flotilla-restore-")
 	if err != nil {
@@ -320,7 +331,8 @@ func (r *Reader) advance(ctx context.Context, s *State, pieces []piece, wanted f
 			return err
 		}
 
-		// The section may end with log entries that have no command. The hash is zero then.
+		// The section may end with log entries that have no command. In that case parentHash
+		// is zero.
 		s.index, s.parentHash = e.To, (parentHash{})
 		if last.Index == e.To {
 			s.parentHash = parentHashOf(last)

@@ -40,12 +40,13 @@ func (n *Node) copyRestored(
 
 	// Long revisions in the saved state are renumbered in two cases:
 	//   - The operator asks for it (plan.Renumber).
-	//   - An earlier restore has given the live keyspace short revisions, which FromClock
-	//     recognizes by their size. An old backup must not bring long ones back.
+	//   - The live keyspace has short revisions that an earlier restore derived from the clock.
+	//     FromClock recognizes them by their size. An old backup must not bring long ones back.
 	//
-	// A live keyspace that was lost and then created empty has short revisions too, but low ones.
-	// It causes no renumbering, because the clients of the lost keyspace may still remember long
-	// revisions. A recovery, which restores the latest state of a lost keyspace, never renumbers.
+	// The second case does not cover a live keyspace that was lost and then created empty. Its
+	// revisions are short, but count from 1, and the clients of the lost keyspace may still
+	// remember long revisions. A recovery (plan.Recover), which restores the latest state of a lost
+	// keyspace, never renumbers.
 	liveRevision := plan.liveRevision
 	wantsShort := plan.Renumber || revisions.FromClock(liveRevision)
 	renumbers := revisions.Long(saved.Revision) && !plan.Recover && wantsShort
@@ -72,6 +73,7 @@ func (n *Node) copyRestored(
 		}
 		return nil
 	}
+	// rewrite copies a state and edits its head. carryHead does the editing, and calls raise.
 	rewrite := func(ctx context.Context, w io.Writer, r io.Reader) (etcdfile.Summary, error) {
 		return copyState(w, r, func(h *state.Head) ([]string, error) {
 			return n.carryHead(ctx, plan, h, raise)
@@ -89,6 +91,7 @@ func (n *Node) copyRestored(
 		const note = "keys whose revisions had more than 14 digits have got shorter ones, in the same order: restart any client that has seen the long ones"
 		return etcdfile.Summary{Notes: []string{note}}, renumber(w, r, n.tempFiles.dir, liveRevision)
 	}
+	// rewritten pipes the output of renumbered into rewrite.
 	renumberAndRewrite := rewritten(renumbered, rewrite)
 	return renumberAndRewrite(ctx, w)
 }
@@ -102,8 +105,8 @@ func renumber(w io.Writer, r io.Reader, dir string, liveRevision int64) error {
 		return err
 	}
 
-	// Remove the file while it is open, so that not even a crash leaves it behind. Some systems do
-	// not allow that.
+	// Remove the file while it is open, so that not even a crash leaves it behind. On systems that
+	// do not allow that, remove it at the end.
 	if os.Remove(file.Name()) != nil {
 		defer os.Remove(file.Name())
 	}
@@ -125,12 +128,16 @@ func renumber(w io.Writer, r io.Reader, dir string, liveRevision int64) error {
 const revisionBlock = 4096
 
 // renumbering maps long revisions to short ones. It keeps their order, on which locks, elections
-// and queues depend. Subtracting one offset from all of them would not do: each earlier restore has
-// made the revision jump, so they may span a wider range than short revisions have. Instead, the
-// blocks in use are moved together, which closes those gaps.
+// and queues depend.
+//
+// Subtracting one offset from all of them would not do. Each earlier restore has made the revision
+// jump, so the long revisions may be spread over more than 14 digits' worth of numbers. Instead,
+// the blocks that are in use are placed one after the other, which closes those gaps. For example,
+// if only the blocks B and B+1000000 are in use, block B begins at the revision first, and the
+// other at first+4096.
 type renumbering struct {
-	// blocks are the sorted numbers of the blocks of long revisions that the state refers to. They
-	// are placed one after the other, and the lowest begins at the short revision first.
+	// blocks has, in ascending order, the numbers of the blocks that contain a long revision of the
+	// state. first is the short revision at which the lowest of them is placed.
 	blocks []int64
 	first  int64
 }
@@ -168,7 +175,7 @@ func planRenumbering(r io.Reader, highestShort int64) (renumbering, error) {
 	return m, err
 }
 
-// of returns the short revision that replaces revision.
+// of returns the revision that replaces revision. A short revision stays as it is.
 func (m renumbering) of(revision int64) int64 {
 	if !revisions.Long(revision) {
 		return revision
@@ -177,7 +184,8 @@ func (m renumbering) of(revision int64) int64 {
 	return m.first + int64(i)*revisionBlock + revision%revisionBlock
 }
 
-// copy copies the state for which m was planned, renumbered and compacted.
+// copy copies a state from r to w with the new revisions, and marks it as compacted at its latest
+// revision. It must be the state for which m was planned.
 func (m renumbering) copy(w io.Writer, r io.Reader) error {
 	saved, err := state.NewReader(r)
 	if err != nil {
@@ -191,7 +199,7 @@ func (m renumbering) copy(w io.Writer, r io.Reader) error {
 	record := func(c state.Record) error {
 		c.Revision = m.of(c.Revision)
 		if !c.Deleted {
-			kv, _ := mvccwire.ReadKeyValue(c.KV) // the reader has checked it
+			kv, _ := mvccwire.ReadKeyValue(c.KV) // state.Reader has checked the encoding
 			kv.CreateRevision = m.of(kv.CreateRevision)
 			kv.ModRevision = c.Revision
 			c.KV = kv.Append(nil)

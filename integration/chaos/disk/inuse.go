@@ -9,8 +9,11 @@ import (
 
 // The chaos tests damage flotilla's files on purpose. Most bytes of the large files are free pages,
 // padding or superseded data, and damage there tests nothing. The functions here find the bytes
-// that are in use, for three kinds of file: a bbolt file, the journal that takes the log's writes
-// before its bbolt file, and a keyspace's file.
+// that are in use, for three kinds of file:
+//   - a bbolt file;
+//   - a journal, to which the Raft log's commits are written before they are copied to a
+//     bbolt file;
+//   - a keyspace's file, which holds a tree.
 //
 // They do not use flotilla's own readers, since a file may be damaged already or be changing. They
 // parse what they can, and skip the rest. Comments give layouts as fields with their sizes in
@@ -34,21 +37,24 @@ func bytesAt(f io.ReaderAt, size int64, s span) []byte {
 	return b
 }
 
-// The layout of bbolt's pages, from its package internal/common. Integers are in the
-// machine's order.
+// The layout of bbolt's pages, from its package internal/common. A page is a header followed by a
+// table of elements, one for each child of a branch or each key of a leaf. Integers are in the
+// machine's byte order.
 const (
-	boltHeader = 16 // id:8 flags:2 count:2 overflow:4
+	boltHeader = 16 // size of a page's header: id:8 flags:2 count:2 overflow:4
 	// boltElement is the size of an element:
 	//
 	//	branch: position:4 key-length:4 page:8
 	//	leaf:   flags:4 position:4 key-length:4 value-length:4
 	boltElement = 16
-	boltBranch  = 1 // flags of a page
+	boltBranch  = 1 // the flags of a branch page and of a leaf page
 	boltLeaf    = 2
-	// boltBucket is the flag of a leaf's element that is a bucket. Its value begins with the number
-	// of the bucket's root page, or with 0 if the bucket is inline.
+	// boltBucket is the flag of a leaf's element that is a bucket, that is, a nested tree. Its
+	// value begins with a header of 16 bytes, whose first 8 are the number of the bucket's root
+	// page. That number is 0 if the bucket is inline: its only page then follows in the value.
 	boltBucket = 1
-	// Offsets in a meta page.
+	// These are the offsets in a meta page of the page size, the number of the root page, the
+	// transaction id, and the end of the page's content.
 	boltPageSize, boltRoot, boltTransaction, boltMetaEnd = 24, 32, 64, 80
 )
 
@@ -112,9 +118,10 @@ func inUseOfBolt(f io.ReaderAt, size int64) (spans []span) {
 }
 
 const (
-	// A record of the journal holds one blob, the data of one commit of the log. journalData is how
-	// many bytes of a blob fit into one sector. They are followed by the trailer sequence:8
-	// blob-length:4 check:4.
+	// The journal is a series of sectors of 512 bytes. A record fills one or more sectors, and
+	// holds one blob, which is the data of one commit of the log. journalData is the number of the
+	// blob's bytes in one sector. They are followed by a trailer with the record's sequence number
+	// and the blob's length: sequence:8 blob-length:4 check:4.
 	journalData = 496
 	// journalRecords is how many of the latest records count as in use. Earlier ones have more
 	// likely been copied to the bbolt file already.
@@ -123,8 +130,8 @@ const (
 
 // inUseOfJournal returns the blobs of the latest records, without their padding.
 func inUseOfJournal(f io.ReaderAt, size int64) (spans []span) {
-	// A record may fill several sectors. By its sequence number, records has the spans of its blob,
-	// and seen counts the blob's bytes found so far.
+	// Both maps are keyed by a record's sequence number. records has the spans of the record's
+	// blob, and seen counts the bytes of the blob that were found so far.
 	records, seen := map[uint64][]span{}, map[uint64]int64{}
 	for at := int64(0); at+sectorSize <= size; at += sectorSize {
 		trailer := bytesAt(f, size, span{at + journalData, 12})
@@ -133,6 +140,7 @@ func inUseOfJournal(f io.ReaderAt, size int64) (spans []span) {
 		}
 		sequence := binary.BigEndian.Uint64(trailer)
 		length := int64(binary.BigEndian.Uint32(trailer[8:]))
+		// A sector with the sequence number 0 holds no record.
 		if left := length - seen[sequence]; sequence != 0 && left > 0 {
 			records[sequence] = append(records[sequence], span{at, min(left, journalData)})
 			seen[sequence] += journalData
@@ -151,9 +159,9 @@ func inUseOfJournal(f io.ReaderAt, size int64) (spans []span) {
 // a pointer to a node.
 const (
 	treeHeader           = 4096
-	treeCommit, treeRoot = 9, 17 // offsets in a header
-	treeRef              = 16    // offset:8 length:4 CRC:4
-	treeOffsets          = 3     // where a node's offsets begin, after level:1 count:2
+	treeCommit, treeRoot = 9, 17 // offsets of those two in a header
+	treeRef              = 16    // size of a ref: offset:8 length:4 CRC:4
+	treeOffsets          = 3     // a node is level:1 count:2, and then a table of offsets
 )
 
 // inUseOfTree returns the nodes of a keyspace's file that are reachable from the newer of its two

@@ -14,8 +14,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The keyspaces of the steady writers, which write at a fixed rate (see steady). The workload
-// Leases also uses the first, and Locks the second.
+// A steady writer is a client of the chaos test that writes to one Raft group at a fixed rate, and
+// reads the keys back (see steady). It reaches its group through the interface store, whose methods
+// put a key, get a key, or get all keys at a given node. This file has the two implementations:
+// keyspaceStore for a keyspace, through etcd's API, and groupStore for a group of the key-value
+// store kv, through flotilla's own protocol.
+//
+// These constants name the keyspaces of the steady writers. The workload Leases also uses the
+// first, and the workload Locks the second.
 const (
 	firstKeyspace  = "steady-1"
 	secondKeyspace = "steady-2"
@@ -24,7 +30,8 @@ const (
 // steadyPrefix returns the prefix of all keys of the steady writers.
 func (l *Load) steadyPrefix() string { return l.uniqueName("steady") + "/" }
 
-// startSteady starts a steady writer in each of the two keyspaces, or in etcd's only one.
+// startSteady starts a steady writer in each of the two keyspaces. If the cluster under test is a
+// real etcd, which has only one keyspace, it starts one writer.
 func (l *Load) startSteady(ctx context.Context) error {
 	names := []string{firstKeyspace, secondKeyspace}
 	if l.cfg.Etcd {
@@ -40,7 +47,7 @@ func (l *Load) startSteady(ctx context.Context) error {
 	return nil
 }
 
-// keyspaceStore implements store, a steady writer's view of a group, for a keyspace.
+// keyspaceStore implements store for a keyspace.
 type keyspaceStore struct{ *keyspace }
 
 func (k keyspaceStore) key(i int) string { return k.load.steadyPrefix() + strconv.Itoa(i) }
@@ -66,7 +73,7 @@ func (k keyspaceStore) all(ctx context.Context, n Node) (map[string]history.Item
 	return k.items(ctx, n, k.load.steadyPrefix(), clientv3.WithPrefix())
 }
 
-// items reads keys at n, with all rights.
+// items reads key, or the range that options select, at node n. It reads as the user root.
 func (k *keyspace) items(
 	ctx context.Context,
 	n Node,
@@ -97,12 +104,13 @@ func itemsOn(
 	return found, nil
 }
 
-// discoveryKeys is how many keys are put to learn the groups of kv and some shards of each. That is
-// enough for a dozen groups.
+// discoveryKeys is the number of keys that startSteadyKV puts in order to find the groups of kv,
+// and some shards of each. That many are enough for a dozen groups.
 const discoveryKeys = 96
 
-// startSteadyKV starts a steady writer for each group of kv. It finds the groups by putting some
-// keys and noting which group answers.
+// startSteadyKV starts a steady writer for each group of kv. kv hashes each key to a shard, and
+// each shard belongs to one group. startSteadyKV puts some keys, and notes from each answer which
+// group has that key's shard. l.native is a client that may ask any node.
 func (l *Load) startSteadyKV(ctx context.Context) error {
 	groups := map[wire.GroupID]*groupStore{}
 	for i := range discoveryKeys {
@@ -122,15 +130,16 @@ func (l *Load) startSteadyKV(ctx context.Context) error {
 	return nil
 }
 
-// groupStore implements store for one group of kv.
+// groupStore implements store for one group of kv. To ask a given node, it uses load.pinned, which
+// has a client for each node that reaches only that node.
 type groupStore struct {
 	load   *Load
 	prefix string
 	shards [wire.Shards]bool // the shards that are known to belong to the group
 }
 
-// key returns the name of the i-th key. A hash of a key decides its shard, and so its group. So key
-// tries suffixes until the name falls into a shard of this group.
+// key returns the name of the i-th key. It tries the suffixes 0, 1, 2 and so on, until the name
+// hashes to a shard of this group.
 func (g *groupStore) key(i int) string {
 	for suffix := 0; ; suffix++ {
 		if key := fmt.Appendf(nil, "%s%d-%d", g.prefix, i, suffix); g.shards[wire.ShardOf(key)] {
@@ -156,7 +165,7 @@ func (g *groupStore) get(ctx context.Context, n Node, key string) (history.Item,
 	return getItem(ctx, c, key)
 }
 
-// getItem reads a key of kv. A missing key is an answer, not an error.
+// getItem reads a key of kv. For a missing key it returns the zero Item and no error.
 func getItem(ctx context.Context, c *client.Client, key string) (history.Item, error) {
 	item, err := c.Get(ctx, []byte(key))
 	if errors.Is(err, client.ErrNotFound) {

@@ -6,47 +6,55 @@ import (
 	"time"
 )
 
+// These constants set the resolution at which Samples stores the operations of a chaos run. A gap
+// is a stretch of at least MinGap in which a group acknowledged no write although some were
+// waiting.
 const (
-	// binWidth is the finest step of the charts.
+	// binWidth is the length of time that one bin sums up, and so the finest resolution of
+	// the charts.
 	binWidth = 500 * time.Millisecond
-	// slotWidth is the step in which acknowledgements are kept. Only the first and the last of each
-	// slot are stored. A slot is shorter than MinGap, so no gap can hide between those two.
+	// slotWidth is the length of a slot. Of the acknowledgements in one slot, only the times of the
+	// first and the last are stored. A slot is shorter than MinGap, so no gap can hide between
+	// those two.
 	slotWidth = 100 * time.Millisecond
-	// Waits that are closer than joinWithin are kept as one, so clients that fail fast cost
-	// no memory.
+	// A wait is the time from the start to the end of a failed or slow write. Waits that are less
+	// than joinWithin apart are stored as one, so that many writes which fail fast use no
+	// extra memory.
 	joinWithin = 50 * time.Millisecond
 
-	// Latencies are counted in classes that grow by 9 %, from 50 µs to 105 s.
+	// Latencies are counted in a histogram, whose buckets are called classes. Each class is 9 %
+	// wider than the one before, so eight classes double the latency. 21 doublings lead from 50 µs
+	// to 105 s.
 	minLatency         = 50 * time.Microsecond
 	classesPerDoubling = 8
 	classes            = 21 * classesPerDoubling
 )
 
-// Samples condenses the operations of a run as they come, so that its memory does not depend on
-// their rate. For two hours it needs about 10 MiB, and 1 MiB more for each group.
+// Samples summarizes the operations of a run as they are added, so that its memory does not depend
+// on their rate. For two hours it needs about 10 MiB, and 1 MiB more for each group.
 //
 // It keeps two summaries. The bins, one for each binWidth of time, have the counts and latencies
-// for the charts. For each group, writes has what is needed to find its gaps. A gap is a stretch of
-// at least MinGap in which writes to the group were waiting, and none was acknowledged.
+// for the charts. For each group, a value of type writes has what is needed to find its gaps. All
+// times count from the start of the run.
 //
 // The zero value is empty. Add may be called from any goroutine, with operations in any order.
 type Samples struct {
 	mu     sync.Mutex
-	bins   []bin // by the operation's end
+	bins   []bin // an operation counts in the bin in which it ended
 	groups map[string]*writes
 }
 
 // bin sums up the operations that ended within one binWidth.
 type bin struct {
 	succeeded, failed int
-	writing           bool            // a write to a group was under way
+	writing           bool            // some write to a group was under way during the bin
 	latencies         [classes]uint32 // counts of the successes, by class of latency
 }
 
 // writes holds what is needed to find the gaps of one group.
 type writes struct {
-	acks  []span // for each slot the first and last acknowledgement; zero if it has none
-	waits []span // the writes that failed or took longer than a slot
+	acks  []span // by slot, the times of its first and last acknowledgement; zero if it has none
+	waits []span // the waits of the writes that failed or took longer than a slot
 }
 
 type span struct{ from, to time.Duration }
@@ -54,7 +62,7 @@ type span struct{ from, to time.Duration }
 // Add counts an operation.
 func (s *Samples) Add(op Op) {
 	op.Start = max(op.Start, 0)
-	op.End = max(op.End, op.Start, 1) // An acknowledgement at 0 would look like none.
+	op.End = max(op.End, op.Start, 1) // At least 1 ns, because the time 0 in acks means none.
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -122,8 +130,8 @@ func class(latency time.Duration) int {
 	return min(int(doublings*classesPerDoubling), classes-1)
 }
 
-// quantile returns the latency that the share q of the successes did not exceed, within 5 %. It
-// returns 0 if there are none.
+// quantile returns the q-quantile of the latencies of the successful operations, with an error of
+// up to 5 %. For example, q = 0.5 gives the median. It returns 0 if no operation has succeeded.
 func (b *bin) quantile(q float64) time.Duration {
 	left := int(math.Ceil(q * float64(b.succeeded)))
 	for i, n := range b.latencies {
@@ -166,7 +174,7 @@ func (s *Samples) end() time.Duration {
 	return time.Duration(len(s.bins)) * binWidth
 }
 
-// writing reports whether a write to any group was under way at about that time.
+// writing reports whether a write to any group was under way in a bin that overlaps during.
 func (s *Samples) writing(during span) bool {
 	if s == nil {
 		return false

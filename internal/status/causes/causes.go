@@ -1,17 +1,19 @@
-// Package causes folds the findings of a status under their causes, for the first screen of
-// `flotilla status` and for the status page.
+// Package causes groups the findings of a status by their causes, for the first screen of `flotilla
+// status` and for the status page. A finding is one problem that the status reports. To fold a
+// finding is to list it under a cause.
 //
 // Two stopped nodes raise four findings: about the nodes, the metadata group, the groups without a
 // leader, and the replicas that are not replaced. Programs need each of them. A person needs "Nodes
 // 1 and 3 are down, so 1,004 keyspaces take no writes", and one next step.
 //
-// Of assigns the findings in three passes: first to the faults of nodes (nodes.go), then by the
-// groups that are in trouble (groups.go), and then the rest. Every finding belongs to exactly one
-// cause, so none is lost.
+// The function Of folds the findings in three passes: first those that a faulty node explains
+// (nodes.go), then those about groups that are in trouble (groups.go), and then the rest. Every
+// finding belongs to exactly one cause, so none is lost.
 //
-// The package reads nothing but the status, so a new command can explain the status of older nodes.
-// A finding normally has findings.Facts, which give a short text and identify its next step. Those
-// of older nodes have none, and are shown unshortened. The package does no I/O and reads no clock.
+// The package reads nothing but the status, so a new version of the command can explain the status
+// of older nodes. A finding normally has findings.Facts, which give a short text and identify its
+// next step. The findings of older nodes have no facts, and are shown with their full text. The
+// package does no I/O and reads no clock.
 package causes
 
 import (
@@ -27,36 +29,39 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Overview is what a status means for the tenants.
+// Overview summarizes a status: how many keyspaces work, and what has to be put right.
 type Overview struct {
 	// KeyspacesInUse counts all keyspaces, except those that a restore has replaced.
 	KeyspacesInUse int64 `json:"keyspaces_in_use"`
-	// KeyspacesAvailable counts the keyspaces in use that refuse nothing. A keyspace that follows a
-	// source counts too, though it takes no writes.
+	// KeyspacesAvailable counts the keyspaces in use that refuse no requests. A keyspace that
+	// follows a source counts too, though it accepts no writes.
 	KeyspacesAvailable int64 `json:"keyspaces_available"`
-	// Causes has the most urgent first.
+	// Causes lists the causes, the most urgent first.
 	Causes []Cause `json:"causes"`
 }
 
-// Cause is one thing to put right.
+// Cause is one problem to put right, with all the findings that it explains.
 type Cause struct {
-	// Level is the worst level among the cause's findings and its effect on groups. Code names the
-	// entry in the troubleshooting guide.
+	// Level is the severity: a warning, a fault or an outage. It is the worst among the cause's
+	// findings and its effect on groups. Code names the entry in the troubleshooting guide.
 	Level string `json:"level"`
 	Code  string `json:"code"`
-	// Text names the cause and its effect. Detail may quote an error.
+	// Text names the cause and its effect. Detail may quote an error. Next tells the operator what
+	// to do.
 	Text    string `json:"text"`
 	Detail  string `json:"detail,omitzero"`
 	Next    string `json:"next"`
 	Runbook string `json:"runbook,omitzero"`
-	// Findings are those that report the cause, and then its consequences.
+	// Findings lists first the findings that report the cause, and then those that report its
+	// consequences.
 	Findings []protocol.Finding `json:"findings"`
 }
 
 // draft is a cause that is still collecting its nodes, groups and findings.
 type draft struct {
 	Cause
-	// fault is nil unless the cause is one of nodeFaults.
+	// fault is set if the cause is a fault of nodes, such as being down (see nodeFaults). nodes are
+	// the nodes that the cause's findings are about.
 	fault *nodeFault
 	nodes []wire.NodeID
 	// reports counts the findings that report the cause itself, as opposed to its consequences.
@@ -68,8 +73,7 @@ type draft struct {
 	groups map[string][]*protocol.GroupStatus
 }
 
-// folder is the state of Of while it assigns each finding to a cause. To fold a finding is to list
-// it under a cause.
+// folder holds the working state of the function Of, while that folds each finding under a cause.
 type folder struct {
 	st     *protocol.Status
 	nameOf func(wire.GroupID) string
@@ -122,8 +126,8 @@ func Of(st *protocol.Status) Overview {
 	return o
 }
 
-// urgency is lowest for the worst level. An unknown level counts as a warning, as it does for the
-// verdict.
+// urgency maps a level to a number that is lower for a worse level. An unknown level counts as a
+// warning, as it does for the overall verdict of a status.
 func urgency(level string) int {
 	switch level {
 	case protocol.LevelOutage:
@@ -186,8 +190,9 @@ func (f *folder) report(x protocol.Finding) *draft {
 }
 
 // sharesStep reports whether two findings are of one kind and advise the same next step, for the
-// same target. Unlike emit.SameStep, it treats keyspaces whose names differ only in their digits as
-// one target. A fleet of tenant-1 to tenant-1000 then does not fill the screen.
+// same target, such as a keyspace. Unlike emit.SameStep, it treats keyspaces whose names differ
+// only in their digits as one target. So findings about tenant-1 to tenant-1000 make one cause, and
+// do not fill the screen.
 func sharesStep(a, b protocol.Finding) bool {
 	dropDigit := func(r rune) rune {
 		if '0' <= r && r <= '9' {
@@ -219,13 +224,14 @@ func (d *draft) raise(level string) {
 	}
 }
 
-// stopped returns the groups that take no writes because of d.
+// stopped returns the groups that accept no writes because of d.
 func (d *draft) stopped() []*protocol.GroupStatus {
 	return slices.Concat(d.groups[protocol.GroupLeaderless], d.groups[protocol.GroupStuck])
 }
 
-// foldOthers gives a cause to the findings that are left. A finding that the table consequences
-// explains is folded under its cause, and any other becomes a cause itself.
+// foldOthers gives a cause to the findings that are left. If the table consequences says that a
+// finding follows from another, it is folded under that one's cause. Any other finding becomes a
+// cause itself.
 func (f *folder) foldOthers() {
 	for _, c := range consequences {
 		for _, x := range f.take(c.of) {

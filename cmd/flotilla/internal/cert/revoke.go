@@ -26,7 +26,9 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// revokeCommands are the subcommands of cert that talk to a cluster.
+// revokeCommands returns the subcommands of `flotilla cert` that manage revocations, and so talk to
+// a cluster. A revocation is a record in the cluster's catalog that makes all nodes refuse one
+// certificate, or all certificates of one keyspace.
 func revokeCommands(sh *shell.Shell) []*cli.Command {
 	const each = "how long to try for each certificate, a `DURATION`"
 	return []*cli.Command{
@@ -57,13 +59,15 @@ func revokeCommands(sh *shell.Shell) []*cli.Command {
 // must have at least 16 hex digits, so that a mistyped file name such as "cafe" revokes nothing.
 var serialLike = regexp.MustCompile(`^(?i)[0-9a-f]{16,}$|^[0-9a-f]{2}(:[0-9a-f]{2}){7,}$`)
 
-// ReadRevocations parses arguments that each name a certificate file, a serial or keyspace:NAME.
+// ReadRevocations returns a revocation for each argument. An argument is the path of a certificate
+// file, a serial number, or KIND:NAME, such as keyspace:NAME or serial:HEX. If a file with the
+// argument's name exists, the argument always means that file.
 func ReadRevocations(args []string) (all []catalog.Revocation, _ error) {
 	const hint = "give a certificate's file, its serial from 'flotilla cert inspect', or keyspace:NAME"
 	for _, arg := range args {
 		_, err := os.Stat(arg)
 		noSuchFile := errors.Is(err, os.ErrNotExist)
-		// Accept "serial=HEX", which openssl prints.
+		// Rewrite a bare serial, or "serial=HEX" as openssl prints it, to "serial:HEX".
 		if serial := strings.TrimPrefix(arg, "serial="); noSuchFile && serialLike.MatchString(serial) {
 			// 64 hex digits are a SHA-256 fingerprint. They cannot be a serial, which has at most
 			// 20 bytes.
@@ -86,7 +90,8 @@ func ReadRevocations(args []string) (all []catalog.Revocation, _ error) {
 			if err != nil {
 				return nil, cmdline.Usagef(hint)("%s: %v", arg, err)
 			}
-		case kind == catalog.RevokedSerial: // Accept openssl's spelling, with colons and capitals.
+		case kind == catalog.RevokedSerial:
+			// Accept openssl's spelling, with colons, capitals and leading zeros.
 			r.Name = strings.TrimLeft(strings.ToLower(strings.ReplaceAll(name, ":", "")), "0")
 		}
 
@@ -98,7 +103,8 @@ func ReadRevocations(args []string) (all []catalog.Revocation, _ error) {
 	return all, nil
 }
 
-// revocationInFile returns the revocation of the one certificate in a PEM file that is not a CA's.
+// revocationInFile returns a revocation for the certificate in a PEM file. Besides any CAs, the
+// file must hold exactly one certificate.
 func revocationInFile(path string) (catalog.Revocation, error) {
 	text, err := textutil.ReadFile(path, shell.MaxCAFileBytes)
 	if err != nil {
@@ -126,7 +132,8 @@ func certRevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 			if r.Kind != catalog.RevokedKeyspace {
 				continue
 			}
-			// Only warn, because the keyspace may have been deleted.
+			// Warn if the keyspace does not exist, since its name may be mistyped. Do not fail,
+			// because the certificates of a deleted keyspace can be revoked too.
 			if _, err := c.KeyspaceSettings(ctx, r.Name); errors.Is(err, client.ErrNotFound) {
 				sh.PrintNotes([]string{"there is no keyspace " + r.Name + " now: check the name"})
 			}
@@ -170,8 +177,8 @@ func eachRevocation(
 	revoked bool,
 	change func(context.Context, catalog.Revocation) error,
 ) error {
-	// Once anything is revoked, warn of nodes that have not confirmed it, even if a later
-	// revocation fails.
+	// Once anything is revoked, ask all nodes at the end whether they have applied the change, and
+	// warn of those that do not confirm it. Do so even if a later revocation fails.
 	accessRemoved := false
 	defer func() {
 		if accessRemoved {
@@ -193,12 +200,13 @@ func eachRevocation(
 			message = r.String() + " is no longer revoked"
 		}
 
+		// If the argument was a file, describe the certificate in it too.
 		summary, known := summaryInFile(args[i])
 		if known {
 			message += "\n" + summary.String()
 		}
 
-		_ = sh.ShowDone(c.Mode, message, struct { // it never fails
+		_ = sh.ShowDone(c.Mode, message, struct { // ShowDone never fails
 			Revoked bool   `json:"revoked"`
 			Which   string `json:"which"`
 			certSummary
@@ -207,7 +215,7 @@ func eachRevocation(
 	return nil
 }
 
-// revocationResult is the JSON form of a revocation.
+// revocationResult is the JSON form of a revocation. Until is when the revoked certificates expire.
 type revocationResult struct {
 	Which string    `json:"which"`
 	At    time.Time `json:"revoked_at"`
@@ -215,8 +223,9 @@ type revocationResult struct {
 	Note  string    `json:"note,omitempty"`
 }
 
-// shownKeyspaces limits how many revocations of keyspaces a terminal shows. There is one for each
-// past tenant, and they would bury the others.
+// shownKeyspaces is the maximum number of revocations of whole keyspaces that are shown on a
+// terminal. A cluster may have one for each deleted keyspace, and they would bury the other
+// revocations.
 const shownKeyspaces = 100
 
 // withLatestKeyspaces returns the revocations to show, sorted, and how many it has left out. Of the

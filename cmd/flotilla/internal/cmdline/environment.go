@@ -17,8 +17,9 @@ func EnvName(flag string) string {
 	return envPrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// dangerous are the toggles that override a safety check or give up data. The environment cannot
-// turn them on, because a variable outlives the command that it was set for.
+// dangerous lists the boolean flags that override a safety check or give up data. An environment
+// variable cannot turn them on, because it would stay set for later commands that it was not
+// meant for.
 var dangerous = []string{
 	"force", "unsafe-force", "yes", "accept-loss", "accept-empty", "committed-only", "prefix", "unencrypted",
 	"partial", "stale", "finalize",
@@ -33,12 +34,14 @@ func (s *Settings) Inherited(x Setting) bool {
 	return x.Origin == FromEnv || x.Origin == FromFile && s.Find("config").Origin == FromEnv
 }
 
-// foreignVariable matches variables that only look like settings: the one of scripts/cluster.sh,
-// and those that Kubernetes sets for services named flotilla.
+// foreignVariable matches the entries NAME=VALUE that only look like settings, and so deserve no
+// warning. They are FLOTILLA_CLUSTER_DIR, which scripts/cluster.sh uses, and the variables that
+// Kubernetes sets for a service, such as FLOTILLA_SERVICE_HOST for a service named flotilla.
 var foreignVariable = regexp.MustCompile(`^FLOTILLA_CLUSTER_DIR=|_SERVICE_(HOST|PORT\w*)=|_PORT_\d+_(TCP|UDP)|_PORT=(tcp|udp)://`)
 
-// etcdVariables returns a warning for each variable that would configure etcd, as in a container
-// whose image was swapped.
+// etcdVariables returns a warning for each variable that would configure an etcd server, with
+// advice on what to use instead. Such variables are left over when a container's etcd image is
+// replaced by flotilla's. etcdServerFlags is the table of etcd's flags and their equivalents.
 func etcdVariables(environ []string) (warnings []string) {
 	for _, entry := range environ {
 		name, value, _ := strings.Cut(entry, "=")
@@ -54,7 +57,8 @@ func etcdVariables(environ []string) (warnings []string) {
 }
 
 // strayVariables returns a warning for each FLOTILLA_ variable that no command reads. Unless all is
-// set, it skips the variables that resemble no flag, because scripts have their own.
+// set, it warns only of those that look like a misspelled flag, because users' scripts may have
+// FLOTILLA_ variables of their own.
 func strayVariables(app *cli.App, environ []string, all bool) (warnings []string) {
 	var known []string
 	EachCommand(app.Commands, func(_ string, c *cli.Command) {
@@ -72,8 +76,8 @@ func strayVariables(app *cli.App, environ []string, all bool) (warnings []string
 			continue
 		}
 		warning := name + " is not a setting and is ignored"
-		// Do not suggest the variable of a dangerous toggle, since the environment cannot turn
-		// it on.
+		// Suggest the most similar flag, unless it is a dangerous one, which the environment cannot
+		// turn on.
 		if meant := textutil.Nearest(flag, known); meant != "" && !slices.Contains(dangerous, meant) {
 			warnings = append(warnings, warning+": did you mean "+EnvName(meant)+"?")
 		} else if all {

@@ -11,7 +11,7 @@ import (
 // log. Each command is a struct that implements Change. It is encoded as an array of
 // commandVersion, a number for its kind, and the fields of the struct in order. This file has the
 // kinds, and encodes and decodes the commands.
-//
+
 // commandVersion is the first value of every encoded command. To extend a command, add a new kind
 // rather than fields to an existing kind.
 const commandVersion = 1

@@ -207,7 +207,7 @@ func (r *Release) neverStarted(ctx context.Context, ordinal int) bool {
 // provideClaim makes the first pod's claim if it is missing, as the StatefulSet would. The job that
 // restores a cluster mounts that volume before any pod exists.
 func (r *Release) provideClaim(ctx context.Context) error {
-	// RestoreClaim is the spec of the claim to make.
+	// RestoreClaim is the spec of the claim to make. It is nil unless a restore is to follow.
 	if r.RestoreClaim == nil {
 		return nil
 	}

@@ -14,16 +14,28 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// copyProgress is what a report shows of a copy.
+// A keyspace that follows a source, such as another etcd, is called the copy. Normally it gets the
+// source's changes through a watch. This file handles the cases in which a watch will not do, so
+// that a snapshot of the source is needed:
+//   - The copy is so far behind that a snapshot costs the source less than a watch
+//     (errLongBacklog). The missing revisions are then replayed out of the snapshot.
+//   - The watch cannot supply the missing revisions, or the link asks for a snapshot. The snapshot
+//     is then imported into a new group, which replaces the keyspace.
+//
+// The runner does this work on the keyspace's leader, and a follower is the loop that drives the
+// runner. What goes wrong is recorded as a Problem of the link, which status shows. The link's
+// replicated state also has a mark, Restored, which is set once the source is known to have gone
+// back to an earlier state.
+
+// copyProgress is the progress of fetching a snapshot, for the link's report.
 type copyProgress struct {
 	active atomic.Bool
 	bytes  atomic.Int64
 }
 
-// copyOrWait brings the keyspace up to date from a snapshot of the source. Normally the keyspace
-// (the "copy") follows the source through a watch. cause is why the watch cannot go on, or nil if
-// the keyspace has no good copy to lose. If cause is errLongBacklog, the missing revisions are
-// replayed out of the snapshot. Otherwise a new copy, in a new group, replaces the keyspace.
+// copyOrWait brings the copy up to date from a snapshot of the source. cause is the error that has
+// ended the watch. It is nil if the link has asked for a snapshot, and the keyspace has no good
+// copy to lose.
 //
 // It returns these errors for follower.step to handle:
 //   - any error that came before the first byte of the snapshot;
@@ -31,13 +43,14 @@ type copyProgress struct {
 //     already;
 //   - a quota that has filled during a replay.
 //
-// After any other error it waits for f.recopy and returns nil. That backoff grows, because each try
-// costs the source a snapshot.
+// After any other error, it records the problem, waits for f.recopy and returns nil. That wait
+// doubles each time, because each try costs the source a snapshot.
 func (f *follower) copyOrWait(ctx context.Context, cause error) error {
 	quota := f.machine.Summary().Quota
 	longBacklog := errors.Is(cause, errLongBacklog)
 	_, _, caughtUp := f.lag.read(time.Now(), f.revision())
-	// Warn if a recent copy must be replaced before it has ever caught up with the source.
+	// Warn if the copy has to be replaced although it was made only recently (at Since), and has
+	// never caught up with the source.
 	if cause != nil && !longBacklog && !caughtUp && time.Since(time.UnixMilli(f.link().Since)) < maxRecopy {
 		f.setProblem(replaying, fmt.Errorf(
 			"a new copy is out of date already, so the source may keep less history than a copy takes: %w",
@@ -62,6 +75,8 @@ func (f *follower) copyOrWait(ctx context.Context, cause error) error {
 	case err != nil && restoreUnrecorded && problemFromError(err).Kind == Restored:
 		return err
 	case longBacklog && (err == nil || errors.Is(err, mvccwire.ErrNoSpace) && f.machine.Summary().NoSpace):
+		// The replay has succeeded, or has stopped because the keyspace's quota is full. No backoff
+		// is needed.
 		f.recopy = 0
 		return err
 	}
@@ -69,8 +84,10 @@ func (f *follower) copyOrWait(ctx context.Context, cause error) error {
 	// Report the outcome, and back off.
 	f.setProblem(copyingSnapshot, quotaProblem(err))
 	f.recopy = min(max(2*f.recopy, minRecopy), maxRecopy)
+	// A new group has replaced this one, so this runner is about to be stopped. Wait as long as
+	// possible, so as not to start another try before that.
 	if err == nil {
-		f.recopy = maxRecopy // the new copy has replaced this group, whose runner is about to end
+		f.recopy = maxRecopy
 	}
 
 	end := time.Now().Add(f.recopy)
@@ -85,7 +102,8 @@ func (f *follower) copyOrWait(ctx context.Context, cause error) error {
 	return nil
 }
 
-// quotaProblem returns the error of a copy, as a *Problem if the quota has caused it.
+// quotaProblem converts err to a *Problem of the kind QuotaFull if it says that the snapshot is too
+// large for the quota. It returns any other err unchanged.
 func quotaProblem(err error) error {
 	if refusal, ok := errors.AsType[*flotilla.Error](err); ok && refusal.Code == flotilla.CodeTooLarge {
 		return &Problem{QuotaFull, "the source's snapshot does not fit the keyspace's quota: " + refusal.Detail}
@@ -93,9 +111,12 @@ func quotaProblem(err error) error {
 	return err
 }
 
-// copySnapshot replaces the keyspace by a new copy. If there is an old copy to lose (cause is not
-// nil), the keys of the new one must descend from it, which means that further writes to the old
-// copy could have produced them. That check reads the new copy, because reading the keys at the
+// copySnapshot imports a snapshot of the source into a new group, the successor, which then
+// replaces the keyspace.
+//
+// If cause is not nil, the keyspace has a good copy, which must not be replaced by another history.
+// So the successor's keys must descend from the old copy's, which means that further writes to the
+// old copy could have produced them. The check reads the successor, because reading the keys at the
 // source would cost several times as much as the snapshot.
 func (r *runner) copySnapshot(ctx context.Context, cause error) error {
 	if reason := leaderStateOf(r.link()).Restored; reason != "" {
@@ -124,8 +145,8 @@ func (r *runner) copySnapshot(ctx context.Context, cause error) error {
 	})
 }
 
-// withSnapshot calls use with a snapshot of the source, and with a revision that the snapshot has
-// at least reached.
+// withSnapshot calls use with a snapshot of the source. The snapshot is at the revision that is
+// passed with it, or at a later one.
 func (r *runner) withSnapshot(ctx context.Context, use func(snapshot io.Reader, revision int64) error) error {
 	return r.withSnapshotOf(ctx, r.pinMember, func(snapshot io.Reader, revision int64) error {
 		r.setProblem(connecting, nil)
@@ -134,8 +155,9 @@ func (r *runner) withSnapshot(ctx context.Context, use func(snapshot io.Reader, 
 	})
 }
 
-// withSnapshotOf waits for one of this node's snapshot slots. It then calls pin to choose a member,
-// and calls use with a snapshot of that member and the revision that pin returned.
+// withSnapshotOf calls pin to choose a member of the source. It then calls use with a snapshot of
+// that member, and with the revision that pin returned. A node fetches only a few snapshots at a
+// time, so withSnapshotOf first waits for its turn.
 func (r *runner) withSnapshotOf(ctx context.Context, pin func(context.Context) (*source.Client, int64, error),
 	use func(snapshot io.Reader, revision int64) error,
 ) error {
@@ -169,7 +191,7 @@ func (r *runner) pinMember(ctx context.Context) (*source.Client, int64, error) {
 	return member, revision, checkNotBehind(revision, applied)
 }
 
-// progressReader counts the bytes of a snapshot for the report.
+// progressReader reads a snapshot, and counts its bytes in the runner's copyProgress.
 type progressReader struct {
 	from   io.Reader
 	runner *runner

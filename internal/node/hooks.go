@@ -23,7 +23,7 @@ import (
 //   - Etcd returns the server for etcd's API.
 //
 // That first server starts before these parts, so a part may still be nil when a hook is called.
-//
+
 // linkAdmin returns the administrative interface of the links. It holds the method Links rather
 // than its result, so it can be made before their manager exists.
 func (n *Node) linkAdmin() link.Admin {

@@ -14,23 +14,32 @@ import (
 	"flotilla/raft/wire"
 )
 
+// When nodes are lost permanently, some groups may have no quorum left. The nodes that remain
+// are the survivors, and one of them directs the recovery. This file has the calls that it
+// makes to the survivors to recover data groups, which are all groups but group 0:
+//
+//  1. It asks all survivors for reports on their replicas (askReplicas).
+//  2. For each group without a quorum, it orders one survivor to lead the group without the
+//     lost nodes (leadGroupService).
+//  3. It has that leader commit one more entry (barrierService).
+
 const (
-	// parallelCalls limits the concurrent calls about single groups. Concurrent calls that write
-	// share the syncs of the log.
+	// parallelCalls is the largest number of concurrent calls that each concern one group.
+	// Concurrency pays, because calls that write at the same time share one sync of the log.
 	parallelCalls = 128
-	// queryTimeout bounds the query that describes one keyspace (describeKeyspace). describeTimeout
-	// bounds all such queries of one replicasRequest together.
+	// queryTimeout is the time limit for the query that describes one keyspace (describeKeyspace).
+	// describeTimeout is the limit for all such queries of one replicasRequest together.
 	queryTimeout, describeTimeout = 100 * time.Millisecond, callTimeout / 2
 )
 
 var (
-	// replicasService returns a node's reports on its replicas of many groups.
+	// replicasService is the call that returns a node's reports on its replicas of many groups.
 	replicasService = peerrpc.NewService(
 		"flotilla.recovery.replicas",
 		peerrpc.Record[replicasRequest](&codec),
 		peerrpc.Record[replicaReports](&codec),
 	)
-	// replicaService returns a node's report on its replica of one group.
+	// replicaService is the call that returns a node's report on its replica of one group.
 	replicaService = peerrpc.NewService(
 		"flotilla.recovery.replica", peerrpc.GroupID, peerrpc.Record[ReplicaReport](&codec),
 	)
@@ -38,14 +47,14 @@ var (
 	leadGroupService = peerrpc.NewService(
 		"flotilla.recovery.lead-group", peerrpc.Record[GroupOrder](&codec), peerrpc.Empty,
 	)
-	// barrierService has a group's leader commit one more entry. Writing it makes the replicas
-	// store their commit index, so that a crash cannot undo the recovery.
+	// barrierService makes a group's leader commit one more entry. When the replicas write that
+	// entry, they also store their commit index, so that a crash cannot undo the recovery.
 	barrierService = peerrpc.NewService("flotilla.recovery.barrier", peerrpc.GroupID, peerrpc.Empty)
 )
 
-// replicasRequest asks a node for a report on its replica of each group. If Describe is set, the
-// report on a leaderless keyspace also has the keyspace's revision, and the state of its link to a
-// source that it follows.
+// replicasRequest asks a node for a report on its replica of each of Groups. If Describe is set,
+// the report on a keyspace without a leader has two more facts: the keyspace's revision, and the
+// state of its link, if it follows another cluster.
 type replicasRequest struct {
 	Groups   []wire.GroupID
 	Describe bool
@@ -54,15 +63,9 @@ type replicasRequest struct {
 // replicaReports has the reports in the order of the request.
 type replicaReports struct{ Reports []ReplicaReport }
 
-// serveDataGroups answers the calls with which another survivor plans and directs the recovery of
-// data groups, which are all groups but group 0.
-//
-// When nodes are lost permanently, some groups may have no quorum left. The nodes that remain are
-// the survivors, and one of them directs the recovery. It asks all survivors for reports on their
-// replicas (askReplicas). For each such group, it then orders one survivor to lead it without the
-// lost nodes. It ends with a call of barrierService.
-func (s *Survivor) serveDataGroups(at peerrpc.Server) {
-	replicasService.Serve(at, func(ctx context.Context, _ wire.NodeID, q replicasRequest) (replicaReports, error) {
+// serveDataGroups registers this survivor's handlers for the four calls above.
+func (s *Survivor) serveDataGroups(server peerrpc.Server) {
+	replicasService.Serve(server, func(ctx context.Context, _ wire.NodeID, q replicasRequest) (replicaReports, error) {
 		reports := s.reportGroups(q.Groups)
 		ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 		defer cancel()
@@ -71,17 +74,17 @@ func (s *Survivor) serveDataGroups(at peerrpc.Server) {
 		}
 		return replicaReports{reports}, nil
 	})
-	replicaService.Serve(at, func(_ context.Context, _ wire.NodeID, id wire.GroupID) (ReplicaReport, error) {
+	replicaService.Serve(server, func(_ context.Context, _ wire.NodeID, id wire.GroupID) (ReplicaReport, error) {
 		return s.ReportGroup(id), nil
 	})
-	barrierService.Serve(at, func(ctx context.Context, _ wire.NodeID, id wire.GroupID) (peerrpc.None, error) {
+	barrierService.Serve(server, func(ctx context.Context, _ wire.NodeID, id wire.GroupID) (peerrpc.None, error) {
 		// Tests crash the node at these points.
 		crashpoint.Here(crashpoint.RescueLed)
 		_, err := s.Engine.Barrier(ctx, id)
 		crashpoint.Here(crashpoint.RescueEnded)
 		return peerrpc.None{}, err
 	})
-	leadGroupService.Serve(at, func(_ context.Context, _ wire.NodeID, o GroupOrder) (peerrpc.None, error) {
+	leadGroupService.Serve(server, func(_ context.Context, _ wire.NodeID, o GroupOrder) (peerrpc.None, error) {
 		return peerrpc.None{}, s.LeadGroup(o)
 	})
 }
@@ -104,14 +107,15 @@ func (s *Survivor) describeKeyspace(ctx context.Context, id wire.GroupID, r *Rep
 }
 
 // remainingNodes returns the nodes that may have a replica: this node and all that have joined,
-// except those in gone. A recovery asks each of them about every group, because the catalog may not
-// have heard of a group's last move.
+// except the lost nodes, which are listed in gone. A recovery asks each of them about every group,
+// because the catalog may not have heard of a group's last move.
 func remainingNodes(v *catalog.View, gone []wire.NodeID) []wire.NodeID {
 	return without(union(joinedNodes(v), []wire.NodeID{v.Identity.NodeID}), gone)
 }
 
-// askReplicas returns, for each group of q, the reports of the nodes that answer.
-func askReplicas(ctx context.Context, at Node, nodes []wire.NodeID, q replicasRequest) []map[wire.NodeID]ReplicaReport {
+// askReplicas sends q from the local node to the given nodes. The result has one map for each group
+// of q, in the same order, with the report of each node that has answered.
+func askReplicas(ctx context.Context, local Node, nodes []wire.NodeID, q replicasRequest) []map[wire.NodeID]ReplicaReport {
 	answers := make([]map[wire.NodeID]ReplicaReport, len(q.Groups))
 	for i := range answers {
 		answers[i] = map[wire.NodeID]ReplicaReport{}
@@ -120,7 +124,7 @@ func askReplicas(ctx context.Context, at Node, nodes []wire.NodeID, q replicasRe
 	// Ask each node about all groups in one call. The nodes that give no complete reply stay
 	// in rest.
 	rest := slices.Clone(nodes)
-	for n, reply := range gather(ctx, at, replicasService, nodes, q) {
+	for n, reply := range gather(ctx, local, replicasService, nodes, q) {
 		if len(reply.Reports) == len(answers) {
 			rest = without(rest, []wire.NodeID{n})
 			for i, r := range reply.Reports {
@@ -132,7 +136,7 @@ func askReplicas(ctx context.Context, at Node, nodes []wire.NodeID, q replicasRe
 	// Ask the nodes in rest about one group per call, because they may run release 0.4, which has
 	// only replicaService. A node that fails once is not asked again.
 	for i := 0; i < len(answers) && len(rest) > 0; i++ {
-		replies := gather(ctx, at, replicaService, rest, q.Groups[i])
+		replies := gather(ctx, local, replicaService, rest, q.Groups[i])
 		// Keep only the nodes that have replied.
 		rest = rest[:0]
 		for n, r := range replies {

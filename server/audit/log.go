@@ -25,18 +25,20 @@ const (
 )
 
 const (
-	// accessBytes and writeBytes are how much one source (a kind, keyspace and role) may log in a
-	// second: some 200 and 4,000 lines.
+	// accessBytes and writeBytes are rate limits for the access log and the log of writes, in bytes
+	// a second. They allow about 200 and 4,000 lines a second. They apply to each source
+	// separately. A source is the events with the same kind, keyspace and role.
 	accessBytes = 64 << 10
 	writeBytes  = 1 << 20
-	// handshakeBytes is the same limit for all refused handshakes together. Anybody can cause them,
-	// so the limit is low, or they would soon push other lines out of the rotated files.
+	// handshakeBytes is the rate limit for all refused handshakes together. It is low because
+	// anybody can cause such lines, and too many would soon push other lines out of the
+	// rotated files.
 	handshakeBytes = 1 << 10
 	// diskTimeout is how long Open and Close wait for the disk.
 	diskTimeout = 2 * time.Second
 )
 
-// Options of Open. The zero value is usable.
+// Options are the options of Open. The zero value selects the defaults.
 type Options struct {
 	// FileBytes is the size at which a file is rotated. Files is how many files are kept of each of
 	// the three logs (admin, access and writes), the current one included.
@@ -44,27 +46,37 @@ type Options struct {
 	Files     int
 }
 
-// Log is an audit log. Its methods are safe for concurrent use. A nil Log takes every event and
-// keeps none.
+// Log is an audit log. It writes each event as a line to one of three files: admin.jsonl for
+// administrators' changes, writes.jsonl for writes to keyspaces, and access.jsonl for the rest.
+//
+// A request must never wait for the log's disk. So each file has a stream, which is a queue with a
+// goroutine that writes it out. Write only adds to that queue. An event is dropped if the queue is
+// full or its rate limit is exceeded, and Lost counts those events. Err says whether the disk is
+// failing.
+//
+// The methods are safe for concurrent use. A nil Log discards all events.
 type Log struct {
 	admin, access, writes *stream
 	ctx                   context.Context
 	stop                  context.CancelFunc
 	stopped               chan struct{}
-	// unprepared says why the directory and its files have not been made yet. It points to nil once
-	// they are.
+	// unprepared points to the error that has kept the directory and its files from being created
+	// so far. The pointer itself is never nil. The error is nil once they exist.
 	unprepared atomic.Pointer[error]
 }
 
-// Open returns the log in dir, which it makes if need be. Each node needs a directory of its own.
+// Open returns the audit log in dir, and creates dir if necessary. Each node needs a directory of
+// its own.
 //
-// It fails for a configuration error, such as a directory that may not be written. A disk that is
-// full, broken or hung must not keep a node from starting, so then it returns a Log that keeps
-// trying, and whose Err says what is wrong.
+// Open fails for a configuration error, such as a directory that may not be written. But a disk
+// that is full, broken or hung must not keep a node from starting. In that case Open returns a Log
+// that keeps trying, and whose Err says what is wrong.
 func Open(dir string, o Options) (*Log, error) {
 	if err := fileutil.MakeAbs(&dir); err != nil {
 		return nil, fmt.Errorf("open the audit log: %w", err)
 	}
+	// stores has the function that appends to each file. Only the first file is synced after each
+	// write. The other two are busy, and may share their disk with the Raft log.
 	var stores [3]func([]byte) error
 	for i, name := range []string{"admin.jsonl", "access.jsonl", "writes.jsonl"} {
 		f := file{
@@ -82,8 +94,9 @@ func Open(dir string, o Options) (*Log, error) {
 			// Appending nothing creates the file.
 			err = stores[i](nil)
 		}
-		// A read-only file system is a configuration error only if the log was never written.
-		// Otherwise the kernel has stopped writing to a failing disk.
+		// A read-only file system is a configuration error only if admin.jsonl does not exist. If
+		// it does, the file system was writable once, and the kernel has made it read-only because
+		// the disk is failing. Wrapping fs.ErrPermission makes isConfigError report true.
 		if errors.Is(err, syscall.EROFS) {
 			if _, missing := os.Stat(filepath.Join(dir, "admin.jsonl")); missing != nil {
 				return fmt.Errorf("%w: %w", fs.ErrPermission, err)
@@ -93,11 +106,13 @@ func Open(dir string, o Options) (*Log, error) {
 	}, stores)
 }
 
-// open starts a log, and calls prepare, which creates the files, in the background until it
-// succeeds. It waits up to diskTimeout for the first attempt.
+// open starts a Log that writes through stores. prepare creates the files, and open calls it in the
+// background until it succeeds. open waits up to diskTimeout for the first attempt, and fails only
+// if that ends in a configuration error.
 func open(prepare func() error, stores [3]func([]byte) error) (*Log, error) {
 	l := start(stores[0], stores[1], stores[2])
 	first := make(chan error, 1)
+	// Until the first attempt returns, Err reports that the disk does not answer.
 	l.unprepared.Store(&errHung)
 	go func() { // Nobody waits for this goroutine, because the disk may hang permanently.
 		for {
@@ -134,6 +149,8 @@ func isConfigError(err error) bool {
 	})
 }
 
+// start returns a Log whose three streams are running. Each argument appends to one file. The
+// stream admin has no rate limit.
 func start(admin, access, writes func([]byte) error) *Log {
 	l := &Log{
 		admin:   newStream(admin, 0),
@@ -157,7 +174,7 @@ func start(admin, access, writes func([]byte) error) *Log {
 
 func (l *Log) streams() []*stream { return []*stream{l.admin, l.access, l.writes} }
 
-// Write queues a line with the present time. It does not wait for the disk.
+// Write queues a line for e, stamped with the present time. It does not wait for the disk.
 func (l *Log) Write(e Event) {
 	switch {
 	case l == nil:
@@ -170,7 +187,7 @@ func (l *Log) Write(e Event) {
 	}
 }
 
-// Lost returns the number of events since Open that got no line.
+// Lost returns the number of events since Open that were not written to the log.
 func (l *Log) Lost() (n uint64) {
 	if l != nil {
 		for _, s := range l.streams() {
@@ -191,7 +208,8 @@ func (l *Log) Err() (err error) {
 	return err
 }
 
-// Close writes what is queued. If the disk hangs, it gives up after two seconds. It is idempotent.
+// Close writes the queued lines and stops the log. If the disk hangs, it gives up after
+// diskTimeout. It may be called more than once.
 func (l *Log) Close() error {
 	if l == nil {
 		return nil

@@ -30,7 +30,7 @@ import (
 //  2. It writes a small test object to the bucket, and sends a probe to each node that is up.
 //  3. Each node reads that object, and writes, lists and deletes an object of its own.
 //  4. If all of them succeed, Configure stores the settings in the catalog.
-//
+
 // probeService is the call between nodes that carries a probe.
 var probeService = peerrpc.NewService("backup.probe", peerrpc.Record[probe](&codec), peerrpc.Empty)
 

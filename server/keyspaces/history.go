@@ -11,20 +11,27 @@ import (
 	"flotilla/raft/wire"
 )
 
+// A keyspace's history is its events, which are the changes of its keys, in the order of their
+// revisions. Watches get their events by reading it in batches. This file reads a batch from
+// the local replica, either for this node (readHistory) or for another node that asks
+// (serveHistory). The request is a historyRequest, called q, and the result is a history.
+
 const (
-	// historyBytes bounds the events of a batch, which is the result of one read of history. A
-	// revision with more is read in several parts, called slices.
+	// historyBytes is the largest size of the events in a batch. A revision with more is read in
+	// several parts, called slices.
 	historyBytes = 1 << 20
-	// A read that begins more than liveLag revisions ago is a catch-up, which is limited to the
-	// keyspace's share of the processors.
+	// liveLag is how many revisions a read may begin before the newest one and still count as live.
+	// A read from further back is a catch-up, which is limited to the keyspace's share of the
+	// processors.
 	liveLag = 1024
 	// historyWait is how long a request from another node waits here for its first revision to be
 	// applied.
 	historyWait = 2 * time.Second
 )
 
-// servingMachine returns the machine of the local replica, and whether the replica knows a leader.
-// It returns nil unless the replica is in service, and so applies what its group commits.
+// servingMachine returns the machine of the local replica of g, and whether the replica knows a
+// leader. m is nil unless the replica is in service, which means that it applies what its group
+// commits.
 func (n *Node) servingMachine(g flotilla.GroupID) (m *mvcc.Machine, hasLeader bool) {
 	if !n.Host().Group(g).Condition().Serves() {
 		return nil, false
@@ -60,17 +67,19 @@ func (n *Node) staleMachine(g flotilla.GroupID) *mvcc.Machine {
 	return n.Store().Lookup(g)
 }
 
-// readMachine answers q from the machine m. The result is empty if m has not reached q.from.
+// readMachine answers q from the machine m. q asks for the events from the revision q.from on. The
+// result is empty if m has not reached that revision.
 //
-// Watches get their events this way. q asks for the events from the revision q.from on, and the
-// result has as many whole revisions as fit in q.maxBytes. If not even the first revision fits, the
-// result is large (history.large), in one of two ways:
-//   - It has a slice of that revision, and rest is the number of the revision's changes covered so
-//     far. The next request passes that number as q.skip.
-//   - It is empty, because the first event alone is too big. need is then the size of that event.
+// Otherwise the result has as many whole revisions as fit in q.maxBytes. If not even the first
+// revision fits, the result is called large (history.large), and has one of two forms:
+//   - It has a slice of that revision. Its field rest is then the number of the revision's changes
+//     that have been covered so far. The next request passes that number as q.skip.
+//   - It is empty, because the first event alone is too big. Its field need is then the size of
+//     that event.
 //
-// Each event comes with the previous value of its key, unless q.noPrev is set. If q.ranges is set,
-// the result may leave out the events of other keys, and leapt then says so.
+// Each event comes with the previous value of its key, unless q.noPrev is set. q.ranges may list
+// the keys that are watched. The result may then leave out the events of other keys, and its field
+// leapt says whether it does.
 func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyRequest) (history, error) {
 	summary := m.Summary()
 	result := history{
@@ -88,6 +97,8 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 	}
 
 	result.NoPrev = q.noPrev
+	// readOrAbandon runs the function in a goroutine, and stops waiting for it if ctx ends or the
+	// disk hangs.
 	changes, err := n.readOrAbandon(ctx, q.group, m, q.maxBytes, func() (mvcc.Slice, error) {
 		// Two kinds of reads wait for the keyspace's share of the processors: a catch-up, and a
 		// later slice of a large revision (q.skip > 0) with previous values. A later slice without
@@ -100,6 +111,8 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 			}
 			defer slot.End(ctx)
 		}
+		// wants selects the changes to return. It takes all, with their previous values unless
+		// q.noPrev is set.
 		wants := func([]byte, bool) (event, prev bool) { return true, !q.noPrev }
 		return n.slice(m, mvcc.SliceQuery{
 			From:     q.from,
@@ -130,8 +143,10 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 	return result, nil
 }
 
-// serveHistory answers another node's request for history. A replica that knows no leader may be
-// cut off, so it refuses a request that would have to wait.
+// serveHistory answers another node's request for history. If q.wait is set and the replica has not
+// reached q.from yet, it waits for up to historyWait. But a replica that knows no leader may be cut
+// off from its group, so it refuses such a request, instead of waiting for a revision that may
+// never come.
 func (n *Node) serveHistory(ctx context.Context, _ flotilla.NodeID, q historyRequest) ([]byte, error) {
 	m, hasLeader := n.servingMachine(q.group)
 	if m != nil && !hasLeader && q.wait && m.Summary().Revision < q.from {
@@ -151,12 +166,13 @@ func (n *Node) serveHistory(ctx context.Context, _ flotilla.NodeID, q historyReq
 	return h.encode(), nil
 }
 
-// readForPeer is readHistory with a memory reservation for the events and their encoding, which the
-// caller must close. It reserves batchCopies times the size of the batch, since the events are in
-// memory that many times.
+// readForPeer is like readHistory, but first reserves memory in the keyspace's budget. The caller
+// must close the reservation. It reserves batchCopies times the size of the batch, since the events
+// are in memory that many times until they are sent.
 //
-// If the memory for a full batch is not free, it begins with a batch of minBatch bytes, and grows
-// it only if the first revision does not fit. So a read that finds little does not wait for memory.
+// If the memory for a full batch is not free, it begins with a small batch of minBatch bytes, and
+// grows it only if the first revision does not fit. So a read that finds little does not wait
+// for memory.
 //
 // A node of version 0.2 sends a q.maxBytes of 0, and cannot take a revision in slices. For such a
 // node the batch may grow up to maxResponse.
@@ -189,8 +205,9 @@ func (n *Node) readForPeer(
 		} else {
 			q.maxBytes += min(q.maxBytes, maxBytes-q.maxBytes)
 		}
-		// Exchange the reservation for a larger one. Idle streams may hold the keyspace's whole
-		// share of memory, so this one may overdraw it.
+		// Give the reservation back, and take a larger one. Streams whose clients are idle may hold
+		// all of the keyspace's memory indefinitely, so this reservation may exceed the
+		// keyspace's limit.
 		reservation.Shrink(0)
 		if err := reservation.TakeOrOverdraw(waitCtx, batchCopies*int64(q.maxBytes)); err != nil {
 			return history{}, reservation, err

@@ -20,14 +20,15 @@ import (
 )
 
 const (
-	// expireInterval is how long a due lease may go unnoticed.
+	// expireInterval is how often the node looks for leases that are due to expire.
 	expireInterval = 100 * time.Millisecond
 	// maxExpiring is the number of keyspaces whose expiries may be in progress at once.
 	maxExpiring = 64
-	// expireTimeout bounds one batch of expiries. A batch that times out is tried again.
+	// expireTimeout is the time limit for one batch of expiries. A batch that times out is
+	// tried again.
 	expireTimeout = 5 * time.Second
-	// rereadDelay is the wait after the leases of a machine could not be read, or their deadlines
-	// were dropped after a panic.
+	// rereadDelay is how long to wait before reading a machine's leases again, after the read has
+	// failed or a panic has made the node drop their deadlines.
 	rereadDelay = 10 * time.Second
 	// panicLabelLeases names this work in the report of a panic.
 	panicLabelLeases = "the expiry of leases"
@@ -38,22 +39,25 @@ const (
 // leases keeps the deadlines of the leases in the node's replicas, and proposes the expiries of the
 // keyspaces that the node leads.
 //
-// Deadlines are not replicated. Each machine reports the grants, renewals and ends that it applies,
-// and queue times them on this node's clock. When a machine is made or restored, its leases are
-// read from its file (loadAll). If the queue has no memory for all leases of a keyspace, the due
-// ones among the rest are found by reading the file (search).
+// Deadlines are not replicated. Each machine reports the grants, renewals and ends of leases that
+// it applies. The field queue holds the resulting deadlines, measured on this node's clock. When a
+// machine is made or restored, its leases are read from its file (loadAll). If the queue has no
+// memory for all leases of a keyspace, the due ones among the rest are found by reading the file
+// (search).
 //
-// updateLeader tells the queue in which term this node leads a keyspace. The term 0 means that the
-// node must not expire its leases. For the other keyspaces, expireDue takes batches of due leases
-// from the queue, and proposes a command for each lease.
+// updateLeader tells the queue in which term this node leads a keyspace, or passes the term 0 if
+// the node must not expire that keyspace's leases. For each keyspace with a term, expireDue takes
+// batches of due leases from the queue, and proposes a command for each lease.
 //
 // A panic must stop at most the keyspace that it concerns. So the work runs under the node's guard,
-// whose methods Do, Try, Attempt and Recover catch panics. Times are durations since began.
+// whose methods Do, Try, Attempt and Recover catch panics. All times are durations since the
+// field began.
 type leases struct {
 	node      *Node
 	began     time.Time
 	diskSpace diskSpace // decides whether the disks have space for a grant, or any other write
 
+	// renewals sends keep-alives to the leaders of their keyspaces (renewal.go).
 	renewals  renewals
 	postponed rate.Sometimes // limits the warnings about expiries that must wait
 
@@ -61,7 +65,7 @@ type leases struct {
 	queue *expiry.Queue
 	// unloaded has the groups whose leases must be read from their machine.
 	unloaded map[flotilla.GroupID]*leaseCursor
-	expiring int // goroutines in expire
+	expiring int // the number of goroutines that are running expire
 	// following has the groups that replay the writes of a source, such as another etcd. Their
 	// leases expire at the source, and not here. switched has the groups that have just stopped
 	// following. updateLeader gives their leases their full time again, and removes them from
@@ -69,8 +73,9 @@ type leases struct {
 	following, switched map[flotilla.GroupID]bool
 }
 
-// leaseCursor says at which lease id, and from which time on, the reading of a machine's leases
-// continues. Ids may be negative, so a new cursor begins at math.MinInt64.
+// leaseCursor is the position of loadAll in the leases of one machine. from is the lease id at
+// which to read on. Ids may be negative, so a new cursor begins at math.MinInt64. notBefore is the
+// earliest time for that read.
 type leaseCursor struct {
 	from      int64
 	notBefore time.Duration
@@ -99,8 +104,9 @@ func newLeases(n *Node, memory int64) *leases {
 
 // start registers the services for leases and disk space, and begins their periodic work.
 func (l *leases) start() {
-	// changes returns a subscription, whose method Take gives the groups whose replica has changed.
-	// It subscribes on first use, and the periodic work runs only once the node has keyspaces.
+	// changes returns a subscription to the host, whose method Take gives the groups whose replica
+	// has changed. It subscribes at its first call. The periodic work runs only once the node has
+	// keyspaces, so a node without any never subscribes.
 	changes := sync.OnceValue(l.node.host.Follow)
 	timeToLiveService.Serve(l.node.host, l.serveTimeToLive)
 	renewService.Serve(l.node.host, l.serveRenew)
@@ -120,7 +126,7 @@ func (l *leases) start() {
 		seen = l.followSuspensions(seen)
 		changed := slices.Concat(changes().Take(), slices.Collect(maps.Keys(imports)), l.justSwitched())
 		for _, g := range changed {
-			if l.importing(g) { // changes does not report the end of an import, so keep polling
+			if l.importing(g) { // changes does not report the end of an import, so poll the group
 				imports[g] = true
 			} else {
 				delete(imports, g)
@@ -133,9 +139,10 @@ func (l *leases) start() {
 
 func (l *leases) now() time.Duration { return time.Since(l.began) }
 
-// changeLocked makes a change to the deadlines of g. If the change panics, the deadlines may be
-// half changed, and could end a lease early or block the queue. So they are dropped, and read from
-// the machine again after a delay. The panic goes on to the caller's guard.
+// changeLocked calls change, which changes the deadlines of g in the queue. If change panics, the
+// deadlines may be half changed, and could end a lease early or block the queue. So changeLocked
+// then drops them, and has them read from the machine again after a delay. The panic goes on to the
+// caller's guard.
 func (l *leases) changeLocked(g flotilla.GroupID, change func()) {
 	returned := false
 	defer func() {
@@ -148,20 +155,23 @@ func (l *leases) changeLocked(g flotilla.GroupID, change func()) {
 	returned = true
 }
 
+// leased is called when the machine of g has applied the grant or the renewal of a lease.
 func (l *leases) leased(g flotilla.GroupID, lease mvcc.Lease) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.changeLocked(g, func() { l.queue.Renew(g, lease, l.now()) })
 }
 
+// ended is called when the lease with the given id has ended in the machine of g.
 func (l *leases) ended(g flotilla.GroupID, id int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.changeLocked(g, func() { l.queue.End(g, id) })
 }
 
-// replaced drops the deadlines of g when its machine has got another state or has ended. loadAll
-// then reads the leases that it has.
+// replaced is called when the machine of g has got another state, as from a snapshot, or has
+// stopped. It drops the deadlines of g, and has loadAll read the leases of the new state, if there
+// is one.
 func (l *leases) replaced(g flotilla.GroupID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -193,6 +203,7 @@ func (l *leases) loadAll() {
 	}
 }
 
+// cursorsDue returns the cursors in unloaded whose time notBefore has come.
 func (l *leases) cursorsDue() map[flotilla.GroupID]*leaseCursor {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -239,8 +250,9 @@ func (l *leases) page(g flotilla.GroupID, from int64, limit int) ([]mvcc.Lease, 
 }
 
 // search fills batch with due leases that it reads from the keyspace's file. That is needed only
-// for leases that did not fit in the queue's memory. batch.Wants returns the id at which to read
-// on. For an ordinary batch it reports false, and search does nothing.
+// for leases that did not fit in the queue's memory. batch.Wants reports whether the batch needs
+// more leases from the file, and from which id on. For an ordinary batch it reports false, and
+// search does nothing.
 func (l *leases) search(batch *expiry.Batch) error {
 	searchPage := func(page []mvcc.Lease) {
 		l.mu.Lock()
@@ -257,8 +269,8 @@ func (l *leases) search(batch *expiry.Batch) error {
 	return nil
 }
 
-// usage returns the memory of the deadlines of g, and the number of its leases that did not
-// fit there.
+// usage returns the bytes of memory that the deadlines of g take, and the number of its leases for
+// which the queue had no memory.
 func (l *leases) usage(g flotilla.GroupID) (bytes, overflow int64) {
 	m := l.node.store.Lookup(g)
 	l.mu.Lock()
@@ -270,9 +282,9 @@ func (l *leases) usage(g flotilla.GroupID) (bytes, overflow int64) {
 	return bytes, overflow
 }
 
-// updateLeader tells the queue whether this node leads g. It returns the leader, or 0 if the local
-// replica knows none or is out of service. It also returns the term if this node is in charge of
-// expiring the leases, and otherwise 0.
+// updateLeader tells the queue whether this node may expire the leases of g. It returns the group's
+// leader, or 0 if the local replica knows none or is out of service. It also returns the term if
+// this node may expire the leases, and otherwise 0.
 func (l *leases) updateLeader(g flotilla.GroupID) (flotilla.NodeID, flotilla.Term) {
 	defer l.node.guard.Recover(g, panicLabelLeases, nil)
 	l.mu.Lock()
@@ -286,8 +298,9 @@ func (l *leases) updateLeader(g flotilla.GroupID) (flotilla.NodeID, flotilla.Ter
 		delete(l.switched, g)
 		l.changeLocked(g, func() { l.queue.RenewAll(g, l.now()) })
 	}
-	// Only the leader expires leases, and only while clients can renew them. Term 0 tells the queue
-	// that this node must not expire the leases of g.
+	// Only the leader expires leases, and only while clients can renew them. They cannot while the
+	// keyspace follows a source, is being imported, or is suspended. Term 0 tells the queue that
+	// this node must not expire the leases of g.
 	if replica.Leader != l.node.host.NodeID() || l.following[g] || l.importing(g) || l.node.host.View().IsSuspended(g) {
 		replica.Term = 0
 	}
@@ -316,13 +329,14 @@ func (l *leases) justSwitched() []flotilla.GroupID {
 	return slices.Collect(maps.Keys(l.switched))
 }
 
-// followSuspensions stops the expiries of the keyspaces that were suspended since the view was, and
-// gives the leases of those that were resumed their full time. Every replica does that, because any
-// may lead next. It returns the present view, for the next call.
-func (l *leases) followSuspensions(was *catalog.View) *catalog.View {
+// followSuspensions handles the keyspaces that were suspended or resumed since previous, an earlier
+// view of the catalog. It stops the expiries of the suspended ones, and gives the leases of the
+// resumed ones their full time again. Every replica does that, because any may lead next. It
+// returns the present view, for the next call.
+func (l *leases) followSuspensions(previous *catalog.View) *catalog.View {
 	now := l.node.host.View()
-	for g := range now.ChangedSince(was) {
-		if g.Access.Suspended == was.IsSuspended(g.ID) {
+	for g := range now.ChangedSince(previous) {
+		if g.Access.Suspended == previous.IsSuspended(g.ID) {
 			continue
 		}
 		if !g.Access.Suspended {
@@ -337,8 +351,9 @@ func (l *leases) followSuspensions(was *catalog.View) *catalog.View {
 	return now
 }
 
-// importing reports whether g is being imported, and takes no commands yet. Its leases cannot be
-// renewed then, so their time must not run.
+// importing reports whether g is being imported. That lasts while its id is reserved for the
+// import, and then until it has enough voters. Until then g takes no commands, so its leases cannot
+// be renewed, and their time must not run.
 func (l *leases) importing(g flotilla.GroupID) bool {
 	view := l.node.host.View()
 	_, reserved := view.FindImport(g)
@@ -359,8 +374,8 @@ func (l *leases) expireDue() {
 		l.expiring++
 		l.node.tasks.Go(func() {
 			defer l.node.guard.Recover(batch.Group, panicLabelLeases, nil)
-			// appliedIn stays 0 if expire fails or panics, and the queue then offers the
-			// leases again.
+			// appliedIn is the term in which all expiries of the batch were applied. It stays 0 if
+			// expire fails or panics, and the queue then offers the leases again.
 			var appliedIn flotilla.Term
 			_ = l.node.guard.Attempt(batch.Group, panicLabelLeases, func() error {
 				appliedIn = l.expire(&batch)

@@ -122,7 +122,7 @@ func (n *Node) replayTail(ctx context.Context, id flotilla.GroupID, live, copied
 	defer from.Close()
 
 	// Stream the capture through the pipe into Restore. The guard turns a panic into an error, and
-	// Share.Writer charges the work to the keyspace's share of the CPUs.
+	// Share.Writer slows the stream down while the CPUs are contended.
 	writing.Go(func() {
 		to.CloseWithError(n.guard.Do(id, "an export", func() error {
 			_, err := capture.WriteTo(n.Tenant(id).Share.Writer(ctx, to))

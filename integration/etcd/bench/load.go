@@ -14,13 +14,22 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// pool is the instances of etcd's client that the clients of a load share.
+// pool is a set of etcd clients, each with its own connection. The many simulated clients of a load
+// share them.
 type pool []*clientv3.Client
 
+// of returns the etcd client that the simulated client with the given number uses.
 func (p pool) of(client int) *clientv3.Client { return p[client%len(p)] }
 
-// load is a workload in which every request must succeed. Unless it is prepared, it works on the
-// keys that fill has written.
+// load sends one kind of request for a benchmark, and treats every failed request as an error.
+//
+// It wraps a workload.Load, whose words it uses. A tenant is a target with its own keys and
+// connections. A mix describes a tenant's data and requests. A paced load sends at a fixed rate,
+// and any other sends at full speed.
+//
+// The methods shared, separate and repeat of a pool make a load. play then runs it for as long as a
+// task takes. A task is a function such as those that until and sleepFor return. warmUp stores the
+// load's keys first. Without warmUp, the load works on the keys that the function fill has written.
 type load struct {
 	*workload.Load
 	err       error // the error of workload.New, which play returns
@@ -31,8 +40,8 @@ type load struct {
 // zero means full speed.
 func newLoad(mix workload.Mix, r workload.Request, rate float64, clients int, tenants []workload.Tenant) *load {
 	r.Rate = rate
-	// Without pacing, the rate is only the request's share of the mix, and there is just this one
-	// request.
+	// In a load that is not paced, Rate is only the request's weight among those of the mix. There
+	// is just one request, so any positive weight will do.
 	if rate == 0 {
 		r.Rate = 1
 	}
@@ -55,6 +64,7 @@ func (p pool) shared(clients, keys int, r workload.Request) *load {
 	return newLoad(workload.Mix{Keys: keys}, r, 0, clients, p.asOneTenant())
 }
 
+// asOneTenant returns a single tenant that has all connections of the pool.
 func (p pool) asOneTenant() []workload.Tenant {
 	tenant := workload.Tenant{Name: rig.Default}
 	for _, client := range p {
@@ -63,8 +73,8 @@ func (p pool) asOneTenant() []workload.Tenant {
 	return []workload.Tenant{tenant}
 }
 
-// separate returns a load whose clients each have their own keys and leases, and one request under
-// way at a time.
+// separate returns a load in which each client is a tenant, with its own keys and leases. A client
+// has one request under way at a time.
 func (p pool) separate(clients int, rate float64, mix workload.Mix, r workload.Request) *load {
 	tenants := make([]workload.Tenant, clients)
 	for i := range tenants {
@@ -76,19 +86,19 @@ func (p pool) separate(clients int, rate float64, mix workload.Mix, r workload.R
 		}
 	}
 	if rate > 0 {
-		clients = 1 // A paced load counts its clients per tenant.
+		clients = 1 // For a paced load, the number of clients is per tenant, and not in total.
 	}
 	return newLoad(mix, r, rate, clients, tenants)
 }
 
-// repeat returns a load whose clients each repeat op.
+// repeat returns a load in which each client calls op again and again.
 func (p pool) repeat(clients int, rate float64, op func(ctx context.Context, client int) error) *load {
 	return p.separate(clients, rate, workload.Mix{}, workload.Request{Kind: workload.Custom, Do: op})
 }
 
-// play plays the load for as long as the function meanwhile runs, and then completes the requests
-// under way. Such a function is called a task.
-func (l *load) play(ctx context.Context, meanwhile func(context.Context) error) (workload.Result, error) {
+// play runs the load until task returns, and then waits for the requests under way. It returns an
+// error if the task has failed, or if any request has failed or was never sent.
+func (l *load) play(ctx context.Context, task func(context.Context) error) (workload.Result, error) {
 	if l.err != nil {
 		return workload.Result{}, l.err
 	}
@@ -96,9 +106,10 @@ func (l *load) play(ctx context.Context, meanwhile func(context.Context) error) 
 	ended := make(chan error, 1)
 	go func() {
 		defer stop()
-		ended <- meanwhile(ctx)
+		ended <- task(ctx)
 	}()
-	r, _ := l.Play(running, math.MaxInt64) // Its error only says that running has ended.
+	// The error only says that the context running has ended.
+	r, _ := l.Play(running, math.MaxInt64)
 	l.succeeded += r.All.Count
 	err := <-ended
 	if r.Failed+r.Missed > 0 {
@@ -108,7 +119,8 @@ func (l *load) play(ctx context.Context, meanwhile func(context.Context) error) 
 	return r, err
 }
 
-// warmUp prepares the load, and plays about n requests. The load is closed when ctx ends.
+// warmUp stores the load's keys, opens its watches, and plays about n requests. The load is closed
+// when ctx ends.
 func (l *load) warmUp(ctx context.Context, n int) error {
 	if l.err != nil {
 		return l.err
@@ -121,10 +133,12 @@ func (l *load) warmUp(ctx context.Context, n int) error {
 	return err
 }
 
-// until returns a task to pass to the next call of play. The task ends after n requests, or after
-// -duration if that is sooner.
+// until returns a task to pass to the next call of play. The task ends once n requests have
+// succeeded, one has failed, or the time given by the flag -duration has passed.
 func (l *load) until(ctx context.Context, n int) func(context.Context) error {
-	_, _ = l.Play(ctx, 0) // This resets the counts. If ctx has ended, the task reports it.
+	// Playing for no time resets the load's counts. Play fails if ctx has ended, which the task
+	// reports too.
+	_, _ = l.Play(ctx, 0)
 	return func(ctx context.Context) error {
 		for began := time.Now(); time.Since(began) < *duration && testbed.Sleep(ctx, 10*time.Millisecond); {
 			if _, succeeded, failed := l.Counts(); succeeded >= int64(max(1, n)) || failed > 0 {
@@ -135,7 +149,7 @@ func (l *load) until(ctx context.Context, n int) func(context.Context) error {
 	}
 }
 
-// sleepFor returns a task that lets d pass.
+// sleepFor returns a task that sleeps for d.
 func sleepFor(d time.Duration) func(context.Context) error {
 	return func(ctx context.Context) error {
 		testbed.Sleep(ctx, d)

@@ -10,12 +10,18 @@ import (
 	"flotilla/raft/wire"
 )
 
+// The replicas of a group are checked by comparing hashes of their state at the same log index. One
+// such comparison is a round, and the group's leader conducts it. Each replica's hash is its vote,
+// and the votes give each replica a checkResult. Three results mean that the hashes differ:
+//   - outvoted: a majority has another hash than this replica.
+//   - disputed: no hash has a majority, but one might with the members that did not vote.
+//   - deadlocked: no hash can get a majority.
+
 // check runs a round for g if one is due, and a second round if the first has found a difference.
-// If both rounds show that the voters differ so much that no hash can have a majority (deadlocked),
-// it raises the group's alarm.
+// If both rounds are deadlocked, it raises the group's alarm.
 func (c *Checker) check(ctx context.Context, g wire.GroupID) {
 	first := c.lead(ctx, g)
-	// The results from outvoted on (outvoted, disputed, deadlocked) all mean that hashes differ.
+	// v >= outvoted stands for outvoted, disputed or deadlocked.
 	if !slices.ContainsFunc(first, func(v checkResult) bool { return v >= outvoted }) {
 		return
 	}
@@ -29,8 +35,9 @@ func (c *Checker) check(ctx context.Context, g wire.GroupID) {
 	}
 }
 
-// lead runs one round for g, if it is due and possible, and returns the results for the replicas
-// that have voted. While a member is busy with another round, it waits.
+// lead runs one round for g, and returns the results for the replicas that have voted. It returns
+// nil if this node does not lead g, or if no round is due or possible. While a member is busy with
+// another group's round, lead waits.
 func (c *Checker) lead(ctx context.Context, g wire.GroupID) []checkResult {
 	for {
 		replica, _ := c.cfg.Node.Replica(g)
@@ -50,7 +57,8 @@ func (c *Checker) lead(ctx context.Context, g wire.GroupID) []checkResult {
 			return r.finish(ctx)
 		}
 
-		// A member is busy. Free the slots that were taken, and try again later.
+		// A member is busy. End the round, so that the members that have joined it are free for
+		// other rounds, and try again later.
 		r.end(ctx, nil)
 		if syncutil.Sleep(ctx, c.cfg.ElectionTimeout) != nil {
 			return nil
@@ -58,9 +66,8 @@ func (c *Checker) lead(ctx context.Context, g wire.GroupID) []checkResult {
 	}
 }
 
-// round is one comparison of the hashes of a group's replicas, as the leader sees it. A member's
-// hash is its "vote". A node takes part in one round at a time, for which it holds its "slot". The
-// steps are:
+// round is one comparison of the hashes of a group's replicas, as the leader sees it. A node takes
+// part in one round at a time, for which it holds its "slot". The steps are:
 //
 //  1. ask finds the members that can take part, and whether any is due for a check.
 //  2. begin takes their slots. Each then waits for the next entry without commands.
@@ -84,7 +91,8 @@ func (r *round) send(ctx context.Context, to wire.NodeID, s step) reply {
 	return r.call(ctx, to, r.request)
 }
 
-// quorate reports whether the participants are enough for a result.
+// quorate reports whether the participants are enough for a result. They must be a majority of the
+// voters, and there must be at least two hashes to compare.
 func (r *round) quorate() bool {
 	return len(r.participants) >= 2 &&
 		isMajority(&r.members, func(id wire.NodeID) bool {
@@ -92,14 +100,17 @@ func (r *round) quorate() bool {
 		})
 }
 
-// ask finds the participants, and reports whether the round is to go on: one of them is due for a
-// check, and they are enough for a result. This step wakes no replica and reads no state.
+// ask finds the participants, and reports whether the round is to go on. It does if at least one
+// participant is due for a check, and they are enough for a result. This step wakes no replica and
+// reads no state.
 func (r *round) ask(ctx context.Context) bool {
 	wanted := false
 	for _, id := range slices.Sorted(slices.Values(r.members.Members())) {
 		if r.laggards[id] {
 			continue
 		}
+		// A member that answers checked has not changed since its last check. It needs none itself,
+		// but can vote.
 		if s := r.send(ctx, id, stepAsk).Status; s == checked || s == due {
 			r.participants = append(r.participants, id)
 			wanted = wanted || s == due
@@ -108,9 +119,9 @@ func (r *round) ask(ctx context.Context) bool {
 	return wanted && r.quorate()
 }
 
-// begin takes the slot of each participant, and reports whether none was busy. A member that is
-// unable to take part is dropped. All leaders take slots in the order of the node ids, so no two
-// wait for each other.
+// begin takes the slot of each participant. It returns false as soon as one is busy with another
+// round. A member that is unable to take part is dropped. All leaders take slots in the order of
+// the node ids, so no two leaders wait for each other.
 func (r *round) begin(ctx context.Context) bool {
 	asked := r.participants
 	r.participants = nil
@@ -125,7 +136,7 @@ func (r *round) begin(ctx context.Context) bool {
 	return true
 }
 
-// finish takes a round that has begun to its end, and returns the results.
+// finish carries out the steps after begin, and returns the result for each vote.
 func (r *round) finish(ctx context.Context) (all []checkResult) {
 	var votes []vote
 	if r.quorate() && r.barrier(ctx) == nil {
@@ -145,10 +156,10 @@ func (r *round) barrier(ctx context.Context) error {
 	return r.cfg.Node.Barrier(ctx, r.request.Group)
 }
 
-// collect polls the participants until each has voted, dropped out or made no progress for too
-// long. Participants that have voted are polled too, so that they keep waiting for the end of the
-// round. When all have voted, they are polled once more, and only those answers count. So no vote
-// comes from a replica that went out of service while another was still hashing.
+// collect polls the participants until each has voted, has dropped out, or has made no progress for
+// too long. Participants that have voted are polled too, so that they do not give up waiting for
+// the end of the round. After the last new vote, all are polled once more, and only those answers
+// count. So no vote comes from a replica that went out of service while another was still hashing.
 func (r *round) collect(ctx context.Context) (votes []vote) {
 	type progress struct {
 		bytes uint64
@@ -173,6 +184,7 @@ func (r *round) collect(ctx context.Context) (votes []vote) {
 
 			switch {
 			case answer.Status == hashed && answer.Vote.Node == id:
+				// The participant has voted. If the vote is new, another poll of all must follow.
 				votes = append(votes, answer.Vote)
 				pollAgain = pollAgain || !voted[id]
 				voted[id] = true
@@ -193,13 +205,13 @@ func (r *round) collect(ctx context.Context) (votes []vote) {
 			return false
 		})
 	}
-	// Leave the group out of the passes for idleFactor times as long as its hashing took. That
-	// bounds the share of the time that a large group takes.
+	// Leave the group out of the coming passes for idleFactor times as long as its hashing took.
+	// That limits the fraction of the time that the nodes spend on hashing a large group.
 	r.skipUntil[r.request.Group] = time.Now().Add(idleFactor * lastMoved.Sub(began))
 	return votes
 }
 
-// end gives the participants the votes, and so frees their slots.
+// end sends all votes to each participant, which ends the round there and frees its slot.
 func (r *round) end(ctx context.Context, votes []vote) {
 	r.request.Votes = votes
 	for _, id := range r.participants {

@@ -7,22 +7,26 @@ import (
 	"slices"
 )
 
-// runs is the sorted order of a table's items, as far as a scan has needed it.
+// runs holds a table's items in the order of their keys, as far as scans have sorted them.
 //
-// A Layer keeps changes in memory, in one table for each first byte of the keys (table.go). An item
-// is a key with its changes, and is known by its address. Addresses rise in the order of
-// allocation, so a reader sees exactly what lies below the watermark of its Layer. The writer only
-// appends items to a table, and leaves the sorting to the scans.
+// A Layer keeps changes in a memory, which has one table for each first byte of the keys
+// (table.go). An item is a key with its changes, and is identified by its address in the memory.
+// Addresses rise in the order of allocation. Each Layer has a watermark, which is the next free
+// address at the time when it was taken. A reader ignores everything from the watermark on, and so
+// sees a snapshot.
 //
-// runs covers the items that were appended first, in two sorted lists that never change. A scan
-// that finds newer items sorts those, and stores new runs for the next scan. It takes no lock: two
+// The writer only appends items to a table, and leaves the sorting to the scans. A runs covers the
+// table's first len(long)+len(short) items, in two sorted lists that never change. A scan that
+// finds newer items sorts those, and stores a new runs for the next scan. It takes no lock: two
 // scans may do the same work, and then one result is kept. New items go to the short run, so that a
-// scan after each write does not copy the long one each time.
+// scan after each write does not copy the long run each time.
 type runs struct{ long, short []address }
 
-// ordered returns runs that have at least the items of t below watermark.
+// ordered returns the sorted runs of t. They have all items below watermark, and may have newer
+// ones too.
 func (m *memory) ordered(t *table, watermark address) (r runs) {
-	// A table without a hash index has got its keys in rising order, so it is sorted already.
+	// A table gets a hash index when a key arrives out of order. Without one, its items are sorted
+	// already.
 	if t.index == nil {
 		return runs{long: t.items[:t.count.Load()]}
 	}
@@ -32,8 +36,8 @@ func (m *memory) ordered(t *table, watermark address) (r runs) {
 	}
 
 	missing := t.items[len(r.long)+len(r.short) : t.count.Load()]
-	// Items are in the order of their addresses. If the first unsorted one is too new for this
-	// reader, all are.
+	// missing has the items that are not sorted yet, in the order of their addresses. If the first
+	// is too new for this reader, all are.
 	if len(missing) == 0 || missing[0] >= watermark {
 		return r
 	}
@@ -50,7 +54,7 @@ func (m *memory) ordered(t *table, watermark address) (r runs) {
 	return r
 }
 
-// join merges two sorted lists. It is quickest if b is the shorter.
+// join merges two lists of items that are sorted by key. It is quickest if b is the shorter.
 func (m *memory) join(a, b []address) []address {
 	if len(a) == 0 {
 		return b
@@ -63,23 +67,25 @@ func (m *memory) join(a, b []address) []address {
 	return append(both, a...)
 }
 
-// sortable is an item with a prefix of the rest of its key, so that a comparison need not fetch
-// the key.
+// sortable is an item with a few bytes of its key, so that a comparison need not fetch the key from
+// the memory.
 type sortable struct {
-	// prefix has the next prefixBytes of the key, followed by one byte with a length. That is how
-	// many bytes of the key were left, capped at prefixBytes+1.
+	// prefix has the next prefixBytes of the key, after the bytes that the sort has skipped, padded
+	// with zeros. Its last byte is the number of bytes that the key had left, but at most
+	// prefixBytes+1.
 	prefix uint64
 	item   address
 }
 
 const (
 	prefixBytes = 7
-	// maxPrefixPasses bounds the passes that sort by the next prefixBytes of the keys; after those,
-	// whole keys are compared. Without it, keys of which each is a prefix of the next would take
-	// one pass per key, and a client can choose such keys.
+	// maxPrefixPasses limits the depth of the recursion in sort. Beyond it, the rests of the keys
+	// are compared directly. Without the limit, keys of which each is a prefix of the next would
+	// take one pass per key, and a client can choose such keys.
 	maxPrefixPasses = 8
 )
 
+// sorted returns a copy of items that is sorted by key.
 func (m *memory) sorted(items []address) []address {
 	list := make([]sortable, len(items))
 	for i, item := range items {
@@ -93,9 +99,9 @@ func (m *memory) sorted(items []address) []address {
 	return items
 }
 
-// sort orders items whose keys are distinct and share their first skip bytes. It is a radix sort
-// with digits of prefixBytes: it sorts by the next digit, and then recurses into each group of
-// items for which that is equal.
+// sort orders items whose keys are distinct and share their first skip bytes. It is a radix sort in
+// which a digit is prefixBytes of a key. It sorts by the next digit, and then recurses into each
+// group of items with the same digit. passes is the remaining depth of that recursion.
 func (m *memory) sort(list []sortable, skip, passes int) {
 	if len(list) < 2 {
 		return
@@ -116,8 +122,8 @@ func (m *memory) sort(list []sortable, skip, passes int) {
 
 	skip += len(common)
 	for i, s := range list {
-		// copy fills up to all 8 bytes, and the last is then overwritten with the number that it
-		// has copied. So a shorter key sorts before a longer one that continues with zeros.
+		// copy fills up to 8 bytes, and the last byte is then overwritten with the number of bytes
+		// copied. That length makes a short key sort before a longer one that continues with zeros.
 		var prefix [prefixBytes + 1]byte
 		prefix[prefixBytes] = byte(copy(prefix[:], m.key(s.item)[skip:]))
 		list[i].prefix = binary.BigEndian.Uint64(prefix[:])
@@ -147,7 +153,9 @@ func sharedBytes(a, b []byte) (n int) {
 	return n
 }
 
-// cursor is a position in a layer.
+// cursor iterates over the keys of a layer in order. It goes through the tables one by one, and
+// merges the two runs of each. Entry is the current key and its value. The iteration ends before
+// the key to, or at the end of the layer if to is nil.
 type cursor struct {
 	Entry
 	valid  bool // false after the end
@@ -157,7 +165,8 @@ type cursor struct {
 	tables []*table // the tables after the current one
 }
 
-// seek returns a cursor over the keys with from <= key < to. A nil to is above all keys.
+// seek returns a cursor over the keys with from <= key < to. A nil to means that there is no
+// upper bound.
 func (l Layer) seek(from, to []byte) cursor {
 	if l.memory == nil {
 		return cursor{}
@@ -180,7 +189,7 @@ func (c *cursor) nextTable() bool {
 	}
 	t := c.tables[0]
 	// t.name is the first byte of all keys of t, and so a lower bound for them. Table 0 is never
-	// skipped.
+	// skipped, because it also holds the empty key, for which that is not true.
 	if c.to != nil && t.name > 0 && bytes.Compare([]byte{t.name}, c.to) >= 0 {
 		return false
 	}
@@ -193,6 +202,8 @@ func (c *cursor) nextTable() bool {
 func (c *cursor) next() {
 	m, r := c.layer.memory, &c.rest
 	for c.valid = false; !c.valid; {
+		// Take the smaller of the first items of the two runs. If both runs are used up, go on to
+		// the next table, or end if there is none.
 		var item address
 		switch {
 		case len(r.short) > 0 && (len(r.long) == 0 || bytes.Compare(m.key(r.short[0]), m.key(r.long[0])) < 0):
@@ -212,7 +223,8 @@ func (c *cursor) next() {
 	}
 }
 
-// overlay walks over two layers as one. The first hides the second.
+// overlay iterates over two layers as if they were one. If both have a key, the entry of the first
+// hides that of the second.
 type overlay [2]cursor
 
 func (o *overlay) next() (smallest Entry, found bool) {

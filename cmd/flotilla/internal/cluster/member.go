@@ -16,7 +16,16 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// MemberCommand returns "flotilla member".
+// MemberCommand returns the command "flotilla member", whose subcommands list, add, drain and
+// remove nodes.
+//
+// A drain moves all replicas off a node, which stays a member. A removal does the same, and then
+// takes the node out of the cluster. The cluster does both in the background, so with --wait the
+// command polls the cluster's status until the work is done.
+//
+// Both can leave the cluster with less redundancy. The command describes that in a shell.Loss,
+// whose Costs are sentences for the user. ConfirmAndRun asks the user before it acts if there are
+// any costs, unless Loss.Yes is set.
 func MemberCommand(sh *shell.Shell) *cli.Command {
 	// leaf makes a subcommand that connects to a cluster.
 	leaf := func(
@@ -69,8 +78,9 @@ func MemberCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// memberAddress returns a command that calls do with its arguments ID and HOST:PORT. message
-// formats them for people.
+// memberAddress returns the action of a subcommand with the arguments ID and HOST:PORT. The action
+// passes them to do. message is the format of the line to print on success, and is given the same
+// two values.
 func memberAddress(
 	sh *shell.Shell,
 	do func(*client.Client, context.Context, wire.NodeID, string) error,
@@ -91,8 +101,8 @@ func memberAddress(
 }
 
 // memberDrain runs "flotilla member drain". Unless --force is given, it refuses a drain that would
-// leave groups short of replicas. It then works out what redundancy the cluster gives up
-// (Loss.Costs), and ConfirmAndRun has the user confirm if there is any such cost.
+// leave groups with fewer replicas than they want. If the drain costs redundancy in another way,
+// the user has to confirm it.
 func memberDrain(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	id := shell.ReadNodeID(s, 0)
 	undo := s.On("undo")
@@ -135,8 +145,8 @@ func memberDrain(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	})
 }
 
-// drained describes the replicas that are left on a node, and reports whether there are none. That
-// of group 0 does not count, because every member keeps one.
+// drained returns a line that describes the replicas left on node id, and reports whether there are
+// none. The replica of group 0 does not count, because every member keeps one.
 func drained(st client.Status, id wire.NodeID) (string, bool) {
 	if unknownToNode(st, id) {
 		return fmt.Sprintf("node %d has not heard of node %d yet", st.Node, id), false
@@ -194,8 +204,8 @@ func memberRemove(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		if err != nil {
 			return err
 		}
-		// With either flag the node has left by now. After the result, warn of nodes that may not
-		// know that yet.
+		// With either flag, the node has left the cluster by now. After printing the result, warn
+		// of any nodes that have not confirmed that they know of the removal.
 		if force || wait {
 			defer c.WarnUnconfirmed(sh)
 		}
@@ -203,7 +213,8 @@ func memberRemove(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	})
 }
 
-// removed describes the progress of a removal, and reports whether it is complete.
+// removed returns a line that describes the progress of the removal of node id, and reports whether
+// the removal is complete.
 func removed(st client.Status, id wire.NodeID) (string, bool) {
 	if unknownToNode(st, id) {
 		return fmt.Sprintf("node %d has not heard of node %d yet", st.Node, id), false
@@ -216,9 +227,9 @@ func removed(st client.Status, id wire.NodeID) (string, bool) {
 	return fmt.Sprintf("node %d is removed", id), true
 }
 
-// unknownToNode reports whether st comes from a node that does not yet know that node id has
-// joined. Removed nodes stay in the list of nodes until that list is full. So while it is not full,
-// a missing id cannot have been removed, and must be unknown to the answering node.
+// unknownToNode reports whether the node that has supplied st does not know yet that node id has
+// joined. A removed node stays in st.Nodes until that list is full. So if the list is not full and
+// lacks id, the reason cannot be a removal.
 func unknownToNode(st client.Status, id wire.NodeID) bool {
 	return len(st.Nodes) < protocol.MaxNodes &&
 		!slices.ContainsFunc(st.Nodes, func(n client.NodeStatus) bool { return n.ID == id })
@@ -234,6 +245,8 @@ func memberToken(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		if err != nil {
 			return err
 		}
+		// The token is a secret. If the output is redirected to a new file, let only its owner
+		// read it.
 		shell.KeepPrivate(sh.Out)
 		return sh.Show(c.Mode, strings.TrimSpace(token), map[string]string{"token": token})
 	})

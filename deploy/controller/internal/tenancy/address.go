@@ -9,18 +9,25 @@ import (
 	"net"
 )
 
-// verifyServers checks whether a tenant's client would accept the nodes' certificate, if it dialled
-// address and trusted serverCAs. It returns why the client would refuse the certificate, or "". One
-// node that passes is enough, because clients try again. If no node answers, it returns previous,
-// the result of the check before.
+// The controller gives each tenant the address of the cluster, and the CAs with which to verify the
+// nodes. If the nodes' certificate does not cover that address or is not from those CAs, the
+// tenant's clients cannot connect. So the observer, which polls the cluster, tries such a
+// connection at each poll (readAddresses). A failure is called a fault. The reconcile of each
+// resource then reports the fault in the resource's status (checkAddresses).
+
+// verifyServers checks whether a client that dials address and trusts serverCAs would accept the
+// nodes' certificate. It returns why the client would refuse it, or "". One node that passes is
+// enough, because clients try again. If no node answers, it returns previous, the result of the
+// last check.
 //
-// The nodes are dialled directly, and address only supplies the host name to verify. It may be the
-// address of a load balancer which pods cannot reach.
+// The nodes are dialled directly, and address only supplies the host name to verify. That is
+// because address may belong to a load balancer which pods cannot reach.
 func (o *observer) verifyServers(ctx context.Context, address, serverCAs, previous string) (fault string) {
 	host, _, _ := net.SplitHostPort(address)
 	dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: handshakeTimeout}, Config: &tls.Config{
 		ServerName: host, RootCAs: x509.NewCertPool(), NextProtos: []string{"h2"},
-		// Show the controller's own certificate, or the node would count a refused client.
+		// Present the controller's own client certificate. Without one, the node would count this
+		// connection as a refused client.
 		Certificates: []tls.Certificate{o.cfg.Credentials.Current().Certificate},
 	}}
 	dialer.Config.RootCAs.AppendCertsFromPEM([]byte(serverCAs))
@@ -44,26 +51,28 @@ func (o *observer) verifyServers(ctx context.Context, address, serverCAs, previo
 	return fault
 }
 
-// readAddresses verifies the nodes' certificates for the addresses that tenants get, and stores the
-// faults in into.
+// readAddresses verifies the nodes' certificates for the addresses that tenants get. It stores the
+// faults in obs, which has the results of the last poll.
 //
 // A tenant has a main keyspace, which is reached at the main address. It may have further
 // keyspaces, its shards, each with a host name of its own. One wildcard in the certificate covers
-// all of those, so a made-up shard stands for them.
-func (o *observer) readAddresses(ctx context.Context, into *observation) {
+// all of those names, so checking the made-up shard "any-shard" is enough.
+func (o *observer) readAddresses(ctx context.Context, obs *observation) {
 	ctx, cancel := context.WithTimeout(ctx, pollInterval/2)
 	defer cancel()
-	into.mainFault = o.verifyServers(ctx, o.cfg.mainAddress(), into.serverCAs, into.mainFault)
-	into.shardFault = o.verifyServers(ctx, o.cfg.Release.host("any-shard")+etcdPort, into.serverCAs, into.shardFault)
+	obs.mainFault = o.verifyServers(ctx, o.cfg.mainAddress(), obs.serverCAs, obs.mainFault)
+	obs.shardFault = o.verifyServers(ctx, o.cfg.Release.host("any-shard")+etcdPort, obs.serverCAs, obs.shardFault)
 }
 
-// checkAddresses returns why clients would refuse the nodes at one of the resource's addresses.
+// checkAddresses returns an error if the last poll has found a fault at an address that the
+// resource uses.
 func (p *reconciliation) checkAddresses() error {
 	switch {
 	case p.observed.mainFault != "":
 		return refuse(reasonServerCertificate, "%s", p.observed.mainFault)
 	case p.observed.shardFault != "" && len(p.record.active()) > 1:
-		// The resource has shards: active lists its main keyspace, and then those.
+		// active lists the main keyspace and the shards, so more than one means that the resource
+		// has shards.
 		return refuse(reasonServerCertificate, "shards need a certificate for %s, but %s",
 			p.Release.host("*"), p.observed.shardFault)
 	}

@@ -24,21 +24,27 @@ import (
 //     resource's Secrets (loadCA, syncCA).
 //   - The tenant's CAs are those listed in spec.trust (syncTenantCAs).
 //
-// The record is the Secret in which the controller keeps what the resource owns. It has a claim on
-// each keyspace. record.CA has the certificate and key of the resource's CA. record.RevokedAt is
-// the time of the last revocation of the keyspaces' certificates before that CA was made, so a
-// later revocation means that the CA must be replaced. record.Earlier has the fingerprints of CAs
-// whose keys are lost, but whose certificates clients still use. p.state has the keyspaces as the
-// cluster reports them.
+// p.state has the keyspaces as the cluster reports them. p.record is the Secret in which the
+// controller keeps what the resource owns. It has a claim on each keyspace, and these fields:
 //
-// loadCA loads the resource's CA from its record, if that CA is still good. Otherwise it leaves the
-// field ca nil, and syncCA makes a new one.
+//   - CA has the certificate and the key of the resource's own CA. To retire that CA permanently,
+//     the key is erased and only the certificate stays.
+//   - RevokedAt is the time of the last revocation before that CA was made. A revocation is an
+//     operator's order that ends all certificates of a keyspace. So a revocation after RevokedAt
+//     means that the CA must be replaced.
+//   - Earlier has the fingerprints of CAs whose keys are lost, but whose certificates clients
+//     still use.
+//   - Trust has the fingerprints of the tenant's CAs.
+
+// loadCA loads the resource's CA from the record into p.ca, if that CA is still good. Otherwise it
+// leaves p.ca nil, and syncCA makes a new one.
 //
 // A CA that has lost the trust of the main keyspace is never trusted again, because the operator
-// may have distrusted it after a leak. While that keyspace is missing or being restored, the CA
+// may have distrusted it after a leak. But while that keyspace is missing or being restored, the CA
 // stays, and its clients keep their certificates.
 func (p *reconciliation) loadCA() error {
-	// given has the claims on the keyspaces for which clients may have certificates.
+	// given has the claims on the keyspaces for which clients may have certificates. main is the
+	// one on the main keyspace, or nil.
 	given, main := p.record.given()
 	if main == nil || p.record.CA == "" {
 		return nil
@@ -50,6 +56,8 @@ func (p *reconciliation) loadCA() error {
 	case err != nil:
 		// The record has no usable key, for example because an earlier call has erased it.
 	case exists && !p.trusts(main, ca) && actual.TrustMissing:
+		// TrustMissing says that the keyspace was restored without its CAs. Then nobody has
+		// distrusted the CA, so keep it and wait.
 		return refuse(
 			reasonKeyspaceMissing,
 			"a restore has not given keyspace %s its CAs back yet. If it was interrupted or not confirmed, the operator can "+
@@ -57,13 +65,14 @@ func (p *reconciliation) loadCA() error {
 			main.Keyspace,
 		)
 	case exists && !p.trusts(main, ca):
-		// The CA was distrusted, or this is another keyspace of the same name. Set the claim back
-		// to pending, so that the resource's right to the keyspace is checked again.
+		// The CA was distrusted, or the keyspace was replaced by another of the same name. Set the
+		// claim back to pending, so that the resource's right to the keyspace is checked again.
 		main.Phase = pending
 		later := p.unrevokedCAs(main, ca.cert.NotBefore, lastRevoked(p.observed.revoked, given))
 		if len(later) > 0 {
-			// The record is from a backup, and the controller had replaced its CA after that
-			// backup. Clients have certificates of the later CAs, so those stay trusted.
+			// The keyspace trusts newer CAs of a controller. So the record was restored from a
+			// backup, and the controller had replaced its CA after that backup. Clients have
+			// certificates of those newer CAs, so they stay trusted.
 			p.record.CA, p.record.Earlier = "", later
 			return nil
 		}
@@ -77,7 +86,8 @@ func (p *reconciliation) loadCA() error {
 		p.record.CA = string(certPEM(ca.cert))
 	}
 
-	// Forget the earlier CAs if the CA is being replaced, or if the keyspace has distrusted them.
+	// Forget all CAs in Earlier if the resource's CA is being replaced. Otherwise forget those that
+	// the keyspace has distrusted.
 	p.record.Earlier = slices.DeleteFunc(p.record.Earlier, func(earlier string) bool {
 		if p.ca == nil {
 			return true
@@ -103,19 +113,22 @@ func (p *reconciliation) unrevokedCAs(main *claim, after time.Time, revokedAt ui
 	return fingerprints
 }
 
-// readLastRevoked is lastRevoked with revocations that are read now. The last poll may lack a
-// recent revocation, and all revocations of a keyspace that was missing then.
+// readLastRevoked returns the time of the last revocation in any of the claimed keyspaces, or 0. It
+// asks the cluster, rather than using the result of the last poll. That result may lack a recent
+// revocation, and has none for a keyspace that was missing at the time.
 func (p *reconciliation) readLastRevoked(ctx context.Context, claims []*claim) (uint64, error) {
 	revoked, err := p.observed.client.RevocationsInUse(ctx, usageOf(claims).keyspaces...)
 	return lastRevoked(revoked, claims), err
 }
 
+// trusts reports whether the keyspace of c trusts a certificate with the key of ca.
 func (p *reconciliation) trusts(c *claim, ca *keyPair) bool {
 	return slices.ContainsFunc(p.state.Keyspaces[c.Keyspace].Trust, ca.hasKeyOf)
 }
 
-// syncCA makes the resource's active keyspaces trust its CA, which it first makes or extends if
-// necessary. They distrust the CAs that this one supersedes.
+// syncCA makes the resource's active keyspaces trust its CA. It first creates that CA, or extends
+// its validity, if necessary. It also makes them distrust the CAs that this one replaces
+// (record.supersedes).
 func (p *reconciliation) syncCA(ctx context.Context) (err error) {
 	claims := p.record.active()
 	revokedAt := p.record.RevokedAt
@@ -150,7 +163,8 @@ func (p *reconciliation) syncCA(ctx context.Context) (err error) {
 	return nil
 }
 
-// syncTenantCAs applies spec.trust. CAs that the operator has trusted by hand stay.
+// syncTenantCAs makes the active keyspaces trust the CAs in spec.trust, and distrust those that
+// were taken out of it. CAs that the operator has trusted by hand stay.
 func (p *reconciliation) syncTenantCAs(ctx context.Context) (firstErr error) {
 	var cas []*x509.Certificate
 	var wanted []string
@@ -188,16 +202,18 @@ func (p *reconciliation) syncTenantCAs(ctx context.Context) (firstErr error) {
 			return err
 		}
 	}
+	// The obsolete CAs are distrusted, so record only the wanted ones. union sorts them.
 	if firstErr == nil {
 		p.record.Trust = union(wanted)
 	}
 	return firstErr
 }
 
-// admitCA decides whether the resource may trust a CA. A CA's certificate is public, so any tenant
-// could list it. The first keyspace that trusts a CA, or the CA's parent, receives those of its
-// clients that name no keyspace (ADR 0033). A tenant could thus take another's clients, so only the
-// operator can say whose CA it is.
+// admitCA returns an error unless the resource may trust ca.
+//
+// A client that names no keyspace is sent to the first keyspace that has trusted its CA, or that
+// CA's parent (ADR 0033). A CA's certificate is public, so a tenant could list another tenant's CA,
+// and receive that tenant's clients. Therefore the operator must allow each CA for the namespace.
 func (p *reconciliation) admitCA(ctx context.Context, ca *x509.Certificate) error {
 	if certauth.MadeByController(ca) {
 		return refuse(reasonNotAllowed, "spec.trust: %.100q is the CA of a Keyspace resource, and cannot be shared",
@@ -226,7 +242,7 @@ func (p *reconciliation) admitCA(ctx context.Context, ca *x509.Certificate) erro
 		Keyspace:  claims[0].Keyspace,
 		Authority: ca.Raw,
 	})
-	// The warnings name other tenants, so they are not passed on.
+	// Any warning counts as such a conflict. Its text names other tenants, so it is not passed on.
 	if err == nil && len(plan.Warnings) > 0 {
 		return refuse(
 			reasonNotAllowed,
@@ -239,9 +255,9 @@ func (p *reconciliation) admitCA(ctx context.Context, ca *x509.Certificate) erro
 	return err
 }
 
-// changeTrust makes a keyspace trust the wanted CAs, and distrust those others that are obsolete.
-// It adds and removes single CAs. Writing back a complete list could bring back a CA that the
-// operator has just distrusted.
+// changeTrust makes the keyspace of c trust the wanted CAs. It distrusts each other CA for which
+// obsolete returns true. It adds and removes single CAs, because writing back a complete list could
+// bring back a CA that the operator has just distrusted.
 func (p *reconciliation) changeTrust(
 	ctx context.Context,
 	c *claim,

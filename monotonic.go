@@ -8,15 +8,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A query that accepts an old state (QuerySerializable) can show less than its caller has seen
-// already. There are two reasons. A node reports the outcome of a forwarded command before its own
-// replica has applied that command. And it may answer one query from another node's replica, and
-// the next from its own, which is further behind.
+// A query that accepts an old state (QuerySerializable) can show an older state than its caller has
+// seen already. There are two reasons. A node reports the outcome of a command that it has
+// forwarded to the leader before its own replica has applied that command. And it may answer one
+// query from another node's replica, and the next from its own, which is further behind.
 //
-// A monotonic handle is a Group that prevents this. Its watermark (Group.seen) remembers the
-// highest log index and term on which any of its results was based. That index is the floor: a
-// replica may answer a query only if it has applied it. Commands pay nothing for that. Only a query
-// that would fall below the floor waits for the replica, or goes to another.
+// A Group value is a handle on a group, and a monotonic handle is one that prevents this. Its
+// watermark (Group.seen) remembers the highest log index and term on which any of its results was
+// based. That index is the floor: a replica may answer a query only if it has applied the log up to
+// the floor. Commands are not slowed down by this. Only a query whose replica is below the floor
+// waits for that replica, or goes to another.
 
 // watermark is the highest index and term that a monotonic handle has observed. Other handles have
 // a nil watermark, which remembers nothing.
@@ -29,7 +30,7 @@ func (s *watermark) raise(index Index, term Term) {
 	}
 }
 
-// floor is the index that a replica must have applied to answer.
+// floor returns the index that a replica must have applied before it may answer a query.
 func (s *watermark) floor() Index {
 	if s == nil {
 		return 0
@@ -38,14 +39,14 @@ func (s *watermark) floor() Index {
 }
 
 // Monotonic returns a new handle on the group, whose QuerySerializable sees every command that was
-// applied through that handle. Such a query also never uses a replica that is behind one that has
-// answered the handle before. If it reaches no replica that has come so far, it fails as
+// applied through that handle. Such a query also never sees an older state than an earlier query of
+// the handle has seen. If no replica that is recent enough can be reached, the query fails as
 // Query does.
 func (g *Group) Monotonic() *Group { return &Group{host: g.host, id: g.id, seen: new(watermark)} }
 
-// Term returns the term of this node's replica, or 0 without one. A monotonic handle also knows the
-// terms of the other replicas that have answered it, and returns the highest. Term asks no other
-// node and does not wake the group.
+// Term returns the term of this node's replica, or 0 if the node has no replica. A monotonic handle
+// also knows the terms of the other replicas that have answered it, and returns the highest. Term
+// asks no other node and does not wake the group.
 func (g *Group) Term() Term {
 	s, _ := g.host.engine.GroupStatus(g.id)
 	if g.seen == nil {
@@ -55,16 +56,17 @@ func (g *Group) Term() Term {
 	return Term(g.seen.term.Load())
 }
 
-// hasApplied reports whether the local replica has applied the index floor. If the replica serves,
-// hasApplied waits for up to a heartbeat, since the notice of a commit is usually under way.
+// hasApplied reports whether the local replica has applied the index floor. If the replica is in
+// service, hasApplied waits for up to a heartbeat interval, since the leader's message that commits
+// the index is usually on its way.
 func (g *Group) hasApplied(ctx context.Context, floor Index) bool {
 	s, _ := g.host.engine.GroupStatus(g.id)
 	if s.Applied >= floor {
 		g.seen.raise(s.Applied, s.Term)
 		return true
 	}
-	// Waiting is useless if the replica does not apply, or if no leader can tell it of the missing
-	// commits.
+	// Waiting is useless if the replica is out of service, or if it lacks commits and has no leader
+	// that could send them.
 	if !s.Condition.Serves() || s.Leader == wire.NoNode && s.Commit < floor {
 		return false
 	}
@@ -85,9 +87,9 @@ func (g *Group) recordLocalRead() {
 // recordOutage raises the watermark to the commit index of the local replica, if that replica is
 // out of service. Call it before another replica answers.
 //
-// The node's clients may have read from the local replica anything that it knew to be committed.
-// That may have been before a restart, so that this handle has no record of it. Another replica
-// must not show them less.
+// While the local replica was in service, the node's clients may have read any state up to its
+// commit index. That may have been before a restart, so that this handle has no record of it.
+// Another replica must not show them an older state.
 func (g *Group) recordOutage() {
 	if s, _ := g.host.engine.GroupStatus(g.id); g.seen != nil && s.Err != nil {
 		stored, _ := g.host.store.State(g.id)
@@ -95,8 +97,9 @@ func (g *Group) recordOutage() {
 	}
 }
 
-// queryAt sends a query to the replica on another node. If stale is set, that replica answers from
-// its own state, and an answer below the handle's floor is refused.
+// queryAt sends a query to the replica on the node at. If stale is set, the query is serializable:
+// that replica answers from its own state without asking the leader, and an answer below the
+// handle's floor is refused.
 func (g *Group) queryAt(ctx context.Context, at NodeID, request []byte, stale bool) ([]byte, error) {
 	g.recordOutage()
 	floor := g.seen.floor()
@@ -120,8 +123,9 @@ func (g *Group) queryAt(ctx context.Context, at NodeID, request []byte, stale bo
 	}
 
 	g.seen.raise(result.Index, result.Term)
-	// result.Index was taken before the query ran, so a stale answer may show later commands. Ask
-	// for the position again, to cover those too.
+	// result.Index was taken before the query ran, so a stale answer may reflect later commands.
+	// Ask again for the replica's position (its applied index and term), so that the watermark
+	// covers those commands too.
 	if stale {
 		p, err := g.positionAt(ctx, at)
 		if err != nil {

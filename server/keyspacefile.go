@@ -20,17 +20,18 @@ import (
 const uploadTimeout = time.Minute
 
 // longRunning returns a handler that calls do without a timeout. A connection runs one such
-// operation at a time.
+// operation at a time. Its flag exporting is set meanwhile, for imports too.
 //
-// It is for the operations in this file, most of which move a file between client and node. A file
-// travels in chunks, in either direction:
+// longRunning is for the operations in this file, most of which move a file between client and
+// node. A file travels in chunks, in either direction:
 //
 //   - To the client (streaming), do writes to a chunkWriter, which sends each chunk as a reply.
-//     While there is nothing to send, it sends keep-alives.
-//   - From the client (importing), do reads from an upload. Its first Read tells the client to
+//     While there is nothing to send, the chunkWriter sends keep-alives.
+//   - From the client (importing), do reads from an upload. The first Read tells the client to
 //     begin. The connection's reader then passes on each chunk (receiveChunk).
 //
-// In both cases a last reply has the outcome. A task is one request, with its decoded arguments.
+// In both cases a last reply has the outcome. A task is one request, with its decoded arguments. op
+// describes the operation that the handler serves.
 func longRunning(op *ops.Op, do func(*task, *chunkWriter) (protocol.Reply, *wire.Error)) handler {
 	return direct(op, func(_ context.Context, t *task) (protocol.Reply, *wire.Error) {
 		c := t.conn
@@ -47,7 +48,8 @@ func longRunning(op *ops.Op, do func(*task, *chunkWriter) (protocol.Reply, *wire
 	})
 }
 
-// streaming is longRunning for an operation that may write a file to the client.
+// streaming is like longRunning, for an operation that may write a file to the client. The revision
+// that do returns goes into the last reply.
 func streaming(op *ops.Op, do func(context.Context, *task, io.Writer) (revision int64, _ error)) handler {
 	return longRunning(op, func(t *task, out *chunkWriter) (protocol.Reply, *wire.Error) {
 		revision, err := do(contextFor(out.ctx, op), t, out)
@@ -59,7 +61,7 @@ func streaming(op *ops.Op, do func(context.Context, *task, io.Writer) (revision 
 	})
 }
 
-// importing is longRunning for an operation that makes a keyspace, and may read a file from
+// importing is like longRunning, for an operation that creates a keyspace, and may read a file from
 // the client.
 func importing(op *ops.Op, do func(context.Context, *task, io.Reader) (flotilla.Imported, error)) handler {
 	return longRunning(op, func(t *task, out *chunkWriter) (protocol.Reply, *wire.Error) {
@@ -73,8 +75,8 @@ func importing(op *ops.Op, do func(context.Context, *task, io.Reader) (flotilla.
 			id:     t.id,
 			chunks: make(chan []byte, 1),
 		})
-		// If an earlier keyspace had this name, warn that its certificates may give access to the
-		// new one.
+		// If a deleted keyspace had this name and its certificates were not revoked (HadTenant),
+		// warn that they may give access to the new keyspace.
 		if name := t.keyspace.Name; err == nil && !t.restoresInPlace() && t.host().View().HadTenant(name) {
 			imported.Notes = append(imported.Notes, t.host().Admin().NameWarning(name))
 		}
@@ -85,7 +87,7 @@ func importing(op *ops.Op, do func(context.Context, *task, io.Reader) (flotilla.
 // checkTakesReplicas fails if this node is drained or leaving, and so takes no new replicas. That
 // matters because an imported or restored group has its first replica at the node that gets the
 // request. If another node could take the replica, the error has CodeStopped, which makes the
-// client ask again.
+// client try again.
 func (t *task) checkTakesReplicas() error {
 	host := t.host()
 	view := host.View()
@@ -116,6 +118,8 @@ func exportKeyspace(ctx context.Context, t *task, out io.Writer) (int64, error) 
 	return t.host().Admin().ExportKeyspace(ctx, t.keyspace.Name, out)
 }
 
+// exportRemains exports a keyspace that has lost its majority, from the most up-to-date replica
+// that is reachable.
 func exportRemains(ctx context.Context, t *task, out io.Writer) (int64, error) {
 	return t.host().Admin().ExportRemains(ctx, t.keyspace.Name, out)
 }
@@ -132,8 +136,8 @@ func hashKeyspace(ctx context.Context, t *task, out io.Writer) (int64, error) {
 	})
 }
 
-// readBackupSettings answers from the node's own catalog, because the settings are needed most when
-// there is no quorum.
+// readBackupSettings writes the settings of the backup to out, as JSON. It reads them from the
+// node's own catalog, because they are needed most when there is no quorum.
 func readBackupSettings(_ context.Context, t *task, out io.Writer) (int64, error) {
 	return 0, json.NewEncoder(out).Encode(t.host().View().Backup())
 }
@@ -178,6 +182,7 @@ func copyKeyspace(ctx context.Context, t *task, _ io.Reader) (flotilla.Imported,
 	return t.host().Admin().CopyKeyspace(ctx, r.From, t.keyspace.Name, r.Revision)
 }
 
+// importReply returns the last reply of an import, restore or copy that has ended with err.
 func importReply(imported flotilla.Imported, err error) (protocol.Reply, *wire.Error) {
 	if e, ok := errors.AsType[*wire.Error](err); ok && errors.Is(err, flotilla.ErrBadFile) {
 		return protocol.Reply{
@@ -191,13 +196,16 @@ func importReply(imported flotilla.Imported, err error) (protocol.Reply, *wire.E
 		Revision: protocol.Revision(imported.Revision),
 		Text:     strings.Join(imported.Notes, "\n"),
 	}
-	// queryError reports an error without a code as a plain failure, which normally suits only
-	// operations that change nothing. It is safe here, because whenever an import may have taken
-	// effect, its error has a code already.
+	// keyspaceReply uses queryError to give a code to an error that has none. queryError reports
+	// such an error as a plain failure, which normally suits only operations that change nothing.
+	// It is safe here, because whenever an import may have taken effect, its error has a code
+	// already.
 	return keyspaceReply(reply, err, queryError)
 }
 
-// upload reads the file that a client sends for an import.
+// upload is an io.Reader for the file that a client sends for an import. id is the id of the
+// import's request, which each chunk carries too. receiveChunk sends the chunks to the channel
+// chunks, and rest is the unread part of the current chunk.
 type upload struct {
 	ctx    context.Context // ends with this import
 	c      *clientConn
@@ -212,8 +220,8 @@ type upload struct {
 	filling int
 }
 
-// Read implements io.Reader. The first call asks the client for the file, so a client that is
-// refused earlier can try elsewhere.
+// Read implements io.Reader. The client sends nothing before the first call asks for the file. So a
+// client whose request is refused before that call can still send the file to another node.
 func (u *upload) Read(b []byte) (int, error) {
 	// On the first call, register u for the connection's chunks, and send a reply with More set.
 	// That tells the client to begin.
@@ -243,8 +251,8 @@ func (u *upload) Read(b []byte) (int, error) {
 	return n, u.err
 }
 
-// receiveChunk hands a chunk to its import, and blocks while that is behind. It drops a chunk whose
-// import has ended.
+// receiveChunk passes the chunk in q to its import, and blocks while the import has not taken the
+// previous chunk. It drops a chunk whose import has ended.
 func (c *clientConn) receiveChunk(q *protocol.Request) {
 	if u := c.upload.Load(); u != nil && u.id == q.ID {
 		// Copy the chunk, because the frame's buffer is reused.

@@ -10,10 +10,11 @@ import (
 )
 
 const (
-	// lossWaitTimeout is how long a planned loss waits for a moment at which every group can
-	// survive it.
+	// lossWaitTimeout is how long a planned loss (see plannedLoss) waits for a moment at which
+	// every group can survive it.
 	lossWaitTimeout = 2 * time.Minute
-	// shrinkGrace is how long no loss happens after a request to shrink a group or the cluster.
+	// shrinkGrace is the time after a request to shrink a group or the cluster during which no loss
+	// happens.
 	shrinkGrace = 15 * time.Second
 )
 
@@ -67,7 +68,8 @@ func (s *Sim) advanceLoss() {
 	loss := &s.loss
 	switch victim := loss.victim; {
 	case loss.image != nil:
-		// A revert is under way. The image is put back once the peers know enough to notice that.
+		// A revert is under way. The image is put back once the peers know enough about the victim
+		// to notice that its directory has gone back in time.
 		s.revertOnceDetectable(victim)
 	case victim == nil && (s.heal.begun || s.now > loss.until), victim != nil && s.repaired():
 		// Either no safe moment has come in time, or the loss is repaired.
@@ -91,7 +93,7 @@ func (s *Sim) lossIsSurvivable() bool {
 	if s.clients[0].op != nil || s.now < s.loss.lastShrink+shrinkGrace || !s.settled(v) {
 		return false
 	}
-	// Some node is in another state, such as draining.
+	// Every node must be active or removed. A node in another state, such as draining, is changing.
 	if len(nodesIn(v, catalog.NodeActive, catalog.NodeRemoved)) < len(v.Topology.Nodes) {
 		return false
 	}
@@ -126,13 +128,14 @@ func (s *Sim) settled(v *catalog.View) bool {
 func (s *Sim) lose() {
 	active := len(nodesIn(s.newestCatalog(), catalog.NodeActive))
 	h := s.randomHost()
-	// Spare a host that holds the only replica of an import that is about to become a group. The
-	// next call picks again.
+	// Spare a host that is not a member. Also spare one that is announcing an import: it holds the
+	// only replica of an import that is about to become a group. The next call picks again.
 	if h.stage != stageMember || s.announcing(h) {
 		return
 	}
 
 	s.loss.victim = h
+	// A forced removal must leave at least three active nodes.
 	s.loss.forced = active > 3 && chance(s.rng, 300) && !slices.ContainsFunc(s.hosts, s.announcing)
 	if s.loss.forced {
 		s.traceAndHash("node %d is to be removed by force", h.id)
@@ -142,6 +145,8 @@ func (s *Sim) lose() {
 		s.removeByForce(h)
 		return
 	}
+	// takeImage begins a revert, and breakReplica damages the snapshots of one replica. Each
+	// reports whether that was possible. If neither happens, the whole disk is lost.
 	if chance(s.rng, s.plan.Reverts) && s.takeImage(h) {
 		return
 	}
@@ -240,7 +245,8 @@ func (s *Sim) swapDirs(h *host) {
 	s.startFrom(h, other)
 }
 
-// startFrom starts a stopped node from another directory.
+// startFrom starts the stopped node h from the directory other, and tells the checkers what that
+// directory holds.
 func (s *Sim) startFrom(h *host, other *directory) {
 	h.directory = *other
 	h.incarnation++

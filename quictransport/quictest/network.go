@@ -14,7 +14,12 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// Network is a simulated network. Addresses are written as IP:PORT. Safe for concurrent use.
+// Network is a simulated UDP network for tests. Addresses are written as IP:PORT. It is safe for
+// concurrent use.
+//
+// It is built on quic-go's package simnet. A datagram that is written to an Endpoint first passes
+// the sender's uplink, whose pacer limits the rate. The router then drops it if a fault says so.
+// Otherwise the receiver's link delivers it after the network's delay.
 type Network struct {
 	router router
 	delay  time.Duration
@@ -32,8 +37,8 @@ func NewNetwork(delay time.Duration) *Network {
 	}
 }
 
-// Endpoint is one socket on a Network. Close it as a real one; its address can be listened on
-// again then.
+// Endpoint is one socket on a Network. It must be closed like a real socket. After that, its
+// address can be listened on again.
 type Endpoint struct {
 	net.PacketConn
 	net   *Network
@@ -85,7 +90,7 @@ func (e *Endpoint) Close() error {
 	return err
 }
 
-// SetReadBuffer and SetWriteBuffer exist because QUIC asks for them.
+// SetReadBuffer does nothing. It exists because QUIC tries to set the sizes of a socket's buffers.
 func (e *Endpoint) SetReadBuffer(int) error { return nil }
 
 // SetWriteBuffer does nothing.
@@ -107,12 +112,12 @@ func (n *Network) Cut(a, b string) {
 	n.CutOneWay(b, a)
 }
 
-// CutOneWay drops every datagram from one to the other.
+// CutOneWay drops every datagram that the address from sends to the address to.
 func (n *Network) CutOneWay(from, to string) {
 	n.router.set(func(r *router) { r.cut[directedLink{from, to}] = true })
 }
 
-// Heal ends every cut and all loss.
+// Heal undoes all calls of Cut, CutOneWay and Lose.
 func (n *Network) Heal() {
 	n.router.set(func(r *router) {
 		clear(r.cut)
@@ -120,13 +125,13 @@ func (n *Network) Heal() {
 	})
 }
 
-// Lose drops each datagram with probability p, drawn from seed.
+// Lose drops each datagram with probability p. seed seeds the random choice.
 func (n *Network) Lose(p float64, seed uint64) {
 	n.router.set(func(r *router) { r.loss, r.rng = p, rand.New(rand.NewPCG(seed, 1)) })
 }
 
 // DropAbove drops every datagram with more than size bytes of payload, as a tunnel does. Heal does
-// not undo it; 0 does.
+// not undo this, but DropAbove(0) does.
 func (n *Network) DropAbove(size int) {
 	n.router.set(func(r *router) { r.maxPayload = size })
 }
@@ -141,8 +146,8 @@ func (n *Network) Sent() int {
 // directedLink is one direction between two sockets.
 type directedLink struct{ from, to string }
 
-// router delivers datagrams, or does not. Drops happen at the receiver, as they do in real
-// networks: the sender sees no error.
+// router delivers each datagram, unless a cut, random loss or the limit on size drops it. As in a
+// real network, the sender sees no error when a datagram is dropped.
 type router struct {
 	simnet.PerfectRouter
 	mu         sync.Mutex
@@ -164,7 +169,7 @@ func (r *router) SendPacket(p simnet.Packet) error {
 	if r.drops(p) {
 		return nil
 	}
-	_ = r.PerfectRouter.SendPacket(p) // an address nobody listens on swallows datagrams
+	_ = r.PerfectRouter.SendPacket(p) // a datagram to an address without a listener is lost
 	return nil
 }
 

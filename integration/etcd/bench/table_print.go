@@ -37,6 +37,7 @@ func printTables(context.Context) error {
 	return nil
 }
 
+// tableSettings returns the distinct settings of the rows of the scenario "table", sorted.
 func tableSettings(rows []row) (settings []string) {
 	for _, r := range rows {
 		if r.Scenario == "table" {
@@ -95,7 +96,8 @@ func markdown(rows []row, setting, other string) (text string) {
 
 func tableLine(cells []string) string { return "| " + strings.Join(cells, " | ") + " |\n" }
 
-// findPair returns the rows of flotilla and of the other system for one subject.
+// findPair returns the row of flotilla and the row of the other system that match the subject of,
+// which names a scenario, a load and a setting.
 func findPair(rows []row, of subject, other string) (ours, theirs row, ok bool) {
 	find := func(system string) int {
 		of.System = system
@@ -108,13 +110,16 @@ func findPair(rows []row, of subject, other string) (ours, theirs row, ok bool) 
 	return rows[i], rows[k], true
 }
 
-// cells returns the load's line of the table.
+// cells returns the cells of the table's line for the load l. The constants such as cpuName are the
+// names of the figures in a row. anonymousName is that of the anonymous memory, which excludes the
+// page cache.
 func (l tableLoad) cells(ours, theirs row) []string {
 	name := "`" + l.name + "`"
 	ourMedian, theirMedian := ours.Median, theirs.Median
 	if ourMedian[failedName]+theirMedian[failedName] > 0 {
 		return []string{name, l.title, "FAILED", "", "", "", ""}
 	}
+	// The title of a long load also says for how long it has run.
 	if l.long {
 		l.title += ", for " + (time.Duration(ourMedian[secondsName]) * time.Second).String()
 	}
@@ -128,6 +133,7 @@ func (l tableLoad) cells(ours, theirs row) []string {
 	}
 
 	p99 := costs(ourMedian[p99Name], theirMedian[p99Name])
+	// For some loads the table also shows the slowest request of all rounds.
 	if l.worst {
 		p99 += ", at worst " + costs(ours.most(slowestName), theirs.most(slowestName))
 	}
@@ -153,7 +159,8 @@ func costs(ours, theirs float64) string {
 	return both(ours, theirs)
 }
 
-// rounded returns three significant digits, with commas between the thousands.
+// rounded formats n with three significant digits, and with commas between the thousands. For
+// example, 12345 becomes "12,300".
 func rounded(n float64) string {
 	if n < 999.5 {
 		return bars.Number(n)

@@ -10,10 +10,10 @@ import (
 
 // member is one endpoint of a source, which is the cluster that a keyspace follows.
 //
-// Its connection is replaced when it breaks or the credentials change. Closing the old one
+// Its connection is replaced when it breaks or the credentials change. Closing the old connection
 // immediately would leave the writes on it with an unknown outcome. So each connection has a count
-// of its users, and is closed when that falls to zero. The member itself counts as one user of its
-// current connection.
+// of its users, and is closed when that count falls to zero. The member itself counts as one user
+// of its current connection.
 type member struct {
 	cluster *cluster
 	index   int32
@@ -21,8 +21,9 @@ type member struct {
 	dialing ctxMutex
 	current *connection // guarded by dialing
 
-	mu    sync.Mutex
-	users map[*connection]int // the count of each open connection; nil once the member is closed
+	mu sync.Mutex
+	// the number of users of each open connection; nil once the member is closed
+	users map[*connection]int
 }
 
 // view returns a Client that uses only this member.
@@ -74,6 +75,7 @@ func (m *member) retain(c *connection) bool {
 	return m.users != nil
 }
 
+// release removes a user from c, and closes c if that was its last user.
 func (m *member) release(c *connection) {
 	m.mu.Lock()
 	users := m.users[c]
@@ -104,7 +106,8 @@ func (m *member) close() {
 	}
 }
 
-// ctxMutex is a lock that is held across network calls, so waiting for it ends with a context.
+// ctxMutex is a mutex whose lock method gives up when its context ends. It is for locks that are
+// held across network calls, and so may be held for a long time.
 type ctxMutex chan struct{}
 
 func newCtxMutex() ctxMutex { return make(ctxMutex, 1) }

@@ -7,7 +7,8 @@ import (
 )
 
 // Table records the clients and slow requests of one keyspace at one node. It is safe for
-// concurrent use.
+// concurrent use. The node's Recorder bounds the memory of all its tables together, and regularly
+// drops their old records.
 //
 // A keyspace may have any number of clients, and the table has space for few. Each client has a
 // weight, the estimated CPU time of its requests. The table keeps the heavy clients by the
@@ -17,8 +18,8 @@ import (
 // Invariants:
 //  1. Only the weight is inherited, so the counts of a client are never too high. The counts of a
 //     replaced client move to records.others.
-//  2. A table is registered with the Recorder, which expires its records, exactly while it has
-//     records. A table without records holds no counted memory.
+//  2. A table is registered with the Recorder if and only if it has records. A table without
+//     records has no memory reserved.
 //  3. Recorder.mu may be taken under Table.mu, and never the other way round.
 type Table struct {
 	recorder *Recorder
@@ -26,33 +27,35 @@ type Table struct {
 
 	mu      sync.Mutex
 	records *records
-	// reserved is the memory that the Recorder counts for the records.
+	// reserved is how many bytes the table has reserved from the Recorder for its records.
 	reserved int64
-	log      logLimit
+	// log limits how many lines are logged for this keyspace.
+	log logLimit
 }
 
 // records are the contents of a Table.
 type records struct {
-	// Counts are kept in rings with a slot for each minute: minute m has the slot m%minutes. minute
-	// is the latest minute in them, counted from Recorder.started. others is the ring for the
-	// requests of clients that have no record.
+	// The counts cover the last five minutes (the constant minutes). They are kept in rings with a
+	// slot for each minute: minute m has the slot m%minutes. The field minute is the latest minute
+	// in the rings, counted from Recorder.started. others is the ring for the requests of clients
+	// that have no record.
 	minute  int64
 	clients []ranked
 	others  [minutes]Counts
-	// slow has the oldest first.
+	// slow has the slow requests, oldest first.
 	slow []*slowRecord
 }
 
-// ranked is a client with its hash and weight. These two are stored inline, so that find scans
-// contiguous memory.
+// ranked is a client with the hash of its identity and its weight. These two are stored inline, so
+// that find scans contiguous memory.
 type ranked struct {
 	hash   uint64
 	weight int64
 	*client
 }
 
-// Count adds a request to its client. It allocates, and takes a lock of the node, only when the
-// table grows.
+// Count adds the request r to the counts of its client. It allocates, and takes the Recorder's
+// lock, only when the table grows.
 func (t *Table) Count(r *Request) {
 	// The first request on a connection (r.Peer) also counts the connection. The Load comes first
 	// so that later requests only read the shared flag.
@@ -67,8 +70,8 @@ func (t *Table) Count(r *Request) {
 	}
 	slot := int(t.records.minute % minutes)
 	if c := t.find(hash, r); c != nil {
-		// load is the request's estimated CPU time. A list gets extra weight, so that a client with
-		// cheap lists is not displaced by many writers.
+		// load is the request's estimated CPU time. A list, which is a read of a range of keys,
+		// gets extra weight, so that a client with cheap lists is not displaced by many writers.
 		c.weight += load + listWeight*r.Lists
 		c.count(r, slot, load)
 	} else {
@@ -77,7 +80,7 @@ func (t *Table) Count(r *Request) {
 }
 
 // open creates the records if necessary, and drops the expired ones. It reports false if the
-// Recorder, which bounds the memory of all tables of the node, grants none for them.
+// Recorder grants no memory for them.
 func (t *Table) open(now time.Time) bool {
 	if t.records == nil {
 		if !t.grow(tableMemory) {
@@ -189,7 +192,8 @@ func (t *Table) drop() {
 	t.recorder.unregister(t)
 }
 
-// Report returns this node's clients and slow requests, for Serve.
+// Report returns the table's clients and slow requests. It is this node's part of the report that
+// Gather builds.
 func (t *Table) Report() (r Report) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -14,7 +14,8 @@ var (
 	// sizeForm matches a size. Its groups are the number including any exponent, the exponent
 	// alone, and the unit.
 	sizeForm = regexp.MustCompile(`^\+?((?:\d{1,30}(?:\.\d{0,30})?|\.\d{1,30})([eE][-+]?\d{1,2})?)\pZ*([A-Za-z]*)$`)
-	// sizeUnits may be written in any case.
+	// sizeUnits maps each unit, in lower case, to its bytes. The input may have them in upper or
+	// lower case.
 	sizeUnits = map[string]int64{
 		"":    1,
 		"b":   1,
@@ -37,14 +38,14 @@ var (
 		"pi":  1 << 50,
 		"ei":  1 << 60,
 	}
-	// quantityUnits are the decimal suffixes of a Kubernetes quantity, in which case matters.
+	// quantityUnits are the decimal suffixes of a Kubernetes quantity. They are case-sensitive.
 	quantityUnits = map[string]int64{"k": 1e3, "M": 1e6, "G": 1e9, "T": 1e12, "P": 1e15, "E": 1e18}
 )
 
 // ParseSize reads a number of bytes like 4096, 100KB, 64Mi or "1.5 GiB", or a Kubernetes quantity
-// like 8G or 1e9, which is decimal. It rounds to the nearest byte. It refuses what tools disagree
-// on: 64m may mean mebibytes or thousandths, 64Mb may mean bits, and the dot in 65.536 may be a
-// thousands separator.
+// like 8G or 1e9, which is decimal. It rounds to the nearest byte. It refuses forms that different
+// tools read differently: 64m may mean mebibytes or thousandths, 64Mb may mean bits, and the dot in
+// 65.536 may be a thousands separator.
 func ParseSize(text string) (int64, bool) {
 	m := sizeForm.FindStringSubmatch(strings.TrimSpace(text))
 	if m == nil {
@@ -54,6 +55,7 @@ func ParseSize(text string) (int64, bool) {
 	number, exponent, name := m[1], m[2], m[3]
 	n, ok := new(big.Rat).SetString(number)
 	unit := cmp.Or(quantityUnits[name], sizeUnits[strings.ToLower(name)])
+	// A unit like Mb, with a capital letter and a final small b, may mean bits.
 	bits := strings.HasSuffix(name, "b") && name != strings.ToLower(name)
 	exponentAndUnit := exponent != "" && name != ""
 	fractionOfBytes := unit == 1 && exponent == "" && strings.Contains(number, ".")
@@ -70,8 +72,8 @@ func ParseSize(text string) (int64, bool) {
 	return bytes, true
 }
 
-// FormatSize writes n exactly, in the largest unit that divides it: 2GiB, or 2GB and not
-// 1953125KiB.
+// FormatSize formats n bytes exactly, in the largest binary or decimal unit that divides n. For
+// example, 2,000,000,000 becomes 2GB and not 1953125KiB.
 func FormatSize(n int64) string {
 	count, unit := inLargestUnit(n, 1<<10, "KiB", "MiB", "GiB")
 	if decimal, name := inLargestUnit(n, 1000, "KB", "MB", "GB", "TB"); decimal < count {
@@ -80,14 +82,15 @@ func FormatSize(n int64) string {
 	return strconv.FormatInt(count, 10) + unit
 }
 
-// FormatBinarySize is FormatSize without decimal units, for output that programs compare.
+// FormatBinarySize is like FormatSize, but uses no decimal units. It is for output that programs
+// compare.
 func FormatBinarySize(n int64) string {
 	count, unit := inLargestUnit(n, 1<<10, "KiB", "MiB", "GiB")
 	return strconv.FormatInt(count, 10) + unit
 }
 
-// inLargestUnit divides a number of bytes by step for as long as that is exact, and there is a name
-// for the result.
+// inLargestUnit returns n bytes as a count of the largest unit that divides n. names are the units
+// above a byte, each of them step times the one before.
 func inLargestUnit(n, step int64, names ...string) (count int64, unit string) {
 	count, unit = n, "B"
 	for _, name := range names {
@@ -107,8 +110,8 @@ var (
 	hoursIn  = map[string]float64{"d": 24, "w": 7 * 24, "y": 365 * 24}
 )
 
-// ParseDuration is time.ParseDuration with spaces around units, and with the units d (24h), w (7d)
-// and y (365d). A unit may be a word, as in "10 minutes".
+// ParseDuration is like time.ParseDuration, but also accepts spaces around units, and the units d
+// (24h), w (7d) and y (365d). A unit may be a word, as in "10 minutes".
 func ParseDuration(text string) (time.Duration, bool) {
 	// Rewrite each number and unit into a form that time.ParseDuration knows.
 	d, err := time.ParseDuration(durationPart.ReplaceAllStringFunc(strings.TrimSpace(text), func(part string) string {
@@ -123,7 +126,8 @@ func ParseDuration(text string) (time.Duration, bool) {
 	return d, err == nil
 }
 
-// FormatDuration writes d exactly, as ParseDuration reads it.
+// FormatDuration formats d exactly, in a form that ParseDuration reads. It uses the largest of the
+// units y, d, h and m that divides d, if there is one.
 func FormatDuration(d time.Duration) string {
 	const day = 24 * time.Hour
 	for i, unit := range []time.Duration{365 * day, day, time.Hour, time.Minute} {

@@ -11,24 +11,26 @@ import (
 )
 
 const (
-	// maxPatchBytes bounds the repaired nodes in memory.
+	// maxPatchBytes bounds the total size of the repaired nodes that are held in memory.
 	maxPatchBytes = 16 << 20
-	// maxUnrepairedLeaves is the number of unrepaired nodes after which the donors are no longer
-	// asked. A file with that much damage is better rebuilt as a whole.
+	// maxUnrepairedLeaves is the number of unrepaired nodes after which Patch stops asking the
+	// Donors. A file with that much damage is better rebuilt as a whole.
 	maxUnrepairedLeaves = 256
 )
 
-// Donors gives Patch access to other files with much the same entries, such as those of other
-// replicas. Their data is used only if the result has the right checksum.
+// Donors gives Patch access to other files that have mostly the same entries, such as the files of
+// other replicas. Each such file is a donor. A node that is rebuilt from a donor's entries is used
+// only if it has the right checksum.
 type Donors struct {
-	// Fetch yields, for one donor after the other, its entries with from <= key < to. The caller
-	// expects about size bytes.
+	// Fetch yields one list for each donor in turn, with that donor's entries for from <= key < to.
+	// size is roughly how many bytes the caller expects.
 	Fetch func(from, to []byte, size int) iter.Seq[[]Entry]
 	// Payload returns how many bytes at the end of a value are equal in all files that have the
 	// key. The bytes before them may differ between files, so the repair of a leaf may have to
 	// guess those. It never guesses the payload.
 	Payload func(Entry) int
-	// Wait is called with the size of each node. Its error ends the work.
+	// Wait is called with the size of each node before the node is read, and may block to slow the
+	// work down. If it returns an error, Patch ends with that error.
 	Wait func(bytes int) error
 }
 
@@ -37,12 +39,12 @@ type Donors struct {
 //
 // The file holds a tree, in which each branch has a ref to each child: its offset, size and
 // checksum. So the checksum of a damaged node is known, and a reconstruction can be tested against
-// it. A reconstruction that passes is a patch. A branch is repaired from its own remains (see
+// it. A reconstruction that passes is a patch. A branch is repaired from its own damaged bytes (see
 // Salvager), and a leaf from the entries that the donors have in its range of keys.
 //
-// With a nil sync, Patch keeps the patches in memory, where Scan finds them. Otherwise it writes
-// them to the file, and reads them back from the disk. A patch has the node's original bytes, so a
-// crash leaves the node either repaired or still damaged.
+// If sync is nil, Patch keeps the patches in memory, where Scan finds them. Otherwise it writes
+// them to the file, calls sync, and reads them back from the disk. A patch has the node's original
+// bytes, so a crash leaves the node either repaired or still damaged.
 func (r *Salvager) Patch(donors Donors, sync func(*os.File) error) (repaired, left int, err error) {
 	p := patcher{
 		Salvager: r,
@@ -107,8 +109,10 @@ func (p *patcher) visit(at nodeRange) error {
 	return nil
 }
 
-// fetch is Salvager.read. If the patches go to the file, it also checks the disk itself: a node
-// that is intact only in the page cache becomes a patch, and so is written again.
+// fetch returns the bytes of the node at, and whether they are intact, as Salvager.read does. If
+// the patches go to the file, it first reads the node from the disk itself, bypassing the page
+// cache (p.check). A node that is damaged on the disk but intact in the page cache becomes a patch,
+// and so is written again.
 func (p *patcher) fetch(at ref) (n node, intact bool) {
 	if p.sync == nil || at.size == 0 {
 		return p.read(at, &p.leaves)
@@ -123,7 +127,8 @@ func (p *patcher) fetch(at ref) (n node, intact bool) {
 	return n, intact
 }
 
-// store moves the patches from memory to the disk.
+// store writes the patches to the file, syncs it, and verifies them by reading them from the disk.
+// It then drops them from memory. It does nothing if p.sync is nil.
 func (p *patcher) store() error {
 	if p.sync == nil || len(p.patches) == 0 {
 		return nil

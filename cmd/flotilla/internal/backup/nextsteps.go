@@ -16,7 +16,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// step is something that the operator does after cluster restore.
+// step is one instruction for the operator after "flotilla cluster restore".
 type step struct {
 	What     string   `json:"what"`
 	Commands []string `json:"commands,omitzero"`
@@ -24,6 +24,11 @@ type step struct {
 
 // nextSteps returns the instructions that are printed after a restore: start the restored node, let
 // the others join, resume the backup, and check the cluster.
+//
+// A restore writes the data directory of one node, which then forms a new cluster. s has the flags
+// of the restore command, and node describes the restored node. r describes the lost cluster:
+// r.Nodes are its members, and r.BackupFlags the flags of its backup, which are empty if it
+// had none.
 func nextSteps(s *cmdline.Settings, node *flotilla.RestoreConfig, r *clusterrestore.Result) []step {
 	steps := []step{
 		{
@@ -50,7 +55,8 @@ func nextSteps(s *cmdline.Settings, node *flotilla.RestoreConfig, r *clusterrest
 
 const checkRestored = "Check the cluster. It has the saved users, passwords, trust and revocations, so take away again any access that was withdrawn since."
 
-// firstStartFlags say how a node enters a cluster. The restored node is in one already.
+// firstStartFlags are the flags that say how a node enters a cluster. serveCommand leaves them out,
+// because the restored node is in a cluster already.
 var firstStartFlags = []string{"initial-cluster", "bootstrap", "join", "join-token-file"}
 
 // serveCommand returns the command line that starts the restored node with the settings that the
@@ -62,7 +68,10 @@ func serveCommand(s *cmdline.Settings) string {
 		_, toggle := f.(*cli.BoolFlag)
 		switch {
 		case setting.Origin != cmdline.FromFlag, slices.Contains(firstStartFlags, setting.Name):
+			// Leave out the flags of a first start, and the settings that were not given on the
+			// command line.
 		case toggle:
+			// A boolean flag is written as --name if it is true, and otherwise as --name=false.
 			words = append(words, strings.TrimSuffix(fmt.Sprintf("--%s=%s", setting.Name, setting.Value), "=true"))
 		default:
 			words = append(words, "--"+setting.Name, escape.Word(setting.Value))
@@ -71,9 +80,10 @@ func serveCommand(s *cmdline.Settings) string {
 	return strings.Join(words, " ") + withoutList(s)
 }
 
-// withoutList returns a flag that clears --initial-cluster, if a file or the environment may set
-// it. A node refuses to start if that list names members that its cluster does not have yet, and
-// refuses to join with any list.
+// withoutList returns a flag that clears --initial-cluster, the list of a cluster's first members,
+// if a configuration file or the environment may set that list. Otherwise it returns "". A node
+// refuses to start if the list names members that its cluster does not have yet, and refuses to
+// join with any list.
 func withoutList(s *cmdline.Settings) string {
 	if s.Given("initial-cluster") && (s.FromEnvOrFile("initial-cluster") || s.Given("config")) {
 		return " --initial-cluster ''"
@@ -88,9 +98,12 @@ func joinCommands(s *cmdline.Settings, node *flotilla.RestoreConfig, r *clusterr
 	others := slices.DeleteFunc(slices.Clone(r.Nodes), func(n catalog.Node) bool {
 		return n.ID == node.NodeID || n.Addr == self
 	})
-	// If the restored node has a new id and address, it takes the place of the first old node.
+	// others are the old nodes that have neither the id nor the address of the restored node. If
+	// that leaves out none of them, the restored node and others would be one node too many.
+	// surplus is then 1, and the restored node takes the place of the first old node.
 	surplus := max(len(others)+1-max(len(r.Nodes), 1), 0)
 	for _, n := range others[surplus:] {
+		// An address from --initial-cluster takes precedence over the node's old address.
 		if addr, found := listed[n.ID]; found {
 			n.Addr = addr
 		}

@@ -14,7 +14,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// warnForcedRemoval prints the consequences of a forced removal.
+// warnForcedRemoval prints the consequences of removing node id by force, that is, without first
+// moving its replicas to other nodes.
 func warnForcedRemoval(ctx context.Context, c connect.Connection, sh *shell.Shell, id wire.NodeID) error {
 	st, err := c.Survey(ctx)
 	if err != nil {
@@ -23,7 +24,8 @@ func warnForcedRemoval(ctx context.Context, c connect.Connection, sh *shell.Shel
 	for _, line := range forcedRemovalLosses(st, id) {
 		fmt.Fprintln(sh.Err, line)
 	}
-	// Without a verdict, st is only the answering node's own status, and not a survey of all nodes.
+	// A survey gathers the reports of all nodes, and has a verdict on the cluster's health. Without
+	// a verdict, st is only the answering node's own status.
 	if st.Verdict == "" {
 		fmt.Fprintf(sh.Err, "node %d gave no report on the replicas of others: if some are out of service, more groups may lose their quorum\n",
 			st.Node)
@@ -34,8 +36,9 @@ func warnForcedRemoval(ctx context.Context, c connect.Connection, sh *shell.Shel
 // forcedRemovalLosses returns a line for each group with a replica on node id, which says what the
 // group loses if the node is removed by force.
 func forcedRemovalLosses(st client.Status, id wire.NodeID) (lines []string) {
-	// left has the nodes that would still run. A group is sure of its quorum only if enough of its
-	// voters among them are known to be healthy.
+	// left has the nodes that would still run, and left.Count counts a group's voters among them.
+	// HasQuorum says that those voters are a majority. SureOfQuorum says that they are a majority
+	// even if only the voters count that are known to be healthy.
 	left, nameOf := reported.RunningIn(&st), st.Names()
 	delete(left, id)
 	for _, g := range st.Groups {
@@ -77,7 +80,8 @@ func checkDrain(ctx context.Context, c connect.Connection, id wire.NodeID) error
 	return refuseShortage(st, id)
 }
 
-// refuseShortage fails if a data group on node id wants more voters than there are other nodes up.
+// refuseShortage fails if a data group on node id wants more voters than the number of other nodes
+// that are up. For example, a group that wants 3 voters needs 3 other nodes.
 func refuseShortage(st client.Status, id wire.NodeID) error {
 	others, up := 0, 0
 	for _, n := range st.Nodes {
@@ -120,7 +124,7 @@ func refuseShortage(st client.Status, id wire.NodeID) error {
 }
 
 // departureCosts describes the fault tolerance that is lost if node id gives up its replicas and
-// the other nodes cannot replace them.
+// the other nodes cannot replace them. It returns one sentence for each loss.
 func departureCosts(st *client.Status, id wire.NodeID) []string {
 	var leaving *client.NodeStatus
 	others, zones := 0, map[string]bool{}
@@ -134,19 +138,21 @@ func departureCosts(st *client.Status, id wire.NodeID) []string {
 			others, zones[n.Zone] = others+1, true
 		}
 	}
-	// Report nothing if node id already takes no replicas. Nor if it is the last node that does,
-	// because the cluster will then refuse to let it go.
+	// Report nothing if node id already takes no replicas. Also report nothing if it is the last
+	// node that takes replicas, because the cluster will then refuse to let it go.
 	if leaving == nil || others == 0 {
 		return nil
 	}
 
 	costs := connect.ShrinkCosts(st, slices.DeleteFunc(slices.Clone(st.Groups), func(g client.GroupStatus) bool {
 		// Group 0 has a replica on every node, so it shrinks whenever a node leaves. Leave it out
-		// unless it will survive fewer failures than before. n voters survive (n-1)/2.
+		// unless it will survive fewer failures than before. n voters survive (n-1)/2 failures: 3
+		// or 4 voters survive one, and 5 survive two.
 		return g.ID == wire.MetadataGroup && (others-1)/2 >= (len(g.WantedVoters)-1)/2
 	}), others)
-	// Surviving the loss of a zone takes three zones. Warn if this node is the last of its zone and
-	// fewer remain. Say nothing if some node has no zone.
+	// Surviving the loss of a zone takes three zones. zones has those of the remaining nodes. Warn
+	// if this node is the last of its zone and fewer than three zones remain. Say nothing if some
+	// node has no zone.
 	if leaving.Zone != "" && !zones[leaving.Zone] && !zones[""] && len(zones) < 3 {
 		costs = append(costs, fmt.Sprintf(
 			"node %d is the last of zone %s: with %s left, the loss of a zone stops groups",

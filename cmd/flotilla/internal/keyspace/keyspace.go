@@ -115,8 +115,9 @@ type result struct {
 }
 
 // eachKeyspace runs do for each name, several at a time, and prints each success as "keyspace NAME
-// is STATE". A failure because the name is already taken, or does not exist, does not stop the
-// other names. After any other failure it starts no more calls.
+// is STATE". do fills in the result for its keyspace. A failure because the name is already taken,
+// or does not exist, does not stop the other names. After any other failure eachKeyspace starts no
+// more calls.
 func eachKeyspace(
 	c connect.Connection,
 	sh *shell.Shell,
@@ -158,8 +159,8 @@ func eachKeyspace(
 	}
 
 	_ = running.Wait() // Its error is already in failures.
-	// A keyspace was deleted, suspended or closed. Warn of nodes that have not confirmed the
-	// change, since they may still admit its clients.
+	// A keyspace was deleted, suspended, or closed to callers without a certificate. Warn of nodes
+	// that have not confirmed the change, since they may still admit its clients.
 	if accessRemoved {
 		c.WarnUnconfirmed(sh)
 	}
@@ -177,8 +178,8 @@ func eachKeyspace(
 	return errors.Join(failures...)
 }
 
-// sizeLike matches the names that read as a size with a unit. It includes forms like 8g, which
-// --quota refuses as ambiguous.
+// sizeLike matches the keyspace names that look like a size with a unit, such as 8gib. It includes
+// forms like 8g, which --quota refuses as ambiguous.
 var sizeLike = regexp.MustCompile(`(?i)^[\d.]+[kmgt]i?b?$|^\d{4,}b$`)
 
 func keyspaceCreate(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
@@ -213,7 +214,7 @@ func keyspaceCreate(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 }
 
 // createAll creates the keyspaces and sets their quota, unless quota is 0. replaced lists the
-// earlier keyspaces of these names that had data.
+// earlier keyspaces of these names that had data. The result for each such name gets a warning.
 func createAll(c connect.Connection, sh *shell.Shell, names []string, quota int64, replaced []ops.PastKeyspace) error {
 	earlier := map[string]string{}
 	for _, k := range replaced {
@@ -252,6 +253,8 @@ func quotaUnset(name string, err error) error {
 	return &client.Error{Op: "create keyspace", Key: name, Problem: p}
 }
 
+// takesAccessAway reports whether the command has deleted or suspended the keyspace, or has closed
+// it to callers without a certificate.
 func (r *result) takesAccessAway() bool {
 	return r.Deleted || r.Suspended != nil && *r.Suspended || r.Open != nil && !*r.Open
 }
@@ -288,8 +291,8 @@ func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			Strict:   true,
 			Yes:      yes,
 		}
-		// Deletions say how much data each keyspace holds. If a keyspace follows another etcd, its
-		// source, Costs say what becomes of that source.
+		// loss.Deletions says how much data each keyspace holds. If a keyspace follows another
+		// etcd, its source, loss.Costs says what becomes of that source.
 		loss.Deletions, loss.Costs = c.Content(names...)
 		// Scripts written for release 0.3 treat any output on stderr as an error. With --yes and
 		// JSON output the caller is such a script, so do not print the deletions.
@@ -306,8 +309,9 @@ func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	})
 }
 
-// StateCell formats the state of a group or keyspace for a table. Only a terminal gets
-// "under-replicated", the word that status uses, because scripts compare piped output.
+// StateCell formats the state of a group or keyspace for a table. On a terminal it shows
+// protocol.GroupShort as "under-replicated", the word that the status command uses. Piped output
+// keeps the original word, because scripts depend on it.
 func StateCell(sh *shell.Shell, state string) string {
 	if sh.Terminal && state == protocol.GroupShort {
 		return "under-replicated"
@@ -315,9 +319,11 @@ func StateCell(sh *shell.Shell, state string) string {
 	return shell.OrDash(state)
 }
 
-// Table lists keyspaces. A dash marks a value that no replica has reported.
+// Table returns a table with a row for each keyspace. A dash marks a value that no replica has
+// reported.
 func Table(sh *shell.Shell, keyspaces []protocol.KeyspaceStatus) *shell.Table {
 	// The columns "access" and "trusts" appear only if some keyspace has something to show there.
+	// shell.Columns appends its last arguments to the list only if access is true.
 	access := slices.ContainsFunc(keyspaces, protocol.KeyspaceStatus.HasAccess)
 	t := shell.NewTable(shell.Columns(access, []string{
 		"keyspace", "group", "state", "size", "quota", "keys", "revision", "writes/s",

@@ -6,14 +6,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ReplicaBroken reports that Node's replica of the group ID is corrupt on disk and out of service.
-// Generation identifies the node's data directory. Since is the index at which the replica joined
-// the group (Group.SinceOf), and so identifies the replica. Therefore a late report cannot affect a
-// newer replica on the same node. Result.Value is Since.
+// ReplicaBroken is the command by which a node reports that its replica of the group ID is corrupt
+// on disk and out of service. Generation identifies the node's data directory. Since is the index
+// at which the replica joined the group (Group.SinceOf), and so identifies the replica. Therefore a
+// late report cannot affect a newer replica on the same node. Result.Value is Since.
 //
 // The replica then counts as lost: the group removes the node, the node destroys the replica, and
-// the group adds the node again. If the other voters are not a quorum, the outcome is RefusedQuorum
-// and the replica is kept for salvage.
+// the group adds the node again. If the other voters are not a quorum, the outcome is
+// RefusedQuorum, and the replica is kept so that its data can be salvaged.
 //
 // The other voters may be corrupt too, and not have reported it yet. So the outcome Done does not
 // prove that there is a quorum. The node therefore keeps the replica until the group has really
@@ -48,16 +48,19 @@ func (c ReplicaBroken) apply(s *pendingView, _ wire.Term) Result {
 		// a newer replica.
 		return Result{Unchanged, uint64(c.Since)}
 	case !s.DecidesWithout(&g, c.Node, func(wire.NodeID) bool { return true }):
-		// The other voters are no quorum. They all count as alive in this check, because a command
-		// must be deterministic, and so cannot ask who is reachable.
+		// The other voters do not form a quorum. The function passed to DecidesWithout says which
+		// nodes are alive. It counts all as alive, because a command must be deterministic, and so
+		// cannot ask who is reachable.
 		return Result{RefusedQuorum, uint64(c.Since)}
 	}
 	s.putGroup(g.withCorruptReplica(c.Node))
 	return Result{Done, uint64(c.Since)}
 }
 
-// ReplaceNode is AdmitNode for a node that discards a partly readable disk with all its replicas.
-// If some group has no quorum without the node, the outcome is RefusedQuorum.
+// ReplaceNode is the command for a node that discards a partly readable disk with all its replicas,
+// and rejoins with an empty one. Like AdmitNode, it registers the new data directory (Generation)
+// in place of the old one (Old). But if some group has no quorum without the node, the outcome is
+// RefusedQuorum.
 type ReplaceNode struct{ AdmitNode }
 
 // Append implements Change.
@@ -81,10 +84,10 @@ func (c ReplaceNode) apply(s *pendingView, term wire.Term) Result {
 // it before it can be added again.
 func (g Group) withCorruptReplica(n wire.NodeID) Group {
 	g = g.withLost(n)
-	// Left lists the nodes that must delete their old replica, each with the index of the
-	// membership at that time. Add n, unless it is there already. The index tells this removal from
-	// a later one, which comes at a higher index. It must be at least 1, because LeftAt returns 0
-	// for a node that is not listed.
+	// Left lists the nodes that must delete their old replica. Each entry is a pair of the node and
+	// the log index of the group's membership at that time. Add n, unless it is there already. The
+	// index distinguishes this removal from a later one, which comes at a higher index. It must be
+	// at least 1, because LeftAt returns 0 for a node that is not listed.
 	if g.LeftAt(n) == 0 {
 		g.Left = insertNodeIndex(g.Left, Since{n, max(g.Members.Index, 1)})
 	}

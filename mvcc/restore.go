@@ -37,13 +37,14 @@ func (m *Machine) restore(at flotilla.Index, r *state.Reader) error {
 		return err
 	}
 
-	// Abandon any background copy of the old file.
+	// A rewrite, which copies the old file in the background to get rid of its garbage, is
+	// pointless now.
 	m.dropRewrite()
 	empty, err := m.create()
 	if err != nil {
 		return m.classify(err)
 	}
-	// discard removes the new file unless install has put it in place.
+	// discard removes the new file, unless install has renamed it to the machine's file by then.
 	defer m.discard(empty.File)
 
 	l := loader{
@@ -59,9 +60,10 @@ func (m *Machine) restore(at flotilla.Index, r *state.Reader) error {
 	}
 
 	r.OnPart(l.loadPart)
-	// A snapshot normally has no compacted history, so the sweep starts out as finished. addRecord
-	// handles the exception. Compacted is the revision of the last compaction, or -1 if there
-	// was none.
+	// A snapshot normally contains no records that a compaction has made obsolete. So the sweep
+	// starts out as finished, with its goal and its next position both at the last compaction.
+	// addRecord restarts it if it finds such a record. Compacted is the revision of the last
+	// compaction, or -1 if there was none.
 	l.sweep = sweep{goal: max(l.Compacted, 0), next: position{max(l.Compacted, 0), 0}}
 	err = r.Visit(state.Visitor{
 		User:   l.addUser,
@@ -79,7 +81,8 @@ func (m *Machine) restore(at flotilla.Index, r *state.Reader) error {
 			*v = view{head: l.head, data: l.data.Map, sweep: l.sweep}
 			m.sealed, m.plan = nil, maintenancePlan{}
 			m.pendingFreeze.Store(nil)
-			m.store.counts.clear(&m.counts) // the same revisions may now have other keys
+			// forget the cached counts of keys, since a revision may now have other keys
+			m.store.counts.clear(&m.counts)
 		})
 	}
 	return m.classify(err)
@@ -87,12 +90,14 @@ func (m *Machine) restore(at flotilla.Index, r *state.Reader) error {
 
 // loader fills a new file from a snapshot.
 //
-// Records come in the file's order, so they gather in records and are appended to file in batches.
+// The records come in the order in which the file stores them. So they are collected in l.records,
+// and appended to l.file in batches.
 //
-// The entries of the index come in any order. The loader writes them as a command would, through a
-// draft, which is a working copy of the state. They gather in the draft's layer (data.Recent),
-// which holds changes in memory. When the layer is too large, it moves to the scratch index, a
-// temporary file. At the end, the scratch index and the layer are merged into file once.
+// The entries of the index come in any order. The loader writes them as a command would, through
+// the embedded draft, which is a working copy of the state. They gather in the draft's layer
+// (data.Recent), which holds changes in memory. When the layer is too large, it moves to the
+// scratch index, a temporary file. At the end, the scratch index and the layer are merged into
+// l.file in a single pass.
 type loader struct {
 	draft
 	store    *Store
@@ -102,13 +107,15 @@ type loader struct {
 	unsynced int64 // bytes of records that were written since the last sync
 }
 
-// layerShare is how large the layer may grow, as a multiple of the limit for a batch of records. It
-// is large because each merge of the layer may rewrite the whole index.
+// layerShare is how large the layer may grow, as a multiple of the limit for a batch of records
+// (Options.FlushBytes). It is large because each merge of the layer may rewrite the whole
+// scratch index.
 const layerShare = 8
 
 // Records are written once recordsStep bytes of them have gathered, so that the disk works while
-// the next are read. Each write rewrites the last leaf of the file's tree. So that this does not
-// happen for every few large records, a write also waits for minStepRecords records.
+// the next ones are read. Each write also rewrites the last leaf of the file's tree. With large
+// records, that would happen after every few records, so a write also waits until there are
+// minStepRecords.
 const (
 	recordsStep    = 1 << 20
 	minStepRecords = 128
@@ -144,9 +151,10 @@ func (l *loader) addRecord(rec state.Record) error {
 
 	// Make v the key's latest version in the index. r is the record to store.
 	r := l.index(kv.Key, old, v, rec.KV)
-	// obsolete counts the bytes of replaced and deleted pairs, and reclaimed is the part of them
-	// that is compacted and does not count towards the keyspace's size. Up to the compact revision,
-	// that is all of them.
+	// The keyspace's size depends on two counters. obsolete counts the bytes of all replaced and
+	// deleted pairs so far. reclaimed is the part of those that has been compacted, and does not
+	// count towards the size. While the records are not beyond the last compaction, all obsolete
+	// bytes are reclaimed.
 	if rec.Revision <= l.Compacted {
 		l.reclaimed = l.obsolete
 
@@ -163,9 +171,9 @@ func (l *loader) addRecord(rec state.Record) error {
 	return l.spill(l.store.options.FlushBytes)
 }
 
-// loadPart adds a part. A keyspace that follows a source may get a large change in several parts,
-// which it stores until the last has come. The table of parts follows the table of records in the
-// file, so parts are appended in the same way as records.
+// loadPart stores a part from the snapshot. A keyspace that follows another cluster may get a large
+// change in several parts, which it stores until the last has come. The table of parts follows the
+// table of records in the file, so parts are appended in the same way as records.
 func (l *loader) loadPart(index int64, body []byte) error {
 	l.key = partKey(l.key[:0], index)
 	l.records.Add(l.key, body)
@@ -175,7 +183,8 @@ func (l *loader) loadPart(index int64, body []byte) error {
 // spill frees memory. It moves the layer to the scratch index if the layer exceeds layerShare times
 // limit bytes, and then calls writeRecords.
 func (l *loader) spill(limit int64) (err error) {
-	// A restore is never rolled back change by change, so the undo list need not grow.
+	// The draft keeps a list with which its changes can be undone. A restore never uses that list,
+	// so empty it.
 	l.undo = l.undo[:0]
 	if l.data.Err != nil {
 		return l.data.Err
@@ -211,7 +220,8 @@ func (l *loader) writeRecords(limit int64) (err error) {
 	return err
 }
 
-// finish writes the rest, and makes the new file the draft's data.
+// finish writes the remaining records, merges the index into the new file, and makes the draft read
+// from that file.
 func (l *loader) finish() error {
 	if err := l.writeRecords(0); err != nil {
 		return err

@@ -33,7 +33,9 @@ func (s *Server) livez(w http.ResponseWriter, _ *http.Request) {
 // that is about to stop. It leaves out that node's own checks and replicas, which the stop takes
 // away anyway.
 func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
-	// Ask before Health, whose checks know which replicas cannot vote only once the node serves.
+	// Call serving before Health. Health knows which replicas cannot vote only once the node
+	// serves. In the other order, a node that begins to serve between the two calls could wrongly
+	// pass all checks.
 	serving := s.serving()
 	health := s.host.Health()
 	checks := append([]Check{{Name: "alive", Err: health.Alive}, {Name: "serving", Err: serving}}, health.Checks...)
@@ -75,7 +77,8 @@ func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// serving returns nil if the host serves, the server is open and the node is not cut off.
+// serving returns nil if the node can serve clients: this server is not closed, the host serves,
+// and the node has not lost contact with the cluster.
 func (s *Server) serving() error {
 	if s.ctx.Err() != nil {
 		return errClosed
@@ -83,8 +86,9 @@ func (s *Server) serving() error {
 	return cmp.Or(s.host.Serving(), s.contact.Err())
 }
 
-// wholeChecks rate-limits the surveys of /readyz?whole, which needs no authorization. A survey
-// collects the reports of all nodes. next is the earliest time for the next one.
+// wholeChecks limits the rate of the surveys for /readyz?whole, which anyone may request. A survey
+// collects the reports of all nodes. The embedded surveys lets concurrent requests share one, and
+// next is the earliest time for the next survey.
 type wholeChecks struct {
 	surveys
 	next time.Time // guarded by surveys.mu
@@ -110,19 +114,20 @@ func (s *Server) checkWhole(others bool) error {
 	return whyNotWhole(st, wire.NoNode)
 }
 
-// missingParts are the codes of the findings which say that a node, or a connection between nodes,
-// is missing or may be.
+// missingParts are the codes of those findings, or warnings of a survey, which say that a node or a
+// connection between nodes is missing, or may be.
 var missingParts = []string{
 	findings.FoundersAwaited.Code, findings.NodeForeign.Code, findings.NodeReverted.Code,
 	findings.NodeSilent.Code, findings.NodeFailed.Code,
 	findings.LinkDown.Code, findings.CertificateRefused.Code, findings.Disk.Code, findings.Rebuilding.Code,
 }
 
-// whyNotWhole returns the first reason in the survey st not to stop another node, or nil. stopping
-// is the node that is about to stop, or NoNode. A group that lacks only the replica on that node
-// loses nothing by the stop.
+// whyNotWhole returns the first reason in the survey st why no further node should be stopped, or
+// nil if there is none. stopping is the node that is about to stop, or NoNode. A group that lacks
+// only the replica on that node loses nothing by the stop.
 func whyNotWhole(st *protocol.Status, stopping wire.NodeID) error {
 	for _, f := range st.Findings {
+		// A node that is down counts as missing only while it is still a voter somewhere.
 		if slices.Contains(missingParts, f.Code) || f.Code == findings.NodeDown.Code && voterDown(st) {
 			return errors.New(f.Text)
 		}
@@ -134,8 +139,8 @@ func whyNotWhole(st *protocol.Status, stopping wire.NodeID) error {
 		}
 		switch {
 		case g.State == "", g.State == protocol.GroupOK:
-			// This case and the following ones, up to default, are the states that do not stand in
-			// the way of stopping a node.
+			// The group is fine. This case and the following ones, up to default, are the states
+			// that do not stand in the way of stopping a node.
 		case g.State == protocol.GroupLagging && !slices.ContainsFunc(g.Replicas, unhealthyVoter):
 			// Only learners are behind.
 		case lacksOnly(&g, stopping):
@@ -143,9 +148,9 @@ func whyNotWhole(st *protocol.Status, stopping wire.NodeID) error {
 		case survey.MajorityRemoved(st, &g):
 			// A majority of the voters was removed from the cluster. Waiting does not repair that.
 		case slices.ContainsFunc(g.Replicas, leftClosed):
-			// The operator has taken a replica out of service with the flag --leave-closed. That
-			// flag takes a restart, so it is given to one node after the other. The first such
-			// replica must not block the remaining restarts.
+			// The operator has taken a replica out of service with the flag --leave-closed. Setting
+			// that flag needs a restart, so the operator restarts one node after the other with it.
+			// The replica on the first node must not block the remaining restarts.
 		default:
 			return errors.New(survey.NameGroups(fmt.Sprintf("group %d is %s", g.ID, g.State), st.Names()))
 		}
@@ -153,8 +158,8 @@ func whyNotWhole(st *protocol.Status, stopping wire.NodeID) error {
 	return nil
 }
 
-// voterDown reports whether a node that is down still votes in a group. One whose replicas were all
-// replaced does not count as missing.
+// voterDown reports whether some node that is down is still a voter in a group. A node whose
+// replicas have all been replaced does not count.
 func voterDown(st *protocol.Status) bool {
 	for _, n := range st.Nodes {
 		if n.Reached || n.State == "removed" {
@@ -168,7 +173,7 @@ func voterDown(st *protocol.Status) bool {
 	return false
 }
 
-// lacksOnly reports whether node is the one voter of g that is not in service.
+// lacksOnly reports whether node is the only voter of g that has no healthy replica.
 func lacksOnly(g *protocol.GroupStatus, node wire.NodeID) bool {
 	// lacking are the voters without a healthy replica.
 	lacking := slices.DeleteFunc(slices.Clone(g.Voters), func(voter wire.NodeID) bool {
@@ -187,5 +192,5 @@ func leftClosed(r protocol.ReplicaStatus) bool {
 func writeText(w http.ResponseWriter, code int, text string) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.WriteHeader(code)
-	_, _ = w.Write([]byte(text)) // a client that is gone is the only error
+	_, _ = w.Write([]byte(text)) // this fails only if the client is gone
 }

@@ -14,7 +14,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// joinBackoff is how long a joiner waits after it has failed at all members.
+// joinBackoff is how long a Joiner pauses after a round in which no member has accepted its
+// request.
 const joinBackoff = 500 * time.Millisecond
 
 // Joiner is a node that asks the members of a cluster to admit it. If it has no certificate, it
@@ -27,8 +28,8 @@ type Joiner struct {
 	Generation wire.Generation
 	// Addr is the address that other nodes will dial. Version is the program's version.
 	Addr, Version string
-	// EtcdAddr is the URL that etcd's clients will dial, or empty. Certify has its host put into
-	// the certificate too.
+	// EtcdAddr is the URL that etcd's clients will dial, or empty. Certify asks for a certificate
+	// that also covers the host of this URL.
 	EtcdAddr string
 	// Keyspaces says that the program hosts keyspaces.
 	Keyspaces bool
@@ -40,19 +41,19 @@ type Joiner struct {
 	// Ask sends one request and returns the reply. A refusal is a *wire.Error; any other error is
 	// the network's.
 	Ask func(ctx context.Context, addr string, request []byte) ([]byte, error)
-	// Tell is a callback that receives the error of a failed attempt, unless it repeats the last
-	// one from that address. May be nil.
+	// Tell is called with the error of a failed attempt, unless the previous attempt at that
+	// address had the same error. May be nil.
 	Tell func(addr string, err error)
 }
 
-// join asks until a member admits the node, the refusal is final, or ctx ends.
+// join asks the members to admit the node, until one does, the refusal is final, or ctx ends.
 func (j *Joiner) join(ctx context.Context) (start Start, err error) {
 	q := admitRequest{Node: j.Node, Generation: j.Generation, Addr: j.Addr, Version: j.Version}
 	request := q.append(nil)
 	err = j.try(ctx, func(addr string) error {
 		reply, err := j.Ask(ctx, addr, request)
-		// A member may refuse a node that has not said that it hosts keyspaces. Say so only after
-		// such a refusal, because older members do not know a request with that field.
+		// A member may refuse a node that has not declared that it hosts keyspaces. Set q.Keyspaces
+		// only after such a refusal, because older members cannot read a request with that field.
 		if j.Keyspaces && isNeedsKeyspaces(err) {
 			q.Keyspaces = true
 			reply, err = j.Ask(ctx, addr, q.append(nil))
@@ -72,14 +73,16 @@ func (j *Joiner) join(ctx context.Context) (start Start, err error) {
 	return start, nil
 }
 
-// Start is what a joiner writes to its empty data directory.
+// Start is the data that a Joiner writes to its empty data directory: its identity, the catalog,
+// and the position at which its log of group 0 begins (Base).
 type Start struct {
 	Identity catalog.Identity
 	View     *catalog.View
 	Base     Base
 }
 
-// ReadWelcome decodes and checks the reply that Welcome built for node id.
+// ReadWelcome decodes and checks the reply with which a member has admitted node id. The member
+// builds that reply with Welcome.
 func ReadWelcome(reply []byte, id wire.NodeID, generation wire.Generation) (Start, error) {
 	a, err := readAdmitReply(reply)
 	if err != nil {
@@ -98,8 +101,9 @@ func ReadWelcome(reply []byte, id wire.NodeID, generation wire.Generation) (Star
 }
 
 // isValid reports whether the reply is consistent and has node as a member of group 0. Base says
-// where the node's log of group 0 is to begin, which must be exactly where the catalog in
-// View ends.
+// where the node's log of group 0 is to begin, which must be exactly where the catalog in View
+// ends. The membership in Base must not be newer than that position, nor in the middle of a change
+// (Joint).
 func (a *admitReply) isValid(node wire.NodeID) bool {
 	b := &a.Base
 	return b.Index == a.View.Applied &&
@@ -128,9 +132,10 @@ func (j *Joiner) certify(ctx context.Context, secret, csr []byte) (c certifyRepl
 	return c, nil
 }
 
-// try asks the members in rounds until one succeeds. It gives up after a round with a final
-// refusal, in which no member has said that it may admit the node later. One final refusal is not
-// enough: another member may hold the CA's key, or know a token that was just created.
+// try calls ask for each member in turn, round after round, until one call succeeds. A member's
+// refusal is either final or temporary. try gives up after a round that had a final refusal and no
+// temporary one. It does not give up at the first final refusal, because another member may hold
+// the CA's key, or know a token that was just created.
 func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 	var last error
 	reported := map[string]string{}
@@ -154,7 +159,8 @@ func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 
 			var refused *wire.Error
 			switch {
-			case !errors.As(err, &refused): // no answer, which counts neither way
+			case !errors.As(err, &refused):
+				// the member has not answered, which is neither kind of refusal
 			case refused.Retryable() || refused.Code == wire.CodeUnknownGroup:
 				// This member cannot admit the node now, but may later.
 				mayRetry = true
@@ -176,8 +182,9 @@ func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 	}
 }
 
-// dialable refuses an address that others cannot dial, and one that would garble the terminals and
-// logs on which it is shown.
+// dialable returns an error if other nodes cannot dial addr, for example because it has no port or
+// a wildcard host. It also refuses an address that is too long or has unprintable characters, which
+// would garble terminals and logs.
 func dialable(addr string) error {
 	host, portText, err := net.SplitHostPort(addr)
 	ip, _ := netip.ParseAddr(host)

@@ -10,9 +10,11 @@ import (
 )
 
 // HandleMessages queues one frame of messages from a peer and does not block. It keeps the log
-// entries in the messages, but not the slice msgs. Each message goes to the worker that runs its
-// group. Each message for a group that is not served here gets a refusal, and all refusals go out
-// in one Send.
+// entries in the messages, but not the slice msgs.
+//
+// A worker is a goroutine that runs the Raft cores of several groups, and each message goes to the
+// worker of its group. A message for a group that has no working replica here is answered with a
+// refusal (MsgGroupRefused). All refusals go out in one Send.
 func (e *Engine) HandleMessages(from wire.NodeID, msgs []wire.Message) {
 	buf := e.newRoutingBuffer()
 	beacons := 0
@@ -40,7 +42,8 @@ func (e *Engine) HandleMessages(from wire.NodeID, msgs []wire.Message) {
 		case g == nil:
 			buf.refuse(m, wire.RefuseUnknownGroup)
 		case g.fault.Load() != nil:
-			// The replica is out of service. It only notes that its group has a leader.
+			// The replica is out of service. If m is a heartbeat, it only notes that its group has
+			// a leader.
 			g.observeHeartbeat(m)
 			buf.refuse(m, g.refuseCode())
 		default:
@@ -114,7 +117,8 @@ func refusal(m *wire.Message, why wire.RefuseCode) wire.Message {
 func (w *worker) refusedBy(g *group, m *wire.Message) {
 	w.e.stats.refusedByPeers.Add(1)
 	if g.campaignTicks > 0 {
-		// The group is new and in its first election, so the peer is about to create its replica.
+		// campaignTicks is positive while a new group holds its first election. The peer is then
+		// about to create its replica, so ignore the refusal.
 		return
 	}
 
@@ -129,8 +133,8 @@ func (w *worker) refusedBy(g *group, m *wire.Message) {
 		g.core.Unreachable(m.From)
 	}
 
-	// g.refused has the last reason of each refusing peer, for at most as many peers as a group
-	// can have.
+	// g.refused has the last reason of each refusing peer. Its size is limited to the most members
+	// that a group can have.
 	why := wire.RefuseCode(m.Context)
 	if g.refused[m.From] == why || len(g.refused) >= wire.MaxMembers {
 		return // report it once, not for every refused heartbeat
@@ -143,12 +147,13 @@ func (w *worker) refusedBy(g *group, m *wire.Message) {
 	w.e.emit(GroupRefused{Group: g.id, Peer: m.From, Reason: why})
 }
 
-// publishRefusing publishes g.refused for Status.
+// publishRefusing copies the peers in g.refused to where other goroutines can read them for the
+// group's status.
 func (g *group) publishRefusing() {
 	peers := g.unhealthyPeers()
 	peers.refusing = slices.Sorted(maps.Keys(g.refused))
 	if len(peers.refusing) == 0 {
-		g.refused = nil // an empty map keeps its memory
+		g.refused = nil // free the map, since even an empty one keeps its memory
 	}
 	g.publishUnhealthy(peers)
 }
@@ -163,12 +168,14 @@ func (w *worker) isVoteFromNonMember(g *group, m *wire.Message) bool {
 	return v.role == raft.Leader && !v.members.Contains(m.From)
 }
 
-// HandlePeer tells the engine that a peer connected, was lost, said goodbye or died. If the peer
-// said goodbye or died, the groups that it led hold elections without waiting for their timeouts.
+// HandlePeer tells the engine of a change in the connection to a peer. The peer has connected, or
+// was lost, which leaves open whether it runs, or said goodbye before it stopped, or is known to
+// have died. In the last two cases, the groups that it led hold elections without waiting for their
+// timeouts.
 func (e *Engine) HandlePeer(id wire.NodeID, event wire.PeerEvent) {
 	e.beacons.handlePeerEvent(id, event == wire.PeerUp)
 	if event == wire.PeerUp {
-		return // the next heartbeat will reach it
+		return // nothing to do, since the next heartbeat will reach the peer
 	}
 	e.expectElection()
 	for _, w := range e.workers {
@@ -263,14 +270,14 @@ func (e *Engine) keepEarly(m wire.Message) *group {
 	return nil
 }
 
-// deliverEarly hands a new replica its kept message, unless the sender has had the time to
-// repeat it.
+// deliverEarly hands the new replica g its kept message. It drops a message that is older than
+// campaignInterval ticks, because the sender has had the time to repeat it.
 func (e *Engine) deliverEarly(g *group) {
 	e.early.mu.Lock()
 	early, found := e.early.kept[g.id]
 	delete(e.early.kept, g.id)
 	if len(e.early.kept) == 0 {
-		e.early.kept = nil // an empty map keeps its memory
+		e.early.kept = nil // free the map, since even an empty one keeps its memory
 	}
 	e.early.mu.Unlock()
 	if found && e.ticks.Load()-early.tick <= campaignInterval && g.fault.Load() == nil {

@@ -14,7 +14,7 @@ const (
 	Learner
 )
 
-// Limits bound what is in flight to one follower.
+// Limits bound the appends that have been sent to one follower and are not yet acknowledged.
 type Limits struct {
 	MaxMessages int
 	MaxBytes    int
@@ -55,14 +55,14 @@ type Follower struct {
 	// QuietNotices says that the follower accepts commit notices, which are empty appends that it
 	// does not acknowledge. It is false for releases up to 0.3, which do not know them.
 	QuietNotices bool
-	// incarnation is how often the node was removed from the group in this term.
+	// incarnation is how often the node was removed from the group in this term. See Life.
 	incarnation uint64
 
 	match, next wire.Index
 	window      Window
 
-	// In state Probe, probeSent is set while a probe awaits its answer, and probeRetried is set
-	// once a probe went unanswered.
+	// In state Probe, probeSent is set while a probe awaits its answer. probeRetried is set once a
+	// probe has gone unanswered, so that the next one is a repetition.
 	probeSent, probeRetried bool
 	// pendingSnapshot is the index of the snapshot being sent, or 0. snapshotIdleTicks counts ticks
 	// since the last report on it.
@@ -118,7 +118,7 @@ func (f *Follower) Match() wire.Index { return f.match }
 // Next returns the index of the next entry to send.
 func (f *Follower) Next() wire.Index { return f.next }
 
-// Window returns what is in flight, for reading.
+// Window returns the record of the unacknowledged appends. The caller must not change it.
 func (f *Follower) Window() *Window { return &f.window }
 
 // Quiet returns how many ticks ago the follower was last heard.
@@ -130,7 +130,8 @@ func (f *Follower) Told() wire.Index { return f.sentCommit }
 // Commit returns the commit index that the follower reported last.
 func (f *Follower) Commit() wire.Index { return f.commit }
 
-// Regards records the commit index that the follower reported. A lower one than before is ignored.
+// Regards records that the follower regards the entries up to i as committed, according to its
+// heartbeat reply. A lower index than before is ignored.
 func (f *Follower) Regards(i wire.Index) { f.commit = max(f.commit, i) }
 
 // Round returns the highest read round that the follower has answered.
@@ -142,7 +143,7 @@ func (f *Follower) Sending() wire.Index { return f.pendingSnapshot }
 // Silent returns the ticks since the last report on the snapshot being sent.
 func (f *Follower) Silent() int { return f.snapshotIdleTicks }
 
-// Tick counts one tick of silence.
+// Tick advances the counters that Quiet and Silent return.
 func (f *Follower) Tick() {
 	f.quietTicks++
 	if f.pendingSnapshot != 0 {
@@ -159,7 +160,8 @@ func (f *Follower) Unheard(ticks int) { f.quietTicks = max(f.quietTicks, ticks) 
 // AnsweredRound records that the follower answered read round r.
 func (f *Follower) AnsweredRound(r uint64) { f.round = max(f.round, r) }
 
-// Probing reports whether a probe is due.
+// Probing reports whether a probe should be sent now: the follower is in state Probe, and no probe
+// awaits its answer.
 func (f *Follower) Probing() bool { return f.state == Probe && !f.probeSent }
 
 // Again reports whether an earlier probe of the same index has had no answer.
@@ -196,15 +198,16 @@ func (f *Follower) Sent(last wire.Index, bytes int, sentCommit wire.Index) {
 	assert.That(f.match < f.next, "I10: match not below next")
 }
 
-// Acked says that the follower's durable log equals the leader's up to i, and reports whether Match
-// rose. The caller has checked that i is not beyond the leader's log.
+// Acked records that the follower's durable log equals the leader's up to i, and reports whether
+// Match rose. The caller has checked that i is not beyond the leader's log.
 func (f *Follower) Acked(i wire.Index) bool {
 	advanced := i > f.match
 	if advanced {
 		f.match, f.matchAdvanced = i, true
 	}
 	// The probed index is next-1. An acknowledgement of that index or a later one ends the probing.
-	// One below it answers an earlier append, and says nothing about the probe that is out.
+	// An acknowledgement of a lower index answers an earlier append, and says nothing about the
+	// current probe.
 	found := f.state == Probe && i+1 >= f.next
 	f.next = max(f.next, f.match+1)
 	f.window.free(i)
@@ -215,9 +218,9 @@ func (f *Follower) Acked(i wire.Index) bool {
 	return advanced
 }
 
-// Refused records that the follower lacks the entry at prev, and that the logs may agree up to
-// candidate at most. It returns false for an outdated refusal. Otherwise the next append probes
-// after candidate.
+// Refused records that the follower has rejected an append because it lacks the preceding entry, at
+// index prev. candidate is the highest index at which the logs may still agree. Refused returns
+// false for an outdated refusal. Otherwise the next append is a probe that begins after candidate.
 func (f *Follower) Refused(prev, candidate wire.Index) bool {
 	if f.state == Snapshot || prev <= f.match || prev >= f.next {
 		return false // outdated: since that append, more was acknowledged or Next has moved back
@@ -227,7 +230,8 @@ func (f *Follower) Refused(prev, candidate wire.Index) bool {
 	}
 	f.become(Probe)
 	// Move back to just after candidate, and by one entry at least, but never into the part that is
-	// known to match.
+	// known to match. For example, with prev 10 and candidate 6, next becomes 7 if match is 3, and
+	// 9 if match is 8.
 	f.next = max(min(candidate+1, prev), f.match+1)
 	return true
 }
@@ -246,7 +250,7 @@ func (f *Follower) Lost() {
 		f.next = f.match + 1
 	}
 	f.become(Probe)
-	// Pretend that a probe is out, so that none is sent before Alive is called.
+	// Pretend that a probe awaits its answer, so that none is sent before Alive is called.
 	f.probeSent = true
 }
 
@@ -262,7 +266,7 @@ func (f *Follower) SendsSnapshot(i wire.Index) {
 // SnapshotMoves records progress of the snapshot being sent.
 func (f *Follower) SnapshotMoves() { f.snapshotIdleTicks = 0 }
 
-// SnapshotEnds says that no snapshot is in progress any more.
+// SnapshotEnds records that the sending of a snapshot has ended, whether or not it succeeded.
 func (f *Follower) SnapshotEnds() { f.pendingSnapshot, f.snapshotIdleTicks = 0, 0 }
 
 // Restored records that the follower holds the leader's state up to i, normally from a snapshot.

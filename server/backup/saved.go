@@ -16,22 +16,30 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// spoolReserve is the scratch space that the cache of packs leaves free, as a multiple of the
-// stored size of the largest keyspace.
+// A pack is an object of the backup that holds changes of several keyspaces. During a restore,
+// packs are cached in a temporary file, the spool. spoolReserve is the scratch space that the spool
+// must leave free, as a multiple of the stored size of the largest keyspace.
 const spoolReserve = 4
 
 // Saved returns the cluster as the backup has it at a time, group by group. The zero time stands
-// for the latest state. It is the counterpart of AssembleAt for flotilla's own restore, which
-// compares the groups with other sources and needs no archive. Closing the result closes r.
+// for the latest state. Unlike AssembleAt, it writes no archive. It is for flotilla's own restore,
+// which compares each group with other sources. Closing the result closes r.
 //
-// Saved first makes a plan, which chooses a snapshot for each group that is not a keyspace, and a
-// chain (a base state and the changes after it) for each keyspace. For that it reads the listings,
-// the catalog and the snapshots. It then describes each group as a saved.Group: Index is how far
-// its state reaches, Committed how far its log is known to have reached, and Lacks says in words
-// which writes may be missing. A keyspace is read only when it is opened.
+// The backup stores a group's data in pieces. A keyspace is restored from a chain, which is a base
+// state and the pieces of changes after it. Any other group is restored from a snapshot. Saved
+// works in two steps:
+//  1. It makes a plan, which chooses the chain or the snapshot of each group. For that it reads the
+//     listings, the catalog and the snapshots. The plan notes each problem as a remark. A remark
+//     with a fault means that data is missing, and any other is a warning.
+//  2. It describes each group as a saved.Group. Index is how far its state reaches, Committed how
+//     far its log is known to have reached, and Lacks says in words which writes may be missing.
+//
+// A keyspace's data is read only when the caller opens it.
 func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error) {
 	var p *plan
 	makePlan := func(need scope) error {
+		// reread tries again if an object has vanished since it was listed, or was garbled in
+		// transit.
 		return reread(ctx, func() (err error) {
 			p, err = r.newPlan(ctx, at, need)
 			return err
@@ -51,8 +59,8 @@ func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error
 		return nil, err
 	}
 
-	// Use the newest backup settings, so that restoring an earlier moment does not advise old
-	// encryption keys, or none.
+	// Take the backup's settings from the newest saved catalog. Otherwise a restore of an earlier
+	// moment would advise the use of outdated encryption keys, or of none.
 	p.catalog.Groups[0].Backup = p.newest.Backup()
 	cluster := p.catalogOnly(ctx)
 	endSpool := func() {}
@@ -66,8 +74,8 @@ func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error
 		}
 	}
 
-	// For the latest state, add the keyspaces that are newer than the saved catalog, unless they
-	// have been deleted again.
+	// p.later has the keyspaces that were created after the catalog was saved. For the latest
+	// state, add them, unless they have been deleted again, which a piece of kindEnded shows.
 	for _, history := range p.later {
 		e := history.pieces[0]
 		if at.IsZero() && len(history.ofKind(kindEnded)) == 0 {
@@ -98,7 +106,8 @@ func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error
 	return cluster, nil
 }
 
-// catalogOnly returns the cluster of the plan with group 0 as its only group.
+// catalogOnly returns a saved.Cluster that has the plan's catalog, and so far no other group than
+// group 0.
 func (p *plan) catalogOnly(ctx context.Context) *saved.Cluster {
 	state := p.catalog.state
 	return &saved.Cluster{
@@ -125,7 +134,8 @@ func (s *State) saved() saved.State {
 	}
 }
 
-// sortRemarks gives each remark of the plan to its group, or else to the cluster.
+// sortRemarks distributes the plan's remarks. Each becomes a fault of its group, a fault of the
+// cluster, or a note on the cluster. A mere warning about a group that has a state is dropped.
 func (p *plan) sortRemarks(c *saved.Cluster) {
 	for _, remark := range p.remarks {
 		g := c.Groups[remark.group]
@@ -133,8 +143,8 @@ func (p *plan) sortRemarks(c *saved.Cluster) {
 		case !ofGroup && remark.fault != nil:
 			c.Faults = append(c.Faults, remark.text)
 		case !ofGroup, remark.fault == nil && g.Open == nil && !p.moment.Time.IsZero():
-			// A warning about the cluster is a note. So is the warning about a group without a
-			// state (Open is nil) at an earlier moment, because the group may not have
+			// A warning about the cluster is a note. So is a warning that a group has no state
+			// (Open is nil), if an earlier moment is restored, because the group may not have
 			// existed then.
 			c.Notes = append(c.Notes, remark.text)
 		case remark.fault != nil || g.Open == nil:
@@ -147,7 +157,8 @@ func (p *plan) sortRemarks(c *saved.Cluster) {
 // its state.
 func (p *plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 	c := p.keyspaces[id].chain
-	until, _ := p.watermarks.completeUntil(c) // The plan has a remark for the error.
+	// The chain has all writes up to the time until.
+	until, _ := p.watermarks.completeUntil(c) // The plan already has a remark about this error.
 	g.Index = c.end.To
 	// The log has gone beyond the chain if the watermark (the record of how far the backup once
 	// reached) says so, or if a piece follows after a gap.
@@ -155,6 +166,8 @@ func (p *plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 	if c.afterGap != nil {
 		g.Committed = max(g.Committed, c.afterGap.To)
 	}
+	// An earlier moment leaves out the later writes on purpose, so they do not count as committed
+	// but missing.
 	if at := p.moment.Time; !at.IsZero() {
 		g.Committed = 0
 		if at.Before(until) {
@@ -166,8 +179,8 @@ func (p *plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 	g.FindTerm = func(ctx context.Context) wire.Term {
 		source := p.keyspaces[id]
 		term := p.lastTerm(ctx, source.history, c.end.To)
-		// The inventory has no changes from before the newest base, and the last command may be
-		// among those. So list the whole history.
+		// If the history comes from the inventory, it lacks the changes from before the newest
+		// base. The last command may be among those, so list the whole history and look again.
 		if term == 0 && source.inventoried && len(source.history.ofKind(kindChanges)) > 0 {
 			_ = p.relist(ctx, source.history) // After an error the term stays unknown.
 			term = p.lastTerm(ctx, source.history, c.end.To)
@@ -177,6 +190,7 @@ func (p *plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 	g.Open = func(ctx context.Context) (saved.State, error) {
 		a := &assembly{plan: p}
 		s, err := a.stateOf(ctx, id)
+		// The keyspace has proved unrecoverable, and the plan's last remark has the reason.
 		if errors.Is(err, errLeftOut) {
 			err = fmt.Errorf("%w: %w", saved.ErrUnusable, errors.Unwrap(p.remarks[len(p.remarks)-1].fault))
 		}
@@ -186,6 +200,7 @@ func (p *plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 
 		state := s.saved()
 		state.Committed = g.Committed
+		// The state is usable, but it ends early or its time is uncertain.
 		if len(a.truncated) > 0 {
 			state.Fault = a.truncated[0].Error()
 		}
@@ -193,10 +208,11 @@ func (p *plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 	}
 }
 
-// lastTerm returns the term of the last command of the chain that ends at an index. It is 0 if only
-// a base has that command, or if it cannot be read.
+// lastTerm returns the term of the last command in the chain that ends at the index end. It returns
+// 0 if that command is stored only as part of a base, or if it cannot be read.
 func (r *Reader) lastTerm(ctx context.Context, history *keyspaceHistory, end wire.Index) (term wire.Term) {
-	// chains returns the longest chains, which include the changes before later bases.
+	// history.chains returns each chain in its longest form, which begins at its oldest base. So it
+	// also has the changes that precede a later base.
 	chains := history.chains()
 	i := slices.IndexFunc(chains, func(c chain) bool { return c.end.To == end })
 	if i < 0 {
@@ -241,7 +257,8 @@ func (p *plan) describeSnapshot(ctx context.Context, g *saved.Group, snapshot pi
 			})
 		}}, nil
 	}
-	// Read the position from the header, because the object's name has only an earlier index.
+	// Read the snapshot's position from its header, because the index in the object's name may be
+	// an earlier one. errStopReading then ends the reading without an error.
 	return read(ctx, func(d *snapshotstream.Decoder) error {
 		g.Position = saved.Position{
 			Index:     d.Header().Index,

@@ -6,8 +6,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Diagnose is the part of keyspace show that says why a keyspace is full or slow. Its reply names
-// keys. Whoever may ask for it may also export the keyspace.
+// Diagnose is the operation that explains why a keyspace is full or slow. "flotilla keyspace show"
+// uses it. The reply contains names of keys, so it needs the same rights as an export of the
+// keyspace.
 var Diagnose = NewCommand[KeyspaceRequest, Diagnosis](Op{
 	Name:   "keyspace diagnose",
 	Action: "diagnose keyspace",
@@ -17,7 +18,8 @@ var Diagnose = NewCommand[KeyspaceRequest, Diagnosis](Op{
 	Audit:  Quiet,
 })
 
-// Diagnosis is the result of Diagnose.
+// Diagnosis is the result of Diagnose. Space says what takes the keyspace's space, and Callers
+// describes the requests of its clients.
 type Diagnosis struct {
 	Space   Space           `json:"space"`
 	Callers diagnose.Report `json:"callers"`
@@ -25,7 +27,7 @@ type Diagnosis struct {
 
 // Space says what the size of a keyspace consists of, at one replica.
 type Space struct {
-	// Node has that replica. If none has answered, only Problem is set.
+	// Node is the node of that replica. If no replica has answered, only Problem is set.
 	Node     wire.NodeID `json:"node,string"`
 	Revision int64       `json:"revision"`
 	Keys     int64       `json:"keys"`
@@ -36,24 +38,25 @@ type Space struct {
 	LiveBytes    int64     `json:"live_bytes"`
 	HistoryBytes int64     `json:"history_bytes"`
 	Retention    Retention `json:"compaction,omitzero"`
-	// Prefixes may be of an earlier revision. Pending says that a count is under way, so that
-	// asking again gives a newer one.
+	// Prefixes lists the key prefixes that take the most space. It may have been counted at an
+	// earlier revision than Revision. Pending says that a new count is under way, so that asking
+	// again later gives a newer list.
 	Prefixes diagnose.PrefixListing `json:"prefixes,omitzero"`
 	Pending  bool                   `json:"prefixes_pending,omitzero"`
-	// Problem says why something is missing.
+	// Problem says why some of the other fields could not be filled, or is empty.
 	Problem string `json:"problem,omitzero"`
 }
 
-// Retention describes the setting "compaction" of a keyspace: its effective Value, the Source of
-// that value, and in words how much history it Keeps.
+// Retention describes the setting "compaction" of a keyspace. Value is the value in effect, and
+// Source says where that value comes from. Keeps says in words how much history it keeps.
 type Retention struct {
 	Value  string `json:"value"`
 	Source string `json:"source"`
 	Keeps  string `json:"keeps"`
 }
 
-// Compact discards history of a keyspace. It proposes etcd's Compact, which replicas of all
-// versions apply.
+// Compact is the operation that discards a keyspace's history before a revision. It proposes the
+// same command as etcd's Compact, so replicas of all versions can apply it.
 var Compact = NewCommand[CompactRequest, Compaction](Op{
 	Name:   "keyspace compact",
 	Action: "compact keyspace",
@@ -63,7 +66,8 @@ var Compact = NewCommand[CompactRequest, Compaction](Op{
 	Audit:  LogChange,
 })
 
-// CompactRequest names the oldest revision to keep. 0 stands for the current one.
+// CompactRequest is the request of Compact. Revision is the oldest revision to keep, or 0 for the
+// current one.
 type CompactRequest struct {
 	Keyspace string `max:"text"`
 	Revision int64
@@ -72,9 +76,11 @@ type CompactRequest struct {
 // Compaction is the state of a keyspace after Compact.
 type Compaction struct {
 	Compacted int64 `json:"compact_revision"`
-	// FreedBytes is how much the size has fallen, so concurrent writes lower it.
+	// FreedBytes is how much the size has fallen during the operation. Concurrent writes make it
+	// smaller than what the compaction has really freed.
 	FreedBytes int64 `json:"freed_bytes"`
 	SizeBytes  int64 `json:"size_bytes"`
 	QuotaBytes int64 `json:"quota_bytes"`
-	NoSpace    bool  `json:"nospace"`
+	// NoSpace says that the keyspace's alarm for a full quota is raised.
+	NoSpace bool `json:"nospace"`
 }

@@ -3,13 +3,15 @@ package linkwire
 import "flotilla/mvcc/mvccwire"
 
 const (
-	// commandBytes is the size of one part of a large revision. A command that has reached this
-	// size also takes no further item, so no command is much more than twice as large.
+	// commandBytes is the size of one part of a large revision. It is also the size from which a
+	// command takes no further item. An item may be about that large itself, so no command is much
+	// larger than twice commandBytes.
 	commandBytes = 512 << 10
 	// entryBytes is the approximate overhead of a record or a lease in the keyspace's file, not
 	// counting keys and values.
 	entryBytes = 64
-	// keyCopies is how often a delete writes its key: in the record, the index and the history.
+	// keyCopies is how many copies of its key a delete adds to the keyspace's file: in the record,
+	// the index and the history.
 	keyCopies = 3
 )
 
@@ -26,15 +28,16 @@ const (
 type Encoder struct {
 	// done has the complete commands that Take has not returned yet.
 	done    [][]byte
-	command []byte // the one that is being filled
+	command []byte // the command that is being filled, or nil
 	// chunk holds the events of the current revision that are in no command yet. Its Index is the
 	// number of parts that were cut off so far, and its Sum is the checksum of the last of them.
 	// Its Growth estimates by how many bytes the whole revision makes the keyspace's file grow.
 	chunk Chunk
-	pair  []byte // scratch
+	pair  []byte // a reusable buffer for one encoded key-value pair
 }
 
-// Lease grants a lease before the events that are added next.
+// Lease adds an item that grants the lease id. It takes effect before the events that are added
+// afterwards.
 func (e *Encoder) Lease(id, ttl int64) {
 	e.command = mvccwire.AppendBytes(e.open(), ItemGrant, appendInts(nil, []int64{leaseID: id, leaseTTL: ttl}))
 }
@@ -43,7 +46,8 @@ func (e *Encoder) Lease(id, ttl int64) {
 func (e *Encoder) Event(kv mvccwire.KeyValue, deleted bool) {
 	chunk := &e.chunk
 	if kv.ModRevision < 1 {
-		kv.ModRevision = -1 // make the keyspace refuse it; 0 would mark a chunk of users
+		// The revision is invalid. The keyspace refuses -1, whereas 0 would mark a chunk of users.
+		kv.ModRevision = -1
 	}
 	if chunk.Revision != 0 && chunk.Revision != kv.ModRevision {
 		e.endChunk()
@@ -67,7 +71,8 @@ func (e *Encoder) Take() (commands [][]byte) {
 	return commands
 }
 
-// Flush returns all remaining commands. The last revision must be whole.
+// Flush ends the current revision, and returns all remaining commands. Call it only after all
+// events of that revision have been added.
 func (e *Encoder) Flush() [][]byte {
 	if e.chunk.Revision != 0 {
 		e.endChunk()
@@ -77,7 +82,8 @@ func (e *Encoder) Flush() [][]byte {
 	return e.Take()
 }
 
-// open returns the command that the next item is appended to.
+// open returns the command that the next item is appended to. It begins a new one if there is none,
+// or if the current one is full. The caller stores the result.
 func (e *Encoder) open() []byte {
 	if len(e.command) >= commandBytes {
 		e.endCommand()
@@ -94,15 +100,15 @@ func (e *Encoder) endCommand() {
 	}
 }
 
-// cutParts cuts full parts off the current chunk's body. It always leaves some bytes for the
-// last part.
+// cutParts cuts parts of commandBytes off the front of the current chunk's body. It always leaves
+// at least one byte, so that the last part, which endChunk adds, is not empty.
 func (e *Encoder) cutParts() {
 	for chunk := &e.chunk; len(chunk.Body) > commandBytes; chunk.Body = chunk.Body[commandBytes:] {
 		e.addPart(Chunk{Body: chunk.Body[:commandBytes], Growth: commandBytes})
 	}
 }
 
-// addPart gives a part a command of its own.
+// addPart gives a part the next number and its checksum, and puts it into a command of its own.
 func (e *Encoder) addPart(part Chunk) {
 	part.Revision = e.chunk.Revision
 	part.Index = e.chunk.Index

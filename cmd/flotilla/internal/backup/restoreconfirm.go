@@ -16,15 +16,17 @@ import (
 	"flotilla/server/backup"
 )
 
-// confirmReplace asks the user whether to replace the live keyspace, the one of the same name in
-// the running cluster. what describes the saved state.
+// confirmReplace asks the user whether to replace the live keyspace x.name, the one in the running
+// cluster, by a saved state. what describes that state. x.head is its header, which says whether
+// etcd's Auth (users and passwords) was on, or is nil if that is unknown.
 //
-// The question comes with two kinds of warnings. Costs say what is lost, such as the live
-// keyspace's data, which x.Content describes. Rights say who gains or loses access, because the
-// restore brings back the saved users and the saved setting of etcd's Auth. x.Effects asks the
-// cluster for the present setting, and effectOfRestore compares it with the saved one in x.head.
+// The question comes with two kinds of warnings:
+//   - Costs say what is lost, such as the live keyspace's data, which x.Content describes.
+//   - Rights say who gains or loses access, because the restore brings back the saved users and the
+//     saved setting of Auth. x.Effects asks the cluster for the present setting, and
+//     effectOfRestore compares that with the saved one.
 //
-// With --yes (x.yes) nothing is asked, and only the rights are printed.
+// With --yes (x.yes) nothing is asked, and only the warnings about rights are printed.
 func (x *restorer) confirmReplace(what string) error {
 	if x.yes {
 		x.sh.Warn(x.Effects(effectOfRestore(x.head), x.name))
@@ -40,6 +42,7 @@ func (x *restorer) confirmReplace(what string) error {
 		Costs:    costs,
 	}
 	loss.Rights = x.Effects(effectOfRestore(x.head), x.name)
+	// Renumber replaces very large revisions with smaller ones.
 	if x.options.Renumber {
 		loss.Costs = append(loss.Costs, "its revision may fall: restart all its clients, or their watches stay silent")
 	}
@@ -61,7 +64,8 @@ func (x *restorer) confirmReplace(what string) error {
 func (x *restorer) confirmNew() error {
 	var rights []string
 	if !x.options.Replace {
-		// Certificates of an earlier keyspace of this name may still open the new one.
+		// ReusedNames warns if the certificates of an earlier keyspace of this name may give access
+		// to the new one.
 		rights = x.ReusedNames(x.sh, x.yes, x.as)
 	}
 	if x.head != nil && x.head.Auth.Enabled {
@@ -73,8 +77,9 @@ func (x *restorer) confirmNew() error {
 	return x.sh.ConfirmRights(x.BaseCtx, "Restore it?", rights, x.yes)
 }
 
-// confirmAccess asks the user whether to restore the keyspace's saved policy, which lets in the
-// clients that had access at the time of the save. It returns an error if the user does not agree.
+// confirmAccess asks the user whether to restore the keyspace's saved policy, which is its access
+// and its settings. That would let in the clients that had access at the time of the save. It
+// returns an error if the user does not agree.
 func (x *restorer) confirmAccess(policy backup.Terms) error {
 	var who []string
 	for _, der := range policy.Access.Authorities {
@@ -94,12 +99,12 @@ func (x *restorer) confirmAccess(policy backup.Terms) error {
 	return nil
 }
 
-// effectOfRestore returns a function that describes how restoring a state changes etcd's Auth (its
-// users and passwords) in a keyspace. The function returns "" if nothing changes.
+// effectOfRestore returns a function that describes how restoring a state changes etcd's Auth in a
+// keyspace. The function returns "" if nothing changes.
 //
-// On each side, Auth may be on, off or unknown. saved is the header of the state, and is nil if
-// that side is unknown. current describes the live keyspace, and has neither AuthOn nor AuthOff set
-// if the keyspace has not answered.
+// Both in the saved state and in the live keyspace, Auth may be on, off or unknown. saved is the
+// header of the state, and is nil if the saved setting is unknown. current describes the live
+// keyspace, and has neither AuthOn nor AuthOff set if the keyspace has not answered.
 func effectOfRestore(saved *state.Head) connect.Effect {
 	const oldUsers = "users, roles and passwords become the saved ones: those removed since then work again, and newer ones are lost"
 	return func(name string, current ops.AccessSummary) string {
@@ -127,7 +132,7 @@ func effectOfRestore(saved *state.Head) connect.Effect {
 			// Auth is on now, or unknown.
 			return fmt.Sprintf("in keyspace %s, %s", name, oldUsers)
 		case current.AuthOn:
-			// From here on, the saved state has Auth off.
+			// In this case and all that follow, the saved state has Auth off.
 			return fmt.Sprintf("this switches Auth off in keyspace %s: %s", name, withoutAuth)
 		case current.AuthOff:
 			return ""
@@ -138,8 +143,9 @@ func effectOfRestore(saved *state.Head) connect.Effect {
 	}
 }
 
-// peekHead returns the head of the state in r, and a reader of the whole state. The head is nil if
-// the state is not valid, which the cluster will report.
+// peekHead returns the header of the saved state in r, and a reader that yields the whole state
+// from its beginning. If the state is invalid, it returns a nil header and no error, because the
+// cluster will report that when it gets the state.
 func peekHead(r io.Reader) (head *state.Head, whole io.Reader, _ error) {
 	saved, whole, err := carry.Peek(r)
 	if errors.Is(err, state.ErrInvalid) {

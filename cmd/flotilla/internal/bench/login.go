@@ -23,11 +23,14 @@ func dialOptions(user, password string) []grpc.DialOption {
 	return options
 }
 
-// login is a user's session at one member of an etcd.
+// login authenticates the calls to one member of an etcd as one user. With etcd's Auth on, a client
+// logs in with a password, gets a token, and sends that token with every call. login does this in
+// two gRPC interceptors, so that the code that makes the calls need not know of it.
 type login struct {
 	user, password string
-	// token is shared by the connections, because each login costs the server a bcrypt hash. It is
-	// nil before the first login, and points to an empty string if the server has Auth off.
+	// token is shared by the connections, because each login makes the server compute a slow bcrypt
+	// hash. It is nil before the first login, and points to an empty string if the server has
+	// Auth off.
 	token     atomic.Pointer[string]
 	loggingIn sync.Mutex
 }
@@ -55,7 +58,8 @@ func (l *login) callAsUser(
 	return invoke(withToken(ctx, l.token.Load()), method, request, response, conn, options...)
 }
 
-// logIn replaces the token, unless another call has replaced the refused one already.
+// logIn gets a new token. refused is the token that the server has refused, or nil if there was
+// none. If a concurrent call has replaced that token already, logIn does nothing.
 func (l *login) logIn(ctx context.Context, refused *string, conn *grpc.ClientConn, invoke grpc.UnaryInvoker) error {
 	l.loggingIn.Lock()
 	defer l.loggingIn.Unlock()
@@ -79,8 +83,9 @@ func (l *login) logIn(ctx context.Context, refused *string, conn *grpc.ClientCon
 }
 
 // streamAsUser is the interceptor that adds the token to a stream. It first sends an empty
-// transaction, which passes through callAsUser and so renews a token that has expired. A stream
-// would report an expired token only by ending its watches.
+// transaction, which passes through callAsUser and so renews a token that has expired. That is
+// needed because opening a stream does not fail with an expired token. Only the watches on it would
+// be cancelled later.
 func (l *login) streamAsUser(
 	ctx context.Context,
 	desc *grpc.StreamDesc,

@@ -18,8 +18,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// observer polls what Kubernetes cannot watch: the flotilla cluster and the mounted files. A poll
-// writes nothing and wakes no keyspace. One goroutine calls its methods, and any may load latest.
+// observer polls what Kubernetes cannot watch: the flotilla cluster, and the files that are mounted
+// into the controller's pod. A poll writes nothing and wakes no sleeping keyspace. Only one
+// goroutine may call the methods, but any goroutine may load the field latest.
 //
 // Each poll produces an observation. The controller compares it with the previous one
 // (changedSince), and reconciles the Kubernetes resources that the change concerns. A resource owns
@@ -46,18 +47,20 @@ type observation struct {
 // conditions are the part of an observation that concerns every resource.
 type conditions struct {
 	// policy is what the operator allows each namespace, as the file of limits gives it.
-	policy    policy
+	policy policy
+	// serverCAs has the CAs with which clients verify the nodes, in PEM.
 	serverCAs string
 	revoked   certauth.Revocations
 	settings  map[string]string
 	reachable bool
-	// A resource has a main keyspace, and may have further ones, its shards. mainFault and
-	// shardFault say why a client would refuse the nodes' certificates at the address of either
-	// kind, or are empty.
+	// A resource has a main keyspace, and may have further ones, its shards. mainFault says why a
+	// client would refuse the nodes' certificates at the address of a main keyspace, and shardFault
+	// says the same for a shard. Each is empty if there is no such problem.
 	mainFault, shardFault string
 }
 
-// keyspaceFacts are the facts about a keyspace whose change calls for a reconcile.
+// keyspaceFacts are the facts about a keyspace whose change calls for a reconcile. obstacle says
+// what keeps its clients from reading or writing, if anything.
 type keyspaceFacts struct {
 	group               wire.GroupID
 	quotaBytes, caCount int64
@@ -65,7 +68,8 @@ type keyspaceFacts struct {
 	obstacle            serving.Obstacle
 }
 
-// lastRevoked returns when all certificates of one of these keyspaces were last revoked, or 0.
+// lastRevoked returns the latest time at which one of the claimed keyspaces had all its
+// certificates revoked, or 0 if none had.
 func lastRevoked(all certauth.Revocations, claims []*claim) (at uint64) {
 	for _, c := range claims {
 		r, _ := all.Find(catalog.RevokedKeyspace, c.Keyspace)
@@ -85,13 +89,14 @@ func (o *observer) poll(ctx context.Context, claimed []string) error {
 	if err == nil {
 		o.failures = 0
 		next.reachable = true
+		// This sets mainFault and shardFault.
 		o.readAddresses(ctx, &next)
 	} else {
 		o.failures++
 		if o.readOutage(ctx, &next) || o.failures >= pollsUntilUnreachable {
 			next.reachable = false
-			// Drop the client. A new one starts from the endpoints again, and accepts a restored
-			// cluster.
+			// Drop the client. A new one starts from the configured endpoints again, and so also
+			// works if the cluster has been replaced by a restored one.
 			o.close()
 		}
 	}
@@ -100,11 +105,11 @@ func (o *observer) poll(ctx context.Context, claimed []string) error {
 }
 
 // readOutage is called after a failed poll, and reports whether group 0 has no quorum. It asks for
-// the survey of `flotilla status`, which works without a quorum.
+// the same report as `flotilla status`, which works without a quorum.
 //
 // If group 0 has no quorum, or too many polls have failed, readOutage replaces the facts about the
-// keyspaces. It keeps only each keyspace's obstacle, which is what the survey shows to keep its
-// clients from reading or writing. The next poll that succeeds restores the other facts.
+// keyspaces in into. The new facts have only each keyspace's obstacle, as that report shows it. The
+// next poll that succeeds restores the other facts.
 func (o *observer) readOutage(ctx context.Context, into *observation) bool {
 	ctx, cancel := context.WithTimeout(ctx, pollInterval/2)
 	defer cancel()
@@ -135,8 +140,8 @@ func (o *observer) readFiles(into *observation) error {
 	return errors.Join(limitsErr, reloadErr, caErr)
 }
 
-// readServerCAs returns only the certificates of the file, so that a key in it never reaches
-// a tenant.
+// readServerCAs returns the certificates in the file at path, in PEM. The result is handed to
+// tenants, so anything else in the file, such as a private key, is left out.
 func readServerCAs(path string) (string, error) {
 	if path == "" {
 		return "", nil
@@ -174,6 +179,7 @@ func (o *observer) readCluster(ctx context.Context, claimed []string, into *obse
 		facts.group = k.Group
 		facts.caCount = k.Authorities
 		facts.obstacle = serving.Check(k)
+		// If the cluster has no figures for the keyspace this time, the previous ones stay.
 		if k.Measured {
 			facts.quotaBytes = k.QuotaBytes
 			// Refresh the size only now and then, so that a growing keyspace is not reconciled
@@ -185,7 +191,8 @@ func (o *observer) readCluster(ctx context.Context, claimed []string, into *obse
 		keyspaces[k.Name] = facts
 	}
 
-	// Ask for the revocations of the existing keyspaces, and of those that are claimed but missing.
+	// RevocationsInUse returns the revocations of the existing keyspaces, and of those that it is
+	// given. Give it the keyspaces that are claimed but missing.
 	missing := slices.DeleteFunc(slices.Clone(claimed), func(name string) bool {
 		_, exists := keyspaces[name]
 		return exists
@@ -224,13 +231,14 @@ func (o *observer) clientConfig() client.Config {
 
 func (o *observer) close() {
 	if o.client != nil {
-		_ = o.client.Close() // nothing more is needed of it
+		_ = o.client.Close() // the client is discarded, so an error does not matter
 		o.client = nil
 	}
 }
 
-// changedSince returns a function that reports whether anything has changed that concerns a
-// resource with the given keyspaces.
+// changedSince compares o with an earlier observation. The returned function takes the keyspaces
+// that a resource uses, and reports whether a change concerns that resource. A change of the
+// conditions concerns all resources.
 func (o *observation) changedSince(before *observation) func(recordUsage) bool {
 	forAll := !reflect.DeepEqual(o.conditions, before.conditions)
 	return func(usage recordUsage) bool {

@@ -11,28 +11,36 @@ import (
 // counts as stuck rather than electing. It leaves time for several split votes.
 const leaderlessElections = 10
 
-// Health is what is wrong with a node at present. In the zero value nothing is.
+// Health describes what is wrong with a node at present. The zero value means that nothing
+// is wrong.
+//
+// Several fields mention a data directory that "went back in time" or was "reverted". That happens
+// when an older copy of it is put back, for example from a snapshot of the disk. The node may then
+// have forgotten votes and writes, so it takes no part in the cluster. Group 0 is the group that
+// holds the cluster's catalog.
 type Health struct {
-	// Alive is not nil if the node has failed, or if its loop or its log writer does not respond.
+	// Alive is nil while the node is alive. It holds an error if the node has failed, or if its
+	// Raft loop or its log writer does not respond.
 	Alive error
-	// Disk is not nil while the disk hangs or is full, and is ErrReverted if it went back in time.
+	// Disk holds an error while the disk hangs or is full. It is ErrReverted if the data directory
+	// went back in time.
 	Disk error
-	// SlowDisk is set while one write to the log after another is slow. The node serves, and leaves
-	// leading to others.
+	// SlowDisk is set while the writes to the log are persistently slow. The node still serves, but
+	// lets other nodes lead.
 	SlowDisk bool
-	// Filling is set while the disk has little free space for the size of the replicas on it. They
-	// move away if other nodes have more.
+	// Filling is set while the disk has little free space relative to the size of the replicas on
+	// it. Replicas are then moved away, if other nodes have more space.
 	Filling bool
-	// Rebuilding are the groups that are a vote short until their replica on this node has caught
-	// up. Do not stop another node while there are any.
+	// Rebuilding are the groups whose replica on this node is being rebuilt. Each has one voter too
+	// few until that replica has caught up. Do not stop another node while there are any.
 	Rebuilding []GroupID
-	// Behind are the groups in which this node votes and is behind (GroupStatus.Behind). A group is
-	// listed if that has been so since the node's start, or for ten election timeouts. Do not stop
+	// Behind are the groups in which this node is a voter that lags (GroupStatus.Behind). A group
+	// is listed if it has lagged since the node's start, or for ten election timeouts. Do not stop
 	// another node while there are any.
 	Behind []GroupID
-	// Borrowing lists the keyspaces whose replica on this node has lost its state and is fetching
-	// that of a peer. That includes the time in which the peer reads its state, the rebuilding
-	// after the transfer, and the backoff after a transfer that broke halfway.
+	// Borrowing lists the keyspaces whose replica on this node has lost its state and is fetching a
+	// copy from a peer. A keyspace is also listed while the peer prepares the copy, while the
+	// replica is rebuilt from it, and during the backoff after a transfer that broke halfway.
 	Borrowing []GroupID
 	// Leaderless are the groups whose replica on this node has known no leader for ten election
 	// timeouts.
@@ -40,9 +48,11 @@ type Health struct {
 	// Isolated is set while the node reaches the leader of no group at all.
 	Isolated bool
 	// Frozen is set while the node has known no leader of group 0 for five election timeouts. Other
-	// groups go on, but the cluster cannot be changed from here, and no replica is replaced.
+	// groups keep working, but no administrative change can be made through this node, and no
+	// replica is replaced.
 	Frozen bool
-	// Awaited are the nodes of the initial cluster that a first start still waits for.
+	// Awaited are the nodes of the initial cluster that this node, at its first start, has not
+	// reached yet.
 	Awaited []NodeID
 	// Foreign are the members at whose address a node of another cluster answers.
 	Foreign []NodeID
@@ -52,21 +62,23 @@ type Health struct {
 	// Flapping are the peers that keep restarting or losing their connection. This node hands them
 	// no leadership until they stay up.
 	Flapping []NodeID
-	// Diverged are the groups whose replica on this node has differed from a majority, and is or
-	// was rebuilt (see Comparable). A group is listed until its files are removed from the
-	// directory "diverged" in Config.Dir.
+	// The next three fields come from comparing hashes of the replicas' states (see Comparable).
+	//
+	// Diverged are the groups whose replica on this node has differed from a majority, and is being
+	// rebuilt or has been. A group is listed until its old files are removed from the directory
+	// "diverged" in Config.Dir.
 	Diverged []GroupID
 	// Spared lists the groups whose replica on this node differs from a majority and still serves,
-	// because it cannot safely be discarded. The log says why, and docs/reference/recovery.md what
-	// to do.
+	// because it cannot safely be discarded. The node's log says why, and
+	// docs/reference/recovery.md says what to do.
 	Spared []GroupID
-	// Disputed are the groups with a replica on this node whose replicas differ, while no majority
-	// of them agrees.
+	// Disputed are the groups with a replica on this node whose replicas differ, and in which no
+	// majority agrees on one state.
 	Disputed []GroupID
 }
 
-// Health returns the node's present condition, which can worsen after Ready is closed. It waits for
-// neither disk nor peers.
+// Health returns the node's present condition. A node that has become ready can become unhealthy
+// again. Health waits for neither disk nor peers.
 func (h *Host) Health() Health {
 	health := Health{Alive: cmp.Or(h.Err(), h.engine.Alive()), Disk: cmp.Or(h.starts.Err(), h.engine.DiskErr())}
 	health.SlowDisk = h.engine.DiskSlow()
@@ -90,7 +102,9 @@ func (h *Host) Health() Health {
 		health.Behind = slices.Clone(*behind)
 	}
 
-	// SteadyTicks is for how long a replica's leader, or the lack of one, has been unchanged.
+	// Find the replicas that should be here (Hosted) and are in service, but have been without a
+	// leader for too long. SteadyTicks counts the ticks since a replica's leader last changed. A
+	// replica that sleeps has a leader, so only those that are awake are visited.
 	limit := leaderlessElections * h.cfg.electionTicks()
 	view := h.catalog.View()
 	for _, s := range h.engine.Awake() {
@@ -113,8 +127,8 @@ func (h *Host) Provisional() bool {
 	case <-h.engine.Ready():
 		return false
 	default:
-		// The node has not caught up. It answers if it has begun to serve anyway, or has given up
-		// waiting for a leader.
+		// Ready is not closed, so the node has not caught up. It answers requests if it has begun
+		// to serve anyway (hasServed), or has given up waiting for a leader (answersAlone).
 		return h.hasServed() || h.answersAlone.Load()
 	}
 }

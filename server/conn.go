@@ -37,7 +37,8 @@ type clientConn struct {
 	out    *protocol.Writer
 	// ctx ends with the connection or the server.
 	ctx context.Context
-	// bytes limits the total payload of the requests in progress, and inFlight counts them.
+	// bytes limits the total payload of the requests in progress, and inFlight counts those
+	// requests.
 	bytes    *semaphore.Weighted
 	inFlight atomic.Int64
 	// version is the protocol version agreed on in the hellos.
@@ -46,9 +47,11 @@ type clientConn struct {
 	exporting atomic.Bool
 	// upload is the import that waits for chunks, or nil.
 	upload atomic.Pointer[upload]
-	// used is the time of the last reply, in nanoseconds since the server's start.
+	// used is the time of the last reply, in nanoseconds since the server's start. It shows which
+	// connection has been idle longest.
 	used atomic.Int64
-	// leaf is the client's certificate, and serial and rights are those in it.
+	// leaf is the client's certificate. serial is its serial number, and rights are the rights that
+	// it grants.
 	leaf   *x509.Certificate
 	serial string
 	rights pki.Rights
@@ -65,7 +68,8 @@ type closeReason struct {
 func (c *closeReason) Error() string { return c.text }
 
 // ServeClientConn serves one connection of protocol.ALPN until it ends, and then closes qc. It
-// enforces the rights of the client's certificate, so the host may set RestrictedClients.
+// enforces the rights in the client's certificate. So a host that uses it may set
+// RestrictedClients, which admits certificates with limited rights.
 func (s *Server) ServeClientConn(qc *quic.Conn) {
 	ctx, cancel := context.WithCancelCause(s.ctx)
 	defer cancel(nil)
@@ -82,7 +86,8 @@ func (s *Server) ServeClientConn(qc *quic.Conn) {
 		c.reject(refusal.text)
 		return
 	}
-	// Check this before enter, which may close another client's idle connection to make room.
+	// Refuse a revoked certificate before calling enter. enter admits the connection, and may
+	// displace another client's idle connection to make room for it.
 	if c.rejectIfRevoked() {
 		return
 	}
@@ -108,8 +113,9 @@ func (s *Server) ServeClientConn(qc *quic.Conn) {
 			text: "idle, and the node needed room for another client",
 		})
 	}
-	// Check again. If a revocation has arrived since the first check, disconnectRevoked has missed
-	// this connection, because it sees only those that enter has admitted.
+	// Check again. When a revocation arrives, disconnectRevoked closes the connections that it
+	// affects, but it sees only those that enter has admitted. So it has missed this connection if
+	// the revocation arrived between the first check and enter.
 	if c.rejectIfRevoked() {
 		return
 	}
@@ -130,7 +136,7 @@ func (s *Server) ServeClientConn(qc *quic.Conn) {
 
 // close closes the connection, and tells the client why. Only the first call has an effect.
 func (c *clientConn) close(why *closeReason) {
-	// The connection is closed even after an error.
+	// CloseWithError closes the connection even if it returns an error.
 	_ = c.qc.CloseWithError(quic.ApplicationErrorCode(why.code), why.text)
 }
 
@@ -154,7 +160,7 @@ func (c *clientConn) serve(helpers *sync.WaitGroup) error {
 			c.close(&closeReason{code: protocol.CloseBadFrame, text: "one stream a connection"})
 		}
 	})
-	helpers.Go(func() { // Nobody reads such streams, so each would hold a window's worth of memory.
+	helpers.Go(func() { // Nobody reads such a stream, so its buffered data would hold memory.
 		if _, err := c.qc.AcceptUniStream(c.ctx); err == nil {
 			c.close(&closeReason{code: protocol.CloseBadFrame, text: "one stream a connection"})
 		}
@@ -172,7 +178,7 @@ func (c *clientConn) exchangeHellos() (*quic.Stream, *protocol.FrameReader, erro
 		return nil, nil, late
 	}
 
-	// This fails only on a dead stream, which the next call reports.
+	// This fails only if the stream is dead, and then the read below fails too.
 	_ = stream.SetDeadline(time.Now().Add(c.server.limits.helloTimeout))
 	frames := protocol.NewFrameReader(stream)
 	body, err := frames.Next()
@@ -235,8 +241,8 @@ func (c *clientConn) read(frames *protocol.FrameReader) error {
 // only if the connection must end.
 func (c *clientConn) dispatch(q *protocol.Request) error {
 	s := c.server
-	// Say that this node is too old for an unknown command before checking the rights. Otherwise
-	// the client would be told that it lacks a right, although a newer node may allow it the
+	// If this node is too old to know a command, say so before checking the rights. Otherwise the
+	// client would be told that it lacks a right, although a newer node might let it run the
 	// command.
 	if unknownCommand(q) {
 		return c.reply(new(tooOldReply(q.ID)))
@@ -246,13 +252,15 @@ func (c *clientConn) dispatch(q *protocol.Request) error {
 		return c.refuse(q.ID, refusal)
 	}
 
-	// A node that is cut off from the cluster cannot learn of revocations, so it serves no data.
+	// A node that has been cut off from the cluster for too long may have missed the revocation of
+	// a certificate, so it serves no data. needsContact exempts the requests that an operator needs
+	// to diagnose or rescue such a node.
 	if refusal := s.requireContact(); refusal != nil && c.needsContact(q) {
 		return c.refuse(q.ID, refusal)
 	}
 	if err := s.answering(); err != nil && !servedWhenNotReady(q) {
-		// A node that waits for a leader still reports its status: operators need it most when
-		// there is no quorum.
+		// The node is not ready for requests. If that is only because it waits for a leader, it
+		// still reports its status, since operators need that most when there is no quorum.
 		if why := notServing(err); q.Kind != protocol.KindStatus || why.Code != wire.CodeNoLeader {
 			return c.refuse(q.ID, why)
 		}

@@ -17,21 +17,22 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Config is where and how a Store keeps snapshots.
+// Config says where and how a Store keeps snapshots.
 type Config struct {
 	// Dir is the node's data directory, which must exist. The Store owns snap/ and recv/ in it.
 	Dir string
-	// Files is the file system; nil is the operating system's.
+	// Files is the file system to use. If it is nil, the operating system's is used.
 	Files Files
-	// Free says how many bytes are free in a directory; nil asks the operating system.
+	// Free returns the number of free bytes on a directory's disk. If it is nil, the operating
+	// system is asked.
 	Free func(dir string) (int64, error)
 	// ReserveBytes is the free space that snapshots must leave; 0 means 128 MiB. A small snapshot
 	// may use part of this reserve, because taking it may allow a long log or a large state to be
 	// removed. It must leave three eighths of the reserve plus its own size: with the default, a
 	// snapshot of 1 MiB must leave 49 MiB.
 	ReserveBytes int64
-	// Admit may refuse to receive a snapshot, with a *fileutil.LowSpaceError. It is not asked when
-	// a transfer resumes. May be nil.
+	// Admit, if it is not nil, is called before a snapshot is received. It may refuse the snapshot
+	// with a *fileutil.LowSpaceError. It is not called when an interrupted transfer resumes.
 	Admit func(Header) error
 	// ChunkSize is the chunk size of new snapshots in bytes; 0 means DefaultChunk.
 	ChunkSize uint32
@@ -46,14 +47,16 @@ type Config struct {
 // a restart. A complete file is published, which means renamed to its final name. The group's older
 // files are then pruned. A file that turns out to be damaged is set aside under another name.
 //
-// A reference is a snapshot without a file, which refers to a state that the machine keeps on disk
-// itself (Shelf.Refer). Of the Store's methods, only OpenReferences returns references.
+// A reference is a snapshot without a file. It refers to a state that the group's state machine
+// keeps in its own files (Shelf.Refer). It "lapses" when the machine discards that state. Of the
+// Store's methods, only OpenReferences returns references.
 type Store struct {
-	cfg       Config
-	files     Files
-	paths     layout
+	cfg   Config
+	files Files
+	paths layout
+	// recovered lists the steps with which Open has cleaned up the directory.
 	recovered []Step
-	stages    atomic.Uint64 // numbers the files of Stage
+	stages    atomic.Uint64 // numbers the temporary files of imports (Stage)
 
 	mu     sync.Mutex
 	groups map[wire.GroupID]*group
@@ -65,29 +68,29 @@ type group struct {
 	// newest is the header of stored[0], or nil. It can be read without mu, which is held during
 	// disk I/O.
 	newest atomic.Pointer[Header]
-	// latest is the newest reference, a snapshot without a file (reference.go). sent is the
-	// reference from which a transfer last read a chunk. Both may be nil, and need no lock.
+	// latest is the newest reference. sent is the reference from which a transfer to a peer last
+	// read a chunk. Both may be nil, and need no lock.
 	latest, sent atomic.Pointer[reference]
 
 	mu     sync.Mutex        // guards everything below and the group's files
 	stored []*storedSnapshot // newest first
 	// staged is the group's partly received snapshot, or nil.
 	staged *staging
-	// creating is the file of the group's one Writer, or nil. Drop clears it, which invalidates
-	// that Writer.
+	// creating is the unfinished file of the group's Writer, of which there is at most one, or nil.
+	// Drop clears it, which invalidates that Writer.
 	creating    *draft
 	corruptions []corruptionRecord // the snapshots whose transfers were corrupt, oldest first
 }
 
-// storedSnapshot is a complete snapshot. readers counts how often its file is open.
+// storedSnapshot is a complete snapshot. readers counts the readers that have its file open.
 type storedSnapshot struct {
 	header  Header
 	readers int
 }
 
-// Open cleans up after the previous process and returns the Store. Errors: file system errors;
-// *VersionError for snapshots of a later version. Damaged snapshots are not an error: Recovered
-// lists them.
+// Open cleans up after the previous process and returns the Store. It fails with an error of the
+// file system, or with a *VersionError if a snapshot was written by a later version. A damaged
+// snapshot is no error: it is set aside, and Recovered lists it.
 func Open(cfg Config) (*Store, error) {
 	cfg.ChunkSize = cmp.Or(cfg.ChunkSize, DefaultChunk)
 	if cfg.ChunkSize < MinChunk || cfg.ChunkSize > MaxChunk {
@@ -118,8 +121,9 @@ func Open(cfg Config) (*Store, error) {
 	return s, nil
 }
 
-// recover creates the directories, cleans up the files that the previous process left (see plan),
-// and loads the remaining ones.
+// recover creates the directories, cleans up the files that the previous process left, and loads
+// the remaining ones. scanDir lists the files, plan decides which to remove or rename, and execute
+// does that.
 func (s *Store) recover() error {
 	for _, dir := range []string{s.paths.snaps(), s.paths.received()} {
 		if err := s.files.Mkdir(dir); err != nil {
@@ -152,8 +156,9 @@ func (s *Store) recover() error {
 	for _, f := range after.snaps {
 		s.addSnapshot(s.group(f.Group), f.Header)
 	}
-	// Partly received snapshots can be resumed. recheck has their last chunks read again first,
-	// because an earlier process wrote them.
+	// Partly received snapshots can be resumed from their checkpoint, which says how many bytes are
+	// durable. An earlier process wrote them, so recheck makes the receiver read their last chunks
+	// again first.
 	for _, f := range after.staged {
 		s.group(f.header.Group).staged = &staging{
 			header:     f.header,
@@ -164,7 +169,8 @@ func (s *Store) recover() error {
 	return nil
 }
 
-// Recovered returns what Open did about leftovers: removed, finished, or set aside as damaged.
+// Recovered returns the steps that Open took to clean up: which files it removed, finished, or set
+// aside as damaged.
 func (s *Store) Recovered() []Step { return slices.Clone(s.recovered) }
 
 // group returns the record of a group, and creates it on first use.
@@ -198,8 +204,9 @@ func (s *Store) List(id wire.GroupID) []Header {
 	return list
 }
 
-// Newest returns the newest snapshot of a group without waiting for the disk. The snapshot may not
-// be installed yet: the host must compare it with the group's log and state machine.
+// Newest returns the newest snapshot of a group without waiting for the disk. The replica may not
+// have installed that snapshot yet, so the caller must compare it with the group's log and state
+// machine.
 func (s *Store) Newest(id wire.GroupID) (Header, bool) {
 	g := s.lookupGroup(id)
 	if g == nil {
@@ -260,10 +267,11 @@ func (s *Store) drop(g *group) error {
 	return s.files.SyncDir(s.paths.snaps())
 }
 
-// Forget frees the in-memory records of groups that were dropped and are permanently deleted. Drop
-// itself cannot free a record: the group may get a new replica here, and the calls for the old and
-// the new replica must wait for the same lock, which is in the record. deleted must not call
-// the Store.
+// Forget frees the in-memory records of groups that were dropped, and that deleted reports as
+// permanently deleted. deleted must not call the Store.
+//
+// Drop itself cannot free a record. The group may get a new replica here, and the calls for the old
+// and the new replica must wait for the same lock, which is in the record.
 func (s *Store) Forget(deleted func(wire.GroupID) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -291,8 +299,8 @@ func (s *Store) Groups() []wire.GroupID {
 	return ids
 }
 
-// SetAside takes a damaged snapshot out of use. The file is renamed and kept for inspection, and
-// replaces any that the group had set aside before.
+// SetAside takes a damaged snapshot out of use. The file is renamed and kept for inspection. Any
+// file that was set aside for the group before is removed.
 func (s *Store) SetAside(h Header) error {
 	g := s.group(h.Group)
 	g.mu.Lock()
@@ -332,12 +340,13 @@ func (g *group) updateNewest() {
 	g.newest.Store(&g.stored[0].header)
 }
 
-// find returns where the snapshot at index is in g.stored, or -1.
+// find returns the position in g.stored of the snapshot with the log index i, or -1.
 func (g *group) find(i wire.Index) int {
 	return slices.IndexFunc(g.stored, func(k *storedSnapshot) bool { return k.header.Index == i })
 }
 
-// checkIsNewer returns ErrHeld or ErrOvertaken if the group has a snapshot at h's index or later.
+// checkIsNewer returns nil if h is newer than all of the group's snapshots. It returns ErrHeld if
+// the newest has the same index and term as h, and otherwise ErrOvertaken.
 func (g *group) checkIsNewer(h *State) error {
 	if len(g.stored) == 0 || g.stored[0].header.Index < h.Index {
 		return nil
@@ -358,7 +367,7 @@ func (s *Store) addSnapshot(g *group, h Header) {
 	s.prune(g, Kept)
 }
 
-// Trim removes the older snapshot of a group if its index is below minIndex. The newest
+// Trim removes the older of a group's two snapshots if its index is below minIndex. The newest
 // always stays.
 func (s *Store) Trim(id wire.GroupID, minIndex wire.Index) {
 	g := s.group(id)
@@ -369,14 +378,13 @@ func (s *Store) Trim(id wire.GroupID, minIndex wire.Index) {
 	}
 }
 
-// prune removes a group's snapshot files except for the newest ones, of which it leaves as many as
-// keep says. It also removes every file that is older than the group's newest reference. A file
-// that is open stays, so that a broken transfer can find it again. A removal that fails is retried
-// by the next call. The caller holds the group's lock.
+// prune removes all but the newest keep of a group's snapshot files. It also removes every file
+// that is older than the group's newest reference. A file that is open stays, so that a transfer
+// which breaks can resume with it. A removal that fails is retried by the next call. The caller
+// holds the group's lock.
 func (s *Store) prune(g *group, keep int) {
 	var referenceIndex wire.Index
-	// A reference whose state the machine has discarded does not count, because the machine may
-	// then need an older file.
+	// A reference that has lapsed does not count, because the machine may then need an older file.
 	if r := g.latest.Load(); r != nil && !r.source.Lapsed() {
 		referenceIndex = r.state.Index
 	}
@@ -393,7 +401,7 @@ func (s *Store) prune(g *group, keep int) {
 	}
 }
 
-// makeGroupDir makes the directory of a group and its name durable.
+// makeGroupDir creates the directory of a group, durably.
 func (s *Store) makeGroupDir(id wire.GroupID) error {
 	return makeDir(s.files, s.paths.group(id))
 }
@@ -405,9 +413,9 @@ func makeDir(files Files, dir string) error {
 	return files.SyncDir(filepath.Dir(dir))
 }
 
-// checkSpace checks that the disk has room for need more bytes, and still keeps its reserve. length
-// is the size of the snapshot's whole body, on which the reserve depends. Errors:
-// *fileutil.LowSpaceError.
+// checkSpace returns a *fileutil.LowSpaceError unless the disk has room for need more bytes and
+// still keeps its reserve. length is the size of the snapshot's whole body, on which the reserve
+// depends.
 func (s *Store) checkSpace(need int64, length uint64) error {
 	// A small snapshot may use part of the reserve, because it may allow a long log to be removed.
 	// It must leave three eighths of the reserve plus its own length.
@@ -422,7 +430,7 @@ func (s *Store) checkSpace(need int64, length uint64) error {
 func publish(files Files, from, to string) error {
 	marker := strings.TrimSuffix(to, snapSuffix) + namingSuffix
 	if f, err := files.Create(marker); err == nil {
-		_ = f.Close() // nothing is in it
+		_ = f.Close() // the file is empty, so an error loses nothing
 	} else if !errors.Is(err, fs.ErrExist) {
 		return err
 	}
@@ -439,6 +447,7 @@ func publish(files Files, from, to string) error {
 // syncNames makes a rename durable. It syncs the target directory first; in the other order a power
 // cut could lose both names.
 func syncNames(files Files, from, to string) error {
+	// Tests can crash the process here, right after a received snapshot has been renamed.
 	if filepath.Ext(from) == partSuffix {
 		crashpoint.Here(crashpoint.ReceiveRenamed)
 	}

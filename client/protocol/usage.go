@@ -22,28 +22,30 @@ const (
 type KeyspaceUsage struct {
 	// Connections counts the open connections whose certificate or latest call is for the keyspace.
 	Connections int64 `json:"connections"`
-	// Recent covers the last LoadSeconds.
+	// Recent is the load of the last LoadSeconds.
 	Recent Load `json:"last_10s"`
-	// Refused counts since the start of each node.
+	// Refused counts the refusals since each node started.
 	Refused Refusals `json:"refused"`
-	// Total counts since the start of this node. It is for the node's own metrics, and is
+	// Total is the load since this node started. It is for the node's own metrics, and is
 	// never sent.
 	Total Load `json:"-" record:"-"`
 }
 
 // Load sums up what the clients of a keyspace have asked for in some span of time.
 type Load struct {
-	// Reads counts ranges and transactions that change nothing. Writes counts all that is proposed,
-	// also the renewal of leases.
+	// Reads counts range requests, and transactions that change nothing. Writes counts every
+	// request that goes through the Raft log, including the renewal of leases.
 	Reads  int64 `json:"reads"`
 	Writes int64 `json:"writes"`
-	// ReadUS and WriteUS are the microseconds that those took together.
+	// ReadUS and WriteUS are the total microseconds that the reads and the writes took.
 	ReadUS  int64 `json:"read_us"`
 	WriteUS int64 `json:"write_us"`
-	// SlowestReadUS and SlowestWriteUS are the longest single ones.
+	// SlowestReadUS and SlowestWriteUS are the microseconds of the slowest read and the
+	// slowest write.
 	SlowestReadUS  int64 `json:"slowest_read_us"`
 	SlowestWriteUS int64 `json:"slowest_write_us"`
-	// ReceivedBytes and SentBytes count messages as protobuf, also the events of watches.
+	// ReceivedBytes and SentBytes are the sizes of all messages in protobuf encoding, including the
+	// events of watches.
 	ReceivedBytes int64 `json:"received_bytes"`
 	SentBytes     int64 `json:"sent_bytes"`
 	// Refusals counts what any limit has refused.
@@ -65,21 +67,21 @@ func (l *Load) Add(o Load) {
 	}
 }
 
-// Refusals counts what each limit has refused. docs/reference/status.md names the flag or setting
-// behind each.
+// Refusals has a counter for each limit, which counts the times that the limit has refused a
+// client. docs/reference/status.md names the flag or setting behind each limit.
 type Refusals struct {
 	Connections int64 `json:"connections,omitzero"`
 	Requests    int64 `json:"requests,omitzero"`
 	Streams     int64 `json:"streams,omitzero"`
 	Watches     int64 `json:"watches,omitzero"`
-	// Bytes is the limit on requests under way and on unread answers. Size is that on a single
-	// request or answer.
+	// Bytes counts refusals by the limit on the total size of requests under way and of unread
+	// answers. Size counts those by the limit on a single request or answer.
 	Bytes  int64 `json:"bytes,omitzero"`
 	Size   int64 `json:"size,omitzero"`
 	Memory int64 `json:"memory,omitzero"`
-	// Space is the quota, or the free space on the disks.
+	// Space counts refusals because of the quota, or of too little free space on the disks.
 	Space int64 `json:"space,omitzero"`
-	// Queue is a wait for a slot that took too long, or a queue that was full.
+	// Queue counts requests that waited too long for their turn, or found their queue full.
 	Queue int64 `json:"queue,omitzero"`
 }
 
@@ -121,17 +123,18 @@ func (r *Refusals) Add(o Refusals) {
 
 // KeyspaceBackup says how far the continuous backup of a keyspace has come.
 type KeyspaceBackup struct {
-	// Revision is the last one that is safe in the backup.
+	// Revision is the last revision that is stored in the backup.
 	Revision int64 `json:"revision"`
-	// BehindSeconds is the age of the oldest change that is not yet there, or 0 if there is none.
+	// BehindSeconds is the age of the oldest change that is not yet in the backup, or 0 if there
+	// is none.
 	BehindSeconds float64 `json:"behind_seconds"`
-	// Shipped is when the last change went there. It is zero if the leader's process has shipped
-	// nothing.
+	// Shipped is when the last change was uploaded. It is zero if the leader's node has uploaded
+	// nothing since it started.
 	Shipped time.Time `json:"shipped,omitzero"`
-	// Error says why shipping fails, or is empty.
+	// Error says why uploading fails, or is empty.
 	Error string `json:"error,omitzero"`
-	// Whole is when the bucket was last verified to have all that the keyspace's newest state
-	// needs, or zero. It is sent only from protocol version VersionCommands on.
+	// Whole is when the backup was last verified to have every object that the keyspace's newest
+	// state needs, or zero. It is sent only from protocol version VersionCommands on.
 	Whole time.Time `json:"whole,omitzero"`
 }
 
@@ -140,7 +143,7 @@ type KeyspaceBackup struct {
 type KeyspaceHistory struct {
 	// Steps has the load of the last two minutes, oldest first.
 	Steps []Load `json:"steps"`
-	// Events has the newest first.
+	// Events has the recent events, newest first.
 	Events []KeyspaceEvent `json:"events"`
 }
 
@@ -156,17 +159,23 @@ type KeyspaceEvent struct {
 // usageRecord is the wire form of one keyspace's statistics. From protocol version VersionAccess
 // on, a status has a list of these records besides its list of keyspaces. A keyspace whose
 // statistics are all zero has no record.
+//
+// The struct tags are for package record, which encodes the type. max names a limit on a number or
+// length, cut a length to which a text is shortened, and optional a field that may be missing.
 type usageRecord struct {
 	// Row is the keyspace's position in the status's list of keyspaces.
 	Row    int `max:"groups"`
 	Leases int64
 	Usage  KeyspaceUsage
-	// Backup, History and Link have one element or none.
+	// Backup, History and Link stand for the pointers of those names in KeyspaceStatus. Each has
+	// one element, or none for nil.
 	Backup  []backupRecord    `max:"one" record:",optional"`
 	History []KeyspaceHistory `max:"one" record:",optional"`
 	Link    []KeyspaceLink    `max:"one" record:",optional"`
 }
 
+// backupRecord is the wire form of a KeyspaceBackup, with times in milliseconds. A time of 0 stands
+// for the zero time.
 type backupRecord struct {
 	Revision, BehindMS, ShippedUnixMS int64
 	Error                             string `cut:"text"`
@@ -209,8 +218,8 @@ func usageRecords(list []KeyspaceStatus) (records []usageRecord) {
 	return records
 }
 
-// appendUsage appends an array of the first records: as many as fit without dst growing beyond
-// end bytes.
+// appendUsage appends an array of records to dst. It takes as many from the front of the list as
+// fit without dst growing beyond end bytes.
 func appendUsage(dst []byte, records []usageRecord, end int) []byte {
 	// The header of a msgpack array takes at most this many bytes.
 	const arrayHead = 5
@@ -241,7 +250,8 @@ func readUsage(r *wire.Reader, list []KeyspaceStatus) {
 		k.Leases, k.Usage = u.Leases, u.Usage
 		// Backup, Link and History have at most one element each.
 		for _, b := range u.Backup {
-			const endMS = 253_402_300_799_000 // JSON knows no time after the year 9999
+			// the end of the year 9999; JSON cannot encode a later time
+			const endMS = 253_402_300_799_000
 			k.Backup = &KeyspaceBackup{
 				Revision:      b.Revision,
 				BehindSeconds: float64(min(b.BehindMS, endMS)) / 1000,

@@ -11,27 +11,38 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// A copy that a newer one has replaced is dropped only once it is retired. Until then status names
-// it, and only an operator deletes it. So a crash at any moment keeps it.
+// A keyspace that follows a source is a copy of that source, and a runner at its leader does the
+// following. When the copy no longer matches the source, a new copy is made in a new group, which
+// takes over the keyspace's name. The old group is suspended, and the catalog keeps its name as
+// FormerName. This file decides what becomes of such a replaced copy.
 //
 // If the source was recovered or restored, the old copy may be the only place that has some
-// acknowledged writes. The runner of the new copy retires it only if it finds them all in its own.
+// acknowledged writes. So the new copy's runner compares the two:
+//
+//   - If the new copy has all writes of the old one, the runner "retires" the old one, with a
+//     command in the old one's log. A retired copy is deleted automatically when it expires.
+//   - Otherwise the old copy stays. The status lists it, and only an operator deletes it.
+//
+// A copy is kept until it is retired, so a crash at any moment loses nothing.
 
-// authBump is what a recovery adds to the Auth revision of a keyspace.
+// authBump is what a recovery adds to a keyspace's Auth revision, the count of changes to its users
+// and roles.
 const authBump = 1_000_000
 
-// replacedCopy is an earlier copy of the runner's keyspace.
+// replacedCopy is an earlier copy of the runner's keyspace, with the link and the revision at which
+// it stopped.
 type replacedCopy struct {
 	id       flotilla.GroupID
 	link     linkwire.Link
 	revision int64
 }
 
-// discardReplaced retires and deletes replaced copies until that has succeeded once, so that they
-// do not pile up. It retires before it waits, because status names those that are not retired.
+// discardReplaced retires and deletes replaced copies, so that they do not pile up. It tries every
+// discardInterval until one try has no error. It also retires copies once before the first wait,
+// because the status lists a copy as long as it is not retired.
 func (r *runner) discardReplaced(ctx context.Context) {
 	kept := map[flotilla.GroupID]bool{}
-	_ = r.retireReplaced(ctx, kept) // the loop tries again
+	_ = r.retireReplaced(ctx, kept) // after an error, the loop below tries again
 	for syncutil.Sleep(ctx, discardInterval) == nil {
 		if errors.Join(r.retireReplaced(ctx, kept), r.discardSurplus(ctx)) == nil {
 			return
@@ -39,8 +50,12 @@ func (r *runner) discardReplaced(ctx context.Context) {
 	}
 }
 
-// replacedCopies returns those that answer, oldest first. It leaves out a keyspace that a restore
-// has replaced, which may have writes of its own.
+// replacedCopies returns the replaced copies whose link can be read, oldest first. The error joins
+// the failures to read the others.
+//
+// A restore replaces a keyspace in the same way, but such a keyspace may have writes of its own,
+// and is left out. A replaced copy is recognized by its link, which still follows the source and
+// names the new copy as its Successor.
 func (r *runner) replacedCopies(ctx context.Context) (copies []replacedCopy, failed error) {
 	name := r.name()
 	for g := range r.m.host.View().Live() {
@@ -58,8 +73,9 @@ func (r *runner) replacedCopies(ctx context.Context) (copies []replacedCopy, fai
 	return copies, failed
 }
 
-// retireReplaced lets the replaced copies expire that have no write which this one lacks. It adds
-// the others to kept, and does not compare those again.
+// retireReplaced retires each replaced copy whose writes are all in the present copy. It adds the
+// others to kept, and does not compare those again. It skips a copy in the state Copying, which is
+// still empty.
 func (r *runner) retireReplaced(ctx context.Context, kept map[flotilla.GroupID]bool) error {
 	copies, failed := r.replacedCopies(ctx)
 	for _, old := range copies {
@@ -81,22 +97,33 @@ func (r *runner) retireReplaced(ctx context.Context, kept map[flotilla.GroupID]b
 	return failed
 }
 
-// mayLackWritesOf reports whether the source was recovered or restored since old was its copy, and
-// this copy does not prove that the source has kept all of old.
+// mayLackWritesOf reports whether the present copy may lack writes that old has. That is so if the
+// source was recovered or restored since old was its copy, and the present copy does not prove that
+// the source has kept all of old.
 func (r *runner) mayLackWritesOf(ctx context.Context, old replacedCopy) (bool, error) {
 	l, now := r.link(), r.machine.Summary()
+	// There are three signs of a recovery or restore: a leader of old has recorded one (Restored),
+	// the source's cluster id has changed, or its revision has jumped (Skipped).
 	sameHistory := leaderStateOf(old.link).Restored == "" &&
 		old.link.ClusterID == l.ClusterID &&
 		!revisions.Skipped(old.revision, now.Compacted)
 	if sameHistory {
 		return false, nil
 	}
+	// The remainders count the real changes to users and roles, without the jumps that recoveries
+	// have added. If the present copy has fewer, some were lost.
 	if l.AuthRevision%authBump < old.link.AuthRevision%authBump {
 		return true, nil
 	}
 
-	// Read as early as the history allows. A recovery compacts at the state that it has kept, so
-	// later writes hide nothing there.
+	// Compare the keys of the two copies. traceLineage checks whether the present copy's keys can
+	// descend from those of old, and collects its evidence in descent. checkValue compares the
+	// value of the newest key that both share. Either fails with a problem of the kind Restored if
+	// the histories contradict each other.
+	//
+	// Read the present copy at the earliest revision that it still has, from old's revision on. A
+	// recovery compacts at the state that it has kept, so at that revision no later write hides
+	// a loss.
 	readAt := min(max(now.Compacted, old.revision), now.Revision)
 	descent := lineage{copied: old.revision, compacted: now.Compacted}
 	oldKeys := keysOfGroup(r.m.host.Group(old.id))
@@ -112,9 +139,9 @@ func (r *runner) mayLackWritesOf(ctx context.Context, old replacedCopy) (bool, e
 	return false, err
 }
 
-// discardSurplus deletes all replaced copies that are empty. Of those that are retired it keeps the
-// oldest and the newest until they expire, because the check of the keys (lineage.go) can miss a
-// restore of the source.
+// discardSurplus deletes the replaced copies that are empty, and all retired ones except the oldest
+// and the newest. Those two are kept until they expire, because the comparison of keys (lineage.go)
+// can miss a restore of the source.
 func (r *runner) discardSurplus(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, discardInterval)
 	defer cancel()

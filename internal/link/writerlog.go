@@ -12,15 +12,16 @@ import (
 )
 
 const (
-	// maxUnmatched bounds each of the lists puts and deletes of a writerLog. A forwarded write
-	// whose event comes first is in a list until its answer comes. The bound exceeds the number of
-	// such writes at any time, so they alone never fill a list.
+	// maxUnmatched is the greatest length of the lists puts and deletes of a writerLog. A forwarded
+	// write whose event arrives before its answer is in a list only until the answer comes. There
+	// are always fewer such writes than this, so they alone never fill a list.
 	maxUnmatched = 512
-	// maxUnmatchedKey is how much of a key an unmatchedWrite keeps.
+	// maxUnmatchedKey is how many bytes of a key an unmatchedWrite keeps.
 	maxUnmatchedKey = 512
 )
 
-// unmatchedWrite is a revision of the source that no forwarded write accounts for.
+// unmatchedWrite is a revision of the source that no forwarded write accounts for. at is when its
+// events arrived.
 type unmatchedWrite struct {
 	revision int64
 	at       time.Time
@@ -76,14 +77,15 @@ type writerLog struct {
 	underWay map[chan struct{}]struct{}
 }
 
+// begin starts the log at the source's revision baseline.
 func (w *writerLog) begin(baseline int64, now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.since, w.baseline = now, baseline
 }
 
-// sending records that a request goes to the source. The caller calls done when it has recorded the
-// outcome.
+// sending records that a forwarded request is being sent to the source. The caller calls done when
+// it has recorded the outcome.
 func (w *writerLog) sending() (done func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -100,7 +102,7 @@ func (w *writerLog) sending() (done func()) {
 	}
 }
 
-// awaitSent waits for the requests that are under way now.
+// awaitSent waits until the outcomes of all requests that are under way now have been recorded.
 func (w *writerLog) awaitSent(ctx context.Context) error {
 	w.mu.Lock()
 	requests := slices.Collect(maps.Keys(w.underWay))
@@ -115,13 +117,14 @@ func (w *writerLog) awaitSent(ctx context.Context) error {
 	return nil
 }
 
-// recordEvents records events from the watch, which must be whole revisions. After a reconnection
-// it may get a revision again, and ignores it.
+// recordEvents records events from the watch of the source. All events of a revision must come in
+// the same call. After a reconnection the watch may repeat a revision, which is then ignored.
 func (w *writerLog) recordEvents(events []*mvccpb.Event, now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for len(events) > 0 {
-		// Represent each revision by its first put, or else by its first event.
+		// Consume the events of one revision. The revision is represented by its first put, or by
+		// its first event if it has no put.
 		representative := events[0]
 		revision := events[0].Kv.ModRevision
 		for ; len(events) > 0 && events[0].Kv.ModRevision == revision; events = events[1:] {
@@ -137,6 +140,8 @@ func (w *writerLog) recordEvents(events []*mvccpb.Event, now time.Time) {
 	}
 }
 
+// addLocked appends the write of e to puts or deletes. If that list is full, it drops the oldest
+// element.
 func (w *writerLog) addLocked(e *mvccpb.Event, now time.Time) {
 	write := unmatchedWrite{e.Kv.ModRevision, now, bytes.Clone(e.Kv.Key[:min(len(e.Kv.Key), maxUnmatchedKey)])}
 	if e.Type != mvccpb.Event_PUT {
@@ -152,7 +157,7 @@ func (w *writerLog) addLocked(e *mvccpb.Event, now time.Time) {
 	}
 }
 
-// recordForwarded records that a forwarded write has made revision.
+// recordForwarded records the source's answer to a forwarded write, which has created revision.
 func (w *writerLog) recordForwarded(revision int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -168,14 +173,15 @@ func (w *writerLog) recordForwarded(revision int64) {
 	w.deletes = slices.DeleteFunc(w.deletes, same)
 }
 
+// recordUnknown records that a forwarded write has ended without an answer.
 func (w *writerLog) recordUnknown(now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.unknownAt = now
 }
 
-// recordRenewal records that the source has given a lease ttl seconds at our request. 0 says that
-// the lease is gone.
+// recordRenewal records that the source has granted or renewed a lease for ttl seconds, at this
+// leader's request. A ttl of 0 says that the lease is gone.
 func (w *writerLog) recordRenewal(lease, ttl int64, now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -204,7 +210,7 @@ func (w *writerLog) renewedAt(lease int64) time.Time {
 	return w.renewals[lease].at
 }
 
-// unmatchedWrites is an excerpt of a writerLog, with the same meaning of the fields.
+// unmatchedWrites is an excerpt of a writerLog. Its fields mean the same as there.
 type unmatchedWrites struct {
 	since, unknownAt time.Time
 	puts, deletes    []unmatchedWrite

@@ -9,10 +9,12 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// PrefixToState is ToState for one tenant of a shared etcd. It takes the keys that begin with
-// prefix, their history and their leases. Keys and revisions stay as they are, so the history has
-// gaps where other tenants wrote. Users and roles are left out, because they are those of all
-// tenants.
+// PrefixToState converts a part of an etcd snapshot to the state of a keyspace. It is like ToState,
+// but meant for an etcd that several tenants share, each under its own key prefix. It takes only
+// the keys that begin with prefix, with their history and their leases.
+//
+// Keys and revisions stay as they are, so the history has gaps where other tenants wrote. Users and
+// roles are left out, because those in the snapshot belong to all tenants.
 func PrefixToState(
 	ctx context.Context,
 	w io.Writer,
@@ -33,6 +35,8 @@ type tenant struct {
 
 func (t *tenant) hasLease(id int64) bool { return t == nil || t.leases[id] }
 
+// hasRecord reports whether a record belongs to t. A record is one version of a key, and value is
+// its encoded KeyValue.
 func (t *tenant) hasRecord(value []byte) bool {
 	if t == nil {
 		return true
@@ -41,9 +45,11 @@ func (t *tenant) hasRecord(value []byte) bool {
 	return bytes.HasPrefix(kv.Key, t.prefix)
 }
 
-// findTenant collects the tenant's leases in a first pass over all records, because a state lists
-// its leases before its records. It refuses a prefix that is probably mistyped: one without keys,
-// and one like /tenant-1 that would also take the keys of /tenant-10/.
+// findTenant fills in d.tenant.leases, by a first pass over all records in etcd's database. That
+// pass is needed because a keyspace's state must list its leases before its records.
+//
+// It also refuses a prefix that is probably mistyped. That is one that matches no key, or one like
+// /tenant-1 that would take the keys of /tenant-10/ along with those of /tenant-1/.
 func (d *database) findTenant() error {
 	t := d.tenant
 	// hasSlash says that in some key a slash follows the prefix, as in /tenant-1/a. neighbour is

@@ -20,8 +20,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// healthOf answers gRPC's health check, which is about the node. It knows only the service "",
-// which stands for the whole server.
+// healthOf returns the answer to gRPC's health check. It knows only the service "", which stands
+// for the whole server.
+//
+// This file has two kinds of health checks. gRPC's standard health service (checkHealth, listHealth
+// and watchHealth) describes the node. etcd's HTTP endpoints, such as /health, describe the
+// caller's keyspace, because to its clients a keyspace is a whole etcd (probe).
+//
+// A call is one client's request, and c.choose finds its keyspace from the client's credentials and
+// host name. A "stale" check is a serializable one: the local replica answers it, and it needs no
+// leader. Group 0 holds the cluster's catalog, and has a replica on every node.
 func (s *Server) healthOf(service string) *healthpb.HealthCheckResponse {
 	switch {
 	case service != "":
@@ -49,6 +57,8 @@ func (c *call) listHealth([]byte) (encoded, error) {
 	})
 }
 
+// watchHealth sends the health status, and then each change of it. It checks for a change once per
+// election timeout.
 func (c *call) watchHealth() error {
 	var request healthpb.HealthCheckRequest
 	message, err := c.recvRequest()
@@ -73,7 +83,7 @@ func (c *call) watchHealth() error {
 	return err
 }
 
-// raisedAlarms returns the alarms of the keyspace.
+// raisedAlarms returns the alarms that are raised in the keyspace.
 func (c *call) raisedAlarms(stale bool) ([]*pb.AlarmMember, error) {
 	answer, err := answerOf(c.read(mvccwire.Request(mvccwire.OpAlarm, nil), stale, 0))
 	var raised pb.AlarmResponse
@@ -93,28 +103,33 @@ func (c *call) alarms(stale bool) (names []string, _ error) {
 	return slices.Compact(names), err
 }
 
-// probe is the check behind /health and /readyz. It reads the alarms of the client's keyspace,
-// without a leader if stale is set. If the client names no keyspace and can reach none, it checks
-// the node instead.
+// probe is the check behind /health and /readyz. It reads and returns the alarms of the client's
+// keyspace. If the client can reach no keyspace, probe checks the node instead for certain kinds of
+// clients, and fails for the others.
 func (s *Server) probe(r *http.Request, stale bool) (alarms []string, err error) {
 	c := s.httpCall(r)
-	// A diagnostic call accepts even the stale state of a replica that is cut off.
+	// A diagnostic call is answered even by a replica that is cut off from the cluster, and whose
+	// state may be outdated.
 	c.needsLeader, c.isDiagnostic = !stale, true
 	c.keyspace, err = c.choose()
 	if err == nil {
-		c.caller = nil // as in etcd, a check of health needs no login
+		c.caller = nil // as in etcd, a health check is not subject to the user's rights
 		alarms, err = c.alarms(stale)
 		if err == nil {
-			// A keyspace that follows a source is healthy only if that link lets it serve reads.
+			// A keyspace that follows another cluster as its copy is healthy only if it can serve
+			// reads in its present state.
 			err = c.linkHealth(stale)
 		}
 		return alarms, err
 	}
 
-	// The caller reaches no keyspace. Check the node instead for three kinds of callers: one
-	// without a certificate or login, one with a certificate for metrics, and an operator in a
-	// cluster whose default keyspace is missing or suspended. The node must be serving. For the
-	// first kind it must also reach a majority, unless the check is stale.
+	// The caller reaches no keyspace. Check the node instead for three kinds of callers:
+	//   - An anonymous caller, which has no certificate and was just asked to log in.
+	//   - A caller with a certificate for metrics.
+	//   - An operator (ScopeCluster) in a cluster whose default keyspace is missing or suspended.
+	//
+	// The node must be serving. For an anonymous caller it must also reach a majority, unless the
+	// check is stale.
 	scope := c.conn.rights.Scope
 	anonymous := c.conn.isAnonymous() && asksForLogin(err)
 	noDefault := errors.Is(err, noSuchKeyspace(DefaultKeyspace)) || errors.Is(err, errSuspended(DefaultKeyspace))
@@ -128,8 +143,9 @@ func (s *Server) probe(r *http.Request, stale bool) (alarms []string, err error)
 }
 
 // reachesMajority reports whether group 0 answers a linearizable read, or else another group has a
-// leader in reach. It serves a load balancer in front of clients with passwords. That has no login,
-// and so must learn nothing of a keyspace, but it has to stop using a node that is cut off.
+// leader in reach. It is meant for a load balancer in front of clients that log in with passwords.
+// The load balancer has no login, and so must learn nothing about a keyspace. But it has to stop
+// using a node that is cut off.
 func (s *Server) reachesMajority(ctx context.Context) bool {
 	if meta, _ := s.host.Replica(wire.MetadataGroup); meta.Leader != wire.NoNode {
 		ctx, cancel := context.WithTimeout(ctx, 3*s.cfg.ElectionTimeout)
@@ -138,22 +154,23 @@ func (s *Server) reachesMajority(ctx context.Context) bool {
 			return true
 		}
 	}
-	// Group 0 does not answer. The node is still of use if that is its only trouble, so that
-	// another group has a leader in reach (awaitsGroup0), and if it has not been out of contact
-	// with the cluster for too long.
+	// Group 0 does not answer. The node is still of use if two things hold. Its only trouble is
+	// that group 0 has no leader, while some other group has one in reach (awaitsGroup0). And its
+	// catalog has not gone unconfirmed for so long that it refuses clients (contact).
 	return s.awaitsGroup0() && s.contact.Err() == nil
 }
 
-// logWorks reports whether the node's Raft log works. It judges by group 0, which has a replica on
-// every node and shares the log with all other groups. After a start without a leader, that replica
-// may stay in the state Replaying, because nobody commits the end of its log. That is no fault of
-// the log, as long as the disk reports none.
+// logWorks reports whether the node's Raft log works. It judges by the replica of group 0, which
+// shares the log with all other groups. After a start without a leader, that replica may stay in
+// the state Replaying, because nobody commits the end of its log. That is no fault of the log, as
+// long as the disk reports no error.
 func (s *Server) logWorks() bool {
 	c := s.host.Group(wire.MetadataGroup).Condition()
 	return c.Serves() || c == multiraft.Replaying && s.host.Health().Disk == nil
 }
 
-// health serves /health, with etcd's parameters serializable and exclude.
+// health serves /health. As in etcd, the parameter serializable=true makes the check stale, and
+// each parameter exclude names an alarm to ignore.
 func (s *Server) health(w http.ResponseWriter, r *http.Request) {
 	query := r.URL.Query()
 	code, reason := http.StatusServiceUnavailable, ""

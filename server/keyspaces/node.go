@@ -35,14 +35,18 @@ const MaxCommand = flotilla.MaxKeyspaceCommand
 //
 // The host replicates groups, and knows nothing of what a keyspace is. The Node supplies the state
 // machines (store), and does the work around them: it expires leases, compacts history, feeds
-// watches, and answers other nodes' requests about keyspaces. Host and Node each need the other, so
-// they are set up in this order:
+// watches, and answers other nodes' requests about keyspaces. Several of these parts "observe" the
+// store, which means that the machines call them back when they apply a change.
+//
+// Host and Node each need the other, so they are set up in this order:
 //  1. Open makes the Node, and registers it in the host's Config.
 //  2. flotilla.Open makes the host. It already calls the Node, to create machines.
 //  3. Start gives the Node the host, and begins the background work.
 //  4. Close follows the host's Close.
 type Node struct {
-	// Set by Open, and never changed.
+	// These fields are set by Open, and never change. guard catches panics, and tempFiles has the
+	// files of imports and exports. meters measures each replica's rate of writes, and tenants has
+	// each keyspace's share of memory and CPU.
 
 	store     *mvcc.Store
 	log       *slog.Logger
@@ -52,7 +56,8 @@ type Node struct {
 	meters    *meters
 	tenants   *tenants
 	compactor *compactor
-	// freeSpace is mvcc.Options.FreeSpace.
+	// freeSpace returns the free bytes on a directory's disk. It is mvcc.Options.FreeSpace, if that
+	// is set.
 	freeSpace func(dir string) (int64, error)
 
 	// The host is set later, by Start, but replicas are made and may end while flotilla.Open runs.
@@ -60,46 +65,49 @@ type Node struct {
 
 	host    *flotilla.Host
 	hasHost atomic.Bool
-	// started is called by Start. It releases the reports of damage that came before there was
-	// a host.
+	// started is called by Start. It triggers the work that has had to wait for the host, such as
+	// reporting damage that was found earlier.
 	started context.CancelFunc
 
-	// The background work. None of it runs before firstReplica is closed, and none after Close or
-	// Abandon has returned.
+	// These fields control the background work. None of it runs before firstReplica is closed, and
+	// none after Close or Abandon has returned.
 
 	// firstReplica is closed when the first replica of a keyspace is made here.
 	firstReplica chan struct{}
-	// ctx ends with Close or Abandon, which wait for tasks.
+	// ctx is canceled by Close or Abandon, which then wait for tasks.
 	ctx    context.Context
 	cancel context.CancelFunc
 	tasks  sync.WaitGroup
 
-	// These fields bring history to watches. Each has its own lock or needs none.
+	// These fields serve watches. A feed reads one keyspace's new events for its watches, and
+	// changes wakes it when there are some. hung counts such reads that hang on the disk. Each
+	// field has its own lock or needs none.
 
 	feeds   feeds
 	changes changeSignals
-	polls   atomic.Int32 // calls that wait at other nodes for a revision
+	polls   atomic.Int32 // counts the calls that wait at other nodes for a new revision
 	hung    hungReads
 	// slice reads a part of a machine's history. It is Machine.Slice, unless a test replaces it.
 	slice func(*mvcc.Machine, mvcc.SliceQuery) (mvcc.Slice, error)
 
-	// These fields feed the status, as the meters do. Each is safe for concurrent use.
+	// These fields supply data for the status. Each is safe for concurrent use.
 
 	events        events
 	prefixCounts  *prefixCounts
 	backupFigures atomic.Pointer[func(flotilla.GroupID) *protocol.KeyspaceBackup]
-	// retired caches the last result of the method Retired, by group, for the keyspaces that a
-	// restore has replaced.
+	// retired caches the last result of the method Retired, by group. That method reports whether a
+	// keyspace that a restore has replaced is known to refuse writes.
 	retired sync.Map
 
-	// Proposals consult these fields: which request has written a lock's key, and which keyspaces
-	// follow a source. Each is safe for concurrent use.
+	// Proposals consult these fields. lockWrites records which request has written the key of a
+	// lock, and links records which keyspaces follow another cluster. Each is safe for
+	// concurrent use.
 
 	lockWrites lockWriteTracker
 	links      links
 
 	// requestLimits has the limits that the nodes' etcd ports put on requests. Imports and links
-	// check against them. It is safe for concurrent use.
+	// compare their data with these limits. It is safe for concurrent use.
 	requestLimits requestLimits
 
 	// shipper is the continuous backup, or nil if there is none.
@@ -135,8 +143,8 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 
 	n.slice = (*mvcc.Machine).Slice
 	n.prefixCounts, n.requestLimits.gate = newPrefixCounts(), fair.NewGate(1)
-	// unstarted ends when Start is called. Damage that is found before there is a host is
-	// reported then.
+	// unstarted is a context that is canceled when Start is called. context.AfterFunc on it thus
+	// delays a report of damage until there is a host, and runs later reports immediately.
 	var unstarted context.Context
 	unstarted, n.started = context.WithCancel(context.Background())
 	if o.Damaged == nil {
@@ -174,10 +182,11 @@ func (n *Node) nameOf(g flotilla.GroupID) string {
 	return n.host.View().NameOf(g)
 }
 
-// register adds the kind of keyspaces to cfg, and has cfg.OpenKind open their machines. It changes
-// a copy of cfg.Kinds, because the caller may share that map among hosts.
+// register adds keyspaces to cfg as a kind of state machine, and makes cfg.OpenKind open their
+// machines. It changes a copy of cfg.Kinds, because the caller may share that map among hosts.
 func (n *Node) register(cfg *flotilla.Config) {
-	// The Kind needs no validator, because each machine validates its own commands in Vet.
+	// The Kind can stay empty. In particular it needs no function that validates commands, because
+	// each machine does that in its method Vet.
 	kinds := map[string]flotilla.Kind{mvccwire.Kind: {}}
 	cfg.Keyspaces = true
 	maps.Copy(kinds, cfg.Kinds)
@@ -196,7 +205,8 @@ func (n *Node) register(cfg *flotilla.Config) {
 	}
 }
 
-// Start begins the node's work for host. Call it once, right after flotilla.Open.
+// Start begins the node's work for host. It starts the background loops, and registers the handler
+// of each service that other nodes call. Call it once, right after flotilla.Open.
 func (n *Node) Start(host *flotilla.Host) {
 	n.host = host
 	n.hasHost.Store(true)
@@ -234,13 +244,15 @@ func (n *Node) runLoop(work string, loop func()) {
 
 var _ hooks.Keyspaces = (*Node)(nil)
 
-// Identify implements flotilla.KeyspaceFiles. It tells the keyspaces' files the cluster's id. It
-// also has Start begin the periodic removal of damaged files that were set aside and have been
-// replaced.
+// Identify implements flotilla.KeyspaceFiles. The host calls it during flotilla.Open, with the
+// cluster's id, and Identify passes that on to the store and the compactor for their files.
+//
+// It also arranges for dropLeftovers to run periodically after Start. That removes the damaged
+// files that were set aside, once their replicas have been rebuilt.
 func (n *Node) Identify(cluster wire.ClusterID) {
 	n.store.Identify(cluster)
 	n.compactor.file.cluster = cluster
-	// Chain this onto the function that Start calls, because the work needs the host.
+	// The periodic work needs the host, so add it to n.started, the function that Start calls.
 	started := n.started
 	n.started = sync.OnceFunc(func() {
 		started()
@@ -248,12 +260,12 @@ func (n *Node) Identify(cluster wire.ClusterID) {
 	})
 }
 
-// Scrub implements flotilla.KeyspaceFiles.
+// Scrub implements flotilla.KeyspaceFiles. It reads the keyspaces' files to find damage.
 func (n *Node) Scrub(wait func(bytes int) error) (bytes int64, damaged int, err error) {
 	return n.store.Scrub(wait)
 }
 
-// Mender is the interface through which the host repairs damaged files. A program has no use
+// Mender returns the interface through which the host repairs damaged files. A program has no use
 // for it.
 func (n *Node) Mender() repairapi.FileRepairer { return n.store.Mender() }
 
@@ -271,7 +283,8 @@ func (n *Node) Close() error {
 	return n.store.Close()
 }
 
-// Abandon closes the files without a flush, as kill -9 would. Call it after Host.Kill. For tests.
+// Abandon closes the files without a flush, as kill -9 would. It is meant for tests, which call it
+// after Host.Kill.
 func (n *Node) Abandon() {
 	n.stop()
 	n.store.Abandon()

@@ -1,5 +1,6 @@
-// Package nameserver gives an isolated network two name servers that can be silenced. They know a
-// name for every IPv4 address, and never ask another server.
+// Package nameserver runs two DNS servers in the isolated network of a chaos run, so that the run
+// can test what happens when name servers stop answering. The servers resolve a name for every IPv4
+// address (see Name), and never ask another server.
 package nameserver
 
 import (
@@ -27,12 +28,13 @@ const (
 	firstNodeID = 65_000
 )
 
-// Name returns the name that the servers resolve to addr.
+// Name returns the name that the servers resolve to addr. For 10.0.0.7 it is "10-0-0-7.nodes.test".
 func Name(addr netip.Addr) string { return strings.ReplaceAll(addr.String(), ".", "-") + domain }
 
 // Server is one name server.
 type Server struct {
-	// Silent makes it drop all queries, as a dead machine does. Dropped counts them.
+	// While Silent is set, the server drops all queries, as a dead machine does. Dropped counts
+	// those queries.
 	Silent  atomic.Bool
 	Dropped atomic.Int64
 
@@ -40,13 +42,15 @@ type Server struct {
 	serving sync.WaitGroup
 }
 
-// Servers are in the order in which resolvers ask them.
+// Servers lists name servers in the order in which resolvers ask them.
 type Servers []*Server
 
-// Install starts two servers, and has all processes in this mount namespace use them and no others.
-// It writes files into dir. It refuses a network that has no namespaces of its own, so the
-// machine's settings never change.
+// Install starts two servers, and makes all processes in this mount namespace use them and no
+// others. For that it writes a resolv.conf and an nsswitch.conf into dir, and mounts them over
+// those in /etc. It refuses a network that has no namespaces of its own, so the machine's settings
+// never change.
 func Install(n *network.Network, dir string) (servers Servers, err error) {
+	// LeftOut is empty if the network has its own namespaces, and otherwise says why it has none.
 	if why := n.LeftOut(); why != "" {
 		return nil, errors.New(why)
 	}
@@ -77,7 +81,7 @@ func Install(n *network.Network, dir string) (servers Servers, err error) {
 	return servers, nil
 }
 
-// bindMount mounts a file with the content over the one of that name in /etc.
+// bindMount writes content to a file in dir, and mounts it over the file of the same name in /etc.
 func bindMount(dir, name, content string) error {
 	path := filepath.Join(dir, name)
 	if err := os.WriteFile(path, []byte(content), 0o644); err != nil {
@@ -120,7 +124,8 @@ func (s *Server) serve() {
 	}
 }
 
-// answer returns the reply to one DNS query. The address is read from the name itself: see Name.
+// answer returns the reply to one DNS query. The address is derived from the name itself (see
+// Name). A query for another type of record than A gets an empty answer.
 func answer(packet []byte) ([]byte, error) {
 	var parser dnsmessage.Parser
 	header, err := parser.Start(packet)

@@ -22,11 +22,18 @@ var (
 	importKeep  = flag.String("import-keep", "", "import: `directory` that keeps the snapshot for later runs")
 )
 
-// pairOverhead is the bytes that a key-value pair takes in etcd's file, beside its value.
+// pairOverhead is the number of bytes that a key-value pair takes in etcd's file, besides
+// its value.
 const pairOverhead = 150
 
-// importFile times the import of a snapshot that etcd wrote, and for comparison plain copies of
-// that file. During each, it measures the writes of quiet neighbouring keyspaces.
+// importFile measures how long flotilla takes to import a snapshot that etcd wrote, and how much
+// that disturbs other keyspaces. Those neighbours are "quiet": each gets only a few writes
+// a second.
+//
+// It runs four steps, and for each prints its duration and the speed of the neighbours' writes. The
+// first step does nothing, as a baseline. The second is the import. The last two copy the
+// snapshot's file once, and once for each node, to show what the disk alone needs for that
+// much data.
 func importFile(ctx context.Context, c *cluster) error {
 	keys := int64(*importMiB) << 20 / int64(*importValue+pairOverhead)
 	file := filepath.Join(cmp.Or(*importKeep, c.Dir), fmt.Sprintf("snapshot-%dx%d.db", keys, *importValue))
@@ -42,6 +49,7 @@ func importFile(ctx context.Context, c *cluster) error {
 		return err
 	}
 
+	// The last argument is the number of watches.
 	quiet, err := c.quietTenants(ctx, *neighbours, 0)
 	if err != nil {
 		return err
@@ -54,7 +62,8 @@ func importFile(ctx context.Context, c *cluster) error {
 	}{
 		{"nothing", sleepFor(*duration)},
 		{"import", func(ctx context.Context) error { return c.importAndRead(ctx, file, int(keys)) }},
-		// The copies come last. When their pages are freed, a virtual machine may stall its disk.
+		// The copies come last, because a virtual machine's disk may stall when their pages are
+		// freed. That would disturb any later step.
 		{"one-copy", func(context.Context) error { return copyAndSync(file, copied) }},
 		{"a-copy-per-node", func(context.Context) error {
 			return inParallel(c.Nodes, c.Nodes, func(i int) error {
@@ -129,8 +138,8 @@ func copyAndSync(from, to string) error {
 	if err != nil {
 		return err
 	}
-	// The wrappers hide the files' own methods for copying, with which the file system might share
-	// the blocks instead of writing them.
+	// The wrappers hide the files' methods ReadFrom and WriteTo. With those, the file system might
+	// share the blocks between the two files instead of writing them.
 	_, err = io.CopyBuffer(struct{ io.Writer }{out}, struct{ io.Reader }{in}, make([]byte, 1<<20))
 	return errors.Join(err, out.Sync(), out.Close())
 }

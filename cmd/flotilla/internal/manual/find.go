@@ -17,55 +17,57 @@ type Answer struct {
 	Further []*Section
 }
 
-// maxRanked is how many sections a search returns by their rank.
+// maxRanked is the most sections that are taken from a ranked search for words.
 const maxRanked = 6
 
-// linkInText matches a link into the manual, such as docs/upgrading.md#versions. The messages of
-// releases up to 0.3 write a comma and the heading in place of the anchor, which is matched too.
+// linkInText matches a link into the manual, such as docs/upgrading.md#versions. It also matches
+// the form that releases up to 0.3 use in their messages, such as `docs/upgrading.md, Versions`.
 var linkInText = regexp.MustCompile(`(docs/[\w/-]+\.md)(?:#([\pL\d_-]+)|, ["']?([A-Z][\w ]+))?`)
 
 // Find looks a query up in the manual. Users often paste a whole line of an error or of the status,
-// so the query can be read in several ways.
+// so Find tries several interpretations of the query.
 //
-// Most of those readings concern the troubleshooting guide (findings.Page). Its sections are called
-// entries. There is an entry for each finding, which is a problem that the status reports under a
-// code. An entry may quote error texts, which are its messages.
+// Most of them concern the troubleshooting guide (findings.Page). Its sections are called entries.
+// There is an entry for each finding, which is a problem that the status reports under a code. An
+// entry may quote error texts, which are its messages.
 //
-// The first of these readings that finds something counts:
+// Find returns the result of the first of these interpretations that finds something:
 //
-//  1. a link into the manual, at the end of the query;
-//  2. the code of a finding, the name of an alert, or the title of an entry;
-//  3. a line that contains the message of an entry;
-//  4. several words that are part of an entry's title or message;
-//  5. a line that has a link into the manual, anywhere;
-//  6. words anywhere in the manual.
+//  1. The query ends with a link into the manual.
+//  2. It is the code of a finding, the name of an alert, or the title of an entry.
+//  3. It contains the message of an entry.
+//  4. It has several words, and is part of an entry's title or message.
+//  5. It has a link into the manual, anywhere.
+//  6. Its words occur anywhere in the manual.
 func (m *Manual) Find(query string) Answer {
 	query = strings.Join(strings.Fields(query), " ")
 	if query == "" {
 		return Answer{}
 	}
 
-	// Reading 1.
+	// Interpretation 1.
 	linked, atEnd := m.linkedBy(query)
 	if linked != nil && atEnd {
 		return Answer{Best: []*Section{linked}}
 	}
 
-	// Reading 2. EntryOf turns the name of an alert into the title of its entry.
+	// Interpretation 2. EntryOf turns the name of an alert into the title of its entry. anchor
+	// turns a title into the part of a link after "#", and follow returns the section that a link
+	// leads to.
 	text := strings.ToLower(findings.EntryOf(query))
 	if s := m.follow(findings.Page + "#" + anchor(text)); s != nil && anchor(text) != "" {
 		return Answer{Best: []*Section{s}}
 	}
 
-	// Reading 3.
+	// Interpretation 3.
 	inQuery := func(message string) bool { return containsMessage(text, strings.ToLower(message)) }
 	found := m.entries(func(s *Section) bool { return slices.ContainsFunc(s.messages, inQuery) })
 	if len(found) > 0 {
 		return Answer{Best: found}
 	}
 
-	// Readings 4 to 6. literal has the entries that contain the query as it is. A query counts as
-	// several words if it has a space or an underscore.
+	// Interpretations 4 to 6. literal has the entries whose title or message contains the whole
+	// query. A query counts as several words if it has a space or an underscore.
 	hasQuery := func(in string) bool { return strings.Contains(strings.ToLower(in), text) }
 	literal := m.entries(func(s *Section) bool {
 		return hasQuery(s.Title) || slices.ContainsFunc(s.messages, hasQuery)
@@ -75,7 +77,8 @@ func (m *Manual) Find(query string) Answer {
 		return Answer{Best: literal}
 	case linked != nil:
 		return Answer{Best: []*Section{linked}}
-	case atEnd: // The query ends with a dead link, whose words would find an unrelated page.
+	case atEnd:
+		// The query ends with a dead link. A search for its words would find an unrelated page.
 		return Answer{}
 	case len(literal) == 0:
 		// No title or message contains the query, so look in the entries' ordinary text.
@@ -84,8 +87,9 @@ func (m *Manual) Find(query string) Answer {
 	return bestFirst(m.search(query), literal)
 }
 
-// bestFirst returns the top of ranked, followed by the troubleshooting entries that contain the
-// query literally. Scripts rely on getting all literal matches.
+// bestFirst makes an Answer from the first maxRanked sections of ranked, followed by all other
+// sections of literal. The first of these becomes Best. No literal match is left out, because
+// scripts rely on getting all of them.
 func bestFirst(ranked, literal []*Section) Answer {
 	found := ranked[:min(len(ranked), maxRanked)]
 	for _, s := range literal {
@@ -118,7 +122,7 @@ func (m *Manual) linkedBy(text string) (s *Section, atEnd bool) {
 	return s, strings.HasSuffix(text, last[0])
 }
 
-// entries returns the sections of the troubleshooting guide that fit.
+// entries returns the sections of the troubleshooting guide for which fits returns true.
 func (m *Manual) entries(fits func(*Section) bool) []*Section {
 	return slices.DeleteFunc(slices.Clone(m.sections(findings.Page)), func(s *Section) bool {
 		return !fits(s)

@@ -8,12 +8,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Import reserves a group id while Node builds the group's first replica from an exported state.
-// BeginImport adds it to the catalog, and EndImport replaces it by the group. In between the group
-// is neither placed nor routed to.
+// Import is the catalog's record of a group that is being created from an exported state. An import
+// has three steps:
 //
-// A cancelled import leaves a tombstone, which is a row of a deleted group. That keeps the id from
-// being used again, and has the node remove the files that it has made.
+//  1. BeginImport reserves a group id, and the name if the group is a keyspace.
+//  2. The node Node builds the group's first replica. Meanwhile the group gets no other replicas
+//     and no requests.
+//  3. EndImport replaces the Import by the group, or cancels it.
+//
+// A cancelled import leaves a tombstone, which is the entry of a deleted group. That keeps the id
+// from being used again, and makes the node remove the files that it has written. Kind names the
+// group's state machine.
 type Import struct {
 	ID   wire.GroupID
 	Kind string `max:"kind"`
@@ -25,26 +30,27 @@ type Import struct {
 	Name string `max:"name" record:",optional"`
 }
 
-// BeginImport reserves a group's id for an import by an active node. Repeated with the same Token,
-// it is Unchanged. Result.Value is the id.
+// BeginImport is the change that reserves a group id for an import by an active node. Result.Value
+// is the id. If the change is repeated with the same Token, the result is Unchanged, with the
+// same id.
 type BeginImport struct {
 	Kind  string
 	Node  wire.NodeID
 	Token uint64
-	// Name is as in CreateGroup.
+	// Name is the name of the new keyspace, or "" for another kind of group.
 	Name string `max:"name" record:",optional"`
 }
 
-// EndImport completes or cancels an import. Made says that the replica is durable and has the whole
-// state. The group then exists, with the importing node as its only voter. Otherwise a tombstone is
-// left. Result.Value is the topology's version.
+// EndImport is the change that completes or cancels an import. Made says that the replica is
+// durable and has the whole state. The group then exists, with the importing node as its only
+// voter. If Made is false, the import is cancelled. Result.Value is the topology's version.
 type EndImport struct {
 	ID    wire.GroupID
 	Token uint64
 	Made  bool
 	// Until, if not 0, says that the keyspace is to replace another one, by a later Swap of names.
-	// If that does not happen, it is deleted at this Unix time. Until must be 0 before
-	// View.Upgraded is set.
+	// If no Swap happens, the new keyspace is deleted at this Unix time. Until must be 0 below
+	// upgrade level 3 (View.Upgraded).
 	Until int64 `record:",optional"`
 }
 
@@ -116,8 +122,10 @@ func (s *pendingView) finishImport(i Import, created bool) {
 		s.Imports = nil
 	}
 
-	// A new group has the importing node as its only voter. A keyspace is marked as Spreading until
-	// it has been copied to a majority of its voters.
+	// A new group has the importing node as its only voter. Voters lists the wanted voters, and
+	// Founded makes them the actual members too. A keyspace is marked as Spreading until it has
+	// been copied to a majority of the voters that it is to have. Tenant is a number that tells it
+	// from other keyspaces of the same name.
 	g := Group{ID: i.ID, Deleted: true}
 	if created {
 		g = Group{
@@ -156,6 +164,8 @@ func (s *View) searchImport(id wire.GroupID) (int, bool) {
 	})
 }
 
+// validImport checks the fields of one import. For Kind it borrows ValidVersion, which only tests
+// for visible ASCII characters.
 func validImport(i *Import) error {
 	if i.ID == wire.MetadataGroup ||
 		i.ID > wire.MaxNumber ||

@@ -15,14 +15,15 @@ type Identity struct {
 	ClusterID   wire.ClusterID
 	ClusterName string `max:"text"`
 	NodeID      wire.NodeID
-	// Generation is the data directory's own identity, not 0.
+	// Generation is a random number that identifies the data directory. It is never 0.
 	Generation wire.Generation
 }
 
 // Settings are chosen when the cluster is bootstrapped and the same on all nodes.
 type Settings struct {
-	// Groups is the number of data groups. Replication is the number of voters of each, unless
-	// Wishes.Replication overrides it (View.Replication).
+	// Groups is the number of data groups, which are the groups other than group 0. Replication is
+	// the default number of voters of each. A group's own settings (Wishes.Replication) may
+	// override it; View.Replication gives the number in effect.
 	Groups, Replication uint64
 }
 
@@ -31,15 +32,18 @@ type NodeState uint8
 
 // The states of a node. 0 is no state.
 const (
-	// NodeListed is named by the topology and has not registered its generation yet.
+	// NodeListed means that the topology has the node, but the node has not registered its data
+	// directory (Generation) yet.
 	NodeListed NodeState = 1
-	// NodeActive has registered.
+	// NodeActive means that the node has registered.
 	NodeActive NodeState = 2
-	// NodeDraining serves, and is to lose its leaderships and replicas. Only SetNodeState ends it.
+	// NodeDraining means that the node still serves, while its leaderships and replicas move to
+	// other nodes. It stays in this state until a SetNodeState changes it.
 	NodeDraining NodeState = 3
-	// NodeRemoved is a tombstone: the id never comes back.
+	// NodeRemoved means that the node is no longer a member. Its entry stays, so that the id is
+	// never used again.
 	NodeRemoved NodeState = 4
-	// NodeLeaving serves, loses its leaderships and replicas, and is removed when none is left.
+	// NodeLeaving is like NodeDraining, but the node is removed once it has no replica left.
 	NodeLeaving NodeState = 5
 )
 
@@ -74,17 +78,17 @@ type Node struct {
 	Version string `max:"version"`
 	// Upgraded says that the node's program is later than version 0.2.
 	Upgraded bool `record:"-"`
-	// BornUpgraded says that the cluster was bootstrapped by a program later than version 0.2. That
-	// counts as true of the cluster if it is set for any one node.
+	// BornUpgraded says that the cluster was bootstrapped by a program later than version 0.2. It
+	// is a fact about the whole cluster, which holds if any one node has the field set.
 	BornUpgraded bool `record:"-"`
-	// TopLevel is the highest upgrade level that the node's program knows, if that is above 3. Use
-	// the method Level, which works for every program.
+	// TopLevel is the highest upgrade level (see View) that the node's program knows, if that is
+	// above 3. Use the method Level, which works for every program.
 	TopLevel Level `record:"-"`
 	// Zone is a name that nodes share if they may fail together. It may be empty.
 	Zone string `max:"name" record:",optional"`
 }
 
-// Topology is the list of nodes, sorted by id. Version rises by one with each change.
+// Topology is the list of the cluster's nodes, sorted by id. Version rises by one with each change.
 type Topology struct {
 	Version uint64 `max:"number"`
 	Nodes   []Node `max:"nodes"`
@@ -105,7 +109,8 @@ func (t *Topology) search(id wire.NodeID) (int, bool) {
 	})
 }
 
-// Routing maps each shard to a group. Version rises by one with each change.
+// Routing maps each shard, a part of the keys of the key-value store, to the group that holds it.
+// Version rises by one with each change.
 type Routing struct {
 	Version uint64 `max:"number"`
 	Shards  [wire.Shards]wire.GroupID
@@ -114,23 +119,26 @@ type Routing struct {
 // Of returns the group that holds key.
 func (r *Routing) Of(key []byte) wire.GroupID { return r.Shards[wire.ShardOf(key)] }
 
-// View is everything the catalog holds at one moment. It is immutable: nobody writes to it or to
-// what it reaches, so it may be shared and kept.
+// View is everything the catalog holds at one moment. It is immutable, and so are the slices that
+// it refers to. So it may be shared and kept.
 //
-// The first fields belong to this node alone. The rest is the replicated state of group 0.
+// The fields up to Incarnation belong to this node alone. The rest is the replicated state of
+// group 0.
 //
 // Several fields concern the cluster's upgrade level. That number says which features the cluster
-// may use. It rises only once the programs of all nodes know the new level, and it never falls.
+// may use. Level 3 belongs to version 0.3, level 4 to version 0.4, and so on. The level rises only
+// once the programs of all nodes know the new level, and it never falls.
 type View struct {
-	// Format is the version of the file's format. Born says whether the node is bootstrapped; until
-	// then all later fields are zero.
+	// Format is the version of the format of the catalog's file. Born says whether the node is
+	// bootstrapped. Until it is, all later fields are zero.
 	Format   uint64
 	Born     bool
 	Identity Identity
 	// Incarnation counts the node's starts; 0 before the first NextIncarnation.
 	Incarnation wire.Incarnation
 
-	// What follows is group 0's state, the same on all nodes at the same Applied.
+	// The fields below are the state of group 0. They are equal on all nodes that have the same
+	// Applied.
 
 	Settings Settings
 	Topology Topology
@@ -140,10 +148,10 @@ type View struct {
 	Routing Routing
 	// Tokens are the tokens with which new nodes may still join, each stored as its hash.
 	Tokens []Token
-	// Imports are the imports under way, sorted by id.
+	// Imports lists the groups that are being created from an exported state, sorted by id.
 	Imports []Import
-	// UsesKeyspaces is set by the first keyspace, and stays set. Versions without keyspaces cannot
-	// read the state from then on.
+	// UsesKeyspaces is set when the first keyspace is created, and stays set. From then on,
+	// versions without keyspaces cannot read the state.
 	UsesKeyspaces bool
 	// Upgraded is set from upgrade level 3 on, and stays set. From then on no node of version 0.2
 	// or older takes part in the cluster.
@@ -151,10 +159,11 @@ type View struct {
 	// Finalized is the upgrade level if that is above 3, and otherwise 0. Use the method Level,
 	// which works for every cluster.
 	Finalized Level
-	// Spent is a watermark: all lower group ids have been used. If such an id is in neither Groups
-	// nor Imports, its group was deleted, and its tombstone was garbage-collected.
+	// Spent marks the group ids that have been used: all ids below it. If such an id is in neither
+	// Groups nor Imports, its group was deleted, and its tombstone was garbage-collected. The
+	// method Swept tests for that.
 	Spent wire.GroupID
-	// Names is derived from Groups, and sorted by name.
+	// Names is an index of the keyspaces, sorted by name. It is derived from Groups.
 	Names []Keyspace
 	// Epoch is the applied epoch, which counts the leaderships of group 0. EpochTerm is the last
 	// term of group 0 that has raised it.
@@ -167,8 +176,9 @@ type View struct {
 // Snapshot is another name of View, kept for programs that use it.
 type Snapshot = View
 
-// Eligible reports whether n may be given replicas: it is active, or an initial member that is
-// still only listed. A node that an operator has added is not eligible until it joins.
+// Eligible reports whether n may be given replicas. An active node may. A node in the state
+// NodeListed may only if it is a member of group 0, as the nodes that bootstrap a cluster are. So a
+// node that an operator has added is not eligible until it joins.
 func (s *View) Eligible(n Node) bool {
 	if n.State != NodeListed {
 		return n.State == NodeActive
@@ -195,7 +205,7 @@ func (s *View) searchGroup(id wire.GroupID) (int, bool) {
 	if id < wire.GroupID(len(s.Groups)) && s.Groups[id].ID == id {
 		return int(id), true
 	}
-	// Search by index, because a Group is large to copy.
+	// sort.Find works with indexes, which avoids copying the large Group for each comparison.
 	return sort.Find(len(s.Groups), func(i int) int { return cmp.Compare(id, s.Groups[i].ID) })
 }
 

@@ -18,31 +18,34 @@ import (
 	"flotilla/server/backup/internal/storage"
 )
 
-// keyspaceStatus returns how far the backup of a keyspace has come. It returns nil unless there is
-// a backup and this node leads the keyspace. A replica that knows no leader answers too, because
-// only its answer can tell a restore that the last objects are missing.
+// keyspaceStatus returns how far the backup of keyspace g has come, or nil if there is no backup or
+// this node is not the one to report on it. Normally only the keyspace's leader reports. A replica
+// that knows no leader reports too. Without a leader, only such a report can show a restore that
+// the newest objects are missing from the bucket.
 //
-// The answer combines three records that the Shipper keeps:
+// The result combines three records that the Shipper keeps:
 //
 //   - The tracker knows up to which log index each keyspace has been shipped (uploaded). It calls a
-//     group open if that may have something to ship, and the next round of shipping checks the
+//     group "open" if the group may have something to ship. The next round of shipping checks the
 //     open groups.
 //   - Audits check that the bucket still has every object that a restore needs.
 //   - workErrors has the last error of each kind of work.
 func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	defer s.guard.Recover(g, "the status of the backup", nil)
-	// The series numbers the backup's settings, and is 0 if there is no backup.
+	// followSeries returns the number of the backup's present settings, which is 0 if there is
+	// no backup.
 	if s.followSeries() == 0 {
 		return nil
 	}
 
 	group, _ := s.host.View().FindGroup(g)
-	// p is how far the keyspace has been shipped, if that is known. since is when this replica
-	// began to hold something unshipped, or 0.
+	// p is how far the keyspace has been shipped, and known says whether p is valid. since is the
+	// time in Unix milliseconds from which this replica has had something unshipped, or 0.
 	p, known, since := s.tracker.position(g)
 	r, here := s.host.Replica(g)
 	reports := r.Leader == s.host.NodeID() || here && known && r.Leader == wire.NoNode
-	// Until is set for a keyspace that has been replaced, and is only kept for a while.
+	// Until is set for a keyspace that has been replaced and awaits deletion. Such a keyspace is
+	// not reported.
 	if !reports || group.Until != 0 {
 		return nil
 	}
@@ -51,7 +54,8 @@ func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	if known {
 		f.Shipped = time.UnixMilli(p.Shipped).UTC()
 	}
-	// Seen is when an audit last found every object that the newest state needs.
+	// Seen is when an audit last found every object that the newest state needs. The status calls
+	// that time Whole.
 	if seen := s.audits.of(g).Seen; seen != 0 {
 		f.Whole = timeAt(seen)
 	}
@@ -72,20 +76,21 @@ func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	if f.Error == "" && !s.audits.of(g).isComplete() {
 		f.Error = "the bucket has lost objects, which are shipped again"
 	} else if f.BehindSeconds == 0 && s.audits.hasFailed(g) {
-		// The last audit has failed, although no loss is known to be left. This is reported only
-		// once the backup is up to date. A restore that finds the backup behind waits for the next
-		// round, but does not wait if it sees an error.
+		// The last audit has found objects missing, but they seem to have been shipped again.
+		// Report that only once the backup is up to date. A restore waits for a backup that is
+		// behind only if it has no error, and here it should wait.
 		f.Error = "the bucket had lost objects, and no audit has yet seen that they are back"
 	}
 	return f
 }
 
-// firstLateAfter replaces lateAfter for the first backup of a keyspace, which copies all of its
-// data. It applies only while nothing fails.
+// firstLateAfter is the lag from which the first backup of a keyspace counts as late. It is longer
+// than lateAfter, the usual limit, because that backup copies all of the data. It applies only
+// while nothing fails.
 const firstLateAfter = 15 * time.Minute
 
-// laggingKeyspaces returns the names of the keyspaces led here whose backup is late, and the
-// largest lag of all.
+// laggingKeyspaces returns the names of the keyspaces led here whose backup is late. worst is the
+// largest lag in seconds, including that of keyspaces that are not late yet.
 func (s *Shipper) laggingKeyspaces() (names []string, worst float64) {
 	for _, id := range s.tracker.openGroups() {
 		if f := s.keyspaceStatus(id); f != nil {
@@ -134,15 +139,18 @@ func (s *Shipper) Findings() (list []protocol.Finding) {
 		)
 	}
 
+	// Warn about the bucket's own rules for expiring objects (lifecycle rules), and then about what
+	// an earlier history of the cluster has left in the bucket.
 	if text, next, found := s.audits.lifecycle.Load().describe(); found {
 		warn(findings.BackupLifecycle, text, next)
 	}
 	if text, next, found := s.leftBehind.describe(s.host.View()); found {
 		warn(findings.BackupLeftBehind, text, next)
 	}
-	// A fork means that the bucket holds another history of this cluster. The cluster then begins a
-	// new life in another folder, but only if its upgrade level allows that (mayBeginLife).
-	// Otherwise nothing is uploaded. (Merging an empty state only reads this node's own.)
+	// A fork means that the bucket holds another history of this cluster. The cluster then
+	// continues its backup in another folder, as a new "life", but only if its upgrade level allows
+	// that (mayBeginLife). Otherwise nothing is uploaded. mergeHistoryState with an empty argument
+	// changes nothing, and returns what this node knows.
 	if fork := s.mergeHistoryState(historyState{}).Fork; fork != "" && !s.mayBeginLife() {
 		reason := phrase.Of("nothing is uploaded, because the backup has another history of this cluster: %s", fork)
 		warn(findings.BackupFailing, phrase.Of("node %d: %s", self, phrase.Detail(reason)),
@@ -231,6 +239,7 @@ type workErrors struct {
 	of  map[string]error
 }
 
+// record stores the result of the latest attempt at a kind of work. A nil err ends its failure.
 func (t *workErrors) record(work string, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -249,7 +258,8 @@ func (t *workErrors) record(work string, err error) {
 	}
 }
 
-// endThrottling ends the failure of a kind of work if throttling was its cause.
+// endThrottling clears the error of a kind of work, if that error is only the bucket's refusal of
+// too many requests.
 func (t *workErrors) endThrottling(work string) {
 	t.mu.Lock()
 	throttled := errors.Is(t.of[work], storage.ErrThrottled)

@@ -19,24 +19,28 @@ import (
 
 // A caller without a certificate is not told why it is refused, because it must not learn which
 // keyspaces exist. The operator needs to know, so the node logs the true reason, which the call
-// keeps in refusalCause. Where it can, it also logs what the operator should do, as "next".
+// keeps in its field refusalCause. Where it can, the node also logs what the operator should do, in
+// the attribute "next".
 //
 // Anybody who reaches the port can cause refusals. So the number of lines is limited, and refusals
 // never become warnings in the cluster's status.
 
-// The same reason from the same client machine (origin) is logged once in each refusalWindow. A
-// window has at most maxRefusalLines. One machine gets at most maxRefusalLinesOfOrigin of them, so
-// that it cannot use up the lines of the others.
+// These constants limit the log. Time is divided into windows of length refusalWindow. In each
+// window, the same reason from the same client machine (origin) is logged only once. A window has
+// at most maxRefusalLines lines. One machine gets at most maxRefusalLinesOfOrigin of them, so that
+// it cannot use up the lines of the others.
 const (
 	refusalWindow           = time.Minute
 	maxRefusalLines         = 64
 	maxRefusalLinesOfOrigin = 8
 )
 
-// Causes of a refusal that only the log shows.
+// These are causes of a refusal that are logged, but never sent to the client. A keyspace is "open"
+// if it admits anonymous clients.
 var (
 	errNotOpen = errors.New("the keyspace is not open")
-	// The text omits the name, which may be part of a password.
+	// The text omits the keyspace's name, because what was taken for the name may be part of a
+	// password.
 	errLoginMismatch = errors.New("the login names a keyspace that does not exist")
 )
 
@@ -49,7 +53,7 @@ type refusalLog struct {
 	began   time.Time
 	reasons map[netip.Prefix][]string
 	lines   int
-	// omitted counts the refusals beyond the limits since the last line.
+	// omitted counts the refusals that the limits have kept out of the log since the last line.
 	omitted int
 }
 
@@ -97,8 +101,8 @@ func (l *listener) logRefusal(message string, from net.Addr, reason, next string
 	l.cfg.Logger.Warn(message, attrs...)
 }
 
-// logRefusal logs the reason if err, with which the call has ended, says that the client was not
-// let into a keyspace.
+// logRefusal is called with the error with which a call has ended. If that error means that the
+// client was not let into a keyspace, logRefusal logs the reason.
 func (c *call) logRefusal(err error) {
 	// A remoteConn stands for a call that the status page makes. Its refusals are not logged,
 	// because the page shows the reason itself, and repeats the call again and again.
@@ -110,13 +114,17 @@ func (c *call) logRefusal(err error) {
 	}
 }
 
-// explainRefusal returns the reason for err and the operator's next step. The reason is empty if
-// err is no refusal of the client.
+// explainRefusal returns the true reason why the call has failed with err, and advice for the
+// operator. The reason is empty if err needs no line in the log.
+//
+// c.requestedKeyspace is the keyspace that the call is for, if that is known. A client may select a
+// keyspace through the host name that it dials. c.hostKeyspace is then the name that it has
+// selected, even if no such keyspace exists.
 func (c *call) explainRefusal(err error) (reason, next string) {
 	name, dialled := c.requestedKeyspace, c.dialled()
 	// flotilla's own commands send their flag --keyspace as a made-up host name that ends in
-	// .invalid. The message must not mention that name, which no user has typed. asks is the
-	// beginning of a sentence, and "the keyspace NAME" follows it.
+	// .invalid. The message must not mention that name, which no user has typed. The variable asks
+	// is the beginning of the message, as in "the client asks for" followed by "the keyspace NAME".
 	madeUp := strings.HasSuffix(dialled, ".invalid")
 	asks := fmt.Sprintf("the client dials %.100s, which names", dialled)
 	if madeUp {

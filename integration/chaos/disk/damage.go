@@ -12,7 +12,8 @@ import (
 // Kind is a kind of file in a data directory. docs/internals/format.md describes them all.
 type Kind string
 
-// The kinds of files. None includes files that are being built or were set aside.
+// These are the kinds of files. Temporary files, and damaged files that a node has set aside,
+// belong to no kind.
 const (
 	Log      Kind = "log"      // log/g-NNNNNN.db
 	Journal  Kind = "journal"  // log/g-NNNNNN.journal
@@ -42,8 +43,9 @@ var kinds = map[Kind]struct {
 // damageFunc damages f at an offset, and returns a description of the damage.
 type damageFunc func(f rawFile, at, size int64, rng *rand.Rand) (string, error)
 
-// damage applies do to one random file of the kind in s. Unless text is nil, the damage hits an
-// occurrence of that text.
+// damage applies do to one random file of the kind in s, and returns a description of the damage.
+// It hits a random byte that is in use. If text is not nil, it hits an occurrence of that text, and
+// skips the files that have none.
 func (d *Disk) damage(s store, kind Kind, text []byte, do damageFunc) (string, error) {
 	rules, ok := kinds[kind]
 	if !ok {
@@ -90,7 +92,8 @@ func (d *Disk) damage(s store, kind Kind, text []byte, do damageFunc) (string, e
 	return "", fmt.Errorf("%w: kind %s", ErrNoFile, kind)
 }
 
-// find returns the occurrences of text among the bytes in use.
+// find returns the first occurrence of text in each span of bytes that are in use. A span is an
+// offset and a length. A nil inUse means that the whole file is in use.
 func find(f io.ReaderAt, size int64, inUse func(io.ReaderAt, int64) []span, text []byte) (matches []span) {
 	spans := []span{{0, size}}
 	if inUse != nil {
@@ -104,8 +107,8 @@ func find(f io.ReaderAt, size int64, inUse func(io.ReaderAt, int64) []span, text
 	return matches
 }
 
-// pickOffset chooses uniformly among the bytes in use, or among all bytes if it finds none in use.
-// aim says which of the two it did.
+// pickOffset returns a random offset among the bytes in use, or among all bytes if it finds none in
+// use. aim says which of the two it did, in words for the description of the damage.
 func pickOffset(
 	f io.ReaderAt,
 	size int64,

@@ -10,7 +10,7 @@ import (
 // firstRevision is the revision of an empty keyspace.
 const firstRevision = 1
 
-// Write is a put, or a delete if Value is empty.
+// Write is a put of a key, or a delete if Value is empty. Lease is the id of the key's lease, or 0.
 type Write struct {
 	Key, Value string
 	Lease      int64
@@ -25,13 +25,24 @@ type Txn struct {
 	Writes []Write
 }
 
-// Revisions is a model of one keyspace. A transaction or the end of a lease makes exactly one
-// revision if it changes any key, and nothing else makes one. A read returns the keys as of its
-// revision. Only a recovery skips revisions.
+// Revisions is a model of one keyspace, against which the simulation checks the real one. The
+// simulation applies each committed command to the model (Txn, LeaseEnded, Compact, Bump). It
+// passes the real keyspace's answers to Answered, Read and CheckCompacted, which return an error if
+// the model disagrees.
+//
+// The rules of the model are:
+//   - A transaction or the end of a lease makes exactly one revision if it changes any key. Nothing
+//     else makes one.
+//   - A read returns the keys as of its revision.
+//   - Only the recovery from a disaster skips revisions.
+//
+// The zero value is an empty keyspace.
 type Revisions struct {
-	history   []Write // by rising revision
-	made      int64   // how far the revision is above firstRevision
-	keys      map[string]Write
+	history []Write // all writes, by rising revision
+	made    int64   // the latest revision minus firstRevision
+	// keys has the last write of each key that exists.
+	keys map[string]Write
+	// compacted is the revision before which the history may be gone.
 	compacted int64
 }
 
@@ -41,7 +52,8 @@ func (r *Revisions) Now() int64 { return firstRevision + r.made }
 // Of returns the revision at which key was last written, or 0 if there is no such key.
 func (r *Revisions) Of(key string) int64 { return r.keys[key].Revision }
 
-// writesIn returns the writes of the revisions from first to last.
+// writesIn returns the writes of the revisions from first to last, inclusive. The result is empty
+// if last is below first.
 func (r *Revisions) writesIn(first, last int64) []Write {
 	before := func(revision int64) int {
 		return sort.Search(len(r.history), func(i int) bool {
@@ -51,7 +63,8 @@ func (r *Revisions) writesIn(first, last int64) []Write {
 	return r.history[before(first):before(max(first, last+1))]
 }
 
-// Txn applies t. A write with a lease that is not live fails the whole transaction.
+// Txn applies t if its guard holds. It applies nothing if one of the writes names a lease that does
+// not exist or has ended.
 func (r *Revisions) Txn(t *Txn, leases *Leases) {
 	orphan := func(w Write) bool { return w.Lease != 0 && !leases.IsLive(w.Lease) }
 	if r.Of(t.Guard) == t.At && !slices.ContainsFunc(t.Writes, orphan) {
@@ -99,8 +112,8 @@ func (w Write) applyTo(keys map[string]Write) {
 // Compact records that the history before revision may be gone.
 func (r *Revisions) Compact(revision int64) { r.compacted = max(r.compacted, revision) }
 
-// Bump checks that a recovery raises the revision to a higher one, and records that the history
-// before the new revision is gone.
+// Bump records that a recovery has raised the revision to the given one, and has discarded the
+// history before it. It returns an error if that revision is not above the present one.
 func (r *Revisions) Bump(to int64) error {
 	if to <= r.Now() {
 		return fmt.Errorf("a recovery takes the revision from %d to %d", r.Now(), to)
@@ -109,7 +122,8 @@ func (r *Revisions) Bump(to int64) error {
 	return nil
 }
 
-// Answered checks the revision of the answer to the command that was applied last.
+// Answered checks the revision that the keyspace has reported in its answer to the command that was
+// applied last.
 func (r *Revisions) Answered(revision int64) error {
 	if revision != r.Now() {
 		return fmt.Errorf("a command leaves the keyspace at revision %d, want %d", revision, r.Now())
@@ -117,7 +131,8 @@ func (r *Revisions) Answered(revision int64) error {
 	return nil
 }
 
-// CheckCompacted checks the claim that a revision was compacted.
+// CheckCompacted is called when the keyspace has refused a revision as compacted. It returns an
+// error if no compaction has reached that revision.
 func (r *Revisions) CheckCompacted(revision int64) error {
 	if revision >= r.compacted {
 		return fmt.Errorf("revision %d is refused, but the history is compacted to %d only", revision, r.compacted)
@@ -126,7 +141,8 @@ func (r *Revisions) CheckCompacted(revision int64) error {
 }
 
 // Read checks the result of reading all keys at a revision. got must have exactly the keys that
-// existed then, sorted, each with its last write. The revision must be at least floor.
+// existed then, sorted, each with its last write. floor is the oldest revision that the read may
+// return without being stale.
 func (r *Revisions) Read(floor, revision int64, got []Write) error {
 	if revision < floor || revision > r.Now() {
 		return fmt.Errorf("a read at revision %d, want %d to %d", revision, floor, r.Now())

@@ -9,17 +9,23 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The commands about a link, with which a keyspace follows a source (an etcd or another keyspace)
-// and later takes over from it. The takeover is the "switch", and it "fences" the source, so that
-// the source accepts no more writes.
+// These are the commands about a link. A keyspace with a link follows a source, which is an etcd or
+// another keyspace. The operator goes through these steps:
 //
-// An operator may repeat any of these commands. The client does not retry a change automatically,
-// because each attempt of a switch pauses the writes of the source.
+//  1. Follow creates the keyspace. It copies the source, and then repeats the source's writes.
+//  2. Compare checks that both sides are equal.
+//  3. Switch makes the keyspace take over. It "fences" the source, so that the source accepts no
+//     more writes. PlanSwitch is its dry run.
+//  4. Finish removes the link.
 //
-// Each Op gives the command's name, the upgrade level and the rights that it needs, whether the
-// client retries it, and whether it is audited. inPart says that an optional part of the node
-// carries it out, here the one for links. subject describes the request for the audit log, and
-// admit may refuse it beforehand.
+// An operator may repeat any of these commands. The client does not retry a change automatically
+// (Once), because each attempt of a switch pauses the writes of the source.
+//
+// Each Op gives the command's name, the rights and the upgrade level that it needs, whether the
+// client retries it, and whether it is audited. level.Numbered is the level of version 0.4. Untimed
+// lets a command run for any length of time, on a connection of its own. inPart says that an
+// optional part of the node carries the command out, here Links. subject describes the request for
+// the audit log, and admit may refuse the request beforehand.
 var (
 	Follow = NewCommand[FollowRequest, Followed](Op{
 		Name:   "keyspace follow",
@@ -64,7 +70,7 @@ var (
 		Traits: Untimed,
 	}).inPart(partRow[SwitchRequest, Switchover]{part: linkPart, subject: switchText})
 	// PlanPromotion and Promote are PlanSwitch and Switch for a source that is lost (SourceLost).
-	// They differ from those in two ways:
+	// They differ from PlanSwitch and Switch in two ways:
 	//
 	//   - They finish within the protocol's longest timeout. So they need no connection of their
 	//     own, and a client can run them for all keyspaces of a cluster concurrently.
@@ -96,8 +102,8 @@ var (
 		Audit:  LogChange,
 		Traits: Untimed,
 	}).inPart(partRow[FinishRequest, Finished]{part: linkPart, subject: finishText})
-	// The reply of ShowLink may contain a key, in Link.Reason. That reveals nothing new, because
-	// every role that may call it may also export the keyspace.
+	// The reply of ShowLink may contain one of the keyspace's keys, in Link.Reason. That reveals
+	// nothing new, because every role that may call ShowLink may also export the keyspace.
 	ShowLink = NewCommand[KeyspaceRequest, Link](Op{
 		Name:   "keyspace link",
 		Action: "read the link",
@@ -108,8 +114,8 @@ var (
 	}).inPart(partRow[KeyspaceRequest, Link]{part: linkPart})
 )
 
-// admitFollow refuses to create a keyspace at a drained node. The first replica of a new keyspace
-// is made at the node that gets the request, and a drained node takes none.
+// admitFollow refuses to create a keyspace at a node that is being drained. The first replica of a
+// new keyspace is made at the node that gets the request, and such a node accepts no new replicas.
 func admitFollow(at Node, q FollowRequest) error {
 	if _, exists := at.View.Keyspace(q.Keyspace); exists {
 		return nil
@@ -129,9 +135,11 @@ type Links interface {
 	Switch(context.Context, SwitchRequest) (Switchover, error)
 	Finish(context.Context, FinishRequest) (Finished, error)
 	Show(context.Context, KeyspaceRequest) (Link, error)
-	// BeforeDelete fails if an unfinished switch may have left the keyspace's source fenced.
+	// BeforeDelete is called before a keyspace is deleted. It returns an error, which prevents the
+	// deletion, if an unfinished switch may have left the keyspace's source fenced.
 	BeforeDelete(ctx context.Context, keyspace string) error
-	// BeforeSuspend fails only during a switch. An unreachable source must not keep an operator
+	// BeforeSuspend is called before a keyspace is suspended. It returns an error only during a
+	// switch. It must not fail because the source is unreachable, since that would keep an operator
 	// from locking clients out.
 	BeforeSuspend(ctx context.Context, keyspace string) error
 }
@@ -169,20 +177,24 @@ type Followed struct {
 type Link struct {
 	State  string
 	Source Source
-	// Reason says why the keyspace has diverged.
+	// Reason says why the keyspace no longer matches its source, if it has diverged.
 	Reason string
 	// CopiedBytes and ComparedKeys are the progress of a copy and of a comparison that are
 	// under way.
 	CopiedBytes, ComparedKeys int64
 }
 
-// CompareRequest asks for a comparison. With Hash, it includes the history.
+// CompareRequest asks for a comparison of a keyspace with its source. With Hash, checksums of both
+// histories are compared too.
 type CompareRequest struct {
 	Keyspace string `max:"text"`
 	Hash     bool
 }
 
-// Comparison is the result of Compare. It mirrors link.Comparison.
+// Comparison is the result of Compare. Revision is the revision at which the keys were compared.
+// Keys, Bytes, Leases, Users and Roles count what was found equal. Hashed says that the checksums
+// of both histories were compared and are equal, and Hash is then that checksum. Difference is the
+// first difference that was found. The fields mirror link.Comparison.
 type Comparison struct {
 	Equal      bool       `json:"equal"`
 	Revision   int64      `json:"revision"`
@@ -216,14 +228,16 @@ func (c Comparison) Failure() error {
 // SwitchRequest has the options of a switch.
 type SwitchRequest struct {
 	Keyspace string `max:"text"`
-	// QuietMS is how long no client may have written directly at the source, in milliseconds. 0
-	// stands for the default. IgnoreWriters lets the switch go ahead despite such clients.
+	// QuietMS is a precondition of the switch: for this many milliseconds, no client must have
+	// written directly to the source. 0 stands for the default. IgnoreWriters lets the switch go
+	// ahead despite such clients.
 	QuietMS       uint32
 	IgnoreWriters bool
 	// SourceLost switches without the source. The writes that the keyspace has not received
 	// are lost.
 	SourceLost bool
-	// Bump is the minimum rise of the revision with SourceLost.
+	// Bump applies with SourceLost. The keyspace's revision rises by at least this much, so that it
+	// passes the revisions that clients have seen at the source.
 	Bump int64
 	// Failover is set by "keyspace switch --all". It lets the switch go ahead although clients
 	// still write at the source, provided that the source also refuses to renew leases once it

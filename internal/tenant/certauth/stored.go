@@ -13,27 +13,31 @@ import (
 // A binding says which keyspace the clients of a CA reach if they name none (see Binding). That
 // keyspace is called the CA's home.
 //
-// Bindings must work before an upgrade is finalized, so nodes of version 0.3 have to replicate and
-// store them. They are therefore disguised as revocations of foreign certificates that nobody has.
-// Such a revocation is called a record here. Its fields are used as follows
-// (docs/internals/format.md has the layout):
-//   - Name is the record's key, followed by a generation.
+// Bindings must work before an upgrade is finalized, so nodes of version 0.3, which know no
+// bindings, have to replicate and store them. Each is therefore disguised as the revocation of a
+// certificate that does not exist. Its kind is RevokedForeign, which is meant for certificates from
+// CAs other than the cluster's. Such a revocation is called a record here. Its fields are used as
+// follows (docs/internals/format.md has the layout):
+//   - Name is the record's key, followed by a version number, called its generation.
 //   - Note is the home.
-//   - Until is the binding's rank, which decides between several CAs of one certificate.
+//   - Until is the binding's rank. If a certificate's chain has several bound CAs, the rank decides
+//     which binding applies.
 //
 // A revocation cannot be changed. So a binding is replaced by writing a record with the next
 // generation, and the highest generation counts. If two nodes write the same generation at the same
-// time, the first in the log wins, because a repeated Revoke keeps the note of the first.
+// time, the first in the log wins, because the catalog keeps the first Note when a name is
+// revoked twice.
 
-// The name of a record is hexadecimal: one of these prefixes, an ID, and a generation of 16 digits,
-// which begins at offset generationAt. The prefix and the ID together are the record's key.
+// The name of a record consists of hexadecimal digits. It has one of these prefixes, then a hash
+// that identifies the CA or the keyspace's name, and then 16 digits for the generation, which begin
+// at offset generationAt. The prefix and the hash together are the record's key.
 const (
 	caPrefix      = "62696e64696e673a" // "binding:"
 	deletedPrefix = "64656c657465643a" // "deleted:"
 	generationAt  = 48
 )
 
-// IsRecord reports whether r belongs to this package, and so revokes nothing.
+// IsRecord reports whether r is one of this package's records, and not a real revocation.
 func IsRecord(r catalog.Revocation) bool {
 	return r.Kind == catalog.RevokedForeign &&
 		(strings.HasPrefix(r.Name, caPrefix) || strings.HasPrefix(r.Name, deletedPrefix))
@@ -66,8 +70,8 @@ func find(v *catalog.View, key string) (_ Binding, found bool) {
 	return Binding{home: r.Note, rank: r.Until, generation: generation}, err == nil
 }
 
-// store returns the changes that write the next generation of b, and then drop the earlier
-// generations. In that order, there is a binding at every moment.
+// store returns the changes that write the next generation of b under key, and then delete the
+// earlier generations. Because of that order, a binding exists at every moment.
 func store(v *catalog.View, key string, b Binding) []catalog.Change {
 	return append([]catalog.Change{catalog.Revoke{Revocation: nextRecord(key, b)}}, drop(records(v, key))...)
 }
@@ -88,12 +92,13 @@ func drop(all []catalog.Revocation) (changes []catalog.Change) {
 	return changes
 }
 
-// deletedKey returns the key of the record about a deleted keyspace's name. That record has the
-// form of a binding. Its home is the name, or "" once the operator has told the cluster to forget
-// the name.
+// deletedKey returns the key of the record that remembers a deleted keyspace's name. That record is
+// stored like a binding. Its field home holds the name, or "" once the operator has told the
+// cluster to forget the name.
 func deletedKey(name string) string { return deletedPrefix + string(hash([]byte(name))) }
 
-// IsKeyspaceName reports whether a keyspace has this name, or is known to have had it.
+// IsKeyspaceName reports whether a keyspace has this name, or is known to have had it. A record
+// about the name takes precedence over WasDeleted, so that the operator can have a name forgotten.
 func IsKeyspaceName(v *catalog.View, name string) bool {
 	if _, exists := v.Keyspace(name); exists {
 		return true
@@ -107,8 +112,8 @@ func IsKeyspaceName(v *catalog.View, name string) bool {
 // WasDeleted reports whether the catalog remembers deleting a keyspace with this name. Call it only
 // for a name that no keyspace has now.
 func WasDeleted(v *catalog.View, name string) bool {
-	// HadTenant knows of a deletion only until the keyspace's certificates are revoked. From then
-	// on, the catalog remembers the name only in that revocation.
+	// The catalog remembers a deletion in one of two places. HadTenant reports it until the
+	// keyspace's certificates are revoked. After that, only the revocation has the name.
 	_, revoked := v.FindRevocation(catalog.RevokedKeyspace, name)
 	return revoked || v.HadTenant(name)
 }

@@ -13,16 +13,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// message is a message of our core ("ours") or of the reference, etcd's raft ("theirs"), in a
-// common form that can be compared. This file translates to and from that form. Fields that a
-// message type does not use are zero.
+// This program runs our Raft core ("ours") and etcd's raft ("theirs", the reference) side by side,
+// and compares what they do. message is a Raft message of either side, in a common form that can be
+// compared. This file translates to and from that form. Fields that a message type does not use
+// are zero.
 //
 // Most fields are those of wire.Message. The two sides differ in these ways:
 //
-//   - Both confirm reads with heartbeats, but number them differently. Our heartbeats carry a
-//     round, and the reference's carry a position. A pair of cores records which belong together.
-//   - Our core reuses fields. Context is 1 in a vote request that a leader ordered, and is the
-//     round in a heartbeat. Reject in a MsgReadIndex says that the sender counts towards the
+//   - Both confirm reads with heartbeats, but number the confirmations differently. Our number is
+//     called a round, and the reference's a position. The caller, which runs a core of each side,
+//     records which round corresponds to which position.
+//   - Our core reuses fields. Context is 1 in a vote request for a transfer of leadership, and is
+//     the round in a heartbeat. Reject in a MsgReadIndex says that the sender counts towards the
 //     quorum. The common form has a field for each meaning.
 //   - Our election messages carry the sender's commit index, and the reference's do not. This is
 //     one of the deliberate differences that departures.go lists, "commit-advice".
@@ -36,24 +38,25 @@ type message struct {
 	hint        wire.Index
 	hintTerm    wire.Term
 	reject      bool
-	forTransfer bool   // MsgVote: the leader ordered the election
+	forTransfer bool   // MsgVote: the election is for a transfer of leadership
 	counts      bool   // MsgReadIndex: the sender counts towards the quorum
 	read        uint64 // MsgReadIndex and its reply: identifies the read in the run
-	round       uint64 // heartbeats and replies: our number for the confirmation of reads
-	position    uint64 // heartbeats and replies: the reference's number for the same
+	round       uint64 // heartbeats and replies: our number for confirming reads
+	position    uint64 // heartbeats and replies: the reference's number for confirming reads
 	entries     []wire.Entry
 	// commitHint and commitHintTerm are the commit index and its term in our election messages.
 	commitHint     wire.Index
 	commitHintTerm wire.Term
-	// snap goes with a MsgSnapshot.
+	// snap is the snapshot of a MsgSnapshot.
 	snap wire.Snapshot
 }
 
-// transferContext is how the reference marks a vote request that a leader ordered.
+// transferContext is the Context with which the reference marks a vote request for a transfer of
+// leadership.
 const transferContext = "CampaignTransfer"
 
-// same reports whether a and b are equal in what both sides have in common. The caller compares
-// round and position.
+// same reports whether a and b are equal in the fields that both sides have. It ignores round and
+// position, which the caller compares.
 func (a *message) same(b *message) bool {
 	if a.typ != b.typ || a.from != b.from || a.to != b.to || a.index != b.index || a.logTerm != b.logTerm ||
 		a.commit != b.commit || a.hint != b.hint || a.hintTerm != b.hintTerm || a.reject != b.reject ||
@@ -88,7 +91,7 @@ var typeNames = [...]string{
 	wire.MsgSnapshot:       "snapshot",
 }
 
-// String is the message on one line of a trace.
+// String formats the message as one line of a trace.
 func (a *message) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d->%d %s term %d", a.from, a.to, typeNames[a.typ], a.term)
@@ -145,7 +148,7 @@ func entriesString(entries []wire.Entry) string {
 	return b.String()
 }
 
-// fromOurs translates a message of our core. The caller fills in the read number.
+// fromOurs translates a message of our core to the common form. The caller fills in the field read.
 func fromOurs(m *wire.Message) message {
 	common := message{
 		typ:      m.Type,
@@ -177,7 +180,8 @@ func fromOurs(m *wire.Message) message {
 }
 
 // toOurs translates the message for our core. context becomes its Context, unless the message type
-// has its own use for that field. commit is the sender's commit index.
+// has its own use for that field. commit is the sender's commit index, which our heartbeat
+// replies carry.
 func (a *message) toOurs(context uint64, commit wire.Index) wire.Message {
 	m := wire.Message{
 		Group:    group,
@@ -310,7 +314,8 @@ func (a *message) toTheirs() *pb.Message {
 	return m
 }
 
-// readContext encodes a number for a field of bytes in the reference's messages.
+// readContext encodes a number for a byte field of the reference's messages, such as the id of
+// a read.
 func readContext(n uint64) []byte { return binary.LittleEndian.AppendUint64(nil, n) }
 
 func entriesFromTheirs(list []*pb.Entry) []wire.Entry {
@@ -324,8 +329,9 @@ func entriesFromTheirs(list []*pb.Entry) []wire.Entry {
 		}
 		switch {
 		case e.GetType() == pb.EntryConfChangeV2:
-			// The context has our original encoding of the change (see changeToTheirs). The empty
-			// change that leaves a joint configuration has no context.
+			// The entry changes the membership. Its context has our original encoding of the change
+			// (see changeToTheirs). The empty change, which ends a joint configuration, has no
+			// context.
 			cc := readTheirChange(e)
 			entry.Kind, entry.Data = wire.EntryChange, cc.GetContext()
 			if len(cc.GetChanges()) == 0 {

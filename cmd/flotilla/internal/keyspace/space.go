@@ -20,6 +20,11 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+// This file has the command "keyspace compact", and the parts of "keyspace show" that are about
+// space. A keyspace's size has two parts. The history is the old versions of keys, which a
+// compaction would free. The live data is what a compaction would leave.
+//
+// compactCommand returns "flotilla keyspace compact".
 func compactCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name:      "compact",
@@ -60,6 +65,7 @@ func keyspaceCompact(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 			if err != nil {
 				return err
 			}
+			// The warning is deferred so that it appears after the result.
 			if done.NoSpace {
 				defer sh.Warn([]string{
 					"the alarm NOSPACE is still raised: delete keys and compact again, or raise the quota with `flotilla keyspace quota`",
@@ -85,7 +91,8 @@ func keyspaceCompact(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 func fetchDiagnosis(c connect.Connection, name string) (d ops.Diagnosis, answered bool) {
 	ctx, cancel := c.OperationContext()
 	defer cancel()
-	// The loop needs no sleep, because the node waits before it answers Pending.
+	// The loop needs no sleep, because the node waits a while for the count before it answers with
+	// Pending.
 	for !answered || d.Space.Pending {
 		next, err := ops.Diagnose.Call(ctx, c, ops.KeyspaceRequest{Keyspace: name})
 		if err != nil {
@@ -99,11 +106,13 @@ func fetchDiagnosis(c connect.Connection, name string) (d ops.Diagnosis, answere
 	return d, answered
 }
 
-// shownSpace is the part of "keyspace show" that says what a keyspace's size consists of. One
-// replica, on the node Node, has measured that. The size has two parts: the history is the old
-// versions of keys that a compaction would free, and the live data is what it would leave.
-// Retention is the setting by which the keyspace is compacted automatically. Prefixes breaks the
-// size down by key prefix.
+// shownSpace is the part of "keyspace show" that says what a keyspace's size consists of. These
+// fields of ops.Space are used here:
+//   - Node is the node whose replica has measured the size, or 0 if none has.
+//   - Retention is the setting by which the keyspace is compacted automatically. Its Source says
+//     where it was set, and Keeps describes it in words.
+//   - Prefixes breaks the size down by key prefix. It is Estimated if it comes from a sample of the
+//     keys, and Provisional if a later count can improve that estimate.
 //
 // CompactCommand is a command line that frees the history, or "" if there is no history.
 type shownSpace struct {
@@ -111,9 +120,9 @@ type shownSpace struct {
 	CompactCommand string `json:"compact_command,omitzero"`
 }
 
-// withCompactCommand adds the command that frees the history. The command repeats the flags that
-// chose the cluster, so that it can be pasted into the same shell. It omits those that come from
-// the environment (Inherited), which that shell still has.
+// withCompactCommand returns space together with the command line that frees the history. The
+// command repeats the flags that chose the cluster, so that it can be pasted into the same shell.
+// It omits those that come from the environment (Inherited), which that shell still has.
 func withCompactCommand(space ops.Space, name string, s *cmdline.Settings) shownSpace {
 	if space.HistoryBytes == 0 {
 		return shownSpace{Space: space}
@@ -127,7 +136,8 @@ func withCompactCommand(space ops.Space, name string, s *cmdline.Settings) shown
 	return shownSpace{Space: space, CompactCommand: strings.Join(command, " ")}
 }
 
-// addFacts adds rows to the first table of keyspace show.
+// addFacts adds the rows about live data, history and automatic compaction to t, the first table of
+// "keyspace show".
 func (s shownSpace) addFacts(t *shell.Table) {
 	// No node has reported on the space.
 	if s.Node == 0 {
@@ -155,7 +165,8 @@ func (s shownSpace) addFacts(t *shell.Table) {
 	t.Row("compaction", fmt.Sprintf("%s (%s): keeps %s", retention.WithUnit(s.Retention.Value), source, keeps))
 }
 
-// advice says how to free space.
+// advice returns text that tells the operator how to free space, or "" if there is nothing
+// to advise.
 func (s shownSpace) advice(k protocol.KeyspaceStatus) string {
 	var lines []string
 	if s.CompactCommand != "" {
@@ -163,7 +174,8 @@ func (s shownSpace) advice(k protocol.KeyspaceStatus) string {
 			progress.Size(s.HistoryBytes), percent(s.HistoryBytes, s.HistoryBytes+s.LiveBytes)),
 			"  "+s.CompactCommand)
 	}
-	// If live data alone takes 80% of the quota, a compaction cannot free much.
+	// If live data alone takes 80% of the quota or more, a compaction cannot free much of
+	// the quota.
 	if k.QuotaBytes > 0 && s.LiveBytes >= k.QuotaBytes/5*4 {
 		lines = append(lines, "Live data alone takes "+percent(s.LiveBytes, k.QuotaBytes)+
 			" of the quota: delete keys and then compact, or raise it with `flotilla keyspace quota`.")
@@ -175,7 +187,8 @@ func percent(part, whole int64) string {
 	return fmt.Sprintf("%.0f%%", 100*float64(part)/float64(max(whole, 1)))
 }
 
-// prefixSection lists the largest key prefixes, and says how exact the figures are.
+// prefixSection returns a table of the largest key prefixes, followed by notes on how exact its
+// figures are.
 func (s shownSpace) prefixSection() string {
 	prefixes, about := s.Prefixes, ""
 	if prefixes.Estimated {
@@ -223,8 +236,9 @@ func (s shownSpace) prefixSection() string {
 	return strings.Join(lines, "\n")
 }
 
-// prefixText quotes a prefix that could be misread, such as one with spaces or bytes that are
-// not text.
+// prefixText returns the first column of a row. It quotes a prefix that could be misread, such as
+// one with spaces or bytes that are not text. A row for a single key is marked as such. If that row
+// counts no keys, the key was deleted and only its history is left.
 func prefixText(r diagnose.PrefixRow) string {
 	text := string(r.Prefix)
 	if quoted := strconv.Quote(text); quoted != `"`+text+`"` || strings.Contains(text, " ") {

@@ -1,6 +1,9 @@
-// Package runner implements the runner interface of etcd's tests. A test process has one cluster of
-// flotilla, and each test that asks for a cluster of etcd gets a new keyspace in it. The tests of a
-// process run one at a time, so each may stop nodes.
+// Package runner lets etcd's own test suite run against flotilla. Those tests get their clusters
+// from a runner, an interface that this package implements.
+//
+// A test process starts one cluster of flotilla. Each test that asks for a cluster of etcd gets a
+// new keyspace in it, and the nodes stand for etcd's members. The tests of a process run one at a
+// time, so each may stop nodes.
 package runner
 
 import (
@@ -31,19 +34,21 @@ const clusterName = "flotilla"
 
 // Runner is an [interfaces.TestRunner].
 type Runner struct {
-	// Adapt turns etcd's client into the one that the tests call.
+	// Adapt wraps a client of etcd in the interface through which the tests call it.
 	Adapt func(*clientv3.Client) interfaces.Client
 
 	// closed makes the keyspaces ask for a certificate or a password. Otherwise they are open to
 	// anonymous clients.
-	closed    bool
-	cluster   *rig.Cluster
-	admin     *client.Client
+	closed  bool
+	cluster *rig.Cluster
+	admin   *client.Client
+	// keyspaces counts the keyspaces that were created, to give each a new name.
 	keyspaces int
-	next      *keyspace // prepared, and not yet given to a test
+	next      *keyspace // the keyspace for the next test, or nil
 }
 
-// TestMain starts the cluster before the first test, whose deadline would otherwise include that.
+// TestMain starts the cluster, runs the tests, and stops the cluster. Starting it here keeps the
+// start from counting towards the first test's deadline.
 func (r *Runner) TestMain(m *testing.M) {
 	dir := flag.String("dir", "", "the directory for the nodes' data and logs")
 	flag.BoolVar(&r.closed, "closed", false, "closed keyspaces over TLS, instead of open ones in plain text")
@@ -54,7 +59,7 @@ func (r *Runner) TestMain(m *testing.M) {
 		return
 	}
 	if err := r.start(*dir); err != nil {
-		log.Panic(err) // Exit code 1 would only say that a test has failed.
+		log.Panic(err) // log.Fatal would exit with 1, which looks like a failed test.
 	}
 	m.Run()
 	if err := errors.Join(r.admin.Close(), r.cluster.Close()); err != nil {
@@ -92,7 +97,7 @@ func (r *Runner) start(dir string) (err error) {
 	return err
 }
 
-// BeforeTest creates the first keyspace.
+// BeforeTest makes sure that a keyspace is prepared for the test.
 func (r *Runner) BeforeTest(t testing.TB) { r.prepareNext(t) }
 
 // prepareNext creates the keyspace for the next call of NewCluster, and waits until every node
@@ -128,8 +133,8 @@ func (r *Runner) prepareNext(t testing.TB) {
 }
 
 // NewCluster returns a new keyspace with a replica at every node. A test that asks for fewer
-// members is shown only that many nodes. Of the other options only the quota counts, since the rest
-// are flags of etcd.
+// members is shown only that many nodes. The quota is applied too. All other options are ignored,
+// since they are flags of etcd.
 func (r *Runner) NewCluster(ctx context.Context, t testing.TB, options ...config.ClusterOption) interfaces.Cluster {
 	cfg := config.NewClusterConfig(options...)
 	r.prepareNext(t)

@@ -2,78 +2,88 @@ package client
 
 import "time"
 
-// Limits of a client, with the reason of each.
+// These are the limits and timeouts of a client, each with the reason for its value. A "try" is one
+// attempt to send a request to one node.
 const (
-	// window is how far a session's writes may run ahead of its oldest unfinished one. It is half
-	// of kv.MaxWindow, so that limit is never reached.
+	// A session numbers its writes with consecutive sequence numbers, so that a repeated write is
+	// applied only once. window is how far those numbers may run ahead of the oldest unfinished
+	// write. It is half of kv.MaxWindow, the limit at the nodes, which is therefore never reached.
 	window = 2048
-	// maxFirstSequence bounds a session's random first sequence. The range makes collisions
-	// improbable and is far from overflow.
+	// maxFirstSequence bounds the random sequence number with which a session begins. The range is
+	// large enough to make collisions improbable, and far from overflow.
 	maxFirstSequence = 1 << 62
-	// maxBacklogBytes bounds what waits to be written to one node: a few writes of the
-	// largest values.
+	// maxBacklogBytes bounds the bytes that wait to be sent to one node. It has room for a few
+	// writes of the largest values.
 	maxBacklogBytes = 16 << 20
-	// maxPeers bounds the addresses a client remembers: twice the nodes tested.
+	// maxPeers bounds the node addresses that a client remembers. It is twice the size of the
+	// largest cluster that was tested.
 	maxPeers = 256
 
-	// initialPacketSize is the smallest that QUIC allows. It fits a path with an MTU of 1,280
-	// bytes, as tunnels have.
+	// initialPacketSize is the smallest packet size that QUIC allows. It fits a path with an MTU of
+	// 1,280 bytes, which is common in tunnels.
 	initialPacketSize = 1200
 
-	// minTryTime is the minimum time that must be left before a refused change is tried again. A
-	// try that the deadline cuts off would turn a clear refusal into an unknown outcome.
+	// minTryTime is the minimum time that must be left until the deadline for a refused change to
+	// be tried again. A try that the deadline cuts off would turn a clear refusal into an unknown
+	// outcome.
 	minTryTime = 200 * time.Millisecond
-	// avoidDuration is how long other nodes are preferred to one that could not help: several
-	// elections.
+	// avoidDuration is how long the client prefers other nodes after a node could not serve a
+	// request. It is long enough for several elections.
 	avoidDuration = 5 * time.Second
-	// surveyTimeout is how long the other endpoints are waited for when one knows no leader. Dead
-	// ones use all of it.
+	// surveyTimeout is how long the client waits for the other endpoints when the first to answer
+	// knows no leader. If an endpoint is dead, the wait takes that whole time.
 	surveyTimeout = time.Second
-	// tokenTimeout is how long one node may take to make a join token when another one has refused.
+	// tokenTimeout is how long each further node may take to make a join token, after the first
+	// node has refused to make one.
 	tokenTimeout = time.Second
 	// attemptTimeout bounds one try at one node, so that a request stuck there is tried elsewhere.
 	attemptTimeout = 5 * time.Second
-	// dialTimeout bounds a connection attempt: handshake and hello.
+	// dialTimeout bounds a connection attempt, which is the handshake and the exchange of hellos.
 	dialTimeout = 3 * time.Second
-	// firstTimeout is how long Dial waits for one endpoint before it turns to the next; it doubles
-	// each time. The earlier dial continues in the background. Most networks answer within
-	// this time.
+	// firstTimeout is how long Dial waits for the first endpoint before it also dials the next. The
+	// wait doubles with each endpoint, and the earlier dials continue in the background. On most
+	// networks the first endpoint answers within this time.
 	firstTimeout = 250 * time.Millisecond
-	// writeTimeout bounds one write: a node that takes nothing for so long counts as dead.
+	// writeTimeout bounds one write to a connection. A node that accepts no bytes for so long
+	// counts as dead.
 	writeTimeout = 10 * time.Second
-	// slowAfter is how long a call waits before another node is asked for its group's leader: far
-	// longer than an answer takes, far shorter than an election. watchInterval is how often calls
-	// are checked.
+	// slowAfter is how long a call waits for its answer before the client asks another node who
+	// leads the call's group. It is far longer than an answer takes, and far shorter than an
+	// election. watchInterval is how often the client looks for such calls.
 	slowAfter     = 300 * time.Millisecond
 	watchInterval = 100 * time.Millisecond
-	// idleTimeout closes a connection to a silent node; keepAlive keeps an idle one open. Pending
-	// calls react sooner, after slowAfter.
+	// idleTimeout is the silence of a node after which its connection is closed. keepAlive is the
+	// interval of the packets that keep an idle connection open. Pending calls react to a silence
+	// sooner, after slowAfter.
 	idleTimeout = 2 * time.Second
 	keepAlive   = 600 * time.Millisecond
 
-	// exportTimeout is how long an export may receive nothing. Nodes send a keep-alive every
-	// second, and an election is over by then.
+	// exportTimeout is how long the export of a snapshot may receive nothing. That is ample: nodes
+	// send a keep-alive every second, and an election is much shorter.
 	exportTimeout = 30 * time.Second
-	// maxDiskFaults is how often one node may refuse a file because of its disk. The other nodes
-	// are tried in between.
+	// maxDiskFaults is how often one node may refuse an uploaded file because of its disk. The
+	// other nodes are tried in between.
 	maxDiskFaults = 3
-	// exportTries bounds the broken snapshots of one export. Each try starts from the beginning.
+	// exportTries is the number of interrupted transfers after which an export fails. Each try
+	// starts from the beginning.
 	exportTries = 10
 
-	// firstBackoff to maxBackoff is the backoff between tries of one request: an election can take
-	// a second or two.
+	// The pause between the tries of one request grows from firstBackoff to maxBackoff. Tries may
+	// have to go on during an election, which can take a second or two.
 	firstBackoff = 5 * time.Millisecond
 	maxBackoff   = 250 * time.Millisecond
-	// firstRedial to maxRedial is the backoff between connection attempts to one address.
+	// The pause between connection attempts to one address grows from firstRedial to maxRedial.
 	firstRedial = 20 * time.Millisecond
 	maxRedial   = time.Second
 
-	// refreshInterval is the interval between routine refreshes of the routes. refreshGap to
-	// maxRefreshGap is the minimum time between two refreshes: the routes of 10,000 groups take 100
-	// KiB, and all clients ask while a group has no leader.
+	// refreshInterval is the interval between routine refreshes of the routes, which tell the
+	// client where each key is served. There is also a minimum time between two refreshes. It grows
+	// from refreshGap to maxRefreshGap while refreshes follow each other closely. It is needed
+	// because all clients refresh while a group has no leader, and the routes of 10,000 groups take
+	// 100 KiB.
 	refreshInterval = 15 * time.Second
 	refreshGap      = 50 * time.Millisecond
 	maxRefreshGap   = time.Second
-	// closeTimeout bounds closing the sessions when the client closes.
+	// closeTimeout is how long Close tries to close the client's sessions.
 	closeTimeout = 300 * time.Millisecond
 )

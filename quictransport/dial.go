@@ -18,8 +18,8 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// start starts the dialling goroutine (keepConnected), unless it runs. The caller holds the
-// transport's mutex.
+// start starts the goroutine that dials the peer (keepConnected), unless it is running already. The
+// caller holds the transport's mutex.
 func (p *peer) start() {
 	// Do nothing if the goroutine runs, the address is unknown, or this node has withdrawn from the
 	// cluster.
@@ -44,8 +44,8 @@ func (p *peer) stop() {
 // or a pause, to learn whether its peers still accept it. It may be called before Start.
 //
 // Normally the node with the higher id lets the other dial first. But a peer that does not accept
-// this node would never dial. So for the duration of Limits.Silence, the timeout for a silent peer,
-// this node dials without waiting.
+// this node would never dial. So for a while this node dials without waiting. That lasts for
+// Limits.Silence, the timeout for a silent peer.
 func (t *Transport) Redial() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -53,7 +53,7 @@ func (t *Transport) Redial() {
 	for _, p := range t.peers {
 		p.stop()
 		p.disconnect(&CloseError{Reason: ReasonSilence, Text: "this node was paused"})
-		// handler is nil before Start.
+		// Dial only if the transport has been started, which sets handler, and is not closing.
 		if t.handler != nil && !t.closing {
 			p.start()
 		}
@@ -71,8 +71,8 @@ func (p *peer) waitsForPeer() bool {
 // keepConnected is the peer's dialling goroutine. It sleeps while the peer is connected, and
 // otherwise dials with back-off. wake is signalled when the peer's connection or address changes.
 //
-// Two nodes need only one connection, which either may dial. So that they rarely dial both, the one
-// with the lower id dials immediately, and the other first waits for dialTimeout.
+// Two nodes need only one connection, which either may dial. To keep them from dialling at the same
+// time, the one with the lower id dials immediately, and the other first waits for dialTimeout.
 //
 // A dialled connection is not used immediately. The two sides first exchange prefaces, which are
 // their opening messages. Only then is the connection "put to use": it becomes p.conn, and its
@@ -93,8 +93,8 @@ func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 			continue
 		}
 
-		// Reset the back-off only if the connection lasted, so a peer that accepts and closes is
-		// not hammered.
+		// Reset the back-off only if the connection has lasted for a while. Otherwise a peer that
+		// accepts each connection and immediately closes it would be dialled without pause.
 		if !connectedSince.IsZero() && time.Since(connectedSince) >= p.t.limits.Silence {
 			backoff = 0
 		}
@@ -223,6 +223,7 @@ func (p *peer) dial(ctx context.Context, addr string) (*conn, error) {
 
 	const dialedByUs = true
 	c := newConn(t, qc, p.id, dialedByUs)
+	// begin starts the exchange of prefaces.
 	if err := t.begin(c); err != nil {
 		closeWithReason(qc, err.Reason, err.Text)
 		return nil, err
@@ -265,7 +266,7 @@ func (t *Transport) exemptLocked(addr netip.AddrPort) {
 	t.peerAddrs.Store(&addrs)
 }
 
-// unmapAddr returns addr with an IPv4 address in its short form.
+// unmapAddr turns an IPv4-mapped IPv6 address, such as ::ffff:10.0.0.1, into plain IPv4.
 func unmapAddr(addr netip.AddrPort) netip.AddrPort {
 	return netip.AddrPortFrom(addr.Addr().Unmap(), addr.Port())
 }

@@ -13,12 +13,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// entityTag matches the first element of a list of HTTP entity tags: *, "7", or the weak tag W/"7".
-// A revision without quotes passes too, because shells remove the quotes.
+// This file implements conditional requests for the keys of package kv. With the headers If-Match
+// and If-None-Match, an HTTP client makes a request depend on a key's entity tag (ETag), which here
+// is the key's revision.
+//
+// entityTag matches the first element of a list of entity tags: *, "7", or the weak tag W/"7". A
+// revision without quotes passes too, because shells remove the quotes.
 var entityTag = regexp.MustCompile(`^(\*|(?:W/)?"[^"]*"|[1-9][0-9]*)[ \t]*(?:,|$)`)
 
-// tags is the value of If-Match or If-None-Match. A key's entity tag is its revision. given says
-// that the header is present, and any that it is "*", which matches every existing key.
+// tags is the parsed value of If-Match or If-None-Match. given is true if the header is present.
+// any is true if it is "*", which matches every existing key. revisions has the tags that it lists.
 type tags struct {
 	given, any bool
 	revisions  []kv.Revision
@@ -67,16 +71,16 @@ func parseConditions(h http.Header) (c conditions, err *wire.Error) {
 // mismatch reports whether If-Match fails for a key at revision r.
 func (c conditions) mismatch(r kv.Revision) bool { return c.ifMatch.given && !c.ifMatch.match(r) }
 
-// proposeIf applies cmd if both c and cmd's own precondition hold when it is applied. Otherwise the
-// result is a conflict, with the key's revision.
+// proposeIf proposes cmd so that it takes effect only if both c and cmd's own precondition hold
+// when it is applied. Otherwise the result is a conflict, with the key's revision.
 //
 // The headers can allow many revisions, but a command can require only one exact revision. So
 // proposeIf picks a revision that satisfies all conditions, and has the command require it. If the
 // key is at another revision, the command fails and reports that revision. If that one satisfies
 // the conditions too, proposeIf tries again with it.
 //
-// An HTTP client does not follow a redirect to another node, so each request is retried at this
-// node instead (redirectsWaited).
+// The argument redirectsWaited makes this node retry a request that it would otherwise redirect to
+// another node, because an HTTP client does not follow such a redirect.
 func (s *Server) proposeIf(ctx context.Context, g wire.GroupID, cmd kv.Command, c conditions) (kv.Result, *wire.Error) {
 	if !c.ifMatch.given && !c.ifNoneMatch.given {
 		return s.propose(ctx, g, redirectsWaited, kv.AppendCommand(nil, &cmd))
@@ -86,39 +90,40 @@ func (s *Server) proposeIf(ctx context.Context, g wire.GroupID, cmd kv.Command, 
 	satisfied := func(r kv.Revision) bool {
 		return !c.mismatch(r) && !c.ifNoneMatch.match(r) && (!hasOwn || r == ownRevision)
 	}
-	// at is the revision that the key is assumed to have. Begin with a guess: the first revision in
-	// If-Match, or else 0 for a key that does not exist. For the usual conditions that saves a
-	// read. Read the key only if the guess does not satisfy them.
-	var at kv.Revision
+	// assumed is the revision that the key is believed to have. Begin with a guess: the first
+	// revision in If-Match, or else 0 for a key that does not exist. For the usual conditions that
+	// saves a read. Read the key only if the guess does not satisfy them.
+	var assumed kv.Revision
 	if len(c.ifMatch.revisions) > 0 {
-		at = c.ifMatch.revisions[0]
+		assumed = c.ifMatch.revisions[0]
 	}
-	if !satisfied(at) {
-		it, _, err := s.get(ctx, g, redirectsWaited, kv.AppendGet(nil, cmd.Key), protocol.Linearizable)
+	if !satisfied(assumed) {
+		item, _, err := s.get(ctx, g, redirectsWaited, kv.AppendGet(nil, cmd.Key), protocol.Linearizable)
 		if err != nil {
 			return kv.Result{}, err
 		}
-		at = it.Revision
+		assumed = item.Revision
 	}
 
-	for satisfied(at) {
+	for satisfied(assumed) {
 		if err := ctx.Err(); err != nil {
 			return kv.Result{}, queryError(g, err) // nothing was written
 		}
-		cmd.Require = kv.AtRevision(at)
+		cmd.Require = kv.AtRevision(assumed)
 		result, err := s.propose(ctx, g, redirectsWaited, kv.AppendCommand(nil, &cmd))
 		if err != nil || result.Status != kv.StatusConflict {
 			return result, err
 		}
 		// The guess was wrong. The conflict reports the key's real revision.
-		at = result.Revision
+		assumed = result.Revision
 	}
-	return kv.Result{Status: kv.StatusConflict, Revision: at}, nil
+	return kv.Result{Status: kv.StatusConflict, Revision: assumed}, nil
 }
 
-// refuseHeaders refuses a write whose headers ask for something that this server does not support,
-// and reports whether it has refused. Range and If-Unmodified-Since are let through. RFC 9110 says
-// to ignore the first for writes, and the second for resources without a date.
+// refuseHeaders answers a write with an error if its headers ask for something that this server
+// does not support, and reports whether it has done so. It accepts Range, which RFC 9110 says to
+// ignore for writes. It also accepts If-Unmodified-Since, which is to be ignored for resources
+// without a date.
 func (s *Server) refuseHeaders(w http.ResponseWriter, r *http.Request) bool {
 	h := r.Header
 	switch coding := strings.Join(h["Content-Encoding"], ","); {

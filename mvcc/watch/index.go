@@ -27,8 +27,10 @@ type node struct {
 // bound is the exclusive end of a range of keys. The empty bound is above all keys.
 type bound string
 
+// above reports whether key lies below the bound b.
 func (b bound) above(key []byte) bool { return b == "" || string(key) < string(b) }
 
+// before reports whether w precedes o in the order of the tree.
 func (w *watch) before(o *watch) bool {
 	return cmp.Or(cmp.Compare(w.key, o.key), cmp.Compare(w.serial, o.serial)) < 0
 }
@@ -43,19 +45,20 @@ func (x *index) remove(w *watch) { x.root = x.root.without(w) }
 // all returns the watches in order. The caller may change the index while it goes through them.
 func (x *index) all() []*watch { return x.root.appendAll(nil) }
 
-// appendMatches appends the watches whose range has key. It skips a subtree whose ranges all end at
-// or before key, and stops at the first range that begins after key.
-func (n *node) appendMatches(to []*watch, key []byte) []*watch {
+// appendMatches appends to matches the watches of n's subtree whose range contains key. It skips a
+// subtree whose ranges all end at or before key, and stops at the first range that begins
+// after key.
+func (n *node) appendMatches(matches []*watch, key []byte) []*watch {
 	for ; n != nil && n.maxEnd.above(key); n = n.right {
-		to = n.left.appendMatches(to, key)
+		matches = n.left.appendMatches(matches, key)
 		if string(key) < n.key {
 			break
 		}
 		if n.end.above(key) {
-			to = append(to, n.watch)
+			matches = append(matches, n.watch)
 		}
 	}
-	return to
+	return matches
 }
 
 func (n *node) appendAll(to []*watch) []*watch {
@@ -106,10 +109,11 @@ func (n *node) without(w *watch) *node {
 	return n.updateMaxEnd()
 }
 
-// updateMaxEnd sets maxEnd after a child has changed.
+// updateMaxEnd recomputes n.maxEnd after a child has changed, and returns n.
 func (n *node) updateMaxEnd() *node {
 	n.maxEnd = n.end
 	for _, child := range [...]*node{n.left, n.right} {
+		// Take the higher of the two bounds. The empty bound is the highest of all.
 		if child != nil && n.maxEnd != "" && (child.maxEnd == "" || child.maxEnd > n.maxEnd) {
 			n.maxEnd = child.maxEnd
 		}

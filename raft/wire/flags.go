@@ -1,8 +1,9 @@
 package wire
 
-// A Message has one flag on the wire, Reject, and its meaning depends on the type. Two types also
-// use HintTerm as a flag. The methods in this file name each meaning. Except for IsAck they do not
-// check the type, so call each only for the types that it names.
+// A Message has only one boolean field, Reject, and each type of message uses it for a purpose of
+// its own. Some types have no use for the number HintTerm, and use it as a second flag. The methods
+// in this file give a name to each of these meanings. Except for IsAck they do not check the type,
+// so call each only for the types that its comment names.
 
 // Refused reports whether a MsgPreVoteReply, MsgVoteReply, MsgAppendReply or MsgReadIndexReply
 // refuses the request.
@@ -14,7 +15,8 @@ func (m *Message) SetRefused(refused bool) { m.Reject = refused }
 // IsAck reports whether m is a MsgAppendReply that acknowledges entries.
 func (m *Message) IsAck() bool { return m.Type == MsgAppendReply && !m.Reject }
 
-// IsCommitNotice reports whether a MsgAppend only announces a commit, and needs no acknowledgement.
+// IsCommitNotice reports whether a MsgAppend is a commit notice. Such a message only announces a
+// new commit index, and needs no acknowledgement.
 func (m *Message) IsCommitNotice() bool { return m.Reject && len(m.Entries) == 0 }
 
 // SetCommitNotice sets what IsCommitNotice reports for a MsgAppend without entries.
@@ -34,16 +36,16 @@ func (m *Message) ReceiverDeclined() bool { return m.Reject }
 // SetReceiverDeclined sets what ReceiverDeclined reports.
 func (m *Message) SetReceiverDeclined(declined bool) { m.Reject = declined }
 
-// SenderCounts reports whether the sender of a MsgReadIndex may be counted towards the quorum of
-// that read. A replica that is being rebuilt may not. Releases up to 0.4 neither set nor read
-// the flag.
+// SenderCounts reports whether the sender of a MsgReadIndex may be counted towards the quorum that
+// confirms the leader for that read. A replica that is being rebuilt may not be counted. Releases
+// up to 0.4 neither set nor read the flag.
 func (m *Message) SenderCounts() bool { return m.Reject }
 
 // SetSenderCounts sets what SenderCounts reports.
 func (m *Message) SetSenderCounts(counts bool) { m.Reject = counts }
 
-// Relayed reports whether the sender of a MsgSnapshot passes on committed state without claiming to
-// lead (raft.Core.AnnounceCommitted).
+// Relayed reports whether the sender of a MsgSnapshot only passes on committed state, and does not
+// claim to be the leader (see raft.Core.AnnounceCommitted).
 func (m *Message) Relayed() bool { return m.Reject }
 
 // SetRelayed makes Relayed report true.

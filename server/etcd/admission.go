@@ -19,7 +19,7 @@ import (
 // This file applies the limits on connections. Every connection is counted in one of two places:
 //
 //   - A connection that belongs to a keyspace, or to a role that its certificate names, is in
-//     l.admitted. It counts in the limits of Config.Limits, and is never evicted.
+//     l.admitted. It counts against Config.Limits, and is never evicted.
 //   - An anonymous connection, in l.anonymous, has yet to show that it belongs anywhere: it has no
 //     certificate, or is being rejected (c.refusal). Anyone can open such connections, so they have
 //     their own pool and memory account. A new one always gets in, by evicting another if the pool
@@ -27,6 +27,9 @@ import (
 //
 // An anonymous connection moves to l.admitted when a keyspace first lets it in, as after a login
 // (assignToKeyspace).
+//
+// Each connection also reserves connMemory in a memory account, and is counted in the metrics of
+// its keyspace (an activity.Meter).
 const (
 	// maxAnonymous is the size of the anonymous pool, unless files or memory are short.
 	maxAnonymous = 1024
@@ -39,16 +42,19 @@ const (
 	anonymousGroup flotilla.GroupID = wire.MaxNumber
 )
 
-// limitScope says in which limits a connection counts. listener.mu guards it.
+// limitScope says against which limits an admitted connection counts. listener.mu guards it.
 type limitScope struct {
-	// sharesLimit says that the connection counts in Limits.KeyspaceConnections, with all others of
-	// the same keyspace. listener.restricted has those counts.
+	// sharesLimit is true if the connection counts against Limits.KeyspaceConnections, together
+	// with all others of the same keyspace. listener.restricted has those counts, by keyspace.
 	sharesLimit bool
-	keyspace    string
-	memory      *budget.Reservation
+	// keyspace is empty if the connection's certificate is not for one keyspace.
+	keyspace string
+	memory   *budget.Reservation
 }
 
-// admit counts c in the limits, if they allow it. l.mu is held.
+// admit counts the new connection c against the limits, or returns an error if they do not allow
+// it. It arranges that c is closed when its certificate expires, and is taken out of the counts
+// when it ends. l.mu is held.
 func (l *listener) admit(c *conn) (err error) {
 	switch kind := c.credential.kind; {
 	case l.ctx.Err() != nil:
@@ -56,9 +62,9 @@ func (l *listener) admit(c *conn) (err error) {
 	case c.refusal != nil || kind == noCertificate:
 		err = l.admitAnonymous(c)
 	case kind == foreignCertificate:
-		// The certificate is from a CA that keyspaces trust, and not from flotilla's own. Count the
-		// connection for the first such keyspace. If there are several, its first call moves it to
-		// the one that it uses.
+		// The certificate is from a CA that keyspaces trust, and not from flotilla's own.
+		// trustResult lists those keyspaces. Count the connection for the first of them. If there
+		// are several, its first call moves it to the one that it uses.
 		var g flotilla.GroupID
 		if groups := c.trustResult.Load().groups; len(groups) > 0 {
 			g = groups[0]
@@ -89,7 +95,7 @@ func (l *listener) admit(c *conn) (err error) {
 	return nil
 }
 
-// disconnectAt has the connection closed at a time, unless it has ended before.
+// disconnectAt arranges for the connection to be closed at time t, unless it has ended before.
 func (c *conn) disconnectAt(t time.Time) {
 	timer := time.AfterFunc(time.Until(t), c.disconnect)
 	context.AfterFunc(c.ctx, func() { timer.Stop() })
@@ -132,7 +138,7 @@ func (l *listener) assign(c *conn, scope limitScope) (err error) {
 func (l *listener) countAssigned(c *conn, keyspace string, refusal error) {
 	id, found := l.view().Keyspace(keyspace)
 	switch _, exhausted := errors.AsType[*budget.Error](refusal); {
-	// There is no keyspace to count it for.
+	// There is no keyspace to count it for, or no metrics are kept.
 	case !found || l.meter == nil:
 	case refusal == nil:
 		c.countIn(l.meter(id))

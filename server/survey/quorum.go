@@ -16,7 +16,8 @@ import (
 
 // This file has the advice that the cluster's status gives when groups have lost their quorum. It
 // works on m.view, the status that was merged from the nodes' reports. A finding is one problem in
-// that status, and its step is what the operator should do next.
+// that status, and its step is what the operator should do next. The parameter nameOf returns the
+// name of the keyspace that a group holds.
 //
 // A node is "absent" if it is down (not Reached), or was removed from the cluster. If a group
 // cannot have a quorum without the absent nodes, the operator must either start them, or give them
@@ -30,7 +31,8 @@ var deleteReplaced = phrase.Next("delete_replaced",
 	"no tenant is affected by this: a restore has replaced it, and clients use the restored keyspace; "+
 		"once you have checked the data there, use `flotilla keyspace delete {keyspace} --unsafe-force`")
 
-// maxGoneBytes bounds the ids in a command, so that its advice fits protocol.MaxTextBytes.
+// maxGoneBytes bounds the length of the list of ids after --gone, so that the advice fits into
+// protocol.MaxTextBytes.
 const maxGoneBytes = 256
 
 // absent returns the nodes that are down or removed.
@@ -66,7 +68,8 @@ func (m *merger) recoverCommand() string {
 	return "`flotilla cluster recover --gone " + ids + "`"
 }
 
-// recoveryStep returns the step of package findings with this name, for the absent nodes.
+// recoveryStep returns the step that package findings has under name, with the command from
+// recoverCommand filled in.
 func (m *merger) recoveryStep(name string) phrase.Step {
 	step, _ := findings.RecoveryStep(name, m.recoverCommand())
 	return step
@@ -83,9 +86,11 @@ func (m *merger) needsRecovery(nameOf func(wire.GroupID) string) bool {
 	})
 }
 
-// adviseRecovery changes the advice of earlier findings if a recovery is needed. These findings are
-// about removing or replacing a node that is down. A removal is refused while a group needs that
-// node for its quorum, so they advise starting the node or recovering instead.
+// adviseRecovery changes the advice of earlier findings if a recovery is needed. It concerns two
+// findings about a node that is down: NodeDown, if it advises removing the node, and
+// ReplacementHeld, which says that the node is not being replaced. A removal is refused while a
+// group needs that node for its quorum. So both get the advice to start the node or to recover
+// instead.
 func (m *merger) adviseRecovery(nameOf func(wire.GroupID) string) {
 	if !m.needsRecovery(nameOf) {
 		return
@@ -136,7 +141,8 @@ func (m *merger) leaderlessAdvice(nameOf func(wire.GroupID) string) phrase.Step 
 		"a leader needs a quorum of working voters: follow the other findings, and check the network between the nodes")
 }
 
-// recoverRemoved returns the step for groups whose quorum was on removed nodes.
+// recoverRemoved returns the step for groups that have lost their quorum because nodes were
+// removed. The step differs if other nodes, which have run and were not removed, are down too.
 func (m *merger) recoverRemoved() phrase.Step {
 	othersDown := slices.ContainsFunc(m.view.Nodes, func(n protocol.NodeStatus) bool {
 		return !n.Reached && n.State != "removed" && n.State != "listed"
@@ -147,7 +153,7 @@ func (m *merger) recoverRemoved() phrase.Step {
 	return m.recoveryStep(findings.RecoverRemoved)
 }
 
-// checkCatalog names the remedy if the nodes that are down leave group 0 without a majority.
+// checkCatalog adds a finding if the absent nodes leave group 0 without a majority.
 func (m *merger) checkCatalog() {
 	absent := m.absent()
 	for _, g := range m.view.Groups {
@@ -159,7 +165,8 @@ func (m *merger) checkCatalog() {
 	}
 }
 
-// checkRemovals names the remedy for the data groups whose majority was removed.
+// checkRemovals adds findings for the data groups of which a majority of the voters was removed:
+// one for the groups in use, and one for the keyspaces that a restore has replaced.
 func (m *merger) checkRemovals(nameOf func(wire.GroupID) string) {
 	var inUse, replaced []wire.GroupID
 	var names []string
@@ -186,8 +193,8 @@ func (m *merger) checkRemovals(nameOf func(wire.GroupID) string) {
 	}
 }
 
-// MajorityRemoved reports whether so many voters of g were removed from the cluster that no wait
-// gives it a quorum again.
+// MajorityRemoved reports whether so many voters of g were removed from the cluster that the others
+// cannot form a quorum, even if all of them are up.
 func MajorityRemoved(st *protocol.Status, g *protocol.GroupStatus) bool {
 	var removed []wire.NodeID
 	for _, n := range st.Nodes {

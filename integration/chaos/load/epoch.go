@@ -12,11 +12,15 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// epochInterval is the time between two polls of a node. An epoch that falls in a crash shows only
-// until the node has caught up.
+// This file checks that a node's epoch never decreases, even across a crash. The epoch counts the
+// leaderships of group 0, and a node reports it in its status. Every node is polled, and each
+// answer goes to that node's checker, a judge.Monotonic.
+//
+// epochInterval is the time between two polls of a node. It is short, because a node whose epoch
+// has decreased in a crash shows that only until it has caught up.
 const epochInterval = 250 * time.Millisecond
 
-// epochs holds for each node the checker that its epoch never falls.
+// epochs holds the checker of each node, by node id.
 type epochs struct {
 	mu       sync.Mutex
 	checkers map[int]*judge.Monotonic
@@ -35,21 +39,21 @@ func (l *Load) epochChecker(node int) *judge.Monotonic {
 	return e.checkers[node]
 }
 
-// NewDisk says that a node has lost its data, so that its epoch starts again from zero. The caller
-// calls it while the node is down. It suspends the node's checker and immediately ends the
-// suspension, which resets the checker.
+// NewDisk records that a node has lost its data, so that its epoch starts again from zero. Call it
+// while the node is down. It suspends the node's checker and immediately ends the suspension, which
+// resets the checker.
 func (l *Load) NewDisk(node int) { l.DiskMayBeLost(node)() }
 
-// DiskMayBeLost says that a node may empty its directory at any moment until end is called. Its
-// epoch is not judged meanwhile.
+// DiskMayBeLost records that a node may empty its data directory at any moment until end is called.
+// Its epoch is not checked meanwhile.
 func (l *Load) DiskMayBeLost(node int) (end func()) { return l.epochChecker(node).Suspend() }
 
-// startEpochs polls every node at a fixed interval. No poll waits for another, so a paused node
-// hides no other.
+// startEpochs starts to poll every node at a fixed interval. Each poll has its own goroutine, so
+// that a paused node does not delay the polls of the others.
 func (l *Load) startEpochs(context.Context) error {
 	web := l.cfg.HTTP
 	if web == nil {
-		// The default transport would obey a proxy.
+		// Avoid the default transport, which would use a proxy named in the environment.
 		web = &http.Client{Transport: &http.Transport{IdleConnTimeout: refusalTimeout}}
 	}
 
@@ -68,7 +72,7 @@ func (l *Load) startEpochs(context.Context) error {
 	return nil
 }
 
-// observeEpoch reads n's epoch from its status, and has it checked.
+// observeEpoch reads n's epoch from its status, and passes it to n's checker.
 func (l *Load) observeEpoch(ctx context.Context, web *http.Client, n Node) error {
 	onResponse := l.epochChecker(n.ID).BeginRequest(n.ID)
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, n.HTTP+"/v1/status?local", nil)
@@ -92,7 +96,7 @@ func (l *Load) observeEpoch(ctx context.Context, web *http.Client, n Node) error
 	if response.StatusCode != http.StatusOK || status.Node != n.ID {
 		return fmt.Errorf("status of node %d: %s from node %d", n.ID, response.Status, status.Node)
 	}
-	// The 0 is the least rise that is demanded: the epoch may stay as it is.
+	// The second argument is the amount by which the epoch must have risen. It may stay the same.
 	onResponse(status.Epoch, 0)
 	return nil
 }

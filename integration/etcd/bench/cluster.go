@@ -15,20 +15,22 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// cluster is the nodes of one scenario, and their clients.
+// cluster is the running nodes of one benchmark scenario, with the clients that are connected to
+// them. The nodes are either flotilla's or etcd's. Package rig starts and stops their processes.
 type cluster struct {
 	*rig.Cluster
 	clients []*clientv3.Client
-	// connectLoad sets these. root is an administrator, pool has the clients of a load, and direct
-	// has one client for each member that talks only to that member.
+	// connectLoad sets these. root is a client with an administrator's rights. pool has the clients
+	// that generate the load. direct has one client for each node, which talks only to that node.
 	root         *clientv3.Client
 	pool, direct pool
-	kept         bool // close leaves the directory in place
+	kept         bool // if set, close leaves the directory in place
 }
 
 // systems are the two programs that are compared, flotilla first.
 var systems = [2]*rig.Program{rig.Flotilla, rig.Etcd}
 
+// newHome creates a directory for the files of one cluster.
 func newHome() (string, error) { return os.MkdirTemp(*dir, "flotilla-etcd-bench-") }
 
 func start(ctx context.Context, o rig.Options) (*cluster, error) {
@@ -40,7 +42,8 @@ func start(ctx context.Context, o rig.Options) (*cluster, error) {
 	return &cluster{Cluster: c}, err
 }
 
-// options describes three nodes of a system, with its defaults.
+// options returns the options for a cluster of three nodes of system, which are started with flags.
+// Nodes of flotilla also get the flags from the benchmark's command line (serveFlags).
 func options(system *rig.Program, flags ...string) rig.Options {
 	if system == rig.Flotilla {
 		flags = append(strings.Fields(*serveFlags), flags...)
@@ -48,7 +51,7 @@ func options(system *rig.Program, flags ...string) rig.Options {
 	return rig.Options{Server: system, Nodes: 3, Flags: flags}
 }
 
-// with runs f on a new cluster.
+// with starts a cluster, runs f on it, and closes it.
 func with(ctx context.Context, o rig.Options, f func(context.Context, *cluster) error) error {
 	c, err := start(ctx, o)
 	if err != nil {
@@ -57,11 +60,13 @@ func with(ctx context.Context, o rig.Options, f func(context.Context, *cluster) 
 	return errors.Join(f(ctx, c), c.close())
 }
 
+// onFlotilla returns a function that runs f on a new cluster of flotilla.
 func onFlotilla(f func(context.Context, *cluster) error) func(context.Context) error {
 	return func(ctx context.Context) error { return with(ctx, options(rig.Flotilla), f) }
 }
 
-// close ends the cluster. If a node has died, the directory stays for its log.
+// close stops the cluster and removes its directory. If a node has died, Close fails, and the
+// directory stays so that the node's log can be read.
 func (c *cluster) close() error {
 	c.disconnect()
 	if err := c.Close(); err != nil || c.kept {
@@ -70,8 +75,8 @@ func (c *cluster) close() error {
 	return os.RemoveAll(c.Dir)
 }
 
-// connect returns a client for each of the keyspaces. Each has one connection, to the nodes
-// in turn.
+// connect returns a client for each of the keyspaces. Each client has one connection. The clients
+// are spread over the nodes round robin.
 func (c *cluster) connect(keyspaces ...string) ([]*clientv3.Client, error) {
 	return c.connectTo(c.Members, keyspaces...)
 }
@@ -131,7 +136,8 @@ func inParallel(n, atOnce int, f func(int) error) error {
 
 const keyPrefix = loadPrefix + "objects/"
 
-// key is the name that a workload with a single resource gives to its key i.
+// key returns the name of key number i. It is the name that the workloads use when they simulate a
+// single kind of resource, whose number is 000.
 func key(i int) string { return fmt.Sprintf(keyPrefix+"000/%08d", i) }
 
 // randomValue returns incompressible bytes, which are the same at every call.
@@ -145,8 +151,8 @@ func randomValue(size int) string {
 // can check the value.
 const stampBytes = 8
 
-// stamp returns the bytes with which a value of this size begins: the end of its key, shortened
-// to fit.
+// stamp returns the bytes with which key's value begins, if that value has the given size. They are
+// the last stampBytes of key, cut off if the value is shorter than that.
 func stamp(key string, size int) string { return key[len(key)-stampBytes:][:min(size, stampBytes)] }
 
 // valueOf returns the value of key: padding, with its first bytes replaced by the key's stamp.
@@ -154,13 +160,13 @@ func valueOf(key, padding string) string {
 	return stamp(key, len(padding)) + padding[min(len(padding), stampBytes):]
 }
 
-// fill writes the keys 0 to n-1.
+// fill writes the keys 0 to n-1, with values of size bytes.
 func fill(ctx context.Context, kv clientv3.KV, n, size int) error {
 	return fillNamed(ctx, kv, n, size, key)
 }
 
-// fillNamed writes n keys in transactions that are as large as etcd allows. It repeats those
-// that fail.
+// fillNamed writes n keys with values of size bytes. name returns the name of each key. It uses
+// transactions that are as large as etcd allows, and repeats those that fail.
 func fillNamed(ctx context.Context, kv clientv3.KV, n, size int, name func(int) string) error {
 	padding := randomValue(size)
 	// A transaction has at most 128 operations, which is etcd's limit, and about 512 KiB of values.

@@ -1,24 +1,29 @@
 package level
 
-// additions is what one level adds to those below it.
+// additions lists what one upgrade level adds to those below it.
+//
+// Nodes of different releases run side by side during an upgrade, and an old node cannot read what
+// a later release has added. So a cluster has a level, and uses only the commands, fields, settings
+// and formats of that level and of the lower ones. Each level belongs to one release.
 type additions struct {
 	release, summary string
-	// commands are those of group 0, by the name of their type in package catalog.
+	// commands are the new commands of group 0, by the name of their type in package catalog.
 	commands []string
-	// fields are the optional fields of those commands and of the catalog's records, as
+	// fields are the new optional fields of group 0's commands and of the catalog's records, as
 	// "Type.Field".
 	fields []string
-	// settings are those of `cluster set` and `keyspace set`.
+	// settings are the new names for `cluster set` and `keyspace set`.
 	settings []string
-	// keyspaceOps has the number and the name of each mvccwire.Op.
+	// keyspaceOps maps the number of each new mvccwire.Op to its name.
 	keyspaceOps map[byte]string
-	// formats has the highest number of each stored format that may be written
-	// (docs/internals/format.md). One without a number counts as 1.
+	// formats maps the name of a stored format to the highest version of it that may be written
+	// (docs/internals/format.md). A format that stores no version number is listed as 1.
 	formats map[string]uint64
 }
 
-// table has the level of everything that is replicated or stored. The rows of a released level
-// never change.
+// table has the level of everything that is replicated or stored. Its index is the Level, and Top
+// is the highest one. The names Base, Keyspaces, Tenants and Numbered stand for the levels of the
+// releases 0.1 to 0.4. The row of a released level never changes.
 var table = [Top + 1]additions{
 	Base: {
 		release: "0.1", summary: "groups and kv",

@@ -1,5 +1,9 @@
-// Package s3age makes a server of S3 in memory look like a real bucket that has had a backup for a
+// Package s3age makes an in-memory S3 server look like a real bucket that has held a backup for a
 // long time: it answers slowly, and its listings are long.
+//
+// Age.Serve stands in front of the server. It delays every request. For a listing, it fetches the
+// objects that really exist, adds made-up ones (the "history") to each keyspace's folder, and
+// returns the requested page of the result.
 package s3age
 
 import (
@@ -18,20 +22,24 @@ import (
 )
 
 const (
-	// objectsPerDay is how many objects the sorting adds to the folder of a busy keyspace.
+	// objectsPerDay is how many objects a real backup adds each day to the folder of a busy
+	// keyspace.
 	objectsPerDay = 48
-	pageKeys      = 1000
+	// pageKeys is the number of entries on a full page of a listing, as in S3.
+	pageKeys = 1000
 )
 
-// groupFolder matches the folder of one group of a keyspace.
+// groupFolder matches the folder that holds a keyspace's objects, which ends with the keyspace's
+// name and its group id.
 var groupFolder = regexp.MustCompile(`^.*/keyspaces/[^/]+/\d+/`)
 
 // Age says how a bucket behaves.
 type Age struct {
-	// Days of history are listed in each folder of a keyspace that has any object. They are named
-	// like changes from before the first base, and cannot be read.
+	// Days is the length of the made-up history. It is added to each keyspace's folder that has a
+	// real object. The made-up objects are named like changes that precede the backup's first full
+	// copy of the keyspace. They appear in listings, but cannot be read.
 	Days int
-	// PageTime is what a page of a listing takes, and Latency what any other request takes.
+	// PageTime is the delay of each page of a listing, and Latency that of any other request.
 	PageTime, Latency time.Duration
 }
 
@@ -48,7 +56,7 @@ type page struct {
 	CommonPrefixes        []struct{ Prefix string }
 }
 
-// Serve answers a request as s3 would at that age.
+// Serve answers a request with the help of the server s3, as a bucket of age a would.
 func (a Age) Serve(w http.ResponseWriter, r *http.Request, s3 http.Handler) {
 	query := r.URL.Query()
 	if !query.Has("list-type") {
@@ -60,7 +68,7 @@ func (a Age) Serve(w http.ResponseWriter, r *http.Request, s3 http.Handler) {
 	_ = syncutil.Sleep(r.Context(), a.PageTime)
 	stored, err := listAll(r, s3)
 	if err != nil {
-		s3.ServeHTTP(w, r) // It refuses this request too.
+		s3.ServeHTTP(w, r) // Let s3 answer the original request with its own error.
 		return
 	}
 	_ = xml.NewEncoder(w).Encode(a.page(stored, query))
@@ -85,11 +93,17 @@ func listAll(r *http.Request, s3 http.Handler) (all []object, _ error) {
 	}
 }
 
-// page returns one page of the stored objects and the history. Its token is the last key, or
-// follows all keys of the last common prefix.
+// page returns the page that query asks for, from a listing of the stored objects and the history.
+// stored is sorted by key.
+//
+// The continuation token is a key, after which the next page begins. It is the last key of this
+// page. If the page ends with a subfolder (a common prefix), it is that subfolder followed by "~",
+// which sorts after all keys in it.
 func (a Age) page(stored []object, query url.Values) (p page) {
 	prefix, after := query.Get("prefix"), query.Get("continuation-token")
 	for len(stored) > 0 {
+		// Take all objects of the next keyspace's folder, or a single object that is in no
+		// such folder.
 		folder := groupFolder.FindString(stored[0].Key)
 		n := 1
 		for folder != "" && n < len(stored) && strings.HasPrefix(stored[n].Key, folder) {
@@ -97,6 +111,8 @@ func (a Age) page(stored []object, query url.Values) (p page) {
 		}
 		objects := stored[:n:n]
 		stored = stored[n:]
+		// Add the history if the listing covers the whole folder, has not passed it yet, and shows
+		// objects rather than subfolders.
 		if folder != "" && strings.HasPrefix(folder, prefix) && folder+"~" > after && query.Get("delimiter") == "" {
 			objects = a.withHistory(folder, objects)
 		}
@@ -122,6 +138,8 @@ func (a Age) page(stored []object, query url.Values) (p page) {
 	return p
 }
 
+// withHistory adds the made-up objects of folder to objects, and sorts the result. Their numbers
+// begin at a million, so that all have the same number of digits.
 func (a Age) withHistory(folder string, objects []object) []object {
 	for i := range a.Days * objectsPerDay {
 		objects = append(objects, object{fmt.Sprintf("%schanges-0-0-0-0-%d", folder, 1e6+i), 1000})

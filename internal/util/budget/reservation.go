@@ -16,9 +16,10 @@ const overdrawInterval = 250 * time.Millisecond
 // stops at its next Take.
 //
 // All accounts draw on the node's one Budget, whose mutex is "the lock" below. An account's share
-// is how far it may grow: until it holds as much as remains free. A reservation of up to Small
-// bytes is small, and may go beyond that share. It also need not wait in line behind the account's
-// larger reservations. The method fits has the exact rules.
+// is how far it may grow: until it holds as much as remains free. With 100 MiB and no other
+// account, for example, it may take about 50 MiB. A reservation of up to Small bytes is small, and
+// may go beyond that share. It also need not wait in line behind the account's larger reservations.
+// The method fits has the exact rules.
 //
 // A reservation's purpose is Work for the bytes of a request or answer, and Call for the fixed cost
 // of a call. The other purposes, such as watches and connections, are long-lived.
@@ -48,15 +49,15 @@ func (r *Reservation) open() bool { return r.state.Or(everUsed)&closed == 0 }
 // Reservation returns an empty reservation on a, for Work.
 func (a *Account) Reservation() *Reservation { return a.ReservationFor(Work) }
 
-// ReservationFor returns an empty reservation on a.
+// ReservationFor returns an empty reservation on a, for the purpose p.
 func (a *Account) ReservationFor(p Purpose) *Reservation {
 	return &Reservation{account: a, purpose: p}
 }
 
-// Account returns the account that r counts in.
+// Account returns the account to which r belongs.
 func (r *Reservation) Account() *Account { return r.account }
 
-// Size returns the bytes that r has.
+// Size returns the number of bytes that r holds.
 func (r *Reservation) Size() int64 {
 	b := r.account.budget
 	b.mu.Lock()
@@ -72,8 +73,9 @@ func (r *Reservation) TryTake(n int64) error {
 	if r.takeNow(n) {
 		return nil
 	}
-	// Record a refusal only for the purpose Call. A caller that is refused memory for Work may
-	// still wait for it, or do without it.
+	// A recorded refusal makes the node report a shortage of memory. Record one only for the
+	// purpose Call. A caller that is refused memory for Work may still wait for it, or do
+	// without it.
 	if r.purpose == Call && r.open() {
 		r.account.recordRefusal(n)
 	}
@@ -86,14 +88,15 @@ func (r *Reservation) TryTakeOptional(n int64) bool {
 	a, b := r.account, r.account.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	// After taking n, the account's requests must hold either next to nothing (smallAccountLimit),
-	// or no more than remains free outside the budget's reserve (shared).
+	// inFlight is what the account's requests hold. With n more bytes, that must be either next to
+	// nothing (smallAccountLimit), or no more than then remains free. shared is the size of the
+	// budget without its reserve.
 	return a.inFlight()+n <= max(b.smallAccountLimit(), b.shared()-b.used-n) && r.takeNow(n)
 }
 
-// Overdraw is like TryTake, for memory that an admitted stream or a committed command needs briefly
-// in order to go on. It may grant a little more than the account's share. Idle streams may hold all
-// of that share permanently, so waiting for it might never end.
+// Overdraw is like TryTake, but may grant a little more than the account's share. It is for memory
+// that an open stream or a committed command needs briefly in order to go on. Such work cannot
+// simply wait, because idle streams may hold all of the share permanently.
 func (r *Reservation) Overdraw(n int64) error {
 	b := r.account.budget
 	b.mu.Lock()
@@ -202,8 +205,8 @@ func (r *Reservation) Take(ctx context.Context, n int64) error {
 	return nil
 }
 
-// Count adds n bytes that cannot be refused, because they exist already or a committed command
-// needs them. Other requests then wait longer.
+// Count adds n bytes to r even if they do not fit. It is for memory that cannot be refused, because
+// it is allocated already or a committed command needs it. Other requests then wait longer.
 func (r *Reservation) Count(n int64) {
 	b := r.account.budget
 	b.mu.Lock()
@@ -275,7 +278,8 @@ func With(ctx context.Context, r *Reservation) context.Context {
 	return &reservationContext{ctx, r, 1}
 }
 
-// WithCopy is With for an answer that will be copied, as into a reply to another node.
+// WithCopy is like With, for an answer that will be copied once, as into a reply to another node.
+// The reservation must then cover both copies (see Copies).
 func WithCopy(ctx context.Context, r *Reservation) context.Context {
 	return &reservationContext{ctx, r, 2}
 }

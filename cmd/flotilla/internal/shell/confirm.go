@@ -18,8 +18,8 @@ import (
 // rights that it changes. It is the input of a confirmation prompt.
 type Loss struct {
 	Question string
-	// Costs say how much is lost, a sentence each. Without costs, deletions or rights nothing is
-	// asked, unless Strict is set.
+	// Costs describe what is given up, one sentence each. If Costs, Deletions and Rights are all
+	// empty, the user is not asked, unless Strict is set.
 	Costs []string
 	// Deletions name the data that the command deletes, such as "3 keys of keyspace a". They are
 	// printed after the costs: as "this deletes ..." before a prompt, or else as "this has deleted
@@ -28,9 +28,9 @@ type Loss struct {
 	// Rights say who gains or loses a right as a side effect, a sentence each. They are always
 	// printed before the command acts.
 	Rights []string
-	// Strict makes the command always ask, and require --yes without a terminal. Do not set it for
-	// a command that was released without it, because scripts that call the command without --yes
-	// would break.
+	// Strict makes the command ask even if there is nothing to list, and makes it fail without a
+	// terminal unless --yes is given. Do not set it for a command that was released without it,
+	// because scripts that call the command without --yes would break.
 	Strict bool
 	// Yes says that the user has agreed on the command line.
 	Yes bool
@@ -44,11 +44,12 @@ func YesFlag() cli.Flag {
 	return cmdline.Toggle("yes", "do not ask before redundancy, data or history is given up, or rights change; nothing is asked without a terminal")
 }
 
-// ConfirmAndRun runs do, which causes the loss l. On a terminal it first prints the costs and asks,
-// unless l.Yes is set.
+// ConfirmAndRun runs do, which causes the loss l. On a terminal it first prints l and asks for
+// confirmation, unless l.Yes is set.
 //
-// If it does not ask, it prints the costs as warnings, and only after do has succeeded. If do
-// fails, a script therefore finds only the error on stderr. ctx is as for Confirm.
+// If it does not ask, it prints l.Rights before do. It prints the costs and deletions as warnings,
+// and only after do has succeeded. If do fails, a script therefore finds no report of a loss on
+// stderr. Pass a ctx that only a signal ends, as for Confirm.
 func (sh *Shell) ConfirmAndRun(ctx context.Context, l Loss, do func() error) error {
 	asks := !l.Yes && (l.Strict || sh.Interactive && !l.isEmpty())
 	if asks {
@@ -76,16 +77,16 @@ func (sh *Shell) ConfirmLoss(ctx context.Context, l Loss) error {
 	return sh.Confirm(ctx, l.Question)
 }
 
-// warnOfCosts prints the costs of l, and then each of its deletions after lead.
-func (sh *Shell) warnOfCosts(l Loss, lead string) {
+// warnOfCosts prints the costs of l, and then each of its deletions with prefix in front.
+func (sh *Shell) warnOfCosts(l Loss, prefix string) {
 	sh.Warn(l.Costs)
 	for _, what := range l.Deletions {
-		sh.Warn([]string{lead + what})
+		sh.Warn([]string{prefix + what})
 	}
 }
 
-// ConfirmRights is ConfirmAndRun for a command that only changes rights. If it returns nil, the
-// command may act.
+// ConfirmRights is like ConfirmAndRun, for a command that only changes rights. It runs nothing. If
+// it returns nil, the command may act.
 func (sh *Shell) ConfirmRights(ctx context.Context, question string, rights []string, yes bool) error {
 	return sh.ConfirmAndRun(ctx, Loss{Question: question, Rights: rights, Yes: yes}, func() error {
 		return nil
@@ -99,11 +100,12 @@ func (sh *Shell) Warn(warnings []string) {
 	}
 }
 
-// maxAnswer bounds what is read of an answer: a line typed by a person.
+// maxAnswer is the most bytes that are read of an answer, which is a line typed by a person.
 const maxAnswer = 256
 
-// Confirm asks a person whether to go on, and refuses if there is none. Pass a ctx that only a
-// signal ends, so that --timeout does not limit the time to answer.
+// Confirm asks the user whether to go on. It returns an error unless the answer is yes, and also if
+// there is no terminal. Pass a ctx that only a signal ends, so that --timeout does not limit the
+// time to answer.
 func (sh *Shell) Confirm(ctx context.Context, question string) error {
 	if !sh.Interactive {
 		return exit.New(

@@ -8,14 +8,16 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// Leases returns all leases by rising id. If there are none, it does not open the keyspace's file.
+// Leases returns all leases, sorted by id. If there are none, it does not open the keyspace's file.
 func (m *Machine) Leases() (leases []Lease, err error) {
 	return m.LeasesFrom(math.MinInt64, math.MaxInt)
 }
 
-// LeasesFrom is Leases for at most limit leases, from an id on.
+// LeasesFrom is like Leases, but returns only leases whose id is at least id, and at most limit
+// of them.
 func (m *Machine) LeasesFrom(id int64, limit int) (leases []Lease, err error) {
 	if m.view.Load().leases == 0 || limit <= 0 {
+		// The result is empty. The error is nil unless the machine has failed.
 		return nil, m.failure()
 	}
 	err = m.read(func(d *draft) error {
@@ -32,16 +34,17 @@ func (m *Machine) LeasesFrom(id int64, limit int) (leases []Lease, err error) {
 	return leases, nil
 }
 
-// grant carries out etcd's LeaseGrant. Like the other methods of draft in this file, it works on
-// the state that one command or query sees, and appends its response to d.out.
+// grant carries out etcd's LeaseGrant. A draft is the working copy of the keyspace's state that a
+// command or query sees. Its methods in this file append their response to d.out, and d.leases is
+// its number of leases.
 //
 // A lease has an id and a TTL in seconds, and keys can be attached to it. The machine reads no
 // clock, so it never ends a lease on its own. The leader watches the time, and proposes an expiry.
-// That command could arrive just after a renewal, which must win. So each grant and renewal gives
-// the lease a new stamp, a number from a counter of the keyspace. An expiry carries the stamp that
-// the leader saw, and takes effect only if the lease still has it.
+// That command could be committed just after a renewal, and must then have no effect. So each grant
+// and renewal gives the lease a new stamp, a number from the keyspace's counter d.Stamp. An expiry
+// carries the stamp that the leader saw, and takes effect only if the lease still has it.
 func (d *draft) grant(id, ttl int64) error {
-	// A lease counts towards the quota.
+	// A lease counts as leaseOverhead bytes towards the quota. admit fails if they do not fit.
 	if err := d.admit(leaseOverhead); err != nil {
 		return err
 	}
@@ -62,6 +65,7 @@ func (d *draft) grant(id, ttl int64) error {
 	return nil
 }
 
+// renew carries out etcd's LeaseKeepAlive.
 func (d *draft) renew(id int64) {
 	if l, found := d.answerRenewal(id); found {
 		d.restampLease(l)
@@ -77,8 +81,9 @@ func (d *draft) answerRenewal(id int64) (Lease, bool) {
 	return l, found
 }
 
-// restampLease stores l with a new stamp, so that an expiry which was proposed earlier does not end
-// it. It also records the change in d.leaseEvents, from which the observers of leases learn of it.
+// restampLease stores l with a new stamp, so that an expiry that was proposed earlier does not end
+// the lease. It also records the change in d.leaseEvents. Those events are later passed to the
+// observers that track when leases are due.
 func (d *draft) restampLease(l Lease) {
 	d.Stamp++
 	l.Stamp = d.Stamp
@@ -87,7 +92,8 @@ func (d *draft) restampLease(l Lease) {
 }
 
 // expire revokes a lease, unless it has been renewed since the expiry was proposed. The parameter
-// restampLease is the stamp that the lease had at that time.
+// restampLease is unrelated to the method of that name: it is the stamp that the lease had when the
+// expiry was proposed.
 func (d *draft) expire(id int64, restampLease uint64) error {
 	if l, _ := d.lease(id); l.Stamp != restampLease {
 		return mvccwire.ErrLeaseNotFound
@@ -104,7 +110,8 @@ func (d *draft) revoke(id int64) error {
 	}
 
 	// The draft must not change during a scan, so gather up to deleteSlice keys, delete them, and
-	// repeat. next is the key at which the next scan begins, or nil after the last scan.
+	// repeat. next is the key at which the next scan begins, or nil after the last scan. The loop
+	// also ends if reading the keyspace's file has failed (d.data.Err).
 	var keys [][]byte
 	for next := []byte{}; next != nil && d.data.Err == nil; {
 		first := next
@@ -117,20 +124,22 @@ func (d *draft) revoke(id int64) error {
 			}
 			return next == nil
 		})
-		// A change that has only a key is a deletion.
+		// Delete each key. d.change takes the key's current version and its new pair, and a pair
+		// that has only a key stands for a deletion.
 		for _, key := range keys {
 			d.change(d.latest(key), mvccwire.KeyValue{Key: key})
 		}
 	}
 
+	// Delete the lease's own entry. d.key is a scratch buffer.
 	d.set(leaseKey(d.key[:0], id), nil)
 	d.leases--
 	d.leaseEvents = append(d.leaseEvents, leaseEvent{Lease: l, ended: true})
 	return nil
 }
 
-// leaseInfo answers etcd's LeaseTimeToLive. The machine reads no clock, so it gives the granted TTL
-// as the remaining one.
+// leaseInfo answers etcd's LeaseTimeToLive. The machine reads no clock, so it reports the granted
+// TTL as the remaining time. As in etcd, a TTL of -1 means that the lease does not exist.
 func (d *draft) leaseInfo(id int64, withKeys bool) error {
 	d.out = mvccwire.AppendInt(d.out, etcdfield.LeaseTimeToLiveResponseID, id)
 	l, found := d.lease(id)
@@ -148,6 +157,7 @@ func (d *draft) leaseInfo(id int64, withKeys bool) error {
 	})
 }
 
+// listLeases answers etcd's LeaseLeases with the ids of all leases.
 func (d *draft) listLeases() error {
 	return d.appendList(etcdfield.LeaseLeasesResponseLeases, func(yield func([]byte) bool) {
 		d.eachLease(func(l Lease) bool {

@@ -8,16 +8,19 @@ import (
 )
 
 // Starts is a node's record of its own process starts and those of its peers (package
-// catalog/starts), which reveals a data directory that was reverted to an older copy. Its methods
-// are called from many goroutines and must not block.
+// catalog/starts). Its methods are called from many goroutines and must not block.
+//
+// The record detects a data directory that was reverted to an older copy, such as a disk image.
+// Such a node has forgotten votes and entries that it had confirmed, and cannot tell from its own
+// disk. But its peers remember how far it had come.
 //
 // A wire.Start is a point in a directory's history. Its Generation identifies the directory,
-// Incarnation counts the starts from it, Boot is a random number of the process, and Commits counts
-// the log's commits.
+// Incarnation counts the starts from it, Boot is a random number that identifies the process, and
+// Commits counts the writes that the log has made durable.
 //
-// Each side of a connection begins with a preface: c.preface is this node's, and c.hello is the
-// peer's. A preface names its sender's process, and the point at which the sender has last seen the
-// receiver (Seen). The receiver checks that this point is in its own history. KeepsStarts in a
+// Each side of a connection c begins with a preface: c.preface is this node's, and c.hello is the
+// peer's. A preface names its sender's process, and the latest point at which the sender has seen
+// the receiver (Seen). The receiver checks that this point is in its own history. KeepsStarts in a
 // preface says that the sender has such a record, which older releases do not.
 type Starts interface {
 	// Own returns the start of this process, with the number of log commits that are durable now.
@@ -26,8 +29,8 @@ type Starts interface {
 	// seen. Note records such a point.
 	Seen(peer wire.NodeID) wire.Start
 	Note(peer wire.NodeID, s wire.Start)
-	// Check returns an error if this node's data directory has never reached seen, the point at
-	// which peer has seen it. The directory is then an older copy.
+	// Check returns an error if this node's data directory has never reached the point seen, which
+	// peer remembers of it. The directory is then an older copy.
 	Check(peer wire.NodeID, seen wire.Start) error
 }
 
@@ -35,9 +38,9 @@ type Starts interface {
 // copy. Every connection to a peer is closed with ReasonReverted and the text why. From then on no
 // peer is dialled or accepted. Clients are not affected.
 //
-// The channel that it returns receives a value when a peer dials this node afterwards. That shows
-// two things: this process has the node's registered address, and that peer is connected to no
-// other process of the node.
+// The returned channel receives a value when a peer dials this node afterwards. The caller can
+// conclude two things from that: this process listens at the node's registered address, and that
+// peer is connected to no other process of the node.
 func (t *Transport) Withdraw(why string) (dialed <-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -56,9 +59,9 @@ func (t *Transport) Withdraw(why string) (dialed <-chan struct{}) {
 // is recognized by its incarnation, which is no higher than one that this node has seen from the
 // newer program. A peer that was merely downgraded passes, because its incarnation goes on rising.
 func (c *conn) refuseOlderImage(p *framing.Preface) error {
-	// seen is the latest start of the peer that this node knows of. The peer passes if it checks
-	// itself, if no start of it is known, if it has another data directory, or if its count
-	// has risen.
+	// seen is the latest start of the peer that this node knows of. The peer is accepted in each of
+	// these cases, in the order of the condition: it keeps a record and so checks itself, no start
+	// of it is known, it has another data directory, or its incarnation has risen.
 	seen := c.preface.Seen
 	if p.KeepsStarts || seen.Incarnation == 0 || p.Generation != seen.Generation || p.Incarnation > seen.Incarnation {
 		return nil
@@ -68,15 +71,17 @@ func (c *conn) refuseOlderImage(p *framing.Preface) error {
 		p.Node, p.Incarnation, seen.Incarnation)}
 }
 
-// recordStart notes the peer's current start and its count of durable commits. It is called only
-// after the peer has checked its own directory against this node's record.
+// recordStart records the peer's current start, and commits, which is the peer's count of durable
+// log commits. It is called only after the peer has checked its own directory against this
+// node's record.
 func (c *conn) recordStart(commits uint64) {
 	if c.t.cfg.Starts == nil {
 		return
 	}
 	s := wire.Start{Generation: c.hello.Generation}
-	// Note the process only if the peer records its starts too. Otherwise, after an upgrade, the
-	// peer would miss this start in its own record and take its directory for reverted.
+	// If the peer keeps no record of starts, note only its directory. Otherwise the peer would
+	// later be upgraded, fail to find this start in its own record, and conclude that its directory
+	// was reverted.
 	if c.hello.KeepsStarts {
 		s.Incarnation = c.hello.Incarnation
 		s.Boot = c.hello.Boot
@@ -85,11 +90,13 @@ func (c *conn) recordStart(commits uint64) {
 	c.t.cfg.Starts.Note(c.peer, s)
 }
 
-// queueCommitCount tells the peer this node's count of durable log commits, if the count has risen.
-// The caller holds the mutex of the control lane, the stream in whose outbox the notice is put.
+// queueCommitCount queues a notice that tells the peer this node's count of durable log commits, if
+// the count has risen. The notice goes into the outbox of c.control, the connection's stream for
+// control messages. The caller holds the mutex of c.control.
 //
-// The notice precedes votes and acknowledgements. So a peer has noted a commit before it relies on
-// that commit's content, and will notice if a revert loses it.
+// The notice is sent before the votes and acknowledgements that depend on those commits. So the
+// peer has recorded a commit before it relies on the commit's content, and will detect it if a
+// revert loses that commit.
 func (c *conn) queueCommitCount() {
 	if c.t.cfg.Starts == nil || !c.hello.KeepsStarts {
 		return
@@ -101,20 +108,22 @@ func (c *conn) queueCommitCount() {
 }
 
 // rejectedProcess is a second process that claims the identity of a connected peer, from another
-// address. since is when that process was first refused.
+// address. boot identifies the process, and since is when it was first refused.
 type rejectedProcess struct {
 	boot  uint64
 	since clock
 }
 
-// refuseSecondProcess returns the refusal of c. c claims to be the same node as old, the connection
-// in use, but comes from another process and another address. The caller holds the
-// transport's mutex.
+// refuseSecondProcess returns the error with which the new connection c is refused. c claims to
+// come from the same node as old, the connection in use, but comes from another process and another
+// address. The caller holds the transport's mutex.
 //
-// If the old process is dead, its connection soon ends with ReasonSilence, and a later attempt of
-// the new process succeeds. If the old process keeps sending frames, the new one is a clone.
+// If the old process is dead, its connection soon times out (ReasonSilence), and a later attempt of
+// the new process succeeds. If the old process keeps sending frames, the new one is a clone, which
+// runs on a copy of the data directory.
 func (t *Transport) refuseSecondProcess(old, c *conn) *CloseError {
-	// Boot is a random number that identifies a process. Note when this process was first refused.
+	// Note when this process was first refused, unless that is recorded already. never is the
+	// zero time.
 	if old.rejectedProcess.since == never || old.rejectedProcess.boot != c.hello.Boot {
 		old.rejectedProcess = rejectedProcess{boot: c.hello.Boot, since: t.now()}
 	}
@@ -123,8 +132,9 @@ func (t *Transport) refuseSecondProcess(old, c *conn) *CloseError {
 		Text: fmt.Sprintf("another process with the same identity is connected from %s: was the data directory copied?",
 			old.qc.RemoteAddr()),
 	}
-	// The old process has sent frames for this long since the new one first appeared. A dead
-	// process would have been disconnected after one Limits.Silence.
+	// bothAliveFor is the time from the first refusal of the new process to the latest frame of the
+	// old one. A dead process is disconnected after Limits.Silence, so twice that time shows that
+	// both are running.
 	bothAliveFor := clock(old.lastFrame.Load()).since(old.rejectedProcess.since)
 	if bothAliveFor > 2*t.limits.Silence {
 		why.Reason = ReasonClone

@@ -14,27 +14,30 @@ import (
 )
 
 const (
-	// buildingName is the subdirectory in which the catalog is built. It is inside the data
-	// directory because that may be a mount point. If it exists and the catalog does not, a restore
-	// was interrupted.
+	// buildingName is the name of the building directory, in which a restore builds the catalog
+	// (see directory). It lies inside the data directory, because the data directory may be a mount
+	// point, and a file cannot be renamed across file systems. If the building directory exists and
+	// the catalog does not, a restore was interrupted.
 	buildingName = "restore-tmp"
-	// scratchName is a folder within buildingName in which a source rebuilds one state at a time.
-	// It is there so that the next restore removes what a crash leaves.
+	// scratchName is a folder for temporary files, in which the state of one group at a time is
+	// rebuilt from the backup. It lies inside the building directory, so that the next restore
+	// removes whatever a crash leaves there.
 	scratchName = "scratch"
 	// catalogName is the catalog's file. Moving it into place is the last step, which completes the
 	// restore.
 	catalogName = "catalog.db"
-	// lostFound is what an empty volume holds.
+	// lostFound is the folder that a newly formatted volume contains. Such a volume counts
+	// as empty.
 	lostFound = "lost+found"
 )
 
 var (
 	// parts are the folders that a restore fills. Each may be a volume of its own, so they are
-	// filled in place instead of being moved.
+	// filled in place instead of being built elsewhere and renamed.
 	parts = []string{"snap", "recv", "log"}
-	// folders are allowed in the target directory if they are empty.
+	// folders are the folders of a node. They may exist in the target directory, if they are empty.
 	folders = append([]string{"keyspaces"}, parts...)
-	// allowedEntries are the entries that are allowed in an otherwise empty target directory.
+	// allowedEntries may exist in the target directory, whatever they contain.
 	allowedEntries = []string{"tls", lostFound}
 )
 
@@ -48,13 +51,13 @@ var (
 // NotEmptyError says that the target directory is not empty.
 type NotEmptyError struct{ Dir, Entry string }
 
-// Error names what is there and the next step.
+// Error names the entry that is in the way, and says what to do.
 func (e *NotEmptyError) Error() string {
 	return fmt.Sprintf("%s is not empty, it holds %s: restore to a new directory", e.Dir, e.Entry)
 }
 
-// Check is called before a node starts from dir. If a restore was interrupted, it returns
-// ErrUnfinished. If a finished one left its building directory, it removes that.
+// Check is called before a node starts from dir. It returns ErrUnfinished if a restore to dir was
+// interrupted. If a finished restore has left its building directory behind, Check removes it.
 func Check(dir string) error {
 	names, err := namesIn(dir)
 	switch {
@@ -85,7 +88,8 @@ type directory struct {
 	published      bool
 }
 
-// lockDirectory creates path with an empty building directory, and locks that until cleanUp.
+// lockDirectory creates the data directory path, if necessary, and an empty building directory in
+// it. It locks the building directory against other restores until cleanUp.
 func lockDirectory(path string) (*directory, error) {
 	if err := CheckEmpty(path); err != nil {
 		return nil, err
@@ -137,7 +141,8 @@ func CheckEmpty(path string) error {
 	return nil
 }
 
-// emptyFolder reports whether name is one of folders, and holds no more than a new volume does.
+// emptyFolder reports whether name is listed in folders, and is empty except perhaps for
+// lost+found.
 func emptyFolder(path, name string) bool {
 	if !slices.Contains(folders, name) {
 		return false
@@ -146,7 +151,8 @@ func emptyFolder(path, name string) bool {
 	return err == nil && (len(entries) == 0 || len(entries) == 1 && entries[0].Name() == lostFound)
 }
 
-// emptyPart empties a part durably. It removes the folder too, unless that is a volume or a link.
+// emptyPart durably removes the content of path, which is one of parts. It removes the folder too,
+// unless the folder is a mount point or a symbolic link.
 func emptyPart(path string) error {
 	info, err := os.Lstat(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -160,13 +166,15 @@ func emptyPart(path string) error {
 			err = errors.Join(err, os.RemoveAll(filepath.Join(path, name)))
 		}
 	}
-	if err != nil || info.IsDir() && os.Remove(path) == nil { // a mount point cannot be removed
+	// Try to remove the folder itself. If that succeeds, the caller syncs its parent. It fails for
+	// a mount point, and is not tried for a link. The emptied folder is then synced below.
+	if err != nil || info.IsDir() && os.Remove(path) == nil {
 		return err
 	}
 	return fileutil.SyncDir(path)
 }
 
-// namesIn lists a directory; one that is missing is empty.
+// namesIn returns the names of the entries of dir. A missing directory counts as empty.
 func namesIn(dir string) (names []string, err error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -178,8 +186,8 @@ func namesIn(dir string) (names []string, err error) {
 	return names, err
 }
 
-// clear removes what an interrupted restore has left. The building directory stays, so that the
-// directory still counts as unfinished after a crash here.
+// clear removes what an interrupted restore has left. It keeps the building directory itself, so
+// that the data directory still counts as unfinished if the process crashes during clear.
 func (d *directory) clear() error {
 	for _, name := range parts {
 		if err := emptyPart(filepath.Join(d.path, name)); err != nil {

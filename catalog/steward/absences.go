@@ -10,19 +10,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Absences tracks since when each node has been unreachable from this one, and derives from that
-// the placement.Conditions that the planner needs. Its zero value is ready for use. It is not safe
-// for concurrent use.
+// Absences tracks for how long each node has been unreachable from this one. From that it derives
+// the placement.Conditions, which the planner uses to decide where replicas should be. Its zero
+// value is ready for use. It is not safe for concurrent use.
 //
 // A node that stays unreachable goes through three stages:
 //   - It is down immediately.
 //   - It is absent after absentAfter, and then loses its vote in group 0.
 //   - It is overdue after the cluster's replace-after time, and then its voters are replaced.
 //
-// Many nodes, or a whole zone, that are down together are in a shared outage. They are exempt from
-// replacement (placement.Conditions.Held), because the cause is probably temporary. A node that
-// returns from such an outage before the others is early. The planner avoids moving replicas to an
-// early node while the others are awaited.
+// If a third of the nodes or a whole zone are down together, they are in a shared outage. They are
+// exempt from replacement, because the cause is probably temporary. placement.Conditions.Held lists
+// the exempt nodes. A node that returns from such an outage before the others is called early. The
+// planner avoids moving replicas to an early node while the others are still expected back.
 type Absences struct {
 	down map[wire.NodeID]absence
 	// early has the nodes that are back from an outage while other nodes of that outage are
@@ -30,10 +30,11 @@ type Absences struct {
 	early map[wire.NodeID]earlyRestart
 }
 
+// absence records the downtime of one node.
 type absence struct {
-	// since is when the node was first found unreachable. counted is when the clock for its
-	// replacement started. The two are equal, unless handleRestarts has moved counted forward by
-	// the time that the node spent in a shared outage.
+	// since is when the node was first found unreachable. counted is the time from which its
+	// downtime is counted towards the replace-after time. The two are equal, unless handleRestarts
+	// has moved counted forward by the time that the node spent in a shared outage.
 	since, counted time.Time
 }
 
@@ -43,9 +44,11 @@ type earlyRestart struct {
 	others []wire.NodeID
 }
 
-// Observe updates a, and returns the conditions at the time now. While this node reaches no quorum
-// of group 0, it may be the one that is cut off. Such a period does not count as an absence of any
-// other node.
+// Observe updates a from the catalog v and from alive, which reports whether a node is reachable.
+// It returns the conditions at the time now.
+//
+// If this node cannot reach a quorum of group 0, it may itself be cut off, while the others are
+// fine. So such a period does not count as an absence of any other node.
 func (a *Absences) Observe(v *catalog.View, alive func(wire.NodeID) bool, now time.Time) placement.Conditions {
 	c := placement.Conditions{Down: placement.Down(v, alive)}
 	meta, _ := v.FindGroup(wire.MetadataGroup)
@@ -60,8 +63,8 @@ func (a *Absences) Observe(v *catalog.View, alive func(wire.NodeID) bool, now ti
 	}
 
 	a.handleRestarts(v, alive, now)
-	// A node that stays down is first called absent, and then overdue, which means due for
-	// replacement. If replaceAfter is 0, nodes are never replaced.
+	// Find the absent and the overdue nodes. If replaceAfter is 0, nodes are never replaced, and
+	// become neither.
 	replaceAfter := v.ReplaceAfter()
 	for _, n := range c.Down {
 		if _, known := a.down[n]; !known {
@@ -87,13 +90,17 @@ func (a *Absences) Observe(v *catalog.View, alive func(wire.NodeID) bool, now ti
 	return c
 }
 
-// handleRestarts forgets the absences of the nodes that are back.
+// handleRestarts forgets the absences of the nodes that are back, and adjusts the downtime of the
+// nodes that shared an outage with them.
 //
-// The nodes of a shared outage never come back at the same moment, and the first to return may end
-// the exemption of the others. After a long outage, the others would then be replaced immediately.
-// So the length of the shared outage is not counted as their downtime. Their clocks are not simply
-// reset, because a neighbour in a crash loop would then put off the replacement of a dead node
-// forever.
+// The nodes of a shared outage never come back at the same moment. When the first returns, the
+// others may be too few to stay exempt, and after a long outage they would be replaced immediately.
+// So the length of the shared outage is subtracted from their downtime. For example, if A and B
+// have both been down for an hour and A returns, the downtime of B starts again at zero. If B had
+// failed ten minutes before A, those ten minutes still count.
+//
+// The downtime is not simply reset, because a node that keeps crashing would then put off the
+// replacement of a dead node forever.
 func (a *Absences) handleRestarts(v *catalog.View, alive func(wire.NodeID) bool, now time.Time) {
 	before := placement.Conditions{Down: slices.Sorted(maps.Keys(a.down))}
 	if !slices.ContainsFunc(before.Down, alive) {
@@ -102,8 +109,8 @@ func (a *Absences) handleRestarts(v *catalog.View, alive func(wire.NodeID) bool,
 
 	exempt := before.Held(v)
 	stillDown := slices.DeleteFunc(slices.Clone(exempt), alive)
-	// together is the length of the longest shared outage that has just ended.
-	var together time.Duration
+	// sharedFor is the longest time that one of the returning nodes has spent in a shared outage.
+	var sharedFor time.Duration
 	for _, n := range before.Down {
 		if !alive(n) {
 			continue
@@ -116,7 +123,7 @@ func (a *Absences) handleRestarts(v *catalog.View, alive func(wire.NodeID) bool,
 		// n was part of a shared outage if it was exempt too, or is in the zone of an exempt node
 		// that is still down.
 		if slices.Contains(exempt, n) || slices.ContainsFunc(stillDown, sameZone) {
-			together = max(together, now.Sub(a.down[n].since))
+			sharedFor = max(sharedFor, now.Sub(a.down[n].since))
 			a.early[n] = earlyRestart{at: now, others: stillDown}
 		}
 		delete(a.down, n)
@@ -124,7 +131,7 @@ func (a *Absences) handleRestarts(v *catalog.View, alive func(wire.NodeID) bool,
 
 	for _, n := range stillDown {
 		was := a.down[n]
-		credit := min(together, now.Sub(was.counted)) // counted must not move into the future
+		credit := min(sharedFor, now.Sub(was.counted)) // counted must not move into the future
 		a.down[n] = absence{since: was.since, counted: was.counted.Add(credit)}
 	}
 }

@@ -21,18 +21,22 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// awaitHealing starts the members that are down. It then waits until every member is ready, every
-// steady writer has had a write acknowledged, and status says that all is well. It is called while
-// no fault is in force.
-//
 // A chaos run injects faults into a cluster of real processes under load. This file checks that the
 // cluster reports a fault, and that it heals afterwards. It uses these words:
-//   - A steady writer is a client of the load that writes to one group without a pause.
-//   - A judge, such as judgeStatus, stands for one property of the cluster. r.board counts each
-//     judge's checks (Count), and records a failed one (Reject).
-//   - r.eventually repeats a check until it succeeds. If the time for healing passes first, the
-//     judge rejects.
+//   - A steady writer is a client of the load that writes to one group without a pause. r.observer
+//     tracks these writers.
+//   - A judge, such as judgeStatus, is the name of one property that the cluster must have. r.board
+//     counts the checks of each judge (Count), and records a failed check (Reject).
+//   - r.eventually repeats a check until it succeeds. If the time for healing passes first, it
+//     records a failed check.
 //   - To survey is to ask a node for the status of the whole cluster.
+//
+// The run can also test a real etcd (IsEtcd). The checks that are specific to flotilla are then
+// skipped.
+//
+// awaitHealing starts the members that are down. It then waits until every member is ready, every
+// steady writer has had a write acknowledged, and the status says that all is well. It is called
+// while no fault is in force.
 func (r *run) awaitHealing(ctx context.Context) error {
 	since := time.Now()
 	serves := func(ctx context.Context) error {
@@ -50,8 +54,8 @@ func (r *run) awaitHealing(ctx context.Context) error {
 		return err
 	}
 
-	// The standby, which keeps a copy of the cluster's data, is checked before the status, because
-	// it may have to wait for a new copy.
+	// The standby is a second cluster that keeps copies of keyspaces. Check it before the status,
+	// because it may need time to make a new copy.
 	if err := r.checkStandby(ctx); err != nil {
 		return err
 	}
@@ -77,6 +81,7 @@ func (r *run) awaitHealing(ctx context.Context) error {
 		return err
 	}
 
+	// Remember the groups' current voters and the keyspaces' sizes.
 	r.observer.updateGroups(status)
 	for _, k := range status.Keyspaces {
 		r.sizes.observe(keyspaceSize, k.SizeBytes)
@@ -84,8 +89,9 @@ func (r *run) awaitHealing(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// survey asks one of the nodes for the cluster's status, and rejects any divergence that the status
-// reports. The nodes take turns. If some are upgraded, only those are asked.
+// survey asks one of the nodes for the cluster's status. If the status reports that replicas
+// differ, it records a failed check. The nodes take turns. During an upgrade, only the nodes that
+// are upgraded already are asked, if there are any.
 func (r *run) survey(ctx context.Context, nodes []*cluster.Node) (*protocol.Status, error) {
 	upgraded := slices.DeleteFunc(slices.Clone(nodes), func(n *cluster.Node) bool {
 		// Version is "" for the program under test, and is set for a node that still runs a
@@ -107,8 +113,8 @@ func (r *run) survey(ctx context.Context, nodes []*cluster.Node) (*protocol.Stat
 	return status, nil
 }
 
-// settled returns nil if status shows a healthy cluster of exactly the members, with every replica
-// in its place.
+// settled returns nil if status says that the cluster is healthy, lists exactly the members that
+// the run expects, and has no group whose replicas are being moved.
 func (r *run) settled(status *protocol.Status) error {
 	if status.Verdict != protocol.Healthy && status.Verdict != "" { // Version 0.1 gives no verdict.
 		return errors.New(describe(status))
@@ -140,12 +146,13 @@ func describe(status *protocol.Status) string {
 	return text
 }
 
-// reportTimeout is how long status and health may take to report a fault. The docs promise a few
-// election timeouts for each. On a busy machine the time for healing (--heal) is raised, and
-// awaitReport then allows a third of that time, if that is longer.
+// reportTimeout is how long the status and the readiness check may take to report a fault. The docs
+// promise a few election timeouts for each. awaitReport allows a third of the time for healing
+// (--heal) instead if that is longer, because that flag is raised on a busy machine.
 const reportTimeout = 20 * time.Second
 
-// expectedFindings has for each fault the findings that report it correctly, if they name its node.
+// expectedFindings maps each kind of fault to the codes of the findings that report it correctly.
+// The finding must also name the node that the fault has struck.
 var expectedFindings = map[schedule.Kind][]string{
 	schedule.Kill:      {"node_down"},
 	schedule.Pause:     {"node_down", "node_silent"},
@@ -164,8 +171,8 @@ func (r *run) awaitReport(ctx context.Context, fault *activeFault) error {
 
 	limit := max(reportTimeout, r.healTimeout/3)
 	err := retry(ctx, limit, func(ctx context.Context) error {
-		// A node that can answer must refuse the check of its readiness. A paused or dead node
-		// cannot answer.
+		// If the node can answer at all, it must say that it is not ready (ErrRefused). A paused or
+		// dead node cannot answer.
 		if fault.Kind != schedule.Pause && n.Running() {
 			if err := n.Ready(ctx); err == nil {
 				return errors.New("it says that it is ready")
@@ -200,20 +207,20 @@ func reports(status *protocol.Status, codes []string, id int) bool {
 	})
 }
 
-// dataLossLine finds the lines with which a node says that its directory lacks what it has stored.
+// dataLossLine matches the log lines in which a node says that its directory has lost data.
 // Released versions use the last wording.
 var dataLossLine = regexp.MustCompile(`contradicts what it stored|the log cannot be opened|this disk is no longer usable|this disk is given up`)
 
-// divergenceLine finds the lines with which a node reports that logs or hashes differ, even if only
-// in one round of checks.
+// divergenceLine matches the log lines in which a node reports that the logs or hashes of replicas
+// differ, even if they differed in only one comparison.
 var divergenceLine = regexp.MustCompile(`replicas have diverged|replicas of a group differ|differs from a majority`)
 
-// caughtPanic finds the line with which a node reports a panic that it has survived. Released
+// caughtPanic matches the log line in which a node reports a panic that it has survived. Released
 // versions use the second wording.
 var caughtPanic = regexp.MustCompile(`recovered from a panic|a bug has made work fail`)
 
-// searchLog judges what n has logged since the last search. A node repairs a divergence or a loss
-// within seconds, so status may never show it.
+// searchLog checks what n has logged since the last search for a divergence, a panic or a loss of
+// data. A node repairs a divergence or a loss within seconds, so the status may never show it.
 func (r *run) searchLog(n *cluster.Node) error {
 	log, err := os.Open(n.Log())
 	if err != nil {
@@ -226,7 +233,7 @@ func (r *run) searchLog(n *cluster.Node) error {
 
 	r.board.Count(judgeDataKept, 1)
 	r.board.Count(judgePanics, 1)
-	// logsRead advances by whole lines, so the next search begins where this one ends.
+	// r.logsRead has the offset up to which each log was searched. It advances by whole lines.
 	for lines := bufio.NewReader(log); ; {
 		line, err := lines.ReadString('\n')
 		if err == io.EOF { // The node has yet to write the rest of this line.
@@ -245,16 +252,17 @@ func (r *run) searchLog(n *cluster.Node) error {
 			r.board.Reject(judgePanics, "%v logged: %s", n, line)
 			return errRejected
 		case dataLossLine.MatchString(line) && !r.exits.isDamaged(n):
-			// Such a line is expected only if the run has damaged that node's files on purpose.
+			// A loss of data is acceptable only if the run has damaged the node's files on purpose
+			// (isDamaged), which it has not here.
 			r.board.Reject(judgeDataKept, "%v logged: %s", n, line)
 			return errRejected
 		}
 	}
 }
 
-// countChecks waits until the running nodes have compared replicas and found them equal, and
-// credits those comparisons to the judge of divergence. Without it, a cluster that compares nothing
-// would pass too.
+// countChecks waits until the running nodes have compared replicas and found them equal, and counts
+// those comparisons as checks of judgeDiverged. Without this, a cluster that never compares its
+// replicas would pass too.
 func (r *run) countChecks(ctx context.Context) error {
 	// Skip this while some member still runs a released version.
 	if r.oldVersion() != "" {
@@ -272,13 +280,15 @@ func (r *run) countChecks(ctx context.Context) error {
 		if agreed == 0 {
 			return errors.New("no comparison has come to an end")
 		}
-		// eventually counts one more check when this function succeeds.
+		// Subtract one, because eventually counts one more check when this function succeeds.
 		r.board.Count(judgeDiverged, int(agreed)-1)
 		return nil
 	})
 }
 
-// lastChecks judges the idle cluster, stops it and has its files verified.
+// lastChecks runs at the end of a run. It pauses the writer that keeps the storage busy (r.churn),
+// lets the cluster heal, and checks its data. It then stops the nodes, and verifies their files
+// offline.
 func (r *run) lastChecks(ctx context.Context) error {
 	r.churn.quiet.Store(true)
 	if err := r.awaitHealing(ctx); err != nil {
@@ -292,10 +302,12 @@ func (r *run) lastChecks(ctx context.Context) error {
 	if err := r.checkTenants(ctx, everyTenant); err != nil {
 		return err
 	}
+	// Check that the run has switched keyspaces between the cluster and the standby often enough.
 	if err := r.checkSwitchCount(); err != nil {
 		return err
 	}
 
+	// Check every replica of the run's large keyspace.
 	if err := r.checkBulkEverywhere(ctx, judgeBulk); err != nil {
 		return err
 	}

@@ -8,12 +8,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// poll handles every Ready of n's core, as a real host would. It reports each thing that the core
-// does as an Event (c.emit). The cluster's model follows those events, and checks Raft's
-// invariants.
+// poll does all the work that n's Raft core asks for, as a real host would.
 //
-// poll queues the write of a Ready before it sends the messages, so that the model knows the
-// entries which they mention.
+// A core does no I/O itself. It hands out a Ready, which lists an update to write to disk, messages
+// to send, finished reads, and committed entries to apply. poll takes Readys until the core has no
+// more. It reports each thing that the core does as an Event (c.emit). The cluster's model follows
+// those events, and checks Raft's invariants. c.err is the first violation that was found, and ends
+// the test.
+//
+// poll queues the update of a Ready before it sends the messages, so that the model already knows
+// the entries that the messages mention.
 func (c *Cluster) poll(n *node) {
 	for range readyLimit {
 		if c.err != nil {
@@ -36,7 +40,7 @@ func (c *Cluster) poll(n *node) {
 }
 
 // report emits an EventAwake if the core has woken up, and an EventState if its state or membership
-// differs from the one last reported.
+// has changed. n.asleep, n.last and n.membership hold what was last reported.
 func (c *Cluster) report(n *node) {
 	if n.asleep && !n.core.Asleep() {
 		n.asleep = false
@@ -54,14 +58,16 @@ func (c *Cluster) report(n *node) {
 	})
 }
 
-// handleReady carries out everything in a Ready except its update. It then overwrites the Ready's
-// buffers, to expose a core that keeps using them.
+// handleReady carries out everything in a Ready except its update. It also overwrites the Ready's
+// slices, so that a test fails if the core still relies on their content.
 func (c *Cluster) handleReady(n *node, rd *raft.Ready) {
 	for i := range rd.Messages {
 		m := rd.Messages[i]
 		m.Entries = slices.Clone(m.Entries)
 		// No valid message has this type, so a core that sends from this buffer again is caught.
 		rd.Messages[i] = wire.Message{Type: 255}
+		// A core must never send a MsgSnapshot in a Ready. It asks for a snapshot with NeedSnapshot
+		// instead.
 		misaddressed := m.From != n.id || m.To == n.id || m.To == wire.NoNode || m.Group != Group
 		if misaddressed || !m.Type.Valid() || m.Type == wire.MsgSnapshot {
 			c.fail("core", fmt.Errorf("node %s sends what it must not: %s", n.id, FormatMessage(&m)))
@@ -90,12 +96,15 @@ func (c *Cluster) handleReady(n *node, rd *raft.Ready) {
 		})
 	}
 	clear(rd.NeedSnapshot)
+	// Remember the learners that have caught up, and queue the committed entries for Apply.
 	n.promotable = append(n.promotable[:0], rd.Promotable...)
 	n.toApply = append(n.toApply, rd.Committed...)
 	clear(rd.Committed)
 }
 
-// takeUpdate queues the update of a Ready, if it has one, on n's disk.
+// takeUpdate queues the update of a Ready as a write to n's simulated disk. The Ready's Token
+// identifies that write. A Token of 0 means that there is nothing to write, so the update must then
+// be empty.
 func (c *Cluster) takeUpdate(n *node, rd *raft.Ready) {
 	u := rd.Update
 	if rd.Token == 0 {
@@ -113,8 +122,12 @@ func (c *Cluster) takeUpdate(n *node, rd *raft.Ready) {
 	c.emit(&Event{Kind: EventWrite, Node: n.id, Token: rd.Token, Update: cloneUpdate(u)})
 }
 
-// Apply gives the state machine of node id up to limit of the committed entries that wait there,
-// and tells the core. It returns their number.
+// Apply applies up to limit of the committed entries that are queued at node id, and tells the
+// core. It returns how many it applied. The node's state machine, n.machine, is simply the list of
+// the data entries that were applied.
+//
+// Each call into the core goes through c.guard, which records a panic as a violation and then
+// calls poll.
 func (c *Cluster) Apply(id wire.NodeID, limit int) int {
 	n := c.nodes[id]
 	if n == nil || n.core == nil {

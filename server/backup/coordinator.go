@@ -9,31 +9,32 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The cluster's backup lies in one folder of the bucket. The nodes upload packs there, which are
-// objects with the recent data of many keyspaces. One node, the coordinator, does the work that
-// concerns the whole folder:
+// The cluster's backup lies in one folder of the bucket. The Shipper of each node uploads packs
+// there, which are objects with the recent data of many keyspaces. One node, the coordinator, does
+// the work that concerns the whole folder:
 //
-//   - It saves the catalog.
-//   - It sorts the packs, which moves their data into a folder for each keyspace.
-//   - It audits, which is to look for objects that the bucket has lost.
+//   - It saves the catalog, which is the state of group 0.
+//   - It sorts the packs. To sort a pack is to move its data into a separate folder for each
+//     keyspace.
+//   - It audits the folder, that is, it looks for objects that the bucket has lost.
 //   - It applies the retention, which deletes old data.
 //
-// The coordinator is the leader of group 0. While there is none, the node with the lowest id stands
-// in as the "acting" coordinator. Otherwise the packs would pile up, and every restore and every
-// cold start reads the index of each.
+// The coordinator is the leader of group 0. While there is none, the reachable node with the lowest
+// id stands in as the "acting" coordinator. Otherwise the packs would pile up, and slow down every
+// restore and every cold start, which read the index of each pack.
 //
-// A partition can give each side a coordinator. That does no harm except for extra requests. An
-// acting coordinator never applies the retention, because it cannot know that its settings are
-// the newest.
+// A network partition can give each side a coordinator. That does no harm except for extra
+// requests. An acting coordinator never applies the retention, because it cannot know that its
+// settings are the newest.
 
-// isCoordinator reports whether this node is the coordinator, or acts as one. A node that reaches
-// no other never acts as one.
+// isCoordinator reports whether this node is the coordinator or the acting coordinator. To be the
+// acting coordinator, it must reach at least one other node, and must be serving requests.
 func (s *Shipper) isCoordinator() bool {
 	if s.leads(wire.MetadataGroup) {
 		return true
 	}
 	reached := s.host.Reached()
-	// reached is sorted, and includes this node.
+	// reached has the ids of the nodes that this node reaches, including its own, in rising order.
 	return len(reached) > 1 && reached[0] == s.host.NodeID() && !s.catalogHasLeader() && s.host.Serving()
 }
 
@@ -50,23 +51,27 @@ func (s *Shipper) mayApplyRetention() bool {
 	return s.leads(wire.MetadataGroup) && s.isReconciled(s.host.View())
 }
 
-// maySaveCatalog reports whether the coordinator may save its catalog. An acting coordinator does
-// so only if it has applied more than the catalog in the folder has (at.Index), or if an audit has
-// found that catalog missing (Baseless).
+// maySaveCatalog reports whether the coordinator may save its catalog. An acting coordinator may do
+// so only if its catalog is newer than the saved one, or if an audit has found that the saved one
+// is missing (Baseless).
 func (s *Shipper) maySaveCatalog(view *catalog.View) bool {
 	meta, _ := s.host.Replica(wire.MetadataGroup)
-	at, _, _ := s.tracker.position(wire.MetadataGroup)
+	saved, _, _ := s.tracker.position(wire.MetadataGroup)
 	// In any case the local replica of group 0 must be healthy, and known to continue the history
-	// that the folder has.
+	// in the folder. That is not known while the group is unverified, which means that its log has
+	// yet to be compared with the folder, or before isReconciled holds.
 	return meta.Err == nil && !s.isUnverified(wire.MetadataGroup) && s.isReconciled(view) &&
-		(s.leads(wire.MetadataGroup) || meta.Applied > at.Index || s.audits.of(wire.MetadataGroup).Baseless)
+		(s.leads(wire.MetadataGroup) || meta.Applied > saved.Index || s.audits.of(wire.MetadataGroup).Baseless)
 }
 
-// sortIfOverdue sorts the packs in place of an acting coordinator that fails to, because it runs an
-// older version or cannot reach the bucket. The age of the oldest pack shows that. The node with
-// the second lowest id steps in after one sortInterval, the third after two, and so on.
+// sortIfOverdue sorts the packs if the acting coordinator has not done so, for example because it
+// runs an older version or cannot reach the bucket. The age of the oldest pack shows whether
+// sorting is overdue. The node with the second lowest id steps in when that age reaches one
+// sortInterval, the third at two intervals, and so on.
 func (s *Shipper) sortIfOverdue(settings catalog.Backup) {
 	rank := slices.Index(s.host.Reached(), s.host.NodeID())
+	// There is nothing to do if no backup is configured, if this node has the lowest id, if there
+	// is a regular coordinator, or if this node may not write to the folder (ownsFolder).
 	if settings.IsZero() || rank == 0 || s.catalogHasLeader() || !s.ownsFolder() {
 		return
 	}

@@ -14,16 +14,23 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file has the checks of a user's state machine. Each gets a checkRun, which keeps one log and
-// offers these helpers:
+// This file has the checks of a user's state machine. Each gets a checkRun, t, which keeps one log
+// and offers these helpers:
 //
 //   - next(n) adds n random commands to the log and returns them. t.last is the log's last index.
 //   - machine(cmds) makes a new machine that has applied cmds.
-//   - stateOf(m) returns the bytes of a snapshot of m, and wantState compares m with such bytes.
+//   - apply(m, cmds) applies cmds to m in batches, and returns their results.
+//   - stateOf(m) returns the bytes of a snapshot of m. wantState fails the test unless a snapshot
+//     of m has the given bytes.
 //   - restored(state) makes a new machine from such bytes.
+//   - must(err, what) fails the test if err is not nil.
 //
-// To freeze a machine is to take an unchanging view of its state, which is then written as a
-// snapshot while the machine goes on. A log entry may hold several commands, which share its index.
+// t.Query and t.Reopen are optional functions of the user. The first makes a random query, and the
+// second closes a machine on disk and opens it again.
+//
+// To freeze a machine is to take an unchanging view of its state. That view is written as a
+// snapshot while the machine applies further commands. A log entry may hold several commands, which
+// share its index.
 //
 // checkSameLog checks that results and snapshot bytes do not depend on how a log is cut into
 // batches.
@@ -31,7 +38,7 @@ func checkSameLog(t *checkRun) {
 	cmds := t.next(historyCommands)
 	one, other := t.machine(nil), t.machine(nil)
 	want := t.apply(one, cmds)
-	// Batches of 7 commands are cut differently from the usual ones.
+	// Apply the same commands in batches of 7, which differs from the size that t.apply uses.
 	got, err := apply(other, cmds, 7)
 	t.must(cmp.Or(err, sameResults(want, got)), "the same log in other batches")
 	state := t.stateOf(one)
@@ -39,20 +46,22 @@ func checkSameLog(t *checkRun) {
 	t.wantState(other, state, "the same log in other batches")
 }
 
-// checkSharedIndex checks that every command of an entry counts. A machine that assumes one command
-// per index keeps only the first or the last of an entry. It does so on all replicas alike, so no
-// comparison of replicas shows it.
+// checkSharedIndex checks that every command of an entry takes effect. A machine that assumes one
+// command per index keeps only the first or the last command of an entry. It makes that mistake on
+// every replica, so comparing replicas would not reveal it.
 func checkSharedIndex(t *checkRun) {
-	// Make two logs that agree only in the first command of each entry, or only in the last. A
-	// machine that keeps only that command cannot tell them apart.
+	// Make two logs with perEntry commands in each entry. They agree only in the command at
+	// position kept of each entry, which is the first or the last. A machine that keeps only that
+	// command reaches the same state from both logs.
 	for _, kept := range []int{0, perEntry - 1} {
 		one := t.next(probedEntries * perEntry)
 		other := t.next(probedEntries * perEntry)
 		for i := kept; i < len(one); i += perEntry {
 			other[i].Data = one[i].Data
 		}
-		// Some correct machines cannot tell the logs apart either. So it is a fault only if the
-		// machine does tell them apart when each command has an entry of its own.
+		// A correct machine may also reach the same state, for example if each command overwrites
+		// the whole state. So report a fault only if the states do differ when each command has an
+		// entry of its own.
 		if !t.distinguishes(one, other, perEntry) && t.distinguishes(one, other, 1) {
 			t.Fatalf(
 				"of %d commands with the same Index, only number %d has an effect. A node packs concurrent commands into one entry, "+
@@ -64,8 +73,9 @@ func checkSharedIndex(t *checkRun) {
 	}
 }
 
-// distinguishes reports whether two lists of commands ever lead to different states. It numbers the
-// commands anew, so that each log entry holds the given number of them.
+// distinguishes reports whether two lists of commands ever lead to different states. It first
+// overwrites the commands' indexes, so that each log entry holds commandsPerEntry commands. It
+// compares the states after every perEntry commands.
 func (t *checkRun) distinguishes(one, other []multiraft.Command, commandsPerEntry int) bool {
 	a, b := t.machine(nil), t.machine(nil)
 	for i := range one {
@@ -82,12 +92,12 @@ func (t *checkRun) distinguishes(one, other []multiraft.Command, commandsPerEntr
 	return false
 }
 
-// checkRestoreAtLaterIndex checks a snapshot whose index is above that of its last command, as
-// after an election. The machine must take the index from the argument of Restore, and not from
-// the state.
+// checkRestoreAtLaterIndex checks a snapshot whose index is above that of its last command. That
+// happens after an election, because a new leader appends an entry without commands. The machine
+// must take the index from the argument of Restore, and not from the state.
 func checkRestoreAtLaterIndex(t *checkRun) {
 	m := t.machine(t.next(followUpCommands))
-	// t.last is the last index of the log. Add two entries without commands.
+	// Add two entries without commands to the log. t.restored passes t.last to Restore.
 	t.last += 2
 	replica := t.restored(t.stateOf(m))
 	// A machine on disk must report that index when it is opened again.
@@ -103,10 +113,10 @@ func checkRestoreAtLaterIndex(t *checkRun) {
 	t.must(sameResults(t.apply(m, rest), t.apply(replica, rest)), "restored and gone on")
 }
 
-// checkComparable checks a Comparable machine, whose replicas the cluster compares by hashing their
-// frozen states. Correct replicas must give the same bytes and format, even if they have applied
-// the log in other batches or were restored. Commands that are applied after the freeze must not
-// matter either. Otherwise a cluster would discard a correct replica.
+// checkComparable checks a machine that implements Comparable. The cluster compares the replicas of
+// such a machine by hashing their frozen states, and discards a replica that differs. So correct
+// replicas must give the same bytes and format, even if they have applied the log in other batches
+// or were restored. Commands that are applied after the freeze must not change the bytes either.
 func checkComparable(t *checkRun) {
 	first := t.next(historyCommands)
 	one := t.machine(first)
@@ -165,7 +175,8 @@ func checkQueries(t *checkRun) {
 }
 
 // checkFrozenStays checks that Apply neither changes a frozen state nor waits while another
-// goroutine writes it. With -race it also finds memory that the two share.
+// goroutine writes that state. With -race it also detects memory that the machine and the frozen
+// state share unsafely.
 func checkFrozenStays(t *checkRun) {
 	m := t.machine(nil)
 	for round := range 5 {
@@ -230,8 +241,8 @@ func (g *gate) Write(b []byte) (int, error) {
 	return g.Writer.Write(b)
 }
 
-// checkRestoredContinues checks that Restore gives an empty or lagging machine the exact state of
-// the source, and the same later results.
+// checkRestoredContinues checks that Restore gives an empty or lagging machine exactly the state of
+// the machine that made the snapshot. Both must also give the same results for later commands.
 func checkRestoredContinues(t *checkRun) {
 	first := t.next(historyCommands)
 	m, behind := t.machine(first), t.machine(first)
@@ -274,8 +285,8 @@ func checkRestoreIsAtomic(t *checkRun) {
 		}
 		t.wantState(m, before, "after a state that %s was refused", what)
 	}
-	// Cut the state off at many offsets. A final newline does not count, because json.Encoder adds
-	// one after a value that is already whole.
+	// Truncate the state at many offsets. Removing only a final newline is not tried, because
+	// json.Encoder adds one after a value that is complete without it.
 	for _, n := range sampleOffsets(len(bytes.TrimSuffix(state, []byte("\n")))) {
 		refused(fmt.Sprintf("is cut off at %d", n), bytes.NewReader(state[:n]))
 	}
@@ -290,7 +301,7 @@ func checkRestoreIsAtomic(t *checkRun) {
 	t.wantState(m, state, "the whole state, after all")
 }
 
-// sampleOffsets returns offsets spread over n bytes, or all of them if n is small.
+// sampleOffsets returns at most damageOffsets offsets that are spread evenly over n bytes.
 func sampleOffsets(n int) []int {
 	var at []int
 	for i := 0; i < n; i += 1 + (n-1)/damageOffsets {
@@ -310,7 +321,7 @@ func checkDamagedState(t *checkRun) {
 		damaged := bytes.Clone(state)
 		damaged[at] ^= 1 << (i % 8)
 		err := victim.Restore(t.last, bytes.NewReader(damaged))
-		if err == nil { // undetected, so the machine has another state now
+		if err == nil { // the damage was accepted, so start again with an empty machine
 			victim = t.machine(nil)
 			continue
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+// purgeCommand returns the command "backup purge". from is the help text of its flag --from.
 func purgeCommand(sh *shell.Shell, from string) *cli.Command {
 	return &cli.Command{
 		Name:      "purge",
@@ -31,9 +32,15 @@ func purgeCommand(sh *shell.Shell, from string) *cli.Command {
 	}
 }
 
-// backupPurge removes a deleted keyspace from the backup. Several groups may have had its name over
-// time. It refuses while one of them is not deleted, unless --earlier selects only the deleted
-// groups or --force skips the check.
+// backupPurge removes the data of a deleted keyspace from the backup.
+//
+// The backup stores data by group. A name can belong to several groups over time, for example when
+// a keyspace is deleted and created again. The command purges all groups that have had the name,
+// and refuses if one of them is not deleted. With --earlier it purges only the deleted groups
+// instead. With --force it skips the check.
+//
+// The command reads and changes the backup directly. c.Client is set only if the backup is that of
+// the running cluster.
 func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	name := shell.ReadKeyspaceNames(s, 1)[0]
 	earlier := s.On("earlier")
@@ -44,35 +51,40 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	}
 
 	return withBackup(ctx, sh, s, func(c connect.Connection, reader *backup.Reader) error {
-		// all are the groups that have had the name, and ids are those to purge. With --force,
-		// those are all of them. Otherwise they are only the deleted ones. The running cluster says
-		// which are deleted, and then also gives the present names of the others (left). Without a
-		// cluster (c.Client is nil), the catalog in the backup decides.
+		// all lists the groups that have had the name. toPurge lists the deleted ones, or all of
+		// them with --force. The running cluster says which are deleted, and also gives the current
+		// names of the others (liveNames). Without a cluster, the catalog that is saved in the
+		// backup decides.
 		all, err := reader.Groups(c.BaseCtx, name)
-		ids, left := all, []string(nil)
+		toPurge, liveNames := all, []string(nil)
 		if err == nil && !force && c.Client != nil {
-			ids, left, err = deletedAmong(c, all)
+			toPurge, liveNames, err = deletedAmong(c, all)
 		} else if err == nil && !force {
-			ids, err = reader.Deleted(c.BaseCtx, all)
+			toPurge, err = reader.Deleted(c.BaseCtx, all)
 		}
 
 		switch {
 		case err != nil:
 			return err
 		case len(all) == 0:
+			// The keyspace may be in another life, which is a separate history of the cluster in
+			// the same place, such as the one before a restore.
 			return suggestOtherLives(
 				c.BaseCtx,
 				reader,
 				name,
 				fmt.Errorf("%w: it has no keyspace %s", backup.ErrNoMoment, name),
 			)
-		case len(ids) == 0 || len(ids) < len(all) && !earlier:
-			return notDeleted(name, left, all, ids)
+		case len(toPurge) == 0 || len(toPurge) < len(all) && !earlier:
+			// No group is deleted, or only some are and --earlier was not given.
+			return notDeleted(name, liveNames, all, toPurge)
 		case !yes:
+			// Ask for confirmation, and show the history that will be lost. If that cannot be
+			// listed, say so and ask anyway.
 			loss := shell.Loss{
-				Question: fmt.Sprintf("Remove keyspace %s (groups %v) from the backup for good?", name, ids),
+				Question: fmt.Sprintf("Remove keyspace %s (groups %v) from the backup for good?", name, toPurge),
 			}
-			history, err := describeHistory(c.BaseCtx, reader, name, ids)
+			history, err := describeHistory(c.BaseCtx, reader, name, toPurge)
 			if err != nil {
 				loss.Costs = connect.UnknownCost(err)
 			}
@@ -82,7 +94,7 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 			}
 		}
 
-		done, err := reader.Purge(c.BaseCtx, ids)
+		done, err := reader.Purge(c.BaseCtx, toPurge)
 		// An ObjectError names a damaged pack. A pack is an object with data of several keyspaces,
 		// so a purge must rewrite it without this keyspace, which fails for a damaged one.
 		if exit.HasCause[*backup.ObjectError](err) {
@@ -94,8 +106,7 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 			return exit.New(exit.Unavailable, err, "a part may be purged already: check that you may write and delete there, and repeat the command")
 		}
 
-		// The bucket may hold other lives, which are separate histories of the cluster, such as the
-		// one before a restore. The purge has not touched them, so tell the operator.
+		// The purge has not touched the other lives, so tell the operator about them.
 		others, err := reader.OtherLives(c.BaseCtx)
 		if err != nil {
 			return exit.New(exit.Unavailable, err, "this history of the backup is purged; check for others: flotilla backup lives")
@@ -128,16 +139,16 @@ func describeHistory(ctx context.Context, r *backup.Reader, name string, ids []w
 	return history, nil
 }
 
-// notDeleted returns the error that refuses a purge. left has the current names of the groups that
-// are not deleted, if a cluster has reported them.
-func notDeleted(name string, left []string, all, deleted []wire.GroupID) error {
+// notDeleted returns the error that refuses a purge. liveNames has the current names of the groups
+// that are not deleted, if a cluster has reported them.
+func notDeleted(name string, liveNames []string, all, deleted []wire.GroupID) error {
 	const earlier = "--earlier takes only the deleted keyspaces of that name"
-	if len(left) > 0 {
+	if len(liveNames) > 0 {
 		return exit.New(
 			exit.Refused,
 			fmt.Errorf("the data of keyspace %s is not deleted: the cluster has it as %s",
-				name, strings.Join(left, " and ")),
-			"first run 'flotilla keyspace delete "+strings.Join(left, "' and 'flotilla keyspace delete ")+"'; "+earlier,
+				name, strings.Join(liveNames, " and ")),
+			"first run 'flotilla keyspace delete "+strings.Join(liveNames, "' and 'flotilla keyspace delete ")+"'; "+earlier,
 		)
 	}
 	ids := slices.DeleteFunc(slices.Clone(all), func(id wire.GroupID) bool {
@@ -150,7 +161,7 @@ func notDeleted(name string, left []string, all, deleted []wire.GroupID) error {
 
 // deletedAmong returns the ids that are not keyspaces of the cluster any more, and the current
 // names of the others.
-func deletedAmong(c connect.Connection, ids []wire.GroupID) (deleted []wire.GroupID, left []string, _ error) {
+func deletedAmong(c connect.Connection, ids []wire.GroupID) (deleted []wire.GroupID, liveNames []string, _ error) {
 	ctx, cancel := context.WithTimeout(c.BaseCtx, c.Timeout)
 	defer cancel()
 	live, err := c.Keyspaces(ctx)
@@ -161,8 +172,8 @@ func deletedAmong(c connect.Connection, ids []wire.GroupID) (deleted []wire.Grou
 	for _, k := range live {
 		if i := slices.Index(deleted, k.Group); i >= 0 {
 			deleted = slices.Delete(deleted, i, i+1)
-			left = append(left, k.Name)
+			liveNames = append(liveNames, k.Name)
 		}
 	}
-	return deleted, left, nil
+	return deleted, liveNames, nil
 }

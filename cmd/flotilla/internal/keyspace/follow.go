@@ -26,13 +26,15 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// linkPollInterval is how often a command that waits for a link asks for its progress.
+// linkPollInterval is how often a long-running command asks the cluster for its progress.
 const linkPollInterval = time.Second
 
-// linkCommands returns the subcommands of keyspace for a live migration or a standby, in the order
-// of their use. A link makes a keyspace replicate a source, which is an etcd or another keyspace.
-// The "switch" later makes the keyspace take the writes itself, and "fences" the source, so that
-// the source takes no more.
+// linkCommands returns the subcommands of "flotilla keyspace" for a live migration or a standby, in
+// the order of their use.
+//
+// A link makes a keyspace replicate a source, which is an etcd or another keyspace. The keyspace is
+// then said to follow the source. A switch later makes the keyspace take the writes itself. It also
+// fences the source, which means that the source refuses further writes.
 func linkCommands(sh *shell.Shell) []*cli.Command {
 	return []*cli.Command{
 		{
@@ -72,7 +74,8 @@ func readLinkSource(s *cmdline.Settings) func(ops.Source) ops.Source {
 	from := s.Items(s.Find("from"))
 	credentials := s.Text("credentials")
 	forward := s.On("forward")
-	// Check the URLs here, so that a password in one is never sent to the cluster.
+	// Check the URLs here, so that a URL that contains a password is never sent to the cluster. The
+	// argument false only chooses the default scheme, which does not matter for the check.
 	if _, err := source.ParseEndpoints(from, false); err != nil && s.Given("from") {
 		s.Invalid(s.Find("from"), "%v", err)
 	}
@@ -81,30 +84,33 @@ func readLinkSource(s *cmdline.Settings) func(ops.Source) ops.Source {
 			credentials)
 	}
 
-	return func(now ops.Source) ops.Source {
+	return func(settings ops.Source) ops.Source {
 		if s.Given("from") {
-			now.Endpoints = from
+			settings.Endpoints = from
 		}
 		if s.Given("credentials") {
-			now.Credentials = credentials
+			settings.Credentials = credentials
 		}
 		if s.Given("forward") {
-			now.Forward = forward
+			settings.Forward = forward
 		}
-		return now
+		return settings
 	}
 }
 
 // keyspaceFollow creates a keyspace that follows a source, or changes the link of an existing one.
-// It reads the present link, applies the given flags to its settings, and sends the result to the
+// It reads the current link, applies the given flags to its settings, and sends the result to the
 // cluster. If that would discard data or change who may write, it first asks for confirmation.
 //
 // The link's state decides what the command means:
-//   - While the keyspace follows, it changes the settings.
-//   - If the keyspace has diverged from its source, it replaces the data by a new copy.
+//   - While the keyspace follows, the command changes the settings.
+//   - If the keyspace has diverged, which means that it differs from its source, the command
+//     replaces the data by a new copy.
 //   - If the keyspace has switched, the link only keeps the old source fenced, and the command
-//     changes how it reaches that source. But if another keyspace has in turn taken over from this
-//     one, --from makes this one follow again.
+//     changes how the cluster reaches that source. But if the writes have since been switched away
+//     from this keyspace to another, --from makes this keyspace a follower again.
+//
+// The command can take long, so most of its calls use c.BaseCtx, the context without --timeout.
 func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	name := shell.ReadKeyspaceNames(s, 1)[0]
 	withFlags := readLinkSource(s)
@@ -114,30 +120,30 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	// configure --anew", and must not discard a copy here.
 	anew := s.On("anew") && !s.Inherited(s.Find("anew"))
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
-		// Start from the present link. was is zero if the keyspace does not exist yet (ErrNotFound)
-		// or has no link.
-		was, err := ops.ShowLink.Call(ctx, c, ops.KeyspaceRequest{Keyspace: name})
-		switched := was.State == linkwire.Switched.String()
+		// Start from the current link. oldLink is zero if the keyspace does not exist yet
+		// (ErrNotFound) or has no link.
+		oldLink, err := ops.ShowLink.Call(ctx, c, ops.KeyspaceRequest{Keyspace: name})
+		switched := oldLink.State == linkwire.Switched.String()
 		// Forwarding has no meaning after the switch.
-		was.Source.Forward = was.Source.Forward && !switched
-		q := ops.FollowRequest{
+		oldLink.Source.Forward = oldLink.Source.Forward && !switched
+		request := ops.FollowRequest{
 			Keyspace: name,
-			Source:   withFlags(was.Source),
+			Source:   withFlags(oldLink.Source),
 			Quota:    quota,
 			Anew:     anew,
 		}
-		// A keyspace is not a follower if it has no link (State is empty), or has switched. Without
-		// --from, the command refuses such a keyspace, except to give a switched one new
-		// credentials, with which it keeps its old source fenced.
+		// A keyspace is not a follower if it has no link (State is empty), or has switched. The
+		// command refuses such a keyspace unless --from is given. The exception is --credentials
+		// for a switched keyspace, which still needs credentials to keep its old source fenced.
 		exists := err == nil
-		notFollower := was.State == "" || switched && !s.Given("credentials")
+		notFollower := oldLink.State == "" || switched && !s.Given("credentials")
 		switch {
 		case err != nil && !errors.Is(err, client.ErrNotFound):
 			return err
 		case exists && notFollower && !s.Given("from"):
 			return exit.New(exit.Precondition, fmt.Errorf("keyspace %s exists, and is not a follower", name),
 				"choose another name, or delete that keyspace first; if another has taken over from it, name that one with --from")
-		case len(q.Source.Endpoints) == 0:
+		case len(request.Source.Endpoints) == 0:
 			// Usagef takes the hint, and returns a function that formats the error.
 			return cmdline.Usagef("name the source: flotilla keyspace follow %s --from URL[,URL]",
 				name)("there is no keyspace %s yet, and --from is missing", name)
@@ -148,20 +154,21 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		// which data is given up.
 		loss := shell.Loss{
 			Question: "Go on?",
-			Rights:   effectsOfForwarding(name, was, q.Source),
+			Rights:   effectsOfForwarding(name, oldLink, request.Source),
 			Yes:      yes,
 		}
-		// Warn if the certificates of a deleted keyspace of this name would open the new one.
-		// ForReturningClients leaves out the advice to revoke them, because clients that move back
-		// from the source to this cluster need them.
+		// If a deleted keyspace had this name, its clients' certificates may give access to the new
+		// keyspace. ReusedNames returns the warnings about that. ForReturningClients removes the
+		// advice to revoke the certificates, because clients that move back from the source to this
+		// cluster need them.
 		for _, warning := range c.ReusedNames(sh, yes, name) {
 			loss.Rights = append(loss.Rights, ops.ForReturningClients(warning))
 		}
-		if was.State == linkwire.Diverged.String() {
+		if oldLink.State == linkwire.Diverged.String() {
 			loss.Costs = []string{
 				"this replaces the diverged data of keyspace " + name + " by a new copy of the source",
 			}
-		} else if q.Anew && exists {
+		} else if request.Anew && exists {
 			loss.Costs = []string{
 				"this replaces the data of keyspace " + name +
 					" by a new copy of the source, and sets it aside under another name",
@@ -169,32 +176,33 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		}
 
 		err = sh.ConfirmAndRun(c.BaseCtx, loss, func() (err error) {
-			followed, err = callLink(sh, c, ops.Follow, name, q, "the cluster copies the source")
+			followed, err = callLink(sh, c, ops.Follow, name, request, "the cluster copies the source")
 			return err
 		})
 		if err != nil {
 			return err
 		}
-		// If the keyspace had switched before this command, it either still has, or the command has
-		// made it a follower again. Ask which it is, to print the right result.
+		// A keyspace that had switched is now either still switched, or a follower again. Read its
+		// link to print the right result. If that read fails, assume that it is still switched.
 		if switched {
-			now, err := ops.ShowLink.Call(c.BaseCtx, c, ops.KeyspaceRequest{Keyspace: name})
-			switched = err != nil || now.State == was.State
+			newLink, err := ops.ShowLink.Call(c.BaseCtx, c, ops.KeyspaceRequest{Keyspace: name})
+			switched = err != nil || newLink.State == oldLink.State
 		}
 
 		sh.PrintNotes(followed.Notes)
-		return sh.ShowDone(c.Mode, followedText(q, followed, switched), struct {
+		return sh.ShowDone(c.Mode, followedText(request, followed, switched), struct {
 			Name string `json:"name"`
 			ops.Source
 			ops.Followed
-		}{name, q.Source, followed})
+		}{name, request.Source, followed})
 	})
 }
 
-// effectsOfForwarding says who gains or loses the right to write when --forward changes.
-func effectsOfForwarding(name string, was ops.Link, next ops.Source) []string {
+// effectsOfForwarding describes who gains or loses the right to write when --forward changes. With
+// forwarding, a follower passes its clients' writes on to its source.
+func effectsOfForwarding(name string, oldLink ops.Link, next ops.Source) []string {
 	switch {
-	case was.Source.Forward == next.Forward:
+	case oldLink.Source.Forward == next.Forward:
 		return nil
 	case next.Forward:
 		return []string{fmt.Sprintf("whoever may write to keyspace %s will then write to its source", name)}
@@ -205,6 +213,7 @@ func effectsOfForwarding(name string, was ops.Link, next ops.Source) []string {
 	}
 }
 
+// followedText returns the message that keyspace follow prints when it has succeeded.
 func followedText(q ops.FollowRequest, followed ops.Followed, switched bool) string {
 	from := strings.Join(q.Source.Endpoints, ",")
 	if switched {
@@ -258,8 +267,9 @@ func comparisonText(name string, r ops.Comparison) string {
 	return message
 }
 
-// callLink runs a command on the link of a keyspace without a timeout, and shows its progress. work
-// describes the command in the progress line.
+// callLink calls the cluster's operation op with the request q, and shows the progress of the link
+// of keyspace name meanwhile. The call has no timeout. work describes the operation in the progress
+// line. callLink also adapts the hint of an error.
 func callLink[Request, Reply any](
 	sh *shell.Shell,
 	c connect.Connection,
@@ -275,19 +285,22 @@ func callLink[Request, Reply any](
 	stop()
 	showing.Wait()
 	if e, ok := errors.AsType[*client.Error](err); ok {
+		// Name the keyspace in the error. An ambiguous error leaves open whether the operation
+		// took effect.
 		e.Key = name
 		switch {
 		case e.Ambiguous():
 			e.Hint = "it may have taken effect: see 'flotilla keyspace show " + name +
 				"', or run this command again, which is safe"
 		case e.Class == protocol.ClassPrecondition && !errors.Is(e, client.ErrNotFound):
-			e.Hint = "" // The message already has the next step.
+			e.Hint = "" // The message already says what to do.
 		}
 	}
 	return reply, err
 }
 
-// showLinkProgress polls until ctx ends. It ignores errors, which the command itself reports.
+// showLinkProgress polls the link of a keyspace and shows its progress, until ctx ends. It ignores
+// errors, because the operation itself reports any that matter.
 func showLinkProgress(ctx context.Context, c connect.Connection, p *progress.Progress, name, work string) {
 	defer p.End()
 	began, copied := time.Now(), int64(0)

@@ -16,17 +16,17 @@ import (
 // happens when the table is full, and from upgrade level 5 on much earlier. A sweep raises
 // View.Spent to the next free id, and removes the tombstones below it. From then on, an id below
 // View.Spent that has no row belongs to a deleted group. There are two exceptions:
-//   - An import that is under way has its id reserved in View.Imports.
+//   - An import that is under way has no row yet. Its id is reserved in View.Imports.
 //   - A recovery of group 0 skips a range of ids, which the lost nodes may have given out. Nothing
 //     is known about an id in that range that has no row (View.skipped).
 //
-// Clusters without keyspaces may have nodes that do not know View.Spent, so they keep their
-// tombstones.
+// A cluster that has never had a keyspace (View.UsesKeyspaces) may still have old nodes that do not
+// know View.Spent. So it never sweeps.
 
-// A sweep is considered whenever the next group id is a multiple of sweepEvery, and happens if
-// tombstones make up at least 1/sweepShare of the table. Counting them for each new group would
-// take quadratic time. Both numbers decide what a command does, so only a new upgrade level can
-// change them.
+// Before the table is full, a sweep is considered only when the next group id is a multiple of
+// sweepEvery, because counting the tombstones for each new group would take quadratic time. The
+// sweep then happens if tombstones make up at least 1/sweepShare of the table. All replicas of the
+// catalog must sweep at the same command, so only a new upgrade level can change these numbers.
 const sweepEvery, sweepShare = 32, 8
 
 // Swept reports whether id is that of a deleted group whose tombstone was garbage-collected.
@@ -44,8 +44,8 @@ func (s *View) Swept(id wire.GroupID) bool {
 // not as deleted.
 func (s *View) collectable(g *Group) bool { return g.Deleted && !s.skipped(g.ID) }
 
-// RoomForGroups returns how many more groups can be created. Until the first keyspace is created,
-// deleted groups keep their rows.
+// RoomForGroups returns how many more groups can be created. It counts the free rows, and the
+// tombstones that a sweep would remove.
 func (s *View) RoomForGroups() int { return s.freeRows() + s.collectableRows() }
 
 // collectableRows counts the tombstones that a sweep would remove now. Those above the next free id
@@ -62,10 +62,11 @@ func (s *View) collectableRows() (n int) {
 	return n
 }
 
-// sweepDue reports whether the tombstones are to be swept before the next group is added. Each
-// change of a group copies the table, so without early sweeps every past tenant would make changes
-// slower. Versions before 0.5 sweep only a full table, and all nodes must agree, so early sweeps
-// need level 5.
+// sweepDue reports whether the tombstones are to be swept before the next group is added.
+//
+// A full table is swept if that frees any rows. It is also swept earlier, because each change of a
+// group copies the whole table, so that every tombstone makes changes slower. Versions before 0.5
+// sweep only a full table, and all nodes must agree, so early sweeps need level 5.
 func (s *View) sweepDue() bool {
 	if s.freeRows() <= 0 {
 		return s.RoomForGroups() > 0
@@ -95,14 +96,14 @@ func (s *pendingView) ensureCapacity() bool {
 	return s.freeRows() > 0
 }
 
-// nextGroupID returns the lowest id that no group or import can ever have had.
+// nextGroupID returns the lowest id that is certain never to have belonged to a group or an import.
 func (s *View) nextGroupID() wire.GroupID {
 	rowsBelow := func(id wire.GroupID) int {
 		groups, _ := s.searchGroup(id)
 		imports, _ := s.searchImport(id)
 		return groups + imports
 	}
-	// Lower ids have been used, or were skipped by a recovery of group 0.
+	// All ids below first have been used, or were skipped by a recovery of group 0.
 	first := max(s.Spent, s.Recovery().FirstFree)
 	rowsBeforeFirst := rowsBelow(first)
 	// Binary search for the first free id. The range [first, first+n] has n+1 ids, and each row has

@@ -9,19 +9,20 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// This file stores a keyspace's users and roles. They are in tables of the keyspace's file, like
-// keys, so they take no memory while nobody asks for them. A table is the set of the file's keys
-// that begin with one byte, such as tableUsers. A draft is a working copy of the keyspace's state;
-// d.key and d.value are its scratch buffers.
+// This file stores a keyspace's users and roles. They are in tables of the keyspace's file, as its
+// keys are, so they take no memory while nobody asks for them. A table is the set of the file's
+// keys that begin with one byte, such as tableUsers. A draft is a working copy of the keyspace's
+// state. d.key and d.value are its scratch buffers, and d.authBytes is the total size of its users
+// and roles.
 //
 // A role's permissions are stored twice. The role's record has them as they were granted, for the
 // responses of the Auth service. The table of intervals has them merged into disjoint ranges of
-// keys, so that a check is one seek however many the role has. For example, permissions to read [a,
-// c) and [b, e) become the one interval [a, e). The intervals follow from the role, and are in no
-// snapshot.
+// keys, so that checking a right takes one seek, however many permissions the role has. For
+// example, permissions to read [a, c) and [b, e) become the one interval [a, e). The intervals can
+// be computed from the role, so snapshots leave them out.
 
-// access is what a request does with keys. Its numbers are those of etcd's Permission.Type, whose
-// third value, readWrite, allows both.
+// access says whether a request reads or writes keys. Its values equal those of etcd's
+// Permission.Type. That type has a third value, readWrite, which allows both.
 type access byte
 
 const (
@@ -35,8 +36,8 @@ const (
 // stores the SHA-256 of a longer one.
 const maxUnhashedRole = 64
 
-// A key in the table of intervals is the table's byte, a role, an access, and then the interval's
-// end, in one of the two forms below. The value is the interval's first key. Intervals are thus
+// A key in the table of intervals consists of the table's byte, a role, an access, one of the two
+// markers below, and the interval's end. The value is the interval's first key. Intervals are thus
 // sorted by their ends, and a seek finds the first one that ends after a given key.
 const (
 	endsAt = iota // this marker is followed by the end
@@ -44,8 +45,8 @@ const (
 	endless
 )
 
-// interval is the keys with begin <= key < end. An empty end is above all keys. The zero interval
-// has no keys.
+// interval is the set of keys with begin <= key < end. An empty end means that there is no upper
+// bound. The zero interval has no keys.
 type interval struct{ begin, end []byte }
 
 func (i interval) has(key []byte) bool {
@@ -66,8 +67,8 @@ func intervalsKey(b, role []byte, a access) []byte {
 	return append(append(append(b, tableIntervals, byte(len(role))), role...), byte(a))
 }
 
-// intervalsOf returns the keys for which permissions allow an access, in order. Ranges that overlap
-// or touch become one.
+// intervalsOf returns the sorted intervals of keys for which permissions allow the access a. Ranges
+// that overlap or touch are merged into one.
 func intervalsOf(permissions []state.Permission, a access) (merged []interval) {
 	var all []interval
 	for _, p := range permissions {
@@ -80,7 +81,8 @@ func intervalsOf(permissions []state.Permission, a access) (merged []interval) {
 			next.end = nil
 		}
 
-		// An old etcd may have stored ranges that are not valid.
+		// Take the permissions that allow a. Skip an invalid range, which an old etcd may
+		// have stored.
 		if (p.Type == int32(a) || p.Type == readWrite) && validRange(p) {
 			all = append(all, next)
 		}
@@ -107,8 +109,9 @@ func validRange(p state.Permission) bool {
 
 // intervalAt returns the interval in which a role allows an access to key, or the zero interval.
 func (d *draft) intervalAt(role []byte, a access, key []byte) (found interval) {
-	// Seek the first interval that ends above key. The scratch buffers serve as the scan's bounds:
-	// d.key is the smallest end above key, and d.value lies after all intervals of the role.
+	// Seek the first interval that ends above key. The scratch buffers serve as the scan's bounds.
+	// d.key is the table key for the smallest possible end above key, which is key plus a zero
+	// byte. d.value lies after all intervals of this role and access.
 	d.key = intervalsKey(d.key[:0], role, a)
 	prefixLen := len(d.key)
 	d.value = append(append(d.value[:0], d.key...), endless+1)
@@ -125,19 +128,21 @@ func (d *draft) intervalAt(role []byte, a access, key []byte) (found interval) {
 
 func (d *draft) user(name string) (_ state.User, found bool) {
 	value := d.get(userKey(d.key[:0], name))
-	u, _ := state.ReadUser(value) // it was checked before it was stored
+	u, _ := state.ReadUser(value) // the record was validated before it was stored
 	return u, value != nil
 }
 
 func (d *draft) role(name string) (_ state.Role, found bool) {
 	value := d.get(roleKey(d.key[:0], name))
-	r, _ := state.ReadRole(value) // it was checked before it was stored
+	r, _ := state.ReadRole(value) // the record was validated before it was stored
 	return r, value != nil
 }
 
-// eachEntry yields the names and values of the table of users or of roles, from a name on.
+// eachEntry calls yield with the name and the record of each user or each role, depending on table.
+// It begins at the name from, and stops when yield returns false.
 func (d *draft) eachEntry(table byte, from string, yield func(name, value []byte) bool) {
 	d.data.Scan(append([]byte{table}, from...), []byte{table + 1}, func(key, value []byte) bool {
+		// Count this read towards the work of the request.
 		d.stepBytesRead(len(value))
 		return yield(key[1:], value)
 	})
@@ -177,7 +182,8 @@ func (d *draft) setRole(name string, r *state.Role) error {
 		value, permissions = r.Append(nil), r.Permissions
 	}
 
-	// Tell the memory meter of the change (stage). Then store the role, and update its intervals.
+	// stage asks for memory for a change of this size. Then store the role, and update its
+	// intervals.
 	d.stage(len(value))
 	d.set(roleKey(d.key[:0], name), value)
 	for _, a := range [...]access{reading, writing} {
@@ -190,8 +196,9 @@ func (d *draft) setRole(name string, r *state.Role) error {
 	return nil
 }
 
-// replaceIntervals replaces the intervals old with next, under a prefix from intervalsKey. It
-// writes only the difference, because a grant changes few of a role's intervals.
+// replaceIntervals replaces the intervals old with next. prefix comes from intervalsKey, and
+// selects the role and the access. It writes only the difference, because granting one permission
+// changes few of a role's intervals.
 func (d *draft) replaceIntervals(prefix []byte, old, next []interval) {
 	key := func(i interval) []byte {
 		if i.end == nil {
@@ -218,7 +225,7 @@ func (d *draft) replaceIntervals(prefix []byte, old, next []interval) {
 	}
 }
 
-// writeAuth writes the users and roles of a snapshot.
+// writeAuth writes all users and roles to w, as a part of a snapshot.
 func (d *draft) writeAuth(w *state.Writer) (err error) {
 	// The keyspace has never had a user or role.
 	if d.Auth.Revision == 0 {

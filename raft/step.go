@@ -5,11 +5,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// handler deals with a message of the core's own term.
+// handler processes a message whose term equals the core's own.
 type handler func(*Core, wire.Message) error
 
-// handlers maps role and message type to a handler. A nil entry ignores the message, which is late
-// or mistaken. Pre-votes are handled before terms are compared (stepPreVote).
+// handlers maps the core's role and a message's type to a handler. A message without a handler is
+// late or mistaken, and is ignored. Requests for pre-votes are not listed, because dispatch passes
+// them to stepPreVote whatever their term.
 var handlers = [...][wire.MsgSleep + 1]handler{
 	Follower: {
 		wire.MsgVote:           (*Core).handleVote,
@@ -53,7 +54,8 @@ var handlers = [...][wire.MsgSleep + 1]handler{
 
 // Step processes a message from a peer. Late and useless messages are ignored, and no message
 // causes a panic. A *MessageError means that the message was refused: it is misdirected, malformed,
-// or proves that replicas have diverged. Any other error means that the core has stopped (Err).
+// or proves that replicas have diverged. Any other error means that the core has stopped
+// permanently, and the method Err returns it too.
 func (c *Core) Step(m wire.Message) error {
 	if c.err != nil {
 		return c.err
@@ -79,7 +81,8 @@ func (c *Core) dispatch(m wire.Message) error {
 	case m.Type == wire.MsgPreVote:
 		return c.stepPreVote(m)
 	case m.Type == wire.MsgPreVoteReply && !m.Refused():
-		// A granted pre-vote carries the term after ours, which must not raise our term.
+		// A granted pre-vote carries the term after ours, in which we have asked to campaign. That
+		// term has not begun, so do not adopt it.
 		if c.role == PreCandidate && m.Term == c.term+1 {
 			return c.countVote(m)
 		}
@@ -96,8 +99,8 @@ func (c *Core) dispatch(m wire.Message) error {
 	return nil
 }
 
-// validateMessage validates m without looking at the log. An admitted message has no numbers that
-// could overflow and no gaps in its entries.
+// validateMessage checks m without looking at the log. A message that passes has no numbers that
+// could overflow, and no gaps in its entries.
 func (c *Core) validateMessage(m *wire.Message) error {
 	switch {
 	case m.Group != c.group || m.To != c.self:
@@ -113,6 +116,8 @@ func (c *Core) validateMessage(m *wire.Message) error {
 	case len(m.Entries) > 0 && m.Type != wire.MsgAppend:
 		return refuse(m, ErrMalformed, "entries outside an append")
 	case m.Type == wire.MsgAppend && (m.LogTerm > m.Term || (m.Index == 0) != (m.LogTerm == 0)):
+		// Index and LogTerm describe the entry before the appended ones. Its term cannot exceed the
+		// sender's. At the start of the log there is no such entry, and both are 0.
 		return refuse(m, ErrMalformed, "previous entry impossible")
 	case m.Type == wire.MsgSnapshot && (m.Index == 0 || m.LogTerm == 0 || m.LogTerm > m.Term):
 		return refuse(m, ErrMalformed, "snapshot impossible")
@@ -131,8 +136,9 @@ func (c *Core) validateMessage(m *wire.Message) error {
 	return nil
 }
 
-// stepHigherTerm handles a message of a higher term. Most such messages make this node a follower
-// in that term; the exceptions keep stray nodes from deposing a working leader.
+// stepHigherTerm handles a message whose term is higher than ours. Most such messages make this
+// node a follower in that term. The exceptions keep a node that was cut off or removed from
+// deposing a working leader.
 func (c *Core) stepHigherTerm(m wire.Message) error {
 	switch m.Type {
 	case wire.MsgAppend, wire.MsgHeartbeat, wire.MsgSnapshot, wire.MsgSleep:
@@ -142,7 +148,8 @@ func (c *Core) stepHigherTerm(m wire.Message) error {
 		// A vote request has transferContext if the leader itself has ordered the election, to hand
 		// over its leadership.
 		if c.leaderAlive() && m.Context != transferContext {
-			// A node that hears a leader does not help to depose it (thesis section 4.2.3).
+			// Ignore the request. A node that still hears from its leader does not help to depose
+			// it (thesis section 4.2.3).
 			return nil
 		}
 		c.becomeFollower(m.Term, wire.NoNode)
@@ -152,10 +159,11 @@ func (c *Core) stepHigherTerm(m wire.Message) error {
 		// A reply of a higher term shows that our term is over. But it counts only if it comes from
 		// a member, because a node that has been removed must not raise our term.
 		if c.membership.Contains(m.From) {
-			// transferElection tells the host to hold proposals during the election, instead of
-			// refusing them. It is meant for an election that the leader has ordered, to hand over.
-			// A reply does not say so, and may arrive before the vote request that does. So assume
-			// a handover if our leader was alive, since hardly anything else deposes a live leader.
+			// transferElection says that the leader has ordered this election, to hand over its
+			// leadership. The host then holds proposals until the election ends, instead of
+			// refusing them. Only the vote request says whether an election was ordered, and this
+			// reply may arrive before that request. So assume a handover if our leader was alive,
+			// since hardly anything else deposes a live leader.
 			ordered := c.leaderAlive()
 			c.becomeFollower(m.Term, wire.NoNode)
 			c.transferElection = ordered
@@ -166,12 +174,12 @@ func (c *Core) stepHigherTerm(m wire.Message) error {
 	return nil
 }
 
-// stepLowerTerm handles a message of a lower term. Replies are ignored. A request is answered with
-// our term, so that an old leader steps down and a stale candidate catches up.
+// stepLowerTerm handles a message whose term is lower than ours. Replies are ignored. A request is
+// answered with our term, so that an old leader steps down and a stale candidate catches up.
 //
-// The answer is a heartbeat reply, whatever the request was. By the time it arrives, the sender may
-// have become leader or candidate of our term. It would then take a refused append or vote for the
-// answer to one of its new requests.
+// The answer is a heartbeat reply, and not a refusal of the append or the vote. By the time the
+// answer arrives, the sender may have become leader or candidate in our term. It would then mistake
+// a refusal for the answer to one of its new requests.
 func (c *Core) stepLowerTerm(m wire.Message) error {
 	assert.That(m.Term < c.term, "I16: not a lower term")
 	switch m.Type {

@@ -14,25 +14,28 @@ import (
 	"flotilla/raft/multiraft"
 )
 
-// longestTTL is the longest TTL of a lease, in seconds. It exceeds the grace period that a new
-// leader gives.
-const longestTTL = 90
-
-// keyspaceRequest makes a client of the keyspace send one random request to the node c.home. Like
-// etcd's clients, it never retries.
+// This file has the simulated clients of the keyspace, and checks the answers that they get.
 //
-// The request is a read (readKeyspace) or a command (drawCommand). The results are checked against
-// two models, k.revisions and k.leases, which recordKeyspaceCommand feeds with each applied
-// command. s.failIf fails the run, in the name of a checker, if it gets an error.
+// A client sends a read (readKeyspace) or a command (drawCommand). The results are checked against
+// two models in s.keyspace, revisions and leases, which recordKeyspaceCommand feeds with each
+// applied command. s.keyspace.acknowledged is the highest revision that any client has seen.
 //
 // The code uses these terms of the simulator:
 //
+//   - s.failIf fails the run, in the name of a checker, if it gets an error.
 //   - chance takes a probability in thousandths, so chance(s.rng, 200) is true one time in five.
 //   - An operation is final if it began after the faults had ended. It is always a write, and its
 //     success proves that the group works again.
 //   - A recovery from a lost quorum may discard writes, and so forks the group's history. A host is
 //     forked if it still has the discarded history, and its answers are not checked. sameHistory
 //     returns a function that reports whether no fork has happened since the call.
+
+// longestTTL is the longest TTL that a client asks for, in seconds. A new leader gives every lease
+// a grace period before it may expire, and this TTL is longer than that period.
+const longestTTL = 90
+
+// keyspaceRequest makes the client c send one random request to c.home, the node that it is
+// connected to. Like etcd's clients, it never retries.
 func (s *Sim) keyspaceRequest(c *client) {
 	op := c.op
 	h := s.hosts[c.home-1]
@@ -63,8 +66,9 @@ func (s *Sim) keyspaceRequest(c *client) {
 
 	command := s.drawCommand(op)
 	notForked := s.sameHistory(keyspaceGroup)
-	// A command is one byte for the operation, followed by its message. A leader tries to renew a
-	// lease without the log.
+	// A command is one byte for the operation, followed by its message. If h believes that it
+	// leads, it tries to renew a lease without the log. leadsKeyspace returns its term in that
+	// case, and otherwise 0.
 	if mvccwire.Op(command[0]) == mvccwire.OpLeaseRenew && h.leadsKeyspace() != 0 {
 		s.extendLease(h, command[1:], finish)
 		return
@@ -79,10 +83,10 @@ func (s *Sim) keyspaceRequest(c *client) {
 	})
 }
 
-// extendLease renews a lease at h, which believes that it leads. As in the product, a linearizable
-// query first asks whether the lease may be renewed. h then tries to extend the lease in its own
-// memory, in its queue of expiries. If the queue refuses, for example because h's term has changed,
-// the renewal is sent as a command through the log.
+// extendLease renews a lease at h, which believes that it leads, and calls then with the result. As
+// in a real node, a linearizable query first asks whether the lease may be renewed. h then tries to
+// extend the lease in its queue of deadlines, which is only in its memory. If the queue refuses,
+// for example because h's term has changed, the renewal is sent as a command through the log.
 func (s *Sim) extendLease(h *host, message []byte, then func(error)) {
 	asked := s.now
 	term := h.leadsKeyspace()
@@ -110,6 +114,8 @@ func (s *Sim) extendLease(h *host, message []byte, then func(error)) {
 			return
 		}
 
+		// Tell the queue in which term h leads by now. Extend refuses if that is not the term from
+		// before the query.
 		h.keyspace.queue.Lead(keyspaceGroup, h.leadsKeyspace(), s.now)
 		if !h.keyspace.queue.Extend(keyspaceGroup, id, term, s.now) {
 			renew := mvccwire.Request(mvccwire.OpLeaseRenew, message)
@@ -127,7 +133,8 @@ func request(op mvccwire.Op, field int, value int64) []byte {
 	return mvccwire.AppendInt(mvccwire.Request(op, nil), field, value)
 }
 
-// drawCommand draws a transaction, a grant, renewal or revocation of a lease, or a compaction.
+// drawCommand returns a random command. Of 100 commands, 65 are transactions, 8 grant a lease, 22
+// renew one, 2 revoke one, and 3 are compactions.
 func (s *Sim) drawCommand(op *operation) []byte {
 	k := s.keyspace
 	switch n := s.rng.IntN(100); {
@@ -161,9 +168,11 @@ func (s *Sim) recentRevision() int64 { return max(1, s.keyspace.acknowledged-s.r
 func (s *Sim) drawTxn(op *operation) *check.Txn {
 	t := &check.Txn{}
 	if chance(s.rng, 300) {
+		// The transaction writes only if the key Guard still has the revision At.
 		t.Guard = string(s.key())
 		t.At = s.keyspace.revisions.Of(t.Guard)
 	}
+	// There must be three different keys to choose from even if the plan has only one, hence the 2.
 	for _, key := range s.rng.Perm(s.plan.Keys + 2)[:pick(s.rng, 1, 1, 2, 3)] {
 		w := check.Write{Key: "k" + strconv.Itoa(key)}
 		if chance(s.rng, 800) {
@@ -203,11 +212,13 @@ func encodeTxn(t *check.Txn) []byte {
 	return b
 }
 
-// recordKeyspaceCommand reports a command to the checkers when the first node applies it.
+// recordKeyspaceCommand feeds a command to the two models, and checks its result against them. It
+// is called when the first node applies the command.
 func (s *Sim) recordKeyspaceCommand(c *recorded) {
 	k := s.keyspace
 	answer, refusal := mvccwire.ReadAnswer(c.result)
-	// These hold the integer fields of the request and of the reply, by field number.
+	// asked and answered hold the integer fields of the request and of the reply, by field number.
+	// Only the fields 1 to 3 are of interest.
 	var asked, answered [4]int64
 	s.failIf("machines", errors.Join(
 		mvccwire.Decode(c.Data[1:], asked[:], nil),
@@ -219,6 +230,7 @@ func (s *Sim) recordKeyspaceCommand(c *recorded) {
 	case mvccwire.OpCompact:
 		k.revisions.Compact(asked[etcdfield.CompactionRequestRevision])
 	case mvccwire.OpRecover:
+		// A recovery from a lost quorum raises the revision by a jump.
 		s.failIf("recovery", k.revisions.Bump(answer.Revision))
 	case mvccwire.OpLeaseGrant:
 		k.leases.Granted(
@@ -233,6 +245,8 @@ func (s *Sim) recordKeyspaceCommand(c *recorded) {
 		k.leases.Revoked(asked[etcdfield.LeaseRevokeRequestID])
 		k.revisions.LeaseEnded(asked[etcdfield.LeaseRevokeRequestID])
 	case mvccwire.OpLeaseExpire:
+		// k.elected has the time at which each term's leader was elected. An expiry is refused if
+		// the lease was renewed or has ended since the expiry was proposed.
 		if refusal == nil {
 			s.stats.Expired++
 			s.failIf("leases", k.leases.Expired(asked[ownfield.ExpireLease], k.elected[c.Term], c.at))
@@ -249,6 +263,7 @@ func (s *Sim) recordKeyspaceCommand(c *recorded) {
 }
 
 // rangeQuery returns a query for all keys at a revision, or at the current one if revision is 0.
+// All keys begin with "k".
 func rangeQuery(revision int64) []byte {
 	keys := mvccwire.AppendBytes(nil, etcdfield.RangeRequestKey, []byte("k"))
 	keys = mvccwire.AppendBytes(keys, etcdfield.RangeRequestRangeEnd, []byte("l"))
@@ -258,7 +273,8 @@ func rangeQuery(revision int64) []byte {
 // readKeyspace reads all keys linearizably, at the current or a recent revision, and checks
 // the reply.
 func (s *Sim) readKeyspace(h *host, then func(error)) {
-	// A read of the current state (past is 0) must be at least as new as the last acknowledged
+	// past is the revision to read, or 0 for the current one. floor is the lowest revision that the
+	// reply may have. A read of the current state must be at least as new as the last acknowledged
 	// revision. A read of a past revision has no such floor.
 	floor, past := s.keyspace.acknowledged, int64(0)
 	if chance(s.rng, 400) {
@@ -285,6 +301,7 @@ func (s *Sim) checkRange(reply []byte, floor, past int64) {
 		err = fmt.Errorf("a read of revision %d at %d: %w", past, answer.Revision, err)
 	default:
 		var got []check.Write
+		// Each field of the reply that has bytes is one KeyValue.
 		for f := (mvccwire.Fields{Rest: answer.Message}); f.Next(); {
 			if f.Bytes != nil {
 				got = append(got, s.writeOf(f.Bytes))
@@ -296,7 +313,7 @@ func (s *Sim) checkRange(reply []byte, floor, past int64) {
 	k.acknowledged = max(k.acknowledged, answer.Revision)
 }
 
-// writeOf decodes a KeyValue.
+// writeOf decodes etcd's message KeyValue into the form that the model uses.
 func (s *Sim) writeOf(message []byte) check.Write {
 	kv, err := mvccwire.ReadKeyValue(message)
 	s.failIf("machines", err)

@@ -10,20 +10,20 @@ import (
 	"flotilla/internal/tenant/fair"
 )
 
-// userMirror decides when the source's users and roles are copied to the keyspace that follows it.
-// Only a snapshot has the password hashes, so each copy costs the source a whole snapshot, and must
-// be rare.
+// userMirror decides when to copy the users and roles of a source, such as an etcd, to the keyspace
+// that follows it. Only a snapshot of the source has the password hashes. So each copy costs the
+// source a whole snapshot, and must be rare.
 //
 // Normally the source reports its Auth revision, which rises with each change of a user or role. A
 // copy is due when that revision differs from the one of the last copy.
 //
 // Some sources, such as etcd 3.4, cannot be asked for the revision (source.Auth.Known is false).
-// The link's runner then has two other means:
+// The runner, which maintains the link to the source, then has two other means:
 //   - It asks the source for a list of its users and roles (source.Access), which is cheap. A copy
 //     is due if the list differs from the keyspace's own users and roles.
 //   - A list does not show a changed password, so the runner also copies at a fixed interval.
 //
-// The fields after gate serve these two means.
+// The fields after gate are used only for these two means.
 type userMirror struct {
 	// gate lets only one call of refreshUsers run at a time.
 	gate *fair.Gate
@@ -36,24 +36,25 @@ type userMirror struct {
 	copied atomic.Int64
 }
 
-// reconcileUsers gives the keyspace the source's current users and roles. It passes ages of 0 to
-// refreshUsers, so no earlier list or copy counts as recent. If the source has users and shows no
-// Auth revision, it therefore always takes a snapshot.
+// reconcileUsers makes sure that the keyspace has the source's current users and roles. It passes
+// ages of 0 to refreshUsers, so no earlier list or copy counts as recent. If the source has users
+// and reports no Auth revision, reconcileUsers therefore always takes a snapshot.
 func (r *runner) reconcileUsers(ctx context.Context) error {
 	return r.withMember(ctx, func(ctx context.Context, member *source.Client) error {
 		return r.refreshUsers(ctx, member, 0, 0)
 	})
 }
 
-// mirrorUsers is the periodic form of refreshUsers, which spares the source frequent lists and
-// snapshots.
+// mirrorUsers calls refreshUsers with the usual intervals between lists and between copies. It is
+// called periodically.
 func (r *runner) mirrorUsers(ctx context.Context, member *source.Client) error {
 	return r.refreshUsers(ctx, member, listUsersInterval, copyUsersInterval)
 }
 
-// refreshUsers copies the users and roles if they have changed. Without an Auth revision, it lists
-// them if the last list is older than listAge, and copies them in any case if the last copy is
-// older than copyAge.
+// refreshUsers copies the source's users and roles to the keyspace if they have changed. The two
+// ages matter for a source without an Auth revision. Its users are listed only if the last list is
+// older than listAge. They are copied even without a visible change if the last copy is older than
+// copyAge.
 func (r *runner) refreshUsers(ctx context.Context, member *source.Client, listAge, copyAge time.Duration) error {
 	u := &r.users
 	if err := u.gate.Acquire(ctx, 1); err != nil {
@@ -63,8 +64,8 @@ func (r *runner) refreshUsers(ctx context.Context, member *source.Client, listAg
 
 	enabled := r.machine.Summary().AuthEnabled
 	listedRecently := time.Since(u.listed) < listAge
-	// While Auth is on, do not even ask for its state between two lists. Asking may take a failed
-	// login, which etcd logs.
+	// While Auth is on, do not even ask the source for its state of Auth until the next list is
+	// due. Finding that state out may involve a failed login, which etcd logs.
 	if enabled && listedRecently {
 		return nil
 	}
@@ -87,15 +88,16 @@ func (r *runner) refreshUsers(ctx context.Context, member *source.Client, listAg
 		return err
 	}
 
+	// difference is nil if the list matches the keyspace's users and roles.
 	difference, err := r.accessDifference(ctx, auth, access)
 	if err != nil {
 		return err
 	}
 
-	// No list shows a changed password, so the users are stale once their last copy is copyAge old.
-	// The link's first snapshot counts as a copy too, and Since, the time of the link's last change
-	// of state, stands for its time. Another node's clock may have set Since, so the age can be
-	// negative. Such an age says nothing, and counts as stale.
+	// No list shows a changed password, so the users count as stale once their last copy is copyAge
+	// old. The link's first snapshot was such a copy too. Its time is not stored, so use Since, the
+	// time of the link's last change of state. Since may come from another node's clock, so the age
+	// can be negative. It is then unknown, and the users count as stale.
 	age := time.Since(time.UnixMilli(max(u.copied.Load(), r.link().Since)))
 	stale := len(access.Users) > 0 && (age >= copyAge || age < 0)
 	// From here on, access is the list to remember in u.differing: empty if nothing differs.
@@ -103,8 +105,9 @@ func (r *runner) refreshUsers(ctx context.Context, member *source.Client, listAg
 		access = source.Access{}
 	}
 
-	// Copy if the users are stale, or if they differ. But if the same list differed last time too,
-	// a snapshot has failed to repair that difference already, so do not take another for it.
+	// Copy if the users are stale, or if they differ. The exception is a list that has not changed
+	// since it differed last time. A snapshot has already failed to remove that difference, so
+	// another would not help.
 	if stale || difference != nil && !reflect.DeepEqual(access, u.differing) {
 		if err := r.copyUsers(ctx, member, auth); err != nil {
 			return err
@@ -114,8 +117,9 @@ func (r *runner) refreshUsers(ctx context.Context, member *source.Client, listAg
 	return nil
 }
 
-// copyUsers fetches a snapshot of the source, and commits its users and roles. before is the
-// source's state of Auth as it was read before the snapshot.
+// copyUsers fetches a snapshot of the source, and commits its users and roles to the keyspace.
+// before is the source's state of Auth, as read before the snapshot. Its revision is used if the snapshot has no
+// users and roles, and so no Auth revision.
 func (r *runner) copyUsers(ctx context.Context, member *source.Client, before source.Auth) error {
 	// Wait for a slot, since the node fetches only a limited number of snapshots at a time.
 	if err := r.m.snapshots.Acquire(ctx, 1); err != nil {
@@ -134,7 +138,8 @@ func (r *runner) copyUsers(ctx context.Context, member *source.Client, before so
 	return r.replayUsers(ctx, commands)
 }
 
-// replayUsers commits the users and roles of a snapshot.
+// replayUsers commits the commands that give the keyspace the users and roles of a snapshot, and
+// notes the time of that copy.
 func (r *runner) replayUsers(ctx context.Context, commands [][]byte) error {
 	err := r.replayCommands(ctx, commands...)
 	if err == nil {

@@ -37,9 +37,9 @@ type logTurn struct {
 	w                       *worker
 	updates, entries, bytes int
 	// merged counts further turns of w that were merged into this one. That happens only on a full
-	// disk. A turn can then become empty, because its updates are written from the reserve or
-	// discarded. mergeEmptyTurns joins such turns, and this count ensures that w is still told
-	// of each.
+	// disk, where a turn becomes empty if its updates are written from the reserve or discarded.
+	// mergeEmptyTurns joins such turns into one. The count remains, because w must still be told
+	// that each of them is done.
 	merged int
 }
 
@@ -49,7 +49,7 @@ func (b *logBatch) add(g *group, rd *raft.Ready) {
 	b.notices = append(b.notices, durableNotice{w: g.w, g: g, token: rd.Token})
 }
 
-// move appends the first n turns of from to b and removes them there.
+// move takes the first n turns out of from, with their updates and notices, and appends them to b.
 func (b *logBatch) move(from *logBatch, n int) {
 	updates := 0
 	for _, t := range from.turns[:n] {
@@ -94,35 +94,37 @@ func (b *logBatch) reset() {
 type logWriter struct {
 	e *Engine
 
-	// The way in: workers append to the queue and signal wake. The lock is never held during
-	// a write.
+	// mu guards the queue. Workers append to the queue, and then signal wake. The lock is never
+	// held during a write.
 	mu struct {
 		sync.Mutex
 		queue logBatch
 	}
 	wake chan struct{} // capacity 1
-	// bytes is the size of the entries that were submitted and are not durable yet. See full.
+	// bytes is the size of the entries that were submitted and are not durable yet. The method full
+	// compares it with a limit.
 	bytes atomic.Int64
 
 	// The commit in progress, owned by the writer's goroutine.
 	writing    logBatch
 	began      time.Time
-	more       bool       // this commit has left turns in the queue (maxCommitBytes)
-	deliveries []delivery // what each worker is sent afterwards, by its number
+	more       bool       // take has left turns in the queue, because of maxCommitBytes
+	deliveries []delivery // what to send to each worker after the commit, by worker number
 
-	// How long the store is taking, written by the writer and read by anyone. The time is kept
-	// twice. Engine.Busy detects a commit that is a little late, and needs the precision of the
-	// clock (since). A hang is judged in ticks (entered), which do not jump when the clock is set.
+	// These fields show how long the store is taking. The writer sets them, and anyone may read
+	// them. The start of a commit is recorded twice. since is by the clock, because Engine.Busy
+	// needs that precision to detect a commit that is a little late. entered is in ticks, which do
+	// not jump when the clock is set, and is used to detect a hang.
 	//
 	// since is when the commit in progress began, in nanoseconds of Config.Now, or 0 for none.
 	since   atomic.Int64
 	inStore atomic.Bool  // a call of the store is in progress
 	entered atomic.Int64 // Engine.ticks at the start of that call
 
-	// Who may still write when the disk is full.
+	// These fields decide who may still write when the disk is full.
 	reserveExhausted atomic.Bool // the store has no space even for group 0; set by the writer
-	// closing maps a wire.GroupID to the tick until which that group may use the store's reserve.
-	// CloseGroup fills it.
+	// closing lets a group that is being closed, before its deletion, use the store's reserve. It
+	// maps the wire.GroupID to the tick at which that permission ends. CloseGroup fills it.
 	closing sync.Map
 }
 
@@ -142,7 +144,7 @@ func newLogWriter(e *Engine) *logWriter {
 
 func (l *logWriter) notify() { syncutil.Notify(l.wake) }
 
-// submit queues a worker's turn and empties b.
+// submit queues the updates in b as one turn of w, and empties b.
 func (l *logWriter) submit(w *worker, b *logBatch) {
 	turn := logTurn{w: w, updates: len(b.updates)}
 	for i := range b.updates {
@@ -159,7 +161,8 @@ func (l *logWriter) submit(w *worker, b *logBatch) {
 	l.notify()
 }
 
-// loop commits until done is closed. A commit that has begun is finished.
+// loop makes a commit whenever it is woken, until done is closed. It finishes a commit that it
+// has begun.
 func (l *logWriter) loop(done <-chan struct{}) {
 	for {
 		select {
@@ -179,7 +182,8 @@ func (l *logWriter) commit() {
 	}
 }
 
-// begin takes the next batch. It returns false if there is nothing to write, or the log has halted.
+// begin fills l.writing from the queue. It returns false if there is nothing to write, or if the
+// log has halted, which means that it has failed permanently.
 func (l *logWriter) begin() bool {
 	l.more = l.take()
 	l.began = l.e.cfg.Now()
@@ -191,7 +195,8 @@ func (l *logWriter) finish() {
 	l.since.Store(l.began.UnixNano())
 	err := l.write(l.writing.updates)
 	l.since.Store(0)
-	// Crash tests can stop the process here, just after a log was reset to an installed snapshot.
+	// An update with ResetTo restarts a group's log at a snapshot that is being installed. Crash
+	// tests can stop the process just after such a write.
 	if slices.ContainsFunc(l.writing.updates, func(u wire.LogUpdate) bool { return u.ResetTo != 0 }) {
 		crashpoint.Here(crashpoint.InstallMoved)
 	}
@@ -201,7 +206,8 @@ func (l *logWriter) finish() {
 		l.e.outOfSpace(err)
 		err = l.commitFromReserve()
 	} else if err == nil {
-		// The batch is durable. Record how long it took, and tell the workers.
+		// The batch is durable. Record how long it took, for the statistics and for the estimate of
+		// the usual time of a commit. Then tell the workers.
 		l.e.clearNoSpace()
 		took := l.e.cfg.Now().Sub(l.began)
 		l.e.stats.commit(l.writing.turns, took)
@@ -221,13 +227,14 @@ func (l *logWriter) finish() {
 	}
 }
 
-// full reports whether so much waits for the disk that incoming appends must be dropped. Each
-// leader bounds what it has in flight, but with many groups and a hung or full disk the sum would
-// exhaust memory.
+// full reports whether so many bytes are waiting for the disk that appends from leaders must be
+// dropped. Each leader limits what it has in flight, but with many groups and a hung or full disk
+// the sum would exhaust memory.
 func (l *logWriter) full() bool { return l.bytes.Load() > int64(l.e.cfg.NodeBytes) }
 
-// take moves turns from the queue to the batch, up to maxCommitBytes but at least one, and reports
-// whether some are left.
+// take moves turns from the queue to l.writing, and reports whether some are left in the queue. It
+// stops before the batch would exceed maxCommitBytes, except that an empty batch takes one turn of
+// any size. l.writing may still have turns that could not be written for lack of space.
 func (l *logWriter) take() (more bool) {
 	size := 0
 	for _, t := range l.writing.turns {
@@ -249,8 +256,8 @@ func (l *logWriter) take() (more bool) {
 	return more
 }
 
-// write calls the store. A panic there becomes an error, because its outcome is as unknown as that
-// of a failed commit.
+// write commits updates to the log store. It turns a panic of the store into an error, because
+// after either nobody knows what the disk holds.
 func (l *logWriter) write(updates []wire.LogUpdate) (err error) {
 	defer func() {
 		if r := recover(); r != nil {

@@ -2,24 +2,26 @@ package wire
 
 import "slices"
 
-// Membership is the set of replicas of one group as of the change entry at Index. All lists are
-// sorted and immutable. The zero value has no members.
+// Membership is the set of replicas of one group. A voter counts towards the group's majorities. A
+// learner receives the log but does not count. All lists are sorted and immutable. The zero value
+// has no members.
 //
-// While voters change it is a joint configuration (thesis section 4.3), and a decision needs a
-// majority of both Voters and Outgoing. For example, while node 4 replaces node 3, Voters is {1, 2,
-// 4} and Outgoing is {1, 2, 3}.
+// A membership is changed by an entry in the group's log, which holds a ChangeSet. While several
+// voters change, the membership is a joint configuration (section 4.3 of Ongaro's thesis on Raft).
+// A decision then needs a majority of Voters and also a majority of Outgoing. For example, while
+// node 4 replaces node 3, Voters is {1, 2, 4} and Outgoing is {1, 2, 3}.
 type Membership struct {
-	// Index is that of the change entry that made this membership; 0 for the one a group was
-	// created with. It serves as the configuration version: it only rises.
+	// Index is the log index of the entry that made this membership, or 0 for the membership that
+	// the group was created with. It only rises, so it also serves as the membership's version.
 	Index  Index
 	Voters []NodeID
-	// Learners are disjoint from Voters and Outgoing.
+	// Learners has no node that is in Voters or Outgoing.
 	Learners []NodeID
-	// Outgoing are the voters of the configuration that is being left; empty unless this is a
-	// joint one.
+	// Outgoing lists the voters from before the change. It is empty unless the configuration
+	// is joint.
 	Outgoing []NodeID
-	// Demoted are those of Outgoing that stay as learners when the joint configuration is left.
-	// Until then they vote.
+	// Demoted lists the nodes of Outgoing that become learners when the joint configuration ends.
+	// Until then they vote. They are not in Voters.
 	Demoted []NodeID
 }
 
@@ -56,8 +58,8 @@ func (m *Membership) Equal(o *Membership) bool {
 		slices.Equal(m.Outgoing, o.Outgoing) && slices.Equal(m.Demoted, o.Demoted)
 }
 
-// WellFormed reports whether the lists are sorted, obey the rules on their fields, and hold at most
-// MaxMembers nodes.
+// WellFormed reports whether the lists are sorted, obey the rules that the fields' comments state,
+// and together have at most MaxMembers nodes.
 func (m *Membership) WellFormed() bool {
 	for _, list := range [...][]NodeID{m.Voters, m.Learners, m.Outgoing, m.Demoted} {
 		if !rising(list) {
@@ -71,7 +73,7 @@ func (m *Membership) WellFormed() bool {
 		len(m.AllVoters())+len(m.Learners) <= MaxMembers
 }
 
-// rising reports whether ids are in range and strictly rise.
+// rising reports whether ids are valid node ids in strictly ascending order.
 func rising(ids []NodeID) bool {
 	last := NoNode
 	for _, id := range ids {
@@ -96,7 +98,7 @@ func common(a, b []NodeID) (n int) {
 // ChangeKind says what a Change does to its node.
 type ChangeKind uint8
 
-// The changes of a membership. 0 is no kind.
+// The kinds of changes. 0 is not a valid kind.
 const (
 	// ChangeAddLearner adds a node that receives the log but does not count towards a quorum.
 	ChangeAddLearner ChangeKind = 1
@@ -111,19 +113,20 @@ const (
 // Valid reports whether k is a known kind.
 func (k ChangeKind) Valid() bool { return k >= ChangeAddLearner && k <= ChangeDemote }
 
-// Change is what is to happen to one node.
+// Change adds, promotes, demotes or removes one node.
 type Change struct {
 	Kind ChangeKind
 	Node NodeID
 }
 
-// ChangeSet is one step from a membership to the next, the Data of an EntryChange. All of it
-// happens or nothing.
+// ChangeSet is one step from a membership to the next. It is the Data of a log entry of the kind
+// EntryChange. Either all of its changes take effect, or none.
 type ChangeSet struct {
 	// Changes holds at most MaxChanges changes, for distinct nodes. An empty set ends a joint
 	// configuration; only a leader proposes that.
 	Changes []Change
-	// SetBase says that the set is meant for the membership whose Index is Base, and for no other.
+	// SetBase makes the set conditional: it applies only if the present membership's Index
+	// equals Base.
 	SetBase bool
 	Base    Index
 }

@@ -1,10 +1,15 @@
-// Command census counts what a real kube-apiserver asks of its etcd. The mixes in
-// internal/workload/kubernetes.go come from it.
+// Command census counts the requests that a real kube-apiserver sends to its etcd. The workloads in
+// internal/workload/kubernetes.go are modelled on its results.
 //
 //	scripts/kubernetes.sh census [-busy] [-window 5m]
 //
-// The API server has its default timers, and reaches one etcd through a proxy with three addresses,
-// as if that had three members.
+// It starts one etcd, a proxy in front of it that counts requests, and an API server with its
+// default timers. The proxy has three addresses, so that the API server behaves as it would with an
+// etcd of three members.
+//
+// It then runs jobs, which send to the API server what other parts of Kubernetes would send. By
+// default those are only health probes. With -busy, they also imitate the kubelets and controllers
+// of a cluster. After a warm-up, it counts for the time -window, and prints the result.
 package main
 
 import (
@@ -31,8 +36,9 @@ var (
 	window = flag.Duration("window", 5*time.Minute, "length of the count; an API server compacts every five minutes")
 )
 
-// warmUp is the time before the count, in which the requests of the API server's start pass. Its
-// first compaction comes only after ten minutes, and so falls into the window.
+// warmUp is the time before the count begins. It keeps the requests of the API server's start out
+// of the count. The API server's first compaction comes ten minutes after its start, and so falls
+// into the default window, from minute 6 to minute 11.
 const warmUp = 6 * time.Minute
 
 func main() {
@@ -72,8 +78,9 @@ func run(ctx context.Context, dir string) error {
 		return err
 	}
 
-	// The default endpoint reconciler renews a lease in etcd, and refuses a loopback address. The
-	// address given here (RFC 5737) is only stored, and never dialled.
+	// The API server's default endpoint reconciler renews a lease in etcd, so it belongs in the
+	// count. But it refuses to advertise a loopback address. The address given here is reserved for
+	// documentation (RFC 5737). It is only stored, and never dialled.
 	server, err := rig.StartAPIServer(ctx, dir, "--etcd-servers="+strings.Join(urls, ","),
 		"--endpoint-reconciler-type=lease", "--advertise-address=192.0.2.1")
 	if err != nil {
@@ -118,6 +125,8 @@ func count(ctx context.Context, server *rig.APIServer, p *proxy, jobs []job) err
 	return nil
 }
 
+// printStored prints how many keys etcd has, and the average size of their values. A range from
+// "\x00" to "\x00" means all keys.
 func printStored(ctx context.Context, kv pb.KVClient) error {
 	all, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
 	if err != nil {

@@ -5,13 +5,29 @@ import (
 	"flotilla/raft/wire"
 )
 
-// NewestReachableCatalog stands for group 0 in a request for an export that accepts the newest
-// reachable catalog, if that group has no leader. No group gets this number, so a node before 0.4
-// refuses the request.
+// This file lists the administrative operations. Each has an Op, from which clients and nodes learn
+// how to treat it. The fields of an Op are, in order:
+//   - Name: the command line that asks for the operation.
+//   - Action: what error messages call it.
+//   - Level: the upgrade level that the cluster must have reached.
+//   - Rights: who may ask for it.
+//   - Retry: whether a client sends it again after an unknown outcome. It does for Read and
+//     Idempotent, does not for Once, and for UntilUpload does until a node has asked for the file.
+//   - Audit: what the audit log records. Quiet means nothing.
+//   - Traits: flags for special cases, or 0.
+//   - since: the first version of the client protocol that has the operation.
+//
+// The older operations are identified by a number, in one of two messages of the client protocol.
+// The newer ones are Commands, which are identified by their Name and have typed requests and
+// replies.
+
+// NewestReachableCatalog takes the place of group 0's id in a request for an export. It says that
+// if group 0 has no leader, the newest catalog among the reachable nodes will do. No group ever
+// gets this id, so a node before 0.4 refuses the request.
 const NewestReachableCatalog wire.GroupID = wire.MaxNumber
 
-// The operations that are sent as a protocol.Admin, by number. The columns are name, action, level,
-// rights, retry, audit, traits, and the first version of the client protocol.
+// The operations that are sent in the message protocol.Admin. The first argument is the
+// operation's number.
 var (
 	AddNode         = admin(1, Op{"member add", "add node", level.Base, Admins, Idempotent, LogChange, 0, 1})
 	RemoveNode      = admin(2, Op{"member remove", "remove node", level.Base, Admins, Idempotent, LogChange, 0, 1})
@@ -50,7 +66,7 @@ var (
 	Revocations = admin(17, Op{"cert revoked", "list revocations", level.Base, StatusReaders, Read, Quiet, 0, 5})
 )
 
-// The operations that are sent as a protocol.Keyspace, by number.
+// The operations that are sent in the message protocol.Keyspace. They are numbered separately.
 var (
 	CreateKeyspace = keyspace(1, Op{
 		"keyspace create", "create keyspace", level.Keyspaces, Admins, Once, LogChange, LongTimeout, 4,
@@ -137,8 +153,8 @@ var (
 	})
 )
 
-// No further numbers are given out. Every other operation is a Command: declare it below with
-// NewCommand, beside its records.
+// No further numbers are given out. Every other operation is a Command: declare it with NewCommand,
+// beside the types of its request and reply.
 
 // The commands that show and raise the upgrade level. They work at any level, because they are
 // needed to reach a higher one.
@@ -161,8 +177,12 @@ var (
 	})
 )
 
-// Upgrade is a flotilla.UpgradeStatus. The node formats its texts, because the client may be of a
-// version that knows fewer levels.
+// Upgrade is the form in which a flotilla.UpgradeStatus is sent to a client. The node formats its
+// texts, because the client may be of a version that knows fewer levels. Level is the cluster's
+// upgrade level, and Top is the highest level that any node knows.
+//
+// The tags max and cut name limits of the encoding. A value beyond max is refused, and a text
+// beyond cut is shortened.
 type Upgrade struct {
 	Level level.Level `json:"level"`
 	Top   level.Level `json:"top_level"`
@@ -175,7 +195,8 @@ type Upgrade struct {
 	Blocker string `json:"obstacle,omitzero" cut:"text"`
 }
 
-// UpgradeNode is a steward.NodeVersion.
+// UpgradeNode is the form in which a steward.NodeVersion is sent to a client. Level is the highest
+// upgrade level that the node supports.
 type UpgradeNode struct {
 	ID      wire.NodeID `json:"id"`
 	Version string      `json:"version" cut:"text"`
@@ -183,8 +204,9 @@ type UpgradeNode struct {
 	Up      bool        `json:"up"`
 }
 
-// Confirm asks every node whether it has all acknowledged changes of the catalog. The commands that
-// revoke access call it last.
+// Confirm asks every node whether it has applied all acknowledged changes of the catalog. The
+// command line calls it after it has revoked access, to warn of nodes that may still grant
+// that access.
 var Confirm = NewCommand[None, Confirmation](Op{
 	Name:   "cluster confirm",
 	Action: "ask the nodes to confirm",
@@ -194,7 +216,7 @@ var Confirm = NewCommand[None, Confirmation](Op{
 	Audit:  Quiet,
 })
 
-// Confirmation is the result of Confirm.
+// Confirmation is the result of Confirm. It lists the nodes that have not confirmed.
 type Confirmation struct {
 	Unconfirmed []wire.NodeID `json:"unconfirmed" max:"nodes"`
 }
@@ -218,15 +240,18 @@ type KeyspaceRequest struct {
 // AccessSummary is the result of ShowAccess.
 type AccessSummary struct {
 	Exists, Open bool
-	// AuthOn and AuthOff are both false if the keyspace has not answered.
+	// AuthOn and AuthOff say whether the keyspace requires logins. Both are false if the keyspace
+	// has not answered.
 	AuthOn, AuthOff bool
-	// NameWarning is set if the name is free, but certificates of an earlier keyspace may still
-	// open it.
+	// NameWarning is set if no keyspace has the name, but the certificates of an earlier keyspace
+	// of that name might give access to a new one.
 	NameWarning string `cut:"text"`
 }
 
-// The commands about the clients of a trusted CA that name no keyspace (ADR 0033). Like Trust,
-// MoveClients raises the upgrade level itself.
+// A client that names no keyspace is sent to the keyspace to which its certificate's CA is bound
+// (ADR 0033). PlanTrust reports what trusting a CA would do to such clients, and MoveClients binds
+// the CA to another keyspace. MoveClients needs only level.Base, because it raises the upgrade
+// level itself, as Trust does.
 var (
 	PlanTrust = NewCommand[TrustRequest, TrustPlan](Op{
 		Name:   "keyspace trust --dry-run",
@@ -246,8 +271,8 @@ var (
 	})
 )
 
-// TrustRequest names a keyspace and the certificate of a CA, in DER. Move asks PlanTrust for the
-// effects of MoveClients.
+// TrustRequest names a keyspace, and has the certificate of a CA in DER. If Move is set, PlanTrust
+// reports the effects of MoveClients, rather than those of Trust.
 type TrustRequest struct {
 	Keyspace  string `max:"text"`
 	Authority []byte
@@ -257,12 +282,14 @@ type TrustRequest struct {
 // TrustPlan says what trusting the CA would do to the clients of other keyspaces.
 type TrustPlan struct {
 	Warnings []string
-	// Bound says that the CA has a binding in this cluster already, which Trust does not change.
+	// Bound says that the CA is bound to a keyspace of this cluster already. Trust does not
+	// change that.
 	Bound bool
 }
 
-// ForgetName lets host names that begin with the name of a deleted keyspace stand for the
-// cluster again.
+// ForgetName makes the cluster forget that a deleted keyspace had the given name. A client can
+// select a keyspace with the first label of the host name that it dials. Once the name is
+// forgotten, a host name with that label selects no keyspace, and just addresses the cluster.
 var ForgetName = NewCommand[KeyspaceRequest, None](Op{
 	Name:   "keyspace forget",
 	Action: "forget the name of keyspace",

@@ -21,6 +21,20 @@ const (
 	ignoreWritersCost = "a client that stays at an etcd can still renew and read its lock there, while another takes it here"
 )
 
+// switchCommand returns the command "flotilla keyspace switch".
+//
+// A keyspace can follow a source, which is an etcd or a keyspace of another cluster. The keyspace's
+// link to the source keeps the two equal. The link ends in two steps:
+//  1. "keyspace switch" runs checks, and then lets the keyspace take the writes. A planned switch
+//     first fences the source, which makes it read-only. A promotion (--source-lost) goes ahead
+//     without the source, and loses the writes that the keyspace lacks.
+//  2. "keyspace finish" removes the link. Until then the cluster keeps watching that the source
+//     stays fenced.
+//
+// With --all, both commands act on all keyspaces that follow one site, which is another cluster.
+//
+// Both ask the user for confirmation, and list their costs. A cost is a sentence that says what the
+// user gives up.
 func switchCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name:      "switch",
@@ -56,6 +70,8 @@ func finishCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
+// readSwitch builds the request from the command line. Its Keyspace is empty with --all. Mistakes
+// are recorded in s, such as --following or --partial without --all.
 func readSwitch(s *cmdline.Settings) ops.SwitchRequest {
 	q := ops.SwitchRequest{
 		Keyspace:      readNameOrAll(s, "following", "partial"),
@@ -72,17 +88,7 @@ func readSwitch(s *cmdline.Settings) ops.SwitchRequest {
 	return q
 }
 
-// keyspaceSwitch makes a keyspace that follows a source take the writes itself.
-//
-// The source is an etcd or a keyspace of another cluster, and the keyspace's link to it keeps the
-// two equal. The link ends in two steps:
-//  1. "keyspace switch" runs checks, and then moves the writes to the keyspace. A planned switch
-//     first fences the source, which makes it read-only. A promotion (--source-lost) goes ahead
-//     without the source, and loses the writes that the keyspace lacks.
-//  2. "keyspace finish" removes the link. Until then the cluster keeps watching that the source
-//     stays fenced.
-//
-// With --all, both commands act on all keyspaces that follow one site, which is the other cluster.
+// keyspaceSwitch runs "flotilla keyspace switch".
 func keyspaceSwitch(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	q := readSwitch(s)
 	dryRun := s.On("dry-run")
@@ -119,7 +125,8 @@ func confirmSwitch(c connect.Connection, sh *shell.Shell, q ops.SwitchRequest) e
 	if q.IgnoreWriters {
 		loss.Costs = append(loss.Costs, ignoreWritersCost)
 	}
-	// A promotion has its own question, and its costs come from a dry run.
+	// A promotion has its own question, and its costs come from a dry run. Without a terminal
+	// nothing can be asked, so the dry run is skipped.
 	if q.SourceLost && sh.Interactive {
 		plan, err := callLink(sh, c, ops.PlanSwitch, q.Keyspace, q, "the cluster tries to reach the source")
 		if err != nil {
@@ -138,7 +145,7 @@ func confirmSwitch(c connect.Connection, sh *shell.Shell, q ops.SwitchRequest) e
 	return sh.ConfirmLoss(c.BaseCtx, loss)
 }
 
-// shownSwitch is the JSON form of keyspace switch.
+// shownSwitch is the JSON output of "keyspace switch".
 type shownSwitch struct {
 	Name   string `json:"name"`
 	DryRun bool   `json:"dry_run"`
@@ -161,10 +168,13 @@ func printSwitch(sh *shell.Shell, mode string, r shownSwitch) error {
 		message = fmt.Sprintf("keyspace %s has switched, and is at revision %d", r.Name, r.Revision)
 	}
 	if r.PauseUS > 0 {
-		// meanTime formats a total of microseconds divided by a count, which here is 1.
+		// meanTime formats an average of microseconds. With a count of 1, it formats just
+		// this pause.
 		message += "; writes paused for " + meanTime(r.PauseUS, 1)
 	}
 
+	// Done turns a failure to print into a warning, so that the exit code does not suggest that the
+	// switch has failed.
 	return sh.Done(message, func() error {
 		defer sh.PrintNotes(r.Notes)
 		if checks.HasRows() {
@@ -174,6 +184,7 @@ func printSwitch(sh *shell.Shell, mode string, r shownSwitch) error {
 	})
 }
 
+// keyspaceFinish runs "flotilla keyspace finish". The name is empty with --all.
 func keyspaceFinish(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	name := readNameOrAll(s, "following")
 	force := s.On("force")
@@ -214,7 +225,7 @@ func keyspaceFinish(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	})
 }
 
-// shownFinish is the JSON form of keyspace finish for one keyspace.
+// shownFinish is the JSON output of "keyspace finish" for one keyspace.
 type shownFinish struct {
 	Name string `json:"name"`
 	Done bool   `json:"finished"`

@@ -17,13 +17,20 @@ import (
 	"flotilla/internal/tenant/certauth"
 )
 
-// syncSecrets writes the Secrets that the resource's spec asks for, and deletes those that it no
-// longer does. One that fails does not block the others.
+// A Keyspace resource's spec asks for Secrets, which hold what the tenant's clients need to
+// connect: a client certificate, its key, the CAs of the servers, and the address. The certificate
+// is issued by the resource's own CA, p.ca.
 //
-// These Secrets hold what a tenant's clients need to connect: a certificate from the resource's CA
-// (p.ca), its key, the CAs of the servers, and the address. A layout describes one Secret. Its
-// field keys says which of these contents the Secret has, and under which key. p.record is the
-// controller's own note of what the resource owns, and lists the Secrets that it has written.
+// A layout describes one such Secret. Its map keys has an entry for each kind of content that the
+// Secret is to have, such as clientCert. The entry's value is the key under which the Secret stores
+// that content.
+//
+// p.record is the controller's own note of what the resource owns, and lists the Secrets that it
+// has written. The method recordWrite is unrelated to it, and only logs and counts a write.
+// p.observed has what the last poll of the cluster has found.
+
+// syncSecrets writes the Secrets that the spec asks for, and deletes the recorded ones that it does
+// not ask for. A Secret that fails does not block the others.
 func (p *reconciliation) syncSecrets(ctx context.Context) error {
 	layouts, firstErr := layoutsOf(p.resource)
 	names := p.secretNames()
@@ -43,8 +50,9 @@ func (p *reconciliation) syncSecrets(ctx context.Context) error {
 	return cmp.Or(firstErr, p.deleteSecretsExcept(ctx, names))
 }
 
-// syncSecret writes one Secret if it differs from what it should be. It keeps the client
-// certificate in the Secret for as long as that is good.
+// syncSecret writes the Secret that l describes, if it is missing or differs from what it should
+// be. It keeps the client certificate in the Secret until checkCertificate finds a reason to
+// replace it.
 func (p *reconciliation) syncSecret(ctx context.Context, l layout) error {
 	old, err := p.readSecret(ctx, l.name)
 	if err != nil {
@@ -61,7 +69,7 @@ func (p *reconciliation) syncSecret(ctx context.Context, l layout) error {
 	}
 
 	// If the Secret is to hold a client certificate, keep the present one or issue another. why is
-	// the reason for a new one. p.Validity is the default validity.
+	// the reason for issuing another. p.Validity applies if the layout gives no validity.
 	var client *keyPair
 	var why string
 	if _, needed := l.keys[clientCert]; needed {
@@ -83,6 +91,7 @@ func (p *reconciliation) syncSecret(ctx context.Context, l layout) error {
 		}
 		if err != nil {
 			err = fmt.Errorf("write the Secret %s: %w", l.name, err)
+			// If clients cannot connect without this write, say so in the resource's status.
 			if !p.stillWorks(old, l) {
 				return lockedOutBy(reasonSecretUnusable, err)
 			}
@@ -109,9 +118,10 @@ func (p *reconciliation) readSecret(ctx context.Context, name string) (*corev1.S
 	return s, nil
 }
 
-// owns reports whether s was written for a resource of this name. The annotation counts as well as
-// an owner reference, because a restore from a backup may drop owner references. The Secrets that
-// hold the controller's records never count.
+// owns reports whether s was written for a resource with the same name as this one. Either the
+// controller's annotation or an owner reference proves that. The annotation is needed because a
+// restore from a backup may drop owner references. A Secret that holds one of the controller's
+// records is never owned by a resource.
 func (p *reconciliation) owns(s *corev1.Secret) bool {
 	if _, isRecord := s.Labels[recordLabel]; isRecord {
 		return false
@@ -120,16 +130,19 @@ func (p *reconciliation) owns(s *corev1.Secret) bool {
 		slices.ContainsFunc(s.OwnerReferences, p.namesResource)
 }
 
+// namesResource reports whether o refers to a Keyspace resource with this one's name, whatever
+// its UID.
 func (p *reconciliation) namesResource(o metav1.OwnerReference) bool {
 	return o.APIVersion == v1alpha1.Kind.GroupVersion().String() &&
 		o.Kind == v1alpha1.Kind.Kind &&
 		o.Name == p.record.Resource.Name
 }
 
-// checkCertificate returns the certificate in s, or else why it must be replaced. It checks what a
-// node would check: that the certificate is from the CA which the keyspace trusts, and that the
-// cluster has not revoked it. It does not try a request with the certificate, because that could
-// wake an idle keyspace from its sleep.
+// checkCertificate returns the client certificate in s if it can be kept. Otherwise it returns nil,
+// and why the certificate must be replaced. Among other things, it checks what a node would check:
+// that the certificate is from the CA which the keyspace trusts, and that the cluster has not
+// revoked it. It does not try a request with the certificate, because that could wake an idle
+// keyspace from its sleep.
 func (p *reconciliation) checkCertificate(s *corev1.Secret, l layout, validity time.Duration) (_ *keyPair, why string) {
 	client, err := parseKeyPair(s.Data[l.keys[clientCert]], s.Data[l.keys[clientKey]])
 	switch {
@@ -150,7 +163,8 @@ func (p *reconciliation) checkCertificate(s *corev1.Secret, l layout, validity t
 }
 
 // stillWorks reports whether clients can still connect with s, a Secret that could not be updated.
-// They can if it is only due for renewal.
+// They can if its certificate is valid, even if it is due for renewal. A Secret without a
+// certificate only has to exist.
 func (p *reconciliation) stillWorks(s *corev1.Secret, l layout) bool {
 	if _, needed := l.keys[clientCert]; !needed {
 		return s.ResourceVersion != ""
@@ -159,14 +173,14 @@ func (p *reconciliation) stillWorks(s *corev1.Secret, l layout) bool {
 	return err == nil && p.ca.verify(client.cert) == nil && !certauth.IsRevoked(p.observed.revoked, client.cert)
 }
 
-// render returns a copy of the Secret old as it should be. Labels, annotations and owners that
-// others have added stay.
+// render returns a copy of the Secret old, changed to what l describes. client is the certificate
+// to put in, or nil if l has none. Labels, annotations and owners that others have added stay.
 func (p *reconciliation) render(old *corev1.Secret, l layout, client *keyPair) *corev1.Secret {
 	s := old.DeepCopy()
 	s.Labels = labels.Merge(s.Labels, labels.Merge(l.labels, p.Release.Labels()))
 	metav1.SetMetaDataAnnotation(&s.ObjectMeta, resourceAnnotation, p.record.Resource.String())
 	// Make this resource the owner, in place of an earlier resource of the same name. Kubernetes
-	// allows only one controlling owner, so add none if another object already is that.
+	// allows only one controlling owner, so add none if another object controls the Secret already.
 	if !slices.ContainsFunc(s.OwnerReferences, func(o metav1.OwnerReference) bool { return o.UID == p.resource.UID }) {
 		s.OwnerReferences = slices.DeleteFunc(s.OwnerReferences, p.namesResource)
 		if metav1.GetControllerOf(s) == nil {
@@ -184,8 +198,8 @@ func (p *reconciliation) render(old *corev1.Secret, l layout, client *keyPair) *
 		case serverCAs:
 			s.Data[key] = []byte(p.observed.serverCAs)
 		case signingBundle:
-			// This and signingKey are for clients that issue their own certificates from the
-			// resource's CA.
+			// signingBundle and signingKey are for clients that issue their own certificates from
+			// the resource's CA.
 			s.Data[key] = append(certPEM(p.ca.cert), p.observed.serverCAs...)
 		case signingKey:
 			s.Data[key] = p.ca.keyPEM()
@@ -196,6 +210,8 @@ func (p *reconciliation) render(old *corev1.Secret, l layout, client *keyPair) *
 	return s
 }
 
+// deleteSecretsExcept deletes the recorded Secrets that are not in keep and still belong to the
+// resource. It then records only those in keep.
 func (p *reconciliation) deleteSecretsExcept(ctx context.Context, keep []string) error {
 	for _, name := range p.record.Secrets {
 		if slices.Contains(keep, name) {

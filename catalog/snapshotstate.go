@@ -9,7 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// stateName is what errors call a state that comes from a snapshot.
+// stateName stands in the place of a file's path in errors about a state that comes from a
+// snapshot.
 const stateName = "group 0's state in a snapshot"
 
 // WriteState writes group 0's part of s as the body of a snapshot (docs/internals/format.md, "group
@@ -23,8 +24,9 @@ const stateName = "group 0's state in a snapshot"
 // In rising order these are formatWithoutImports, sharedFormat, formatWithKeyspaces, and then one
 // for each upgrade level, from formatUpgraded on.
 //
-// Equal states give equal bytes. The applied index is left out: the snapshot's header has it, and
-// nodes differ in how they count entries without commands.
+// Equal states give equal bytes. So the applied index is left out, because nodes with the same
+// state may have different applied indexes, depending on how they count entries without commands.
+// The snapshot's header has that index.
 func (s *View) WriteState(w io.Writer) (int64, error) {
 	shared := *s
 	shared.Applied = 0
@@ -34,7 +36,7 @@ func (s *View) WriteState(w io.Writer) (int64, error) {
 	keys := slices.Sorted(slices.Values(s.sharedRecords()))
 	if s.UsesKeyspaces {
 		version = formatWithKeyspaces
-	} else if len(s.Imports) == 0 && !s.Upgraded { // as released versions write it
+	} else if len(s.Imports) == 0 && !s.Upgraded { // the form that released versions write
 		version = formatWithoutImports
 		keys = slices.DeleteFunc(keys, func(key string) bool { return key == keyImports })
 	}
@@ -51,16 +53,18 @@ func (s *View) WriteState(w io.Writer) (int64, error) {
 	return int64(n), err
 }
 
-// Restore replaces group 0's state by a snapshot's and sets the applied index to at, in one
-// transaction. The node's own records stay. It refuses an invalid state, one that is not newer
-// (ErrOlder) and an unknown format (*FormatError). After ErrFenced, which means that writing the
-// file has failed, the outcome is unknown. Any other error leaves the catalog unchanged.
+// Restore replaces group 0's state by that of a snapshot, and sets the applied index to at, in one
+// transaction. The node's own records stay. Restore refuses an invalid state, a state that is not
+// newer than the present one (ErrOlder), and an unknown format (*FormatError). After ErrFenced,
+// which means that writing the file has failed, the outcome is unknown. Any other error leaves the
+// catalog unchanged.
 func (c *Catalog) Restore(at wire.Index, state io.Reader) error {
 	r, err := readState(state)
 	if err != nil {
 		return fmt.Errorf("restore metadata as of %d: %w", at, err)
 	}
 	return c.change("restore metadata", func(was View) (View, error) {
+		// Born says that this node has been bootstrapped, and so has its own records.
 		if !was.Born {
 			return was, ErrUnborn
 		}
@@ -77,9 +81,10 @@ func (s *View) Restored(at wire.Index, state io.Reader) (View, error) {
 	return s.restored(at, r)
 }
 
-// ReadState reads and validates the output of WriteState, as of index at. The view belongs to no
-// node, so its Identity is zero, and Born, which says that a node has been bootstrapped, is false.
-// An error is a *FormatError, a *CorruptionError, or one from the reader.
+// ReadState reads and validates the output of WriteState. at becomes the view's applied index. The
+// view belongs to no node, so its Identity is zero, and Born, which says that a node has been
+// bootstrapped, is false. An error is a *FormatError, a *CorruptionError, or an error of
+// the reader.
 func ReadState(at wire.Index, state io.Reader) (*View, error) {
 	all, err := readState(state)
 	if err != nil {
@@ -149,7 +154,8 @@ func readState(state io.Reader) (records, error) {
 	return all, r.Done()
 }
 
-// withOwnRecords returns group 0's records together with the records that belong to the node of s.
+// withOwnRecords returns the records in shared, which are group 0's state, together with the own
+// records of the node whose view is s.
 func (s *View) withOwnRecords(shared records) records {
 	own, all := recordsWith(s, nil), maps.Clone(shared)
 	for _, key := range ownRecords {
@@ -171,7 +177,9 @@ func (s *View) restored(at wire.Index, shared records) (View, error) {
 	return *next, nil
 }
 
-// checkNewerThan returns an error unless s is a later state of the same cluster than was.
+// checkNewerThan returns an error unless s is a later state of the same cluster than was. The
+// Settings must be equal, the applied index must be higher, and neither the epoch nor a version may
+// be lower.
 func (s *View) checkNewerThan(was *View) error {
 	if s.Settings != was.Settings {
 		return fmt.Errorf("it is another cluster's: %d groups of %d replicas instead of %d of %d",

@@ -23,8 +23,9 @@ import (
 //   - A compaction only makes old revisions unreadable. The sweep removes their records later, and
 //     each replica sweeps at its own pace.
 //
-// Effort is counted twice. step and stepBytesRead report to the meter, which may end a query. work
-// limits a transaction, and so must be equal on all replicas.
+// The effort of a request is counted in two separate ways. The methods step and stepBytesRead
+// report to the Meter, which may pause or end a query. The field work is compared with a limit
+// above which a transaction is refused, and so must be equal on all replicas.
 //
 // After a failed read of the file, the methods find nothing, and data.Err says why. So a caller
 // checks for errors once, at the end.
@@ -34,8 +35,8 @@ type draft struct {
 	data  tree.Reader
 	sweep sweep
 
-	// The current request. A command that is refused reverts its changes with undo, so it has all
-	// of its effect or none.
+	// The current request. caller is the user whose rights are checked. undo records the changes of
+	// the map. A command that is refused reverts them, so it has all of its effect or none.
 	caller  caller
 	exact   bool  // whether the command asks for the exact check of the quota
 	changes int64 // how many changes of keys the request has made
@@ -44,17 +45,21 @@ type draft struct {
 	// metLease says that the request has read a key that has a lease; see noteLease.
 	metLease bool
 
-	// These belong to the whole batch of commands, or to the whole query.
+	// These belong to the whole batch of commands, or to the whole query. responseBuilder builds
+	// the responses, and metering reports to the Meter. overflow handles a batch whose changes are
+	// too large for memory. counts caches how many keys certain ranges contain.
 	responseBuilder
 	metering
 	overflow    overflow
 	counts      countSnapshot
 	leaseEvents []leaseEvent // for the observers, once the draft is published
-	// progress is the machine's counter while the draft applies commands, and nil otherwise.
-	progress     *atomic.Uint64
-	lastReadable *atomic.Pointer[readableInterval] // the machine's field in a query, else nil
+	// progress is the counter with which the machine shows that Apply does not hang. It is nil
+	// unless the draft applies commands.
+	progress *atomic.Uint64
+	// the machine's cache of a right to read; nil for commands
+	lastReadable *atomic.Pointer[readableInterval]
 
-	// Scratch, which any method may overwrite.
+	// Scratch buffers, which any method may overwrite.
 	key, value, pair []byte
 	hits             []hit
 }
@@ -94,7 +99,8 @@ func (d *draft) set(key, value []byte) {
 // latest returns the latest version of a client's key, or the zero version if it has none.
 func (d *draft) latest(key []byte) version { return readVersion(d.get(latestKey(d.key[:0], key))) }
 
-// versionAt returns the version that key had at revision, given its latest.
+// versionAt returns the version that key had at revision, or the zero version if it had none.
+// latest is the key's latest version.
 func (d *draft) versionAt(key []byte, latest version, revision int64) (v version) {
 	if latest.revision <= revision {
 		return latest
@@ -150,9 +156,9 @@ func (s span) tableEnd() []byte {
 	return latestKey(nil, s.end)
 }
 
-// scanVersion is versionAt for a key that a scan passes, and adds to d.work. A key whose deletion
-// is compacted counts as no work. Some replicas have swept that key already and do not see it, and
-// all must count alike.
+// scanVersion is like versionAt, for a key that a scan visits, and also adds to d.work. A key whose
+// deletion is compacted counts as no work. Some replicas have swept that key already and do not see
+// it, and all must count alike.
 func (d *draft) scanVersion(key []byte, latest version, revision int64) version {
 	d.step()
 	// Passing a key is one unit of work. Looking up an older version costs lookupSteps more.
@@ -191,8 +197,8 @@ func (r record) decode() mvccwire.KeyValue {
 	return kv
 }
 
-// eachRecord yields the records from a position through a revision. That includes compacted records
-// that the sweep has yet to remove.
+// eachRecord yields the records from the position from up to and including the revision through.
+// That includes compacted records that the sweep has yet to remove.
 func (d *draft) eachRecord(from position, through int64, yield func(record) bool) {
 	// A record's key has 17 bytes: the table, the revision and the sub-revision.
 	var bounds [2][17]byte
@@ -269,7 +275,8 @@ func (d *draft) index(key []byte, old, v version, pair []byte) record {
 	return r
 }
 
-// change stores kv as the current command's next change. A kv with only a key is a deletion.
+// change stores kv as the current command's next change. old is the key's latest version so far. A
+// kv with only a key is a deletion.
 func (d *draft) change(old version, kv mvccwire.KeyValue) {
 	if d.data.Err != nil {
 		return
@@ -313,8 +320,8 @@ func (d *draft) eachLeaseFrom(id int64, yield func(Lease) bool) {
 	})
 }
 
-// eachAttached yields the keys of a lease in order, from first on. The draft must not change
-// meanwhile.
+// eachAttached yields the keys that are attached to the lease id, in order, beginning at the key
+// first. The draft must not change meanwhile.
 func (d *draft) eachAttached(id int64, first []byte, yield func(key []byte) bool) {
 	from := attachedKey(nil, id, first)
 	to := []byte{tableAttached + 1}

@@ -24,7 +24,7 @@ import (
 // against the limit of that list, and a change of type catalog.Revoke may be either a real
 // revocation or a binding.
 
-// makeRoom is the advice on how to shorten the list of revocations.
+// makeRoom is the advice in error messages on how to shorten the list of revocations.
 const makeRoom = "`flotilla cert unrevoke` those whose certificates have expired, or finalize an upgrade that is pending"
 
 var errBindingsFull = conflictError(
@@ -33,9 +33,9 @@ var errBindingsFull = conflictError(
 	makeRoom,
 )
 
-// MoveClients is TrustAuthorities, and also binds the CAs to this keyspace: their clients that name
-// no keyspace land in this one from then on, wherever they landed before. The call is safe
-// to repeat.
+// MoveClients makes the named keyspace trust cas, as TrustAuthorities does, and also binds those
+// CAs to it. From then on, their clients that name no keyspace land in this one, wherever they
+// landed before. The call is safe to repeat.
 func (a *Admin) MoveClients(ctx context.Context, name string, cas ...*x509.Certificate) error {
 	if err := a.TrustAuthorities(ctx, name, cas...); err != nil {
 		return err
@@ -79,9 +79,11 @@ func (a *Admin) ForgetKeyspaceName(ctx context.Context, name string) error {
 }
 
 // bind proposes, in order, the changes that plan returns for the current catalog. Consecutive
-// revocations are proposed as one batch, because there can be very many: a new standby cluster
-// copies those of all tenants that its source has ever had.
+// revocations are proposed as one batch, because there can be very many. For example, a new standby
+// cluster copies the revocations of all tenants that the cluster which it follows has ever had.
 func (a *Admin) bind(ctx context.Context, plan func(*catalog.View) []catalog.Change) error {
+	// Administrable fails if this node lags behind the newest leadership of group 0. Meta is group
+	// 0, and CatchUp waits until this node's catalog is up to date.
 	if err := a.s.cfg.Administrable(); err != nil {
 		return err
 	}
@@ -155,7 +157,8 @@ func (a *Admin) beforeDelete(ctx context.Context, id wire.GroupID) error {
 	if len(plan(a.s.cfg.Meta.View())) == 0 {
 		return nil
 	}
-	// Compare with !=, because errors.Is would match every error with the same code.
+	// Ignore errBindingsFull. Compare with !=, because errors.Is would match every error with the
+	// same code.
 	if err := a.bind(ctx, plan); err != errBindingsFull {
 		return err
 	}

@@ -20,19 +20,20 @@ import (
 )
 
 const (
-	// plannedMoves is the number of switches of each tenant in one step. It is odd, because the
-	// planner expects the step to swap the roles of the sites.
+	// plannedMoves is the number of switches of each tenant in one step of the run's schedule (see
+	// prepareSwitch for the terms). It is odd, because the schedule assumes that the step swaps the
+	// roles of the sites.
 	plannedMoves = 3
 	// quietPeriod is how long no client may have written directly to the source before a switch. It
 	// applies if the clients write through the standby, which forwards their writes.
 	quietPeriod = "200ms"
-	// A run must make at least one switch per switchInterval on average. Its schedule has about ten
-	// times as many.
+	// A run must make at least one switch per switchInterval on average. Its schedule plans about
+	// ten times as many.
 	switchInterval = 5 * time.Minute
 )
 
-// switchResult is the output of keyspace switch. Final is the last revision that was taken over
-// from the old source. Revision is the revision at which the new source goes on.
+// switchResult is the JSON output of the command "keyspace switch". Final is the last revision that
+// was taken over from the old source. Revision is the revision at which the new source goes on.
 type switchResult struct {
 	Switched bool
 	Final    int64 `json:"final_revision"`
@@ -41,32 +42,35 @@ type switchResult struct {
 
 // prepareSwitch returns the tenants that the fault f moves between the sites, or nil if f is no
 // switch. It makes their standbys follow, and connects their clients to the right side. It runs
-// before the faults of the step begin, so that those faults meet the switch itself and not its
+// before the faults of the step begin, so that those faults hit the switch itself and not its
 // preparation.
 //
-// The run has two sites, each a cluster. A tenant's keyspace takes writes at one, the source, and
-// has a copy that follows it at the other, the standby. A switch makes the standby take the writes,
-// and fences the source, which then refuses them. A planned switch loses no write. A forced one
-// goes ahead without the source, and may lose the latest writes. After either, turnAround makes the
-// old source the new standby.
+// The run has two sites, each a cluster. A tenant's keyspace takes writes at one site, the source.
+// It has a copy that follows it at the other site, the standby. A switch makes the standby take the
+// writes, and fences the source, which then refuses them. A planned switch loses no write. A forced
+// switch goes ahead without the source, and may lose the latest writes. After either, turnAround
+// makes the old source the new standby.
 //
 // The first tenant is the steady one, which lasts for the whole run. A planned switch also moves a
-// second one, called "round". That is a new keyspace whose clients run only during this step, so
+// second tenant, called "round". That is a new keyspace whose clients run only during this step, so
 // that their whole history can be checked for linearizability.
 //
-// The waits in this file call r.restartDue, which restarts the nodes that other faults of the step
-// have ended. A switch may need those nodes.
+// A judge is a named check of the run, and r.board.Reject records that one has failed. r.eventually
+// repeats a function until it succeeds, and fails the given judge if that takes too long. The waits
+// in this file call r.restartDue, which restarts the nodes that other faults of the step have
+// ended. A switch may need those nodes.
 func (r *run) prepareSwitch(ctx context.Context, f schedule.Fault, rng *rand.Rand) ([]*movingTenant, error) {
 	if !f.Kind.Switches() {
 		return nil, nil
 	}
 	steady := r.standby.tenant
 	tenants := []*movingTenant{steady}
-	// With forward, the clients write through the standby. A switch with a crash uses that half
+	// With forward, the clients write through the standby. A CrashSwitch chooses that half
 	// the time.
 	forward := f.Variant == schedule.Forwarded || f.Kind == schedule.CrashSwitch && rng.IntN(2) == 0
 	if f.Kind == schedule.Switch || f.Kind == schedule.CrashSwitch {
-		// The suffix keeps the name from being a prefix of another.
+		// The suffix keeps the name from being a prefix of another tenant's name, because
+		// discardCopies deletes keyspaces by prefix.
 		round, err := r.newMovingTenant(
 			ctx,
 			r.tenants.newName()+"-round",
@@ -84,11 +88,11 @@ func (r *run) prepareSwitch(ctx context.Context, f schedule.Fault, rng *rand.Ran
 	})
 }
 
-// switchPlanned moves the tenants to the other site, back, and there again. The clients' judges
-// allow no write to be lost.
+// switchPlanned moves the tenants to the other site, back, and to the other site again. The judges
+// of the clients' histories fail if any write is lost.
 func (r *run) switchPlanned(ctx context.Context, fault *activeFault) error {
-	// steady lasts for the whole run. round was made for this step, and is judged and deleted
-	// after it.
+	// steady lasts for the whole run. round was made for this step. After the step its history is
+	// judged, and it is deleted. The old copies of steady's keyspace are deleted then too.
 	steady, round := fault.tenants[0], fault.tenants[1]
 	fault.afterStep = func(ctx context.Context) error {
 		judged := round.clients.EndRound()
@@ -185,9 +189,9 @@ func (r *run) trySwitch(ctx context.Context, tenant *movingTenant, flags ...stri
 	return result, nil
 }
 
-// checkFailedSwitch demands that a switch whose command has failed ends without a further command:
-// either the source takes writes, or the switch turns out to be committed. It also brings the
-// link's URLs up to date for the next try.
+// checkFailedSwitch checks that a switch whose command has failed comes to an end without a further
+// command: either the source takes writes, or the switch turns out to be committed. It also updates
+// the URLs with which the standby follows the source (its link), for the next try.
 func (r *run) checkFailedSwitch(ctx context.Context, tenant *movingTenant) error {
 	var refusal error
 	err := r.eventually(
@@ -214,11 +218,11 @@ func (r *run) checkFailedSwitch(ctx context.Context, tenant *movingTenant) error
 	return tenant.tryFollow(ctx, tenant.forward)
 }
 
-// crashInSwitch is switchPlanned, during which the leader of the standby kills itself at a crash
-// point in the first switch.
+// crashInSwitch is like switchPlanned, but during the first switch the leader of the standby kills
+// itself at a crash point, a named place in its code.
 func (r *run) crashInSwitch(ctx context.Context, fault *activeFault) error {
-	// The crash runs as a fault of its own. The schedule names nodes only at the main site. If it
-	// names none, the standby is now at the other site, so take the nodes from there.
+	// The crash runs as a fault of its own. The schedule can name only nodes of the main site. If
+	// it names none, the standby is now at the other site, so take the nodes from there.
 	crash := &activeFault{Fault: fault.Fault, nodes: fault.nodes, rand: fault.rand}
 	if len(crash.nodes) == 0 {
 		crash.nodes = r.standby.site.Members()
@@ -373,7 +377,7 @@ func (r *run) awaitClientWrite(ctx context.Context, tenant *movingTenant, after 
 	})
 }
 
-// checkSwitchCount judges that the run has made enough switches for its length.
+// checkSwitchCount fails the run if it has made too few switches for its length.
 func (r *run) checkSwitchCount() error {
 	if !r.has(schedule.Switch) || r.standby.site == nil {
 		return nil

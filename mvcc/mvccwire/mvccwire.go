@@ -1,8 +1,9 @@
 // Package mvccwire has the requests and responses of a keyspace's state machine.
 //
-// A request is one Op byte and the protobuf bytes of etcd's request. A response (Answer) is a
-// status byte, the keyspace's revision and the protobuf bytes of etcd's response without its
-// header. The package needs no protobuf library.
+// A request is either a command, which goes through the Raft log and may change the state, or a
+// query, which only reads. It consists of one Op byte and the protobuf bytes of etcd's request. A
+// response (Answer) is a status byte, the keyspace's revision and the protobuf bytes of etcd's
+// response without its header. The package needs no protobuf library.
 package mvccwire
 
 import (
@@ -13,7 +14,7 @@ import (
 	"flotilla/internal/format/ownfield"
 )
 
-// Kind is the kind of group that a keyspace is.
+// Kind is the name of the kind of state machine that a keyspace's group has.
 const Kind = "keyspace"
 
 // DefaultQuota is the quota of a keyspace that was given none, in bytes.
@@ -22,7 +23,12 @@ const DefaultQuota int64 = 2 << 30
 // Op says what a request asks for. The numbers are stored in logs.
 type Op byte
 
-// The ops. Unless a comment says otherwise, the messages are etcd's of the same name.
+// The ops. The comment of each says whether it is a command or a query. Unless the comment says
+// otherwise, the messages are those of etcd's call of the same name.
+//
+// The owner is the sender of a request that names no Caller, and may do everything. A source is
+// another etcd that the keyspace follows, and the link is the keyspace's record of it. A pair is a
+// key with its value.
 const (
 	OpRange       Op = iota + 1 // query
 	OpPut                       // command
@@ -33,7 +39,8 @@ const (
 	OpLeaseRevoke               // command
 	OpLeaseRenew                // command; LeaseKeepAlive, with TTL 0 for an unknown lease
 	OpLeaseExpire               // command; see Expire
-	// query; LeaseTimeToLive, with the granted TTL as TTL, or -1 for an unknown lease
+	// OpLeaseInfo is a query with the messages of LeaseTimeToLive. The response's TTL is the
+	// granted TTL, or -1 for an unknown lease.
 	OpLeaseInfo
 	OpLeases   // query; LeaseLeases
 	OpAlarm    // command, or query if the action is GET
@@ -41,18 +48,20 @@ const (
 	OpHashKV   // query
 	OpSetQuota // command; see SetQuota
 	OpSummary  // query without a message; see ReadSummary
-	// query; a Range that ends after about 1 MiB, and whose count is that of its pairs
+	// OpRangeChunk is a query like Range, but its response ends after about 1 MiB. The response's
+	// count is the number of pairs in it.
 	OpRangeChunk
 	OpExactPut // command; see Exact
 	OpExactTxn // command; see Exact
-	// command or query; see AuthCall. Version 0.2 knows neither this op nor the later ones
+	// OpAuth is a command or a query; see AuthCall. Version 0.2 knows neither this op nor the
+	// later ones.
 	OpAuth
 	OpCredentials // query of the owner; see AskCredentials
 	OpPermit      // query; see Permit
 	OpRetire      // command; see Retire
 	OpMayRenew    // query; answers as OpLeaseRenew would, and renews nothing
-	// command of the owner; changes the link to a source. Version 0.3 knows neither this op nor the
-	// later ones
+	// OpLink is a command of the owner that changes the link to a source. Version 0.3 knows neither
+	// this op nor the later ones.
 	OpLink
 	OpReplay   // command of the owner; stores changes of the source
 	OpLinkInfo // query without a message; answers with the link
@@ -65,9 +74,10 @@ func Request(op Op, message []byte) []byte {
 	return append(append(make([]byte, 0, 1+len(message)), byte(op)), message...)
 }
 
-// Exact returns a Put or Txn that is refused if the record of one of its puts takes the keyspace
-// beyond its quota. Otherwise only the request is counted, which lacks the values that puts with
-// ignore_value store again. Version 0.2 does not know the result's op.
+// Exact converts a command of OpPut or OpTxn into one with an exact check of the quota. The result
+// is refused if what one of its puts stores takes the keyspace beyond its quota. The plain command
+// counts only the size of the request. That is too little for a put with ignore_value, which stores
+// the key's old value again. Version 0.2 does not know the result's op.
 func Exact(command []byte) []byte {
 	if Op(command[0]) == OpPut {
 		return Request(OpExactPut, command[1:])
@@ -75,16 +85,20 @@ func Exact(command []byte) []byte {
 	return Request(OpExactTxn, command[1:])
 }
 
-// WithinField is the field that Within adds. etcd's requests have none of this number.
+// WithinField is the number of the protobuf field that Within adds. etcd's requests have no field
+// with this number.
 const WithinField = 15
 
-// Within appends a limit to a query of OpRange or OpTxn. If its pairs exceed size, the response is
-// ErrAnswerTooLarge.
+// Within appends a limit on the response's size to a query of OpRange or OpTxn. If the pairs in the
+// response would exceed size bytes, the response is ErrAnswerTooLarge.
 func Within(query []byte, size int64) []byte { return AppendInt(query, WithinField, size) }
 
-// Expire returns the command that revokes a lease if it still has that stamp. If not, the response
-// is ErrLeaseNotFound. The caller may append a term as field 3 (ownfield.ExpireTerm). The command
-// then counts only in an entry of that term.
+// Expire returns the command that revokes the lease id, provided that the lease still has the given
+// stamp. A stamp is the sequence number of a lease's last grant or renewal, so a lease that was
+// renewed meanwhile stays. The response is then ErrLeaseNotFound.
+//
+// The caller may append a Raft term as field 3 (ownfield.ExpireTerm). The command then takes effect
+// only in a log entry of that term.
 func Expire(id int64, stamp uint64) []byte {
 	command := AppendInt([]byte{byte(OpLeaseExpire)}, ownfield.ExpireLease, id)
 	return AppendInt(command, ownfield.ExpireStamp, int64(stamp))
@@ -96,9 +110,11 @@ func SetQuota(quota int64) []byte {
 }
 
 // Recover returns the command with which a keyspace goes on after the loss of its quorum. millis is
-// the time of the recovery, in Unix milliseconds. The lost replicas may have given out later
-// revisions, so the keyspace jumps to revision, or by a fixed margin if it is there already, and
-// compacts. A keyspace that follows a source keeps its revisions. All logins end.
+// the time of the recovery, in Unix milliseconds.
+//
+// Clients may have seen later revisions at the lost replicas. So the keyspace raises its revision
+// to the argument revision, or by a fixed margin if it has reached that already, and compacts
+// there. A keyspace that follows a source keeps its revisions. All logins end.
 func Recover(revision, millis int64) []byte {
 	command := AppendInt([]byte{byte(OpRecover)}, ownfield.RecoverRevision, revision)
 	return AppendInt(command, ownfield.RecoverTime, millis)
@@ -106,23 +122,23 @@ func Recover(revision, millis int64) []byte {
 
 // RaiseCorrupt returns the command that raises etcd's alarm CORRUPT for the whole keyspace.
 func RaiseCorrupt() []byte {
-	const activate, corrupt = 1, 2 // of etcd's AlarmAction and AlarmType
+	const activate, corrupt = 1, 2 // values of etcd's AlarmAction and AlarmType
 	command := AppendInt([]byte{byte(OpAlarm)}, etcdfield.AlarmRequestAction, activate)
 	return AppendInt(command, etcdfield.AlarmRequestAlarm, corrupt)
 }
 
 // Answer is a keyspace's response to a request.
 type Answer struct {
-	Revision int64  // of the keyspace, after the request
+	Revision int64  // the keyspace's revision after the request
 	Message  []byte // etcd's response without its header
 }
 
-// AnswerHead is the length of a response before its message: a Refusal or 0, and the revision in
-// big-endian order.
+// AnswerHead is the length of a response before its message: one byte with a Refusal or 0, and
+// eight bytes with the revision in big-endian order.
 const AnswerHead = 9
 
-// ReadAnswer splits a response without copying it. If the error is a Refusal, the Revision
-// is valid.
+// ReadAnswer decodes a response. The Message refers to b, and is not copied. If the keyspace has
+// refused the request, the error is a Refusal, and the Revision is still valid.
 func ReadAnswer(b []byte) (Answer, error) {
 	if len(b) < AnswerHead {
 		return Answer{}, errors.New("the keyspace's answer is cut short")
@@ -143,11 +159,11 @@ type Summary struct {
 	Quota     int64
 	Keys      int64
 	Leases    int64
-	Writes    int64 // requests that have made a revision
+	Writes    int64 // requests that have raised the revision
 	NoSpace   bool  // whether the alarm NOSPACE is raised
 
 	AuthEnabled  bool
-	AuthRevision int64 // 0 before the first change of users or roles, where etcd has 1
+	AuthRevision int64 // 0 before the first change of users or roles (etcd reports 1 then)
 }
 
 // The fields of an encoded Summary.

@@ -16,11 +16,14 @@ import (
 )
 
 const (
-	// An archive consists of these records; docs/internals/format.md has their bytes:
+	// An archive is a file with a backup of a cluster: one snapshot for each group. It consists of
+	// these records, whose bytes docs/internals/format.md describes:
 	//
 	//   - a header with the Manifest, which error texts call the lead;
 	//   - for each group, a record with the length of its snapshot, followed by the snapshot;
 	//   - a trailer with the number of groups, and the length and SHA-256 of all bytes before it.
+	//
+	// Each record begins with a magic number of four bytes, and ends with a checksum of four bytes.
 	headerMagic   = 0x464c5441 // "FLTA"
 	formatVersion = 1
 	// headerFixed is the size of the header's first fields: magic, version and length.
@@ -30,7 +33,9 @@ const (
 	groupSize  = 16
 
 	trailerMagic = 0x464c545a // "FLTZ"
-	trailerSize  = 4 + 4 + 8 + 32 + 4
+	// The trailer's fields are the magic number, the number of groups, the length, the SHA-256 and
+	// the checksum.
+	trailerSize = 4 + 4 + 8 + 32 + 4
 )
 
 var errMagic = errors.New("not an archive")
@@ -42,16 +47,17 @@ func corrupt(what string, offset uint64, err error) error {
 	return &snapshotstream.CorruptError{What: "archive's " + what, Offset: offset, Err: err}
 }
 
-// Manifest says which cluster was saved, when and by which program. Settings, topology, groups and
-// routing are not here, but in group 0's state.
+// Manifest says which cluster was saved, when and by which program. The cluster's settings,
+// topology, groups and routing are not in the manifest, but in the snapshot of group 0.
 type Manifest struct {
 	ClusterID wire.ClusterID
 	Cluster   string
-	// Epoch is the applied epoch of the node that served the backup.
+	// Epoch is the epoch (the count of group 0's leaderships) that the node which served the backup
+	// had applied.
 	Epoch epoch.Epoch
 	// Saved is when the backup began, by the clock of the saving program, in whole seconds and UTC.
 	Saved time.Time
-	// Program is the version of the program that saved it.
+	// Program is the version of the program that saved the archive.
 	Program string
 }
 
@@ -84,8 +90,9 @@ type manifestRecord struct {
 
 var codec = record.Codec{Limits: record.Limits{"name": maxName, "program": maxProgram}}
 
-// appendHeader appends magic, version and length, of four bytes each, then the manifest, and last a
-// checksum of four bytes. The length covers all of that.
+// appendHeader appends the header to dst. It has the magic number, the version and the length, of
+// four bytes each, then the manifest, and last a checksum of four bytes. The length is that of the
+// whole header.
 func appendHeader(dst []byte, m *Manifest) []byte {
 	start := len(dst)
 	dst = binary.BigEndian.AppendUint32(dst, headerMagic)
@@ -103,10 +110,10 @@ func appendHeader(dst []byte, m *Manifest) []byte {
 	return snapshotstream.AppendChecksum(dst, start)
 }
 
-// LeadBytes is how many bytes of a file's beginning the function Begins needs.
+// LeadBytes is how many of a file's first bytes the function Begins needs.
 const LeadBytes = 4
 
-// Begins reports whether a file that begins with lead is meant to be an archive.
+// Begins reports whether lead, the first bytes of a file, has the magic number of an archive.
 func Begins(lead []byte) bool {
 	return len(lead) >= LeadBytes && binary.BigEndian.Uint32(lead) == headerMagic
 }
@@ -172,6 +179,8 @@ func appendGroup(dst []byte, length uint64) []byte {
 	return snapshotstream.AppendChecksum(dst, start)
 }
 
+// parseGroup checks the record b that appendGroup has written, and returns the snapshot's length.
+// at is the record's offset in the archive, for errors.
 func parseGroup(b []byte, at uint64) (length uint64, err error) {
 	switch {
 	case !snapshotstream.Intact(b):
@@ -180,7 +189,8 @@ func parseGroup(b []byte, at uint64) (length uint64, err error) {
 		return 0, corrupt("group", at, snapshotstream.ErrPlace)
 	}
 	length = binary.BigEndian.Uint64(b[4:])
-	// The length includes the snapshot's framing, for which twice the largest body is ample.
+	// A snapshot is its body plus headers and checksums. Twice the size of the largest body is an
+	// ample bound for that.
 	if length > 2*snapshotstream.MaxBody {
 		return 0, corrupt("group", at+4, snapshotstream.ErrLength)
 	}
@@ -196,7 +206,9 @@ func appendTrailer(dst []byte, groups int, length uint64, sum [32]byte) []byte {
 	return snapshotstream.AppendChecksum(dst, start)
 }
 
-// readFull fills b. An early end of input counts as corruption. Other errors of r are only wrapped.
+// readFull fills b from r. An early end of input counts as corruption, and other errors of r are
+// only wrapped. what names the record for the error, and offset is the position of b in the
+// archive.
 func readFull(r io.Reader, b []byte, what string, offset uint64) error {
 	n, err := io.ReadFull(r, b)
 	switch {

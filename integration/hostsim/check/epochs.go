@@ -14,13 +14,14 @@ import (
 // A node has observed an epoch once it has seen it on any frame, and has applied it once its own
 // catalog has it.
 type Epochs struct {
-	terms []wire.Term // by epoch; epoch 0 has term 0
+	terms []wire.Term // the term of each epoch, indexed by epoch; epoch 0 has term 0
 	lost  epoch.Epoch // the last epoch that Forget has dropped; a node may still have observed it
 }
 
-// Applied checks a node's epoch, and the term in which it was allocated, after the node has applied
-// a command of group 0. The first node to report an epoch allocates it here: it must be the next
-// one, and of a later term. All other nodes must report the same term for it.
+// Applied checks the epoch e of a node that has just applied a command of group 0. term is the term
+// in which, according to that node, e was allocated. An epoch counts as allocated when the first
+// node reports it. It must then be the next epoch, and have a later term than the one before. All
+// other nodes must report the same term for it.
 func (c *Epochs) Applied(node wire.NodeID, e epoch.Epoch, term wire.Term) error {
 	if len(c.terms) == 0 {
 		c.terms = []wire.Term{0}
@@ -40,8 +41,8 @@ func (c *Epochs) Applied(node wire.NodeID, e epoch.Epoch, term wire.Term) error 
 	return nil
 }
 
-// Stamped checks the epochs with which a node stamps an outgoing frame. The node must have observed
-// the epoch that it has applied, and that observed epoch must have been allocated.
+// Stamped checks the two epochs with which a node stamps an outgoing frame. The applied epoch must
+// not be above the observed one, and the observed one must have been allocated.
 func (c *Epochs) Stamped(node wire.NodeID, s epoch.Stamp) error {
 	last := max(c.Allocated(), c.lost)
 	if s.Applied > s.Observed || s.Observed > last {
@@ -51,13 +52,15 @@ func (c *Epochs) Stamped(node wire.NodeID, s epoch.Stamp) error {
 	return nil
 }
 
-// Forget drops the epochs after e, which were lost with a majority of group 0.
+// Forget drops the epochs after e. Call it when a majority of group 0 is lost, and those epochs
+// with it.
 func (c *Epochs) Forget(e epoch.Epoch) {
 	c.lost = c.Allocated()
 	c.terms = c.terms[:min(int(e)+1, len(c.terms))]
 }
 
-// Leap allocates all epochs up to e in one step, as a recovery does.
+// Leap allocates all epochs up to e in one step and with the same term, as the recovery from a lost
+// majority does.
 func (c *Epochs) Leap(e epoch.Epoch, term wire.Term) {
 	for c.Allocated() < e {
 		c.terms = append(c.terms, term)
@@ -67,9 +70,9 @@ func (c *Epochs) Leap(e epoch.Epoch, term wire.Term) {
 // Allocated returns the last epoch allocated.
 func (c *Epochs) Allocated() epoch.Epoch { return epoch.Epoch(max(len(c.terms), 1) - 1) }
 
-// Fence checks that no frame reaches a group if its sender has observed only an older epoch than
+// Fence checks that a receiver refuses a frame whose sender has observed only an older epoch than
 // the receiver has applied. Some requests, such as forwarded ones, need authority: their sender
-// must have applied that epoch, not just observed it.
+// must have applied the receiver's epoch, not just observed it.
 type Fence struct{}
 
 // Reached checks a frame's stamp when its messages are handed to groups, or its request to a

@@ -16,34 +16,40 @@ import (
 	"time"
 )
 
-// Domain follows a keyspace's name in a TLS server name. Such names are sent and never looked up.
+// Domain is the suffix that follows a keyspace's name in a TLS server name, as in shop.etcd.test.
+// Clients send such names in the handshake, and never look them up in DNS.
 const Domain = ".etcd.test"
 
 // Config describes a cluster.
 type Config struct {
-	// Dir takes all files, unless LogDir or CertDir is set. Clusters with the same CertDir share
-	// their CA and certificates.
-	Dir, LogDir, CertDir string
-	// Bin is the flotilla that runs commands. A cluster of etcd needs none, and then has no
+	// Dir is the directory for all files of the cluster. If LogDir or CertDir is set, the logs or
+	// the certificates go there instead. Clusters with the same CertDir share their CA and
 	// certificates.
+	Dir, LogDir, CertDir string
+	// Bin is the path of the flotilla program, which runs the commands and makes the certificates.
+	// It may be empty for a cluster of etcd, which then has no certificates.
 	Bin string
-	// EtcdBin, if set, makes the nodes etcd's. Otherwise they run Bin.
+	// EtcdBin, if set, is the path of the etcd program that the nodes run. Otherwise they run Bin.
 	EtcdBin string
 	// EtcdClientTLS and EtcdPeerTLS give etcd's URLs the scheme https. The nodes' flags must then
 	// name their certificates.
 	EtcdClientTLS, EtcdPeerTLS bool
-	// PublicHTTP makes flotilla serve HTTP at the address of its Place, with Cluster.Token.
-	// Otherwise it uses the Place's loopback.
+	// PublicHTTP makes each flotilla node serve HTTP at the address of its Place, the network in
+	// which it runs, and require Cluster.Token. Otherwise a node serves HTTP at the loopback
+	// address of its Place.
 	PublicHTTP bool
-	// HTTPTimeout bounds Node.Request, unless it is 0.
+	// HTTPTimeout is the time limit of Node.Request. 0 means no limit.
 	HTTPTimeout time.Duration
 }
 
-// Cluster is a set of nodes. Its methods are safe for concurrent use, but only one goroutine may
-// add a node at a time.
+// Cluster is a set of flotilla or etcd nodes that a test runs as processes. New makes the CA, and
+// Add prepares each node, which the test then starts. The founders are the nodes that form the
+// cluster at its first start, with --initial-cluster. They are added with the Origin Found.
+//
+// The methods are safe for concurrent use, but only one goroutine may add a node at a time.
 type Cluster struct {
 	Config
-	// Token is the bearer token of the HTTP ports, with PublicHTTP.
+	// Token is the bearer token of the HTTP ports. It is set only with PublicHTTP.
 	Token string
 
 	mu struct {
@@ -74,7 +80,7 @@ func New(ctx context.Context, cfg Config) (*Cluster, error) {
 	return c, c.issueAdmin(ctx)
 }
 
-// IsEtcd reports whether the nodes are etcd's.
+// IsEtcd reports whether the nodes run etcd instead of flotilla.
 func (c *Cluster) IsEtcd() bool { return c.EtcdBin != "" }
 
 // Path returns the path of a file in the cluster's directory.
@@ -83,7 +89,7 @@ func (c *Cluster) Path(name string) string { return filepath.Join(c.Dir, name) }
 func (c *Cluster) caDir() string             { return filepath.Join(c.CertDir, "ca") }
 func (c *Cluster) tlsDir(name string) string { return filepath.Join(c.CertDir, "tls-"+name) }
 
-// AdminCertificate is the directory of a client certificate that may do everything.
+// AdminCertificate returns the directory of a client certificate that may do everything.
 func (c *Cluster) AdminCertificate() string { return c.tlsDir("admin") }
 
 // Certificate runs `flotilla cert client` with flags, and returns the certificate's directory.
@@ -92,7 +98,8 @@ func (c *Cluster) Certificate(ctx context.Context, name string, flags ...string)
 	return c.tlsDir(name), err
 }
 
-// NextID returns the id that Add will give. Ids begin at 1, and none is used twice.
+// NextID returns the id that the next call of Add will give to its node. Ids begin at 1, and none
+// is used twice.
 func (c *Cluster) NextID() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -147,13 +154,14 @@ func Map[N, T any](nodes []N, f func(N) T) (list []T) {
 	return list
 }
 
-// Run runs a command of flotilla, and returns its standard output. ExitCode reads the error.
+// Run runs the flotilla program with args, and returns its standard output. Pass the error to
+// ExitCode to get the program's exit code.
 func (c *Cluster) Run(ctx context.Context, args ...string) (string, error) {
 	return Output(Command(ctx, c.Bin, args...))
 }
 
-// ClientArgs completes a client command, so that the administrator sends it to the given values of
-// Node.Peer.
+// ClientArgs returns the arguments args of a client command, followed by the flags that send it to
+// peers with the administrator's certificate. peers are values of Node.Peer.
 func (c *Cluster) ClientArgs(peers []string, timeout time.Duration, args ...string) []string {
 	return slices.Concat(args, []string{
 		"--endpoints", strings.Join(peers, ","), "--tls-dir", c.AdminCertificate(), "--timeout", timeout.String(),
@@ -173,8 +181,8 @@ func (c *Cluster) Restore(ctx context.Context, archive string, flags ...string) 
 	return nil
 }
 
-// Retire is Node.Kill, and also releases the node's disk and drops it from Members. The other nodes
-// are not notified.
+// Retire kills the node as Node.Kill does, releases its disk, and drops it from Members. The other
+// nodes are not notified.
 func (c *Cluster) Retire(n *Node) error {
 	c.mu.Lock()
 	c.mu.members = slices.DeleteFunc(c.mu.members, func(m *Node) bool { return m == n })

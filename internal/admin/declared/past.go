@@ -10,11 +10,12 @@ import (
 	"flotilla/internal/admin/ops"
 )
 
-// HadDataError says that a plan would put empty keyspaces in the place of ones that had data.
-// Nothing has been changed.
+// HadDataError means that a plan would create empty keyspaces under the names of earlier keyspaces
+// that had data. Nothing has been changed.
 type HadDataError struct{ Keyspaces []ops.PastKeyspace }
 
-// Error has a line for each keyspace, with the two ways to go on.
+// Error returns a line for each keyspace. The line offers two ways to go on: to restore the
+// keyspace, or to create it empty on purpose.
 func (e *HadDataError) Error() string {
 	var lines mistakes
 	for _, k := range e.Keyspaces {
@@ -24,10 +25,11 @@ func (e *HadDataError) Error() string {
 }
 
 // Past reports which of the given unused names once belonged to a keyspace with data, as far as the
-// catalog and the backup know. If the nodes are too old to answer, the result says that the backup
-// was not read.
+// catalog and the backup know. The result's field Unread says why the backup could not be searched,
+// and is empty otherwise. It is also set if the nodes are too old to answer.
 func Past(ctx context.Context, c ops.Sender, names ...string) (all ops.Pasts, _ error) {
 	for page := range slices.Chunk(names, ops.MaxPastNames) {
+		// Passing Unread on keeps the node from waiting again for a backup that it could not read.
 		pasts, err := ops.ShowPast.Call(ctx, c, ops.PastRequest{Keyspaces: page, Unread: all.Unread})
 		// ErrUsage means that the nodes do not know the request.
 		if refusal, ok := errors.AsType[*client.Error](err); ok && errors.Is(err, client.ErrUsage) {
@@ -44,19 +46,20 @@ func Past(ctx context.Context, c ops.Sender, names ...string) (all ops.Pasts, _ 
 	return all, nil
 }
 
-// CheckPast guards against a loss of data that would go unnoticed. A file that declares a keyspace
-// creates it if it does not exist. If the keyspace was deleted or lost, applying the file again
-// would silently put an empty keyspace in its place.
+// CheckPast guards against a loss of data that would go unnoticed. The plan p lists the changes
+// that make the cluster match the description f, and creates each declared keyspace that does not
+// exist. If the keyspace was deleted or lost, applying the same file again would silently put an
+// empty keyspace in its place.
 //
-// So CheckPast refuses a plan that creates a keyspace under the name of one that had data. There
-// are three exceptions:
+// So CheckPast returns a *HadDataError if the plan creates a keyspace under the name of one that
+// had data. There are three exceptions:
 //   - The keyspace's entry in f has AllowEmpty.
 //   - f stands for a Keyspace resource of Kubernetes, and the earlier keyspace was deleted while no
 //     resource used it.
 //   - f is no real file, but was built by a single command (any origin but fromFile).
 //
-// In these cases it adds a warning to p.Costs, and returns the earlier keyspaces. It sends no
-// request if the plan creates no keyspace.
+// In these cases CheckPast adds a warning to p.Costs. It returns the earlier keyspaces, and also
+// stores them in p.Replaced. It sends no request if the plan creates no keyspace.
 func (p *Plan) CheckPast(ctx context.Context, c ops.Sender, f File) ([]ops.PastKeyspace, error) {
 	var created []string
 	allowed := map[string]bool{}
@@ -74,7 +77,7 @@ func (p *Plan) CheckPast(ctx context.Context, c ops.Sender, f File) ([]ops.PastK
 
 	var refused []ops.PastKeyspace
 	for _, k := range pasts.Keyspaces {
-		// givenUp is the second exception.
+		// givenUp is the second exception: the keyspace was deleted while no resource used it.
 		givenUp := f.FromResource && k.Deleted && !k.InUse
 		if !allowed[k.Name] && !givenUp && f.origin == fromFile {
 			refused = append(refused, k)

@@ -6,8 +6,14 @@ import (
 	"fmt"
 )
 
-// Page is one page of a bbolt tree with its overflow pages, or the inline page of a small bucket.
-// Numbers are in the machine's byte order:
+// Page is one page of a bbolt file, together with the overflow pages that continue it.
+//
+// bbolt stores each bucket, a named map of keys, as a tree of pages. A branch page has the first
+// key and the page number of each child. A leaf page has keys and values, and a value may be a
+// nested bucket. A small bucket has no page of its own: its only page lies inline, within its value
+// in the parent's leaf.
+//
+// The layout follows, with sizes in bytes. Numbers are in the machine's byte order:
 //
 //	header (16)          id u64, flags u16, count u16, overflow u32
 //	branch element (16)  pos u32, key length u32, child page u64
@@ -27,7 +33,8 @@ type Page struct {
 	count  int
 }
 
-// page reads the first part of page id and checks its header. buf is used if it is large enough.
+// page reads page id, without its overflow pages, and checks its header. It reads into buf if that
+// is large enough.
 func (f *File) page(id uint64, buf []byte) (Page, error) {
 	// Pages 0 and 1 are the meta pages.
 	if id < 2 || id >= f.meta.Pages {
@@ -70,13 +77,13 @@ func (pg *Page) header() error {
 	return nil
 }
 
-// Start is where in the file the page begins.
+// Start returns the page's offset in the file.
 func (pg *Page) Start() int64 { return pg.start }
 
 func pageKey(id uint64) string { return fmt.Sprintf("page %d", id) }
 
-// fill reads the whole page into buf, unless it is in memory already. It returns buf, or the larger
-// buffer that replaced it, for reuse.
+// fill reads the whole page into buf, unless the page is in memory already. It returns buf, or a
+// larger buffer that has replaced it, so that the caller can reuse it.
 func (pg *Page) fill(buf []byte) ([]byte, error) {
 	if int64(len(pg.buf)) >= pg.length {
 		return buf, nil
@@ -92,7 +99,8 @@ func (pg *Page) fill(buf []byte) ([]byte, error) {
 	return buf, nil
 }
 
-// bytes returns n bytes of the page from off on.
+// bytes returns n bytes of the page, beginning at offset off. It reads them from the file if they
+// are not in pg.buf.
 func (pg *Page) bytes(off, n int64) ([]byte, error) {
 	switch {
 	case off < 0 || n < 0 || off > pg.length || n > pg.length-off:
@@ -107,12 +115,13 @@ func (pg *Page) bytes(off, n int64) ([]byte, error) {
 	return b, nil
 }
 
-// element is one entry of a page: a child of a branch, or key and value of a leaf.
+// element is one entry of a page. In a branch, it has a key and the page number of a child. In a
+// leaf, it has a key and the place of the value, and bucket says that the value is a nested bucket.
 type element struct {
 	key    []byte
 	child  uint64
 	bucket bool
-	// off and n say where in the page a leaf's value is.
+	// off and n are the offset in the page and the length of a leaf's value.
 	off, n int64
 }
 
@@ -148,8 +157,8 @@ func (pg *Page) element(i int) (element, error) {
 	return e, nil
 }
 
-// search returns the last element whose key is not above key, and its position. The position is -1
-// if all keys are above.
+// search returns the position of the last element whose key is at most key, and that element. The
+// position is -1 if all keys are greater.
 func (pg *Page) search(key []byte) (int, element, error) {
 	lo, hi := 0, pg.count
 	var found element
@@ -234,9 +243,9 @@ func (pg *Page) bucketRoot(e element) (Page, error) {
 // blob locates the value of element e of the leaf pg, and returns the page and element that
 // hold it.
 //
-// The log stores a small value (a blob) directly in its element. It stores a large value in a
-// nested bucket, as that bucket's only entry, under the key innerKey. So if e is a bucket, blob
-// looks up innerKey in it.
+// The Raft log calls its values blobs. It stores a small blob directly in its element. It stores a
+// large blob in a nested bucket, as that bucket's only entry, under the key innerKey. So if e is a
+// bucket, blob looks up innerKey in it.
 func (pg Page) blob(e element, innerKey []byte) (Page, element, error) {
 	if !e.bucket {
 		return pg, e, nil

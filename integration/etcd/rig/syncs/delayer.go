@@ -14,19 +14,24 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxHeld is how many syncs can be delayed concurrently. Any further ones wait longer than
-// the delay.
+// maxHeld is how many syncs can be delayed concurrently. Any further sync waits for a free place,
+// and so takes longer than the delay.
 const maxHeld = 4096
 
-// delayer is notified of each sync by the kernel, and lets it go on after a delay
-// (seccomp_unotify(2)). The process that called sync sleeps meanwhile, as it would for a slow disk,
-// and then makes the real sync. That costs it only one more wake-up, while FUSE would add a cost to
-// each read and write.
+// delayer simulates a slow disk by delaying each fsync and fdatasync of a process. It works in
+// three steps, with seccomp_unotify(2):
+//  1. A seccomp filter makes the kernel suspend the calling thread, and send a notification to
+//     listener.
+//  2. receive reads the notification, and queues it in held with the time at which it is due.
+//  3. release waits until that time, and tells the kernel to let the real sync go on.
+//
+// That costs the process only one more wake-up for each sync, while FUSE would add a cost to each
+// read and write.
 type delayer struct {
 	listener *os.File
 	raw      syscall.RawConn
 	alarm    *alarm.Alarm
-	held     chan heldSync // in order of due, because all have the same delay
+	held     chan heldSync // ordered by due time, because all have the same delay
 	running  sync.WaitGroup
 }
 
@@ -79,7 +84,7 @@ func installFilter() (*os.File, error) {
 		{Code: unix.BPF_RET, K: unix.SECCOMP_RET_ALLOW},
 		{Code: unix.BPF_RET, K: unix.SECCOMP_RET_USER_NOTIF},
 	}
-	// Without privileges, a thread may install a filter only after this.
+	// A thread without privileges may install a filter only after it has set NO_NEW_PRIVS.
 	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
 		return nil, err
 	}
@@ -106,12 +111,13 @@ func installFilter() (*os.File, error) {
 // receive queues each notified sync in held, until the listener is closed.
 func (d *delayer) receive(delay time.Duration) {
 	defer close(d.held)
-	// The function never reports that it is done, so Read calls it again whenever fd becomes
+	// The callback never reports that it is done, so Read calls it again whenever fd becomes
 	// readable.
 	_ = d.raw.Read(func(fd uintptr) (done bool) {
 		for pending(fd) {
 			var n notification
-			// This fails if a signal has interrupted the caller, which then calls again.
+			// This fails if a signal has interrupted the thread that called sync. That thread then
+			// calls sync again.
 			_, _, errno := unix.Syscall(unix.SYS_IOCTL, fd, unix.SECCOMP_IOCTL_NOTIF_RECV, uintptr(unsafe.Pointer(&n)))
 			if errno == 0 {
 				d.held <- heldSync{n.id, time.Now().Add(delay)}
@@ -121,8 +127,8 @@ func (d *delayer) receive(delay time.Duration) {
 	})
 }
 
-// pending reports whether a notification waits. Receiving would block otherwise, whatever the mode
-// of fd.
+// pending reports whether a notification is waiting at fd. Without one, the call that receives it
+// would block, even though fd is in non-blocking mode.
 func pending(fd uintptr) bool {
 	for {
 		fds := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
@@ -137,6 +143,8 @@ func pending(fd uintptr) bool {
 // release lets each held sync continue when it is due.
 func (d *delayer) release() {
 	for s := range d.held {
+		// Go's timers may be up to a millisecond late. The alarm wakes the runtime on time, so that
+		// the sleep below is exact.
 		d.alarm.Set(s.due)
 		time.Sleep(time.Until(s.due))
 		_ = d.raw.Control(func(fd uintptr) {

@@ -10,9 +10,10 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// A keyspace's state is one ordered map of bytes, divided into tables. The first byte of a key in
-// the map names its table. The comments below give the rest of the key, a colon, and the value. In
-// them, "key" is a client's key.
+// This file defines how a keyspace's state is stored. The state is one ordered map of bytes,
+// divided into tables. The first byte of a key in the map names its table. The comment on each
+// table below has the form "rest of the map's key: value". In those comments, "key" is a
+// client's key.
 //
 // These words are used:
 //
@@ -24,20 +25,23 @@ import (
 // The tables of keys and of history are the index: they lead from a client's key to its versions.
 // For example, if the key "a" is put at the revisions 5 and 9, tableRecords has a record for each
 // put. tableKeys has the version of revision 9, and tableHistory that of revision 5.
+//
+// The functions whose names end in Key append a key of the map to b.
 const (
 	tableAttached  = 'a' // lease, key: nothing; lists the keys that a lease has
 	tableHistory   = 'h' // key, position (newest first): a version that a later one has replaced
 	tableKeys      = 'k' // key: its latest version
-	tableLeases    = 'l' // lease: TTL and stamp
+	tableLeases    = 'l' // lease: TTL and the sequence number of the last renewal (stamp)
 	tableUsers     = 'm' // name: user
 	tableRoles     = 'o' // name: role
-	tableIntervals = 'p' // role, access, end: the first key of an interval that the role allows
+	tableIntervals = 'p' // role, access, end: the start of a range of keys that the role may access
 	tableRecords   = 'r' // position: record
 	tableParts     = 's' // index: one part of a large revision that is being copied from a source
 )
 
-// What a record and a lease add to the size of a keyspace, besides the record's pair. The size
-// decides whether the quota refuses a write, so all versions must use the same numbers.
+// These are the bytes that each record and each lease add to the size of a keyspace, besides the
+// record's pair. The size decides whether the quota refuses a write, so all releases must use the
+// same numbers.
 const (
 	recordOverhead = state.RecordOverhead
 	leaseOverhead  = state.LeaseOverhead
@@ -61,7 +65,7 @@ type version struct {
 	// created is the revision at which the key was created.
 	created int64
 	lease   int64
-	size    int64 // of the record's pair
+	size    int64 // the length of the record's pair, in bytes
 }
 
 func (v version) exists() bool { return v.count > 0 }
@@ -71,7 +75,7 @@ type record struct {
 	position
 	deleted  bool
 	previous position // the position of the same key's previous change
-	obsolete int64    // head.obsolete before this change
+	obsolete int64    // the running total head.obsolete before this change
 	pair     []byte   // an mvccpb.KeyValue as etcd stores it
 }
 
@@ -114,7 +118,8 @@ func appendNumbers(b []byte, numbers ...int64) []byte {
 	return b
 }
 
-// numbers reads what appendNumbers wrote, and zeros after the end.
+// numbers is the unread rest of what appendNumbers wrote. Its method next reads one number, and
+// returns 0 after the end.
 type numbers []byte
 
 func (b *numbers) next() int64 {
@@ -144,12 +149,14 @@ func readVersion(b numbers) version {
 	}
 }
 
-// existsSince reports whether an encoded version is no deletion, and is not newer than revision. It
-// decodes only the fields that it needs, because counting a range calls it for each key.
+// existsSince reports whether the encoded version b shows a key that exists, and was last changed
+// at or before revision. It decodes only the fields that it needs, because counting a range calls
+// it for each key.
 func existsSince(b []byte, revision int64) bool {
 	changed, revisionLen := binary.Uvarint(b)
 	_, subLen := binary.Uvarint(b[revisionLen:])
-	return int64(changed) <= revision && b[revisionLen+subLen] != 0 // version.count is not 0
+	// the third number, version.count, is not 0
+	return int64(changed) <= revision && b[revisionLen+subLen] != 0
 }
 
 func (r record) append(b []byte) []byte {
@@ -177,23 +184,26 @@ func readLease(id int64, b numbers) Lease {
 type head struct {
 	state.Head
 	// applied is the index of the last log entry that was applied.
-	applied      int64
-	term         int64 // of the entry at applied; 0 if that is not known, as after a Restore
+	applied int64
+	// the term of the entry at applied; 0 if that is not known, as after a Restore
+	term         int64
 	keys, leases int64
 	authBytes    int64          // the size of all users and roles
 	owner        *fileOwner     // nil in the header of a file from an earlier version
-	link         *linkwire.Link // Head.Link, decoded; nil without one
+	link         *linkwire.Link // Head.Link, decoded; nil if the keyspace follows no source
 
-	// The next three fields count bytes of records since the last Restore. Replicas restore at
-	// different times, so the counts differ between replicas. Only the differences between the
-	// three, such as written minus reclaimed, are equal on all. written counts every record.
+	// The next three fields are running totals of the bytes of records, since the last Restore.
+	// written counts all records. Replicas restore at different times, so the totals differ between
+	// replicas. Only the differences between the three, such as written minus reclaimed, are equal
+	// on all.
 	written   int64
-	obsolete  int64 // the records that were replaced, and those of deletions
-	reclaimed int64 // obsolete, as it was at the compact revision
+	obsolete  int64 // counts the records that were replaced, and those of deletions
+	reclaimed int64 // the value that obsolete had at the revision of the last compaction
 }
 
-// appendMetadata encodes what a file's header keeps: the head, and how far the sweep has come,
-// which removes compacted history from the file.
+// appendMetadata encodes the metadata for a file's header. That is the head h, and the progress s
+// of the sweep, which removes compacted history from the file. appendOrigin adds the head's
+// authBytes, term and owner.
 func appendMetadata(b []byte, h head, s sweep) []byte {
 	b = appendNumbers(b, h.applied, h.keys, h.leases, h.written, h.obsolete, h.reclaimed)
 	b = appendNumbers(b, s.goal, s.next.revision, s.next.sub, boolToInt(s.running))

@@ -20,7 +20,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Joiner is the sender of a request to join the cluster.
+// Joiner is the sender of a request to join the cluster. Such a node is not a member yet, and may
+// have no certificate.
+//
+// A join uses a QUIC connection of its own, for a single request and its reply:
+//  1. The joiner (AskJoin) dials a member, opens a stream, and writes the request as a frame with a
+//     length prefix.
+//  2. The member (admitJoiner, serveJoin) passes the request to Config.Join. It answers with one
+//     byte, joinResponse or joinRefusal, and a frame.
+//  3. The joiner closes the connection.
+//
+// The transport does not interpret the request or the response.
 type Joiner struct {
 	// Name is the identity in the joiner's certificate, or the zero Name if it showed none.
 	Name pki.Name
@@ -30,10 +40,10 @@ type Joiner struct {
 // anonymous reports whether the joiner presented no certificate.
 func (j Joiner) anonymous() bool { return j.Name == (pki.Name{}) }
 
-// The first byte of a reply to a joiner.
+// The first byte of a reply to a joiner says what kind of frame follows.
 const (
-	joinResponse = 0 // what the handler returned follows
-	joinRefusal  = 1 // a wire.Error follows
+	joinResponse = 0 // the response that Config.Join has returned
+	joinRefusal  = 1 // an encoded wire.Error
 )
 
 // admitJoiner starts a goroutine that serves the one request of a joiner, or returns the reason to
@@ -112,7 +122,7 @@ func (t *Transport) respondToJoin(ctx context.Context, qc *quic.Conn, from Joine
 	}
 
 	deadline, _ := ctx.Deadline()
-	_ = s.SetDeadline(deadline) // fails on closed streams only, which the read finds
+	_ = s.SetDeadline(deadline) // this fails only on a closed stream, and then the read fails too
 	request, err := readSized(s, maxJoinRequest)
 	if err != nil {
 		return err
@@ -134,9 +144,9 @@ func (t *Transport) respondToJoin(ctx context.Context, qc *quic.Conn, from Joine
 }
 
 // joinUnlessRevoked calls Config.Join for a joiner whose certificate is not revoked. It checks
-// again afterwards, because a member that lags may learn of a revocation while it admits the
-// joiner. The refusal is a *wire.Error, since a joiner takes a closed connection for a reason to
-// try again.
+// again afterwards, because a member whose catalog lags may learn of a revocation while it admits
+// the joiner. It refuses with a *wire.Error and not by closing the connection, because a joiner
+// tries again after a closed connection.
 func (t *Transport) joinUnlessRevoked(
 	ctx context.Context,
 	from Joiner,
@@ -175,9 +185,9 @@ func readSized(r io.Reader, limit uint32) ([]byte, error) {
 }
 
 // AskJoin sends request to the node at addr (HOST:PORT) and returns the answer of its Config.Join.
-// It is for a node that is not running yet. It needs exclusive use of conn and leaves it open; if
-// conn is nil, it opens its own socket. Errors: *wire.Error if the node refused, *CloseError if it
-// closed the connection, or a network error.
+// It is for a node that is not running yet. It needs exclusive use of conn and leaves it open. If
+// conn is nil, it opens its own socket. The error is a *wire.Error if the node refused, a
+// *CloseError if it closed the connection, and otherwise a network error.
 func AskJoin(
 	ctx context.Context,
 	conn net.PacketConn,
@@ -200,8 +210,8 @@ func AskJoin(
 	return askJoin(ctx, qt, &names, conf, addr, request)
 }
 
-// AskJoin is the function AskJoin for a running node. It dials from the node's socket, also after
-// Withdraw.
+// AskJoin is like the function AskJoin, but for a node that is running. It dials from the node's
+// socket, and works even after Withdraw has disconnected the node from its peers.
 func (t *Transport) AskJoin(ctx context.Context, addr string, request []byte) ([]byte, error) {
 	return askJoin(ctx, t.qt, t.cfg.Names, t.cfg.TLS.DialNode(pki.JoinProtocol, wire.NoNode), addr, request)
 }
@@ -237,6 +247,8 @@ func askJoin(
 
 	reply, err := requestOnce(ctx, qc, request)
 	var refused *wire.Error
+	// This is not a refusal. If the connection has ended, report why, in place of the
+	// stream's error.
 	if err != nil && !errors.As(err, &refused) {
 		switch {
 		case errors.Is(err, net.ErrClosed):

@@ -10,10 +10,15 @@ import (
 	"flotilla/raft/wire"
 )
 
+// This file changes the membership of a group. The core only decides. The host, which is the code
+// that runs it, is handed the committed entries, and calls ApplyChange for those that are changes.
+//
 // The membership changes one step at a time, and a step takes effect when it is applied. A step
-// moves at most one voter (thesis section 4.1), enters a joint configuration, or leaves one
-// (section 4.3). Any majority of one membership therefore overlaps any majority of the next. Three
-// rules, all needed, keep a candidate at most one step behind any membership in use:
+// adds or removes at most one voter (section 4.1 of Ongaro's thesis on Raft), enters a joint
+// configuration, or leaves one (section 4.3). In a joint configuration, a decision needs a majority
+// of the old voters and one of the new. Any majority of one membership therefore overlaps any
+// majority of the next. Three rules, all needed, keep a candidate at most one step behind any
+// membership in use:
 //
 //   - A leader proposes a change only after it has applied the previous one and committed an entry
 //     of its own term (whyChangeMustWait; a correction to section 4.1 found after publication).
@@ -23,7 +28,9 @@ import (
 //   - A node does not campaign while it knows of a committed change that it has not applied
 //     (electable).
 //
-// docs/internals/adr/0004 has the full argument.
+// c.rescue is set while this node recovers a group that has lost its quorum (rescue.go). Labels
+// such as I7 in assertions name the invariants of this package. docs/internals/adr/0004 has the
+// full argument.
 
 // ProposeChange appends set to the leader's log and returns the entry's index and term. The set
 // takes effect on each node in ApplyChange. If it adds or removes more than one voter, it enters a
@@ -94,16 +101,17 @@ func (c *Core) whyChangeMustWait() string {
 	case c.commit < c.lead.termStart:
 		return "no entry of this term is committed yet: try again"
 	case len(c.apply.changes) > 0 || c.apply.handedOut < c.apply.lastAtStart:
-		// c.apply.changes lists the changes that have not taken effect. But the core has not read
-		// the entries that were in the log when it started (up to lastAtStart). It finds the
-		// changes among those only as it hands them out to the host to be applied. Until then, any
-		// of them may be a change.
+		// A change may be pending for two reasons. c.apply.changes lists the known changes that
+		// have not taken effect. There may also be unknown ones among the entries that were in the
+		// log when the core started, up to lastAtStart. The core reads those entries only when it
+		// hands them out to the host to be applied, and has done so up to handedOut.
 		return "an earlier change of the membership has not taken effect yet: try again"
 	}
 	return ""
 }
 
-// checkAvailability refuses a legal change that could stop the group.
+// checkAvailability refuses a change that is legal, but could leave the group unable to commit.
+// next is the membership after the change.
 func (c *Core) checkAvailability(next *wire.Membership) error {
 	stays := false // whether this node is among the future voters
 	// withLog counts the future voters that hold the log: this node, the present voters, and
@@ -139,7 +147,8 @@ func (c *Core) checkAvailability(next *wire.Membership) error {
 }
 
 // shouldLeaveJoint reports whether this leader should now propose to leave the joint configuration.
-// It does not do so during a transfer of leadership, because the next leader can do it as well.
+// It should not during a transfer of leadership, because the next leader can make that proposal
+// just as well.
 func (c *Core) shouldLeaveJoint() bool {
 	return c.role == Leader && c.membership.Joint() && c.lead.transfer.to == wire.NoNode && c.whyChangeMustWait() == ""
 }
@@ -198,7 +207,7 @@ func (c *Core) ApplyChange(e wire.Entry) (wire.Membership, error) {
 
 // MembershipAfter returns the membership that a replica with m has once it has applied e. A correct
 // leader proposes no change that is illegal or meant for another membership. If e holds one anyway,
-// it moves only the membership's index, on every replica alike.
+// every replica keeps its members, and only sets the membership's index to that of e.
 func MembershipAfter(m wire.Membership, e *wire.Entry) (wire.Membership, error) {
 	if e.Kind != wire.EntryChange || e.Index <= m.Index {
 		return m, nil
@@ -227,8 +236,9 @@ func (c *Core) setMembership(m wire.Membership) {
 	c.persist.membership = true
 }
 
-// reevaluateRole re-evaluates the role and everything that waits for a quorum, after the membership
-// has changed.
+// reevaluateRole is called after the membership has changed. It adjusts this node's role, and
+// checks again whatever waits for a quorum: commits, reads and an election. On a leader,
+// syncFollowers first makes the list of followers match the new members.
 func (c *Core) reevaluateRole() {
 	switch {
 	case c.role == Leader && c.rescue != nil:
@@ -250,16 +260,19 @@ func (c *Core) reevaluateRole() {
 			c.lead.transfer = transfer{}
 		}
 	case c.role != Follower && !c.membership.IsVoter(c.self):
+		// This candidate is not a voter any more, so it gives up its election.
 		c.setRole(Follower, wire.NoNode)
 	case c.role != Follower:
-		// A candidate's votes so far may be a majority of the new voters.
+		// This node is a candidate. The votes that it has so far may be a majority of the
+		// new voters.
 		c.decideElection()
 	}
 }
 
-// replayChanges applies the log's membership changes up to Config.Applied. A membership reaches the
-// disk only with a later update, so a durable state machine may be ahead of it. first is the log's
-// first index.
+// replayChanges is called when the core starts. It applies the log's changes of membership up to
+// Config.Applied, the index that the state machine has reached. That is needed because a new
+// membership is stored only with a later write to the log, so after a crash a state machine on disk
+// may be ahead of the stored membership. first is the log's first index.
 func (c *Core) replayChanges(first wire.Index) error {
 	var page []wire.Entry
 	for i := max(c.membership.Index+1, first); i <= c.cfg.Applied; {

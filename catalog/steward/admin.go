@@ -20,21 +20,23 @@ import (
 // log and takes effect even if this node fails. Repeating a change is harmless, but each
 // CreateGroup and JoinToken creates a new group or token.
 //
-// A node that has heard of an epoch it has not applied refuses with *epoch.BehindError, which is
-// retryable. Other errors are *wire.Error.
+// The epoch counts the leaderships of group 0. A node that has heard of an epoch which its catalog
+// does not have yet is behind, and refuses with *epoch.BehindError, which is retryable. Other
+// errors are *wire.Error.
 //
-// Most methods only record in the catalog what is wanted, and the stewards carry it out afterwards.
-// They work in the same way (decideAndPropose):
+// Most methods only record in the catalog what is wanted. The Steward on each node carries that out
+// afterwards. These methods work in the same way (decideAndPropose):
 //
 //  1. A function, decide, looks at this node's copy of the catalog (a View). It returns a change,
 //     or a refusal, or neither if there is nothing to do.
-//  2. The change is proposed to group 0. If it depends on the nodes and groups that decide saw, it
-//     carries the version of that topology in IfVersion.
+//  2. The change is proposed to group 0. The nodes and the placement of the groups are the
+//     topology, which has a version. If the change depends on the topology that decide saw, it
+//     carries that version in IfVersion.
 //  3. If the topology has another version by then, group 0 refuses the change, and decide
 //     runs again.
 type Admin struct{ s *Steward }
 
-// Admin returns the administration of s's cluster.
+// Admin returns an Admin for the cluster of s.
 func (s *Steward) Admin() *Admin { return &Admin{s} }
 
 // AddNode announces a node and its address before it joins. This is optional: a joining node
@@ -59,7 +61,7 @@ func (a *Admin) AddNode(ctx context.Context, id wire.NodeID, addr string) error 
 //
 // With Gently, the node is "leaving" until its replicas have moved away, which continues after the
 // call returns. If a group would lose its majority, the error is CodeUnsafe. With Force, the node
-// is out at once, and such a group stays without a majority.
+// is removed immediately, and such a group stays without a majority.
 func (a *Admin) RemoveNode(ctx context.Context, id wire.NodeID, how Removal) error {
 	return a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
 		n, err := findNode(v, id)
@@ -96,9 +98,9 @@ type Removal uint8
 
 // The ways to remove a node.
 const (
-	// Gently moves its replicas away first.
+	// Gently moves the node's replicas away first.
 	Gently Removal = iota
-	// Force removes the node at once, without safety checks.
+	// Force removes the node immediately, without safety checks.
 	Force
 )
 
@@ -149,7 +151,7 @@ func (a *Admin) MoveNode(ctx context.Context, id wire.NodeID, addr string) error
 }
 
 // checkAddrFree fails if a node other than id is running at addr. The address of a node that is
-// down may go to its replacement.
+// down counts as free, so that the node which replaces it can use that address.
 func (a *Admin) checkAddrFree(v *catalog.View, id wire.NodeID, addr string) error {
 	alive := a.s.alive()
 	for _, n := range v.Topology.Nodes {
@@ -167,9 +169,9 @@ func (a *Admin) checkAddrFree(v *catalog.View, id wire.NodeID, addr string) erro
 // off nodes that must not have any, and does not move them back. It also keeps the number of voters
 // at the replication factor, and spreads them over zones and nodes.
 //
-// The learners of a data group are read replicas: they stay, serve reads and never vote. They are
-// refused with CodeConflict while a node may run version 0.2 or older. Once they have been
-// accepted, such nodes cannot take part in the cluster.
+// The learners of any group but group 0 are read replicas: they stay, serve reads and never vote.
+// They are refused with CodeConflict while a node may run version 0.2 or older. Once read replicas
+// have been accepted, nodes of those versions cannot take part in the cluster.
 func (a *Admin) PlaceGroup(ctx context.Context, id wire.GroupID, voters, learners []wire.NodeID, version uint64) error {
 	decide := func(v *catalog.View) (catalog.Change, error) {
 		if version != 0 && version != v.Topology.Version {
@@ -213,9 +215,9 @@ func (a *Admin) PlaceGroup(ctx context.Context, id wire.GroupID, voters, learner
 		}, nil
 	}
 	if id != wire.MetadataGroup && len(learners) > 0 && !a.s.cfg.Meta.View().Upgraded {
-		// Learners need upgrade level 3 (level.Tenants), and the cluster has not reached it
-		// (Upgraded). RequireLevel raises the cluster to it. That cannot be undone, so first check
-		// that the call is valid.
+		// Learners need upgrade level 3 (level.Tenants), and Upgraded is false, so the cluster has
+		// not reached that level. RequireLevel raises the cluster to it. That cannot be undone, so
+		// first check that the call is valid.
 		if err := a.dryRun(ctx, decide); err != nil {
 			return err
 		}
@@ -248,13 +250,14 @@ func (a *Admin) dryRun(ctx context.Context, decide func(*catalog.View) (catalog.
 	return err
 }
 
-// TransferLeader hands a group's leadership to another voter. That voter stays preferred as long as
-// leaderships are spread evenly enough. If the preference is recorded and the handover fails, the
-// error is CodeUnknownOutcome: placement may still complete it.
+// TransferLeader hands a group's leadership to another voter. It also records that voter in the
+// catalog as the preferred leader, which it stays as long as leaderships are spread evenly enough.
+// If the preference is recorded and the handover fails, the error is CodeUnknownOutcome, because a
+// steward may still complete the handover.
 func (a *Admin) TransferLeader(ctx context.Context, id wire.GroupID, to wire.NodeID) error {
-	// First record the preference in the catalog, so that placement does not move the leadership
-	// back. Group 0 has no preferred leader, and an invalid request is left for the transfer
-	// to refuse.
+	// First record the preference in the catalog, so that no steward moves the leadership back.
+	// Record nothing for group 0, which has no preferred leader, or if the preference is there
+	// already. Record nothing for an invalid request either, which the transfer below refuses.
 	recorded := false
 	err := a.decideAndProposeResult(ctx, func(v *catalog.View) (catalog.Change, error) {
 		g, found := v.FindGroup(id)
@@ -312,7 +315,7 @@ func (a *Admin) JoinToken(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", &wire.Error{Code: wire.CodeInternal, Cause: err}
 	}
-	if !token.Names(ca.Certificate) { // the joiner would trust one CA and be certified by another
+	if !token.Names(ca.Certificate) { // the token would make the joiner trust a CA other than ca
 		return "", &wire.Error{
 			Code:   wire.CodeBadRequest,
 			Detail: "this node's certificate is not signed by the key kept beside it: renew it with 'flotilla cert node' first",
@@ -331,8 +334,8 @@ func (a *Admin) decideAndPropose(ctx context.Context, decide func(*catalog.View)
 	return a.decideAndProposeResult(ctx, decide, func(catalog.Result) {})
 }
 
-// decideAndProposeResult is decideAndPropose, and calls use with the result if a change was
-// proposed and not refused.
+// decideAndProposeResult is like decideAndPropose. If a change was proposed and not refused, it
+// also calls use with the result.
 func (a *Admin) decideAndProposeResult(
 	ctx context.Context,
 	decide func(*catalog.View) (catalog.Change, error),
@@ -384,9 +387,10 @@ func (a *Admin) decideCurrent(
 	catchUpErr := a.s.cfg.Meta.CatchUp(ctx)
 	change, err = decide(a.s.cfg.Meta.View())
 	// If catching up failed, a refusal by decide may rest on a stale catalog, so return the failure
-	// instead. There are two exceptions, for the case that group 0 has no majority. "Nothing to do"
-	// stands, so that a leadership can still be transferred. A refusal with CodeUnsafe stands,
-	// because it tells the operator more than a timeout would.
+	// instead. There are two exceptions, for the case that group 0 has no majority:
+	//   - "Nothing to do" is returned as it is, so that a leadership can still be transferred.
+	//   - A refusal with CodeUnsafe is returned, because it tells the operator more than a
+	//     timeout would.
 	if catchUpErr != nil && err != nil && wire.CodeOf(err) != wire.CodeUnsafe {
 		return nil, &wire.Error{
 			Code:   wire.CodeOf(catchUpErr),

@@ -10,13 +10,13 @@ import (
 // lag is the age of the oldest write that the copy may lack.
 //
 // etcd's events carry no time, and a watch that delivers nothing may be idle or stuck. So the meter
-// relies on probes, which are linearizable reads of the source's revision, and on this node's
-// clock alone.
+// relies only on this node's clock and on probes. A probe is a periodic linearizable read of the
+// source's revision.
 //
 //   - The age of a revision counts from the probe that first saw it.
-//   - If probes were missing before that, it counts from the last answered probe, since the
-//     revision may have been written right then.
-//   - While probes are missing, the lag grows for the same reason.
+//   - If there was a gap in the probes before that one, the age counts from the last probe before
+//     the gap, since the revision may have been written right after it.
+//   - During a gap, the lag grows for the same reason, even if no new revision is known.
 //
 // For example, a probe at second 10 sees revision 7. If the copy is still at revision 6 at second
 // 12, the lag is two seconds.
@@ -24,19 +24,22 @@ type lagMeter struct {
 	mu sync.Mutex
 	// pending has the revisions that the copy had not reached when last checked, in rising order.
 	pending []observation
-	// latest is the last probe that was answered. Before the first, it has the time of start.
+	// latest is the last probe that was answered. Before the first answer, its time is that at
+	// which the meter was started.
 	latest observation
 	// lastContact is when the source last answered anything.
 	lastContact time.Time
-	// connected says that no connection has failed since latest. confirmed says that the copy has
-	// reached some probe's revision, so it has caught up with the source at least once.
+	// connected says that no connection has failed since the last answered probe. confirmed says
+	// that the copy has reached some probe's revision, so it has caught up with the source at
+	// least once.
 	connected, confirmed bool
-	// doubted is zero unless the keyspace's clients may have moved away from the source, and be
-	// writing somewhere else. Probes of the source cannot see such writes. doubted is the time
-	// since which that may be so.
+	// doubted is normally zero. It is set if the source's clients may have moved to another
+	// cluster, where the probes cannot see their writes. It is then the earliest time at which they
+	// may have moved.
 	doubted time.Time
 }
 
+// observation is a revision of the source, and the time from which its age counts.
 type observation struct {
 	revision int64
 	at       time.Time
@@ -49,6 +52,7 @@ func (m *lagMeter) start(now time.Time) { m.latest.at, m.lastContact = now, now 
 func (m *lagMeter) observe(sentAt time.Time, revision, applied int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	// Ignore the answer if a later probe has been answered already.
 	if sentAt.Before(m.latest.at) {
 		return
 	}
@@ -76,6 +80,8 @@ func (m *lagMeter) probesMissing(now time.Time) bool {
 	return !m.connected || now.Sub(m.latest.at) > idleProbeInterval+time.Second
 }
 
+// dropApplied removes the pending revisions that the copy, at revision applied, has reached. The
+// caller holds mu.
 func (m *lagMeter) dropApplied(applied int64) {
 	before := len(m.pending)
 	m.pending = slices.DeleteFunc(m.pending, func(o observation) bool {
@@ -90,8 +96,8 @@ func (m *lagMeter) disconnect() {
 	m.connected = false
 }
 
-// doubt records that clients may have written elsewhere since a time. Until endDoubt, the lag is at
-// least the time since then, whatever the probes show.
+// doubt records that clients may have been writing to another cluster since the given time. Until
+// endDoubt is called, the lag is at least the time since then, whatever the probes show.
 func (m *lagMeter) doubt(since time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -118,8 +124,8 @@ func (m *lagMeter) sinceContact(now time.Time) time.Duration {
 	return max(now.Sub(m.lastContact), 0)
 }
 
-// read returns the lag of a copy at revision applied, and the highest revision that the source is
-// known to have had.
+// read returns the lag of a copy at revision applied, the highest revision that the source is known
+// to have had, and whether the copy has ever caught up.
 func (m *lagMeter) read(now time.Time, applied int64) (lag time.Duration, revision int64, confirmed bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

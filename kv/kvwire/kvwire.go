@@ -1,6 +1,12 @@
 // Package kvwire defines the types, limits and encodings that the key-value machine (kv) and the
 // client protocol (client/protocol) share. Both export the names as aliases, so programs need not
 // import this package.
+//
+// A session lets a client repeat a write safely. The client opens a session in a group, and gives
+// each of its writes a rising Sequence. The group keeps each write's result, and answers a
+// repetition with that result without applying it again. Each write also carries the client's
+// acknowledged mark, which says that the client has the results of all lower sequences, so that the
+// group may forget them.
 package kvwire
 
 import (
@@ -12,7 +18,7 @@ import (
 // Limits of the store. All replicas must agree on them, so they change only with the version of
 // kv's commands.
 const (
-	// MaxKeyBytes bounds a key, so that one node of the tree stays within a few pages.
+	// MaxKeyBytes limits a key, so that one node of the store's tree stays within a few pages.
 	MaxKeyBytes = 4096
 	// MaxValueBytes bounds a value, so that it fits one log entry together with its key.
 	MaxValueBytes = 1 << 20
@@ -36,12 +42,14 @@ const NoSession SessionID = 0
 // use the same sequences.
 type Sequence uint64
 
-// Precondition is the revision that a write requires of its key. The zero value requires nothing.
+// Precondition is the revision that a write requires of its key, plus one. The zero value requires
+// nothing.
 type Precondition uint64
 
 // AtRevision requires that the key's revision is r. If r is 0, the key must not exist.
 func AtRevision(r Revision) Precondition {
-	return Precondition(min(r, math.MaxUint64-1)) + 1 // no key ever reaches the clamped revision
+	// min prevents an overflow; no key gets such a revision
+	return Precondition(min(r, math.MaxUint64-1)) + 1
 }
 
 // Revision returns the required revision, and whether there is one.
@@ -50,7 +58,8 @@ func (p Precondition) Revision() (Revision, bool) { return Revision(p) - 1, p !=
 // Outcome is a group's answer to a command or a get.
 type Outcome uint8
 
-// The outcomes. Their numbers never change. Only with OK has a key changed.
+// These are the outcomes. Their numbers never change. With any outcome other than OK, the command
+// has changed no key.
 const (
 	// OK means success.
 	OK Outcome = 1
@@ -62,9 +71,11 @@ const (
 	// SessionExpired means that the session was closed, evicted or never opened. An earlier try may
 	// have been applied.
 	SessionExpired Outcome = 4
-	// Acknowledged means that the sequence is below the mark that the client has acknowledged.
+	// Acknowledged means that the write's sequence is below the session's acknowledged mark, so its
+	// result is not kept any more.
 	Acknowledged Outcome = 5
-	// Window means that the sequence is kv.MaxWindow or more ahead of that mark.
+	// Window means that the write's sequence is kv.MaxWindow or more ahead of the session's
+	// acknowledged mark.
 	Window Outcome = 6
 	// Invalid means that the key or value breaks a limit, or that the sequence numbers are
 	// inconsistent.
@@ -78,9 +89,9 @@ type Item struct {
 	Revision Revision
 }
 
-// AppendWrite appends the fields common to a put and a delete; a put's value follows them. A
-// client's request and the command in the log both end in these bytes, so a server copies them
-// instead of encoding them again.
+// AppendWrite appends the fields common to a put and a delete. acked is the session's acknowledged
+// mark. The value of a put follows these fields. A client's request and the command in the log both
+// end in these bytes, so a server copies them instead of encoding them again.
 func AppendWrite(dst []byte, session SessionID, seq, acked Sequence, require Precondition, key []byte) []byte {
 	dst = wire.AppendUint(dst, uint64(session))
 	dst = wire.AppendUint(dst, uint64(seq))

@@ -7,17 +7,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Thousands of groups may wake on a node that lacks the processor time for their heartbeats.
-// Answers then come too late, leaders step down, and the elections keep the groups awake, so the
-// overload never ends. To break that circle, an overloaded worker withholds some ticks from its
-// groups. Their time then passes more slowly, with fewer heartbeats and longer timeouts, until
+// This file protects a node on which thousands of groups are awake, and which lacks the processor
+// time for their heartbeats. Answers then come too late, leaders step down, and the elections keep
+// the groups from going back to sleep, so the overload never ends.
+//
+// A worker is a goroutine that runs many groups, and gives each a tick per heartbeat interval. The
+// groups measure all time in those ticks. To break the circle, an overloaded worker withholds some
+// ticks. Its groups' time then passes more slowly, with fewer heartbeats and longer timeouts, until
 // they sleep.
 const (
 	// minOverloadGroups is how many awake groups a worker must have before it withholds ticks. With
 	// fewer, the ticks are not the cause of its overload.
 	minOverloadGroups = 256
-	// overloadElections is for how many election timeouts one slow turn marks a worker as
-	// overloaded.
+	// overloadElections is how long a worker counts as overloaded after one slow turn, in election
+	// timeouts.
 	overloadElections = 3
 	// maxSlowdown bounds the factor by which an overloaded worker's timeouts grow.
 	maxSlowdown = 3
@@ -37,10 +40,13 @@ func (o *overload) recordTurn(cfg *Config, d time.Duration) {
 	}
 }
 
-// skips reports whether to withhold this tick from a worker that has the given number of awake
-// groups. The slowdown is at most maxSlowdown, and at most a third of the ticks in an election
-// timeout. So a follower on another node, whose time is not slowed, still gets three heartbeats per
-// election timeout.
+// skips is called at each tick, and reports whether to withhold that tick. ticking is the number of
+// the worker's groups that are awake.
+//
+// Time is slowed by a factor of at most maxSlowdown, and at most a third of the number of ticks in
+// an election timeout. So a follower on another node, whose time is not slowed, still gets three
+// heartbeats per election timeout. For example, with an election timeout of 10 ticks, two of every
+// three ticks are withheld. With one of 6 ticks, every second one is.
 func (o *overload) skips(cfg *Config, ticking int) bool {
 	o.left = max(o.left-1, 0)
 	overloaded := o.left != 0 && ticking >= minOverloadGroups
@@ -54,11 +60,12 @@ func (o *overload) skips(cfg *Config, ticking int) bool {
 }
 
 // tickLeaderlessMetadata is called for a withheld tick, and gives that tick to group 0 anyway if
-// the group has no leader. Slowing it down would protect no leadership, and would delay the
-// election for which the node's readiness waits. A candidate is still slowed, so that it has more
-// time to collect its votes.
+// the group has no leader. Slowing it down would protect no leadership. It would only delay the
+// election, and the node cannot become ready before that. A candidate is still slowed, so that it
+// has more time to collect its votes.
 func (w *worker) tickLeaderlessMetadata() {
 	g := w.e.lookup(wire.MetadataGroup)
+	// Do nothing unless this worker runs group 0, and that is in service and gets ticks.
 	if g == nil || g.w != w || g.core == nil || !g.sleep.ticking {
 		return
 	}

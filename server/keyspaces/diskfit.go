@@ -34,15 +34,17 @@ import (
 
 const (
 	// maxDeleteFactor is the most that a delete can write, as a multiple of the keyspace's size. In
-	// the worst case it writes a leaf for each key, and each key is just long enough to be hashed.
+	// the worst case it rewrites a leaf of the file's tree for each key, and each key is just long
+	// enough that the history stores its hash.
 	maxDeleteFactor = 24
 	// fitTimeout is how long a command waits for the voters, which may have to scan all keys.
 	fitTimeout = 3 * time.Second
-	// entryHeadroom is the free space, beyond logReserve, with which a log surely takes one more
-	// entry. logReserve is the free space below which a log refuses all entries.
+	// A log refuses all entries if its disk has less than logReserve free. entryHeadroom is the
+	// further free space with which it surely accepts one more entry.
 	entryHeadroom = 2 << 20
-	// The space for a delete stays reserved for deleteReservationTTL plus the time that it takes to
-	// write its bytes at minDeleteRate bytes per second.
+	// The space for a delete stays reserved for deleteReservationTTL, plus the time that it takes
+	// to write its bytes at minDeleteRate bytes per second. For example, 320 MiB stay reserved for
+	// 13 seconds.
 	deleteReservationTTL = 3 * time.Second
 	minDeleteRate        = 32 << 20
 )
@@ -56,8 +58,8 @@ type fitRequest struct {
 // fitReply is a voter's answer. LogFull says that its log has no space for any entry.
 type fitReply struct {
 	LogFull bool
-	// TooLarge has the positions of the commands for which the file has no space, given that the
-	// earlier commands take theirs.
+	// TooLarge has the indexes in fitRequest.Commands of the commands for which the keyspace's file
+	// has no space, after the earlier commands have taken theirs.
 	TooLarge []int64
 }
 
@@ -76,6 +78,7 @@ var (
 // AdmitEntry fails if the logs of the voters of keyspace g have no space for a command. The host
 // calls it before it sets a quota.
 func (n *Node) AdmitEntry(ctx context.Context, g flotilla.GroupID) error {
+	// The node is still starting, so there is nobody to ask.
 	if !n.hasHost.Load() {
 		return nil
 	}
@@ -88,9 +91,11 @@ func (n *Node) AdmitEntry(ctx context.Context, g flotilla.GroupID) error {
 		}
 		reports = disk.reports
 	})
-	// logMargin is space that growth may not use, so a reported headroom has it subtracted already.
-	// An entry may use that margin, so add it back. (newKeyspace below stands for no keyspace in
-	// particular, since the size of g does not matter for an entry.)
+	// logMargin is space that is kept for the log, and that growth may not use. A reported headroom
+	// has it subtracted already. An entry may use that margin, so add it back.
+	//
+	// quorumHasSpace is given newKeyspace in place of g, which stands for no keyspace in
+	// particular, because the size of g does not matter for an entry.
 	takesEntry := func(headroom int64) bool { return headroom > entryHeadroom-logMargin }
 	if !disk.logLow.Load() && quorumHasSpace(reports, newKeyspace, ids, takesEntry) {
 		return nil
@@ -109,8 +114,9 @@ func (disk *diskSpace) admitDeletes(ctx context.Context, g flotilla.GroupID, com
 	return disk.askVoters(ctx, g, commands)
 }
 
-// fitsAnyDelete reports whether even the largest delete in g surely fits: g is tiny, or a recent
-// survey of the disks has found ample space. It does not wait.
+// fitsAnyDelete reports whether even the largest delete in g surely fits. That is so if g is tiny,
+// or if a recent survey of the disks has found ample space. It may begin a new survey, but does not
+// wait for it.
 func (disk *diskSpace) fitsAnyDelete(g flotilla.GroupID) bool {
 	if m := disk.node.store.Lookup(g); m != nil && maxDeleteFactor*m.Summary().Size < logMargin {
 		// A replica that is still at revision 1 is empty. Its small size proves nothing, because it
@@ -138,10 +144,10 @@ func (disk *diskSpace) fitsAnyDelete(g flotilla.GroupID) bool {
 func (disk *diskSpace) askVoters(ctx context.Context, g flotilla.GroupID, commands [][]byte) []error {
 	ids := disk.node.votersOf(g)
 	replies := map[flotilla.NodeID]fitReply{}
-	// tally counts the replies so far, where lacks says whether a reply shows a lack of space. It
-	// reports whether a majority is known to have space, and whether any voter is known to lack it.
-	// Package voters does the counting: SureOfQuorum wants a majority that is neither Down nor
-	// Uncertain.
+	// tally evaluates the replies so far. The function lacks says whether a reply shows a lack of
+	// space. tally reports whether a majority is known to have space, and whether any voter is
+	// known to lack it. For the count, a voter that has not replied is marked Down, and one that
+	// lacks space Uncertain. SureOfQuorum is true if a majority is neither.
 	tally := func(lacks func(fitReply) bool) (majorityFits, someLack bool) {
 		majorityFits = voters.Count(ids, func(id flotilla.NodeID) voters.Facts {
 			reply, known := replies[id]
@@ -173,8 +179,9 @@ func (disk *diskSpace) askVoters(ctx context.Context, g flotilla.GroupID, comman
 	return refusals
 }
 
-// askUntil passes the replies of nodes to done until that returns true. It ends after timeout even
-// if this node's own call hangs on its disk.
+// askUntil sends request to all nodes, and passes their replies to done until that returns true. It
+// returns after timeout at the latest. The calls run in another goroutine, because the call to this
+// node itself may hang on its disk.
 func askUntil[Q, R any](
 	ctx context.Context,
 	via peerrpc.Caller,
@@ -211,7 +218,8 @@ func (disk *diskSpace) serveFit(ctx context.Context, _ flotilla.NodeID, q fitReq
 	if err != nil {
 		return reply, fmt.Errorf("measure the disks: %w", err)
 	}
-	// The first volume holds the log.
+	// volumes are the file systems that the node uses. The first holds the log, and the one marked
+	// with files holds the keyspaces' files.
 	if volumes[0].free < logReserve+entryHeadroom {
 		return fitReply{LogFull: true}, nil
 	}
@@ -269,8 +277,9 @@ type reservedBytes struct {
 	until time.Time
 }
 
-// reserve reserves cost bytes, and reports whether they fit in available beside the earlier
-// reservations. Up to entryHeadroom bytes always fit, because they can wait in memory.
+// reserve reserves cost bytes if they fit in available together with the earlier reservations, and
+// reports whether they do. Up to entryHeadroom bytes always fit and are not recorded, because so
+// small a change can stay in memory until there is space.
 func (d *deleteReservations) reserve(cost, available int64) bool {
 	if cost <= entryHeadroom {
 		return true

@@ -28,8 +28,8 @@ var errNoSpaceToReplay = &flotilla.Error{
 	Detail: "the disks of the keyspace's voters are nearly full: " + freeSpaceAdvice,
 }
 
-// LocalLink returns the link that the local replica has applied, from memory, and whether there is
-// such a replica.
+// LocalLink returns the link of keyspace g as this node's replica has it, which may be stale. here
+// is false if this node has no replica.
 func (n *Node) LocalLink(g flotilla.GroupID) (_ linkwire.Link, here bool) {
 	if m := n.store.Lookup(g); m != nil {
 		return m.Link(), true
@@ -47,7 +47,8 @@ func (n *Node) follows(g flotilla.GroupID) bool {
 // it before LocalLink, so that no change is missed.
 func (n *Node) LinkChanged(g flotilla.GroupID) <-chan struct{} { return n.links.signals.next(g) }
 
-// ReadLink is a linearizable read of a keyspace's link and revision, at any node.
+// ReadLink returns a keyspace's link and revision, by a linearizable read. It works at any node,
+// with or without a replica.
 func (n *Node) ReadLink(ctx context.Context, g flotilla.GroupID) (_ linkwire.Link, revision int64, _ error) {
 	l, revision, err := linkIn(n.host.Group(g).Query(ctx, linkwire.InfoQuery()))
 	// A replica of version 0.3 does not know the query, and calls it malformed. A cluster with such
@@ -71,7 +72,8 @@ func linkIn(encoded []byte, err error) (l linkwire.Link, revision int64, _ error
 }
 
 // ChangeLink commits a change of the link, and returns the link and the revision after it. If term
-// is not 0, the change takes effect only in that Raft term. The error may be a mvccwire.Refusal.
+// is not 0, the change takes effect only if it is committed in that Raft term, which keeps a former
+// leader from making it. The error may be a mvccwire.Refusal.
 func (n *Node) ChangeLink(
 	ctx context.Context,
 	g flotilla.GroupID,
@@ -79,8 +81,9 @@ func (n *Node) ChangeLink(
 	c linkwire.Change,
 ) (_ linkwire.Link, revision int64, _ error) {
 	// A keyspace may be about to be replaced by a newer copy of its source, called its successor.
-	// The link then names the successor, and the keyspace is said to be sealed. Before any of the
-	// following steps, unseal discards the successor and lifts the seal.
+	// The link then names the successor, and the keyspace is said to be sealed. The steps listed
+	// here begin a switch, take over without the source, change the link's configuration, or seal
+	// the keyspace anew. Before each, unseal discards any successor and lifts the seal.
 	switch c.Step {
 	case linkwire.Begin, linkwire.Promote, linkwire.Configure, linkwire.Seal:
 		if err := n.unseal(ctx, g); err != nil {
@@ -118,8 +121,8 @@ func (n *Node) Replay(
 			}
 		}
 
-		// Stamp the command with the time. Clip makes the append copy it, which leaves the caller's
-		// bytes alone.
+		// Add the current time to the command. slices.Clip forces the append to make a copy, so
+		// that the caller's bytes are not changed.
 		command = mvccwire.AppendInt(slices.Clip(command), linkwire.ItemTime, time.Now().UnixMilli())
 		encoded, err := n.proposeInTerm(ctx, g, term, command)
 		if err != nil {
@@ -135,6 +138,8 @@ func (n *Node) Replay(
 	return revision, nil
 }
 
+// proposeInTerm proposes command so that it takes effect only in the given Raft term, or in any
+// term if that is 0. requireLevel first refuses a command that an older replica would not know.
 func (n *Node) proposeInTerm(
 	ctx context.Context,
 	g flotilla.GroupID,

@@ -18,9 +18,15 @@ var (
 	replaceRate = flag.Int("replace-rate", 20, "replace: writes per second to each of ten neighbours")
 )
 
-// replacement times how long a node that has lost its disk takes to vote again in a large keyspace.
-// It does so three times: beside neighbouring keyspaces whose latency it measures, on an idle
-// cluster with the default rate of snapshots, and on an idle cluster with an unlimited rate.
+// replacement is the scenario that times how long a node that has lost its disk takes to vote again
+// in a large keyspace. It fills the keyspace with -replace-mib of values, and then wipes the first
+// node three times:
+//  1. while ten small keyspaces, the neighbours, are written to, in order to see how much their
+//     latency suffers;
+//  2. on an idle cluster, with the default limit on the rate of snapshots;
+//  3. on an idle cluster, with a limit so high that it has no effect.
+//
+// It prints the results, and adds them to the benchmark's result file (record).
 func replacement(ctx context.Context, c *cluster) error {
 	keys, err := c.prepareFill(ctx, *replaceMiB)
 	if err != nil {
@@ -64,7 +70,8 @@ func replacement(ctx context.Context, c *cluster) error {
 }
 
 // replaceBesideNeighbours compares the latency of ten small keyspaces before and during a
-// replacement.
+// replacement. c.measure runs their load l for as long as the given function takes, and returns its
+// figures, such as the 99th percentile of the latency (p99).
 func (c *cluster) replaceBesideNeighbours(ctx context.Context, keys int) error {
 	// The clients avoid the first node, which will lose its disk.
 	connect := func(names ...string) ([]*clientv3.Client, error) {
@@ -82,6 +89,7 @@ func (c *cluster) replaceBesideNeighbours(ctx context.Context, keys int) error {
 		return err
 	}
 
+	// This run only warms up, and its figures are discarded.
 	if _, err := c.measure(ctx, "replace-settling", l, sleepFor(*duration/4)); err != nil {
 		return err
 	}
@@ -114,8 +122,8 @@ func (c *cluster) replaceBesideNeighbours(ctx context.Context, keys int) error {
 	})
 }
 
-// loseDisk starts the first node again without its data. It hands its leaderships over first, so
-// that no election is measured.
+// loseDisk starts the first node again without its data. The node is stopped gracefully, so it
+// hands over its leaderships, and the measurement includes no election.
 func (c *cluster) loseDisk(ctx context.Context) error {
 	if err := c.Members[0].Stop(ctx); err != nil {
 		return err
@@ -123,8 +131,8 @@ func (c *cluster) loseDisk(ctx context.Context) error {
 	return c.Rejoin(c.Members[0])
 }
 
-// awaitReplica returns the time until the first node is ready, and checks that it has the
-// keyspace then.
+// awaitReplica returns the seconds until the first node is ready, which includes that its replicas
+// vote. It then checks that the node has the keyspace's data (serves).
 func (c *cluster) awaitReplica(ctx context.Context, keys int) (seconds float64, err error) {
 	// The timeout grows by a second for every 4 MiB of the keyspace.
 	ctx, cancel := context.WithTimeout(ctx, 2*rig.Timeout+time.Duration(*replaceMiB)*time.Second/4)

@@ -24,16 +24,17 @@ var (
 	sizingEvery   = flag.Duration("every", 3*time.Minute, "sizing: time between two lines of figures")
 )
 
-// These are the rules of docs/reference/sizing.md for what a busy kube-apiserver adds to a node:
-// cores, memory, syncs a second, and GiB written a day. ruleAllowedMiB is the memory to provide
-// for it.
+// These are the rules of docs/reference/sizing.md for the resources that one busy kube-apiserver
+// uses on a node: cores, MiB of memory, syncs a second, and GiB written a day. ruleAllowedMiB is
+// the memory that an operator should provide for it.
 const (
 	ruleCores, ruleMiB, ruleSyncs, ruleGiBADay = 0.016, 19, 16, 12
 	ruleAllowedMiB                             = 46
 )
 
-// These are the names of the figures of one node, and the keys of a sample. The first three are
-// counters, which are reported as rates. The others are gauges, which also get a mean and a peak.
+// These are the names of the figures that are measured for one node. They are the keys of a sample,
+// which maps names to values. The first three are counters, which are reported as rates. The others
+// are gauges, which are also reported as a mean and a peak, under their name with a suffix.
 const (
 	nodeCores    = "cores"
 	nodeSyncs    = "syncs of the log a second"
@@ -58,9 +59,14 @@ type nodeUse struct {
 }
 
 // sizing is the scenario that checks the rules of docs/reference/sizing.md. It runs busy tenants
-// for a long time, and prints what each node uses beside what the rules predict. The load compacts
-// as Kubernetes does. A request that fails is only counted, so that the run survives a busy
-// machine.
+// for a long time, and prints what each node uses beside what the rules predict:
+//  1. It starts a cluster with a keyspace for each tenant. The variable cell describes this setup.
+//  2. playAll runs the load, which compacts as Kubernetes does. It polls the nodes meanwhile, and
+//     prints a line for each interval.
+//  3. print prints the final table.
+//  4. The load checks that the keys and the watch events are correct.
+//
+// A request that fails is only counted, so that the run survives a busy machine.
 func sizing(ctx context.Context) error {
 	cell := subject{
 		Scenario: "sizing",
@@ -110,24 +116,29 @@ func sizing(ctx context.Context) error {
 // sizingRun is the state of the scenario sizing.
 type sizingRun struct {
 	*deployment
-	nodes            []*nodeUse
-	sizesMiB         []float64 // the largest size that each keyspace had at the end of an interval
+	nodes    []*nodeUse
+	sizesMiB []float64 // the largest size that each keyspace had at the end of an interval
+	// answered counts the requests that were answered, and missed those that were due but
+	// never sent.
 	answered, missed int64
-	causes           map[string]int64
-	played           time.Duration
-	// allSyncs is the syncs a second, of all nodes and all their files. It is 0 if the kernel does
-	// not count them.
+	// causes counts the failed requests by their error.
+	causes map[string]int64
+	// played is how long the load has run.
+	played time.Duration
+	// allSyncs is the syncs a second of all nodes together, including those of other files than the
+	// log. It is 0 if the kernel does not count them.
 	allSyncs float64
 }
 
-// playAll plays the load for the time -for, and reports after each interval.
+// playAll runs the load for the duration of the flag -for, and prints a report after each interval.
 func (run *sizingRun) playAll(ctx context.Context) error {
 	run.sizesMiB = make([]float64, run.cell.Tenants)
 	before, err := run.read()
 	for began := time.Now(); err == nil && run.played < *sizingFor; run.played = time.Since(began) {
 		var r workload.Result
 		interval := min(*sizingEvery, *sizingFor-run.played)
-		// peakDuring serves only to poll the nodes while the load plays.
+		// peakDuring calls its first function periodically while its second function runs. It is
+		// used here only to poll the nodes during the load, so the peak is ignored.
 		_, err = peakDuring(
 			min(interval, 2*time.Second),
 			func() (float64, error) { return 0, run.poll(ctx) },
@@ -244,6 +255,7 @@ func (run *sizingRun) report(at time.Duration, r workload.Result) (err error) {
 	return err
 }
 
+// ofNodes formats the named figure of all nodes, joined by separator.
 func (run *sizingRun) ofNodes(name, separator string) string {
 	var texts []string
 	for _, n := range run.nodes {
@@ -276,9 +288,10 @@ func (run *sizingRun) print() {
 
 	fmt.Println("\n| | node 1 | node 2 | node 3 | the tenants add, by the rules | the rules allow |\n|---|--:|--:|--:|--:|--:|")
 	// For each figure, add is what the tenants should use, and allow is what the rules tell an
-	// operator to provide. 0 means that there is no such rule. The rules allow twice the tenants'
-	// cores plus one core, 32 KiB of memory for each replica plus 512 MiB, and on the disk the
-	// largest keyspace once more plus 4 GiB.
+	// operator to provide. 0 means that there is no such rule. The rules allow:
+	//   - twice the tenants' cores, plus one core;
+	//   - ruleAllowedMiB and 32 KiB of memory for each tenant, plus 512 MiB;
+	//   - the tenants' disk space, plus the size of the largest keyspace, plus 4 GiB.
 	for _, line := range []struct {
 		name       string
 		add, allow float64
@@ -291,7 +304,8 @@ func (run *sizingRun) print() {
 		{nodeLog + peakSuffix, 0, 0},
 		{nodeFiles + peakSuffix, 0, 0},
 		{nodeDisk + peakSuffix, diskMiB, diskMiB + largest + 4096},
-		// Three files for each connection. With one node down, two nodes share the connections.
+		// The rules allow three files for each connection. With one node down, each of the other
+		// two has half of the connections.
 		{nodeOpen + peakSuffix, 0, 3 * float64(len(run.conns)) / 2},
 	} {
 		fmt.Printf("| %s | %s | %s | %s |\n",

@@ -14,34 +14,39 @@ import (
 	"flotilla/raft/multiraft"
 )
 
-// ErrReopen may be returned, wrapped, by a constructor, Apply, Freeze or Restore, or be passed to
-// Host.ReportDamage. The replica goes out of service, and the running node starts it again: it
-// calls the constructor, and brings the new machine up to date from the local snapshot and log. The
-// earlier machine is not called again and not closed. So a Durable machine whose state is damaged
-// should set that state aside, and begin at 0.
+// ErrReopen asks the node to restart a replica from its local data. A machine's constructor, Apply,
+// Freeze or Restore may return an error that wraps it, or it may be passed to Host.ReportDamage.
 //
-// Only if the snapshot and log do not suffice is the replica filled from its peers. A keyspace's
+// The replica goes out of service, and the running node starts it again: it calls the constructor,
+// and brings the new machine up to date from the local snapshot and log. The earlier machine is not
+// called again and not closed. So a Durable machine whose state is damaged should set that state
+// aside, and report an applied index of 0.
+//
+// Only if the snapshot and log do not suffice is the replica rebuilt from its peers. A keyspace's
 // replica repairs its file with their help, or fetches a snapshot from one of them.
 //
-// The node also tries again automatically if the start of a replica lacks disk space, descriptors
-// or memory, or meets an I/O error. If the disk fails a read of the log later, a machine without
-// Close is replaced as after ErrReopen, and a machine with Close as after ErrDamaged.
+// The node also tries again automatically if a replica cannot start for lack of disk space, file
+// descriptors or memory, or because of an I/O error. If a read of the log fails later, a machine
+// without a Close method is replaced as after ErrReopen, and one with Close as after ErrDamaged.
 var ErrReopen = multiraft.ErrReopen
 
-// ReportDamage says that the stored state of a group's machine is corrupt. It has the effect of
-// ErrDamaged, or of ErrReopen if cause wraps that. It does not block.
+// ReportDamage reports that the stored state of a group's machine is corrupt. It has the same
+// effect as if the machine had returned ErrDamaged, or ErrReopen if cause wraps that. It does
+// not block.
 func (h *Host) ReportDamage(id GroupID, cause error) {
-	if !guard.Aborted(cause) { // a panic in a keyspace says nothing about its data
+	if !guard.Aborted(cause) { // a recovered panic does not show that the data is damaged
 		cause = fmt.Errorf("%w: %w", ErrDamaged, cause)
 	}
 	h.quarantine(id, cause)
 }
 
+// quarantine takes the replica of group id out of service, and wakes the steward to deal with it.
 func (h *Host) quarantine(id GroupID, cause error) {
 	h.engine.Quarantine(id, cause)
 	h.steward.Wake()
 }
 
+// newScrubber returns the scrubber, which regularly reads the node's files to find damage.
 func (h *Host) newScrubber() *scrub.Scrubber {
 	return scrub.New(scrub.Config{
 		Interval:  h.cfg.ScrubInterval,
@@ -59,6 +64,7 @@ func (h *Host) newScrubber() *scrub.Scrubber {
 	})
 }
 
+// newRepairer returns the repairer, which brings replicas that are out of service back.
 func (h *Host) newRepairer() *repair.Repairer {
 	node := repairHost{h}
 	return repair.New(h.ctx, repair.Config{
@@ -82,7 +88,8 @@ func (h *Host) newRepairer() *repair.Repairer {
 	})
 }
 
-// repairHost implements repair.Catalog, repair.Peers and repair.Node.
+// repairHost is the node as the repairer sees it. It implements repair.Catalog, repair.Peers and
+// repair.Node, which document the methods.
 type repairHost struct{ *Host }
 
 func (h repairHost) Entry(id GroupID) *catalog.Group { return h.catalogGroup(id) }
@@ -105,6 +112,8 @@ func (h repairHost) GroupConfig(id GroupID) multiraft.GroupConfig {
 	return h.groupConfig(h.catalogGroup(id))
 }
 
+// Differs reports whether this node's replica is still in service although a check has found that
+// it differs from another replica.
 func (h repairHost) Differs(id GroupID) bool {
 	return slices.Contains(h.checker.KeptInService(), id) || slices.Contains(h.checker.Disputed(), id)
 }

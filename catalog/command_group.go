@@ -6,12 +6,17 @@ import (
 	"flotilla/raft/wire"
 )
 
+// This file has the commands of group 0 that change the catalog's table of groups. Each has a
+// method Append, which encodes it, and a method apply, which carries it out on a pendingView, the
+// next version of the catalog. apply returns a Result, which is an outcome and a number,
+// Result.Value. The "topology's version" is a counter of changes to the nodes and groups.
+//
+// Ids of groups are never reused. A deleted group keeps its row in the table as a tombstone, until
+// that is garbage-collected. An import reserves an id and a name for a group whose first replica is
+// still being built from an exported state.
+//
 // CreateGroup creates a group with the given members. ID 0 stands for the lowest id that no group
 // has ever had. An id that another group has or had is refused. Result.Value is the group's id.
-//
-// Ids are never reused. A deleted group keeps its row in the group table as a tombstone, until that
-// is garbage-collected. An import reserves an id and a name for a group whose first replica is
-// still being built from an exported state.
 type CreateGroup struct {
 	ID               wire.GroupID
 	Kind             string
@@ -25,9 +30,9 @@ type CreateGroup struct {
 // routed to the group. Result.Value is the topology's version.
 type DeleteGroup struct{ ID wire.GroupID }
 
-// PlaceGroup sets the wanted voters, learners and leader of a group. IfVersion, when not 0, is the
-// topology's version that the placement was decided on, and the command is refused at any other
-// version. Result.Value is the topology's version.
+// PlaceGroup sets the wanted voters, learners and leader of a group. If IfVersion is not 0, the
+// command is refused unless the topology still has that version, on which the placement was based.
+// Result.Value is the topology's version.
 type PlaceGroup struct {
 	ID               wire.GroupID
 	Voters, Learners []wire.NodeID
@@ -143,7 +148,7 @@ func (c CreateGroup) apply(s *pendingView, _ wire.Term) Result {
 }
 
 func (c DeleteGroup) apply(s *pendingView, _ wire.Term) Result {
-	// Deleting an import cancels it.
+	// Deleting an import cancels it. The argument false says that no group was created.
 	if i, found := s.FindImport(c.ID); found {
 		s.finishImport(i, false)
 		return Result{Done, s.Topology.Version}
@@ -159,9 +164,9 @@ func (c DeleteGroup) apply(s *pendingView, _ wire.Term) Result {
 	case c.ID == wire.MetadataGroup || slices.Contains(s.Routing.Shards[:], c.ID):
 		return Result{RefusedInvalid, uint64(c.ID)}
 	}
-	// Record that a tenant had this name, and drop the records of what a restore did not bring back
-	// for it. A keyspace with Until set is skipped: it has a temporary name from a restore, which
-	// was never a tenant's.
+	// Record that a tenant had this name. Also drop the list of the keyspace's properties that a
+	// restore has reported as missing. A keyspace with Until set is skipped: it has a temporary
+	// name from a restore, which was never a tenant's.
 	if s.Groups[i].Until == 0 {
 		s.rememberTenant(s.Groups[i].Name)
 		s.forgetMissing(s.Groups[i].Name)
@@ -233,14 +238,14 @@ func (s *View) placeable(g *Group) (Result, bool) {
 	return Result{}, true
 }
 
-// Claim is an assignment: it gives the shards [From, To) to Group.
+// Claim assigns the shards [From, To) to Group. A shard is a share of the keys of package kv.
 type Claim struct {
 	From, To wire.Shard `max:"shards"`
 	Group    wire.GroupID
 }
 
-// AssignShards moves shards to data groups other than keyspaces. IfVersion, when not 0, is the
-// routing version it was decided on. Result.Value is the routing's version.
+// AssignShards moves shards to data groups other than keyspaces. If IfVersion is not 0, the command
+// is refused unless the routing still has that version. Result.Value is the routing's version.
 type AssignShards struct {
 	Claims    []Claim `max:"claims"`
 	IfVersion uint64

@@ -26,8 +26,8 @@ import (
 )
 
 const (
-	// lowDiskBytes is the free space below which a node warns. It is well above the reserves of log
-	// and snapshots.
+	// lowDiskBytes is the free disk space below which a node warns. It is well above the space that
+	// the log and the snapshots keep in reserve.
 	lowDiskBytes = 1 << 30
 	// maxReasons bounds the replicas for which a report says why they are unhealthy. One broken
 	// disk can affect thousands. Two reasons are always given, because a survey chooses its advice
@@ -55,6 +55,8 @@ func (n node) report() *protocol.Status {
 	expiry := n.host.TLS().Current().Expiry()
 	s := n.statusOf(hostStatus)
 	s.Findings = findingsOf(s.Node, health, disk.Free, expiry, time.Now(), keyspaceNamesIn(view))
+	// Add the findings on the placement of replicas, on peers that keep failing, and on new
+	// replicas that are slow to catch up (n.added).
 	s.Findings = slices.Concat(
 		s.Findings,
 		placementFindings(view, reached),
@@ -68,6 +70,7 @@ func (n node) report() *protocol.Status {
 		s.Findings = append(s.Findings, upgradeFindings(view.Level())...)
 	}
 
+	// Add a finding for each fixed limit of the cluster that is nearly used up.
 	s.Findings = append(s.Findings, headroom.Findings(headroom.OfCluster(view, time.Now())...)...)
 	s.Verdict = survey.Verdict(s.Findings)
 	// Add what this node knows about each node. Only its own entry gets disk and certificate
@@ -86,8 +89,9 @@ func (n node) report() *protocol.Status {
 		}
 	}
 
-	// Add the state of each group and of its replicas. s.Groups and hostStatus.Groups have the
-	// same order.
+	// Add the state of each group and of its replicas. s.Groups and hostStatus.Groups have the same
+	// order. health.Leaderless lists the groups that have been without a leader for a long time,
+	// and is sorted here for the search below.
 	slices.Sort(health.Leaderless)
 	// votersDue says how many voters a group should have. reasons counts the unhealthy replicas
 	// so far.
@@ -171,7 +175,8 @@ func unhealthyReplicas(
 	return list
 }
 
-// keyspaceNamesIn returns a function that gives the name of a group, or "" if it is no keyspace.
+// keyspaceNamesIn returns a function that gives the name of a group's keyspace, or "" if the group
+// is not a keyspace.
 func keyspaceNamesIn(v *catalog.View) func(wire.GroupID) string {
 	return func(id wire.GroupID) string {
 		g, _ := v.FindGroup(id)
@@ -292,8 +297,8 @@ func findingsOf(
 	return list
 }
 
-// upgradeFindings reminds the operator of an upgrade that is not finalized. The text names no node,
-// so that the survey has it once.
+// upgradeFindings returns a reminder to finalize the upgrade if the cluster's level, at, is below
+// the highest that this program knows. The text names no node, so that a survey lists it only once.
 func upgradeFindings(at level.Level) []protocol.Finding {
 	if at >= level.Top {
 		return nil
@@ -314,9 +319,10 @@ func diskRemedy(fault error) phrase.Step {
 		"if the disk is full, enlarge it, or delete a keyspace or other files on it; if it hangs, check the device")
 }
 
-// httpAddress returns where others find the HTTP listener of the node at the address peer. It is ""
-// if the listener is on loopback and the node is not, because a link would lead to the reader's own
-// machine.
+// httpAddress returns the address at which others can reach a node's HTTP listener. listener is the
+// address that it listens on, and peer is the address of that node in the cluster. The result is ""
+// if the listener is on loopback and the node is not, because a link to it would lead to the user's
+// own machine.
 func httpAddress(listener, peer string) string {
 	host, port, err := net.SplitHostPort(listener)
 	peerHost, _, _ := net.SplitHostPort(peer)
@@ -342,8 +348,8 @@ func (n node) fetchReports(ctx context.Context, addrs []string) ([]client.Report
 	return client.Reports(peeraddr.WithPeerAddresses(ctx, n.host, n.host.NodeID()), cfg)
 }
 
-// asClient returns the configuration with which a node dials others as a client. It has a new
-// socket, which the client closes.
+// asClient returns the configuration with which a node dials others as a client. The configuration
+// includes a new socket, which the client closes.
 func (n node) asClient(addrs []string) (cfg client.Config, err error) {
 	cfg = client.Config{Endpoints: addrs, TLS: n.host.TLS().DialNode(protocol.ALPN, wire.NoNode)}
 	if n.clientSocket != nil {

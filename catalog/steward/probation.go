@@ -8,13 +8,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// probation finds the peers that keep failing. If such a node leads a group, its next failure
-// causes an election, and the new leader resets the TTLs of the leases. So a peer that has failed
-// twice is on probation: it must stay up for a while before this node hands it a leadership.
+// probation finds the peers that keep failing ("flapping"). If such a node leads a group, its next
+// failure causes an election, and the new leader resets the TTLs of the leases. So a peer that has
+// failed twice is on probation: it must stay up for a while before this node hands it a leadership.
 //
 // A failure is a lost connection or a restart. A restart shows as a new incarnation, which counts a
-// node's starts. The periods are multiples of the peer timeout: from firstProbation times after the
-// second failure, up to maxProbation times.
+// node's starts. The period of probation is a multiple of the peer timeout, the silence after which
+// a connection is closed. It is 30 peer timeouts (firstProbation) after the second failure, 60
+// after the third, and so on up to 600 (maxProbation).
 //
 // Every node judges by what it sees itself, so probation works without group 0. It is safe for
 // concurrent use.
@@ -32,14 +33,15 @@ type peerHistory struct {
 	// peer at all. This node may then have been the one that was cut off, so the outage does not
 	// count against the peer.
 	mayBeLocal bool
-	// failures counts the restarts and lost connections since the peer last stayed up for long.
+	// failures counts the restarts and lost connections. It is reset when the peer has stayed up
+	// for maxProbation peer timeouts.
 	failures int
 	// flapping says that the peer is up and on probation.
 	flapping bool
 }
 
 // observe records which peers are connected at the time now, and returns those that are on
-// probation, sorted.
+// probation, sorted. connected maps each connected peer to its incarnation.
 func (p *probation) observe(
 	connected map[wire.NodeID]wire.Incarnation,
 	peerTimeout time.Duration,
@@ -88,7 +90,8 @@ func (p *probation) observe(
 	return flapping
 }
 
-// probationPeriod returns how long the peer must stay up. A single restart costs nothing.
+// probationPeriod returns how long the peer must stay up to end its probation. It is 0 until the
+// second failure.
 func (peer *peerHistory) probationPeriod(peerTimeout time.Duration) time.Duration {
 	if peer.failures < 2 {
 		return 0

@@ -26,8 +26,10 @@ import (
 //     For example, if the copy is at revision 100 and the source has a key that was created at
 //     revision 90, the copy must have that key too.
 //
-// In the code, "ours" is the copy's and "theirs" is the source's. A failed check returns an error
-// from restoredf, and the source then counts as "found restored".
+// In the code, "ours" is the copy's and "theirs" is the source's. A runner does the work of
+// following, at the copy's leader. A session is its connection to one member of the source
+// (s.member). A failed check returns an error from restoredf, and the source then counts as "found
+// restored".
 //
 // The errors name revisions and no keys, because status is shown to people who may not read the
 // keyspace.
@@ -100,10 +102,10 @@ func sameEvent(ours mvcc.Event, theirs *mvccpb.Event) bool {
 	return err == nil && !ours.Deleted && bytes.Equal(kv.Append(nil), keyValueOf(theirs.Kv).Append(nil))
 }
 
-// checkLastPut checks that the source has the newest put among known, the copy's last events. A
-// source that was found restored is checked again and again, and this test keeps that cheap. It
-// takes one read, whereas the watch for checkOverlap would make the source read all its revisions
-// since then.
+// checkLastPut checks that the source has the newest put among known, the copy's last events. It is
+// a cheap first test, for a source that was found restored and is therefore checked again and
+// again. It takes one read, whereas the watch for checkOverlap would make the source read all its
+// revisions from the first known one on.
 func (s *session) checkLastPut(ctx context.Context, known []mvcc.Event) error {
 	for _, ours := range slices.Backward(known) {
 		if ours.Deleted {
@@ -136,6 +138,7 @@ func errOtherRevision(revision int64) error {
 // keyReader reads the keys of the source, or of a new copy of it.
 type keyReader func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error)
 
+// keysOfGroup returns a keyReader for the keyspace g.
 func keysOfGroup(g *flotilla.Group) keyReader {
 	return func(ctx context.Context, request *pb.RangeRequest) (*pb.RangeResponse, error) {
 		ctx, cancel := context.WithTimeout(ctx, replayTimeout)
@@ -175,16 +178,17 @@ func (s *session) readKeys(ctx context.Context, request *pb.RangeRequest) (*pb.R
 // checkLineage checks that the source's keys can descend from the copy's, by the rules of type
 // lineage. It reads the keys of both sides in pages, without their values. Finally it compares one
 // value, that of the newest key that is unchanged (descent.newest). revision and compacted are the
-// source's.
+// source's current and compact revision.
 //
-// This is weaker evidence than an overlap. So if the link's state records that the source was found
-// restored, checkLineage returns that finding and checks nothing.
+// This is weaker evidence than equal events in checkOverlap. So it must not overrule an earlier
+// finding: if the link's state records that the source was found restored, checkLineage returns
+// that finding and checks nothing.
 func (r *runner) checkLineage(ctx context.Context, read keyReader, revision, compacted int64) error {
 	if reason := leaderStateOf(r.link()).Restored; reason != "" {
 		return &Problem{Restored, reason}
 	}
 	descent := lineage{copied: r.revision(), compacted: compacted}
-	var readAt int64 // 0 reads the latest revision, which no compaction can remove during the check
+	var readAt int64 // the source's revision to read at; 0 is the latest, which is never compacted
 	// If the source still has the copy's revision, read at that revision. The keys must then be
 	// exactly the same.
 	if compacted <= descent.copied && revision >= descent.copied {
@@ -239,8 +243,8 @@ func traceLineage(ctx context.Context, readCopy, read keyReader, descent *lineag
 	return nil
 }
 
-// checkPage passes the keys of one range to the lineage: first each key of the source, then each
-// key that only the copy has. ours has the copy's keys, and page is the request for the source's.
+// checkPage passes the keys of one range to descent: first each key of the source, then each key
+// that only the copy has. ours has the copy's keys, and page is the request for the source's.
 func checkPage(
 	ctx context.Context,
 	readCopy, read keyReader,

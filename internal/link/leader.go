@@ -13,13 +13,14 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// ErrNoLink says that a keyspace has no link. It comes with CodeConflict.
+// ErrNoLink says that a keyspace follows no source. It is the cause of a flotilla.Error with
+// CodeConflict.
 var ErrNoLink = errors.New("the keyspace follows no source")
 
-// errInterrupted is what a handler returns if its runner has ended before the request had any
-// effect. The caller then sends the request to the next runner instead of failing. That is
-// worthwhile because leaderships move in a healthy cluster too, most of all right after a keyspace
-// has been copied from its source.
+// errInterrupted is what the handler of a leaderService returns if its runner has ended before the
+// request had any effect. The caller then sends the request to the next leader's runner instead of
+// failing. That is worthwhile because leaderships move in a healthy cluster too, most of all right
+// after a keyspace has been copied from its source.
 var errInterrupted = errors.New("the keyspace's leader or link has changed")
 
 var leaderCodec = record.Codec{SkipUnknown: true}
@@ -46,7 +47,7 @@ type leaderReply[R any] struct {
 	// Served is false if the node has no runner for the keyspace.
 	Served bool
 	Reply  R
-	// Interrupted stands for errInterrupted.
+	// Interrupted is true if the handler has returned errInterrupted.
 	Interrupted bool
 }
 
@@ -63,8 +64,8 @@ func newLeaderService[Q, R any](name string) leaderService[Q, R] {
 // serve registers handle for the service. The handler's context also ends when the runner does.
 func (s leaderService[Q, R]) serve(m *Manager, handle func(*runner, context.Context, Q) (R, error)) {
 	s.service.Serve(m.host, func(ctx context.Context, _ flotilla.NodeID, q leaderRequest[Q]) (leaderReply[R], error) {
-		// enter returns the keyspace's runner if that is on this node, and counts this call in
-		// r.calls.
+		// enter returns the keyspace's runner if that is on this node, and otherwise nil. It adds
+		// this call to r.calls, so the handler must call Done.
 		r := m.enter(q.Group)
 		if r == nil {
 			return leaderReply[R]{}, nil
@@ -142,7 +143,8 @@ func (s leaderService[Q, R]) callOnce(
 	}
 }
 
-// conflictf returns a refusal whose text reaches a caller at another node.
+// conflictf returns an error with CodeConflict. Its text is in Detail, which is passed on to a
+// caller at another node.
 func conflictf(format string, args ...any) error {
 	return &flotilla.Error{Code: flotilla.CodeConflict, Detail: fmt.Sprintf(format, args...)}
 }

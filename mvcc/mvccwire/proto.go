@@ -111,7 +111,8 @@ func AppendBool(b []byte, number int, v bool) []byte {
 	return AppendInt(b, number, 1)
 }
 
-// AppendLength appends what precedes the content of a bytes field of n bytes.
+// AppendLength appends the tag and the length of a bytes field. The caller then appends the n bytes
+// of its content.
 func AppendLength(b []byte, number, n int) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(b, uint64(number)<<3|typeBytes), uint64(n))
 }
@@ -127,18 +128,18 @@ type KeyValue struct {
 	CreateRevision, ModRevision, Version, Lease int64
 }
 
-// ReadKeyValue decodes a KeyValue. Key and Value are parts of message.
+// ReadKeyValue decodes a KeyValue. Key and Value point into message.
 func ReadKeyValue(message []byte) (KeyValue, error) {
-	var n [etcdfield.KeyValueLease + 1]int64
-	var b [etcdfield.KeyValueValue + 1][]byte
-	err := Decode(message, n[:], b[:])
+	var ints [etcdfield.KeyValueLease + 1]int64
+	var blobs [etcdfield.KeyValueValue + 1][]byte
+	err := Decode(message, ints[:], blobs[:])
 	return KeyValue{
-		Key:            b[etcdfield.KeyValueKey],
-		Value:          b[etcdfield.KeyValueValue],
-		CreateRevision: n[etcdfield.KeyValueCreateRevision],
-		ModRevision:    n[etcdfield.KeyValueModRevision],
-		Version:        n[etcdfield.KeyValueVersion],
-		Lease:          n[etcdfield.KeyValueLease],
+		Key:            blobs[etcdfield.KeyValueKey],
+		Value:          blobs[etcdfield.KeyValueValue],
+		CreateRevision: ints[etcdfield.KeyValueCreateRevision],
+		ModRevision:    ints[etcdfield.KeyValueModRevision],
+		Version:        ints[etcdfield.KeyValueVersion],
+		Lease:          ints[etcdfield.KeyValueLease],
 	}, err
 }
 

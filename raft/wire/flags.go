@@ -57,8 +57,8 @@ func (m *Message) AcceptsCommitNotices() bool { return m.HintTerm == 1 }
 // SetAcceptsCommitNotices makes AcceptsCommitNotices report true.
 func (m *Message) SetAcceptsCommitNotices() { m.HintTerm = 1 }
 
-// SnapshotUrgent reports whether a MsgHeartbeat or MsgAppend says that the snapshot for its
-// receiver is urgent.
+// SnapshotUrgent reports whether a MsgHeartbeat or MsgAppend says that the snapshot which is being
+// sent to its receiver is urgent. An urgent transfer is not slowed down in favour of other work.
 func (m *Message) SnapshotUrgent() bool { return m.HintTerm != 0 }
 
 // SetSnapshotUrgent makes SnapshotUrgent report true.

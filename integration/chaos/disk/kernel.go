@@ -37,8 +37,8 @@ type kernel struct {
 	lastHandle uint64
 }
 
-// on serves one request. It passes the gate, and then runs do on the request's node with the
-// volume locked.
+// on serves one request of the class call. It passes the gate, and then runs do on the request's
+// node with the volume locked.
 func (k *kernel) on(cancel <-chan struct{}, h *fuse.InHeader, call Calls, do func(*node) syscall.Errno) fuse.Status {
 	if call != ungated {
 		if errno := k.gate.pass(call, h.Pid, cancel); errno != 0 {
@@ -236,8 +236,8 @@ func (k *kernel) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (u
 }
 
 func (k *kernel) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
-	// Pass the gate here and not in on, because a sync that fails must still act on the file: it
-	// loses pages.
+	// Pass the gate here rather than in k.on, which would return without calling the function
+	// below. A sync that fails must still act on the file, because it loses unsynced pages.
 	errno := k.gate.pass(Syncs, in.Pid, cancel)
 	return k.on(cancel, &in.InHeader, ungated, func(n *node) syscall.Errno {
 		switch errno {

@@ -30,16 +30,18 @@ const standbyTimeout = time.Second
 // would get in a real file. Some changes are refused in a file, because its author may not have
 // meant them. A command names its change explicitly, so it only gets a notice.
 //
-// The command then sends its own request instead of calling Apply, for two reasons. The cluster
-// refuses a wrong name or value with the error class that scripts expect. And Apply would skip a
-// request that changes nothing, although such a request is audited, and tells a restored cluster
-// that the value is as intended.
+// The plan is only for its warnings. The command then sends its own request instead of calling
+// Apply, for two reasons:
+//   - If a name or value is wrong, the cluster refuses that request with the error class that
+//     scripts expect.
+//   - Apply would skip a request that changes nothing. But even such a request is audited, and
+//     confirms to a restored cluster that the value is as intended.
 func Review(ctx context.Context, c ops.Sender, f File) (*Plan, error) {
 	f.origin = fromChange
 	return review(ctx, c, &f)
 }
 
-// ReviewCreation is Review for a command that creates the keyspaces of f.
+// ReviewCreation is like Review, for a command that creates the keyspaces of f.
 func ReviewCreation(ctx context.Context, c ops.Sender, f File) (*Plan, error) {
 	f.origin = fromCreation
 	return review(ctx, c, &f)
@@ -70,12 +72,13 @@ func (f *File) concerns(exists bool) bool {
 	return f.origin == fromFile || exists == (f.origin == fromChange)
 }
 
-// Warnings returns all sentences of p for the operator.
+// Warnings returns all sentences that p has for the operator: its costs, rights and notices.
 func (p *Plan) Warnings() []string { return slices.Concat(p.Costs, p.Rights, p.Notices) }
 
-// Spelling returns the value that a command sends for the setting name, which the user gave as
-// written. A file may say `true` for `on`, or `2d` for `48h`, and so may a command. Spelling
-// prefers the cluster's own spelling, if the review has learned it.
+// Spelling returns the value that a command should send for the setting name. written is the value
+// as the user gave it. A user may write `true` for `on`, or `2d` for `48h`, in a command as in a
+// file. Spelling returns the cluster's own spelling if Review has learned it, and otherwise
+// translates the value itself.
 func (p *Plan) Spelling(keyspace, name, written string) string {
 	if value, accepted := p.accepted[fieldRef{keyspace, name}]; accepted {
 		return value

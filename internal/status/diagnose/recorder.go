@@ -16,28 +16,31 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// Config says how a Recorder works.
+// Config configures a Recorder.
 type Config struct {
 	// Memory is the reservation to which the memory of all tables is charged. Together they take at
 	// most MaxBytes.
 	Memory   *budget.Reservation
 	MaxBytes int64
-	// Log gets the slow requests. LogNoKeys leaves their ranges of keys out.
+	// Log is where slow requests are logged. If LogNoKeys is set, their ranges of keys are omitted.
 	Log       *slog.Logger
 	LogNoKeys bool
 }
 
 // Recorder keeps track of who uses a node's keyspaces, for diagnosis. Each keyspace has a Table,
-// with records of its recent clients and slow requests. The Recorder has what all tables of the
+// with records of its recent clients and slow requests. The Recorder holds what all tables of the
 // node share: a limit on memory, the log, and the one timer that expires old records. A table is
-// registered with it exactly while it has records. It is safe for concurrent use.
+// registered with the Recorder when it gets its first record, and unregistered when it has none
+// left. A Recorder is safe for concurrent use.
 type Recorder struct {
-	cfg      Config
-	started  time.Time
-	seed     maphash.Seed
+	cfg     Config
+	started time.Time
+	seed    maphash.Seed
+	// logLines limits the rate at which the node logs slow requests.
 	logLines *rate.Limiter
-	used     atomic.Int64
-	slow     atomic.Int64
+	// used is the memory of all tables in bytes, and slow counts the slow requests.
+	used atomic.Int64
+	slow atomic.Int64
 	// registered is signalled when a table registers, and wakes Run.
 	registered chan struct{}
 
@@ -116,9 +119,10 @@ func (r *Recorder) minuteOf(t time.Time) int64 {
 	return int64(max(t.Sub(r.started), 0) / time.Minute)
 }
 
-// take reserves bytes more for a table, and reports whether they fit into MaxBytes. reserved is
-// what the table already has. The bytes are also charged to the node's memory budget, but that
-// cannot refuse them, because the records are needed most when a client has used up the budget.
+// take reserves additional bytes for a table, and reports whether they fit into MaxBytes. reserved
+// is what the table already has. The bytes are also charged to the node's memory budget. That
+// budget is not allowed to refuse them, because the records are needed most when a client has used
+// it up.
 func (r *Recorder) take(bytes, reserved int64) bool {
 	limit := r.cfg.MaxBytes
 	// A large table may grow only while half of MaxBytes is free, which leaves memory for other

@@ -2,11 +2,11 @@
 // there are enough.
 //
 // Go's scheduler divides them between goroutines, so a keyspace with a hundred clients would get a
-// hundred times the share of one with a single client. Therefore each keyspace lines its requests
-// up in lanes of its own, and one window says how much work a lane may have under way. The window
-// is wide open unless there is contention: the processors are saturated while at least two
-// keyspaces are active. Then all lanes get the same narrow window, and long computations sleep
-// between their slices.
+// hundred times the share of one with a single client. Therefore each keyspace has queues of its
+// own, called lanes, with one for each kind of request. The "window" is how much work a lane may
+// have under way, and is the same for all lanes of the node. It is unlimited (open) unless there is
+// contention: the processors are saturated while at least two keyspaces are active. Then the window
+// becomes narrow, and long computations take breaks.
 //
 // No request waits for a request of another keyspace, so a keyspace whose file hangs blocks nobody
 // else. docs/internals/adr/0016-fair-shares.md gives the reasons.
@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// perProcessor is the narrowest window, in small requests for each processor. Fewer would leave
-	// the processors idle while the requests wait for the disk.
+	// perProcessor sets the narrowest window: it allows this many small requests for each
+	// processor. Fewer would leave the processors idle while the requests wait for the disk.
 	perProcessor = 3
 	// open is a window that throttles nobody.
 	open = 1 << 30
@@ -37,12 +37,12 @@ const (
 // Scheduler maintains the window of one node. Its methods, and those of its shares and lanes, are
 // safe for concurrent use.
 //
-// It has no goroutine. Instead, a request that asks for the window also checks whether the
-// processors are saturated, if the last such poll is pollInterval ago.
+// It has no goroutine. Instead, a request that asks for the window also polls whether the
+// processors are saturated, if the last poll was at least pollInterval ago.
 //
-// It only needs to know whether two keyspaces are active. So it remembers just the keyspace of the
-// latest request, and the last time at which any other keyspace was active. If that time is recent,
-// there are two.
+// It only needs to know whether at least two keyspaces are active. So it remembers just the
+// keyspace of the latest request, and the last time at which any other keyspace was active. If that
+// time is recent, at least two are active.
 type Scheduler struct {
 	// floor is the narrowest window.
 	floor     int64
@@ -60,8 +60,8 @@ type Scheduler struct {
 	window   atomic.Int64
 }
 
-// New returns the scheduler of a node with that many processors. saturated reports whether they
-// were saturated since its last call. Its calls do not overlap.
+// New returns the scheduler of a node with the given number of processors. saturated reports
+// whether they were saturated since its last call. It is never called concurrently.
 func New(processors int, saturated func() bool) *Scheduler {
 	s := &Scheduler{
 		floor:     perProcessor * int64(max(processors, 2)),
@@ -112,7 +112,8 @@ func (s *Scheduler) adjust(since time.Duration) {
 	s.window.Store(window)
 }
 
-// Share has the lanes of one keyspace. Requests of one kind do not wait behind those of another.
+// Share holds the lanes of one keyspace. There is a lane for each kind of request, so that requests
+// of one kind do not wait behind those of another.
 type Share struct {
 	Writes, Reads, StaleReads, Lists Lane
 	// long is the lane of long computations, which enter it through a Slot.
@@ -129,8 +130,8 @@ func (s *Scheduler) Share() *Share {
 	return share
 }
 
-// Touch records that the keyspace is active. Lanes call it for their own requests. Call it for the
-// work that other nodes bring, such as their writes.
+// Touch records that the keyspace is active. A Lane calls it for each of its requests. Call it
+// yourself for work that passes through no lane, such as the writes that come from other nodes.
 func (share *Share) Touch() {
 	s, now := share.scheduler, share.scheduler.now()
 	if s.latest.Load() != share {

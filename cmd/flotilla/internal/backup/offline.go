@@ -41,6 +41,8 @@ func OfflineCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
+// offlineVerify checks every file in dir, and prints what it finds in the output format mode. It
+// fails if it finds damage, or cannot read some file.
 func offlineVerify(sh *shell.Shell, mode, dir string) error {
 	bad, unread := 0, 0
 	report := func(f datacheck.Finding) {
@@ -100,6 +102,7 @@ func offlineDump(sh *shell.Shell, mode, dir string) error {
 		nodes.Row(n.ID, n.Addr, shell.OrDash(n.HTTP), n.State, n.Generation)
 	}
 
+	// Columns adds the column "keyspace" only if the cluster uses keyspaces.
 	groups := shell.NewTable(shell.Columns(
 		view.UsesKeyspaces, []string{"group", "voters", "learners", "shards"}, "keyspace",
 	)...)
@@ -113,6 +116,7 @@ func offlineDump(sh *shell.Shell, mode, dir string) error {
 	return sh.Show(mode, fmt.Sprintf("%s\n\n%s\n\n%s", head, nodes, groups), dumpJSON(view))
 }
 
+// shardsOf returns how many shards of the keys of package kv are routed to group.
 func shardsOf(v *catalog.View, group wire.GroupID) (n int) {
 	for _, g := range v.Routing.Shards {
 		if g == group {
@@ -122,7 +126,7 @@ func shardsOf(v *catalog.View, group wire.GroupID) (n int) {
 	return n
 }
 
-// dumpJSON returns the JSON form of offline dump.
+// dumpJSON returns the value that "flotilla offline dump" prints as JSON.
 func dumpJSON(view *catalog.View) any {
 	type node struct {
 		nodeJSON

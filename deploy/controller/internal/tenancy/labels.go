@@ -16,11 +16,13 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// labelAsOwn marks an object that the controller has created for itself: a record (the Secret in
-// which it notes what a Keyspace resource owns) or a shard's Service. The object gets the labels of
-// the Helm chart, so that an uninstall and a backup find it. It also gets the annotations that keep
-// Argo CD from deleting it as not being in the chart. A Secret with a tenant's credentials gets
-// neither, because it belongs to the tenant.
+// labelAsOwn marks an object that the controller has created for itself. That is either a record,
+// the Secret in which it notes what a Keyspace resource owns, or the Service of a shard.
+//
+// The object gets the labels of the Helm chart, so that an uninstall and a backup find it. It also
+// gets annotations for Argo CD, which would otherwise delete an object that has those labels but is
+// not in the chart. labelAsOwn is not for a Secret with a tenant's credentials, because that
+// belongs to the tenant.
 func (r Release) labelAsOwn(o kube.Object) {
 	o.SetLabels(labels.Merge(o.GetLabels(), helm.Labels(r.Name)))
 	o.SetAnnotations(labels.Merge(helm.KeepAnnotations(), o.GetAnnotations()))
@@ -49,6 +51,8 @@ func (c *Controller) labelOlderObjects(ctx context.Context) error {
 	)
 }
 
+// labelAll applies labelAsOwn to the objects in the release's namespace that match selector, and
+// saves them. list is an empty list that determines their kind.
 func (c *Controller) labelAll(ctx context.Context, list kube.ObjectList, selector string) error {
 	parsed, err := labels.Parse(selector)
 	if err == nil {

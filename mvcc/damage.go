@@ -14,19 +14,22 @@ import (
 	"flotilla/mvcc/internal/tree"
 )
 
-// This file handles the failures of a keyspace's file. A failed read may be transient, and
-// rebuilding the file is expensive. So a failure is handled in two steps:
-//   - First the machine only stops, and the Store records its file as suspect. The machine's error
-//     has flotilla.ErrReopen, which asks the node to open the machine again.
-//   - When it is reopened, load reads the tree node that failed once more. If that is intact, the
-//     machine continues from its file.
+// This file handles the failures of a keyspace's file. The keyspace's state machine (a Machine)
+// keeps its data in that file, as a tree. The Store owns all machines of a node.
 //
-// If the tree node is still damaged, the file is set aside and the machine begins empty. The host
-// then restores the machine from the replica's own snapshot, and applies its log. Without a
+// A failed read may be transient, and rebuilding the file is expensive. So a failure is handled in
+// two steps:
+//   - First the machine only stops, and the Store records its file as suspect. The machine's error
+//     wraps flotilla.ErrReopen, which asks the node to open the machine again.
+//   - When the machine is reopened, the function load repeats the read that failed. If that part of
+//     the tree is intact, the machine continues from its file.
+//
+// If it is still damaged, the file is set aside and the machine begins empty. The node then
+// restores the machine from the replica's own snapshot, and applies its log. If there is no
 // snapshot, the machine keeps reading the file that was set aside, and repairs it (repair.go).
 
-// fileError is an error of a file, in the form in which it leaves the package. It may reach a
-// tenant, so its text has no path of the server.
+// fileError is the form in which an error of a keyspace's file leaves this package. It may reach a
+// client, so its text does not reveal where the server keeps its files.
 type fileError struct {
 	text   string
 	causes []error
@@ -35,8 +38,8 @@ type fileError struct {
 func (e *fileError) Error() string   { return e.text }
 func (e *fileError) Unwrap() []error { return e.causes }
 
-// hidePath returns err without the path of the data directory in its text. errors.Is also finds
-// each of sentinels in the result.
+// hidePath returns err with the Store's directory shortened to its last element, and the parent of
+// that directory to ".". The result wraps err and each of sentinels.
 func (s *Store) hidePath(err error, sentinels ...error) error {
 	text := strings.ReplaceAll(err.Error(), s.dir, filepath.Base(s.dir))
 	if parent := filepath.Dir(s.dir); len(parent) > 1 {
@@ -45,13 +48,13 @@ func (s *Store) hidePath(err error, sentinels ...error) error {
 	return &fileError{text: text, causes: append(sentinels, err)}
 }
 
-// classify turns an error of a file into a *flotilla.Error, whose code lets a reader try another
-// replica. Its cause tells the node what to do:
+// classify turns an error of a file into a *flotilla.Error. Its code tells a caller that was
+// reading to try another replica. Its cause tells the node what to do:
 //   - ErrNoSpace, for a lack of disk space or file descriptors: repeat the call later.
 //   - ErrReopen, for any other error of a file: open the machine again. If the file's content is
-//     damaged, the cause has ErrDamaged too.
+//     damaged, the cause wraps ErrDamaged too.
 //
-// Errors that are not of a file pass unchanged.
+// Errors that do not come from a file are returned unchanged.
 func (m *Machine) classify(err error) error {
 	code := flotilla.CodeStorage
 	sentinels := []error{flotilla.ErrReopen}
@@ -72,8 +75,8 @@ func (m *Machine) classify(err error) error {
 	return &flotilla.Error{Code: code, Group: m.group, Cause: m.store.hidePath(err, sentinels...)}
 }
 
-// handleFileError is classify for an error of f. If f is the machine's file and is damaged, the
-// machine stops.
+// handleFileError returns classify(err) for an error of the file f. If f is damaged and is the
+// machine's current file, it also stops the machine.
 func (m *Machine) handleFileError(f *tree.File, err error) error {
 	classified := m.classify(err)
 	if errors.Is(err, tree.ErrDamaged) {
@@ -86,6 +89,7 @@ func (m *Machine) handleFileError(f *tree.File, err error) error {
 // the machine has stopped already or has another file by now.
 func (m *Machine) stopForFile(f *tree.File, why error) {
 	m.mu.Lock()
+	// m.err is nil while the machine runs. The long expression is the file that it currently reads.
 	current := m.err == nil && f == m.view.Load().data.Stored.File
 	if current {
 		m.store.setSuspect(m.group, why)
@@ -118,18 +122,20 @@ func (s *Store) suspectReason(g flotilla.GroupID) error {
 	return s.suspects[g]
 }
 
-// guardPanic calls f, which works on the machine's file. If f panics, the state in memory may be
-// inconsistent, so the machine stops. The file is as after a crash. It is not suspect, and the next
-// start of the node uses it.
+// guardPanic calls f, which works on the machine's file. work describes f for the report of a
+// panic. If f panics, the state in memory may be inconsistent, so the machine stops. The file is
+// then in the same condition as after a crash. So it is not marked as suspect, and the next start
+// of the node uses it.
 func (m *Machine) guardPanic(work string, f func() error) error {
 	o := &m.store.options
 	panicErr := o.Guard.Do(m.group, work, f)
+	// If f has returned normally, panicErr is just its result.
 	if !guard.Aborted(panicErr) {
 		return panicErr
 	}
 
-	// Stop the machine under the guard as well, because that may panic again. Notify the node only
-	// if this panic is the machine's first failure.
+	// Stopping the machine may panic again, so it runs under the guard too. Notify the node,
+	// through the callback Damaged, only if this panic is the machine's first failure.
 	first := false
 	_ = o.Guard.Do(m.group, "closing the file", func() error {
 		m.mu.Lock()

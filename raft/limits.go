@@ -2,57 +2,69 @@ package raft
 
 import "flotilla/raft/wire"
 
-// Limits that are not configured, each with its reason.
+// These are the limits of a Core that cannot be configured, each with its reason.
 const (
-	// maxTermJump is how far a peer's term may lie above ours. No group holds a trillion elections.
-	// Without a limit, one message with the largest term would end a group's elections forever.
+	// maxTermJump is how far the term in a peer's message may lie above ours. No group ever holds a
+	// trillion elections, so such a message is wrong. Without a limit, one message with the largest
+	// possible term would leave no term for another election.
 	maxTermJump = 1 << 40
 
-	// rescueTermLeap is how far a rescue raises the term. The lost nodes may have used the next
-	// terms, and an index and a term must never name two different entries.
+	// rescueTermLeap is the amount by which a rescue raises the term. A rescue restarts a group
+	// that has permanently lost a majority of its voters. The lost nodes may have written entries
+	// in the next terms. The rescue skips those terms, because an index and a term must never name
+	// two different entries.
 	rescueTermLeap = 1 << 20
-	// rescueVoters is how many voters a rescue leaves if it can, so that the group is immediately
-	// able to survive another failure.
+	// rescueVoters is the number of voters that a group has after a rescue, if enough replicas
+	// survive. With three, the group can immediately survive another failure.
 	rescueVoters = 3
 
-	// maxIndex bounds the indexes in messages, so that adding a length cannot overflow and the
-	// entries after a snapshot stay within wire.MaxNumber. A higher index would put the log store
-	// out of service for all groups.
+	// maxIndex is the highest log index that a message may carry. It is far enough below
+	// wire.MaxNumber that adding a number of entries cannot overflow, and that the log can grow
+	// after a snapshot at this index. An index above wire.MaxNumber would put the log store out of
+	// service for all groups.
 	maxIndex wire.Index = wire.MaxNumber / 2
 
-	// maxWaitingReads bounds reads without an answer, own and of peers, in one core. A read is 48
-	// bytes; the engine asks once per turn for all its callers, so thousands mean that
-	// something floods.
+	// maxWaitingReads is the maximum number of unanswered read requests in one core, both local
+	// ones and those of peers. Each takes 48 bytes. The code that drives the core combines the
+	// reads of all its callers into one request, so thousands of requests mean that something is
+	// flooding the core.
 	maxWaitingReads = 1 << 12
 
-	// maxHeld bounds the messages that wait for the disk, which may be stuck for hours while peers
-	// keep sending. It holds a window of acknowledgements plus the vote requests of the largest
-	// group. Further messages are dropped, as a network might drop them.
+	// maxHeld is the maximum number of outgoing messages that wait for a write to become durable.
+	// The disk may be stuck for hours while peers keep sending. The limit leaves room to
+	// acknowledge all appends that a leader can have in flight, and for the vote requests of the
+	// largest group. Further messages are dropped, as a network might drop them.
 	maxHeld = 512
 
-	// maxTailBytes bounds entries kept in memory although they are on disk, so that what is about
-	// to be committed is not read back. Beyond it they are read from the log store.
+	// maxTailBytes limits the entries that stay in the tail although they are on disk. The tail is
+	// the newest part of the log, which is kept in memory so that entries which are about to be
+	// committed need not be read back. Older entries are released from it, and are read from the
+	// log store.
 	maxTailBytes = 4 << 20
 
-	// minTailEntries and maxTailEntries bound the spare capacity of the tail's array. An idle group
-	// has no array, a slow group a small one, and a busy group allocates once per maxTailEntries
-	// entries.
+	// minTailEntries and maxTailEntries bound the spare capacity of the tail's array, which doubles
+	// each time that the array is full. So an idle group has no array, a slow group has a small
+	// one, and a busy group allocates once per maxTailEntries entries.
 	minTailEntries = 4
 	maxTailEntries = 256
-	// maxReleasedBytes is how much data the tail's array may keep alive, released entries included,
-	// before the next array is made smaller.
+	// maxReleasedBytes limits the memory that the tail's array pins. An array keeps the data of
+	// even its released entries from being garbage collected. If all its entries have more data
+	// than this, the next array is made smaller.
 	maxReleasedBytes = 1 << 20
 
-	// snapshotTimeout is how many election timeouts a leader waits for a report before it regards a
-	// transfer as forgotten. Hosts report every chunk. If an install takes longer, the snapshot is
-	// offered again, which costs one message.
+	// snapshotTimeout is the number of election timeouts for which a leader waits for a progress
+	// report on a snapshot transfer. It then assumes that the transfer has ended. The sender
+	// reports after every chunk. If the follower merely takes longer to install the snapshot, the
+	// snapshot is offered again, which costs one message.
 	snapshotTimeout = 10
 
-	// maxExpediteTicks bounds how often a candidate repeats its requests after the loss of a
-	// leader, however short the ticks are.
+	// maxExpediteTicks is the maximum number of ticks in an expedited election, which replicas hold
+	// when they are told that their leader has died. A candidate then repeats its requests at every
+	// tick, for half an election timeout. The limit matters if ticks are very short.
 	maxExpediteTicks = 50
 
-	// promotableDistance is how many entries a learner may be behind to count as caught up: a few
-	// turns' worth, so that a promotion never makes the group wait long for the new voter.
+	// promotableDistance is the number of entries by which a learner may be behind and still count
+	// as caught up. It can catch up on that many in a few rounds of messages, so making it a voter
+	// never makes the group wait long.
 	promotableDistance = 64
 )

@@ -20,17 +20,17 @@ import (
 	"flotilla/server/survey"
 )
 
-// reportTimeout bounds the wait for the reports of peers. Only connected peers are asked, so a dead
-// one rarely uses it up.
+// reportTimeout is the time limit for collecting the reports of the other nodes (see reporter).
+// Only connected nodes are asked, so a dead node rarely makes a request wait this long.
 const reportTimeout = 2 * time.Second
 
-// resurveyDelay is the delay before a survey is repeated because it met something that may be
+// resurveyDelay is the delay before a survey is repeated because it has found something that may be
 // transient, such as a hand-over of leadership. Such routine changes end within this delay, and are
 // not faults.
 const resurveyDelay = 200 * time.Millisecond
 
-// settleTime bounds how long a survey is repeated because of transientFindings. Together with
-// reportTimeout, it stays below the time that clients give a request.
+// settleTime is the longest time for which a survey is repeated because of transientFindings. The
+// sum of it and reportTimeout is below the clients' timeout for a request.
 const settleTime = 1500 * time.Millisecond
 
 // reporter is a Host that takes part in surveys.
@@ -38,12 +38,12 @@ const settleTime = 1500 * time.Millisecond
 // A report is what one node knows, with its findings: the problems that an operator should see. A
 // survey merges the reports of all reachable nodes into one status of the cluster. Its Verdict is
 // the overall health, which follows from the findings. So that a routine change does not look like
-// a fault, a survey that meets one is repeated for a short time.
+// a fault, a survey that finds one in progress is repeated for a short time.
 //
-// If the Host is no reporter, its plain status is used as both report and survey. A plain status
-// has no Verdict.
+// If the Host does not implement reporter, its plain status (Host.Status) is used as both report
+// and survey. A plain status has no Verdict.
 type reporter interface {
-	// report returns the status with all that the node knows without asking others.
+	// report returns a status with everything that the node knows without asking other nodes.
 	report() *protocol.Status
 	// fetchReports returns the reports of the nodes at addrs.
 	fetchReports(ctx context.Context, addrs []string) ([]client.Report, error)
@@ -52,13 +52,16 @@ type reporter interface {
 // surveys lets concurrent requests share a survey. A request never gets a survey that began before
 // the request arrived.
 type surveys struct {
-	// begun counts the surveys that were ever started, and waiting the calls that are inside share.
+	// begun counts the surveys that were ever started. waiting counts the calls that are
+	// inside share.
 	begun   atomic.Uint64
 	waiting atomic.Int64
 	mu      sync.Mutex // held during a survey
-	last    *protocol.Status
-	// confirmed has the transientFindings with which the last survey ended. They have outlasted its
-	// repetitions, so later surveys are not repeated for them.
+	// last is the result of the latest survey. It is nil while no call is inside share.
+	last *protocol.Status
+	// confirmed holds the codes of the transientFindings that were still there when the last survey
+	// ended. Repeating the survey did not make them go away, so later surveys are not repeated
+	// for them.
 	confirmed []string
 }
 
@@ -69,8 +72,8 @@ func (s *surveys) share(run func() *protocol.Status) *protocol.Status {
 	s.waiting.Add(1)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// If a run has begun since this call arrived, it has ended by now, and its result is
-	// fresh enough.
+	// Call run only if no other caller has begun a run since this call arrived. If one has, that
+	// run has ended by now, and its result is fresh enough.
 	if s.begun.Load() == before || s.last == nil {
 		s.begun.Add(1)
 		s.last = run()
@@ -103,8 +106,9 @@ func (s *Server) report() *protocol.Status {
 	}
 	if s.cfg.Findings != nil {
 		given := slices.Clone(s.cfg.Findings())
-		// The embedding program may have edited the text of a finding to hide something. Drop the
-		// structured facts of such a finding, which would still show it.
+		// These findings come from the embedding program, which may have edited the text of one to
+		// hide something. A finding also has structured facts, which would still reveal it. Drop
+		// the facts of any finding whose text was edited.
 		emit.DropStaleFacts(given)
 		st.Findings = append(st.Findings, given...)
 	}
@@ -122,7 +126,8 @@ func (s *Server) report() *protocol.Status {
 	return st
 }
 
-// survey returns the view of the whole cluster. The caller must not change it.
+// survey returns the status of the whole cluster. The result is shared, so the caller must not
+// change it.
 func (s *Server) survey() *protocol.Status {
 	host, ok := s.host.(reporter)
 	if !ok {
@@ -131,15 +136,15 @@ func (s *Server) survey() *protocol.Status {
 
 	return s.surveys.share(func() *protocol.Status {
 		began, view := time.Now(), s.collect(host)
-		// If a group is in the middle of a routine change, look once more. Do not if the first
-		// round was slow, because a second one might take the request beyond the client's timeout.
+		// If a group is in the middle of a routine change, collect the reports once more. Skip that
+		// if the first round was slow, because a second one might exceed the client's timeout.
 		if slices.ContainsFunc(view.Groups, unsettled) &&
 			time.Since(began) < reportTimeout/4 &&
 			syncutil.Sleep(s.ctx, resurveyDelay) == nil {
 			view = s.collect(host)
 		}
-		// Keep looking, for up to settleTime, while there is a finding that may be transient and
-		// that the previous survey did not end with.
+		// Collect the reports again, for up to settleTime, while there is a finding that may be
+		// transient and that the previous survey did not end with.
 		isNew := func(code string) bool { return !slices.Contains(s.surveys.confirmed, code) }
 		for slices.ContainsFunc(transientFindings(view), isNew) &&
 			time.Since(began)+resurveyDelay < settleTime &&
@@ -151,13 +156,14 @@ func (s *Server) survey() *protocol.Status {
 	})
 }
 
-// transientFindings returns the codes of the findings that may only mean that a node is starting:
-//   - A node that joins is a member just before it connects.
-//   - A node that restarts connects to its peers one by one.
-//   - A replica gets its vote just before it has applied its log.
+// transientFindings returns the codes of those findings in st that may only mean that a node is
+// starting:
+//   - NodeDown, because a node that joins becomes a member just before it connects.
+//   - LinkDown, because a node that restarts connects to its peers one by one.
+//   - ReplicaLagging, because a replica becomes a voter just before it has applied its log.
 //
-// No finding is ever dropped for that reason. The survey is only repeated, so whatever waits for a
-// whole cluster still sees all that is missing.
+// Such a finding only makes the survey repeat, and is never dropped. So a program that waits for
+// the cluster to be healthy still sees everything that is wrong.
 func transientFindings(st *protocol.Status) (codes []string) {
 	for _, f := range st.Findings {
 		switch f.Code {
@@ -192,8 +198,8 @@ func (s *Server) collect(host reporter) *protocol.Status {
 	return survey.Merge(own, others, failures)
 }
 
-// gather asks the peers that this node is connected to, according to its own report. It returns
-// their reports, and why the rest gave none.
+// gather fetches the reports of the peers that this node is connected to, according to its own
+// report. It returns the reports, and an error for each of those peers that gave none.
 func gather(
 	ctx context.Context,
 	host reporter,
@@ -249,6 +255,8 @@ func (s *Server) status(w http.ResponseWriter, r *http.Request) *wire.Error {
 	}
 
 	st := httpStatus{Status: *getStatus()}
+	// Find the causes before any list is shortened. A plain status has no Verdict, and gets
+	// no causes.
 	if query.Has("causes") && st.Verdict != "" {
 		whole := st.Status
 		whole.Keyspaces = s.withSuspensions(whole.Keyspaces)
@@ -270,8 +278,9 @@ func (s *Server) status(w http.ResponseWriter, r *http.Request) *wire.Error {
 	if refusal != nil {
 		return refusal
 	}
-	// Mark suspensions after the choice, so that suspended keyspaces do not crowd out those with
-	// a fault.
+	// withSuspensions gives suspended keyspaces the state GroupSuspended. Do that only after
+	// chooseKeyspaces, which prefers unhealthy keyspaces, so that suspended ones do not crowd out
+	// those with a fault.
 	st.Keyspaces = s.withSuspensions(st.Keyspaces)
 	writeJSON(w, http.StatusOK, st)
 	return nil

@@ -17,14 +17,14 @@ var errAlreadyCreated = errors.New("the group has been founded")
 
 // FoundGroup returns the group of the given kind. If the cluster has none, FoundGroup first creates
 // (founds) it from an application's existing state. The kind is a name in Config.Kinds that is used
-// for this group alone. write writes the state as the machine's Restore reads it. A node that does
-// not have the state passes nil, and waits until another node has created the group.
+// for this group alone. write writes the state in the form that the machine's Restore reads. A node
+// that does not have the state passes nil, and waits until another node has created the group.
 //
 // Call it on every node at every start, once the node is ready. If the group exists, write is not
-// called. After an error or a crash there is the whole group or none, so the call can be repeated.
-// If several nodes offer a state at once, one of the states is taken. When the call succeeds, the
-// state no longer depends on one disk, unless the group is to have a single voter. Errors are those
-// of ImportGroup.
+// called. After an error or a crash, the group either exists with the whole state or does not
+// exist, so the call can be repeated. If several nodes offer a state at the same time, one of the
+// states is used. When the call succeeds, the state is on more than one disk, unless the group is
+// to have a single voter. Errors are those of ImportGroup.
 func (a *Admin) FoundGroup(ctx context.Context, kind string, write func(io.Writer) error) (wire.GroupID, error) {
 	s := a.s
 	if kind == "" {
@@ -37,9 +37,10 @@ func (a *Admin) FoundGroup(ctx context.Context, kind string, write func(io.Write
 		return 0, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
 
-	// A new group begins with one voter, and gains others only by copying its state to them. So a
-	// group with several voters is safe, and the call returns immediately. The wait below would
-	// hold up an ordinary start while group 0 is unavailable or a voter is being replaced.
+	// A new group begins with one voter, and gains others only by copying its state to them. So if
+	// the group has several voters, its state is on several disks, and the call can return
+	// immediately. That matters at an ordinary start of a node, which the wait below would hold up
+	// while group 0 is unavailable or a voter is being replaced.
 	g, exists := groupOfKind(s.cfg.Meta.View(), kind)
 	if len(g.Members.Voters) > 1 {
 		return g.ID, nil
@@ -50,8 +51,8 @@ func (a *Admin) FoundGroup(ctx context.Context, kind string, write func(io.Write
 		}
 	}
 
-	// Wait until the group exists and has its voters. CodeNoLeader serves here as an error that
-	// retry repeats.
+	// Wait until the group exists and has all the voters that it should have (Placed). The errors
+	// have CodeNoLeader only because retry tries again after that code.
 	err := s.retry(ctx, func() error {
 		v := s.cfg.Meta.View()
 		g, exists = groupOfKind(v, kind)
@@ -73,20 +74,22 @@ func (a *Admin) FoundGroup(ctx context.Context, kind string, write func(io.Write
 	return g.ID, err
 }
 
-// bootstrapGroup creates the group by an import: it stores the output of write on this node's disk
-// (staging), has group 0 reserve a group id, and makes the first replica from the staged state. It
-// returns errAlreadyCreated if another import of the kind gets there first.
+// bootstrapGroup creates the group by an import. An import stores the output of write on this
+// node's disk (staging), has group 0 reserve a group id, and makes the first replica from the
+// staged state. bootstrapGroup returns errAlreadyCreated if another import of the kind creates the
+// group first.
 func (a *Admin) bootstrapGroup(ctx context.Context, kind string, write func(io.Writer) error) error {
-	// Wait for the imports that are under way, before any state is written. This import has no id
-	// yet, so it passes the highest one, which makes it wait for all others.
+	// Before writing any state, wait for the imports of this kind that are under way. This import
+	// has no id yet. Passing the highest possible id makes it wait for all others.
 	if err := a.s.awaitTurn(ctx, kind, wire.MaxNumber); err != nil {
 		return err
 	}
+	// Stop if this node knows that its catalog is out of date.
 	if err := a.s.cfg.Administrable(); err != nil {
 		return err
 	}
 
-	// Stream the output of write to this node's disk. Closing r releases write if staging fails.
+	// Stream the output of write to this node's disk. If staging fails, closing r unblocks write.
 	r, w := io.Pipe()
 	written := make(chan struct{})
 	go func() {
@@ -112,14 +115,17 @@ func (a *Admin) bootstrapGroup(ctx context.Context, kind string, write func(io.W
 	return err
 }
 
-// onlyOfKind marks a state that may become a group only if there is none of its kind. An import of
-// such a state calls awaitTurn once it has its id.
+// onlyOfKind wraps a staged state that may become a group only if there is no group of its kind.
+// importStaged recognizes the type, and calls awaitTurn once the import has its id.
 type onlyOfKind struct{ Staged }
 
 // awaitTurn makes concurrent imports of one kind take turns, so that only one creates a group. It
 // waits until no import of the kind has an id below id, and returns errAlreadyCreated if there is a
-// group of the kind. Group 0 reserves ids in rising order, so of two imports the later sees the
-// earlier, or the group that it has become.
+// group of the kind.
+//
+// Group 0 reserves ids in rising order, and awaitTurn first brings this node's catalog up to date.
+// So the later of two imports always sees the earlier one, or the group that the earlier one has
+// created.
 func (s *Steward) awaitTurn(ctx context.Context, kind string, id wire.GroupID) error {
 	if err := s.retry(ctx, func() error { return s.cfg.Meta.CatchUp(ctx) }); err != nil {
 		return err

@@ -8,20 +8,26 @@ import (
 	"flotilla/integration/chaos/cluster"
 )
 
-// soakTime is how long a process must have lived before its samples can tell a leak from caches
-// that fill.
+// soakTime is how long a process must have lived before it is checked for leaks. In a younger
+// process, caches that are still filling would look like a leak.
+//
+// During a chaos run, the observer samples the goroutines, open files and memory of each node's
+// process (recordUsage). At the end, judgeLeaks compares early samples of each process with late
+// ones (trend), and fails the run if any of them has grown.
 const soakTime = 10 * time.Minute
 
-// processID names one process of a node.
+// processID identifies one process of a node. A node that is restarted gets a new one.
 type processID struct{ node, pid int }
 
+// usageSample is the resource usage of a process at one time of the run.
 type usageSample struct {
 	at time.Duration
 	cluster.Usage
 }
 
-// gauges are the resources whose use must stay flat. Faults make them swing, so each may grow by a
-// tenth plus its slack.
+// gauges are the resources whose use must not grow over time. Injected faults make their use
+// fluctuate, so each may grow by a tenth plus its slack. For example, 100 goroutines may
+// become 140.
 var gauges = []struct {
 	name  string
 	slack float64
@@ -42,20 +48,24 @@ func (o *observer) recordUsage(node int, at time.Duration, u cluster.Usage) {
 	o.usage[process] = append(o.usage[process], usageSample{at: at, Usage: u})
 }
 
-// judgeLeaks rejects if the resource usage of a process has grown. It judges only processes that
-// have lived for soakTime.
+// judgeLeaks fails the run if the resource usage of a process has grown. It judges only processes
+// that have lived for soakTime. Faults kill most processes sooner, so the flag --spare exempts one
+// node from such faults.
 func (r *run) judgeLeaks() {
 	r.observer.mu.Lock()
 	defer r.observer.mu.Unlock()
 	judged := false
 	for process, samples := range r.observer.usage {
 		uptime := samples[len(samples)-1].at - samples[0].at
+		// With eight samples, each quarter that trend looks at has two.
 		if uptime < soakTime || len(samples) < 8 {
 			continue
 		}
 		judged = true
 		summary, flat := trend(samples)
 		summary = fmt.Sprintf("node %d in %v: %s", process.node, uptime.Round(time.Second), summary)
+		// r.record collects facts for the run's report. r.board collects the verdicts, where the
+		// constant judgeLeaks names this check.
 		r.record.addFact("soak", summary)
 		r.board.Count(judgeLeaks, len(samples))
 		if !flat {
@@ -68,8 +78,8 @@ func (r *run) judgeLeaks() {
 }
 
 // trend compares, for each gauge, the median of the second quarter of a process's samples with the
-// median of the last quarter. The first quarter is for warming up. flat says that no gauge has
-// grown by more than it may.
+// median of the last quarter. It ignores the first quarter, in which the process warms up. flat is
+// true if no gauge has grown by more than it may.
 func trend(samples []usageSample) (summary string, flat bool) {
 	quarter, flat := len(samples)/4, true
 	for i, g := range gauges {

@@ -2,29 +2,33 @@ package link
 
 import "go.etcd.io/etcd/api/v3/mvccpb"
 
-// lineage checks whether the keys of a source can descend from those of the copy, the keyspace that
-// follows it. It is used when the source has compacted the revisions that could be compared
-// directly. Call present for each key of the source, missing for each key that only the copy has,
-// and then result.
+// lineage checks whether a source still has the history that its copy has replayed, or was restored
+// from a backup and has lost part of it. The copy is the keyspace that follows the source. lineage
+// is used when the source has compacted the revisions that could be compared directly, so only its
+// current keys are left as evidence. Call present for each key of the source, missing for each key
+// that only the copy has, and then result.
 //
-// The first rule uses a key's revisions and version, which tell part of its past. Up to the copy's
-// revision, that past must agree with the copy, or the histories certainly differ.
+// The first rule looks at single keys. A key's create revision, mod revision and version (its
+// number of puts) tell part of its past. Up to the copy's revision, that past must agree with the
+// copy, or the histories certainly differ.
 //
-// But a key that a restore has lost looks like one that was deleted, so there is a second rule. A
-// restore can bump the revision: it jumps ahead without any write, and compacts there. Call the
-// revisions after copied, up to compacted, the gap. Real writes in the gap normally leave a key
-// with such a revision, and a bump leaves none. So a source without such a key is refused in
+// But a key that a restore has lost looks like one that was deleted, so a second rule looks for
+// traces of a restore. A restore can bump the revision: the revision jumps ahead without any write,
+// and the history is compacted there. Call the revisions after the copy's revision, up to the
+// source's compact revision, the gap. Real writes in the gap normally leave some key with a
+// revision in the gap, and a bump leaves none. So a source without such a key is refused in
 // two cases:
-//   - The gap has at least minBump revisions that no known put explains.
-//   - It has at least minLossyBump of them, and the source lacks a key that is newer than all which
-//     both sides share.
+//   - The gap has at least minBump (500,000) revisions that no known put explains.
+//   - It has at least minLossyBump (100) such revisions, and the source lacks a key of the copy
+//     that is newer than every key which both sides share.
 //
-// When in doubt, it refuses. A wrong refusal costs an administrator a command, but a wrong approval
-// costs the only good copy.
+// When in doubt, lineage refuses. A wrong refusal costs an administrator one command. A wrong
+// approval could overwrite the copy, which may be the only place that still has the lost data.
 type lineage struct {
 	// copied is the revision of the copy, and compacted the source's compact revision.
 	copied, compacted int64
-	// exact says that the source's keys are those at revision copied, so none may be missing.
+	// exact is set if the source's keys are read as of revision copied. None of the copy's keys may
+	// then be missing.
 	exact bool
 
 	// newest is the most recently written key that is the same on both sides.
@@ -39,14 +43,15 @@ type lineage struct {
 	// puts counts the source's puts since the copy's revision, as far as the keys' versions
 	// show them.
 	puts int64
-	// lastPut is the highest mod revision among the copy's keys.
+	// lastPut is the highest mod revision among the copy's keys. The caller sets it.
 	lastPut int64
-	// wentOn says that a key was written fewer than minBump revisions after the copy's revision,
-	// and so before any bump.
+	// wentOn is set if the source has written a key after the copy's revision, but fewer than
+	// minBump revisions after it. That write must have come before any bump.
 	wentOn bool
 }
 
-// present examines a key of the source. ours is the same key in the copy, or nil.
+// present examines theirs, a key of the source. ours is the same key in the copy, or nil. It
+// returns an error if the two cannot have the same past.
 func (l *lineage) present(ours, theirs *mvccpb.KeyValue) error {
 	for _, revision := range []int64{theirs.CreateRevision, theirs.ModRevision} {
 		l.hasGapWrite = l.hasGapWrite || l.copied < revision && revision <= l.compacted
@@ -56,12 +61,14 @@ func (l *lineage) present(ours, theirs *mvccpb.KeyValue) error {
 	case theirs.CreateRevision > l.copied: // created after the copy
 		l.puts += theirs.Version
 	case ours == nil || ours.CreateRevision != theirs.CreateRevision:
+		// The key existed at the copy's revision, so the copy should have it.
 		return restoredf("it has a key from revision %d that did not exist at revision %d of the copy",
 			theirs.CreateRevision, l.copied)
 	case theirs.ModRevision > l.copied && theirs.Version > ours.Version: // updated after the copy
 		l.puts += theirs.Version - ours.Version
 		l.shared = max(l.shared, ours.CreateRevision)
 	case theirs.ModRevision != ours.ModRevision || theirs.Version != ours.Version:
+		// The two sides differ, and no update after the copy's revision explains that.
 		return restoredf("the key that was written at revision %d has another history there", ours.ModRevision)
 	case ours.ModRevision > l.newest.GetModRevision(): // unchanged
 		l.newest = ours
@@ -80,16 +87,20 @@ func (l *lineage) missing(ours *mvccpb.KeyValue) {
 // hasLastWrite reports whether the keys of a source that was recovered or restored prove that it
 // has kept the copy's last put. Call it after the last key.
 //
-// One proof is that the key of that put is unchanged at the source. The other is a write with a
-// later revision that comes before a bump: it was made before the recovery, so the surviving
-// history reaches beyond the copy's. Without a bump, a later write proves nothing, because it may
-// have been made after the loss.
+// There are two proofs:
+//   - The key of that put is unchanged at the source.
+//   - The source has bumped its revision, and has a write between the copy's revision and the bump.
+//     That write was made before the recovery, so the history that survived reaches beyond
+//     the copy's.
+//
+// Without a bump, a later write proves nothing, because it may have been made after the loss.
 func (l *lineage) hasLastWrite() bool {
 	bumped := l.compacted-l.copied >= minBump
 	return l.newest.GetModRevision() == l.lastPut || bumped && l.wentOn
 }
 
-// result returns an error if the source counts as restored. Call it after the last key.
+// result returns an error if the source seems to have been restored, by the second rule, or if
+// exact is set and a key is missing. Call it after the last key.
 func (l *lineage) result() error {
 	// unexplained counts the compacted revisions that no known put accounts for.
 	unexplained := l.compacted - l.copied - l.puts

@@ -18,11 +18,13 @@ import (
 // Checked counts the keys and events that Check found correct.
 type Checked struct{ Keys, Events int64 }
 
-// Check verifies that the cluster has kept what it acknowledged during Play, which ran the load.
+// Check verifies that the cluster has kept the writes that it acknowledged during Play, the method
+// that runs the load.
 //
 // The load consists of tenants. Each tenant's keys are numbered, and divided among resources, which
-// are the ranges of keys that watches observe. During Play, a tenant records the latest
-// acknowledged write of each key (a version), and a summary of the writes to each resource.
+// are the ranges of keys that watches observe. During Play, a tenant records two things:
+//   - For each key, its version: the revision and checksum of its latest acknowledged write.
+//   - For each resource, a summary of its writes: their count, the latest revision and a digest.
 //
 // Check reads all keys back, and waits for the last events. Each key must hold its latest
 // acknowledged write. Each watch must have got every acknowledged write of its resource, once and
@@ -33,8 +35,8 @@ type Checked struct{ Keys, Events int64 }
 // error means that the check is incomplete.
 func (l *Load) Check(ctx context.Context) (Checked, error) {
 	var keys, events atomic.Int64
-	// Check the keys of all tenants before any watch. A watch at a lost server fails the check,
-	// which must not leave any keys unchecked.
+	// Check the keys of all tenants before any watch. The check stops at its first error, and a
+	// watch at a lost server causes one. That must not leave any keys unchecked.
 	err := l.forTenants(ctx, func(t *tenant, ctx context.Context) error {
 		return t.checkKeys(ctx, &keys)
 	})
@@ -45,7 +47,8 @@ func (l *Load) Check(ctx context.Context) (Checked, error) {
 	}
 
 	for _, t := range l.tenants {
-		// A contradiction is the tenant's first wrong answer. It outranks any other error.
+		// t.contradiction is the first wrong answer that the tenant has got. Report it in
+		// preference to any other error.
 		if first := t.contradiction.Load(); first != nil {
 			err = fmt.Errorf("%s: %w", t.Name, *first)
 			break
@@ -56,9 +59,9 @@ func (l *Load) Check(ctx context.Context) (Checked, error) {
 
 // checkKeys reads all of the tenant's keys, and compares them with the acknowledged writes.
 func (t *tenant) checkKeys(ctx context.Context, checked *atomic.Int64) error {
-	// Count the keys that must exist: the tenant's fixed set of keys (stored), and those that the
-	// load has created. A version with revision 0 means that the key need not exist. Each key that
-	// is read is subtracted below.
+	// Count the keys that must exist. They are the tenant's fixed set of keys (t.stored), and those
+	// in t.created, which the load creates and deletes. A version with revision 0 means that the
+	// key need not exist. Each expected key that is read is subtracted below.
 	missing := len(t.stored)
 	for _, v := range t.created {
 		if v.revision != 0 {
@@ -66,7 +69,7 @@ func (t *tenant) checkKeys(ctx context.Context, checked *atomic.Int64) error {
 		}
 	}
 
-	// The largest value decides how many keys fit in a page.
+	// The largest value in the tenant's mix of requests decides how many keys fit in a page.
 	largest := t.mix.ValueBytes
 	for _, r := range t.mix.Requests {
 		largest = max(largest, r.Bytes)
@@ -80,9 +83,10 @@ func (t *tenant) checkKeys(ctx context.Context, checked *atomic.Int64) error {
 	}
 	err := pages(ctx, t.readAnywhere, all, func(page *pb.RangeResponse) error {
 		for _, kv := range page.Kvs {
-			// A key ends in its number, by which its last acknowledged write is found. For a key
-			// that is not the load's, want stays zero. A revision above want's is wrong, unless a
-			// failed write of the key (want.uncertain) may have made it.
+			// A key ends in its number, by which t.known finds its last acknowledged write. If the
+			// key is not one of the load's, want stays zero. A revision above want's is wrong,
+			// unless the key is uncertain, in which case a failed write may have made that
+			// revision.
 			var want version
 			number := kv.Key[bytes.LastIndexByte(kv.Key, '/')+1:]
 			n, err := strconv.ParseUint(string(number), 10, 31)
@@ -109,8 +113,8 @@ func (t *tenant) checkKeys(ctx context.Context, checked *atomic.Int64) error {
 	return err
 }
 
-// readAnywhere is read, retried over several connections. The keys are most worth checking after a
-// server was lost, and some connections then fail.
+// readAnywhere is like read, but tries several of the tenant's connections. The keys are most worth
+// checking after a server was lost, and the connections to that server then fail.
 func (t *tenant) readAnywhere(ctx context.Context, request *pb.RangeRequest) (r *pb.RangeResponse, err error) {
 	for range min(len(t.Conns), checkTries) {
 		r, err = t.read(ctx, request)
@@ -121,7 +125,7 @@ func (t *tenant) readAnywhere(ctx context.Context, request *pb.RangeRequest) (r 
 	return r, err
 }
 
-// checkNotBefore accepts a key that holds the acknowledged write, or a later one.
+// checkNotBefore returns an error unless kv holds the acknowledged write or a later one.
 func (t *tenant) checkNotBefore(kv *mvccpb.KeyValue, acknowledged version) error {
 	switch got := versionOf(kv.Key, kv.Value, kv.ModRevision); {
 	case got.revision < acknowledged.revision:
@@ -148,8 +152,9 @@ func (t *tenant) checkWatches(ctx context.Context, checked *atomic.Int64) error 
 // failed write may have added one event.
 func (s *stream) checkWatch(ctx context.Context, i int, checked *atomic.Int64) error {
 	t, resource := s.tenant, s.watches[i].resource
-	// want and seen each have a count, the latest revision and a digest. The digests can be
-	// compared only if no failed write has added an event.
+	// want summarizes the acknowledged writes, and seen the events. uncertain is the number of
+	// failed writes. The two summaries must be equal if their counts are, that is, if no failed
+	// write has added an event.
 	want := t.written[resource]
 	uncertain := t.uncertain[resource]
 	seen, err := s.await(ctx, i, want.latest)
@@ -165,8 +170,9 @@ func (s *stream) checkWatch(ctx context.Context, i int, checked *atomic.Int64) e
 	return nil
 }
 
-// await waits until watch i has reached a revision. It gives up if the stream gets no event for the
-// timeout.
+// await waits until watch i has reached a revision, and returns the summary of its events. It gives
+// up if the stream gets no event for the load's Timeout. If the stream has failed (s.broken), the
+// error is that failure.
 func (s *stream) await(ctx context.Context, i int, revision int64) (summary, error) {
 	timeout := s.tenant.load.cfg.Timeout
 	for began := time.Now(); ; {

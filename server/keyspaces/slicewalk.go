@@ -9,26 +9,26 @@ import (
 	"flotilla/mvcc/watch"
 )
 
-// compactedAt says that a revision was compacted while it was read. Its value is the compact
-// revision.
+// compactedAt is the error of a walk whose revision was compacted while it was being read. Its
+// value is the compact revision.
 type compactedAt int64
 
 func (c compactedAt) Error() string { return fmt.Sprint("the history is compacted at ", int64(c)) }
 
-// sliceWalk reads, for some watches, a revision that is too large for one batch of history. The
-// changes of a revision are its puts and deletions, in order, and a watch gets each of them as an
-// event. A slice is a run of consecutive changes that fits into a batch. The walk reads one slice
-// in each step.
+// sliceWalk reads one large revision on behalf of some watches. A keyspace's history is read in
+// batches of up to historyBytes, and a large revision does not fit into one. The changes of a
+// revision are its puts and deletions, in order, and a watch gets each of them as an event. A slice
+// is a run of consecutive changes that fits into a batch. The walk reads one slice in each step.
 //
 // An event can carry the previous record of its key (etcd's prev_kv). So there are two kinds of
 // slices. A bare slice has every event without its previous record. A full slice has the previous
 // records too.
 //
-// The watch streams of a keyspace share what they read through the feed's cache (Feed.readShared).
-// That works only if they ask for the same slices. So no slice depends on what a watch wants, and
-// all walks read the same bare slices. Previous records can be gigabytes, so a walk reads a full
-// slice only when it reaches an event whose previous record it wants. Walks that want the same
-// previous records share those slices too.
+// The watch streams of a keyspace get their events from one Feed, and share what they read through
+// its cache (Feed.readShared). That works only if they ask for the same slices. So no slice depends
+// on what a watch wants, and all walks read the same bare slices. Previous records can be
+// gigabytes, so a walk reads a full slice only when it reaches an event whose previous record it
+// wants. Walks that want the same previous records share those slices too.
 //
 // Between two steps a walk keeps only its position. So a stream whose client is slow keeps no slice
 // in memory.
@@ -38,10 +38,11 @@ type sliceWalk struct {
 	// wants reports whether some watch wants the event for a change of key, and whether some watch
 	// wants its previous record too. If wants is nil, the walk yields the bare slices themselves.
 	wants func(key []byte, deleted bool) (event, prev bool)
-	// reserved says that the caller has reserved memory for all steps.
+	// reserved is set if the caller has reserved memory for all steps. Otherwise each step reserves
+	// its own.
 	reserved bool
-	// sliceBytes is the size of the largest slice that a step may read. It grows if one event
-	// is larger.
+	// sliceBytes is the size of the largest slice that a step may read. It is raised when a single
+	// event is larger than that.
 	sliceBytes int
 	// at is the number of changes that the walk has passed. bare is the offset from which the next
 	// bare slice is read, also in changes. For example, if bare slices hold 100 changes and the
@@ -50,6 +51,7 @@ type sliceWalk struct {
 	done     bool
 }
 
+// walk returns a walk for the watches in selection, which all wait for the same revision.
 func (f *Feed) walk(selection *watch.Selection) *sliceWalk {
 	return &sliceWalk{
 		feed:       f,
@@ -63,14 +65,16 @@ func (f *Feed) walk(selection *watch.Selection) *sliceWalk {
 // read, as a list of events, and as those are passed on.
 func (w *sliceWalk) stepBytes() int64 { return batchCopies * int64(w.sliceBytes) }
 
-// each yields the events that the watches want, slice by slice. With them it passes a reservation
-// that covers the events and one copy of them, or nil if the caller has reserved the memory.
+// each calls yield with the events that the watches want, slice by slice. more is false for the
+// last call. reservation holds the memory for the events and for one copy of them. It is nil if
+// w.reserved is set.
 func (w *sliceWalk) each(
 	ctx context.Context,
 	yield func(events []watch.Event, more bool, reservation *budget.Reservation) error,
 ) (err error) {
-	// step has two kinds of errors. If it returns an error as failed, Feed.retry backs off and
-	// calls it again. If it sets err, the walk ends.
+	// step reads one slice and yields its events. It can fail in two ways. If a read fails, it
+	// returns the error as failed, and Feed.retry calls it again after a backoff. For an error that
+	// ends the walk, it sets err, the result of each.
 	step := func() (again bool, failed error) {
 		var reservation *budget.Reservation
 		if !w.reserved {
@@ -110,9 +114,9 @@ func (w *sliceWalk) next(
 	reservation *budget.Reservation,
 ) (events []watch.Event, ok bool, err error) {
 	bare, ok, err := w.read(ctx, w.bare, true, reservation)
-	// countable says that the nth event of the slice is its nth change, so that an offset can be
-	// found by counting events. That holds only if the replica's compact revision (Compacted) is
-	// below the walk's revision (From). A compaction at this very revision may have removed the
+	// countable is true if the slice has an event for each of its changes, so that an offset can be
+	// found by counting events. That is certain only if the replica's compact revision (Compacted)
+	// is below the walk's revision (From). A compaction at this very revision may have removed the
 	// events of some changes.
 	countable := bare.Compacted < bare.From
 	switch {
@@ -164,8 +168,8 @@ func (w *sliceWalk) read(
 ) (h history, ok bool, err error) {
 	q := historyRequest{from: w.revision, skip: skip, noPrev: noPrev, maxBytes: historyBytes}
 	h, err = w.feed.readShared(ctx, q, reservation)
-	// h.need is set if one event alone is larger than the slice, and is its size. Read it now if
-	// the step has memory for that.
+	// If one event alone is larger than q.maxBytes, h.need is its size. Read again with that size,
+	// if the step has reserved enough memory.
 	if err == nil && h.need > 0 && h.need <= w.sliceBytes {
 		q.maxBytes = h.need
 		h, err = w.feed.readShared(ctx, q, reservation)
@@ -180,15 +184,16 @@ func (w *sliceWalk) read(
 		w.sliceBytes = max(w.sliceBytes, h.need)
 		return h, false, nil
 	case h.rest == 0 && h.Through < q.from:
-		// The response does not end within the revision (rest is 0), and its last complete revision
-		// (Through) is an earlier one. The replica is not behind either, so it has compacted the
-		// revision.
+		// Nothing more of the revision follows (rest is 0), yet the response is complete only up to
+		// an earlier revision (Through). The first case has ruled out that the replica is behind.
+		// So it has compacted the revision.
 		return h, false, compactedAt(h.Compacted)
 	}
 	h.Events = h.firstRevision()
 	return h, true, nil
 }
 
+// needsPrev reports whether some watch wants the previous record of e's key.
 func (w *sliceWalk) needsPrev(e watch.Event) bool {
 	if w.wants == nil {
 		return false

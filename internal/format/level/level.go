@@ -1,17 +1,19 @@
-// Package level numbers what a cluster may write, so that no node meets a command or a format that
-// it cannot read.
+// Package level defines upgrade levels. They ensure that, while a cluster runs several versions of
+// flotilla, no node meets a command or a format that it cannot read.
 //
-// A program knows all levels up to its Top. A cluster is at one level, which group 0 stores
+// Each level is a set of commands and formats, and includes the levels below it. A program knows
+// all levels up to its constant Top. A cluster is at one level, which group 0 stores
 // (catalog.View.Level). These rules hold:
 //
-//  1. Every command of group 0, optional field of its records, setting, operation of a keyspace and
-//     stored format has a level in table.go. What is missing there counts as Top, and fails a test.
-//  2. Nothing above the cluster's level is proposed or written. So a node can go back to any
-//     program that knows that level. Only a few small files of level 3, which older programs
-//     ignore, are written at any level.
-//  3. The level never falls. It rises only when every node knows the new one, and from then on
-//     older programs are refused.
-//  4. Above LastAutomatic, only the operator raises the level of a cluster that has served. A new
+//  1. table.go assigns a level to every command of group 0, optional field of its records, setting,
+//     operation of a keyspace and stored format. Anything that is missing from the table is treated
+//     as needing Top, and fails a test.
+//  2. Nothing above the cluster's level is proposed or written. So a node can be downgraded to any
+//     program that knows that level. The exception is a few small files of level 3, which are
+//     written at any level because older programs ignore them.
+//  3. A cluster's level never falls. It rises only when every node knows the new level, and from
+//     then on older programs are refused.
+//  4. Once a cluster is in use, only the operator can raise its level above LastAutomatic. A new
 //     cluster begins at Top.
 //
 // docs/internals/adr/0018-upgrade-levels.md has the reasons, and CONTRIBUTING.md the steps for
@@ -23,17 +25,18 @@ import "fmt"
 // Level is an upgrade level.
 type Level uint8
 
-// The levels. The numbers are stored and sent, and never change. Zero is no level.
+// These are the levels. Their numbers are stored and sent, and never change. Zero is not a
+// valid level.
 const (
-	// Base is what version 0.1 knows.
+	// Base is the level of version 0.1.
 	Base Level = 1
-	// Keyspaces is what version 0.2 knows.
+	// Keyspaces is the level of version 0.2, which adds keyspaces.
 	Keyspaces Level = 2
-	// Tenants is what version 0.3 knows: users, trusted CAs, revocations, zones, settings and the
-	// continuous backup.
+	// Tenants is the level of version 0.3, which adds users, trusted CAs, revocations, zones,
+	// settings and the continuous backup.
 	Tenants Level = 3
-	// Numbered is what version 0.4 knows. It is the first level that only the operator can take a
-	// cluster to.
+	// Numbered is the level of version 0.4. It is the first level to which only the operator can
+	// raise a cluster.
 	Numbered Level = 4
 	// Version05 is the level of version 0.5.
 	Version05 Level = 5
@@ -42,22 +45,23 @@ const (
 
 	// Top is the highest level that this program knows.
 	Top = Version06
-	// LastAutomatic is the highest level that a cluster reaches by the first use of one of its
-	// features, as released versions promise.
+	// LastAutomatic is the highest level to which a cluster rises automatically, when one of the
+	// level's features is first used. Released versions have promised that behavior.
 	LastAutomatic = Tenants
 )
 
-// FinalizeCommand raises a cluster's level. Messages name it as the next step.
+// FinalizeCommand is the command with which an operator raises a cluster's level. Error messages
+// quote it.
 const FinalizeCommand = "flotilla cluster upgrade --finalize"
 
 // Release returns the first version of flotilla that knows l, which must be a level up to Top.
 func (l Level) Release() string { return table[l].release }
 
-// Summary says in words what l adds. It must be a level up to Top.
+// Summary describes what l adds to the level below it. l must not be above Top.
 func (l Level) Summary() string { return table[l].summary }
 
-// TooLowFor returns the message with which a cluster at level l refuses a feature, named by what,
-// that needs a higher level.
+// TooLowFor returns the message with which a cluster at level l refuses a feature that needs the
+// higher level needed. what names the feature.
 func (l Level) TooLowFor(needed Level, what string) string {
 	return fmt.Sprintf("%s needs upgrade level %d, and the cluster is at level %d: once all nodes are upgraded, run `%s`",
 		what, needed, l, FinalizeCommand)

@@ -34,8 +34,9 @@ type Watch struct {
 	err         error
 }
 
-// Watch watches all keys from a revision on, including that one, until ctx ends. The watch does not
-// resume after an error.
+// Watch starts to watch all keys, beginning with the events of revision from. The watch lasts until
+// ctx ends, and does not resume after an error. doValue tries one member after the other, and a
+// session is the attempt at one member.
 func (c *Client) Watch(ctx context.Context, from int64) (*Watch, error) {
 	return doValue(ctx, c, func(s *session, ctx context.Context) (*Watch, error) {
 		// Make a linearizable read first. It fails at a member that is cut off from its cluster,
@@ -44,8 +45,9 @@ func (c *Client) Watch(ctx context.Context, from int64) (*Watch, error) {
 		if _, err := s.revision(ctx); err != nil {
 			return nil, err
 		}
-		// The range from firstKey to firstKey is etcd's way to say all keys. etcd needs quadratic
-		// time to cut a response into fragments, so only a flotilla source is asked for fragments.
+		// firstKey is "\x00", and in etcd's API the range from it to itself means all keys. Ask
+		// only a flotilla source to split large responses into fragments, because etcd needs
+		// quadratic time for that.
 		st, err := s.openWatch(ctx, &pb.WatchCreateRequest{
 			Key:           []byte(firstKey),
 			RangeEnd:      []byte(firstKey),
@@ -59,7 +61,7 @@ func (c *Client) Watch(ctx context.Context, from int64) (*Watch, error) {
 	})
 }
 
-// openWatch returns when the member has confirmed the watch.
+// openWatch opens a stream, requests the watch, and waits until the member has confirmed it.
 func (s *session) openWatch(ctx context.Context, create *pb.WatchCreateRequest) (*stream, error) {
 	request := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}
 	st, err := s.open(
@@ -78,7 +80,8 @@ func (s *session) openWatch(ctx context.Context, create *pb.WatchCreateRequest) 
 	return st, nil
 }
 
-// expectWatching reads a response without events, and fails if it ends the watch.
+// expectWatching reads one response, which must be one without events. It fails if that response
+// cancels the watch.
 func (st *stream) expectWatching() error {
 	var r pb.WatchResponse
 	if err := st.expect(&r, st.session.timeout); err != nil {
@@ -87,7 +90,7 @@ func (st *stream) expectWatching() error {
 	return st.cancellation(&r)
 }
 
-// cancellation returns why r ends its watch, or nil.
+// cancellation returns an error with the reason if r cancels its watch, and otherwise nil.
 func (st *stream) cancellation(r *pb.WatchResponse) error {
 	if r.CompactRevision > 0 {
 		e := st.session.member.errorf(Compacted, "its history begins at revision %d", r.CompactRevision)
@@ -124,8 +127,9 @@ func (w *Watch) Next() ([]*mvccpb.Event, error) {
 // responses without events.
 func (w *Watch) gather() (events []*mvccpb.Event, _ error) {
 	w.reservation.Shrink(0)
-	// Shrink has released the previous events. Wait until the account has nextResponseBytes free.
-	// The memory is taken only in order to wait for it, and is given back below.
+	// Shrink(0) has released the memory of the previous events. Now wait until the account has
+	// nextResponseBytes free. The memory is taken only in order to wait for it, and is given
+	// back below.
 	if err := w.reservation.TakeOrOverdraw(w.stream.ctx, nextResponseBytes); err != nil {
 		return nil, w.stream.session.member.errorf(Failed, "%w", err)
 	}
@@ -147,6 +151,7 @@ func (w *Watch) gather() (events []*mvccpb.Event, _ error) {
 	}
 }
 
+// receive reads and decodes one response, and charges its memory to the account.
 func (w *Watch) receive() (*pb.WatchResponse, error) {
 	s := w.stream.session
 	var encoded []byte
@@ -166,6 +171,7 @@ func (w *Watch) receive() (*pb.WatchResponse, error) {
 		return nil, s.member.errorf(TooLarge, "its events need %d bytes, and a keyspace may use %d", needed, limit)
 	}
 
+	// Count charges the memory without waiting, even if that overfills the account.
 	w.reservation.Count(size)
 	var r pb.WatchResponse
 	if err := proto.Unmarshal(encoded, &r); err != nil {

@@ -18,12 +18,13 @@ import (
 	"flotilla/server/backup"
 )
 
-// BackupOptions say how the command reads the cluster's backup.
+// BackupOptions configure how `flotilla cluster recover` reads the cluster's backup.
 type BackupOptions struct {
-	// Source has the private keys. Where it lacks the location, that is taken from the cluster's
-	// settings. Its life is ignored.
+	// Source gives the backup's location and private keys. If it has no URL, the location is taken
+	// from the cluster's settings. Its fields Cluster and Life are ignored.
 	Source backup.Source
-	// Timeout and WithoutBackup are those of the Request.
+	// Timeout and WithoutBackup must have the same values as in the recovery's Request. Timeout
+	// limits each call to the cluster.
 	Timeout       time.Duration
 	WithoutBackup bool
 }
@@ -46,13 +47,13 @@ type Bucket struct {
 	readers map[string]*backup.Reader
 	// deleted has the keyspaces that only the backup knows, and that were deleted before the loss.
 	deleted map[string]bool
-	// unsettled says that the backup has changes which a recovery has lost, so Finish has to
-	// report them.
+	// unsettled is set if the backup has changes that a recovery has lost. Finish, the last step of
+	// a recovery, then has to report them.
 	unsettled bool
 }
 
-// NewBackup returns the backup of a cluster. It is read only if a node says that it has more than
-// the survivors.
+// NewBackup returns the Bucket for the cluster that c is connected to. The backup is not opened
+// until it is needed.
 func NewBackup(c *client.Client, o BackupOptions) *Bucket {
 	o.Timeout = cmp.Or(o.Timeout, time.Minute)
 	return &Bucket{
@@ -70,13 +71,14 @@ func (b *Bucket) Close() {
 	}
 }
 
-// call bounds one request to the cluster.
+// call makes one request to the cluster, with the configured timeout.
 func (b *Bucket) call(ctx context.Context, request func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, b.options.Timeout)
 	defer cancel()
 	return request(ctx)
 }
 
+// open returns a new reader for one life of the backup.
 func (b *Bucket) open(ctx context.Context, life string) (r *backup.Reader, _ error) {
 	source := b.options.Source
 	if source.URL == "" {
@@ -93,6 +95,7 @@ func (b *Bucket) open(ctx context.Context, life string) (r *backup.Reader, _ err
 	return backup.Open(ctx, source)
 }
 
+// reader returns the cached reader for a life, and opens it on first use.
 func (b *Bucket) reader(ctx context.Context, life string) (r *backup.Reader, err error) {
 	r = b.readers[life]
 	if r == nil {
@@ -126,7 +129,8 @@ func leaveUndecided(g *ops.GroupRecovery, err error) {
 	g.Problem = fmt.Sprintf("%s, but this has failed: %.400v; %s", g.Backup.Describe(), err, remedy(err))
 }
 
-// keyspacesByLife returns the keyspaces among groups that are still to be restored.
+// keyspacesByLife returns the keyspaces among groups that are still to be restored, by the life
+// that has their copy.
 func keyspacesByLife(groups []*ops.GroupRecovery) map[string][]*ops.GroupRecovery {
 	byLife := map[string][]*ops.GroupRecovery{}
 	for _, g := range groups {
@@ -144,7 +148,9 @@ func copiesOf(groups []*ops.GroupRecovery) (copies []ops.BackupCopy) {
 	return copies
 }
 
-// Check implements Backup.
+// Check implements Backup. It tests whether the keyspaces among groups can be restored, and changes
+// nothing. The returned plan lists the restrictions of access, such as revocations, that the backup
+// has and the recovered catalog lacks.
 func (b *Bucket) Check(ctx context.Context, groups []*ops.GroupRecovery) (BackupPlan, error) {
 	for _, g := range groups {
 		// Doubt names an object that cannot be read and may have later changes.
@@ -181,7 +187,8 @@ func (b *Bucket) Check(ctx context.Context, groups []*ops.GroupRecovery) (Backup
 }
 
 // markDeleted marks as Done the keyspaces that the lost nodes created and deleted again, so that
-// they are not restored. Only the saved catalog shows such deletions.
+// they are not restored. The survivors have never heard of such a keyspace, so only the catalog in
+// the backup shows that it was deleted.
 func (b *Bucket) markDeleted(ctx context.Context, r *backup.Reader, groups []*ops.GroupRecovery) {
 	var ids []wire.GroupID
 	for _, g := range groups {
@@ -193,7 +200,7 @@ func (b *Bucket) markDeleted(ctx context.Context, r *backup.Reader, groups []*op
 	if len(ids) == 0 {
 		return
 	}
-	deleted, _ := r.Deleted(ctx, ids) // After an error, the keyspaces are restored.
+	deleted, _ := r.Deleted(ctx, ids) // After an error, none counts as deleted.
 	for _, g := range groups {
 		if g.Backup.Only && slices.Contains(deleted, g.Backup.Group) {
 			g.Done, b.deleted[g.Keyspace] = true, true
@@ -201,7 +208,9 @@ func (b *Bucket) markDeleted(ctx context.Context, r *backup.Reader, groups []*op
 	}
 }
 
-// Restore implements Backup.
+// Restore implements Backup. The command itself replays each keyspace and uploads the result. The
+// other groups, which have no keyspace name and belong to the key-value store kv, are restored by
+// a node.
 func (b *Bucket) Restore(ctx context.Context, groups []*ops.GroupRecovery) (notes []string) {
 	for life, keyspaces := range keyspacesByLife(groups) {
 		r, err := b.reader(ctx, life)
@@ -241,8 +250,9 @@ func (b *Bucket) Restore(ctx context.Context, groups []*ops.GroupRecovery) (note
 	return notes
 }
 
-// restoreGroup asks a node to restore a group of kv. It does so even if the command cannot read the
-// backup, because the node needs our key only for an encrypted backup.
+// restoreGroup asks a node to restore a group of kv from the backup. If the backup is encrypted,
+// the node needs the key of the group's snapshot (FileKey), which only this command can decrypt. An
+// unencrypted backup needs no key, so the node is asked even if the command cannot read the backup.
 func (b *Bucket) restoreGroup(ctx context.Context, g *ops.GroupRecovery) {
 	q := ops.SavedGroup{Group: g.Group}
 	r, readErr := b.reader(ctx, g.Backup.Life)
@@ -260,7 +270,8 @@ func (b *Bucket) restoreGroup(ctx context.Context, g *ops.GroupRecovery) {
 }
 
 // restoreKeyspace gives the keyspace's name to a new group with the state s, and removes the old
-// group. s contains everything that the old group committed. It returns notes for the operator.
+// group. s contains everything that the old group committed. saved supplies the keyspace's policy.
+// It returns notes for the operator.
 func (b *Bucket) restoreKeyspace(
 	ctx context.Context,
 	g *ops.GroupRecovery,
@@ -292,22 +303,26 @@ func (b *Bucket) restoreKeyspace(
 			Name:    g.Keyspace,
 			Options: client.RestoreOptions{State: true, Replace: true, Recover: true},
 			Timeout: b.options.Timeout,
-			Source:  keyspacerestore.FromBackup(saved, g.Keyspace, s, false),
-			// The operator has confirmed the plan, and the saved trust is later than all that the
-			// cluster knows.
+			// With false, the saved revocations are repeated too, since the recovered catalog may
+			// lack some.
+			Source: keyspacerestore.FromBackup(saved, g.Keyspace, s, false),
+			// Ask no questions. The operator has confirmed the plan, and the saved access rules are
+			// newer than any that the cluster knows.
 			Confirm:       func(bool) error { return nil },
 			ConfirmAccess: func(backup.Terms) error { return nil },
 			Data:          func() io.Reader { return data },
 		})
 		return err
 	})
+	// Tests can make the process crash here.
 	crashpoint.Here(crashpoint.RecoverRestored)
 	g.Successor = result.Imported.Group
 	return slices.Concat(s.Avoided, result.Imported.Notes, result.Notes), err
 }
 
-// unsurveyed is a client whose Survey does nothing, which saves each restore a survey of all
-// keyspaces. The survey would only find the survivor's revision, and the backup has a later one.
+// unsurveyed is a client whose Survey returns an empty status. A restore would otherwise fetch the
+// status of all keyspaces, just to learn the revision of the keyspace that it replaces. That is not
+// needed here, because the backup has a later revision than the surviving replicas.
 type unsurveyed struct{ *client.Client }
 
 func (unsurveyed) Survey(context.Context) (client.Status, error) { return client.Status{}, nil }
@@ -344,7 +359,8 @@ func (p *policyReader) close() {
 	}
 }
 
-// savedKeyspace is the keyspacerestore.Backup of one keyspace.
+// savedKeyspace implements keyspacerestore.Backup for one keyspace. It supplies the saved policy,
+// through Terms, and the revision bump.
 type savedKeyspace struct {
 	*policyReader
 	// bump is how far the restore raises the keyspace's revision.

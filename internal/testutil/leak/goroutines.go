@@ -16,14 +16,17 @@ import (
 	"go.uber.org/goleak"
 )
 
-// exitTimeout bounds the wait for a goroutine that only has to return. It is ample even on a loaded
-// machine.
+// exitTimeout is how long CheckJoined waits for a goroutine that is not blocked, and presumably
+// only has to return. It is ample even on a loaded machine.
 const exitTimeout = time.Minute
 
-// unblocked matches the stack of a goroutine that waits for nothing but a processor.
+// unblocked matches the stack of a goroutine that waits for nothing but a processor. A stack begins
+// with the goroutine's state in brackets, as in "goroutine 7 [runnable]:".
 var unblocked = regexp.MustCompile(`^[^[]*\[(running|runnable|preempted|copystack|dead)[],]`)
 
-// Goroutines is the set of goroutines at one moment.
+// Goroutines is the set of goroutines that existed at one moment. It holds that set twice: ignore
+// tells the library goleak to overlook them, for Check, and stacks has their stacks by goroutine
+// id, for CheckJoined and Since.
 type Goroutines struct {
 	ignore goleak.Option
 	stacks map[string]string
@@ -45,9 +48,10 @@ func (before Goroutines) Check(t testing.TB, timeout time.Duration) {
 	}
 }
 
-// CheckJoined fails t immediately if a goroutine started since before is blocked. It waits only for
-// goroutines that are returning. It does not use goleak, which always retries and so accepts a
-// Close that does not join its goroutines.
+// CheckJoined verifies that a Close method has waited for (joined) all its goroutines. It fails t
+// immediately if a goroutine started since before is blocked. It does wait for goroutines that are
+// not blocked, because a joined goroutine may still be returning. It does not use goleak, which
+// always retries, and so would accept a Close that does not wait.
 func (before Goroutines) CheckJoined(t testing.TB) {
 	t.Helper()
 	began := time.Now()

@@ -9,22 +9,24 @@ import (
 const (
 	// maxCacheNode is the size of the largest node that is cached.
 	maxCacheNode = 8 << 10
-	// cacheOverhead is the memory of a cached node besides its bytes.
+	// cacheOverhead is the estimated memory that a cached node needs besides its own bytes.
 	cacheOverhead = 64
 )
 
-// cache holds nodes of one file's tree whose checksums have been verified, by their place in the
-// file (ref). Each keyspace has its own file. The caches of all files belong to one Pool, which
-// lists those that are not empty and bounds their total size by Pool.MaxCached. A cache is emptied
-// when its file is idle.
+// cache holds nodes of the tree in one keyspace's file, so that they need not be read and verified
+// again. A node is a byte slice, and is looked up by its ref, which is its place in the file.
+//
+// The caches of all files belong to one Pool. Pool.caches lists those that are not empty, and
+// Pool.cached is their total size, which is kept within Pool.MaxCached. A cache is emptied when its
+// file is idle.
 type cache struct {
 	mu    sync.RWMutex
 	nodes map[ref]node // nil while empty; a change needs both mu and Pool.mu
-	index int          // its position in Pool.caches
+	index int          // the cache's position in Pool.caches
 
-	// bypassed counts the bytes of the leaves that were read but not cached, although there was
-	// space, since the cache was last emptied. A high count shows that leaves are read repeatedly,
-	// and Version.admits then begins to cache them.
+	// bypassed counts the bytes of the leaves that were read without being cached, although there
+	// was space for them. It is reset when the cache is emptied. A high count suggests that the
+	// same leaves are read repeatedly, and lookups then begin to cache them (see Version.admits).
 	bypassed atomic.Int64
 }
 
@@ -34,17 +36,18 @@ func (c *cache) get(r ref) node {
 	return c.nodes[r]
 }
 
+// memory returns the number of bytes that n counts for in a cache.
 func (n node) memory() int64 { return int64(cap(n)) + cacheOverhead }
 
-// CacheHasSpace reports whether another node can be cached without pushing one out. It is false for
-// a nil File.
+// CacheHasSpace reports whether another node can be cached without evicting one. It demands room
+// for twice the largest node, which also covers the overhead. It is false for a nil File.
 func (f *File) CacheHasSpace() bool {
 	return f != nil && f.pool.cached.Load()+2*maxCacheNode <= f.pool.MaxCached
 }
 
-// addToCache caches n in c. While the pool is over its bound, it picks a random cache, and evicts a
-// random node from that cache or from c, whichever has more nodes. So a large keyspace cannot push
-// the small ones out.
+// addToCache caches n in c. It then evicts nodes until the pool is within its limit. For each
+// eviction it picks a random cache, compares it with c, and removes a random node from the one that
+// has more nodes. So a large keyspace cannot push the small ones out.
 func (p *Pool) addToCache(c *cache, r ref, n node) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

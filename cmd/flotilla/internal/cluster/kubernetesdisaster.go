@@ -25,6 +25,16 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+// confirmFlag returns the flag --confirm of the two jobs with which the Helm chart repairs a
+// cluster after a disaster. kubernetesRecover brings back groups that have lost their quorum, and
+// kubernetesRestore makes a new cluster from a backup.
+//
+// Without the flag, a job only shows its plan. The flag's value is the current time, not a boolean,
+// because a Helm value stays set for later upgrades. A time confirms only one run, and only for
+// an hour.
+//
+// In both jobs, helm.Release inspects and prepares the pods, and then calls a function of this file
+// for the actual recovery or restore.
 func confirmFlag() cli.Flag {
 	return cmdline.Text("confirm", "", "the current `TIME`, like 2026-03-01T12:00:00Z; it counts once, and for an hour (default: only show the plan)")
 }
@@ -43,6 +53,8 @@ func readConfirmation(s *cmdline.Settings) time.Time {
 	return at
 }
 
+// kubernetesRecover runs the chart's recovery job. helm.Release finds out which nodes are lost
+// (work.Gone), and run then does what `flotilla cluster recover` does.
 func kubernetesRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	confirmed := readConfirmation(s)
 	source := backup.ReadOwnSource(s)
@@ -65,6 +77,8 @@ func kubernetesRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings
 		r, err := disaster.Recover(ctx, c, q)
 		endListing()
 		if err == nil || exit.HasCause[*disaster.IncompleteError](err) {
+			// A dry run prints the plan with all groups. A real run prints the outcome, and
+			// shortens a long table to the groups that need attention.
 			fmt.Fprintln(sh.Out, recoveryAccount(&r, !q.DryRun, q.DryRun))
 		}
 		return classifyRecoveryError(err)
@@ -87,6 +101,9 @@ func kubernetesRestoreFlags() []cli.Flag {
 		})
 }
 
+// kubernetesRestore runs the chart's restore job, which restores a cluster into the volume of the
+// first pod. Its callback returns the settings of the backup that the new cluster is to start, or
+// zero settings for none.
 func kubernetesRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	confirmed := readConfirmation(s)
 	resume := s.On("resume-backup")
@@ -98,8 +115,9 @@ func kubernetesRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings
 			confirmed,
 			s.Text("volume"),
 			func(ctx context.Context, work helm.Restoration) (resumed catalog.Backup, err error) {
-				// The node gets its certificate only once its directory is complete. The restore
-				// needs a CA just to derive a new cluster id, so use a throwaway one.
+				// The restore needs a CA, but only to derive a new cluster id from it. The node
+				// gets its real certificate later, once its directory is complete. So use a
+				// throwaway CA.
 				scratchCA, err := os.MkdirTemp("", "flotilla-ca-")
 				if err != nil {
 					return resumed, err
@@ -117,6 +135,7 @@ func kubernetesRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings
 				result, err := backup.RestoreCluster(ctx, sh, q)
 				switch {
 				case err != nil:
+					// The restore has failed, so there is no backup to speak of.
 				case result.BackupSettings.IsZero():
 					fmt.Fprintln(sh.Out, "the sources name no backup to start again")
 				case resume:
@@ -132,12 +151,14 @@ func kubernetesRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings
 	})
 }
 
-// releasedRecoverCommand matches the command in the advice of the releases up to 0.5. Those send
-// the advice only as text, without the structured Finding.Facts.
+// releasedRecoverCommand matches the recovery command in the advice that nodes up to version 0.5
+// give in a finding. They send that advice only as text, without the structured Finding.Facts.
 var releasedRecoverCommand = regexp.MustCompile("`flotilla cluster recover --gone [^`]+`")
 
-// adviseChart rewrites the advice for a lost quorum if the command runs in a pod of the Helm chart.
-// The chart's recovery job must be used there, because it also gives the pods their new ids.
+// adviseChart rewrites the findings' advice for a lost quorum, if this command runs in a pod of the
+// Helm chart. Otherwise release is empty. The normal advice is `flotilla cluster recover`. With the
+// chart, its recovery job must be used instead, because that also gives the pods their new
+// node ids.
 func adviseChart(release shell.Release, found []protocol.Finding) {
 	if release == "" {
 		return
@@ -146,6 +167,8 @@ func adviseChart(release shell.Release, found []protocol.Finding) {
 	recovery := command + " once their pods run on empty volumes"
 	for i := range found {
 		f := &found[i]
+		// If the finding's next step is a recovery, RecoveryStep words that step anew with the
+		// chart's command.
 		step, isRecovery := findings.RecoveryStep(f.Facts.Step, recovery)
 		switch {
 		case isRecovery:
@@ -158,8 +181,9 @@ func adviseChart(release shell.Release, found []protocol.Finding) {
 	}
 }
 
-// hasReleasedRecoveryStep reports whether an older node advises a recovery in f. The step for a
-// backup that was left behind does not count, because it repeats a recovery and needs no new ids.
+// hasReleasedRecoveryStep reports whether f comes from a node up to version 0.5, and advises a
+// recovery. The finding BackupLeftBehind does not count. It advises repeating an earlier recovery,
+// for which the pods need no new ids.
 func hasReleasedRecoveryStep(f *protocol.Finding) bool {
 	return !f.Facts.Known() &&
 		f.Code != findings.BackupLeftBehind.Code &&

@@ -14,12 +14,18 @@ import (
 	"go.etcd.io/etcd/tests/v3/framework/interfaces"
 )
 
-// keyspace stands in for a cluster of etcd in one test.
+// keyspace lets one of etcd's own tests run against flotilla. Such a test asks for a cluster of
+// etcd, and gets a new keyspace in the flotilla cluster that all tests share. keyspace implements
+// the tests' interfaces.Cluster, and the cluster's nodes play the members.
+//
+// A keyspace is either open to anonymous clients, or closed. A closed keyspace admits a client that
+// has the keyspace's certificate, or a password once the test has enabled etcd's
+// authentication (Auth).
 type keyspace struct {
 	runner  *Runner
 	t       testing.TB
 	name    string
-	owner   *tls.Config // has the keyspace's certificate; nil if the keyspace is open
+	owner   *tls.Config // TLS settings with the keyspace's certificate; nil if the keyspace is open
 	members []*member
 }
 
@@ -32,9 +38,9 @@ func (k *keyspace) Members() (members []interfaces.Member) {
 
 func (k *keyspace) Endpoints() []string { return k.runner.cluster.Endpoints()[:len(k.members)] }
 
-// Client connects as a tenant would. A closed keyspace is one that admits no anonymous clients.
-// There, a client that is made while Auth is off has the keyspace's certificate, since nothing else
-// lets it in. One that is made while Auth is on has only its password, if any.
+// Client returns a new client of the keyspace. If the keyspace is closed and Auth is off, the
+// client gets the keyspace's certificate, since nothing else would let it in. If Auth is on, the
+// client gets no certificate, and has only the password that options give it, if any.
 func (k *keyspace) Client(options ...config.ClientOption) (interfaces.Client, error) {
 	cfg := rig.Config(k.owner, k.name, k.Endpoints()...)
 	for _, option := range options {
@@ -42,7 +48,8 @@ func (k *keyspace) Client(options ...config.ClientOption) (interfaces.Client, er
 	}
 	if k.owner != nil {
 		auth, err := k.members[0].client.AuthStatus(k.t.Context())
-		must(k.t, err) // If this were returned, a test could take it for a refusal that it expects.
+		// Fail the test, which might mistake a returned error for a refusal that it expects.
+		must(k.t, err)
 		if auth.Enabled {
 			cfg.TLS = &tls.Config{RootCAs: k.owner.RootCAs, ServerName: k.owner.ServerName}
 		}
@@ -53,11 +60,12 @@ func (k *keyspace) Client(options ...config.ClientOption) (interfaces.Client, er
 		return nil, err
 	}
 	k.t.Cleanup(func() { _ = c.Close() })
+	// Adapt wraps etcd's client in the interface that the tests call.
 	return k.runner.Adapt(c), nil
 }
 
-// WaitLeader waits until all running members name one of themselves as the leader, and returns
-// its index.
+// WaitLeader waits until all running members agree on a leader that is one of them, and returns the
+// leader's index in Members.
 func (k *keyspace) WaitLeader(t testing.TB) (leader int) {
 	must(t, rig.Eventually(t.Context(), func(ctx context.Context) error {
 		leader = -1
@@ -76,6 +84,7 @@ func (k *keyspace) WaitLeader(t testing.TB) (leader int) {
 			}
 		}
 
+		// The minimum equals the maximum only if all members have named the same leader.
 		if leader < 0 || slices.Min(named) != slices.Max(named) {
 			return fmt.Errorf("the running members name the leaders %x", named)
 		}
@@ -84,7 +93,7 @@ func (k *keyspace) WaitLeader(t testing.TB) (leader int) {
 	return leader
 }
 
-// Close leaves the keyspace in place, for whoever looks into a failure.
+// Close does nothing. The keyspace is kept, so that a failure can be investigated.
 func (*keyspace) Close() error { return nil }
 
 // startStoppedNodes restarts the nodes that the test stopped, for the next test.
@@ -101,7 +110,8 @@ func (k *keyspace) startStoppedNodes() {
 	must(k.t, k.runner.cluster.Wait(context.Background()))
 }
 
-// member is a node, as one test sees it.
+// member presents a node to one test as a member of etcd. Its client talks to the test's keyspace
+// at that node.
 type member struct {
 	keyspace *keyspace
 	node     *rig.Member

@@ -50,15 +50,29 @@ var errClosed = errors.New("node closed")
 
 // Host is one running node. All methods are safe for concurrent use.
 //
+// A Host assembles these parts:
+//   - The engine runs the Raft replicas of all groups. It keeps their logs in store, and talks to
+//     the peers through transport. The courier transfers snapshots.
+//   - The catalog lists the cluster's nodes and groups. It is the state of group 0, whose state
+//     machine is meta. The steward creates and removes replicas to match the catalog.
+//   - The fence holds the epoch, which counts the leaderships of group 0. Messages from a node with
+//     an outdated epoch are refused.
+//   - scrub looks for damage on the disk, checker compares the replicas' hashes, and repairer
+//     rebuilds damaged replicas.
+//
+// A node's generation identifies its data directory, and its incarnation counts its starts from
+// that directory. A directory is superseded if the cluster has registered another one for the node,
+// and reverted if it has been replaced by an older copy of itself.
+//
 // Open builds a Host by running the list of steps in order, and Close undoes them in reverse. After
 // the last step, the node passes these stages:
 //  1. At a restart, it asks its peers whether it is still a member.
 //  2. It starts its replicas and its background work.
 //  3. It registers its data directory with group 0, and catches up. It is then Serving.
-//  4. Once the replicas that it has lost vote again, it is Ready.
+//  4. If it has lost replicas, they are rebuilt. Once they vote again, the node is Ready.
 type Host struct {
 	cfg            Config
-	yieldToClients bool // no SnapshotRate was given, so transfers take what clients leave free
+	yieldToClients bool // no SnapshotRate was given, so snapshot transfers slow down for clients
 	log            *slog.Logger
 	identity       catalog.Identity
 	incarnation    wire.Incarnation
@@ -66,10 +80,12 @@ type Host struct {
 	tls            *pki.Source
 	addrChange     *birth.Move // nil unless this start has a new list of addresses
 
-	guard         *guard.Guard
-	keyspaces     hooks.Storage // what Config.EtcdFiles offers; never nil
-	catalog       *catalog.Catalog
-	catalogForLog atomic.Pointer[catalog.Catalog] // catalog, for the goroutines that log
+	guard *guard.Guard
+	// the hooks into package keyspaces, from Config.EtcdFiles; never nil
+	keyspaces hooks.Storage
+	catalog   *catalog.Catalog
+	// a copy of catalog that any goroutine may read, to name keyspaces in the log
+	catalogForLog atomic.Pointer[catalog.Catalog]
 	// starts records the starts of this node and of its peers. Its Err is set if that record shows
 	// that this data directory was reverted to an older copy.
 	starts        *starts.File
@@ -82,20 +98,24 @@ type Host struct {
 	transport     *quictransport.Transport
 	calls         *peerrpc.Exchange
 	addrCache     *peeraddr.Keeper
-	etcdPeers     []etcdPeer    // as stored at the start
-	peerConnected chan struct{} // wakes keepEtcdPeers
+	etcdPeers     []etcdPeer    // the peers' etcd addresses, as they were stored at the start
+	peerConnected chan struct{} // wakes keepEtcdPeers, which stores those addresses
 	engine        *multiraft.Engine
 	steward       *steward.Steward
 	changed       *multiraft.Feed // the replicas that the steward must check again
 	scrub         *scrub.Scrubber
 	checker       *hashcheck.Checker
-	restores      *machinestate.RestoreNotes
-	repairer      *repair.Repairer
-	catalogSync   *catalogsync.Syncer
-	directory     *repair.Directory
-	bursts        eventlog.Bursts
-	events        syncutil.Topic[Event]
-	views         syncutil.Topic[*catalog.View]
+	// restores records from which snapshot each state machine was last restored.
+	restores *machinestate.RestoreNotes
+	repairer *repair.Repairer
+	// catalogSync fetches a newer catalog from the peers while group 0 has no leader.
+	catalogSync *catalogsync.Syncer
+	// directory takes the node out of the cluster if its data directory turns out to be reverted.
+	directory *repair.Directory
+	// bursts limits the log lines when the same event happens to many groups.
+	bursts eventlog.Bursts
+	events syncutil.Topic[Event]
+	views  syncutil.Topic[*catalog.View]
 
 	// ctx is cancelled when the node closes, and health when it fails. Close waits for the
 	// goroutines in tasks.
@@ -110,13 +130,13 @@ type Host struct {
 	// machineTypes has the types of the machines created so far.
 	machineTypes sync.Map
 	machineUsers machineUsers
-	// initialStates has the initialState of each group that has yet to be compared with those of
-	// the peers.
+	// initialStates has, by group, a copy of what the state machine held before its first command.
+	// An entry stays until it has been compared with those of the peers.
 	initialStates sync.Map
 	// allowedLeaders has the argument of Group.LimitLeaders, by group.
 	allowedLeaders sync.Map
-	// alertLog is log, or the default logger if the program has set none. It is for mistakes of the
-	// program that lose data.
+	// alertLog is the same as log, or the default logger if the program has set none. It reports
+	// mistakes of the embedding program that lose data, which must not go unseen.
 	alertLog *slog.Logger
 
 	// firstStart is set if this start has bootstrapped or joined the cluster. At any other start,
@@ -126,8 +146,9 @@ type Host struct {
 	firstStart bool
 	started    atomic.Bool
 	presence   *rollcall.Presence
-	// answers has the peers that have yet to say whether this node is still a member. toNotify has
-	// the peers to which a refusal has yet to be forwarded.
+	// answers has the peers that have yet to say whether this node is still a member. If one
+	// refuses this node, the other peers are told so, and toNotify has those that have yet to
+	// be told.
 	answers, toNotify rollcall.Roll
 	// removalReports counts the peers that say that this node was removed.
 	removalReports    birth.Verdict
@@ -135,52 +156,57 @@ type Host struct {
 	refusedOnce       sync.Once
 
 	abandonOnce sync.Once
-	// nextGeneration is the generation that replaces this data directory if it is lost. All
-	// attempts to rejoin name the same generation, so that they count as one.
+	// nextGeneration is the generation that the node asks for if it must give up this data
+	// directory and rejoin. All attempts to rejoin name the same generation, so that the cluster
+	// counts them as one.
 	nextGeneration wire.Generation
 	ready          chan struct{}
 	closing        atomic.Bool
-	// bootstrapping is set while a newly bootstrapped node waits for the other listed nodes.
+	// bootstrapping is set while a node that has founded a cluster waits for the other nodes of
+	// Config.InitialCluster.
 	bootstrapping atomic.Bool
-	// bootstrapped is set if this start has bootstrapped the cluster. splitBrain carries the
-	// evidence that an earlier cluster exists.
+	// bootstrapped is set if this start has bootstrapped (founded) the cluster. splitBrain then
+	// receives any evidence that these nodes have an earlier cluster that still exists.
 	bootstrapped bool
 	splitBrain   chan quictransport.Event
-	// missingVotes are the groups that lack this node's vote. The pointer is nil until the
-	// node serves.
+	// missingVotes are the groups that are a voter short because this node's replica is lost or
+	// being rebuilt. The pointer is nil until the node serves.
 	missingVotes atomic.Pointer[[]GroupID]
 	// answersAlone says that the node has stopped waiting for a leader of group 0 after its start.
 	// See Provisional.
 	answersAlone atomic.Bool
-	behind       atomic.Pointer[[]GroupID] // Health.Behind
+	behind       atomic.Pointer[[]GroupID] // the value for Health.Behind
 	// applied, notApplied and unknown count the proposals made here, by outcome.
 	applied, notApplied, unknown atomic.Uint64
-	// commitTimes has how long the applied proposals took.
+	// commitTimes is a histogram of how long the applied proposals took.
 	commitTimes latency.Histogram
 	disk        diskMeter
 
-	// opened are the completed steps of Open. After Open, only the function run by closer
-	// reads them.
+	// opened are the completed steps of Open. After Open, only stop reads them. closer makes stop
+	// run once, and closed is its result.
 	opened []step
 	closer sync.Once
 	closed error
 }
 
-// NodeID is this node.
+// NodeID returns this node's id.
 func (h *Host) NodeID() NodeID { return h.identity.NodeID }
 
-// Epoch is the epoch this node has applied.
+// Epoch returns the epoch that this node has applied.
 func (h *Host) Epoch() Epoch { return h.fence.Applied() }
 
-// Administrable returns nil when this node may act for the whole cluster, else *epoch.BehindError.
+// Administrable returns nil if this node may act for the whole cluster. It returns an
+// *epoch.BehindError if the node has heard of a later epoch than it has applied, because its
+// catalog is then outdated.
 func (h *Host) Administrable() error { return h.fence.Administrable() }
 
-// Addr is the UDP address the node listens on, with its real port.
+// Addr returns the UDP address on which the node listens. If Config.Listen had the port 0, it has
+// the port that was chosen.
 func (h *Host) Addr() string { return h.cfg.Listen }
 
-// Ready is closed when this node serves and the replicas that it has lost vote again. Health names
-// the groups that it waits for. Lost replicas cannot come back while group 0 has no leader, so it
-// does not wait for them then.
+// Ready returns a channel that is closed when this node serves and the replicas that it has lost
+// vote again. Health names the groups that the node waits for. Lost replicas cannot come back while
+// group 0 has no leader, so the node does not wait for them then.
 func (h *Host) Ready() <-chan struct{} { return h.ready }
 
 // WaitReady blocks until Ready is closed. It returns an error if the node fails or is closed first,
@@ -213,20 +239,22 @@ func (h *Host) WaitReady(ctx context.Context) error {
 // another group has, it is enough to have caught up with the peers in reach. A node that rebuilds
 // replicas serves before it is ready.
 func (h *Host) Serving() bool {
+	// isAway is true while the node has yet to ask its peers whether it is still a member, after a
+	// start or a long pause.
 	return h.hasServed() && h.Err() == nil && h.starts.Err() == nil && !h.closing.Load() && !h.isAway()
 }
 
 // hasServed reports whether the node has begun to serve since Open.
 func (h *Host) hasServed() bool { return h.missingVotes.Load() != nil }
 
-// Failed is closed when the node cannot go on: its log or catalog has halted after a failed commit,
-// or the cluster refuses its data directory. Err says which, and is nil before.
+// Failed returns a channel that is closed when the node cannot go on. Either its log or its catalog
+// has halted after a failed commit, or the cluster refuses its data directory. Err then says which.
 func (h *Host) Failed() <-chan struct{} { return h.health.Done() }
 
-// Err returns why the node failed, nil while it has not.
+// Err returns why the node has failed, or nil if it has not.
 func (h *Host) Err() error { return context.Cause(h.health) }
 
-// watch waits for the engine's failure.
+// watch makes the node fail if its engine fails.
 func (h *Host) watch() {
 	select {
 	case <-h.engine.Failed():
@@ -242,9 +270,9 @@ func (h *Host) registerAndServe() {
 	starting, started := context.WithCancel(h.ctx)
 	defer started()
 	serve := sync.OnceFunc(func() { h.tasks.Go(h.watchReadiness) })
-	// If group 0 stays without a leader, go on without it, in two degrees. The first goroutine
-	// waits for nothing else, and makes the node Provisional. The second also waits until the node
-	// reaches the leader of another group, and lets it serve.
+	// If group 0 stays without a leader, go on without it, in two stages. The first goroutine makes
+	// the node Provisional, so that it answers requests that need no leader. The second also waits
+	// until the node reaches the leader of another group, and then lets it serve fully.
 	h.tasks.Go(func() { h.answersAlone.Store(h.awaitLeaderless(starting, true)) })
 	h.tasks.Go(func() {
 		if h.awaitLeaderless(starting, false) {
@@ -253,7 +281,8 @@ func (h *Host) registerAndServe() {
 			serve()
 		}
 	})
-	// Check the address once the catalog has caught up, or after a while if it does not.
+	// checkAddress warns if the node does not listen at its registered address. Run it once the
+	// catalog has caught up, or after a while if it does not.
 	checkAddress := sync.OnceFunc(h.checkAddress)
 	h.tasks.Go(func() {
 		if syncutil.Sleep(h.ctx, catchUpElections*h.cfg.ElectionTimeout) == nil {
@@ -263,7 +292,7 @@ func (h *Host) registerAndServe() {
 	// The normal path: register with group 0, wait until the engine has caught up, and serve.
 	// BeginAtTop first takes a new cluster to the highest upgrade level.
 	if h.steward.BeginAtTop(h.ctx) != nil {
-		return // the node closes
+		return // this fails only when the node is closing
 	}
 
 	err := birth.Register(h.ctx, h.meta, h.cfg.HTTPAddr, catalog.MarkVersion(h.cfg.Version))
@@ -277,6 +306,8 @@ func (h *Host) registerAndServe() {
 		return
 	}
 
+	// The new addresses have been announced. Record that, so that the next start does not do
+	// it again.
 	if err := h.addrChange.Remember(); err != nil {
 		h.log.Warn("the list of addresses could not be stored and will act again at the next start", "error", err)
 	}
@@ -290,9 +321,9 @@ func (h *Host) registerAndServe() {
 	}
 }
 
-// awaitLeaderless waits until the starting node should go on without a leader of group 0, and the
-// catalog has this data directory as the node's. Unless alone is set, the node must also reach the
-// leader of another group. It returns false if ctx ends.
+// awaitLeaderless waits until the starting node should go on without a leader of group 0. That
+// requires that the local catalog lists this data directory as the node's. Unless alone is set, the
+// node must also reach the leader of another group. It returns false if ctx ends.
 func (h *Host) awaitLeaderless(ctx context.Context, alone bool) bool {
 	for h.catalogSync.AwaitLeaderless(ctx, alone) == nil {
 		if h.meta.generation(h.identity.NodeID) == h.identity.Generation {
@@ -303,17 +334,20 @@ func (h *Host) awaitLeaderless(ctx context.Context, alone bool) bool {
 }
 
 // step is one stage of Open. If a later step fails or the node stops, the completed steps are
-// undone in reverse order: gracefully by close, abruptly by kill. A nil close has nothing to undo.
-// A nil kill means close.
+// undone in reverse order: gracefully by close, or abruptly by kill. If close is nil, there is
+// nothing to undo. If kill is nil, close is used in its place.
 type step struct {
 	name        string
 	open        func(*Host, context.Context) error
 	close, kill func(*Host, context.Context) error
 }
 
-// steps lead from a Config to a running engine. The catalog is opened before the log, because its
-// lock guards the whole directory. At a first start the logs are written before the catalog. So a
-// catalog with an identity and no log proves a loss.
+// steps returns the steps that lead from a Config to a running engine. Their names appear
+// in errors.
+//
+// The catalog is opened before the log, because the catalog's lock guards the whole directory. At a
+// first start, however, the logs are written before the catalog gets the node's identity. So if a
+// catalog has an identity and there is no log, the log must have been lost.
 func steps() []step {
 	type ctx = context.Context
 	return []step{
@@ -388,13 +422,15 @@ func steps() []step {
 // ctx aborts Open, but does not stop a running node. If Open fails, it undoes its work and closes
 // cfg.Conn.
 func Open(ctx context.Context, cfg Config) (*Host, error) {
+	// detach copies the maps and slices in cfg, so that the caller may change them afterwards.
 	if err := cfg.detach(); err != nil {
 		return nil, errors.Join(err, closeConn(cfg.Conn))
 	}
 	h, err := open(ctx, cfg)
 	if errors.Is(err, ErrSuperseded) && cfg.Conn == nil {
 		// The first attempt has marked the directory as superseded, so the second empties it and
-		// joins. That needs a new socket, since a given Conn has been closed.
+		// joins. That works only if the node opens its own socket, because the first attempt has
+		// closed a Conn that the caller gave.
 		return open(ctx, cfg)
 	}
 	return h, err
@@ -439,7 +475,8 @@ func open(ctx context.Context, cfg Config) (*Host, error) {
 	return h, nil
 }
 
-// expose gives this module's tests what the public API hides from them.
+// expose gives this module's tests access to internals that the public API hides. A test puts a
+// probe.Node into Open's context for that.
 func (h *Host) expose(p *probe.Node) {
 	p.Steward = stewardHost{h}
 	p.MakeSnapshot = h.engine.MakeSnapshot
@@ -463,6 +500,7 @@ func (h *Host) openCatalog(ctx context.Context) (err error) {
 	h.catalog, err = catalog.Open(h.catalogPath(), catalog.Options{FreeBytes: probe.From(ctx).CatalogSpace})
 	h.catalogForLog.Store(h.catalog)
 	if err == nil {
+		// Mark the keyspaces that Config.LeaveClosed tells the node not to open.
 		h.leaveClosed()
 	}
 	return err
@@ -479,6 +517,7 @@ func (h *Host) openLog(ctx context.Context) (err error) {
 		Events:      h.logEvent,
 	})
 	if err != nil {
+		// If the log is corrupt, ask the cluster to treat this node's disk as lost.
 		err = h.replaceUnreadable(ctx, err)
 	}
 	return err
@@ -525,13 +564,13 @@ func (h *Host) openTransport(ctx context.Context) (err error) {
 			defer h.guard.Recover(guard.NoGroup, "receiving a snapshot", nil)
 			h.courier.Serve(ctx, from, s)
 		},
-		// A silent peer is disconnected when an election would be due, and dialled again well
-		// before the next.
+		// A silent peer is disconnected after one election timeout. An attempt to dial it gets 70%
+		// of that time, so that it ends well before the next election would be due.
 		Limits: quictransport.Limits{
 			Beacon:  h.cfg.Heartbeat,
 			Silence: h.cfg.ElectionTimeout,
 			Dial:    h.cfg.ElectionTimeout * 7 / 10,
-			// calls between nodes take at most half, so forwarded requests have room
+			// Calls between nodes may use half of this, so forwarded requests always have room.
 			Forwards: 2 * peerrpc.PerPeer,
 		},
 	})
@@ -541,8 +580,8 @@ func (h *Host) openTransport(ctx context.Context) (err error) {
 	return err
 }
 
-// openSocket runs before bootstrap, which may need to know the port. Until the transport owns the
-// socket, Open closes it after a failure.
+// openSocket opens the node's UDP socket. It runs before bootstrap, which may need to know the
+// port. Until the transport owns the socket, Open closes it after a failure.
 func (h *Host) openSocket(ctx context.Context) (err error) {
 	if h.cfg.Conn == nil {
 		h.cfg.Conn, err = h.addrCache.ListenUDP(ctx, h.cfg.Listen)
@@ -567,7 +606,7 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 		Heartbeat:       h.cfg.Heartbeat,
 		ElectionTimeout: h.cfg.ElectionTimeout,
 		// The seed differs at every start, so a late answer to a read of an earlier process matches
-		// no new request.
+		// no new request. The large odd factor spreads the incarnation over all 64 bits.
 		Seed:            uint64(h.identity.Generation) ^ uint64(h.incarnation)*0x9e3779b97f4a7c15,
 		Log:             h.store,
 		Transport:       outbound{h.transport, h.calls},
@@ -604,9 +643,10 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 	h.scrub = h.newScrubber()
 	for _, g := range h.store.Groups() {
 		c := h.groupConfig(h.catalogGroup(g.Group))
-		// A node that has never taken part fails to open if using a machine would lose data. The
-		// exception is a node that may be a member with a lost directory, which only its peers can
-		// tell it.
+		// c.Fault says why the group's machine was refused. If using the machine would lose data, a
+		// node that has never taken part in the cluster fails to open. The exception is
+		// errMayBeOwn: the node may be a member that has lost its data directory, and the state in
+		// the machine may be its own. Only its peers can tell it that, so it must start.
 		if risksDataLoss(c.Fault) && !errors.Is(c.Fault, errMayBeOwn) && h.neverParticipated() {
 			return errors.Join(c.Fault, h.engine.Close(ctx))
 		}
@@ -643,14 +683,16 @@ func (h *Host) startUp(context.Context) error {
 	return nil
 }
 
-// startWork starts the replicas and all background work, once the peers have answered. If they have
-// refused the node, its replicas are out of service by then.
+// startWork waits until the peers have said whether this node is still a member, and then starts
+// the replicas and all background work. If the peers have refused the node, its replicas have been
+// taken out of service by then.
 func (h *Host) startWork(stewardCtx context.Context) {
 	h.finishAsking()
 	if h.ctx.Err() != nil {
 		return
 	}
-	if why := h.starts.Err(); why != nil { // before a group with a single voter can elect this node
+	// reverted: stop the replicas before any can elect itself
+	if why := h.starts.Err(); why != nil {
 		h.quarantineAll(why)
 	}
 
@@ -697,7 +739,7 @@ func (h *Host) startWork(stewardCtx context.Context) {
 // call's error.
 func (h *Host) Close(ctx context.Context) error { return h.stop(ctx, false) }
 
-// Kill stops the node abruptly, as kill -9 would, and closes its files. For tests.
+// Kill stops the node abruptly, as kill -9 would, and closes its files. It is meant for tests.
 func (h *Host) Kill() error { return h.stop(context.Background(), true) }
 
 // stop undoes the completed steps of Open in reverse order. Only the first call has an effect.
@@ -727,6 +769,6 @@ func (h *Host) stop(ctx context.Context, abruptly bool) error {
 	return h.closed
 }
 
-// Names is for packages backup and etcd. It returns the names and addresses that the node remembers
-// over a restart.
+// Names returns the cache of host names and their addresses, which the node keeps across restarts.
+// It is meant for the packages backup and etcd.
 func (h *Host) Names() *peeraddr.Keeper { return h.addrCache }

@@ -22,9 +22,9 @@ import (
 var errClosing = errors.New("transport is closing")
 
 // Transport connects one node with the others of its cluster, its peers, over QUIC on one UDP
-// socket. It dials the peers and accepts their connections, and uses one connection to each peer
-// for sending. The same socket also takes connections from clients, and from joiners, which are
-// nodes that ask to join the cluster.
+// socket. It dials the peers and accepts their connections. Of the connections to a peer, one is
+// "in use", and all messages to that peer are sent on it. The same socket also accepts connections
+// from clients, and from joiners, which are nodes that ask to join the cluster.
 //
 // A connection to a peer has separate lanes for the kinds of traffic, such as control messages and
 // appends of entries. Each of its streams begins with a preface, which identifies the sending node,
@@ -41,7 +41,7 @@ type Transport struct {
 	receiveBuffer atomic.Int64
 	counters      counters
 	created       time.Time
-	// coarse is a cheap clock, which the goroutine of tick advances.
+	// coarse is a clock that is cheap to read, because only the goroutine tick advances it.
 	coarse atomic.Int64
 	// routes has the connection in use for each peer. The map is replaced as a whole under mu, and
 	// is read without mu.
@@ -58,26 +58,30 @@ type Transport struct {
 	wg     sync.WaitGroup
 	done   chan struct{} // closed when Close or Kill has finished
 	notify chan struct{} // wakes the goroutine that delivers peer events to the handler
-	dialed chan struct{} // signalled when a peer dials after Withdraw
+	dialed chan struct{} // signalled when a peer dials this node after it has withdrawn (see below)
 
 	mu       sync.Mutex // guards what follows
 	listener *quic.Listener
 	closing  bool
 	peers    map[wire.NodeID]*peer
-	// removed has the nodes that were removed from the cluster, and shutOut those that a recovery
-	// has excluded. Both are refused.
-	removed        map[wire.NodeID]bool
-	shutOut        []wire.NodeID
-	clients        map[*quic.Conn]struct{}
-	joiners        map[*quic.Conn]Joiner
+	// removed has the nodes that were removed from the cluster. shutOut has those that were
+	// declared lost in the recovery of a quorum. Both kinds are refused.
+	removed map[wire.NodeID]bool
+	shutOut []wire.NodeID
+	clients map[*quic.Conn]struct{}
+	joiners map[*quic.Conn]Joiner
+	// errorThrottles limits how often errors are reported, for each node.
 	errorThrottles map[wire.NodeID]*errorThrottle
 	streams        map[*Stream]struct{} // the open snapshot streams
-	notifications  []peerNotification
-	closeErr       error
-	// Until urgentUntil, this node dials every peer without waiting for the peer to dial:
-	// see Redial.
+	// notifications are the peer events that wait to be delivered to the handler.
+	notifications []peerNotification
+	closeErr      error
+	// Normally, of two nodes, the one with the higher id waits for the other to dial. Until
+	// urgentUntil, this node dials every peer without waiting (see Redial).
 	urgentUntil time.Time
-	// withdrawn is the error with which every peer is refused after Withdraw. It is nil before.
+	// withdrawn is nil until Withdraw takes this node out of its cluster, because its data
+	// directory has been reverted to an older copy. It is then the error with which every peer is
+	// refused.
 	withdrawn *CloseError
 }
 
@@ -115,8 +119,8 @@ func New(cfg Config) (*Transport, error) {
 		errorThrottles: map[wire.NodeID]*errorThrottle{},
 		streams:        map[*Stream]struct{}{},
 	}
-	// Boot is a random number that identifies this process. A node that keeps a record of its
-	// starts uses the number from that record.
+	// Boot is a random number that identifies this process. If the node keeps a record of its
+	// starts (cfg.Starts), that record has chosen the number already.
 	if cfg.Starts != nil {
 		t.preface.KeepsStarts, t.preface.Boot = true, cfg.Starts.Own().Boot
 	}
@@ -130,7 +134,8 @@ func New(cfg Config) (*Transport, error) {
 	t.qt = &quic.Transport{
 		Conn:        withICMPErrors(cfg.Conn, t.portClosed),
 		ConnContext: t.connContext,
-		// Above a certain rate of handshakes, make callers prove their address with a QUIC Retry.
+		// Above a certain rate of handshakes, make callers prove their source address with a QUIC
+		// Retry packet. unvalidated measures that rate.
 		VerifySourceAddress: func(net.Addr) bool {
 			return unvalidated.over(t.limits.UnvalidatedPerSecond)
 		},
@@ -141,7 +146,8 @@ func New(cfg Config) (*Transport, error) {
 	return t, nil
 }
 
-// Start begins to listen and to dial. h gets everything that comes from then on. Call it once.
+// Start begins to listen and to dial. From then on, h receives all that arrives from peers. Call
+// Start only once.
 func (t *Transport) Start(h Handler) error {
 	if err := t.listen(h); err != nil {
 		return err
@@ -177,16 +183,18 @@ func (t *Transport) listen(h Handler) error {
 	return nil
 }
 
-// peerConfig is quicConfig with an idle timeout that outlasts Limits.Silence, after which the
-// transport itself gives up a silent peer. The listener uses it for all connections. But the lower
-// timeout of a connection's two sides applies, so clients and joiners keep their short one.
+// peerConfig returns quicConfig with an idle timeout that is longer than Limits.Silence. So it is
+// the transport, and not QUIC, that gives up a silent peer.
+//
+// The listener uses this configuration for all connections. Clients and joiners still get their
+// shorter timeout, because QUIC applies the lower timeout of a connection's two sides.
 func (t *Transport) peerConfig() *quic.Config {
 	conf := quicConfig()
 	conf.MaxIdleTimeout = max(idleTimeout, 2*t.limits.Silence)
 	return conf
 }
 
-// quicConfig is what all connections share, dialled or accepted.
+// quicConfig returns the settings that all connections share, dialled or accepted.
 func quicConfig() *quic.Config {
 	return &quic.Config{
 		InitialPacketSize:              firstPacket,
@@ -205,9 +213,11 @@ func quicConfig() *quic.Config {
 // Addr returns the socket's address.
 func (t *Transport) Addr() net.Addr { return t.cfg.Conn.LocalAddr() }
 
-// Send queues one turn's messages for one peer on one lane. It never blocks, reads msgs before it
-// returns and keeps nothing of them. Errors are *wire.Error: CodeUnreachable without a connection,
-// CodeOverloaded when the lane is full, CodeTooLarge, CodeStopped; then none of msgs is sent.
+// Send queues messages for one peer on one lane. The caller passes all messages from one pass of
+// its loop together. Send never blocks, and keeps no reference to msgs.
+//
+// If it fails, none of msgs is sent. The error is a *wire.Error with CodeUnreachable if there is no
+// connection, CodeOverloaded if the lane is full, CodeTooLarge, or CodeStopped.
 func (t *Transport) Send(to wire.NodeID, lane wire.Lane, msgs []wire.Message) error {
 	c, err := t.route(to)
 	if err != nil {

@@ -19,31 +19,34 @@ import (
 // these steps:
 //
 //  1. Stage stores and verifies the state on this node's disk.
-//  2. catalog.BeginImport reserves an id for the group.
+//  2. The command catalog.BeginImport, in the log of group 0, reserves an id for the group.
 //  3. Make creates the first replica here, with this node as the only voter.
-//  4. Once that replica leads, catalog.EndImport puts the group into the catalog. Placement then
-//     adds its other voters.
+//  4. Once that replica leads, the command catalog.EndImport puts the group into the catalog. The
+//     cluster then adds its other voters, as for any group that has too few.
 //
-// If the process fails between 2 and 4, the steward's Decide cancels the import. That leaves a
-// tombstone, the catalog's record of a deleted group, which has the files removed. The calls of
-// crashpoint.Here mark the places where tests end the process.
+// The steward calls Decide again and again, to compare the catalog with this node. If an import
+// stops between 2 and 4, for example by a crash, Decide finds it and cancels it. That leaves a
+// tombstone, the catalog's record of a deleted group. The steward removes the files of any group
+// that has a tombstone.
+//
+// The calls of crashpoint.Here mark the places where tests end the process.
 type Importer interface {
 	// Knows returns an error if this node cannot create a group of that kind.
 	Knows(kind string) error
-	// Stage reads an export to its end and keeps its state, verified, with this node as the
+	// Stage reads an export to its end, verifies it, and stores its state, with this node as the
 	// only member.
 	Stage(ctx context.Context, r io.Reader) (Staged, error)
 	// Make creates this node's replica of a group that is being imported. It returns when log and
-	// machine hold the state. After an error, orphaned files are removed once the group has a
-	// tombstone.
+	// machine hold the state. After an error it may leave files behind, which are removed once the
+	// group has a tombstone.
 	Make(ctx context.Context, i *catalog.Import, state Staged) error
 }
 
 // Staged is a complete, verified state on this node's disk that belongs to no group yet.
 type Staged interface {
-	// Adopt installs it as the newest snapshot of group id, durable when it returns.
+	// Adopt durably installs the state as the newest snapshot of group id.
 	Adopt(id wire.GroupID) (wire.Snapshot, error)
-	// Discard deletes it; after Adopt it does nothing.
+	// Discard deletes the state. After Adopt it does nothing.
 	Discard() error
 }
 
@@ -80,10 +83,12 @@ func (a *Admin) ImportGroup(ctx context.Context, kind string, r io.Reader) (wire
 	})
 }
 
-// importStaged creates a group from state, with the kind and name in i. If until is not 0, the
-// group is a keyspace that is to replace another, and is deleted at that Unix time unless it has
-// done so. Once the group exists, importStaged calls await, which waits for as many voters as the
+// importStaged creates a group from state, with the kind and name in i. Only a keyspace has a name.
+// Once the group exists, importStaged calls await, which waits for as many voters as the
 // caller needs.
+//
+// If until is not 0, the group is a keyspace that is meant to replace another one later. It is
+// deleted at that Unix time, unless it has replaced the other by then.
 func (a *Admin) importStaged(
 	ctx context.Context,
 	i catalog.Import,
@@ -97,7 +102,8 @@ func (a *Admin) importStaged(
 	// random number that is not 0.
 	i.Token = uint64(birth.NewGeneration())
 	a.s.setImportRunning(i.Token, true)
-	defer func() { a.s.touch(i.ID) }() // have Decide remove the files of a failed import
+	// makes Decide check the group soon, and clean up after a failure
+	defer func() { a.s.touch(i.ID) }()
 	defer a.s.setImportRunning(i.Token, false)
 	if err := a.s.importState(ctx, &i, until, state); err != nil {
 		return 0, err
@@ -115,7 +121,8 @@ func (a *Admin) importStaged(
 	return i.ID, err
 }
 
-// stageError gives an error of Importer.Stage its code.
+// stageError wraps an error of Importer.Stage in a *wire.Error with a fitting code. It returns
+// other errors, such as those of the reader, unchanged.
 func stageError(err error) error {
 	switch {
 	case errors.Is(err, snapshotstream.ErrCorrupt) ||
@@ -168,23 +175,25 @@ func (s *Steward) importState(ctx context.Context, i *catalog.Import, until int6
 
 	crashpoint.Here(crashpoint.ImportReserved)
 	i.ID = id
-	// A state of type onlyOfKind, from Admin.FoundGroup, may become a group only if there is none
-	// of its kind. So first wait for the imports of that kind with lower ids.
+	// Admin.FoundGroup wraps its state in the type onlyOfKind. Such a state may become a group only
+	// if no group of its kind exists. awaitTurn waits for the concurrent imports of that kind that
+	// have lower ids, and fails if there is such a group then.
 	if _, only := state.(onlyOfKind); only {
 		if err := s.awaitTurn(ctx, i.Kind, id); err != nil {
 			return err
 		}
 	}
 	if err := s.cfg.Imports.Make(ctx, i, state); err != nil {
-		// Cancel the import (EndImport without Made), to free the name for the caller's next
-		// attempt. If this fails, Decide cancels it a moment later.
+		// If the import has reserved a name, cancel it now (EndImport without Made), so that the
+		// name is free for the caller's next attempt. In any other case, or if this fails, Decide
+		// cancels it a moment later.
 		if i.Name != "" {
 			_, _ = s.propose(ctx, catalog.EndImport{ID: i.ID, Token: i.Token})
 		}
 		return err
 	}
 
-	// A barrier succeeds once the new replica leads and has committed an entry.
+	// Barrier commits an empty entry, so it succeeds once the new replica leads.
 	err = s.retry(ctx, func() error { return s.cfg.Engine.Barrier(ctx, i.ID) })
 	if err != nil {
 		return err
@@ -200,7 +209,8 @@ func (s *Steward) importState(ctx context.Context, i *catalog.Import, until int6
 	return ImportEnded(s.cfg.Meta.View(), i.ID, r, err)
 }
 
-// ImportReserved turns the result of catalog.BeginImport into the id of the new group.
+// ImportReserved returns the id of the new group from r, the result of catalog.BeginImport. err is
+// the error of proposing that command.
 func ImportReserved(r catalog.Result, err error) (wire.GroupID, error) {
 	if err != nil {
 		return 0, err
@@ -214,9 +224,9 @@ func ImportReserved(r catalog.Result, err error) (wire.GroupID, error) {
 	return wire.GroupID(r.Value), nil
 }
 
-// ImportEnded turns the result of catalog.EndImport into the result of the import. view must be
-// taken after the command. A refusal counts as success if the group exists: an earlier attempt was
-// applied and its answer was lost.
+// ImportEnded returns the outcome of an import, given the result r and the error of proposing
+// catalog.EndImport. view must be a catalog from after that command. A refusal counts as success if
+// the group exists, because then an earlier attempt was applied and only its answer was lost.
 func ImportEnded(view *catalog.View, id wire.GroupID, r catalog.Result, err error) error {
 	if err != nil {
 		return &wire.Error{
@@ -245,11 +255,11 @@ func ImportRetries(err error) bool {
 		refused.Code != wire.CodeQuarantined
 }
 
-// awaitVoters waits until a new group has all its wanted voters.
+// awaitVoters waits until a new group has all the voters that are planned for it, or is deleted.
 func (s *Steward) awaitVoters(ctx context.Context, id wire.GroupID) error {
-	// Placed reports whether the group has its wanted members. Its answer depends on the topology,
-	// so it is asked only once for each version of that. CodeNoLeader is returned only because
-	// retry repeats after it.
+	// Placed reports whether the group has its planned members. Its answer can change only with the
+	// catalog's topology, so it is asked only once for each version of that. The error below has
+	// CodeNoLeader only because that code makes retry try again.
 	checkedVersion := uint64(0)
 	return s.retry(ctx, func() error {
 		v := s.cfg.Meta.View()
@@ -295,8 +305,9 @@ func (s *Steward) retry(ctx context.Context, do func() error) error {
 	}
 }
 
-// Gate wraps validate, which may be nil, so that it refuses all commands until the import of group
-// id has finished. An unfinished import can be cancelled, which would lose acknowledged commands.
+// Gate wraps validate, a function that checks commands for group id and may be nil. The result also
+// refuses all commands until the group's import has finished. An unfinished import can be
+// cancelled, which would lose acknowledged commands.
 func Gate(view func() *catalog.View, id wire.GroupID, validate func([]byte) error) func([]byte) error {
 	return func(command []byte) error {
 		if !placement.Open(view(), id) {

@@ -1,11 +1,19 @@
-// Command s3server is the server of S3 that the scripts for the packages and the chart back up to.
-// It keeps the bucket "backups" in memory, and prints its address.
+// Command s3server is a fake S3 server. The scripts that test the release packages and the Helm
+// chart use it as the destination of backups. It keeps one bucket, "backups", in memory, and prints
+// its address.
 //
 //	s3server [-days N] [-page-time DURATION] [-latency DURATION] ADDRESS CERTIFICATE KEY
 //
-// It is as restrictive as the strictest providers. It speaks only TLS and deletes only one key at a
-// time. Unless it is called by its IP address, it demands the bucket's name in the host. It wants
-// the key id "trial", and checks no signatures.
+// It is as restrictive as the strictest providers:
+//
+//   - It speaks only TLS.
+//   - It refuses to delete several keys in one request.
+//   - It demands the bucket's name in the host name and not in the path, unless it is called by its
+//     IP address.
+//
+// It accepts only the access key id "trial", but checks no signatures. The flags make it imitate an
+// old or slow bucket: -days adds that many days of made-up objects to the listings, and the other
+// two add delays.
 package main
 
 import (
@@ -50,9 +58,10 @@ func run(age s3age.Age, args []string) error {
 	}
 	fmt.Println(l.Addr())
 	s3 := gofakes3.New(backend).Server()
-	// If any flag is set, imitate a bucket that is slow or has a long history.
-	if young := s3; age != (s3age.Age{}) {
-		s3 = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { age.Serve(w, r, young) })
+	// If any flag is set, put age.Serve in front of the server, to add the made-up objects and
+	// the delays.
+	if plain := s3; age != (s3age.Age{}) {
+		s3 = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { age.Serve(w, r, plain) })
 	}
 	return http.ServeTLS(l, restrict(s3), args[1], args[2])
 }
@@ -71,10 +80,12 @@ func restrict(s3 http.Handler) http.HandlerFunc {
 		case !strings.Contains(r.Header.Get("Authorization"), "Credential=trial/"):
 			refuse(http.StatusForbidden, "InvalidAccessKeyId")
 		case r.URL.Query().Has("delete"):
+			// This is DeleteObjects, which deletes several keys.
 			refuse(http.StatusNotImplemented, "NotImplemented")
 		case ip.IsValid():
 			s3.ServeHTTP(w, r)
 		case strings.HasPrefix(r.Host, bucket+"."):
+			// The fake server expects the bucket's name in the path, so move it there.
 			r.URL.Path = "/" + bucket + r.URL.Path
 			s3.ServeHTTP(w, r)
 		default:

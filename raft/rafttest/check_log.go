@@ -7,16 +7,18 @@ import (
 )
 
 // logMatching checks that two logs which hold an entry with the same index and term are identical
-// up to it (thesis figure 3.2). It need not compare whole logs. It is enough that a position, which
-// is an index and a term, always has the same entry and the same term in the entry before it. The
-// rest follows by induction. So logMatching maps each position to those two facts.
+// up to that entry (figure 3.2 of Ongaro's thesis on Raft). It need not compare whole logs. A
+// position is an index and a term. It is enough that each position always has the same entry, and
+// the same term in the entry before it. The rest follows by induction. So logMatching maps each
+// position to those two facts.
 //
 // Each check in this file is called with every Event of a test, and with the Model, which tracks
 // what is known of each replica. A Replica has these fields:
 //
 //   - Durable is its log on the disk, and View is that log with the writes in flight. Both hold a
-//     fingerprint (Mark) for each entry.
-//   - Now is its role, term and commit index, and Was is the same before the last EventState.
+//     Mark for each entry, which is a fingerprint that includes the entry's term and kind.
+//   - Now is its role, term and commit index. An EventState reports a change of those, and Was has
+//     their values before the last such event.
 type logMatching map[position]link
 
 type position struct {
@@ -24,8 +26,8 @@ type position struct {
 	term  wire.Term
 }
 
-// link is the entry first seen at a position, the term of its predecessor, and the node that
-// had it.
+// link describes the entry that was first seen at a position: its fingerprint, the term of the
+// entry before it, and the node that had it.
 type link struct {
 	fingerprint Mark
 	previous    wire.Term
@@ -74,7 +76,8 @@ type stateMachineSafety struct {
 	next    map[wire.NodeID]wire.Index
 }
 
-// observe checks an applied entry or a moved commit index.
+// observe checks an applied entry or a moved commit index. It also notes where a replica must
+// continue to apply after a start (e.Index is its applied index) or after installing a snapshot.
 func (c *stateMachineSafety) observe(m *Model, e *Event) error {
 	switch e.Kind {
 	case EventStart:
@@ -89,8 +92,8 @@ func (c *stateMachineSafety) observe(m *Model, e *Event) error {
 	return nil
 }
 
-// committed compares the entries that a replica has just committed with m.Committed, which has the
-// first entry that any replica has committed at each index.
+// committed compares the entries that a replica has just committed with m.Committed. For each
+// index, that list has the entry of the replica that committed the index first.
 func (c *stateMachineSafety) committed(m *Model, e *Event) error {
 	r := m.Replica(e.Node)
 	if r.Now.Commit > r.View.Last() {
@@ -105,6 +108,8 @@ func (c *stateMachineSafety) committed(m *Model, e *Event) error {
 	return nil
 }
 
+// apply checks that an applied entry is the replica's next, is committed, and equals what other
+// replicas have applied at its index.
 func (c *stateMachineSafety) apply(m *Model, e *Event) error {
 	i, fingerprint := e.Entry.Index, fingerprintOf(&e.Entry)
 	if want := c.next[e.Node]; i != want {
@@ -143,7 +148,8 @@ func durableApply(m *Model, e *Event) error {
 }
 
 // oneChange checks that a leader appends a membership change only after both the previous change
-// and an entry of its own term are committed (thesis section 4.1 and its correction).
+// and an entry of its own term are committed. The first rule is in section 4.1 of the thesis, and
+// the second in its author's later correction.
 func oneChange(m *Model, e *Event) error {
 	r := m.Replica(e.Node)
 	if e.Kind != EventWrite || !isLeader(r.Now) {

@@ -1,10 +1,10 @@
 // Package audit writes a node's audit log: who did what, from where, and with what outcome.
 // docs/reference/access.md describes its lines.
 //
-// Log.Write never waits, so a disk that hangs or is full delays no request. What cannot be kept is
-// counted, and a later line says how much. The log has three files, each with a queue and a
-// rotation of its own, so that no client can push an administrator's changes out. Give one Log to
-// both servers of a node:
+// Log.Write never blocks, so a disk that hangs or is full delays no request. Events that cannot be
+// queued or written are dropped and counted, and a later line gives the count. The log has three
+// files, each with its own queue and rotation. So a client that causes many events cannot displace
+// the record of an administrator's changes. Give one Log to both servers of a node:
 //
 //	log, err := audit.Open("/var/log/flotilla", audit.Options{})
 //	node, err := server.Open(ctx, cfg, server.Config{Audit: log})
@@ -19,7 +19,7 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// Kind is the category of an Event. It selects the file.
+// Kind is the category of an Event. It determines the file to which the event is written.
 type Kind string
 
 // The kinds.
@@ -48,15 +48,16 @@ const (
 	Unknown = "unknown"
 )
 
-// Event is one line of the log. It must hold no value of a key, no password and no token.
+// Event is one line of the log. It must never contain a stored value, a password or a token.
 type Event struct {
 	Kind Kind `json:"event"`
 	// Action is what was asked for, such as "keyspace delete" or "UserAdd".
 	Action   string `json:"action"`
 	Keyspace string `json:"keyspace,omitempty"`
-	// Target is what the action names besides the keyspace.
+	// Target is the object of the action, if there is one besides the keyspace.
 	Target string `json:"target,omitempty"`
-	// Keys are those that a write names, and Revision is the keyspace's after it.
+	// Keys are the keys that a write changes, and Revision is the keyspace's revision after
+	// the write.
 	Keys     []Key `json:"keys,omitempty"`
 	Revision int64 `json:"revision,omitempty"`
 	Caller
@@ -76,12 +77,14 @@ type Caller struct {
 	// Port is "native", "http" or "etcd". From is the client's address.
 	Port string `json:"port"`
 	From string `json:"from"`
-	// Role is that of a certificate of the cluster, as pki.Rights.String has it, or "node N". It is
-	// "foreign" for another certificate, and "none" without one.
+	// Role comes from the caller's certificate. For a client's certificate from the cluster's CA,
+	// it is the rights in it, as pki.Rights.String formats them. For a node's certificate it is
+	// "node N". It is "foreign" for any other certificate, and "none" without one. Serial is the
+	// certificate's serial number. Subject is set only for a foreign certificate.
 	Role    string `json:"role"`
 	Serial  string `json:"serial,omitempty"`
 	Subject string `json:"subject,omitempty"`
-	// User is the user of a login at the etcd port.
+	// User is the name under which the caller has logged in at the etcd port.
 	User string `json:"user,omitempty"`
 }
 
@@ -107,10 +110,11 @@ func CallerOf(port, from string, cert *x509.Certificate, own bool) Caller {
 // handshakeAction is the action of a refused handshake.
 const handshakeAction = "handshake"
 
-// HandshakeFailed logs a failed handshake with a listener of package pki, if the cause was the
-// caller's certificate. It does not log other failures, because they are not refusals: port scans,
-// health checks and callers that do not trust this node.
+// HandshakeFailed logs a failed TLS handshake at a listener of package pki, if the listener has
+// refused the caller's certificate. Other failures are not refusals, and are not logged. They come
+// from port scans, health checks, and callers that do not trust this node.
 func (l *Log) HandshakeFailed(port string, from net.Addr, why error) {
+	// shown is the refused certificate. It has not been accepted, so CallerOf must not trust it.
 	if shown := pki.RefusedCertificate(why); shown != nil {
 		l.Write(Event{
 			Kind:    Refusal,
@@ -122,7 +126,8 @@ func (l *Log) HandshakeFailed(port string, from net.Addr, why error) {
 	}
 }
 
-// maxText bounds each text of a line, because clients choose most of them.
+// maxText is the length in bytes to which each text of an Event is cut, because clients choose most
+// of those texts.
 const maxText = 512
 
 func (e *Event) cutTexts() {

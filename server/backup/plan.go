@@ -17,24 +17,29 @@ import (
 // moment. The zero moment stands for the latest state. Assemble turns a plan into an archive, and
 // Saved hands out its groups one by one.
 //
-// A piece is one stored part of a group's history. A keyspace is stored as bases (its whole state
-// at one log index) and changes (the commands after that). A base with the changes that follow it
-// without a gap is a chain. All pieces of one group under one name are a history. The groups that
-// are not keyspaces, including the catalog, are stored as snapshots.
+// A piece is one stored part of a group's history, and its First and Last are the times that it
+// covers. A keyspace is stored as bases (its whole state at one log index) and changes (the
+// commands after that). A base with the changes that follow it without a gap is a chain. All pieces
+// of one group under one name are a history. The groups that are not keyspaces, including the
+// catalog, are stored as snapshots. In the catalog, those groups have an empty Name.
+//
+// A watermark records up to which log index (To) a keyspace was once uploaded. It reveals a history
+// that has lost its last pieces.
 //
 // newPlan makes a plan in three steps:
 //  1. It finds the saved catalog of the moment, which says which groups existed.
 //  2. It finds a chain for each keyspace, and a snapshot for each other group. It skips keyspaces
-//     with a temporary name (Group.Until is not 0), which belong to a restore in place.
-//  3. It adds remarks on what may be missing. The watermarks tell it how far the backup of each
-//     keyspace is known to have been complete.
+//     with a temporary name (Group.Until is not 0). The restore of a single keyspace gives such
+//     names to the new group before the swap, and to the old group after it.
+//  3. It adds remarks on what may be missing.
 //
 // A group of the catalog that is in neither keyspaces nor snapshots is left out, and counts as
 // deleted.
 type plan struct {
 	*Reader
-	moment    Moment
-	catalog   savedCatalog // The catalog at the moment.
+	moment  Moment
+	catalog savedCatalog // the catalog at the moment; its field saved is when it was stored
+	// newest is the latest usable catalog in the backup.
 	newest    savedCatalog
 	keyspaces map[wire.GroupID]*keyspaceSource
 	snapshots map[wire.GroupID]piece
@@ -44,8 +49,9 @@ type plan struct {
 	remarks    []remark
 }
 
-// remark is a sentence for Assembled.Lacking. It is about one group, or about the cluster if group
-// is 0. A remark with a fault makes the archive partial, and one without is only a warning.
+// remark is a sentence that tells the operator what the restore lacks (Assembled.Lacking). It is
+// about one group, or about the cluster if group is 0. A remark with a fault marks the archive as
+// incomplete, and one without is only a warning.
 type remark struct {
 	group wire.GroupID
 	text  string
@@ -87,16 +93,18 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time, need scope) (*plan, 
 		return nil, err
 	}
 
-	// An error is tolerated: without watermarks, less of the backup counts as complete.
+	// Ignore an error. Without watermarks the restore still works, but can confirm less of the
+	// backup as complete.
 	p.watermarks, _, _ = readWatermarks(ctx, r.bucket, r.cluster)
+	// historiesFor sets tookInventory if it reads the inventory instead of listing the bucket.
 	r.tookInventory = false
 	histories, err := r.historiesFor(ctx, "", need)
 	if err != nil {
 		return nil, err
 	}
 
-	// Report the packs (objects with the recent pieces of many keyspaces) whose index could not be
-	// read. A pack that the bucket did not deliver is always a fault. For the others,
+	// Report the packs (objects with the recent pieces of many keyspaces) whose table of contents
+	// could not be read. A pack that the bucket did not deliver is always a fault. For the others,
 	// checkUnreadablePacks decides below whether they matter.
 	for _, key := range slices.Sorted(maps.Keys(r.unreadable)) {
 		if err := r.unreadable[key]; errors.Is(err, errUndelivered) {
@@ -106,7 +114,8 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time, need scope) (*plan, 
 		}
 	}
 
-	// A name is mixed if its folder has pieces from two different histories of the cluster.
+	// Leave out the keyspaces whose folder is "mixed": it has pieces from two diverging histories
+	// of the cluster. mixed has an error for each such name.
 	histories, mixed := r.withoutMixed(ctx, histories, p.moment)
 	for _, name := range slices.Sorted(maps.Keys(mixed)) {
 		id, _ := p.catalog.Keyspace(name)
@@ -123,18 +132,21 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time, need scope) (*plan, 
 			}
 		}
 	}
+	// The moment is before the backup began if no keyspace and no catalog was saved by then.
 	if !at.IsZero() && len(p.keyspaces) == 0 && savedBy(snapshots[wire.MetadataGroup], at) == 0 {
 		return nil, fmt.Errorf("%w: it has nothing as early as %s", ErrNoMoment, formatTime(at.UnixMilli()))
 	}
 
+	// Add remarks for chains that end too early, for packs that may hold missing writes, and for
+	// snapshots whose times are in doubt.
 	p.checkEnds()
 	p.checkUnreadablePacks()
 	p.checkSnapshotTimes(snapshots)
 	return p, nil
 }
 
-// checkUnreadablePacks adds a fault if a pack whose index cannot be read may have writes that a
-// keyspace needs for the moment.
+// checkUnreadablePacks adds a fault if a pack whose table of contents cannot be read may have
+// writes that a keyspace needs for the moment.
 func (p *plan) checkUnreadablePacks() {
 	at := p.moment.Time
 	for g := range p.catalog.Live() {
@@ -155,8 +167,9 @@ func (p *plan) checkUnreadablePacks() {
 	}
 }
 
-// findCatalog sets p.newest, and p.catalog to the catalog of the moment. Access rules are not
-// rolled back with the catalog, so that revoked certificates and distrusted CAs stay out.
+// findCatalog sets p.newest, and p.catalog to the catalog of the moment. The access rules, which
+// say which certificates and CAs ("trust") are accepted, are not rolled back with the catalog. So a
+// certificate that has been revoked since, or a CA that is no longer trusted, stays refused.
 func (p *plan) findCatalog(ctx context.Context, catalogs []piece) error {
 	newest, faults, err := p.lastCatalog(ctx, catalogs)
 	for _, fault := range faults {
@@ -183,9 +196,8 @@ func (p *plan) findCatalog(ctx context.Context, catalogs []piece) error {
 	}
 
 	// Bring the access rules up to date. A group that still has its name gets its newest rules. A
-	// keyspace that was deleted or replaced since admits only the clients that all of these admit:
-	// its rules at the moment, its last saved rules, and those of the keyspace that has the
-	// name now.
+	// keyspace that was deleted or replaced since gets the intersection of three sets of rules: its
+	// rules at the moment, its last saved rules, and those of the keyspace that has its name now.
 	for i := range p.catalog.Groups {
 		g := &p.catalog.Groups[i]
 		if now, _ := newest.FindGroup(g.ID); g.ID == wire.MetadataGroup || now.Name == g.Name && !g.Deleted {
@@ -207,10 +219,13 @@ func (p *plan) findCatalog(ctx context.Context, catalogs []piece) error {
 }
 
 // fitAccessToLevel makes the catalog v valid again after it has received the access rules of
-// newest, which may date from after an upgrade. v keeps its upgrade level, so that the version of
-// that moment can run the restored cluster. For a level before 0.5, the fields that 0.5 has added
-// are therefore cleared, and all revocations go into the one list Access.Revoked. If they do not
-// fit there, v takes the level of newest instead.
+// newest, which may date from after an upgrade. A catalog's upgrade level says which release's
+// features it may use. v keeps its level, so that the release of that moment can run the restored
+// cluster.
+//
+// For a level before 0.5, the fields that 0.5 has added are therefore cleared: Origin, Issuers and
+// RevokedNames. All revocations go into the one list Access.Revoked of group 0. If they do not fit
+// there, v takes the level of newest (Finalized) instead.
 func fitAccessToLevel(v, newest *catalog.View) {
 	if v.Level() >= level.Version05 {
 		return
@@ -230,11 +245,12 @@ func fitAccessToLevel(v, newest *catalog.View) {
 	meta.Revoked, meta.RevokedNames = all, nil
 }
 
-// byName returns the histories that can have the state of each keyspace of the catalog, and warns
-// of those that the catalog does not know.
+// byName groups the histories by the name of the keyspace that they may restore. It adds a warning
+// for each history that the catalog does not account for, and collects the later ones in p.later.
 func (p *plan) byName(histories []*keyspaceHistory) map[string][]*keyspaceHistory {
 	byName := map[string][]*keyspaceHistory{}
 	for _, history := range histories {
+		// e has the history's group and name. earlier says that the moment is not the latest state.
 		e, earlier := history.pieces[0].extent, !p.moment.Time.IsZero()
 		switch g, _ := p.catalog.FindGroup(e.Group); {
 		case g.Name == e.Name && g.Until == 0, earlier && g.FormerName == e.Name:
@@ -267,6 +283,7 @@ func isLater(e extent, view *catalog.View) bool {
 	return !known || exists && owner < e.Group
 }
 
+// existedByMoment reports whether history has a piece from the moment or before.
 func (p *plan) existedByMoment(history *keyspaceHistory) bool {
 	return p.moment.Time.IsZero() ||
 		slices.ContainsFunc(history.pieces, func(x piece) bool {
@@ -284,11 +301,12 @@ func (p *plan) mayHaveExisted(history *keyspaceHistory) bool {
 }
 
 // findKeyspace adds a keyspace's chain to the plan, or a remark that says why it has none. shipped
-// is an index that the backup is known to have reached for the keyspace, or 0.
+// is the log index of the keyspace's watermark, or 0.
 //
-// A keyspace without a chain gets only a warning if it still waits for its first base. That also
-// holds for an earlier moment, whose catalog may have keyspaces that were created afterwards. If
-// shipped is not 0, or if there are changes, then a base has existed and is lost, which is a fault.
+// A missing chain is only a warning if the keyspace's first base was never uploaded. If shipped is
+// not 0, or if there are changes, then a base has existed and is lost, which is a fault. It is also
+// only a warning if the keyspace's backup begins after the moment. That can happen because the
+// catalog that is used may have been saved after the moment.
 func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceHistory, shipped wire.Index) {
 	if len(histories) > 0 && !slices.ContainsFunc(histories, p.existedByMoment) {
 		p.addWarning(id, "keyspace %s is left out: its backup begins after that time", name)
@@ -307,16 +325,20 @@ func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceH
 		p.addFault(id, fmt.Errorf("keyspace %s is left out: %w", name, explainTimes(histories, p.moment, err)))
 		return
 	case c.afterGap != nil && p.moment.Time.IsZero():
+		// The backup has later changes, but some before them are missing. Restore up to the gap.
 		p.addFault(id, fmt.Errorf("keyspace %s ends early: %w", name, c.gapError()))
 	}
 
+	// A wrong clock may hide that a later keyspace had the name at the moment.
 	if err := checkSuccessors(histories, c, p.moment.Time); err != nil {
 		p.addFault(id, err)
 	}
 	p.keyspaces[id] = &keyspaceSource{historyOf(histories, c), c, p.tookInventory}
 }
 
-// chainOf is like chooseChain, but for the latest state it also accepts a chain that ends at a gap.
+// chainOf returns the chain with which to restore the moment. For the latest state, that is the
+// chain from the newest base, even if it ends at a gap. Otherwise chooseChain decides, which
+// accepts no such gap.
 func (p *plan) chainOf(histories []*keyspaceHistory) (chain, error) {
 	if p.moment.Time.IsZero() && len(histories) > 0 {
 		if c, found := histories[0].newestChain(); found {
@@ -352,6 +374,8 @@ func (p *plan) findSnapshot(ctx context.Context, id wire.GroupID, snapshots []pi
 			return err
 		}
 		p.snapshots[id] = s
+		// Say from when the state is, unless this is the newest snapshot and is not after
+		// the moment.
 		if savedByMoment == 0 || i+1 < len(snapshots) {
 			p.addWarning(id, "group %d, which is not a keyspace, is as it was at %s", id, formatTime(s.Last))
 		}
@@ -361,8 +385,9 @@ func (p *plan) findSnapshot(ctx context.Context, id wire.GroupID, snapshots []pi
 	return nil
 }
 
-// leftOut returns the groups of the catalog that the archive omits. A catalog must route the keys
-// of kv somewhere, so if all groups of kv are lost, one of them stays, empty.
+// leftOut returns the groups of the catalog that the archive omits. The catalog must route each
+// shard of the kv store to some group. So if all groups that have shards are lost, one of them is
+// not left out, and is restored empty.
 func (p *plan) leftOut() (ids []wire.GroupID) {
 	for g := range p.catalog.Live() {
 		if _, saved := p.snapshots[g.ID]; !saved && p.keyspaces[g.ID] == nil && g.ID != wire.MetadataGroup {
@@ -370,6 +395,7 @@ func (p *plan) leftOut() (ids []wire.GroupID) {
 		}
 	}
 	shards := p.catalog.Routing.Shards[:]
+	// Check whether the groups of all shards are in ids.
 	if !slices.ContainsFunc(shards, func(id wire.GroupID) bool { return !slices.Contains(ids, id) }) {
 		return slices.DeleteFunc(ids, func(id wire.GroupID) bool { return id == shards[0] })
 	}

@@ -17,18 +17,29 @@ import (
 )
 
 const (
-	// A survey is one round of asking all nodes for their disk space. A node that has little space
-	// runs one every shortageInterval. Status trusts a survey until it is shortageAge old.
+	// This file reports a shortage of disk space, in the status and in the log. It refuses no
+	// write itself.
+	//
+	// A survey is one round of asking all nodes for their disk space (diskspace.go). Each node
+	// answers with a diskReport, which has its headroom: the disk space that keyspaces may still
+	// use. A large keyspace may use less of that than a small one (headroomFor). A keyspace may not
+	// grow if some voter has no headroom for it, and no majority of its voters is known to have
+	// some. Its puts and lease grants are then refused. A shortage is a time in which that holds
+	// for any keyspace.
+	//
+	// A node that has little space runs a survey every shortageInterval. The status ignores a
+	// survey that is older than shortageAge.
 	shortageInterval = time.Second
 	shortageAge      = 3 * shortageInterval
-	// A shortage has ended when every keyspace has been allowed to grow for shortageEndsAfter. Free
-	// space fluctuates near the threshold, and the log should not flap.
+	// The end of a shortage is logged only when every keyspace has been allowed to grow for
+	// shortageEndsAfter. Free space fluctuates near the threshold, and each fluctuation should not
+	// be logged.
 	shortageEndsAfter = 10 * time.Second
 	// namedLargest is how many of the largest keyspaces a finding names.
 	namedLargest = 3
 )
 
-// Findings returns what is wrong with the keyspaces at this node. It does not block.
+// Findings returns the problems of the keyspaces at this node, for the status. It does not block.
 func (n *Node) Findings() []protocol.Finding {
 	return slices.Concat(
 		n.shortageFindings(),
@@ -40,21 +51,15 @@ func (n *Node) Findings() []protocol.Finding {
 	)
 }
 
-// refusedGrowth returns the names of the keyspaces that may not grow for lack of disk space, and
-// the reports of those of their voters that lack space. The caller must not change the results.
-//
-// It judges by the last survey (diskspace.go), in which each node has reported its headroom: the
-// disk space that keyspaces may still use. A large keyspace may use less of that than a small one
-// (headroomFor). A keyspace may not grow if some voter has no headroom for it, and no majority of
-// its voters is known to have some. Its puts and lease grants are then refused. A shortage is a
-// time in which that holds for any keyspace.
-//
-// This file only reports a shortage, in the status and in the log. It refuses no write itself.
+// refusedGrowth returns the names of the keyspaces that may not grow, according to the last survey.
+// It also returns the reports of those of their voters that are short of space. The caller must not
+// change the results.
 func (n *Node) refusedGrowth() (refused map[flotilla.GroupID]string, short map[flotilla.NodeID]diskReport) {
 	disk := &n.leases.diskSpace
 	disk.mu.Lock()
 	reports, at := disk.reports, disk.surveyedAt
 	disk.mu.Unlock()
+	// There is nothing to report if the survey is outdated, or if no node lacks space.
 	if time.Since(at) > shortageAge ||
 		!slices.ContainsFunc(slices.Collect(maps.Values(reports)), diskReport.lacksSpace) {
 		return nil, nil
@@ -74,10 +79,11 @@ func (n *Node) refusedGrowth() (refused map[flotilla.GroupID]string, short map[f
 		if quorumHasSpace(reports, k.Group, entry.Members.Voters, func(headroom int64) bool { return headroom > 0 }) {
 			continue
 		}
-		// Report a shortage only if a majority of the voters has answered the survey. A node gets
-		// no answers if it is cut off, or if its disk is too full to store the cluster's new epoch.
-		// It then knows only its own space, and leaves the report to the others. The rule does not
-		// apply while the cluster may have nodes of version 0.2, which never answer.
+		// Report a shortage only if a majority of the voters has answered the survey. This node
+		// gets no answers if it is cut off. It also gets none if its disk is too full to store the
+		// cluster's new epoch, because peers refuse a node with an old epoch. It then knows only
+		// its own space, and leaves the report to the others. The rule applies only once the
+		// cluster is upgraded beyond version 0.2, whose nodes never answer.
 		if upgraded && !majorityAnswered(reports, entry.Members.Voters) {
 			continue
 		}
@@ -101,7 +107,8 @@ type shortage struct {
 	short      map[flotilla.NodeID]diskReport
 }
 
-// shortageFindings returns the fault growth_refused while a keyspace may not grow.
+// shortageFindings returns the finding growth_refused while some keyspace may not grow, and
+// otherwise nil.
 func (n *Node) shortageFindings() []protocol.Finding {
 	refused, short := n.refusedGrowth()
 	if len(refused) == 0 {
@@ -128,8 +135,8 @@ func (n *Node) shortageFindings() []protocol.Finding {
 		largestNames = append(largestNames, names[g])
 	}
 
-	// The text has no figures, so that all nodes say the same and status shows it once. The list of
-	// refused keyspaces comes last, because a long text may be cut off.
+	// The text has no numbers, so that all nodes produce the same text and the status shows it only
+	// once. The list of refused keyspaces comes last, because a long text may be cut off.
 	text := phrase.Of("disks are nearly full on %s", phrase.Nodes(slices.Collect(maps.Keys(short))))
 	if largestNames != nil {
 		text = phrase.Of("%s (largest there: %s)", text, phrase.Keyspaces(largestNames))
@@ -139,6 +146,7 @@ func (n *Node) shortageFindings() []protocol.Finding {
 	return []protocol.Finding{emit.Finding(findings.GrowthRefused, text, serving.DisksFull.Next)}
 }
 
+// majorityAnswered reports whether reports has an answer from a majority of the nodes ids.
 func majorityAnswered(reports map[flotilla.NodeID]diskReport, ids []flotilla.NodeID) bool {
 	return voters.Count(ids, func(id flotilla.NodeID) voters.Facts {
 		_, answered := reports[id]

@@ -17,7 +17,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Client talks to one cluster. See the package comment; Dial makes one.
+// Client is a client of one cluster. Use Dial to make one. The package comment describes its use.
+//
+// It reaches the nodes over QUIC, all from one UDP socket. It starts from the configured endpoints,
+// and then learns the routes, which say where each group is served. Its state for one node is
+// called a peer.
 type Client struct {
 	endpoints []string
 	tls       *tls.Config
@@ -26,13 +30,15 @@ type Client struct {
 	// names caches the addresses that the nodes' host names resolve to.
 	names dnscache.Cache
 
-	// ctx ends when the client closes; tasks are the goroutines that Close joins.
+	// ctx ends when the client closes, and end cancels it. tasks counts the goroutines for which
+	// Close waits.
 	ctx   context.Context
 	end   context.CancelCauseFunc
 	tasks sync.WaitGroup
 
-	// cluster holds the id of the client's cluster. otherCluster is signalled when a node of
-	// another one is refused.
+	// cluster holds the id of the client's cluster. The client refuses a node that belongs to a
+	// different cluster, and then signals otherCluster, in case the cluster was restored
+	// (followRestores).
 	cluster      atomic.Value
 	otherCluster chan struct{}
 	// anyCluster makes the client accept nodes of any cluster, for a caller that compares the
@@ -40,18 +46,20 @@ type Client struct {
 	anyCluster bool
 
 	routes atomic.Pointer[routes]
-	cursor atomic.Uint64 // where anyPeer begins to look, so that equally good peers share the load
+	cursor atomic.Uint64 // rotates anyPeer's choice, so that equally good peers share the load
 	stale  chan struct{} // asks refreshRoutesLoop for fresh routes
-	// changedAt is the node that confirmed the last change to the cluster. The next Status asks it,
-	// because others may not have applied that yet.
+	// changedAt is the node that confirmed the client's last administrative change. The next call
+	// of Status asks that node, because others may not have applied the change yet.
 	changedAt atomic.Pointer[peer]
 
 	mu struct {
 		sync.Mutex
-		closed   bool
-		peers    map[string]*peer
+		closed bool
+		peers  map[string]*peer
+		// A session lets a group recognize a retried write, so that it is applied only once.
 		sessions map[wire.GroupID]*session
 	}
+	// once makes Close run only once, and err is its result.
 	once sync.Once
 	err  error
 }
@@ -66,19 +74,20 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 	c.names.Add(dnscache.EntriesOf(ctx))
 	r, err := c.firstView(ctx, protocol.KindRoutes)
 	if err != nil {
-		_ = c.Close() // what failed first is what matters
+		_ = c.Close() // the error of the dial is the one to report
 		return nil, noEffectError("dial", nil, err)
 	}
 	c.setRoutes(newRoutes(r.Routes, c.endpoints))
 	c.spawn(c.refreshRoutesLoop)
+	// watch retries the calls that wait for a node which no longer leads.
 	c.spawn(c.watch)
 	c.spawn(c.followRestores)
 	return c, nil
 }
 
 // Direct returns a client for administrative requests that must be answered by the given endpoints
-// and no other node. Unlike Dial it learns no routes, and so needs no node that serves. It connects
-// with its first request, and cannot read or write keys.
+// and no other node. Unlike Dial it learns no routes, so it works even if no node is serving yet.
+// It connects with its first request, and cannot read or write keys.
 func Direct(cfg Config) (*Client, error) { return newClient(cfg) }
 
 // newClient makes a client that knows only its endpoints.
@@ -123,10 +132,10 @@ func newClient(cfg Config) (*Client, error) {
 	return c, nil
 }
 
-// withRefusal adds to a timeout error that some endpoint has refused the client, because of
-// certificates or overload. Such a refusal explains more than the silence of the other endpoints.
-// If err is no timeout, or already holds such a refusal or another answer of a node, it is returned
-// unchanged.
+// withRefusal improves a timeout error. If some endpoint has refused the client because of
+// certificates or overload, it adds that refusal, which explains more than the silence of the other
+// endpoints. It returns err unchanged if err is no timeout, or already contains such a refusal or
+// any other answer of a node.
 func (c *Client) withRefusal(err error) error {
 	if !errors.Is(err, context.DeadlineExceeded) || isAuth(err) || isOverloaded(err) || wire.CodeOf(err) != 0 {
 		return err
@@ -146,7 +155,8 @@ func (c *Client) refusedByAll() bool {
 	})
 }
 
-// spawn runs fn in a goroutine that Close joins; it refuses when the client is closed.
+// spawn runs fn in a goroutine for which Close waits. If the client is closed, it does nothing and
+// returns false.
 func (c *Client) spawn(fn func()) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -173,7 +183,8 @@ func (c *Client) Close() error {
 				cn.fail(ErrClosed)
 			}
 		}
-		// c.ctx cancels a pending dial, and no dial can start a connection once closed is set.
+		// This wait is short. Ending c.ctx has canceled any pending dial, and no dial can start a
+		// connection once closed is set.
 		c.tasks.Wait()
 		c.names.Close()
 		c.err = errors.Join(c.transport.Close(), ignoreClosed(c.socket.Close()))

@@ -47,8 +47,8 @@ func (c *Client) makeKeyspace(ctx context.Context, op *longOp) (Imported, error)
 }
 
 // ExportKeyspace writes a file for `etcdutl snapshot restore` to w, and returns its revision. The
-// file has every write that was acknowledged before the call. It gives up like ImportKeyspace. If w
-// blocks for ten seconds, the node cuts it off.
+// file has every write that was acknowledged before the call. It gives up when ctx ends, or after
+// 30 seconds without progress. If w blocks for ten seconds, the node ends the export.
 //
 // After an error, discard the output. An unknown name is ErrNotFound. An error of w is returned
 // unchanged.
@@ -59,15 +59,18 @@ func (c *Client) ExportKeyspace(ctx context.Context, name string, w io.Writer) (
 }
 
 // longOp is an import or an export of a keyspace, or another operation that may take long. It runs
-// on a connection of its own:
+// on a connection of its own, called a link:
 //  1. The client sends one request.
 //  2. For an import, the node asks for the file, and the client uploads what it reads from op.from.
 //     For an export, the node sends chunks, which the client writes to op.to.
-//  3. A last reply has the outcome.
+//  3. A last reply has the result.
 //
-// Two flags decide what follows a failure. If sent is set, the change may have been made, so the
-// outcome is unknown unless the node has clearly refused. If begun is set, a part of the file was
-// read or written, which cannot be repeated. With neither, the client may try another node.
+// Two flags decide what follows a failure. If sent is set, the node has received enough to make the
+// change. It is then unknown whether the change was made, unless the node has clearly refused. If
+// begun is set, a part of the file was read or written, which cannot be repeated. With neither, the
+// client may try another node.
+//
+// exportTimeout, connectExport and ReplyExport serve all these operations, not only exports.
 type longOp struct {
 	keyspaceOp protocol.Keyspace
 	// command, if set, names an administrative command that has no time limit (ops.Untimed). It is
@@ -105,7 +108,7 @@ func (op *longOp) operation() *ops.Op { return requestop.Of(op.request()) }
 
 // isFinal reports whether op is a command, and was refused for a reason that another node would
 // give too. The node has waited and retried before it refused, so another try would only delay the
-// error message.
+// error message. The codes listed below are those that another node or a later try may not meet.
 func (op *longOp) isFinal(refusal *wire.Error) bool {
 	if op.command == "" || refusal == nil {
 		return false
@@ -126,13 +129,14 @@ func (c *Client) runLongOp(ctx context.Context, op *longOp) error {
 	}
 	defer end()
 
+	// diskFaults counts, for each node, how often it has refused because of its disk.
 	diskFaults := map[*peer]int{}
 	for delay, began := newBackoff(), time.Now(); ; {
 		at := c.anyPeer()
 		op.sent = false
 		err := c.tryLongOp(ctx, at, op, onData)
-		// Take the refusal from the reply and not from err, because the cause of ctx may be the
-		// refusal of another call.
+		// Take the node's refusal from the reply and not from err. If ctx has ended, err is its
+		// cause, which may be a refusal that some other call has got.
 		refusal := op.reply.Err
 		switch {
 		case op.localErr != nil:
@@ -140,10 +144,12 @@ func (c *Client) runLongOp(ctx context.Context, op *longOp) error {
 		case err == nil:
 			return keyspaceOutcome(action, op.keyspaceOp.Name, &op.reply)
 		case op.sent && (refusal == nil || refusal.Ambiguous()):
-			// The node may have had all that it needs, and has not clearly refused.
+			// The node may have received enough to make the change, and has not clearly refused it.
+			// So the outcome is unknown.
 			return aboutKeyspace(op.keyspaceOp.Name, uncertainChange(action, err))
 		case at != nil:
-			// Prefer the other nodes for a while.
+			// Prefer the other nodes for a while. The nil check is for a client that has no peer
+			// to try.
 			at.avoid()
 		}
 
@@ -151,8 +157,8 @@ func (c *Client) runLongOp(ctx context.Context, op *longOp) error {
 			diskFaults[at]++
 		}
 		mayRetry := !op.begun && !op.isFinal(refusal) && diskFaults[at] < maxDiskFaults
-		// awaitRetry returns nil if another try is due. Without a retry, err stays set and ends
-		// the loop.
+		// awaitRetry waits, and returns nil if another try should follow. If it is not called, err
+		// stays set and ends the loop.
 		if mayRetry && time.Since(began) < exportTimeout {
 			err = c.awaitRetry(ctx, wire.MetadataGroup, &delay, err)
 		}
@@ -162,7 +168,8 @@ func (c *Client) runLongOp(ctx context.Context, op *longOp) error {
 	}
 }
 
-// tryLongOp makes one attempt at p, on a connection of its own. It calls onData for each reply.
+// tryLongOp makes one attempt at the node p, on a connection of its own. It calls onData for each
+// reply before the last, which restarts the timeout for lack of progress.
 func (c *Client) tryLongOp(ctx context.Context, p *peer, op *longOp, onData func()) error {
 	l, err := c.connectExport(ctx, p)
 	if err != nil {
@@ -178,8 +185,9 @@ func (c *Client) tryLongOp(ctx context.Context, p *peer, op *longOp, onData func
 		return tooOld(p, 0)
 	}
 
-	// An operation of the kind ops.Once must not be repeated. Its request alone makes the change,
-	// and no file has to follow.
+	// ops.Once marks an operation that must not be repeated. For such an operation the request
+	// alone makes the change, so it counts as sent from here on. For an import, upload sets sent at
+	// the end of the file.
 	op.sent = op.operation().Retry == ops.Once
 	if err := l.send(ctx, op.request()); err != nil {
 		return err

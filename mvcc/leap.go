@@ -7,19 +7,21 @@ import (
 
 // A watch that is far behind has two ways to catch up. A walk reads all records since its revision,
 // and filters them. A leap searches the index for the watched keys, and reads only their records.
-// The leap wins if few keys are watched and many others have changed.
+// The leap is faster if few keys are watched and many others have changed.
 //
 // A record is one change of a key. It is stored under its position, which is a revision and a
-// number within that revision (sub). The index is sorted by key, and has a version for each record,
-// which gives that record's position. It consists of two tables: one with the latest version of
-// each key, and one with the replaced versions. A watch gets its records in slices, one for
-// each query.
+// number within that revision (sub). The index is sorted by key, and has an entry, called a
+// version, for each record, which gives that record's position. It consists of two tables: one with
+// the latest version of each key (latestKey), and one with the replaced versions (historyKey).
+// Records and index lie in one ordered map, d.data. The draft d is the state of the keyspace as a
+// query sees it. A watch gets its records in portions called slices, one for each query.
 //
 // These limits make a search of the index give up when a walk would be cheaper.
 const (
 	// A search may scan minLeapKeys keys of the index, and keysPerRevision more for each revision
-	// that the watch is behind, up to maxLeapKeys. Scanning that many takes about as long as one
-	// slice of a walk. A long key counts once more for each keyBytesPerKey of its length.
+	// that the watch is behind, up to maxLeapKeys. For 100 revisions that is 2,048 + 12,800 keys.
+	// Scanning maxLeapKeys takes about as long as one slice of a walk. A long key counts as one
+	// more key for each keyBytesPerKey of its length.
 	minLeapKeys     = 2 << 10
 	maxLeapKeys     = 64 << 10
 	keysPerRevision = 128
@@ -28,8 +30,9 @@ const (
 	// costly however few revisions follow. A search may then scan maxLeapKeys.
 	manyChanges = 2 << 10
 	// A search may find minLeapChanges changes, one more for each range, and one more for every
-	// revisionsPerChange revisions, up to maxLeapChanges. Each change takes two lookups, so a walk
-	// is cheaper where the changes are dense.
+	// revisionsPerChange revisions, up to maxLeapChanges. For one range and 1,600 revisions that is
+	// 256 + 1 + 100 changes. Each change takes two lookups, so a walk is cheaper if the watched
+	// keys have a large share of the changes.
 	minLeapChanges     = 256
 	maxLeapChanges     = 4 << 10
 	revisionsPerChange = 16
@@ -47,12 +50,13 @@ type KeyRange struct {
 	From     int64
 }
 
-// findChanges searches the index for the changes in ranges, from revision from on. It returns their
-// positions in order. Its work does not depend on the changes of other keys. Deletions are found
-// too, since they also have versions.
+// findChanges searches the index for the changes in ranges, starting at revision from. It returns
+// their positions in order. Its work does not depend on the changes of other keys. Deletions are
+// found too, since they also have versions.
 //
-// It gives up, with ok false, if the ranges have too many keys or changes. It also does so below
-// the compact revision, where only a walk (eachChange) can tell whether revisions are missing.
+// It gives up, with ok false, if the ranges have too many keys or changes. It also gives up if from
+// is below the compact revision, where only a walk (eachChange) can tell whether revisions are
+// missing.
 func (d *draft) findChanges(ranges []KeyRange, from int64, maxBytes int) (found []position, ok bool) {
 	if from < d.Compacted {
 		return nil, false
@@ -75,6 +79,7 @@ func (d *draft) findChanges(ranges []KeyRange, from int64, maxBytes int) (found 
 	}
 	for _, r := range ranges {
 		first := max(r.From, from)
+		// In a span, the end "\x00" is above all keys.
 		keys := span{[]byte(r.Key), []byte(cmp.Or(r.End, "\x00"))}
 		d.data.Scan(latestKey(nil, keys.key), keys.tableEnd(), func(key, value []byte) bool {
 			keysLeft -= 1 + len(key)/keyBytesPerKey

@@ -14,6 +14,10 @@ import (
 // caller says on whose behalf the current request runs. It is part of a draft, the working copy of
 // the keyspace's state that the request reads or changes. The zero caller may do everything.
 //
+// Auth is etcd's system of users and roles, which a keyspace can switch on. The Auth revision
+// counts the changes to it. The "owner" is whoever has full control of the keyspace without being
+// one of its users, such as the node itself.
+//
 // A request is checked in two steps:
 //  1. identify finds the caller. A request that names no caller is the owner's, and is not checked.
 //     Nor is a request of a user with the role root, or while Auth is off. Every other caller is
@@ -29,7 +33,7 @@ import (
 // refused, so every replica must count the same number.
 type caller struct {
 	limited bool   // Auth is on, and the caller is neither the owner nor has the role root
-	name    string // of a limited caller
+	name    string // the user's name; "" for an anonymous caller
 	user    []byte // the caller's encoded state.User, or nil if there is no such user
 
 	// The interval and the lease that were last found to be allowed. They save lookups for the next
@@ -38,10 +42,10 @@ type caller struct {
 	lease   int64
 }
 
-// readableInterval is an interval that a user may read at one Auth revision. A machine caches the
-// last such interval that a query has found. Looking it up again would take a tenth of the time of
-// reading one key, and most keyspaces have one busy user. Commands never use the cache, because
-// d.work would then differ between replicas.
+// readableInterval is an interval of keys that a user may read at one Auth revision. A machine
+// caches the last such interval that a query has found. That pays because the lookup takes a tenth
+// as long as reading one key, and most keyspaces have one busy user. Commands never use the cache,
+// because d.work would then differ between replicas.
 type readableInterval struct {
 	revision uint64
 	user     string
@@ -51,9 +55,9 @@ type readableInterval struct {
 // maxReadable bounds the bytes of the keys in a readableInterval.
 const maxReadable = 1 << 10
 
-// identify sets d.caller for a request. It refuses a caller who may do nothing, such as one whose
-// login has ended with a new password. The server has checked password and token before, and the
-// permit functions below then check the rights.
+// identify sets d.caller for a request. The server has already checked the password or the token.
+// identify refuses a caller who is no longer valid, such as one who logged in before the user's
+// password was changed. The permit functions below then check the rights.
 func (d *draft) identify(op mvccwire.Op, message []byte) error {
 	d.caller = caller{}
 
@@ -66,8 +70,9 @@ func (d *draft) identify(op mvccwire.Op, message []byte) error {
 		return nil
 	}
 
-	// The node that took the request has added the caller. A request without one is the owner's,
-	// who may do everything. claimed.Login is the Auth revision of a login by password, and else 0.
+	// The node that took the request has appended the caller to the message. A request without one
+	// is the owner's. For a caller who has logged in with a password, claimed.Login is the Auth
+	// revision at that login. For any other it is 0.
 	claimed, _, found := mvccwire.CutCaller(message)
 	switch {
 	case !found:
@@ -79,8 +84,8 @@ func (d *draft) identify(op mvccwire.Op, message []byte) error {
 		op == mvccwire.OpLink || op == mvccwire.OpReplay || op == mvccwire.OpRecover:
 		return mvccwire.ErrPermissionDenied // these ops are for the owner only
 	case !d.Auth.Enabled && !claimed.NeedsAuth:
-		// With Auth off, everybody may do everything. The exception is a caller with NeedsAuth, who
-		// has no rights but those of a user.
+		// With Auth off, everybody may do everything. The exception is a caller marked NeedsAuth,
+		// who is admitted only as a user, and so may do nothing while Auth is off.
 		return nil
 	case claimed.Login != 0 && (claimed.User == "" || !d.Auth.Enabled):
 		// A login without a user stands for a token that is not valid. No token is valid while Auth
@@ -96,10 +101,10 @@ func (d *draft) identify(op mvccwire.Op, message []byte) error {
 		return mvccwire.ErrInvalidAuthToken
 	}
 
-	// Find out whether the user has the role root, and from which Auth revision on its logins are
-	// valid. That is the revision of its password or the one at which Auth was switched on,
-	// whichever is later. The fields are read one by one, because decoding the whole user would
-	// allocate.
+	// Find out whether the user has the role root. Also find since, the Auth revision from which
+	// the user's logins are valid. That is the revision at which the password was set or the one at
+	// which Auth was switched on, whichever is later. The fields are read one by one, because
+	// decoding the whole user would allocate.
 	user := d.get(userKey(d.key[:0], claimed.User))
 	isRoot := false
 	since := d.Auth.EnabledAt
@@ -152,9 +157,9 @@ func (d *draft) permitAdmin() error {
 	return mvccwire.ErrPermissionDenied
 }
 
-// allowedUntil finds a role of the caller that allows the access a to key, and returns the end of
-// the allowed interval. The end is empty if the interval is unbounded. The lookups count in d.work,
-// since a user may have thousands of roles.
+// allowedUntil finds a role of the caller that allows the access a, reading or writing, to key. It
+// returns the end of the interval in which that role allows it, which is empty if the interval is
+// unbounded. The lookups count in d.work, since a user may have thousands of roles.
 func (d *draft) allowedUntil(a access, key []byte) ([]byte, error) {
 	last := &d.caller.allowed[a]
 	if last.has(key) {
@@ -177,7 +182,7 @@ func (d *draft) allowedUntil(a access, key []byte) ([]byte, error) {
 			return nil, mvccwire.ErrTooMuchWork
 		}
 		*last = d.intervalAt(role, a, key)
-		// The role allows the access. Otherwise intervalAt has returned the zero interval.
+		// intervalAt returns the zero interval if the role does not allow the access.
 		if last.begin != nil {
 			if usesCache && len(last.begin)+len(last.end) <= maxReadable {
 				d.lastReadable.Store(&readableInterval{
@@ -192,8 +197,9 @@ func (d *draft) allowedUntil(a access, key []byte) ([]byte, error) {
 	return nil, mvccwire.ErrPermissionDenied
 }
 
-// permit refuses an access unless the caller's roles together allow it for every key that s could
-// hold. A range that ends before it begins holds none, and needs the right to its first key.
+// permit returns an error unless the caller's roles together allow the access a to every possible
+// key in s. A range that ends before it begins has no keys, and needs only the right to its
+// first key.
 func (d *draft) permit(a access, s span) error {
 	// Step from one allowed interval to the next, until one reaches the end of s.
 	for key := s.key; d.caller.limited; {
@@ -209,8 +215,9 @@ func (d *draft) permit(a access, s span) error {
 	return nil
 }
 
-// permitLease refuses unless the caller has the access a to every key of a lease. It checks one
-// key, and then skips to the end of the allowed interval that holds that key.
+// permitLease returns an error unless the caller has the access a to every key of lease id. It
+// checks one key, and then skips to the end of the allowed interval that holds that key. So each
+// call of eachAttached looks only at the lease's first key from there on.
 func (d *draft) permitLease(a access, id int64) (err error) {
 	// next is the key at which to go on. It is nil once no key of the lease remains unchecked.
 	for next := []byte{}; d.caller.limited && id != 0 && next != nil && err == nil; {
@@ -229,8 +236,9 @@ func (d *draft) permitLease(a access, id int64) (err error) {
 }
 
 // permitPut checks a put. Like etcd, it also requires the right to write the other keys of the
-// put's lease. Renewing or revoking a lease takes rights to all its keys. So without this check, a
-// user could attach a key to another user's lease, who could then neither renew nor revoke it.
+// put's lease. Renewing or revoking a lease takes rights to all its keys. So without this check,
+// one user could attach a key to the lease of a second user, who could then neither renew nor
+// revoke it.
 func (d *draft) permitPut(p *putRequest) error {
 	err := d.permit(writing, span{key: p.key})
 	if err == nil && p.lease != d.caller.lease {
@@ -251,7 +259,8 @@ func (d *draft) permitDelete(r *deleteRequest) error {
 	return err
 }
 
-// permitTxn checks both branches at every depth, whichever will run.
+// permitTxn checks a transaction's comparisons and both of its branches, including nested
+// transactions. It does so regardless of which branch will run.
 func (d *draft) permitTxn(t *txnRequest) (err error) {
 	if !d.caller.limited {
 		return nil
@@ -310,7 +319,8 @@ func (d *draft) permitOther(op mvccwire.Op, n numberFields) (err error) {
 }
 
 // answerPermit answers OpPermit, a query with which the server asks whether the caller has a
-// certain right.
+// certain right. The returned error is the answer. n and b receive the message's numbers and byte
+// strings, by field number.
 func (d *draft) answerPermit(message []byte) error {
 	var n [ownfield.PermitNeed + 1]int64
 	var b [ownfield.PermitRangeEnd + 1][]byte

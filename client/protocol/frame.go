@@ -9,13 +9,17 @@ import (
 	"flotilla/internal/util/byteio"
 )
 
-// headerBytes is the length prefix of every frame.
+// Requests and replies travel on a stream as frames. A frame is a length of 4 bytes, followed by a
+// body of that length.
+//
+// headerBytes is the size of that length prefix.
 const headerBytes = byteio.FrameHeaderBytes
 
 // ErrFrame says that a frame declares a length of 0 or above MaxFrameBytes.
 var ErrFrame = errors.New("frame length out of bounds")
 
-// AppendFrame appends a whole frame; body appends its content.
+// AppendFrame appends a whole frame to dst. It calls body to append the frame's body, and then
+// fills in the length.
 func AppendFrame(dst []byte, body func(dst []byte) []byte) []byte {
 	from := len(dst)
 	dst = body(append(dst, 0, 0, 0, 0))
@@ -26,9 +30,10 @@ func AppendFrame(dst []byte, body func(dst []byte) []byte) []byte {
 // FrameReader splits a stream into frames. One goroutine uses it.
 type FrameReader struct {
 	r *bufio.Reader
-	// used is the number of buffered bytes that the last body aliases.
+	// used is the size of the last frame, if its body still lies in r's buffer. The next call of
+	// Next discards those bytes. used is 0 after a large frame, which has memory of its own.
 	used int
-	// reusable is memory for the next frame, from Reuse.
+	// reusable is memory that Reuse has offered for the next large frame, or nil.
 	reusable []byte
 }
 
@@ -37,9 +42,9 @@ func NewFrameReader(r io.Reader) *FrameReader {
 	return &FrameReader{r: bufio.NewReaderSize(r, readBufferBytes)}
 }
 
-// Next returns the body of the next frame, valid until the next call. At the end of the stream
-// between two frames it returns io.EOF, within one io.ErrUnexpectedEOF, for a length out of bounds
-// ErrFrame.
+// Next returns the body of the next frame, which is valid until the next call. If the stream ends
+// between two frames, the error is io.EOF. If it ends within a frame, the error is
+// io.ErrUnexpectedEOF. A length out of bounds gives ErrFrame.
 func (f *FrameReader) Next() ([]byte, error) {
 	_, _ = f.r.Discard(f.used) // cannot fail: used bytes are buffered
 	reusable := f.reusable
@@ -72,10 +77,10 @@ func (f *FrameReader) Next() ([]byte, error) {
 	return whole[headerBytes:], nil
 }
 
-// Reuse lets the next frame have the memory of body, which Next has just returned. Call it if more
-// large frames follow.
+// Reuse offers the memory of body, which Next has just returned, for the next frame. That saves an
+// allocation if more large frames follow.
 func (f *FrameReader) Reuse(body []byte) {
-	// Otherwise body is part of the read buffer.
+	// If used is not 0, body is part of the read buffer, and cannot be reused.
 	if f.used == 0 {
 		f.reusable = body
 	}

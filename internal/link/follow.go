@@ -11,8 +11,8 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// The activities of following. Each has one problem at most, which ends when that activity next
-// succeeds.
+// These are the activities of following. An activity that fails has a problem, which the status
+// shows. Each has at most one (setProblem), which is cleared when that activity next succeeds.
 const (
 	connecting      = "connecting to the source"
 	replaying       = "replaying revisions"
@@ -23,9 +23,9 @@ const (
 var errNeedsSnapshot = errors.New("the source has compacted revisions that the copy lacks")
 
 // wantsCopy reports whether a snapshot of the source should replace the keyspace. That is so if the
-// keyspace still awaits its first contents. It is also so if the keyspace has diverged from the
-// source and an administrator has agreed to discard it. That consent is stored in the link as
-// Discard, which names the group that may be replaced.
+// keyspace still awaits its first contents (Copying). It is also so if the keyspace has diverged
+// from the source and an administrator has agreed to discard it. That consent is stored in the link
+// as Discard, the id of the group that may be replaced. r.id is this keyspace's group.
 func (r *runner) wantsCopy(l linkwire.Link) bool {
 	return l.State == linkwire.Copying || l.State == linkwire.Diverged && leaderStateOf(l).Discard == r.id
 }
@@ -43,13 +43,16 @@ func (r *runner) wantsCopy(l linkwire.Link) bool {
 // belong to the goroutine of runner.follow.
 type follower struct {
 	*runner
-	// reconnect and recopy are the last backoffs after a failed connection and after a failed copy.
+	// reconnect is the last wait after a failed session, and recopy is the last wait after a failed
+	// copy of a snapshot. Each doubles with every failure.
 	reconnect, recopy time.Duration
-	// timeout is how long the next watch may be silent.
+	// timeout is how long the next session's watch may deliver nothing before it is given up.
 	timeout time.Duration
 }
 
-// follow keeps the copy up to date whenever the state of the link asks for that.
+// follow runs until ctx ends. It keeps the copy up to date whenever the link is in a state that
+// replays the source's changes, or that wants a snapshot. In any other state it clears its problems
+// and waits.
 func (r *runner) follow(ctx context.Context) {
 	active := func(l linkwire.Link) bool { return l.Replays() || r.wantsCopy(l) }
 	for r.awaitLink(ctx, active) {
@@ -61,8 +64,8 @@ func (r *runner) follow(ctx context.Context) {
 	}
 }
 
-// repeatWhile calls step again and again, and cancels it as soon as the link no longer meets a
-// condition.
+// repeatWhile calls step again and again while met returns true for the link. As soon as met
+// returns false, it cancels the running step and returns.
 func (r *runner) repeatWhile(ctx context.Context, met func(linkwire.Link) bool, step func(context.Context)) {
 	var watching sync.WaitGroup
 	defer watching.Wait()
@@ -78,13 +81,14 @@ func (r *runner) repeatWhile(ctx context.Context, met func(linkwire.Link) bool, 
 	}
 }
 
-// step follows the source through one session until that fails, and takes a snapshot if one is
-// needed. Then it reports the error, and waits until another try is worthwhile.
+// step is one pass of the loop. It runs a session until that fails, and copies a snapshot of the
+// source if one is needed. Then it reports the error, and waits until another try is worthwhile.
 func (f *follower) step(ctx context.Context) {
 	began := time.Now()
 	var err error
 	if !f.wantsCopy(f.link()) {
 		err = f.runSession(ctx, f.timeout)
+		// Tell the measurement of the copy's lag that the source is no longer being watched.
 		f.lag.disconnect()
 	}
 	// runSession never returns nil, so a nil err means that the session was skipped because the
@@ -134,9 +138,11 @@ func (f *follower) step(ctx context.Context) {
 }
 
 // awaitSpace waits, for at most limit, until it is worth trying again to replay into a keyspace
-// whose quota is full. It ends when the quota has changed, or the keyspace has shrunk or is no
-// longer full. It also ends when the source has compacted further than the copy, since the copy can
-// then compact too and free space, and when a call to the source fails.
+// whose quota is full. The wait ends in these cases:
+//   - The quota has changed, or the keyspace has shrunk or is no longer full.
+//   - The source has compacted further than the copy. The copy can then compact too, and
+//     free space.
+//   - A call to the source fails.
 //
 // It polls the source and keeps no watch open, because a watch that is not read burdens the source.
 func (r *runner) awaitSpace(ctx context.Context, limit time.Duration) {

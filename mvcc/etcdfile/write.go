@@ -25,14 +25,15 @@ const entryMemory = 128
 // address space, not memory.
 const initialMapping = 128 << 20
 
-// buckets are all that etcd has. Its tools expect some that a keyspace leaves empty.
+// buckets lists all the bbolt buckets that etcd's database has. A keyspace has no data for some of
+// them, but etcd's tools expect them to exist.
 var buckets = []string{
 	keyBucket, leaseBucket, metaBucket, alarmBucket, userBucket, roleBucket, authBucket, clusterBucket,
 	"members", "members_removed",
 }
 
-// Database is a database of etcd in a temporary file. Its bytes, followed by their SHA-256, are a
-// snapshot.
+// Database is a database of etcd in a temporary file. Its bytes, followed by their SHA-256, make a
+// snapshot file of etcd. The SectionReader reads those bytes.
 type Database struct {
 	*io.SectionReader
 	Revision int64
@@ -42,15 +43,16 @@ type Database struct {
 // Close frees the file.
 func (d *Database) Close() error { return d.db.Close() }
 
-// FromState converts the state of a keyspace, which it reads from r, into a Database in dir.
+// FromState converts the state of a keyspace, which it reads from r in the format of package state,
+// into a Database in dir.
 //
 // etcd's database is a bbolt file. FromState creates all of etcd's buckets in it, and copies the
 // users, roles, leases and records into them. A record is one version of a key. Last it stores the
 // state's head, which has the revision and the settings for authentication. It commits after every
 // few megabytes, so the memory that it needs does not depend on the keyspace's size.
 //
-// The file is temporary and has no name, so it is never synced. The database names no storage
-// version, so that older releases of etcd accept it too.
+// The file is temporary and has no name, so it is never synced. etcd's optional key for the storage
+// version is left out, so that older releases of etcd accept the database too.
 func FromState(ctx context.Context, r io.Reader, dir string) (*Database, error) {
 	from, err := state.NewReader(r)
 	if err != nil {
@@ -76,7 +78,7 @@ func FromState(ctx context.Context, r io.Reader, dir string) (*Database, error) 
 	b := &builder{ctx: ctx, db: db, dir: dir}
 	size, err := b.build(from)
 	if b.tx != nil {
-		_ = b.tx.Rollback() // it has nothing to keep
+		_ = b.tx.Rollback() // the transaction is empty, or the build has failed
 	}
 	if err == nil {
 		err = f.Truncate(size)
@@ -87,15 +89,16 @@ func FromState(ctx context.Context, r io.Reader, dir string) (*Database, error) 
 	return &Database{io.NewSectionReader(f, 0, size), from.Head().Revision, db}, nil
 }
 
-// builder fills a database in transactions of about stepBytes each. tx is the open transaction.
+// builder fills a database in transactions of about stepBytes (4 MiB) each. tx is the open
+// transaction.
 type builder struct {
-	ctx      context.Context // of the one export
+	ctx      context.Context // cancels the build
 	db       *bolt.DB
 	dir      string
 	tx       *bolt.Tx
 	pending  int    // bytes of memory that tx holds
 	values   []byte // copies of the records' values in tx; bbolt refers to them until the commit
-	revision int64  // of the last record
+	revision int64  // the revision of the last record that was stored
 }
 
 // build writes the whole state, and returns the size of the database. It leaves an empty
@@ -148,9 +151,9 @@ func (b *builder) record(r state.Record) error {
 
 // head stores the revision and the compact revision.
 func (b *builder) head(h state.Head) error {
-	// etcdutl takes the revision from the last record, also for --bump-revision. A database without
-	// records has revision 1. If the keyspace's revision is higher than that of the database, add
-	// an empty record at that revision, as etcdutl itself does.
+	// etcd's tool etcdutl takes a database's revision from its last record, and takes 1 if there is
+	// none. The keyspace's revision may be higher than that. In that case add an empty record at
+	// the keyspace's revision, as etcdutl itself does for --bump-revision.
 	if h.Revision > max(b.revision, 1) {
 		if err := b.record(state.Record{Revision: h.Revision, KV: []byte{}}); err != nil {
 			return err

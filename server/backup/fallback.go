@@ -14,32 +14,36 @@ import (
 //
 // A keyspace's history in the bucket consists of pieces. A piece is either a base, which is a whole
 // state, or a run of changes. It covers the log indexes after From up to To, and the times from
-// First to Last. A chain is a base and the changes that follow it without a hole. The moment is the
-// time or the revision to restore, or zero for the latest state.
+// First to Last. A chain is a base and the changes that follow it without a hole. Its field end is
+// its last piece. The moment is the time or the revision to restore, or zero for the latest state.
+// moment.precedes(p) reports whether the moment is earlier than the piece p.
 //
 // The target chain is chosen first, from all pieces. If one of its pieces turns out to be bad,
 // avoid takes that piece out, and next builds a chain from the remaining ones. That often works,
 // because there are several bases, and changes may overlap.
 //
-// Every such alternative is measured against the target chain. Otherwise a keyspace whose last
-// piece is damaged would seem to end before that piece, and one whose only base is damaged would be
-// replaced by an earlier keyspace of its name.
+// An alternative chain is accepted only if it gives the state that the target chain would have
+// given (reachesMoment). Without that rule, a keyspace whose last piece is damaged would silently
+// be restored without its last writes. And if its only base were damaged, an earlier keyspace of
+// the same name would be restored in its place.
 type fallback struct {
 	target chain
 	moment Moment
-	// usable has the pieces that are not known to be bad. bad has the others, and faults the errors
-	// that reading them has given.
+	// usable has the pieces that are not known to be bad, and bad has the others. faults has the
+	// errors that reading the bad ones has given.
 	usable keyspaceHistory
 	bad    []piece
 	faults []error
 }
 
-// replayWithFallback replays the chain target up to m. Where a piece is unusable, it tries other
-// bases and overlapping changes of the history.
+// replayWithFallback replays the chain target up to the moment m. Where a piece is unusable, it
+// tries other bases and overlapping changes of the history.
 //
-// If no chain reaches m, the error is a *pieceError, and the state is the furthest that can be
-// recovered, or nil. The error errClock says that the times recorded in the backup are in doubt, so
-// that the state may not be the one at m. The state that those times select is returned with it.
+// Two errors come with a state, which the caller must close:
+//   - A *pieceError means that no chain reaches m. The state is the furthest that can be recovered,
+//     or nil if there is none.
+//   - errClock means that the times recorded in the backup are in doubt. The state is the one that
+//     those times select, which may not be the one at m.
 func (r *Reader) replayWithFallback(
 	ctx context.Context,
 	history *keyspaceHistory,
@@ -48,6 +52,7 @@ func (r *Reader) replayWithFallback(
 ) (*State, error) {
 	search := fallback{target: target, moment: m, usable: *history}
 	for c, found := target, true; found; c, found = search.next() {
+		// times collects the recorded times during the replay, for checkTimes below.
 		times := newTimeline(history)
 		// stopped says that the replay has ended at a command that lies after the moment. Otherwise
 		// it has run to the end of the chain, which may be before the moment.
@@ -62,8 +67,8 @@ func (r *Reader) replayWithFallback(
 			return s, errors.Join(search.faults...)
 		}
 
-		// The backup has nothing later if the replay has reached the end of the target chain, and
-		// no piece lies beyond a gap after that chain.
+		// Latest says that the backup has no later state. That is so if the replay has reached the
+		// end of the target chain, and no piece lies beyond a gap after that chain.
 		s.Latest = !stopped && target.afterGap == nil && c.end.To >= target.end.To
 		for _, f := range search.faults {
 			s.Avoided = append(s.Avoided, fmt.Sprintf(
@@ -85,7 +90,8 @@ func (r *Reader) replayWithFallback(
 	return nil, errors.Join(search.faults...)
 }
 
-// avoid replaces the piece that has failed by those of its sections that are intact.
+// avoid removes the piece that has failed from the usable ones. If parts of that piece are intact,
+// they become usable pieces of their own.
 func (f *fallback) avoid(failure *pieceError) {
 	others := slices.DeleteFunc(slices.Clone(f.usable.pieces), func(p piece) bool {
 		return p.id() == failure.piece
@@ -95,8 +101,9 @@ func (f *fallback) avoid(failure *pieceError) {
 	f.faults = append(f.faults, failure)
 }
 
-// next returns the chain from the newest usable base that has nothing later than the moment. Older
-// bases need no trial, because a chain from one of them would end no later.
+// next returns the chain that begins at the newest usable base that is not later than the moment.
+// It returns false if there is no such base. Older bases need not be tried, because a chain from
+// one of them would end no later.
 func (f *fallback) next() (chain, bool) {
 	reachedIndex := f.reachedIndex()
 	for _, base := range slices.Backward(f.usable.ofKind(kindBase)) {
@@ -124,7 +131,9 @@ func (f *fallback) reachedIndex() wire.Index {
 	return index
 }
 
-// reachesMoment reports whether s, the state at the end of c, is the state at the moment.
+// reachesMoment reports whether s, the state at the end of c, is the state at the moment. That is
+// always so if c reaches as far as the target chain. A shorter chain suffices for a revision if it
+// ends exactly there, and never for the latest state.
 func (f *fallback) reachesMoment(c chain, s *State) bool {
 	switch m := f.moment; {
 	case c.end.To >= f.target.end.To:
@@ -132,15 +141,17 @@ func (f *fallback) reachesMoment(c chain, s *State) bool {
 	case m.Time.IsZero():
 		return m.Revision > 0 && s.Revision == m.Revision
 	}
-	// c ends before the target chain does. That is harmless if the next command came after the
-	// moment. That command is in a bad piece, whose first time is still known. c must also have
-	// reached the target's base, since the moment is not before that.
+	// The moment is a time, and c ends before the target chain does. That is harmless if the first
+	// command that c lacks came after the moment. That command is in a bad piece, whose time First
+	// is still known. c must also have reached the target's base, since the moment is not before
+	// that base.
 	return c.end.To >= f.target.base.To && slices.ContainsFunc(f.bad, func(p piece) bool {
 		return p.Kind == kindChanges && p.From <= c.end.To && c.end.To < p.To && f.moment.precedes(p)
 	})
 }
 
-// historyOf returns the history that has the chain c.
+// historyOf returns the one of histories to which the chain c belongs. Each history is that of
+// one group.
 func historyOf(histories []*keyspaceHistory, c chain) *keyspaceHistory {
 	return histories[slices.IndexFunc(histories, func(history *keyspaceHistory) bool {
 		return history.pieces[0].Group == c.base.Group

@@ -18,31 +18,37 @@ import (
 
 const (
 	leaseClients = 2
-	// leasePoll is the mean time between two polls of a lease's key. A lease that ends early by
+	// leasePoll is the mean time between two reads of a lease's key. A lease that ends early by
 	// less than this may go unnoticed.
 	leasePoll = 200 * time.Millisecond
 )
 
-// clocks remembers when the monotonic clock of some node ran fast.
-//
 // The clients in this file check that no lease ends early. Each grants a lease, and measures the
-// time from its last renewal until its key is gone (outliveLease). The judge on the run's board
-// compares that time with the TTL. A node whose clock runs fast may rightly end a lease sooner, so
-// the judge also gets the highest rate that any clock had meanwhile.
+// time from its last renewal until its key is gone (outliveLease). It passes the result to the
+// run's board, which fails the run if that time is shorter than the TTL. A node whose clock runs
+// fast may rightly end a lease sooner: at twice the true rate, a lease of 4 s may end after 2 s. So
+// the board also gets the highest rate that any clock had meanwhile.
+//
+// The clients run until the context l.running ends. l.pace sleeps between their steps, and returns
+// false once they are to stop. k.read and k.write send one request to a node, and record it in the
+// statistics of a workload, here Leases.
+//
+// clocks remembers when the monotonic clock of some node ran fast.
 type clocks struct {
 	mu    sync.Mutex
 	spans []*fastSpan
 }
 
+// fastSpan is a period in which some node's clock ran at rate times the true speed.
 type fastSpan struct {
 	rate  float64
 	ended time.Time // zero while it lasts
 }
 
-// FastClock says that the monotonic clock of a node is about to run at rate times the true one. For
-// a jump forward, rate is infinite. The caller calls end once the clock runs normally. A lease that
-// exists between the two calls may be shorter by that factor. Wall clocks and slow clocks cannot
-// shorten a lease, and need no call.
+// FastClock tells the load that the monotonic clock of a node is about to run at rate times the
+// true speed. For a jump forward, rate is infinite. The caller calls end once the clock runs
+// normally. A lease that exists between the two calls may be shorter by that factor. Wall clocks
+// and slow clocks cannot shorten a lease, and need no call.
 func (l *Load) FastClock(rate float64) (end func()) {
 	c, span := &l.clocks, &fastSpan{rate: rate}
 	c.mu.Lock()
@@ -88,7 +94,7 @@ func (l *Load) startLeases(ctx context.Context) error {
 }
 
 // outliveLease grants a lease with a key, renews it a few times, and waits for the key to
-// disappear. It then has the lease's lifetime judged. Each request goes to a random node.
+// disappear. It then reports the lease's lifetime to the board. Each request goes to a random node.
 func (k *keyspace) outliveLease(r *rand.Rand) {
 	l := k.load
 	lease := judge.Lease{Renewed: time.Now()}

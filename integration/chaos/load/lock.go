@@ -16,8 +16,8 @@ import (
 
 const (
 	lockClients = 3
-	// lockPause is the mean time between the steps of a client. A client holds the lock for two
-	// steps, so the others mostly wait.
+	// lockPause is the mean pause of a client between two attempts to lock, and after each write. A
+	// client makes two writes under the lock, so the others mostly wait.
 	lockPause   = 300 * time.Millisecond
 	lockSeconds = 4 // the TTL of the lease of a lock key, which is never renewed
 
@@ -25,6 +25,16 @@ const (
 	fenceKey = "fence" // holds the token of the last holder that wrote
 )
 
+// startLocks starts the clients that check that etcd's lock has only one holder at a time.
+//
+// Each client that wants the lock creates a key under lockName, with a lease. The revision that
+// created the key is the client's token, and the lowest token holds the lock. The holder writes its
+// token to fenceKey, in a transaction that succeeds only if its key still exists. The run's board
+// then checks that no lower token was still waiting.
+//
+// The clients run until l.running ends. l.pace sleeps between their steps, and returns false once
+// they are to stop. k.read, k.write and k.request send one request to a node, and record it in the
+// statistics of the workload Locks.
 func (l *Load) startLocks(ctx context.Context) error {
 	k, err := l.compactedKeyspace(ctx, secondKeyspace)
 	if err != nil {
@@ -55,8 +65,9 @@ func (k *keyspace) holdLock(r *rand.Rand) {
 	}
 
 	var lockKey string
-	// This counts as a read, because the time spent waiting for other holders is not the latency of
-	// a write.
+	// The Sample does not mark this request as a write, because the time spent waiting for other
+	// holders is not the latency of a write. refusalTimeout serves here only as a timeout that is
+	// longer than the usual one.
 	_, err = k.request(
 		Sample{Workload: Locks},
 		n,
@@ -92,8 +103,8 @@ func (k *keyspace) holdLock(r *rand.Rand) {
 	}
 }
 
-// writeFenced writes the holder's token to fenceKey if its lock key still exists, and has the
-// transaction judged. The token is the revision that created the lock key.
+// writeFenced writes the holder's token to fenceKey if its lock key still exists. It reports what
+// the transaction saw to the board, which checks it.
 func (k *keyspace) writeFenced(n Node, lockKey string, token int64) {
 	_ = k.write(Locks, n, func(ctx context.Context, conn *grpc.ClientConn) error {
 		// The same transaction reads the queue of all who hold or await the lock, and the token of

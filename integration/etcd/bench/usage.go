@@ -15,14 +15,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// usage is what the nodes take together. Anonymous memory is the part of rss that is not
-// mapped files.
+// This file measures the CPU, memory and disk writes of the processes under test, through Linux's
+// /proc and /sys. Most values are counters that only rise. The benchmark takes a reading before and
+// after a round of load, and reading.since turns the two into a sample, which maps the name of each
+// figure to its value.
+//
+// usage is the sum of the resources that the nodes' processes have used. rssMiB is their resident
+// memory, and anonymousMiB is the part of it that is not mapped files.
 type usage struct {
 	cpuSeconds, rssMiB, anonymousMiB float64
-	// writtenMiB is what the nodes gave the disk to write, less what they deleted before it
-	// got there.
+	// writtenMiB is how much the nodes have written to files, minus what they deleted before it
+	// reached the disk.
 	writtenMiB float64
-	// clientCPUSeconds is the time of this process, which competes with the nodes for the cores.
+	// clientCPUSeconds is the CPU time of the benchmark's own process, which competes with the
+	// nodes for the cores.
 	clientCPUSeconds float64
 }
 
@@ -76,8 +82,8 @@ func cpuSeconds(pid int) (float64, error) {
 	return float64(t.Nano()) / 1e9, err
 }
 
-// proportionalMiB is resident memory in which a shared page, such as one of the executable,
-// counts once.
+// proportionalMiB returns the members' resident memory as PSS, in which a page that several
+// processes share is divided among them. So the executable counts only once.
 func proportionalMiB(members []*rig.Member) (sum float64, err error) {
 	for _, m := range members {
 		proc, err := procfs.NewProc(m.Pid())
@@ -93,9 +99,11 @@ func proportionalMiB(members []*rig.Member) (sum float64, err error) {
 	return sum, nil
 }
 
-// deviceKiB returns what the device of -dir has written, for any process and for its journal. Not
-// every file system has a device.
+// deviceKiB returns how much the block device under the directory -dir has written in total. That
+// includes other processes, and the file system's journal. ok is false if the file system has no
+// such device.
 func deviceKiB() (kib float64, ok bool) {
+	// This is the index of a field in the device's file "stat".
 	const sectorsWritten = 6
 	var stat unix.Stat_t
 	if unix.Stat(*dir, &stat) != nil {
@@ -111,10 +119,10 @@ func deviceKiB() (kib float64, ok bool) {
 	return sectors / 2, err == nil
 }
 
-// reading is the counters of all measured nodes at one moment. Each counter goes by the name of the
-// rate that reading.since derives from it. For example, the CPU seconds are stored under coresName,
-// because CPU seconds per second are cores. A counter that cannot be read on this machine is
-// missing.
+// reading holds the counters of all measured nodes at one moment. Each counter is stored under the
+// name of the rate that reading.since derives from it. For example, the CPU seconds are stored
+// under coresName, because CPU seconds per second are cores. A counter that cannot be read on this
+// machine is missing.
 type reading struct {
 	at           time.Time
 	counters     sample
@@ -129,6 +137,7 @@ func (dep *deployment) read() (reading, error) {
 		clientCoresName: u.clientCPUSeconds,
 		writtenName:     u.writtenMiB * 1024,
 	}
+	// dep.parent has started the nodes, and counts their syncs.
 	if n, err := dep.parent.Count(); err == nil {
 		counters[syncsName] = float64(n)
 	}
@@ -138,7 +147,9 @@ func (dep *deployment) read() (reading, error) {
 	return reading{at: at, counters: counters, anonymousMiB: u.anonymousMiB}, err
 }
 
-// since returns the figures of the round between two readings.
+// since returns the figures of the round between the readings before and r. played is the clients'
+// result of that round. Its field Due counts the requests that the load's schedule asked for, and
+// All has the latencies of those that were answered.
 func (r reading) since(before reading, played workload.Result) sample {
 	seconds := r.at.Sub(before.at).Seconds()
 	s := sample{
@@ -158,6 +169,7 @@ func (r reading) since(before reading, played workload.Result) sample {
 	if played.All.Count > 0 {
 		s[rateName] = played.Rate()
 		s["due per second"] = float64(played.Due) / duration.Seconds()
+		// This is the nodes' CPU time per request, in microseconds.
 		s[cpuName] = s[coresName] * seconds * 1e6 / float64(played.All.Count)
 		s["median ms"] = inMs(played.All.P50)
 		s[p99Name] = inMs(played.All.P99)

@@ -9,7 +9,12 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// The size of the busy cluster.
+// This file simulates a busy Kubernetes cluster, so that the census can count what the API server
+// then asks of etcd. No kubelet, scheduler or controller runs. Instead populate creates the
+// cluster's objects, and jobs send the HTTP requests that those components would send.
+//
+// These constants give the size of the simulated cluster. leaders is the number of components that
+// hold a lease for leader election.
 const (
 	nodes   = 50
 	pods    = 500
@@ -23,7 +28,8 @@ const maxLate = 20 * time.Second
 // call is a request to the API server.
 type call struct{ method, path, body string }
 
-// job is a series of requests that a component of Kubernetes repeats.
+// job is a series of requests that a component of Kubernetes repeats once in each interval. calls
+// returns the requests for one turn, and the turns are numbered from 0.
 type job struct {
 	interval time.Duration
 	calls    func(turn int) []call
@@ -35,9 +41,13 @@ var probes = []job{
 	{10 * time.Second, func(int) []call { return []call{{"GET", "/livez", ""}} }},
 }
 
-// clusterJobs renew leases and report nodes at the default periods of Kubernetes. One job serves
-// all objects of a kind in turn, so its interval is the period divided by their number. The rates
-// of pods and lists are our choice.
+// clusterJobs are the jobs of the busy cluster. In order, they renew the leaders' leases, renew the
+// nodes' leases, report the nodes' status, start a pod, stop the oldest pod, and list the pods of
+// one node.
+//
+// The first three use the default periods of Kubernetes. One job serves all objects of a kind in
+// turn. For example, each of 50 nodes renews its lease every 10 s, so that job runs every 200 ms.
+// The rates of the other three are our choice.
 var clusterJobs = []job{
 	{2 * time.Second / leaders, func(turn int) []call { return []call{renewLease(leaderLeases, turn%leaders)} }},
 	{10 * time.Second / nodes, func(turn int) []call { return []call{renewLease(nodeLeases, turn%nodes)} }},
@@ -96,6 +106,8 @@ func startPod(i int) []call {
 	}
 }
 
+// stopPod returns the calls that end pod i: its deletion, the kubelet's reports, and the kubelet's
+// final deletion.
 func stopPod(i int) []call {
 	return []call{
 		{"DELETE", podPath(i), ""},

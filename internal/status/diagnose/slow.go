@@ -9,28 +9,32 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// slowRecord is the slowest of the slow requests that share a slowKey. Its field Similar counts
-// the others.
+// This file handles requests that were slow. Each keyspace has a Table, and all tables of a node
+// share one recorder, which has the settings and the node-wide limits. A Table does two things with
+// a slow request:
+//   - It keeps it in a short list, which "keyspace show" prints. Similar requests share one entry,
+//     so that a burst of them does not push out everything else.
+//   - It writes a line to the node's log, unless too many have been written lately (logLimit).
 //
-// A keyspace's Table does two things with a slow request. It keeps it in a short list of such
-// records, which "keyspace show" prints. And it writes a line to the node's log, unless too many
-// have been written lately (logLimit).
+// slowRecord is an entry of that list. It describes the slowest of the requests that share a
+// slowKey. Its field Similar counts the others.
 type slowRecord struct {
 	slowKey
 	SlowRequest
 }
 
-// slowKey groups similar slow requests: those of one minute, client, method and error that end
-// their range at the same key. client and rangeEnd are hashes. The request's first key is left out
-// on purpose: when a disk stalls, all puts of one client then share one record.
+// slowKey says which slow requests count as similar. They have the same minute, client, method and
+// error, and the same end of their range of keys. client and rangeEnd are hashes. The request's
+// first key is left out on purpose: when a disk stalls, all puts of one client then share
+// one record.
 type slowKey struct {
 	minute           int64
 	client, rangeEnd uint64
 	method, failure  string
 }
 
-// Slow records a slow request, and logs it within the rate limits. failure is its error, and must
-// quote nothing of the request.
+// Slow records a slow request, and logs it within the rate limits. failure is the text of its
+// error, or "". That text must contain no key or value of the request.
 func (t *Table) Slow(r *Request, timing *Timing, failure string) {
 	t.recorder.slow.Add(1)
 	if skipped, logs := t.keepSlow(r, timing, failure); logs {
@@ -38,8 +42,8 @@ func (t *Table) Slow(r *Request, timing *Timing, failure string) {
 	}
 }
 
-// keepSlow records a slow request. It reports whether the request should be logged, and how many
-// were not logged since the keyspace's last line.
+// keepSlow records a slow request. logs reports whether the request should be logged. If so,
+// skipped is how many slow requests were not logged since the keyspace's last line.
 func (t *Table) keepSlow(r *Request, timing *Timing, failure string) (skipped int64, logs bool) {
 	key := slowKey{
 		t.recorder.minuteOf(r.Ended),
@@ -51,7 +55,7 @@ func (t *Table) keepSlow(r *Request, timing *Timing, failure string) (skipped in
 	took := timing.Total()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	// open reports false if the node has no memory for the table's records.
+	// open makes sure that t.records exists. It reports false if the node has no memory for it.
 	if t.open(r.Ended) {
 		// Under overload every request comes here, so format a request only if it will be kept: if
 		// its record is new (Method is still empty), or if it is slower than the recorded one.
@@ -64,10 +68,12 @@ func (t *Table) keepSlow(r *Request, timing *Timing, failure string) (skipped in
 	return t.log.allow(t.recorder.logLines, r.Ended, took)
 }
 
-// findSlow returns the record for key, and counts the request as similar if the record exists.
-// Otherwise it adds an empty record. If the list is full or gets no more memory, the new record
-// replaces the oldest one that is not among the keptSlowest slowest. It returns nil if there is no
-// memory and nothing to replace.
+// findSlow returns the record for key. If the record exists, findSlow counts the request as
+// similar. Otherwise it adds an empty record.
+//
+// If the list is full, or t.grow gets no memory for another record, an old record is dropped. The
+// keptSlowest slowest records are protected, and the oldest of the others goes. findSlow returns
+// nil if there is no memory and nothing to drop.
 func (t *Table) findSlow(key slowKey) *slowRecord {
 	all := t.records
 	for _, s := range all.slow {
@@ -133,22 +139,24 @@ func (t *Table) writeLine(s SlowRequest, skipped int64) {
 	cfg.Log.Warn("slow request", line...)
 }
 
-// logLimit limits the lines of one keyspace. The zero value is ready.
+// logLimit limits the log lines about the slow requests of one keyspace. The zero value is ready
+// to use.
 type logLimit struct {
 	lines *rate.Limiter
-	// last is the time of the latest line, and lastTook the duration of its request. skipped counts
-	// the requests since then.
+	// last is the time of the latest line, and lastTook is the duration of the request in that
+	// line. skipped counts the slow requests that were not logged since then.
 	last     time.Time
 	lastTook time.Duration
 	skipped  int64
 }
 
 // allow decides whether to log a slow request. If so, it also returns how many were skipped since
-// the last line. A line needs a token from the keyspace's limiter and one from the node's, with two
-// refinements:
-//   - A request that took four times as long as the last logged one may exceed the keyspace's
-//     limit, since the request that causes a pile-up often ends after those that it delays.
-//   - Half of the node's burst is kept for quiet keyspaces, which have had no line in the
+// the last line. A line needs a token from the keyspace's rate limiter, and one from node, the
+// limiter of the whole node. There are two refinements:
+//   - A request that took more than four times as long as the last logged one may exceed the
+//     keyspace's limit. The reason is that the request that causes a pile-up often ends after those
+//     that it delays, which have then used up the tokens.
+//   - The last half of the node's tokens is only for quiet keyspaces, which have had no line in the
 //     last minute.
 func (l *logLimit) allow(node *rate.Limiter, now time.Time, took time.Duration) (skipped int64, allowed bool) {
 	if l.lines == nil {
@@ -156,7 +164,8 @@ func (l *logLimit) allow(node *rate.Limiter, now time.Time, took time.Duration) 
 	}
 	tokens := l.lines.TokensAt(now)
 	quiet := now.Sub(l.last) > time.Minute
-	// A much slower request may go into debt, by at most one burst.
+	// A much slower request may take a token that is not there, until the count is a whole burst
+	// below zero.
 	mayBorrow := took > 4*l.lastTook && tokens > -keyspaceLogBurst
 	withinOwn := tokens >= 1 || mayBorrow
 	if !withinOwn || !quiet && node.Tokens() < nodeLogBurst/2 || !node.Allow() {

@@ -13,9 +13,18 @@ import (
 	"flotilla/internal/util/textutil"
 )
 
-// Invocation is a parsed command line: the command, its flags and its arguments. People mix flags
-// and arguments in any order, which urfave/cli does not allow, so the flags are taken out before
-// urfave/cli sees the line.
+// Invocation is a parsed command line: the command, its flags and its arguments.
+//
+// People mix flags and arguments in any order, which the library urfave/cli does not allow. So the
+// line is rearranged before urfave/cli sees it:
+//
+//  1. findCommand follows the first words down the tree of commands.
+//  2. separate splits the remaining words into flags and arguments.
+//  3. Run gives urfave/cli only the command and the arguments. The flags reach the command through
+//     the context.
+//
+// For example, "flotilla kv put a --timeout 5s b" becomes "flotilla kv put -- a b", with the flag
+// timeout set apart.
 type Invocation struct {
 	app *cli.App
 	// args is the line for urfave/cli: the program, the command's path, "--" and the arguments.
@@ -25,13 +34,13 @@ type Invocation struct {
 	given []string
 	// help is set if the line asks for the help of cmd.
 	help bool
-	// flags reach the command's Action through the context, because urfave/cli would keep only the
-	// last value of each.
+	// flags has the flags that were taken out of the line. They bypass urfave/cli, which would keep
+	// only the last value of each.
 	flags typedFlags
 }
 
-// typedFlags has the values of the command line's flags by name, in the order in which they
-// were given.
+// typedFlags has the values of the flags that the user has typed, by name, in the order in which
+// they were given.
 type typedFlags map[string][]string
 
 // typedFlagsKey is the context key of typedFlags.
@@ -56,8 +65,9 @@ func (v Invocation) HasFlag(name string) bool {
 	return v.cmd != nil && flagNamed(v.cmd.Flags, name) != nil
 }
 
-// RawValue returns a flag's value from the command line or the environment. It works even if the
-// command line is invalid. The last occurrence of the flag wins.
+// RawValue returns a flag's value from the command line, or else from the environment. It works
+// even if the command line is invalid. The last occurrence of the flag wins. The flag "output" is
+// also found in its short form, -o.
 func (v Invocation) RawValue(name string) string {
 	value := os.Getenv(EnvName(name))
 	for i, arg := range v.given {
@@ -94,8 +104,9 @@ func arrange(app *cli.App, args []string) (Invocation, error) {
 		// The command has an action of its own, even if it also has subcommands. Go on to its flags
 		// and arguments, after the switch.
 	case len(r.below) > 0 && len(r.rest) > 0 && !(r.help && strings.HasPrefix(r.rest[0], "-")):
-		// A subcommand was expected, and the next word names none. A flag after a word for help, as
-		// in "flotilla help -o json", is no mistake, and is left to the next case.
+		// A subcommand was expected, but the next word names none. The exception is a flag after a
+		// word for help, as in "flotilla help -o json". That is no mistake, and the next case shows
+		// the help.
 		return inv, inv.unknownCommand(r.below, r.rest)
 	case r.help || r.cmd == nil:
 		inv.help = true
@@ -115,7 +126,7 @@ func arrange(app *cli.App, args []string) (Invocation, error) {
 type route struct {
 	path  []string
 	cmd   *cli.Command   // nil if path is empty
-	below []*cli.Command // the commands that may follow
+	below []*cli.Command // the subcommands of cmd, or the top-level commands
 	rest  []string
 	help  bool // a word for help stood in the place of a command
 }
@@ -211,7 +222,8 @@ func (v Invocation) separate(rest []string) (Invocation, error) {
 	return v, nil
 }
 
-// path is the command without the program's name.
+// path returns the words that name the command, such as "kv put". It is valid only until separate
+// has appended the arguments to v.args.
 func (v Invocation) path() string { return strings.Join(v.args[1:], " ") }
 
 // cutFlag takes an argument like --name=value apart.

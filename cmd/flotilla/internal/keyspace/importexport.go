@@ -17,20 +17,27 @@ import (
 	"flotilla/internal/sys/fileutil"
 )
 
-// keyspaceImport creates a keyspace from a snapshot of etcd, which it streams to the cluster.
+// keyspaceImport creates a keyspace from a snapshot of etcd, which it streams to the cluster. The
+// path "-" stands for standard input.
+//
+// With a prefix, only the keys under that prefix are imported. With --bump-revision, the keyspace's
+// revision is raised by that much and its history is compacted, so that watchers list the
+// keys again.
 func keyspaceImport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	name := shell.ReadKeyspaceNames(s, 1)[0]
 	path := s.Args[1]
 	quota := shell.ReadQuota(s)
 	bump := int64(s.Number("bump-revision", 0, restore.MaxBumpRevision))
 	yes, prefix := s.On("yes"), readImportPrefix(s)
-	// This call only checks -o, so that a wrong value is reported before the file is opened.
+	// This call only checks the flag -o, the output format, so that a wrong value is reported
+	// before the file is opened.
 	shell.ReadOutput(s, sh)
 	if err := s.Err(); err != nil {
 		return err
 	}
 
 	in := sh.In
+	// sent counts the bytes that are read from the file, and shows them as progress.
 	sent := &shell.ProgressWriter{
 		Progress: sh.Progress(),
 		Verb:     "sent",
@@ -46,7 +53,8 @@ func keyspaceImport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	}
 
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		// Ask first if the certificates of an earlier keyspace of this name would open the new one.
+		// If certificates that were issued for an earlier keyspace of this name would give access
+		// to the new one, ask the user to confirm.
 		if err := sh.ConfirmRights(c.BaseCtx, "Import it?", c.ReusedNames(sh, yes, name), yes); err != nil {
 			return err
 		}
@@ -59,8 +67,8 @@ func keyspaceImport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			options := client.RestoreOptions{Quota: quota, Bump: bump}
 			imported, err = c.RestoreKeyspace(c.BaseCtx, name, io.TeeReader(in, sent), options)
 		} else {
-			// Without a bump, use the plain import, because a node of version 0.2 does not know
-			// RestoreKeyspace.
+			// RestoreKeyspace is an import with more options. Without a bump, use the plain import,
+			// because a node of version 0.2 does not know RestoreKeyspace.
 			imported, err = c.ImportKeyspace(c.BaseCtx, name, io.TeeReader(in, sent), quota)
 		}
 
@@ -68,7 +76,8 @@ func keyspaceImport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		if err != nil {
 			return err
 		}
-		// The import is done, so a closed stdout or stderr must not end the process.
+		// The import has succeeded. A closed stdout or stderr must not kill the process now, which
+		// would look like a failure.
 		stop := shell.SurviveBrokenPipes()
 		defer stop()
 
@@ -111,7 +120,8 @@ func keyspaceExport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 				return revision, err
 			}
 
-			// With --stale, export from the most recent reachable replica, which needs no quorum.
+			// With --stale, export from the reachable replica with the newest state. That needs no
+			// quorum, but may lack acknowledged writes.
 			revision, err := c.ExportRemains(c.BaseCtx, name, io.MultiWriter(w, got))
 			got.Progress.End()
 			if err == nil {

@@ -47,7 +47,8 @@ func (d *draft) addPart(part linkwire.Chunk) error {
 		return mvccwire.ErrNoSpace
 	}
 
-	// Account for the part's memory, and store it. d.key is only a buffer for building the key.
+	// stage accounts for the part's memory, and set stores it. d.key is only a buffer for building
+	// the key.
 	d.stage(len(part.Body))
 	d.set(partKey(d.key[:0], part.Index), part.Body)
 	d.setStaged(linkwire.Staged{
@@ -58,6 +59,7 @@ func (d *draft) addPart(part linkwire.Chunk) error {
 	return nil
 }
 
+// dropParts deletes all staged parts. Setting a key to nil deletes it.
 func (d *draft) dropParts() {
 	for i := int64(0); i < d.link.Staged.Parts; i++ {
 		d.set(partKey(d.key[:0], i), nil)
@@ -75,6 +77,7 @@ func (d *draft) stagedFields(use func(mvccwire.Fields) error) error {
 		if part == nil { // a rescue of damaged files has lost this part
 			return mvccwire.ErrOutOfOrder
 		} else if len(buffer) > state.MaxRecord {
+			// buffer holds one incomplete field, and no valid field is this large.
 			return mvccwire.ErrMalformed
 		}
 		// Use all complete fields. The loop ends at the first incomplete one, which stays in rest.

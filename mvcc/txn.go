@@ -21,7 +21,7 @@ import (
 // replicas must agree on that, so the way of counting must never change.
 const (
 	maxTxnSteps = 1 << 24 // beyond this many steps, no further operation or comparison begins
-	// the steps for sorting a key, or finding its earlier version or its value
+	// lookupSteps is the cost of sorting a key, or of finding its earlier version or its value.
 	lookupSteps = 16
 	stepBytes   = 64 // comparing a value takes one more step for each stepBytes of it
 )
@@ -29,10 +29,11 @@ const (
 // valueSteps returns the steps that it takes to read and compare the value of v.
 func (v version) valueSteps() int64 { return lookupSteps + v.size/stepBytes }
 
+// exhausted reports whether the transaction has taken too many steps.
 func (d *draft) exhausted() bool { return d.work > maxTxnSteps }
 
-// txn carries out etcd's Txn in two phases: it evaluates the comparisons at all depths, and then
-// executes the chosen operations.
+// txn carries out etcd's Txn in two phases. It first evaluates the comparisons, including those of
+// nested transactions, and then executes the chosen operations.
 func (d *draft) txn(t *txnRequest) error {
 	d.work = 0
 	if err := d.chooseBranches(t); err != nil {
@@ -84,8 +85,8 @@ func (d *draft) holds(c *compare) bool {
 	// This is the result for a range without keys. The first key overwrites it.
 	holds := c.target != targetValue && d.satisfies(c, version{})
 	d.eachKey(c.span, d.Revision, func(_ []byte, v version) bool {
-		// Record whether the response depends on a key that has a lease. The 0 stands for the
-		// present revision.
+		// noteLease records that the response depends on a key with a lease, if v has one. The 0
+		// says that the key is read at the present revision.
 		d.noteLease(v, 0)
 		holds = d.satisfies(c, v)
 		return holds
@@ -154,8 +155,9 @@ func (d *draft) execute(t *txnRequest) (err error) {
 }
 
 // wrap turns the response of one operation, which is size bytes long and begins at d.out[start],
-// into a ResponseOp of the transaction. It inserts the protobuf framing and a header before it. As
-// in etcd, the header has only the revision, and that of a nested transaction is empty.
+// into a ResponseOp of the transaction. field is the field of ResponseOp that holds it. wrap
+// inserts the protobuf framing and a header before the response. As in etcd, the header has only
+// the revision, and the header of a nested transaction is empty.
 func (d *draft) wrap(start, size, field int) {
 	// Build the framing from the inside out. The buffers are on the stack, to avoid allocations.
 	var buffers [4][32]byte

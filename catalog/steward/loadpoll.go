@@ -25,7 +25,8 @@ import (
 //  4. The leader tells all nodes the results: with the next request for a reading, and immediately
 //     after moves.
 type Gauge interface {
-	// TakeWork returns the requests that each group has had at this node since the last call.
+	// TakeWork returns the number of requests that each group has had at this node since the
+	// last call.
 	TakeWork() map[wire.GroupID]int64
 	// Room returns the free space (by how many bytes this node's files may grow), and the sizes of
 	// its replicas.
@@ -33,7 +34,8 @@ type Gauge interface {
 	// Ask sends request to the Steward.ServeWeighing of a node, which may be this one, and returns
 	// the reply.
 	Ask(ctx context.Context, node wire.NodeID, request []byte) ([]byte, error)
-	// Relieved is called with the rebalancing moves that this node has proposed. It must not block.
+	// Relieved is called with the rebalancing moves that this node has proposed, to report them. It
+	// must not block.
 	Relieved(placement.Relief)
 }
 
@@ -44,8 +46,8 @@ type loadRequest struct {
 	// Tight are the nodes that are low on disk space.
 	Tight []wire.NodeID
 	// Shifts say how many replicas and leaderships each node has gained or lost through
-	// rebalancing. Ordinary placement gives all nodes equal numbers of both. It allows for the
-	// shifts, or it would undo the rebalancing.
+	// rebalancing. Ordinary placement gives all nodes equal numbers of both. It must take the
+	// shifts into account, or it would undo the rebalancing.
 	Shifts []placement.Shift
 	// UpdateOnly says that the request only passes on those results, and wants no reading.
 	UpdateOnly bool
@@ -53,8 +55,9 @@ type loadRequest struct {
 
 var loadCodec record.Codec
 
-// loadService answers a loadRequest with a reading, unless that is UpdateOnly. It has no name here,
-// because the node connects Gauge.Ask to ServeWeighing.
+// loadService encodes a loadRequest and its reply, which is a reading unless the request is
+// UpdateOnly. The service has no name here, because the Gauge delivers the request: Gauge.Ask leads
+// to ServeWeighing at the other node.
 var loadService = peerrpc.NewService(
 	"",
 	peerrpc.Record[loadRequest](&loadCodec),
@@ -66,8 +69,8 @@ var loadService = peerrpc.NewService(
 type loadState struct {
 	mu sync.Mutex
 	loadRequest
-	// load is nil unless this node leads group 0. loadReported says that load is new: the steward
-	// has not yet decided whether it calls for moves.
+	// load is the cluster's load, and is nil unless this node leads group 0. loadReported is true
+	// while load is new: the steward has not yet decided whether it calls for moves.
 	load         *placement.Load
 	loadReported bool
 	// readAt is when this node last read its request counters. filling says whether its disk then
@@ -111,8 +114,9 @@ func (s *Steward) Filling() bool {
 }
 
 // rebalance proposes one round of rebalancing moves, and sends all nodes the shifts that result
-// from them (placement.Shift). It runs as the task with PlanKey, as all planning does, and only one
-// such task runs at a time. So no plan sees the moves without their shifts.
+// from them (placement.Shift). All planning of placements runs as a task with the same key
+// (PlanKey), and only one such task runs at a time. rebalance is such a task too, so no other plan
+// can see the moves without their shifts.
 func (s *Steward) rebalance(ctx context.Context, a Relieve) error {
 	err := s.placeAll(ctx, a.PlaceAll)
 	if err == nil {
@@ -137,6 +141,8 @@ func (s *Steward) pollLoad(ctx context.Context) {
 			state.change(func() { state.load, state.loadReported = nil, false })
 			continue
 		}
+		// Weigh combines this round's readings with those of earlier rounds. It may return no
+		// load yet.
 		load, lowOnSpace := aggregator.Weigh(s.gatherReadings(ctx))
 		state.change(func() {
 			state.load = load
@@ -199,7 +205,7 @@ func (c gaugeCaller) Call(ctx context.Context, to wire.NodeID, _ string, request
 	}
 }
 
-// ServeWeighing answers the leader of group 0 with this node's load.
+// ServeWeighing answers a loadRequest from the leader of group 0 with this node's reading.
 func (s *Steward) ServeWeighing(_ context.Context, from wire.NodeID, request []byte) ([]byte, error) {
 	update, err := loadService.Request.Decode(request)
 	if err != nil {

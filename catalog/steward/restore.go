@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	// replacedTTL is how long a keyspace stays after a restore has taken its name.
+	// replacedTTL is how long an old keyspace is kept after a restore has given its name to a
+	// new one.
 	replacedTTL = 24 * time.Hour
 	// expireInterval is how often the leader of group 0 looks for such keyspaces.
 	expireInterval = time.Minute
@@ -26,32 +27,37 @@ const (
 	swapTimeout = 30 * time.Second
 )
 
-// RestoreOptions say how Admin.RestoreKeyspace reads its input, and what it does to the name.
+// RestoreOptions configure Admin.RestoreKeyspace, which creates a keyspace from a saved copy.
+//
+// A restore can replace an existing keyspace. It then builds a new group, the "successor", under a
+// temporary name, while the old keyspace goes on serving. One command of the catalog, the "swap",
+// then gives the name to the successor. The old keyspace is renamed, and deleted a day later.
 type RestoreOptions struct {
 	// State says that the input is a stream of package mvcc/state rather than a snapshot of etcd.
 	State bool
 	// Quota is in bytes. If it is 0, a state keeps its own quota, and a snapshot of etcd gets the
 	// quota of the keyspace that it replaces, or the default.
 	Quota int64
-	// Bump is added to the revision, and the history is then compacted there.
+	// Bump is added to the saved revision. The history is then compacted at the new revision.
 	Bump int64
 	// Replace lets the result take the place of the keyspace with that name. That keyspace need not
 	// have a majority, or exist at all. The revision rises above every revision that the name has
 	// had, so every watcher has to list again.
 	Replace bool
-	// Renumber replaces revisions of more than 14 digits, which clients in Lua round, with shorter
-	// ones in the same order. The revision then falls even with Replace, so all clients of the
-	// keyspace must be restarted.
+	// Renumber replaces revisions of more than 14 digits with shorter ones in the same order.
+	// Clients written in Lua round such long numbers. The revision then falls even with Replace, so
+	// all clients of the keyspace must be restarted.
 	Renumber bool
-	// Recover says that the state is the latest of a keyspace that has lost its quorum, or that is
-	// missing from the cluster's catalog. The keyspace then keeps the saved link. If it follows a
-	// source, it keeps its revisions too. Recover needs State and Replace. The group that had the
-	// name must have lost voters permanently, and is deleted.
+	// Recover says that the input is the latest state of a keyspace that has lost its quorum, or
+	// that is missing from the cluster's catalog. The keyspace then keeps the saved link, which is
+	// its record of a source that it follows or has followed. If it still follows that source, it
+	// keeps its revisions too. Recover needs State and Replace. The group that had the name must
+	// have lost voters permanently, and is deleted.
 	Recover bool
 }
 
-// Restorer is implemented by the EtcdFiles of package server/keyspaces. It carries out the methods
-// of Admin with these names.
+// Restorer does the work of Admin's methods with the same names. Package server/keyspaces
+// implements it, in the value that it supplies as the node's EtcdFiles.
 type Restorer interface {
 	RestoreKeyspace(ctx context.Context, name string, r io.Reader, o RestoreOptions) (Imported, error)
 	CopyKeyspace(ctx context.Context, from wire.GroupID, name string, revision int64) (Imported, error)
@@ -74,11 +80,13 @@ func (a *Admin) restorer() (Restorer, error) {
 	return a.s.restorer, nil
 }
 
-// RestoreKeyspace is ImportKeyspace with options. With o.Replace, the old keyspace serves until the
-// new one is on its voters. The name then moves in one step. The old keyspace is kept for a day,
-// suspended, under a name that Imported.Notes gives; if its majority cannot be notified, it is kept
-// until it is deleted. Replacing needs every node to run a version after 0.2, and older nodes
-// cannot take part afterwards.
+// RestoreKeyspace is like ImportKeyspace, but takes options. With o.Replace, the old keyspace
+// serves until the new one has reached its voters. The name then moves in one step. The old
+// keyspace is kept for a day, suspended, under a name that Imported.Notes gives. If a majority of
+// its replicas cannot be told of the replacement, it is kept until an operator deletes it.
+//
+// Replacing needs every node to run a version after 0.2, and older nodes cannot take part
+// afterwards.
 func (a *Admin) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o RestoreOptions) (Imported, error) {
 	restorer, err := a.restorer()
 	switch {
@@ -92,8 +100,9 @@ func (a *Admin) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o
 
 	err = a.admitName(ctx, name)
 	if o.Replace && errors.Is(err, ErrKeyspaceExists) {
-		// The name is taken, which Replace allows. admitName has stopped at that, so run its
-		// remaining checks on a temporary name such as the new keyspace will have at first.
+		// admitName checks whether a new keyspace may get this name. It has stopped because the
+		// name is taken, which Replace allows. So run its remaining checks on a temporary name,
+		// like the one that the successor will have at first.
 		err = a.admitName(ctx, successorName(name))
 	}
 	if err != nil {
@@ -120,9 +129,9 @@ func (a *Admin) CopyKeyspace(ctx context.Context, from, name string, revision in
 	return restorer.CopyKeyspace(ctx, id, name, revision)
 }
 
-// ExportRemains is ExportKeyspace for a keyspace without a majority, even if group 0 has none
-// either. It takes the most up-to-date replica that is reachable, which may lack writes that were
-// acknowledged.
+// ExportRemains is like ExportKeyspace, but works for a keyspace without a majority, even if group
+// 0 has none either. It exports the most up-to-date replica that is reachable, which may lack
+// writes that were acknowledged.
 func (a *Admin) ExportRemains(ctx context.Context, name string, w io.Writer) (revision int64, err error) {
 	restorer, err := a.restorer()
 	if err != nil {
@@ -149,8 +158,8 @@ func (a *Admin) HashKeyspace(ctx context.Context, name string) (StateHash, error
 	return restorer.HashKeyspace(ctx, id)
 }
 
-// SetBackup stores where the continuous backup goes, unchecked. Programs call Configure of package
-// server/backup, which calls this.
+// SetBackup stores the destination of the continuous backup, without checking it. Programs should
+// call Configure of package server/backup, which calls this.
 func (a *Admin) SetBackup(ctx context.Context, b catalog.Backup) error {
 	err := a.decideAndPropose(ctx, func(*catalog.View) (catalog.Change, error) {
 		return catalog.SetBackup{Backup: b}, nil
@@ -158,6 +167,8 @@ func (a *Admin) SetBackup(ctx context.Context, b catalog.Backup) error {
 	if err != nil {
 		return err
 	}
+	// A restore of the cluster may have listed the backup's settings as missing. They no
+	// longer are.
 	return a.SettleMissing(ctx, "", property.Backup)
 }
 
@@ -173,9 +184,10 @@ func successorName(name string) string {
 	return derivedName(name, "-restoring-"+strings.ToLower(rand.Text()[:6]))
 }
 
-// ReplaceKeyspaceState is ImportKeyspaceState for a name that may be taken; see
+// ReplaceKeyspaceState is like ImportKeyspaceState, but the name may be taken; see
 // RestoreOptions.Replace. It returns the new group, and the name under which the old one is kept,
-// if there was one. After an error the name is as it was, except perhaps with CodeUnknownOutcome.
+// if there was one. After an error the name belongs to the same group as before, except perhaps
+// with CodeUnknownOutcome.
 func (a *Admin) ReplaceKeyspaceState(
 	ctx context.Context,
 	name string,
@@ -187,9 +199,9 @@ func (a *Admin) ReplaceKeyspaceState(
 	})
 }
 
-// SucceedKeyspace is ReplaceKeyspaceState, but takes the name only from the group old, and only if
-// confirm agrees once the successor is ready. It is exported for package server/keyspaces, as is
-// DiscardKeyspace.
+// SucceedKeyspace is like ReplaceKeyspaceState, with two conditions. The name must still belong to
+// the group old. And confirm, which is called once the successor is ready, must return nil. It is
+// exported for package server/keyspaces, as is DiscardKeyspace.
 func (a *Admin) SucceedKeyspace(ctx context.Context, name string, old wire.GroupID, state io.Reader,
 	confirm func(ctx context.Context, successor wire.GroupID) error,
 ) (wire.GroupID, error) {
@@ -210,7 +222,7 @@ func (a *Admin) SucceedKeyspace(ctx context.Context, name string, old wire.Group
 // DiscardKeyspace deletes a keyspace that was replaced, or a successor that has not got its name
 // yet. It refuses any other.
 func (a *Admin) DiscardKeyspace(ctx context.Context, id wire.GroupID) error {
-	// called only because it brings this node's catalog up to date
+	// Settings is called only because it brings this node's catalog up to date.
 	if _, err := a.Settings(ctx); err != nil {
 		return err
 	}
@@ -229,8 +241,8 @@ func (a *Admin) DiscardKeyspace(ctx context.Context, id wire.GroupID) error {
 	return err
 }
 
-// SetTenant gives a keyspace a tenant id. Below upgrade level 5 none is stored, and it does
-// nothing. It is exported for flotilla's own packages.
+// SetTenant stores a keyspace's tenant id, which identifies it across restores. It does nothing
+// below upgrade level 5, where such ids are not stored. It is exported for flotilla's own packages.
 func (a *Admin) SetTenant(ctx context.Context, id wire.GroupID, tenant uint64) error {
 	if a.s.cfg.Meta.View().Level() < level.Version05 {
 		return nil
@@ -308,7 +320,7 @@ func (a *Admin) replaceState(ctx context.Context, name string, state io.Reader,
 }
 
 // prepareSwap gives the group id, a successor, the settings of the keyspace called name. It then
-// waits until the successor is on all its voters that are up, and these are a majority.
+// waits until all of the successor's voters that are up have a replica, and these are a majority.
 func (s *Steward) prepareSwap(ctx context.Context, id wire.GroupID, name string) error {
 	_, err := s.proposeUntilDone(ctx, catalog.PrepareSwap{ID: id, Name: name})
 	if err == nil {
@@ -316,8 +328,11 @@ func (s *Steward) prepareSwap(ctx context.Context, id wire.GroupID, name string)
 			v, alive := s.cfg.Meta.View(), s.alive()
 			g, _ := v.FindGroup(id)
 			// Normally the wait ends when the group has all the members that it should have
-			// (Placed). It also ends if the group is stalled: it has a majority of its voters
-			// (!AwaitsVoters), and the voters that it still lacks are all down.
+			// (Placed). It also ends if the group is stalled, so that waiting cannot help. That is
+			// so if:
+			//   - its members are not yet the wanted ones (!Settled),
+			//   - it has a majority of its voters (!AwaitsVoters), and
+			//   - the wanted voters (g.Voters) that it still lacks are all down.
 			awaited := func(n wire.NodeID) bool { return alive(n) && !g.Members.IsVoter(n) }
 			stalled := !g.Settled() && !v.AwaitsVoters(&g) && !slices.ContainsFunc(g.Voters, awaited)
 			if g.Deleted || stalled || placement.Placed(v, &g) {
@@ -336,8 +351,8 @@ func (s *Steward) prepareSwap(ctx context.Context, id wire.GroupID, name string)
 	return nil
 }
 
-// swap moves a name from old, which may be 0, to the successor id. It returns the name that old
-// has then.
+// swap moves name from the group old, which may be 0, to the successor id. It returns the new name
+// of old.
 func (s *Steward) swap(ctx context.Context, id, old wire.GroupID, name string) (oldName string, _ error) {
 	oldName = derivedName(name, catalog.ReplacedSuffix(old))
 	r, err := s.proposeUntilDone(ctx, catalog.Swap{
@@ -367,7 +382,8 @@ func (s *Steward) swap(ctx context.Context, id, old wire.GroupID, name string) (
 }
 
 // expireLoop deletes the keyspaces whose catalog.Group.Until has passed, while this node leads
-// group 0. They are suspended, so they need no closing.
+// group 0. A group is normally closed by a last log entry before it is deleted. These need none,
+// because they are suspended.
 func (s *Steward) expireLoop(ctx context.Context) {
 	for syncutil.Sleep(ctx, expireInterval) == nil {
 		if meta, _ := s.cfg.Engine.Replica(wire.MetadataGroup); !meta.Leads {

@@ -38,13 +38,18 @@ type expectedExit struct {
 
 // exits tracks which exits of nodes the faults of the current step can explain. Any other exit
 // fails the run.
+//
+// A chaos run proceeds in steps. Each step injects faults, and then lets the cluster heal. A fault
+// that may make a node exit announces that with expect. When a node exits, match looks for such an
+// announcement, and makes its remedy "due". restartIfDown later applies the remedy and starts
+// the node.
 type exits struct {
 	mu sync.Mutex
 	// expected lists the exits that the faults of this step allow.
 	expected []expectedExit
 	// due has the nodes that have exited as expected, and wait for their remedy.
 	due map[*cluster.Node]expectedExit
-	// A fault has damaged these nodes' files, so they may report a loss of data.
+	// damaged lists the nodes whose files a fault has damaged. They may report a loss of data.
 	damaged []*cluster.Node
 }
 
@@ -61,7 +66,8 @@ func (e *exits) isDamaged(n *cluster.Node) bool {
 	return slices.Contains(e.damaged, n)
 }
 
-// expect allows n to exit with code during this step, because of fault.
+// expect allows n to exit with code during this step, because of fault. then is the remedy for
+// that exit.
 func (e *exits) expect(n *cluster.Node, fault *activeFault, then remedy, code int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -100,7 +106,7 @@ func (e *exits) isDue(n *cluster.Node) bool {
 	return ok && exit.remedy != stayDown && exit.fault.ended.Load()
 }
 
-// takeRemedy returns the remedy that is due for n, or 0.
+// takeRemedy returns the remedy that is due for n, or 0, and removes it from e.due.
 func (e *exits) takeRemedy(n *cluster.Node) remedy {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -108,7 +114,8 @@ func (e *exits) takeRemedy(n *cluster.Node) remedy {
 	return e.due[n].remedy
 }
 
-// exited judges a node that has exited although the driver did not stop it.
+// exited is called when a node has exited although the test did not stop it. It fails the run
+// unless a fault explains the exit. r.board collects the results of all checks.
 func (r *run) exited(n *cluster.Node, exit testbed.Exit) {
 	expected, ok := r.exits.match(n, exit.Code)
 	if !ok {
@@ -128,7 +135,7 @@ func (r *run) restartIfDown(n *cluster.Node) error {
 	if n.Running() {
 		return nil
 	}
-	// After a rejection the node stays down, and its files stay as they are.
+	// Once a check has failed, the node stays down, so that its files stay as they are.
 	if len(r.board.Violations()) > 0 {
 		return fmt.Errorf("%v is down", n)
 	}
@@ -141,9 +148,9 @@ func (r *run) restartIfDown(n *cluster.Node) error {
 	return n.Start()
 }
 
-// restartDue starts the nodes whose remedy is due, at either site, because a request within a step
-// may need them. These are nodes whose failed disk works again, and nodes that reached their crash
-// point just as it was being removed.
+// restartDue starts the nodes whose remedy is due, in both clusters if the run has two. A request
+// within a step may need these nodes. They are nodes whose failed disk works again, and nodes that
+// reached a planted crash point just as it was being removed.
 func (r *run) restartDue() error {
 	for _, n := range r.allNodes() {
 		if r.exits.isDue(n) {

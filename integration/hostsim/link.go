@@ -6,13 +6,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// link is the network between two hosts. Each direction can be cut. It carries at most one
-// connection.
+// link is the simulated network between two hosts. Each direction can be cut. It carries at most
+// one connection.
 //
 // The connection does not follow a fault immediately, because real hosts take time to notice. So
-// usable says whether a connection can be open now, and up says whether the hosts believe that it
-// is. After each change, review schedules connect, which later brings up in line with usable and
-// tells both engines.
+// the method usable says whether a connection can be open now, and the field up says whether the
+// hosts believe that it is. After each change, Sim.review schedules Sim.connect. That later sets
+// the field up to match usable, and tells the engines of both hosts.
 //
 // forwards are the requests that one host has forwarded to the other, and transfers are the
 // snapshots under way. Both end with the connection.
@@ -20,7 +20,8 @@ type link struct {
 	a, b *host   // a has the lower id
 	cut  [2]bool // from a to b, from b to a
 	up   bool
-	// conn numbers the connections. Frames in flight on an earlier connection are lost.
+	// conn identifies the present connection. It rises at each connect and disconnect. Frames in
+	// flight on an earlier connection are lost.
 	conn int
 	// review numbers the calls of Sim.review. Only the connect that the latest call scheduled runs.
 	review    uint32
@@ -53,10 +54,10 @@ func (l *link) usable(halfOpen bool) bool {
 		cut = l.cut[0] && l.cut[1]
 	}
 	a, b := l.a, l.b
+	// known says that the hosts accept each other's data directory. The sabotage blindGeneration is
+	// a planted bug, with which they accept any.
 	known := a.accepts(b.id, b.catalog.Identity.Generation, b.catalog.Registration(a.id)) &&
 		b.accepts(a.id, a.catalog.Identity.Generation, a.catalog.Registration(b.id))
-		// The sabotage blindGeneration is a planted bug, with which hosts accept any data
-		// directory.
 	return a.up && b.up && !a.paused() && !b.paused() && !cut && (known || a.s.plan.sabotage == blindGeneration)
 }
 
@@ -133,16 +134,17 @@ func (s *Sim) disconnect(l *link, why wire.PeerEvent) {
 	s.review(l)
 }
 
-// peer tells the engines at both ends of a link that the other end is up or down. runIn skips a
-// host that is down, and waits for one that is paused.
+// peer tells the engine at each end of a link that the other end is up or down. runIn runs a
+// function in a host's present process. It skips a host that is down, and waits for one that
+// is paused.
 func (s *Sim) peer(l *link, what wire.PeerEvent) {
 	for _, h := range [...]*host{l.a, l.b} {
 		h.runIn(h.incarnation, func() { h.engine().HandlePeer(l.other(h).id, what) })
 	}
 }
 
-// detectCrash lets the peers of a crashed host find its port closed, each after its own delay. Some
-// peers never do.
+// detectCrash lets the peers of a crashed host notice that its port is closed, each after its own
+// delay. That needs a link that is not cut, and even then happens only 600 times in a thousand.
 func (s *Sim) detectCrash(h *host) {
 	for _, l := range h.links {
 		conn := l.conn
@@ -156,7 +158,8 @@ func (s *Sim) detectCrash(h *host) {
 	}
 }
 
-// falseDeath makes some peers of a host consider it dead, whether it is or not.
+// falseDeath makes about half of the connected peers of a host consider it dead, whether it is
+// or not.
 func (s *Sim) falseDeath(h *host) {
 	for _, l := range h.links {
 		if l.up && chance(s.rng, 500) {

@@ -51,13 +51,13 @@ const (
 	// fenceInterval is how often the fence is checked while one matters. Each check costs etcd a
 	// write to its WAL for each member.
 	fenceInterval = 2 * time.Second
-	// A check tries a write at each member of the source. Once one member has refused it, the check
-	// waits watchGrace for the others. During a switch it waits only pauseGrace, because clients'
-	// writes are paused meanwhile.
+	// A check of the fence tries a write at each member of the source. Once one member has refused
+	// it, the check waits watchGrace for the answers of the others. During a switch it waits only
+	// pauseGrace, because clients' writes are paused meanwhile.
 	watchGrace = time.Second
 	pauseGrace = 100 * time.Millisecond
-	// raisedAgainFor is how long status reports a fence that was lifted and raised again. It
-	// outlasts the delays of monitoring.
+	// raisedAgainFor is how long the status reports a fence that was lifted and raised again. It is
+	// long enough for monitoring to notice.
 	raisedAgainFor = 10 * time.Minute
 	// sourceTimeout bounds a few small calls to the source. It allows for skipping two hung
 	// members.
@@ -90,9 +90,9 @@ func (r *runner) watchFence(ctx context.Context) {
 	}
 }
 
-// reconcileFence waits until no attempt is running; an attempt holds r.fencing. Then it verifies
-// the fence if the keyspace has switched, and otherwise lifts the fences of aborted attempts. It
-// reports any problem in the status, and also returns it.
+// reconcileFence waits until no attempt is running, by acquiring the semaphore r.fencing, which an
+// attempt holds. Then it verifies the fence if the keyspace has switched, and otherwise lifts the
+// fences of aborted attempts. It reports any problem in the status, and also returns it.
 func (r *runner) reconcileFence(ctx context.Context) (err error) {
 	if err := r.fencing.Acquire(ctx, 1); err != nil {
 		return err
@@ -160,9 +160,10 @@ func (r *runner) verifyFence(ctx context.Context, l linkwire.Link) error {
 	return err
 }
 
-// raiseFence fences the source of a switched keyspace, through one member that has just answered
-// (Pin). Unlike an attempt that may still be aborted, it may send the alarm more than once: a
-// duplicate that arrives late only fences a source that is to stay fenced.
+// raiseFence fences the source of a switched keyspace. Pin chooses a member that has just answered,
+// and the alarm is sent to that member. Unlike an attempt that may still be aborted, raiseFence may
+// send the alarm more than once. A duplicate that arrives late does no harm, since the source is to
+// stay fenced.
 func (r *runner) raiseFence(ctx context.Context, l linkwire.Link) error {
 	member, _, err := r.source.Pin(ctx)
 	if err == nil {
@@ -190,8 +191,8 @@ func (r *runner) raiseFence(ctx context.Context, l linkwire.Link) error {
 	return err
 }
 
-// mayFence returns nil if this keyspace is still the one that takes the writes. That prevents two
-// mistakes:
+// mayFence returns nil if this keyspace is still the one that takes the writes. It reads the link
+// afresh, because l may be outdated. That prevents two mistakes:
 //   - The link has ended, and an operator has taken the source back into use. A deposed leader that
 //     has not heard of this would fence the source.
 //   - The source has taken over again in a later switch, and has fenced this keyspace. Fencing the
@@ -266,8 +267,9 @@ func (r *runner) findBreach(ctx context.Context, l linkwire.Link) (Problem, erro
 	}
 
 	revision, err := r.source.Revision(ctx)
-	// Raise a lifted fence again. The exception is a source that answers with Unsupported: it has
-	// become a follower, which takes no writes and needs no fence.
+	// Raise a lifted fence again. The exception is a source that answers with Unsupported. That is
+	// a flotilla keyspace which has itself begun to follow another, so it takes no writes and needs
+	// no fence.
 	if !holds && source.KindOf(err) != source.Unsupported {
 		if err := r.raiseFence(ctx, l); err != nil {
 			detail := fmt.Sprintf("the fence was lifted, so both sides take writes (split brain), and it cannot be raised again: %.200v",

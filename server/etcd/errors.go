@@ -16,8 +16,10 @@ import (
 // etcdPrefix begins the texts of etcd's own errors.
 const etcdPrefix = "etcdserver: "
 
-// statusOf returns the gRPC status that tells a client of err. Where etcd has such an error, code
-// and text are etcd's.
+// statusOf converts err to the gRPC status that is sent to the client. Where etcd has such an
+// error, the code and the text are etcd's. It knows three kinds of error: a keyspace's refusal of a
+// request (mvccwire.Refusal), an error of the Raft host (*flotilla.Error), and a refusal by the
+// node's memory budget (*budget.Error).
 func statusOf(err error) error {
 	if err == nil {
 		return nil
@@ -53,8 +55,8 @@ func readError(err error) error {
 	if refusal, ok := errors.AsType[*budget.Error](err); ok {
 		return refusal
 	}
-	// A final refusal at another node, which has the replica, arrives as CodeTooLarge with the
-	// refusal's text in Detail.
+	// The read was forwarded to a node that has a replica, and needs more memory than that node can
+	// ever give. Such a refusal arrives as CodeTooLarge, with its text in Detail.
 	if e, ok := errors.AsType[*flotilla.Error](err); ok && e.Code == flotilla.CodeTooLarge && e.Detail != "" {
 		return exhausted(e.Detail)
 	}
@@ -72,7 +74,7 @@ func (e memoryError) Unwrap() error { return e.status.Err() }
 // GRPCStatus makes the error a gRPC status.
 func (e memoryError) GRPCStatus() *status.Status { return e.status }
 
-// statusOfHost is statusOf for an error of the Raft host.
+// statusOfHost is like statusOf, for an error of the Raft host.
 func statusOfHost(e *flotilla.Error) error {
 	code := codes.Internal
 	switch e.Code {
@@ -90,7 +92,7 @@ func statusOfHost(e *flotilla.Error) error {
 	case flotilla.CodeUnknownGroup:
 		return status.Error(codes.NotFound, "flotilla: the keyspace was deleted")
 	case flotilla.CodeStorage, flotilla.CodeQuarantined:
-		// The detail names files, which a tenant must not see.
+		// Leave out the error's text, because it names files that a tenant must not see.
 		return rpctypes.ErrGRPCUnhealthy
 	case flotilla.CodeBadRequest:
 		code = codes.InvalidArgument
@@ -101,7 +103,8 @@ func statusOfHost(e *flotilla.Error) error {
 }
 
 // errReplaced ends the calls of a keyspace that a restore has replaced. Its code makes clients open
-// their streams again, and they then find that their revisions are compacted.
+// their streams again. They then reach the restored keyspace, and find that the revisions which
+// they had seen are compacted.
 var errReplaced = status.Error(codes.Unavailable, "flotilla: the keyspace has just been restored: try again")
 
 func noSuchKeyspace(name string) error {

@@ -36,13 +36,14 @@ func (c *Client) Auth(ctx context.Context) (Auth, error) {
 
 // auth reads the state of RBAC from etcd. Only the call AuthStatus shows the Auth revision, but it
 // is dangerous: a member of etcd 3.4 panics when it applies that log entry, and again at each
-// start. So auth sends it only if no such member can come to apply it:
-//   - From 3.6 on, it is always safe.
+// start. So auth sends it only if no member with version 3.4 can ever apply it:
+//   - If the cluster runs 3.6 or later, it is always safe.
 //   - At 3.5, it is safe while Auth is on. A member can be rolled back to 3.4 without notice, but
 //     that procedure needs Auth to be off.
 //
 // Otherwise auth finds out only whether Auth is on. r.before is the member's status, which has its
-// version. r.logged makes a call, and counts the log entry that the call causes.
+// version, and minor is the x in the cluster's version 3.x. r.logged makes a call, and counts the
+// log entry that the call causes.
 func (r *authReader) auth(ctx context.Context) (a Auth, _ error) {
 	minor, err := r.clusterMinor(ctx, r.before)
 	if err != nil {
@@ -107,8 +108,8 @@ func (r *authReader) isEnabled(ctx context.Context) (bool, error) {
 	return false, err
 }
 
-// Access has the roles of each user and the permissions of each role, as sorted texts. The API does
-// not show passwords.
+// Access has the roles of each user and the permissions of each role, as sorted texts. It has no
+// passwords, because etcd's API does not reveal them.
 type Access struct{ Users, Roles map[string][]string }
 
 // Access reads all users and roles. That takes a call for each, so the result may mix states from
@@ -134,8 +135,8 @@ func (r *authReader) access(ctx context.Context) (Access, error) {
 	})
 }
 
-// ReadAccess is Client.Access for anything that answers the calls of etcd's Auth service. call must
-// be safe for concurrent use.
+// ReadAccess is like Client.Access, for any server of etcd's Auth service. call sends one request
+// to that server, and must be safe for concurrent use.
 func ReadAccess(
 	ctx context.Context,
 	call func(ctx context.Context, method string, request, into proto.Message) error,

@@ -19,8 +19,8 @@ import (
 // evidence for it.
 
 const (
-	// maxFlipped is the size of the largest node in which flipped bits are looked for. The search
-	// takes some 200 times that memory.
+	// maxFlipped is the size in bytes of the largest tree node that is searched for flipped bits.
+	// The search needs about 200 times the node's size in memory.
 	maxFlipped = 16 << 10
 	// metadataAt is where a header's metadata begins. Before it come the checksum (4 bytes), the
 	// magic, and 34 bytes of fixed fields, of which the last 2 are the metadata's length.
@@ -30,8 +30,8 @@ const (
 	maxCorrectedMetadata = 600
 )
 
-// bitSyndromes returns a map from syndrome to bit number, for the bits in the first prefix bytes of
-// a message of size bytes.
+// bitSyndromes returns a map from syndrome to bit number for a message of size bytes. It covers
+// only the bits of the message's first prefix bytes.
 func bitSyndromes(size, prefix int) map[uint32]int {
 	syndromes, syndrome := make(map[uint32]int, 8*prefix), uint32(1)
 	for bit := 8*size - 1; bit >= 0; bit-- {
@@ -103,7 +103,8 @@ func hasMagic(h []byte) bool {
 // The beginning lies in one sector. A write that garbles that sector destroys the magic too. The
 // result must have the magic, so such garbage is not mistaken for flips.
 func correctHeader(h []byte) []byte {
-	if order.Uint64(h[4:]) == 0 { // never written, as is one header after a file's first commit
+	// Never written. A file has such a header until its second commit.
+	if order.Uint64(h[4:]) == 0 {
 		return nil
 	}
 
@@ -121,8 +122,9 @@ func correctHeader(h []byte) []byte {
 		copy(candidate, h[:metadataAt+length])
 		order.PutUint16(candidate[metadataAt-2:], uint16(length))
 
-		// The first 32 bits are the stored checksum, which does not cover itself. So their
-		// syndromes are different, and are replaced.
+		// The first 32 bits are the stored checksum, which does not cover itself. bitSyndromes has
+		// treated them as ordinary bits, so remove its entries for them. The next loop adds the
+		// right ones.
 		syndromes := bitSyndromes(headerBytes, metadataAt+length)
 		for syndrome, bit := range syndromes {
 			if bit < 32 {
@@ -137,7 +139,7 @@ func correctHeader(h []byte) []byte {
 		}
 		for found := range matchingFlips(syndromes, order.Uint32(candidate)^checksum(candidate[4:])) {
 			corrected := flipped(candidate, found)
-			// A flip in the length counts too.
+			// If i is above 0, a bit of the length was flipped too, which counts as one flip.
 			flips := len(found) + min(i, 1)
 			if flips <= 2 && hasMagic(corrected) && intactHeader(corrected) {
 				return corrected
@@ -160,9 +162,10 @@ func readHeader(fd *os.File, offset int64) (h []byte, corrected bool, err error)
 	return h, h != nil, nil
 }
 
-// RepairHeaders corrects flipped bits in the headers of a file that nobody writes, and reports
-// whether there were any. Load would take such a header for a torn one and go back to the commit
-// before, and the next commit would overwrite it. A file that cannot be read is left to Load.
+// RepairHeaders corrects flipped bits in the two headers of a file, and reports whether there were
+// any. Nobody may be writing to the file. Without the repair, Load would take such a header for a
+// torn one and go back to the commit before, and the next commit would overwrite it. If the file
+// cannot be read, RepairHeaders does nothing, and leaves it to Load to report that.
 func (p *Pool) RepairHeaders(path string) (repaired bool, _ error) {
 	fd, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {

@@ -62,10 +62,13 @@ func snapshotRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 
 	p.End()
 	return sh.Done("restored to "+cfg.Dir, func() error {
-		// A bump raises the revisions of the restored keyspaces, so that none that the lost cluster
-		// gave out after the save is given out again. Warn if that may still happen. Without a bump
-		// it always can. A bump by a fixed number is too small if the keyspace was itself restored
-		// after the save, since that restore has raised its revisions by far more.
+		// A bump raises the revisions of the restored keyspaces, so that no revision is used again
+		// that the lost cluster used after the save. --bump-revision raises them by a fixed number,
+		// and --bump-time derives them from a time. Warn in the two cases in which revisions may
+		// still be reused:
+		//   - There is no bump.
+		//   - The bump is a fixed number. That is too small if a keyspace was itself restored after
+		//     the save, since that restore has raised its revisions by far more.
 		if restored.Keyspaces > 0 && s.Text("bump-revision") == "" && cfg.BumpTime.IsZero() {
 			fmt.Fprintln(sh.Err, "flotilla: the keyspaces will reuse the revisions given out since the save, so watchers that resume (Kubernetes) can miss events")
 			fmt.Fprintln(sh.Err, "  -> restart all their clients, or use 'flotilla cluster restore', which raises the revisions")
@@ -94,8 +97,9 @@ func snapshotRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	})
 }
 
-// readBumpTime returns the value of --bump-time, or zero. It has no default, because nodes that are
-// restored one by one would read different times from their clocks, and would not form one cluster.
+// readBumpTime returns the value of --bump-time, or the zero time. The flag does not default to the
+// present time. The nodes are restored one by one, so they would get different times, and would not
+// form one cluster.
 func readBumpTime(s *cmdline.Settings) time.Time {
 	x := s.Find("bump-time")
 	if x.Value == "" {

@@ -141,8 +141,8 @@ func (s *Steward) pollLoad(ctx context.Context) {
 			state.change(func() { state.load, state.loadReported = nil, false })
 			continue
 		}
-		// Weigh combines this round's readings with those of earlier rounds. It may return no
-		// load yet.
+		// Weigh combines the readings of this round with those of earlier rounds. The load is nil
+		// if no group has a weight and no node is low on space.
 		load, lowOnSpace := aggregator.Weigh(s.gatherReadings(ctx))
 		state.change(func() {
 			state.load = load

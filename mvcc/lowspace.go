@@ -9,16 +9,17 @@ package mvcc
 // sweep, and leaves the compacted history out as it copies. That needs space only for the data
 // that stays.
 //
-// In this file, a goal is the compact revision up to which history is removed. m.plan has the ticks
-// at which the maintenance tasks are due, and m.stored describes the state in the file.
+// In this file, a goal is the compact revision up to which history is removed. Time, as in the
+// argument now, is counted in ticks, which are the calls of Store.Tick. m.plan has the ticks at
+// which the maintenance tasks are due, and m.stored describes the state in the file.
 
 // When disk space is low, a file is worth copying once its garbage exceeds 1/lowSpaceGarbageShare
 // of its content.
 const lowSpaceGarbageShare = 4
 
-// Squeeze sets the low-space mode: it says whether the disk is so full that growth is refused.
-// While it is, files are rewritten for less garbage, so that deleting a part of a keyspace frees
-// space too.
+// Squeeze switches the low-space mode on or off. lowSpace says that the disk is so full that
+// keyspaces may not grow. In this mode a smaller share of garbage is enough to rewrite a file, so
+// that deleting a part of a keyspace frees space too.
 func (s *Store) Squeeze(lowSpace bool) {
 	// When the mode changes from off to on, wake all machines (touchLocked), so that Tick looks at
 	// their garbage again.
@@ -34,16 +35,16 @@ func (s *Store) Squeeze(lowSpace bool) {
 	}
 }
 
-// shortfall records a failed rewrite: a copy without the history before the revision goal needs at
-// least bytes of space.
+// shortfall records a rewrite that has run out of disk space. It says that a copy without the
+// history before the revision goal needs at least the given number of bytes.
 type shortfall struct{ goal, bytes int64 }
 
 // sweepByCopy decides whether a rewrite should take the place of the sweep that is due. It returns
 // the compact revision for that rewrite, or 0 for an ordinary sweep. The caller holds m.fileMu.
 func (m *Machine) sweepByCopy(now int64) (goal int64) {
 	plan, v := &m.plan, m.view.Load()
-	// The sweep must be due, its compaction must be flushed, and the pause after a failed rewrite
-	// must be over.
+	// The sweep must be due, the compaction that it sweeps must be in the file, and the pause after
+	// a failed rewrite must be over.
 	if !due(plan.sweep, now) || m.stored.Compacted < plan.sweepGoal || now < plan.retryRewrite {
 		return 0
 	}
@@ -56,9 +57,9 @@ func (m *Machine) sweepByCopy(now int64) (goal int64) {
 	recordsInFile := max(m.stored.written-v.sweep.removed, 1)
 	keptBytes := int64(float64(live) * float64(recordsKept) / float64(recordsInFile))
 
-	// An ordinary sweep will do if a copy would free little. It will also do if the disk has space
-	// for twice the live content: once for a slice of the sweep, which at worst writes all of the
-	// content again, and once for the copy after it.
+	// An ordinary sweep is enough if a copy would free little. It is also enough if the disk has
+	// space for twice the live content. One step of the sweep writes all of the content again at
+	// worst, and the copy after it needs the same space once more.
 	if m.fileBytes()-keptBytes <= keptBytes/lowSpaceGarbageShare || m.store.checkFreeSpace(2*live) == nil {
 		return 0
 	}
@@ -70,7 +71,8 @@ func (m *Machine) sweepByCopy(now int64) (goal int64) {
 	if goal <= plan.shortfall.goal {
 		goal = m.stored.Compacted
 	}
-	// If that is still the goal that failed, the failure may show that the estimate is too low.
+	// If the goal is still the one that failed, the copy needs at least the space that the failure
+	// has shown, even if the estimate is lower.
 	if goal == plan.shortfall.goal {
 		keptBytes = max(keptBytes, plan.shortfall.bytes)
 	}
@@ -80,7 +82,8 @@ func (m *Machine) sweepByCopy(now int64) (goal int64) {
 	return goal
 }
 
-// rewriteSweeps reports whether a rewrite does the work of the sweep, or is about to.
+// rewriteSweeps reports whether a rewrite that takes the place of the sweep is running, or is about
+// to start. An ordinary rewrite has the goal 0.
 func (m *Machine) rewriteSweeps(now int64) bool {
 	return m.rewrite != nil && m.rewrite.goal != 0 || m.sweepByCopy(now) != 0
 }

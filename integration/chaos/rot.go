@@ -24,13 +24,14 @@ import (
 // intact. The check reads the disk and not a counter of repairs, since the node may have
 // overwritten the damaged bytes without ever seeing them.
 //
-// r.bulk is the large keyspace, whose values are known. r.board collects the verdicts of the
-// judges, and a rejection fails the run.
+// r.bulk is the large keyspace, whose values are known. r.bulk.written has the revision of each of
+// its keys. r.board collects the verdicts of the judges, the named checks of the run, and a
+// rejection fails the run. A fault that found nothing to damage is marked noEffect.
 func (r *run) rot(ctx context.Context, fault *activeFault) (err error) {
 	n := fault.nodes[0]
 	// The variant says which kind of file is damaged. In a keyspace's file, the bit is flipped
-	// within text, a value of the large keyspace. A damaged catalog may make the node exit, and it
-	// is then wiped and joins again.
+	// within text, a value of the large keyspace. A damaged catalog may make the node exit.
+	// r.exits.expect allows that exit, after which the node is wiped and joins again.
 	var text []byte
 	switch fault.Variant {
 	case schedule.KeyspaceFile:
@@ -39,6 +40,8 @@ func (r *run) rot(ctx context.Context, fault *activeFault) (err error) {
 		r.exits.expect(n, fault, wipeAndJoin, exitCorrupt)
 	}
 
+	// Tell the other checks that the node may now report a loss of data, and may empty its data
+	// directory until the cluster has healed.
 	r.exits.recordDamage(n)
 	fault.onHealed = append(fault.onHealed, r.load.DiskMayBeLost(n.ID))
 	fault.detail, err = n.Disk.Rot(fileKinds[fault.Variant], text)
@@ -71,8 +74,8 @@ func (r *run) rot(ctx context.Context, fault *activeFault) (err error) {
 func (r *run) awaitRepair(ctx context.Context, fault *activeFault) error {
 	// wanted has the value that each node's counter of scrub passes must reach. A node that was
 	// down during the damage counts from 0, so one pass is enough. A running node needs two more
-	// than it has, because the pass under way may have missed the damage. With --spare one node was
-	// not killed, so all are treated as running.
+	// passes than it has, because the pass under way may have missed the damage. The flag --spare
+	// (r.Spare) keeps one node from ever being killed, so with it all nodes are treated as running.
 	wanted := map[*cluster.Node]float64{}
 	for _, n := range fault.nodes {
 		if fault.Variant == schedule.Down && !r.Spare {
@@ -101,7 +104,7 @@ func (r *run) awaitRepair(ctx context.Context, fault *activeFault) error {
 	return r.awaitHealing(ctx)
 }
 
-// recordsPerReplica is how many records damageAll spoils in each file.
+// recordsPerReplica is how many records damageAll damages in each replica's file.
 const recordsPerReplica = 3
 
 // damageAll flips bits in every replica of the large keyspace, in different records at each
@@ -118,7 +121,8 @@ func (r *run) damageAll(ctx context.Context, fault *activeFault) error {
 		return err
 	}
 	if fault.Variant == schedule.Down {
-		// Kill the replicas. With --spare, the founder with the highest id must never end.
+		// Kill the replicas. With --spare, the last of the initial nodes, whose id is r.Nodes, must
+		// never be killed.
 		cluster.Kill(slices.DeleteFunc(slices.Clone(fault.nodes), func(n *cluster.Node) bool {
 			return r.Spare && n.ID == r.Nodes
 		})...)

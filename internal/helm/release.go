@@ -1,4 +1,4 @@
-// Package helm is what the jobs of the Helm chart in deploy/helm do. The pods run a plain "flotilla
+// Package helm implements the jobs of the Helm chart in deploy/helm. The pods run a plain "flotilla
 // serve". The jobs decide which node each pod is, record that in the roster (a ConfigMap), and
 // provide the certificates (ADR 0024).
 //
@@ -7,10 +7,11 @@
 // calls RenewDue, or else by a CronJob that calls Renew. Each job may be repeated after it was
 // cut short.
 //
-// In this package the variable list holds the roster. Its IDs are the node ids by the pods'
-// ordinals, and its Replicas is the number of pods, or 0 if there is no roster yet. Founding is set
-// from the first installation until the cluster has served. Only then may a pod with an empty
-// volume bootstrap the cluster. A claim is a pod's PersistentVolumeClaim.
+// In this package the variable list holds the roster. Its IDs are the node ids, indexed by the
+// pods' ordinals, and its Replicas is the number of pods, or 0 if there is no roster yet. Founding
+// is set from the first installation until the cluster has served. Only while it is set may a pod
+// with an empty volume bootstrap the cluster. A claim is a pod's PersistentVolumeClaim. A job that
+// finds the roster changed by another job starts again (repeatIfOvertaken).
 //
 // The names of objects and the ports must agree with the chart's templates.
 package helm
@@ -38,7 +39,7 @@ import (
 )
 
 const (
-	// MaxReplicas is the size of the largest initial cluster.
+	// MaxReplicas is the largest number of nodes with which a cluster can be installed.
 	MaxReplicas = 64
 	// answerTimeout is how long a cluster has to answer before it counts as down. That is several
 	// elections.
@@ -47,8 +48,9 @@ const (
 	pollInterval = time.Second
 )
 
-// Nodes is the running cluster, as *client.Client shows it. It is called from one goroutine, except
-// for the methods that declared.Target requires to be safe for concurrent use.
+// Nodes is a connection to the running cluster. *client.Client implements it. Its methods are
+// called from one goroutine, except for those that declared.Target requires to be safe for
+// concurrent use.
 type Nodes interface {
 	Status(context.Context) (client.Status, error)
 	Survey(context.Context) (client.Status, error)
@@ -63,25 +65,26 @@ type Nodes interface {
 
 // Release is one installation of the chart.
 type Release struct {
-	// Name is the StatefulSet's, and begins the name of every other object.
+	// Name is the name of the StatefulSet, and the prefix of the name of every other object.
 	Name string
 	// Domain is the DNS domain of Kubernetes, like cluster.local.
 	Domain string
-	// Cluster is the name in the certificates.
+	// Cluster is the cluster's name, which the certificates carry.
 	Cluster string
 	// Hosts are further names and addresses under which clients reach the nodes.
 	Hosts []string
-	// Keyspaces are to exist, each with a Secret for its clients.
+	// Keyspaces are the names of the keyspaces that must exist. Each gets a Secret for its clients.
 	Keyspaces []string
 	// Validity is the lifetime of a certificate.
 	Validity time.Duration
 	// Issuer is the cert-manager issuer that makes the certificates. If it has no name, the jobs
 	// make them.
 	Issuer Issuer
-	// UpgradeLevel is the level that Finish raises the cluster to. With 0 it leaves the
-	// level alone.
+	// UpgradeLevel is the upgrade level to which Finish raises the cluster. If it is 0, the level
+	// stays as it is.
 	UpgradeLevel level.Level
-	// RestoreClaim is set if Restore is to follow Prepare. It is the spec of the pods' claims.
+	// RestoreClaim is nil, unless Restore is going to run after Prepare. It then holds the spec of
+	// the pods' claims, because a restore needs a volume before the pods exist.
 	RestoreClaim json.RawMessage
 
 	API *KubeClient
@@ -97,15 +100,17 @@ type Release struct {
 	evidenceTimeout time.Duration
 }
 
-// RefusalError says that a job will not go on, and what the operator can do.
+// RefusalError is the error of a job that refuses to go on. What is the problem, and Next says what
+// the operator can do.
 type RefusalError struct{ What, Next string }
 
-// Error returns what is refused.
+// Error returns e.What.
 func (e *RefusalError) Error() string { return e.What }
 
-// Prepare makes everything ready for a StatefulSet of this many pods. It removes the nodes of pods
-// that are to go, and gives each of the others its id and certificate. If the number of pods stays
-// the same, the cluster need not answer, because an upgrade may be what repairs it.
+// Prepare makes everything ready for a StatefulSet with the number of pods in replicas. It removes
+// the nodes of the pods that are to be deleted, and gives each other pod its node id and
+// certificate. If the number of pods stays the same, the cluster need not answer, because an
+// upgrade may be what repairs it.
 func (r *Release) Prepare(ctx context.Context, replicas int) error {
 	return r.repeatIfOvertaken(func() error { return r.prepare(ctx, replicas) })
 }
@@ -127,8 +132,8 @@ func (r *Release) prepare(ctx context.Context, replicas int) error {
 	// of a node, and none of the administrator.
 	_, err = r.readSecret(ctx, r.admin().secret)
 	fresh := list.Replicas == 0 && errors.Is(err, ErrNotFound)
-	// Only a fresh release may get a new CA, and not even that before a restore: the tenants of a
-	// restored cluster trust only its old CA.
+	// The argument allows a new CA. Only a fresh release may get one, and only if no restore
+	// follows, because the tenants of a restored cluster trust only its old CA.
 	certIssuer, err := r.openIssuer(ctx, fresh && r.RestoreClaim == nil)
 	if err != nil {
 		return err
@@ -143,7 +148,8 @@ func (r *Release) prepare(ctx context.Context, replicas int) error {
 	if err := r.ensureCertificates(ctx, certIssuer, r.admin()); err != nil {
 		return err
 	}
-	// With the release's own CA and a cluster that has served, reissue revoked certificates.
+	// If the jobs make the certificates with the release's own CA, and the cluster has served,
+	// replace the certificates that were revoked.
 	if own, ok := certIssuer.(*caIssuer); ok && list.Replicas > 0 && !list.Founding {
 		if err := own.replaceRevoked(ctx, list); err != nil {
 			return err
@@ -171,7 +177,7 @@ func (r *Release) prepare(ctx context.Context, replicas int) error {
 		}
 	}
 
-	// Give the pods their certificates, and delete those of the pods that go.
+	// Give the pods their certificates, and delete the certificates of the pods that are removed.
 	if err := r.ensureCertificates(ctx, certIssuer, r.certificates(list)...); err != nil {
 		return err
 	}
@@ -283,8 +289,9 @@ func (r *Release) resize(ctx context.Context, list *roster, replicas int) error 
 }
 
 // refuseTooFewNodes fails if nodes are to leave, and a data group wants more voters than the
-// remaining nodes can hold. Placement would go on with fewer voters. A pod whose node is drained,
-// removed or has never started holds no replicas.
+// remaining nodes can hold. The cluster itself would not refuse that, and would go on with fewer
+// voters. A pod whose node is drained, removed or has never started (the state "listed") holds no
+// replicas.
 func refuseTooFewNodes(ctx context.Context, nodes Nodes, st client.Status, stay, leave []client.NodeStatus) error {
 	eligible := 0
 	for _, n := range stay {
@@ -365,8 +372,9 @@ func (r *Release) finish(ctx context.Context) error {
 	return err
 }
 
-// connect asks the first pods for the status. It fails unless group 0 has a leader, because the
-// status could be out of date otherwise.
+// connect connects to the pods whose ordinal is below pods, and returns the connection and the
+// cluster's status. It fails unless group 0 has a leader, because the status could be out of date
+// otherwise.
 func (r *Release) connect(ctx context.Context, pods int) (Nodes, client.Status, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, answerTimeout, protocol.NoAnswer(answerTimeout))
 	defer cancel()
@@ -392,7 +400,8 @@ func (r *Release) dial(ctx context.Context, pods int) (Nodes, error) {
 	return r.Dial(ctx, config)
 }
 
-// clientConfig is for an administrator's connection to the first pods.
+// clientConfig returns the configuration for connecting, as the administrator, to the pods whose
+// ordinal is below pods.
 func (r *Release) clientConfig(ctx context.Context, pods int) (client.Config, error) {
 	credentials, err := r.adminCredentials(ctx)
 	if err != nil {
@@ -423,7 +432,7 @@ func (r *Release) await(ctx context.Context, check func() error) error {
 	}
 }
 
-// awaitOrRefuse is await, except that a *RefusalError ends it.
+// awaitOrRefuse is like await, but returns immediately if check returns a *RefusalError.
 func (r *Release) awaitOrRefuse(ctx context.Context, check func() error) error {
 	var last error
 	err := r.await(ctx, func() error {

@@ -18,7 +18,7 @@ import (
 )
 
 // The status page on the node's HTTP port can browse the keys of a keyspace. These errors say why
-// it shows none to a caller.
+// it refuses to show keys to a caller.
 var (
 	errNotLocal = status.Error(codes.PermissionDenied,
 		"flotilla: this node's etcd port serves only its own machine, so keys are shown only there: open this page as localhost, without a proxy")
@@ -46,8 +46,8 @@ type httpCaller struct {
 // name. Its calls then take the same path as all others, with the same checks and limits.
 //
 // The sender is identified by the certificate that it has presented to the HTTP port, and by the
-// token of a login. The HTTP port's own token counts for nothing here. Call conn.disconnect on the
-// result when done.
+// token of an etcd login. The bearer token that protects the HTTP port gives no access to keys.
+// Call conn.disconnect on the result when done.
 func (s *Server) admitHTTPCaller(ctx context.Context, r *http.Request, keyspace string) (*httpCaller, error) {
 	peer, _ := netip.ParseAddrPort(r.RemoteAddr) // an unknown address is not on loopback
 	raw := remoteConn{peer: net.TCPAddrFromAddrPort(peer)}
@@ -81,8 +81,9 @@ func (s *Server) admitHTTPCaller(ctx context.Context, r *http.Request, keyspace 
 	return &httpCaller{ctx: c.ctx, server: s, conn: c, keyspace: keyspace, token: r.Header.Get(tokenHeader)}, nil
 }
 
-// identifyHTTPCaller is authenticateConn for a caller of the HTTP port. local says that the caller
-// is on this machine. The rules follow the mode of the etcd port:
+// identifyHTTPCaller sets the identity and rights of c for a caller of the HTTP port, as
+// authenticateConn does for a real connection. local says that the caller is on this machine. The
+// rules follow the mode of the etcd port:
 //
 //   - UnsafePlain has no TLS, and serves anyone as an anonymous caller.
 //   - Plain has no TLS, and gives all rights to the callers on this machine.
@@ -132,7 +133,8 @@ func isDirect(r *http.Request) bool {
 	return host == "localhost" || addr.IsLoopback()
 }
 
-// invoke makes a call of a unary method.
+// invoke calls the unary gRPC method with the given full name as the caller, and decodes its answer
+// into response.
 func (caller *httpCaller) invoke(name string, request, response proto.Message) error {
 	message, err := proto.Marshal(request)
 	if err != nil {
@@ -165,6 +167,8 @@ type memoryTransport struct {
 	received bool
 }
 
+// recv returns the request once, and then io.EOF. admit reserves the memory for the request, of
+// which the server holds requestCopies copies.
 func (t *memoryTransport) recv(admit admitFunc) ([]byte, error) {
 	if t.received {
 		return nil, io.EOF

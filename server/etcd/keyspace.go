@@ -13,15 +13,16 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// keyspace is what the etcd server keeps of one keyspace: its handle, and the limits and statistics
-// that its clients at this node share.
+// keyspace is the etcd server's state for one keyspace: the handle on its group, and the limits and
+// statistics that its clients at this node share.
 //
-// keyspaceOf makes the value at the keyspace's first call. It stands for one group under one name.
-// When the group loses that name, because it is deleted or a restore replaces it, endIfRenamed ends
-// the value and its calls. If the name is then used again, it gets a new value.
+// keyspaceOf creates the value when the first call for the keyspace arrives. The value stands for
+// one group under one name. The group loses that name when it is deleted, or when a restore
+// replaces it. endIfRenamed then cancels the value's context, which ends its calls, and forgets the
+// value. If the name is used again, it gets a new value.
 type keyspace struct {
-	// These fields identify the keyspace, and never change. group is nil in the placeholder that
-	// noKeyspace returns.
+	// These fields identify the keyspace, and never change. clusterID is the id under which it
+	// appears to etcd's clients. group is nil in the placeholder that noKeyspace returns.
 
 	name      string
 	id        flotilla.GroupID
@@ -32,7 +33,8 @@ type keyspace struct {
 	end context.CancelCauseFunc
 
 	// All clients of the keyspace at this node share these fields, so a client gains nothing by
-	// opening more connections. Each is safe for concurrent use.
+	// opening more connections. Each is safe for concurrent use. usage counts the resources that
+	// the clients hold, against the keyspace's limits.
 
 	usage
 	// tenant has the keyspace's memory and its share of the processors.
@@ -40,8 +42,8 @@ type keyspace struct {
 	// traffic counts requests for the metrics, and clients records who makes them.
 	traffic traffic
 	clients *diagnose.Table
-	// tokens are the login tokens in use, and issued those that this node has just signed.
-	// tokenLookup is for asking other nodes about tokens.
+	// tokens are the login tokens that clients are using, and issued those that this node has just
+	// signed. tokenLookup is the state for asking other nodes about a token.
 	tokens      tokensInUse
 	issued      issuedTokens
 	tokenLookup tokenLookup
@@ -49,13 +51,15 @@ type keyspace struct {
 	leaderCheck leaderCheck
 	// writtenRevision is the highest revision with which this node has answered a write.
 	writtenRevision atomic.Int64
-	// following is what the server knows of the keyspace's link to a source.
+	// following is what the server knows of the keyspace's link to a source, another etcd whose
+	// data the keyspace copies.
 	following following
 
 	// Server.mu guards the fields below.
 
-	// strandedCtx ends the keyspace's streams when the node is found stuck in an old epoch
-	// (stranded.go). After cancelStranded it is nil, until the next stream makes a new one.
+	// strandedCtx ends the keyspace's streams when this node has fallen behind the cluster and gets
+	// no more changes of the keyspace (stranded.go). After cancelStranded it is nil, until the next
+	// stream makes a new one.
 	strandedCtx    context.Context
 	cancelStranded context.CancelFunc
 	// accessCtx ends the keyspace's streams when its clients are denied access. After cancelAccess
@@ -64,17 +68,17 @@ type keyspace struct {
 	cancelAccess context.CancelCauseFunc
 }
 
-// keyspaceOf returns the value for the keyspace with this name and group id, and makes it if
-// needed. It fails if the catalog does not have that name for that group any more.
+// keyspaceOf returns the value for the keyspace with this name and group id, and creates it if
+// needed. It fails if, in the catalog, the name does not belong to that group any more.
 func (s *Server) keyspaceOf(name string, id flotilla.GroupID) (*keyspace, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	// Take the view under the lock. Otherwise followDeletions could handle a deletion just before
 	// the value is added here, and the value would never be ended.
 	view := s.host.View()
-	if now, found := view.Keyspace(name); !found {
+	if currentID, found := view.Keyspace(name); !found {
 		return nil, noSuchKeyspace(name)
-	} else if now != id {
+	} else if currentID != id {
 		return nil, errReplaced
 	}
 
@@ -90,6 +94,8 @@ func (s *Server) keyspaceOf(name string, id flotilla.GroupID) (*keyspace, error)
 		}
 		k.tenant = s.node.Tenant(id)
 		k.tokenLookup.gate = fair.NewGate(1)
+		// Each of the two quotas limits this keyspace's tokens, and also counts them against the
+		// limit of the whole node.
 		k.tokens.verifiedQuota = s.tokens.part(maxTokensInUse)
 		k.tokens.learnedQuota = s.learnedTokens.part(maxTokensInUse)
 		k.clients = s.recorder.NewTable(name)
@@ -105,8 +111,8 @@ func (s *Server) noKeyspace(role pki.Rights) *keyspace {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.roles[role] == nil {
-		// The memory of a role counts under group 0, and that of callers without rights in an
-		// account of their own.
+		// The memory for these calls is charged to the account of group 0. Callers without any
+		// rights have a separate account, anonymousGroup.
 		var account flotilla.GroupID
 		if role == (pki.Rights{}) {
 			account = anonymousGroup
@@ -120,7 +126,8 @@ func (s *Server) noKeyspace(role pki.Rights) *keyspace {
 	return s.roles[role]
 }
 
-// followDeletions ends each keyspace when it is deleted, or a restore takes its name.
+// followDeletions watches the catalog, and ends each keyspace when it is deleted or a restore gives
+// its name to another group. was is the view of the catalog from which to start.
 func (s *Server) followDeletions(was *catalog.View) {
 	for view := range s.host.Topology(s.ctx) {
 		for g := range view.ChangedSince(was) {
@@ -137,15 +144,16 @@ func (s *Server) followDeletions(was *catalog.View) {
 	}
 }
 
-// endIfRenamed ends the keyspace of group id, and with it the long-lived calls, if the group no
-// longer has the keyspace's name. The caller holds s.mu, and has taken view under it.
+// endIfRenamed ends the keyspace of group id, and with it the long-lived calls, if in view the
+// group does not have the keyspace's name. The caller holds s.mu, and has taken view under it.
 func (s *Server) endIfRenamed(id flotilla.GroupID, view *catalog.View) {
 	k, name := s.keyspaces[id], view.NameOf(id)
 	if k == nil || k.name == name {
 		return
 	}
 	cause := noSuchKeyspace(k.name)
-	// Another group has the name, and this one lives on under a new name: that is a restore.
+	// If another group has the name, and this group still exists under a new name, a restore has
+	// replaced it.
 	if _, found := view.Keyspace(k.name); found && name != "" {
 		cause = errReplaced
 	}

@@ -29,7 +29,8 @@ type keyspaceCertificates struct {
 	current   atomic.Pointer[certificateSet] // nil without a directory
 }
 
-// certificateSet is one reading of the directory. Only ambiguousHost changes afterwards.
+// certificateSet is the result of reading the directory once. Only ambiguousHost changes
+// afterwards.
 type certificateSet struct {
 	byKeyspace map[string]*tls.Certificate
 	// keyspacesByHost maps a host name or a wildcard, in lower case, to the keyspaces whose
@@ -37,14 +38,15 @@ type certificateSet struct {
 	keyspacesByHost map[string][]string
 	// loadErrors has an error for each pair of files that was refused.
 	loadErrors []error
-	// ambiguousHost is the host name or wildcard that a client has last dialled although several
-	// keyspaces list it, or nil. It is kept only to be reported.
+	// ambiguousHost is the latest host name or wildcard that a client has dialled and that several
+	// keyspaces list, or nil. It is kept only so that problems can report it.
 	ambiguousHost atomic.Pointer[string]
 }
 
-// ReloadCertificateDir reads Config.CertificateDir again, for new connections. It fails only if the
-// directory cannot be read, because one tenant's bad files must not affect the others. A keyspace
-// with bad files keeps the certificate that it had, and Findings names the files.
+// ReloadCertificateDir reads Config.CertificateDir again. The result applies to new connections. It
+// fails only if the directory cannot be read, because one tenant's bad files must not affect the
+// others. A keyspace with bad files keeps the certificate that it had, and Findings names
+// the files.
 func (s *Server) ReloadCertificateDir() error {
 	return s.listener.keyspaceCerts.reload(s.cfg.CertificateDir)
 }
@@ -70,7 +72,8 @@ func (k *keyspaceCertificates) reload(dir string) error {
 		}
 
 		cert, err := readKeyspaceCertificate(dir, keyspace)
-		if err != nil && file.Name() == pki.CAFile { // many tools put the CA beside a certificate
+		// a CA's file, which many tools put here, is no error
+		if err != nil && file.Name() == pki.CAFile {
 			continue
 		}
 		if err != nil {
@@ -120,6 +123,8 @@ func (k *keyspaceCertificates) choose(host string, shared *tls.Certificate) (_ *
 		return shared, ""
 	}
 
+	// name is the host if a certificate lists it exactly, and otherwise the wildcard that matches
+	// it. owners are the keyspaces whose certificates list name.
 	label, domain, _ := strings.Cut(host, ".")
 	name := host
 	if set.keyspacesByHost[name] == nil {
@@ -139,7 +144,8 @@ func (k *keyspaceCertificates) choose(host string, shared *tls.Certificate) (_ *
 	return shared, ""
 }
 
-// problems says what keeps clients from verifying a keyspace's certificate, now or soon.
+// problems returns a text for each problem that keeps clients from verifying a keyspace's
+// certificate, now or soon: refused files, an ambiguous host name, and certificates that expire.
 func (k *keyspaceCertificates) problems() (texts []string) {
 	set := k.current.Load()
 	if set == nil {

@@ -26,15 +26,18 @@ import (
 
 // A standby cluster ("here") keeps a copy of each keyspace of its source cluster ("there"). The
 // keyspace at the source is the copy's original. A pair has both sides of one name, and its field
-// here is nil if the copy does not exist yet.
+// here is nil if the copy does not exist yet. A comparison has the descriptions of both clusters
+// (here, there), and their keyspaces by name (local, remote). A copy's link is its record of the
+// original that it follows. A copy that has switched takes writes itself, and does not follow
+// any more.
 //
 // The policy of a keyspace is its quota, its settings and its access. This file gives each copy the
 // policy of its original. It expresses the source's policies as a declared.File, so that package
 // declared plans and makes the changes as it does for `flotilla apply`.
 //
-// Issuers are handled separately. An issuer is the CA of another flotilla cluster, whose
-// certificates for the keyspace's name the keyspace accepts. A copy needs the source as an issuer,
-// so that the original's clients can connect after a failover.
+// Issuers are handled separately. An issuer is the CA of another flotilla cluster. A keyspace
+// accepts a certificate from one of its issuers if the certificate is for the keyspace's name. A
+// copy needs the source as an issuer, so that the original's clients can connect after a failover.
 
 // localCluster lets package declared work on this node's cluster, without a connection.
 type localCluster struct {
@@ -65,14 +68,16 @@ type policyPlan struct {
 	issuers map[string][]catalog.Issuer
 	// suspended says which originals are suspended.
 	suspended map[string]bool
-	// untrusted has the keyspaces with a CA that this cluster refuses, and refusal the reason for
-	// one of them.
+	// untrusted has the keyspaces whose original trusts a CA that this cluster refuses. refusal is
+	// the reason for one of them.
 	untrusted []string
 	refusal   error
 }
 
-// planPolicy plans the changes of policy for some pairs, each of which must have a keyspace at
-// the source.
+// planPolicy plans the changes that give the copies in pairs the policies of their originals. Each
+// pair must have a keyspace at the source. planPolicy first collects the originals that differ from
+// their copies, then declares them in a file, and lets package declared plan the changes for
+// that file.
 func (c *comparison) planPolicy(ctx context.Context, local localCluster, pairs []pair) (*policyPlan, error) {
 	policy := &policyPlan{issuers: map[string][]catalog.Issuer{}, suspended: map[string]bool{}}
 	differing := ops.Description{}
@@ -82,7 +87,8 @@ func (c *comparison) planPolicy(ctx context.Context, local localCluster, pairs [
 			continue
 		}
 
-		// A file cannot declare issuers, so they are set separately.
+		// A file cannot declare issuers, so they are set separately. ofIssuers counts the changes
+		// of access that concern issuers. Any further change needs an entry in the file.
 		access := c.accessChanges(p)
 		ofIssuers := len(access.Of(certauth.TrustedIssuer))
 		if ofIssuers > 0 {
@@ -118,6 +124,7 @@ func (c *comparison) planPolicy(ctx context.Context, local localCluster, pairs [
 		}
 		file.Keyspaces = append(file.Keyspaces, k)
 	}
+	// PrepareWhatFits leaves out the settings that this cluster cannot meet or does not know.
 	policy.plan, err = declared.PrepareWhatFits(ctx, local, file)
 	return policy, err
 }
@@ -129,7 +136,7 @@ func (c *comparison) accessChanges(p pair) certauth.Difference {
 	return certauth.CompareAccess(p.here.Access(), want)
 }
 
-// canTrust reports whether this cluster lets the copy trust a CA of its original. If not, it
+// canTrust reports whether this cluster lets the copy trust ca, a CA of its original. If not, it
 // records the refusal in the plan, unless the CA has expired and so has no clients.
 func (pp *policyPlan) canTrust(local localCluster, p pair, ca *x509.Certificate) bool {
 	isThisCA := func(has ops.TrustedCA) bool { return bytes.Equal(has.DER, ca.Raw) }
@@ -144,17 +151,21 @@ func (pp *policyPlan) canTrust(local localCluster, p pair, ca *x509.Certificate)
 	return err == nil
 }
 
-// takesQuota reports whether the copy can have the quota of its original. A quota below the size
-// would stop the link, and the size is not known before the first copy is complete.
+// takesQuota reports whether the copy can be given the quota of its original. A higher quota is
+// always safe. Any other must not be below the size of either side, because the copy would stop
+// following. The size is not known while the first copy of the data is still being made (Copying).
 func takesQuota(p pair) bool {
 	return p.there.Quota > p.here.Quota ||
 		p.here.link.State != linkwire.Copying && max(p.there.Size, p.here.Size) <= p.there.Quota
 }
 
-// keepPlacement keeps the copy's own placement settings where the source is too small to have them,
-// by deleting those settings from wanted. The source lacks them only because they did not fit
-// there. So a tenant that fails over to a smaller site and comes back still has its five replicas
-// and its zones.
+// keepPlacement keeps the copy's own settings of replicas and zones if the source is too small to
+// have them. wanted are the original's settings, and current the copy's. keepPlacement deletes such
+// a setting from wanted, so that it stays unchanged.
+//
+// The source lacks these settings only because they did not fit there. For example, a tenant with
+// five replicas fails over to a site of three nodes. Its keyspace at the large site is then the
+// copy, and must still have five replicas when the tenant comes back.
 func (c *comparison) keepPlacement(wanted map[string]string, current []ops.Setting) {
 	// replicas is the sum of the voters and the read replicas that the copy's own settings ask for.
 	var replicas uint64
@@ -208,13 +219,14 @@ func (c *comparison) issuersOf(original *side) (list []catalog.Issuer) {
 	return list
 }
 
-// heldBack returns the copies whose access, or whose setting audit-writes or compaction, would
-// change if the source's new life were accepted. If there are any, an operator must decide.
+// heldBack protects the copies from a source that was restored from a backup. Such a source has the
+// access rules of its backup, and lacks any distrust or suspension that came later. The copy may be
+// the only place that still has those.
 //
-// A life is one history of a cluster, and c.declared.Life is the one that this standby has
-// accepted. A source has a new life after a restore. It then has the access rules of its backup,
-// and lacks any distrust or suspension that came later. The copy may be the only place that still
-// has those.
+// A life is one history of a cluster, and a restore gives the source a new life. c.declared.Life is
+// the life that this standby has accepted. If the source has another, heldBack returns the copies
+// whose access, or whose setting audit-writes or compaction, would change by accepting it. If there
+// are any, an operator must decide.
 func (c *comparison) heldBack() (names []string) {
 	if c.there.Life == c.declared.Life {
 		return nil

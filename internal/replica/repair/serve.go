@@ -12,10 +12,12 @@ import (
 )
 
 const (
-	// transferElections is how many election timeouts a sender waits for its transfer to make
-	// progress. A receiver waits equally long for a sender to resume a broken transfer.
+	// transferElections is how many election timeouts the sender of a state (see stateService)
+	// waits for its transfer to make progress. The receiver waits equally long for the sender to
+	// resume a broken transfer.
 	transferElections = 30
-	// The sender waits one more second for each slowestSnapshot bytes of the state.
+	// The sender waits one more second for each slowestSnapshot bytes of the state. For a state of
+	// 800 MiB, that is 100 seconds more.
 	slowestSnapshot = 8 << 20
 )
 
@@ -25,9 +27,10 @@ type stateRequest struct {
 	MinIndex wire.Index
 }
 
-// stateService lets a node whose replica has lost its state fetch that of a peer. The peer (the
-// sender) makes a snapshot, and sends it to the caller (the receiver) in the way that a Raft leader
-// sends one. It replies to the call once the receiver has the snapshot.
+// stateService lets a node whose replica has lost its state fetch the state of a peer. The peer
+// (the sender) makes a snapshot, and sends it to the caller (the receiver) in the same way as a
+// Raft leader sends a snapshot to a follower. The sender replies to the call once the receiver has
+// the snapshot.
 var stateService = peerrpc.NewService("flotilla.lend", peerrpc.Record[stateRequest](new(record.Codec)), peerrpc.Empty)
 
 // handleStateRequest answers stateService, which a peer calls when its replica has lost its state.
@@ -39,8 +42,9 @@ func (r *Repairer) handleStateRequest(
 	if from == r.cfg.Self {
 		return none, &wire.Error{Code: wire.CodeBadRequest, Group: q.Group}
 	}
-	// A hash check has found that the replica here differs from another. Do not spread its state:
-	// the copy would side with it in the next check, and might outvote the correct replica.
+	// The replicas regularly compare hashes of their states, and Differs says that the replica here
+	// was found to differ from another. Do not spread its state: the copy would agree with it in
+	// the next comparison, and the two might outvote the correct replica.
 	if r.cfg.Node.Differs(q.Group) {
 		return none, &wire.Error{
 			Code:   wire.CodeConflict,
@@ -75,8 +79,8 @@ func (r *Repairer) serveState(ctx context.Context, transfer *stateTransfer) erro
 		}
 	}
 
-	// Find the size of the state. The snapshot is either a file of its own, or only a reference to
-	// the keyspace's file, whose size then counts.
+	// Find the size of the state. The snapshot is either a file of its own (Newest), or only a
+	// reference to the keyspace's file (Referred), whose size then counts.
 	_, size, _ := r.cfg.SnapshotReader.Newest(transfer.group)
 	if _, source := r.cfg.SnapshotReader.Referred(transfer.group); source != nil {
 		size = source.Size()
@@ -88,8 +92,8 @@ func (r *Repairer) serveState(ctx context.Context, transfer *stateTransfer) erro
 	defer unregister()
 	r.cfg.Log.Info("a replica sends its state to a peer, and may first have to read all of it",
 		"group", transfer.group, "peer", transfer.peer, "bytes", size)
-	// The transfer needs a Raft message. No Raft core sees this one, so its term need only
-	// be valid.
+	// Send takes a Raft message of type MsgSnapshot. No Raft core sees this message, so any valid
+	// term will do.
 	m := wire.Message{
 		Type:    wire.MsgSnapshot,
 		Group:   transfer.group,

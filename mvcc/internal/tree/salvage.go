@@ -11,9 +11,10 @@ import (
 )
 
 const (
-	// maxNode is above the size of any node. It keeps a damaged ref from taking all memory.
+	// maxNode is more than the size in bytes of any valid node. It keeps a ref with a damaged size
+	// from causing a huge allocation.
 	maxNode = 40 << 20
-	// maxBranchBytes bounds the branches that a Salvager keeps decoded.
+	// maxBranchBytes bounds the total size of the decoded branches that a Salvager caches.
 	maxBranchBytes = 1 << 20
 	// unknownLevel stands for the level of a root, and of the children of a damaged branch.
 	unknownLevel = -1
@@ -33,7 +34,8 @@ const (
 // happen by chance. If only a few bits of the branch have flipped, the Salvager finds them and
 // repairs the branch in memory.
 type Salvager struct {
-	// Metadata and Live are those of the commit.
+	// Metadata and Live come from the commit's header. Metadata is what the file's user has stored
+	// there, and Live is the size in bytes of the commit's nodes.
 	Metadata []byte
 	Live     int64
 	// ReadErr is the last error with which the disk has failed a read. A node that could not be
@@ -64,7 +66,7 @@ type nodeRange struct {
 }
 
 // OpenSalvagers returns a Salvager for each commit whose header is intact or can be corrected, the
-// newest first. A file has two headers, so there are at most two. They read from fd.
+// newest first. A file has two headers, so there are at most two Salvagers. They read from fd.
 func OpenSalvagers(fd *os.File) (all []*Salvager, err error) {
 	f := &File{path: fd.Name(), fd: fd}
 	for _, offset := range []int64{0, headerBytes} {
@@ -103,7 +105,8 @@ func OpenSalvagers(fd *os.File) (all []*Salvager, err error) {
 //
 // Scan stops at the first damage, or before an entry for which yield returns false. It has then
 // yielded all entries below reached, and the next Scan should begin at resume. If resume is above
-// reached, damage hides the keys between the two. If the whole range was read, both equal to.
+// reached, damage hides the keys between the two. If the whole range was read, reached and resume
+// are both equal to the argument to.
 func (r *Salvager) Scan(from, to []byte, yield func(key, value []byte) bool) (reached, resume []byte) {
 	// Take the buffer away from r, because yield may call Scan.
 	buffer := r.leaves
@@ -201,9 +204,9 @@ func (r *Salvager) eachLeaf(from, to []byte, buffer *window, visit func(at nodeR
 	}
 }
 
-// read returns the bytes of a node even if they are damaged, or nil if the disk does not give them.
-// For a node that has been repaired in memory, it returns the repaired bytes. Like File.fetch, it
-// tries twice.
+// read returns the bytes of a node even if they are damaged, or nil if they cannot be read. For a
+// node that has been repaired in memory, it returns the repaired bytes. If the first read fails or
+// has the wrong checksum, it reads once more, as File.fetch does.
 func (r *Salvager) read(at ref, buffer *window) (n node, intact bool) {
 	if n := r.patches[at]; n != nil || at.size == 0 {
 		return n, n != nil
@@ -222,9 +225,9 @@ func (r *Salvager) read(at ref, buffer *window) (n node, intact bool) {
 	return n, false
 }
 
-// children returns the children of the node n, which was read at parent. It returns nil for a leaf,
-// and for a damaged branch none of whose children can be found. If it can repair a damaged branch,
-// it adds that to r.patches.
+// children returns the children of the node n, whose place and range are in parent. It returns nil
+// for a leaf, and for a damaged branch none of whose children can be found. If it can repair a
+// damaged branch, it adds the repaired branch to r.patches.
 func (r *Salvager) children(parent nodeRange, n node, intact bool) (all []nodeRange) {
 	if parent.level == 0 || n == nil || intact && n.level() == 0 {
 		return nil
@@ -295,8 +298,9 @@ func (r *Salvager) provenChildren(parent nodeRange, n node) (all []nodeRange, fo
 		}
 	}
 
-	// If the last decoded entry does not end where the node ends, the damaged count is too low. One
-	// more nodeRange without a ref stands for the children that may follow.
+	// If the last decoded entry does not end where the node ends, the node's count of entries is
+	// damaged and too low. One more nodeRange without a ref stands for the children that
+	// may follow.
 	if found > 0 && n.offset(len(all)) != len(n) {
 		all = append(all, nodeRange{})
 	}
@@ -380,6 +384,8 @@ func (n node) guessEntries() []Entry {
 		if begin < nodeHead+8 || begin >= end || end > len(n) {
 			continue
 		}
+		// An entry begins with the length of its key. Decode the entry only if that key fits
+		// into it.
 		if size, skip := binary.Uvarint(n[begin:end]); skip > 0 && size <= uint64(end-begin-skip) {
 			entries[i].Key, entries[i].Value = n.entry(i)
 		}
@@ -387,7 +393,8 @@ func (n node) guessEntries() []Entry {
 	return entries
 }
 
-// wellFormed reports whether a builder could have written n.
+// wellFormed reports whether n has the structure of a valid node: its keys ascend, each value of a
+// branch is a ref, and its count and offsets agree with its size.
 func (n node) wellFormed() bool {
 	entries := n.guessEntries()
 	var last []byte

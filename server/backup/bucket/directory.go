@@ -18,21 +18,26 @@ import (
 )
 
 const (
-	// partialFolder has the objects that are being written. Only Prepare makes it. So if a volume
-	// is not mounted, Put fails instead of writing to the disk that holds the empty mount point.
+	// partialFolder is the folder for the objects that are being written. Only Prepare creates it.
+	// So if a volume is not mounted, Put fails instead of writing to the disk that holds the empty
+	// mount point.
 	partialFolder = ".partial"
-	// partialAge is the time after which such a file counts as left by a crash.
+	// partialAge is the age at which a file in partialFolder counts as left behind by a crash.
 	partialAge = 24 * time.Hour
 )
 
-// directory is a Bucket on a file system. If the file system hangs, its calls block even after
-// their contexts end.
+// directory is a Bucket on a file system. Each object is a file below root, with its key as the
+// path. Put writes a temporary file in partialFolder, syncs it, and renames it, so that the object
+// appears whole or not at all. requests counts the calls.
+//
+// If the file system hangs, the calls block even after their contexts end.
 type directory struct {
 	root     string
 	requests *atomic.Int64
 }
 
-// Prepare makes a directory ready to take objects. A bucket of S3 must exist already.
+// Prepare makes b ready to take objects, if it is a directory. It does nothing for an S3 bucket,
+// which must exist already.
 func Prepare(b Bucket) error {
 	if d, ok := b.(directory); ok {
 		return explainReadOnly(makeFolder(d.path(partialFolder)))
@@ -52,7 +57,7 @@ func explainReadOnly(err error) error {
 
 func (d directory) path(key string) string { return filepath.Join(d.root, filepath.FromSlash(key)) }
 
-// makeFolder durably makes a directory and those above it.
+// makeFolder creates a directory and its missing parents, and syncs the parent of each.
 func makeFolder(path string) error {
 	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -119,6 +124,7 @@ func (d directory) Get(ctx context.Context, key string, offset, length int64) (i
 	}
 	f, err := os.Open(d.path(key))
 	if errors.Is(err, fs.ErrNotExist) {
+		// Report the object as missing only if the volume is mounted.
 		return nil, cmp.Or(d.mounted(), ErrMissing)
 	} else if err != nil {
 		return nil, err
@@ -139,7 +145,8 @@ func (d directory) List(ctx context.Context, folder string) iter.Seq2[Object, er
 				if err == nil && !entry.IsDir() {
 					info, err = entry.Info()
 				}
-				// The file was deleted meanwhile, or the folder was never created.
+				// ErrNotExist means that the file was deleted meanwhile, or that the folder was
+				// never created. Otherwise info is nil for a folder and after an error.
 				if errors.Is(err, fs.ErrNotExist) {
 					return nil
 				} else if info == nil {
@@ -159,7 +166,8 @@ func (d directory) List(ctx context.Context, folder string) iter.Seq2[Object, er
 	}
 }
 
-// Delete also removes the folders that it empties, and what crashes have left.
+// Delete implements Bucket. It also removes the folders that become empty, and the old files that
+// crashes have left in partialFolder.
 func (d directory) Delete(ctx context.Context, keys []string) error {
 	d.requests.Add(1)
 	if err := cmp.Or(ctx.Err(), d.mounted()); err != nil {
@@ -171,7 +179,7 @@ func (d directory) Delete(ctx context.Context, keys []string) error {
 			return err
 		}
 		// Remove the emptied folders above the object. Those of the top two levels stay, because a
-		// Put may be about to use them.
+		// Put may be about to use them. For the key a/b/c/d/object, that removes a/b/c/d and a/b/c.
 		parent := filepath.Dir(filepath.FromSlash(key))
 		for folder := parent; filepath.Dir(filepath.Dir(folder)) != "."; folder = filepath.Dir(folder) {
 			_ = os.Remove(filepath.Join(d.root, folder)) // This fails unless the folder is empty.

@@ -16,14 +16,16 @@ import (
 type Decoder struct {
 	r      io.Reader
 	header Header
-	record []byte // the present chunk with its prefix
+	record []byte // the current chunk with its prefix
 	unread []byte // the part of its data that Read has not returned yet
 	offset uint64 // where in the body the next chunk begins
-	sum    hash.Hash
-	err    error
+	// sum is the checksum of the body so far.
+	sum hash.Hash
+	err error
 }
 
-// NewDecoder reads the header. Errors: *CorruptError, *VersionError, or the reader's, wrapped.
+// NewDecoder reads the snapshot's header from r. It returns a *CorruptError if the header is
+// damaged, and a *VersionError if its version is not supported. An error of r is wrapped.
 func NewDecoder(r io.Reader) (*Decoder, error) {
 	h, err := readHeader(r)
 	if err != nil {
@@ -54,6 +56,7 @@ func (d *Decoder) next() error {
 	if d.offset == d.header.BodyLength {
 		return d.end()
 	}
+	// n is the length of the chunk's data.
 	n := d.header.ChunkAt(d.offset)
 	if d.record == nil {
 		d.record = make([]byte, ChunkLead+n) // the first chunk is the largest

@@ -7,45 +7,56 @@ import "time"
 // every node is a member of group 0.
 const MaxNodes = 128
 
-// Limits and intervals of a steward.
+// These are the limits and intervals of a steward.
+//
+// A steward runs on every node, and makes the node's replicas match the catalog. It works in
+// passes. In each pass, Decide compares the two and returns tasks, such as creating a replica,
+// which then run in the background. At the leader of group 0, the steward also makes plans, which
+// are lists of commands that change where replicas should be.
+//
+// A peer timeout (Config.Silence) is how long a node may be silent before its connection counts
+// as dead.
 const (
-	// maxTasks bounds the running tasks. Tasks that run together share commits and messages.
+	// maxTasks is how many tasks may run at once. It is high, because tasks that run together share
+	// commits and messages.
 	maxTasks = 512
-	// maxProposing bounds the commands of one PlaceAll or CreateGroups that are under way.
+	// maxProposing is how many commands one call of PlaceAll or CreateGroups may have in flight.
 	maxProposing = 512
-	// maxPlanned bounds the commands of one plan that are proposed before the plan is recomputed.
+	// maxPlanned is how many commands of a plan are proposed before the plan is computed again.
 	maxPlanned = 64
-	// taskTimeout bounds one task. Decide returns an unfinished task again.
+	// taskTimeout is the time allowed for one task. If the task does not finish, Decide returns it
+	// again in a later pass.
 	taskTimeout = 10 * time.Second
 	// backoffAfterError is the backoff before a failed task is tried again.
 	backoffAfterError = 500 * time.Millisecond
-	// backoffAfterRefusal is the backoff before damage is reported again. The usual cause is
-	// another repair, which takes a while.
+	// backoffAfterRefusal is how long a node waits before it reports a damaged replica again, after
+	// group 0 has refused the report. The usual cause of a refusal is another repair in progress,
+	// which takes a while.
 	backoffAfterRefusal = 2 * time.Second
-	// backoffAfterTransfer is the backoff after transfers that keep failing: a leader takes no
-	// proposals while it tries.
+	// backoffAfterTransfer is the longest backoff for a transfer of leadership that keeps failing.
+	// It is long, because a leader accepts no proposals during each attempt.
 	backoffAfterTransfer = 10 * time.Second
-	// LookEvery is the interval at which a steward checks unfinished groups again, and at which
-	// a large cluster is planned.
+	// LookEvery is the interval at which a steward checks again on the groups that do not match the
+	// catalog yet. In a large cluster, it is also the interval between plans.
 	LookEvery = 200 * time.Millisecond
 	// WeighEvery is the interval at which the leader of group 0 asks the nodes for their load, and
-	// so at which it rebalances.
+	// rebalances the cluster.
 	WeighEvery = 10 * time.Second
-	// batchDelayPerGroup, times the number of groups, is how long a steward of a large cluster
-	// lets changes accumulate after a pass. Each commit of the catalog copies the table of groups,
-	// so a larger table needs larger batches.
+	// batchDelayPerGroup, times the number of groups, is how long a steward of a large cluster lets
+	// changes accumulate after a pass. For 10,000 groups that is 40 ms. Each commit of the catalog
+	// copies the table of groups, so a larger table needs larger batches.
 	batchDelayPerGroup = 4 * time.Microsecond
 
 	// absentAfter is how long a node may be down before it loses its vote in group 0, unless
 	// replace-after is shorter.
 	absentAfter = time.Minute
-	// maxEarlyWait is how long the first nodes that are back from an outage wait for the others
-	// before replicas move to them.
+	// maxEarlyWait applies after an outage of many nodes. It is the longest time for which plans
+	// wait for the remaining nodes, before they move replicas to the nodes that came back first.
 	maxEarlyWait = 5 * time.Minute
 	// A node that has failed twice is on probation: it must stay up for firstProbation peer
-	// timeouts (Config.Silence) before it is given leaderships. The period doubles with each
-	// further failure, up to maxProbation peer timeouts. A node that stays up for that long has a
-	// clean record again.
+	// timeouts before it is given leaderships. The period doubles with each further failure, up to
+	// maxProbation peer timeouts. Once a node has stayed up for that maximum, its failures are
+	// forgotten.
 	firstProbation = 30
 	maxProbation   = 600
 
@@ -53,33 +64,34 @@ const (
 	// an election.
 	ImportPause = 50 * time.Millisecond
 
-	// admitTimeout bounds how long a member works on one node's join: several elections.
+	// admitTimeout is how long a member works on another node's request to join. It is long enough
+	// for several elections.
 	admitTimeout = 20 * time.Second
 	// joinPoll is how often a member checks on a join that has to wait.
 	joinPoll = LookEvery / 10
-	// alivePeerTimeouts is how many peer timeouts (Config.Silence) a connection must last to show
-	// that its process is alive.
+	// alivePeerTimeouts is how many peer timeouts a connection must last to prove that the process
+	// at its other end is alive.
 	alivePeerTimeouts = 3
-	// maxAttempts bounds how often a command is decided again because the topology changed
-	// meanwhile. Administrative commands get one more attempt for each group.
+	// maxAttempts is how often a command is built and proposed again when the cluster's topology
+	// has changed under it. Administrative commands get one more attempt for each group.
 	maxAttempts = 16
-	// catchUpPeerTimeouts is how many peer timeouts (Config.Silence) a node tries to catch up
-	// before it refuses a call: enough for an election.
+	// catchUpPeerTimeouts is how many peer timeouts a node tries to catch up with group 0 before it
+	// refuses a call. That is long enough for an election.
 	catchUpPeerTimeouts = 3
-	// yieldFor is how long bulk plans yield to an operator's command. It covers the time until that
-	// command's next attempt.
+	// yieldFor is how long automatic placements are held back after an operator's command that they
+	// could conflict with. It is long enough for that command's next attempt.
 	yieldFor = time.Second
 
-	// reservedRevocations is the number of places in the list of revocations that routine work
-	// leaves free, so that a leaked certificate can still be revoked.
+	// reservedRevocations is the number of entries in the limited list of revoked certificates that
+	// routine work leaves free, so that a leaked certificate can still be revoked.
 	reservedRevocations = 100
-	// tokenTTL is how long a join token is valid, long enough to carry it from one terminal to
-	// another.
+	// tokenTTL is how long a join token is valid. It is long enough to copy the token from one
+	// terminal to another.
 	tokenTTL = 10 * time.Minute
-	// tokenWait is how long a member waits for an unknown token to appear in its catalog, which may
-	// lag by up to an election.
+	// tokenWait is how long a member waits for an unknown join token to appear in its catalog. The
+	// catalog may lag by as long as an election takes.
 	tokenWait = time.Second
 
-	// maxText bounds the texts of a joiner's request and of a member's reply.
+	// maxText is the greatest length of a text in a request to join, or in its reply.
 	maxText = 512
 )

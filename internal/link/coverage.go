@@ -14,18 +14,20 @@ import (
 )
 
 // coverage says how many of the source's voting members the link's URLs (its endpoints) lead to.
-// The source is the cluster that a keyspace follows.
+// The source is the cluster that a keyspace follows, and the link is the keyspace's record of that.
 //
-// It matters when the source seems lost. Nodes dial only the link's URLs, so members without a URL
-// may be running and taking writes while every URL is dead.
+// The coverage matters when the source seems lost. Nodes dial only the link's URLs. If the source
+// has five members and the link has URLs for two, both URLs can be dead while the other three
+// members still take writes.
 //
 // A member is called "named" if a URL leads to it. It counts as named once it has served a read at
-// one of the URLs. The address that it advertises proves nothing, since no node may be able to
-// reach it.
+// one of the URLs. The address that a member advertises is no proof, because that address may be
+// unreachable from this cluster.
 //
-// The count comes from surveys, in which the keyspace's leader asks each of the keyspace's voters
-// what it sees of the source. A lost source cannot list its members, so the leader stores the count
-// in the link beforehand. The zero value stands for a source whose members are not known.
+// The count comes from surveys, in which the keyspace's leader has each of the keyspace's voters
+// try to read from the source. A lost source cannot list its members, so the leader stores the
+// count in the link beforehand (leaderState.Coverage). The zero value stands for a source whose
+// members are not known.
 type coverage struct {
 	// MemberIDs and URLs are digests of the members' ids and of the endpoints for which Named was
 	// counted.
@@ -34,8 +36,8 @@ type coverage struct {
 	Members, Named int
 }
 
-// coverageOf returns the coverage of members by endpoints, and the members that are not named.
-// answered has the ids of the members that have served a read.
+// coverageOf returns the coverage for the given members and endpoints, and the members that are not
+// named. answered has the ids of the members that have served a read.
 func coverageOf(
 	members []source.Member,
 	endpoints []string,
@@ -69,8 +71,9 @@ func digest(b []byte) uint64 {
 	return h.Sum64()
 }
 
-// after returns c with the higher of its own count and an earlier one, if both are for the same
-// members and URLs. A member that was named earlier stays named while it is down.
+// after merges an earlier coverage into c. If both are for the same members and URLs, the result
+// has the higher count of named members. So a member that was named earlier stays named while it
+// is down.
 func (c coverage) after(earlier coverage) coverage {
 	if c.MemberIDs == earlier.MemberIDs && c.URLs == earlier.URLs {
 		c.Named = max(c.Named, earlier.Named)
@@ -78,8 +81,8 @@ func (c coverage) after(earlier coverage) coverage {
 	return c
 }
 
-// at returns c adjusted to the link's present endpoints. If those were changed while the source was
-// down, they cannot be verified, and each is assumed to lead to one member.
+// at returns c adjusted to the link's current endpoints. If the endpoints were changed while the
+// source was down, they cannot be verified, and each is assumed to lead to a different member.
 func (c coverage) at(endpoints []string) coverage {
 	if c.URLs != digestOfURLs(endpoints) {
 		c.Named = min(len(endpoints), c.Members)
@@ -87,12 +90,14 @@ func (c coverage) at(endpoints []string) coverage {
 	return c
 }
 
-// complete reports whether the URLs lead to all members, or to at least enoughMembers of them.
+// complete reports whether the URLs lead to all members. However large the source is, enoughMembers
+// (five) named members count as all.
 func (c coverage) complete() bool { return c.Named >= min(c.Members, enoughMembers) }
 
-// meetsEveryQuorum reports whether the source cannot take writes without one of the named members.
-// That is so if at least half of the members are named, since the others are then no majority. For
-// a large source, enoughMembers named members are accepted instead, as in complete.
+// meetsEveryQuorum reports whether every quorum of the source includes a named member, so that the
+// source cannot take writes while all URLs are dead. That is so if at least half of the members are
+// named, because the others are then no majority. For a large source, enoughMembers named members
+// are accepted instead, as in complete.
 func (c coverage) meetsEveryQuorum() bool { return c.Named >= min((c.Members+1)/2, enoughMembers) }
 
 func (c coverage) String() string {
@@ -124,8 +129,8 @@ func (s surveyResult) remembered() coverage {
 }
 
 // knownCoverage returns the coverage of a source that cannot be asked for its members. It prefers
-// the coverage stored in the link. None is stored until the upgrade to version 0.5 is finalized,
-// and the members that the voters remember are used instead.
+// the coverage that is stored in the link. If there is none, it uses the members that the voters
+// remember.
 func (r *runner) knownCoverage(s surveyResult) coverage {
 	if stored := leaderStateOf(r.link()).Coverage; stored.Members > 0 {
 		return stored.at(s.endpoints)
@@ -133,6 +138,8 @@ func (r *runner) knownCoverage(s surveyResult) coverage {
 	return s.remembered()
 }
 
+// storesCoverage reports whether links may store a coverage. They may not until the cluster's
+// upgrade to version 0.5 is finalized, because nodes of version 0.4 could not read it.
 func (m *Manager) storesCoverage() bool { return m.host.View().Level() >= level.Version05 }
 
 // firstCoverage probes the source from this node, and returns the coverage that a new link stores.
@@ -155,11 +162,11 @@ func (m *Manager) firstCoverage(ctx context.Context, s linkwire.Source, clusterI
 
 // storeCoverage stores c in the link for later leaders. If that fails, the next survey tries again.
 //
-// It does nothing in these cases:
+// It does nothing in these cases, which are in the order of the condition:
 //   - c is stored already.
 //   - The link is in another state than Following.
-//   - A new copy of the source is being made, or is about to replace the keyspace (Successor). Any
-//     change of the link's settings would discard that copy.
+//   - A new copy of the source is about to replace the keyspace (Successor), or is still being
+//     made. Any change of the link's settings would discard that copy.
 //   - The cluster's upgrade level is too low.
 func (r *runner) storeCoverage(ctx context.Context, c coverage) {
 	l := r.link()

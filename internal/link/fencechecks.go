@@ -10,19 +10,26 @@ import (
 	"flotilla/internal/link/source"
 )
 
-// In a switch, a keyspace that has followed a source takes over the writes. It first fences the
-// source: it raises etcd's alarm CORRUPT there, under which the source refuses all writes. This
-// file has the checks before a switch (preflight) that the fence can be raised, and will hold.
+// A link makes a keyspace follow a source, which is another cluster. In a switch, the keyspace
+// takes over the writes. It first fences the source: it raises etcd's alarm CORRUPT there, under
+// which the source refuses all writes. This file checks before a switch that the fence can be
+// raised, and will hold.
 //
-// firstSoundFence is the minor version from which etcd handles each alarm independently. In 3.4 and
-// 3.5, etcd has one set of checks that it applies to requests. Raising an alarm replaces that set
-// by the refusals of that one alarm, and disarming an alarm removes the refusals of all alarms. So
-// the end of the alarm NOSPACE also lifts the fence, and raising the fence drops the check of
-// permissions.
+// The checks are methods of preflight, which embeds the runner that does the link's work. Each
+// returns a Check, whose verdict is passed, warned or failed. p.oldEtcd holds the result of
+// hasOldEtcd.
+//
+// firstSoundFence stands for etcd 3.6, the first minor version that handles each alarm
+// independently. etcd 3.4 and 3.5 apply only one set of checks to requests at a time. Raising an
+// alarm replaces that set by the refusals of this one alarm, and disarming any alarm removes all
+// refusals. That has two consequences:
+//   - Disarming the alarm NOSPACE also lifts the fence.
+//   - Raising the fence turns off the check of permissions.
 const firstSoundFence = 6
 
 // hasOldEtcd reports whether any member of the source is etcd 3.4 or 3.5.
 func (r *runner) hasOldEtcd(ctx context.Context) (bool, error) {
+	// The source is a keyspace of a flotilla cluster, and not etcd.
 	if leaderStateOf(r.link()).Flotilla {
 		return false, nil
 	}
@@ -32,8 +39,9 @@ func (r *runner) hasOldEtcd(ctx context.Context) (bool, error) {
 
 func isNoSpace(a *pb.AlarmMember) bool { return a.Alarm == pb.AlarmType_NOSPACE }
 
-// checkAlarms returns why the source's alarms rule out a switch, or nil. One reason is NOSPACE at
-// etcd 3.4 or 3.5 (oldEtcd). The other is an alarm CORRUPT that this link has not raised.
+// checkAlarms returns an error if the source's alarms rule out a switch. The alarm NOSPACE does so
+// at etcd 3.4 or 3.5 (oldEtcd). So does an alarm CORRUPT that this link has not raised, which
+// foreignFence looks for.
 func (r *runner) checkAlarms(alarms []*pb.AlarmMember, oldEtcd bool) error {
 	if oldEtcd && slices.ContainsFunc(alarms, isNoSpace) {
 		return errors.New("the source has the alarm NOSPACE, and at etcd 3.4 and 3.5 its end lifts the fence too: " +
@@ -42,6 +50,8 @@ func (r *runner) checkAlarms(alarms []*pb.AlarmMember, oldEtcd bool) error {
 	return foreignFence(alarms, r.link())
 }
 
+// checkSourceAlarms fetches the source's alarms, and fails if checkAlarms does. At a newer etcd,
+// NOSPACE causes only a warning.
 func (p *preflight) checkSourceAlarms(ctx context.Context) Check {
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
@@ -58,17 +68,18 @@ func (p *preflight) checkSourceAlarms(ctx context.Context) Check {
 	return passed("the source has no alarm")
 }
 
-// checkFence checks before a switch that the source can be fenced, by trying the calls that raise
-// and verify the fence. That also connects to every member in advance, which would take too long
-// during the switch.
+// checkFence checks that the source can be fenced, by trying the calls that raise and verify the
+// fence. As a side effect it connects to every member of the source. Connecting only during the
+// switch, while writes are paused, would take too long.
 func (p *preflight) checkFence(ctx context.Context) Check {
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
 	if c := p.checkMayFence(ctx); c.Verdict != Passed {
 		return c
 	}
-	// The fence is not raised yet, so the answer does not matter, only that the question can
-	// be asked.
+	// fenceHolds tries a write at each member. The fence is not raised yet, so ignore its result,
+	// and check only that it runs without an error. watchGrace is how long it waits for slow
+	// members.
 	if _, err := p.fenceHolds(ctx, p.link(), watchGrace); err != nil {
 		return failed("the fence could not be verified: %v", err)
 	}
@@ -85,6 +96,8 @@ func (p *preflight) checkFence(ctx context.Context) Check {
 	return passed("the link's credentials can fence the source")
 }
 
+// checkMayFence checks that the link's credentials have the right to raise an alarm at the source.
+// It raises none.
 func (r *runner) checkMayFence(ctx context.Context) Check {
 	switch err := r.source.MayFence(ctx); {
 	case source.KindOf(err) == source.Credentials:

@@ -18,25 +18,26 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// A following keyspace, here called the copy, can forward its clients' writes to the source. This
-// file is the part of that at the keyspace's leader, where a runner does the link's work.
-// forwarder.go is the part at the client's node. A write takes these steps:
+// A keyspace that follows a source, here called the copy, can forward its clients' writes to that
+// source. This file has the side of the keyspace's leader, where a runner does the work of
+// following. forwarder.go has the side of the node to which the client is connected. A write takes
+// these steps:
 //
-//   1. The client's node checks the rights, and sends the request to the leader.
-//   2. The leader checks that it has a live session, which is the watch by which the source's
-//      revisions reach the copy. If not, the write is blocked: it has no effect, and may be
-//      sent again.
-//   3. The leader sends the write to the source, and records the outcome.
-//   4. It waits briefly until the write's revision has reached the copy, and replies.
+//  1. The client's node checks the rights, and sends the request to the leader.
+//  2. The leader checks that it has a live session, which is the watch by which the source's
+//     revisions reach the copy. If not, the write is blocked: it has no effect, and may be sent
+//     again. A blockedError gives the reason, and is "" if nothing is blocked.
+//  3. The leader sends the write to the source, and records the outcome.
+//  4. It waits briefly until the write's revision has reached the copy, and replies.
 //
 // All requests go through the leader, so that it can tell their revisions from those of clients
-// that write to the source directly. The writerLog (writers.go) keeps the records for that.
+// that write to the source directly. r.writers, a writerLog, keeps the records for that.
 
 const (
 	// writeTimeout bounds the wait for the source's answer to a write. It is etcd's own timeout.
 	writeTimeout = 7 * time.Second
-	// drainTimeout is how long a runner that ends still waits for the source's answers to writes,
-	// so that a transfer of the leadership fails no write.
+	// drainTimeout is how long a runner that is stopping still waits for the source's answers to
+	// writes. Without this wait, a transfer of the leadership would fail the writes in flight.
 	drainTimeout = time.Second
 	// forwardMemory is the memory that a request is charged at the leader, besides two copies of
 	// its bytes.
@@ -44,8 +45,8 @@ const (
 )
 
 var (
-	// forwardService sends a request to the source, at most once with effect. The calling node has
-	// checked the client's rights.
+	// forwardService asks the leader to send a request to the source. The request takes effect at
+	// most once. The calling node has checked the client's rights.
 	forwardService = newLeaderService[forwardRequest, forwardReply]("link.forward")
 	// largeRequestService lets the leader fetch a large request from the client's node, by its
 	// forwardRequest.Ticket.
@@ -53,7 +54,8 @@ var (
 )
 
 // forwardRequest carries an etcd request of Size bytes to the leader. A small request is in
-// Message. A large one stays at Node, where the leader fetches it with Ticket.
+// Message, and Node is then 0. A large request stays at the node Node, from which the leader
+// fetches it by the number Ticket.
 type forwardRequest struct {
 	Op      mvccwire.Op
 	Size    int64
@@ -62,7 +64,8 @@ type forwardRequest struct {
 	Ticket  uint64
 }
 
-// forwardReply is one of three outcomes. An unknown outcome is an error of the call.
+// forwardReply reports one of three outcomes, each with its own fields. If the outcome is unknown,
+// the call returns an error instead.
 type forwardReply struct {
 	// The source has carried out the request. Response is its answer without the header, and
 	// Revision is the revision from that header.
@@ -75,6 +78,7 @@ type forwardReply struct {
 	Blocked blockedError
 }
 
+// serveForwarding registers this node's handlers of the services that forwarding uses.
 func (m *Manager) serveForwarding() {
 	forwardService.serve(m, (*runner).serveForward)
 	barrierService.serve(m, (*runner).serveBarrier)
@@ -103,6 +107,7 @@ func (r *runner) serveForward(ctx context.Context, q forwardRequest) (_ forwardR
 	if q.Node != 0 {
 		q.Message, err = largeRequestService.Call(ctx, r.m.host, q.Node, q.Ticket)
 		if err != nil {
+			// Nothing was sent to the source, so report that the request had no effect.
 			return forwardReply{}, withoutEffect(err)
 		}
 	}
@@ -111,7 +116,8 @@ func (r *runner) serveForward(ctx context.Context, q forwardRequest) (_ forwardR
 	case blocked != "":
 		return forwardReply{Blocked: blocked}, nil
 	case op.repeatable:
-		// The repeatable operations are the lease requests that write nothing.
+		// Keep-alives and queries about leases are safe to repeat. They make no revision, so they
+		// need no live session.
 		return r.forwardLeaseRequest(ctx, q)
 	}
 	if blocked := r.awaitStream(ctx); blocked != "" {
@@ -125,9 +131,9 @@ func (r *runner) serveForward(ctx context.Context, q forwardRequest) (_ forwardR
 
 	memory.Count(int64(len(reply.Response)))
 	if op.changesKeys && reply.Revision > 0 {
-		// This wait only saves the calling node from polling, so the reply stands even if the wait
-		// times out. In that case the revision is stored in r.overdue, and awaitStream blocks later
-		// writes until the copy has reached it.
+		// Wait for the write to reach the copy. That only saves the calling node from polling, so
+		// the reply is valid even if the wait times out. After a timeout the revision is stored in
+		// r.overdue, and awaitStream blocks later writes until the copy has reached it.
 		limited, cancel := context.WithTimeout(ctx, tryTimeout)
 		defer cancel()
 		if r.awaitRevision(limited, reply.Revision) != nil && ctx.Err() == nil {
@@ -137,10 +143,11 @@ func (r *runner) serveForward(ctx context.Context, q forwardRequest) (_ forwardR
 	return reply, err
 }
 
-// copyGrant gives the copy a lease that the source has just granted. Otherwise the copy would get
-// it only with the next poll of the source's leases. If the source were lost before that poll, the
-// copy would lack the lease, or have only a placeholder for it. A placeholder does not have the
-// real TTL, and may expire between two keep-alives. If copyGrant fails, the poll copies the lease.
+// copyGrant adds a lease that the source has just granted to the copy. Otherwise the copy would get
+// the lease only with the next periodic poll of the source's leases. If the source were lost before
+// that poll, the copy would lack the lease, or have only a placeholder for it. A placeholder does
+// not have the real TTL, and may expire between two keep-alives. If copyGrant fails, the poll
+// copies the lease.
 func (r *runner) copyGrant(ctx context.Context, response []byte) {
 	ctx, cancel := context.WithTimeout(ctx, tryTimeout)
 	defer cancel()
@@ -151,20 +158,22 @@ func (r *runner) copyGrant(ctx context.Context, response []byte) {
 	_ = r.replayCommands(ctx, linkwire.Leases([]linkwire.Lease{granted}, nil)...)
 }
 
-// whyNotForward returns why this leader must not forward client requests now, or "".
+// whyNotForward returns why this leader must not forward client requests now, or "" if it may. It
+// must not if the state of the keyspace's link forbids it, as during a switch of the writes to the
+// copy. Nor may it if the source is known to have been restored or replaced.
 func (r *runner) whyNotForward() blockedError {
 	switch {
 	case Refusal(r.link()) != nil:
-		return errBlockedBySwitch // the link's state forbids it; the calling node rereads the link
+		return errBlockedBySwitch // the calling node then reads the link's state again
 	case r.checkSourceUnchanged() != nil:
 		return errBlockedByRestore
 	}
 	return ""
 }
 
-// awaitStream returns "" if the source's revisions are reaching the copy, and otherwise the reason
-// to block a write. A write that was sent regardless would take effect at the source, but could not
-// be acknowledged.
+// awaitStream waits briefly for a live session. It returns "" if the source's revisions are
+// reaching the copy, and otherwise the reason to block a write. A write that was sent regardless
+// would take effect at the source, but could not be acknowledged.
 func (r *runner) awaitStream(ctx context.Context) blockedError {
 	ctx, cancel := context.WithTimeout(ctx, maxRetryDelay)
 	defer cancel()
@@ -199,8 +208,8 @@ func (r *runner) sendWrite(ctx context.Context, q forwardRequest) (forwardReply,
 	switch {
 	case result.Outcome == source.Unknown, hasNewRevision && result.Revision <= before:
 		// Either the source has not answered, or it has given the write a revision that the copy
-		// had passed before. The latter means that the source has just been restored, so that
-		// outcome counts as unknown too.
+		// already had. The latter means that the source has just been restored to an earlier state,
+		// so that outcome counts as unknown too.
 		r.writers.recordUnknown(time.Now())
 		return forwardReply{}, &flotilla.Error{
 			Code:   flotilla.CodeUnknownOutcome,
@@ -254,7 +263,8 @@ func (r *runner) forwardLeaseRequest(ctx context.Context, q forwardRequest) (for
 	return forwardReply{Response: encoded}, err
 }
 
-// replyOf returns the reply for a result whose outcome is known, or does not matter.
+// replyOf converts the result of a call to the source into a reply. It reports an unknown outcome
+// as blocked, so callers may pass one only for a request that is safe to repeat.
 func (r *runner) replyOf(result source.Result) forwardReply {
 	switch result.Outcome {
 	case source.Done:
@@ -268,13 +278,16 @@ func (r *runner) replyOf(result source.Result) forwardReply {
 	return forwardReply{Blocked: r.blockedBy(result.Err)}
 }
 
-// blockedBy translates an error of the source or of the watch into the reason that a client is
-// given. An error of no particular kind counts as lag while the last session is live. Without a
-// live session it is blamed on the source. A full quota of the copy always counts as lag.
+// blockedBy translates an error of the source or of the session into the reason that a client is
+// given. If the kind of the error does not identify the reason, the session decides: the reason is
+// lag of the copy if the session is live, and trouble at the source if it is not. A full quota of
+// the copy always counts as lag.
 func (r *runner) blockedBy(err error) blockedError {
+	// s is the latest session, or nil if there has been none.
 	s := r.verified.Load()
 	switch kind := problemFromError(err).Kind; {
 	case source.KindOf(err) == source.Corrupt:
+		// The source refuses writes, because etcd's alarm CORRUPT is raised there (the fence).
 		return errBlockedByFence
 	case kind == Restored, kind == Replaced:
 		return errBlockedByRestore

@@ -12,9 +12,10 @@ import (
 	"flotilla/internal/link/source"
 )
 
-// A keyspace that follows a source reaches it from its leader's node. That node may be the only one
-// that lacks the credentials or stands behind a firewall. So the leader decides nothing about the
-// source from its own view, but makes a survey:
+// A keyspace that follows a source, which is another cluster, connects to it from the node of the
+// keyspace's leader. If that fails, the fault may lie with this node alone: it may lack the
+// credentials, or be behind a firewall. So the leader does not judge the source from its own view,
+// but makes a survey:
 //   - It sends a probeRequest to each voter of the keyspace, itself included.
 //   - Each voter tries a linearizable read at each of the source's URLs (the endpoints), and
 //     replies with a source.View. That has one source.Answer for each endpoint, whose Kind is empty
@@ -24,34 +25,40 @@ import (
 // A source.Question tells the voters how to try. With UntilServed, a voter stops as soon as one
 // endpoint has served its read. With Insist, it repeats a failed read until the answer is
 // conclusive or the time is up.
+//
+// The runner does this work at the leader. r.link returns the keyspace's link, which has the
+// source's endpoints and credentials.
 
-// probeService asks a node what it sees of a source. A node of version 0.4 lacks the service, and
-// counts as a voter that does not answer.
+// probeService asks another node to try reading from a source. A node of version 0.4 lacks the
+// service, and counts as a voter that does not answer.
 var probeService = peerrpc.NewService(
 	"link.probe",
 	peerrpc.Record[probeRequest](&leaderCodec),
 	peerrpc.Record[source.View](&leaderCodec),
 )
 
-// probeRequest carries the leader's encoded link, because the voter's replica may be behind.
+// probeRequest is the request of probeService. It carries the leader's encoded link, because the
+// link in the voter's own replica may be outdated.
 type probeRequest struct {
 	Group    flotilla.GroupID
 	Link     []byte
 	Question source.Question
 }
 
-// The questions of the surveys. A voter may reuse the outcome of an earlier attempt, and the
-// questions differ in how old that outcome may be: ConnectedWithin for a connection, ServedWithin
-// for a successful read, and FailedWithin for a failed one. A field that is left out allows
-// no reuse.
+// These are the questions of the surveys. A voter may reuse the outcome of an earlier attempt, and
+// the questions differ in how old that outcome may be: ConnectedWithin for a connection,
+// ServedWithin for a successful read, and FailedWithin for a failed one. A field that is left out
+// allows no reuse.
 var (
+	// routineQuestion is for the periodic survey.
 	routineQuestion = source.Question{
 		Timeout:         sourceTimeout,
 		ConnectedWithin: surveyInterval - time.Second,
 		ServedWithin:    servedMemory,
 		FailedWithin:    failureMemory,
 	}
-	// operatorQuestion repeats failed reads, because an operator may have just repaired something.
+	// operatorQuestion is for an operator's command. It reuses no failed read, because the operator
+	// may have just repaired something.
 	operatorQuestion = source.Question{
 		Timeout:         sourceTimeout,
 		ConnectedWithin: time.Second,
@@ -74,6 +81,7 @@ var (
 	}
 )
 
+// serveProbe is the voter's side of a survey.
 func (m *Manager) serveProbe(ctx context.Context, _ flotilla.NodeID, q probeRequest) (source.View, error) {
 	l, err := linkwire.Read(q.Link)
 	if err != nil {
@@ -90,14 +98,15 @@ type access int
 const (
 	noAccess access = iota
 	// answered means that a member of the source replies, but says that the source is suspended or
-	// is another cluster. That ranks above noAccess, because only a leader that hears this can act
-	// on it.
+	// is another cluster. That ranks above noAccess, because the keyspace's leader must get such a
+	// reply in order to act on it.
 	answered
 	// served means that the source has served a linearizable read.
 	served
 )
 
-// accessOf ranks the kind of error that a read has got. The kind "" is a success.
+// accessOf returns the access that the outcome of a read shows. kind is the kind of its error, or
+// "" for a success.
 func accessOf(kind source.Kind) access {
 	switch kind {
 	case "":
@@ -124,7 +133,8 @@ func (v voterView) access() (best access) {
 
 // surveyResult is what the voters have said.
 type surveyResult struct {
-	// endpoints are those that the answers are about.
+	// endpoints are the source's URLs. The Answers of each view have the same order, unless they
+	// are empty.
 	endpoints []string
 	// views are in the order of the nodes' ids. silent are the voters that have not answered.
 	views  []voterView
@@ -136,8 +146,8 @@ func (r *runner) voters() []flotilla.NodeID {
 	return replica.Voters
 }
 
-// survey asks nodes in parallel what they see of the source. With q.UntilServed, it ends soon after
-// the source has served one of them.
+// survey asks nodes in parallel to try reading from the source. With q.UntilServed, it returns soon
+// after the source has served one of them.
 func (r *runner) survey(ctx context.Context, nodes []flotilla.NodeID, q source.Question) surveyResult {
 	ctx, cancel := context.WithTimeout(ctx, q.Timeout+surveySlack)
 	defer cancel()
@@ -170,8 +180,8 @@ func (s surveyResult) best() (best access) {
 	return best
 }
 
-// find returns the first answer at endpoint i that is of one of the kinds, and the node that has
-// got it. The node is 0 if there is none.
+// find returns the first answer for endpoint i whose Kind is one of kinds, and the voter that
+// reported it. The node is 0 if there is no such answer.
 func (s surveyResult) find(i int, kinds ...source.Kind) (source.Answer, flotilla.NodeID) {
 	for _, v := range s.views {
 		if len(v.Answers) > 0 && slices.Contains(kinds, v.Answers[i].Kind) {
@@ -181,7 +191,7 @@ func (s surveyResult) find(i int, kinds ...source.Kind) (source.Answer, flotilla
 	return source.Answer{}, 0
 }
 
-// answersAt returns what the voters have got at endpoint i.
+// answersAt returns the answers of all voters for endpoint i.
 func (s surveyResult) answersAt(i int) (answers []source.Answer) {
 	for _, v := range s.views {
 		if len(v.Answers) > 0 {

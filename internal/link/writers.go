@@ -13,49 +13,54 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// This file finds the clients that still write to the source directly, before a switch fences the
-// source. The fence is an alarm that stops all writes there, so those clients would fail. Worse,
+// A keyspace (the copy) follows a source, and takes over its writes in a switch. The switch fences
+// the source, which means that it raises an alarm that stops all writes there. This file finds the
+// clients that still write to the source directly, because the fence would make them fail. Worse,
 // etcd's alarm does not stop the renewal of leases. So a forgotten holder of a lock would go on
 // believing that it holds the lock.
 //
-// Clients that have moved to the keyspace also write to the source, because the keyspace's leader
-// forwards their requests. The leader (the runner) tells the two kinds apart with r.writers, a
+// The writes of clients that have moved to the copy also reach the source, because the copy's
+// leader forwards them. The leader (the runner) tells the two kinds apart with r.writers, a
 // writerLog. That log compares the events of the source with the answers to forwarded writes, and
 // an event without such an answer is "unmatched". Renewals cause no events, so they are found from
 // the remaining times of the leases.
 //
-// A switch requires that there was no direct write or renewal for some time, the "quiet period".
-// The "copy" is the keyspace that follows.
+// A switch requires that there was no direct write or renewal for some time, the "quiet period"
+// (p.quiet).
 
 const (
-	// leasesPerPoll is the number of leases whose remaining times count as read at one moment.
+	// leasesPerPoll is how many leases findRenewal asks about in one call. Their remaining times
+	// are all treated as measured when that call began.
 	leasesPerPoll = 128
 	// renewalSlack allows for the rounding of a lease's time, and for the drift between the
 	// source's clock and ours.
 	renewalSlack = 500 * time.Millisecond
-	// writersRetry is how often a switch looks for writers while it waits for the quiet period, so
-	// that it refuses early.
+	// writersRetry is how often a switch looks for direct writers while it waits for the quiet
+	// period to pass. If it finds one, it fails without waiting for the rest of the period.
 	writersRetry = 10 * time.Second
 )
 
-// writersFound is what a leader knows of the source's own writers.
+// writersFound is the result of a search for clients that write to the source directly.
 type writersFound struct {
-	// Evidence names a write or a renewal that was not forwarded. It is empty if there was none.
+	// Evidence describes a write or a renewal that was not forwarded. It is empty if none
+	// was found.
 	Evidence string
-	// Observed is how long this leader has watched.
+	// Observed is for how long this leader has been watching the source's writes.
 	Observed time.Duration
 }
 
-// checkWriters passes once the source has had no direct writer for the quiet period, and waits for
-// that if necessary.
+// checkWriters is one of the checks before a switch. It passes once the source has had no direct
+// writer for the quiet period, and waits for that if necessary.
 //
-// A failover may go on despite direct writers if the fence stops their lease renewals too. No
-// acknowledged write is lost then, and a lock cannot have two holders: its lease starts again here
-// with its full TTL, after the last renewal that the source has confirmed.
+// A failover (p.failover) may go ahead despite direct writers, if the fence stops their lease
+// renewals too. No acknowledged write is lost then. Nor can a lock have two holders: its lease
+// starts again in the copy with its full TTL, later than the last renewal that the source has
+// confirmed.
 func (p *preflight) checkWriters(ctx context.Context) Check {
 	// A quiet period of 0 means that the operator has turned the check off. In that case, and in a
-	// failover, the verdict depends on whether the source's fence stops renewals. A failover whose
-	// fence does not stop them goes on to the ordinary check, unless that is off.
+	// failover, the verdict depends on whether the source's fence stops renewals. If it does not,
+	// or if that is unknown, a failover goes on to the ordinary check below. With the check off,
+	// the result is at worst a warning.
 	if p.failover || p.quiet == 0 {
 		limited, cancel := context.WithTimeout(ctx, sourceTimeout)
 		defer cancel()
@@ -91,9 +96,9 @@ func (p *preflight) checkWriters(ctx context.Context) Check {
 	}
 }
 
-// observeWriters starts the writerLog. If the link forwards writes, the log ignores the revisions
-// that the source already has, because earlier leaders may have forwarded them. baseline is the
-// last of those revisions, and the loop retries until the source has given it.
+// observeWriters starts the writerLog. If the link forwards writes, the log must ignore the
+// revisions that the source already has, because earlier leaders may have forwarded them. baseline
+// is the last of those revisions. The loop asks the source for it until it gets an answer.
 func (r *runner) observeWriters(ctx context.Context) {
 	var baseline int64
 	for baseline == 0 && r.link().Forward && r.link().Follows() {
@@ -106,8 +111,10 @@ func (r *runner) observeWriters(ctx context.Context) {
 	r.writers.begin(baseline, time.Now())
 }
 
-// renewOwn renews leases at the source, and records the renewals as this leader's own.
+// renewOwn renews leases at the source. It records the renewals in the writerLog, so that they are
+// not taken for those of a direct client.
 func (r *runner) renewOwn(ctx context.Context, ids ...int64) (ttls []int64, err error) {
+	// Tell the writerLog that a request is in flight, until its outcome has been recorded below.
 	recorded := r.writers.sending()
 	defer recorded()
 	ttls, err = r.source.Renew(ctx, ids...)
@@ -122,8 +129,8 @@ func (r *runner) renewOwn(ctx context.Context, ids ...int64) (ttls []int64, err 
 	return ttls, nil
 }
 
-// directWriters looks for a write or a renewal within the last quiet period that was not forwarded.
-// It asks the source about each lease.
+// directWriters looks for a write or a renewal that was not forwarded, within the last quiet
+// period. To find renewals, it asks the source about each lease.
 func (r *runner) directWriters(ctx context.Context, quiet time.Duration) (found writersFound, err error) {
 	now := time.Now()
 	from := now.Add(-quiet)
@@ -135,7 +142,8 @@ func (r *runner) directWriters(ctx context.Context, quiet time.Duration) (found 
 	}
 
 	seen := r.writers.observed(from, revision)
-	// seen.since is when the log began, and is zero if it has not begun.
+	// seen has the unmatched writes since from. seen.since is when the writerLog was started, and
+	// is zero if it has not been started yet.
 	if err != nil || seen.since.IsZero() {
 		return found, err
 	}
@@ -155,8 +163,9 @@ func (r *runner) directWriters(ctx context.Context, quiet time.Duration) (found 
 	return found, err
 }
 
-// findEvidence describes a direct write, or returns "". It looks for an unmatched put, then for a
-// delete that no expired lease explains, and then for the renewal of a lease.
+// findEvidence describes a direct write or renewal, or returns "" if it finds none. It looks for an
+// unmatched put, then for an unmatched delete that no expired lease explains, and then for the
+// renewal of a lease.
 func (r *runner) findEvidence(ctx context.Context, seen unmatchedWrites, from time.Time) (string, error) {
 	if len(seen.puts) > 0 {
 		return seen.puts[len(seen.puts)-1].describe("put"), nil
@@ -180,10 +189,12 @@ func (s unmatchedWrite) describe(what string) string {
 		what, s.key, s.revision, time.Since(s.at).Round(time.Second))
 }
 
-// mayBeExpiry reports whether the expiry of a lease may explain an unmatched delete: the deleted
-// key had a lease that is not among the live ones, or the copy cannot tell.
+// mayBeExpiry reports whether the expiry of a lease may explain an unmatched delete. That is so if
+// the deleted key had a lease that is missing from live, the sorted ids of the source's leases. It
+// is also assumed if the copy no longer has the key's earlier version.
 func (r *runner) mayBeExpiry(ctx context.Context, s unmatchedWrite, live []int64) (bool, error) {
-	// Read the key as it was just before the delete.
+	// Read the key from the copy, as it was just before the delete. Inspect makes the copy answer
+	// whatever the state of its link.
 	query := mvccwire.AppendBytes([]byte{byte(mvccwire.OpRange)}, etcdfield.RangeRequestKey, s.key)
 	query = mvccwire.AppendInt(query, etcdfield.RangeRequestRevision, s.revision-1)
 	reply, err := r.group.QuerySerializable(ctx, linkwire.Inspect(query))
@@ -224,8 +235,9 @@ func (r *runner) findRenewal(ctx context.Context, ids []int64, from time.Time) (
 
 		for _, l := range leases {
 			renewed := asked.Add(-time.Duration(max(l.Granted-l.Remaining, 0)) * time.Second)
-			// Another client has renewed the lease if that happened clearly after this leader's own
-			// last renewal.
+			// Another client has renewed the lease if the lease still exists, and its last renewal
+			// was no earlier than from, and clearly later than the last renewal that this leader
+			// has sent.
 			alive := l.Granted > 0 && l.Remaining > 0
 			if alive && !renewed.Before(from) && renewed.After(r.writers.renewedAt(l.ID).Add(renewalSlack)) {
 				return fmt.Sprintf("lease %x was granted or renewed at the source %v ago, by a request that was not forwarded or by an election there",

@@ -13,22 +13,24 @@ import (
 // alarmNoSpace is the type of etcd's alarm NOSPACE.
 const alarmNoSpace = 1
 
-// Bump copies a stream, with its revision raised by n > 0 and compacted at the new revision.
+// Bump copies a stream, which is the serialized state of a keyspace, and applies Head.Bump to
+// its head.
 func Bump(to io.Writer, from io.Reader, n int64) error {
 	return Copy(to, from, func(h *Head) error { return h.Bump(n) })
 }
 
-// Bump raises the revision by n > 0, and compacts at the new revision. Keys keep their revisions.
-// The records that the compaction makes obsolete stay in the stream, and the replica that restores
-// it garbage-collects them.
+// Bump raises the revision by n, which must be positive, and marks all earlier revisions as
+// compacted. Keys keep their revisions. The records that the compaction makes obsolete stay in the
+// stream, and the replica that restores the stream garbage-collects them.
 func (h *Head) Bump(n int64) error {
 	if n < 1 || n > maxRevision-h.Revision {
 		return invalid("revision %d cannot rise by %d", h.Revision, n)
 	}
 	h.Revision += n
 	h.Compacted = h.Revision
-	// Clear the NOSPACE alarm that the keyspace has raised itself, since the compaction may have
-	// made space. If it has not, the next put raises the alarm again.
+	// Clear the NOSPACE alarm that the keyspace has raised itself, which is the one without a
+	// member id. The compaction may have made space. If it has not, the next put raises the
+	// alarm again.
 	h.Alarms = slices.DeleteFunc(slices.Clone(h.Alarms), func(a Alarm) bool {
 		return a == Alarm{Type: alarmNoSpace}
 	})
@@ -41,9 +43,9 @@ func (h *Head) Bump(n int64) error {
 // and settings. The leases follow by rising id, and after them the records, each of which is one
 // change of one key. If edit lowers the revision, the records after that revision are left out.
 //
-// Copy also inserts the leases in added, which must rise by id and be new to the stream. Each gets
-// the next stamp. A stamp is a sequence number of the keyspace's grants and renewals, and
-// Head.Stamp is the last one given.
+// Copy also inserts the leases in added. They must be sorted by id, and must not be in the stream
+// already. Each gets the next stamp. A stamp is a sequence number of the keyspace's grants and
+// renewals of leases, and Head.Stamp is the highest stamp so far.
 func Copy(to io.Writer, from io.Reader, edit func(*Head) error, added ...Lease) error {
 	r, err := NewReader(from)
 	if err != nil {
@@ -59,7 +61,8 @@ func Copy(to io.Writer, from io.Reader, edit func(*Head) error, added ...Lease) 
 	h.Stamp += uint64(len(added))
 	w := NewWriter(to, h)
 
-	// addThrough writes the added leases up to an id, so that all leases stay in order.
+	// addThrough writes the added leases whose id is at most id, so that all leases stay in order.
+	// With math.MaxInt64 it writes all that remain.
 	addThrough := func(id int64) {
 		for ; len(added) > 0 && added[0].ID <= id; added = added[1:] {
 			stamp++
@@ -71,7 +74,7 @@ func Copy(to io.Writer, from io.Reader, edit func(*Head) error, added ...Lease) 
 		addThrough(l.ID)
 		return w.Lease(l)
 	}
-	// All leases come before the records, so a record first writes the remaining added ones.
+	// All leases must precede the records, so write the remaining added leases first.
 	record := func(rec Record) error {
 		addThrough(math.MaxInt64)
 		if rec.Revision > h.Revision {
@@ -80,9 +83,9 @@ func Copy(to io.Writer, from io.Reader, edit func(*Head) error, added ...Lease) 
 		return w.Record(rec)
 	}
 
-	// A keyspace that follows a source may hold parts of a large change that is not complete yet.
-	// Head.Link, the state of that following, counts these parts. So copy them only if edit has
-	// left Link unchanged.
+	// A keyspace that replicates another cluster receives a very large change in parts, and its
+	// stream may hold the parts of a change that is not complete yet. Head.Link, the state of that
+	// replication, counts these parts. So copy them only if edit has left Link unchanged.
 	if h.Link == r.Head().Link {
 		r.OnPart(func(index int64, body []byte) error {
 			addThrough(math.MaxInt64)
@@ -97,17 +100,17 @@ func Copy(to io.Writer, from io.Reader, edit func(*Head) error, added ...Lease) 
 	return w.Close()
 }
 
-// LostLeases returns the leases that had keys at the given revision, but have ended since, so that
-// the stream lacks them. They are sorted by id, and all get the TTL ttl. A Copy that goes back to
-// that revision must add them, or their keys would never expire.
+// LostLeases reads a stream, and returns the leases that had keys at the given revision, but have
+// ended since, so that the stream lacks them. They are sorted by id, and all get the TTL ttl. A
+// Copy that goes back to that revision must add them, or their keys would never expire.
 func LostLeases(from io.Reader, revision, ttl int64) (lost []Lease, _ error) {
 	r, err := NewReader(from)
 	if err != nil {
 		return nil, err
 	}
 
-	// Save memory, because there may be millions of leases, and keys may be long. The ids of the
-	// stream's leases are in a sorted list rather than a map, and a key is known by its hash.
+	// There may be millions of leases, and keys may be long. To save memory, ids is a sorted list
+	// instead of a map, and orphans identifies a key by its hash.
 	var ids []int64
 	orphans := map[[sha256.Size]byte]int64{} // keys whose lease is gone, with that lease's id
 	err = r.Each(func(l Lease) error {
@@ -115,7 +118,8 @@ func LostLeases(from io.Reader, revision, ttl int64) (lost []Lease, _ error) {
 		return nil
 	}, func(rec Record) error {
 		kv, err := mvccwire.ReadKeyValue(rec.KV)
-		// Records come in order, so the last one of a key up to revision decides.
+		// Records come in order of revision, so the last record of a key up to revision determines
+		// whether the key is an orphan.
 		switch _, leaseExists := slices.BinarySearch(ids, kv.Lease); {
 		case err != nil || rec.Revision > revision:
 			// Ignore a later record. An error is returned below.

@@ -17,18 +17,24 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// authAPI is etcd's Auth service, which manages a keyspace's users and roles. The keyspace's state
-// machine does the work. This file only replaces passwords by their hashes, so that none reaches
-// the log, and passes the requests on: as commands if they change something (authCommand), and
-// otherwise as queries (authQuery).
+// authAPI lists the methods of etcd's Auth service, which manages a keyspace's users and roles. The
+// keyspace's state machine does the work. This file only replaces passwords by their hashes, so
+// that no password reaches the log, and passes the requests on. A request that changes something
+// becomes a command (authCommand), and any other becomes a query (authQuery).
 //
-// Version 0.2 knows no users or roles. So the first command raises the cluster to upgrade level 3
-// (level.Tenants), which shuts such nodes out. Below that level, a query may reach a replica of
-// version 0.2, which answers with ErrMalformed. That is taken to mean that there are no users.
+// Version 0.2 of flotilla has no users or roles, and the cluster may still have such nodes. The
+// cluster's upgrade level says which features all nodes must know. So the first command raises it
+// to 3 (level.Tenants), after which nodes of version 0.2 are not admitted. Below that level, a
+// query may reach a replica of version 0.2, which answers with ErrMalformed. That answer is taken
+// to mean that there are no users.
 //
-// In a method, nodeLevel says that it finds its keyspace itself, secret that its request may have a
-// password, and writes that read-only certificates may not call it. All reads in this file are
-// linearizable: in c.read, false means not stale, and 0 means no extra time.
+// The entries use these fields of method:
+//   - nodeLevel means that the handler finds its keyspace itself.
+//   - secret means that the request may contain a password.
+//   - writes means that a caller with a read-only certificate is refused.
+//
+// All reads in this file are linearizable. In the calls of c.read, false rules out a stale read,
+// and 0 adds no time to the timeout.
 var authAPI = []method{
 	{
 		name:      pb.Auth_Authenticate_FullMethodName,
@@ -59,8 +65,9 @@ var authAPI = []method{
 	authQuery("RoleList", "role/list", mvccwire.RoleList, nil),
 }
 
-// errWouldLockOut refuses an AuthDisable that its caller could not undo. etcd's API has no way to
-// warn or to ask.
+// errWouldLockOut refuses an AuthDisable that would lock out its own caller. With Auth off,
+// passwords are not checked, so a client that has only a password has no access. The call is
+// refused because etcd's API has no way to warn or to ask for confirmation.
 var errWouldLockOut = status.Error(codes.FailedPrecondition,
 	"flotilla: Auth stays on, because switching it off would lock out you and every other client that has only a password: "+
 		"do it with a client certificate, or have the operator run `flotilla keyspace open` first, which then lets anyone in")
@@ -76,12 +83,12 @@ func authMethod(name, path string) method {
 	return m
 }
 
-// authCommand returns a method that changes users or roles. hash, if not nil, replaces the
-// request's password by its hash.
+// authCommand returns a method that changes users or roles. which identifies the operation for the
+// state machine. hash, if not nil, replaces the request's password by its hash.
 //
-// The keyspace checks the caller's rights when it applies the command. They are also checked
-// beforehand, so that only an administrator can have a password hashed, or make the cluster rise to
-// upgrade level 3.
+// The keyspace checks the caller's rights when it applies the command. permitLatest also checks
+// them beforehand, so that only an administrator can cause the costly hashing of a password, or
+// raise the cluster's upgrade level.
 func authCommand(name, path string, which mvccwire.AuthCall, hash func(*call, []byte) ([]byte, error)) method {
 	m := authMethod(name, path)
 	m.writes, m.secret = true, hash != nil
@@ -89,8 +96,8 @@ func authCommand(name, path string, which mvccwire.AuthCall, hash func(*call, []
 		defer func(original []byte) { c.auditUsers(name, which, original, err) }(request)
 		err = c.permitLatest(mvccwire.NeedAdmin)
 		if err == nil && which == mvccwire.AuthDisable {
-			// needsAuth says that only its password lets this caller in. With Auth off, it would be
-			// locked out.
+			// needsAuth reports whether the caller has access only through its password. If the
+			// caller has other access, still warn the operator about the clients that do not.
 			if c.needsAuth(c.keyspace) {
 				return nil, errWouldLockOut
 			}
@@ -115,9 +122,9 @@ func authCommand(name, path string, which mvccwire.AuthCall, hash func(*call, []
 // users nor roles.
 func (c *call) mayHaveOldNodes() bool { return c.server.host.View().Level() < level.Tenants }
 
-// firstAuthCommand proposes a command of the Auth service in a cluster that must first rise to
-// upgrade level 3 (level.Tenants). A rise cannot be undone, so a command that would fail or change
-// nothing is answered without the log, and without the rise.
+// firstAuthCommand proposes a command of the Auth service in a cluster whose upgrade level is below
+// 3 (level.Tenants), and raises the level first. Raising it cannot be undone. So if the command
+// would fail or change nothing, firstAuthCommand answers it directly, and leaves the level alone.
 func (c *call) firstAuthCommand(message []byte) (mvccwire.Answer, error) {
 	if err := c.mayWrite(mvccwire.Request(mvccwire.OpAuth, message)); err != nil {
 		return mvccwire.Answer{}, err
@@ -127,9 +134,9 @@ func (c *call) firstAuthCommand(message []byte) (mvccwire.Answer, error) {
 		return answer, err
 	}
 
-	// Try the command on an empty set of users. Skip that if the keyspace's Auth revision, which
-	// counts the changes of users and roles, is not 0. The level has then risen already, and only
-	// this node's catalog lags.
+	// Try the command on an empty set of users, to see whether it would change anything. Skip that
+	// if the keyspace's Auth revision, which counts the changes of users and roles, is not 0. In
+	// that case the level has been raised already, and this node's catalog does not show it yet.
 	if summary, err := mvccwire.ReadSummary(answer.Message); err == nil && summary.AuthRevision == 0 {
 		if changes, err := mvcc.TryFirstAuth(message); !changes {
 			return mvccwire.Answer{Revision: answer.Revision}, statusOf(err)
@@ -149,8 +156,8 @@ func (c *call) firstAuthCommand(message []byte) (mvccwire.Answer, error) {
 }
 
 // authQuery returns a method that reads users or roles. A replica of version 0.2 does not
-// understand the query, and has no users or roles. ifNone, which may be nil, is the error to return
-// in that case.
+// understand the query, and has no users or roles. The method then returns the error ifNone, or an
+// empty response if ifNone is nil.
 func authQuery(name, path string, which mvccwire.AuthCall, ifNone error) method {
 	m := authMethod(name, path)
 	m.unary = func(c *call, request []byte) (encoded, error) {
@@ -180,6 +187,7 @@ func (c *call) authStatus([]byte) (encoded, error) {
 	return c.reply(answer, err)
 }
 
+// hashNewUser replaces the password in an AuthUserAddRequest by its hash.
 func (c *call) hashNewUser(request []byte) (_ []byte, err error) {
 	var r pb.AuthUserAddRequest
 	if err := decode(request, &r); err != nil {
@@ -221,6 +229,7 @@ func (c *call) hashNewPassword(request []byte) (_ []byte, err error) {
 
 // hash returns the bcrypt hash of a password, in base64.
 func (c *call) hash(password string) (string, error) {
+	// Hashing takes much processor time, so it waits for its turn in the keyspace's queue.
 	q, err := c.server.passwords.join(queueName{keyspace: c.keyspace.id})
 	if err != nil {
 		return "", err

@@ -9,7 +9,7 @@ import (
 	"flotilla/internal/tenant/certauth"
 )
 
-// This file takes access away from clients that have been let in (ADR 0025). There are three
+// This file takes access away from clients that are already connected (ADR 0025). There are three
 // reasons:
 //
 //   - The client's certificate is revoked. That closes its connection.
@@ -17,15 +17,20 @@ import (
 //   - The node has been out of contact with the cluster for so long that it may have missed a
 //     revocation or a suspension (checkContact).
 //
-// The last two fail only the calls, because one connection may use several keyspaces. A new call is
-// refused by enter. A stream or a waiting call registers with endIfDenied, on a context that all
-// such calls of the keyspace share (accessCtx), and endDenied cancels that context.
+// The last two reasons fail the calls but keep the connection, because one connection may use
+// several keyspaces. A new call is refused by enter. A long-running call, such as a watch, is ended
+// as follows:
 //
-// A standby is another cluster that keeps a copy of this one's keyspaces. A suspension does not
-// apply to it.
+//  1. The call registers with endIfDenied, which ties it to k.accessCtx. All such calls of the
+//     keyspace k share that context.
+//  2. When access is denied, endDenied cancels the context, which cancels the calls.
+//
+// A standby is another cluster that keeps a copy of this cluster's keyspaces. A suspension does not
+// apply to its calls.
 
-// errSuspended returns the error for the clients of a suspended keyspace. Its code and its words up
-// to "is suspended" must not change, because the link of another cluster recognizes it by them.
+// errSuspended returns the error for the clients of a suspended keyspace. Its code and its text up
+// to "is suspended" must not change. Another cluster that replicates this keyspace recognizes a
+// suspension by them.
 func errSuspended(name string) error {
 	return status.Errorf(
 		codes.PermissionDenied,
@@ -34,17 +39,19 @@ func errSuspended(name string) error {
 	)
 }
 
-// accessDenied returns why this node currently serves no client of k, or nil. The error is a gRPC
-// status. It reveals that k exists, so call it only for a caller who may know that.
+// accessDenied returns the reason why this node currently refuses all clients of k, or nil if it
+// serves them. The error is a gRPC status. It reveals that k exists, so call accessDenied only for
+// a caller who is allowed to know that.
 func (s *Server) accessDenied(k *keyspace) error {
-	// The node was started with the order not to open this keyspace.
+	// The operator has started the node with --leave-closed for this keyspace.
 	if s.guard.LeftClosed(k.id) {
 		return status.Errorf(codes.Unavailable, "flotilla: keyspace %s is left closed at node %d (--leave-closed)",
 			k.name, s.host.NodeID())
 	}
 	if view := s.host.View(); view.IsSuspended(k.id) {
-		// A restore suspends the keyspace that it replaces, and takes its name. The clients of such
-		// a keyspace get another error, because they are to reconnect to the new one.
+		// A restore suspends the keyspace that it replaces, and gives its name to the restored
+		// keyspace. The clients of the replaced keyspace get errReplaced, because they should
+		// reconnect and reach the new one.
 		if view.NameOf(k.id) != k.name {
 			return errReplaced
 		}
@@ -53,6 +60,8 @@ func (s *Server) accessDenied(k *keyspace) error {
 	return s.checkContact()
 }
 
+// checkContact returns an error if this node has been unable for too long to confirm that its
+// catalog is up to date.
 func (s *Server) checkContact() error {
 	if err := s.contact.Err(); err != nil {
 		return status.Error(codes.Unavailable, "flotilla: "+err.Error())
@@ -60,20 +69,21 @@ func (s *Server) checkContact() error {
 	return nil
 }
 
-// accessDenied is Server.accessDenied, except that it lets a standby cluster into a suspended
-// keyspace. So the standby keeps protecting the data, as a backup does.
+// accessDenied is like Server.accessDenied, but lets a standby cluster into a suspended keyspace.
+// The standby thus keeps its copy up to date during a suspension, as a backup does.
 func (c *call) accessDenied(k *keyspace) error {
 	err := c.server.accessDenied(k)
-	// PermissionDenied is the code of a suspension. A standby is exempt from that, but not from the
-	// check of contact, which Server.accessDenied has then skipped.
+	// The code PermissionDenied means a suspension, from which a standby is exempt.
+	// Server.accessDenied has returned before it checked the contact, so that check is
+	// still needed.
 	if err == nil || !c.conn.isStandby() || status.Code(err) != codes.PermissionDenied {
 		return err
 	}
 	return c.server.checkContact()
 }
 
-// enter is the last check on every path into k. If it lets the call in, a connection that had no
-// keyspace so far begins to count against k's limits.
+// enter is the last check before any call may use k. If the call is allowed, and its connection was
+// not assigned to a keyspace yet, the connection now counts against k's limits.
 func (c *call) enter(k *keyspace) error {
 	if err := c.accessDenied(k); err != nil {
 		return err
@@ -81,12 +91,15 @@ func (c *call) enter(k *keyspace) error {
 	return c.conn.assignToKeyspace(k)
 }
 
-// endIfDenied has cancel called once accessDenied fails for k. The caller must call stop.
+// endIfDenied arranges for cancel to be called when access to k is denied. The caller must call
+// stop when its call ends.
 func (c *call) endIfDenied(k *keyspace, cancel context.CancelCauseFunc) (stop func() bool) {
 	s := c.server
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := c.accessDenied(k); err != nil { // under the lock, so that endDenied misses nothing
+	// Check while holding the lock. Then a denial is either seen here, or handled by a later
+	// endDenied.
+	if err := c.accessDenied(k); err != nil {
 		cancel(err)
 	}
 	if k.accessCtx == nil {
@@ -94,9 +107,9 @@ func (c *call) endIfDenied(k *keyspace, cancel context.CancelCauseFunc) (stop fu
 	}
 	access := k.accessCtx
 	return context.AfterFunc(access, func() {
-		// The stream of a standby outlasts a suspension. It is then not registered any more, so a
-		// later loss of contact does not end it. The standby notices that loss anyway, because it
-		// also makes short calls, and those fail.
+		// Do not end a standby's stream for a mere suspension. This function runs only once, so a
+		// later loss of contact does not end that stream either. The standby notices such a loss
+		// anyway, because it also makes short calls, and those fail.
 		if !c.conn.isStandby() || c.accessDenied(k) != nil {
 			cancel(context.Cause(access))
 		}
@@ -119,9 +132,9 @@ func (s *Server) endDenied() {
 	}
 }
 
-// disconnectIfRevoked closes the connection if its certificate is revoked, or its issuer
-// distrusted. A connection that is already being rejected (c.refusal) stays open, so that its
-// client can receive the reason.
+// disconnectIfRevoked closes the connection if its certificate (c.leaf) is revoked, or if the
+// certificate's issuer has been removed from the keyspace. A connection that is already being
+// rejected (c.refusal) stays open, so that its client can receive the reason.
 func (c *conn) disconnectIfRevoked() {
 	if c.refusal != nil || c.ctx.Err() != nil {
 		return

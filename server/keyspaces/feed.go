@@ -16,45 +16,48 @@ import (
 )
 
 const (
-	// maxCatchUps bounds the streams of a keyspace that read its history at one time.
+	// maxCatchUps is how many streams of one keyspace may read its history at the same time.
 	maxCatchUps = 4
-	// A batch is the result of one read of history. Its limit starts at minBatch bytes. While a
-	// revision does not fit, the limit is multiplied by batchGrowth, up to historyBytes.
+	// A batch is the result of one read of history. Its size limit starts at minBatch bytes. While
+	// a revision does not fit, the limit is multiplied by batchGrowth, up to historyBytes.
 	//
-	// The memory budget keeps an extra share for small reservations, and a batch of
-	// minBatch*batchGrowth bytes still counts as small. So watches of ordinary values continue even
-	// while large reads wait for memory.
+	// The memory budget keeps an extra share for small reservations, and a batch of the second
+	// size, 64 KiB, still counts as small. So watches of ordinary values continue even while large
+	// reads wait for memory.
 	minBatch    = 4 << 10
 	batchGrowth = 16
-	// batchCopies is how many times a batch is in memory: as it was read or received, as a list of
-	// events, and as they are passed on.
+	// batchCopies is how many copies of a batch are in memory at once: the bytes that were read or
+	// received, the list of its events, and the events that are passed on to the watches.
 	batchCopies = 3
-	// feedMemory is what a feed takes while it waits: its goroutine, and a batch of the
+	// feedMemory is the memory of an idle feed: 8 KiB for its goroutine, and a batch of the
 	// minimum size.
 	feedMemory = 8<<10 + batchCopies*minBatch
-	// The backoff after a read of history that has failed grows from minBackoff to maxBackoff.
+	// After a failed read of history, the delay before the next try doubles from minBackoff up to
+	// maxBackoff.
 	minBackoff = 5 * time.Millisecond
 	maxBackoff = time.Second
-	// startWait is how long a new feed waits for a replica that serves. A keyspace that was just
-	// made has none for a moment.
+	// startWait is how long Node.Feed waits for a replica to answer. Just after a keyspace is
+	// created, no replica answers for a moment.
 	startWait = time.Second
-	// warnAfter is the number of failed reads in a row at which a warning is logged, after about
-	// a minute.
+	// warnAfter is the number of consecutive failed reads at which a warning is logged. With the
+	// backoff, they take about a minute.
 	warnAfter = 64
 	// panicLabelFeed names this work in the report of a panic.
 	panicLabelFeed = "the watch feed"
 )
 
-// feeds has a Feed for each keyspace with a watch stream at this node.
+// feeds holds the Feed of each keyspace that has a watch stream at this node.
 type feeds struct {
 	mu      sync.Mutex
 	byGroup map[flotilla.GroupID]*Feed
 }
 
 // Feed supplies the watch.Hub of one keyspace with events, and the hub distributes them to the
-// watches. The Feed reads the events from the keyspace's history: at the local replica while that
-// is in service, or else at another node's. All watch streams of the keyspace at this node share
-// the Feed. Its methods are safe for concurrent use.
+// watches. A stream is one client's call of Watch, and may carry many watches. All streams of the
+// keyspace at this node share the Feed. Its methods are safe for concurrent use.
+//
+// The Feed reads the events from the keyspace's history, through its historySource. That reads the
+// local replica while it is in service, and otherwise the replica of another node.
 //
 // Events reach a watch in one of two ways:
 //   - The Feed's one goroutine (follow) reads each new revision, and publishes it to the watches
@@ -67,25 +70,28 @@ type feeds struct {
 type Feed struct {
 	*historySource
 	memory *budget.Account
-	// replicas is the handle of the group through which sharedPosition reads. It is monotonic: its
-	// queries avoid replicas that are behind one that has answered it before.
+	// replicas is the handle of the group that sharedPosition queries. It is monotonic: once a
+	// replica has answered, later queries avoid the replicas that are behind that one.
 	replicas *flotilla.Group
 
 	// The goroutine that runs follow lives for as long as the feed has users.
 
-	users   int // under feeds.mu
+	users   int // calls of Node.Feed that have not been released; guarded by feeds.mu
 	ctx     context.Context
 	stop    context.CancelCauseFunc
 	running sync.WaitGroup
 
-	// What the streams share, so that many of them cost few reads. Each is safe for concurrent use.
+	// The streams share these, so that many streams need only few reads. shared has the batches
+	// that several streams need, sharedPosition reads the keyspace's current revision, and catchUps
+	// enforces maxCatchUps. Each is safe for concurrent use.
 
 	shared         sharedBatches
 	sharedPosition sharedPosition
 	catchUps       *semaphore.Weighted
 
-	// mu guards the hub and all its streams, and only Do takes it. Do also copies watches and
-	// wantsPrev from the hub, so that they can be read without the lock.
+	// mu guards the hub and all its streams, and only Do takes it. watches is the number of
+	// watches, and wantsPrev says whether any of them wants the previous values of keys. Do copies
+	// both from the hub, so that they can be read without the lock.
 	mu        sync.Mutex
 	hub       *watch.Hub
 	watches   atomic.Int64
@@ -141,7 +147,7 @@ func (n *Node) Watches(g flotilla.GroupID) int {
 	return 0
 }
 
-// Release ends one use of the feed. The last one stops it.
+// Release ends one use of the feed. When the last use ends, the feed stops.
 func (f *Feed) Release() {
 	all := &f.node.feeds
 	all.mu.Lock()
@@ -157,12 +163,13 @@ func (f *Feed) Release() {
 	}
 }
 
-// Life returns the feed's context, which ends when the feed has failed after a panic. The queues of
-// its streams may then hold only a part of a revision, so the streams must end without sending what
-// is queued. Later streams get a new feed.
+// Life returns the feed's context. While the feed has users, it ends only if the feed has failed
+// after a panic. The queues of the streams may then hold only a part of a revision, so the streams
+// must end without sending what is queued. Later streams get a new feed.
 func (f *Feed) Life() context.Context { return f.ctx }
 
-// Do runs use, which must not block, as the only user of the hub and its streams.
+// Do calls use with exclusive access to the hub and its streams. use must not block. If it panics,
+// the feed fails.
 func (f *Feed) Do(use func(*watch.Hub)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -172,22 +179,22 @@ func (f *Feed) Do(use func(*watch.Hub)) {
 	})
 	if err != nil {
 		f.stop(err)
-		panic(err) // the caller cannot continue either, and has a guard of its own
+		panic(err) // the caller cannot continue either, and recovers from this panic itself
 	}
 	f.watches.Store(int64(f.hub.Watches()))
 	f.wantsPrev.Store(f.hub.WantsPrev())
 }
 
-// follow publishes the history after revision until ctx ends. When it has published everything, its
-// read waits in Node.awaitChange for the next Apply, or at another node if no replica serves here.
+// follow reads the history after revision and publishes it to the hub, until ctx ends. When it has
+// published everything, its next read blocks until the keyspace changes.
 func (f *Feed) follow(ctx context.Context, revision int64) (err error) {
 	reservation := f.memory.ReservationFor(budget.Waiting)
 	defer reservation.Close()
-	// Count charges the memory even if the budget is full. That is safe, because the stream that
-	// has started this feed has just been granted more than this.
+	// Count charges the memory even if the budget is full. That is acceptable, because the stream
+	// that started this feed has just been granted a larger amount.
 	reservation.Count(feedMemory)
-	// withBatch passes a reservation for reads that streams share (readShared). The feed's own
-	// reads are not shared, and ignore it.
+	// A readFunc gets a reservation, which only the reads that streams share (readShared) need. The
+	// feed's own reads are not shared, so this function ignores it.
 	read := func(ctx context.Context, q historyRequest, _ *budget.Reservation) (history, error) {
 		return f.read(ctx, q)
 	}
@@ -204,8 +211,8 @@ func (f *Feed) follow(ctx context.Context, revision int64) (err error) {
 					revision = h.Revision()
 				})
 			}
-			// batch.revision is the replica's current revision. If that is further on, more history
-			// is waiting, and the next read may be a large one.
+			// batch.revision is the replica's current revision. If it is higher than what was
+			// published, more history is waiting, and the next read should ask for a full batch.
 			backlog = revision < batch.revision
 		})
 		if large {
@@ -215,15 +222,16 @@ func (f *Feed) follow(ctx context.Context, revision int64) (err error) {
 	return err
 }
 
-// CatchUp gives s one batch of the history, which it needs from revision from on. It fails only if
-// ctx ends or a read panics. If the stream's watches want more of one revision than a batch holds,
-// it cancels them.
+// CatchUp gives the stream s, which is behind, one batch of the history that begins at revision
+// from. It fails only if ctx ends or a read panics. If the stream's watches want more events of one
+// revision than a batch holds, CatchUp cancels those watches.
 func (f *Feed) CatchUp(ctx context.Context, s *watch.Stream, from int64) error {
 	return f.CatchUpSending(ctx, s, from, nil)
 }
 
-// CatchUpSending is CatchUp for a caller that has already sent everything in the stream's queue.
-// Events that do not fit in a batch are passed straight to send. An error of send is returned.
+// CatchUpSending is like CatchUp, but passes the events that do not fit in a batch directly to
+// send, and returns any error of send. The caller must already have sent everything in the
+// stream's queue.
 func (f *Feed) CatchUpSending(ctx context.Context, s *watch.Stream, from int64, send SendEvents) error {
 	// A stream that is far behind leaps, if its watches allow that. Otherwise plan stays nil.
 	var plan *watch.Leap
@@ -237,11 +245,12 @@ func (f *Feed) CatchUpSending(ctx context.Context, s *watch.Stream, from int64, 
 	}
 
 	large := false
+	// The argument true says that the stream has a backlog.
 	err := f.withBatch(ctx, historyRequest{from: from}, true, f.readShared, func(batch history) {
 		f.Do(func(*watch.Hub) {
 			large = batch.large()
 			if large {
-				plan = s.PlanLeap() // the watches may want only a few of its events
+				plan = s.PlanLeap() // a leap may avoid most events of the large revision
 			} else {
 				s.CatchUp(batch.Batch)
 			}
@@ -262,10 +271,10 @@ type readFunc = func(ctx context.Context, q historyRequest, reservation *budget.
 // withBatch reads a batch for the revision and the ranges of q, and calls use with it. It holds the
 // batch's memory during that call. It fails only if ctx ends or a read panics.
 //
-// The size of a batch is unknown before it is read, and thousands of feeds may be waiting for one.
-// So withBatch first asks for minBatch bytes, which need no reservation, and reserves more only if
-// the first revision does not fit. backlog says that the caller is behind. withBatch then begins
-// with the largest batch, if the memory for that is free.
+// The size of a batch is unknown before it is read, and thousands of feeds may be waiting for their
+// next batch. So withBatch first asks for minBatch bytes, which need no reservation, and reserves
+// more only if the first revision does not fit. If backlog is set, the caller is known to be
+// behind. withBatch then begins with the largest batch, if the memory for that is free.
 func (f *Feed) withBatch(ctx context.Context, q historyRequest, backlog bool, read readFunc, use func(history)) error {
 	return f.retry(ctx, q.from, func() (again bool, err error) {
 		q.noPrev, q.maxBytes = !f.wantsPrev.Load(), minBatch

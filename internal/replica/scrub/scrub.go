@@ -1,9 +1,10 @@
 // Package scrub periodically rereads a node's log, catalog, snapshots and keyspace files, to find
 // damage before the data is needed. It reads the disk, and not only the page cache.
 //
-// A pass is slow and yields to commits. In the log and in snapshots, only bytes that differ count
-// as damage, and a read that fails ends the pass. The caller takes the affected replicas out of
-// service.
+// One such round is called a pass. A pass reads slowly, and pauses while commits wait for the disk.
+// In the log and in snapshots, only wrong bytes count as damage. A read error is not taken for
+// damage, but makes the pass fail. The Scrubber reports damage through the callbacks in Config,
+// which take a replica out of service or replace a snapshot.
 //
 //	s := scrub.New(scrub.Config{
 //		Interval:  time.Hour,
@@ -30,26 +31,27 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// rate is the reading speed in bytes per second. It takes a few percent of a slow disk, and reads
-// 100 GiB in four hours.
+// rate is the reading speed in bytes per second. It is a few percent of what a slow disk can do,
+// and is enough to read 100 GiB in four hours.
 const rate = 8 << 20
 
-// Config names the stores to read and the callbacks for findings.
+// Config has the stores that a Scrubber reads, and the callbacks that handle damage.
 type Config struct {
 	// Interval is the wait before each pass. Zero or less turns scrubbing off.
 	Interval  time.Duration
 	Log       *logstore.Store
 	Snapshots *snapshotstream.Store
 	// Keyspaces reads the files of keyspaces, and handles any damage itself. It returns how many
-	// bytes it has read, and how many files were damaged. It calls wait with the size of each read,
-	// which keeps it to the pass's rate. It may be nil.
+	// bytes it has read, and how many files were damaged. It must call wait with the size of each
+	// read, and wait blocks as needed to limit the speed. Keyspaces may be nil.
 	Keyspaces func(wait func(bytes int) error) (bytes int64, damaged int, err error)
 	// Catalog reads the catalog's file, and repairs it if it is damaged. wait is as for Keyspaces.
 	// It may be nil.
 	Catalog func(wait func(bytes int) error) (repaired bool, err error)
-	// Busy says that something more urgent waits for the disk.
+	// Busy reports whether more urgent work is waiting for the disk.
 	Busy func() bool
-	// Damaged is called for a replica whose log has lost something, and takes it out of service.
+	// Damaged is called for a replica whose log has lost data. It must take the replica out of
+	// service.
 	Damaged func(wire.GroupID, error)
 	// Remake replaces a snapshot that was set aside as damaged, by taking a new one.
 	Remake func(context.Context, wire.GroupID) error
@@ -60,17 +62,17 @@ type Config struct {
 // Event is one of the types below.
 type Event any
 
-// Passed says that a pass is done.
+// Passed reports that a pass has finished. Bytes and Snapshots say how much it has read.
 type Passed struct {
 	Bytes     int64
 	Snapshots int
-	// Damaged counts logs, catalogs, snapshots and keyspace files.
+	// Damaged is the number of damaged logs, catalogs, snapshots and keyspace files.
 	Damaged int
 	Took    time.Duration
 }
 
-// LogDamaged says that the log of a replica has lost something, and that the replica was taken out
-// of service.
+// LogDamaged reports that the log of a replica has lost data, and that the replica was taken out of
+// service.
 type LogDamaged struct {
 	Group wire.GroupID
 	Err   error
@@ -80,11 +82,12 @@ type LogDamaged struct {
 // damaged parts are also in memory. The store starts a new file.
 type LogRenewed struct{}
 
-// FileMended reports damage on the disk in a file of the log or in the catalog. Memory had the
-// right bytes, so nothing is lost.
+// FileMended reports that a file of the log or the catalog was damaged on the disk, and has been
+// repaired. The correct bytes were still in memory, so nothing is lost.
 type FileMended struct{ File string }
 
-// SnapshotDamaged reports a snapshot that was set aside. Remade is the result of Config.Remake.
+// SnapshotDamaged reports a damaged snapshot, which was taken out of use. Err describes the damage.
+// Remade is the error of Config.Remake, so it is nil if a new snapshot was made.
 type SnapshotDamaged struct {
 	Group  wire.GroupID
 	Index  wire.Index
@@ -92,10 +95,11 @@ type SnapshotDamaged struct {
 	Remade error
 }
 
-// PassFailed says that a pass came to an end early.
+// PassFailed reports that a pass could not read everything.
 type PassFailed struct{ Err error }
 
-// Stats counts since New.
+// Stats has the totals since the Scrubber was created. Passes counts the passes that have
+// succeeded, and Failed the others.
 type Stats struct {
 	Passes, Failed   uint64
 	Bytes            uint64
@@ -103,7 +107,7 @@ type Stats struct {
 	DamagedSnapshots uint64
 	DamagedKeyspaces uint64
 	DamagedCatalogs  uint64
-	// Last is when the last pass was done, zero before.
+	// Last is when the last successful pass finished. It is zero if there has been none.
 	Last time.Time
 }
 
@@ -118,7 +122,7 @@ type Scrubber struct {
 	last                                                        atomic.Int64
 }
 
-// New returns a Scrubber that does nothing before Run.
+// New returns a Scrubber. It does nothing until Run or Pass is called.
 func New(cfg Config) *Scrubber {
 	return &Scrubber{cfg: cfg, pacer: throttle.New(rate, cfg.Busy)}
 }
@@ -196,8 +200,8 @@ func (s *Scrubber) scrubCatalog(ctx context.Context) (damaged int, _ error) {
 	return 1, err
 }
 
-// scrubKeyspaces comes last in a pass. A damaged file is rebuilt from a snapshot, so damaged
-// snapshots must have been replaced by then.
+// scrubKeyspaces reads the files of keyspaces. It comes last in a pass, because a damaged file is
+// rebuilt from a snapshot, so damaged snapshots must be replaced first.
 func (s *Scrubber) scrubKeyspaces(ctx context.Context) (bytes int64, damaged int, err error) {
 	if s.cfg.Keyspaces == nil {
 		return 0, 0, nil

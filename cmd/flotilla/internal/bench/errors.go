@@ -15,35 +15,37 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// statusError is an error of gRPC.
+// statusError is an error that carries a gRPC status.
 type statusError interface {
 	error
 	GRPCStatus() *status.Status
 }
 
 // withoutGRPCFrame returns an error with the text of err, but without gRPC's "rpc error: code =
-// ..." prefix. refusal is the gRPC error that err wraps.
-func withoutGRPCFrame(err error, refusal statusError) error {
-	return errors.New(strings.Replace(err.Error(), refusal.Error(), etcdclient.ErrorMessage(refusal), 1))
+// ..." prefix. grpcErr is the gRPC error that err wraps.
+func withoutGRPCFrame(err error, grpcErr statusError) error {
+	return errors.New(strings.Replace(err.Error(), grpcErr.Error(), etcdclient.ErrorMessage(grpcErr), 1))
 }
 
-// classifyError gives the error that has ended a run its exit code and next step.
+// classifyError adds an exit code and advice for the operator to the error that has ended a
+// benchmark run. The arguments of exit.Named are the exit code, a name for the error that scripts
+// can match, the error, and the advice.
 func (b *loadRun) classifyError(err error) error {
-	refusal, refused := errors.AsType[statusError](err)
-	if refused {
-		err = withoutGRPCFrame(err, refusal)
+	grpcErr, isGRPC := errors.AsType[statusError](err)
+	if isGRPC {
+		err = withoutGRPCFrame(err, grpcErr)
 	}
 
 	// The advice names the flags of the command in use. b.noun is "etcd" for a run against an etcd,
 	// and "keyspace" for one against flotilla.
-	access := "--credentials"
-	ports := "are these client URLs, with https:// if they have TLS?"
+	accessFlags := "--credentials"
+	portsHint := "are these client URLs, with https:// if they have TLS?"
 	if b.noun == "keyspace" {
-		access = "--tls-dir and --etcd-ca"
-		ports = "are these the ports of --etcd-listen? one without TLS needs --etcd-endpoints http://h:p;"
+		accessFlags = "--tls-dir and --etcd-ca"
+		portsHint = "are these the ports of --etcd-listen? one without TLS needs --etcd-endpoints http://h:p;"
 	}
 
-	switch code := status.Code(refusal); {
+	switch code := status.Code(grpcErr); {
 	case errors.Is(err, workload.ErrWrong):
 		return exit.Named(
 			exit.Corrupt,
@@ -57,21 +59,22 @@ func (b *loadRun) classifyError(err error) error {
 			"lower --duration, --rate, --keys or --value-size, or compact the history of earlier runs; --max-growth is by default half of the free quota",
 		)
 	case b.result != nil && b.result.Check.Verdict == checkIncomplete:
-		// The load was measured, and the error is from the check of keys and events that follows.
+		// The measurement itself has finished. The error comes from the check of keys and events
+		// that runs after it.
 		return exit.Named(
 			exit.Unhealthy,
 			"check_incomplete",
 			fmt.Errorf("the check could not be finished: %w", err),
 			"",
 		)
-	case !refused:
+	case !isGRPC:
 		return err
 	case code == codes.PermissionDenied, code == codes.Unauthenticated,
-		errors.Is(refusal, rpctypes.ErrGRPCUserEmpty), errors.Is(refusal, rpctypes.ErrGRPCAuthFailed):
-		return exit.Named(exit.Auth, "forbidden", err, "check "+access+"; the load reads and writes below --key-prefix")
+		errors.Is(grpcErr, rpctypes.ErrGRPCUserEmpty), errors.Is(grpcErr, rpctypes.ErrGRPCAuthFailed):
+		return exit.Named(exit.Auth, "forbidden", err, "check "+accessFlags+"; the load reads and writes below --key-prefix")
 	case code == codes.NotFound && b.noun == "keyspace" && b.temporary:
-		// The run has created its keyspaces itself, through --endpoints, so the etcd endpoints
-		// should know them.
+		// The run has created temporary keyspaces through --endpoints. If the etcd endpoints do not
+		// know them, the two flags probably name different clusters.
 		return exit.Named(
 			exit.Precondition,
 			"no_keyspace",
@@ -85,10 +88,10 @@ func (b *loadRun) classifyError(err error) error {
 			err,
 			"for temporary keyspaces: flotilla bench keyspaces --count N",
 		)
-	case errors.Is(refusal, rpctypes.ErrGRPCNoSpace):
+	case errors.Is(grpcErr, rpctypes.ErrGRPCNoSpace):
 		return exit.Named(exit.Unhealthy, "no_space", err, "lower --keys or --value-size, or raise the quota")
-	case etcdclient.IsTransient(refusal), code == codes.Unimplemented:
-		return exit.New(exit.Unavailable, err, "every endpoint must answer: "+ports+" for TLS, check "+access)
+	case etcdclient.IsTransient(grpcErr), code == codes.Unimplemented:
+		return exit.New(exit.Unavailable, err, "every endpoint must answer: "+portsHint+" for TLS, check "+accessFlags)
 	}
 	return exit.New(exit.Precondition, err, "")
 }
@@ -115,8 +118,9 @@ func (r *loadResult) failure() error {
 	return nil
 }
 
-// leftoverError returns an error that names the tenants whose cleanup failed, or nil if there
-// are none.
+// leftoverError returns an error that names the tenants whose cleanup failed, or nil if there are
+// none. A tenant is a keyspace or an etcd that the run has written to. The cleanup deletes a
+// temporary keyspace, and otherwise the keys below b.Prefix.
 func (b *loadRun) leftoverError(cause error) *exit.Error {
 	var names []string
 	for _, t := range b.tenants {

@@ -12,9 +12,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Restore implements multiraft.Snapshotter. It refuses a state that is truncated, has trailing
-// bytes, is out of order or exceeds a limit. Errors are *wire.DecodeError or come from the reader.
-// It needs memory for the new state and a small buffer.
+// Restore replaces the machine's state with the snapshot in state, and implements
+// multiraft.Snapshotter. It refuses a snapshot that is truncated, has trailing bytes, is out of
+// order or exceeds a limit. The error is a *wire.DecodeError, or comes from the reader. The new
+// state is built beside the old one, which stays unchanged after an error.
 func (m *Machine) Restore(at wire.Index, state io.Reader) error {
 	next := New()
 	if err := next.read(&stateReader{src: state}); err != nil {
@@ -30,6 +31,9 @@ func (m *Machine) Restore(at wire.Index, state io.Reader) error {
 //  2. The sessions, the most recently used first. A session remembers the results of one client's
 //     recent writes, so that a repeated write is not applied twice.
 //  3. The items, by rising key. Each is a key, its value and its revision.
+//
+// A wire.Reader remembers its first error, so the code checks for one only after several reads.
+// UintMax reads a number, and fails if it exceeds the given limit.
 func (m *Machine) read(s *stateReader) error {
 	var sessions, items uint64
 	err := s.record(func(r *wire.Reader) {
@@ -66,12 +70,13 @@ func (m *Machine) read(s *stateReader) error {
 	return err
 }
 
-// readSession reads a session, and checks that it is new to the table of sessions and fits in it.
+// readSession reads a session. It checks that the machine has no session with that id yet, and that
+// the session stays within the limits.
 //
-// A client numbers its writes with a sequence. The session keeps their results in a ring. The
-// record is an array that begins with three elements: the id, the sequence below which the client
-// has acknowledged all results (acked), and the size of the ring. Two elements follow for each
-// result from acked on: its status and its revision.
+// A client numbers its writes with a sequence. The session keeps their results in a ring buffer.
+// The record is an array that begins with three elements: the id, the sequence below which the
+// client has acknowledged all results (acked), and the size of the ring. Two elements follow for
+// each result from acked on: its status and its revision.
 func (m *Machine) readSession(r *wire.Reader) *session {
 	n := r.ArrayLen(3 + 2*MaxWindow)
 	s := &session{id: SessionID(r.UintMax(uint64(m.sessions.last))), acked: Sequence(r.Uint())}
@@ -81,8 +86,10 @@ func (m *Machine) readSession(r *wire.Reader) *session {
 	if r.Err() != nil {
 		return nil
 	}
+	// The array must consist of the three elements and whole pairs, and the ring must hold
+	// all pairs.
 	validLength := n%2 != 0 && kept >= 0 && kept <= size
-	// A ring is either absent, or its size is a power of two from firstResults on.
+	// The size is either 0, for no ring, or a power of two that is at least firstResults.
 	validSize := size == 0 || size >= firstResults && size&(size-1) == 0
 	isNew := s.id != NoSession && m.sessions.byID[s.id] == nil
 	if !validLength || !validSize || !isNew || s.acked == 0 {
@@ -108,7 +115,8 @@ func (m *Machine) readSession(r *wire.Reader) *session {
 	return s
 }
 
-// readItem reads an item, whose key must sort after last. key and value alias the buffer.
+// readItem reads an item, whose key must sort after last. key and value point into the reader's
+// buffer, and are valid only until the next read.
 func (m *Machine) readItem(r *wire.Reader, last string) (key, value []byte, revision Revision) {
 	r.Array(3)
 	key, value = r.Bytes(), r.Bytes()
@@ -133,7 +141,7 @@ func join(key, value []byte) (k, v string) {
 // stateReader reads records from a stream. Its buffer grows to fit the largest record.
 type stateReader struct {
 	src   io.Reader
-	buf   bytes.Buffer // read, and not decoded yet
+	buf   bytes.Buffer // the bytes that were read from src, and not decoded yet
 	ended bool         // src has nothing more
 	used  int64        // bytes decoded so far
 }
@@ -175,7 +183,8 @@ func (s *stateReader) end() error {
 	return nil
 }
 
-// placed makes the offset in a decoding error relative to the stream.
+// placed converts the offset in a decoding error from one within the buffer to one within the whole
+// stream, and returns the error.
 func (s *stateReader) placed(err error) error {
 	if bad, ok := errors.AsType[*wire.DecodeError](err); ok {
 		bad.Offset = int(min(s.used+int64(bad.Offset), math.MaxInt))

@@ -11,23 +11,29 @@ import (
 	"flotilla/raft/wire"
 )
 
-// minBeaconsToSkip is a condition for skipping beacons: Limits.Silence must be at least this many
-// beacon intervals long. Skipping a beacon can double the gap between two frames, and the peer must
-// not take that gap for silence.
+// minBeaconsToSkip decides whether a beacon may be skipped after other traffic. That is allowed
+// only if Limits.Silence, after which a peer gives up the connection, is at least this many beacon
+// intervals. Skipping a beacon can double the gap between two frames, and the peer must not take
+// that gap for silence.
 const minBeaconsToSkip = 5
 
-// controlLane is the stream that carries votes, heartbeats, acknowledgements, notices and beacons
-// (empty frames that show that this node is alive). It has no queue of its own: a frame is stamped
-// with the node's epochs and handed to QUIC immediately, or refused if the stream has no flow
-// control credit.
+// controlLane is the stream of a connection that carries the small and urgent frames: votes,
+// heartbeats, acknowledgements, notices and beacons. A notice is a message between the two
+// transports themselves. A beacon is an empty frame that shows that this node is alive.
+//
+// The lane has no queue of its own. A sender locks mu, encodes its frames into box, and calls
+// flushControl. That stamps each frame with the node's epochs, and hands the frames to QUIC
+// immediately. If QUIC's flow control does not allow that, they are dropped.
 type controlLane struct {
 	mu     sync.Mutex
 	stream *quic.SendStream // set before the connection is known to anybody, then immutable
 	box    framing.Outbox   // empty whenever mu is free
 	// used says that messages were written since the last call of beacon; guarded by mu.
 	used bool
-	// sentCommits is the count of this node's durable commits that was last sent to the peer (see
-	// queueCommitCount). It is 0 if that notice may not have arrived.
+	// sentCommits is the number of this node's durable log commits that the peer was last told.
+	// With that number the peer can detect later that this node's disk was reverted.
+	// queueCommitCount adds the notice that carries it. sentCommits is 0 if that notice may not
+	// have arrived.
 	sentCommits atomic.Uint64
 }
 
@@ -42,6 +48,8 @@ func (c *conn) sendControl(msgs []wire.Message) error {
 	}
 	err := c.flushControl(len(msgs))
 	lane.used = err == nil
+	// On a lossy path, tail follows the write with a few pings, so that QUIC soon notices if the
+	// write was lost.
 	c.tail.recordWrite()
 	return err
 }
@@ -70,13 +78,13 @@ func (c *conn) beacon() error {
 	return c.flushControl(1)
 }
 
-// ping writes an empty frame.
+// ping writes an empty frame, in order to make the peer's QUIC send an acknowledgement.
 func (c *conn) ping() {
 	lane := &c.control
 	lane.mu.Lock()
 	defer lane.mu.Unlock()
 	lane.box.AddFrame(0, nil)
-	_ = c.flushControl(1) // a full lane has frames in flight that need an answer too
+	_ = c.flushControl(1) // if the lane is full, its frames in flight are acknowledged instead
 }
 
 // flushControl hands the frames in the outbox to QUIC, which copies or refuses them without

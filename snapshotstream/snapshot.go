@@ -14,9 +14,11 @@ import (
 // A snapshot's file has a header, a body and a trailer. The body is the machine's state, cut into
 // chunks. Before each chunk stands a prefix of ChunkLead bytes with its offset, length and
 // checksum. A "body offset" counts only the bytes of the state, without header and prefixes.
+// Header.at converts it to a position in the file, and Header.ChunkAt returns the length of the
+// chunk that begins there.
 //
-// The file is never modified. The store prunes, that is deletes, all but the newest Kept files of a
-// group, but it spares those that are open.
+// The file is never modified. The store keeps the newest few files of a group (Kept), and prunes,
+// that is deletes, the others. It spares those that are open, which storedSnapshot.readers counts.
 //
 // A snapshot may instead be a reference. It then has no file, and points to a frozen state that the
 // machine keeps on its own disk. A virtualFile presents that state as the bytes of a file.
@@ -37,7 +39,8 @@ type readCloserAt interface {
 	io.Closer
 }
 
-// Open opens the snapshot of a group at index. Errors: ErrNotHeld, or the file system's.
+// Open opens the snapshot of a group at index. It returns ErrNotHeld if the store has no such
+// snapshot, or an error of the file system.
 func (s *Store) Open(id wire.GroupID, index wire.Index) (*Snapshot, error) {
 	g := s.group(id)
 	g.mu.Lock()
@@ -59,6 +62,7 @@ func (s *Store) openNewest(id wire.GroupID, minIndex wire.Index, wait func(bytes
 	g := s.group(id)
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	// g.stored has the group's files, newest first.
 	if len(g.stored) == 0 || g.stored[0].header.Index < minIndex {
 		return nil, fmt.Errorf("snapshot of group %d at %d or later: %w", id, minIndex, ErrNotHeld)
 	}
@@ -78,24 +82,27 @@ func (s *Store) open(g *group, stored *storedSnapshot) (*Snapshot, error) {
 // Header returns the snapshot's header.
 func (x *Snapshot) Header() Header { return x.stored.header }
 
-// Body returns a Decoder for the body. Trust the data only after io.EOF. On an ErrCorrupt, call
-// Store.SetAside.
+// Body returns a Decoder for the body. The data is verified only once the Decoder has returned
+// io.EOF. If it returns ErrCorrupt, call Store.SetAside, so that the damaged file is not
+// used again.
 func (x *Snapshot) Body() (*Decoder, error) {
 	d, err := NewDecoder(fromDisk(x.file, &x.stored.header))
 	if err != nil {
 		return nil, err
 	}
+	// The file is a valid snapshot, but not the one that the store expects here.
 	if !d.header.equal(&x.stored.header) {
 		return nil, corrupt("header", 0, ErrPlace)
 	}
 	return d, nil
 }
 
-// Chunk appends the chunk at the body offset to dst, with its prefix, and verifies it.
+// Chunk appends to dst the chunk that begins at the given body offset, including its prefix, and
+// verifies it.
 func (x *Snapshot) Chunk(dst []byte, offset uint64) ([]byte, error) {
 	if x.reference != nil {
-		// Remember that this reference is being sent, so that a broken transfer can find it again
-		// after a newer one was made.
+		// Remember that this reference is being sent. An interrupted transfer can then resume from
+		// it, even after a newer reference was made.
 		x.g.sent.Store(x.reference)
 	}
 	return chunkIn(dst, x.file, &x.stored.header, offset)
@@ -124,7 +131,8 @@ func headerIn(f File) (Header, error) {
 	return readHeader(io.NewSectionReader(f, 0, MaxHeader))
 }
 
-// chunkIn appends the chunk of h that begins at offset to dst.
+// chunkIn reads the chunk at the given body offset from the file f, whose header is h. It appends
+// the chunk to dst, including its prefix, and verifies it.
 func chunkIn(dst []byte, f io.ReaderAt, h *Header, offset uint64) ([]byte, error) {
 	assert.That(h.Boundary(offset) && offset < h.BodyLength, "no chunk of snapshot %s begins at %d", h.ID, offset)
 	n := ChunkLead + h.ChunkAt(offset)
@@ -137,8 +145,9 @@ func chunkIn(dst []byte, f io.ReaderAt, h *Header, offset uint64) ([]byte, error
 	return dst, checkChunk(dst[start:], offset)
 }
 
-// intactIn verifies the chunks between two offsets of the body. It returns the offset at which the
-// intact chunks end, and the error of the chunk there, if any.
+// intactIn verifies the chunks of f between the body offsets from and to. It returns the offset at
+// which the intact chunks end. If that is before to, it also returns the error of the chunk that
+// begins there.
 func intactIn(f File, h *Header, from, to uint64) (end uint64, err error) {
 	var buf []byte
 	for end = from; end < to; end += uint64(h.ChunkAt(end)) {
@@ -150,7 +159,7 @@ func intactIn(f File, h *Header, from, to uint64) (end uint64, err error) {
 	return end, err
 }
 
-// trailerIn reads the trailer of h.
+// trailerIn reads and verifies the trailer of the file f, whose header is h.
 func trailerIn(f io.ReaderAt, h *Header) ([]byte, error) {
 	b := make([]byte, TrailerSize)
 	at := h.at(h.BodyLength)

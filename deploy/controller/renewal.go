@@ -15,17 +15,20 @@ import (
 )
 
 const (
-	// renewalInterval is the time between two checks. It bounds how long a Secret of the release
-	// stays deleted or damaged, or keeps a revoked certificate.
+	// renewalInterval is the time between two checks of the certificates. So it is also how long it
+	// can take to replace a Secret that is deleted or damaged, or that holds a revoked certificate.
 	renewalInterval = time.Minute
-	// renewalTimeout keeps a request that hangs from ending all renewals.
+	// renewalTimeout limits one check, so that a request that hangs cannot block all later
+	// renewals.
 	renewalTimeout = 5 * time.Minute
 )
 
-// renewal keeps the certificates of a Helm release valid, which is one installation of the chart.
-// The release keeps them in Kubernetes Secrets: those of the nodes, the administrator, the metrics
-// and the keyspaces that the chart's value "keyspaces" lists. It needs the nodes only to learn of
-// revocations, so it also helps a cluster whose certificates have expired.
+// renewal keeps the certificates of a Helm release valid. A release is one installation of the
+// chart. It keeps its certificates in Kubernetes Secrets: those of the nodes, the administrator,
+// the metrics and the keyspaces that the chart's value "keyspaces" lists.
+//
+// renewal connects to the nodes only to learn of revocations. So it also works if they cannot be
+// reached because their certificates have expired.
 type renewal struct{ release helm.Release }
 
 func (r *renewal) addFlags(f *flag.FlagSet) {
@@ -41,8 +44,8 @@ func (r *renewal) addFlags(f *flag.FlagSet) {
 		listInto(&r.release.Keyspaces))
 }
 
-// open prepares the renewal. Without --renew-validity it does nothing. release.API then stays nil,
-// which turns the other methods off too.
+// open prepares the renewal. Without --renew-validity it does nothing. release.API, the client of
+// Kubernetes, then stays nil, which makes Start and renewDue do nothing either.
 func (r *renewal) open(o *options) (err error) {
 	if r.release.Validity > 0 {
 		r.release.Name = o.Release.Name
@@ -57,8 +60,8 @@ func (r *renewal) open(o *options) (err error) {
 	return err
 }
 
-// Start renews certificates until ctx ends. It implements manager.Runnable, so only the controller
-// that holds the leader's lease runs it.
+// Start renews certificates until ctx ends. It implements manager.Runnable, so among several
+// replicas of the controller, only the elected leader runs it.
 func (r *renewal) Start(ctx context.Context) error {
 	for r.release.API != nil && ctx.Err() == nil {
 		r.renewDue(ctx)

@@ -16,11 +16,21 @@ import (
 	"flotilla/internal/util/textutil"
 )
 
-// behindAfter is the lag from which a link has a problem. It outlasts an election at either end.
+// This file describes links for the cluster's status. A link makes a keyspace follow a source,
+// which is another etcd or keyspace. Every replica knows the stored part of its link
+// (storedStatus). Only the keyspace's leader talks to the source, so only it has a Report with the
+// lag and the problems (measuredStatus). Findings turns those problems into findings, which are the
+// warnings of the status, each with a next step for the operator.
+//
+// A problem is identified by a code, which is both a Kind of this package and the Code of a kind of
+// finding.
+//
+// behindAfter is the lag above which a link is reported as behind. It is longer than an election
+// takes, in this cluster or at the source.
 const behindAfter = 30 * time.Second
 
-// These are the codes of two problems that the link's leader does not put into its Report.
-// measuredStatus derives them from the link's state and its lag.
+// These are the codes of two problems that a Report does not list. measuredStatus derives them from
+// the link's state and its lag.
 var diverged, behind = findings.LinkDiverged.Code, findings.LinkBehind.Code
 
 // problemKind is a kind of finding about a link, with the text of its next step.
@@ -57,7 +67,7 @@ var problems = []problemKind{
 	{findings.SourceMembers, "start the member that is down, or name every member with `flotilla keyspace follow {keyspace} --from URLS`"},
 }
 
-// led describes the links whose keyspaces this node leads, sorted by name.
+// led returns the status of each link whose keyspace this node leads, sorted by name.
 func (a Admin) led() (list []protocol.KeyspaceStatus) {
 	if m := a.Manager(); m != nil {
 		for _, r := range m.Reports() {
@@ -71,8 +81,9 @@ func (a Admin) led() (list []protocol.KeyspaceStatus) {
 	return list
 }
 
-// Figures returns keyspaces.Node.Figures with each keyspace's link added. Every replica reports its
-// link, so that a link without a leader is shown too.
+// Figures returns this node's figures about its keyspaces, as keyspaces.Node.Figures does, with
+// each keyspace's link added. Every replica reports its link, so that a link without a leader is
+// shown too.
 func (a Admin) Figures() []protocol.KeyspaceStatus {
 	list := a.Keyspaces.Figures()
 	led := map[flotilla.GroupID]*protocol.KeyspaceLink{}
@@ -120,12 +131,12 @@ func measuredStatus(r Report) *protocol.KeyspaceLink {
 	l.LagConfirmed = r.Confirmed
 	// add lists a problem in l, unless l has one with that code already.
 	add := func(code, text string) {
-		// Stalled is the kind for any other reason.
+		// A problem with an unknown code is reported as Stalled.
 		if !isKnownProblem(code) {
 			code = string(Stalled)
 		}
-		// Redact the text, because status is shown to people who may not read keys. The kinds
-		// listed here are exempt, because their texts never quote a key.
+		// The text may quote a key, and the status is shown to people who may not read keys. So
+		// redact it, except for the kinds listed here, whose texts never quote a key.
 		if !slices.Contains(
 			[]Kind{Unreachable, Credentials, Suspended, Replaced, VoterCutOff, MembersMissed},
 			Kind(code),
@@ -163,7 +174,7 @@ func problemOf(l *protocol.KeyspaceLink, code string) (text string, found bool) 
 	return "", false
 }
 
-// Findings has one finding for each kind of problem of the links that this node leads. All are
+// Findings returns one finding for each kind of problem of the links that this node leads. All are
 // warnings, because a source is no part of the cluster, and must not block a rolling restart.
 func (a Admin) Findings() []protocol.Finding {
 	led := a.led()
@@ -171,13 +182,14 @@ func (a Admin) Findings() []protocol.Finding {
 		return nil
 	}
 
+	// A cluster can be declared the standby of another, and then follows that cluster's keyspaces.
+	// declared.Of has the other cluster's addresses, and is empty if there is no such declaration.
 	declared := a.Keyspaces.Host().View().Standby()
 	for _, k := range led {
-		// A source keyspace that was deleted shows up as the problem Replaced. Drop that problem if
-		// the link belongs to this cluster's work as a standby: the declaration of the standby
-		// covers the keyspace's name, and the link points at the declared cluster (declared.Of).
-		// The standby reports that case as standby_orphan, and the advice to correct the URLs would
-		// mislead.
+		// If the source keyspace was deleted, the link has the problem Replaced. Drop that problem
+		// if the link is part of the standby: the declaration covers the keyspace's name, and the
+		// link points at the declared cluster. The standby reports this case itself, as
+		// standby_orphan, and the advice for Replaced, to correct the URLs, would mislead.
 		l, _ := a.Keyspaces.LocalLink(k.Group)
 		if SourceDeleted(l) &&
 			declared.Covers(k.Name) &&
@@ -190,9 +202,9 @@ func (a Admin) Findings() []protocol.Finding {
 	return findingsOf(a.Keyspaces.Host().NodeID(), led, declared.Of...)
 }
 
-// SiteUnreachable returns the finding that the cluster of which this one is the declared standby
-// cannot be reached at ports, its addresses. The finding names no node and no keyspace, so the
-// status of the cluster has it once, however many nodes and links report it.
+// SiteUnreachable returns the finding that this standby cannot reach its source cluster. ports are
+// that cluster's addresses. The finding names no node and no keyspace, so the cluster's status
+// shows it only once, however many nodes and links report it.
 func SiteUnreachable(ports []string) protocol.Finding {
 	return emit.Finding(
 		findings.SourceUnreachable,
@@ -202,8 +214,8 @@ func SiteUnreachable(ports []string) protocol.Finding {
 }
 
 // findingsOf returns one finding for each kind of problem that the links in led have. If the
-// cluster is a standby, declared has the ports of its source, and all links that cannot reach those
-// share the finding SiteUnreachable.
+// cluster is a standby, declared has the addresses of its source cluster. All links that cannot
+// reach those addresses then share the one finding SiteUnreachable.
 func findingsOf(self flotilla.NodeID, led []protocol.KeyspaceStatus, declared ...string) (list []protocol.Finding) {
 	for _, p := range problems {
 		var names, texts []string

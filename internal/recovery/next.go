@@ -19,25 +19,28 @@ import (
 // from the reports:
 //  1. Every survivor shuts out the lost nodes, that is, refuses their connections permanently.
 //  2. The survivor with the most up-to-date log is ordered to lead, and removes the lost nodes.
+//     This forced election is called a rescue.
 //
 // If no field is set, the caller waits and asks again.
 //
 // A Report has several lists of nodes. Connected and ShutOut describe the survivor's connections.
 // Expected (should run), Announced (have yet to join) and Removed are from its catalog. Members is
-// the membership that its replica of group 0 acts on. In this file, all is the merge of all
-// reports.
+// the membership that its replica of group 0 acts on. In this file, the variable all is the merge
+// of all reports. The lists are treated as sets: len(without(a, b)) == 0 means that every node of a
+// is in b.
 type Step struct {
 	// ShutOutAt are the survivors that have yet to shut out (refuse connections from) the
 	// permanently lost nodes.
 	ShutOutAt []wire.NodeID
-	// Leader is the survivor that Order is to be sent to.
+	// Leader is the survivor that is to become the leader, and Order is the order to send to it.
+	// Both are zero unless the step is the forced election.
 	Leader wire.NodeID
 	Order  Order
 	// Remove says that group 0 has its quorum, and is to remove the lost nodes by ordinary commits.
 	// Only NextOrRemove sets it.
 	Remove bool
-	// Epoch is the epoch of the newest catalog among the survivors. ShutOutAt and Remove are
-	// planned for that epoch.
+	// Epoch is the epoch of the newest catalog among the survivors. The epoch counts the
+	// leaderships of group 0. ShutOutAt and Remove are valid only for that epoch.
 	Epoch epoch.Epoch
 	// Done says that group 0 works without the lost nodes, and that all its members know it.
 	Done bool
@@ -59,8 +62,8 @@ func Next(gone []wire.NodeID, reports []Report) (Step, error) {
 			return r.Node == n && r.Fault != ""
 		})
 	})
-	// A recovery has begun if each lost node is shut out somewhere. It is then finished even if
-	// group 0 has a quorum.
+	// A recovery has begun if each lost node is shut out by some survivor. A recovery that has
+	// begun is carried on even if group 0 has a quorum. Otherwise a quorum is a reason to refuse.
 	begun := len(without(gone, all.ShutOut)) == 0
 	if !all.Starting && !begun && isMajority(working, &all.Members) {
 		return Step{}, cmp.Or(
@@ -80,6 +83,7 @@ func NextOrRemove(gone []wire.NodeID, reports []Report) (Step, error) {
 		return step, err
 	}
 
+	// Find the survivors that would still accept a connection from some lost node.
 	var stillAccepting []wire.NodeID
 	for i := range reports {
 		if r := &reports[i]; len(without(gone, union(r.ShutOut, r.Recovery.Gone))) > 0 {
@@ -93,8 +97,9 @@ func NextOrRemove(gone []wire.NodeID, reports []Report) (Step, error) {
 	case len(stillAccepting) > 0:
 		return Step{ShutOutAt: stillAccepting, Epoch: all.Epoch}, nil
 	case !allRemoved, listsGone(all.Level) && !allListed:
-		// The catalog has yet to remove a lost node. Or its upgrade level lets it list the nodes
-		// that are shut out (Recovery.Gone), and that list lacks a lost node.
+		// The catalog has yet to remove a lost node. Or the cluster's upgrade level is high enough
+		// (listsGone) for the catalog to list the nodes that are shut out, in Recovery.Gone, and
+		// that list lacks a lost node.
 		return Step{Remove: true, Epoch: all.Epoch}, nil
 	}
 	return Step{Done: step.Done}, nil
@@ -116,9 +121,10 @@ func nextRescue(gone []wire.NodeID, reports []Report) (step Step, _ error) {
 		if len(without(gone, r.ShutOut)) > 0 {
 			step.ShutOutAt = append(step.ShutOutAt, r.Node)
 		}
-		// The recovery is not done while the catalog of a member lacks the removal, or still has a
-		// lost node among the voters of group 0. The leader updates those Voters only after a
-		// majority of the new voters has stored that the change is in effect.
+		// The recovery is done only when every member of group 0 reports two things. Its catalog
+		// has removed the lost nodes, and the survivors are a majority (isRecovered). And the
+		// voters of group 0 in its catalog (Voters) include no lost node. The leader updates that
+		// list only after a majority of the new voters has stored that the change is in effect.
 		if all.Members.Contains(r.Node) && (!r.isRecovered(gone, survivors) || len(common(gone, r.Voters)) > 0) {
 			step.Done = false
 		}
@@ -129,6 +135,9 @@ func nextRescue(gone []wire.NodeID, reports []Report) (step Step, _ error) {
 
 	step.Done = false
 	step.Epoch = all.Epoch
+	// All survivors have shut out the lost nodes, so order the election. The command tells the new
+	// leader the highest epoch that any survivor has heard of (Observed), and the groups that have
+	// replicas but are missing from a catalog (Unknown).
 	if len(step.ShutOutAt) == 0 {
 		leader := mostUpToDate(reports)
 		step.Leader = leader.Node
@@ -156,7 +165,10 @@ func checkKnown(gone []wire.NodeID, all *Report) error {
 	return nil
 }
 
-// check returns the reason why the nodes in gone must not be given up, or nil.
+// check returns the reason why the nodes in gone must not be given up, or nil. It requires that:
+//   - the nodes in gone are known and do not run;
+//   - gone includes the nodes that an unfinished recovery has shut out;
+//   - all other nodes have answered, have a working replica of group 0, and reach each other.
 func check(gone, survivors []wire.NodeID, all *Report, reports []Report) error {
 	if err := checkKnown(gone, all); err != nil {
 		return err
@@ -223,8 +235,8 @@ func merge(reports []Report) (all Report, nodes []wire.NodeID) {
 	return all, union(nodes)
 }
 
-// toAsk returns the nodes that must take part. A connected node counts even if no catalog knows it,
-// because its joining may be among the lost changes.
+// toAsk returns the nodes that must take part in the recovery. A connected node counts even if no
+// catalog knows it, because its joining may be among the lost changes.
 func toAsk(gone []wire.NodeID, all *Report) []wire.NodeID {
 	return without(union(all.Expected, all.Connected), union(gone, all.Removed))
 }
@@ -240,6 +252,7 @@ func mostUpToDate(reports []Report) Report {
 	})
 }
 
+// isMajority reports whether nodes include a quorum of the voters of m.
 func isMajority(nodes []wire.NodeID, m *wire.Membership) bool {
 	return voters.CountMembers(m, func(n wire.NodeID) voters.Facts {
 		return voters.Facts{Down: !slices.Contains(nodes, n)}

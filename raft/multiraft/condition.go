@@ -14,16 +14,17 @@ import (
 // The conditions are ordered from worst to best, and each of HasState, Serves and CanLead is a
 // threshold in that order.
 //
-// Replaying needs the most care. After a start, the machine may hold an older state than clients
-// have already seen at this node. So the replica notes the last command that it may have applied
-// before the start (group.replayTo), and shows no state until it has applied that command again.
+// The condition Replaying protects clients from going back in time. After a start, the state
+// machine may hold an older state than clients have already seen at this node. So the replica notes
+// the last command that it may have applied before the start (group.replayTo), and shows no state
+// until it has applied that command again.
 type Condition uint8
 
-// The conditions. If several apply, the replica is in the first.
+// These are the conditions. If several apply, the replica has the one that is listed first.
 const (
 	// Absent says that the node has no replica of the group.
 	Absent Condition = iota
-	// OutOfService says that the replica is quarantined.
+	// OutOfService says that the replica has been stopped after a fault (quarantined).
 	OutOfService
 	// Replaying says that the machine may lack commands that this node has shown to clients before,
 	// as after a start.
@@ -44,15 +45,15 @@ func (c Condition) String() string {
 	return [...]string{"absent", "out of service", "replaying", "stalled", "stuck", "slow", "fit"}[c]
 }
 
-// HasState reports whether the machine's state may be shown to a client that accepts an old one.
+// HasState reports whether the machine's state may be shown to a client that accepts stale data.
 func (c Condition) HasState() bool { return c > Replaying }
 
-// Serves reports whether the replica applies what its group commits. Only then may anybody wait for
-// changes at it.
+// Serves reports whether the replica applies what its group commits. A caller should wait for
+// changes at this replica only if it does.
 func (c Condition) Serves() bool { return c >= Slow }
 
-// CanLead reports whether the replica is a good leader. A replica that is not hands the leadership
-// to one that is, and does not take it back.
+// CanLead reports whether the replica is fit to be the leader. An unfit replica hands the
+// leadership to a fit one, and does not take it back.
 func (c Condition) CanLead() bool { return c == Fit }
 
 // Condition returns the condition of this node's replica of group id. It takes no lock and does not
@@ -76,14 +77,15 @@ func (g *group) condition() Condition {
 	return g.localCondition()
 }
 
-// localCondition is condition without regard to what the machine has applied: Stalled, Stuck, Slow
-// or Fit.
+// localCondition is like condition, but ignores how far the machine has applied, and whether the
+// replica is out of service. It returns Stalled, Stuck, Slow or Fit.
 func (g *group) localCondition() Condition {
 	switch {
 	case g.e.halted.Load() || g.diskErr() != nil:
 		return Stalled
 	case blocksApplier(g.e.calls.stuckNow()[g.id].Method):
-		// The method is empty if no call of this group's machine is stuck.
+		// A call of this group's machine hangs, and keeps commands from being applied. If no call
+		// hangs, Method is empty and this case does not apply.
 		return Stuck
 	case g.e.slowness.slow.Load():
 		return Slow
@@ -151,8 +153,9 @@ func (g *group) newlyStuck() bool {
 	return g.localCondition() == Stuck && g.e.calls.stuckNow()[g.id].For <= limit
 }
 
-// handleCondition acts on g's condition once per tick. It notifies the subscribers to status
-// changes, and has an unfit leader hand the leadership over.
+// handleCondition acts on g's condition once per tick. If the condition has changed, it notifies
+// those who follow the group's status. If this replica is an unfit leader, it hands the
+// leadership over.
 func (w *worker) handleCondition(g *group) {
 	if now := g.condition(); now != g.lastCondition {
 		g.lastCondition = now
@@ -188,6 +191,6 @@ func (w *worker) handleCondition(g *group) {
 	// a transfer, so it must be quick.
 	to := bestFollower(g.core)
 	if to.Node != wire.NoNode && !to.Unfit && uint64(to.Match) >= g.commit.Load() {
-		_ = g.core.TransferTo(to.Node) // it is tried again with the next tick
+		_ = g.core.TransferTo(to.Node) // after an error, the next tick tries again
 	}
 }

@@ -67,13 +67,13 @@ type sleepState struct {
 	// slept says that the group has slept since its view last changed, so other replicas may still
 	// sleep in reliance on that view.
 	slept          bool
-	commitUnstored bool // a command was written to the log since storeCommit last ran
+	commitUnstored bool // commands were written to the log since the commit index was last stored
 	// unfit is what Core.SetUnfit was last told. An unfit replica is still ticked, so that its
 	// leader learns when it is fit again.
 	unfit bool
 
-	requiredTicks int32 // ticks since the required index (behind.go) last advanced by age
-	awakeFor      int32 // ticks for which it stays awake after a request
+	requiredTicks int32 // ticks since time last advanced the required index; see finishSleep
+	awakeFor      int32 // how many more ticks the group stays awake after its last request
 	// observedTicks counts the ticks since the group woke, or since wakeIfReliesOn was told of a
 	// change at a member's node. Answers from before then prove nothing, so a follower counts as
 	// present only if it has answered within these ticks.
@@ -81,15 +81,16 @@ type sleepState struct {
 	members       []wire.NodeID // the other members, as the beacons count them
 }
 
-// maySleep is false for group 0. Its heartbeats cost little, and readiness and the epoch depend
-// on it.
+// maySleep reports whether g is allowed to sleep at all. Group 0 is not: its heartbeats cost
+// little, and the nodes' readiness and the epoch depend on its having a leader.
 func (g *group) maySleep() bool { return g.id != wire.MetadataGroup && !g.e.cfg.NoSleep }
 
 // keepAwake records a request. g then stays awake for awakeElections election timeouts, because
 // another one is likely to follow.
 func (g *group) keepAwake() { g.sleep.awakeFor = int32(awakeElections * g.e.cfg.electionTicks()) }
 
-// startTicking has g ticked until finishSleep says that it needs no more ticks.
+// startTicking puts g on the list of groups that get ticks. It stays there until finishSleep says
+// that it needs no more.
 func (w *worker) startTicking(g *group) {
 	if !g.sleep.ticking {
 		g.sleep.ticking = true
@@ -106,8 +107,9 @@ func (w *worker) tickSleep(g *group) {
 	case !g.maySleep():
 		// The group always stays awake.
 	case v.role != raft.Leader:
-		// A follower: if the leader's beacons arrive and its heartbeats do not, its MsgSleep was
-		// probably lost. Waking the leader is cheaper than an election.
+		// This replica is not the leader. If beacons arrive from the leader's node but the leader's
+		// heartbeats do not, the leader probably sleeps, and its MsgSleep was lost. Waking the
+		// leader is cheaper than an election.
 		if g.core.MissesLeader() {
 			if p := w.e.beacons.peerState(v.leader); p.alive && p.silentTicks <= freshBeaconTicks {
 				g.core.Rouse() // wakes the leader too
@@ -173,10 +175,11 @@ func (g *group) hasNoWork() bool {
 	return requests == 0 && g.snaps.applied >= g.handedOut
 }
 
-// finishSleep is the loop's half of falling asleep, and runs at the end of each tick. If g's core
-// sleeps and the loop has no work for g either, it shows the replica as asleep. It reports whether
-// the worker can stop ticking g. Some replicas sleep and are still ticked, though they send
-// nothing: one with snapshot work, an unfit one, and a leader with learners.
+// finishSleep completes the falling asleep that g's core has begun, and runs at the end of each
+// tick. If the core sleeps and the worker has no work for g either, it publishes the replica as
+// asleep. It reports whether the worker can stop ticking g. Some replicas sleep and are still
+// ticked, though they send nothing: one with snapshot work, an unfit one, and a leader with
+// learners.
 func (g *group) finishSleep() (stopTicking bool) {
 	if g.core == nil {
 		return true
@@ -195,7 +198,7 @@ func (g *group) finishSleep() (stopTicking bool) {
 	return g.snaps.needsNoTicks() && !g.sleep.unfit && (v.role != raft.Leader || len(v.members.Learners) == 0)
 }
 
-// publishWake publishes that g's core has woken, if it has.
+// publishWake updates g's published state to awake, if its core has woken.
 func (g *group) publishWake() {
 	if !g.core.Asleep() {
 		g.setAsleep(false)
@@ -264,9 +267,9 @@ func (w *worker) attachBeaconState(m *wire.Message) {
 }
 
 // checkSleep runs after the MsgSleep m has put a follower to sleep. A sleeping follower relies on
-// the beacons to tell it when its leader is gone. They tell it only once, so if that has happened
-// before m arrived, the follower would sleep without a leader. checkSleep therefore wakes the group
-// in three cases:
+// the beacons to tell it when its leader is gone. That news comes only once, so if it came before
+// m, the follower would sleep without a leader. checkSleep therefore wakes the group in
+// three cases:
 //   - The leader's node is lost.
 //   - It has restarted since it sent m, so that its bootID differs from m.Context.
 //   - It has sent a wake-up after m, so that the count received here (wakeUpsIn) exceeds m.Hint.
@@ -284,7 +287,8 @@ func (g *group) isStaleHeartbeatReply(m *wire.Message) bool {
 	return m.Type == wire.MsgHeartbeatReply && m.Hint == 0 && g.core.Asleep() && m.Term == g.view.Load().term
 }
 
-// reliesOn reports whether node n leads g, or follows this node in it.
+// reliesOn reports whether g's sleep depends on node n: either n leads g, or this node leads g and
+// n is one of its other members.
 func (g *group) reliesOn(n wire.NodeID) bool {
 	v := g.view.Load()
 	return g.core != nil && (v.leader == n || v.role == raft.Leader && slices.Contains(g.sleep.members, n))

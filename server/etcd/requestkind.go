@@ -8,10 +8,13 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// requestKind is the type of a method's request message, as far as the statistics about clients
-// (package diagnose) need it. Those statistics show which keys a request has touched, and whether
-// it was a get, a list or a write. The kind says in which protobuf fields the keys are. Only those
-// fields of the encoded message are read, so no value or password is recorded.
+// requestKind is the type of a method's request message, for the statistics about clients (package
+// diagnose). Those statistics show which keys a request has touched, and whether it was a get, a
+// list or a write.
+//
+// The message is not decoded as a whole. mvccwire.Fields walks over its protobuf fields, and the
+// kind says which of them hold the keys. Package etcdfield has their numbers. Only those fields are
+// read, so no value or password is recorded.
 type requestKind uint8
 
 const (
@@ -23,9 +26,9 @@ const (
 	watchKind
 )
 
-// kindOfMethod gives the kind for gRPC's full name of a method. kindOfOperation gives the kind of
-// one operation of a transaction (a RequestOp), by the number of the protobuf field that is set
-// in it.
+// kindOfMethod maps gRPC's full name of a method to its kind. kindOfOperation gives the kind of one
+// operation of a transaction (a RequestOp). Its index is the number of the protobuf field that is
+// set in the operation, which operationOf returns.
 var (
 	kindOfMethod = map[string]requestKind{
 		pb.KV_Range_FullMethodName:       rangeKind,
@@ -93,6 +96,7 @@ func (f *footprint) add(k requestKind, message []byte, depth int) {
 	}
 }
 
+// addRange adds the key and the range end that message has in the fields with the given numbers.
 func (f *footprint) addRange(message []byte, keyField, endField int) {
 	var key, end []byte
 	for field := (mvccwire.Fields{Rest: message}); field.Next(); {

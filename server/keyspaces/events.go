@@ -19,12 +19,13 @@ import (
 )
 
 const (
-	// eventsKept bounds the events of one name at one node.
+	// eventsKept is the most events that a node keeps for one keyspace name.
 	eventsKept = 16
-	// deletedNamesKept bounds the names that keep their events although their keyspace is deleted.
-	// Such a name may come back, as after a restore.
+	// deletedNamesKept is the most names of deleted keyspaces whose events are still kept. Such a
+	// name may come back, as after a restore.
 	deletedNamesKept = 256
-	// eventsListed bounds the events of all names together in a debug bundle.
+	// eventsListed is the most events, of all names together, that Events returns for a
+	// debug bundle.
 	eventsListed = 40_000
 )
 
@@ -45,8 +46,8 @@ func newEvent(code, format string, args ...any) event {
 	}}
 }
 
-// worded returns the events in list with their final texts, which mention a replaced keyspace that
-// is still kept.
+// worded returns the events in list with their final texts. If an event's replaced keyspace is
+// still kept, its text gets a clause that says under which name.
 func worded(list []event) []protocol.KeyspaceEvent {
 	if list == nil {
 		return nil
@@ -64,9 +65,14 @@ func worded(list []event) []protocol.KeyspaceEvent {
 // events records what this node has seen happen to each keyspace, such as elections, compactions
 // and changes of settings. These are events for operators, not the events of watches. They are kept
 // by keyspace name, so that they survive a change of the keyspace's group.
+//
+// There are three sources:
+//   - followCatalog compares each view of the catalog (now) with the previous one (was).
+//   - recordElection notices that this node has become a leader.
+//   - recordApplied compares a keyspace's summary before and after a batch of commands.
 type events struct {
 	mu sync.Mutex
-	// byName has the oldest event first.
+	// byName has the events of each name, oldest first.
 	byName map[string][]event
 	// deletedNames are the latest names that were deleted, oldest first.
 	deletedNames []string
@@ -98,8 +104,8 @@ func (e *events) of(name string) []protocol.KeyspaceEvent {
 	return worded(e.byName[name])
 }
 
-// Events returns the latest events that this node has seen, by keyspace. With thousands of
-// keyspaces, each gets fewer.
+// Events returns the latest events that this node has seen, by keyspace. If there are thousands of
+// keyspaces, it returns fewer for each, to stay within eventsListed.
 func (n *Node) Events() map[string][]protocol.KeyspaceEvent {
 	n.events.mu.Lock()
 	defer n.events.mu.Unlock()
@@ -112,8 +118,8 @@ func (n *Node) Events() map[string][]protocol.KeyspaceEvent {
 }
 
 // recordNameFreed records that no keyspace has this name any more. If there are then more than
-// deletedNamesKept such names, it forgets the events of the oldest, unless that name is in use
-// again in the view now.
+// deletedNamesKept such names, it forgets the events of the oldest, unless the catalog now shows
+// that name in use again.
 func (e *events) recordNameFreed(name string, now *catalog.View) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -127,8 +133,9 @@ func (e *events) recordNameFreed(name string, now *catalog.View) {
 }
 
 // forgetUnseen drops the events of names that came and went between two views of the catalog, for
-// which recordNameFreed was never called. It waits until there are many such names, because the
-// first event of a keyspace may come before the view that has the keyspace.
+// which recordNameFreed was never called. It does so only when there are many such names. The first
+// event of a new keyspace may be recorded before the view that has the keyspace, and would look
+// like one of them.
 func (e *events) forgetUnseen(now *catalog.View) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -153,7 +160,8 @@ func (n *Node) followCatalog() {
 	was := n.host.View()
 	for now := range n.host.Topology(n.ctx) {
 		// A deleted group normally appears among the changes. But the catalog may have dropped its
-		// entry already, and Spent, which is above the ids of all dropped entries, has then moved.
+		// entry already. That shows in Spent, a number above the ids of all dropped entries, which
+		// has then risen.
 		deleted := now.Spent != was.Spent
 		for g := range now.ChangedSince(was) {
 			n.events.recordGroupChange(g, was, now)
@@ -235,6 +243,8 @@ func (e *events) recordSettingsChange(g, old *catalog.Group) {
 		e.record(g.Name, "access", "the trusted CAs have changed, and are now %d", len(g.Access.Authorities))
 	}
 
+	// Wishes are the group's settings. The two for its history together make the setting
+	// "compaction".
 	settings := g.Wishes
 	ageChanged := settings.HistorySeconds != old.Wishes.HistorySeconds
 	revisionsChanged := settings.HistoryRevisions != old.Wishes.HistoryRevisions
@@ -279,8 +289,9 @@ func (n *Node) leadership(g flotilla.GroupID) (string, flotilla.Term) {
 	return entry.Name, replica.Term
 }
 
-// recordApplied records what a batch of commands has changed besides keys and leases. Only the
-// leader records that, because another replica may apply the batch much later.
+// recordApplied records the changes of quota, compaction, alarm and Auth between the summaries was
+// and now, from before and after a batch of commands. Only the leader records them, because another
+// replica may apply the batch much later, and would give a wrong time.
 func (n *Node) recordApplied(g flotilla.GroupID, was, now mvccwire.Summary) {
 	if was.Quota == now.Quota &&
 		was.NoSpace == now.NoSpace &&

@@ -14,12 +14,18 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// loginRate is the logins per second of the tenant that knows its password.
+// loginRate is the number of valid logins per second that the keyspace "honest" gets.
 const loginRate = 4
 
-// guesses measures the writes of quiet keyspaces, and another tenant's logins, while the first node
-// gets a flood of wrong passwords. For comparison the same flood goes to an etcd of its own, which
-// shares only the machine with them.
+// guesses is the scenario that shows whether a flood of wrong passwords at one keyspace harms the
+// others. Checking a password is expensive, and the keyspaces share the nodes. It measures
+// two loads:
+//   - quiet, which writes to several keyspaces at a low rate;
+//   - logins, which logs in to the keyspace "honest" with the right password.
+//
+// Each round measures them three times: without a flood, with a flood at the default keyspace of
+// the first node, and with the same flood at a separate etcd. That etcd shares only the machine
+// with the measured cluster, and serves for comparison.
 func guesses(ctx context.Context, c *cluster) (err error) {
 	quiet, err := c.quietTenants(ctx, *neighbours, 0)
 	if err != nil {
@@ -60,8 +66,8 @@ func guesses(ctx context.Context, c *cluster) (err error) {
 	return nil
 }
 
-// protect switches Auth on in a keyspace, and returns a client of the first node that has not
-// logged in.
+// protect switches etcd's Auth on in a keyspace, so that it needs passwords. It returns a client of
+// the first node that has not logged in.
 func (c *cluster) protect(ctx context.Context, keyspace string) (*clientv3.Client, error) {
 	client, err := rig.Client(keyspace, c.Members[0].Addr)
 	if err != nil {
@@ -71,8 +77,9 @@ func (c *cluster) protect(ctx context.Context, keyspace string) (*clientv3.Clien
 	return client, rig.EnableAuth(ctx, client, loadPassword)
 }
 
-// measureGuesses measures c's quiet writes and its valid logins once, and prints the result.
-// Meanwhile the cluster flooded gets wrong passwords, unless it is nil.
+// measureGuesses measures the loads quiet and logins once, and prints the result. Meanwhile a
+// second process sends wrong passwords to the cluster flooded. If flooded is nil, there is
+// no flood.
 func (c *cluster) measureGuesses(ctx context.Context, quiet, logins *load, flooded *cluster) error {
 	what, flood := "no flood", sleepFor(*duration)
 	if flooded != nil {
@@ -84,7 +91,8 @@ func (c *cluster) measureGuesses(ctx context.Context, quiet, logins *load, flood
 	}
 
 	var ofLogins result
-	// The calls are nested so that the writes, the logins and the flood all run at the same time.
+	// measure runs its load for as long as the given function takes. So nesting the calls makes the
+	// writes, the logins and the flood all run at the same time.
 	ofWrites, err := c.measure(ctx, "guesses", quiet, func(ctx context.Context) (err error) {
 		ofLogins, err = c.measure(ctx, "guesses-logins", logins, flood)
 		return err
@@ -97,8 +105,9 @@ func (c *cluster) measureGuesses(ctx context.Context, quiet, logins *load, flood
 	return c.awaitCPUIdle()
 }
 
-// guessPasswords returns a load of clients that log in as root, each time with a new wrong
-// password. They expect to be rejected.
+// guessPasswords returns a load of clients that log in as root without a pause, each time with a
+// new wrong password. A rejection counts as a success of the load, and so does the answer that the
+// server is unavailable.
 func guessPasswords(client *clientv3.Client, clients int) *load {
 	return pool{client}.repeat(clients, 0, func(ctx context.Context, _ int) error {
 		switch _, err := client.Authenticate(ctx, "root", rand.Text()); {

@@ -16,16 +16,24 @@ import (
 
 var keepDir = flag.String("keep", "", "table: `directory` that keeps the clusters with a million keys, so that a later run need not fill them")
 
-// dataset is the data with which new clusters are filled. The zero value leaves them empty.
+// dataset is the data with which a cluster is filled before the benchmark runs its loads on it. The
+// zero value leaves the cluster empty.
+//
+// A small dataset is written to a new cluster each time. A large one takes long to write, so it is
+// stored: a cluster is filled once and stopped, and then restarted from its directory. With the
+// flag -keep, that directory stays for later runs. The method open does either, for the given
+// system, which is flotilla or etcd with its options.
 type dataset struct {
+	// fill writes the data to a running cluster.
 	fill func(context.Context, *cluster) error
-	// stored, if set, is the name under which -keep keeps the filled clusters for later runs. No
-	// load may change such data. The nodes restart after the fill, even without -keep.
+	// stored, if not empty, makes the dataset a stored one, and is part of its directory's name. No
+	// load may change such data, because later runs use it again. The nodes restart after the fill,
+	// even without -keep.
 	stored string
 }
 
-// open returns a cluster that has its clients and the data. The caller closes it unless it is nil,
-// even after an error.
+// open returns a running cluster that holds the data, and whose clients are connected. The caller
+// must close the cluster if it is not nil, even after an error.
 func (d *dataset) open(ctx context.Context, s system) (*cluster, error) {
 	if d.stored != "" {
 		return d.openStored(ctx, s)
@@ -41,8 +49,8 @@ func (d *dataset) open(ctx context.Context, s system) (*cluster, error) {
 	return c, err
 }
 
-// openStored starts a cluster from the stored data, which it first creates if an earlier run
-// has not.
+// openStored starts a cluster from the stored data. It first creates that data, unless an earlier
+// run has done so.
 func (d *dataset) openStored(ctx context.Context, s system) (_ *cluster, err error) {
 	home := filepath.Join(*keepDir, s.name+"-"+d.stored)
 	if *keepDir == "" {
@@ -71,6 +79,7 @@ func (d *dataset) openStored(ctx context.Context, s system) (_ *cluster, err err
 	if err != nil {
 		return nil, err
 	}
+	// kept makes close leave the directory in place.
 	c := &cluster{Cluster: started, kept: *keepDir != ""}
 	return c, c.connectLoad(ctx)
 }
@@ -88,8 +97,8 @@ func (d *dataset) store(ctx context.Context, s system, home, peersFile string) (
 
 	c := &cluster{Cluster: started, kept: true}
 	defer func() { err = errors.Join(err, c.close()) }()
-	// connect makes one client for each keyspace that it is given, and takes the nodes in turn. So
-	// this gives a client at each of the three nodes.
+	// connect makes one client for each keyspace name that it is given, and takes the nodes in
+	// turn. So naming the default keyspace three times gives one client at each of the three nodes.
 	c.pool, err = c.connect(rig.Default, rig.Default, rig.Default)
 	if err != nil {
 		return err
@@ -105,7 +114,8 @@ func (d *dataset) store(ctx context.Context, s system, home, peersFile string) (
 	return os.WriteFile(peersFile, []byte(strings.Join(c.Peers(), "\n")), 0o644)
 }
 
-// warmFiles reads all files below home, so that the first round does not wait for the disk.
+// warmFiles reads all files below home into the page cache, so that the first measurement does not
+// wait for the disk.
 func warmFiles(home string) error {
 	return filepath.WalkDir(home, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || !entry.Type().IsRegular() {

@@ -21,13 +21,18 @@ import (
 )
 
 // This file writes the server's lines of the audit log, which records who has administered the
-// cluster, exported data, or been refused. task.audit writes the line for a request of the native
-// protocol. It passes over the requests that are marked ops.Quiet: those for keys, and the
-// operations that change nothing and export no data.
+// cluster, exported data, or been refused.
+//
+// A task is one request of the native protocol, which is the one that package client speaks.
+// task.audit writes the line for a task once it has ended. It skips the requests that are marked
+// ops.Quiet: those for keys, and the operations that change nothing and export no data. A task has
+// its request in t.admin or t.keyspace, depending on the kind of message, and any further argument
+// in t.payload.
 //
 // quotaText and the other functions named ...Text each describe the arguments of one administrative
-// operation for its line. The table handlers assigns them to the operations. They ignore errors of
-// parsing, because the operation fails with the same error, and the line shows that failure.
+// operation for its line. The table named handlers assigns them to the operations. They ignore
+// errors of parsing, because the operation fails with the same error, and the line shows that
+// failure.
 
 func quotaText(t *task) string { return fmt.Sprint(t.keyspace.Quota, " bytes") }
 
@@ -40,8 +45,8 @@ func revocationText(t *task) string {
 	return strings.TrimSpace(r.String() + " " + r.Note)
 }
 
-// restoredText describes a request that fills a keyspace. For a copy of another keyspace, it names
-// the source. For a restore from a backup it cannot, because only the client reads the backup.
+// restoredText describes a request that restores or copies a keyspace. For a copy, it names the
+// original keyspace. For a restore it cannot name the backup, because only the client reads that.
 func restoredText(t *task) string {
 	switch r, _ := protocol.ParseRestoring(t.payload); {
 	case r.From != "" && r.Revision != 0:
@@ -54,8 +59,9 @@ func restoredText(t *task) string {
 	return "as a new keyspace"
 }
 
-// backupText says where a backup is to go. It leaves out what precedes an @, which may be a
-// password in a refused URL.
+// backupText returns the URL and the endpoint to which a backup is to go. It leaves out everything
+// up to an @. A URL with a password there is refused, but the attempt is logged, and must not
+// reveal the password.
 func backupText(t *task) string {
 	var b catalog.Backup
 	if json.Unmarshal(t.payload, &b) != nil || b.IsZero() {
@@ -66,7 +72,8 @@ func backupText(t *task) string {
 	return strings.TrimSpace(fmt.Sprintf("%.512s %.512s", host(b.To), host(b.Endpoint)))
 }
 
-// trustedText and distrustedText list fingerprints as `keyspace access` shows them.
+// trustedText lists the fingerprints of the CAs that a request asks a keyspace to trust, as
+// `keyspace access` shows them.
 func trustedText(t *task) string {
 	var fingerprints []string
 	authorities, _ := x509.ParseCertificates(t.payload)
@@ -76,6 +83,8 @@ func trustedText(t *task) string {
 	return strings.Join(fingerprints, " ")
 }
 
+// distrustedText is like trustedText for the CAs to distrust. The payload has their SHA-256 sums,
+// and an empty one means all CAs.
 func distrustedText(t *task) string {
 	var fingerprints []string
 	for f := range slices.Chunk(t.payload, sha256.Size) {
@@ -84,8 +93,8 @@ func distrustedText(t *task) string {
 	return cmp.Or(strings.Join(fingerprints, " "), "all")
 }
 
-// auditedAs returns an Op whose Name and Audit say how a request is logged. op is nil if the
-// request is not an administrative operation.
+// auditedAs returns an Op whose fields Name and Audit say how a request of the given kind is
+// logged. op is the request's administrative operation, or nil if it is none.
 func auditedAs(kind protocol.Kind, op *ops.Op) ops.Op {
 	switch {
 	case op != nil:
@@ -123,8 +132,8 @@ func (t *task) audit(reply *protocol.Reply, err *wire.Error) {
 	}
 
 	// targets lists what the request was aimed at. The group comes from the request, or from the
-	// reply if the request has created it. 0 means that there is none, except in an export, which
-	// may be of group 0.
+	// reply if the request has created it. The id 0 means that there is no group, except in an
+	// export, which may really be of group 0.
 	var targets []string
 	if g := cmp.Or(t.group, reply.Group); g != 0 || t.kind == protocol.KindExport {
 		targets = append(targets, "group "+g.String())
@@ -133,6 +142,7 @@ func (t *task) audit(reply *protocol.Reply, err *wire.Error) {
 	if t.admin.Node != wire.NoNode {
 		targets = append(targets, "node "+t.admin.Node.String())
 	}
+	// subject describes the operation's arguments, for example with one of the ...Text functions.
 	if subject := handlers[t.op].subject; subject != nil {
 		keyspace, target := subject(t)
 		targets = append(targets, target)
@@ -149,7 +159,7 @@ func (t *task) audit(reply *protocol.Reply, err *wire.Error) {
 		// The operation has returned no error, but its reply describes a failure.
 		e.Outcome, e.Error = audit.Failed, t.failure.Error()
 	case reply.Kind == protocol.ReplyCommand && reply.Outcome == protocol.OutcomeInvalid:
-		// This is how a node says that it is too old for the request.
+		// A node gives this reply if it is too old to understand the request.
 		e.Outcome, e.Error = audit.Failed, ops.ErrNewerRequest.Error()
 	case (reply.Kind == protocol.ReplyKeyspace || reply.Kind == protocol.ReplyCommand) &&
 		reply.Outcome != protocol.OutcomeOK:
@@ -166,7 +176,8 @@ var outcomeTexts = map[protocol.Outcome]string{
 }
 
 func (c *clientConn) caller() audit.Caller {
-	// true says that the cluster's own CA has signed the certificate, so its role is trusted.
+	// The last argument says that the cluster's own CA has signed c.leaf, the client's certificate.
+	// So the role that the certificate states can be believed.
 	return audit.CallerOf("native", c.qc.RemoteAddr().String(), c.leaf, true)
 }
 
@@ -201,7 +212,8 @@ func (s *Server) auditHTTP(r *http.Request, why string) {
 	}
 }
 
-// auditFindings warns if this node does not log what it is meant to.
+// auditFindings returns a warning for the status if this node cannot write its audit log, or has
+// none although a keyspace needs one.
 func (s *Server) auditFindings(self wire.NodeID) []protocol.Finding {
 	if err := s.cfg.Audit.Err(); err != nil {
 		return []protocol.Finding{
@@ -210,8 +222,8 @@ func (s *Server) auditFindings(self wire.NodeID) []protocol.Finding {
 		}
 	}
 
-	// Without an audit log, warn about the keyspaces whose settings ask for their writes to be
-	// audited.
+	// If the node has no audit log, warn about the keyspaces whose settings (Wishes) ask for their
+	// writes to be audited.
 	var asking []string
 	for g := range s.view().Live() {
 		if s.cfg.Audit == nil && g.Wishes.AuditWrites {

@@ -9,27 +9,30 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Class sorts errors by what a caller can do about them. Its number is the exit code of the
-// command line.
+// Class is a category of errors, chosen by what a caller can do about them. The many specific codes
+// of errors (wire.Code) each belong to one of a few classes. A class's number is also the exit code
+// of the command line.
 type Class uint8
 
 // The classes. docs/reference/interfaces.md lists them as exit codes.
 const (
-	// ClassInternal: a fault of this software.
+	// ClassInternal means a bug in flotilla.
 	ClassInternal Class = 1
-	// ClassUsage: the request makes no sense or is over a documented limit.
+	// ClassUsage means that the request is invalid, or exceeds a documented limit.
 	ClassUsage Class = 2
-	// ClassUnavailable: not possible now, and nothing was written.
+	// ClassUnavailable means that the request cannot be served now. Nothing was written.
 	ClassUnavailable Class = 3
-	// ClassPrecondition: a precondition failed, or the key does not exist.
+	// ClassPrecondition means that a precondition has failed, or that the key does not exist.
 	ClassPrecondition Class = 4
-	// ClassUnhealthy: the cluster is unhealthy.
+	// ClassUnhealthy means that the cluster is unhealthy.
 	ClassUnhealthy Class = 5
-	// ClassAuth: authentication, TLS, or a certificate's role.
+	// ClassAuth means that authentication or TLS has failed, or that the role in the caller's
+	// certificate does not allow the request.
 	ClassAuth Class = 6
-	// ClassOutcomeUnknown: the write may have happened, or may happen later.
+	// ClassOutcomeUnknown means that the write may have happened, or may still happen.
 	ClassOutcomeUnknown Class = 7
-	// ClassFenced: refused as fenced or unsafe.
+	// ClassFenced means that the request was refused for safety. Either it came from a node that
+	// had missed a change of leadership, or carrying it out would be risky.
 	ClassFenced Class = 8
 )
 
@@ -58,17 +61,18 @@ func (c Class) ExitCode() int { return int(c) }
 // MarshalText returns the class's name.
 func (c Class) MarshalText() ([]byte, error) { return []byte(c.String()), nil }
 
-// Problem is an error as callers outside of Go see it: the JSON of HTTP and of the command line.
+// Problem is an error in the form in which it appears in JSON, both in HTTP responses and in the
+// output of the command line.
 type Problem struct {
 	// Code is the stable name of the specific error.
 	Code    string `json:"code"`
 	Class   Class  `json:"class"`
 	Message string `json:"message"`
-	// Hint is the next step; it may be empty.
+	// Hint tells the user what to do next. It may be empty.
 	Hint string `json:"hint"`
 }
 
-// codeKinds says how each wire code is presented to callers.
+// codeKinds gives the Code, the Class and the Hint of the Problem for each wire.Code.
 var codeKinds = map[wire.Code]struct {
 	name  string
 	class Class
@@ -97,20 +101,22 @@ var codeKinds = map[wire.Code]struct {
 	wire.CodeForbidden:      {"forbidden", ClassAuth, "use a certificate with another role: flotilla cert client --help"},
 }
 
-// ClassOf returns the class of a wire code; codes of a newer version count as internal.
+// ClassOf returns the class of code. A code that this version does not know has ClassInternal.
 func ClassOf(code wire.Code) Class { return cmp.Or(codeKinds[code].class, ClassInternal) }
 
-// ProblemOf returns how callers see e.
+// ProblemOf converts e to a Problem.
 func ProblemOf(e *wire.Error) Problem {
 	k := cmp.Or(codeKinds[e.Code], codeKinds[wire.CodeInternal])
 	p := Problem{Code: k.name, Class: k.class, Message: e.Error(), Hint: k.hint}
+	// The text of e names the group, which is irrelevant to errors of these classes. Leave it out.
 	if (k.class == ClassUsage || k.class == ClassAuth) && e.Detail != "" {
-		p.Message = e.Code.String() + ": " + e.Detail // the group is irrelevant to these errors
+		p.Message = e.Code.String() + ": " + e.Detail
 	}
 	return p
 }
 
-// NoAnswer is a context.DeadlineExceeded that says how long was waited.
+// NoAnswer is the error of a call that has timed out. Its value is how long the call has waited. It
+// matches context.DeadlineExceeded.
 type NoAnswer time.Duration
 
 // Error implements error.

@@ -51,7 +51,7 @@ A run names what it leaves out. It ends at the first rejection, and then keeps h
 Exit codes: 0 passed, 1 failed, 2 wrong usage, 3 the run itself broke, 130 interrupted. With --plant, 0 means that the fault was found.
 `
 
-// releases has the commit of each released version; see docs/upgrading.md.
+// releases maps each released version to its commit; see docs/upgrading.md.
 var releases = map[string]string{
 	"0.1": "9afe1c3",
 	"0.2": "36900b6",
@@ -60,7 +60,15 @@ var releases = map[string]string{
 	"0.5": "d245e5d7",
 }
 
-// options are the flags, with every default filled in.
+// options holds the settings of one run: the flags that help describes, with every default
+// filled in.
+//
+// faults is the text of --faults, and Kinds, in the embedded Config, is the list of the kinds of
+// faults that it selects. Each kind belongs to a family, such as "process" or "network". A kind
+// that the run cannot inject is left out (leaveOut).
+//
+// A plant is a bug that is deliberately built into flotilla, to test that the run finds it. The
+// table plants lists them.
 type options struct {
 	schedule.Config
 	faults, from, subject, plant string
@@ -71,10 +79,12 @@ type options struct {
 	// source is the root of the repository, which scripts/chaos.sh passes.
 	source, out string
 	plan        bool
-	// leftOut says which of the faults that were asked for are not in Kinds, and why.
+	// leftOut has lines for the report. They say which of the requested faults were taken out of
+	// Kinds, and why.
 	leftOut []string
 }
 
+// usage returns the help text, with the names of the plants and one line for each family of faults.
 func usage() string {
 	var families strings.Builder
 	last := ""
@@ -93,7 +103,8 @@ func names[V any](table map[string]V) string {
 	return strings.Join(slices.Sorted(maps.Keys(table)), ", ")
 }
 
-// parseOptions reads args. Without --seed it takes chosenSeed, or a random one if that is empty.
+// parseOptions parses the command line args. Without --seed, the seed is chosenSeed, or a random
+// number if chosenSeed is empty.
 func parseOptions(args []string, chosenSeed string) (o options, err error) {
 	seed, err := strconv.ParseUint(chosenSeed, 10, 64)
 	if err != nil {
@@ -145,8 +156,8 @@ func parseOptions(args []string, chosenSeed string) (o options, err error) {
 	return o, o.validate()
 }
 
-// defaultSize returns the default for --size, in MiB. Unless the run is short, it is large enough
-// to pass all the thresholds that sizes.go lists.
+// defaultSize returns the default for --size, in MiB. In a run of ten minutes or more, the keyspace
+// is large enough to exceed all the size thresholds of the nodes that sizes.go lists.
 func (o *options) defaultSize() int {
 	if o.Time < 10*time.Minute {
 		return minSizeMiB
@@ -166,14 +177,14 @@ func (o *options) fillDefaults() {
 			return k.Family() == "crash" || k.Family() == "clock" || k == schedule.CrashSwitch
 		})
 	}
-	// This planted bug has a scenario of its own, which runs without faults.
+	// The plant divergingApply is found by a scenario of its own, which runs without faults.
 	if o.plant == divergingApply {
 		o.Kinds, o.faults = nil, "none"
 	}
 
 	switch {
 	case o.Replication != 0:
-		// The user has chosen it.
+		// The user has given --replication.
 	case o.subject == cluster.Etcd:
 		o.Replication = o.Nodes
 	case o.Seed%2 == 0 && o.Nodes >= 5:
@@ -183,7 +194,7 @@ func (o *options) fillDefaults() {
 	}
 	if o.from == "" && o.has(schedule.Upgrade) {
 		// The seed chooses the release. The seed is halved first, because its lowest bit has
-		// already chosen the replication.
+		// already chosen the replication, and the two choices should be independent.
 		o.from = slices.Sorted(maps.Keys(releases))[o.Seed/2%uint64(len(releases))]
 	}
 }
@@ -195,6 +206,9 @@ func (o *options) validate() error {
 			problems = append(problems, fmt.Errorf(format, args...))
 		}
 	}
+	// Each call of refuse below has a condition that makes the options invalid, and its message.
+	// The kind Sleep does not count as a fault there, because it only lets the groups fall asleep
+	// before other faults.
 	isEtcd := o.subject == cluster.Etcd
 	refuse(
 		o.Time <= 0 || o.healTimeout <= 0 || o.rate < 0,
@@ -224,8 +238,9 @@ func (o *options) validate() error {
 
 func (o *options) has(k schedule.Kind) bool { return slices.Contains(o.Kinds, k) }
 
-// leaveOut takes the kinds of faults that match out of the run, and records why. It also appends
-// each to o.faults with a minus, for command.
+// leaveOut takes the kinds of faults for which matches returns true out of the run, and records
+// why. It also appends each to o.faults as "-NAME", so that the method command prints a command
+// line without them.
 func (o *options) leaveOut(why string, matches func(schedule.Kind) bool) {
 	var left []string
 	o.Kinds = slices.DeleteFunc(slices.Clone(o.Kinds), func(k schedule.Kind) bool {

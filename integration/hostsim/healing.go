@@ -15,25 +15,30 @@ import (
 const (
 	// probeInterval is the interval between checks whether the cluster has healed.
 	probeInterval = 500 * time.Millisecond
-	// A healed cluster must keep its leaders and terms for stableTimeouts election timeouts.
+	// stableTimeouts is the number of election timeouts for which a healed cluster must keep its
+	// leaders and terms.
 	stableTimeouts = 10
-	// After the last pause has ended, healing may take healTime plus healTimeouts election
-	// timeouts.
+	// The time limit for healing is healTime plus healTimeouts election timeouts. It runs from the
+	// end of the faults, or from the end of the last pause of a process if that is later.
 	healTimeouts = 60
 	healTime     = time.Minute
-	// placementTime is added to the limit in runs where nodes join or leave and groups move.
+	// placementTime is added to the time limit in runs where nodes join or leave and groups move
+	// (plan.Managed).
 	placementTime = 2 * time.Minute
 )
 
-// healing is the last phase of a round. A run has one or more rounds, each of which begins with a
-// period of faults. Then the faults stop, and the cluster must heal before the time limit, or the
-// run fails. Sim.probe checks that periodically. The cluster has healed when:
+// healing is the state of the last phase of a round. A run has one or more rounds, each of which
+// begins with a period of faults. Then the faults stop, and the cluster must heal before the
+// simulated time reaches limit, or the run fails. Sim.probe checks that periodically. The cluster
+// has healed when:
 //
 //   - Every member runs and is ready.
 //   - The replicas of each group agree on their leader, their members and their state.
-//   - Each client has completed an operation since the faults stopped.
-//   - Replicas are where the catalog wants them, in a run with stewards (plan.Managed).
+//   - Each client has completed an operation since the faults stopped (client.final).
+//   - Replicas are where the catalog wants them, if the run moves replicas at all (plan.Managed).
 //   - All this has lasted for a while, and the idle groups have fallen asleep.
+//
+// begun says that the faults of this round have stopped. done says that the whole run is over.
 type healing struct {
 	begun, done bool
 	limit       time.Duration
@@ -43,18 +48,20 @@ type healing struct {
 	stable      string
 }
 
-// beginHealing stops the faults, repairs links and disks, starts all members, and sets the time
-// limit. Pauses are left to run out.
+// beginHealing stops the faults, repairs the network and the disks, starts all members, and sets
+// the time limit. A process that is paused stays so until its pause ends.
 func (s *Sim) beginHealing() {
 	s.traceAndHash("no more faults")
 	s.heal.begun = true
+	// A late message (LateMax) or a slow sync (SlowSyncMax) may still be under way, so allow for
+	// those too.
 	s.heal.limit = s.now + healTime + healTimeouts*s.plan.Election + s.plan.LateMax + s.plan.SlowSyncMax
 	if s.plan.Managed {
 		s.heal.limit += placementTime
 	}
 	if s.keyspace != nil {
-		// Allow time for all leases to expire. steady, the time since which the keyspace has had
-		// its leader, is measured anew.
+		// Allow time for all leases to expire. Also reset steady, which is the time since which the
+		// keyspace has had the same leader.
 		s.keyspace.steady = 0
 		s.heal.limit += 2 * longestTTL * time.Second
 	}
@@ -65,6 +72,7 @@ func (s *Sim) beginHealing() {
 		h.disk.full, h.hung = false, 0
 		switch {
 		case h.onStaleDir:
+			// The node had been put back on an outdated data directory.
 			s.returnToNewDir(h)
 		case !h.up && h.stage == stageMember:
 			s.start(h)
@@ -115,7 +123,7 @@ func (s *Sim) probe() {
 // whyNotHealed returns the first reason why the cluster is not healed yet, or "" if it is.
 func (s *Sim) whyNotHealed() string {
 	if s.plan.Lost > 0 && !s.disaster.over {
-		// This run has a disaster, in which voters are lost permanently.
+		// This run has a disaster, in which plan.Lost voters are lost permanently.
 		return "the recovery has not ended"
 	}
 	// Every member must be running and ready. A node that was removed and switched off (stageGone)
@@ -160,7 +168,8 @@ func (s *Sim) whyNotHealed() string {
 			return why
 		}
 	}
-	// All that must last for a while, and in the end the idle groups must fall asleep.
+	// The healed state must last for a while. After that, awakeMember checks that the idle groups
+	// have fallen asleep.
 	if s.heal.stableSince == 0 || s.heal.stable != stable.String() {
 		s.heal.stableSince, s.heal.stable = s.now, stable.String()
 	}
@@ -193,6 +202,8 @@ func (s *Sim) placementProblem() string {
 		return err.Error()
 	}
 	for _, h := range s.remainingMembers() {
+		// Imports must leave nothing behind: no snapshots of groups without a replica, and no
+		// temporary (staged) files.
 		err := s.checks.imports.Healed(&h.catalog, h.orphanedSnapshots(), h.snapDisk.Staged())
 		if err != nil {
 			return err.Error()
@@ -201,7 +212,8 @@ func (s *Sim) placementProblem() string {
 	return s.pendingPlacement(&v)
 }
 
-// commonStatus returns the status that all members of group g share, or how they differ.
+// commonStatus returns the status that all members of group g share. If they differ or the group is
+// not settled, why says how.
 func (s *Sim) commonStatus(g wire.GroupID) (all multiraft.GroupStatus, why string) {
 	leaders := 0
 	if s.memberships[g].Joint() {
@@ -239,9 +251,11 @@ func (s *Sim) commonStatus(g wire.GroupID) (all multiraft.GroupStatus, why strin
 	return all, ""
 }
 
-// stateDifference compares the state machines, once all replicas have applied the same entries. A
-// difference fails the run. The result is normally "". It is a reason to wait only if a node has
-// yet to apply the epoch of group 0's present leader.
+// stateDifference compares the state machines of all replicas, once they have applied the same
+// entries. Despite its name, it does not return a difference, but fails the run if it finds one.
+//
+// Its result is a reason to keep waiting, or "". The only such reason concerns the epoch, which
+// each new leader of group 0 raises: a node has yet to apply the epoch of the present leader.
 func (s *Sim) stateDifference() string {
 	first := s.remainingMembers()[0]
 	meta := first.status(wire.MetadataGroup)
@@ -285,7 +299,7 @@ func (s *Sim) end() {
 	s.failIf("callers", s.checks.callers.CheckAllAnswered())
 }
 
-// report is the state of all nodes, for the report of a failure.
+// report describes the state of all nodes, for the message of a failure.
 func (s *Sim) report() string {
 	var b strings.Builder
 	for _, h := range s.hosts {

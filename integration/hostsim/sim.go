@@ -11,8 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Sim is one run of one plan. The plan says how large the cluster is and which faults happen how
-// often, and is normally drawn from a seed.
+// Sim is one simulated run of a cluster. It follows a Plan, which says how large the cluster is and
+// which faults happen how often. The plan is normally drawn at random from a seed.
 //
 // It is a discrete-event simulation: loop takes the next task from the queue, advances the
 // simulated time to it, and runs it. Tasks schedule further tasks. Everything runs in the goroutine
@@ -21,13 +21,16 @@ import (
 // A run has one or more rounds. In each, faults are injected for a while. Then they stop, and the
 // cluster must heal. Independently of that, the clients alternate between busy and idle phases. All
 // along, the checkers (checks) are told what happens, and the first broken invariant ends the run.
+//
+// A host is a simulated machine, on which one node's process runs. The trace is the record of all
+// events, of which the run normally keeps only a hash.
 type Sim struct {
 	plan   Plan
 	rng    *rand.Rand
 	now    time.Duration
 	queue  replay.EventQueue[time.Duration, task]
 	hosts  []*host
-	links  []*link // indexed by both node ids; see Sim.link
+	links  []*link // the network between each pair of hosts; see Sim.link
 	trace  trace
 	stats  Stats
 	checks checks
@@ -35,27 +38,29 @@ type Sim struct {
 
 	clients    []*client
 	operations int
-	transfers  int // numbers the transfers of snapshots for the trace
+	transfers  int // counts the transfers of snapshots, to number them in the trace
 	// busy says that the clients are in a busy phase.
 	busy      bool
-	busyUntil time.Duration // until when clients are busy because of a fault
+	busyUntil time.Duration // a fault keeps the clients busy until this time
 	round     int           // number of the current round of faults and healing
 	heal      healing
-	// led counts the elections of each group.
+	// led counts, by group, how often a leader was elected.
 	led []int
 	// memberships has, by group, the latest membership that has taken effect on any node.
 	memberships []wire.Membership
-	// groupStates has the state of each group.
+	// groupStates says of each group where it is in its life, for example live or being imported.
 	groupStates []groupState
 	// loss is the loss of a disk or a node that is in progress, if any.
 	loss plannedLoss
-	// load is the made-up load that the nodes report.
+	// load is the made-up load that the nodes report, so that rebalancing has something to do.
 	load load
-	// imports holds all imports. Their tokens count from 1, so an import is at its token minus one.
+	// imports holds all imports of snapshots from outside the cluster. Each is identified by a
+	// token. Tokens count from 1, so the import with the token t is at the index t-1.
 	imports []*importCall
-	// generations counts the data directories that were made after those of the first nodes.
+	// generations counts the data directories that were made during the run, not including those
+	// with which the first nodes began.
 	generations int
-	// keyspace is nil unless the plan has one.
+	// keyspace is the state of the group that runs a keyspace, or nil if the plan has none.
 	keyspace *keyspace
 	// disaster is the permanent loss of several nodes, if the plan has one, and the recovery
 	// from it.
@@ -86,7 +91,8 @@ type checks struct {
 
 // Violation is a broken invariant.
 type Violation struct {
-	// Checker is the invariant's name; "panic" and "liveness" are among them.
+	// Checker names the invariant. It is "panic" if the code has panicked, and "liveness" if the
+	// cluster has not healed in time.
 	Checker string
 	At      time.Duration
 	Err     error
@@ -110,11 +116,13 @@ type Result struct {
 	Err error
 }
 
-// Simulate runs one seed.
+// Simulate draws a plan from seed, and runs it.
 func Simulate(seed uint64) Result { return Run(Draw(seed), nil) }
 
 // Run runs a plan. If lines is not nil, it receives every line of the trace.
 func Run(p Plan, lines func(at time.Duration, line string)) Result {
+	// The constant is arbitrary. It makes these random numbers independent of those from which the
+	// plan was drawn.
 	s := &Sim{plan: p, rng: rand.New(rand.NewPCG(p.Seed, 0xd1b54a32d192ed03))}
 	s.trace = trace{Hash: replay.NewHash(), lines: lines}
 	s.checks.sessions = make([]check.Sessions, p.groups())
@@ -132,7 +140,7 @@ func Run(p Plan, lines func(at time.Duration, line string)) Result {
 	return Result{Seed: p.Seed, Hash: uint64(s.trace.Hash), Stats: s.stats, Err: s.err}
 }
 
-// guard turns a panic into a violation.
+// guard calls do, and turns a panic in it into a violation.
 func (s *Sim) guard(do func()) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -156,7 +164,7 @@ func (s *Sim) open() {
 		s.groupStates[g] = groupLive
 	}
 
-	// Leave space for the groups that may be created or imported during the run.
+	// Add empty memberships for the groups that may be created (Spare) or imported during the run.
 	s.memberships = append(s.memberships, make([]wire.Membership, s.plan.Spare+s.plan.Imported)...)
 	for n := range wire.NodeID(s.plan.Nodes) {
 		s.add(s.newHost(n + 1))
@@ -168,6 +176,7 @@ func (s *Sim) open() {
 	s.openClients()
 	s.beginPhase()
 	s.beginRound()
+	// Lost is the number of voters that a disaster destroys.
 	if s.plan.Lost > 0 {
 		s.awaitDisaster()
 	}
@@ -181,10 +190,12 @@ func (s *Sim) failIf(checker string, err error) bool {
 	return err != nil
 }
 
-// clock returns the simulated time as the engines see it.
+// clock returns the simulated time as the hosts' Raft engines see it. It begins at an
+// arbitrary date.
 func (s *Sim) clock() time.Time { return time.Unix(1_000_000_000, int64(s.now)) }
 
-// rate returns the rate of a fault, or 0 while the cluster heals.
+// rate returns perMille, the rate of a fault in thousandths, while faults are injected. It returns
+// 0 while the cluster heals.
 func (s *Sim) rate(perMille int) int {
 	if s.heal.begun {
 		return 0
@@ -203,8 +214,10 @@ func (s *Sim) loop() {
 
 		s.now = at
 		if h := t.host; h != nil {
+			// A host's incarnation changes whenever its process starts or ends. Drop a task of a
+			// process that has ended.
 			if t.incarnation != anyIncarnation && t.incarnation != h.incarnation {
-				continue // the process that scheduled the task has ended
+				continue
 			}
 			if h.paused() { // the task waits for the end of the pause, as with SIGSTOP
 				s.queue.Add(h.pausedTo, &t)

@@ -13,32 +13,41 @@ import (
 	"flotilla/raft/wire"
 )
 
-// DefaultQuiet is how long no client may have written at the source before a switch is allowed.
+// A keyspace can follow a source, such as an etcd, through a link. A switch ends the following: the
+// keyspace takes the writes from then on.
+//
+// A planned switch first fences the source, which makes it refuse writes, and so loses nothing. One
+// try at that is an attempt. A promotion (SourceLost) is a switch without the source, and loses the
+// writes that the keyspace has not received.
+
+// DefaultQuiet is the time for which the source must have had no writes from its clients before a
+// switch is allowed.
 const DefaultQuiet = time.Minute
 
 // outcomeTimeout is how long a node that has lost the leader's answer to a switch waits for the
 // attempt to end. It allows for an election.
 const outcomeTimeout = 15 * time.Second
 
-// SwitchOptions are the choices of Manager.Switch.
+// SwitchOptions are the options of Manager.Switch.
 type SwitchOptions struct {
-	// DryRun runs the checks and no more.
+	// DryRun only runs the checks, and does not switch.
 	DryRun bool
 	// SourceLost promotes the keyspace without its source. Writes that it has not received
 	// are lost.
 	SourceLost bool
-	// Quiet replaces DefaultQuiet, unless it is 0. If it is negative, clients that write at the
-	// source do not prevent the switch. With SourceLost, a negative value also allows the switch
-	// when the source may still be running where this cluster cannot see it.
+	// Quiet is the time for which the source must have had no writes from its clients. 0 means
+	// DefaultQuiet. A negative value skips that check. With SourceLost, a negative value also
+	// allows the switch when the source may still be running where this cluster cannot see it.
 	Quiet time.Duration
-	// Bump is the minimum amount by which SourceLost raises the revision.
+	// Bump is the minimum amount by which a promotion raises the keyspace's revision. It needs
+	// SourceLost.
 	Bump int64
 	// Failover says that the clients move to the keyspace only after the switch. Clients that still
 	// write at the source then do not prevent the switch, provided that the source also refuses to
 	// renew leases once it is fenced.
 	Failover bool `record:",optional"`
-	// Rehearsed skips the comparison of keyspace and source if a recent one, as in a dry run, has
-	// found them equal. Many keyspaces can then switch in quick succession.
+	// Rehearsed skips the comparison of keyspace and source if a recent comparison, such as that of
+	// a dry run, has found them equal. Many keyspaces can then switch in quick succession.
 	Rehearsed bool `record:",optional"`
 }
 
@@ -47,13 +56,15 @@ type SwitchResult struct {
 	Checks []Check
 	// Switched reports that the keyspace takes writes, because of this call or an earlier one.
 	Switched bool
-	// Final is the last revision taken from the source, and Revision is the keyspace's.
+	// Final is the last revision that the keyspace has taken from the source. Revision is the
+	// keyspace's present revision.
 	Final, Revision int64
-	// Fence identifies the alarm that stops the source's writes. It is the member id under which
-	// the alarm was raised, which is the id of the attempt.
+	// Fence identifies the alarm that stops the source's writes. etcd raises an alarm under a
+	// member id, and the switch uses the id of its attempt for that.
 	Fence uint64
 	// Pause is how long neither side took writes. It is 0 if this call has not measured it.
-	Pause  time.Duration
+	Pause time.Duration
+	// Leases is the number of leases that the checks have found.
 	Leases int
 	// Notes are sentences for the operator.
 	Notes []string
@@ -73,6 +84,8 @@ func (s SwitchResult) Refusal() error {
 	return conflictf("the switch is refused: %s", strings.Join(failed, "; "))
 }
 
+// setSwitched records that the keyspace has switched. l is its link, and revision its present
+// revision.
 func (s *SwitchResult) setSwitched(l linkwire.Link, revision int64) {
 	s.Switched = true
 	s.Final = l.Final
@@ -117,8 +130,9 @@ func (m *Manager) Switch(ctx context.Context, id flotilla.GroupID, o SwitchOptio
 		return result, err
 	}
 
-	// The outcome is unknown, because the leader has failed or was deposed. The next leader ends an
-	// attempt that it finds unfinished. Wait for that, and read the outcome from the link.
+	// The outcome is unknown, because the leader has failed or was deposed. If the next leader
+	// finds the attempt unfinished, it ends it. Wait for that, and read the outcome from the
+	// link's state.
 	l, revision, waitErr := m.awaitOutcome(ctx, id)
 	switch {
 	case waitErr != nil:
@@ -137,7 +151,8 @@ func (m *Manager) Switch(ctx context.Context, id flotilla.GroupID, o SwitchOptio
 	return result, nil
 }
 
-// awaitOutcome returns a keyspace's link and revision as soon as no attempt is under way.
+// awaitOutcome waits until the link of keyspace id is not in the state Switching, and returns the
+// link and the keyspace's revision.
 func (m *Manager) awaitOutcome(ctx context.Context, id flotilla.GroupID) (linkwire.Link, int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, outcomeTimeout)
 	defer cancel()
@@ -152,7 +167,8 @@ func (m *Manager) awaitOutcome(ctx context.Context, id flotilla.GroupID) (linkwi
 	}
 }
 
-// serveSwitch runs a switch at the leader: the checks first, and then one attempt.
+// serveSwitch handles a request for a switch at the keyspace's leader. It runs the checks, and then
+// makes one attempt.
 func (r *runner) serveSwitch(ctx context.Context, o switchRequest) (result SwitchResult, err error) {
 	l, revision, err := r.m.node.ReadLink(ctx, r.id)
 	switch {
@@ -192,6 +208,8 @@ func (r *runner) serveSwitch(ctx context.Context, o switchRequest) (result Switc
 		return result, nil
 	}
 
+	// The attempt gets two findings of the checks: a fingerprint of the source's users, and whether
+	// the source has a member of etcd 3.4 or 3.5.
 	a := attempt{runner: r, id: r.newAttemptID(), users: checks.users, oldEtcd: checks.oldEtcd}
 	if err := a.run(ctx); err != nil {
 		return result, err
@@ -202,11 +220,11 @@ func (r *runner) serveSwitch(ctx context.Context, o switchRequest) (result Switc
 }
 
 // repeatSwitch answers a request to switch a keyspace that has switched before. Its only check is
-// that the source is still fenced.
+// that the source is still fenced, which reconcileFence verifies.
 //
-// If the runner has recently found the fence lifted and has raised it again, that is a warning in
-// the status, and the check repeats it. The operator has then seen the warning, so repeatSwitch
-// clears it, unless this is a dry run.
+// Somebody may have removed the source's alarm since the switch. The runner then raises it again,
+// and reports that in the status as the problem raisingAgain. The check repeats that warning. The
+// operator has then seen it, so repeatSwitch clears it, unless this is a dry run.
 func (r *runner) repeatSwitch(
 	ctx context.Context,
 	l linkwire.Link,
@@ -222,8 +240,8 @@ func (r *runner) repeatSwitch(
 		check = warned("%s", lifted.Detail)
 	}
 	result.Checks = []Check{check.named("fence")}
-	// r.fencing guards raisedAgain. With a zero raisedAgain, reportRaisedAgain withdraws the
-	// warning.
+	// r.raisedAgain is when the alarm was last raised again, and the lock r.fencing guards it. Once
+	// it is zero, reportRaisedAgain withdraws the warning.
 	if !o.DryRun && r.fencing.Acquire(ctx, 1) == nil {
 		defer r.fencing.Release(1)
 		r.raisedAgain = time.Time{}

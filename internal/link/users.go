@@ -118,8 +118,8 @@ func (r *runner) refreshUsers(ctx context.Context, member *source.Client, listAg
 }
 
 // copyUsers fetches a snapshot of the source, and commits its users and roles to the keyspace.
-// before is the source's state of Auth, as read before the snapshot. Its revision is used if the snapshot has no
-// users and roles, and so no Auth revision.
+// before is the source's state of Auth, as read before the snapshot. Its revision is used if the
+// snapshot has no users and roles, and so no Auth revision.
 func (r *runner) copyUsers(ctx context.Context, member *source.Client, before source.Auth) error {
 	// Wait for a slot, since the node fetches only a limited number of snapshots at a time.
 	if err := r.m.snapshots.Acquire(ctx, 1); err != nil {

@@ -13,31 +13,35 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// maxClockSkew exceeds the difference between the clocks of any two nodes. If a command in the log
-// is that much later than the piece that ends at its index, it cannot be the piece's command.
+// maxClockSkew is assumed to exceed the difference between the clocks of any two nodes. So if a
+// command's time is that much later than the time of a stored piece, the piece cannot have that
+// command.
 const maxClockSkew = time.Hour
 
-// unverifiedPiece is the last piece of a group in the backup's folder, which has yet to be checked
-// against the Raft log. A piece is a stored part of the group's history. Its extent Last says that
-// it ends at the log index To, with the keyspace at Revision, and at the time Last.Last. Its Name
-// is empty if the group is no keyspace.
+// unverifiedPiece is a stored part of a group's history that has yet to be checked against the
+// group's Raft log.
 //
 // If all disks of a cluster are reverted to an earlier state, the backup has commands that the
-// cluster has lost. New commands would then take the same indexes, and the two histories have
+// cluster has lost. New commands would then take the same log indexes, and the two histories have
 // "forked" (see forkDetector).
 //
-// The nodes remember how far each group has been uploaded ("shipped"), which is its position. A
-// piece beyond that position is suspicious, but does not prove a fork. Positions are stored only
-// periodically, so it is usual after a crash of all nodes. The group's log decides: if it lacks the
-// piece's commands, there is a fork.
+// The backup stores a group's history in pieces. The nodes remember how far each group has been
+// uploaded ("shipped"), which is the group's position. A piece beyond that position is suspicious,
+// but does not prove a fork. Positions are stored only periodically, so such pieces are usual after
+// a crash of all nodes. The group's log decides: if it lacks the piece's commands, there is a fork.
+// It is enough to check the group's last piece.
 type unverifiedPiece struct {
+	// Last is the extent of the group's last piece. It says that the piece ends at the log index
+	// To, with the keyspace at Revision. Its own field Last is the time of that end, in Unix
+	// milliseconds. Its Name is that of the keyspace, or empty if the group is no keyspace.
 	Last extent
-	// StartedAt is when the node started or resumed, in Unix milliseconds.
+	// StartedAt is when the node started to use the backup, or last saw its clock jump, as after a
+	// suspension. It is in Unix milliseconds.
 	StartedAt int64
 }
 
-// verifyPieces checks the unverified pieces against the local replicas. It drops those that match,
-// and describes the first fork that it finds.
+// verifyPieces checks the unverified pieces against the local replicas. It removes those that match
+// from s.forkDetector.unverified. It returns a description of the first fork that it finds, or "".
 func (s *Shipper) verifyPieces(ctx context.Context, t *target, unverified []unverifiedPiece) (fork string) {
 	ctx, cancel := context.WithTimeout(ctx, shipInterval)
 	defer cancel()
@@ -45,8 +49,9 @@ func (s *Shipper) verifyPieces(ctx context.Context, t *target, unverified []unve
 	for _, pending := range unverified {
 		last := pending.Last
 		if isForeign(s.host.View(), last) {
-			// The piece contradicts the catalog. The local catalog may only have been behind, so
-			// check again once it is confirmed to be up to date.
+			// The piece contradicts the catalog, for example because the catalog does not know its
+			// group. The local catalog may only have been behind, so check again once it is
+			// confirmed to be up to date.
 			if confirmed() && isForeign(s.host.View(), last) {
 				return fmt.Sprintf("its %s is not that of the catalog", last.subject())
 			}
@@ -54,17 +59,18 @@ func (s *Shipper) verifyPieces(ctx context.Context, t *target, unverified []unve
 		}
 
 		at, known, _ := s.tracker.position(last.Group)
-		// Each case has one of three results. One that returns has found a fork. One that continues
-		// leaves the piece for a later try. The others accept the piece, and it is dropped below.
+		// at is the group's position, if that is known. A case that returns has found a fork. A
+		// case that continues leaves the piece for a later try. The other cases accept the piece,
+		// and it is removed below.
 		switch r, here := s.host.Replica(last.Group); {
 		case known && at.Index >= last.To || isDeleted(s.host.View(), last.Group):
 			// A node remembers shipping the piece, or the group is gone.
 		case !here || r.Err != nil:
 			continue
 		case s.isBefore(last):
-			// The replica has not reached the piece's end, but it may only be lagging. That proves
-			// a fork only if it leads and has all that was committed. hasAllCommitted takes time,
-			// so the other two checks are repeated after it.
+			// The replica has not reached the piece's end, but it may only be lagging. There is a
+			// fork only if the replica leads and has all that was committed. hasAllCommitted takes
+			// time, so the other two checks are repeated after it.
 			if s.leads(last.Group) && s.hasAllCommitted(ctx, last) && s.leads(last.Group) && s.isBefore(last) {
 				return fmt.Sprintf("its %s was further at %s than it is now", last.subject(), formatTime(last.Last))
 			}
@@ -75,8 +81,8 @@ func (s *Shipper) verifyPieces(ctx context.Context, t *target, unverified []unve
 			return fmt.Sprintf("its %s had other commands at %s", last.subject(), formatTime(last.Last))
 		case (!known || s.hasCompacted(at)) && t.settings.Series == s.firstSeries:
 			// The piece matches, but the position is lost, or the log does not reach back to it.
-			// Continue from the piece. Do not do so if the backup has been begun anew since this
-			// node started, which gives it another Series.
+			// Continue shipping from the end of the piece. The exception is a backup that has been
+			// begun anew since this node started, which shows as another Series.
 			s.resume(t, last)
 		}
 		s.forkDetector.mu.Lock()
@@ -94,19 +100,21 @@ func (s *Shipper) confirmCatalog(ctx context.Context) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, gossipTimeout)
 	defer cancel()
-	// The settings are of no interest, but reading them catches up with group 0.
+	// The settings are not needed. Reading them is linearizable, and so brings the local catalog up
+	// to date.
 	_, err := s.host.Admin().Settings(ctx)
 	return err == nil
 }
 
-// hasCompacted reports whether the local log begins after a position. That happens if a later
-// position was not stored before a crash.
+// hasCompacted reports whether the local log has dropped the entry after the position at. That
+// happens if the group was shipped further, but a crash came before the later position was stored.
 func (s *Shipper) hasCompacted(at position) bool {
 	_, _, err := s.host.Group(at.Group).Commands(at.Index, at.Index+1, 1)
 	return errors.Is(err, flotilla.ErrCompacted)
 }
 
-// isBefore reports whether the local replica has not reached the end of a piece.
+// isBefore reports whether the local replica has not reached the end of the piece with the extent
+// e, in its revision or in its commit index.
 func (s *Shipper) isBefore(e extent) bool {
 	r, _ := s.host.Replica(e.Group)
 	if m := s.node.Store().Lookup(e.Group); m != nil {
@@ -117,11 +125,12 @@ func (s *Shipper) isBefore(e extent) bool {
 	return r.Commit < e.To
 }
 
-// hasAllCommitted reports whether the local leader has applied all that its group had committed
-// before the call.
+// hasAllCommitted reports whether the local replica of e's group, which leads, has applied all that
+// the group had committed before the call. It finds out by making a linearizable read.
 func (s *Shipper) hasAllCommitted(ctx context.Context, e extent) bool {
 	g := s.host.Group(e.Group)
-	// No query suits every state machine, but an export is a linearizable read too.
+	// A group that is no keyspace has an unknown state machine, so no query can be made for it. But
+	// an export begins with a linearizable read too, so start one and abort it.
 	if e.Name == "" {
 		var export firstWrite
 		_, _ = g.Export(ctx, &export)
@@ -133,7 +142,9 @@ func (s *Shipper) hasAllCommitted(ctx context.Context, e extent) bool {
 	}
 	soon, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	_ = g.Wait(soon, e.To) // the replica's status may lag behind the read
+	// The caller looks at the replica's status next, which may lag behind the read. Give it a
+	// second to reach the piece's end.
+	_ = g.Wait(soon, e.To)
 	return ctx.Err() == nil
 }
 
@@ -146,12 +157,16 @@ func (w *firstWrite) Write([]byte) (int, error) {
 	return 0, io.ErrClosedPipe
 }
 
-// wasOverwritten reports whether the log has other commands than a piece. It looks at the log's
-// last command up to the piece's end, which should be the piece's last command. The piece must have
-// been shipped before the node started. The command is then another one if it was proposed after
-// that start, or more than maxClockSkew after the piece.
+// wasOverwritten reports whether the log has other commands than the piece, at the same indexes.
+//
+// It finds the log's last command at or before the piece's end. Without a fork, that is the piece's
+// last command, and was proposed no later than the piece's time. It is taken for another command if
+// it was proposed after the node started, or more than maxClockSkew after the piece's time. A piece
+// from after the node's start is never judged to be overwritten.
 func (s *Shipper) wasOverwritten(pending unverifiedPiece) bool {
-	const lookBack = 16 // The last entries may be the empty ones of elections.
+	// Elections add entries without commands, so search back through up to this many entries.
+	// Commands(index-1, index, 1) reads just the entry at index.
+	const lookBack = 16
 	for index := pending.Last.To; index > 0 && index+lookBack > pending.Last.To; index-- {
 		if commands, _, _ := s.host.Group(pending.Last.Group).Commands(index-1, index, 1); len(commands) > 0 {
 			proposedAt, _ := mvccwire.ReadTime(commands[0].Data)
@@ -164,10 +179,12 @@ func (s *Shipper) wasOverwritten(pending unverifiedPiece) bool {
 }
 
 // hasFewerCommands detects a fork that wasOverwritten misses, in which the empty entries of
-// elections have taken the places of the lost commands. It looks at the commands between the
-// position at and the end of the piece e. Each of them can have raised the revision by one. It
-// reports whether they are too few to explain the piece's revision, and are all older than the
-// piece's end.
+// elections have taken the places of the lost commands.
+//
+// It looks at the log's commands between the position at and the end of the piece e. A command
+// raises the revision by at most one. So if the piece is 10 revisions beyond the position and the
+// log has only 7 commands there, some are lost. hasFewerCommands reports true if the commands are
+// too few in that way, and all were proposed before the time of the piece's end.
 func (s *Shipper) hasFewerCommands(e extent, at position) bool {
 	commands, last, err := s.host.Group(e.Group).Commands(at.Index, e.To, maxShareBytes)
 	return err == nil &&
@@ -179,15 +196,16 @@ func (s *Shipper) hasFewerCommands(e extent, at position) bool {
 		})
 }
 
-// resume sets a keyspace's position to its last piece after all nodes have lost that position, so
-// that a crash leaves no gap. A keyspace that had no position at all also gets a new base, because
-// the encryption keys may have changed.
+// resume sets a keyspace's position to the end of its last piece e, after all nodes have lost that
+// position. Shipping then continues from there, so that the crash leaves no gap in the backup. A
+// keyspace that had no position at all also gets a new base, which is a full copy, because the
+// encryption keys may have changed.
 func (s *Shipper) resume(t *target, e extent) {
 	r, _ := s.host.Replica(e.Group)
 	g, _ := s.host.View().FindGroup(e.Group)
 	commands, last, err := s.host.Group(e.Group).Commands(e.To, r.Commit, maxPackBytes)
-	// Resume only if the log has all commands since the piece, they fit in one upload, and the
-	// keyspace has kept its name.
+	// Resume only if the log has all commands since the piece, they fit in one upload, each has a
+	// time, and the keyspace has kept its name.
 	if err == nil && last >= r.Commit && allTimed(commands) && g.Name == e.Name {
 		s.tracker.merge(t.settings.Series, []position{{
 			Group:    e.Group,
@@ -199,8 +217,8 @@ func (s *Shipper) resume(t *target, e extent) {
 	}
 }
 
-// allTimed reports whether each command carries its leader's time. Commands from before the backup
-// was configured carry none, and would be dated too late.
+// allTimed reports whether each command carries the time at which its leader proposed it. Commands
+// from before the backup was configured carry none, and the backup would date them too late.
 func allTimed(commands []flotilla.Command) bool {
 	return !slices.ContainsFunc(commands, func(c flotilla.Command) bool {
 		_, found := mvccwire.ReadTime(c.Data)

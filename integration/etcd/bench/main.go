@@ -1,10 +1,12 @@
-// Command bench measures keyspaces on three processes on this machine, with syncs on. Package
-// workload sends the load, over connections of etcd's client. It needs Linux.
+// Command bench measures the performance of keyspaces. It runs a cluster of three processes on this
+// machine, which sync their disks as in production. Package workload sends the load, over
+// connections of etcd's client. The command needs Linux.
 //
 //	go run ./bench [flags] [SCENARIO]...
 //
-// docs/reference/performance.md lists the scenarios. Without a name it runs all but fleets, sizing,
-// loss, large, growth, replace, print and chart. CPU and memory are those of all nodes together.
+// A scenario is one kind of measurement, and docs/reference/performance.md describes each. If none
+// is named, bench runs all except fleets, sizing, loss, large, growth, replace, print and chart.
+// The figures for CPU and memory are the sums over all nodes.
 package main
 
 import (
@@ -35,6 +37,8 @@ type scenario struct {
 	run  func(context.Context) error
 }
 
+// scenarios lists all scenarios, in the order in which they run by default. onFlotilla wraps a
+// function that needs a running flotilla cluster.
 var scenarios = []scenario{
 	{"table", table},
 	{"fleet", onFlotilla(fleet)},
@@ -54,17 +58,19 @@ var scenarios = []scenario{
 	{"chart", chart},
 }
 
-// onlyByName are the scenarios that need root, much disk or the figures of other runs.
+// onlyByName lists the scenarios that run only if the command line names them. They need root, much
+// disk space, or the results of other runs.
 var onlyByName = []string{"fleets", "sizing", "loss", "large", "growth", "replace", "print", "chart"}
 
 func main() {
 	log.SetFlags(0)
 	chosen := parseArguments()
-	// The scenarios noisy and guesses start this program again as a busy client, with this
-	// variable set.
+	// The scenarios "noisy" and "guesses" need a client that keeps the cluster busy. For that they
+	// start this program again, with the environment variable noiseVariable set. Such a process
+	// only runs makeNoise.
 	noiseSpec := os.Getenv(noiseVariable)
-	// loss and -cloud need a network of their own. isolate starts this program again in new
-	// namespaces, and returns only in that process.
+	// The scenario "loss" and the flag -cloud need a network of their own. isolate starts this
+	// program again in new namespaces, and returns only in that process.
 	if noiseSpec == "" && (*cloud || slices.Contains(flag.Args(), "loss")) {
 		if err := isolate(); err != nil {
 			log.Fatal("loss and -cloud: ", err)
@@ -88,6 +94,8 @@ func main() {
 	}
 }
 
+// parseArguments parses and checks the command line, and returns the scenarios to run. Most flags
+// are declared beside the scenarios that use them.
 func parseArguments() (chosen []scenario) {
 	var names []string
 	for _, s := range scenarios {
@@ -106,6 +114,8 @@ func parseArguments() (chosen []scenario) {
 		}
 		chosen = append(chosen, scenarios[i])
 	}
+	// These flags must all be positive, so it is enough to check the smallest count and the
+	// shortest time. The test of -scale is written so that it also rejects NaN.
 	leastCount := min(
 		*rounds, *connections, *samples, *neighbours, *listed, *saturateKeys, *leasesEach,
 		*fleetSize, *fleetKeys, *fleetRate, *sizingTenants,

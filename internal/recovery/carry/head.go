@@ -1,13 +1,15 @@
 // Package carry decides which properties of a keyspace or a cluster survive a recovery, a restore
-// or a copy, and writes the notes that tell the operator about the others.
+// or a copy. It also writes the notes that tell the operator about those that do not.
 //
-// Each such way of bringing data back is a property.Path, and the tables of package property have a
-// rule for each path and property. Properties are stored in the catalog, or in the "head" of a
-// keyspace's state: the part before the keys, with the quota, the alarms and the link to a source.
+// Each such way of bringing data back is called a path (property.Path). The tables of package
+// property have a rule for each path and property, which says where the property's value comes
+// from. Properties are stored in the catalog, or in the "head" of a keyspace's state. The head is
+// the part before the keys. It has the quota, the alarms, and the link by which the keyspace may
+// follow a source, such as another etcd.
 //
-//	head.go     what a path does to a head
+//	head.go     how a path changes a head
 //	values.go   properties as texts, and the notes on those that a path drops
-//	missing.go  what status says of protections that are not back
+//	missing.go  what status reports of protections that have not been restored
 package carry
 
 import (
@@ -21,19 +23,19 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// Outcome says what a path has done to a head.
+// Outcome describes the head that the function Head has produced.
 type Outcome struct {
 	// Notes are sentences for the operator.
 	Notes []string
-	// LostSource has the URLs of the source that the saved keyspace followed, if that link was lost
-	// on the way.
+	// LostSource has the URLs of the source to which the saved keyspace was linked, if the path has
+	// lost that link. Otherwise it is empty.
 	LostSource string
-	// Follows says that the result follows a source.
+	// Follows says that the resulting keyspace follows a source.
 	Follows bool
 }
 
-// Peek returns the head of the state in r, and a reader of all of r. That reader is valid after an
-// error too.
+// Peek reads the head of the state in r. It also returns whole, a reader that yields all of r from
+// the start, including the bytes that Peek has read. whole is valid even if Peek fails.
 func Peek(r io.Reader) (_ state.Head, whole io.Reader, _ error) {
 	var seen bytes.Buffer
 	saved, err := state.NewReader(io.TeeReader(r, &seen))
@@ -44,21 +46,22 @@ func Peek(r io.Reader) (_ state.Head, whole io.Reader, _ error) {
 	return saved.Head(), whole, nil
 }
 
-// Head edits h, the head of a saved keyspace, into the head that the keyspace has after it was
-// brought back by path. live is the head of the keyspace that is replaced, or nil if that is
-// not known.
+// Head changes h, the head of a saved keyspace, into the head that the keyspace has once it has
+// been brought back by path. live is the head of the existing keyspace that is replaced, or nil if
+// there is none or it is not known.
 //
-// These paths need more than the rules of package property:
+// Three paths need more than the rules of package property:
 //
 //   - FromBackup recovers a keyspace that has lost its quorum. It keeps the saved link to a source,
-//     without what concerned only the lost group (Recovered).
+//     but drops the link's work in progress, which belonged to the lost group (Link.Recovered).
 //   - WholeCluster makes a new cluster. The original may still run, so the link is kept in a form
-//     that cannot change the source (Inherit).
-//   - OverLive replaces a keyspace that exists. It keeps that keyspace's fences: the alarms that
-//     stop its writes because another keyspace has taken over from it.
+//     that cannot change the source (Link.Inherit).
+//   - OverLive replaces a keyspace that exists. It keeps that keyspace's fences, which are the
+//     alarms that stop its writes because another keyspace has taken over from it.
 //
-// As its last step, Head calls raise to set the revision in h. It skips that step for a keyspace
-// that follows a source, because such a keyspace has the source's revisions.
+// As its last step, Head calls raise, which raises the revision in h as the caller sees fit. It
+// skips that step for a keyspace that follows a source, because such a keyspace must have the
+// source's revisions.
 func Head(path property.Path, h, live *state.Head, raise func(*state.Head) error) (outcome Outcome, _ error) {
 	saved := *h
 	oldLink, err := linkwire.Read([]byte(saved.Link))
@@ -66,15 +69,15 @@ func Head(path property.Path, h, live *state.Head, raise func(*state.Head) error
 		return outcome, state.ErrInvalid
 	}
 
-	// Carry takes each property from saved or from live, as the rules of path say. If live is nil,
-	// it leaves the fields that would come from live as they are. So clear the link first, or the
-	// saved link would stand in for the unknown live one.
+	// property.Tenant is the table of a keyspace's properties. Its method Carry takes each property
+	// from saved or from live, as the rules of path say. If live is nil, it leaves the fields that
+	// would come from live as they are. So clear the link first, or the saved link would stand in
+	// for the unknown live one.
 	h.Link = ""
 	property.Tenant.Carry(path, h, &saved, live)
 	switch {
 	case path == property.FromBackup:
-		// This case and the next two are those that the rules leave to this function, as
-		// listed above.
+		// These three cases are explained in the function's comment.
 		h.Link = string(oldLink.Recovered().Append(nil))
 	case path == property.WholeCluster:
 		h.Link = string(oldLink.Inherit().Append(nil))
@@ -88,17 +91,17 @@ func Head(path property.Path, h, live *state.Head, raise func(*state.Head) error
 	}
 
 	outcome.Follows, outcome.Notes = newLink.Follows(), linkNotes(path, oldLink, newLink)
-	// A keyspace that follows a source gives a new lease a placeholder TTL until the link has
+	// While a keyspace follows a source, a new lease has a placeholder TTL until the link has
 	// fetched the real one. If the link ends here, the placeholder stays, so warn about it. Stamp
-	// counts the grants and renewals of leases.
+	// counts the grants and renewals of leases, so it is 0 if there never was a lease.
 	if hadLeases := saved.Stamp > 0; hadLeases && oldLink.Follows() && !newLink.Follows() {
 		outcome.Notes = append(outcome.Notes, "the original was following a source: "+
 			linkwire.LeaseWarning("a lease that was granted there in the last seconds"))
 	}
 
-	// Report a link that was lost on the way, with two exceptions. The path Copy is not meant to
-	// keep a link. And if there is a live keyspace without a link, somebody has ended the saved
-	// link on purpose.
+	// Report a link that was lost, with two exceptions. The path Copy is not meant to keep a link.
+	// And if live is known, the new link comes from there, so its absence means that somebody has
+	// ended the saved link on purpose.
 	if oldLink.State != linkwire.None && newLink.State == linkwire.None && path != property.Copy && live == nil {
 		outcome.LostSource = strings.Join(oldLink.Endpoints, ",")
 	}
@@ -128,7 +131,8 @@ func withFences(saved, live []state.Alarm) (all []state.Alarm) {
 	return all[:min(len(all), state.MaxAlarms)]
 }
 
-// linkNotes tells the operator how the keyspace's new link differs from the saved link.
+// linkNotes returns notes that tell the operator how the keyspace's new link differs from the
+// saved link.
 func linkNotes(path property.Path, oldLink, newLink linkwire.Link) (notes []string) {
 	switch {
 	case oldLink.State == linkwire.None:
@@ -149,8 +153,9 @@ func linkNotes(path property.Path, oldLink, newLink linkwire.Link) (notes []stri
 	return notes
 }
 
-// revertedNotes names the properties that a path has set back from the live values to the saved
-// ones. It leaves out those that no operator has chosen (Bookkeeping).
+// revertedNotes returns a note that names the properties which the path has set back from their
+// live values to the saved ones. It leaves out the properties that flotilla maintains and no
+// operator sets (Bookkeeping).
 func revertedNotes(path property.Path, h, live *state.Head) []string {
 	var reverted property.Table
 	for _, p := range property.Tenant {

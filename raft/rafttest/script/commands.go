@@ -15,19 +15,24 @@ import (
 // text of commands and their expected output. Messages wait in a simulated network, as packets,
 // until a command delivers or drops them.
 //
-// run carries the command out. It reads its plain words by position: a.node(i) is word i as a node
-// id, and a.count(i, def) is word i as a number, or def if it is absent. a.number("key", def) and
-// a.nodes("key") read an argument of the form key=value. After a step, runAutomatic lets the nodes
-// persist and apply, unless they are set to manual.
+// run carries the command out. It gets the command's arguments as a, and reads them like this:
+//   - a.node(i) is word i as a node id.
+//   - a.count(i, def) is word i as a number, or def if it is absent.
+//   - a.number("key", def) and a.nodes("key") read an argument of the form key=value.
 //
-// shows says how many of the resulting events the command prints by default.
+// After a step, runAutomatic lets the nodes write to their disks and apply entries, unless a
+// command has set them to do so only on request ("manual").
+//
+// shows says how many of the resulting events the command prints by default: none (quiet), the main
+// ones (brief), or all (full).
 type command struct {
 	run   func(*Script, arguments)
 	shows level
 }
 
-// commands is the language. N, M are node ids; a selection is any of: N->M from=N to=M type=append
-// term=T index=I context=C id=P n=COUNT, and means all packets when empty.
+// commands maps each command's name to its implementation. In the list below, N and M are node ids,
+// and B is a number of bytes. A SELECTION picks packets in the network. It consists of any of N->M
+// from=N to=M type=append term=T index=I context=C id=P n=COUNT. An empty one picks all packets.
 //
 //	nodes 3 [voters=(1,2)] [learners=(3)] [disk=auto] [election=10] [heartbeat=1]
 //	        [max-append=B] [inflight=COUNT] [inflight-bytes=B] [uncommitted=B] [keep=COUNT]
@@ -36,8 +41,8 @@ type command struct {
 //	tick N [COUNT]        ticks N; "tick all" ticks every node in turn
 //	timeout N             ticks N until it campaigns
 //	campaign N            has N start an election
-//	lead N                gone, campaign N, settle, without output
-//	elect N by=(M,...)    gone, campaign N, and only N and M exchange requests and votes;
+//	lead N                runs "gone", "campaign N" and "settle", without output
+//	elect N by=(M,...)    runs "gone" and "campaign N", but only N and M exchange votes;
 //	                      what N sends as leader stays in the network
 //	propose N DATA        or: propose N size=BYTES [count=COUNT]
 //	change N KIND M       KIND is add-learner, promote, remove or demote; several form one set,
@@ -45,21 +50,22 @@ type command struct {
 //	                      membership for which the set is meant
 //	read N CONTEXT        asks N for a read index
 //	transfer N M          asks N to hand leadership to M
-//	sleep N               N's group goes to sleep, if N leads it and may
+//	sleep N               the group goes to sleep, if N leads it and the core agrees
 //	wake N, lost N M      N wakes up; N hears that M has been silent for long
 //	unreachable N M       a send of N to M failed
 //	gone N M              N is told that M has stopped on purpose; "gone" alone tells every node
 //	                      so of its leader, as if no leader had been heard from lately
 //	deliver/drop/dup/hold/release SELECTION
 //	net                   shows the packets in the network
-//	step type=... from=N to=M ...   hands over a forged message
-//	cut N M | cut N | cut N->M ; heal
+//	step type=... from=N to=M ...   gives M a made-up message
+//	cut N M, cut N->M     cuts the network between N and M, in both directions or in one
+//	cut N, heal           cuts N off from all nodes; repairs all cuts
 //	settle                delivers, persists and applies until nothing moves
 //	persist N [COUNT]     makes queued writes durable and tells the core
-//	sync N, notify N      the two halves of persist
+//	sync N, notify N      the two halves of persist: making durable, and telling the core
 //	disk N auto|manual    sets whether N persists immediately
 //	break N, repair N     reads of N's disk fail, or work again
-//	apply N auto|manual|COUNT
+//	apply N auto|manual|COUNT           sets whether N applies immediately, or applies COUNT entries
 //	snapshot N            N stores a snapshot of what it has applied
 //	compact N INDEX       N's log discards entries up to INDEX, after "snapshot N" if no
 //	                      snapshot reaches that far
@@ -67,13 +73,13 @@ type command struct {
 //	receive M [keep]      the first snapshot in transit to M arrives (keep: it will arrive again)
 //	lose M                the first snapshot in transit to M is lost
 //	begin M, installed M, abandon M     the steps by which M installs the snapshot that arrived
-//	install M             begin and installed
+//	install M             runs "begin M" and "installed M"
 //	report N M progress|sent|failed     N gets a report on its transfer to M
 //	crash N, restart N [finish]         finish: the log moves to what the machine had installed
 //	violated              expects that the run has broken an invariant
 //	status [N], log [N], machine N
 //
-// quiet, brief or full after any command says how much it shows.
+// The word quiet, brief or full after any command says how many events it prints.
 var commands = map[string]command{
 	"nodes":       {(*Script).cmdNodes, quiet},
 	"join":        {(*Script).cmdJoin, full},
@@ -126,17 +132,20 @@ var commands = map[string]command{
 	"machine":     {(*Script).cmdMachine, full},
 }
 
-// onNode makes a command "WORD N" of a method of the cluster.
+// onNode returns the function for a command of the form "WORD N", which calls a method of the
+// cluster with the node N.
 func onNode(call func(*rafttest.Cluster, wire.NodeID)) func(*Script, arguments) {
 	return func(s *Script, a arguments) { call(s.cluster, a.node(0)) }
 }
 
-// onCore makes a command "WORD N" of a method of the core.
+// onCore returns the function for a command of the form "WORD N", which calls a method of the core
+// of node N.
 func onCore(call func(*raft.Core)) func(*Script, arguments) {
 	return func(s *Script, a arguments) { s.cluster.Call(a.node(0), call) }
 }
 
-// aboutPeer makes a command "WORD N M" of a method of the core.
+// aboutPeer returns the function for a command of the form "WORD N M", which calls a method of the
+// core of node N with the peer M.
 func aboutPeer(call func(*raft.Core, wire.NodeID)) func(*Script, arguments) {
 	return func(s *Script, a arguments) {
 		s.cluster.Call(a.node(0), func(c *raft.Core) { call(c, a.node(1)) })
@@ -165,6 +174,7 @@ func (s *Script) cmdNodes(a arguments) {
 	}
 	s.cluster = rafttest.NewCluster(config, initial, s.observe)
 	s.config = config
+	// keep is the number of entries that a compaction leaves for followers that lag.
 	s.keep = wire.Index(a.number("keep", 10_000))
 	s.auto = a.text("disk", "manual") == "auto"
 	for id := wire.NodeID(1); id <= wire.NodeID(n); id++ {
@@ -218,6 +228,8 @@ func (s *Script) votesRequestedSince(lastPacket int) bool {
 	})
 }
 
+// cmdLead makes a node the leader. It first has all nodes forget their leader (cmdGone), because a
+// node that still hears from a leader grants no votes.
 func (s *Script) cmdLead(a arguments) {
 	n := a.node(0)
 	s.cmdGone(nil)
@@ -236,8 +248,8 @@ func (s *Script) cmdElect(a arguments) {
 	s.cluster.Call(n, (*raft.Core).Campaign)
 	for {
 		s.runAutomatic()
-		// Take all election messages from and to n out of the network. Those of the nodes in by are
-		// delivered, and the others are lost.
+		// Take all election messages from and to n out of the network. Deliver those from and to
+		// the nodes in by, and drop the others.
 		votes := s.takePackets(func(p *packet) bool {
 			return isVoting(p.m.Type) && (p.m.From == n || p.m.To == n)
 		})
@@ -294,7 +306,8 @@ func (s *Script) propose(n wire.NodeID, show bool, ask func(*raft.Core) (wire.In
 	return err == nil
 }
 
-// explain renders a refusal: its class, and the leader it names.
+// explain formats the error of a refused request: its code, the leader if it names one, and
+// its detail.
 func explain(err error) string {
 	var e *wire.Error
 	if !errors.As(err, &e) {

@@ -20,19 +20,23 @@ import (
 	"flotilla/raft/wire"
 )
 
-// chooseDirs sets the directories that "flotilla dev" writes to: d.dir for the data, and d.tlsDir
-// for a client's certificates. The data directory holds the cluster's CA in ca/, and the nodes in
-// node-1/, node-2/ and so on.
+// "flotilla dev", called dev here, runs a local cluster for development. It writes to two
+// directories: d.dir for the data, and d.tlsDir for a client's certificates. The data directory
+// holds the cluster's CA in ca/, and the nodes in node-1/, node-2/ and so on.
 //
 // dev must never overwrite the data or the certificates of a real cluster. There are two
 // safeguards:
-//   - A directory that the environment names usually belongs to a real node. So it is ignored,
-//     unless it has the data of an earlier dev run.
+//   - A directory that is named by the environment, rather than by a flag, usually belongs to a
+//     real node. So it is ignored, unless it has the data of an earlier dev run.
 //   - Any directory is refused if it holds data or certificates that dev did not make. Those are
 //     called foreign. dev recognizes its own by a marker file (devMarkerFile).
+
+// chooseDirs sets d.dir and d.tlsDir from the settings, and applies both safeguards. It leaves a
+// field empty if no usable directory is given for it.
 func (d *devCluster) chooseDirs(s *cmdline.Settings) error {
-	// choose returns the value of a directory setting. If the value comes from the environment
-	// (Inherited), it warns and returns "", unless dev made that directory.
+	// choose returns the value of the setting with the given name. madeEarlier says that an earlier
+	// dev run has made that directory. Otherwise a value from the environment (Inherited) is
+	// ignored: choose warns, and returns "".
 	choose := func(name string, madeEarlier bool) string {
 		setting := s.Find(name)
 		if s.Inherited(setting) && !madeEarlier {
@@ -78,8 +82,9 @@ func (d *devCluster) refuseForeign() error {
 	return nil
 }
 
-// devMarkerFile is a copy of ca.crt that dev puts beside each ca.crt that it writes. The cluster
-// name in a certificate proves nothing, because a real cluster may be named dev.
+// devMarkerFile is the name of the marker file. It is a copy of ca.crt, which dev puts beside each
+// ca.crt that it writes. The cluster name in the certificate could not serve as the mark, because a
+// real cluster may be named "dev" too.
 const devMarkerFile = ".made-by-dev"
 
 func markAsDev(dir string, ca *pki.Authority) error {
@@ -89,7 +94,8 @@ func markAsDev(dir string, ca *pki.Authority) error {
 // markedAsDev reports whether dev wrote the ca.crt that is in dir.
 func markedAsDev(dir string) bool { return trustsOnly(dir, filepath.Join(dir, devMarkerFile)) }
 
-// trustsOnly reports whether ca.crt in dir equals the file at path.
+// trustsOnly reports whether the file ca.crt in dir has the same content as the file at path.
+// Whoever uses dir then trusts that CA and no other.
 func trustsOnly(dir, path string) bool {
 	have, errHave := os.ReadFile(filepath.Join(dir, pki.CAFile))
 	want, errWant := os.ReadFile(path)
@@ -105,21 +111,24 @@ func madeByDev(dir string) bool {
 	return err == nil && ca.Cluster() == devClusterName && (markedAsDev(filepath.Join(dir, "ca")) || len(nodes) > 0)
 }
 
-// foreignCertificates reports whether dir has credentials other than those of a client of dev.
+// foreignCertificates reports whether dir has certificates or keys that dev must not overwrite.
 func (d *devCluster) foreignCertificates(dir string) bool {
 	switch {
 	case d.dir != "" && trustsOnly(dir, filepath.Join(d.dir, "ca", pki.CAFile)):
-		return false // A node that joined this dev cluster may keep its certificate here.
+		// dir trusts the CA of this dev cluster, so all in it belongs to that cluster. That may
+		// include the certificate of a node that has joined it.
+		return false
 	case shell.Exists(dir, pki.NodeFile) || shell.Exists(dir, pki.CAKeyFile):
-		// dev never writes a node's certificate or a CA's key here.
+		// dev never writes a node's certificate or a CA's key to this directory.
 		return true
 	}
+	// dev does write these three files, so they are foreign only if the marker is missing.
 	return !markedAsDev(dir) &&
 		(shell.Exists(dir, pki.CAFile) || shell.Exists(dir, pki.ClientFile) || shell.Exists(dir, pki.ClientKeyFile))
 }
 
-// reuseEarlierSettings takes the number of nodes and groups and the ports from the data of an
-// earlier run. Flags that contradict them are an error.
+// reuseEarlierSettings takes the numbers of nodes and groups, and the base port, from the data of
+// an earlier run, if d.dir has any. It returns an error if a flag contradicts them.
 func (d *devCluster) reuseEarlierSettings(s *cmdline.Settings) error {
 	path := filepath.Join(d.dir, "node-1", "catalog.db")
 	if _, err := os.Stat(path); d.dir == "" || errors.Is(err, fs.ErrNotExist) {
@@ -135,8 +144,10 @@ func (d *devCluster) reuseEarlierSettings(s *cmdline.Settings) error {
 	first, found := view.Topology.Find(1)
 	_, text, _ := net.SplitHostPort(first.Addr)
 	port, err := strconv.Atoi(text)
+	// Born says that the node has founded or joined a cluster. If the catalog does not look like
+	// dev's, leave the settings alone. Opening the nodes will report any problem.
 	if !view.Born || !found || err != nil {
-		return nil // dev did not make this data. Opening it will report the problem.
+		return nil
 	}
 
 	meta, _ := view.FindGroup(wire.MetadataGroup)

@@ -146,9 +146,9 @@ type Host struct {
 	firstStart bool
 	started    atomic.Bool
 	presence   *rollcall.Presence
-	// answers has the peers that have yet to say whether this node is still a member. If one
-	// refuses this node, the other peers are told so, and toNotify has those that have yet to
-	// be told.
+	// answers has the peers that have yet to say whether this node is still a member. A peer's
+	// refusal may name further nodes that are banned too. toNotify has those of them that this node
+	// has yet to tell.
 	answers, toNotify rollcall.Roll
 	// removalReports counts the peers that say that this node was removed.
 	removalReports    birth.Verdict

@@ -18,13 +18,18 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// takeCatalogDown takes the majority away from group 0, while a canary, a temporary keyspace with
-// three voters, keeps its own majority and must go on serving. That is impossible with only
-// three nodes.
+// This file has the faults that threaten all keyspaces together: the loss of group 0, which holds
+// the catalog, silent name servers, and a node in a crash loop. Each fault first creates some
+// canaries, which are temporary keyspaces with three voters. checkMajorities then demands that
+// every canary which has a majority among the working nodes still serves.
 //
-// Like the other faults in this file, it gets an activeFault: fault.nodes are the nodes to strike,
-// fault.others the remaining members, and fault.For the duration. It sets fault.noEffect if it
-// could not bring about the situation that it tests, and the fault is then not counted.
+// Each function gets an activeFault. fault.nodes are the nodes to strike, fault.others the
+// remaining members, and fault.For the duration. fault.Variant selects one of several forms of the
+// fault. A function sets fault.noEffect if it could not bring about the situation that it tests,
+// and the fault is then not counted.
+
+// takeCatalogDown takes the majority away from group 0, while a canary keeps its own majority and
+// must go on serving. That is impossible with only three nodes.
 func (r *run) takeCatalogDown(ctx context.Context, fault *activeFault) error {
 	names, err := r.makeCanaries(ctx, fault, canaries)
 	if err != nil {
@@ -36,8 +41,8 @@ func (r *run) takeCatalogDown(ctx context.Context, fault *activeFault) error {
 		return err
 	}
 
-	// The schedule names no nodes for this fault, so fault.others has all members. Find a canary
-	// that can survive the outage.
+	// The run's schedule names no nodes for this fault, so fault.others has all members. Choose
+	// victims whose loss at least one canary survives.
 	for i := 0; i < len(names) && fault.nodes == nil; i++ {
 		fault.nodes = victims(fault.others, r.killable(fault.others), groups[cluster.Catalog], groups[names[i]])
 	}
@@ -48,9 +53,10 @@ func (r *run) takeCatalogDown(ctx context.Context, fault *activeFault) error {
 	}
 
 	working := r.cluster.Without(fault.nodes...)
-	// The victims are cut off, or stay down while all others restart, or are simply killed. They
-	// are also killed if this machine cannot inject network faults, which LeftOut then explains.
-	// end brings them back.
+	// The variant decides how the victims are taken away, and end brings them back. They are cut
+	// off from the network, or stay down while all other nodes restart (ColdStart), or are simply
+	// killed. They are also killed if this machine cannot inject network faults, in which case
+	// LeftOut is not empty.
 	end := func() error { return cluster.Start(fault.nodes...) }
 	switch {
 	case fault.Variant == schedule.VotersCutOff && r.network.LeftOut() == "":
@@ -70,7 +76,8 @@ func (r *run) takeCatalogDown(ctx context.Context, fault *activeFault) error {
 		return err
 	}
 
-	// If group 0 still has a leader, its voters changed just before the fault.
+	// If group 0 still has a leader, its voters must have changed just before the fault, and the
+	// victims were the wrong nodes.
 	if leader := r.observer.leader(cluster.Catalog); leader != 0 {
 		fault.noEffect, fault.detail = true, fmt.Sprintf("node %d leads group 0", leader)
 	}
@@ -111,8 +118,10 @@ func (r *run) isolate(nodes []*cluster.Node) (heal func() error, err error) {
 	)
 }
 
-// silenceNameServers makes the nodes dial each other again while the first or all of the DNS
-// servers do not answer. Those servers do not answer the commands that this program runs either.
+// silenceNameServers makes the nodes dial each other again while DNS servers do not answer. In the
+// variant FirstServer, only the first server is silent, and fault.nodes are cut off for a while.
+// Otherwise all servers are silent, and fault.nodes are killed and restarted. The silence also
+// affects the flotilla commands that this program runs.
 func (r *run) silenceNameServers(ctx context.Context, fault *activeFault) error {
 	names, err := r.makeCanaries(ctx, fault, canaries)
 	if err != nil {
@@ -154,13 +163,14 @@ const (
 	// loopUptime is how long a node in a crash loop lives after it first answers.
 	loopUptime = 4 * time.Second
 	// orphanSeconds is the time to live of a lease that nobody renews. It is longer than one turn
-	// of the crash loop. A new leader gives a lease its full time again. So the lease expires only
-	// if the crashing node stops getting the leadership back, which is what the check demands.
+	// of the crash loop. Each new leader gives a lease its full time again. So if the crashing node
+	// got the leadership back after each restart, the lease would never expire. checkExpiry demands
+	// that it does.
 	orphanSeconds = 10
 )
 
-// crashInLoop kills and restarts the node that led a keyspace again and again, until the other
-// nodes have been judged.
+// crashInLoop kills and restarts a keyspace's leader again and again. Meanwhile it checks that the
+// other nodes expire leases and serve the canaries. The loop ends when those checks are done.
 func (r *run) crashInLoop(ctx context.Context, fault *activeFault) error {
 	names, err := r.makeCanaries(ctx, fault, canaries)
 	if err != nil {
@@ -184,7 +194,7 @@ func (r *run) crashInLoop(ctx context.Context, fault *activeFault) error {
 	n := fault.nodes[0]
 	working := r.cluster.Without(fault.nodes...)
 	kills := 0
-	// One task kills and restarts the node. The other judges the working nodes, and then ends
+	// One task kills and restarts the node. The other checks the working nodes, and then ends
 	// the loop.
 	tasks, ctx := errgroup.WithContext(ctx)
 	looping, stop := context.WithCancel(ctx)
@@ -219,7 +229,7 @@ func (r *run) crashInLoop(ctx context.Context, fault *activeFault) error {
 	return err
 }
 
-// checkExpiry grants a lease, never renews it, and demands that it expires.
+// checkExpiry grants a lease in the keyspace name, never renews it, and demands that it expires.
 func (r *run) checkExpiry(ctx context.Context, n *cluster.Node, name string) error {
 	var lease *pb.LeaseGrantResponse
 	return r.eventually(ctx, judgeMajority, "a lease without a holder ends in "+name, func(ctx context.Context) error {

@@ -17,14 +17,17 @@ import (
 )
 
 // A keyspace that follows a source, usually an etcd, begins with a first copy of the source's data.
-// Later it takes over the source's clients, in a switch. The checks in this file look for things
-// that work at the source and would not work at the keyspace: larger requests, a larger quota, and
-// etcd's API v2. They only warn, because only the operator knows whether a client relies on these.
+// Later it takes over the source's clients, in a switch. During the switch it raises the fence, an
+// alarm that makes the source refuse writes.
 //
-// The checks run twice: after the first copy (advise), and among the checks before a switch (type
-// preflight). Both times they run in the link's runner, at the keyspace's leader. preflight.oldEtcd
-// says that the source has a member of etcd 3.4 or 3.5. The fence is what makes the source refuse
-// writes during a switch.
+// The checks in this file look for things that work at the source and would not work at the
+// keyspace: larger requests, a larger quota, and etcd's API v2. They only warn, because only the
+// operator knows whether a client relies on these.
+//
+// The checks run twice: after the first copy (advise), and before a switch. Both times they run at
+// the keyspace's leader, in the runner, which does all work with the source. A preflight is one
+// round of checks, and embeds the runner. p.source is the client of the source, p.machine the
+// keyspace's own state, and p.oldEtcd says that the source has a member of etcd 3.4 or 3.5.
 
 // adviceTimeout bounds the checks after a first copy. It is long enough for describeUse to read a
 // copy of a few gigabytes.
@@ -33,9 +36,9 @@ const adviceTimeout = time.Minute
 var adviceService = newLeaderService[peerrpc.None, []string]("link.advice")
 
 // advise has the keyspace's leader run the checks of this file after a first copy, and returns
-// their warnings. The operator should hear them this early, because they may not run again: a
-// promotion, which is a switch without the source, skips them. advise ignores errors, which are no
-// reason to fail the copy.
+// their warnings. The operator should see the warnings this early, because the checks may never run
+// again: a promotion, which is a switch after the source is lost, skips them. advise ignores
+// errors, which are no reason to fail the copy.
 func (m *Manager) advise(ctx context.Context, id flotilla.GroupID) []string {
 	ctx, cancel := context.WithTimeout(ctx, adviceTimeout)
 	defer cancel()
@@ -46,11 +49,11 @@ func (m *Manager) advise(ctx context.Context, id flotilla.GroupID) []string {
 // serveAdvice is the leader's side of advise.
 func (r *runner) serveAdvice(ctx context.Context, _ peerrpc.None) (notes []string, _ error) {
 	p := preflight{runner: r}
-	p.oldEtcd, _ = r.hasOldEtcd(ctx) // if the source does not answer, the checks say so
+	p.oldEtcd, _ = r.hasOldEtcd(ctx) // if the source does not answer, the checks report that
 	checks := []Check{p.checkLimits(ctx), p.checkQuota(ctx), p.checkV2(ctx)}
-	// Check that the link's user may raise the fence, but only if the source is a flotilla cluster.
-	// At an etcd, the first copy has taken a snapshot. That needs the role root, which may raise
-	// the fence too.
+	// Check that the user as whom the link logs in may raise the fence. That is needed only if the
+	// source is a flotilla cluster. At an etcd, the first copy has taken a snapshot, which proves
+	// that the user has the role root, and root may raise the fence too.
 	if leaderStateOf(r.link()).Flotilla {
 		checks = append(checks, r.checkMayFence(ctx))
 	}
@@ -65,8 +68,9 @@ func (r *runner) serveAdvice(ctx context.Context, _ peerrpc.None) (notes []strin
 	return notes, nil
 }
 
-// checkLimits compares the source's limits on requests with those of this cluster's nodes. If the
-// source allows more, it also reads the copy, to tell whether clients have made use of that.
+// checkLimits compares the source's limits on requests with the lowest limits among this cluster's
+// nodes. If the source allows more, it also reads the copy, to tell whether clients have made use
+// of that.
 func (p *preflight) checkLimits(ctx context.Context) Check {
 	ours, err := p.m.node.LowestRequestLimits(ctx)
 	if err != nil {
@@ -93,13 +97,14 @@ func (p *preflight) checkLimits(ctx context.Context) Check {
 	if found == nil {
 		return passed("the source takes no larger requests or transactions than this cluster")
 	}
-	if !p.rehearsed { // otherwise a dry run of this switch has reported it
+	if !p.rehearsed { // rehearsed: an earlier dry run of the switch has done this
 		found = append(found, p.describeUse(ctx, ours))
 	}
 	return warned("%s", strings.Join(found, "; "))
 }
 
-// describeUse says whether the keys and the history of the copy have a write above the limits.
+// describeUse returns a phrase that says whether any write in the copy, including its history,
+// exceeds the limits.
 func (r *runner) describeUse(ctx context.Context, limits keyspaces.RequestLimits) string {
 	largest, err := r.m.node.LargestWrites(ctx, r.id)
 	switch {
@@ -112,8 +117,8 @@ func (r *runner) describeUse(ctx context.Context, limits keyspaces.RequestLimits
 		largest.PairBytes, largest.RevisionPuts, largest.RevisionBytes)
 }
 
-// sourceLimits returns the source's limit on the bytes of a request. It also returns the limit on
-// the operations of a transaction, which is exact only if it exceeds floor.
+// sourceLimits returns the source's limits on the bytes of a request and on the operations of a
+// transaction. The second is searched for only above floor. If it is lower, the result is floor.
 func (p *preflight) sourceLimits(ctx context.Context, floor int64) (bytes, ops int64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
@@ -121,8 +126,9 @@ func (p *preflight) sourceLimits(ctx context.Context, floor int64) (bytes, ops i
 	if err != nil {
 		return 0, 0, err
 	}
-	// TxnOps finds the limit by sending transactions. Do not send any to an old etcd that may be
-	// full, where they would raise the alarm NOSPACE.
+	// TxnOps finds the limit by sending transactions. Do not send any to an old etcd whose database
+	// has reached its quota, because they would raise the alarm NOSPACE there. If the quota is not
+	// known (0), assume the default.
 	if p.oldEtcd {
 		if space, err := p.source.Space(ctx); err != nil {
 			return bytes, 0, err
@@ -134,6 +140,7 @@ func (p *preflight) sourceLimits(ctx context.Context, floor int64) (bytes, ops i
 	return bytes, ops, err
 }
 
+// sizeOrMore formats a size that was measured exactly only up to limit.
 func sizeOrMore(size, limit int64) string {
 	if size > limit {
 		return "over " + textutil.FormatSize(limit)
@@ -141,6 +148,8 @@ func sizeOrMore(size, limit int64) string {
 	return textutil.FormatSize(size)
 }
 
+// checkQuota warns if the keyspace's quota is lower than the source's, or the two cannot be
+// compared.
 func (p *preflight) checkQuota(ctx context.Context) Check {
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
@@ -163,6 +172,7 @@ func (p *preflight) checkQuota(ctx context.Context) Check {
 	return passed("the keyspace's quota of %s is no less than the source's", ours)
 }
 
+// checkV2 warns if the source serves etcd's old API v2, which a keyspace does not have.
 func (p *preflight) checkV2(ctx context.Context) Check {
 	if !p.oldEtcd {
 		return passed("the source has no API v2")

@@ -9,22 +9,28 @@ import (
 	"flotilla"
 )
 
-// parentHash identifies the history that a piece of a backup continues, so that a restore notices
-// pieces of two different histories.
+// parentHash identifies the history that a part of a backup continues. Two diverging histories of a
+// keyspace can end up in one backup, and this hash lets a restore notice that it is about to
+// mix them.
 //
 // The backup of a keyspace consists of bases, which are full copies, and of the commands that
-// followed. Both are stored as compressed sections. A section's parent hash is the hash of the last
-// command in one log entry: the entry just before a section of commands, or the entry at which a
-// base was taken. A restore compares it with the end of what it has read before.
+// followed. Both are stored as compressed sections. Each section has a parent hash, which is the
+// hash of the last command in one log entry:
 //
-// The hash covers the command's index, term and data, which includes its time. So two histories
-// have equal hashes only before they diverge. The hash is zero, which means unknown, if the entry
-// has no command, if the entry had already left the log, or if version 0.3 wrote the section.
+//   - For a section with the commands of the entries 101 to 200, it is entry 100.
+//   - For a base that was taken at entry 100, it is entry 100 too.
+//
+// A restore compares a section's parent hash with the hash at the end of what it has read before.
+//
+// The hash covers the command's index, term and data, and the data includes a timestamp. So two
+// histories have equal hashes only before they diverge. The zero hash means unknown. It occurs if
+// the entry has no command, if the entry had already been removed from the log, or if version 0.3
+// wrote the section.
 type parentHash [16]byte
 
-// parentHashHeader begins a skippable zstd frame that holds a parent hash. It is the magic number
-// of such a frame, and the length 16. Decoders ignore such frames, so version 0.3 can read sections
-// that have one.
+// parentHashHeader begins a skippable zstd frame that holds a parent hash. It consists of the magic
+// number of such a frame, and the length 16. Decoders ignore such frames, so version 0.3 can read
+// sections that have one.
 const parentHashHeader = "\x50\x2a\x4d\x18\x10\x00\x00\x00"
 
 // parentHashOf returns the hash of c. A command with index 0 stands for none, and has the
@@ -39,7 +45,7 @@ func parentHashOf(c flotilla.Command) parentHash {
 	return parentHash(h.Sum(nil))
 }
 
-// parentHashAt returns the parent hash of an entry in the local log.
+// parentHashAt returns the hash of the last command in the entry at index of group g's local log.
 func (s *Shipper) parentHashAt(g flotilla.GroupID, index flotilla.Index) parentHash {
 	// Read the one entry in (index-1, index]. After an error there is no command, and the hash
 	// is zero.
@@ -76,6 +82,8 @@ type sectionContent struct {
 	parentHash parentHash
 }
 
+// parentHashIn returns the parent hash of content if that is a sectionContent, and otherwise the
+// zero hash.
 func parentHashIn(content io.Reader) parentHash {
 	hash, _ := content.(sectionContent)
 	return hash.parentHash

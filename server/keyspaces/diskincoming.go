@@ -28,9 +28,10 @@ const (
 	// package is not told when a transfer is abandoned.
 	diskReservationTTL = 20 * time.Second
 	minTransferRate    = 8 << 20
-	// reclaimPeriod is how long a node frees whatever space it can after it has refused a snapshot.
+	// reclaimPeriod is how long a node keeps freeing all the space that it can, after it has
+	// refused a snapshot.
 	reclaimPeriod = 15 * time.Second
-	// importSpaceTimeout is how long an import waits for the space of a node.
+	// importSpaceTimeout is how long an import waits for the nodes to report their free space.
 	importSpaceTimeout = 2 * time.Second
 )
 
@@ -42,9 +43,9 @@ const (
 // the size of the file, and reserves space for the snapshot and the file. The reservation ends when
 // the file is built, or when it expires.
 //
-// It would not do to check each snapshot alone against the free space. A node that has lost all its
-// files receives many snapshots together. They could fill the disk, and leave no space to build a
-// file from any of them.
+// It is not enough to compare each snapshot separately with the free space. A node that has lost
+// all its files receives many snapshots together. They could fill the disk, and leave no space to
+// build a file from any of them.
 type incomingSnapshots struct {
 	mu       sync.Mutex
 	reserved map[flotilla.GroupID]diskReservation
@@ -92,7 +93,7 @@ func (in *incomingSnapshots) admit(dir string, volumes []volume, g flotilla.Grou
 	return nil
 }
 
-// releaseBuilt ends the reservations of the replicas that have their file.
+// releaseBuilt ends the reservations for which built reports that the replica has built its file.
 func (in *incomingSnapshots) releaseBuilt(built func(flotilla.GroupID, diskReservation) bool) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -105,14 +106,15 @@ func (in *incomingSnapshots) refusedRecently() bool {
 	return time.Since(in.refused) < reclaimPeriod
 }
 
-// AdmitReplica fails unless this node can store a snapshot of size bytes, and a file of that size.
+// AdmitReplica fails unless this node has space for a snapshot of size bytes, and also for a
+// keyspace's file of the same size.
 func (n *Node) AdmitReplica(size int64) error {
 	volumes, err := volumesOf(n.tempFiles.dir, n.freeSpace)
 	if err != nil {
 		return err
 	}
-	// This is only a check. The reservation goes into a throwaway set, so it holds no space and
-	// ignores the snapshots that are being received. newKeyspace is a placeholder for the
+	// This is only a check. The reservation goes into a temporary incomingSnapshots, so it holds no
+	// space and ignores the snapshots that are being received. newKeyspace is a placeholder for the
 	// group's id.
 	return new(incomingSnapshots).admit(n.tempFiles.dir, volumes, newKeyspace, diskReservation{
 		Footprint: mvcc.Footprint{Size: size, File: size},
@@ -139,9 +141,10 @@ func (n *Node) AdmitSnapshot(g flotilla.GroupID, at flotilla.Index, size int64) 
 		return err
 	}
 
-	// Assume at first that the file is as large as the snapshot. That estimate is good enough if
-	// even the worst case fits on the volume that holds the keyspaces' files (v.files). The worst
-	// case is the snapshot, the largest possible build, and the margin snapshotReserve.
+	// Assume at first that the file is as large as the snapshot. An error in that estimate does no
+	// harm if even the worst case fits on the volume that holds the keyspaces' files (v.files). The
+	// worst case is the snapshot, plus the largest possible build, plus the space that snapshots
+	// must leave free (snapshotReserve).
 	footprint := mvcc.Footprint{Size: size, File: size}
 	lacksWorstCase := func(v volume) bool {
 		return v.files && v.free < snapshotReserve+size+maxBuildFactor*size
@@ -154,11 +157,11 @@ func (n *Node) AdmitSnapshot(g flotilla.GroupID, at flotilla.Index, size int64) 
 			return id == n.host.NodeID()
 		})
 		addKeyIndex := func(_ flotilla.NodeID, indexBytes uint64) (done bool) {
-			// Do not believe more than the worst case allows. The key index is on disk twice during
-			// the build, so it is at most half of that.
+			// Cap the peer's answer at the worst case. The key index is on disk twice during the
+			// build, so it can be at most half of maxBuildFactor times the snapshot.
 			footprint.Index = int64(min(indexBytes, uint64(maxBuildFactor/2*size)))
 			footprint.File += footprint.Index
-			// Stop at the first peer that has a key index.
+			// Stop at the first peer that reports a size.
 			return indexBytes > 0
 		}
 		askUntil(n.ctx, n.host, indexService, peers, g, 2*surveyTimeout, addKeyIndex)
@@ -167,8 +170,8 @@ func (n *Node) AdmitSnapshot(g flotilla.GroupID, at flotilla.Index, size int64) 
 }
 
 // Advance adds an entry without effect to the log of keyspace g, and waits until it is applied
-// here. The host calls it to free disk space. It can get rid of a snapshot that it has received
-// only after the replica has moved past that snapshot's index.
+// here. The host calls it to free disk space, because the host can delete a snapshot that it has
+// received only after the replica has moved past that snapshot's index.
 func (n *Node) Advance(ctx context.Context, g flotilla.GroupID) (err error) {
 	defer n.guard.Recover(g, "freeing disk space", &err)
 	if !n.hasHost.Load() {
@@ -178,7 +181,8 @@ func (n *Node) Advance(ctx context.Context, g flotilla.GroupID) (err error) {
 	return err
 }
 
-// serveIndex tells a peer how many bytes the key index takes in the file of the local replica.
+// serveIndex handles indexService. It tells a peer how many bytes the key index takes in the file
+// of the local replica.
 func (n *Node) serveIndex(ctx context.Context, _ flotilla.NodeID, g flotilla.GroupID) (uint64, error) {
 	m, err := n.localMachine(ctx, g)
 	if err != nil {
@@ -188,8 +192,8 @@ func (n *Node) serveIndex(ctx context.Context, _ flotilla.NodeID, g flotilla.Gro
 }
 
 // withSpaceCheck wraps produce, which writes the state of a new keyspace for an import. While the
-// state is written, the wrapper estimates the size of the file that it will make. Afterwards it
-// fails unless the nodes have space for the keyspace.
+// state is written, the wrapper estimates the size of the keyspace's file that will be built from
+// it. Afterwards it fails unless the nodes have space for the keyspace.
 func (disk *diskSpace) withSpaceCheck(produce producer) producer {
 	return func(ctx context.Context, w io.Writer) (summary etcdfile.Summary, _ error) {
 		fileBytes, err := filesize.OfState(func(measured io.Writer) (err error) {
@@ -204,8 +208,9 @@ func (disk *diskSpace) withSpaceCheck(produce producer) producer {
 }
 
 // admitImport fails unless every node that answers has space for a new keyspace: for its snapshot,
-// its file and one more copy of the file. Any node may get a replica, and an import ends only when
-// all replicas have the data. This node has stored the snapshot already.
+// its file and one more copy of the file. All nodes are checked because any of them may get a
+// replica, and an import ends only when all replicas have the data. A node's headroom is the disk
+// space that keyspaces may still use there.
 func (disk *diskSpace) admitImport(ctx context.Context, f mvcc.Footprint) error {
 	ctx, cancel := context.WithTimeout(ctx, importSpaceTimeout)
 	defer cancel()
@@ -213,7 +218,8 @@ func (disk *diskSpace) admitImport(ctx context.Context, f mvcc.Footprint) error 
 	nodes := disk.nodes()
 	reports := headroomService.Gather(ctx, disk.node.host, nodes, peerrpc.None{})
 	for _, id := range nodes {
-		// The file and one copy of it. The other nodes also have yet to receive the snapshot.
+		// Each node needs the file and one copy of it. This node has stored the snapshot already,
+		// and the others have yet to receive it.
 		need := 2 * f.File
 		if id != disk.node.host.NodeID() {
 			need += f.Size

@@ -10,14 +10,18 @@ import (
 	"google.golang.org/grpc"
 )
 
-// Lease is a lease of the source, with its times in seconds. If Granted is 0, it does not exist.
+// Lease is a lease of the source, the cluster that a keyspace follows. Granted is its full time to
+// live, and Remaining is what is left of that, both in seconds. If Granted is 0, the lease does
+// not exist.
 type Lease struct{ ID, Granted, Remaining int64 }
 
-// Leases returns the ids of all leases in rising order. A member of the source lists them from its
-// own state, which may be stale. So Leases first makes a linearizable read at the same member, and
-// returns the revision of that read. The list is at least as new as that revision.
+// Leases returns the ids of all leases in rising order. A member (one server of the source) lists
+// them from its own state, which may be stale. So Leases first makes a linearizable read at the
+// same member, and returns the revision of that read. The list is at least as new as that revision.
 func (c *Client) Leases(ctx context.Context) (ids []int64, revision int64, err error) {
 	var list pb.LeaseLeasesResponse
+	// do calls the function with a session at one member, and again at another if that member
+	// fails. The list may be long, so it gets the longer transferTimeout.
 	err = c.do(ctx, func(s *session) (err error) {
 		revision, err = s.revision(ctx)
 		if err != nil {
@@ -35,7 +39,7 @@ func (c *Client) Leases(ctx context.Context) (ids []int64, revision int64, err e
 	return ids, revision, nil
 }
 
-// TimeToLive returns the leases in the order of ids.
+// TimeToLive returns the present state of each lease, in the order of ids.
 func (c *Client) TimeToLive(ctx context.Context, ids ...int64) ([]Lease, error) {
 	leases := make([]Lease, len(ids))
 	return leases, inParallel(ctx, len(ids), func(ctx context.Context, i int) error {
@@ -51,9 +55,9 @@ func (c *Client) TimeToLive(ctx context.Context, ids ...int64) ([]Lease, error) 
 	})
 }
 
-// Renew restarts the time of the leases, and returns their TTLs in the order of ids. The TTL is 0
-// for a lease that is gone. etcd serves the keep-alives of one stream one after the other, so Renew
-// spreads many leases over several streams.
+// Renew renews the leases, and returns their new TTLs in the order of ids. The TTL is 0 for a lease
+// that is gone. etcd serves the keep-alives of one stream one after the other, so Renew spreads
+// many leases over several streams.
 func (c *Client) Renew(ctx context.Context, ids ...int64) (ttls []int64, err error) {
 	ttls = make([]int64, len(ids))
 	batches := slices.Collect(slices.Chunk(ids, renewalsPerStream))
@@ -65,8 +69,8 @@ func (c *Client) Renew(ctx context.Context, ids ...int64) (ttls []int64, err err
 }
 
 // renew renews the leases ids on one stream to one member, and puts their TTLs into ttls. It first
-// confirms with a read that the member works, because a failed read can safely be repeated at
-// another member.
+// confirms with a read that the member works. A bad member is thus found by a request that can
+// safely be repeated at another member.
 func (s *session) renew(ctx context.Context, ids, ttls []int64) error {
 	if err := s.confirm(ctx); err != nil {
 		return err
@@ -87,7 +91,7 @@ func (s *session) renew(ctx context.Context, ids, ttls []int64) error {
 	}
 	defer st.close()
 
-	_ = st.grpc.CloseSend() // it returns no error
+	_ = st.grpc.CloseSend() // CloseSend always returns nil
 	var r pb.LeaseKeepAliveResponse
 	for i, id := range ids {
 		if err := st.expect(&r, s.timeout); err != nil {

@@ -14,16 +14,31 @@ import (
 	"flotilla/raft/wire"
 )
 
-// call sends a command within the timeout of one request.
+// This file makes the plan of a recovery, which brings a cluster back after it has permanently lost
+// the nodes r.lost.Nodes. The remaining nodes are the survivors. A run r is one such recovery, and
+// r.request has the operator's options. The plan is stored in the Result that r embeds:
+//
+//   - r.Recovery is the plan for group 0, which holds the catalog. r.Done says that group 0 needs
+//     nothing more.
+//   - r.Groups has an entry for each data group that must be recovered. Its From says from where:
+//     the survivors, the backup, or nowhere. Its Problem, if not empty, says why that is
+//     impossible. Its Done says that the group is back.
+//   - r.Finalizes says that the recovery must raise the cluster's upgrade level.
+//   - r.note adds a remark for the operator.
+//
+// The nodes compute most of the plan. The functions here ask for it and complete it.
+
+// call sends an administrative command to the cluster, with the timeout for one request.
 func call[Request, Reply any](ctx context.Context, r *run, op ops.Command[Request, Reply], q Request) (Reply, error) {
 	ctx, cancel := r.bounded(ctx)
 	defer cancel()
 	return op.Call(ctx, r.cluster, q)
 }
 
-// whileListing repeats a request for as long as a node says that it is still listing the backup,
-// and has got further within the timeout. request returns how many objects that node has listed,
-// or 0 if it is done.
+// whileListing repeats a request for as long as the node answers that it is still listing the
+// backup. request returns how many objects the node has listed so far, or 0 once it is done.
+// whileListing gives up if that count has not risen within timeout. It also reports the count to
+// the progress display in ctx.
 func whileListing(ctx context.Context, timeout time.Duration, request func() (listed uint64, _ error)) error {
 	var most uint64
 	for progressed := time.Now(); ; {
@@ -38,17 +53,18 @@ func whileListing(ctx context.Context, timeout time.Duration, request func() (li
 	}
 }
 
-// plan fills the result with what the recovery would do. It changes nothing.
+// plan fills r's Result with what the recovery would do. It changes nothing in the cluster.
 func (r *run) plan(ctx context.Context) (err error) {
 	if len(r.lost.Nodes) == 0 {
-		// No node is to be removed, so group 0 needs no recovery. Only data groups may.
+		// No node is to be removed, so group 0 needs no recovery. Data groups may still need one.
 		r.Done, r.KeptQuorum = true, true
 		return r.planGroups(ctx)
 	}
 
 	r.Recovery, err = call(ctx, r, ops.PlanRecovery, r.lost)
-	// WithQuorum lets a recovery go on although group 0 has its quorum. Nodes of version 0.4 reject
-	// that field, so try without it. If the usage error has another cause, it comes again.
+	// The field WithQuorum asks the nodes to plan a recovery even if group 0 has its quorum. Nodes
+	// of version 0.4 reject that field with a usage error, so try again without it. If the error
+	// had another cause, the second call returns it too.
 	if errors.Is(err, client.ErrUsage) {
 		r.lost.WithQuorum = false
 		r.Recovery, err = call(ctx, r, ops.PlanRecovery, r.lost)
@@ -62,8 +78,9 @@ func (r *run) plan(ctx context.Context) (err error) {
 	return r.planGroups(ctx)
 }
 
-// leaveGroups gives a Problem to each data group without a quorum. It is for nodes of version 0.4,
-// which recover only group 0.
+// leaveGroups lists each data group without a quorum as one that this run cannot recover, with a
+// Problem that says what to do instead. It is used if the nodes run version 0.4, which can recover
+// only group 0.
 func (r *run) leaveGroups() {
 	r.Groups = nil
 	for _, g := range r.WithoutQuorum {
@@ -100,6 +117,7 @@ func (r *run) planGroups(ctx context.Context) error {
 		}
 
 		groups = append(groups, page.Groups...)
+		// These are keyspaces that the backup has and the recovered catalog has lost.
 		for _, g := range page.OnlyInBackup {
 			g.From = ops.FromBackup
 			if r.request.WithoutBackup {
@@ -134,9 +152,10 @@ func (r *run) planGroups(ctx context.Context) error {
 	return r.planUndrain(ctx)
 }
 
-// planUndrain plans to end the drains of the survivors if groups have to be created, and every
-// survivor is draining or leaving. Such nodes take no new replicas, so the groups would have
-// nowhere to go.
+// planUndrain handles the case that groups have to be created anew, but no survivor is active. A
+// node that is draining or leaving takes no new replicas, so the groups would have nowhere to go.
+// planUndrain then lists those survivors in r.drained, so that the recovery makes them
+// active again.
 func (r *run) planUndrain(ctx context.Context) error {
 	r.drained = nil
 	if len(r.from(ops.FromBackup))+len(r.from(ops.FromEmpty)) == 0 {
@@ -154,6 +173,7 @@ func (r *run) planUndrain(ctx context.Context) error {
 	for _, n := range st.Nodes {
 		switch {
 		case slices.Contains(r.lost.Nodes, n.ID):
+			// A lost node is no survivor.
 		case n.State == catalog.NodeActive.String():
 			return nil
 		case n.State == catalog.NodeDraining.String(), n.State == catalog.NodeLeaving.String():
@@ -171,8 +191,9 @@ func (r *run) planUndrain(ctx context.Context) error {
 	return nil
 }
 
-// checkBackup has the Backup verify that it can restore the groups that are planned to come
-// from it.
+// checkBackup has r.request.Backup verify that it can restore the groups that are planned to come
+// from the backup. Check sets Problem in those that it cannot restore. It sets Done in those that
+// need nothing, which are then dropped from the plan.
 func (r *run) checkBackup(ctx context.Context) error {
 	groups := r.from(ops.FromBackup)
 	if r.request.Backup == nil {
@@ -184,13 +205,15 @@ func (r *run) checkBackup(ctx context.Context) error {
 	plan, err := r.request.Backup.Check(ctx, groups)
 	r.note(plan.Notes...)
 	r.noteFailure(plan.Failure)
+	// Restricts says that the backup has a limit on access, such as a revocation, which the catalog
+	// has lost and the recovery must repeat.
 	r.restricts = plan.Restricts
 	r.Groups = slices.DeleteFunc(r.Groups, func(g ops.GroupRecovery) bool { return g.Done })
 	return err
 }
 
-// from returns the groups that have yet to come back from source, which is a constant such as
-// ops.FromBackup, and have no problem.
+// from returns the groups that are still to be recovered from source and have no Problem. source is
+// a constant such as ops.FromBackup.
 func (r *run) from(source string) (groups []*ops.GroupRecovery) {
 	for i := range r.Groups {
 		if g := &r.Groups[i]; g.From == source && !g.Done && g.Problem == "" {
@@ -200,8 +223,9 @@ func (r *run) from(source string) (groups []*ops.GroupRecovery) {
 	return groups
 }
 
-// checkReadable returns an error if groups need a recovery and the backup cannot be read, since it
-// may have later writes than the survivors. WithoutBackup accepts that loss.
+// checkReadable returns an error if groups need a recovery and the backup cannot be read, because
+// the backup may have later writes than the survivors. With WithoutBackup, the operator accepts the
+// loss of such writes.
 func (r *run) checkReadable() error {
 	if r.BackupError == "" || r.request.WithoutBackup || len(r.Groups) == 0 {
 		return nil

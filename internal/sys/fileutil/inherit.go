@@ -12,20 +12,24 @@ import (
 	"syscall"
 )
 
-// What root creates through this file gets the user and the group of the directory that it is
-// created in. Otherwise a service could not read the certificate or the restored data that root has
-// put into its directory. For every other user, these functions are those of package os.
+// The functions in this file create files and directories as package os does, with one difference.
+// If the process runs as root, what it creates is "given away": it gets the user and group of the
+// directory in which it is created. Otherwise a service that runs as its own user could not read a
+// certificate, or restored data, that root has put into its directory.
 //
-// That user may rename and link things in the directory meanwhile. So these rules hold:
-//   - Only a file that the call has created is given away, and through its open descriptor.
-//   - It is created through the descriptor of the directory whose owner it gets.
-//   - Nothing is given away in a directory that anybody can write to, such as /tmp, nor below an
-//     entry that another user has put there. That user may only have guessed the name.
+// The directory's owner can rename and link things in it at any time, and must not be able to trick
+// root into giving away some other file. So these rules hold:
+//   - Only a file that this very call has created is given away, and through its open descriptor
+//     rather than by its name.
+//   - The file is created through the open descriptor of the directory whose owner it gets.
+//   - Nothing is given away in a public directory, which is one that anybody can write to, such as
+//     /tmp. Nor is anything given away below an entry that a user other than root has in a public
+//     directory. That user may have guessed the name that root would use, and created it first.
 
 // maxLinks bounds the symbolic links that are followed in one path, as the kernel does.
 const maxLinks = 40
 
-// OpenFile is os.OpenFile, but a file that root creates gets the owner of its directory.
+// OpenFile is like os.OpenFile, but a file that root creates gets the owner of its directory.
 func OpenFile(path string, flag int, mode fs.FileMode) (*os.File, error) {
 	if flag&os.O_CREATE == 0 {
 		return os.OpenFile(path, flag, mode)
@@ -36,6 +40,8 @@ func OpenFile(path string, flag int, mode fs.FileMode) (*os.File, error) {
 	}
 	defer dir.Close()
 
+	// O_EXCL proves that this call has created the file. If the file exists already, open it
+	// normally, and leave its owner alone.
 	f, err := dir.OpenFile(name, flag|os.O_EXCL, mode)
 	if errors.Is(err, fs.ErrExist) && flag&os.O_EXCL == 0 {
 		return os.OpenFile(path, flag, mode)
@@ -49,8 +55,8 @@ func OpenFile(path string, flag int, mode fs.FileMode) (*os.File, error) {
 	return f, nil
 }
 
-// CreateTemp creates a file in dir, mode 0600, whose name is prefix and a random number. Its owner
-// is as with OpenFile.
+// CreateTemp creates a file in dir with mode 0600, whose name is prefix followed by a random
+// number. It gets its owner as in OpenFile.
 func CreateTemp(dir, prefix string) (*os.File, error) {
 	for {
 		path := filepath.Join(dir, prefix+strconv.FormatUint(uint64(rand.Uint32()), 10))
@@ -61,7 +67,8 @@ func CreateTemp(dir, prefix string) (*os.File, error) {
 	}
 }
 
-// Mkdir is os.Mkdir with mode 0700, but a directory that root creates gets the owner of its parent.
+// Mkdir is like os.Mkdir with mode 0700, but a directory that root creates gets the owner of
+// its parent.
 func Mkdir(path string) error {
 	parent, name := openForeignDir(path)
 	if parent == nil {
@@ -74,7 +81,7 @@ func Mkdir(path string) error {
 	return parent.giveNewDir(name)
 }
 
-// MkdirAll is like os.MkdirAll with mode 0700. Each owner is as with Mkdir.
+// MkdirAll is like os.MkdirAll with mode 0700. Each new directory gets its owner as in Mkdir.
 func MkdirAll(path string) error {
 	_, err := os.Stat(path)
 	if parent, _ := split(path); errors.Is(err, fs.ErrNotExist) && parent != path {
@@ -85,11 +92,11 @@ func MkdirAll(path string) error {
 			return err
 		}
 	}
-	return os.MkdirAll(path, 0o700) // it exists, and this says whether it is a directory
+	return os.MkdirAll(path, 0o700) // path exists; this fails if it is no directory
 }
 
-// CheckOwner fails if this process is root, and the file at path has another user than its
-// directory. It is for a caller that must not go on if root could not give a file away.
+// CheckOwner fails if this process is root, and the file at path belongs to another user than its
+// directory does. It is for a caller that must not go on if root could not give a file away.
 func CheckOwner(path string) error {
 	if os.Geteuid() != 0 {
 		return nil
@@ -105,21 +112,23 @@ func CheckOwner(path string) error {
 	return nil
 }
 
-// foreignDir is an open directory whose owner gets what root creates in it.
+// foreignDir is an open directory that belongs to a user other than root. What root creates in it
+// is given to owner.
 type foreignDir struct {
 	*os.Root
 	owner account
 }
 
-// openForeignDir opens the directory of path, and returns the last element of path. The directory
-// is nil if nothing is to be given away there, or if it cannot be opened. The caller then uses
-// package os, which reports any error.
+// openForeignDir opens the directory that contains path, and returns it with the last element of
+// path. It returns a nil directory if nothing is to be given away there, or if the directory cannot
+// be opened. The caller then uses package os, which reports any error.
 func openForeignDir(path string) (_ *foreignDir, name string) {
 	if os.Geteuid() != 0 {
 		return nil, ""
 	}
 	dir, name := split(path)
 	info, err := os.Stat(dir)
+	// User 0 is root itself, and -1 means that this system has no numeric owners.
 	if err != nil || ownerOf(info).user <= 0 || isPublic(info) {
 		return nil, ""
 	}
@@ -128,15 +137,18 @@ func openForeignDir(path string) (_ *foreignDir, name string) {
 	if err != nil {
 		return nil, ""
 	}
+	// Check that the opened directory is the one that was just examined, and that its path obeys
+	// the last rule above.
 	if opened, err := root.Stat("."); err != nil || !os.SameFile(info, opened) || !isPrivatePath(dir, info) {
-		_ = root.Close() // it was only read
+		_ = root.Close() // nothing was written, so an error does not matter
 		return nil, ""
 	}
 	return &foreignDir{root, ownerOf(info)}, name
 }
 
-// give hands f to the directory's owner. If root may not do that, f stays root's: a container may
-// lack the capability or the user, and a file system may have no owners.
+// give makes the directory's owner the owner of f. If root is not able to do that, f stays root's,
+// and that is no error. In a container, root may lack the capability or the user may not exist, and
+// some file systems have no owners.
 func (d *foreignDir) give(f *os.File) error {
 	err := f.Chown(d.owner.user, d.owner.group)
 	if errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) {
@@ -145,9 +157,10 @@ func (d *foreignDir) give(f *os.File) error {
 	return err
 }
 
-// giveNewDir gives away the directory that was just created as name. No call both creates and opens
-// a directory, so something else may have that name by now. It is given away only if it is empty,
-// and no link: the owner could have made such a directory too.
+// giveNewDir gives away the directory that was just created as name. No system call both creates
+// and opens a directory, so something else may have been put under that name by now. Therefore the
+// name must be an empty directory, and not a symbolic link. Giving that away is harmless even if it
+// is not the new one, because the owner could have created an empty directory anyway.
 func (d *foreignDir) giveNewDir(name string) error {
 	entry, err := d.Lstat(name)
 	if err != nil {
@@ -172,8 +185,8 @@ func (d *foreignDir) giveNewDir(name string) error {
 // isPublic reports whether anybody can create entries in a directory.
 func isPublic(dir fs.FileInfo) bool { return dir.Mode().Perm()&0o002 != 0 }
 
-// isPrivatePath reports whether path leads to dir without passing an entry that a user other than
-// root has in a public directory.
+// isPrivatePath reports whether path leads to dir, and passes no entry that lies in a public
+// directory and belongs to a user other than root.
 func isPrivatePath(path string, dir fs.FileInfo) bool {
 	links := maxLinks
 	if MakeAbs(&path) != nil || !hasPrivateEntries(filepath.Clean(path), &links) {
@@ -183,8 +196,9 @@ func isPrivatePath(path string, dir fs.FileInfo) bool {
 	return err == nil && os.SameFile(found, dir)
 }
 
-// hasPrivateEntries checks each element of a clean and absolute path for isPrivatePath, and the
-// targets of those that are links. links is how many more it may follow.
+// hasPrivateEntries does the check of isPrivatePath for each element of a clean and absolute path.
+// If an element is a symbolic link, it also checks the link's target. *links is how many more links
+// it may follow.
 func hasPrivateEntries(path string, links *int) bool {
 	for parent := filepath.Dir(path); parent != path; path, parent = parent, filepath.Dir(parent) {
 		entry, errEntry := os.Lstat(path)
@@ -209,8 +223,8 @@ func hasPrivateEntries(path string, links *int) bool {
 	return true
 }
 
-// split returns the directory and the last element of path. Unlike filepath.Dir it leaves ".."
-// alone, whose meaning depends on links.
+// split returns the directory and the last element of path. Unlike filepath.Dir, it does not
+// resolve "..", whose meaning depends on symbolic links.
 func split(path string) (dir, name string) {
 	for len(path) > 1 && os.IsPathSeparator(path[len(path)-1]) {
 		path = path[:len(path)-1]
@@ -222,7 +236,8 @@ func split(path string) (dir, name string) {
 	return dir, name
 }
 
-// withPath words an error of os.Root as package os would, with the whole path.
+// withPath rewrites an error of os.Root, which names only the last element, into the form that
+// package os gives, with the whole path.
 func withPath(err error, op, path string) error {
 	if e, ok := errors.AsType[*fs.PathError](err); ok {
 		return &fs.PathError{Op: op, Path: path, Err: e.Err}

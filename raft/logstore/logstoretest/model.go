@@ -14,8 +14,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Model is a naive reference store: each log is a map from index to entry. It also generates random
-// batches, which depend only on the seed.
+// Model is a naive implementation of the log store, with which tests compare the real one. Each
+// group's log is a map from index to entry. A test calls Batch for a random batch of updates,
+// commits that batch to the real store, and then calls Diff. The batches depend only on the seed.
+//
+// An update (wire.LogUpdate) concerns one group. It drops the group, or does any of the following,
+// in this order:
+//
+//  1. Create makes an empty log.
+//  2. SetHardState stores the term, the vote and the commit index, which never falls.
+//  3. ResetTo discards the log, which then begins after that index, as after a snapshot.
+//  4. Entries are appended. They replace all entries from their first index on.
+//  5. SetMembership stores the membership.
+//  6. CompactTo discards the entries up to that index.
 type Model struct {
 	rng    *rand.Rand
 	groups map[wire.GroupID]*modelGroup
@@ -24,6 +35,8 @@ type Model struct {
 	term wire.Term
 }
 
+// modelGroup is one group's log. It has the entries from first to last, and is empty if last is
+// below first. prevTerm is the term of the entry before first.
 type modelGroup struct {
 	hard        wire.HardState
 	membership  wire.Membership
@@ -88,7 +101,8 @@ func (m *Model) Apply(u wire.LogUpdate) {
 	}
 }
 
-// Batch draws a legal batch over at most `groups` groups and applies it to the model.
+// Batch returns a random, legal batch of updates, and applies it to the model. The ids of its
+// groups are below groups.
 func (m *Model) Batch(groups int) []wire.LogUpdate {
 	var batch []wire.LogUpdate
 	for range 1 + m.rng.IntN(groups) {
@@ -99,8 +113,8 @@ func (m *Model) Batch(groups int) []wire.LogUpdate {
 	return batch
 }
 
-// update draws a legal update of group id, without applying it. Each part of an update has a
-// probability of its own; IntN(n) == 0 stands for one time in n.
+// update returns a random, legal update of group id, without applying it. Each part of an update
+// has a probability of its own; IntN(n) == 0 stands for one time in n.
 func (m *Model) update(id wire.GroupID) wire.LogUpdate {
 	u := wire.LogUpdate{Group: id}
 	g := m.groups[id]
@@ -155,8 +169,8 @@ func (m *Model) reset(u *wire.LogUpdate, g *modelGroup) {
 	g.last = u.ResetTo
 }
 
-// entries puts entries into u: mostly after the last one, sometimes in place of some that are not
-// committed.
+// entries adds random entries to u. They mostly follow the last entry, but sometimes replace
+// entries that are not committed.
 func (m *Model) entries(u *wire.LogUpdate, g *modelGroup) {
 	from := g.last + 1
 	// lo is the first entry that is not committed. Replacing entries takes a new term.
@@ -192,12 +206,14 @@ func (m *Model) entries(u *wire.LogUpdate, g *modelGroup) {
 	g.last = u.Entries[len(u.Entries)-1].Index
 }
 
-// membership draws a well-formed membership of the nodes 1 to 8.
+// membership returns a random, well-formed membership of the nodes 1 to 8.
 func (m *Model) membership(index wire.Index) wire.Membership {
 	var ms wire.Membership
 	ms.Index = index
-	// Each node draws one of the first kinds cases below. Case 2 leaves it out, and cases 3 to 5
-	// make it an outgoing voter.
+	// Node 1 always votes. Each other node gets a random role, a number below kinds: 0 is a voter,
+	// 1 a learner, and 2 no member. The roles 3 to 5 occur only in a joint configuration, in which
+	// the node is one of the old (Outgoing) voters. It then stays a voter (3), leaves (4), or
+	// becomes a learner (5).
 	kinds := 3
 	ms.Voters = []wire.NodeID{1}
 	if m.rng.IntN(2) == 0 {
@@ -234,7 +250,8 @@ func (g *modelGroup) state(id wire.GroupID) wire.GroupState {
 	}
 }
 
-// read returns what Store.Entries should return.
+// read returns what Store.Entries should return: the entries in [lo, hi) that fit into maxBytes,
+// but always the first.
 func (g *modelGroup) read(lo, hi wire.Index, maxBytes int) []wire.Entry {
 	var es []wire.Entry
 	sum := 0
@@ -280,7 +297,7 @@ func (m *Model) Diff(s Store, skip func(wire.GroupState) bool) error {
 	return nil
 }
 
-// Strict makes Diff skip no group.
+// Strict is the argument for Diff that skips no group.
 func Strict(wire.GroupState) bool { return false }
 
 // compare is like Diff, but fails the test on a difference.
@@ -305,7 +322,7 @@ func (m *Model) compareLog(s Store, id wire.GroupID, g *modelGroup) error {
 	return nil
 }
 
-// compareSome reads a random range of a random group.
+// compareSome compares a random range of a random group's log with the model.
 func (m *Model) compareSome(t testing.TB, s Store) {
 	t.Helper()
 	ids := slices.Sorted(maps.Keys(m.groups))
@@ -329,8 +346,8 @@ func (m *Model) compareSome(t testing.TB, s Store) {
 	}
 }
 
-// sameEntries reports the first difference; go-cmp takes minutes over two long slices of large
-// entries.
+// sameEntries returns an error for the first difference. It does not use go-cmp, which takes
+// minutes for two long slices of large entries.
 func sameEntries(want, got []wire.Entry) error {
 	if len(got) != len(want) {
 		return fmt.Errorf("%d entries, want %d", len(got), len(want))

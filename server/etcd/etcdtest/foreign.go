@@ -20,7 +20,8 @@ import (
 	"flotilla"
 )
 
-// Authority is a CA that has nothing to do with the cluster, as a tenant would bring one.
+// Authority is a CA for tests that is independent of the cluster's own CA. It stands for a CA that
+// a tenant brings, and that the tenant's keyspace can be told to trust (Cluster.Trust).
 type Authority struct {
 	Certificate *x509.Certificate
 
@@ -30,14 +31,14 @@ type Authority struct {
 	chain [][]byte
 }
 
-// NewAuthority returns a root with this common name.
+// NewAuthority returns a new root CA with the given common name.
 func NewAuthority(t testing.TB, name string) *Authority {
 	t.Helper()
 	return (&Authority{t: t}).Intermediate(name)
 }
 
-// Intermediate returns a CA that a has signed. If a has no certificate yet, as in NewAuthority, the
-// new CA signs itself and is a root.
+// Intermediate returns a new CA that is signed by a. If a has no certificate yet, as in
+// NewAuthority, the new CA signs itself and is a root.
 func (a *Authority) Intermediate(name string) *Authority {
 	a.t.Helper()
 	cert := a.Issue(name, func(c *x509.Certificate) {
@@ -53,8 +54,9 @@ func (a *Authority) Intermediate(name string) *Authority {
 	return below
 }
 
-// Issue returns a certificate that has only a common name, unless edits add more. It comes with its
-// intermediates.
+// Issue returns a new certificate that is signed by a, together with its key and the intermediate
+// certificates. Its subject has only commonName. Each of edits may change the certificate before it
+// is signed.
 func (a *Authority) Issue(commonName string, edits ...func(*x509.Certificate)) tls.Certificate {
 	a.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -116,7 +118,7 @@ func (c *Cluster) AnonymousTLS() *tls.Config {
 	return &tls.Config{RootCAs: roots}
 }
 
-// ForeignTLS returns the configuration of a client with a new certificate of ca.
+// ForeignTLS returns the configuration of a client with a new certificate that ca has issued.
 func (c *Cluster) ForeignTLS(ca *Authority, commonName string, edits ...func(*x509.Certificate)) *tls.Config {
 	c.t.Helper()
 	conf := c.AnonymousTLS()
@@ -124,7 +126,7 @@ func (c *Cluster) ForeignTLS(ca *Authority, commonName string, edits ...func(*x5
 	return conf
 }
 
-// WithTLS is the option of Dial for a client with this configuration.
+// WithTLS returns the option for Dial that makes a client use this configuration.
 func WithTLS(conf *tls.Config) grpc.DialOption {
 	return grpc.WithTransportCredentials(credentials.NewTLS(conf))
 }
@@ -137,7 +139,7 @@ func (c *Cluster) Trust(keyspace string, ca *Authority) {
 	})
 }
 
-// Distrust revokes all trust of a keyspace.
+// Distrust makes a keyspace stop trusting all CAs that Trust has added.
 func (c *Cluster) Distrust(keyspace string) {
 	c.t.Helper()
 	c.changeAccess(keyspace, func(ctx context.Context, a *flotilla.Admin) error {
@@ -153,13 +155,15 @@ func (c *Cluster) SetOpen(keyspace string, open bool) {
 	})
 }
 
-// changeAccess makes a change, and waits until every running node knows of it.
+// changeAccess calls change to change who may access a keyspace, and waits until every running node
+// has applied that.
 func (c *Cluster) changeAccess(keyspace string, change func(context.Context, *flotilla.Admin) error) {
 	c.t.Helper()
 	c.atAnyNode(func(ctx context.Context, h *flotilla.Host) error { return change(ctx, h.Admin()) })
 	for _, n := range c.nodes {
 		c.atAnyNode(func(ctx context.Context, _ *flotilla.Host) error {
-			// This read makes node n catch up with the change. atAnyNode serves only to retry it.
+			// This read makes node n catch up with the change. atAnyNode is used only because it
+			// retries after errors, so the host that it passes is ignored.
 			_, err := n.Host.Admin().KeyspaceAccess(ctx, keyspace)
 			return err
 		})

@@ -17,8 +17,8 @@ import (
 	"flotilla/internal/workload"
 )
 
-// loadResult is the JSON of "bench keyspaces" and "bench etcd". docs/reference/bench.md
-// describes it.
+// loadResult is the result of "bench keyspaces" and "bench etcd", as they print it in JSON.
+// docs/reference/bench.md describes it. A tenant is one keyspace or etcd cluster under the load.
 //
 // The embedded benchRow has the count and the latencies of all requests. Requests divides them by
 // kind, and Events has the times from a write until a watch has its event.
@@ -31,8 +31,8 @@ import (
 //   - Lateness is how late this process noticed that a request was due. It is part of the
 //     latencies.
 //
-// OwnCores is the CPU use of this process. Check says whether the keys and events that the load has
-// read back were right.
+// Servers has each server's use of CPU and memory, from its metrics. OwnCores is the CPU use of
+// this process. Check says whether the keys and events that the load has read back were right.
 type loadResult struct {
 	Load        string  `json:"load"`
 	Tenants     int     `json:"tenants"`
@@ -54,8 +54,8 @@ type loadResult struct {
 	Lateness  benchRow `json:"lateness,omitzero"`
 
 	Servers []serverUse `json:"servers,omitempty"`
-	// Total is nil unless every server was read, because a partial sum would be mistaken for
-	// the total.
+	// Total is the sum over Servers. It is nil unless the metrics of every server could be read,
+	// because a partial sum would be mistaken for the total.
 	Total    *processUse `json:"servers_total,omitempty"`
 	OwnCores float64     `json:"bench_cores"`
 	Check    benchCheck  `json:"check"`
@@ -77,6 +77,8 @@ type serverUse struct {
 	Error string `json:"error,omitempty"`
 }
 
+// processUse is what a server has used during the measurement. Cores is its CPU time divided by the
+// duration, Memory its resident memory at the end, and PerOp its CPU microseconds per request.
 type processUse struct {
 	Cores  float64 `json:"cores"`
 	Memory int64   `json:"memory_bytes"`
@@ -90,6 +92,8 @@ const (
 	checkIncomplete = "incomplete"
 )
 
+// benchCheck is the result of verifying the data after the load. Keys and Events count what was
+// verified.
 type benchCheck struct {
 	Verdict string `json:"verdict"`
 	Keys    int64  `json:"keys"`
@@ -145,8 +149,8 @@ func (b *loadRun) summarize(measured workload.Result, own time.Duration) *loadRe
 	}
 
 	if b.Paced {
-		// Progress requests are left out, as they are in the measured rate, because a server need
-		// not answer them.
+		// Progress requests, by which a watch asks how far it has got, are left out because a
+		// server need not answer them. The measured rate leaves them out too.
 		r.Offered = toDecimals(b.Mix.Without(workload.Progress).Rate()*float64(r.Tenants), 3)
 	}
 	if r.OwnCores > 0.8*float64(runtime.GOMAXPROCS(0)) {
@@ -156,8 +160,9 @@ func (b *loadRun) summarize(measured workload.Result, own time.Duration) *loadRe
 	return r
 }
 
-// addServers adds each server's CPU time and memory to r, and their total if all servers could
-// be read.
+// addServers adds each server's CPU time and memory to r, and their total if all servers could be
+// read. Each server has two readings of its metrics: before is from the start of the measurement,
+// and last from its end. Their field seconds is the CPU time that the server had used until then.
 func (b *loadRun) addServers(r *loadResult, seconds float64) {
 	use := func(cpuSeconds, residentBytes float64) *processUse {
 		u := &processUse{Cores: toDecimals(cpuSeconds/seconds, 3), Memory: int64(residentBytes)}
@@ -197,7 +202,7 @@ func (b *loadRun) addServers(r *loadResult, seconds float64) {
 
 func toDecimals(x float64, n int) float64 { return math.Round(x*math.Pow10(n)) / math.Pow10(n) }
 
-// text returns the result for people.
+// text formats the result for people. b.noun is the word for a tenant, "keyspace" or "etcd".
 func (b *loadRun) text(r *loadResult) string {
 	var lines []string
 	addLine := func(label, format string, args ...any) {

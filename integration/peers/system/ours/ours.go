@@ -1,4 +1,9 @@
-// Package ours runs flotilla as a library, with its default settings.
+// Package ours adapts flotilla to the benchmark that compares it with other Raft libraries. It
+// implements system.Cluster with flotilla hosts that all run in this process, on loopback and with
+// default settings.
+//
+// The benchmark counts nodes and groups from 0. flotilla counts nodes from 1, and data groups from
+// 1 too, because group 0 is its catalog. So the methods add or subtract 1.
 package ours
 
 import (
@@ -17,7 +22,8 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// System is flotilla.
+// System describes flotilla to the benchmark. It can run many groups, and a follower forwards
+// writes to the leader.
 var System = system.System{Name: "flotilla", ManyGroups: true, Forwards: true, Start: start}
 
 type cluster struct {
@@ -50,6 +56,8 @@ func start(ctx context.Context, dir string, groups int) (system.Cluster, error) 
 	}
 
 	c := &cluster{groups: groups}
+	// Open the nodes in parallel, because none serves before it has reached the others. All configs
+	// share the map addrs, which is complete by now.
 	var opening errgroup.Group
 	for n, cfg := range configs {
 		opening.Go(func() (err error) {
@@ -60,6 +68,7 @@ func start(ctx context.Context, dir string, groups int) (system.Cluster, error) 
 	return c, opening.Wait()
 }
 
+// open issues a certificate for a node, starts the node, and waits until it serves.
 func open(ctx context.Context, ca *pki.Authority, cfg flotilla.Config) (*flotilla.Host, error) {
 	bundle, err := ca.IssueNode("flotilla", cfg.NodeID, []string{"127.0.0.1"}, 24*time.Hour)
 	if err != nil {
@@ -76,9 +85,8 @@ func open(ctx context.Context, ca *pki.Authority, cfg flotilla.Config) (*flotill
 }
 
 // Leaders returns the leading node of each data group, or nil if some group has no lasting leader
-// yet. A leader is lasting only if it is the node that placement has chosen for the group, because
-// any other would be replaced during the load. The benchmark counts nodes and groups from 0, and
-// flotilla counts nodes and data groups from 1.
+// yet. A leader is lasting only if it is the group's preferred leader in the catalog. The cluster
+// would replace any other leader during the measurement.
 func (c *cluster) Leaders() (leaders []int) {
 	view := c.hosts[0].View()
 	for _, g := range c.hosts[0].Replicas() {
@@ -101,6 +109,7 @@ func (c *cluster) Read(ctx context.Context, node, group int, key []byte) ([]byte
 	return c.hosts[node].Group(flotilla.GroupID(group+1)).Query(ctx, key)
 }
 
+// Counters returns statistics for the benchmark's report, summed over all nodes.
 func (c *cluster) Counters() map[string]uint64 {
 	sums := map[string]uint64{}
 	for _, h := range c.hosts {
@@ -119,6 +128,8 @@ func (c *cluster) Counters() map[string]uint64 {
 	return sums
 }
 
+// machine is the replicated state machine. It wraps system.Table, the key-value table that all
+// compared libraries use.
 type machine struct{ system.Table }
 
 func (m *machine) Apply(batch []flotilla.Command) ([][]byte, error) {

@@ -16,8 +16,16 @@ import (
 	"flotilla/internal/testutil/mutant/active"
 )
 
-// check is one way to detect a mutant (a planted fault): a binary to build, and its arguments. A
-// check that fails has found, or killed, the mutant.
+// check is one way to detect a mutant: a binary to build, and its arguments. A mutant is a fault
+// that is planted in the code on purpose, to show that the tests notice it. The binary contains the
+// mutants, and an environment variable activates one of them. A check that fails with a mutant
+// active has found, or "killed", that mutant.
+//
+// There are three kinds of checks:
+//
+//   - The one test that a mutant names as its Killer (killer).
+//   - All tests of a package (wholePackage).
+//   - A general search that was not written for any single fault, such as a simulation (broad).
 type check struct {
 	// name identifies the check in the report.
 	name string
@@ -25,11 +33,11 @@ type check struct {
 	// its tests.
 	source string
 	args   []string
-	// passed matches a line that a successful run must print. Without it, the run has tested
-	// nothing, because the test was renamed or skipped.
+	// passed matches a line that a successful run must print. If that line is missing, the run has
+	// tested nothing, for example because the test was renamed or skipped.
 	passed *regexp.Regexp
-	// broad says that the check searches through many runs, so a timeout does not count as finding
-	// the mutant.
+	// broad says that the check tries many random cases and may simply be slow. A timeout then does
+	// not count as finding the mutant.
 	broad bool
 }
 
@@ -37,7 +45,8 @@ type check struct {
 // found. A broad check that times out proves nothing.
 const timeout = 5 * time.Minute
 
-// memory is a shell script that runs its arguments with at most 2 GiB of address space.
+// memory is a shell script that runs its arguments as a command, with at most 2 GiB of
+// address space.
 const memory = `ulimit -v 2097152; exec "$0" "$@"`
 
 // killer returns the check for a Mutant.Killer, which is a package and a test with a space
@@ -58,7 +67,7 @@ func killer(s string) (check, error) {
 	}, nil
 }
 
-// wholePackage runs all tests of a package.
+// wholePackage returns the check that runs all short tests of a package.
 func wholePackage(pkg string) check {
 	return check{
 		name:   pkg,
@@ -68,8 +77,9 @@ func wholePackage(pkg string) check {
 	}
 }
 
-// broad returns the check for one of the general searches, which know nothing of single faults. Its
-// arguments limit how long it may search.
+// broad returns the check for the general search p. That is a replay of the Raft core's scripted
+// tests (transcripts), a comparison of the core with etcd's raft, or a simulation of whole hosts.
+// The arguments limit how long it may search.
 func broad(p mutant.Proof) check {
 	const sim = "integration/hostsim/cmd/sim"
 	switch p {
@@ -102,7 +112,7 @@ func broad(p mutant.Proof) check {
 // outcome is the result of a check for a mutant.
 type outcome struct {
 	Killed bool `json:"found"`
-	// How is the first thing that failed.
+	// How describes the first failure.
 	How     string  `json:"how,omitempty"`
 	Seconds float64 `json:"seconds"`
 	// output is the check's whole output.
@@ -120,7 +130,7 @@ func (rn *runner) run(c check, n mutant.Name) (outcome, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, rn.binary(c.source), c.args...)
-	if c.broad { // a mutant may make a core use all memory
+	if c.broad { // a mutant may make a Raft core allocate without end
 		cmd = exec.CommandContext(ctx, "sh", append([]string{"-c", memory, rn.binary(c.source)}, c.args...)...)
 	}
 
@@ -148,9 +158,11 @@ func (rn *runner) run(c check, n mutant.Name) (outcome, error) {
 	return o, nil
 }
 
+// failure matches the lines by which a test, a simulation or the runtime reports a failure.
 var failure = regexp.MustCompile(`(?m)^(?:panic: .*| *--- FAIL: \S+|FAIL seed \d+: .*|seed \d+.*|fatal error: .*)$|^ *\S+_test\.go:\d+: .*$`)
 
-// firstFailure is the first line of output that says what went wrong.
+// firstFailure returns the first line of output that reports a failure, or else the very
+// first line.
 func firstFailure(output string) string {
 	line := failure.FindString(output)
 	if line == "" {

@@ -17,15 +17,28 @@ import (
 	"flotilla/raft/logstore"
 )
 
-// replaceWait bounds how long Open waits for the cluster to readmit this node, when its log cannot
-// be opened at all.
+// This file handles a node whose data directory cannot be used any more, because it is damaged, is
+// an older copy of itself, or is not the one that the cluster has on record. Such a node rejoins:
+//
+//  1. It asks the cluster to admit a new generation in place of the old one. A generation
+//     identifies one data directory of a node.
+//  2. It marks the old directory as superseded, and stops.
+//  3. The next Open empties the directory and joins, and the node gets its replicas from its peers.
+//
+// To notice an older copy, each node keeps a history of its process starts (h.starts), which its
+// peers compare with what they have seen. h.directory acts on that evidence.
+//
+// replaceWait is how long Open waits for the cluster to readmit this node, when its log cannot be
+// opened at all.
 const replaceWait = time.Minute
 
-// replaceDisk asks the cluster to mark this node's data as lost, then marks the directory so that
-// the next Open empties it and joins. Nothing changes before the cluster has agreed.
+// replaceDisk takes the first two steps of rejoining. It asks the cluster to mark this node's data
+// as lost, and then marks the directory and stops the node. Nothing changes before the cluster
+// has agreed.
 func (h *Host) replaceDisk(ctx context.Context) error {
 	j := h.joiner()
 	j.Generation = h.nextGeneration
+	// A running transport owns the node's socket, so the request must go through it.
 	if h.transport != nil {
 		j.Ask = h.transport.AskJoin
 	}
@@ -36,7 +49,9 @@ func (h *Host) replaceDisk(ctx context.Context) error {
 	return nil
 }
 
-// replaceUnreadable calls replaceDisk if why, the error from opening the log, is a corruption.
+// replaceUnreadable handles why, an error from opening the log. It calls replaceDisk if the log is
+// corrupt, and the catalog shows that this node is bootstrapped (Born), so that there are
+// members to ask. It always returns an error that includes why.
 func (h *Host) replaceUnreadable(ctx context.Context, why error) error {
 	if !errors.As(why, new(*logstore.CorruptionError)) || !h.catalog.View().Born {
 		return why
@@ -51,13 +66,13 @@ func (h *Host) replaceUnreadable(ctx context.Context, why error) error {
 	return errors.Join(h.Err(), why)
 }
 
-// ErrReverted says that the data directory is an older copy of itself or a clone: it lacks votes or
-// entries that other nodes have seen it store. It comes with an *UnsafeError if the node cannot
+// ErrReverted means that the data directory is an older copy of itself or a clone: it lacks votes
+// or entries that other nodes have seen it store. It comes with an *UnsafeError if the node cannot
 // rejoin automatically.
 var ErrReverted = starts.ErrReverted
 
-// openStarts adds this start to the directory's history of process starts, before any peer can hear
-// of it.
+// openStarts adds this start to the directory's history of process starts. That must be stored
+// before any peer can hear of the start, or a crash would make the directory look reverted.
 func (h *Host) openStarts(context.Context) (err error) {
 	h.starts, err = starts.Open(starts.Config{
 		Dir:         h.cfg.Dir,
@@ -79,6 +94,8 @@ func (h *Host) openStarts(context.Context) (err error) {
 		Node:            rejoiner{h},
 		Log:             h.log,
 	}
+	// The directory is known to be reverted, and the cluster has no other member from which the
+	// node could get its data back.
 	if why := h.starts.Err(); why != nil && len(h.members()) == 0 {
 		return errors.Join(why, &UnsafeError{
 			What: "no other node has what is missing",
@@ -89,8 +106,8 @@ func (h *Host) openStarts(context.Context) (err error) {
 	return nil
 }
 
-// closeStarts saves the record of starts a last time. If that fails, the record is a second old, as
-// it is after a crash, so Close succeeds all the same.
+// closeStarts saves the history of starts a last time. A failure is only logged. The stored history
+// is then at most a second old, which is no worse than after a crash.
 func (h *Host) closeStarts(context.Context) error {
 	if err := h.starts.Save(); err != nil {
 		h.logStartsError(err)
@@ -115,18 +132,20 @@ func (h *Host) handleRefusal(e quictransport.Event) {
 	if h.detectSplitBrain(e) {
 		return
 	}
-	// one peer may lie, so the local catalog must agree about the generation
+	// A single peer may be wrong. So abandon the directory for a wrong generation only if the local
+	// catalog also has another generation for this node.
 	switch self := h.identity.NodeID; {
 	case e.Said() == quictransport.ReasonGeneration && h.meta.generation(self) != h.identity.Generation:
 		h.abandonDirectory(birth.RefusedGeneration(self))
 	case e.Said() == quictransport.ReasonShutOut, e.Said() == quictransport.ReasonRemoved:
 		h.handleBan(e)
 	default:
+		// The refusal may still be evidence that the directory is reverted or cloned.
 		h.directory.HandleEvent(e)
 	}
 }
 
-// rejoiner implements repair.Rejoiner.
+// rejoiner implements repair.Rejoiner, the operations of the node that h.directory uses.
 type rejoiner struct{ *Host }
 
 func (h rejoiner) Isolated() bool                      { return len(h.connected()) == 0 }
@@ -135,13 +154,14 @@ func (h rejoiner) QuarantineAll(why error)             { h.quarantineAll(why) }
 func (h rejoiner) Rejoin(ctx context.Context) error    { return h.replaceDisk(ctx) }
 func (h rejoiner) Fail(why error)                      { h.fail(why) }
 
-// peerContactElections is how many election timeouts a node that starts is given to meet the peers
-// that run.
+// peerContactElections is the number of election timeouts that a starting node is given to connect
+// to all running peers. Until then, a recovery cannot conclude much from a missing connection.
 const peerContactElections = 3
 
-// openRecovery shuts out the lost nodes that a recovery of group 0 has named, before any of them
-// can connect. It also registers the services with which this node takes part in further
-// recoveries.
+// openRecovery prepares this node for recoveries, in which an operator declares some nodes
+// permanently lost (gone) and the others go on without them. It makes the transport refuse the
+// nodes that an earlier recovery of group 0 has declared gone, before any of them can connect. It
+// also registers the services with which this node takes part in further recoveries.
 func (h *Host) openRecovery(ctx context.Context) error {
 	gone, err := recovery.LoadGone(h.cfg.Dir, h.identity.Generation)
 	if err != nil {
@@ -149,6 +169,7 @@ func (h *Host) openRecovery(ctx context.Context) error {
 	}
 
 	h.transport.ShutOut(gone)
+	// probe.From returns hooks that only tests set.
 	survivor := &recovery.Survivor{
 		Engine:    h.engine,
 		Log:       h.store,

@@ -16,13 +16,19 @@ var _ multiraft.Snapshotter = (*Machine)(nil)
 // stateVersion is the first field of an encoded state. Any other version is an error.
 const stateVersion = 1
 
-// frozen is the state at one moment. It shares tree nodes and session results with the machine,
-// which copies them on write.
+// frozen is the machine's state at one moment, from which a snapshot is written while the machine
+// goes on. The state has two parts: a tree with the keys and values, and the clients' sessions. A
+// session remembers the results of its client's recent writes, so that a repeated write is not
+// applied twice. It keeps them in a ring buffer, which begins at the sequence number acked.
+//
+// frozen shares the tree's nodes and the rings with the machine. The machine copies each of them
+// before it changes it.
 type frozen struct {
 	tree     *btree.Map[string, item]
 	revision Revision
+	// last is the highest session id that was given out.
 	last     SessionID
-	sessions []session // the most recently used first; not linked
+	sessions []session // the most recently used first; only id, acked and ring are set
 }
 
 // Freeze implements multiraft.Snapshotter. Its cost is linear in the number of sessions. Later
@@ -39,12 +45,16 @@ func (m *Machine) Freeze() (multiraft.Frozen, error) {
 		s := e.Value.(*session)
 		f.sessions = append(f.sessions, session{id: s.id, acked: s.acked, ring: s.ring})
 	}
+	// A new era tells the machine that every existing ring is shared, and must be copied before it
+	// is changed.
 	t.era++
 	assert.That(len(f.sessions) == len(t.byID), "%d sessions of %d", len(f.sessions), len(t.byID))
 	return f, nil
 }
 
-// compareFormat must change with any version that writes another state after the same commands.
+// compareFormat names the encoding of the state. Replicas compare hashes of their states only if
+// they report the same format. So it must change in any version that encodes a different state
+// after the same commands.
 const compareFormat = "kv 1"
 
 // FreezeToCompare implements multiraft.Comparable.
@@ -59,11 +69,12 @@ func (f *frozen) Close() error {
 	return nil
 }
 
-// WriteTo implements io.WriterTo; see docs/internals/format.md, "kv state". Equal states encode to
-// equal bytes.
+// WriteTo implements io.WriterTo. It writes a head, then each session, and then each key, all as
+// msgpack arrays (see docs/internals/format.md, "kv state"). Equal states encode to equal bytes.
 func (f *frozen) WriteTo(w io.Writer) (int64, error) {
-	// out keeps its first error. The wrapper keeps bufio from adopting a w that is a
-	// bufio.Writer itself.
+	// After an error, out fails all further writes and Flush, so the result of put may be ignored.
+	// If w is a bufio.Writer, NewWriterSize might return w itself, and the count of buffered bytes
+	// below would include the caller's. The wrapper struct prevents that.
 	out := bufio.NewWriterSize(struct{ io.Writer }{w}, flushBytes)
 	var accepted int64
 	put := func(record []byte) bool {
@@ -71,6 +82,8 @@ func (f *frozen) WriteTo(w io.Writer) (int64, error) {
 		accepted += int64(n)
 		return err == nil
 	}
+	// The head has five elements: the version, the revision, the last session id, and the numbers
+	// of sessions and of keys.
 	b := wire.AppendUint(wire.AppendArray(nil, 5), stateVersion)
 	b = wire.AppendUint(wire.AppendUint(b, uint64(f.revision)), uint64(f.last))
 	b = wire.AppendUint(wire.AppendUint(b, uint64(len(f.sessions))), uint64(f.tree.Len()))
@@ -81,6 +94,7 @@ func (f *frozen) WriteTo(w io.Writer) (int64, error) {
 	}
 
 	f.tree.Scan(func(key string, it item) bool {
+		// An item has three elements: key, value and revision.
 		b = appendText(appendText(wire.AppendArray(b[:0], 3), key), it.value)
 		b = wire.AppendUint(b, uint64(it.revision))
 		return put(b)
@@ -89,7 +103,9 @@ func (f *frozen) WriteTo(w io.Writer) (int64, error) {
 	return accepted - int64(out.Buffered()), err
 }
 
-// appendSession encodes s without the empty slots after its last result.
+// appendSession encodes s as an array: its id, acked and the size of its ring, and then a status
+// and a revision for each slot from acked on. It leaves out the empty slots after the last result,
+// which have the status 0.
 func appendSession(b []byte, s *session) []byte {
 	kept := len(s.ring)
 	for kept > 0 && s.at(s.acked+Sequence(kept-1)).status == 0 {

@@ -8,15 +8,20 @@ import (
 	"flotilla/quictransport/framing"
 )
 
-// admit checks a frame's stamp (its sender's epochs) against the epoch fence, before the rest of
-// the frame is decoded, and reports whether the frame may be handled. An epoch counts the
-// leaderships of group 0. A frame is stale if its sender has not heard of the epoch that this node
-// has applied.
+// admit reports whether a received frame may be handled. It is called before the rest of the frame
+// is decoded, and applies the epoch fence, which keeps out the messages of nodes with an outdated
+// view of the cluster.
 //
-// A stale frame is refused with a notice, a small frame of the transport itself. The notice names
-// the refused frame by its lane (its stream) and its number there. The notice's own stamp carries
-// the current epoch, so the sender catches up in one round trip. An implausible epoch gives an
-// error, which ends the connection.
+// The epoch counts the leaderships of group 0. Every frame has a stamp with the highest epoch that
+// its sender has heard of. The frame is stale if that is below the epoch that this node has
+// applied.
+//
+// A stale frame is refused with a notice, which is a small frame of the transport itself. The
+// notice names the refused frame by its lane (its stream on the connection) and its sequence number
+// in that lane. The notice's own stamp carries the current epoch, so the sender catches up in one
+// round trip.
+//
+// If the stamp's epoch is implausibly high, admit returns an error, which ends the connection.
 func (c *conn) admit(stamp epoch.Stamp, lane *laneReader) (bool, error) {
 	err := c.t.cfg.Fence.Admit(stamp)
 	if err == nil {
@@ -31,14 +36,16 @@ func (c *conn) admit(stamp epoch.Stamp, lane *laneReader) (bool, error) {
 	}
 
 	c.t.counters.fenceRefused.Add(1)
-	// refusedSince is when the current run of refusals began, or 0 outside such a run. Only the
-	// first refusal of a run emits an event.
+	// refusedSince is the time of the first refusal since a frame was last admitted, or 0 if there
+	// was none. Only that first refusal emits an event. The time is at least 1, so that it differs
+	// from 0.
 	if c.refusedSince.CompareAndSwap(0, max(1, int64(c.t.now()))) {
 		c.emit(EventStale, err)
 	}
 
-	// If the notice does not fit into the control lane, it is dropped. That is harmless: the peer's
-	// next frame is refused too, and each beacon carries the epoch.
+	// If the notice does not fit into the queue of the control lane, it is dropped. That is
+	// harmless. The peer's next frame is refused too, and the beacon that this node sends at every
+	// tick also carries the epoch.
 	_ = c.sendNotice(framing.Notice{
 		Kind:  framing.NoticeRefused,
 		Lane:  lane.kind,
@@ -52,9 +59,9 @@ func (c *conn) admit(stamp epoch.Stamp, lane *laneReader) (bool, error) {
 func (c *conn) handleNotice(n framing.Notice) {
 	switch n.Kind {
 	case framing.NoticeRefused:
-		// The peer has refused one of our frames as stale. This node has already observed the
-		// peer's epoch, when it admitted the notice. Raft repeats its messages automatically.
-		// Forwarded requests and replies are written again, with a new stamp.
+		// The peer has refused one of our frames as stale. This node has already learned the peer's
+		// epoch, from the stamp of this notice. Raft repeats its own messages automatically, so
+		// only a forwarded request or reply is sent again below, with a new stamp.
 		c.t.counters.refusalsReceived.Add(1)
 		// Nodes tell each other their counts of durable log commits, to detect a data directory
 		// that went back in time. The refused frame may have held this node's count. Setting
@@ -64,7 +71,9 @@ func (c *conn) handleNotice(n framing.Notice) {
 			c.resend(n.Seq)
 		}
 	case framing.NoticeCommits:
-		// In this kind of notice, Seq is the peer's count of durable log commits.
+		// In this kind of notice, Seq is the peer's count of durable log commits. recordStart
+		// stores it, so that this node can tell if the peer's data directory later goes back
+		// in time.
 		c.recordStart(n.Seq)
 	case framing.NoticeGoodbye:
 		c.t.notifyGoodbye(c)

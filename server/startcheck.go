@@ -13,20 +13,25 @@ import (
 	"flotilla/raft/wire"
 )
 
-// startCheckTime is how long after a node is ready the failure of a replica is blamed on the start.
-// In a rolling update, Kubernetes ends the next pod once this one has been ready for the Helm
-// chart's minReadySeconds. startCheckTime covers that time and one more readiness probe.
+// startCheckTime is the time after a node has become ready during which the failure of a replica is
+// blamed on the node's start. In a rolling update, Kubernetes stops the next pod once this one has
+// been ready for the Helm chart's minReadySeconds. startCheckTime covers that time and one more
+// readiness probe.
 const startCheckTime = 15 * time.Second
 
-// startCheck keeps a node unready if its start has taken a replica out of service while the group
-// continues elsewhere. A new version or setting may be the cause, and a rolling update must stop
-// before it does the same to a majority. A replica that fails later leaves its node ready.
+// startCheck stops a rolling update to a bad version or setting. If a replica fails right after its
+// node has restarted, the update may be the cause, and must not go on to a majority of the nodes.
+// So the node then reports that it is not ready. A replica that fails later leaves its node ready.
+//
+// All replicas that the node starts with are unconfirmed at first. Every startCheckTime, run
+// confirms those that are in service. The readiness check calls err, which fails while an
+// unconfirmed replica is out of service and its group continues on other nodes.
 type startCheck struct {
+	// replica returns the status of this node's replica of a group, if it has one.
 	replica func(wire.GroupID) (flotilla.GroupStatus, bool)
 
 	mu sync.Mutex
-	// unconfirmed are the replicas that the node has started with, until they are seen in service
-	// after startCheckTime.
+	// unconfirmed holds the groups of the unconfirmed replicas.
 	unconfirmed map[wire.GroupID]bool
 }
 
@@ -55,7 +60,8 @@ func (c *startCheck) run(ctx context.Context, ready <-chan struct{}) {
 	}
 }
 
-// release forgets the replicas that are in service or gone, and returns how many are left.
+// release confirms the replicas that are in service or were removed, and returns how many are still
+// unconfirmed.
 func (c *startCheck) release() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()

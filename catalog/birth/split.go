@@ -12,27 +12,28 @@ import (
 	"flotilla/raft/wire"
 )
 
-// splitFile marks a data directory that must not serve, because it would form a second cluster
-// beside the real one (split brain). There are two ways to get there:
+// splitFile is the name of a file that marks a data directory as unfit to serve, because it would
+// form a second cluster beside the real one (split brain). That can happen in two ways:
 //
 //   - The node has lost its disk, and was started with bootstrap instead of join. So it has founded
 //     a new cluster, while its peers still count it as a member of theirs (MarkSplit).
-//   - The cluster has gone on without the node, by removing it or by a recovery that has shut it
-//     out (Refusal).
+//   - The cluster has gone on without the node (Refusal). It has either removed the node, or shut
+//     it out, which means that a recovery has declared the node permanently lost.
 //
-// The node learns of either from a peer. The file's text names that peer, and its suffix tells the
-// cases apart. The first case has no suffix.
+// The node learns of either from a peer, and writes the file. Every later start calls CheckSplit,
+// and fails. The file's text names that peer, as in "node 2 at 10.0.0.2:7400". For a Refusal, a
+// suffix follows that says which kind it is.
 const splitFile = "split"
 
-// The stored text of a Refusal ends with one of these, so they never change. Release 0.4 does not
-// know them, but refuses the directory too, and quotes the text.
+// The text of a Refusal ends with one of these suffixes. They are stored, so they must never
+// change. Release 0.4 does not know them, but it still refuses the directory, and quotes the text.
 const (
 	shutOutSuffix = " (which has shut it out)"
 	removedSuffix = " (which has removed it)"
 )
 
 // MarkSplit records in dir that peer, at addr, counts this node as a member of an earlier cluster.
-// It returns the *UnsafeError that CheckSplit gives from then on.
+// It returns the same *UnsafeError that CheckSplit returns from then on.
 func MarkSplit(dir string, peer wire.NodeID, addr string) error {
 	text := reporterText(peer, addr)
 	return errors.Join(splitError(dir, text), writeSplit(dir, text))
@@ -42,14 +43,15 @@ func MarkSplit(dir string, peer wire.NodeID, addr string) error {
 type Refusal struct {
 	Peer wire.NodeID
 	Addr string
-	// ShutOut says that a recovery has named the node as gone. Otherwise it was removed.
+	// ShutOut is true if a recovery has shut the node out, and false if the node was removed.
 	ShutOut bool
 }
 
 // Store records r in dir. From then on CheckSplit returns r.Err(dir).
 func (r Refusal) Store(dir string) error { return writeSplit(dir, r.text()) }
 
-// Err says why the node in dir must not serve, and what to do. The error wraps ErrRemoved.
+// Err returns an error that explains why the node in dir must not serve, and what to do. The error
+// wraps ErrRemoved.
 func (r Refusal) Err(dir string) error { return splitError(dir, r.text()) }
 
 func (r Refusal) text() string {
@@ -63,8 +65,8 @@ func reporterText(peer wire.NodeID, addr string) string {
 	return fmt.Sprintf("node %d at %s", peer, addr)
 }
 
-// writeSplit writes splitFile. If it cannot store the text, it leaves an empty file, which needs no
-// space on a full disk and keeps the node out too.
+// writeSplit writes splitFile. If it cannot store the text, it leaves an empty file. That needs no
+// space on a full disk, and also keeps the node from starting.
 func writeSplit(dir, text string) error {
 	path := filepath.Join(dir, splitFile)
 	err := fileutil.WriteAtomic(path, []byte(text))
@@ -74,7 +76,7 @@ func writeSplit(dir, text string) error {
 	return err
 }
 
-// CheckSplit refuses a directory that MarkSplit or Refusal.Store has marked. The mark is never
+// CheckSplit returns an error if MarkSplit or Refusal.Store has marked dir. The mark is never
 // removed automatically, because only an operator can tell which cluster's writes count.
 func CheckSplit(dir string) error {
 	text, err := os.ReadFile(filepath.Join(dir, splitFile))

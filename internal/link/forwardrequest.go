@@ -10,30 +10,31 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// forwardedOp says how the requests of one operation go to the source.
+// forwardedOp describes how the requests of one operation are forwarded to a source.
 //
-// A keyspace that follows a source, such as an etcd cluster, is a copy of it. The copy does not
-// apply its clients' writes itself, but can forward them to the source. The source sees only the
-// link's credentials, so the copy first checks the caller's rights. The source's response is then
-// converted into the form in which the keyspace's own state machine answers, so that the etcd port
-// treats both alike.
+// A keyspace that follows a source, such as an etcd cluster, is a copy of it, and that relation is
+// called a link. The copy does not apply its clients' writes itself, but can forward them to the
+// source. The source sees only the link's credentials, so the copy first checks the caller's
+// rights. The source's response is then converted into the form in which the keyspace's own state
+// machine answers, so that the etcd port treats both alike.
 type forwardedOp struct {
-	// method is etcd's gRPC method. It is empty for an operation that is not passed on as it is,
-	// but has code of its own.
+	// method is etcd's gRPC method. It is empty for an operation that is not passed on unchanged,
+	// but is forwarded by special code.
 	method string
 	// request is a nil pointer of the request's type.
 	request proto.Message
-	// repeatable says that sending a request twice is harmless.
+	// repeatable is set if sending a request twice is harmless.
 	repeatable bool
-	// changesKeys says that a request may make a revision.
+	// changesKeys is set if a request may change keys, and so create a revision.
 	changesKeys bool
-	// namesLease says that a user's right to the request may depend on the keys that a lease has.
+	// namesLease is set if a request may name a lease. The user's right to make it then depends on
+	// the keys that are attached to that lease.
 	namesLease bool
 }
 
 // forwardedOps lists the operations that are forwarded to the source. Those on alarms and users are
-// missing on purpose. The link stops the source's writes with an alarm (the fence) when the copy
-// takes over, and no client may lift that alarm.
+// missing on purpose. When the copy takes over, it stops the source's writes with an alarm (the
+// fence), and no client may lift that alarm.
 var forwardedOps = map[mvccwire.Op]forwardedOp{
 	mvccwire.OpPut: {
 		method:      pb.KV_Put_FullMethodName,
@@ -80,8 +81,9 @@ func Forwards(op mvccwire.Op) bool {
 type clientRequest struct {
 	forwardedOp
 	op mvccwire.Op
-	// message is etcd's encoded request, which goes to the source. command is the same message
-	// after its op and its caller, which is the form in which the copy checks the caller's rights.
+	// message is etcd's encoded request, which goes to the source. command is that message with the
+	// op and the caller in front of it. That is the form in which the keyspace's state machine
+	// takes requests, and the copy uses it to check the caller's rights.
 	message, command []byte
 	// hasUser says that the caller is one of the keyspace's users, and so may lack rights.
 	hasUser bool
@@ -91,9 +93,9 @@ type clientRequest struct {
 // not know.
 //
 // The copy checks the caller's rights, but the source runs the request with the link's rights. So
-// both must understand the bytes in exactly the same way. Protobuf has many encodings of one
-// message, such as with a field that comes twice, and two decoders might disagree on those.
-// Encoding the message again leaves only the plain one.
+// both must understand the bytes in exactly the same way. Protobuf allows many encodings of one
+// message, such as one in which a field comes twice, and two decoders might disagree on those.
+// Encoding the message again replaces any such encoding with the standard one.
 func readClientRequest(command []byte) (q clientRequest, err error) {
 	q.op = mvccwire.Op(command[0])
 	q.forwardedOp = forwardedOps[q.op]
@@ -119,8 +121,10 @@ func readClientRequest(command []byte) (q clientRequest, err error) {
 	return q, nil
 }
 
-// withoutHeader returns a response of the source without its header, which has the source's cluster
-// id, member and term.
+// withoutHeader returns a response of the source without its header, which would reveal the
+// source's cluster id, member and term. The header is the first field, if there is one.
+// mvccwire.Fields iterates over the fields of an encoded message, and its Rest is what follows the
+// current field.
 func withoutHeader(response []byte) []byte {
 	if f := (mvccwire.Fields{Rest: response}); f.Next() && f.Number == etcdfield.AnyResponseHeader {
 		return f.Rest
@@ -135,7 +139,8 @@ func machineAnswer(revision int64, response []byte) []byte {
 	return append(binary.BigEndian.AppendUint64(head, uint64(revision)), response...)
 }
 
-// numberIn returns an integer field of a message, or 0.
+// numberIn returns the value of an integer field in an encoded message, or 0 if the field
+// is absent.
 func numberIn(message []byte, field int) (value int64) {
 	for f := (mvccwire.Fields{Rest: message}); f.Next(); {
 		if f.Number == field {
@@ -168,8 +173,8 @@ func madeRevision(op mvccwire.Op, response []byte) bool {
 	return false
 }
 
-// opOfResponse maps the fields of etcd's ResponseOp that can show a change to their operations.
-// These fields have the same numbers as those of RequestOp.
+// opOfResponse maps the field numbers of etcd's ResponseOp to operations, for the operations that
+// can change keys. It uses the constants for RequestOp, whose fields have the same numbers.
 var opOfResponse = map[int]mvccwire.Op{
 	etcdfield.RequestOpRequestPut:         mvccwire.OpPut,
 	etcdfield.RequestOpRequestDeleteRange: mvccwire.OpDeleteRange,

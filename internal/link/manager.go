@@ -40,22 +40,23 @@ type Manager struct {
 	host *flotilla.Host
 	log  *slog.Logger
 	dial func(ctx context.Context, addr string) (net.Conn, error)
-	// largeRequests has the clients' requests that are too large to be sent along with a call to
-	// the leader. The call carries a ticket, the key here, with which the leader fetches the
-	// request.
+	// largeRequests holds the clients' requests that this node is passing to a keyspace's leader,
+	// and that are too large to be sent in the call itself. The call carries a ticket instead,
+	// which is the key in this map, and the leader fetches the request with it.
 	largeRequests sync.Map
 	// snapshots bounds how many snapshots of sources are fetched at a time.
 	snapshots *semaphore.Weighted
-	// prober probes sources for the surveys of any node. surveyRate spaces out the routine surveys
-	// that the runners here start.
+	// prober probes sources when a runner, at any node, surveys this node. surveyRate limits the
+	// rate of the routine surveys that this node's runners start.
 	prober     source.Prober
 	surveyRate *rate.Limiter
-	// handedOver has the groups whose leadership this node has given away within handOverInterval.
+	// handedOver holds the groups whose leadership this node has handed to another voter within the
+	// last handOverInterval. It does not hand them over again during that time.
 	handedOver sync.Map
 	// afterStep, if set, lets a test act between two steps of a switch.
 	afterStep func(crashpoint.Point)
 
-	// ctx ends with Close, which waits for running.
+	// Close cancels ctx, and then waits for the runners, which running counts.
 	ctx     context.Context
 	cancel  context.CancelFunc
 	running sync.WaitGroup
@@ -64,7 +65,8 @@ type Manager struct {
 	runners map[flotilla.GroupID]*runner
 }
 
-// Start runs the links of the keyspaces that n leads, from now on. Call it once, after n.Start.
+// Start returns a Manager that runs the link of every keyspace that n leads, now or later. Call it
+// once, after n.Start.
 func Start(n *keyspaces.Node, cfg Config) *Manager {
 	m := &Manager{
 		node:       n,
@@ -81,7 +83,8 @@ func Start(n *keyspaces.Node, cfg Config) *Manager {
 	return m
 }
 
-// serve registers the calls that other nodes make.
+// serve registers the handlers for the calls that other nodes make. Most calls go to the runner of
+// a keyspace. The last three are served by the Manager itself.
 func (m *Manager) serve() {
 	m.serveForwarding()
 	reportService.serve(m, (*runner).serveReport)
@@ -120,8 +123,10 @@ func (m *Manager) lead(ctx context.Context, id flotilla.GroupID, term flotilla.T
 	stop := context.AfterFunc(m.ctx, r.cancel) // Close ends the runner too
 	defer stop()
 	if m.add(r) {
-		// The limit on leaders is set below. Lift it only after remove has waited for r's calls,
-		// because such a call may set a limit again.
+		// LimitLeaders restricts the nodes to which the leadership may be moved for balance, and
+		// nil lifts that limit. Deferred calls run in reverse order, so the limit is lifted only
+		// after remove has waited for the calls that r serves. Such a call might otherwise set a
+		// limit again.
 		defer r.group.LimitLeaders(nil)
 		defer m.remove(r)
 		// Keep the leadership here until the first survey has shown which voters reach the source.
@@ -151,8 +156,9 @@ func (m *Manager) remove(r *runner) {
 	r.calls.Wait()
 }
 
-// enter returns the runner of a keyspace, or nil if none is running at this node. It counts a call
-// on that runner, which the caller must end with r.calls.Done.
+// enter returns the runner of a keyspace, or nil if none is running at this node. It adds one to
+// the runner's count of calls in progress, so the caller must call r.calls.Done when it has
+// finished.
 func (m *Manager) enter(id flotilla.GroupID) *runner {
 	m.mu.Lock()
 	defer m.mu.Unlock()

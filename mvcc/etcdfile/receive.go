@@ -16,19 +16,22 @@ import (
 )
 
 const (
-	// bufferBytes is the size of the read buffer. It holds both meta pages at any page size.
+	// bufferBytes is the size of the read buffer. It holds the first two pages of a database
+	// (bbolt's meta pages) at any page size.
 	bufferBytes = 256 << 10
 	minPageSize = 1 << 10
 	maxPageSize = 64 << 10
 	maxPages    = 1 << 32
-	// maxSlack bounds what follows the pages in use. bbolt grows a live database ahead of need.
+	// maxSlack is the maximum size of the unused space after a database's last page. There is such
+	// space because bbolt grows the file of a running database in advance.
 	maxSlack = 1 << 30
-	// The length of every database is a multiple of sector, so the remainder of a file's length
-	// tells whether a checksum follows.
+	// The length of every database is a multiple of sector. So if a file is 32 bytes longer than
+	// such a multiple, it ends with a checksum.
 	sector = 512
 )
 
-// formats are files that people mistake for a snapshot, by the bytes at an offset.
+// formats lists kinds of files that people mistake for a snapshot of etcd. Such a file has the
+// bytes magic at the offset at, and what describes it in the error.
 var formats = []struct {
 	at          int
 	magic, what string
@@ -43,7 +46,8 @@ var formats = []struct {
 	{0, "FLTS", "a snapshot of a flotilla group, not of etcd"},
 }
 
-// tempDatabase is a database in a temporary file.
+// tempDatabase is a copy, in a temporary file, of a snapshot of etcd that is being imported. The
+// snapshot arrives as a stream, but reading its keys needs random access.
 //
 // A snapshot of etcd is a database file of bbolt, and may have a SHA-256 checksum appended. It has
 // these parts:
@@ -54,13 +58,14 @@ var formats = []struct {
 //  4. Perhaps the 32 bytes of the checksum, which covers all that comes before.
 type tempDatabase struct {
 	*os.File
-	ctx            context.Context // of the import that the file belongs to
+	ctx            context.Context // the context of the import
 	size, pageSize int64
-	hasChecksum    bool // whether it came with a checksum
+	hasChecksum    bool // whether the snapshot had a checksum
 	ahead          readAhead
 }
 
-// ReadAt fails once the import has ended, which stops every walk through the database.
+// ReadAt reads from the temporary file. It fails once db.ctx has ended, so that any walk through
+// the database stops when the import is cancelled.
 func (db *tempDatabase) ReadAt(b []byte, off int64) (int, error) {
 	if err := db.ctx.Err(); err != nil {
 		return 0, err
@@ -68,8 +73,8 @@ func (db *tempDatabase) ReadAt(b []byte, off int64) (int, error) {
 	return db.ahead.readAt(db.File, b, off)
 }
 
-// receive reads a snapshot from r to its end, unpacking gzip if need be, and keeps the pages that
-// are in use.
+// receive reads a snapshot from r to its end, and writes the pages that are in use to the temporary
+// file. It unpacks gzip if necessary. dir is the file's directory, whose free space is checked.
 func (db *tempDatabase) receive(r io.Reader, dir string) error {
 	in := bufio.NewReaderSize(r, bufferBytes)
 	magic, err := in.Peek(2)
@@ -111,6 +116,7 @@ func (db *tempDatabase) copy(in *bufio.Reader, dir string) error {
 	sum := sha256.New()
 	var done int64
 	for ; ; done += bufferBytes {
+		// Now and then, check that the rest of the database still fits on the disk.
 		if done%stepBytes == 0 {
 			if err := errors.Join(db.ctx.Err(), checkFreeSpace(dir, max(db.size-done, 0))); err != nil {
 				return err
@@ -129,16 +135,16 @@ func (db *tempDatabase) copy(in *bufio.Reader, dir string) error {
 		if _, err := db.Write(b[:min(int64(sectorBytes), max(db.size-done, 0))]); err != nil {
 			return err
 		}
-		// The file has ended, or is far too long.
+		// Stop if the file has ended (readErr is io.EOF), or is far too long.
 		if readErr != nil || done > db.size+maxSlack {
 			return db.checkEnd(done+int64(len(b)), b[sectorBytes:], sum.Sum(nil))
 		}
-		_, _ = in.Discard(len(b)) // they are buffered
+		_, _ = in.Discard(len(b)) // cannot fail, because the bytes are buffered
 	}
 }
 
-// measure takes the sizes from the meta pages at the start of a file. Both must be intact, because
-// either may be the newer one.
+// measure sets db.size and db.pageSize from the two meta pages at the start of a file. Both pages
+// must be intact, because either may be the newer one.
 func (db *tempDatabase) measure(start []byte) error {
 	r := bytes.NewReader(start)
 	m, err := boltfile.ReadMeta(r, 0)
@@ -161,7 +167,8 @@ func (db *tempDatabase) measure(start []byte) error {
 	return nil
 }
 
-// describeFormat names the format of a file that does not begin like a database.
+// describeFormat returns the error for a file that does not begin like a database. It names the
+// file's format if it recognizes one.
 func describeFormat(start []byte) error {
 	if len(start) == 0 {
 		return Fault("the file is empty")
@@ -174,7 +181,9 @@ func describeFormat(start []byte) error {
 	return Fault("the file is not a snapshot of etcd, or its first page is damaged")
 }
 
-// checkEnd validates a file by its length and by tail, the bytes after its last whole sector.
+// checkEnd validates the end of a file of the given length. tail has the bytes after its last whole
+// sector, which must be none or the checksum. sum is the checksum that was computed over the
+// sectors.
 func (db *tempDatabase) checkEnd(length int64, tail, sum []byte) error {
 	db.hasChecksum = len(tail) > 0
 	switch {

@@ -6,16 +6,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Checker watches one invariant. Observe is called after the model has processed an event, and
-// returns an error if the invariant is broken. After an error it is not called again.
+// Checker checks one invariant of Raft in a simulated cluster. The simulation reports everything
+// that a replica does as an Event, and the Model keeps the state of all replicas as those events
+// describe it. Observe is called for each event, after the model has been updated with it. It
+// returns an error if the invariant is broken, and is then not called again.
 type Checker struct {
-	// Name identifies the invariant in a report: its number in package raft's comment, then a
-	// few words.
+	// Name identifies the invariant in a report. It is the invariant's number in the comment of
+	// package raft, followed by a few words.
 	Name    string
 	Observe func(m *Model, e *Event) error
 }
 
-// Checkers returns a fresh checker for every invariant that holds at all times.
+// Checkers returns a new checker for every invariant that must hold at all times.
 func Checkers() []Checker {
 	memberships := &membershipChain{
 		known: map[wire.Index]wire.Membership{},
@@ -47,7 +49,8 @@ func Checkers() []Checker {
 
 // Violation is a broken invariant.
 type Violation struct {
-	// Checker is the name of the invariant; "core" for a panic, "disk" for an illegal write.
+	// Checker is the name of the invariant. It is "core" if a core has panicked, and "disk" if a
+	// core has asked for an illegal write.
 	Checker string
 	Err     error
 }
@@ -60,13 +63,15 @@ func (v *Violation) Error() string {
 // Unwrap returns what broke the invariant.
 func (v *Violation) Unwrap() error { return v.Err }
 
-// ballot is one node's vote of one term.
+// ballot identifies the vote of one node in one term.
 type ballot struct {
 	node wire.NodeID
 	term wire.Term
 }
 
-// becameLeader reports whether e is the event of a replica becoming leader of a term.
+// becameLeader reports whether e shows a replica becoming the leader of a term. An EventState
+// reports a change of a replica's state, and the model then has the old state in Was and the new
+// one in Now.
 func becameLeader(m *Model, e *Event) bool {
 	if e.Kind != EventState {
 		return false
@@ -75,8 +80,8 @@ func becameLeader(m *Model, e *Event) bool {
 	return isLeader(r.Now) && !(isLeader(r.Was) && r.Was.Term == r.Now.Term)
 }
 
-// leaderAdvancedCommit reports whether e is the event of a leader moving its commit index in its
-// own term.
+// leaderAdvancedCommit reports whether e shows a replica raising its commit index while it stays
+// the leader of the same term.
 func leaderAdvancedCommit(m *Model, e *Event) bool {
 	if e.Kind != EventState {
 		return false

@@ -15,13 +15,25 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// An intent announces an object that goes into the folder of a keyspace without having been in a
-// pack: a large base, a final flush, or the marker of a deletion. It is stored before that object,
-// so no crash can hide the object from a reader of the inventory. Its key has the object's key:
+// The inventory is a stored list of the objects that the newest states of the keyspaces need. It
+// saves a restore from listing every keyspace's folder in the bucket. Most data is uploaded in
+// packs, which are objects shared by many keyspaces, and enters the inventory when it is moved from
+// there to the folders.
+//
+// Some objects are uploaded directly to a keyspace's folder instead: a large base (a full copy of
+// the keyspace), a final flush of its changes, and the marker of its deletion. A crash could leave
+// such an object out of the inventory. So an intent is stored first, which is a small object that
+// announces the upload. Whoever reads the inventory also lists the intents, and looks for their
+// objects. An intent is deleted once the inventory covers its object.
+//
+// An extent describes an object: its keyspace, group and kind, the log indexes From and To, its
+// revision, and the times First and Last. The key of an intent spells out the extent, as the
+// object's own key does, but with dots for the slashes. LIFE is the id of the cluster's history:
 //
 //	LIFE/intents/NAME.GROUP.KIND-FROM-TO-REVISION-FIRST-LAST
 
-// intentLifetime is how long an intent whose object has not come is kept. No upload takes as long.
+// intentLifetime is how long an intent is kept if its object does not appear. No upload takes
+// that long.
 const intentLifetime = 7 * 24 * time.Hour
 
 func intentsFolder(life wire.ClusterID) string { return life.String() + "/intents/" }
@@ -31,8 +43,10 @@ func (e extent) intentKey(life wire.ClusterID) string {
 	return intentsFolder(life) + strings.ReplaceAll(below, "/", ".")
 }
 
-// putPiece stores the object e in the folder of its group, after an intent if the inventory
-// needs one.
+// putPiece stores the object that e describes in the folder of its group. fill writes the content.
+// putPiece first stores an intent, except for objects that the inventory does not list: those of
+// groups that are not keyspaces, and so have no name, and those of kindBegan, which have no
+// content.
 func (t *target) putPiece(ctx context.Context, e extent, fill func(*objectWriter) error) error {
 	if e.Name != "" && e.Kind != kindBegan {
 		err := t.bucket.Put(ctx, e.intentKey(t.cluster), strings.NewReader(formatTime(time.Now().UnixMilli())))
@@ -43,7 +57,8 @@ func (t *target) putPiece(ctx context.Context, e extent, fill func(*objectWriter
 	return putObject(ctx, t.bucket, e.key(t.cluster), t.writer(), fill)
 }
 
-// listIntents returns the objects that are announced for a name, or for all.
+// listIntents returns the objects that are announced for the keyspace name, or for all keyspaces if
+// name is empty.
 func listIntents(ctx context.Context, b bucket.Bucket, life wire.ClusterID, name string) (intents []extent, _ error) {
 	for o, err := range b.List(ctx, intentsFolder(life)) {
 		if err != nil {
@@ -57,9 +72,9 @@ func listIntents(ctx context.Context, b bucket.Bucket, life wire.ClusterID, name
 	return intents, nil
 }
 
-// findUploaded returns the announced objects that exist. It lists each by its own key. But an
-// upload that keeps failing leaves many intents, so for several of one group it lists that
-// group's folder.
+// findUploaded returns the announced objects that exist. It normally looks for each with a listing
+// whose prefix is the object's key. But an upload that keeps failing leaves many intents. So if a
+// group has more than fewNames of them, findUploaded lists that group's folder instead.
 func (r *Reader) findUploaded(ctx context.Context, intents []extent) ([]piece, error) {
 	byFolder := map[string][]string{}
 	for _, e := range intents {
@@ -91,8 +106,12 @@ func (r *Reader) findUploaded(ctx context.Context, intents []extent) ([]piece, e
 	return slices.Concat(found...), err
 }
 
-// deleteFulfilled deletes the intents that add nothing to v, which must be stored: it has their
-// object or a later base, or their upload was given up long ago.
+// deleteFulfilled deletes the intents that are not needed any more, given that the inventory v has
+// been stored. An intent is not needed in three cases:
+//   - v lists its object.
+//   - v lists a later base of its group, and the intent is not for a marker of deletion
+//     (kindEnded).
+//   - It is older than intentLifetime, so its upload was given up.
 func (v *inventory) deleteFulfilled(ctx context.Context, t *target, intents []extent) error {
 	var keys []string
 	for _, e := range intents {

@@ -11,29 +11,34 @@ import (
 	"github.com/prometheus/procfs"
 )
 
-// flushCycles measures how many bytes each node writes for a put. It has an element for each node.
+// flushCycles measures how many bytes each node writes to disk per put. It has an element for
+// each node.
 //
 // A keyspace gathers its changes in memory for many seconds, and then flushes them to its file. A
 // count between two arbitrary moments would be off by a part of a flush. So flushCycles counts over
-// whole cycles, each from the end of one flush to the end of the next. The caller polls with
-// observe, which recognizes the end of a flush by a change of the file's headers. For etcd, every
-// poll counts as the end of a flush.
+// whole cycles, each from the end of one flush to the end of the next.
+//
+// The caller polls with observe, which recognizes the end of a flush by a change of the file's
+// headers. ends counts those ends, and first and last are the earliest and the latest of them. If
+// the server is etcd, every poll counts as the end of a flush.
 type flushCycles []struct {
 	headers     []byte // the headers of the keyspace's file; nil before the first poll
 	first, last flushEnd
 	ends        int
-	longest     int64 // the most puts between two flushes
+	longest     int64 // the highest number of puts in one cycle
 }
 
-// minCycles is the least number of whole cycles to measure. Puts go on during a flush, so a single
-// cycle may write many more puts than were made during it.
+// minCycles is the minimum number of whole cycles to measure. The puts that arrive during a flush
+// are written by the next one. So the flush at the end of a single cycle may write many more puts
+// than were made in that cycle, and only several cycles even that out.
 const minCycles = 3
 
-// flushEnd has two counts from the moment when a flush ended: the keys that the load had put, and
-// the bytes that the node had written.
+// flushEnd holds two totals from the moment when a flush ended: the number of keys that the load
+// had put, and the bytes that the node had written.
 type flushEnd struct{ keys, bytes int64 }
 
-// observe records the flushes that have ended since the last call.
+// observe records the flushes that have ended since the last call. g is the cluster that is being
+// filled with keys.
 func (cycles flushCycles) observe(g *growing) error {
 	for i, m := range g.Members {
 		c := &cycles[i]
@@ -62,8 +67,6 @@ func (cycles flushCycles) observe(g *growing) error {
 
 		// Cancelled writes are those to files that were deleted before they reached the disk.
 		end := flushEnd{keys: g.keys.Load(), bytes: int64(io.WriteBytes) - io.CancelledWriteBytes}
-		// ends counts the ends of flushes, and first and last are the earliest and the latest
-		// of them.
 		c.ends++
 		if c.ends == 1 {
 			c.first, c.last = end, end
@@ -86,7 +89,7 @@ func treeHeaders(m *rig.Member) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	// The file begins with two headers of 4 KiB each.
+	// The file begins with two headers of 4 KiB each. Read both, because a flush rewrites only one.
 	headers := make([]byte, 8<<10)
 	_, err = f.ReadAt(headers, 0)
 	return headers, err

@@ -10,21 +10,22 @@ import (
 	"flotilla/integration/peers/system"
 )
 
-// The kinds of shapes.
+// The benchmark compares Raft libraries under several loads, and a shape describes one load. These
+// are the kinds of shapes. The busy groups of a shape are those that get requests.
 const (
 	kindWrite    = "write"    // clients write at the leader
 	kindFollower = "follower" // clients write at another node
 	kindRead     = "read"     // clients read at the leader
-	kindIdle     = "idle"     // nobody asks anything
+	kindIdle     = "idle"     // no client sends requests
 	// In kindWake, one client writes twice to each of the busy groups, after an idle time.
 	kindWake = "wake"
 )
 
 var kinds = []string{kindWrite, kindFollower, kindRead, kindIdle, kindWake}
 
-// allShapes is the default list of shapes. Shapes with the same number of groups run on one
-// cluster, one after the other. The idle ones among them come first, so that no earlier load
-// affects them.
+// allShapes is the default list of shapes, in the syntax of parseShapes. Shapes with the same
+// number of groups run on one cluster, one after the other. The idle ones among them come first, so
+// that no earlier load affects them.
 const allShapes = "write,follower,write/clients=16,write/clients=256,follower/clients=256,write/clients=1024,read,read/clients=256," +
 	"idle/groups=10,idle/groups=64,write/groups=64/clients=1024,write/groups=100/clients=1024," +
 	"idle/groups=1000,write/groups=1000/clients=1024," +
@@ -37,7 +38,8 @@ type shape struct {
 	Groups, Busy, Clients int
 }
 
-// parseShapes reads a list such as "write,read/groups=64/busy=8/clients=256".
+// parseShapes reads a list such as "write,read/groups=64/busy=8/clients=256". By default a shape
+// has one group and one client, and all its groups are busy.
 func parseShapes(list string) (shapes []shape, err error) {
 	for text := range strings.SplitSeq(list, ",") {
 		parts := strings.Split(text, "/")
@@ -80,14 +82,17 @@ func (s shape) String() string {
 	return text
 }
 
-// suits reports whether sys can run the shape.
+// suits reports whether the library sys can run the shape. Some libraries run only one group, and
+// some do not forward writes from a follower to the leader.
 func (s shape) suits(sys system.System) bool {
 	return (s.Groups == 1 || sys.ManyGroups) && (s.Kind != kindFollower || sys.Forwards)
 }
 
-// baseline returns the simpler shape that s is compared with, or s if there is none. Writes at a
-// follower are compared with writes at the leader, a cluster with idle groups with one that has
-// only the busy groups, and many groups with one group.
+// baseline returns the simpler shape with which the results of s are compared, or s itself if there
+// is none:
+//   - Writes at a follower are compared with writes at the leader.
+//   - A cluster in which only some groups are busy is compared with one that has only those groups.
+//   - Otherwise, many groups are compared with one group.
 func (s shape) baseline() shape {
 	switch {
 	case s.Kind == kindFollower:

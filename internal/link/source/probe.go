@@ -18,7 +18,10 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// Question says how a Prober asks the members of a source for a linearizable read.
+// Question holds the options of a probe. A probe tests whether this node can use a source, the
+// cluster that a keyspace follows, by trying a linearizable read at each of the source's members. A
+// read is served if it succeeds. Prober describes the steps, and the earlier results that a probe
+// may reuse.
 type Question struct {
 	// Timeout bounds the wait for the members.
 	Timeout time.Duration
@@ -26,21 +29,21 @@ type Question struct {
 	// The attempt may have been made for another link.
 	ConnectedWithin time.Duration
 	// ServedWithin and FailedWithin say how long the outcome of an earlier read may be reused,
-	// provided that the member takes connections and the credentials are the same. A served read is
-	// reused for ServedWithin. A failed one is reused for as long as reads had been failing before
-	// it, up to FailedWithin. After 8 seconds of failures, for example, the next read is made 8
-	// seconds later.
+	// provided that the member accepts connections and the credentials are the same. A served read
+	// is reused for ServedWithin. A failed one is reused for as long as reads had been failing
+	// before it, up to FailedWithin. After 8 seconds of failures, for example, the next read is
+	// made 8 seconds later.
 	ServedWithin, FailedWithin time.Duration
 	// UntilServed ends the probe as soon as one member serves the read. The answers of the others
 	// then mean nothing.
 	UntilServed bool
-	// Insist repeats a read that has failed, until its answer is conclusive or Timeout has passed.
-	// It also makes a node that cannot read the credentials connect without any. Without Insist,
-	// that node asks no member.
+	// Insist has two effects. A failed read is repeated until its answer is conclusive or Timeout
+	// has passed. And if this node cannot read the credentials, it connects without any, to learn
+	// at least whether the members are reachable. Without Insist, such a node asks no member.
 	Insist bool
 }
 
-// View is what one node sees of a source.
+// View is the result of a probe: what one node sees of a source.
 type View struct {
 	// Credentials says why the node cannot read the credentials, or is empty.
 	Credentials string
@@ -52,15 +55,16 @@ type View struct {
 
 // Answer is the outcome of a linearizable read at one endpoint.
 type Answer struct {
-	// Kind and Detail are those of the error, or empty if the read was served.
+	// Kind and Detail are the kind and the text of the read's error. Both are empty if the read
+	// was served.
 	Kind   Kind
 	Detail string
-	// Member is the id of the member that has last served a read there, or 0.
+	// Member is the id of the member that has last served a read at this endpoint, or 0.
 	Member uint64
 }
 
-// Member is a voting member of a source. URL is the first that it advertises, which is shown to
-// operators and never dialled.
+// Member is a voting member of a source. URL is the first client URL that it advertises. It is only
+// shown to operators, and never dialled.
 type Member struct {
 	ID  uint64
 	URL string
@@ -89,7 +93,8 @@ type Prober struct {
 	mu        sync.Mutex
 	sources   map[sourceKey]*probedSource
 	addresses map[addressKey]*probedAddress
-	swept     time.Time
+	// swept is when the unused entries of the two maps were last dropped.
+	swept time.Time
 }
 
 type sourceKey struct {
@@ -114,7 +119,8 @@ type probedRead struct {
 	at, since time.Time
 }
 
-// addressKey has the server name, because a load balancer may route by it.
+// addressKey identifies an address. It includes the TLS server name, because a load balancer may
+// route by that name.
 type addressKey struct{ scheme, host, serverName string }
 
 // probedAddress is the outcome of the last connection to an address.
@@ -124,7 +130,8 @@ type probedAddress struct {
 	// turn is held while connecting, and guards the fields below.
 	turn ctxMutex
 	at   time.Time
-	// failure is nil if a server has answered, even with a refusal of the certificate.
+	// failure is the error of the connection. It is nil if a server has answered, even if only to
+	// refuse the certificate.
 	failure error
 	// onlyFor is set if the failure may concern only this one source. A server can close a
 	// connection because of a limit of that source's tenant, so other sources must dial for
@@ -146,8 +153,9 @@ func (p *Prober) Probe(ctx context.Context, cfg Config, q Question) (view View, 
 		view.Credentials, s = err.Error(), &secrets{}
 	}
 	if err == nil || q.Insist {
-		// Give the client the secrets. It reads the files again once they have gone unchecked for a
-		// while, so date the last check in the future to prevent that.
+		// Give the client the secrets that were just read. It would read the files again when its
+		// last check of them is too old. Dating that check in the future prevents that during
+		// the probe.
 		c.cluster.credentials.valid = s
 		c.cluster.credentials.checked = time.Now().Add(q.Timeout)
 		ctx, cancel := context.WithTimeout(ctx, q.Timeout)
@@ -175,8 +183,8 @@ func (p *Prober) Probe(ctx context.Context, cfg Config, q Question) (view View, 
 	return view, nil
 }
 
-// source returns what p remembers of a source. Now and then it also drops the entries that are no
-// longer used.
+// source returns what p remembers of a source, and creates the entry if there is none. Now and then
+// it also drops the entries that have not been used for forgetAfter.
 func (p *Prober) source(cfg Config, endpoints int) *probedSource {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -213,6 +221,8 @@ func (p *Prober) address(key addressKey) *probedAddress {
 	return p.addresses[key]
 }
 
+// readSecrets reads the credentials in dir, and remembers them in known. It gives up after
+// readTimeout, although the read goes on in the background.
 func (p *Prober) readSecrets(ctx context.Context, dir string, known *probedSource) (*secrets, error) {
 	var old *secrets
 	guard.Locked(&p.mu, func() { old = known.secrets })
@@ -245,7 +255,7 @@ type probe struct {
 	Question
 	known   *probedSource
 	secrets *secrets
-	// anonymous says that the credentials cannot be read, so that secrets is empty.
+	// anonymous is set if the credentials cannot be read. secrets is empty then.
 	anonymous bool
 }
 
@@ -257,6 +267,7 @@ func (p probe) askUntilSure(ctx context.Context, m *member) Answer {
 	for p.Insist &&
 		!slices.Contains([]Kind{"", Credentials, Suspended}, last.Kind) &&
 		syncutil.Sleep(ctx, probeRetry) == nil {
+		// Keep the new answer, unless it is Unreachable only because ctx has ended.
 		if next := p.ask(ctx, m); next.Kind != Unreachable || !ended(ctx) {
 			last = next
 		}
@@ -264,7 +275,8 @@ func (p probe) askUntilSure(ctx context.Context, m *member) Answer {
 	return last
 }
 
-// ask returns one member's answer to a read, from memory if the question allows that.
+// ask returns one member's answer to a read. It reuses an earlier answer if the Question
+// allows that.
 func (p probe) ask(ctx context.Context, m *member) Answer {
 	read := &p.known.reads[m.index]
 	if err := p.connect(ctx, m); err != nil {
@@ -302,7 +314,8 @@ func (p probe) ask(ctx context.Context, m *member) Answer {
 	answer := answerOf(err)
 	switch {
 	case p.anonymous && answer.Kind != "" && answer.Kind != Unreachable:
-		// Without credentials, this node cannot tell what the server is.
+		// The server has answered with an error. Without credentials, this node cannot judge that
+		// error, so report the missing credentials instead.
 		return answerOf(m.errorf(Credentials, "a server answers there, and this node has no credentials for it"))
 	case p.anonymous, errors.Is(ctx.Err(), context.Canceled) && err != nil:
 		// Do not remember an answer without credentials, or one that was cut short.
@@ -363,8 +376,9 @@ func (p probe) connect(ctx context.Context, m *member) error {
 			// other links.
 			return err
 		case ended(dialing), failedBefore && address.onlyFor != p.known:
-			// The failure counts for all sources if it is a timeout, or if the previous try has
-			// failed too and that failure was not marked as this source's alone.
+			// The failure counts for all sources in two cases. One is a timeout. The other is that
+			// the previous try has failed too, and that failure was another source's or already
+			// counted for all.
 			address.failure, address.onlyFor = errors.Unwrap(err), nil
 		default:
 			// Only this source is known to fail here, perhaps because of its tenant's limit.
@@ -399,7 +413,7 @@ func (c *Client) VotingMembers(ctx context.Context) ([]Member, error) {
 	})
 }
 
-// listMembers returns the id of the member that answers, and the voting members by id.
+// listMembers returns the id of the member that answers, and the voting members, sorted by id.
 func (s *session) listMembers(ctx context.Context) (self uint64, members []Member, _ error) {
 	var list pb.MemberListResponse
 	if err := s.call(ctx, pb.Cluster_MemberList_FullMethodName, &pb.MemberListRequest{}, &list); err != nil {

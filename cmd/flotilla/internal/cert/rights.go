@@ -16,6 +16,11 @@ import (
 )
 
 // oldCertificate is the certificate that --force is about to replace.
+//
+// `flotilla cert client` and `flotilla cert node` write a new certificate to the directory --out.
+// With --force they replace one that is there, which is how a certificate is renewed. A renewal
+// must not silently give the holder more rights, or take any away. So the new certificate inherits
+// the old one's rights unless flags say otherwise, and the user is told of every difference.
 type oldCertificate struct {
 	pki.Info
 	name   pki.Name
@@ -73,12 +78,14 @@ func readRights(s *cmdline.Settings, was pki.Rights) pki.Rights {
 	case role == "standby":
 		return pki.StandbyRights()
 	case was.Scope == pki.ScopeStandby && role == "" && (s.Given("keyspace") || s.Given("read-only")):
+		// A standby's rights cannot be combined with these flags.
 		s.Refuse("the certificate in --out has the role standby: to change that, name another with --role")
 	case (was.Scope == pki.ScopeMetrics || was.Scope == pki.ScopeStandby) && role != "":
 		// Another role replaces the old one entirely. Start from all rights, and restrict
 		// them below.
 		rights = pki.AllRights()
 	case was.Scope == pki.ScopeMetrics && s.On("read-only") && !s.Given("keyspace"):
+		// A metrics certificate can read no keys, so read-only would be more than it had.
 		s.Refuse("the certificate in --out has the role metrics: to let it read all keys, say --role read-only")
 	}
 
@@ -87,7 +94,8 @@ func readRights(s *cmdline.Settings, was pki.Rights) pki.Rights {
 		rights.ReadOnly = s.On("read-only") || role == "read-only"
 	}
 	ofKeyspace := role == "keyspace" || role == "proxy"
-	// --keyspace alone limits the scope to that keyspace, except that a proxy stays a proxy.
+	// --keyspace without a role limits the scope to that keyspace, except that a proxy stays
+	// a proxy.
 	if role == "proxy" {
 		rights.Scope = pki.ScopeProxy
 	} else if role == "keyspace" || s.Given("keyspace") && rights.Scope != pki.ScopeProxy {
@@ -104,8 +112,9 @@ func readRights(s *cmdline.Settings, was pki.Rights) pki.Rights {
 	return rights
 }
 
-// readClientRights returns the rights of the certificate that cert client issues, and how it
-// differs from the one that it replaces.
+// readClientRights returns the rights of the certificate that `flotilla cert client` issues.
+// changes has a note for the user on each way in which it differs from the certificate that it
+// replaces.
 func readClientRights(s *cmdline.Settings) (rights pki.Rights, changes []string) {
 	old, err := readReplaced(s, pki.ClientFile, pki.ClientKeyFile)
 	// If the old rights cannot be read, the user must name the new ones with --role or --keyspace.
@@ -123,7 +132,7 @@ func readClientRights(s *cmdline.Settings) (rights pki.Rights, changes []string)
 		change := fmt.Sprintf("the certificate's role changes from '%s' to '%s'", old.rights, rights)
 		changes = append(changes, change+"; the old certificate works until it ends or is revoked")
 		for _, flag := range []string{"role", "keyspace", "read-only"} {
-			if s.FromEnvOrFile(flag) { // The variable may be meant for another command.
+			if s.FromEnvOrFile(flag) { // The setting may be meant for another command.
 				s.Invalid(s.Find(flag), "%s: unset the variable, and give --%s if you mean it", change, flag)
 			}
 		}
@@ -131,15 +140,16 @@ func readClientRights(s *cmdline.Settings) (rights pki.Rights, changes []string)
 	if !s.Given("validity") && old.NotAfter.Sub(old.NotBefore) < pki.NodeValidity {
 		changes = append(changes, "the old certificate was valid for less than the default time, which the new one gets: to keep it short, give --validity")
 	}
-	// UnsafeForProxy marks a certificate without a common name, which etcd's grpc-proxy accepts.
+	// Despite its name, UnsafeForProxy is set for a certificate that etcd's grpc-proxy accepts,
+	// namely one without a common name.
 	if old.UnsafeForProxy && rights.Scope != pki.ScopeProxy {
 		changes = append(changes, "etcd grpc-proxy took the old certificate, and will not start with the new one: for a proxy, use --role proxy")
 	}
 	return rights, changes
 }
 
-// lostHosts returns a warning that names the hosts that a node's old certificate covers and the new
-// one in b does not, or nil if there are none.
+// lostHosts returns a warning if a node's old certificate is valid for host names or addresses for
+// which the new one, in b, is not. Otherwise it returns nil.
 func lostHosts(old *oldCertificate, b *pki.Bundle) []string {
 	if old == nil || old.name != b.Name { // Another node's certificate is never replaced.
 		return nil
@@ -170,8 +180,8 @@ func summaryOf(name pki.Name, rights pki.Rights, end time.Time) certSummary {
 	return certSummary{Role: rights.String(), Keyspace: rights.Keyspace, NotAfter: end.UTC()}
 }
 
-// keyspaceText describes the keyspaces that the certificate opens. The special values are in
-// parentheses, which no keyspace's name can contain.
+// keyspaceText describes the keyspaces to which the certificate gives access. The special values
+// are in parentheses, which no keyspace's name can contain.
 func (summary certSummary) keyspaceText() string {
 	switch {
 	case summary.Keyspace != "":
@@ -189,11 +199,13 @@ func (summary certSummary) String() string {
 		summary.Role, summary.keyspaceText(), summary.NotAfter.Format(time.RFC3339))
 }
 
-// summaryInFile describes the certificate of the node or client in the file at path, and skips
-// those of authorities. The role is "foreign" if flotilla has not issued it. It reports false if
-// path is not such a file, for example because the user has given a serial number in its place.
+// summaryInFile describes the certificate of a node or client in the file at path. It skips the
+// certificates of CAs. The role is "foreign" if flotilla has not issued the certificate. It reports
+// false if path is not such a file, for example because the user has given a serial number in
+// its place.
 func summaryInFile(path string) (certSummary, bool) {
-	// Skip pipes, which cannot be read a second time.
+	// Skip anything but a regular file. The caller has read it once already, and a pipe cannot be
+	// read a second time.
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
 		return certSummary{}, false
 	}

@@ -119,8 +119,8 @@ func lockoutAdvice(keyspace string) string {
 // callers who do not log in then get all the certificate's rights.
 func (c *call) recordUnsafeProxy(k *keyspace) {
 	conn := c.conn
-	// An ownCertificate is one from the cluster's CA or from a keyspace's issuer. grpc-proxy accepts
-	// only a certificate without a common name.
+	// An ownCertificate is one from the cluster's CA or from a keyspace's issuer. grpc-proxy
+	// accepts only a certificate without a common name.
 	if conn.credential.kind == ownCertificate && conn.leaf.Subject.CommonName == "" && conn.rights.MayRead(k.name) {
 		c.server.recordNotice(notice{findings.UnsafeForProxy, k.name, conn.leaf.SerialNumber.Text(16)})
 	}

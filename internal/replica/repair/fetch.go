@@ -38,7 +38,7 @@ func (r *Repairer) MayRefer(id wire.GroupID) bool {
 // Fetching returns, sorted, the groups whose replica on this node has lost its state and expects to
 // receive the state of a peer.
 func (r *Repairer) Fetching() []wire.GroupID {
-	return slices.DeleteFunc(r.stateTransfers.expected(), func(id wire.GroupID) bool {
+	return slices.DeleteFunc(r.stateTransfers.expectedGroups(), func(id wire.GroupID) bool {
 		s, _ := r.cfg.Replicas.GroupStatus(id)
 		return !errors.Is(s.Err, multiraft.ErrNoState)
 	})
@@ -50,14 +50,14 @@ func (r *Repairer) FetchFailed(id wire.GroupID) bool { return r.stateTransfers.h
 
 // Transferring reports whether this node is fetching or serving the state of group id.
 func (r *Repairer) Transferring(id wire.GroupID) bool {
-	_, found := r.stateTransfers.of(id)
+	_, found := r.stateTransfers.lookUp(id)
 	return found
 }
 
-// ownCopy returns the index of this node's newest snapshot of group id that is a full copy and not
-// a reference, or 0 if there is none. continued reports whether the local log has no gap after
-// that index.
-func (r *Repairer) ownCopy(id wire.GroupID) (at wire.Index, continued bool) {
+// newestFullCopy returns the index of this node's newest snapshot of group id that is a full copy
+// and not a reference, or 0 if there is none. continued reports whether the local log has no gap
+// after that index.
+func (r *Repairer) newestFullCopy(id wire.GroupID) (at wire.Index, continued bool) {
 	file, _, _ := r.cfg.SnapshotReader.Newest(id)
 	first, _ := r.cfg.LogBounds(id)
 	return file.Index, file.Index+1 >= first
@@ -80,7 +80,7 @@ func (r *Repairer) ownCopy(id wire.GroupID) (at wire.Index, continued bool) {
 // to be on its way. Fetching and FetchFailed report that.
 func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt failedFetch, _ error) {
 	// A usable snapshot may be here already, if it arrived after the last attempt had ended.
-	if at, ok := r.ownCopy(id); ok && at > 0 {
+	if at, ok := r.newestFullCopy(id); ok && at > 0 {
 		r.stateTransfers.expect(id)
 		return attempt, nil
 	}
@@ -97,7 +97,7 @@ func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt fai
 		}
 		// The log begins at first, so the snapshot must reach at least the entry before that.
 		peerHasState := r.hasApplied(ctx, peer, id, first-1)
-		// a peer without the state is asked too, because its refusal gives the reason
+		// A peer without the state is asked too, because its refusal gives the reason.
 		if peerHasState {
 			// A peer is silent while it prepares its snapshot. So if it does not refuse soon, the
 			// state counts as expected.
@@ -115,9 +115,9 @@ func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt fai
 			return attempt, nil
 		}
 		r.stateTransfers.recordRefusal(id)
-		// found says that some peer had the state and was free to serve it. CodeConflict means that
-		// the peer withholds its state, because that was found to differ from another replica's.
-		attempt.found = attempt.found || peerHasState && wire.CodeOf(err) != wire.CodeConflict
+		// CodeConflict means that the peer withholds its state, because that state was found to
+		// differ from another replica's. Such a peer does not count as having the state.
+		attempt.peerHadState = attempt.peerHadState || peerHasState && wire.CodeOf(err) != wire.CodeConflict
 		failures = append(failures, fmt.Errorf("node %d: %w", peer, err))
 	}
 
@@ -127,7 +127,7 @@ func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt fai
 	part, bytes, _ := r.cfg.Staged(id)
 	attempt.took = time.Since(began)
 	attempt.progressed = bytes > 0 && (part.ID != partBefore.ID || bytes > bytesBefore)
-	attempt.backoff = r.stateTransfers.fail(id, attempt, r.cfg.ElectionTimeout)
+	attempt.backoff = r.stateTransfers.recordFailure(id, attempt, r.cfg.ElectionTimeout)
 	return attempt, errors.Join(failures...)
 }
 
@@ -187,7 +187,7 @@ func (r *Repairer) ledElsewhere(ctx context.Context, id wire.GroupID) bool {
 // node is fetching for a replica without a state, and leaves all others to the engine. It
 // implements courier.Config.Offer.
 func (r *Repairer) OfferSnapshot(ctx context.Context, m wire.Message) error {
-	transfer, _ := r.stateTransfers.of(m.Group)
+	transfer, _ := r.stateTransfers.lookUp(m.Group)
 	if transfer != nil && transfer.peer == m.From && m.Index >= transfer.minIndex {
 		if s, _ := r.cfg.Replicas.GroupStatus(m.Group); errors.Is(s.Err, multiraft.ErrNoState) {
 			r.stateTransfers.expect(m.Group)
@@ -201,7 +201,7 @@ func (r *Repairer) OfferSnapshot(ctx context.Context, m wire.Message) error {
 // unless this node was fetching it: a fetched snapshot is restored when its replica starts again.
 // It implements courier.Config.Install.
 func (r *Repairer) InstallSnapshot(ctx context.Context, id wire.GroupID, s wire.Snapshot) error {
-	if transfer, _ := r.stateTransfers.of(id); transfer != nil {
+	if transfer, _ := r.stateTransfers.lookUp(id); transfer != nil {
 		syncutil.Notify(transfer.arrived)
 		return nil
 	}

@@ -28,9 +28,8 @@ import (
 //  3. A check can take longer than a call. So it runs in the background, and the steward repeats
 //     the call until it gets the result (serveCopy).
 //
-// r.ownCopy returns the log index of the replica's newest copy, or 0 if it has none. It also
-// reports whether the log continues from that index. Only then can copy and log together rebuild
-// the state.
+// A copy is of use only if the log continues from its index. Only then can copy and log together
+// rebuild the state.
 var copyService = peerrpc.NewService("flotilla.copy", peerrpc.GroupID, peerrpc.Empty)
 
 const (
@@ -92,7 +91,7 @@ func (r *Repairer) serveCopy(ctx context.Context, _ wire.NodeID, id wire.GroupID
 	// The check may be up to copyCheckTTL old, so look at the newest copy again. The log must still
 	// continue from it. If it is later than the checked copy, it is as good, because it has only
 	// just been written or received. If it is earlier, it has not been checked.
-	if at, logContinues := r.ownCopy(id); check.err == nil && (!logContinues || at < check.index) {
+	if at, logContinues := r.newestFullCopy(id); check.err == nil && (!logContinues || at < check.index) {
 		return none, &wire.Error{
 			Code:   wire.CodeStorage,
 			Group:  id,
@@ -115,10 +114,10 @@ type copyCheck struct {
 type copyChecks struct {
 	running sync.WaitGroup
 
-	mu     sync.Mutex
-	of     map[wire.GroupID]*copyCheck
-	pacer  *throttle.Pacer
-	closed bool
+	mu      sync.Mutex
+	byGroup map[wire.GroupID]*copyCheck
+	pacer   *throttle.Pacer
+	closed  bool
 }
 
 // beginCopyCheck returns the current check of group id, and begins one if there is none. It returns
@@ -130,16 +129,16 @@ func (r *Repairer) beginCopyCheck(id wire.GroupID) *copyCheck {
 	if checks.closed {
 		return nil
 	}
-	if checks.of == nil {
-		checks.of = map[wire.GroupID]*copyCheck{}
+	if checks.byGroup == nil {
+		checks.byGroup = map[wire.GroupID]*copyCheck{}
 		checks.pacer = throttle.NewAdaptive(r.cfg.Rate, r.cfg.Busy)
 	}
 
-	if check := checks.of[id]; check != nil {
+	if check := checks.byGroup[id]; check != nil {
 		return check
 	}
 	check := &copyCheck{done: make(chan struct{})}
-	checks.of[id] = check
+	checks.byGroup[id] = check
 	checks.running.Go(func() {
 		// Persist turns a panic into an error, and after one it fails further checks for a while.
 		check.err = r.cfg.Guard.Persist(id, "the check of a snapshot", func() (err error) {
@@ -153,7 +152,7 @@ func (r *Repairer) beginCopyCheck(id wire.GroupID) *copyCheck {
 		}
 		checks.mu.Lock()
 		defer checks.mu.Unlock()
-		delete(checks.of, id)
+		delete(checks.byGroup, id)
 	})
 	return check
 }
@@ -172,7 +171,7 @@ func (c *copyChecks) close() {
 // the keyspace. Otherwise it reads the existing copy. A damaged copy is set aside, and the next
 // check goes on without it.
 func (r *Repairer) checkCopy(ctx context.Context, id wire.GroupID, pacer *throttle.Pacer) (wire.Index, error) {
-	at, logContinues := r.ownCopy(id)
+	at, logContinues := r.newestFullCopy(id)
 	// Write a new copy if the log does not continue from the present one. Do so too if there is a
 	// newer snapshot that is only a reference, because that is about to shorten the log.
 	if _, newerReference := r.cfg.SnapshotReader.Referred(id); !logContinues || newerReference != nil {

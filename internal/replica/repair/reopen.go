@@ -84,6 +84,7 @@ func (r *Repairer) Run(ctx context.Context) {
 	o.attempts.Wait()
 }
 
+// run notes each replica that fails, and starts the attempts that are due, until ctx ends.
 func (r *reopener) run(ctx context.Context) {
 	poll := time.NewTicker(r.cfg.Heartbeat)
 	defer poll.Stop()
@@ -101,7 +102,7 @@ func (r *reopener) run(ctx context.Context) {
 			r.trackFailed(feed.Take())
 			continue
 		case end := <-r.ended:
-			r.backoff(end)
+			r.finishAttempt(end)
 		case <-ticks:
 		case <-ctx.Done():
 			return
@@ -135,8 +136,8 @@ func (r *reopener) isRetryable(id wire.GroupID, why error) bool {
 
 func (r *reopener) maxBackoff() time.Duration { return reopenElections * r.cfg.ElectionTimeout }
 
-// backoff records the end of an attempt, and schedules the next one.
-func (r *reopener) backoff(end reopenResult) {
+// finishAttempt records the end of an attempt, and schedules the next one.
+func (r *reopener) finishAttempt(end reopenResult) {
 	record := r.records[end.id]
 	r.running--
 	// A panic says nothing about the replica, so it must not lead to giving the replica up.
@@ -215,7 +216,7 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, mark
 		markDamaged = markDamaged && err != nil && r.ledElsewhere(ctx, id)
 		if err != nil && !markDamaged {
 			diskErr := r.cfg.Replicas.DiskErr()
-			peerHasState := fetch.found || !r.stateTransfers.hasFetchFailed(id)
+			peerHasState := fetch.peerHadState || !r.stateTransfers.hasFetchFailed(id)
 			next := adviceAfterFailedFetch(diskErr, peerHasState)
 			if ctx.Err() == nil {
 				r.cfg.Log.Warn("a replica has lost its state, and cannot get it back yet", "group", id, "error", err,

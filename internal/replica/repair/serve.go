@@ -16,9 +16,9 @@ const (
 	// waits for its transfer to make progress. The receiver waits equally long for the sender to
 	// resume a broken transfer.
 	transferElections = 30
-	// The sender waits one more second for each slowestSnapshot bytes of the state. For a state of
-	// 800 MiB, that is 100 seconds more.
-	slowestSnapshot = 8 << 20
+	// The sender waits one more second for each slowestBytesPerSecond bytes of the state. For a
+	// state of 800 MiB, that is 100 seconds more.
+	slowestBytesPerSecond = 8 << 20
 )
 
 // stateRequest asks for a snapshot of Group that includes the entry at MinIndex.
@@ -62,10 +62,10 @@ func (r *Repairer) serveState(ctx context.Context, transfer *stateTransfer) erro
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	timeout := transferElections * r.cfg.ElectionTimeout
-	silence := time.AfterFunc(timeout, func() {
+	stallTimer := time.AfterFunc(timeout, func() {
 		cancel(errors.New("its snapshot makes no progress"))
 	})
-	defer silence.Stop()
+	defer stallTimer.Stop()
 
 	snapshot, err := r.cfg.Snapshots.MakeAnySnapshot(ctx, transfer.group)
 	if err != nil {
@@ -87,7 +87,7 @@ func (r *Repairer) serveState(ctx context.Context, transfer *stateTransfer) erro
 	}
 
 	// Allow more time for a large state, because the receiver verifies all of it at the end.
-	timeout += time.Duration(size/slowestSnapshot) * time.Second
+	timeout += time.Duration(size/slowestBytesPerSecond) * time.Second
 	unregister := r.stateTransfers.add(transfer)
 	defer unregister()
 	r.cfg.Log.Info("a replica sends its state to a peer, and may first have to read all of it",
@@ -106,7 +106,7 @@ func (r *Repairer) serveState(ctx context.Context, transfer *stateTransfer) erro
 	sent := make(chan error, 1)
 	// The first callback is called on progress and restarts the timeout. The second gets
 	// the result.
-	r.cfg.Send(ctx, m, transfer.minIndex, func() { silence.Reset(timeout) }, func(err error) {
+	r.cfg.Send(ctx, m, transfer.minIndex, func() { stallTimer.Reset(timeout) }, func(err error) {
 		sent <- err
 	})
 	select {

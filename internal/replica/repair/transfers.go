@@ -107,9 +107,9 @@ func (t *stateTransfers) endRepair(id wire.GroupID) {
 // failedFetch is the outcome of an attempt to fetch a state that did not get all of it.
 type failedFetch struct {
 	took time.Duration
-	// found is set if a peer had the state and was not too busy to send it. progressed is set if
-	// part of the state has arrived.
-	found, progressed bool
+	// peerHadState is set if a peer had the state, and did not withhold it for differing from
+	// another replica's. progressed is set if part of the state has arrived.
+	peerHadState, progressed bool
 	// backoff is the minimum time until the next attempt.
 	backoff time.Duration
 }
@@ -129,8 +129,8 @@ func (t *stateTransfers) recordRequest(id wire.GroupID, election time.Duration) 
 }
 
 // recordRefusal records that the peer that was asked last has not sent the state. If the refusal
-// comes before presumedFrom, the presumption is cancelled. Otherwise it stays, and fail counts the
-// attempt as an empty wait.
+// comes before presumedFrom, the presumption is cancelled. Otherwise it stays, and recordFailure
+// counts the attempt as an empty wait.
 func (t *stateTransfers) recordRefusal(id wire.GroupID) {
 	t.update(id, func(status *fetchStatus) {
 		if !status.presumedSending() {
@@ -139,10 +139,14 @@ func (t *stateTransfers) recordRefusal(id wire.GroupID) {
 	})
 }
 
-// fail records the end of a failed attempt, and returns the minimum backoff before the next. The
-// state stays expected for transferElections election timeouts after the last sign of progress,
-// which gives the sender time to restart.
-func (t *stateTransfers) fail(id wire.GroupID, attempt failedFetch, election time.Duration) (backoff time.Duration) {
+// recordFailure records the end of a failed attempt, and returns the minimum backoff before the
+// next. The state stays expected for transferElections election timeouts after the last sign of
+// progress, which gives the sender time to restart.
+func (t *stateTransfers) recordFailure(
+	id wire.GroupID,
+	attempt failedFetch,
+	election time.Duration,
+) (backoff time.Duration) {
 	t.update(id, func(status *fetchStatus) {
 		switch {
 		case attempt.progressed:
@@ -165,6 +169,8 @@ func (t *stateTransfers) fail(id wire.GroupID, attempt failedFetch, election tim
 	return backoff
 }
 
+// update calls change with the fetchStatus of group id, under the mutex. It creates the entry if
+// there is none.
 func (t *stateTransfers) update(id wire.GroupID, change func(*fetchStatus)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -191,8 +197,8 @@ func (t *stateTransfers) hasFetchFailed(id wire.GroupID) bool {
 	return status.failures > 0 && !status.isExpected()
 }
 
-// expected returns the sorted ids of the groups whose state is expected.
-func (t *stateTransfers) expected() (ids []wire.GroupID) {
+// expectedGroups returns the sorted ids of the groups whose state is expected.
+func (t *stateTransfers) expectedGroups() (ids []wire.GroupID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for id, status := range t.fetches {
@@ -216,9 +222,9 @@ func (t *stateTransfers) add(x *stateTransfer) (end func()) {
 	}
 }
 
-// of looks up the transfers of group id. fetched is the one by which this node is receiving the
+// lookUp finds the transfers of group id. fetched is the one by which this node is receiving the
 // group's state, or nil. found reports whether the group has any transfer, incoming or outgoing.
-func (t *stateTransfers) of(id wire.GroupID) (fetched *stateTransfer, found bool) {
+func (t *stateTransfers) lookUp(id wire.GroupID) (fetched *stateTransfer, found bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, x := range t.all {

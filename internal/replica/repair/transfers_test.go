@@ -16,11 +16,11 @@ func TestWaitsThatBringNothingStopCounting(t *testing.T) {
 		var l stateTransfers
 		attempt := func(progressed bool) (during, after bool) {
 			time.Sleep(time.Minute) // of fake time, until no earlier attempt counts as progress
-			l.fail(1, failedFetch{}, time.Second)
+			l.recordFailure(1, failedFetch{}, time.Second)
 			l.recordRequest(1, time.Second)
 			time.Sleep(longFetchElections * time.Second) // of fake time
 			during = !l.hasFetchFailed(1)
-			l.fail(1, failedFetch{progressed: progressed}, time.Second)
+			l.recordFailure(1, failedFetch{progressed: progressed}, time.Second)
 			return during, !l.hasFetchFailed(1)
 		}
 		for i, c := range []struct{ progressed, during, after bool }{
@@ -48,7 +48,7 @@ func TestBackoffAfterAFailedFetch(t *testing.T) {
 		{time.Second, 0},
 		{time.Hour, 5 * time.Minute},
 	} {
-		if backoff := l.fail(1, failedFetch{took: c.took}, time.Second); backoff != c.backoff {
+		if backoff := l.recordFailure(1, failedFetch{took: c.took}, time.Second); backoff != c.backoff {
 			t.Errorf("attempt %d took %v: a backoff of %v, want %v", i+1, c.took, backoff, c.backoff)
 		}
 	}

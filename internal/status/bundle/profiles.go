@@ -12,18 +12,20 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// MaxProfile bounds a recording, so that it ends well within one request.
+// MaxProfile is the longest time for which a profile is recorded, so that the recording ends well
+// within one request.
 const MaxProfile = 20 * time.Second
 
-// recorded are the files that take time to make.
-var recorded = map[string]func(context.Context, time.Duration) ([]byte, error){
+// timedProfiles maps the name of a file to the function that makes it, for the profiles that are
+// recorded over a length of time.
+var timedProfiles = map[string]func(context.Context, time.Duration) ([]byte, error){
 	"cpu.pprof":   recordCPU,
 	"mutex.pprof": recordMutex,
 }
 
-// recordings is a package variable because a process has one profiler, which the nodes of `flotilla
-// dev` must share.
-var recordings singleflight.Group
+// profilesInFlight merges concurrent requests for one of timedProfiles. It is a package variable
+// because a process has one profiler, which the nodes of `flotilla dev` must share.
+var profilesInFlight singleflight.Group
 
 func recordCPU(ctx context.Context, length time.Duration) ([]byte, error) {
 	var b bytes.Buffer
@@ -44,8 +46,8 @@ func recordMutex(ctx context.Context, length time.Duration) ([]byte, error) {
 	return profile("mutex", 0)()
 }
 
-// profile returns the maker of a profile that the runtime keeps. debug must be 0 or 1: level 2
-// shows the arguments of calls, and stops the process while it prints every goroutine.
+// profile returns a function that encodes the runtime's profile of this name. debug must be 0 or 1:
+// level 2 shows the arguments of calls, and stops the process while it prints every goroutine.
 func profile(name string, debug int) func() ([]byte, error) {
 	return func() ([]byte, error) {
 		var b bytes.Buffer

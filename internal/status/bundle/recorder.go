@@ -61,7 +61,7 @@ type Recorder struct {
 
 // Tee returns a logger that writes to both log and r.
 func (r *Recorder) Tee(log *slog.Logger) *slog.Logger {
-	return slog.New(slog.NewMultiHandler(recording{to: r}, log.Handler()))
+	return slog.New(slog.NewMultiHandler(logHandler{to: r}, log.Handler()))
 }
 
 // Lines returns what is kept, oldest first.
@@ -94,8 +94,8 @@ func (r *Recorder) add(l Line) {
 	}
 }
 
-// recording is the slog.Handler of a Recorder.
-type recording struct {
+// logHandler is the slog.Handler of a Recorder.
+type logHandler struct {
 	to *Recorder
 	// group is the prefix for the names of attributes, from WithGroup.
 	group string
@@ -103,21 +103,21 @@ type recording struct {
 	attributes []string
 }
 
-func (recording) Enabled(_ context.Context, level slog.Level) bool {
+func (logHandler) Enabled(_ context.Context, level slog.Level) bool {
 	return level >= slog.LevelInfo
 }
 
-func (h recording) WithGroup(name string) slog.Handler {
+func (h logHandler) WithGroup(name string) slog.Handler {
 	h.group += name + "."
 	return h
 }
 
-func (h recording) WithAttrs(attrs []slog.Attr) slog.Handler {
+func (h logHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
 	h.attributes = appendAttributes(slices.Clip(h.attributes), h.group, attrs...)
 	return h
 }
 
-func (h recording) Handle(_ context.Context, r slog.Record) error {
+func (h logHandler) Handle(_ context.Context, r slog.Record) error {
 	l := Line{
 		Time:       r.Time.UTC(),
 		Level:      r.Level,

@@ -43,9 +43,9 @@ var (
 //
 // There are two kinds of files. A plain file is made immediately from the node's present state, by
 // its function in the field files. A recording is a profile that takes some seconds, and has its
-// function in the package's table recorded. Both kinds are sent compressed. A file that is too
-// large for one reply is kept in the field large, and the first reply has a handle by which the
-// client asks for the further parts.
+// function in the table timedProfiles. Both kinds are sent compressed. A file that is too large for
+// one reply is kept in the field large, and the first reply has a handle by which the client asks
+// for the further parts.
 type Source struct {
 	ctx   context.Context
 	host  *flotilla.Host
@@ -119,7 +119,7 @@ func (s *Source) answerLocally(ctx context.Context, q ops.BundleRequest) ops.Bun
 	}
 	if q.File == "" {
 		f.Files = slices.Sorted(maps.Keys(s.files))
-		f.Recordings = slices.Sorted(maps.Keys(recorded))
+		f.Recordings = slices.Sorted(maps.Keys(timedProfiles))
 		for _, n := range s.host.View().Topology.Nodes {
 			if n.State != catalog.NodeRemoved {
 				f.Nodes = append(f.Nodes, ops.BundleNode{ID: n.ID, Address: n.Addr})
@@ -131,19 +131,19 @@ func (s *Source) answerLocally(ctx context.Context, q ops.BundleRequest) ops.Bun
 	// Find the function that makes the file. Concurrent requests for a file share one call of it.
 	// For a plain file they share it within this node. For a recording they share it within the
 	// whole process, which may run several nodes but has only one profiler.
-	write, shared := s.files[q.File], &s.inFlight
-	if record := recorded[q.File]; record != nil {
+	generate, shared := s.files[q.File], &s.inFlight
+	if record := timedProfiles[q.File]; record != nil {
 		length := min(time.Duration(q.ProfileMS)*time.Millisecond, MaxProfile)
-		write = func() ([]byte, error) { return record(s.ctx, length) }
-		shared = &recordings
+		generate = func() ([]byte, error) { return record(s.ctx, length) }
+		shared = &profilesInFlight
 	}
-	if write == nil {
+	if generate == nil {
 		f.Problem = "the node has no such file"
 		return f
 	}
 
 	select {
-	case result := <-shared.DoChan(q.File, func() (any, error) { return compress(write) }):
+	case result := <-shared.DoChan(q.File, func() (any, error) { return compress(generate) }):
 		// Put the file into f, or its first part and a handle if it is large.
 		s.large.first(&f, result.Val.([]byte))
 		if result.Err != nil {
@@ -155,12 +155,12 @@ func (s *Source) answerLocally(ctx context.Context, q ops.BundleRequest) ops.Bun
 	return f
 }
 
-// compress calls write and compresses the result. A panic in write becomes an error. Like write,
-// compress may return both a part of the file and an error.
-func compress(write func() ([]byte, error)) ([]byte, error) {
+// compress calls generate and compresses the result. A panic in generate becomes an error. Like
+// generate, compress may return both a part of the file and an error.
+func compress(generate func() ([]byte, error)) ([]byte, error) {
 	var content []byte
 	err := guard.Catch(func() (err error) {
-		content, err = write()
+		content, err = generate()
 		return err
 	})
 	if len(content) == 0 {

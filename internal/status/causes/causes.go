@@ -64,28 +64,29 @@ type draft struct {
 	// the nodes that the cause's findings are about.
 	fault *nodeFault
 	nodes []wire.NodeID
-	// reports counts the findings that report the cause itself, as opposed to its consequences.
-	// first is the first of them.
-	reports int
-	first   protocol.Finding
+	// directCount counts the direct findings, which report the cause itself and not one of its
+	// consequences. firstDirect is the first of them.
+	directCount int
+	firstDirect protocol.Finding
 	// groups has the groups that are in trouble because of this cause, by their state, such as
 	// protocol.GroupLeaderless.
 	groups map[string][]*protocol.GroupStatus
 }
 
-// folder holds the working state of the function Of, while that folds each finding under a cause.
-type folder struct {
-	st     *protocol.Status
+// grouper sorts the findings of one status under their causes. It is the working state of Of.
+type grouper struct {
+	st *protocol.Status
+	// nameOf returns the name of a group's keyspace, or "".
 	nameOf func(wire.GroupID) string
 	drafts []*draft
-	// left are the findings that have no cause yet.
-	left []protocol.Finding
+	// unassigned holds the findings that have no cause yet.
+	unassigned []protocol.Finding
 }
 
 // Of returns the overview of a cluster's status, which it does not change. Call it before the
 // status's lists of groups or keyspaces are cut short.
 func Of(st *protocol.Status) Overview {
-	f := folder{st: st, nameOf: st.Names(), left: slices.Clone(st.Findings)}
+	f := grouper{st: st, nameOf: st.Names(), unassigned: slices.Clone(st.Findings)}
 	f.foldNodeFaults()
 	f.foldGroups()
 	f.foldOthers()
@@ -98,7 +99,7 @@ func Of(st *protocol.Status) Overview {
 	slices.SortStableFunc(f.drafts, func(a, b *draft) int {
 		return cmp.Or(
 			urgency(a.Level)-urgency(b.Level),
-			len(b.stopped())-len(a.stopped()),
+			len(b.stoppedGroups())-len(a.stoppedGroups()),
 			findings.Rank(a.Code)-findings.Rank(b.Code),
 		)
 	})
@@ -139,8 +140,8 @@ func urgency(level string) int {
 }
 
 // take removes and returns the findings of a kind that have no cause yet.
-func (f *folder) take(kind *findings.Kind) (taken []protocol.Finding) {
-	f.left = slices.DeleteFunc(f.left, func(x protocol.Finding) bool {
+func (f *grouper) take(kind *findings.Kind) (taken []protocol.Finding) {
+	f.unassigned = slices.DeleteFunc(f.unassigned, func(x protocol.Finding) bool {
 		if x.Code == kind.Code {
 			taken = append(taken, x)
 		}
@@ -150,41 +151,41 @@ func (f *folder) take(kind *findings.Kind) (taken []protocol.Finding) {
 }
 
 // find returns the first draft for which match holds, or nil.
-func (f *folder) find(match func(*draft) bool) *draft {
+func (f *grouper) find(match func(*draft) bool) *draft {
 	if i := slices.IndexFunc(f.drafts, match); i >= 0 {
 		return f.drafts[i]
 	}
 	return nil
 }
 
-// ofKind returns the first draft of a kind, or nil.
-func (f *folder) ofKind(kind *findings.Kind) *draft {
+// draftOfKind returns the first draft of a kind, or nil.
+func (f *grouper) draftOfKind(kind *findings.Kind) *draft {
 	return f.find(func(d *draft) bool { return d.Code == kind.Code })
 }
 
-// begin adds a cause that has no findings yet.
-func (f *folder) begin(c Cause) *draft {
+// newDraft adds a cause that has no findings yet.
+func (f *grouper) newDraft(c Cause) *draft {
 	c.Findings = []protocol.Finding{}
 	d := &draft{Cause: c, groups: map[string][]*protocol.GroupStatus{}}
 	f.drafts = append(f.drafts, d)
 	return d
 }
 
-// report records x as a finding that reports a cause itself, and not a consequence of one. It
-// returns the draft of that cause. x joins an existing draft of its kind that has the same next
-// step, and otherwise begins a new one.
-func (f *folder) report(x protocol.Finding) *draft {
-	d := f.find(func(d *draft) bool { return d.reports > 0 && sharesStep(d.first, x) })
+// addDirect records x as a direct finding: one that reports a cause itself, and not a consequence
+// of one. x joins an existing draft of its kind that has the same next step, and otherwise begins a
+// new one. addDirect returns that draft.
+func (f *grouper) addDirect(x protocol.Finding) *draft {
+	d := f.find(func(d *draft) bool { return d.directCount > 0 && sharesStep(d.firstDirect, x) })
 	if d == nil {
-		d = f.begin(Cause{Level: x.Level, Code: x.Code, Text: cmp.Or(x.Facts.Short, x.Text), Next: x.Next})
-		d.first = x
+		d = f.newDraft(Cause{Level: x.Level, Code: x.Code, Text: cmp.Or(x.Facts.Short, x.Text), Next: x.Next})
+		d.firstDirect = x
 	}
 	for _, id := range nodesOf(x) {
 		if !slices.Contains(d.nodes, id) {
 			d.nodes = append(d.nodes, id)
 		}
 	}
-	d.reports++
+	d.directCount++
 	d.fold(x)
 	return d
 }
@@ -218,50 +219,50 @@ func (d *draft) fold(list ...protocol.Finding) {
 	}
 }
 
+// raise sets the level of d to level, if that is worse.
 func (d *draft) raise(level string) {
 	if urgency(level) < urgency(d.Level) {
 		d.Level = level
 	}
 }
 
-// stopped returns the groups that accept no writes because of d.
-func (d *draft) stopped() []*protocol.GroupStatus {
+// stoppedGroups returns the groups that accept no writes because of d.
+func (d *draft) stoppedGroups() []*protocol.GroupStatus {
 	return slices.Concat(d.groups[protocol.GroupLeaderless], d.groups[protocol.GroupStuck])
 }
 
 // foldOthers gives a cause to the findings that are left. If the table consequences says that a
 // finding follows from another, it is folded under that one's cause. Any other finding becomes a
 // cause itself.
-func (f *folder) foldOthers() {
+func (f *grouper) foldOthers() {
 	for _, c := range consequences {
-		for _, x := range f.take(c.of) {
-			f.report(x)
+		for _, x := range f.take(c.cause) {
+			f.addDirect(x)
 		}
-		if d := f.ofKind(c.of); d != nil && (!c.inOutage || len(d.stopped()) > 0) {
-			for _, kind := range c.are {
+		if d := f.draftOfKind(c.cause); d != nil && (!c.inOutage || len(d.stoppedGroups()) > 0) {
+			for _, kind := range c.results {
 				d.fold(f.take(kind)...)
 			}
 		}
 	}
-	for _, x := range f.left {
-		f.report(x)
+	for _, x := range f.unassigned {
+		f.addDirect(x)
 	}
 }
 
-// consequences lists the findings that follow from another finding, whichever node reports them. In
-// each row, the kinds in the field "are" follow from the kind in the field "of". If inOutage is
-// set, they do so only if that cause has stopped some group.
+// consequences lists the kinds of findings that result from another kind, whichever node reports
+// them. If inOutage is set, a row applies only if its cause has stopped the writes of some group.
 var consequences = []struct {
-	of       *findings.Kind
-	are      kinds
+	cause    *findings.Kind
+	results  kinds
 	inOutage bool
 }{
-	{of: findings.NodeDown, are: kinds{findings.ReplacementHeld}},
-	{of: findings.NodeDown, are: kinds{findings.NodeCutOff, findings.BackupBehind}, inOutage: true},
-	{of: findings.Disk, are: kinds{findings.GrowthRefused}},
-	{of: findings.GrowthRefused, are: kinds{findings.DiskLow, findings.DiskFilling}},
-	{of: findings.BackupFailing, are: kinds{findings.BackupBehind}},
-	{of: findings.Versions, are: kinds{findings.UpgradePending}},
+	{cause: findings.NodeDown, results: kinds{findings.ReplacementHeld}},
+	{cause: findings.NodeDown, results: kinds{findings.NodeCutOff, findings.BackupBehind}, inOutage: true},
+	{cause: findings.Disk, results: kinds{findings.GrowthRefused}},
+	{cause: findings.GrowthRefused, results: kinds{findings.DiskLow, findings.DiskFilling}},
+	{cause: findings.BackupFailing, results: kinds{findings.BackupBehind}},
+	{cause: findings.Versions, results: kinds{findings.UpgradePending}},
 }
 
 type kinds = []*findings.Kind

@@ -11,28 +11,20 @@ import (
 	"flotilla/server/survey"
 )
 
+// This file is the second pass of Of. It finds out why each group is in trouble, so that the status
+// can say "node 3 is down, so 2 keyspaces take no writes". The first pass (nodes.go) has already
+// made a draft, a cause that is still being assembled, for each fault of nodes. This pass adds each
+// troubled group to the draft that explains its state. It then folds (lists) findings such as
+// "these groups have no leader" under those drafts.
+
 // effect describes what one state of a group, such as leaderless, means for its clients.
-//
-// This file connects groups that are in trouble to the causes of that trouble. The status then
-// says, for example, "node 3 is down, so 2 keyspaces take no writes". It uses these words:
-//   - A finding is one symptom in the status, such as "these groups have no leader". Its Next is
-//     the advice for the operator.
-//   - A cause is what lies behind several findings, such as "node 3 is down".
-//   - A draft is a cause that is still being assembled. The faults of nodes have their drafts
-//     before this file runs.
-//   - To fold a finding is to list it under a cause. The folder f does that for the status f.st.
-//
-// f.take removes and returns the findings of a kind that have no cause yet. f.ofKind returns the
-// draft of a kind. f.explain returns the draft that accounts for a kind of finding on one of the
-// given nodes. f.begin and f.report make new drafts. d.stopped lists the groups that take no writes
-// because of the draft d.
 type effect struct {
 	state string
 	// kind is the finding that reports the groups in this state.
 	kind *findings.Kind
-	// follows continues the sentence of a cause. alone is the whole sentence if no cause is known.
-	// Each has a singular and a plural form, in which %s stands for the groups.
-	follows, alone sentence
+	// afterCause continues the sentence of a cause. withoutCause is the whole sentence if no cause
+	// is known. Each has a singular and a plural form, in which %s stands for the groups.
+	afterCause, withoutCause sentence
 }
 
 var noWrites = sentence{", so %s takes no writes", ", so %s take no writes"}
@@ -64,10 +56,10 @@ var effects = []effect{
 	},
 }
 
-// affected is a special key in draft.groups. Every other key is a state, and lists the groups that
-// are in that state because of the draft. affected lists every group in trouble that has a replica
-// with the draft's fault, even if the group's state has another cause.
-const affected = "affected"
+// affectedKey is a special key in draft.groups. Every other key is a state, and lists the groups
+// that are in that state because of the draft. The entry for affectedKey lists every group in
+// trouble that has a replica with the draft's fault, even if the group's state has another cause.
+const affectedKey = "affected"
 
 // kindOfReplica maps the state of a replica to the kind of finding that reports it. ReplicaEmpty is
 // a replica whose disk was wiped.
@@ -82,16 +74,16 @@ var kindOfReplica = map[string]*findings.Kind{
 
 // foldGroups assigns each group that is in trouble to its cause, and then folds the findings about
 // groups under those causes.
-func (f *folder) foldGroups() {
+func (f *grouper) foldGroups() {
 	// A new cluster that waits for its founders has no working groups yet, and that cause covers
 	// them all.
-	if f.ofKind(findings.FoundersAwaited) != nil {
+	if f.draftOfKind(findings.FoundersAwaited) != nil {
 		return
 	}
 	// These two findings are causes themselves: most voters of some groups were removed from the
 	// cluster, or are out of service.
 	for _, x := range slices.Concat(f.take(findings.MajorityRemoved), f.take(findings.MajorityOutOfService)) {
-		f.report(x)
+		f.addDirect(x)
 	}
 
 	unexplained := map[string][]*protocol.GroupStatus{}
@@ -110,8 +102,8 @@ func (f *folder) foldGroups() {
 		for _, r := range replicas {
 			// endsWith keeps g from being added twice if several of its replicas have the
 			// same fault.
-			if d := f.explainReplica(r); d != nil && !endsWith(d.groups[affected], g) {
-				d.groups[affected] = append(d.groups[affected], g)
+			if d := f.faultOfReplica(r); d != nil && !endsWith(d.groups[affectedKey], g) {
+				d.groups[affectedKey] = append(d.groups[affectedKey], g)
 			}
 		}
 	}
@@ -121,19 +113,20 @@ func (f *folder) foldGroups() {
 	}
 	// The cause that has stopped the writes of group 0 also explains the finding that the catalog
 	// has no majority.
-	if d := f.find(func(d *draft) bool { return slices.ContainsFunc(d.stopped(), isMetadata) }); d != nil {
+	if d := f.find(func(d *draft) bool { return slices.ContainsFunc(d.stoppedGroups(), isMetadata) }); d != nil {
 		d.fold(f.take(findings.CatalogWithoutMajority)...)
 	}
 
-	// Two causes are merged here: "groups lack a quorum because replicas are out of service", and
-	// "replicas are out of service". If both concern exactly the same groups, the first takes over
-	// the detail and the findings of the second.
-	majorityOut := f.ofKind(findings.MajorityOutOfService)
-	replicas := f.ofKind(findings.ReplicaOutOfService)
-	if majorityOut != nil && replicas != nil && slices.Equal(majorityOut.stopped(), replicas.groups[affected]) {
-		majorityOut.Detail = replicas.detail()
-		majorityOut.fold(replicas.Findings...)
-		f.drafts = slices.DeleteFunc(f.drafts, func(d *draft) bool { return d == replicas })
+	// Two causes may tell the same story: "groups lack a quorum because replicas are out of
+	// service" (majorityOut), and "replicas are out of service" (replicasOut). If both concern
+	// exactly the same groups, merge replicasOut into majorityOut.
+	majorityOut := f.draftOfKind(findings.MajorityOutOfService)
+	replicasOut := f.draftOfKind(findings.ReplicaOutOfService)
+	if majorityOut != nil && replicasOut != nil &&
+		slices.Equal(majorityOut.stoppedGroups(), replicasOut.groups[affectedKey]) {
+		majorityOut.Detail = replicasOut.detail()
+		majorityOut.fold(replicasOut.Findings...)
+		f.drafts = slices.DeleteFunc(f.drafts, func(d *draft) bool { return d == replicasOut })
 	}
 }
 
@@ -147,7 +140,7 @@ func endsWith(list []*protocol.GroupStatus, g *protocol.GroupStatus) bool {
 // of the groups for which no cause was found. If there are none, the finding goes under the first
 // cause that explains one of the groups. Otherwise the unexplained groups become a cause of their
 // own, which gets the finding.
-func (f *folder) foldState(e effect, unexplained []*protocol.GroupStatus) {
+func (f *grouper) foldState(e effect, unexplained []*protocol.GroupStatus) {
 	explained := f.find(func(d *draft) bool { return len(d.groups[e.state]) > 0 })
 	if len(unexplained) == 0 {
 		if explained != nil {
@@ -156,10 +149,10 @@ func (f *folder) foldState(e effect, unexplained []*protocol.GroupStatus) {
 		return
 	}
 
-	d := f.begin(Cause{
+	d := f.newDraft(Cause{
 		Level: e.kind.Level,
 		Code:  e.kind.Code,
-		Text:  e.alone.about(f.tenants(unexplained)),
+		Text:  e.withoutCause.about(f.phraseFor(unexplained)),
 	})
 	d.groups[e.state] = unexplained
 	for _, x := range f.take(e.kind) {
@@ -187,7 +180,7 @@ func (f *folder) foldState(e effect, unexplained []*protocol.GroupStatus) {
 
 // replicasOf returns the replicas of g. A status that would be too large to send is sent without
 // the replicas. In that case replicasOf returns only the voters on nodes that were not reached.
-func (f *folder) replicasOf(g *protocol.GroupStatus) []protocol.ReplicaStatus {
+func (f *grouper) replicasOf(g *protocol.GroupStatus) []protocol.ReplicaStatus {
 	if len(g.Replicas) > 0 {
 		return g.Replicas
 	}
@@ -200,27 +193,28 @@ func (f *folder) replicasOf(g *protocol.GroupStatus) []protocol.ReplicaStatus {
 	return down
 }
 
-// explainReplica returns the draft for the fault of r's node that accounts for the state of r,
-// or nil.
-func (f *folder) explainReplica(r protocol.ReplicaStatus) *draft {
+// faultOfReplica returns the draft for the fault of r's node that accounts for the state of r, or
+// nil.
+func (f *grouper) faultOfReplica(r protocol.ReplicaStatus) *draft {
 	kind := kindOfReplica[r.State]
+	// The operator has kept this replica out of service, with the flag --leave-closed.
 	if r.Reason == protocol.ReasonLeftClosed {
 		kind = findings.LeftClosed
 	}
 	if kind == nil {
 		return nil
 	}
-	return f.explain(kind.Code, r.Node)
+	return f.faultExplaining(kind.Code, r.Node)
 }
 
 // causeOf returns the cause of the state of g, or nil.
-func (f *folder) causeOf(g *protocol.GroupStatus, replicas []protocol.ReplicaStatus) *draft {
+func (f *grouper) causeOf(g *protocol.GroupStatus, replicas []protocol.ReplicaStatus) *draft {
 	// blame returns the first draft that explains why a voter of g is in one of the states, or nil.
 	blame := func(states ...string) *draft {
 		var found []*draft
 		for _, r := range replicas {
 			if slices.Contains(states, r.State) && slices.Contains(g.Voters, r.Node) {
-				found = append(found, f.explainReplica(r))
+				found = append(found, f.faultOfReplica(r))
 			}
 		}
 		return f.find(func(d *draft) bool { return slices.Contains(found, d) })
@@ -238,16 +232,16 @@ func (f *folder) causeOf(g *protocol.GroupStatus, replicas []protocol.ReplicaSta
 	switch g.State {
 	case protocol.GroupLeaderless:
 		// Find out which of the missing voters cost the group its quorum.
-		switch d := blame(down, out); {
+		switch voterFault := blame(down, out); {
 		case survey.MajorityRemoved(f.st, g):
-			return f.ofKind(findings.MajorityRemoved)
+			return f.draftOfKind(findings.MajorityRemoved)
 		case !quorumWithout(out) &&
-			f.ofKind(findings.MajorityOutOfService) != nil &&
-			blame(out) == f.ofKind(findings.ReplicaOutOfService):
+			f.draftOfKind(findings.MajorityOutOfService) != nil &&
+			blame(out) == f.draftOfKind(findings.ReplicaOutOfService):
 			// The replicas that are out of service are enough to lose the quorum. And no fault of
 			// their nodes explains them, since blame has found only the general draft "replicas are
 			// out of service".
-			return f.ofKind(findings.MajorityOutOfService)
+			return f.draftOfKind(findings.MajorityOutOfService)
 		case !quorumWithout(empty):
 			// So many voters were wiped that the others are no quorum. Repairing another cause
 			// would not help, so the group stays unexplained.
@@ -255,12 +249,12 @@ func (f *folder) causeOf(g *protocol.GroupStatus, replicas []protocol.ReplicaSta
 		case !quorumWithout(down, out, empty):
 			// The voters that are down or out of service make the difference, so their fault is
 			// the cause.
-			return d
+			return voterFault
 		}
 		// Enough voters are up, so look for a broken link between them.
-		return f.explain(findings.LinkDown.Code, slices.DeleteFunc(slices.Clone(g.Voters), f.isDown)...)
+		return f.faultExplaining(findings.LinkDown.Code, slices.DeleteFunc(slices.Clone(g.Voters), f.isDown)...)
 	case protocol.GroupStuck:
-		return f.explain(findings.ReplicaStuck.Code, g.Leader)
+		return f.faultExplaining(findings.ReplicaStuck.Code, g.Leader)
 	case protocol.GroupElecting, protocol.GroupUnknown:
 		return blame(down, out, protocol.ReplicaUnknown)
 	case protocol.GroupShort:
@@ -268,9 +262,11 @@ func (f *folder) causeOf(g *protocol.GroupStatus, replicas []protocol.ReplicaSta
 			return d
 		}
 		// A node that was wiped is a learner until it has caught up.
-		return f.explain(findings.Rebuilding.Code, g.Learners...)
+		return f.faultExplaining(findings.Rebuilding.Code, g.Learners...)
 	}
 	return nil
 }
 
-func (f *folder) isDown(id wire.NodeID) bool { return f.explain(findings.NodeDown.Code, id) != nil }
+func (f *grouper) isDown(id wire.NodeID) bool {
+	return f.faultExplaining(findings.NodeDown.Code, id) != nil
+}

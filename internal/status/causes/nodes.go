@@ -11,16 +11,10 @@ import (
 	"flotilla/server/survey"
 )
 
-// nodeFault is a kind of finding about nodes, which may explain other findings about the
-// same nodes.
-//
-// This file does the first pass of assigning a status's findings to causes. For example, if node 3
-// is down, the finding that its replicas lag is no cause itself, and is listed under "node 3 is
-// down". To list a finding under a cause is to fold it, and a cause that is still collecting
-// findings is a draft.
-//
-// f.left has the findings that have no cause yet, and f.take removes those of one kind from it.
-// f.report makes a finding a cause itself, or adds it to an equal cause.
+// nodeFault is a kind of finding about nodes, which may explain other findings about the same
+// nodes. For example, if node 3 is down, the finding that its replicas lag is no cause itself, and
+// is folded (listed) under "node 3 is down". This file, the first pass of Of, makes a draft of a
+// cause for each such fault.
 type nodeFault struct {
 	kind *findings.Kind
 	// says is a sentence, in singular and plural, that names all nodes with the fault. It replaces
@@ -69,8 +63,8 @@ var nodeFaults = []nodeFault{
 
 // foldNodeFaults makes a cause of each fault of nodes. A finding that an earlier fault of the same
 // node explains is folded (listed) under that fault instead.
-func (f *folder) foldNodeFaults() {
-	if f.foldFirstStart() {
+func (f *grouper) foldNodeFaults() {
+	if f.foldFoundersAwaited() {
 		return
 	}
 	for i := range nodeFaults {
@@ -81,17 +75,17 @@ func (f *folder) foldNodeFaults() {
 		for _, x := range f.take(fault.kind) {
 			// If another fault of the node explains x, x is a consequence. Otherwise it reports
 			// this fault.
-			if d := f.explain(x.Code, nodesOf(x)...); d != nil && d.fault != fault {
+			if d := f.faultExplaining(x.Code, nodesOf(x)...); d != nil && d.fault != fault {
 				d.fold(x)
 			} else {
-				f.report(x).fault = fault
+				f.addDirect(x).fault = fault
 			}
 		}
 	}
 
 	// Fold the remaining findings, of any kind, that a fault of their node explains.
-	f.left = slices.DeleteFunc(f.left, func(x protocol.Finding) bool {
-		d := f.explain(x.Code, nodesOf(x)...)
+	f.unassigned = slices.DeleteFunc(f.unassigned, func(x protocol.Finding) bool {
+		d := f.faultExplaining(x.Code, nodesOf(x)...)
 		if d != nil {
 			d.fold(x)
 		}
@@ -99,10 +93,10 @@ func (f *folder) foldNodeFaults() {
 	})
 }
 
-// foldFirstStart reports whether a new cluster waits for its founders, the nodes of its initial
-// list. If so, it folds all findings about absent nodes and groups without a leader under
+// foldFoundersAwaited reports whether a new cluster waits for its founders, the nodes of its
+// initial list. If so, it folds all findings about absent nodes and groups without a leader under
 // that cause.
-func (f *folder) foldFirstStart() bool {
+func (f *grouper) foldFoundersAwaited() bool {
 	// If any group has a leader, the cluster is past its first start. A founder that is still
 	// awaited then does not explain the other findings.
 	if f.st.Summary.GroupsLed > 0 {
@@ -111,15 +105,15 @@ func (f *folder) foldFirstStart() bool {
 
 	var d *draft
 	for _, x := range f.take(findings.FoundersAwaited) {
-		d = f.report(x)
+		d = f.addDirect(x)
 	}
 	if d == nil {
 		return false
 	}
 
 	// The findings come from the nodes that wait, which are not at fault. So name no nodes, and
-	// count the findings as one report.
-	d.nodes, d.reports = nil, 1
+	// count the findings as one direct finding.
+	d.nodes, d.directCount = nil, 1
 	for _, kind := range slices.Concat(ofAbsence, kinds{
 		findings.NodeListed, findings.CatalogWithoutMajority, findings.UpgradePending,
 	}) {
@@ -138,12 +132,13 @@ func (f *folder) foldFirstStart() bool {
 //
 // The next step is to start them, which is safe and nearly always enough. The finding and the guide
 // say what to do if they are permanently lost.
-func (f *folder) foldDown(fault *nodeFault) {
+func (f *grouper) foldDown(fault *nodeFault) {
 	var down []wire.NodeID
 	for _, n := range f.st.Nodes {
 		// A node is down if it was not reached, should be running (a listed node has not joined
 		// yet), and no earlier fault explains its absence.
-		if !n.Reached && n.State != "removed" && n.State != "listed" && f.explain(fault.kind.Code, n.ID) == nil {
+		if !n.Reached && n.State != "removed" && n.State != "listed" &&
+			f.faultExplaining(fault.kind.Code, n.ID) == nil {
 			down = append(down, n.ID)
 		}
 	}
@@ -152,7 +147,7 @@ func (f *folder) foldDown(fault *nodeFault) {
 		// may have mistaken a node of another cluster (foreign), or one with an older copy of its
 		// directory (reverted), for one that is down. That can happen if its version differs from
 		// that of the node that reported them.
-		if d := cmp.Or(f.ofKind(findings.NodeForeign), f.ofKind(findings.NodeReverted)); d != nil {
+		if d := cmp.Or(f.draftOfKind(findings.NodeForeign), f.draftOfKind(findings.NodeReverted)); d != nil {
 			d.fold(f.take(fault.kind)...)
 		}
 		return
@@ -162,7 +157,7 @@ func (f *folder) foldDown(fault *nodeFault) {
 		"start %s; if it is running, check its network",
 		"start %s; if they are running, check the network",
 	}
-	d := f.begin(Cause{
+	d := f.newDraft(Cause{
 		Level: fault.kind.Level,
 		Code:  fault.kind.Code,
 		Next:  start.about(nodeList(down), len(down)),
@@ -171,9 +166,9 @@ func (f *folder) foldDown(fault *nodeFault) {
 	d.fold(f.take(fault.kind)...)
 }
 
-// explain returns the cause that accounts for a finding with this code about one of the nodes,
-// or nil.
-func (f *folder) explain(code string, nodes ...wire.NodeID) *draft {
+// faultExplaining returns the first draft that is a fault of one of the nodes, and accounts for a
+// finding with this code. It returns nil if there is none.
+func (f *grouper) faultExplaining(code string, nodes ...wire.NodeID) *draft {
 	return f.find(func(d *draft) bool {
 		if d.fault == nil {
 			return false

@@ -27,32 +27,24 @@ func (s sentence) about(things string, count int) string {
 	return fmt.Sprintf(s.many, things)
 }
 
-// describe writes the texts of d, once it has all its nodes, groups and findings.
-//
-// A finding is one thing that status has found wrong, and a cause explains several findings. A
-// draft is a cause that is still being put together. The type folder has nothing to do with
-// directories: it assigns ("folds") the findings to the drafts. These fields of d are used:
-//   - d.fault is set if the cause is a fault of the nodes d.nodes. d.fault.says is the sentence
-//     that reports the fault, if it has one.
-//   - d.reports counts the findings that report the cause itself, and d.first is the first of them.
-//   - d.groups maps a state, such as leaderless, to the groups that the cause has put into it. The
-//     extra key affected lists all troubled groups that have a replica with this fault.
-//
-// d.Text has two parts: what is wrong, and its worst effect on groups. d.Detail adds a reason, and
-// d.Next tells the operator what to do.
-func (f *folder) describe(d *draft) {
+// describe writes the texts of the cause d, once it has all its nodes, groups and findings. d.Text
+// gets two parts: what is wrong, and its worst effect on groups, as in "Node 3 is down, so 2
+// keyspaces take no writes". d.Detail adds a reason, and d.Next tells the operator what to do.
+func (f *grouper) describe(d *draft) {
 	slices.Sort(d.nodes)
+	// Say what is wrong. If the fault has a sentence that names all its nodes, use that. Otherwise
+	// keep the present text, and mention how many more findings report the same cause.
 	if d.fault != nil && d.fault.says.one != "" && len(d.nodes) > 0 {
 		d.Detail = d.detail()
 		d.Text = d.fault.says.about(nodeList(d.nodes), len(d.nodes))
-	} else if d.reports > 1 {
-		d.Text += fmt.Sprintf(" (and %d more like it)", d.reports-1)
+	} else if d.directCount > 1 {
+		d.Text += fmt.Sprintf(" (and %d more like it)", d.directCount-1)
 	}
 	if d.fault != nil {
-		d.Text += f.effectOf(d)
+		d.Text += f.effectClause(d)
 	}
 
-	if stopped := d.stopped(); len(stopped) > 0 {
+	if stopped := d.stoppedGroups(); len(stopped) > 0 {
 		// Some groups take no writes, which is an outage. If group 0 is among them, say what that
 		// means, unless all keyspaces have stopped too.
 		d.raise(protocol.LevelOutage)
@@ -61,53 +53,54 @@ func (f *folder) describe(d *draft) {
 		}
 	}
 	// If no group suffers from the nodes that are down, they may as well be removed.
-	if d.Code == findings.NodeDown.Code && len(d.nodes) > 0 && len(d.groups[affected]) == 0 {
+	if d.Code == findings.NodeDown.Code && len(d.nodes) > 0 && len(d.groups[affectedKey]) == 0 {
 		d.Next = sentence{"start %s, or remove it", "start %s, or remove them"}.about(nodeList(d.nodes), len(d.nodes)) +
 			" with `flotilla member remove`"
 	}
 	d.Text, d.Runbook = capitalize(d.Text), findings.Runbook(d.Code)
 }
 
-// detail returns the reason that the first finding gives, if any. A long chain of wrapped errors is
-// shortened from the front, because the innermost error, at the end, is the most informative.
+// detail returns the reason that the first direct finding gives, if any. A long chain of wrapped
+// errors is shortened from the front, because the innermost error, at the end, is the most
+// informative.
 func (d *draft) detail() string {
-	quoted := emit.Detail(d.first)
+	quoted := emit.Detail(d.firstDirect)
 	for len(quoted) > maxErrorBytes && strings.Contains(quoted, ": ") {
 		_, quoted, _ = strings.Cut(quoted, ": ")
 	}
 	return quoted
 }
 
-// effectOf returns the end of the sentence about d, which names its worst effect on groups. The
+// effectClause returns the end of the sentence about d, which names its worst effect on groups. The
 // table effects has a phrase for each state of a group, the worst first.
-func (f *folder) effectOf(d *draft) string {
-	if stopped := d.stopped(); len(stopped) > 0 {
-		return noWrites.about(f.tenants(stopped))
+func (f *grouper) effectClause(d *draft) string {
+	if stopped := d.stoppedGroups(); len(stopped) > 0 {
+		return noWrites.about(f.phraseFor(stopped))
 	}
 	for _, e := range effects {
 		if groups := d.groups[e.state]; len(groups) > 0 {
-			return e.follows.about(f.tenants(groups))
+			return e.afterCause.about(f.phraseFor(groups))
 		}
 	}
-	if len(d.groups[affected]) == 0 {
+	if len(d.groups[affectedKey]) == 0 {
 		return ""
 	}
-	names, _ := f.tenants(d.groups[affected])
+	names, _ := f.phraseFor(d.groups[affectedKey])
 	return ", affecting " + names
 }
 
-func (f *folder) isKeyspace(g *protocol.GroupStatus) bool {
+func (f *grouper) isKeyspace(g *protocol.GroupStatus) bool {
 	return g.Kind == catalog.KeyspaceKind || f.nameOf(g.ID) != ""
 }
 
 // isInUse reports whether g is a keyspace in use. A keyspace is not in use if a restore has
 // replaced it with a new group.
-func (f *folder) isInUse(g *protocol.GroupStatus) bool {
+func (f *grouper) isInUse(g *protocol.GroupStatus) bool {
 	return f.isKeyspace(g) && !catalog.IsReplaced(f.nameOf(g.ID), g.ID)
 }
 
 // hasAllKeyspaces reports whether groups includes every keyspace of the cluster that is in use.
-func (f *folder) hasAllKeyspaces(groups []*protocol.GroupStatus) bool {
+func (f *grouper) hasAllKeyspaces(groups []*protocol.GroupStatus) bool {
 	all := f.st.KeyspaceTotals.Count
 	for i := range f.st.Keyspaces {
 		if k := &f.st.Keyspaces[i]; catalog.IsReplaced(k.Name, k.Group) {
@@ -120,21 +113,21 @@ func (f *folder) hasAllKeyspaces(groups []*protocol.GroupStatus) bool {
 	return len(keyspaces) > 0 && int64(len(keyspaces)) >= all
 }
 
-// tenants returns a phrase for groups, and how many things the phrase refers to. The phrase names
+// phraseFor returns a phrase for groups, and how many things the phrase refers to. The phrase names
 // the keyspaces and counts the rest, as in "keyspace a and 2 other groups". It omits the rest if
 // all keyspaces of the cluster are among the groups.
 //
 // A keyspace that a restore has replaced is counted with the rest, as in the Overview. It is named
 // only if no keyspace in use is among the groups.
-func (f *folder) tenants(groups []*protocol.GroupStatus) (text string, count int) {
-	isTenant := f.isKeyspace
+func (f *grouper) phraseFor(groups []*protocol.GroupStatus) (text string, count int) {
+	countsAsKeyspace := f.isKeyspace
 	if slices.ContainsFunc(groups, f.isInUse) {
-		isTenant = f.isInUse
+		countsAsKeyspace = f.isInUse
 	}
 
 	var names, others []string
 	for _, g := range groups {
-		if !isTenant(g) {
+		if !countsAsKeyspace(g) {
 			others = append(others, g.ID.String())
 		} else {
 			count++

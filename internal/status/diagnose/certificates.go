@@ -70,11 +70,11 @@ type Certificates struct {
 type closedUse struct {
 	Use
 	lastSeen time.Time
-	// renewed is when the host connected with a newer certificate of the same name, or zero. shared
-	// says that the old certificate has connected again after that, so that another client must be
-	// using it.
-	renewed time.Time
-	shared  bool
+	// renewedAt is when the host connected with a newer certificate of the same name, or zero.
+	// shared says that the old certificate has connected again after that, so that another client
+	// must be using it.
+	renewedAt time.Time
+	shared    bool
 }
 
 // Closed records a connection that has ended.
@@ -91,7 +91,7 @@ func (c *Certificates) Closed(u Use) {
 	for _, old := range c.closed[u.Keyspace] {
 		if old.Serial == u.Serial && old.Host == u.Host && old.Ends.Equal(u.Ends) {
 			old.lastSeen = time.Now()
-			if !old.renewed.IsZero() && u.Connected.After(old.renewed) {
+			if !old.renewedAt.IsZero() && u.Connected.After(old.renewedAt) {
 				old.shared = true
 			}
 			return
@@ -99,7 +99,7 @@ func (c *Certificates) Closed(u Use) {
 	}
 
 	// The number of remembered certificates is limited for the node, and for each keyspace.
-	nodeLimit, keyspaceLimit := maxClosed, maxClosedOfOne
+	nodeLimit, keyspaceLimit := maxClosed, maxClosedPerKeyspace
 	// A certificate that is not overdue is only remembered while less than half of the space is
 	// used. Otherwise short-lived certificates, which always expire soon, could crowd out those
 	// that need an alert.
@@ -125,7 +125,7 @@ func (c *Certificates) Refused(serial, host string) {
 	for _, list := range c.closed {
 		for _, old := range list {
 			if old.Serial == serial && old.Host == host && time.Until(old.Ends) <= 0 {
-				old.lastSeen, old.shared = time.Now(), !old.renewed.IsZero()
+				old.lastSeen, old.shared = time.Now(), !old.renewedAt.IsZero()
 			}
 		}
 	}
@@ -152,7 +152,7 @@ func (c *Certificates) Expiring(open []Use) (list []Certificate) {
 	for keyspace := range c.closed {
 		c.expire(keyspace)
 		for _, old := range c.closed[keyspace] {
-			if old.renewed.IsZero() || old.shared {
+			if old.renewedAt.IsZero() || old.shared {
 				list = append(list, old.certificate(0))
 			}
 		}
@@ -164,12 +164,12 @@ func (c *Certificates) Expiring(open []Use) (list []Certificate) {
 // and host, expires later, and has connected later.
 func (c *Certificates) recordRenewal(u *Use) {
 	for _, old := range c.closed[u.Keyspace] {
-		if old.renewed.IsZero() &&
+		if old.renewedAt.IsZero() &&
 			old.Name == u.Name &&
 			old.Host == u.Host &&
 			u.Ends.After(old.Ends) &&
 			u.Connected.After(old.Connected) {
-			old.renewed = u.Connected
+			old.renewedAt = u.Connected
 		}
 	}
 }

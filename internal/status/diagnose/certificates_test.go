@@ -72,10 +72,10 @@ func TestAnExpiredCertificateIsListedWhileItsClientTries(t *testing.T) {
 			c.Refused("unverified", "host")
 		}
 		wantListed(t, c, "[old 0 true]")
-		for i := range 2 * maxClosedOfOne {
+		for i := range 2 * maxClosedPerKeyspace {
 			c.Closed(connect(fmt.Sprint(i), day, 0))
 		}
-		if got := len(c.Expiring(nil)); got != maxClosedOfOne {
+		if got := len(c.Expiring(nil)); got != maxClosedPerKeyspace {
 			t.Errorf("one keyspace has %d certificates", got)
 		}
 	})

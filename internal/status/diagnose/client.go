@@ -18,39 +18,40 @@ type client struct {
 	// peer describes the client's connection, and login is the user that it has logged in as. since
 	// is when this record began.
 	peer  *Peer
-	login text
+	login inlineText
 	since time.Time
 	// counts has a slot for each minute, and is used as a ring.
-	counts [minutes]Counts
-	port   majority
-	// lists has the ranges, and gets the single keys. They are separate, so that a flood of gets
-	// displaces no list.
+	counts [windowMinutes]Counts
+	port   portVote
+	// The field lists counts the reads of ranges, and the field gets those of single keys. They are
+	// separate, so that a flood of single reads displaces no range.
 	lists [maxLists]rangeCount
 	gets  [maxGets]rangeCount
 }
 
-// text holds the beginning of a key or name in an array, which needs no allocation. A report shows
-// at most maxKeyBytes of a key. text holds one byte more, which tells whether the key is longer.
-type text struct {
+// inlineText holds the beginning of a key or name in an array, which needs no allocation. A report
+// shows at most maxKeyBytes of a key. inlineText holds one byte more, which tells whether the key
+// is longer.
+type inlineText struct {
 	size uint8
 	data [maxKeyBytes + 1]byte
 }
 
-func (t *text) set(b []byte)  { t.size = uint8(copy(t.data[:], b)) }
-func (t *text) bytes() []byte { return t.data[:t.size] }
+func (t *inlineText) set(b []byte)  { t.size = uint8(copy(t.data[:], b)) }
+func (t *inlineText) bytes() []byte { return t.data[:t.size] }
 
-// majority finds the client's TCP port that causes more than half of the load, if there is one. The
+// portVote finds the client's TCP port that causes more than half of the load, if there is one. The
 // port tells apart the processes or connections of one client.
 //
 // It uses the Boyer-Moore majority vote. port is the current candidate. Its own load raises lead,
 // and the load of any other port lowers it. When lead is used up, that other port becomes the
 // candidate. If no port has a majority, the result is just some recent port.
-type majority struct {
+type portVote struct {
 	port uint16
 	lead int64
 }
 
-func (m *majority) vote(port uint16, load int64) {
+func (m *portVote) vote(port uint16, load int64) {
 	if port == m.port {
 		m.lead += load
 	} else {
@@ -68,9 +69,9 @@ func (m *majority) vote(port uint16, load int64) {
 // the one with the lowest weight and inherits that weight, so that it is not the next to be
 // replaced.
 type rangeCount struct {
-	key, end    text
-	times, keys [minutes]int64
-	port        majority
+	key, end    inlineText
+	times, keys [windowMinutes]int64
+	port        portVote
 	weight      int64
 }
 
@@ -94,19 +95,19 @@ func (c *client) count(r *Request, slot int, load int64) {
 	if r.Lists > 0 {
 		ranges = c.lists[:]
 	}
-	read := findRange(ranges, clipped(r.Key), clipped(r.End))
+	read := findOrAddRange(ranges, clipped(r.Key), clipped(r.End))
 	read.times[slot]++
 	read.keys[slot] += r.Keys
 	read.weight += load
 	read.port.vote(r.Peer.port, 1)
 }
 
-// findRange returns the count of a range among ranges. If the range has none, it takes the place of
-// the one with the lowest weight.
+// findOrAddRange returns the count of a range among ranges. If the range has none, it takes the
+// place of the one with the lowest weight.
 //
 // The pages of a paginated list begin at different keys and share their end. So ranges with the
 // same end count as one range, which begins at the lowest of their keys.
-func findRange(ranges []rangeCount, key, end []byte) *rangeCount {
+func findOrAddRange(ranges []rangeCount, key, end []byte) *rangeCount {
 	lightest := &ranges[0]
 	for i := range ranges {
 		r := &ranges[i]
@@ -158,13 +159,14 @@ func (c *client) beginMinute(slot int) {
 }
 
 func (r *rangeCount) totals() (times, keys int64) {
-	for i := range minutes {
+	for i := range windowMinutes {
 		times, keys = times+r.times[i], keys+r.keys[i]
 	}
 	return times, keys
 }
 
-func total(ring *[minutes]Counts) (sum Counts) {
+// total adds up the counts of all minutes in a ring.
+func total(ring *[windowMinutes]Counts) (sum Counts) {
 	for i := range ring {
 		sum.add(&ring[i])
 	}

@@ -2,16 +2,16 @@ package diagnose
 
 import "time"
 
-// What a node keeps of one keyspace.
+// These constants limit what a node keeps of one keyspace.
 const (
-	// minutes is the length of the window in which clients are counted, including the minute
+	// windowMinutes is the length of the window in which clients are counted, including the minute
 	// under way.
-	minutes = 5
+	windowMinutes = 5
 	// maxClients limits the tracked clients. A client with more than 1/maxClients of the total
 	// weight (see Table) is always among them.
 	maxClients = 64
-	// listWeight is added to the load of each list, so that a client with cheap lists is not
-	// displaced by many writers.
+	// listWeight is added to a client's weight for each list, which is a read of a range of keys,
+	// so that a client with cheap lists is not displaced by many writers.
 	listWeight = 2500
 	// maxLists and maxGets bound the ranges and the single keys that are tracked for one client.
 	maxLists, maxGets = 4, 2
@@ -25,7 +25,7 @@ const (
 	maxKeyBytes, maxNameBytes = 127, 96
 )
 
-// What a Report has.
+// These constants limit a Report.
 const (
 	// shownClients bounds the clients. The shownListers with the most lists are among them, however
 	// cheap those lists are.
@@ -36,7 +36,7 @@ const (
 	gatherTimeout = 2 * time.Second
 )
 
-// Memory.
+// These constants are for the accounting of memory, in bytes.
 const (
 	// clientMemory and slowMemory are the size of one record with the text that it keeps alive,
 	// rounded up. tableMemory is that of a table without records.
@@ -52,7 +52,7 @@ const (
 	nodeLogBurst, nodeLogInterval         = 100, 200 * time.Millisecond
 )
 
-// Certificates.
+// These constants govern the tracking of client certificates (certificates.go).
 const (
 	// expiryHorizon is how long before its end a certificate is listed. It is the same as for the
 	// nodes' own certificates.
@@ -60,7 +60,7 @@ const (
 	// closedRetention is how long a certificate counts as in use after its last connection. It
 	// outlasts the alert's delay.
 	closedRetention = 15 * time.Minute
-	// maxClosed bounds the certificates without a connection at a node, and maxClosedOfOne those of
-	// one keyspace.
-	maxClosed, maxClosedOfOne = 1024, 16
+	// maxClosed bounds the certificates without a connection at a node, and maxClosedPerKeyspace
+	// those of one keyspace.
+	maxClosed, maxClosedPerKeyspace = 1024, 16
 )

@@ -85,26 +85,27 @@ type PrefixListing struct {
 //     a candidate for a row. So the memory does not depend on the number of keys.
 //  2. Rows chooses the rows from those candidates.
 type PrefixFinder struct {
-	total int64
-	last  []byte       // the latest key, cut at MaxLength
-	path  []prefixNode // the nodes from the root to last, by rising length
+	total   int64
+	lastKey []byte       // the latest key, cut at MaxLength
+	path    []prefixNode // the nodes from the root to lastKey, by rising length
 }
 
-// prefixNode is a node of the radix tree. It stands for the keys that begin with last[:length],
-// where last is PrefixFinder.last. The special length len(last)+1 marks a leaf, which stands for
-// the key last alone.
+// prefixNode is a node of the radix tree. It stands for the keys that begin with
+// PrefixFinder.lastKey[:length]. The special length len(lastKey)+1 marks a leaf, which stands for
+// lastKey alone.
 type prefixNode struct {
 	length int
 	Usage
-	parts []part
+	// parts holds the candidates among the finished nodes below this one.
+	parts []candidate
 }
 
-// part is a candidate for a row of the result: a prefix or a single key with at least 1 % of the
+// candidate is a possible row of the result: a prefix or a single key with at least 1 % of the
 // total. parts are the candidates within it. PrefixFinder.choose decides at the end which
 // candidates become rows.
-type part struct {
+type candidate struct {
 	PrefixRow
-	parts []part
+	parts []candidate
 }
 
 // NewPrefixFinder returns a PrefixFinder for keys whose Usage.Bytes add up to total.
@@ -115,23 +116,23 @@ func NewPrefixFinder(total int64) *PrefixFinder {
 // Add counts a key, which must not sort before the previous one. It does not keep the slice.
 func (f *PrefixFinder) Add(key []byte, u Usage) {
 	key = key[:min(len(key), MaxLength)]
-	if !bytes.Equal(key, f.last) {
+	if !bytes.Equal(key, f.lastKey) {
 		shared := 0
-		for shared < min(len(key), len(f.last)) && key[shared] == f.last[shared] {
+		for shared < min(len(key), len(f.lastKey)) && key[shared] == f.lastKey[shared] {
 			shared++
 		}
 		// The new key shares only this many bytes with the previous key, so the nodes with longer
 		// prefixes are finished. The new key then becomes a leaf at the end of the path.
-		f.leave(shared)
-		f.last = append(f.last[:0], key...)
+		f.finishLongerThan(shared)
+		f.lastKey = append(f.lastKey[:0], key...)
 		f.path = append(f.path, prefixNode{length: len(key) + 1})
 	}
 	f.path[len(f.path)-1].Add(u)
 }
 
-// leave finishes the nodes on the path whose prefix is longer than length, and adds each to
-// its parent.
-func (f *PrefixFinder) leave(length int) {
+// finishLongerThan finishes the nodes on the path whose prefix is longer than length, and adds each
+// to its parent.
+func (f *PrefixFinder) finishLongerThan(length int) {
 	for f.path[len(f.path)-1].length > length {
 		n := f.path[len(f.path)-1]
 		f.path = f.path[:len(f.path)-1]
@@ -144,37 +145,38 @@ func (f *PrefixFinder) leave(length int) {
 		parent.Add(n.Usage)
 		// Only a node with at least 1 % of the total can become a row.
 		if n.Bytes() > 0 && n.Bytes()*100 >= f.total {
-			parent.parts = append(parent.parts, f.partsOf(n, parent.length)...)
+			parent.parts = append(parent.parts, f.candidatesOf(n, parent.length)...)
 		}
 	}
 }
 
-// partsOf turns a finished node into candidates.
+// candidatesOf turns a finished node into candidates.
 //
-// A node's prefix ends wherever its keys happen to differ, such as at /registry/pods/ku. So partsOf
-// tries to shorten it to a name that a person would use, here /registry/pods/. The name must be
-// longer than the parent's prefix, or it would cover other keys too. If there is such a name, the
-// node becomes one candidate with it. Otherwise partsOf returns the candidates within the node.
-func (f *PrefixFinder) partsOf(n prefixNode, parentLength int) []part {
+// A node's prefix ends wherever its keys happen to differ, such as at /registry/pods/ku. So
+// candidatesOf tries to shorten it to a name that a person would use, here /registry/pods/. The
+// name must be longer than the parent's prefix, or it would cover other keys too. If there is such
+// a name, the node becomes one candidate with it. Otherwise candidatesOf returns the candidates
+// within the node.
+func (f *PrefixFinder) candidatesOf(n prefixNode, parentLength int) []candidate {
 	// The node is a leaf. It is a single key, unless the key was cut at MaxLength.
-	if n.length > len(f.last) {
-		return []part{{
+	if n.length > len(f.lastKey) {
+		return []candidate{{
 			PrefixRow: PrefixRow{
-				Prefix:    bytes.Clone(f.last),
-				SingleKey: len(f.last) < MaxLength,
+				Prefix:    bytes.Clone(f.lastKey),
+				SingleKey: len(f.lastKey) < MaxLength,
 				Usage:     n.Usage,
 			},
 		}}
 	}
 
-	end := bytes.LastIndexAny(f.last[:n.length], separators) + 1
+	end := bytes.LastIndexAny(f.lastKey[:n.length], separators) + 1
 	if end <= 1 { // The prefix has no separator, or only a leading one.
 		end = f.wordEnd(n, parentLength)
 	}
 	if end <= parentLength {
 		return n.parts
 	}
-	return []part{{PrefixRow{Prefix: bytes.Clone(f.last[:end]), Usage: n.Usage}, n.parts}}
+	return []candidate{{PrefixRow{Prefix: bytes.Clone(f.lastKey[:end]), Usage: n.Usage}, n.parts}}
 }
 
 // wordEnd finds a name for a node whose prefix has no separator, by cutting off the digits at its
@@ -195,8 +197,8 @@ func (f *PrefixFinder) wordEnd(n prefixNode, parentLength int) int {
 
 	// Cut off the trailing digits, unless the prefix has nothing else. Then back up to the start of
 	// a UTF-8 character.
-	end := cmp.Or(len(bytes.TrimRight(f.last[:n.length], "0123456789")), n.length)
-	for end < len(f.last) && !utf8.RuneStart(f.last[end]) && utf8.Valid(f.last) {
+	end := cmp.Or(len(bytes.TrimRight(f.lastKey[:n.length], "0123456789")), n.length)
+	for end < len(f.lastKey) && !utf8.RuneStart(f.lastKey[end]) && utf8.Valid(f.lastKey) {
 		end--
 	}
 	// A name that is only one byte longer than the parent's prefix is just the next digit of a
@@ -211,7 +213,7 @@ func (f *PrefixFinder) wordEnd(n prefixNode, parentLength int) int {
 // it, and siblings are sorted by size, the largest first. The smallest rows are dropped if there
 // are more than maxRows.
 func (f *PrefixFinder) Rows() []PrefixRow {
-	f.leave(0)
+	f.finishLongerThan(0)
 	rows := flatten(nil, f.choose(f.path[0].parts, 0), 0)
 	for len(rows) > maxRows {
 		smallest := 0
@@ -233,7 +235,7 @@ func (f *PrefixFinder) Rows() []PrefixRow {
 //
 // For example, if a parent has 100 MB and its largest child 80 MB, the next child stands out with
 // more than 2 MB. At the top level remaining is 0, so every candidate stands out.
-func (f *PrefixFinder) choose(parts []part, remaining int64) (chosen []part) {
+func (f *PrefixFinder) choose(parts []candidate, remaining int64) (chosen []candidate) {
 	slices.SortStableFunc(parts, largerFirst)
 	for _, p := range parts {
 		if p.Bytes()*20 <= f.total && p.Bytes()*10 <= remaining {
@@ -256,7 +258,7 @@ func (f *PrefixFinder) choose(parts []part, remaining int64) (chosen []part) {
 //   - One of those candidates has at least 95 % of p's bytes.
 //   - p has at least 99 % of the keyspace. Its candidates together have at least 80 % of p's bytes,
 //     and are not all single keys.
-func (f *PrefixFinder) redundant(p part) bool {
+func (f *PrefixFinder) redundant(p candidate) bool {
 	var listed int64
 	onlyKeys := true
 	for _, within := range p.parts {
@@ -269,10 +271,10 @@ func (f *PrefixFinder) redundant(p part) bool {
 	return !onlyKeys && p.Bytes()*100 >= f.total*99 && listed*100 >= p.Bytes()*80
 }
 
-func largerFirst(a, b part) int { return cmp.Compare(b.Bytes(), a.Bytes()) }
+func largerFirst(a, b candidate) int { return cmp.Compare(b.Bytes(), a.Bytes()) }
 
-// flatten appends the tree of parts to rows, each part before those within it.
-func flatten(rows []PrefixRow, parts []part, depth uint8) []PrefixRow {
+// flatten appends the tree of candidates to rows, each candidate before those within it.
+func flatten(rows []PrefixRow, parts []candidate, depth uint8) []PrefixRow {
 	for _, p := range parts {
 		p.Depth = depth
 		rows = flatten(append(rows, p.PrefixRow), p.parts, depth+1)

@@ -119,11 +119,11 @@ func (r *Recorder) minuteOf(t time.Time) int64 {
 	return int64(max(t.Sub(r.started), 0) / time.Minute)
 }
 
-// take reserves additional bytes for a table, and reports whether they fit into MaxBytes. reserved
-// is what the table already has. The bytes are also charged to the node's memory budget. That
-// budget is not allowed to refuse them, because the records are needed most when a client has used
-// it up.
-func (r *Recorder) take(bytes, reserved int64) bool {
+// reserve reserves additional bytes for a table, and reports whether they fit into MaxBytes.
+// reserved is what the table already has. The bytes are also charged to the node's memory budget.
+// That budget is not allowed to refuse them, because the records are needed most when a client has
+// used it up.
+func (r *Recorder) reserve(bytes, reserved int64) bool {
 	limit := r.cfg.MaxBytes
 	// A large table may grow only while half of MaxBytes is free, which leaves memory for other
 	// keyspaces.

@@ -16,7 +16,7 @@ type Peer struct {
 	port     uint16
 	seed     maphash.Seed
 	hash     uint64
-	// counted says that the connection is in some client's Connects.
+	// counted is set once Table.Count has counted this connection in Counts.Connects.
 	counted atomic.Bool
 }
 
@@ -74,6 +74,8 @@ func (r *Request) clientHash() uint64 {
 	return r.Peer.hash ^ maphash.String(r.Peer.seed, r.Login)
 }
 
+// identityWith returns the identity of p. If login is not empty, it replaces the name from the
+// certificate as the User.
 func (p *Peer) identityWith(login string) Identity {
 	id := p.identity
 	if login != "" {

@@ -55,11 +55,11 @@ func (t *Table) keepSlow(r *Request, timing *Timing, failure string) (skipped in
 	took := timing.Total()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	// open makes sure that t.records exists. It reports false if the node has no memory for it.
-	if t.open(r.Ended) {
+	// The request is kept only if the node has memory for the table's records.
+	if t.ensureRecords(r.Ended) {
 		// Under overload every request comes here, so format a request only if it will be kept: if
 		// its record is new (Method is still empty), or if it is slower than the recorded one.
-		if s := t.findSlow(key); s != nil && (s.Method == "" || took.Microseconds() > s.TookUS) {
+		if s := t.findOrAddSlow(key); s != nil && (s.Method == "" || took.Microseconds() > s.TookUS) {
 			similar := s.Similar
 			s.SlowRequest = describe(r, timing, failure)
 			s.Similar = similar
@@ -68,13 +68,13 @@ func (t *Table) keepSlow(r *Request, timing *Timing, failure string) (skipped in
 	return t.log.allow(t.recorder.logLines, r.Ended, took)
 }
 
-// findSlow returns the record for key. If the record exists, findSlow counts the request as
-// similar. Otherwise it adds an empty record.
+// findOrAddSlow returns the record for key. If the record exists, findOrAddSlow counts the request
+// as similar. Otherwise it adds an empty record.
 //
 // If the list is full, or t.grow gets no memory for another record, an old record is dropped. The
-// keptSlowest slowest records are protected, and the oldest of the others goes. findSlow returns
-// nil if there is no memory and nothing to drop.
-func (t *Table) findSlow(key slowKey) *slowRecord {
+// keptSlowest slowest records are protected, and the oldest of the others goes. findOrAddSlow
+// returns nil if there is no memory and nothing to drop.
+func (t *Table) findOrAddSlow(key slowKey) *slowRecord {
 	all := t.records
 	for _, s := range all.slow {
 		if s.slowKey == key {
@@ -116,6 +116,7 @@ func describe(r *Request, timing *Timing, failure string) SlowRequest {
 	}
 }
 
+// writeLine logs s. skipped is how many slow requests were not logged since the previous line.
 func (t *Table) writeLine(s SlowRequest, skipped int64) {
 	cfg := &t.recorder.cfg
 	if cfg.LogNoKeys {

@@ -35,20 +35,20 @@ type Table struct {
 
 // records are the contents of a Table.
 type records struct {
-	// The counts cover the last five minutes (the constant minutes). They are kept in rings with a
-	// slot for each minute: minute m has the slot m%minutes. The field minute is the latest minute
-	// in the rings, counted from Recorder.started. others is the ring for the requests of clients
-	// that have no record.
+	// The counts cover the last five minutes (the constant windowMinutes). They are kept in rings
+	// with a slot for each minute: minute m has the slot m%windowMinutes. The field minute is the
+	// latest minute in the rings, counted from Recorder.started. others is the ring for the
+	// requests of clients that have no record.
 	minute  int64
-	clients []ranked
-	others  [minutes]Counts
+	clients []weightedClient
+	others  [windowMinutes]Counts
 	// slow has the slow requests, oldest first.
 	slow []*slowRecord
 }
 
-// ranked is a client with the hash of its identity and its weight. These two are stored inline, so
-// that find scans contiguous memory.
-type ranked struct {
+// weightedClient is a client with the hash of its identity and its weight. These two are stored
+// inline, so that findOrAddClient scans contiguous memory.
+type weightedClient struct {
 	hash   uint64
 	weight int64
 	*client
@@ -65,11 +65,11 @@ func (t *Table) Count(r *Request) {
 	hash, load := r.clientHash(), r.load()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.open(r.Ended) {
+	if !t.ensureRecords(r.Ended) {
 		return
 	}
-	slot := int(t.records.minute % minutes)
-	if c := t.find(hash, r); c != nil {
+	slot := int(t.records.minute % windowMinutes)
+	if c := t.findOrAddClient(hash, r); c != nil {
 		// load is the request's estimated CPU time. A list, which is a read of a range of keys,
 		// gets extra weight, so that a client with cheap lists is not displaced by many writers.
 		c.weight += load + listWeight*r.Lists
@@ -79,9 +79,9 @@ func (t *Table) Count(r *Request) {
 	}
 }
 
-// open creates the records if necessary, and drops the expired ones. It reports false if the
-// Recorder grants no memory for them.
-func (t *Table) open(now time.Time) bool {
+// ensureRecords creates the records if necessary, and drops the expired ones. It reports false if
+// the Recorder grants no memory for them.
+func (t *Table) ensureRecords(now time.Time) bool {
 	if t.records == nil {
 		if !t.grow(tableMemory) {
 			return false
@@ -93,12 +93,12 @@ func (t *Table) open(now time.Time) bool {
 	return true
 }
 
-// find returns the record of the client with this hash. A new client gets a new record if there is
-// room, and otherwise takes over that of the lightest client. find returns nil if the node has no
-// memory even for one record.
-func (t *Table) find(hash uint64, r *Request) *ranked {
+// findOrAddClient returns the record of the client with this hash. A new client gets a new record
+// if there is room, and otherwise takes over that of the lightest client. findOrAddClient returns
+// nil if the node has no memory even for one record.
+func (t *Table) findOrAddClient(hash uint64, r *Request) *weightedClient {
 	all := t.records
-	var lightest *ranked
+	var lightest *weightedClient
 	for i := range all.clients {
 		if c := &all.clients[i]; c.hash == hash {
 			return c
@@ -107,13 +107,13 @@ func (t *Table) find(hash uint64, r *Request) *ranked {
 		}
 	}
 	if len(all.clients) < maxClients && t.grow(clientMemory) {
-		all.clients = append(all.clients, ranked{client: new(client)})
+		all.clients = append(all.clients, weightedClient{client: new(client)})
 		lightest = &all.clients[len(all.clients)-1]
 	}
 	// lightest is now either the new, empty record or that of the lightest client. Hand it over to
 	// the new client. The old client's counts move to others, and its weight stays.
 	if lightest != nil {
-		for i := range minutes {
+		for i := range windowMinutes {
 			all.others[i].add(&lightest.counts[i])
 		}
 		lightest.hash = hash
@@ -124,13 +124,14 @@ func (t *Table) find(hash uint64, r *Request) *ranked {
 
 // grow reserves more memory for the records, and reports whether it was granted.
 func (t *Table) grow(bytes int64) bool {
-	if !t.recorder.take(bytes, t.reserved) {
+	if !t.recorder.reserve(bytes, t.reserved) {
 		return false
 	}
 	t.reserved += bytes
 	return true
 }
 
+// shrinkTo lowers the table's reservation to bytes, and gives the rest back to the Recorder.
 func (t *Table) shrinkTo(bytes int64) {
 	t.recorder.release(t.reserved - bytes)
 	t.reserved = bytes
@@ -145,10 +146,10 @@ func (t *Table) advance(now time.Time) {
 
 	// Empty the slot of each minute that has begun since the last call, going at most once around
 	// the ring.
-	for m := max(all.minute, minute-minutes) + 1; m <= minute; m++ {
-		all.others[m%minutes] = Counts{}
+	for m := max(all.minute, minute-windowMinutes) + 1; m <= minute; m++ {
+		all.others[m%windowMinutes] = Counts{}
 		for _, c := range all.clients {
-			c.beginMinute(int(m % minutes))
+			c.beginMinute(int(m % windowMinutes))
 		}
 	}
 
@@ -160,7 +161,7 @@ func (t *Table) advance(now time.Time) {
 		all.clients[i].weight = sum.load() + listWeight*sum.Lists
 	}
 
-	all.clients = slices.DeleteFunc(all.clients, func(c ranked) bool { return c.weight == 0 })
+	all.clients = slices.DeleteFunc(all.clients, func(c weightedClient) bool { return c.weight == 0 })
 	all.slow = slices.DeleteFunc(all.slow, func(s *slowRecord) bool {
 		return minute-s.minute > int64(slowRetention/time.Minute)
 	})
@@ -203,7 +204,7 @@ func (t *Table) Report() (r Report) {
 	}
 	t.advance(now)
 	// The rings cover the full minutes before this one, and the part of this one that has passed.
-	window := (minutes-1)*time.Minute + now.Sub(t.recorder.started)%time.Minute
+	window := (windowMinutes-1)*time.Minute + now.Sub(t.recorder.started)%time.Minute
 	for _, c := range all.clients {
 		r.Clients = append(r.Clients, c.report(now, window))
 	}

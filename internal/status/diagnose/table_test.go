@@ -136,7 +136,7 @@ func TestMemoryIsBoundedSharedAndReleased(t *testing.T) {
 		if used := n.memory.Used(); used > limit || used < limit/2 {
 			t.Errorf("%d bytes are counted, with a limit of %d", used, limit)
 		}
-		time.Sleep((minutes + 1) * time.Minute)
+		time.Sleep((windowMinutes + 1) * time.Minute)
 		if used := n.memory.Used(); used != tableMemory+slowMemory || len(first.Report().Slow) != 1 {
 			t.Errorf("%d bytes are counted, want only the slow request", used)
 		}

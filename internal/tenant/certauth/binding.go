@@ -62,15 +62,14 @@ func keyOf(ca *x509.Certificate) []byte {
 // The catalog stores bindings as special entries in its list of revoked certificates (stored.go).
 // The zero value has no home, and yields to any other binding.
 type Binding struct {
-	// home is the keyspace's name, as shorten returns it. It is "" if clients have to name a
+	// home is the keyspace's name, as fitToNote returns it. It is "" if clients have to name a
 	// keyspace.
 	home string
 	// rank decides between the CAs of one certificate. The lowest wins. 0 stands for no binding,
 	// and never wins.
 	rank uint64
-	// generation rises each time that the binding is replaced. It is 0 if the binding is
-	// not stored.
-	generation uint64
+	// version rises each time that the binding is replaced. It is 0 if the binding is not stored.
+	version uint64
 }
 
 // Inherited returns the binding of a CA that has none stored, given the keyspaces that trust it. It
@@ -78,7 +77,7 @@ type Binding struct {
 // if that is among them.
 func Inherited(keyspaces []string) (b Binding) {
 	for _, name := range keyspaces {
-		b = b.Merge(Binding{home: shorten(name), rank: inheritedRank})
+		b = b.Merge(Binding{home: fitToNote(name), rank: inheritedRank})
 	}
 	return b
 }
@@ -108,12 +107,12 @@ func (b Binding) HasHome() bool { return b.home != "" }
 
 // LeadsTo reports whether the keyspace of this name is the home.
 func (b Binding) LeadsTo(keyspace string) bool {
-	return b.home != "" && b.home == shorten(keyspace)
+	return b.home != "" && b.home == fitToNote(keyspace)
 }
 
-// shorten makes a keyspace's name fit the field Note of a revocation, in which a binding's home is
-// stored (see stored.go). The end of a long name is replaced by a hash.
-func shorten(name string) string {
+// fitToNote makes a keyspace's name fit the field Note of a revocation, in which a binding's home
+// is stored (see stored.go). The end of a long name is replaced by a hash.
+func fitToNote(name string) string {
 	if len(name) <= catalog.MaxRevocationNote {
 		return name
 	}

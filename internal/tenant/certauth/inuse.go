@@ -39,14 +39,14 @@ func BeforeDelete(v *catalog.View, g *catalog.Group) []catalog.Change {
 		// A record's Until field holds its rank. Leave only the records with the mark.
 		return r.Until < inUseRank
 	})
-	// Adding the catalog's version orders the records by age, so that the oldest can be dropped.
-	b := Binding{home: shorten(g.Name), rank: inUseRank + v.Topology.Version}
+	// Adding the topology's version orders the records by age, so that the oldest can be dropped.
+	b := Binding{home: fitToNote(g.Name), rank: inUseRank + v.Topology.Version}
 	return append(dropOldest(inUseRecords), catalog.Revoke{Revocation: nextRecord(deletedKey(g.Name), b)})
 }
 
 // WasInUse reports whether the last keyspace with this name, which is free now, was deleted while a
 // Keyspace resource still used it. It is false again after Forget.
 func WasInUse(v *catalog.View, name string) bool {
-	b, _ := find(v, deletedKey(name))
+	b, _ := findByKey(v, deletedKey(name))
 	return b.rank >= inUseRank
 }

@@ -36,9 +36,9 @@ func Bindings(v *catalog.View) (all []Bound) {
 	// The empty ID stands for certificates that cannot be parsed.
 	delete(bindings, "")
 	// Stored bindings replace the inherited ones. The name of a stored binding's record consists of
-	// caPrefix, the CA's ID, and from the offset generationAt on a counter.
+	// caPrefix, the CA's ID, and the record's version, which begins at versionOffset.
 	for _, r := range records(v, caPrefix) {
-		id := ID(r.Name[len(caPrefix):generationAt])
+		id := ID(r.Name[len(caPrefix):versionOffset])
 		bindings[id], _ = Find(v, id)
 	}
 
@@ -118,8 +118,8 @@ func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
 	}
 
 	// Record the reserved names. Records share their space with the real revocations, so at most
-	// maxEager names are recorded.
-	room := maxEager - len(records(v, deletedPrefix))
+	// maxEagerRecords names are recorded.
+	room := maxEagerRecords - len(records(v, deletedPrefix))
 	for _, name := range m.Reserved {
 		if _, revoked := local.Find(catalog.RevokedKeyspace, name); revoked || room <= 0 {
 			continue // a revocation reserves its name too
@@ -130,9 +130,9 @@ func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
 		}
 		// Add a record only if the name has none, and no keyspace here has that name. An existing
 		// record may say that an operator wants the name forgotten.
-		if b, found := find(v, deletedKey(name)); !found && !IsKeyspaceName(v, name) {
+		if b, found := findByKey(v, deletedKey(name)); !found && !IsKeyspaceName(v, name) {
 			room--
-			b.home = shorten(name)
+			b.home = fitToNote(name)
 			// Adding the topology's version, which only rises, gives a later record a higher rank,
 			// as for the name of a deleted keyspace.
 			b.rank = inheritedRank + v.Topology.Version

@@ -18,36 +18,35 @@ import (
 //
 // A binding is either stored, or inherited. An inherited binding is derived from the keyspaces that
 // trust the CA: the home is the only such keyspace, or else the keyspace "default" if that is among
-// them. A stored binding has a generation, which begins at 1 and rises each time that it is
-// replaced.
+// them. A stored binding has a version, which begins at 1 and rises each time that it is replaced.
 //
 // If the CAs in one certificate's chain have different bindings, the lowest rank wins. Ranks are
 // built from the constant inheritedRank and the version of the catalog's topology, which
 // only grows:
 //
 //	0                    the CA has no binding
-//	inheritedRank - 90   an operator moved the binding at version 90, so later moves win
+//	inheritedRank - 90   an operator moved the binding at topology version 90, so later moves win
 //	inheritedRank        the binding is inherited
-//	inheritedRank + 90   the binding was created at version 90, so older bindings win
+//	inheritedRank + 90   the binding was created at topology version 90, so older bindings win
 //
 // Bindings are stored as records in the catalog's list of revocations (see stored.go), under keys
-// that begin with caPrefix. A record has the home in its field Note, cut to fit by shorten, and the
-// rank in its field Until. The names of deleted keyspaces are stored in the same form, under
+// that begin with caPrefix. A record has the home in its field Note, cut to fit by fitToNote, and
+// the rank in its field Until. The names of deleted keyspaces are stored in the same form, under
 // deletedKey(name), so that IsKeyspaceName still knows them. The records use up the capacity of
 // that list, so their number is limited.
 const (
-	// maxEager is how many bindings are stored as soon as their CA is trusted. Beyond that, a CA's
-	// binding is stored only when needed: before a second keyspace trusts the CA, or before one
-	// stops doing so.
-	maxEager = 2048
+	// maxEagerRecords is how many bindings are stored as soon as their CA is trusted. Beyond that,
+	// a CA's binding is stored only when needed: before a second keyspace trusts the CA, or before
+	// one stops doing so.
+	maxEagerRecords = 2048
 	// maxUnused limits the number of bindings of CAs that no keyspace trusts any more. The same
 	// limit applies separately to the records of deleted names.
 	maxUnused = 512
 )
 
-// current returns the binding of a CA, stored or inherited, and the names of the keyspaces that
-// trust it.
-func current(v *catalog.View, ca *x509.Certificate) (b Binding, trusting []string) {
+// effectiveBinding returns the binding of a CA, stored or inherited, and the names of the keyspaces
+// that trust it.
+func effectiveBinding(v *catalog.View, ca *x509.Certificate) (b Binding, trusting []string) {
 	id, key := IDOf(ca), string(keyOf(ca))
 	isSame := func(der catalog.Authority) bool {
 		if string(der) == string(ca.Raw) {
@@ -71,7 +70,7 @@ func current(v *catalog.View, ca *x509.Certificate) (b Binding, trusting []strin
 // IsBound reports whether a CA has a binding, stored or inherited. If not, the next keyspace that
 // trusts it becomes its home.
 func IsBound(v *catalog.View, ca *x509.Certificate) bool {
-	b, _ := current(v, ca)
+	b, _ := effectiveBinding(v, ca)
 	return b.rank != 0
 }
 
@@ -91,7 +90,7 @@ func IsHome(v *catalog.View, keyspace string, ca *x509.Certificate) bool {
 func Shared(v *catalog.View, g *catalog.Group) (shared []catalog.Authority) {
 	for _, der := range g.Access.Authorities {
 		if ca, err := x509.ParseCertificate([]byte(der)); err == nil {
-			if b, trusting := current(v, ca); len(trusting) > 1 || !b.LeadsTo(g.Name) {
+			if b, trusting := effectiveBinding(v, ca); len(trusting) > 1 || !b.LeadsTo(g.Name) {
 				shared = append(shared, der)
 			}
 		}
@@ -110,7 +109,7 @@ func Shared(v *catalog.View, g *catalog.Group) (shared []catalog.Authority) {
 func Routes(v *catalog.View, g *catalog.Group) (routes map[catalog.Authority][]catalog.Revocation) {
 	for _, der := range Shared(v, g) {
 		ca, _ := x509.ParseCertificate([]byte(der)) // Shared has parsed it
-		b, trusting := current(v, ca)
+		b, trusting := effectiveBinding(v, ca)
 		if len(trusting) > maxUnused {
 			continue
 		}
@@ -121,13 +120,13 @@ func Routes(v *catalog.View, g *catalog.Group) (routes map[catalog.Authority][]c
 		for _, name := range trusting {
 			if name != g.Name {
 				routes[der] = append(routes[der], nextRecord(deletedKey(name), Binding{
-					home: shorten(name),
+					home: fitToNote(name),
 					rank: inheritedRank,
 				}))
 			}
 		}
-		// The other cluster counts the generations of its records from the start.
-		b.generation = 0
+		// The other cluster counts the versions of its records from the start.
+		b.version = 0
 		routes[der] = append(routes[der], nextRecord(caPrefix+string(IDOf(ca)), b))
 	}
 	return routes
@@ -146,7 +145,7 @@ func idOfDER(der catalog.Authority) ID {
 // home only if the CA has no binding. A binding to a deleted keyspace still counts, because that
 // keyspace's clients may still run.
 func BeforeTrust(v *catalog.View, keyspace string, ca *x509.Certificate) []catalog.Change {
-	b, _ := current(v, ca)
+	b, _ := effectiveBinding(v, ca)
 	switch {
 	case b.LeadsTo(keyspace):
 		return nil
@@ -154,12 +153,12 @@ func BeforeTrust(v *catalog.View, keyspace string, ca *x509.Certificate) []catal
 		// The CA has another home. If that binding is inherited, store it, because it could change
 		// once this keyspace trusts the CA too.
 		return storeInherited(v, ca)
-	case len(records(v, caPrefix)) >= maxEager:
+	case len(records(v, caPrefix)) >= maxEagerRecords:
 		// Store nothing, to save space. This keyspace alone trusts the CA, so the inherited binding
 		// leads to it.
 		return nil
 	}
-	b.home = shorten(keyspace)
+	b.home = fitToNote(keyspace)
 	b.rank = inheritedRank + v.Topology.Version
 	return store(v, caPrefix+string(IDOf(ca)), b)
 }
@@ -167,8 +166,8 @@ func BeforeTrust(v *catalog.View, keyspace string, ca *x509.Certificate) []catal
 // storeInherited returns the changes that store an inherited binding, which is one derived from the
 // keyspaces that trust the CA. Once stored, the binding does not change with those keyspaces.
 func storeInherited(v *catalog.View, ca *x509.Certificate) []catalog.Change {
-	// Generation 0 says that the binding is not stored.
-	if b, trusting := current(v, ca); b.generation == 0 && len(trusting) > 0 {
+	// b.version is 0 if the binding is not stored.
+	if b, trusting := effectiveBinding(v, ca); b.version == 0 && len(trusting) > 0 {
 		return store(v, caPrefix+string(IDOf(ca)), b)
 	}
 	return nil
@@ -178,7 +177,7 @@ func storeInherited(v *catalog.View, ca *x509.Certificate) []catalog.Change {
 // the CA's parents and intermediates.
 func Move(v *catalog.View, keyspace string, ca *x509.Certificate) []catalog.Change {
 	b, _ := Find(v, IDOf(ca))
-	b.home = shorten(keyspace)
+	b.home = fitToNote(keyspace)
 	b.rank = inheritedRank - v.Topology.Version
 	return store(v, caPrefix+string(IDOf(ca)), b)
 }
@@ -192,7 +191,7 @@ func BeforeUnrevoke(v *catalog.View, r catalog.Revocation) []catalog.Change {
 	if r.Kind != catalog.RevokedKeyspace || !revoked || exists || len(records(v, deletedKey(r.Name))) > 0 {
 		return nil
 	}
-	b := Binding{home: shorten(r.Name), rank: inheritedRank + v.Topology.Version}
+	b := Binding{home: fitToNote(r.Name), rank: inheritedRank + v.Topology.Version}
 	// Make space by dropping the oldest records of deleted names. Two kinds of record must stay:
 	//   - A record without a Note, which marks a name as forgotten (see Forget).
 	//   - A record whose rank is at least inUseRank, which marks a keyspace that was deleted while
@@ -209,7 +208,7 @@ func Forget(v *catalog.View, name string) []catalog.Change {
 	if !IsKeyspaceName(v, name) {
 		return nil
 	}
-	b, _ := find(v, deletedKey(name))
+	b, _ := findByKey(v, deletedKey(name))
 	// A record without a home marks the name as forgotten.
 	b.home, b.rank = "", inheritedRank
 	return store(v, deletedKey(name), b)
@@ -247,8 +246,8 @@ func pruneUnused(v *catalog.View) []catalog.Change {
 		}
 	}
 	return dropOldest(slices.DeleteFunc(slices.Clone(all), func(r catalog.Revocation) bool {
-		// A record's name has the CA's ID between the prefix and the generation.
-		return trusted[ID(r.Name[len(caPrefix):generationAt])]
+		// A record's name has the CA's ID between the prefix and the version.
+		return trusted[ID(r.Name[len(caPrefix):versionOffset])]
 	}))
 }
 
@@ -264,7 +263,7 @@ func dropOldest(unused []catalog.Revocation) []catalog.Change {
 // Warnings returns messages that tell the operator what happens to the clients of other keyspaces
 // if this keyspace trusts ca. move says that the keyspace is also to become the CA's home.
 func Warnings(v *catalog.View, keyspace string, ca *x509.Certificate, move bool) (all []string) {
-	b, trusting := current(v, ca)
+	b, trusting := effectiveBinding(v, ca)
 	clients := fmt.Sprintf("clients of %.60q", ca.Subject)
 	warn := func(format string, args ...any) { all = append(all, fmt.Sprintf(format, args...)) }
 	isNew := !slices.Contains(trusting, keyspace)

@@ -18,23 +18,22 @@ import (
 // certificate that does not exist. Its kind is RevokedForeign, which is meant for certificates from
 // CAs other than the cluster's. Such a revocation is called a record here. Its fields are used as
 // follows (docs/internals/format.md has the layout):
-//   - Name is the record's key, followed by a version number, called its generation.
+//   - Name is the record's key, followed by the record's version.
 //   - Note is the home.
 //   - Until is the binding's rank. If a certificate's chain has several bound CAs, the rank decides
 //     which binding applies.
 //
 // A revocation cannot be changed. So a binding is replaced by writing a record with the next
-// generation, and the highest generation counts. If two nodes write the same generation at the same
-// time, the first in the log wins, because the catalog keeps the first Note when a name is
-// revoked twice.
+// version, and the highest version counts. If two nodes write the same version at the same time,
+// the first in the log wins, because the catalog keeps the first Note when a name is revoked twice.
 
 // The name of a record consists of hexadecimal digits. It has one of these prefixes, then a hash
-// that identifies the CA or the keyspace's name, and then 16 digits for the generation, which begin
-// at offset generationAt. The prefix and the hash together are the record's key.
+// that identifies the CA or the keyspace's name, and then 16 digits for the version, which begin at
+// offset versionOffset. The prefix and the hash together are the record's key.
 const (
 	caPrefix      = "62696e64696e673a" // "binding:"
 	deletedPrefix = "64656c657465643a" // "deleted:"
-	generationAt  = 48
+	versionOffset = 48
 )
 
 // IsRecord reports whether r is one of this package's records, and not a real revocation.
@@ -57,34 +56,36 @@ func records(v *catalog.View, prefix string) []catalog.Revocation {
 }
 
 // Find returns the stored binding of a CA.
-func Find(v *catalog.View, id ID) (_ Binding, found bool) { return find(v, caPrefix+string(id)) }
+func Find(v *catalog.View, id ID) (_ Binding, found bool) { return findByKey(v, caPrefix+string(id)) }
 
-// find returns the binding in the newest record with this key.
-func find(v *catalog.View, key string) (_ Binding, found bool) {
+// findByKey returns the binding in the newest record with this key.
+func findByKey(v *catalog.View, key string) (_ Binding, found bool) {
 	all := records(v, key)
 	if len(all) == 0 {
 		return Binding{}, false
 	}
 	r := all[len(all)-1]
-	generation, err := strconv.ParseUint(r.Name[generationAt:], 16, 64)
-	return Binding{home: r.Note, rank: r.Until, generation: generation}, err == nil
+	version, err := strconv.ParseUint(r.Name[versionOffset:], 16, 64)
+	return Binding{home: r.Note, rank: r.Until, version: version}, err == nil
 }
 
-// store returns the changes that write the next generation of b under key, and then delete the
-// earlier generations. Because of that order, a binding exists at every moment.
+// store returns the changes that write the next version of b under key, and then delete the earlier
+// versions. Because of that order, a binding exists at every moment.
 func store(v *catalog.View, key string, b Binding) []catalog.Change {
 	return append([]catalog.Change{catalog.Revoke{Revocation: nextRecord(key, b)}}, drop(records(v, key))...)
 }
 
+// nextRecord returns the record that stores b under key, with the version after that of b.
 func nextRecord(key string, b Binding) catalog.Revocation {
 	return catalog.Revocation{
 		Kind:  catalog.RevokedForeign,
-		Name:  fmt.Sprintf("%s%016x", key, b.generation+1),
+		Name:  fmt.Sprintf("%s%016x", key, b.version+1),
 		Until: b.rank,
 		Note:  b.home,
 	}
 }
 
+// drop returns the changes that delete these records from the catalog.
 func drop(all []catalog.Revocation) (changes []catalog.Change) {
 	for _, r := range all {
 		changes = append(changes, catalog.Unrevoke{Kind: r.Kind, Name: r.Name})
@@ -103,7 +104,7 @@ func IsKeyspaceName(v *catalog.View, name string) bool {
 	if _, exists := v.Keyspace(name); exists {
 		return true
 	}
-	if b, found := find(v, deletedKey(name)); found {
+	if b, found := findByKey(v, deletedKey(name)); found {
 		return b.home != ""
 	}
 	return WasDeleted(v, name)

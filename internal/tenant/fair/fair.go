@@ -4,7 +4,7 @@
 // Go's scheduler divides them between goroutines, so a keyspace with a hundred clients would get a
 // hundred times the share of one with a single client. Therefore each keyspace has queues of its
 // own, called lanes, with one for each kind of request. The "window" is how much work a lane may
-// have under way, and is the same for all lanes of the node. It is unlimited (open) unless there is
+// have under way, and is the same for all lanes of the node. It is unlimited unless there is
 // contention: the processors are saturated while at least two keyspaces are active. Then the window
 // becomes narrow, and long computations take breaks.
 //
@@ -22,11 +22,11 @@ const (
 	// perProcessor sets the narrowest window: it allows this many small requests for each
 	// processor. Fewer would leave the processors idle while the requests wait for the disk.
 	perProcessor = 3
-	// open is a window that throttles nobody.
-	open = 1 << 30
-	// widest is the size beyond which a widening window becomes open. It is more requests than a
-	// keyspace may have under way by default.
-	widest = 1 << 14
+	// unlimited is a window that throttles nobody.
+	unlimited = 1 << 30
+	// maxWindow is the size beyond which a widening window becomes unlimited. It is more requests
+	// than a keyspace may have under way by default.
+	maxWindow = 1 << 14
 	// pollInterval is the time between two polls of the processors. The kernel reports their idle
 	// time in steps of 10 ms.
 	pollInterval = 50 * time.Millisecond
@@ -44,8 +44,8 @@ const (
 // keyspace of the latest request, and the last time at which any other keyspace was active. If that
 // time is recent, at least two are active.
 type Scheduler struct {
-	// floor is the narrowest window.
-	floor     int64
+	// minWindow is the narrowest window.
+	minWindow int64
 	saturated func() bool
 	started   time.Time
 
@@ -64,25 +64,25 @@ type Scheduler struct {
 // whether they were saturated since its last call. It is never called concurrently.
 func New(processors int, saturated func() bool) *Scheduler {
 	s := &Scheduler{
-		floor:     perProcessor * int64(max(processors, 2)),
+		minWindow: perProcessor * int64(max(processors, 2)),
 		saturated: saturated,
 		started:   time.Now(),
 	}
-	s.window.Store(open)
+	s.window.Store(unlimited)
 	return s
 }
 
 func (s *Scheduler) now() int64 { return int64(time.Since(s.started) + activeFor) }
 
 // Contended reports whether the window is at its narrowest.
-func (s *Scheduler) Contended() bool { return s.currentWindow() == s.floor }
+func (s *Scheduler) Contended() bool { return s.currentWindow() == s.minWindow }
 
 // currentWindow returns how much work a lane may have under way.
 func (s *Scheduler) currentWindow() int64 {
 	now := s.now()
 	// At most one keyspace is active, so there is no contention.
 	if now-s.otherAt.Load() >= int64(activeFor) {
-		return open
+		return unlimited
 	}
 	if now-s.polledAt.Load() >= int64(pollInterval) && s.polling.TryLock() {
 		defer s.polling.Unlock()
@@ -101,13 +101,13 @@ func (s *Scheduler) adjust(since time.Duration) {
 	case since > activeFor:
 		// saturated covers the whole time since the last poll. That was so long ago that the answer
 		// says little about the present load.
-		window = open
+		window = unlimited
 	case saturated:
-		window = s.floor
-	case window < widest:
+		window = s.minWindow
+	case window < maxWindow:
 		window += window / 3
 	default:
-		window = open
+		window = unlimited
 	}
 	s.window.Store(window)
 }

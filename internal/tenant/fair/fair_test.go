@@ -78,7 +78,7 @@ func TestLongWorkSleepsUnderContention(t *testing.T) {
 			for range 4 {
 				scans.Go(func() {
 					for slot := busy.Slot(); slot.Yield(ctx) == nil; slices.Add(1) {
-						time.Sleep(slice)
+						time.Sleep(timeSlice)
 					}
 				})
 			}

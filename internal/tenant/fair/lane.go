@@ -30,5 +30,5 @@ func (l *Lane) Leave(weight int64) { l.leave(l, weight) }
 // weight exceeds the narrowest one, so quiet keyspaces never poll the processors.
 func (l *Lane) allows(weight int64) bool {
 	s := l.share.scheduler
-	return weight <= s.floor || weight <= s.currentWindow()
+	return weight <= s.minWindow || weight <= s.currentWindow()
 }

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// slice is how long a computation runs before Yield lets other computations run.
-	slice = time.Millisecond
+	// timeSlice is how long a computation runs before Yield lets other computations run.
+	timeSlice = time.Millisecond
 	// slotSleepFactor says how long a Slot sleeps after a slice, as a multiple of the slice's
 	// duration. It is more than 1 because the slice causes further work. For example, sending and
 	// reading the result of a scan costs more than the scan.
@@ -33,7 +33,7 @@ const (
 //
 // A Share is one keyspace's set of queues, called lanes. The Scheduler's window is how much work
 // each lane may have under way. If the processors are saturated while several keyspaces are active,
-// there is contention, and the Scheduler narrows the window, down to its floor. At the floor, a
+// there is contention, and the Scheduler narrows the window, down to minWindow. At that size, a
 // keyspace runs only one slice at a time, and sleeps after each for a multiple of the slice's
 // duration.
 //
@@ -51,7 +51,7 @@ func (share *Share) Slot() Slot { return Slot{share: share} }
 // calls return immediately until the slice is over, and then wait for the slot again. If ctx has
 // ended, Yield returns its error and the slot is not held.
 func (s *Slot) Yield(ctx context.Context) error {
-	if !s.began.IsZero() && time.Since(s.began) < slice {
+	if !s.began.IsZero() && time.Since(s.began) < timeSlice {
 		return nil
 	}
 	s.End(ctx)
@@ -60,7 +60,7 @@ func (s *Slot) Yield(ctx context.Context) error {
 	}
 	// Enter the lane for long computations. A slot counts as much work as the narrowest window
 	// allows, so at that window only one slot fits.
-	if err := s.share.long.Enter(ctx, s.share.scheduler.floor); err != nil {
+	if err := s.share.long.Enter(ctx, s.share.scheduler.minWindow); err != nil {
 		return err
 	}
 	s.began = time.Now()
@@ -73,10 +73,10 @@ func (s *Slot) End(ctx context.Context) {
 	if s.began.IsZero() {
 		return
 	}
-	if scheduler := s.share.scheduler; scheduler.currentWindow() < noSleepFactor*scheduler.floor {
+	if scheduler := s.share.scheduler; scheduler.currentWindow() < noSleepFactor*scheduler.minWindow {
 		sleep(ctx, slotSleepFactor*time.Since(s.began))
 	}
-	s.share.long.Leave(s.share.scheduler.floor)
+	s.share.long.Leave(s.share.scheduler.minWindow)
 	s.began = time.Time{}
 }
 
@@ -88,23 +88,23 @@ func sleep(ctx context.Context, d time.Duration) {
 // sleeps for as long as the caller has worked between its previous reads. It takes no Slot, because
 // the caller may wait for a disk or a peer.
 func (share *Share) Reader(ctx context.Context, r io.Reader) io.Reader {
-	return &throttled{ctx: ctx, share: share, move: r.Read}
+	return &throttled{ctx: ctx, share: share, readOrWrite: r.Read}
 }
 
 // Writer is like Reader, for a caller that works between its writes.
 func (share *Share) Writer(ctx context.Context, w io.Writer) io.Writer {
-	return &throttled{ctx: ctx, share: share, move: w.Write}
+	return &throttled{ctx: ctx, share: share, readOrWrite: w.Write}
 }
 
 // throttled implements Reader and Writer. worked adds up the time that the caller spends between
-// calls. When that reaches a slice, the next call sleeps if there is contention, and worked starts
-// again from zero.
+// calls. When that reaches timeSlice, the next call sleeps if there is contention, and worked
+// starts again from zero.
 type throttled struct {
-	ctx      context.Context
-	share    *Share
-	move     func([]byte) (int, error) // the Read or Write that is wrapped
-	returned time.Time                 // when its last call returned
-	worked   time.Duration
+	ctx         context.Context
+	share       *Share
+	readOrWrite func([]byte) (int, error) // the Read or Write that is wrapped
+	returned    time.Time                 // when its last call returned
+	worked      time.Duration
 }
 
 func (r *throttled) Read(p []byte) (int, error)  { return r.pass(p) }
@@ -114,7 +114,7 @@ func (r *throttled) pass(buf []byte) (int, error) {
 	if !r.returned.IsZero() {
 		r.worked += time.Since(r.returned)
 	}
-	if r.worked >= slice {
+	if r.worked >= timeSlice {
 		// Mark the keyspace as active, which the Scheduler needs to detect contention.
 		r.share.Touch()
 		if r.share.scheduler.Contended() {
@@ -122,7 +122,7 @@ func (r *throttled) pass(buf []byte) (int, error) {
 		}
 		r.worked = 0
 	}
-	n, err := r.move(buf)
+	n, err := r.readOrWrite(buf)
 	r.returned = time.Now()
 	return n, err
 }

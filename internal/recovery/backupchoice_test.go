@@ -11,9 +11,9 @@ import (
 func TestBackupStandsInForAReplicaThatCannotLead(t *testing.T) {
 	for shipped, want := range map[wire.Index]string{7: ops.FromBackup, 6: ops.FromNothing} {
 		p := groupPlan{
-			GroupRecovery: ops.GroupRecovery{Keyspace: "a", Source: 1, Backup: ops.BackupCopy{Index: shipped}},
-			err:           refusal("damaged"),
-			coveredFrom:   7,
+			GroupRecovery:    ops.GroupRecovery{Keyspace: "a", Source: 1, Backup: ops.BackupCopy{Index: shipped}},
+			err:              refusal("damaged"),
+			lastCommandIndex: 7,
 		}
 		p.choose(&catalog.View{}, false)
 		if p.From != want {
@@ -47,8 +47,10 @@ func TestASecondRecoveryKeepsTheWritesSinceTheFirst(t *testing.T) {
 	for revision, want := range map[int64]string{50: ops.FromBackup, 5e12: ops.FromSurvivor} {
 		earlier := ops.BackupCopy{Ahead: true, Earlier: true, Group: 1, Index: 100, Revision: 90}
 		p := groupPlan{
-			GroupRecovery: ops.GroupRecovery{Group: 1, Keyspace: "a", Source: 1, Revision: revision, Backup: earlier},
-			coveredFrom:   60,
+			GroupRecovery: ops.GroupRecovery{
+				Group: 1, Keyspace: "a", Source: 1, Revision: revision, Backup: earlier,
+			},
+			lastCommandIndex: 60,
 		}
 		p.choose(&catalog.View{}, false)
 		if p.From != want {

@@ -27,10 +27,10 @@ import (
 //     because clients may have seen revisions that are lost.
 //
 // A replica counts as gone if its node is removed, or if the catalog lists the node in the group's
-// Lost, which means that the replica's disk was lost. The functions union, common and without
-// compute the union, the intersection and the difference of sets of nodes.
-//
-// keyspaceLevel is the upgrade level that the command of step 4 needs.
+// Lost, which means that the replica's disk was lost. Lists of nodes are treated as sets:
+// without(a, b) is the nodes of a that are not in b.
+
+// keyspaceLevel is the upgrade level that the command of FirstOfKeyspace needs.
 const keyspaceLevel = level.Version05
 
 // ReplicaReport describes a node's replica of a data group, if it has one.
@@ -179,10 +179,10 @@ func NextGroup(
 	}
 
 	source := mostUpToDate(replicas)
-	isWorking := !slices.ContainsFunc(replicas, func(r Report) bool { return r.Fault != "" })
+	allWork := !slices.ContainsFunc(replicas, func(r Report) bool { return r.Fault != "" })
 	// If all replicas work, and even the best one is new and has received nothing, then no data has
 	// survived.
-	if isWorking && source.Last == 0 && !source.Members.Contains(source.Node) {
+	if allWork && source.Last == 0 && !source.Members.Contains(source.Node) {
 		plan.Survivors = nil
 		return plan, nil
 	}
@@ -215,7 +215,7 @@ func checkGroup(g *catalog.Group, replicas []Report, source *Report, removed []w
 		// The election is safe only if no survivor will ever again accept messages of the removed
 		// nodes. notRefused has those that this node does not know to be removed, or to which it is
 		// still connected.
-		notRefused := union(without(removed, r.Removed), common(removed, r.Connected))
+		notRefused := union(without(removed, r.Removed), intersection(removed, r.Connected))
 		if len(notRefused) > 0 {
 			return refusal("node %d does not refuse nodes %s yet: stop them, and repeat the command",
 				r.Node, ops.NodeList(notRefused))

@@ -57,9 +57,9 @@ type groupPlan struct {
 	remains ops.Remains
 	// err is why the group cannot be recovered in place, or nil.
 	err error
-	// coveredFrom is the index that a backup must reach to contain every command that any survivor
-	// has, or 0 if that is unknown.
-	coveredFrom wire.Index
+	// lastCommandIndex is an index after which no survivor has a command, or 0 if that is unknown.
+	// A backup that reaches it has all the survivors' commands.
+	lastCommandIndex wire.Index
 	// faulty says that a survivor's replica does not work. A comparison then cannot tell what that
 	// replica has.
 	faulty bool
@@ -139,13 +139,13 @@ func (gs Groups) PlanOne(ctx context.Context, id wire.GroupID) (ops.GroupRecover
 
 	plans, _, err := gs.plan(ctx, ops.LostGroups{Groups: []wire.GroupID{id}, WithoutBackup: true})
 	if err != nil {
-		return ops.GroupRecovery{}, inGroup(id, err)
+		return ops.GroupRecovery{}, tagWithGroup(id, err)
 	}
-	return plans[0].GroupRecovery, inGroup(id, plans[0].err)
+	return plans[0].GroupRecovery, tagWithGroup(id, plans[0].err)
 }
 
-// inGroup sets the group id in err, if that is a *wire.Error, and returns err.
-func inGroup(id wire.GroupID, err error) error {
+// tagWithGroup sets the group id in err, if that is a *wire.Error, and returns err.
+func tagWithGroup(id wire.GroupID, err error) error {
 	if e, ok := errors.AsType[*wire.Error](err); ok {
 		e.Group = id
 	}
@@ -196,7 +196,7 @@ func (gs Groups) plan(ctx context.Context, q ops.LostGroups) (plans []*groupPlan
 			p.err = gs.CheckKV(ctx, p.Group)
 		}
 	})
-	gs.compare(ctx, lost, &reply)
+	gs.compareWithBackup(ctx, lost, &reply)
 	for _, p := range lost {
 		p.choose(v, q.WithoutBackup)
 	}
@@ -222,7 +222,7 @@ func planGroup(
 		p.stalled = whyStalled(&g, answers)
 	}
 
-	p.coveredFrom = lastCommand(p.Survivors, answers)
+	p.lastCommandIndex = lastCommand(p.Survivors, answers)
 	p.faulty = slices.ContainsFunc(p.Survivors, func(n wire.NodeID) bool {
 		return answers[n].Report.Fault != ""
 	})
@@ -300,8 +300,8 @@ func whyStalled(g *catalog.Group, answers map[wire.NodeID]ReplicaReport) (why er
 	return why
 }
 
-// compare adds what the backup has to the plans and to the reply.
-func (gs Groups) compare(ctx context.Context, plans []*groupPlan, reply *ops.GroupPlans) {
+// compareWithBackup adds what the backup has to the plans and to the reply.
+func (gs Groups) compareWithBackup(ctx context.Context, plans []*groupPlan, reply *ops.GroupPlans) {
 	if gs.CompareBackup == nil {
 		return
 	}
@@ -358,7 +358,7 @@ func (p *groupPlan) prefersBackup() bool {
 	// Ahead says that the backup has more than the survivors with which it was compared. A faulty
 	// survivor may have still more. In that case the backup must also cover the commands of all
 	// survivors, or be of a newer group that has replaced this one.
-	covered := p.coveredFrom > 0 && p.Backup.Index >= p.coveredFrom
+	covered := p.lastCommandIndex > 0 && p.Backup.Index >= p.lastCommandIndex
 	if p.Backup.Ahead && (!p.faulty || covered || p.Backup.Group != p.Group) {
 		return true
 	}

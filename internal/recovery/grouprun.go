@@ -46,7 +46,7 @@ func (gs Groups) Recover(ctx context.Context, q ops.LostGroups) (ops.GroupPlans,
 func (gs Groups) RecoverOne(ctx context.Context, id wire.GroupID) (ops.GroupRecovery, error) {
 	plans, _, err := gs.recover(ctx, ops.LostGroups{Groups: []wire.GroupID{id}, WithoutBackup: true})
 	if err != nil {
-		return ops.GroupRecovery{}, inGroup(id, err)
+		return ops.GroupRecovery{}, tagWithGroup(id, err)
 	}
 	p := plans[0]
 	if p.err == nil && !p.Done {
@@ -55,9 +55,11 @@ func (gs Groups) RecoverOne(ctx context.Context, id wire.GroupID) (ops.GroupReco
 			Detail: "the recovery has begun, and goes on when you repeat the command",
 		}
 	}
-	return p.GroupRecovery, inGroup(id, p.err)
+	return p.GroupRecovery, tagWithGroup(id, p.err)
 }
 
+// recover does the work of Recover and RecoverOne. It plans, protects the backup, and then runs
+// rounds until each group is done or has failed, or the time is up.
 func (gs Groups) recover(ctx context.Context, q ops.LostGroups) ([]*groupPlan, ops.GroupPlans, error) {
 	// Sort the groups and drop duplicates. Gone is only for plans, which pretend that those nodes
 	// are removed already.
@@ -89,14 +91,14 @@ func (gs Groups) recover(ctx context.Context, q ops.LostGroups) ([]*groupPlan, o
 		// barrier.
 		if p.err == nil && (p.From == ops.FromSurvivor || p.Done) {
 			p.Done = false
-			rescues = append(rescues, &rescue{plan: p})
+			rescues = append(rescues, &rescue{initial: p})
 		}
 	}
 
 	for len(rescues) > 0 {
 		gs.runRound(ctx, rescues)
 		rescues = slices.DeleteFunc(rescues, func(r *rescue) bool {
-			return r.plan.Done || r.plan.err != nil
+			return r.initial.Done || r.initial.err != nil
 		})
 		if len(rescues) > 0 && syncutil.Sleep(ctx, stepInterval) != nil {
 			break
@@ -110,10 +112,10 @@ func (gs Groups) recover(ctx context.Context, q ops.LostGroups) ([]*groupPlan, o
 //
 // If the operator accepts the loss (withoutBackup), it calls PrepareBackup instead. That begins a
 // new life, which is a separate history in the backup's bucket, so the old writes stay there. The
-// plan's NewIncarnation reports it. unreadable says why the backup could not be read, or is empty.
-func (gs Groups) protectBackup(ctx context.Context, plans []*groupPlan, withoutBackup bool, unreadable string) {
+// plan's NewIncarnation reports it. readFailure says why the backup could not be read, or is empty.
+func (gs Groups) protectBackup(ctx context.Context, plans []*groupPlan, withoutBackup bool, readFailure string) {
 	var prepared, newLife bool
-	var failed error
+	var prepareErr error
 	for _, p := range plans {
 		switch {
 		case p.From == ops.FromBackup:
@@ -122,39 +124,39 @@ func (gs Groups) protectBackup(ctx context.Context, plans []*groupPlan, withoutB
 			p.err = refusal("no replica is left: repeat the command with --accept-empty")
 		case p.From != ops.FromSurvivor:
 			// The group is not recovered in place.
-		case unreadable != "" && !withoutBackup:
+		case readFailure != "" && !withoutBackup:
 			p.err = refusal("the backup cannot be read (%.200s): fix that and repeat the command, or add --without-backup",
-				unreadable)
+				readFailure)
 		case gs.PrepareBackup == nil,
-			gs.CompareBackup != nil && unreadable == "" && (!p.Backup.Ahead || p.Backup.Earlier):
+			gs.CompareBackup != nil && readFailure == "" && (!p.Backup.Ahead || p.Backup.Earlier):
 			// There is nothing to protect. Either there is no backup, or the comparison has
 			// succeeded and shows one of two things: the backup's copy is not ahead of the
 			// survivors, or it belongs to an earlier life, which the recovered group does not
 			// write to.
 		default:
 			if !prepared { // One new life serves all groups, and so does one failure.
-				newLife, failed = gs.PrepareBackup(ctx, p.Group, p.KeptUpTo)
-				prepared = newLife || failed != nil
+				newLife, prepareErr = gs.PrepareBackup(ctx, p.Group, p.KeptUpTo)
+				prepared = newLife || prepareErr != nil
 			}
 			p.NewIncarnation = newLife
-			if failed != nil {
-				p.err = failed
+			if prepareErr != nil {
+				p.err = prepareErr
 			}
 		}
 	}
 }
 
-// rescue is the state of one group's recovery during one call of Recover. plan is the plan from the
-// start of the call, and receives the result.
+// rescue is the state of one group's recovery during one call of Recover. initial is the plan from
+// the start of the call, and receives the result.
 type rescue struct {
-	plan *groupPlan
-	// step is a new plan, made from the latest round's reports. Its Done only says that the group
+	initial *groupPlan
+	// latest is a new plan, made from the latest round's reports. Its Done only says that the group
 	// has a quorum. leader is the node that has reported that it leads, or NoNode.
-	step   *groupPlan
+	latest *groupPlan
 	leader wire.NodeID
-	// sourceEnd is the end of the log of step.Source in those reports.
+	// sourceEnd is the end of the log of latest.Source in those reports.
 	sourceEnd LogEnd
-	// refusedSince is the time from which step has had an error in every round. It is zero if the
+	// refusedSince is the time from which latest has had an error in every round. It is zero if the
 	// last round had none.
 	refusedSince time.Time
 }
@@ -166,15 +168,15 @@ func (gs Groups) runRound(ctx context.Context, rescues []*rescue) {
 	rand.Shuffle(len(rescues), func(i, j int) { rescues[i], rescues[j] = rescues[j], rescues[i] })
 	ids := make([]wire.GroupID, len(rescues))
 	for i, r := range rescues {
-		ids[i] = r.plan.Group
+		ids[i] = r.initial.Group
 	}
 
 	v := gs.At.View()
 	nodes := remainingNodes(v, nil)
 	for i, answers := range askReplicas(ctx, gs.At, nodes, replicasRequest{Groups: ids}) {
 		r := rescues[i]
-		r.step = planGroup(v, ids[i], nodes, answers)
-		source := answers[r.step.Source].Report
+		r.latest = planGroup(v, ids[i], nodes, answers)
+		source := answers[r.latest.Source].Report
 		r.sourceEnd = source.LogEnd()
 		r.leader = wire.NoNode
 		for n, a := range answers {
@@ -182,12 +184,12 @@ func (gs Groups) runRound(ctx context.Context, rescues []*rescue) {
 				r.leader = n
 			}
 			// A closed group is being deleted, and needs no recovery.
-			r.plan.Done = r.plan.Done || a.Closed
+			r.initial.Done = r.initial.Done || a.Closed
 		}
 		// A group that needs no recovery is finished without a barrier if it is deleted, or has no
 		// replica that could commit one.
-		if _, live := v.FindGroup(ids[i]); r.step.Done && (!live || len(r.step.Survivors) == 0) {
-			r.plan.Done = true
+		if _, live := v.FindGroup(ids[i]); r.latest.Done && (!live || len(r.latest.Survivors) == 0) {
+			r.initial.Done = true
 		}
 	}
 
@@ -203,44 +205,44 @@ func (gs Groups) runRound(ctx context.Context, rescues []*rescue) {
 // a quorum and a leader, commits a final barrier. It ignores failed calls, because the next reports
 // show what is left to do.
 func (gs Groups) takeStep(ctx context.Context, r *rescue) {
-	p, step := r.plan, r.step
-	if step.err == nil {
+	initial, latest := r.initial, r.latest
+	if latest.err == nil {
 		r.refusedSince = time.Time{}
 	}
 
 	switch {
-	case p.Done:
-	case step.err != nil && r.refusedSince.IsZero():
+	case initial.Done:
+	case latest.err != nil && r.refusedSince.IsZero():
 		// Report the error only if it lasts. A node that has just died still looks connected for
 		// a moment.
 		r.refusedSince = time.Now()
-	case step.err != nil:
+	case latest.err != nil:
 		if time.Since(r.refusedSince) >= refusalTimeout {
-			p.err = step.err
+			initial.err = latest.err
 		}
-	case step.Done && r.leader != wire.NoNode:
+	case latest.Done && r.leader != wire.NoNode:
 		// Commit the barrier. A replica stores its commit index only along with a write. Without
 		// one more entry, a crash could make the survivors forget that the change of membership is
 		// committed. They would return to the joint membership of old and new voters, which needs
 		// the votes of the removed nodes.
-		_, err := barrierService.Call(ctx, gs.At, r.leader, p.Group)
-		p.Done = err == nil
-	case step.Done:
-	// Wait for a leader.
-	case p.From != ops.FromSurvivor ||
-		step.Source == wire.NoNode ||
-		step.KeptUpTo < p.KeptUpTo && step.remains.LastTerm <= p.remains.LastTerm:
+		_, err := barrierService.Call(ctx, gs.At, r.leader, initial.Group)
+		initial.Done = err == nil
+	case latest.Done:
+		// The group has its quorum. Wait for a leader.
+	case initial.From != ops.FromSurvivor ||
+		latest.Source == wire.NoNode ||
+		latest.KeptUpTo < initial.KeptUpTo && latest.remains.LastTerm <= initial.remains.LastTerm:
 		// The group needs a new leader, but the plan from the start of the call does not fit any
 		// more. The three conditions are: that plan did not recover the group from a survivor, or
 		// no replica is left, or the best log is now shorter than planned and has no later term.
-		p.err = refusal("its replicas have changed since they were compared with the backup: repeat the command")
+		initial.err = refusal("its replicas have changed since they were compared with the backup: repeat the command")
 	default:
 		// Order the best survivor to lead. First is the command with which it begins its term. For
 		// a keyspace, that command raises the revision above those that were lost.
-		order := GroupOrder{p.Group, step.Survivors, gs.FirstOfKV, r.sourceEnd}
-		if p.Keyspace != "" {
-			order.First = FirstOfKeyspace(p.Backup.Revision, time.Now())
+		order := GroupOrder{initial.Group, latest.Survivors, gs.FirstOfKV, r.sourceEnd}
+		if initial.Keyspace != "" {
+			order.First = FirstOfKeyspace(initial.Backup.Revision, time.Now())
 		}
-		_, _ = leadGroupService.Call(ctx, gs.At, step.Source, order)
+		_, _ = leadGroupService.Call(ctx, gs.At, latest.Source, order)
 	}
 }

@@ -25,9 +25,8 @@ import (
 //
 // A Report has several lists of nodes. Connected and ShutOut describe the survivor's connections.
 // Expected (should run), Announced (have yet to join) and Removed are from its catalog. Members is
-// the membership that its replica of group 0 acts on. In this file, the variable all is the merge
-// of all reports. The lists are treated as sets: len(without(a, b)) == 0 means that every node of a
-// is in b.
+// the membership that its replica of group 0 acts on. The lists are treated as sets: len(without(a,
+// b)) == 0 means that every node of a is in b.
 type Step struct {
 	// ShutOutAt are the survivors that have yet to shut out (refuse connections from) the
 	// permanently lost nodes.
@@ -54,20 +53,20 @@ type Step struct {
 // each order names the state that it is planned for, so it is ignored in any other state
 // (orders.go).
 func Next(gone []wire.NodeID, reports []Report) (Step, error) {
-	all, survivors := merge(reports)
+	merged, survivors := merge(reports)
 	// working are the nodes that have answered or are connected, except those that are shut out or
 	// report a fault.
-	working := slices.DeleteFunc(without(union(survivors, all.Connected), all.ShutOut), func(n wire.NodeID) bool {
+	working := slices.DeleteFunc(without(union(survivors, merged.Connected), merged.ShutOut), func(n wire.NodeID) bool {
 		return slices.ContainsFunc(reports, func(r Report) bool {
 			return r.Node == n && r.Fault != ""
 		})
 	})
 	// A recovery has begun if each lost node is shut out by some survivor. A recovery that has
 	// begun is carried on even if group 0 has a quorum. Otherwise a quorum is a reason to refuse.
-	begun := len(without(gone, all.ShutOut)) == 0
-	if !all.Starting && !begun && isMajority(working, &all.Members) {
+	begun := len(without(gone, merged.ShutOut)) == 0
+	if !merged.Starting && !begun && isMajority(working, &merged.Members) {
 		return Step{}, cmp.Or(
-			checkKnown(gone, &all),
+			checkKnown(gone, &merged),
 			refusal("group 0 has its quorum and needs no recovery: take a lost node out with `flotilla member remove`"),
 		)
 	}
@@ -78,8 +77,8 @@ func Next(gone []wire.NodeID, reports []Report) (Step, error) {
 // lost nodes are still shut out, and are then removed by ordinary commits.
 func NextOrRemove(gone []wire.NodeID, reports []Report) (Step, error) {
 	step, err := nextRescue(gone, reports)
-	all, survivors := merge(reports)
-	if err != nil || all.Starting || !isMajority(survivors, &all.Members) {
+	merged, survivors := merge(reports)
+	if err != nil || merged.Starting || !isMajority(survivors, &merged.Members) {
 		return step, err
 	}
 
@@ -91,27 +90,27 @@ func NextOrRemove(gone []wire.NodeID, reports []Report) (Step, error) {
 		}
 	}
 
-	allRemoved := len(without(gone, all.Removed)) == 0
-	allListed := len(without(gone, all.Recovery.Gone)) == 0
+	allRemoved := len(without(gone, merged.Removed)) == 0
+	allListed := len(without(gone, merged.Recovery.Gone)) == 0
 	switch {
 	case len(stillAccepting) > 0:
-		return Step{ShutOutAt: stillAccepting, Epoch: all.Epoch}, nil
-	case !allRemoved, listsGone(all.Level) && !allListed:
+		return Step{ShutOutAt: stillAccepting, Epoch: merged.Epoch}, nil
+	case !allRemoved, canListGone(merged.Level) && !allListed:
 		// The catalog has yet to remove a lost node. Or the cluster's upgrade level is high enough
-		// (listsGone) for the catalog to list the nodes that are shut out, in Recovery.Gone, and
+		// (canListGone) for the catalog to list the nodes that are shut out, in Recovery.Gone, and
 		// that list lacks a lost node.
-		return Step{Remove: true, Epoch: all.Epoch}, nil
+		return Step{Remove: true, Epoch: merged.Epoch}, nil
 	}
 	return Step{Done: step.Done}, nil
 }
 
 // nextRescue returns the next step of a forced election, without asking whether group 0 needs one.
 func nextRescue(gone []wire.NodeID, reports []Report) (step Step, _ error) {
-	all, survivors := merge(reports)
-	if all.Starting {
+	merged, survivors := merge(reports)
+	if merged.Starting {
 		return step, nil
 	}
-	if err := check(gone, survivors, &all, reports); err != nil {
+	if err := checkCanGiveUp(gone, survivors, &merged, reports); err != nil {
 		return step, err
 	}
 
@@ -125,16 +124,17 @@ func nextRescue(gone []wire.NodeID, reports []Report) (step Step, _ error) {
 		// has removed the lost nodes, and the survivors are a majority (isRecovered). And the
 		// voters of group 0 in its catalog (Voters) include no lost node. The leader updates that
 		// list only after a majority of the new voters has stored that the change is in effect.
-		if all.Members.Contains(r.Node) && (!r.isRecovered(gone, survivors) || len(common(gone, r.Voters)) > 0) {
+		if merged.Members.Contains(r.Node) &&
+			(!r.isRecovered(gone, survivors) || len(intersection(gone, r.Voters)) > 0) {
 			step.Done = false
 		}
 	}
-	if all.isRecovered(gone, survivors) {
+	if merged.isRecovered(gone, survivors) {
 		return Step{Done: step.Done}, nil
 	}
 
 	step.Done = false
-	step.Epoch = all.Epoch
+	step.Epoch = merged.Epoch
 	// All survivors have shut out the lost nodes, so order the election. The command tells the new
 	// leader the highest epoch that any survivor has heard of (Observed), and the groups that have
 	// replicas but are missing from a catalog (Unknown).
@@ -145,17 +145,17 @@ func nextRescue(gone []wire.NodeID, reports []Report) (step Step, _ error) {
 		step.Order.Survivors = survivors
 		step.Order.Command = catalog.Recover{
 			Gone:     gone,
-			Observed: all.Observed,
-			Unknown:  all.Unknown,
-			Applied:  all.Applied,
+			Observed: merged.Observed,
+			Unknown:  merged.Unknown,
+			Applied:  merged.Applied,
 		}
 	}
 	return step, nil
 }
 
 // checkKnown returns an error if gone has a node that no survivor has heard of.
-func checkKnown(gone []wire.NodeID, all *Report) error {
-	unknown := without(gone, union(all.Expected, all.Announced, all.Removed, all.ShutOut, all.Connected))
+func checkKnown(gone []wire.NodeID, merged *Report) error {
+	unknown := without(gone, union(merged.Expected, merged.Announced, merged.Removed, merged.ShutOut, merged.Connected))
 	if len(unknown) > 0 {
 		return &wire.Error{
 			Code:   wire.CodeBadRequest,
@@ -165,25 +165,26 @@ func checkKnown(gone []wire.NodeID, all *Report) error {
 	return nil
 }
 
-// check returns the reason why the nodes in gone must not be given up, or nil. It requires that:
+// checkCanGiveUp returns the reason why the nodes in gone must not be given up, or nil. It requires
+// that:
 //   - the nodes in gone are known and do not run;
 //   - gone includes the nodes that an unfinished recovery has shut out;
 //   - all other nodes have answered, have a working replica of group 0, and reach each other.
-func check(gone, survivors []wire.NodeID, all *Report, reports []Report) error {
-	if err := checkKnown(gone, all); err != nil {
+func checkCanGiveUp(gone, survivors []wire.NodeID, merged *Report, reports []Report) error {
+	if err := checkKnown(gone, merged); err != nil {
 		return err
 	}
-	running := union(survivors, all.Connected)
-	if named := common(gone, running); len(named) > 0 {
-		return stillRunning(named)
+	running := union(survivors, merged.Connected)
+	if named := intersection(gone, running); len(named) > 0 {
+		return stillRunningError(named)
 	}
-	if omitted := without(all.ShutOut, union(gone, all.Removed)); len(omitted) > 0 {
+	if omitted := without(merged.ShutOut, union(gone, merged.Removed)); len(omitted) > 0 {
 		return refusal("an unfinished recovery has shut out nodes %s for good: name them in --gone too",
 			ops.NodeList(omitted))
 	}
 
-	unanswered := without(toAsk(gone, all), survivors)
-	if unreachable := common(unanswered, all.Connected); len(unreachable) > 0 {
+	unanswered := without(requiredNodes(gone, merged), survivors)
+	if unreachable := intersection(unanswered, merged.Connected); len(unreachable) > 0 {
 		return refusal("nodes %s run but do not answer: every survivor needs flotilla 0.4 or later, and must reach all others",
 			ops.NodeList(unreachable))
 	} else if len(unanswered) > 0 {
@@ -207,38 +208,38 @@ func check(gone, survivors []wire.NodeID, all *Report, reports []Report) error {
 }
 
 // merge combines the reports into one, and returns the nodes that sent them. Lists are united, and
-// for the membership and the catalog the newest report wins. all.Starting says that at least one
+// for the membership and the catalog the newest report wins. merged.Starting says that at least one
 // node is still starting.
-func merge(reports []Report) (all Report, nodes []wire.NodeID) {
+func merge(reports []Report) (merged Report, nodes []wire.NodeID) {
 	for i := range reports {
 		r := &reports[i]
 		nodes = append(nodes, r.Node)
-		all.Starting = all.Starting || r.Starting
-		all.Expected = union(all.Expected, r.Expected)
-		all.Announced = union(all.Announced, r.Announced)
-		all.Removed = union(all.Removed, r.Removed)
-		all.Connected = union(all.Connected, r.Connected)
-		all.ShutOut = union(all.ShutOut, r.ShutOut)
-		all.Unknown = union(all.Unknown, r.Unknown)
-		all.Observed = max(all.Observed, r.Observed)
-		if r.Members.Index >= all.Members.Index {
-			all.Members = r.Members
+		merged.Starting = merged.Starting || r.Starting
+		merged.Expected = union(merged.Expected, r.Expected)
+		merged.Announced = union(merged.Announced, r.Announced)
+		merged.Removed = union(merged.Removed, r.Removed)
+		merged.Connected = union(merged.Connected, r.Connected)
+		merged.ShutOut = union(merged.ShutOut, r.ShutOut)
+		merged.Unknown = union(merged.Unknown, r.Unknown)
+		merged.Observed = max(merged.Observed, r.Observed)
+		if r.Members.Index >= merged.Members.Index {
+			merged.Members = r.Members
 		}
-		if r.Applied >= all.Applied {
-			all.Node = r.Node
-			all.Applied = r.Applied
-			all.Epoch = r.Epoch
-			all.Level = r.Level
-			all.Recovery = r.Recovery
+		if r.Applied >= merged.Applied {
+			merged.Node = r.Node
+			merged.Applied = r.Applied
+			merged.Epoch = r.Epoch
+			merged.Level = r.Level
+			merged.Recovery = r.Recovery
 		}
 	}
-	return all, union(nodes)
+	return merged, union(nodes)
 }
 
-// toAsk returns the nodes that must take part in the recovery. A connected node counts even if no
-// catalog knows it, because its joining may be among the lost changes.
-func toAsk(gone []wire.NodeID, all *Report) []wire.NodeID {
-	return without(union(all.Expected, all.Connected), union(gone, all.Removed))
+// requiredNodes returns the nodes that must take part in the recovery. A connected node counts even
+// if no catalog knows it, because its joining may be among the lost changes.
+func requiredNodes(gone []wire.NodeID, merged *Report) []wire.NodeID {
+	return without(union(merged.Expected, merged.Connected), union(gone, merged.Removed))
 }
 
 // mostUpToDate returns the report of the leader, or else of the node that all others would
@@ -263,7 +264,7 @@ func refusal(format string, args ...any) error {
 	return &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf(format, args...)}
 }
 
-func stillRunning(nodes []wire.NodeID) error {
+func stillRunningError(nodes []wire.NodeID) error {
 	return refusal("--gone names %s, which answered: leave a node that runs out of --gone, or stop it for good",
 		ops.NodePhrase(nodes))
 }
@@ -280,5 +281,5 @@ func without(a, b []wire.NodeID) []wire.NodeID {
 	})
 }
 
-// common returns the nodes of a that are in b.
-func common(a, b []wire.NodeID) []wire.NodeID { return without(a, without(a, b)) }
+// intersection returns the nodes of a that are in b.
+func intersection(a, b []wire.NodeID) []wire.NodeID { return without(a, without(a, b)) }

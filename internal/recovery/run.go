@@ -41,24 +41,24 @@ var (
 
 // Serve registers the handlers with which s answers the calls that Plan, Run and Groups make to
 // each survivor.
-func (s *Survivor) Serve(at peerrpc.Server) {
+func (s *Survivor) Serve(server peerrpc.Server) {
 	type none = peerrpc.None
-	reportService.Serve(at, func(context.Context, wire.NodeID, none) (Report, error) {
+	reportService.Serve(server, func(context.Context, wire.NodeID, none) (Report, error) {
 		return s.Report(), nil
 	})
-	groupsService.Serve(at, func(context.Context, wire.NodeID, none) (groupList, error) {
+	groupsService.Serve(server, func(context.Context, wire.NodeID, none) (groupList, error) {
 		return s.groups(), nil
 	})
-	shutOutService.Serve(at, func(_ context.Context, _ wire.NodeID, o NodesOrder) (none, error) {
+	shutOutService.Serve(server, func(_ context.Context, _ wire.NodeID, o NodesOrder) (none, error) {
 		return none{}, s.ShutOut(o)
 	})
-	removeService.Serve(at, func(ctx context.Context, _ wire.NodeID, o NodesOrder) (none, error) {
+	removeService.Serve(server, func(ctx context.Context, _ wire.NodeID, o NodesOrder) (none, error) {
 		return none{}, s.remove(ctx, o)
 	})
-	leadService.Serve(at, func(_ context.Context, _ wire.NodeID, o Order) (none, error) {
+	leadService.Serve(server, func(_ context.Context, _ wire.NodeID, o Order) (none, error) {
 		return none{}, s.Lead(o)
 	})
-	s.serveDataGroups(at)
+	s.serveDataGroups(server)
 }
 
 // Node is the survivor that directs a recovery, by calling all survivors including itself. A
@@ -69,13 +69,13 @@ type Node interface {
 }
 
 // Plan returns what Run would do, or the error with which Run would refuse. It changes nothing.
-func Plan(ctx context.Context, at Node, q ops.LostNodes) (ops.Recovery, error) {
+func Plan(ctx context.Context, director Node, q ops.LostNodes) (ops.Recovery, error) {
 	q.Nodes = union(q.Nodes)
-	step, reports, err := decide(ctx, at, q)
+	step, reports, err := decide(ctx, director, q)
 	if err != nil {
 		return ops.Recovery{}, err
 	}
-	return summarize(ctx, at, q, reports, step.Done)
+	return summarize(ctx, director, q, reports, step.Done)
 }
 
 // Run recovers group 0 after the nodes q.Nodes were lost permanently. The other nodes are the
@@ -87,24 +87,24 @@ func Plan(ctx context.Context, at Node, q ops.LostNodes) (ops.Recovery, error) {
 //  1. Every survivor shuts out the lost nodes, which means that it refuses their connections.
 //  2. One survivor is ordered to lead group 0, and removes the lost nodes from it. If group 0 still
 //     has its quorum, it removes them by ordinary commits instead (Step.Remove).
-func Run(ctx context.Context, at Node, q ops.LostNodes) (ops.Recovery, error) {
-	q.Nodes = union(q.Nodes)
-	// union, above, has sorted the nodes and dropped duplicates. begun says that a step has been
-	// carried out, so that an error must tell the operator to repeat the command. removed says that
-	// some step was a Step.Remove.
-	for begun, removed := false, false; ; begun = true {
-		step, reports, err := decide(ctx, at, q)
-		removed = removed || step.Remove
+func Run(ctx context.Context, director Node, q ops.LostNodes) (ops.Recovery, error) {
+	q.Nodes = union(q.Nodes) // Sort the nodes, and drop duplicates.
+	// begun says that a step has been carried out, so that an error must tell the operator to
+	// repeat the command. removedByCommit says that some step was a Step.Remove, so that group 0
+	// has kept its quorum.
+	for begun, removedByCommit := false, false; ; begun = true {
+		step, reports, err := decide(ctx, director, q)
+		removedByCommit = removedByCommit || step.Remove
 		switch {
 		case err != nil && !begun:
 			return ops.Recovery{}, err
 		case step.Done:
 			crashpoint.Here(crashpoint.RecoveryCatalogBack)
-			sum, err := summarize(ctx, at, q, reports, true)
-			sum.KeptQuorum = sum.KeptQuorum || removed
+			sum, err := summarize(ctx, director, q, reports, true)
+			sum.KeptQuorum = sum.KeptQuorum || removedByCommit
 			return sum, err
 		case err == nil:
-			err = cmp.Or(runStep(ctx, at, q.Nodes, &step), syncutil.Sleep(ctx, stepInterval))
+			err = cmp.Or(runStep(ctx, director, q.Nodes, &step), syncutil.Sleep(ctx, stepInterval))
 		}
 		if err != nil {
 			return ops.Recovery{}, &wire.Error{
@@ -118,22 +118,22 @@ func Run(ctx context.Context, at Node, q ops.LostNodes) (ops.Recovery, error) {
 // runStep carries out a step. It returns an error only if a survivor refuses its order, with the
 // code CodeUnsafe. It ignores other failures, because the next reports will show what is left
 // to do.
-func runStep(ctx context.Context, at Node, gone []wire.NodeID, step *Step) error {
+func runStep(ctx context.Context, director Node, gone []wire.NodeID, step *Step) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	for a := range shutOutService.Each(ctx, at, step.ShutOutAt, step.NodesOrder(gone)) {
+	for a := range shutOutService.Each(ctx, director, step.ShutOutAt, step.NodesOrder(gone)) {
 		if wire.CodeOf(a.Err) == wire.CodeUnsafe {
 			return a.Err
 		}
 	}
 	if step.Remove {
-		_, err := removeService.Call(ctx, at, at.NodeID(), step.NodesOrder(gone))
+		_, err := removeService.Call(ctx, director, director.NodeID(), step.NodesOrder(gone))
 		if wire.CodeOf(err) == wire.CodeUnsafe {
 			return err
 		}
 	}
 	if step.Leader != wire.NoNode {
-		if _, err := leadService.Call(ctx, at, step.Leader, step.Order); wire.CodeOf(err) == wire.CodeUnsafe {
+		if _, err := leadService.Call(ctx, director, step.Leader, step.Order); wire.CodeOf(err) == wire.CodeUnsafe {
 			return err
 		}
 	}
@@ -143,10 +143,10 @@ func runStep(ctx context.Context, at Node, gone []wire.NodeID, step *Step) error
 // decide collects the survivors' reports, and returns the next step together with the reports. It
 // waits while any survivor is still starting. If the reports give a reason to refuse the recovery,
 // it keeps asking, and returns that refusal only after refusalTimeout.
-func decide(ctx context.Context, at Node, q ops.LostNodes) (Step, []Report, error) {
-	gone, next := q.Nodes, Next
+func decide(ctx context.Context, director Node, q ops.LostNodes) (Step, []Report, error) {
+	gone, nextStep := q.Nodes, Next
 	if q.WithQuorum {
-		next = NextOrRemove
+		nextStep = NextOrRemove
 	}
 	if len(gone) == 0 {
 		return Step{}, nil, &wire.Error{Code: wire.CodeBadRequest, Detail: "name the nodes that are gone for good"}
@@ -154,10 +154,10 @@ func decide(ctx context.Context, at Node, q ops.LostNodes) (Step, []Report, erro
 
 	var refused error
 	for since := time.Now(); ; {
-		reports := collectReports(ctx, at, gone)
-		if all, _ := merge(reports); len(reports) > 0 && !all.Starting && ctx.Err() == nil {
+		reports := collectReports(ctx, director, gone)
+		if merged, _ := merge(reports); len(reports) > 0 && !merged.Starting && ctx.Err() == nil {
 			var step Step
-			step, refused = next(gone, reports)
+			step, refused = nextStep(gone, reports)
 			if refused == nil || time.Since(since) >= refusalTimeout {
 				return step, reports, refused
 			}
@@ -174,16 +174,16 @@ func decide(ctx context.Context, at Node, q ops.LostNodes) (Step, []Report, erro
 
 // collectReports asks this node for its report, then every node that a report names, and so on.
 // Nodes that do not answer are left out.
-func collectReports(ctx context.Context, at Node, gone []wire.NodeID) (reports []Report) {
+func collectReports(ctx context.Context, director Node, gone []wire.NodeID) (reports []Report) {
 	var asked []wire.NodeID
-	for next := []wire.NodeID{at.NodeID()}; len(next) > 0; {
-		for _, r := range gather(ctx, at, reportService, next, peerrpc.None{}) {
+	for toAsk := []wire.NodeID{director.NodeID()}; len(toAsk) > 0; {
+		for _, r := range gather(ctx, director, reportService, toAsk, peerrpc.None{}) {
 			reports = append(reports, r)
 		}
-		all, _ := merge(reports)
-		asked = union(asked, next)
+		merged, _ := merge(reports)
+		asked = union(asked, toAsk)
 		// Go on with the survivors that the merged reports name, and that were not asked yet.
-		next = without(toAsk(gone, &all), asked)
+		toAsk = without(requiredNodes(gone, &merged), asked)
 	}
 	slices.SortFunc(reports, func(a, b Report) int { return cmp.Compare(a.Node, b.Node) })
 	return reports
@@ -194,7 +194,7 @@ func collectReports(ctx context.Context, at Node, gone []wire.NodeID) (reports [
 // leadership of group 0 (its epoch is stale), gather calls it again.
 func gather[Request, Reply any](
 	ctx context.Context,
-	at Node,
+	director Node,
 	service peerrpc.Service[Request, Reply],
 	nodes []wire.NodeID,
 	q Request,
@@ -204,7 +204,7 @@ func gather[Request, Reply any](
 	replies := map[wire.NodeID]Reply{}
 	for {
 		var again []wire.NodeID
-		for a := range service.Each(ctx, at, nodes, q) {
+		for a := range service.Each(ctx, director, nodes, q) {
 			if a.Err == nil {
 				replies[a.Node] = a.Reply
 			} else if wire.CodeOf(a.Err) == wire.CodeStaleEpoch {

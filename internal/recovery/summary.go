@@ -17,15 +17,15 @@ import (
 //
 // This file builds the summary that the operator sees before and after a recovery. It says whose
 // log is kept and up to which entry, and which data groups have no quorum among the survivors.
-//
+
 // maxListedGroups limits the groups that a summary lists, so that it fits one reply.
 const maxListedGroups = 10_000
 
 // groupList lists the data groups of a node's catalog, sorted by id.
-type groupList struct{ Groups []group }
+type groupList struct{ Groups []listedGroup }
 
-// group is a data group as one survivor knows it.
-type group struct {
+// listedGroup is a data group as one survivor knows it.
+type listedGroup struct {
 	ID   wire.GroupID
 	Name string
 	// Members is the group's membership according to the catalog, or according to the node's
@@ -44,7 +44,7 @@ func (s *Survivor) groups() (list groupList) {
 			members = replica.Members
 		}
 		if g.ID != wire.MetadataGroup {
-			list.Groups = append(list.Groups, group{g.ID, g.Name, members, g.Lost})
+			list.Groups = append(list.Groups, listedGroup{g.ID, g.Name, members, g.Lost})
 		}
 	}
 	return list
@@ -52,19 +52,18 @@ func (s *Survivor) groups() (list groupList) {
 
 // summarize returns the summary of a recovery of group 0. q names the lost nodes, and reports has
 // one report from each survivor. done is false for the plan of a recovery, and true after it has
-// finished. at is the node that asks the survivors for their groups.
+// finished. at is the node that directs the recovery, and asks the survivors for their groups.
 func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, done bool) (ops.Recovery, error) {
-	// all combines the reports. Its Node and its catalog fields are those of the survivor with the
-	// newest catalog.
-	all, survivors := merge(reports)
+	// The Node and the catalog fields of merged are those of the survivor with the newest catalog.
+	merged, survivors := merge(reports)
 	source := mostUpToDate(reports)
 	// Group 0 has kept its quorum if the request allows for that case (WithQuorum), and the
 	// survivors are a majority of its voters. But the survivors are also a majority after a forced
 	// election, which has removed the lost nodes. The catalog does not record whether an election
 	// was forced. So assume that it was, and that group 0 may have lost its last changes, if an
-	// earlier recovery has listed all of q.Nodes as Gone. wasRescued is that test.
-	wasRescued := all.Recovery.Index > 0 && len(without(q.Nodes, all.Recovery.Gone)) == 0
-	keptQuorum := q.WithQuorum && isMajority(survivors, &all.Members) && !wasRescued
+	// earlier recovery has listed all of q.Nodes as Gone.
+	assumeForced := merged.Recovery.Index > 0 && len(without(q.Nodes, merged.Recovery.Gone)) == 0
+	keptQuorum := q.WithQuorum && isMajority(survivors, &merged.Members) && !assumeForced
 	// A forced election needs at least the upgrade level of version 0.4, which is named Numbered.
 	// Finalizes warns that the recovery must raise the cluster to that level. Unknown lists the
 	// groups of which a survivor has a replica although the catalog does not know them.
@@ -74,18 +73,18 @@ func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, 
 		Survivors:  survivors,
 		Source:     source.Node,
 		KeptUpTo:   source.Last,
-		Epoch:      uint64(all.Epoch),
-		Finalizes:  !keptQuorum && all.Level < level.Numbered,
-		Unknown:    all.Unknown,
+		Epoch:      uint64(merged.Epoch),
+		Finalizes:  !keptQuorum && merged.Level < level.Numbered,
+		Unknown:    merged.Unknown,
 		KeptQuorum: keptQuorum,
 	}
 	// After a forced election all logs are alike, so they do not show which survivor's log was
 	// kept. But the catalog has the index of the entry that the recovery appended, and the kept log
 	// ends just before that entry.
-	if done && !keptQuorum && all.Recovery.Index > 0 {
+	if done && !keptQuorum && merged.Recovery.Index > 0 {
 		summary.Source = wire.NoNode
-		summary.KeptUpTo = all.Recovery.Index - 1
-		summary.FirstFree = all.Recovery.FirstFree
+		summary.KeptUpTo = merged.Recovery.Index - 1
+		summary.FirstFree = merged.Recovery.FirstFree
 	}
 
 	lists := gather(ctx, at, groupsService, survivors, peerrpc.None{})
@@ -107,7 +106,7 @@ func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, 
 	}
 
 	// Go through the groups of the newest catalog, by rising id, and see which still have a quorum.
-	for _, g := range lists[all.Node].Groups {
+	for _, g := range lists[merged.Node].Groups {
 		// Find the last keyspace that was created before the recovery. Only keyspaces have names.
 		// FirstFree is the first id that was given out after the recovery, or 0 if there is none.
 		if g.Name != "" && (summary.FirstFree == 0 || g.ID < summary.FirstFree) {
@@ -124,7 +123,7 @@ func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, 
 			row := ops.GroupWithoutQuorum{
 				ID:        g.ID,
 				Keyspace:  g.Name,
-				Survivors: common(working, members.Members()),
+				Survivors: intersection(working, members.Members()),
 			}
 			summary.WithoutQuorum = append(summary.WithoutQuorum, row)
 		}

@@ -33,8 +33,8 @@ type Log interface {
 // An order may be delayed in the network. It is "late" if the state for which it was planned has
 // passed, and it is then ignored. The methods are safe for concurrent use.
 //
-// The code treats lists of nodes as sets: union returns a sorted union, common the intersection,
-// and without the difference. crashpoint.Here marks a place at which tests crash the node.
+// The code treats lists of nodes as sets: union returns a sorted union, and without the difference.
+// crashpoint.Here marks a place at which tests crash the node.
 type Survivor struct {
 	Engine *multiraft.Engine
 	Log    Log
@@ -109,7 +109,7 @@ func (s *Survivor) Report() Report {
 		Removed:   removedNodes(v),
 		Observed:  s.Fence.Observed(),
 		Connected: union(s.Connected()),
-		ShutOut:   s.shutOut(),
+		ShutOut:   s.shutOutNodes(),
 	}
 	status, _ := s.Engine.GroupStatus(wire.MetadataGroup)
 	s.describeReplica(&r, wire.MetadataGroup, &status)
@@ -161,7 +161,7 @@ func removedNodes(v *catalog.View) (removed []wire.NodeID) {
 	return removed
 }
 
-func (s *Survivor) shutOut() []wire.NodeID {
+func (s *Survivor) shutOutNodes() []wire.NodeID {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.Gone
@@ -175,8 +175,8 @@ func (s *Survivor) ShutOut(o NodesOrder) error {
 		return nil
 	}
 	gone, self := o.Nodes, v.Identity.NodeID
-	if running := common(gone, union(s.Connected(), []wire.NodeID{self})); len(running) > 0 {
-		return stillRunning(running)
+	if running := intersection(gone, union(s.Connected(), []wire.NodeID{self})); len(running) > 0 {
+		return stillRunningError(running)
 	}
 
 	s.mu.Lock()
@@ -220,12 +220,12 @@ func (s *Survivor) Lead(o Order) error {
 // removed.
 func (s *Survivor) remove(ctx context.Context, o NodesOrder) error {
 	v, gone := s.View(), o.Nodes
-	if o.isLate(v) || len(without(gone, union(s.shutOut(), v.Recovery().Gone))) > 0 {
+	if o.isLate(v) || len(without(gone, union(s.shutOutNodes(), v.Recovery().Gone))) > 0 {
 		return nil
 	}
 
 	changes := []catalog.Change{catalog.ShutOut{Gone: gone}}
-	if !listsGone(v.Level()) {
+	if !canListGone(v.Level()) {
 		changes = nil
 		for _, id := range gone {
 			changes = append(changes, catalog.SetNodeState{ID: id, State: catalog.NodeRemoved})
@@ -248,9 +248,9 @@ func (s *Survivor) remove(ctx context.Context, o NodesOrder) error {
 	return nil
 }
 
-// listsGone reports whether a catalog at the given upgrade level accepts the command
+// canListGone reports whether a catalog at the given upgrade level accepts the command
 // catalog.ShutOut.
-func listsGone(at catalog.Level) bool {
+func canListGone(at catalog.Level) bool {
 	needed, _ := catalog.LevelOf(catalog.ShutOut{})
 	return at >= needed
 }

@@ -34,26 +34,26 @@ const (
 func ClusterMissing(path property.Path, v *catalog.View) (missing []catalog.Missing) {
 	for _, p := range property.Cluster.Dropped(path, partsOf(v)...) {
 		if p.Back != "" {
-			missing = append(missing, catalog.Missing{Name: p.Name, Value: hint(p, v)})
+			missing = append(missing, catalog.Missing{Name: p.Name, Value: commandValue(p, v)})
 		}
 	}
 	return missing
 }
 
-// hint returns the value that the property p has in the cluster v, in the form in which an operator
-// passes it to the command that brings the property back.
-func hint(p *property.Property, v *catalog.View) string {
+// commandValue returns the value that the property p has in the cluster v, in the form in which an
+// operator passes it to the command that brings the property back.
+func commandValue(p *property.Property, v *catalog.View) string {
 	switch p.Name {
 	case property.Backup:
-		return backupHint(v.Backup())
+		return backupArguments(v.Backup())
 	case property.Standby:
-		return standbyHint(v.Standby())
+		return standbyYAML(v.Standby())
 	}
 	return ""
 }
 
-// standbyHint returns the standby settings of a cluster as one line of YAML.
-func standbyHint(s catalog.Standby) string {
+// standbyYAML returns the standby settings of a cluster as one line of YAML.
+func standbyYAML(s catalog.Standby) string {
 	list := func(items []string) string { return `["` + strings.Join(items, `", "`) + `"]` }
 	text := "{of: " + list(s.Of)
 	if s.Credentials != "" {
@@ -68,9 +68,9 @@ func standbyHint(s catalog.Standby) string {
 	return text + "}"
 }
 
-// backupHint returns the arguments, a location and flags, of a command that sets up the backup
+// backupArguments returns the arguments, a location and flags, of a command that sets up the backup
 // b again.
-func backupHint(b catalog.Backup) string {
+func backupArguments(b catalog.Backup) string {
 	keys := strings.Join(b.Recipients, ",")
 	// If the keys are too long to print, show a placeholder. Leaving out --encrypt-to instead would
 	// lead the operator to an unencrypted backup.

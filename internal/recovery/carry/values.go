@@ -109,7 +109,7 @@ func ClusterNotes(path property.Path, v *catalog.View) (notes []string) {
 	for _, p := range property.Cluster.Dropped(path, partsOf(v)...) {
 		note := "not carried over: the " + p.Name
 		if p.Back != "" {
-			note += "; to get it back: " + withValue(p.Back, hint(p, v))
+			note += "; to get it back: " + withValue(p.Back, commandValue(p, v))
 		}
 		notes = append(notes, note)
 	}

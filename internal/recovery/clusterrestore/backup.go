@@ -24,11 +24,11 @@ import (
 // different lives cannot be compared, so all sources must belong to one life. The other lives
 // matter only for their revisions: clients may have seen those, so a restored keyspace must
 // continue above them. s.history collects the revisions, and s.notes the remarks for the operator.
-//
-// addNamedBackup adds the backup that is configured in the newest catalog of the other sources.
-// That configuration has the backup's location in its field To.
-func (s *sources) addNamedBackup(ctx context.Context, q *Request) error {
-	b := s.newest().Catalog.Backup()
+
+// addConfiguredBackup adds the backup that is configured in the newest catalog of the other
+// sources. That configuration has the backup's location in its field To.
+func (s *sources) addConfiguredBackup(ctx context.Context, q *Request) error {
+	b := s.withBestCatalog().Catalog.Backup()
 	if b.IsZero() {
 		return nil
 	} else if q.WithoutBackup {
@@ -50,64 +50,64 @@ func (s *sources) addNamedBackup(ctx context.Context, q *Request) error {
 // life, through the field Life or Cluster of q.Backup. Otherwise addBackup uses the life that the
 // other sources belong to, and refuses if a later life exists.
 func (s *sources) addBackup(ctx context.Context, q *Request, place string) (err error) {
-	source := q.Backup
-	source.URL = place
+	access := q.Backup
+	access.URL = place
 	if !bucket.IsS3(place) {
-		source.URL, err = filepath.Abs(place)
+		access.URL, err = filepath.Abs(place)
 		if err != nil {
 			return err
 		}
 	}
 
-	lives, err := backup.Lives(ctx, source.Location)
+	lives, err := backup.Lives(ctx, access.Location)
 	if err != nil {
 		return err
 	}
 
-	own := s.ownLife()
-	if own != "" && source.Life == "" && source.Cluster == "" {
-		if later := laterLives(lives, own); len(later) > 0 {
+	sourcesLife := s.lifeOfOpenSources()
+	if sourcesLife != "" && access.Life == "" && access.Cluster == "" {
+		if later := laterLives(lives, sourcesLife); len(later) > 0 {
 			return fmt.Errorf("%w: the other sources belong to life %s, after which %s has %s",
-				ErrLives, own, source.URL, describeLives(later))
+				ErrLives, sourcesLife, access.URL, describeLives(later))
 		}
-		source.Life = own
+		access.Life = sourcesLife
 	}
 
-	r, err := backup.Open(ctx, source)
+	r, err := backup.Open(ctx, access)
 	if err != nil {
 		return err
 	}
-	if own != "" && own != r.Life() { // The logs of two lives cannot be compared.
+	if sourcesLife != "" && sourcesLife != r.Life() { // The logs of two lives cannot be compared.
 		r.Close()
 		return fmt.Errorf("%w: the backup is read from life %s, but the other sources belong to life %s",
-			ErrMismatch, r.Life(), own)
+			ErrMismatch, r.Life(), sourcesLife)
 	}
 
-	// c is the cluster as the backup has it at the time q.At, or its latest state if that is zero.
-	// On success, c takes over r. s.add passes an error on.
-	c, err := r.Saved(ctx, q.At)
+	// Describe the cluster as the backup has it at the time q.At, or its latest state if q.At is
+	// zero. On success, cluster owns r and closes it. After a failure, s.add returns err.
+	cluster, err := r.Saved(ctx, q.At)
 	if err != nil {
 		r.Close()
 	}
-	if err := s.add(c, err); err != nil {
+	if err := s.add(cluster, err); err != nil {
 		return err
 	}
 
-	s.backup, s.life, s.history = source.URL, r.Life(), map[string][]revisions.Seen{}
+	s.backup, s.life, s.history = access.URL, r.Life(), map[string][]revisions.Seen{}
 	if err := s.addHistory(ctx, r); err != nil {
 		return err
 	}
 	s.noteOtherLives(lives)
-	return s.addLaterHistory(ctx, source, laterLives(lives, s.life))
+	return s.addLaterHistory(ctx, access, laterLives(lives, s.life))
 }
 
-// ownLife returns the id of the life that the sources opened so far were backed up in. It returns
-// "" if there are none, or their catalog names no backup.
-func (s *sources) ownLife() string {
+// lifeOfOpenSources returns the id of the life that the sources opened so far were backed up in. It
+// returns "" if there are none, or their catalog names no backup.
+func (s *sources) lifeOfOpenSources() string {
 	if len(s.all) == 0 {
 		return ""
 	}
-	c := s.newest()
+	c := s.withBestCatalog()
 	if b := c.Catalog.Backup(); !b.IsZero() {
 		// A life is named after the cluster's id, unless the catalog gives it another name.
 		return cmp.Or(b.Life, c.ID.String())

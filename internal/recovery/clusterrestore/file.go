@@ -26,9 +26,9 @@ import (
 // second pass, in open, reads the states that the plan has chosen.
 type archiveFile struct {
 	file *os.File
-	// second is the reader of the second pass, or nil until that pass begins. It only moves
-	// forward, so groups must be opened by rising id.
-	second *archive.Reader
+	// secondPass is nil until that pass begins. The reader only moves forward, so groups must be
+	// opened by rising id.
+	secondPass *archive.Reader
 }
 
 // openFile checks the archive at path, and returns a description of what it holds for each group.
@@ -46,12 +46,12 @@ func openFile(ctx context.Context, path string) (*saved.Cluster, error) {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 
-	m := summary.Manifest
+	manifest := summary.Manifest
 	c := &saved.Cluster{
-		ID:      m.ClusterID,
-		Name:    m.Cluster,
+		ID:      manifest.ClusterID,
+		Name:    manifest.Cluster,
 		Catalog: summary.Catalog,
-		Epoch:   max(m.Epoch, summary.Catalog.Epoch),
+		Epoch:   max(manifest.Epoch, summary.Catalog.Epoch),
 		Groups:  map[wire.GroupID]*saved.Group{},
 		Archive: true,
 		Close:   func() { _ = f.Close() },
@@ -61,7 +61,7 @@ func openFile(ctx context.Context, path string) (*saved.Cluster, error) {
 		// whatever the archive was made from.
 		g := &saved.Group{
 			Position: saved.Position{Index: h.Index, Term: h.Term, Committed: h.Index}, From: path,
-			Lacks: "writes after " + m.Saved.Format(time.RFC3339) + ", and what its own source lacked then",
+			Lacks: "writes after " + manifest.Saved.Format(time.RFC3339) + ", and what its own source lacked then",
 		}
 		// An archive that was assembled from data directories has term 1 for a group whose real
 		// term is unknown. In a saved.Position an unknown term is 0.
@@ -72,7 +72,7 @@ func openFile(ctx context.Context, path string) (*saved.Cluster, error) {
 		c.Groups[h.Group], c.Epoch = g, max(c.Epoch, epoch.Epoch(h.Epoch))
 	}
 
-	c.Partial = strings.HasSuffix(m.Program, saved.PartialSuffix)
+	c.Partial = strings.HasSuffix(manifest.Program, saved.PartialSuffix)
 	if c.Partial {
 		c.Notes = append(c.Notes, path+" was saved with --partial, and lacks the groups that had no leader")
 		// Live yields the groups in the archive's catalog. Until is not 0 for a keyspace that has
@@ -93,12 +93,12 @@ func openFile(ctx context.Context, path string) (*saved.Cluster, error) {
 // open advances the reader of the second pass to the group that want describes, and returns its
 // state. want is the group's header as the first pass has read it.
 func (a *archiveFile) open(ctx context.Context, want snapshotstream.Header) (_ saved.State, err error) {
-	if a.second == nil {
-		a.second, err = archive.NewReader(a.fromStart(ctx))
+	if a.secondPass == nil {
+		a.secondPass, err = archive.NewReader(a.fromStart(ctx))
 	}
 	var g *archive.Group
 	for err == nil && (g == nil || g.Group < want.Group) {
-		g, err = a.second.Next()
+		g, err = a.secondPass.Next()
 	}
 	if err != nil {
 		return saved.State{}, fmt.Errorf("read %s again: %w", a.file.Name(), err)

@@ -15,12 +15,12 @@ func TestRaisingTheLevelMovesPastTenants(t *testing.T) {
 	leaked := catalog.Revocation{Kind: catalog.RevokedSerial, Name: "1f"}
 	meta := catalog.Group{Access: catalog.Access{Revoked: []catalog.Revocation{past, leaked}}}
 	p := plan{
-		sources: &sources{},
-		view:    &catalog.View{Upgraded: true, Finalized: level.Numbered, Groups: []catalog.Group{meta}},
+		sources:    &sources{},
+		newCatalog: &catalog.View{Upgraded: true, Finalized: level.Numbered, Groups: []catalog.Group{meta}},
 	}
 	p.recordMissing([]catalog.Missing{{Keyspace: "a", Name: property.Keys}})
-	got, _ := p.view.FindRevocation(past.Kind, past.Name)
-	if list := p.view.ClusterAccess().Revoked; got != past || len(list) != 1 || list[0] != leaked {
+	got, _ := p.newCatalog.FindRevocation(past.Kind, past.Name)
+	if list := p.newCatalog.ClusterAccess().Revoked; got != past || len(list) != 1 || list[0] != leaked {
 		t.Errorf("the past tenant is %+v, and the list %v", got, list)
 	}
 }

@@ -31,18 +31,17 @@ import (
 // The embedded sources has the sources (all), the backup and life that were read, and notes for the
 // operator.
 //
-// A keyspace's policy is its access rules and settings. The constant property.Terms stands for that
-// policy, and has nothing to do with Raft's terms.
+// A keyspace's policy is its access rules and settings.
 //
 // A keyspace is "set aside" while it has a temporary name from the restore of a single keyspace.
 // Either it has been replaced, or it is being prepared to replace another. Such a keyspace is due
 // to be deleted, so the plan does not report its absence.
 type plan struct {
 	*sources
-	// base is the source whose catalog is used. view is a copy of that catalog, which the plan
-	// edits: it adds newer keyspaces, and deletes the groups that cannot be restored.
-	base *saved.Cluster
-	view *catalog.View
+	// newCatalog is a copy of the catalog of catalogSource, which the plan edits: it adds newer
+	// keyspaces, and deletes the groups that cannot be restored.
+	catalogSource *saved.Cluster
+	newCatalog    *catalog.View
 	// choices has one element for each data group, in the order of their ids.
 	choices []*choice
 }
@@ -57,20 +56,21 @@ type choice struct {
 	//   - Committed is the last index that the source knows to be committed.
 	//   - Fault describes a certain loss, and Lacks a possible one.
 	offers []*saved.Group
-	// remark is set only for an adopted keyspace. It tells the operator what that keyspace lacks.
-	remark string
+	// adoptedLacks is set only for an adopted keyspace. It tells the operator what that keyspace
+	// lacks.
+	adoptedLacks string
 	// replaces says that an adopted keyspace takes the place of an older one of the same name,
 	// whose policy is then lost.
 	replaces bool
 }
 
 func newPlan(ctx context.Context, s *sources) (*plan, error) {
-	p := &plan{sources: s, base: s.newest()}
-	view := *p.base.Catalog
+	p := &plan{sources: s, catalogSource: s.withBestCatalog()}
+	view := *p.catalogSource.Catalog
 	view.Groups = slices.Clone(view.Groups)
-	p.view = &view
+	p.newCatalog = &view
 	adopted := p.adoptNewKeyspaces()
-	for g := range p.view.Live() {
+	for g := range p.newCatalog.Live() {
 		if g.ID == wire.MetadataGroup {
 			continue
 		}
@@ -95,7 +95,7 @@ func newPlan(ctx context.Context, s *sources) (*plan, error) {
 func (p *plan) adoptNewKeyspaces() map[wire.GroupID]*choice {
 	adopted := map[wire.GroupID]*choice{}
 	groupByName := map[string]wire.GroupID{}
-	for _, k := range p.view.Keyspaces() {
+	for _, k := range p.newCatalog.Keyspaces() {
 		groupByName[k.Name] = k.Group
 	}
 
@@ -104,7 +104,7 @@ func (p *plan) adoptNewKeyspaces() map[wire.GroupID]*choice {
 			// A source sets NewName to the keyspace's name only if the catalog may not know that
 			// keyspace.
 			name := source.Groups[id].NewName
-			g, _ := p.view.FindGroup(id)
+			g, _ := p.newCatalog.FindGroup(id)
 			// Skip the group in these cases:
 			//   - It has no NewName, or the catalog has deleted it.
 			//   - A restore has given its name to another group (FormerName).
@@ -124,37 +124,37 @@ func (p *plan) adoptNewKeyspaces() map[wire.GroupID]*choice {
 			}
 
 			c := &choice{
-				remark:   "its trust and settings, because it is newer than the saved catalog",
-				replaces: groupByName[name] != 0,
+				adoptedLacks: "its trust and settings, because it is newer than the saved catalog",
+				replaces:     groupByName[name] != 0,
 			}
 			if c.replaces {
-				p.put(catalog.Group{ID: groupByName[name], Deleted: true})
+				p.putGroup(catalog.Group{ID: groupByName[name], Deleted: true})
 			}
 			// A group without voters makes the catalog invalid, so give it those of group 0.
 			// Founded makes them its members too. Which voters they are does not matter, because
 			// the restore places each group anew.
-			meta, _ := p.view.FindGroup(wire.MetadataGroup)
-			p.put(catalog.Group{ID: id, Kind: catalog.KeyspaceKind, Name: name, Voters: meta.Voters}.Founded())
+			meta, _ := p.newCatalog.FindGroup(wire.MetadataGroup)
+			p.putGroup(catalog.Group{ID: id, Kind: catalog.KeyspaceKind, Name: name, Voters: meta.Voters}.Founded())
 			adopted[id] = c
 			groupByName[name] = id
-			p.view.UsesKeyspaces = true
+			p.newCatalog.UsesKeyspaces = true
 		}
 	}
 	// Drop the unfinished imports of keyspaces. They cannot go on in the new cluster, and one of
 	// them may have the id of an adopted keyspace.
-	p.view.Imports = nil
+	p.newCatalog.Imports = nil
 	return adopted
 }
 
-// put adds g to the catalog, or replaces the group with its id.
-func (p *plan) put(g catalog.Group) {
-	i, found := slices.BinarySearchFunc(p.view.Groups, g.ID, func(g catalog.Group, id wire.GroupID) int {
+// putGroup adds g to the catalog, or replaces the group with its id.
+func (p *plan) putGroup(g catalog.Group) {
+	i, found := slices.BinarySearchFunc(p.newCatalog.Groups, g.ID, func(g catalog.Group, id wire.GroupID) int {
 		return cmp.Compare(g.ID, id)
 	})
 	if found {
-		p.view.Groups[i] = g
+		p.newCatalog.Groups[i] = g
 	} else {
-		p.view.Groups = slices.Insert(p.view.Groups, i, g)
+		p.newCatalog.Groups = slices.Insert(p.newCatalog.Groups, i, g)
 	}
 }
 
@@ -164,10 +164,10 @@ func (p *plan) dropLeftOut() (err error) {
 	var missing []catalog.Missing
 	for _, c := range p.choices {
 		if c.leftOut() {
-			p.put(catalog.Group{ID: c.group.ID, Deleted: true})
+			p.putGroup(catalog.Group{ID: c.group.ID, Deleted: true})
 		}
-		// A keyspace that is left out is recorded as missing its keys. An adopted keyspace, which
-		// has a remark, is recorded as missing its policy.
+		// A keyspace that is left out is recorded as missing its keys. An adopted keyspace is
+		// recorded as missing its policy (property.Terms, which is unrelated to Raft's terms).
 		switch _, listed := c.describe(); {
 		case c.group.Name == "" || !listed:
 			// Record nothing for a group that is no keyspace, or that nobody will miss.
@@ -177,16 +177,16 @@ func (p *plan) dropLeftOut() (err error) {
 				Name:     property.Keys,
 				Value:    "no source had a usable state",
 			})
-		case c.remark != "":
+		case c.adoptedLacks != "":
 			missing = append(missing, catalog.Missing{Keyspace: c.group.Name, Name: property.Terms})
 		}
 	}
 
 	p.recordMissing(missing)
 	var state bytes.Buffer
-	_, err = p.view.WriteState(&state)
+	_, err = p.newCatalog.WriteState(&state)
 	if err == nil {
-		p.view, err = catalog.ReadState(p.position().Index, &state)
+		p.newCatalog, err = catalog.ReadState(p.catalogPosition().Index, &state)
 	}
 	if err != nil {
 		return fmt.Errorf("make the catalog: %w", err)
@@ -204,12 +204,12 @@ func (p *plan) dropLeftOut() (err error) {
 func (p *plan) recordMissing(missing []catalog.Missing) {
 	// Leave the catalog alone if it is still at the level of version 0.2 (not Upgraded), or if
 	// nothing is missing.
-	if !p.view.Upgraded || len(missing)+len(carry.ClusterMissing(property.WholeCluster, p.view)) == 0 {
+	if !p.newCatalog.Upgraded || len(missing)+len(carry.ClusterMissing(property.WholeCluster, p.newCatalog)) == 0 {
 		return
 	}
-	meta, _ := p.view.FindGroup(wire.MetadataGroup)
-	if was := p.view.Level(); was < level.Version05 {
-		p.view.Finalized = level.Version05
+	meta, _ := p.newCatalog.FindGroup(wire.MetadataGroup)
+	if was := p.newCatalog.Level(); was < level.Version05 {
+		p.newCatalog.Finalized = level.Version05
 		// Level 5 stores group 0's Access in packed form, so convert it.
 		meta.Access = meta.Access.Packed()
 		p.notes = append(p.notes, fmt.Sprintf(
@@ -219,20 +219,20 @@ func (p *plan) recordMissing(missing []catalog.Missing) {
 		))
 	}
 	meta.Missing = catalog.WithMissing(meta.Missing, missing...)
-	p.put(meta)
+	p.putGroup(meta)
 }
 
-// position returns the Raft index and term of the restored catalog. Both are at least 1, as in any
-// log. The term is also at least the catalog's EpochTerm, because only a leader of a later term
-// than that raises the epoch.
-func (p *plan) position() saved.Position {
-	at := p.base.Groups[wire.MetadataGroup]
-	return saved.Position{Index: max(at.Index, 1), Term: max(at.Term, p.base.Catalog.EpochTerm, 1)}
+// catalogPosition returns the Raft index and term of the restored catalog. Both are at least 1, as
+// in any log. The term is also at least the catalog's EpochTerm, because only a leader of a later
+// term than that raises the epoch.
+func (p *plan) catalogPosition() saved.Position {
+	at := p.catalogSource.Groups[wire.MetadataGroup]
+	return saved.Position{Index: max(at.Index, 1), Term: max(at.Term, p.catalogSource.Catalog.EpochTerm, 1)}
 }
 
-// findTerms fills in the Raft terms of the offers, which best needs to tell which state is newer.
-// Looking a term up takes a request to the source, so it is done only for an offer whose index
-// differs from that of another usable offer.
+// findTerms fills in the Raft terms of the offers, which the method best needs to tell which state
+// is newer. Looking a term up takes a request to the source, so it is done only for an offer whose
+// index differs from that of another usable offer.
 func (c *choice) findTerms(ctx context.Context) {
 	for _, g := range c.offers {
 		differs := func(o *saved.Group) bool { return o.Open != nil && o.Index != g.Index }
@@ -269,7 +269,7 @@ func (c *choice) describe() (_ Group, listed bool) {
 	g, best := Group{ID: c.group.ID, Keyspace: c.group.Name}, c.best()
 	if best == nil {
 		for _, offer := range c.offers {
-			g.Lacks = join(g.Lacks, offer.Fault)
+			g.Lacks = joinClauses(g.Lacks, offer.Fault)
 		}
 		// If no source reports a fault for a keyspace, it was never saved, which does not count as
 		// a loss. A group of kv without a state is always a loss.
@@ -288,19 +288,20 @@ func (c *choice) describe() (_ Group, listed bool) {
 	for _, offer := range c.offers {
 		committed = max(committed, offer.Committed)
 		if offer != best && offer.Open != nil && offer.Index > max(best.Index, offer.Committed) {
-			g.Lacks = join(g.Lacks, fmt.Sprintf("the end of the log in %s, which is not known to be committed",
+			g.Lacks = joinClauses(g.Lacks, fmt.Sprintf("the end of the log in %s, which is not known to be committed",
 				offer.From))
 		}
 	}
 	if committed > best.Index {
-		g.Lacks = join(fmt.Sprintf("the committed entries %d to %d of its log", best.Index+1, committed), g.Lacks)
+		g.Lacks = joinClauses(fmt.Sprintf("the committed entries %d to %d of its log", best.Index+1, committed),
+			g.Lacks)
 		g.Lost = true
 	}
-	g.Lacks = join(g.Lacks, c.remark)
+	g.Lacks = joinClauses(g.Lacks, c.adoptedLacks)
 	return g, true
 }
 
-func join(a, b string) string {
+func joinClauses(a, b string) string {
 	if a == "" || b == "" {
 		return a + b
 	}
@@ -310,25 +311,25 @@ func join(a, b string) string {
 // result reports what the plan restores, from where, and what is lost.
 func (p *plan) result() Result {
 	r := Result{
-		Cluster:        p.base.Name,
+		Cluster:        p.catalogSource.Name,
 		Backup:         p.backup,
 		Life:           p.life,
-		BackupSettings: p.view.Backup(),
+		BackupSettings: p.newCatalog.Backup(),
 		Notes:          slices.Clone(p.notes),
 	}
-	for _, n := range p.view.Topology.Nodes {
+	for _, n := range p.newCatalog.Topology.Nodes {
 		if n.State != catalog.NodeRemoved {
 			r.Nodes = append(r.Nodes, n)
 		}
 	}
 
-	for _, m := range carry.ClusterMissing(property.WholeCluster, p.view) {
+	for _, m := range carry.ClusterMissing(property.WholeCluster, p.newCatalog) {
 		if m.Name == property.Backup {
 			r.BackupFlags = "--to " + m.Value
 		}
 	}
 
-	meta := p.base.Groups[wire.MetadataGroup]
+	meta := p.catalogSource.Groups[wire.MetadataGroup]
 	r.Groups = []Group{{From: meta.From, Lacks: meta.Lacks}}
 	if meta.Committed > meta.Index {
 		r.Groups[0].Lacks = fmt.Sprintf("the committed entries %d to %d of its log", meta.Index+1, meta.Committed)

@@ -56,9 +56,10 @@ func TestNewKeyspaceWithoutAUsableStateIsALoss(t *testing.T) {
 		if r := p.result(); !r.HasLoss() {
 			t.Errorf("the keyspace %s is no loss: %+v", name, r)
 		}
-		_, kept := p.view.Keyspace("old")
-		if !kept || len(p.view.Missing()) != map[string]int{"new": 1}[name] {
-			t.Errorf("without %s, the keyspaces are %v, and missing is %v", name, p.view.Keyspaces(), p.view.Missing())
+		_, kept := p.newCatalog.Keyspace("old")
+		if !kept || len(p.newCatalog.Missing()) != map[string]int{"new": 1}[name] {
+			t.Errorf("without %s, the keyspaces are %v, and missing is %v",
+				name, p.newCatalog.Keyspaces(), p.newCatalog.Missing())
 		}
 	}
 }
@@ -73,8 +74,8 @@ func TestLevelRisesOnlyToReportWhatIsMissing(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if notes := p.result().Notes; p.view.Level() != want || (len(notes) > 0) != (to != "") {
-			t.Errorf("with the backup %q, the level is %d, and the notes are %q", to, p.view.Level(), notes)
+		if notes := p.result().Notes; p.newCatalog.Level() != want || (len(notes) > 0) != (to != "") {
+			t.Errorf("with the backup %q, the level is %d, and the notes are %q", to, p.newCatalog.Level(), notes)
 		}
 	}
 }

@@ -142,7 +142,7 @@ func Run(ctx context.Context, q Request) (Result, error) {
 
 	r := p.result()
 	// Tell the operator what the new cluster does not carry over from the lost one.
-	r.Notes = append(r.Notes, carry.ClusterNotes(property.WholeCluster, p.view)...)
+	r.Notes = append(r.Notes, carry.ClusterNotes(property.WholeCluster, p.newCatalog)...)
 	if r.HasLoss() && !q.AcceptLoss {
 		return r, ErrLoss
 	} else if q.DryRun {

@@ -43,9 +43,9 @@ func (s *sources) close() {
 // files and backups.
 type places struct{ dirs, files, backups []string }
 
-// sortPlaces finds out what kind of source each path or URL is. A directory that does not look like
-// a data directory is taken for a backup.
-func sortPlaces(from []string) (p places, _ error) {
+// classifyPlaces finds out what kind of source each path or URL is. A directory that does not look
+// like a data directory is taken for a backup.
+func classifyPlaces(from []string) (p places, _ error) {
 	for _, place := range from {
 		if bucket.IsS3(place) {
 			p.backups = append(p.backups, place)
@@ -85,7 +85,7 @@ func sortPlaces(from []string) (p places, _ error) {
 // an error.
 func openSources(ctx context.Context, q *Request) (*sources, error) {
 	s := &sources{}
-	p, err := sortPlaces(q.From)
+	p, err := classifyPlaces(q.From)
 	switch {
 	case err != nil:
 		return s, err
@@ -109,7 +109,7 @@ func openSources(ctx context.Context, q *Request) (*sources, error) {
 		return s, s.addBackup(ctx, q, p.backups[0])
 	}
 	// No backup was given, so look for the one that the catalog of the other sources names.
-	return s, s.addNamedBackup(ctx, q)
+	return s, s.addConfiguredBackup(ctx, q)
 }
 
 // openDirectories opens the data directories of stopped nodes as a single source. Package salvage
@@ -185,11 +185,11 @@ func shareDisk(a, b *catalog.View) bool {
 	})
 }
 
-// newest returns the source whose catalog the restore uses. That is normally the newest catalog.
-// But an archive may be Partial: groups without a leader were left out of it, and its catalog shows
-// them as deleted. So any complete source is preferred to a partial one. And between equally new
-// catalogs, one that is not from an archive is preferred.
-func (s *sources) newest() *saved.Cluster {
+// withBestCatalog returns the source whose catalog the restore uses. That is normally the newest
+// catalog. But an archive may be Partial: groups without a leader were left out of it, and its
+// catalog shows them as deleted. So any complete source is preferred to a partial one. And between
+// equally new catalogs, one that is not from an archive is preferred.
+func (s *sources) withBestCatalog() *saved.Cluster {
 	best := s.all[0]
 	for _, c := range s.all[1:] {
 		at := c.Groups[wire.MetadataGroup].Position

@@ -20,29 +20,29 @@ import (
 //
 // A restore can have several sources (s.all): a backup, archives and data directories. The copy
 // that one source has of one group is called an offer. The embedded plan has a choice for each
-// group, which holds that group's offers and picks the best. The catalog (s.view) comes from one of
-// the sources, s.base.
+// group, which holds that group's offers and picks the best. The catalog (s.newCatalog) comes from
+// one of the sources, s.catalogSource.
 //
 // The plan is made from what the sources list, so damage may show only when a state is opened.
 // stream then corrects the offer, and the choice picks again. A group without any usable offer is
 // left out of the new cluster, except that a group of package kv is restored empty.
 type stream struct {
 	*plan
-	ctx     context.Context
-	request *Request
-	sum     [32]byte
-	bytes   uint64
+	ctx       context.Context
+	request   *Request
+	randomSum [32]byte
+	bytes     uint64
 }
 
 func newStream(ctx context.Context, p *plan, q *Request) *stream {
 	s := &stream{plan: p, ctx: ctx, request: q}
-	_, _ = rand.Read(s.sum[:]) // Read never fails.
+	_, _ = rand.Read(s.randomSum[:]) // Read never fails.
 	return s
 }
 
 // Manifest returns the id and name of the saved cluster, and its epoch.
 func (s *stream) Manifest() archive.Manifest {
-	return archive.Manifest{ClusterID: s.base.ID, Cluster: s.base.Name, Epoch: s.Epoch()}
+	return archive.Manifest{ClusterID: s.catalogSource.ID, Cluster: s.catalogSource.Name, Epoch: s.Epoch()}
 }
 
 // Epoch returns the highest epoch that any source has seen.
@@ -54,11 +54,11 @@ func (s *stream) Epoch() (highest epoch.Epoch) {
 }
 
 // Catalog returns the catalog to restore, and the Raft index and term at which it ends.
-func (s *stream) Catalog() (*catalog.View, saved.Position) { return s.view, s.position() }
+func (s *stream) Catalog() (*catalog.View, saved.Position) { return s.newCatalog, s.catalogPosition() }
 
 // Sum returns the value that tells this stream from others. It is random instead of a hash of the
 // data, so the nodes of two restores never take each other for members of one cluster.
-func (s *stream) Sum() [32]byte { return s.sum }
+func (s *stream) Sum() [32]byte { return s.randomSum }
 
 // Bytes returns the total size of the states that Each has passed on.
 func (s *stream) Bytes() uint64 { return s.bytes }
@@ -87,7 +87,7 @@ func (s *stream) Each(scratch string, write func(saved.Snapshot) error) error {
 		} else if c.leftOut() {
 			continue
 		}
-		if err := errors.Join(s.pass(c, state, write), closeState(state)); err != nil {
+		if err := errors.Join(s.writeSnapshot(c, state, write), closeState(state)); err != nil {
 			return err
 		}
 	}
@@ -140,9 +140,9 @@ func closeState(state saved.State) error {
 	return state.Close()
 }
 
-// pass calls write with a snapshot of c's group, whose body is piped from state. The snapshot's
-// History has the keyspace's revisions in the backup, if a backup is among the sources.
-func (s *stream) pass(c *choice, state saved.State, write func(saved.Snapshot) error) error {
+// writeSnapshot calls write with a snapshot of c's group, whose body is piped from state. The
+// snapshot's History has the keyspace's revisions in the backup, if a backup is among the sources.
+func (s *stream) writeSnapshot(c *choice, state saved.State, write func(saved.Snapshot) error) error {
 	return byteio.Pipe(func(w io.Writer) error {
 		counted := &byteio.CountingWriter{To: w}
 		defer func() { s.bytes += uint64(counted.N) }()

@@ -47,9 +47,9 @@ type Bucket struct {
 	readers map[string]*backup.Reader
 	// deleted has the keyspaces that only the backup knows, and that were deleted before the loss.
 	deleted map[string]bool
-	// unsettled is set if the backup has changes that a recovery has lost. Finish, the last step of
-	// a recovery, then has to report them.
-	unsettled bool
+	// hasLostChanges is set if the backup has changes that a recovery of group 0 has lost. Finish,
+	// the last step of a recovery, then has to report them.
+	hasLostChanges bool
 }
 
 // NewBackup returns the Bucket for the cluster that c is connected to. The backup is not opened
@@ -123,9 +123,9 @@ func remedy(err error) string {
 	return "fix that and repeat the command, perhaps with --from or --credentials" + orGoOn
 }
 
-// leaveUndecided records err and its remedy as the Problem of a group. The text of err is
+// setBackupProblem records err and its remedy as the Problem of a group. The text of err is
 // truncated, so that the remedy stays visible.
-func leaveUndecided(g *ops.GroupRecovery, err error) {
+func setBackupProblem(g *ops.GroupRecovery, err error) {
 	g.Problem = fmt.Sprintf("%s, but this has failed: %.400v; %s", g.Backup.Describe(), err, remedy(err))
 }
 
@@ -172,9 +172,9 @@ func (b *Bucket) Check(ctx context.Context, groups []*ops.GroupRecovery) (Backup
 		for i, g := range keyspaces {
 			switch {
 			case err != nil:
-				leaveUndecided(g, err)
+				setBackupProblem(g, err)
 			case problems[i] != nil && !g.Done:
-				leaveUndecided(g, problems[i])
+				setBackupProblem(g, problems[i])
 			}
 		}
 	}
@@ -192,7 +192,7 @@ func (b *Bucket) Check(ctx context.Context, groups []*ops.GroupRecovery) (Backup
 func (b *Bucket) markDeleted(ctx context.Context, r *backup.Reader, groups []*ops.GroupRecovery) {
 	var ids []wire.GroupID
 	for _, g := range groups {
-		// Only says that the backup has the keyspace and the cluster does not.
+		// The field Only says that the backup has the keyspace and the cluster does not.
 		if g.Backup.Only {
 			ids = append(ids, g.Backup.Group)
 		}
@@ -216,7 +216,7 @@ func (b *Bucket) Restore(ctx context.Context, groups []*ops.GroupRecovery) (note
 		r, err := b.reader(ctx, life)
 		if err != nil {
 			for _, g := range keyspaces {
-				leaveUndecided(g, err)
+				setBackupProblem(g, err)
 			}
 			continue
 		}
@@ -234,7 +234,7 @@ func (b *Bucket) Restore(ctx context.Context, groups []*ops.GroupRecovery) (note
 		for i, g := range keyspaces {
 			g.Done = problems[i] == nil
 			if !g.Done {
-				leaveUndecided(g, problems[i])
+				setBackupProblem(g, problems[i])
 			}
 			for _, note := range notesOf[i] {
 				notes = append(notes, g.Name()+": "+note)
@@ -244,16 +244,16 @@ func (b *Bucket) Restore(ctx context.Context, groups []*ops.GroupRecovery) (note
 
 	for _, g := range groups {
 		if g.Keyspace == "" && g.Problem == "" && !g.Done {
-			b.restoreGroup(ctx, g)
+			b.restoreKVGroup(ctx, g)
 		}
 	}
 	return notes
 }
 
-// restoreGroup asks a node to restore a group of kv from the backup. If the backup is encrypted,
+// restoreKVGroup asks a node to restore a group of kv from the backup. If the backup is encrypted,
 // the node needs the key of the group's snapshot (FileKey), which only this command can decrypt. An
 // unencrypted backup needs no key, so the node is asked even if the command cannot read the backup.
-func (b *Bucket) restoreGroup(ctx context.Context, g *ops.GroupRecovery) {
+func (b *Bucket) restoreKVGroup(ctx context.Context, g *ops.GroupRecovery) {
 	q := ops.SavedGroup{Group: g.Group}
 	r, readErr := b.reader(ctx, g.Backup.Life)
 	if readErr == nil {
@@ -262,7 +262,7 @@ func (b *Bucket) restoreGroup(ctx context.Context, g *ops.GroupRecovery) {
 	restored, err := ops.RestoreGroup.Call(ctx, b.cluster, q)
 	g.Done, g.Successor = err == nil, restored.Successor
 	if err != nil && readErr != nil {
-		leaveUndecided(g, readErr)
+		setBackupProblem(g, readErr)
 	} else if err != nil {
 		g.Problem = fmt.Sprintf("%s, but this has failed: %.400v; --without-backup goes on without it, and leaves it in the backup",
 			g.Backup.Describe(), err)
@@ -299,12 +299,12 @@ func (b *Bucket) restoreKeyspace(
 		return err
 	}
 	err := byteio.Pipe(write, func(data io.Reader) (err error) {
-		result, err = keyspacerestore.Keyspace(ctx, unsurveyed{b.cluster}, keyspacerestore.Request{
+		result, err = keyspacerestore.Keyspace(ctx, clientWithoutSurvey{b.cluster}, keyspacerestore.Request{
 			Name:    g.Keyspace,
 			Options: client.RestoreOptions{State: true, Replace: true, Recover: true},
 			Timeout: b.options.Timeout,
-			// With false, the saved revocations are repeated too, since the recovered catalog may
-			// lack some.
+			// The argument false (not the cluster's own backup) has the saved revocations repeated
+			// too, since the recovered catalog may lack some.
 			Source: keyspacerestore.FromBackup(saved, g.Keyspace, s, false),
 			// Ask no questions. The operator has confirmed the plan, and the saved access rules are
 			// newer than any that the cluster knows.
@@ -320,19 +320,21 @@ func (b *Bucket) restoreKeyspace(
 	return slices.Concat(s.Avoided, result.Imported.Notes, result.Notes), err
 }
 
-// unsurveyed is a client whose Survey returns an empty status. A restore would otherwise fetch the
-// status of all keyspaces, just to learn the revision of the keyspace that it replaces. That is not
-// needed here, because the backup has a later revision than the surviving replicas.
-type unsurveyed struct{ *client.Client }
+// clientWithoutSurvey is a client whose Survey returns an empty status. A restore would otherwise
+// fetch the status of all keyspaces, just to learn the revision of the keyspace that it replaces.
+// That is not needed here, because the backup has a later revision than the surviving replicas.
+type clientWithoutSurvey struct{ *client.Client }
 
-func (unsurveyed) Survey(context.Context) (client.Status, error) { return client.Status{}, nil }
+func (clientWithoutSurvey) Survey(context.Context) (client.Status, error) {
+	return client.Status{}, nil
+}
 
 // policyReader reads the saved policies (access and settings) of keyspaces, one at a time. It opens
 // a backup.Reader of its own, because the Bucket's reader is busy restoring.
 type policyReader struct {
 	open func() (*backup.Reader, error)
-	// turn is a lock that is held during a read. It is a channel so that a caller can give up while
-	// a read waits for the network.
+	// lock is held during a read. It is a channel so that a caller can give up while a read waits
+	// for the network.
 	turn   chan struct{}
 	reader *backup.Reader
 }

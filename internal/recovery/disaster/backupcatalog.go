@@ -58,13 +58,13 @@ func (b *Bucket) review(ctx context.Context) (review ops.BackupReview, err error
 }
 
 // findLostChanges compares the cluster's catalog with each later catalog in the backup. It also
-// sets b.unsettled, which says that Finish has lives to settle.
+// sets b.hasLostChanges, for Finish.
 //
 // If the comparison fails and the operator has chosen to recover without the backup, the failure is
 // returned as one more lost change, and not as an error.
 func (b *Bucket) findLostChanges(ctx context.Context) (changes []lostChange, _ error) {
 	review, err := b.review(ctx)
-	b.unsettled = len(review.Lives()) > 0
+	b.hasLostChanges = len(review.Lives()) > 0
 	var live *catalog.View
 	if err == nil && len(review.LaterCatalogs) > 0 {
 		live, err = b.liveCatalog(ctx)
@@ -78,9 +78,9 @@ func (b *Bucket) findLostChanges(ctx context.Context) (changes []lostChange, _ e
 		}
 	}
 	if err != nil && b.options.WithoutBackup {
-		// If the node could not read the backup, another review would fail too. Clear unsettled, so
-		// that Finish does not ask for one.
-		b.unsettled = b.unsettled && review.Error == ""
+		// If the node could not read the backup, another review would fail too. Clear
+		// hasLostChanges, so that Finish does not ask for one.
+		b.hasLostChanges = b.hasLostChanges && review.Error == ""
 		return append(changes, lostChange{
 			what: fmt.Sprintf("any revocation, suspension or withdrawal of trust that only the backup has (%v)", err),
 		}), nil
@@ -285,7 +285,7 @@ func (b *Bucket) Restrict(ctx context.Context) (notes []string, _ error) {
 // them. It fails if a keyspace exists only in the backup, unless that keyspace was deleted before
 // the loss, or the operator has chosen to recover without the backup.
 func (b *Bucket) Finish(ctx context.Context) (notes []string, _ error) {
-	if !b.unsettled {
+	if !b.hasLostChanges {
 		return nil, nil
 	}
 	review, err := b.review(ctx)
@@ -303,8 +303,8 @@ func (b *Bucket) Finish(ctx context.Context) (notes []string, _ error) {
 				how,
 			))
 		case !k.Only:
-			// Only would mean that the cluster has no keyspace of this name. Here it has one, and
-			// the backup has a later keyspace that had replaced it.
+			// The keyspace is not only in the backup: the cluster has one of this name, and the
+			// backup has a later keyspace that had replaced it.
 			notes = append(notes, fmt.Sprintf(
 				"keyspace %s goes on as the survivors have it, but the gone nodes had replaced it: %s; %s takes that",
 				k.Name,

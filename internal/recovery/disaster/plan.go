@@ -15,8 +15,9 @@ import (
 )
 
 // This file makes the plan of a recovery, which brings a cluster back after it has permanently lost
-// the nodes r.lost.Nodes. The remaining nodes are the survivors. A run r is one such recovery, and
-// r.request has the operator's options. The plan is stored in the Result that r embeds:
+// the nodes r.lostRequest.Nodes. The remaining nodes are the survivors. A run r is one such
+// recovery, and r.request has the operator's options. The plan is stored in the Result that r
+// embeds:
 //
 //   - r.Recovery is the plan for group 0, which holds the catalog. r.Done says that group 0 needs
 //     nothing more.
@@ -30,7 +31,7 @@ import (
 
 // call sends an administrative command to the cluster, with the timeout for one request.
 func call[Request, Reply any](ctx context.Context, r *run, op ops.Command[Request, Reply], q Request) (Reply, error) {
-	ctx, cancel := r.bounded(ctx)
+	ctx, cancel := r.withRequestTimeout(ctx)
 	defer cancel()
 	return op.Call(ctx, r.cluster, q)
 }
@@ -55,21 +56,21 @@ func whileListing(ctx context.Context, timeout time.Duration, request func() (li
 
 // plan fills r's Result with what the recovery would do. It changes nothing in the cluster.
 func (r *run) plan(ctx context.Context) (err error) {
-	if len(r.lost.Nodes) == 0 {
+	if len(r.lostRequest.Nodes) == 0 {
 		// No node is to be removed, so group 0 needs no recovery. Data groups may still need one.
 		r.Done, r.KeptQuorum = true, true
 		return r.planGroups(ctx)
 	}
 
-	r.Recovery, err = call(ctx, r, ops.PlanRecovery, r.lost)
+	r.Recovery, err = call(ctx, r, ops.PlanRecovery, r.lostRequest)
 	// The field WithQuorum asks the nodes to plan a recovery even if group 0 has its quorum. Nodes
 	// of version 0.4 reject that field with a usage error, so try again without it. If the error
 	// had another cause, the second call returns it too.
 	if errors.Is(err, client.ErrUsage) {
-		r.lost.WithQuorum = false
-		r.Recovery, err = call(ctx, r, ops.PlanRecovery, r.lost)
+		r.lostRequest.WithQuorum = false
+		r.Recovery, err = call(ctx, r, ops.PlanRecovery, r.lostRequest)
 		if err == nil {
-			r.leaveGroups()
+			r.markGroupsUnsupported()
 		}
 		return err
 	} else if err != nil {
@@ -78,10 +79,10 @@ func (r *run) plan(ctx context.Context) (err error) {
 	return r.planGroups(ctx)
 }
 
-// leaveGroups lists each data group without a quorum as one that this run cannot recover, with a
-// Problem that says what to do instead. It is used if the nodes run version 0.4, which can recover
-// only group 0.
-func (r *run) leaveGroups() {
+// markGroupsUnsupported lists each data group without a quorum as one that this run cannot recover,
+// with a Problem that says what to do instead. It is used if the nodes run version 0.4, which can
+// recover only group 0.
+func (r *run) markGroupsUnsupported() {
 	r.Groups = nil
 	for _, g := range r.WithoutQuorum {
 		problem := "the nodes run flotilla 0.4, which recovers only group 0 by this command: upgrade them and repeat it, or use "
@@ -105,8 +106,8 @@ func (r *run) leaveGroups() {
 // checks that the groups which are to come from the backup can be restored.
 func (r *run) planGroups(ctx context.Context) error {
 	var groups []ops.GroupRecovery
-	r.BackupError, r.needsLevel = "", false
-	for q := (ops.LostGroups{Gone: r.lost.Nodes, WithoutBackup: r.request.WithoutBackup}); ; {
+	r.BackupError, r.mustRaiseLevel = "", false
+	for q := (ops.LostGroups{Gone: r.lostRequest.Nodes, WithoutBackup: r.request.WithoutBackup}); ; {
 		var page ops.GroupPlans
 		err := whileListing(ctx, r.request.Timeout, func() (_ uint64, err error) {
 			page, err = call(ctx, r, ops.PlanGroups, q)
@@ -130,7 +131,7 @@ func (r *run) planGroups(ctx context.Context) error {
 			r.BackupError = page.BackupError
 		}
 
-		r.needsLevel = r.needsLevel || page.Finalizes
+		r.mustRaiseLevel = r.mustRaiseLevel || page.Finalizes
 		q.After = page.Next
 		if page.Next == 0 {
 			break
@@ -138,7 +139,7 @@ func (r *run) planGroups(ctx context.Context) error {
 	}
 
 	r.Groups = groups
-	r.Finalizes = r.Finalizes || r.needsLevel
+	r.Finalizes = r.Finalizes || r.mustRaiseLevel
 	if err := r.checkBackup(ctx); err != nil {
 		return err
 	}
@@ -154,15 +155,15 @@ func (r *run) planGroups(ctx context.Context) error {
 
 // planUndrain handles the case that groups have to be created anew, but no survivor is active. A
 // node that is draining or leaving takes no new replicas, so the groups would have nowhere to go.
-// planUndrain then lists those survivors in r.drained, so that the recovery makes them
-// active again.
+// planUndrain then lists those survivors in r.toUndrain, so that the recovery makes them active
+// again.
 func (r *run) planUndrain(ctx context.Context) error {
-	r.drained = nil
-	if len(r.from(ops.FromBackup))+len(r.from(ops.FromEmpty)) == 0 {
+	r.toUndrain = nil
+	if len(r.pendingFrom(ops.FromBackup))+len(r.pendingFrom(ops.FromEmpty)) == 0 {
 		return nil
 	}
 
-	ctx, cancel := r.bounded(ctx)
+	ctx, cancel := r.withRequestTimeout(ctx)
 	defer cancel()
 	st, err := r.cluster.Status(ctx)
 	if err != nil {
@@ -172,7 +173,7 @@ func (r *run) planUndrain(ctx context.Context) error {
 	var drained []wire.NodeID
 	for _, n := range st.Nodes {
 		switch {
-		case slices.Contains(r.lost.Nodes, n.ID):
+		case slices.Contains(r.lostRequest.Nodes, n.ID):
 			// A lost node is no survivor.
 		case n.State == catalog.NodeActive.String():
 			return nil
@@ -181,7 +182,7 @@ func (r *run) planUndrain(ctx context.Context) error {
 		}
 	}
 
-	r.drained = drained
+	r.toUndrain = drained
 	for _, id := range drained {
 		r.note(
 			fmt.Sprintf("the drain or removal of node %d ends, because no other survivor takes the replicas of the groups that are rebuilt",
@@ -195,7 +196,7 @@ func (r *run) planUndrain(ctx context.Context) error {
 // from the backup. Check sets Problem in those that it cannot restore. It sets Done in those that
 // need nothing, which are then dropped from the plan.
 func (r *run) checkBackup(ctx context.Context) error {
-	groups := r.from(ops.FromBackup)
+	groups := r.pendingFrom(ops.FromBackup)
 	if r.request.Backup == nil {
 		for _, g := range groups {
 			g.Problem = "the backup has more than the survivors, but is not available here: restore it from the backup, or accept the loss with --without-backup"
@@ -207,14 +208,14 @@ func (r *run) checkBackup(ctx context.Context) error {
 	r.noteFailure(plan.Failure)
 	// Restricts says that the backup has a limit on access, such as a revocation, which the catalog
 	// has lost and the recovery must repeat.
-	r.restricts = plan.Restricts
+	r.hasRestrictions = plan.Restricts
 	r.Groups = slices.DeleteFunc(r.Groups, func(g ops.GroupRecovery) bool { return g.Done })
 	return err
 }
 
-// from returns the groups that are still to be recovered from source and have no Problem. source is
-// a constant such as ops.FromBackup.
-func (r *run) from(source string) (groups []*ops.GroupRecovery) {
+// pendingFrom returns the groups that are still to be recovered from source and have no Problem.
+// source is a constant such as ops.FromBackup.
+func (r *run) pendingFrom(source string) (groups []*ops.GroupRecovery) {
 	for i := range r.Groups {
 		if g := &r.Groups[i]; g.From == source && !g.Done && g.Problem == "" {
 			groups = append(groups, g)

@@ -32,21 +32,22 @@ type run struct {
 	Result
 	cluster Cluster
 	request Request
-	// lost is the request that names the lost nodes. Its field WithQuorum asks the nodes to go on
-	// with the recovery even if group 0 still has its quorum. Nodes of version 0.4 do not know that
-	// field, and can recover only group 0. So planning clears the field for them, and
-	// !lost.WithQuorum means "the nodes run version 0.4".
-	lost ops.LostNodes
-	// needsLevel is true if some keyspace can be recovered only after the upgrade level is raised.
-	needsLevel bool
-	// restricts says that the latest plan has found a restriction to repeat.
-	restricts bool
+	// lostRequest names the lost nodes. Its field WithQuorum asks the nodes to go on with the
+	// recovery even if group 0 still has its quorum. Nodes of version 0.4 do not know that field,
+	// and can recover only group 0. So planning clears the field for them, and
+	// !lostRequest.WithQuorum means "the nodes run version 0.4".
+	lostRequest ops.LostNodes
+	// mustRaiseLevel is true if some keyspace can be recovered only after the upgrade level is
+	// raised.
+	mustRaiseLevel bool
+	// hasRestrictions says that the latest plan has found a restriction to repeat.
+	hasRestrictions bool
 	// failureNote is the position in Notes, counted from 1, of the note which says that the backup
 	// could not be checked for restrictions (BackupPlan.Failure). It is 0 if there is none.
 	failureNote int
-	// drained lists the survivors that are being drained of their replicas. Their drain must end,
+	// toUndrain lists the survivors that are being drained of their replicas. Their drain must end,
 	// because they have to take replicas again.
-	drained []wire.NodeID
+	toUndrain []wire.NodeID
 }
 
 // Recover brings back group 0, and every other group that has no quorum once the nodes q.Gone are
@@ -58,9 +59,9 @@ type run struct {
 func Recover(ctx context.Context, c Cluster, q Request) (Result, error) {
 	q.Timeout = cmp.Or(q.Timeout, time.Minute)
 	r := &run{
-		cluster: c,
-		request: q,
-		lost:    ops.LostNodes{Nodes: slices.Compact(slices.Sorted(slices.Values(q.Gone))), WithQuorum: true},
+		cluster:     c,
+		request:     q,
+		lostRequest: ops.LostNodes{Nodes: slices.Compact(slices.Sorted(slices.Values(q.Gone))), WithQuorum: true},
 	}
 	if err := r.plan(ctx); err != nil || q.DryRun {
 		return r.Result, err
@@ -87,11 +88,11 @@ func Recover(ctx context.Context, c Cluster, q Request) (Result, error) {
 // has a data group that can be recovered. A restriction counts because it may undo what the
 // operator has allowed since the last run.
 func (r *run) changesSomething() bool {
-	return !r.Done || r.needsLevel || r.restricts ||
+	return !r.Done || r.mustRaiseLevel || r.hasRestrictions ||
 		slices.ContainsFunc(r.Groups, func(g ops.GroupRecovery) bool { return g.Problem == "" })
 }
 
-func (r *run) bounded(ctx context.Context) (context.Context, context.CancelFunc) {
+func (r *run) withRequestTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(ctx, r.request.Timeout, protocol.NoAnswer(r.request.Timeout))
 }
 
@@ -127,10 +128,11 @@ func (r *run) carryOut(ctx context.Context) error {
 	}
 
 	crashpoint.Here(crashpoint.RecoverCatalog)
-	if !r.lost.WithQuorum {
-		return r.incomplete()
+	if !r.lostRequest.WithQuorum {
+		// The nodes run version 0.4, which can recover only group 0.
+		return r.incompleteError()
 	}
-	if r.needsLevel {
+	if r.mustRaiseLevel {
 		// Go on after a failure. Groups of kv do not need the new level, and the nodes refuse to
 		// recover the keyspaces without it.
 		if err := r.finalize(ctx); err != nil {
@@ -152,7 +154,7 @@ func (r *run) carryOut(ctx context.Context) error {
 
 	r.recoverGroups(ctx)
 	crashpoint.Here(crashpoint.RecoverGroups)
-	if err := cmp.Or(context.Cause(ctx), r.incomplete(), restrictErr); err != nil || backup == nil {
+	if err := cmp.Or(context.Cause(ctx), r.incompleteError(), restrictErr); err != nil || backup == nil {
 		return err
 	}
 	notes, err := backup.Finish(ctx)
@@ -165,18 +167,18 @@ func (r *run) carryOut(ctx context.Context) error {
 // two reasons. Group 0 has only now applied the end of its log. And until now, a lost node that was
 // still running could add to the backup; from here on the survivors ignore such additions.
 func (r *run) recoverCatalog(ctx context.Context) error {
-	done, err := call(ctx, r, ops.Recover, r.lost)
+	reply, err := call(ctx, r, ops.Recover, r.lostRequest)
 	if err != nil {
 		return err
 	}
 	// The reply replaces the plan for group 0, except for the facts that planning has established.
-	done.Source = r.Source
-	done.Finalizes = r.Finalizes
-	done.KeptQuorum = r.KeptQuorum && done.KeptQuorum
-	r.Recovery = done
-	if !r.lost.WithQuorum {
+	reply.Source = r.Source
+	reply.Finalizes = r.Finalizes
+	reply.KeptQuorum = r.KeptQuorum && reply.KeptQuorum
+	r.Recovery = reply
+	if !r.lostRequest.WithQuorum {
 		// Version 0.4 cannot recover the data groups, so each is given a Problem that says so.
-		r.leaveGroups()
+		r.markGroupsUnsupported()
 		return nil
 	}
 	if err := r.planGroups(ctx); err != nil {
@@ -190,18 +192,18 @@ func (r *run) recoverCatalog(ctx context.Context) error {
 // them too.
 func (r *run) finalize(ctx context.Context) error {
 	_, err := call(ctx, r, ops.FinalizeUpgrade, ops.None{})
-	if err == nil && r.KeptQuorum && len(r.lost.Nodes) > 0 {
-		_, err = call(ctx, r, ops.Recover, r.lost)
+	if err == nil && r.KeptQuorum && len(r.lostRequest.Nodes) > 0 {
+		_, err = call(ctx, r, ops.Recover, r.lostRequest)
 	}
 	return err
 }
 
-// undrain ends the drains of the nodes in r.drained. A failure is only noted. The recovery then
+// undrain ends the drains of the nodes in r.toUndrain. A failure is only noted. The recovery then
 // fails for the groups that need such a node, and goes on for the others.
 func (r *run) undrain(ctx context.Context) {
-	ctx, cancel := r.bounded(ctx)
+	ctx, cancel := r.withRequestTimeout(ctx)
 	defer cancel()
-	for _, id := range r.drained {
+	for _, id := range r.toUndrain {
 		if err := r.cluster.UndrainNode(ctx, id); err != nil {
 			r.note(fmt.Sprintf("ending the drain of node %d has failed: %v", id, err))
 		}
@@ -211,12 +213,12 @@ func (r *run) undrain(ctx context.Context) {
 // recoverGroups recovers all data groups, from the three sources concurrently. Afterwards each
 // group has either Done or Problem set.
 func (r *run) recoverGroups(ctx context.Context) {
-	inPlace := r.from(ops.FromSurvivor)
-	restored := r.from(ops.FromBackup)
-	emptied := r.from(ops.FromEmpty)
+	inPlace := r.pendingFrom(ops.FromSurvivor)
+	restored := r.pendingFrom(ops.FromBackup)
+	emptied := r.pendingFrom(ops.FromEmpty)
 	var running sync.WaitGroup
 	for batch := range slices.Chunk(inPlace, ops.MaxGroupsPerRequest) {
-		running.Go(func() { r.rescue(ctx, batch) })
+		running.Go(func() { r.recoverInPlace(ctx, batch) })
 	}
 
 	running.Go(func() {
@@ -236,30 +238,30 @@ func (r *run) recoverGroups(ctx context.Context) {
 
 	// Count the recovered groups as serving. WithoutQuorum lists groups without a quorum, and
 	// MoreWithoutQuorum counts those that did not fit into that list.
-	back := map[wire.GroupID]bool{}
+	recovered := map[wire.GroupID]bool{}
 	for _, g := range r.Groups {
-		back[g.Group] = g.Done
+		recovered[g.Group] = g.Done
 	}
 
 	before := len(r.WithoutQuorum)
 	r.WithoutQuorum = slices.DeleteFunc(r.WithoutQuorum, func(g ops.GroupWithoutQuorum) bool {
-		return back[g.ID]
+		return recovered[g.ID]
 	})
 	if len(r.WithoutQuorum) == 0 {
 		r.WithoutQuorum = nil
 	}
 
 	r.Serving += uint64(before - len(r.WithoutQuorum))
-	if r.incomplete() == nil {
+	if r.incompleteError() == nil {
 		r.Serving = r.Serving + r.MoreWithoutQuorum
 		r.MoreWithoutQuorum = 0
 	}
 }
 
-// rescue asks the survivors to recover groups in place, which means from their surviving replicas.
-// It repeats the request until every group is Done or has a Problem. It gives up after a whole
-// timeout in which no group has finished and the node's listing of the backup has not advanced.
-func (r *run) rescue(ctx context.Context, groups []*ops.GroupRecovery) {
+// recoverInPlace asks the survivors to recover groups from their surviving replicas. It repeats the
+// request until every group is Done or has a Problem. It gives up after a whole timeout in which no
+// group has finished and the node's listing of the backup has not advanced.
+func (r *run) recoverInPlace(ctx context.Context, groups []*ops.GroupRecovery) {
 	waiting := map[wire.GroupID]*ops.GroupRecovery{}
 	for _, g := range groups {
 		waiting[g.Group] = g
@@ -311,8 +313,9 @@ func (r *run) rescue(ctx context.Context, groups []*ops.GroupRecovery) {
 	}
 }
 
-// incomplete returns an *IncompleteError with the data groups that are not Done, or nil if all are.
-func (r *run) incomplete() error {
+// incompleteError returns an *IncompleteError with the data groups that are not Done, or nil if all
+// are.
+func (r *run) incompleteError() error {
 	left := slices.DeleteFunc(slices.Clone(r.Groups), func(g ops.GroupRecovery) bool {
 		return g.Done
 	})

@@ -38,6 +38,8 @@ func PlanRemoved(ctx context.Context, c *client.Client, ids []wire.GroupID) ([]o
 	return plans, nil
 }
 
+// withRemovedMajority returns the groups, other than keyspaces, whose majority was removed, or
+// whose recovery may have been interrupted.
 func withRemovedMajority(st *client.Status) (ids []wire.GroupID) {
 	anyRemoved := slices.ContainsFunc(st.Nodes, func(n protocol.NodeStatus) bool {
 		return n.State == catalog.NodeRemoved.String()

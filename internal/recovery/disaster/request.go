@@ -17,7 +17,7 @@ import (
 // A recovery first makes a plan, and has the operator confirm it. It then shuts the lost nodes out
 // and recovers group 0, which holds the catalog. Finally it brings back each other group, either
 // "in place" from a surviving replica, or from the backup.
-//
+
 // Cluster is the connection to the survivors. *client.Client implements it. It must be safe for
 // concurrent use.
 type Cluster interface {

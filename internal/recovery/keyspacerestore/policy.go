@@ -53,10 +53,10 @@ var errRevokedSince = errors.New("the keyspace's certificates were revoked since
 // (catalog.Missing) for each property. Status reports the property as missing until it is set,
 // which removes the record. A restore calls the applier in this order:
 //
-//  1. revoke repeats the saved revocations.
-//  2. announce records in the catalog that the rest of the policy is missing.
-//  3. Once the data is restored, finish applies the rest. If the data was refused, withdraw removes
-//     the records instead.
+//  1. repeatRevocations repeats the saved revocations.
+//  2. recordAllMissing records in the catalog that the rest of the policy is missing.
+//  3. Once the data is restored, applyPolicy applies the rest. If the data was refused, the restore
+//     calls removeRecords instead.
 type applier struct {
 	cluster Cluster
 	name    string
@@ -76,9 +76,9 @@ type applier struct {
 	// unreadable is set if the keyspace should get its saved policy, but the policy cannot be read
 	// from the backup.
 	unreadable bool
-	// announced lists the properties that announce tried to record as missing, and recordErr is the
-	// error of that attempt.
-	announced []catalog.Missing
+	// recorded lists the properties that recordAllMissing tried to record as missing, and recordErr
+	// is the error of that attempt.
+	recorded  []catalog.Missing
 	recordErr error
 }
 
@@ -88,8 +88,8 @@ func (a *applier) call(ctx context.Context, request func(context.Context) error)
 	return request(ctx)
 }
 
-// apply makes a request. It adds the description what to a.applied if the request succeeds, and
-// otherwise to a.withheld.
+// apply makes a request. The argument what describes the request, and is added to a.applied on
+// success, and otherwise to a.withheld.
 func (a *applier) apply(ctx context.Context, what string, request func(context.Context) error) error {
 	err := a.call(ctx, request)
 	if err != nil {
@@ -100,9 +100,10 @@ func (a *applier) apply(ctx context.Context, what string, request func(context.C
 	return err
 }
 
-// revoke repeats the saved revocations that can concern the keyspace and that the cluster lacks. It
-// runs before the data is restored, so that a revoked certificate never has access to the data.
-func (a *applier) revoke(ctx context.Context) error {
+// repeatRevocations repeats the saved revocations that can concern the keyspace and that the
+// cluster lacks. It runs before the data is restored, so that a revoked certificate never has
+// access to the data.
+func (a *applier) repeatRevocations(ctx context.Context) error {
 	var present []catalog.Revocation
 	list := func(ctx context.Context) (err error) {
 		present, err = a.cluster.Revocations(ctx)
@@ -175,25 +176,27 @@ func (a *applier) concerns(r catalog.Revocation) bool {
 	return r.Node == wire.NoNode
 }
 
-// item is one request that restores a property, or a part of it, such as the trust in one CA.
-type item struct {
+// policyChange is one request that restores a property, or a part of it, such as the trust in one
+// CA.
+type policyChange struct {
 	// property is the property's name. value is set only for a setting.
 	property, value string
-	// what describes the item in the notes for the operator.
+	// what describes the change in the notes for the operator.
 	what string
 	// widens is set if the request lets more clients in.
 	widens bool
-	// ofResource says that the item restores the trust in a CA that the Kubernetes controller made
-	// for a Keyspace resource.
-	ofResource bool
-	request    func(context.Context) error
+	// isControllerCA says that the change restores the trust in a CA that the Kubernetes controller
+	// made for a Keyspace resource.
+	isControllerCA bool
+	request        func(context.Context) error
 }
 
-// items returns the requests that restore the saved properties. They follow the order of the table
-// property.Tenant, in which the properties that restrict access come before those that widen it.
-func (a *applier) items() (items []item) {
+// changes returns the requests that restore the saved properties. They follow the order of the
+// table property.Tenant, in which the properties that restrict access come before those that widen
+// it.
+func (a *applier) changes() (items []policyChange) {
 	saved := groupOf(a.policy)
-	access := a.accessChanges()
+	access := a.accessDifference()
 	for _, p := range property.Tenant {
 		// p.Rules says where each kind of restore takes the property from. Skip the property if a
 		// restore under an unused name (FreeName) does not take it from the backup, or if it was
@@ -203,38 +206,40 @@ func (a *applier) items() (items []item) {
 		}
 		switch p.Name {
 		case property.Suspension:
-			items = append(items, a.accessItems(p.Name, access.Of(certauth.Suspension))...)
+			items = append(items, a.accessChangesFor(p.Name, access.Of(certauth.Suspension))...)
 		case property.Trust:
-			// One request sets all issuers, so only the first issuer gets an item.
+			// One request sets all issuers, so only the first issuer gets a policyChange.
 			issuers := access.Of(certauth.TrustedIssuer)
 			trust := append(access.Of(certauth.TrustedCA), issuers[:min(len(issuers), 1)]...)
-			items = append(items, a.accessItems(p.Name, trust)...)
+			items = append(items, a.accessChangesFor(p.Name, trust)...)
 		case property.Open:
-			items = append(items, a.accessItems(p.Name, access.Of(certauth.Openness))...)
+			items = append(items, a.accessChangesFor(p.Name, access.Of(certauth.Openness))...)
 		default:
 			// Every other property is a setting.
 			value := steward.SettingOf(saved.Wishes, p.Name)
 			set := func(ctx context.Context) error {
 				return a.cluster.SetKeyspace(ctx, a.name, p.Name, value)
 			}
-			items = append(items, item{property: p.Name, value: value, what: p.Name + "=" + value, request: set})
+			items = append(items, policyChange{
+				property: p.Name, value: value, what: p.Name + "=" + value, request: set,
+			})
 		}
 	}
 	return items
 }
 
-// accessChanges returns the changes that give a new keyspace the saved access.
-func (a *applier) accessChanges() certauth.Difference {
+// accessDifference returns how the saved access differs from that of a new keyspace.
+func (a *applier) accessDifference() certauth.Difference {
 	saved := a.policy.Access
-	saved.Authorities = controllersFirst(saved.Authorities)
+	saved.Authorities = controllerCAsFirst(saved.Authorities)
 	return certauth.CompareAccess(catalog.Access{}, saved)
 }
 
-// accessItems returns an item for each of changes, which are the part of accessChanges that belongs
-// to the property name.
-func (a *applier) accessItems(name string, changes certauth.Difference) (items []item) {
+// accessChangesFor returns a policyChange for each of changes, which are the part of
+// accessDifference that belongs to the property name.
+func (a *applier) accessChangesFor(name string, changes certauth.Difference) (items []policyChange) {
 	for _, c := range changes {
-		var it item
+		var it policyChange
 		switch c.Subject {
 		case certauth.Suspension:
 			it.what = "its suspension"
@@ -243,7 +248,7 @@ func (a *applier) accessItems(name string, changes certauth.Difference) (items [
 			it.what = "access without a certificate"
 			it.request = func(ctx context.Context) error { return a.cluster.SetKeyspaceOpen(ctx, a.name, true) }
 		case certauth.TrustedCA:
-			it = a.trustItem(c.CA)
+			it = a.trustChange(c.CA)
 		case certauth.TrustedIssuer:
 			it.what = "trust in its certificates of cluster " + c.Cluster
 			it.request = func(ctx context.Context) error {
@@ -265,13 +270,13 @@ func groupOf(t backup.Terms) catalog.Group {
 	return catalog.Group{Access: t.Access, Wishes: t.Wishes}
 }
 
-// controllersFirst sorts CAs so that those which the Kubernetes controller made for a Keyspace
+// controllerCAsFirst sorts CAs so that those which the Kubernetes controller made for a Keyspace
 // resource come first, the newest in front.
 //
 // If a keyspace does not trust the controller's CA, the controller concludes that an operator has
 // distrusted it, unless the catalog records that trust is missing. Trusting any CA removes that
 // record. So the controller's CA must be the first to be trusted.
-func controllersFirst(all []catalog.Authority) []catalog.Authority {
+func controllerCAsFirst(all []catalog.Authority) []catalog.Authority {
 	// made returns the time at which the controller made a CA, or 0 for any other CA.
 	made := func(der catalog.Authority) int64 {
 		if ca, err := x509.ParseCertificate([]byte(der)); err == nil && certauth.MadeByController(ca) {
@@ -284,48 +289,48 @@ func controllersFirst(all []catalog.Authority) []catalog.Authority {
 	})
 }
 
-// trustItem returns the item that restores the trust in one CA. If the CA cannot be parsed, the
-// item's request fails with that error.
-func (a *applier) trustItem(der catalog.Authority) item {
-	it := item{what: fmt.Sprintf("trust in the CA %.8x", der.Fingerprint())}
+// trustChange returns the change that restores the trust in one CA. If the CA cannot be parsed, the
+// change's request fails with that error.
+func (a *applier) trustChange(der catalog.Authority) policyChange {
+	it := policyChange{what: fmt.Sprintf("trust in the CA %.8x", der.Fingerprint())}
 	authority, err := x509.ParseCertificate([]byte(der))
 	it.request = func(context.Context) error { return err }
 	if err == nil {
 		it.what += fmt.Sprintf(", %q", authority.Subject.String())
-		it.ofResource = certauth.MadeByController(authority)
+		it.isControllerCA = certauth.MadeByController(authority)
 		it.request = func(ctx context.Context) error { return a.trustAgain(ctx, authority) }
 	}
 	return it
 }
 
-// announce records every property that is to be restored as missing, before the data arrives. If
-// the restore is interrupted, status then reports them.
-func (a *applier) announce(ctx context.Context) {
+// recordAllMissing records every property that is to be restored as missing, before the data
+// arrives. If the restore is interrupted, status then reports them.
+func (a *applier) recordAllMissing(ctx context.Context) {
 	var missing []catalog.Missing
 	// property.Terms stands for the whole policy.
 	if a.unreadable {
 		missing = append(missing, catalog.Missing{Name: property.Terms})
 	}
-	for _, it := range a.items() {
-		// Record the item, unless it lets clients in and a.denied forbids that. The CA of a
+	for _, it := range a.changes() {
+		// Record the change, unless it lets clients in and a.denied forbids that. The CA of a
 		// Keyspace resource is recorded even then, except if the keyspace's certificates were
 		// revoked. Without the record, the controller would conclude that an operator has
 		// distrusted its CA, and would end the resource's certificates permanently.
-		if !it.widens || a.denied == nil || it.ofResource && a.denied != errRevokedSince {
+		if !it.widens || a.denied == nil || it.isControllerCA && a.denied != errRevokedSince {
 			missing = catalog.WithMissing(missing, catalog.Missing{Name: it.property, Value: it.value})
 		}
 	}
-	a.announced = missing
+	a.recorded = missing
 	if len(missing) > 0 {
-		a.recordErr = a.record(ctx, missing)
+		a.recordErr = a.replaceRecords(ctx, missing)
 	}
 }
 
-// record replaces the catalog's records for a.announced with missing. The request's field Back
-// names the properties whose records are removed.
-func (a *applier) record(ctx context.Context, missing []catalog.Missing) error {
+// replaceRecords replaces the catalog's records for a.recorded with missing. The request's field
+// Back names the properties whose records are removed.
+func (a *applier) replaceRecords(ctx context.Context, missing []catalog.Missing) error {
 	q := ops.MissingRequest{Keyspace: a.name, Missing: missing}
-	for _, m := range a.announced {
+	for _, m := range a.recorded {
 		q.Back = append(q.Back, m.Name)
 	}
 	return a.call(ctx, func(ctx context.Context) error {
@@ -334,20 +339,20 @@ func (a *applier) record(ctx context.Context, missing []catalog.Missing) error {
 	})
 }
 
-// withdraw removes the records that announce has made. It is called if the cluster has refused
-// the data.
-func (a *applier) withdraw(ctx context.Context) {
-	if len(a.announced) > 0 && a.recordErr == nil {
-		_ = a.record(ctx, nil) // Harmless: status hides the records while no keyspace has the name.
+// removeRecords removes the records that recordAllMissing has made. It is called if the cluster has
+// refused the data.
+func (a *applier) removeRecords(ctx context.Context) {
+	if len(a.recorded) > 0 && a.recordErr == nil {
+		_ = a.replaceRecords(ctx, nil) // Harmless: status hides the records while no keyspace has the name.
 	}
 }
 
-// finish restores the properties once the keyspace exists. Setting a property removes its record,
-// so only the failed ones stay missing.
-func (a *applier) finish(ctx context.Context) {
+// applyPolicy restores the properties once the keyspace exists. Setting a property removes its
+// record, so only the failed ones stay missing.
+func (a *applier) applyPolicy(ctx context.Context) {
 	a.restoreTenantID(ctx)
 	failed := map[string]bool{property.Terms: a.unreadable}
-	for _, it := range a.items() {
+	for _, it := range a.changes() {
 		if it.widens && a.denied != nil {
 			it.request = func(context.Context) error { return a.denied }
 		}
@@ -360,15 +365,15 @@ func (a *applier) finish(ctx context.Context) {
 		}
 	}
 
-	missing := slices.DeleteFunc(slices.Clone(a.announced), func(m catalog.Missing) bool {
+	missing := slices.DeleteFunc(slices.Clone(a.recorded), func(m catalog.Missing) bool {
 		return !failed[m.Name]
 	})
 	if len(missing) == 0 {
 		return
 	}
 	// Record the failures again, because trusting one CA removes the record for all CAs. Warn only
-	// if announce has failed to write its records too.
-	if err := a.record(ctx, missing); err != nil && a.recordErr != nil {
+	// if recordAllMissing has failed to write its records too.
+	if err := a.replaceRecords(ctx, missing); err != nil && a.recordErr != nil {
 		a.warnings = append(a.warnings, fmt.Sprintf("status will not remind you of what was not restored: %v", err))
 	}
 }

@@ -84,12 +84,12 @@ type Result struct {
 // Keyspace restores a keyspace. The result is valid after an error too, because revocations may
 // have been applied by then. An applier handles the saved policy, in these steps:
 //  1. prepare gets the confirmations, and repeats the saved revocations.
-//  2. announce records in the catalog that the rest of the policy is missing, so that status
-//     reports it if the restore is interrupted.
-//  3. The data is sent, and finish applies the rest of the policy.
+//  2. recordAllMissing records in the catalog that the rest of the policy is missing, so that
+//     status reports it if the restore is interrupted.
+//  3. The data is sent, and applyPolicy applies the rest of the policy.
 //
-// If the cluster refuses the data, withdraw removes the records of step 2. They stay if the outcome
-// is unknown, since the keyspace may exist then.
+// If the cluster refuses the data, removeRecords removes the records of step 2. They stay if the
+// outcome is unknown, since the keyspace may exist then.
 func Keyspace(ctx context.Context, c Cluster, q Request) (r Result, err error) {
 	a := &applier{cluster: c, name: q.Name, timeout: q.Timeout}
 	if q.Options.Replace && !q.Options.Renumber && q.Source.bump != nil {
@@ -104,13 +104,13 @@ func Keyspace(ctx context.Context, c Cluster, q Request) (r Result, err error) {
 
 	err = a.prepare(ctx, &q)
 	if err == nil {
-		a.announce(ctx)
+		a.recordAllMissing(ctx)
 		r.Imported, err = c.RestoreKeyspace(ctx, q.Name, q.Data(), q.Options)
 	}
 	if err == nil {
-		a.finish(ctx)
+		a.applyPolicy(ctx)
 	} else if !errors.Is(err, client.ErrOutcomeUnknown) {
-		a.withdraw(ctx)
+		a.removeRecords(ctx)
 	}
 	r.Applied, r.Withheld, r.Notes = a.applied, a.withheld, a.notes()
 	return r, err
@@ -168,12 +168,12 @@ func (a *applier) prepare(ctx context.Context, q *Request) error {
 	}
 
 	a.policy = policy
-	// If the policy would let anybody in, ask the caller. An error in a.denied makes finish leave
-	// those parts out.
-	if len(a.accessChanges().That(certauth.Widens)) > 0 {
+	// If the policy would let anybody in, ask the caller. An error in a.denied makes applyPolicy
+	// leave those parts out.
+	if len(a.accessDifference().That(certauth.Widens)) > 0 {
 		a.denied = q.ConfirmAccess(policy)
 	}
-	return a.revoke(ctx)
+	return a.repeatRevocations(ctx)
 }
 
 // prepareCopy is prepare for a keyspace that does not get the saved policy. It reads the policy

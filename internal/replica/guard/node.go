@@ -43,8 +43,9 @@ var ErrLeftClosed = errors.New("the keyspace is left closed at this node (--leav
 //   - Keep runs the work again.
 //
 // An operator has two ways to contain a keyspace that keeps causing panics. A keyspace that is
-// suspended refuses its clients, and Attempt does not retry its work. A keyspace that is "left
-// closed" at this node gets no work at all. The Guard knows both kinds.
+// suspended refuses its clients, and Attempt does not retry its work. A keyspace that the operator
+// has told this node not to open (--leave-closed) is "left closed", and gets no work at all. The
+// Guard knows both kinds.
 //
 // Its methods are safe for concurrent use. A nil Guard catches panics too, and reports nothing.
 type Guard struct {
@@ -54,8 +55,8 @@ type Guard struct {
 	Name        func(wire.GroupID) string
 	IsSuspended func(wire.GroupID) bool
 
-	total  atomic.Uint64
-	closed sync.Map // its keys are the groups that are left closed
+	total      atomic.Uint64
+	leftClosed sync.Map // its keys are the groups that are left closed
 
 	mu      sync.Mutex
 	records map[task]Record
@@ -243,20 +244,20 @@ func (g *Guard) Suspended(id wire.GroupID) bool {
 }
 
 // LeaveClosed marks a group as left closed, for as long as the node runs.
-func (g *Guard) LeaveClosed(id wire.GroupID) { g.closed.Store(id, nil) }
+func (g *Guard) LeaveClosed(id wire.GroupID) { g.leftClosed.Store(id, nil) }
 
 // LeftClosed reports whether this node must do no work at all for a keyspace.
 func (g *Guard) LeftClosed(id wire.GroupID) bool {
 	if g == nil {
 		return false
 	}
-	_, closed := g.closed.Load(id)
+	_, closed := g.leftClosed.Load(id)
 	return closed
 }
 
 // AllLeftClosed returns the groups that LeaveClosed was given.
 func (g *Guard) AllLeftClosed() (ids []wire.GroupID) {
-	for id := range g.closed.Range {
+	for id := range g.leftClosed.Range {
 		ids = append(ids, id.(wire.GroupID))
 	}
 	return ids

@@ -72,21 +72,21 @@ type evidence struct {
 	// listed is the latest listing of the directory. Writers hold mu. Readers do not, so they never
 	// wait for the disk.
 	listed atomic.Pointer[listing]
-	// mu is held while the directory changes. That orders keep, which writes a marker only while
-	// the replica is in service, against unmark, which runs before the next replica is created. So
-	// no marker can appear after unmark has run.
+	// mu is held while the directory changes. The method keep writes a marker only while the
+	// replica is in service, and unmark runs after its removal, before the next replica is created.
+	// Both take mu, so no marker can appear after unmark has run.
 	mu sync.Mutex
-	// marking is set while a marker may exist that is not in listed yet. While it is unset, unmark
-	// can trust listed and need not take mu.
-	marking atomic.Bool
+	// maybeUnlistedMarker is set while a marker may exist that is not in e.listed yet. While it is
+	// unset, unmark can trust e.listed and need not take mu.
+	maybeUnlistedMarker atomic.Bool
 }
 
 // listing is the content of the directory at one moment.
 type listing struct {
-	cases      []wire.GroupID          // the groups with a report or a state, sorted
-	states     int                     // how many of them have a state
-	markers    map[wire.GroupID]string // the text of each marker
-	unfinished []string                // the names of the files that were never finished
+	groupsWithEvidence []wire.GroupID          // the groups with a report or a state, sorted
+	states             int                     // how many of them have a state
+	markers            map[wire.GroupID]string // the text of each marker
+	unfinished         []string                // the names of the files that were never finished
 }
 
 // isMarked reports whether a marker applies to the replica of g that was added at index since. Once
@@ -103,7 +103,7 @@ func markerText(since wire.Index) string { return strconv.FormatUint(uint64(sinc
 // state of g can then be kept until an operator removes files.
 func (l *listing) checkCanKeep(g wire.GroupID) error {
 	switch {
-	case slices.Contains(l.cases, g):
+	case slices.Contains(l.groupsWithEvidence, g):
 		return errors.New("the evidence of an earlier case of its group is still here")
 	case l.states >= maxStates:
 		return fmt.Errorf("the node keeps the states of %d other groups", l.states)
@@ -130,7 +130,7 @@ func list(dir string) (*listing, error) {
 			l.states++
 			fallthrough
 		case reportSuffix:
-			l.cases = append(l.cases, wire.GroupID(g))
+			l.groupsWithEvidence = append(l.groupsWithEvidence, wire.GroupID(g))
 		case markerSuffix:
 			text, err := os.ReadFile(filepath.Join(dir, f.Name()))
 			if err != nil {
@@ -141,8 +141,8 @@ func list(dir string) (*listing, error) {
 			l.unfinished = append(l.unfinished, f.Name())
 		}
 	}
-	slices.Sort(l.cases)
-	l.cases = slices.Compact(l.cases)
+	slices.Sort(l.groupsWithEvidence)
+	l.groupsWithEvidence = slices.Compact(l.groupsWithEvidence)
 	return l, nil
 }
 
@@ -223,7 +223,7 @@ func (e *evidence) keep(
 		return fmt.Errorf("its state cannot be kept: %w", err)
 	}
 
-	e.marking.Store(true)
+	e.maybeUnlistedMarker.Store(true)
 	report := fmt.Sprintf(
 		"At %s the replica of group %d on node %d differed from a majority for the second time in a row.\n"+
 			"Its state is in %s.\n\n%s\n",
@@ -238,7 +238,7 @@ func (e *evidence) keep(
 		err = fileutil.WriteAtomic(e.path(g, markerSuffix), []byte(markerText(since)+"\n"))
 	}
 	listErr := e.refresh()
-	e.marking.Store(listErr != nil)
+	e.maybeUnlistedMarker.Store(listErr != nil)
 	return errors.Join(err, listErr)
 }
 
@@ -252,7 +252,7 @@ func describe(votes []vote) (lines []string) {
 
 // unmark durably removes the marker of g, if there is one.
 func (e *evidence) unmark(g wire.GroupID) error {
-	if _, marked := e.listed.Load().markers[g]; !marked && !e.marking.Load() {
+	if _, marked := e.listed.Load().markers[g]; !marked && !e.maybeUnlistedMarker.Load() {
 		return nil
 	}
 	e.mu.Lock()
@@ -270,7 +270,7 @@ func (e *evidence) unmark(g wire.GroupID) error {
 // files that an operator has removed.
 func (e *evidence) cleanUp(deleted func(wire.GroupID) bool) (err error) {
 	l := e.listed.Load()
-	if len(l.cases)+len(l.markers) == 0 {
+	if len(l.groupsWithEvidence)+len(l.markers) == 0 {
 		return nil
 	}
 	groups := slices.DeleteFunc(slices.Collect(maps.Keys(l.markers)), func(g wire.GroupID) bool {

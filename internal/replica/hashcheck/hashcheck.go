@@ -52,26 +52,26 @@ const (
 	// bytesPerSecond is the rate of hashing on a node that is not busy. It is the default rate of
 	// snapshots.
 	bytesPerSecond = 32 << 20
-	// firstPass is the longest delay between the node's start and its first pass, so that a node
-	// which restarts often still makes a pass.
-	firstPass = 5 * time.Minute
+	// maxFirstPassDelay is the longest delay between the node's start and its first pass, so that a
+	// node which restarts often still makes a pass.
+	maxFirstPassDelay = 5 * time.Minute
 	// After a check, passes skip a group for idleFactor times as long as its hashing took, so that
 	// a large group takes a bounded share of a node's time.
 	idleFactor = 10
-	// callElections is the timeout of a call, in election timeouts. It leaves a margin over the one
-	// election timeout for which a member may hold a call before it answers.
-	callElections = 3
-	// timeoutElections is how many election timeouts a leader waits for a member whose hashing
-	// makes no progress, and a member waits for a leader that does not poll. It leaves time to call
-	// nine members in turn.
-	timeoutElections = 30
+	// callTimeoutElections is the timeout of a call, in election timeouts. It leaves a margin over
+	// the one election timeout for which a member may hold a call before it answers.
+	callTimeoutElections = 3
+	// stallElections is how many election timeouts a leader waits for a member whose hashing makes
+	// no progress, and a member waits for a leader that does not poll. It leaves time to call nine
+	// members in turn.
+	stallElections = 30
 	// cleanUpInterval is how often the checkLog is written if it has changed, and kept evidence is
 	// listed again.
 	cleanUpInterval = 10 * time.Second
 )
 
-// comparison names the work of this package in the report of a panic.
-const comparison = "the comparison of replicas"
+// workName names the work of this package in the report of a panic.
+const workName = "the comparison of replicas"
 
 // Replica is what a check needs to know of a replica on this node.
 type Replica struct {
@@ -173,15 +173,15 @@ type Checker struct {
 	checkLog *checkLog
 	evidence *evidence
 	// results counts the rounds by their result, and bytes counts the hashed bytes.
-	results [results]atomic.Uint64
+	results [numResults]atomic.Uint64
 	bytes   atomic.Uint64
 
 	// slot is a semaphore that allows one session at a time to use this node's disk and processor.
 	// A session is this node's part in one round.
 	slot chan struct{}
-	// begun passes a new session, which has taken the slot, to Run, which carries it out.
-	begun   chan *session
-	current atomic.Pointer[session] // the latest session
+	// newSessions passes a new session, which has taken the slot, to Run, which carries it out.
+	newSessions chan *session
+	latest      atomic.Pointer[session] // the latest session
 
 	// skipUntil holds, for groups that are led here, the time until which passes skip them. Only
 	// the goroutine of the passes uses it.
@@ -203,7 +203,7 @@ func Open(cfg Config) (*Checker, error) {
 		cfg:         cfg,
 		pacer:       throttle.New(bytesPerSecond, cfg.Node.Busy),
 		slot:        make(chan struct{}, 1),
-		begun:       make(chan *session),
+		newSessions: make(chan *session),
 		skipUntil:   map[wire.GroupID]time.Time{},
 		laggards:    map[wire.NodeID]bool{},
 		unconfirmed: map[wire.GroupID]suspicion{},
@@ -228,9 +228,9 @@ func (c *Checker) Run(ctx context.Context) {
 	defer tasks.Wait()
 	tasks.Go(func() {
 		for ticks.Sleep(ctx, cleanUpInterval) == nil {
-			c.cfg.Guard.Try(guard.NoGroup, comparison, c.cleanUp)
+			c.cfg.Guard.Try(guard.NoGroup, workName, c.cleanUp)
 		}
-		c.cfg.Guard.Try(guard.NoGroup, comparison, c.saveCheckLog)
+		c.cfg.Guard.Try(guard.NoGroup, workName, c.saveCheckLog)
 	})
 	if c.off() {
 		return
@@ -238,15 +238,15 @@ func (c *Checker) Run(ctx context.Context) {
 
 	tasks.Go(func() {
 		// As a leader, make a pass over the groups at each interval.
-		for sleep := min(c.cfg.Interval, firstPass); syncutil.Sleep(ctx, sleep) == nil; sleep = c.cfg.Interval {
-			c.cfg.Guard.Try(guard.NoGroup, comparison, func() { c.pass(ctx) })
+		for sleep := min(c.cfg.Interval, maxFirstPassDelay); syncutil.Sleep(ctx, sleep) == nil; sleep = c.cfg.Interval {
+			c.cfg.Guard.Try(guard.NoGroup, workName, func() { c.pass(ctx) })
 		}
 	})
 	for {
 		select {
-		case s := <-c.begun:
+		case s := <-c.newSessions:
 			// As a member, carry out one session at a time, and then free the slot that it holds.
-			c.cfg.Guard.Try(s.group, comparison, func() { c.runSession(ctx, s) })
+			c.cfg.Guard.Try(s.group, workName, func() { c.runSession(ctx, s) })
 			<-c.slot
 		case <-ctx.Done():
 			return
@@ -265,7 +265,7 @@ func (c *Checker) pass(ctx context.Context) {
 	rand.Shuffle(len(led), func(i, j int) { led[i], led[j] = led[j], led[i] })
 	for _, g := range led {
 		if _, skip := c.skipUntil[g]; !skip && ctx.Err() == nil {
-			_ = c.cfg.Guard.Attempt(g, comparison, func() error {
+			_ = c.cfg.Guard.Attempt(g, workName, func() error {
 				c.check(ctx, g)
 				return nil
 			})
@@ -301,8 +301,10 @@ func (c *Checker) isHere(g wire.GroupID) bool {
 
 func (c *Checker) off() bool { return c.cfg.Interval <= 0 }
 
-// elections returns the duration of n election timeouts.
-func (c *Checker) elections(n int) time.Duration { return time.Duration(n) * c.cfg.ElectionTimeout }
+// electionTimeouts returns the duration of n election timeouts.
+func (c *Checker) electionTimeouts(n int) time.Duration {
+	return time.Duration(n) * c.cfg.ElectionTimeout
+}
 
 // Stats returns the counters.
 func (c *Checker) Stats() Stats {
@@ -317,7 +319,9 @@ func (c *Checker) Stats() Stats {
 
 // Diverged returns the groups whose replica here has diverged and whose evidence is still kept,
 // sorted. It reads no file.
-func (c *Checker) Diverged() []wire.GroupID { return slices.Clone(c.evidence.listed.Load().cases) }
+func (c *Checker) Diverged() []wire.GroupID {
+	return slices.Clone(c.evidence.listed.Load().groupsWithEvidence)
+}
 
 // KeptInService returns the groups whose replica on this node is outvoted but still in service,
 // sorted. A group leaves this list with a check that agrees, or when the replica here is the only
@@ -333,8 +337,8 @@ func (c *Checker) Disputed() []wire.GroupID {
 	return c.groupsWhere(func(n lastCheck) bool { return n.Disputed })
 }
 
-// groupsWhere returns the groups whose last check satisfies has. It leaves out those for which no
-// later check could clear the result: all groups if checks are off, and groups with a
+// groupsWhere returns the groups whose last check satisfies the predicate has. It leaves out those
+// for which no later check could clear the result: all groups if checks are off, and groups with a
 // single member.
 func (c *Checker) groupsWhere(has func(lastCheck) bool) []wire.GroupID {
 	return slices.DeleteFunc(c.checkLog.groups(has), func(g wire.GroupID) bool {

@@ -86,11 +86,12 @@ type vote struct {
 }
 
 // serve answers the request q, which the node with the id from has sent. A node takes part in one
-// round at a time. c.current is this node's state for that round, or nil if it is in none.
+// round at a time. c.latest is this node's session in the latest round that it has joined, or nil
+// before the first.
 func (c *Checker) serve(ctx context.Context, from wire.NodeID, q request) (reply, error) {
 	var r reply
 	replica, here := c.cfg.Node.Replica(q.Group)
-	current := c.current.Load()
+	current := c.latest.Load()
 	inRound := current != nil && current.leader == from && current.group == q.Group && current.round == q.Round
 	switch {
 	case c.off():
@@ -117,7 +118,7 @@ func (c *Checker) serve(ctx context.Context, from wire.NodeID, q request) (reply
 // call sends a request to one member. If the call fails in any way, the reply has the
 // status unable.
 func (c *Checker) call(ctx context.Context, to wire.NodeID, q request) reply {
-	ctx, cancel := context.WithTimeout(ctx, c.elections(callElections))
+	ctx, cancel := context.WithTimeout(ctx, c.electionTimeouts(callTimeoutElections))
 	defer cancel()
 	r, _ := service.Call(ctx, c.cfg.Node, to, q) // r is zero after an error
 	return r

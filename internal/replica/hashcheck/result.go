@@ -26,8 +26,8 @@ const (
 	// members that did not vote.
 	deadlocked
 
-	// results is the number of the values above.
-	results
+	// numResults is the number of the values above.
+	numResults
 )
 
 // evaluate returns the result for the replica whose vote is own. members is the group's membership

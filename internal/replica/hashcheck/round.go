@@ -20,13 +20,13 @@ import (
 // check runs a round for g if one is due, and a second round if the first has found a difference.
 // If both rounds are deadlocked, it raises the group's alarm.
 func (c *Checker) check(ctx context.Context, g wire.GroupID) {
-	first := c.lead(ctx, g)
+	first := c.leadRound(ctx, g)
 	// v >= outvoted stands for outvoted, disputed or deadlocked.
 	if !slices.ContainsFunc(first, func(v checkResult) bool { return v >= outvoted }) {
 		return
 	}
-	if second := c.lead(ctx, g); slices.Contains(first, deadlocked) && slices.Contains(second, deadlocked) {
-		ctx, cancel := context.WithTimeout(ctx, c.elections(callElections))
+	if second := c.leadRound(ctx, g); slices.Contains(first, deadlocked) && slices.Contains(second, deadlocked) {
+		ctx, cancel := context.WithTimeout(ctx, c.electionTimeouts(callTimeoutElections))
 		defer cancel()
 		if err := c.cfg.Node.Alarm(ctx, g); err != nil {
 			c.cfg.Log.Warn("the alarm of a group whose replicas differ is not raised before its next check",
@@ -35,10 +35,10 @@ func (c *Checker) check(ctx context.Context, g wire.GroupID) {
 	}
 }
 
-// lead runs one round for g, and returns the results for the replicas that have voted. It returns
-// nil if this node does not lead g, or if no round is due or possible. While a member is busy with
-// another group's round, lead waits.
-func (c *Checker) lead(ctx context.Context, g wire.GroupID) []checkResult {
+// leadRound runs one round for g, and returns the results for the replicas that have voted. It
+// returns nil if this node does not lead g, or if no round is due or possible. While a member is
+// busy with another group's round, leadRound waits.
+func (c *Checker) leadRound(ctx context.Context, g wire.GroupID) []checkResult {
 	for {
 		replica, _ := c.cfg.Node.Replica(g)
 		if replica.Leader != c.cfg.Self || !replica.Checkable {
@@ -104,19 +104,19 @@ func (r *round) quorate() bool {
 // participant is due for a check, and they are enough for a result. This step wakes no replica and
 // reads no state.
 func (r *round) ask(ctx context.Context) bool {
-	wanted := false
+	anyDue := false
 	for _, id := range slices.Sorted(slices.Values(r.members.Members())) {
 		if r.laggards[id] {
 			continue
 		}
-		// A member that answers checked has not changed since its last check. It needs none itself,
-		// but can vote.
+		// A member whose status is "checked" has not changed since its last check. It needs none
+		// itself, but can vote.
 		if s := r.send(ctx, id, stepAsk).Status; s == checked || s == due {
 			r.participants = append(r.participants, id)
-			wanted = wanted || s == due
+			anyDue = anyDue || s == due
 		}
 	}
-	return wanted && r.quorate()
+	return anyDue && r.quorate()
 }
 
 // begin takes the slot of each participant. It returns false as soon as one is busy with another
@@ -151,7 +151,7 @@ func (r *round) finish(ctx context.Context) (all []checkResult) {
 
 // barrier commits an entry without commands. The participants hash their state at that entry.
 func (r *round) barrier(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, r.elections(callElections))
+	ctx, cancel := context.WithTimeout(ctx, r.electionTimeouts(callTimeoutElections))
 	defer cancel()
 	return r.cfg.Node.Barrier(ctx, r.request.Group)
 }
@@ -188,7 +188,7 @@ func (r *round) collect(ctx context.Context) (votes []vote) {
 				votes = append(votes, answer.Vote)
 				pollAgain = pollAgain || !voted[id]
 				voted[id] = true
-			case answer.Status == working && time.Since(last[id].at) < r.elections(timeoutElections):
+			case answer.Status == working && time.Since(last[id].at) < r.electionTimeouts(stallElections):
 				pollAgain = true
 			default:
 				// The participant has dropped out, or is still working and has made no progress for

@@ -20,15 +20,15 @@ import (
 // has its replica write out its state at an agreed log entry. The hash of that state is the
 // member's "vote". The group's leader runs the round with four kinds of call to each member:
 //
-//  1. stepAsk asks whether the replica needs a check (statusOf). The answer is due if it does, and
-//     checked if not.
-//  2. stepBegin starts a session. The leader sends an index, after, and the sample is taken at the
-//     first entry without commands that follows it. The answer is working, or busy if the node is
-//     in another round.
-//  3. stepPoll is repeated until the answer changes from working to hashed, and has the vote.
+//  1. stepAsk asks whether the replica needs a check (statusOf). The answer is "due" if it does,
+//     and "checked" if not.
+//  2. stepBegin starts a session. The sample is taken at the first entry without commands that
+//     follows the index request.After. The answer is "working", or "busy" if the node is in another
+//     round.
+//  3. stepPoll is repeated until the answer changes from "working" to "hashed", and has the vote.
 //  4. stepEnd brings the votes of all members, and each judges its own replica (conclude).
 //
-// A member that takes no further part answers unable.
+// A member that takes no further part answers "unable".
 //
 // A replica is "outvoted" if a majority agrees on another hash. If the hashes differ and none has a
 // majority, the state is "disputed". A replica that is outvoted in two rounds in a row is taken out
@@ -54,11 +54,11 @@ type session struct {
 	votes  chan []vote   // capacity 1; gets the votes from stepEnd
 	bytes  atomic.Uint64 // how many bytes have been hashed so far
 
-	waiting chan struct{} // closed once the sample waits for its entry
-	voted   chan struct{} // closed once own, this member's vote, is set
-	over    chan struct{} // closed once the session takes no further part
-	own     vote
-	sample  Sample // set before waiting is closed
+	sampleRequested chan struct{} // closed once the sample waits for its entry
+	voted           chan struct{} // closed once ownVote is set
+	over            chan struct{} // closed once the session takes no further part
+	ownVote         vote
+	sample          Sample // set before sampleRequested is closed
 }
 
 // suspicion is a difference that one round has found, and that the next round must confirm.
@@ -105,7 +105,7 @@ func (c *Checker) begin(ctx context.Context, leader wire.NodeID, q *request) mem
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.ElectionTimeout)
 	defer cancel()
 	// Note whether the latest session is over already. Such a session should free the slot soon.
-	holder := c.current.Load()
+	holder := c.latest.Load()
 	wasOver := holder != nil && isClosed(holder.over)
 	select {
 	case c.slot <- struct{}{}:
@@ -113,7 +113,7 @@ func (c *Checker) begin(ctx context.Context, leader wire.NodeID, q *request) mem
 		// If the same finished session has held the slot all this time, its machine or the disk
 		// hangs. Drop out of the round, so that the other members do not wait for this node. Record
 		// the attempt, so that the replica is not due again until it changes.
-		if wasOver && c.current.Load() == holder {
+		if wasOver && c.latest.Load() == holder {
 			replica, _ := c.cfg.Node.Replica(q.Group)
 			c.checkLog.recordAttempt(q.Group, replica.Applied)
 			return unable
@@ -122,19 +122,19 @@ func (c *Checker) begin(ctx context.Context, leader wire.NodeID, q *request) mem
 	}
 
 	s := &session{
-		leader:  leader,
-		group:   q.Group,
-		round:   q.Round,
-		after:   q.After,
-		polled:  make(chan struct{}, 1),
-		votes:   make(chan []vote, 1),
-		waiting: make(chan struct{}),
-		voted:   make(chan struct{}),
-		over:    make(chan struct{}),
+		leader:          leader,
+		group:           q.Group,
+		round:           q.Round,
+		after:           q.After,
+		polled:          make(chan struct{}, 1),
+		votes:           make(chan []vote, 1),
+		sampleRequested: make(chan struct{}),
+		voted:           make(chan struct{}),
+		over:            make(chan struct{}),
 	}
-	c.current.Store(s)
+	c.latest.Store(s)
 	select {
-	case c.begun <- s:
+	case c.newSessions <- s:
 		// Checker.Run has taken the session, and calls runSession.
 	case <-ctx.Done():
 		close(s.over)
@@ -143,7 +143,7 @@ func (c *Checker) begin(ctx context.Context, leader wire.NodeID, q *request) mem
 	}
 
 	select {
-	case <-s.waiting:
+	case <-s.sampleRequested:
 		return working
 	case <-s.over:
 		return unable
@@ -160,7 +160,7 @@ func isClosed(c <-chan struct{}) bool {
 }
 
 // poll answers stepPoll. It waits for the session's vote, for at most the duration wait. If the
-// replica has gone out of service since it voted, the answer is unable.
+// replica has gone out of service since it voted, the answer is "unable".
 func (s *session) poll(ctx context.Context, wait time.Duration) reply {
 	syncutil.Notify(s.polled)
 	ctx, cancel := context.WithTimeout(ctx, wait)
@@ -174,7 +174,7 @@ func (s *session) poll(ctx context.Context, wait time.Duration) reply {
 	case isClosed(s.over), isClosed(s.voted) && !s.sample.InService():
 		return reply{Status: unable}
 	case isClosed(s.voted):
-		return reply{Status: hashed, Bytes: s.bytes.Load(), Vote: s.own}
+		return reply{Status: hashed, Bytes: s.bytes.Load(), Vote: s.ownVote}
 	}
 	return reply{Status: working, Bytes: s.bytes.Load()}
 }
@@ -188,10 +188,10 @@ func (s *session) end(votes []vote) {
 }
 
 // runSession carries out a session. Run frees the slot when it returns.
-func (c *Checker) runSession(sessionCtx context.Context, s *session) {
-	over := sync.OnceFunc(func() { close(s.over) })
-	defer over()
-	ctx, stop := context.WithCancel(sessionCtx)
+func (c *Checker) runSession(checkerCtx context.Context, s *session) {
+	markOver := sync.OnceFunc(func() { close(s.over) })
+	defer markOver()
+	ctx, stop := context.WithCancel(checkerCtx)
 	defer stop()
 
 	w := &hasher{ctx: ctx, checker: c, session: s, hash: sha256.New()}
@@ -203,20 +203,20 @@ func (c *Checker) runSession(sessionCtx context.Context, s *session) {
 
 	sample, err := c.cfg.Node.Sample(ctx, s.group, s.after, w)
 	if err != nil {
-		over()
+		markOver()
 		return
 	}
 
 	s.sample = sample
-	close(s.waiting)
+	close(s.sampleRequested)
 	votes := c.await(ctx, s, sample, w)
 	// Tell the leader's calls that the session is over, and abort the hashing if it still runs.
 	// Then wait until the machine has stopped writing.
-	over()
+	markOver()
 	stop()
 	select {
 	case <-sample.Done():
-	case <-sessionCtx.Done():
+	case <-checkerCtx.Done():
 		return // the next start removes the unfinished copy
 	}
 	defer w.copy.discard()
@@ -227,9 +227,9 @@ func (c *Checker) runSession(sessionCtx context.Context, s *session) {
 
 // await waits for the sample, and sets the session's vote when it is done. It then waits for the
 // votes of all members, and returns them. It returns none if the sample fails, or if the leader
-// cancels the round or has not polled for timeoutElections election timeouts.
+// cancels the round or has not polled for stallElections election timeouts.
 func (c *Checker) await(ctx context.Context, s *session, sample Sample, w *hasher) []vote {
-	silence := time.NewTimer(c.elections(timeoutElections))
+	silence := time.NewTimer(c.electionTimeouts(stallElections))
 	defer silence.Stop()
 	for done := sample.Done(); ; {
 		select {
@@ -246,7 +246,7 @@ func (c *Checker) await(ctx context.Context, s *session, sample Sample, w *hashe
 				}
 				return nil
 			}
-			s.own = vote{
+			s.ownVote = vote{
 				Node:   c.cfg.Self,
 				Index:  index,
 				Format: format,
@@ -255,7 +255,7 @@ func (c *Checker) await(ctx context.Context, s *session, sample Sample, w *hashe
 			done = nil // do not select this case again
 			close(s.voted)
 		case <-s.polled:
-			silence.Reset(c.elections(timeoutElections))
+			silence.Reset(c.electionTimeouts(stallElections))
 		case votes := <-s.votes:
 			return votes
 		case <-silence.C:
@@ -281,8 +281,8 @@ func (c *Checker) conclude(s *session, sample Sample, votes []vote, state *state
 	result := inconclusive
 	// If the membership has changed since the sample, the voters at the sampled index are not
 	// known, and the round is inconclusive.
-	if sample.InService() && replica.Members.Index <= s.own.Index {
-		result = evaluate(s.own, votes, &replica.Members)
+	if sample.InService() && replica.Members.Index <= s.ownVote.Index {
+		result = evaluate(s.ownVote, votes, &replica.Members)
 	}
 
 	c.results[result].Add(1)
@@ -290,8 +290,8 @@ func (c *Checker) conclude(s *session, sample Sample, votes []vote, state *state
 		// If a member has hashed at another index, it or this member has missed the agreed entry.
 		// Another round may succeed, so leave the replica due. In any other case, do not try again
 		// until the replica changes.
-		if !slices.ContainsFunc(votes, func(o vote) bool { return o.Index != s.own.Index }) {
-			c.recordAttempt(s, s.own.Index)
+		if !slices.ContainsFunc(votes, func(o vote) bool { return o.Index != s.ownVote.Index }) {
+			c.recordAttempt(s, s.ownVote.Index)
 		}
 		return
 	}
@@ -306,7 +306,7 @@ func (c *Checker) conclude(s *session, sample Sample, votes []vote, state *state
 
 	switch {
 	case result == agreed:
-		c.checkLog.set(lastCheck{Group: s.group, Index: s.own.Index})
+		c.checkLog.set(lastCheck{Group: s.group, Index: s.ownVote.Index})
 	case !suspected || earlier.outvoted != (result == outvoted):
 		// The difference is new, or of another kind than in the previous round. Wait for a round
 		// that confirms it.
@@ -316,7 +316,7 @@ func (c *Checker) conclude(s *session, sample Sample, votes []vote, state *state
 		c.quarantineIfSafe(s, sample, votes, &replica.Members, state)
 	default:
 		// Two rounds in a row have found a difference without a majority.
-		c.checkLog.set(lastCheck{Group: s.group, Index: s.own.Index, Disputed: true})
+		c.checkLog.set(lastCheck{Group: s.group, Index: s.ownVote.Index, Disputed: true})
 		c.cfg.Log.Error("the replicas of a group differ and no majority agrees: nothing is discarded", "group", s.group,
 			"hashes", describe(votes), "next", "see docs/reference/recovery.md#replicas-that-differ")
 	}
@@ -347,7 +347,7 @@ func (c *Checker) quarantineIfSafe(
 
 	var err error
 	if c.cfg.Node.DecidesWithout(s.group, others) {
-		err = c.evidence.keep(s.group, c.cfg.Node.Since(s.group), sample, s.own, votes, state)
+		err = c.evidence.keep(s.group, c.cfg.Node.Since(s.group), sample, s.ownVote, votes, state)
 	} else {
 		err = errors.New("its group would have no quorum without it")
 	}
@@ -355,7 +355,7 @@ func (c *Checker) quarantineIfSafe(
 		c.mu.Lock()
 		delete(c.unconfirmed, s.group)
 		c.mu.Unlock()
-		c.checkLog.set(lastCheck{Group: s.group, Index: s.own.Index, KeptInService: true})
+		c.checkLog.set(lastCheck{Group: s.group, Index: s.ownVote.Index, KeptInService: true})
 		c.cfg.Log.Error("a replica differs from a majority of its group, but stays in service",
 			"group", s.group, "why", err,
 			"hashes", describe(votes), "next", "see docs/reference/recovery.md#replicas-that-differ")
@@ -366,7 +366,7 @@ func (c *Checker) quarantineIfSafe(
 	c.cfg.Log.Error("a replica differs from a majority of its group, and is rebuilt",
 		"group", s.group, "hashes", describe(votes),
 		"evidence", c.evidence.path(s.group, reportSuffix))
-	c.cfg.Node.QuarantineDiverged(sample, fmt.Errorf("%w at index %d", ErrDiverged, s.own.Index))
+	c.cfg.Node.QuarantineDiverged(sample, fmt.Errorf("%w at index %d", ErrDiverged, s.ownVote.Index))
 }
 
 // hasher is the writer to which a sampled replica writes its state. It hashes the state at a

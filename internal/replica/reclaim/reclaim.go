@@ -27,14 +27,14 @@ const (
 	reclaimBackoffFactor = 4
 	maxReclaimBackoff    = 10 * time.Second
 	// A keyspace gets an early snapshot if that saves at least minSaving bytes, and at least
-	// 1/savingShare of its size.
-	minSaving   = 1 << 20
-	savingShare = 4
-	// The timeout for a snapshot is snapshotTimeout, plus one second for every slowestSnapshot
+	// 1/savingDivisor of its size.
+	minSaving     = 1 << 20
+	savingDivisor = 4
+	// The timeout for a snapshot is snapshotTimeout, plus one second for every minSnapshotRate
 	// bytes of the state. A round that has lasted for snapshotTimeout begins no further snapshot.
 	// So a stuck machine, or snapshots that find no space, delay nothing else for long.
 	snapshotTimeout = 2 * time.Second
-	slowestSnapshot = 8 << 20
+	minSnapshotRate = 8 << 20
 	// A node tidies up every tidyInterval. If at least busyBytes were written to the log during
 	// that interval, the log is left alone: further writes will soon free its space, and shrinking
 	// it, which copies entries, would slow those writes. Otherwise the log is shrunk in steps, with
@@ -96,12 +96,12 @@ type Reclaimer struct {
 
 // Run watches the disk until ctx ends.
 func (r *Reclaimer) Run(ctx context.Context) {
-	tidied, written := time.Now(), r.Log.Stats().BlobBytes
+	lastTidy, writtenAtLastTidy := time.Now(), r.Log.Stats().BlobBytes
 	for backoff := reclaimInterval; ticks.Sleep(ctx, backoff) == nil; {
 		// Tidy up every few minutes. BlobBytes counts the bytes that were ever written to the log.
-		if time.Since(tidied) >= tidyInterval && r.Reverted() == nil {
-			r.tidy(ctx, r.Log.Stats().BlobBytes-written)
-			tidied, written = time.Now(), r.Log.Stats().BlobBytes
+		if time.Since(lastTidy) >= tidyInterval && r.Reverted() == nil {
+			r.tidy(ctx, r.Log.Stats().BlobBytes-writtenAtLastTidy)
+			lastTidy, writtenAtLastTidy = time.Now(), r.Log.Stats().BlobBytes
 		}
 		began := time.Now()
 		// Free all that can be freed if space is short, either for the keyspaces or for the log.
@@ -157,18 +157,18 @@ func (r *Reclaimer) shrinkKeyspaces(ctx context.Context, sizes map[wire.GroupID]
 		if !useReference { // a reference takes no space
 			saving -= size
 		}
-		if saving < max(minSaving, size/savingShare) {
+		if saving < max(minSaving, size/savingDivisor) {
 			continue
 		}
 
-		timed, cancel := context.WithTimeout(ctx, snapshotTimeout+time.Duration(size/slowestSnapshot)*time.Second)
+		snapshotCtx, cancel := context.WithTimeout(ctx, snapshotTimeout+time.Duration(size/minSnapshotRate)*time.Second)
 		// A new snapshot replaces the newest one only if an entry has been applied in between. An
 		// idle keyspace applies none. So make it apply one, if a reference can then take the place
 		// of the full copy.
 		if s, _ := r.Engine.GroupStatus(id); useReference && s.Applied == newest.Index {
-			_ = r.Advance(timed, id) // the next round tries again
+			_ = r.Advance(snapshotCtx, id) // the next round tries again
 		}
-		_, _ = r.Engine.MakeAnySnapshot(timed, id) // the engine logs a failure
+		_, _ = r.Engine.MakeAnySnapshot(snapshotCtx, id) // the engine logs a failure
 		cancel()
 		// The log normally keeps some entries from before the snapshot. Drop those too.
 		r.Engine.DropTail(id)

@@ -47,7 +47,7 @@ func (n *Node) AutoCompact(r Retention) {
 	}
 	n.log.Info("automatic compaction discards older history of every keyspace that this node leads, unless the setting compaction applies to it",
 		"age", r.Age, "revisions", r.Revisions)
-	n.compactor.flags.Store(&p)
+	n.compactor.flagPolicy.Store(&p)
 	// Warn in the status if other nodes have a different retention.
 	n.runPeriodically(compareFlagsInterval, n.compactor.compareFlags)
 }
@@ -55,7 +55,7 @@ func (n *Node) AutoCompact(r Retention) {
 // retentionOf returns how much history keyspace g keeps while this node leads it, and where that
 // setting comes from.
 func (n *Node) retentionOf(g flotilla.GroupID) (retention.Policy, retention.Source) {
-	return retention.Of(n.host.View(), g, *n.compactor.flags.Load())
+	return retention.Of(n.host.View(), g, *n.compactor.flagPolicy.Load())
 }
 
 // compactor compacts the keyspaces that this node leads, which discards their old revisions. A
@@ -79,9 +79,9 @@ func (n *Node) retentionOf(g flotilla.GroupID) (retention.Policy, retention.Sour
 // compaction waits for it.
 type compactor struct {
 	node *Node
-	// flags is the policy of AutoCompact, which comes from the node's command-line flags. It is
-	// never nil.
-	flags atomic.Pointer[retention.Policy]
+	// flagPolicy is the policy of AutoCompact, which comes from the node's command-line flags. It
+	// is never nil.
+	flagPolicy atomic.Pointer[retention.Policy]
 	// flagsDiffer is the warning that the status shows if other nodes have a different policy in
 	// their flags. Otherwise it is nil.
 	flagsDiffer atomic.Pointer[protocol.Finding]
@@ -114,7 +114,7 @@ func newCompactor(n *Node, dataDir string) *compactor {
 		timelines: map[flotilla.GroupID]*timeline{},
 		file:      timelineFile{dir: dataDir},
 	}
-	c.flags.Store(new(retention.Policy))
+	c.flagPolicy.Store(new(retention.Policy))
 	return c
 }
 
@@ -162,7 +162,7 @@ func (c *compactor) shortestStep() time.Duration {
 			c.minStep = shorter(c.minStep, p)
 		}
 	}
-	return shorter(c.minStep, *c.flags.Load())
+	return shorter(c.minStep, *c.flagPolicy.Load())
 }
 
 // observeAll brings the timelines up to date, and returns the compactions that this node is to
@@ -207,7 +207,7 @@ func (c *compactor) observe(g flotilla.GroupID) (*timeline, compaction) {
 	}
 
 	policy, _ := n.retentionOf(g)
-	if policy.IsOff() || !inService(n.host.View(), g) {
+	if policy.IsOff() || !hasOrdinaryName(n.host.View(), g) {
 		return nil, compaction{}
 	}
 
@@ -239,12 +239,12 @@ func (c *compactor) observe(g flotilla.GroupID) (*timeline, compaction) {
 	return line, compaction{revision: line.due(summary, now), policy: policy}
 }
 
-// inService reports whether a keyspace is in normal use under its own name. Other keyspaces are not
-// compacted:
+// hasOrdinaryName reports whether a keyspace is in normal use under its own name. Other keyspaces
+// are not compacted:
 //   - A keyspace that is being imported or restored has yet to get its settings. Its timeline must
 //     not begin before that, or it could be compacted under the wrong policy.
 //   - A keyspace that a restore has replaced is kept for the sake of its contents.
-func inService(v *catalog.View, id flotilla.GroupID) bool {
+func hasOrdinaryName(v *catalog.View, id flotilla.GroupID) bool {
 	g, _ := v.FindGroup(id)
 	// Until is the time at which a replaced keyspace will be deleted. It is 0 for all other
 	// keyspaces.

@@ -49,7 +49,7 @@ func TestAKeyspaceIsNotCompactedBeforeItHasItsName(t *testing.T) {
 		Groups: []catalog.Group{{ID: 0}, {ID: 1, Name: "live"}, {ID: 2}, {ID: 3, Name: "successor", Until: 1}},
 	}
 	for id := range flotilla.GroupID(5) {
-		if got := inService(v, id); got != (id == 1) {
+		if got := hasOrdinaryName(v, id); got != (id == 1) {
 			t.Errorf("group %d is in service: %v", id, got)
 		}
 	}

@@ -219,7 +219,7 @@ func (disk *diskSpace) serveFit(ctx context.Context, _ flotilla.NodeID, q fitReq
 		return reply, fmt.Errorf("measure the disks: %w", err)
 	}
 	// volumes are the file systems that the node uses. The first holds the log, and the one marked
-	// with files holds the keyspaces' files.
+	// with holdsFiles has the keyspaces' files.
 	if volumes[0].free < logReserve+entryHeadroom {
 		return fitReply{LogFull: true}, nil
 	}
@@ -229,7 +229,7 @@ func (disk *diskSpace) serveFit(ctx context.Context, _ flotilla.NodeID, q fitReq
 		return reply, err
 	}
 
-	fileVolume := slices.IndexFunc(volumes, func(v volume) bool { return v.files })
+	fileVolume := slices.IndexFunc(volumes, func(v volume) bool { return v.holdsFiles })
 	available := volumes[fileVolume].free - logReserve - entryHeadroom
 	if !slices.ContainsFunc(q.Commands, func(command []byte) bool { return len(command) > 0 }) {
 		return reply, nil // the caller asks only about the log

@@ -142,12 +142,12 @@ func (n *Node) AdmitSnapshot(g flotilla.GroupID, at flotilla.Index, size int64) 
 	}
 
 	// Assume at first that the file is as large as the snapshot. An error in that estimate does no
-	// harm if even the worst case fits on the volume that holds the keyspaces' files (v.files). The
-	// worst case is the snapshot, plus the largest possible build, plus the space that snapshots
-	// must leave free (snapshotReserve).
+	// harm if even the worst case fits on the volume that holds the keyspaces' files. The worst
+	// case is the snapshot, plus the largest possible build, plus the space that snapshots must
+	// leave free (snapshotReserve).
 	footprint := mvcc.Footprint{Size: size, File: size}
 	lacksWorstCase := func(v volume) bool {
-		return v.files && v.free < snapshotReserve+size+maxBuildFactor*size
+		return v.holdsFiles && v.free < snapshotReserve+size+maxBuildFactor*size
 	}
 	if n.hasHost.Load() && slices.ContainsFunc(volumes, lacksWorstCase) {
 		// The worst case does not fit, so get a better estimate. The file is about the snapshot

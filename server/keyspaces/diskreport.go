@@ -11,17 +11,17 @@ import (
 	"flotilla/internal/cluster/peerrpc"
 )
 
+// Any node admits writes to any keyspace, and must refuse them if the keyspace's voters lack
+// disk space. So the nodes exchange reports. A report has a node's headroom, which is the disk
+// space that its keyspaces may still use, and the sizes of those keyspaces. As a disk fills,
+// the largest keyspace is refused first, so that it cannot take the space of its small
+// neighbours.
+
 const (
-	// Any node admits writes to any keyspace, and must refuse them if the keyspace's voters lack
-	// disk space. So the nodes exchange reports. A report has a node's headroom, which is the disk
-	// space that its keyspaces may still use, and the sizes of those keyspaces. As a disk fills,
-	// the largest keyspace is refused first, so that it cannot take the space of its small
-	// neighbours.
-	//
-	// To that end, each keyspace must leave some of the headroom unused. That amount is the sum of
-	// two parts: as many bytes as the keyspace has, but at most neighbourHeadroom; and its size
-	// divided by neighbourShare. For example, a keyspace of 8 MiB leaves 8+1 MiB, and one of 800
-	// MiB leaves 32+100 MiB. The second part keeps growing with the size, so that among large
+	// Each keyspace must leave some of the headroom unused, for its neighbours. That amount is the
+	// sum of two parts: as many bytes as the keyspace has, but at most neighbourHeadroom; and its
+	// size divided by neighbourShare. For example, a keyspace of 8 MiB leaves 8+1 MiB, and one of
+	// 800 MiB leaves 32+100 MiB. The second part keeps growing with the size, so that among large
 	// keyspaces too the largest is refused first.
 	neighbourHeadroom = 32 << 20
 	neighbourShare    = 8

@@ -16,17 +16,17 @@ import (
 	"flotilla/internal/util/phrase"
 )
 
+// This file reports a shortage of disk space, in the status and in the log. It refuses no
+// write itself.
+//
+// A survey is one round of asking all nodes for their disk space (diskspace.go). Each node
+// answers with a diskReport, which has its headroom: the disk space that keyspaces may still
+// use. A large keyspace may use less of that than a small one (headroomFor). A keyspace may not
+// grow if some voter has no headroom for it, and no majority of its voters is known to have
+// some. Its puts and lease grants are then refused. A shortage is a time in which that holds
+// for any keyspace.
+
 const (
-	// This file reports a shortage of disk space, in the status and in the log. It refuses no
-	// write itself.
-	//
-	// A survey is one round of asking all nodes for their disk space (diskspace.go). Each node
-	// answers with a diskReport, which has its headroom: the disk space that keyspaces may still
-	// use. A large keyspace may use less of that than a small one (headroomFor). A keyspace may not
-	// grow if some voter has no headroom for it, and no majority of its voters is known to have
-	// some. Its puts and lease grants are then refused. A shortage is a time in which that holds
-	// for any keyspace.
-	//
 	// A node that has little space runs a survey every shortageInterval. The status ignores a
 	// survey that is older than shortageAge.
 	shortageInterval = time.Second

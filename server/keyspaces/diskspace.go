@@ -91,7 +91,7 @@ type diskSpace struct {
 	nodeCount  int64 // how many nodes share each reported headroom
 	spent      int64 // bytes admitted since the last survey began
 	surveyedAt time.Time
-	running    chan struct{} // closed when the survey in progress ends; nil without one
+	surveyDone chan struct{} // closed when the survey in progress ends; nil without one
 }
 
 // quorumHasSpace reports whether keyspace g may grow on the voters ids: a majority has space, or no
@@ -117,9 +117,9 @@ func quorumHasSpace(
 	return !anyFull || tally.SureOfQuorum()
 }
 
-// admit reports whether keyspace g may grow by size bytes on its voters, which are given in nodes.
-// It waits for a new survey only if the last one does not allow the bytes.
-func (disk *diskSpace) admit(ctx context.Context, g flotilla.GroupID, nodes []flotilla.NodeID, size int64) bool {
+// admit reports whether keyspace g may grow by size bytes on its voters. It waits for a new survey
+// only if the last one does not allow the bytes.
+func (disk *diskSpace) admit(ctx context.Context, g flotilla.GroupID, voterIDs []flotilla.NodeID, size int64) bool {
 	disk.mu.Lock()
 	defer disk.mu.Unlock()
 	// share is how many bytes of commands this node may admit out of a voter's headroom. All nodes
@@ -134,12 +134,12 @@ func (disk *diskSpace) admit(ctx context.Context, g flotilla.GroupID, nodes []fl
 		//
 		// The first command after a survey (spent is 0) may exceed the share by up to MaxCommand,
 		// so that large and small commands are refused from the same point on.
-		short := !quorumHasSpace(disk.reports, g, nodes, func(headroom int64) bool {
+		short := !quorumHasSpace(disk.reports, g, voterIDs, func(headroom int64) bool {
 			return headroom > 0 && size <= share(headroom)+MaxCommand
 		})
 		withinShare := func(headroom int64) bool { return disk.spent+size <= share(headroom) }
 		surveyFoundSpace := disk.reports != nil && !short
-		fits := surveyFoundSpace && (disk.spent == 0 || quorumHasSpace(disk.reports, g, nodes, withinShare))
+		fits := surveyFoundSpace && (disk.spent == 0 || quorumHasSpace(disk.reports, g, voterIDs, withinShare))
 		shareUsedUp := !fits && !short && disk.spent > 0
 		// Start a survey if the last one is old, or if the share is used up. A shortage alone
 		// starts none, so that a refused client cannot cause a survey with each retry.
@@ -153,15 +153,15 @@ func (disk *diskSpace) admit(ctx context.Context, g flotilla.GroupID, nodes []fl
 
 		// Wait for the survey in progress and try again, unless there is none or a fresh survey has
 		// confirmed the shortage.
-		running := disk.running
-		if running == nil || short && waited {
+		surveyDone := disk.surveyDone
+		if surveyDone == nil || short && waited {
 			// Refuse, unless no survey has ever finished.
 			return disk.reports == nil
 		}
 
 		disk.mu.Unlock()
 		select {
-		case <-running:
+		case <-surveyDone:
 		case <-ctx.Done():
 		}
 
@@ -184,8 +184,8 @@ func (disk *diskSpace) nodes() (ids []flotilla.NodeID) {
 
 // beginSurvey starts a survey unless one is in progress. The caller holds disk.mu.
 func (disk *diskSpace) beginSurvey() {
-	if disk.running == nil && disk.node.ctx.Err() == nil {
-		disk.running = make(chan struct{})
+	if disk.surveyDone == nil && disk.node.ctx.Err() == nil {
+		disk.surveyDone = make(chan struct{})
 		before, spent := disk.reports, disk.spent
 		// The goroutine ends within twice surveyTimeout.
 		go disk.node.guard.Try(guard.NoGroup, panicLabelDiskSpace, func() { disk.survey(before, spent) })
@@ -203,12 +203,12 @@ func (disk *diskSpace) survey(before map[flotilla.NodeID]diskReport, spent int64
 	defer func() {
 		disk.mu.Lock()
 		defer disk.mu.Unlock()
-		close(disk.running)
+		close(disk.surveyDone)
 		disk.reports = reports
 		disk.nodeCount = int64(len(nodes))
 		disk.spent -= spent
 		disk.surveyedAt = time.Now()
-		disk.running = nil
+		disk.surveyDone = nil
 	}()
 
 	// Collect the responses in another goroutine. If this node's own disk hangs, its call outlasts
@@ -221,7 +221,7 @@ func (disk *diskSpace) survey(before map[flotilla.NodeID]diskReport, spent int64
 			replies <- answer
 		}
 	}()
-	late, stop := context.WithTimeout(context.Background(), 2*surveyTimeout)
+	hardDeadline, stop := context.WithTimeout(context.Background(), 2*surveyTimeout)
 	defer stop()
 
 	for range nodes {
@@ -235,7 +235,7 @@ func (disk *diskSpace) survey(before map[flotilla.NodeID]diskReport, spent int64
 				// A node that lacked space and has not answered in time still counts as full.
 				reports[answer.Node] = report
 			}
-		case <-late.Done():
+		case <-hardDeadline.Done():
 		}
 	}
 }
@@ -248,7 +248,7 @@ func (disk *diskSpace) serve(context.Context, flotilla.NodeID, peerrpc.None) (di
 
 // measure returns this node's headroom, which is that of its fullest volume, and the sizes of its
 // keyspaces. It also updates disk.low.
-func (disk *diskSpace) measure() (smallest int64, sizes map[flotilla.GroupID]int64, err error) {
+func (disk *diskSpace) measure() (headroom int64, sizes map[flotilla.GroupID]int64, err error) {
 	defer disk.node.guard.Recover(guard.NoGroup, panicLabelDiskSpace, &err)
 	volumes, err := disk.volumes()
 	if err != nil {
@@ -273,7 +273,7 @@ func (disk *diskSpace) measure() (smallest int64, sizes map[flotilla.GroupID]int
 		}
 	}
 
-	smallest = math.MaxInt64
+	headroom = math.MaxInt64
 	for _, v := range volumes {
 		left := v.headroomLeft(keyspaces, flotilla.DiskUsage{})
 		// With an empty DiskUsage, headroomLeft keeps back space as if no keyspace's file had been
@@ -282,15 +282,15 @@ func (disk *diskSpace) measure() (smallest int64, sizes map[flotilla.GroupID]int
 		if left < v.free/2 {
 			left = v.headroomLeft(keyspaces, disk.node.host.DiskUsage())
 		}
-		smallest = min(smallest, left)
+		headroom = min(headroom, left)
 	}
 
 	// Having had to refuse a peer's snapshot for lack of space also counts as being low on space.
 	refusedRecently := disk.incomingSnapshots.refusedRecently()
-	disk.low.Store(refusedRecently || smallest <= lowHeadroom+largest)
+	disk.low.Store(refusedRecently || headroom <= lowHeadroom+largest)
 	// While space is lacking, the store rewrites its files sooner, to free their garbage.
-	disk.node.store.Squeeze(refusedRecently || diskReport{smallest, sizes}.lacksSpace())
-	return smallest, sizes, nil
+	disk.node.store.Squeeze(refusedRecently || diskReport{headroom, sizes}.lacksSpace())
+	return headroom, sizes, nil
 }
 
 // volumes returns the volumes of this node, and records whether its log is nearly full.
@@ -350,9 +350,9 @@ func (n *Node) FullNodes() (ids []flotilla.NodeID) {
 // volume is a file system that holds folders of a data directory. Each folder may be mounted or
 // linked from elsewhere.
 type volume struct {
-	identity         any // its device
-	free             int64
-	files, snapshots bool // whether it holds the keyspaces' files, and their snapshots
+	device                     any // its device
+	free                       int64
+	holdsFiles, holdsSnapshots bool // whether it holds the keyspaces' files, and their snapshots
 }
 
 // volumesOf returns the volumes of a data directory, that of the log first.
@@ -368,18 +368,18 @@ func volumesOf(dir string, freeSpace func(string) (int64, error)) (volumes []vol
 			return nil, err
 		}
 
-		i := slices.IndexFunc(volumes, func(v volume) bool { return v.identity == stat.Dev })
+		i := slices.IndexFunc(volumes, func(v volume) bool { return v.device == stat.Dev })
 		if i < 0 {
 			free, err := freeSpace(path)
 			if err != nil {
 				return nil, err
 			}
 			i = len(volumes)
-			volumes = append(volumes, volume{identity: stat.Dev, free: free})
+			volumes = append(volumes, volume{device: stat.Dev, free: free})
 		}
 		v := &volumes[i]
-		v.files = v.files || folder == flotilla.KeyspaceDir
-		v.snapshots = v.snapshots || folder == snapshotFolder
+		v.holdsFiles = v.holdsFiles || folder == flotilla.KeyspaceDir
+		v.holdsSnapshots = v.holdsSnapshots || folder == snapshotFolder
 	}
 	return volumes, nil
 }
@@ -401,10 +401,10 @@ func (v volume) headroomLeft(keyspaces []mvcc.Footprint, used flotilla.DiskUsage
 	// used.Unfinished is the size of the file copies and snapshots that are being written. They
 	// have taken a part of the maintenance space already. The figure is a sum over the folders of
 	// the keyspaces and of the snapshots, so it applies only to a volume that has both.
-	if v.files && v.snapshots {
+	if v.holdsFiles && v.holdsSnapshots {
 		keep -= min(used.Unfinished, largest)
 	}
-	if v.files {
+	if v.holdsFiles {
 		// Keep space for the changes that are still in memory and have yet to reach the files.
 		keep += max(files-used.Keyspaces, 0)
 	}
@@ -421,10 +421,10 @@ func (v volume) headroomLeft(keyspaces []mvcc.Footprint, used flotilla.DiskUsage
 // file, and Delete what a delete of all keys writes.
 func (v volume) needForMaintenance(f mvcc.Footprint) int64 {
 	need := v.needForReplica(f)
-	if v.files {
+	if v.holdsFiles {
 		need = max(need, logReserve+f.Delete+f.File)
 	}
-	if v.snapshots {
+	if v.holdsSnapshots {
 		need = max(need, min(logReserve+f.Size, snapshotReserve)+f.Size)
 	}
 	return need
@@ -434,13 +434,13 @@ func (v volume) needForMaintenance(f mvcc.Footprint) int64 {
 // restored. During the restore the key index is on disk twice, so Index is added to File, which
 // includes it once.
 func (v volume) needForReplica(f mvcc.Footprint) (need int64) {
-	if v.files {
+	if v.holdsFiles {
 		need += f.File + f.Index
 	}
-	if v.snapshots {
+	if v.holdsSnapshots {
 		need += f.Size
 	}
-	if v.files || v.snapshots {
+	if v.holdsFiles || v.holdsSnapshots {
 		need += min(minReserve+f.Size, snapshotReserve)
 	}
 	return need

@@ -21,7 +21,7 @@ func valueFootprints(n int, size int64) []mvcc.Footprint {
 func TestSpaceIsKeptForTheFileAndNotForTheQuota(t *testing.T) {
 	const gib = 1 << 30
 	keys := mvcc.Footprint{Size: gib, File: 4 * gib, Index: 3 * gib, Delete: 4 * gib}
-	reserved := -(volume{files: true}).headroomLeft(
+	reserved := -(volume{holdsFiles: true}).headroomLeft(
 		append(valueFootprints(1, 2*gib), keys),
 		flotilla.DiskUsage{Keyspaces: 6 * gib},
 	)
@@ -35,7 +35,7 @@ func TestIncomingSnapshotsShareTheFreeSpace(t *testing.T) {
 	admit := func(g flotilla.GroupID) error {
 		return a.admit(
 			"",
-			[]volume{{free: 3 << 30, files: true, snapshots: true}},
+			[]volume{{free: 3 << 30, holdsFiles: true, holdsSnapshots: true}},
 			g,
 			diskReservation{Footprint: valueFootprints(1, 1<<30)[0]},
 		)
@@ -90,7 +90,8 @@ func TestSpaceIsKeptForOneCopyOfTheLargestKeyspace(t *testing.T) {
 		"the copy is under way":  {3*gib/2 + 150<<20, flotilla.DiskUsage{Keyspaces: 20 * gib, Snapshots: 20 * gib, Unfinished: gib / 2}, true},
 		"a file is not complete": {2*gib + 150<<20, flotilla.DiskUsage{Keyspaces: 19 * gib, Snapshots: 20 * gib}, false},
 	} {
-		left := (volume{free: c.free, files: true, snapshots: true}).headroomLeft(valueFootprints(20, gib), c.used)
+		left := (volume{free: c.free, holdsFiles: true, holdsSnapshots: true}).
+			headroomLeft(valueFootprints(20, gib), c.used)
 		if left > 0 != c.headroom {
 			t.Errorf("%s: %d bytes of headroom", name, left)
 		}
@@ -101,7 +102,11 @@ func TestSpaceIsKeptForOneCopyOfTheLargestKeyspace(t *testing.T) {
 // arrived.
 func TestAVoterThatRefusesGrowthCanStillReceiveASnapshot(t *testing.T) {
 	for _, size := range []int64{0, 1 << 20, 50 << 20, 100 << 20, 8 << 30} {
-		for _, v := range []volume{{files: true, snapshots: true}, {files: true}, {snapshots: true}} {
+		for _, v := range []volume{
+			{holdsFiles: true, holdsSnapshots: true},
+			{holdsFiles: true},
+			{holdsSnapshots: true},
+		} {
 			reserved := -v.headroomLeft(valueFootprints(1, size), flotilla.DiskUsage{Keyspaces: size})
 			if need := v.needForReplica(valueFootprints(1, size)[0]); reserved < need+logMargin {
 				t.Errorf("%+v keeps %d MiB free, but a replica of %d MiB needs %d MiB",
@@ -132,13 +137,13 @@ func TestSpaceIsCheckedForEachVolume(t *testing.T) {
 	}
 	dir := t.TempDir()
 	all, err := volumesOf(dir, fileutil.FreeSpace)
-	if err != nil || len(all) != 1 || !all[0].files || !all[0].snapshots {
+	if err != nil || len(all) != 1 || !all[0].holdsFiles || !all[0].holdsSnapshots {
 		t.Errorf("a plain directory has the volumes %+v: %v", all, err)
 	}
 	// another file system, which is only measured
 	must(t, os.Symlink("/dev", filepath.Join(dir, flotilla.KeyspaceDir)))
-	if all, err := volumesOf(dir, fileutil.FreeSpace); err != nil || len(all) != 2 || all[0].files ||
-		!all[0].snapshots || !all[1].files {
+	if all, err := volumesOf(dir, fileutil.FreeSpace); err != nil || len(all) != 2 || all[0].holdsFiles ||
+		!all[0].holdsSnapshots || !all[1].holdsFiles {
 		t.Errorf("with the keyspaces elsewhere, the volumes are %+v: %v", all, err)
 	}
 }

@@ -46,9 +46,9 @@ func newEvent(code, format string, args ...any) event {
 	}}
 }
 
-// worded returns the events in list with their final texts. If an event's replaced keyspace is
-// still kept, its text gets a clause that says under which name.
-func worded(list []event) []protocol.KeyspaceEvent {
+// withFinalTexts returns the events in list with their final texts. If an event's replaced keyspace
+// is still kept, its text gets a clause that says under which name.
+func withFinalTexts(list []event) []protocol.KeyspaceEvent {
 	if list == nil {
 		return nil
 	}
@@ -101,7 +101,7 @@ func (e *events) add(name string, added event) {
 func (e *events) of(name string) []protocol.KeyspaceEvent {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return worded(e.byName[name])
+	return withFinalTexts(e.byName[name])
 }
 
 // Events returns the latest events that this node has seen, by keyspace. If there are thousands of
@@ -112,7 +112,7 @@ func (n *Node) Events() map[string][]protocol.KeyspaceEvent {
 	all := map[string][]protocol.KeyspaceEvent{}
 	for name, list := range n.events.byName {
 		// Each name gets an equal part of eventsListed, which it fills with its newest events.
-		all[name] = worded(list[max(len(list)-eventsListed/len(n.events.byName), 0):])
+		all[name] = withFinalTexts(list[max(len(list)-eventsListed/len(n.events.byName), 0):])
 	}
 	return all
 }
@@ -133,9 +133,9 @@ func (e *events) recordNameFreed(name string, now *catalog.View) {
 }
 
 // forgetUnseen drops the events of names that came and went between two views of the catalog, for
-// which recordNameFreed was never called. It does so only when there are many such names. The first
-// event of a new keyspace may be recorded before the view that has the keyspace, and would look
-// like one of them.
+// which recordNameFreed was never called. It does so only when there are many such names. It waits
+// for that because a new keyspace's first event may be recorded before a view has the keyspace,
+// whose name would then be dropped by mistake.
 func (e *events) forgetUnseen(now *catalog.View) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -330,8 +330,8 @@ func idList(ids []flotilla.NodeID) string {
 	return strings.ReplaceAll(strings.Trim(fmt.Sprint(ids), "[]"), " ", ", ")
 }
 
-func ifElse(first bool, a, b string) string {
-	if first {
+func ifElse(condition bool, a, b string) string {
+	if condition {
 		return a
 	}
 	return b

@@ -21,9 +21,9 @@ const (
 	// A batch is the result of one read of history. Its size limit starts at minBatch bytes. While
 	// a revision does not fit, the limit is multiplied by batchGrowth, up to historyBytes.
 	//
-	// The memory budget keeps an extra share for small reservations, and a batch of the second
-	// size, 64 KiB, still counts as small. So watches of ordinary values continue even while large
-	// reads wait for memory.
+	// The memory budget keeps an extra share for small reservations, and a batch that has grown
+	// once, to 64 KiB, still counts as small. So watches of ordinary values continue even while
+	// large reads wait for memory.
 	minBatch    = 4 << 10
 	batchGrowth = 16
 	// batchCopies is how many copies of a batch are in memory at once: the bytes that were read or
@@ -70,9 +70,9 @@ type feeds struct {
 type Feed struct {
 	*historySource
 	memory *budget.Account
-	// replicas is the handle of the group that sharedPosition queries. It is monotonic: once a
-	// replica has answered, later queries avoid the replicas that are behind that one.
-	replicas *flotilla.Group
+	// monotonicGroup is the handle of the group that sharedPosition queries. Once a replica has
+	// answered, later queries avoid the replicas that are behind that one.
+	monotonicGroup *flotilla.Group
 
 	// The goroutine that runs follow lives for as long as the feed has users.
 
@@ -127,7 +127,7 @@ func (n *Node) Feed(ctx context.Context, g flotilla.GroupID) (*Feed, error) {
 		f.memory = n.Tenant(g).Memory
 		f.shared.byKey = map[batchKey]*sharedBatch{}
 		f.sharedPosition.reading = semaphore.NewWeighted(1)
-		f.replicas = n.Host().Group(g).Monotonic()
+		f.monotonicGroup = n.Host().Group(g).Monotonic()
 		f.running.Go(func() {
 			stop(n.guard.Do(g, panicLabelFeed, func() error { return f.follow(ctx, now.Revision) }))
 		})

@@ -41,8 +41,7 @@ func (n *Node) Figures() []protocol.KeyspaceStatus {
 func (n *Node) addFigures(status *protocol.KeyspaceStatus) {
 	defer n.guard.Recover(status.Group, "the status", nil)
 	status.Watches = int64(n.Watches(status.Group))
-	// This meter counts the resources that the tenant uses. It is unrelated to the type
-	// meter below.
+	// The meter counts the resources that the tenant uses.
 	if meter := n.tenants.meter(status.Group); meter != nil {
 		status.Usage = meter.Usage()
 	}
@@ -65,7 +64,7 @@ func (n *Node) addFigures(status *protocol.KeyspaceStatus) {
 	status.Keys = summary.Keys
 	status.Revision = summary.Revision
 	status.Leases = summary.Leases
-	status.WritesPerSecond = n.meters.rate(status.Group)
+	status.WritesPerSecond = n.writeRates.rate(status.Group)
 	status.Backup = n.backupOf(status.Group)
 	// A keyspace raises etcd's alarm NOSPACE when it reaches its quota, but a tenant can also raise
 	// it by hand. So set status.Alarm only if the keyspace is really so near its quota that the
@@ -103,33 +102,34 @@ func (n *Node) backupOf(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	return nil
 }
 
-// meters measures the rate of writes at each local replica. Each write raises the keyspace's
+// writeRates measures the rate of writes at each local replica. Each write raises the keyspace's
 // revision by one, so the rate is the number of revisions in the last rateSeconds whole seconds,
 // divided by rateSeconds. No timer is needed, because each use first clears the counts that have
 // grown too old.
-type meters struct {
+type writeRates struct {
 	createdAt time.Time
 	mu        sync.Mutex
-	byGroup   map[flotilla.GroupID]*meter
+	byGroup   map[flotilla.GroupID]*revisionCounter
 }
 
-// meter counts the new revisions of one replica in each of the last seconds. The field revision is
-// the last revision that was counted. The field second is the newest of those seconds, counted from
-// meters.createdAt. counts is a ring with a slot for each of the last rateSeconds whole seconds,
-// and one for the second in progress.
-type meter struct {
+// revisionCounter counts the new revisions of one replica in each of the last seconds.
+type revisionCounter struct {
+	// revision is the last revision that was counted. second is the newest second in counts, as the
+	// seconds since writeRates.createdAt.
 	revision, second int64
-	counts           [rateSeconds + 1]uint32
+	// counts is a ring with a slot for each of the last rateSeconds whole seconds, and one for the
+	// second in progress.
+	counts [rateSeconds + 1]uint32
 }
 
-func newMeters() *meters {
-	return &meters{createdAt: time.Now(), byGroup: map[flotilla.GroupID]*meter{}}
+func newWriteRates() *writeRates {
+	return &writeRates{createdAt: time.Now(), byGroup: map[flotilla.GroupID]*revisionCounter{}}
 }
 
-// observe makes store report its machines' revisions to ms. A replica's meter begins anew when its
-// machine is created or its state is replaced, so that the revisions that a snapshot or an import
-// brings do not count as writes.
-func (ms *meters) observe(store *mvcc.Store) {
+// observe makes store report its machines' revisions to ms. A replica's counter begins anew when
+// its machine is created or its state is replaced, so that the revisions that a snapshot or an
+// import brings do not count as writes.
+func (ms *writeRates) observe(store *mvcc.Store) {
 	store.Observe(mvcc.Observer{Advanced: ms.advance, Ended: ms.end, Replaced: func(g flotilla.GroupID) {
 		if machine := store.Lookup(g); machine != nil {
 			ms.begin(g, machine.Summary().Revision)
@@ -137,20 +137,20 @@ func (ms *meters) observe(store *mvcc.Store) {
 	}})
 }
 
-func (ms *meters) begin(g flotilla.GroupID, revision int64) {
+func (ms *writeRates) begin(g flotilla.GroupID, revision int64) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
-	ms.byGroup[g] = &meter{revision: revision}
+	ms.byGroup[g] = &revisionCounter{revision: revision}
 }
 
-func (ms *meters) end(g flotilla.GroupID) {
+func (ms *writeRates) end(g flotilla.GroupID) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
 	delete(ms.byGroup, g)
 }
 
 // advance counts the revisions of g up to revision as written in the current second.
-func (ms *meters) advance(g flotilla.GroupID, revision int64) {
+func (ms *writeRates) advance(g flotilla.GroupID, revision int64) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
 	if m := ms.byGroup[g]; m != nil && revision > m.revision {
@@ -161,7 +161,7 @@ func (ms *meters) advance(g flotilla.GroupID, revision int64) {
 }
 
 // rate returns the revisions per second of g, without the second in progress.
-func (ms *meters) rate(g flotilla.GroupID) float64 {
+func (ms *writeRates) rate(g flotilla.GroupID) float64 {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
 	m := ms.byGroup[g]
@@ -177,10 +177,10 @@ func (ms *meters) rate(g flotilla.GroupID) float64 {
 }
 
 // rotate advances the ring to the present, and returns the slot of the second in progress. It
-// zeroes the slots of the seconds that have begun since the last call. age is the time since
-// meters.createdAt.
-func (m *meter) rotate(age time.Duration) *uint32 {
-	now := int64(age / time.Second)
+// zeroes the slots of the seconds that have begun since the last call. elapsed is the time since
+// writeRates.createdAt.
+func (m *revisionCounter) rotate(elapsed time.Duration) *uint32 {
+	now := int64(elapsed / time.Second)
 	size := int64(len(m.counts))
 	for s := max(m.second, now-size) + 1; s <= now; s++ {
 		m.counts[s%size] = 0

@@ -72,14 +72,14 @@ func (n *Node) staleMachine(g flotilla.GroupID) *mvcc.Machine {
 //
 // Otherwise the result has as many whole revisions as fit in q.maxBytes. If not even the first
 // revision fits, the result is called large (history.large), and has one of two forms:
-//   - It has a slice of that revision. Its field rest is then the number of the revision's changes
-//     that have been covered so far. The next request passes that number as q.skip.
-//   - It is empty, because the first event alone is too big. Its field need is then the size of
-//     that event.
+//   - It has a slice of that revision. Its field nextSkip is then the number of the revision's
+//     changes that have been covered so far. The next request passes that number as q.skip.
+//   - It is empty, because the first event alone is too big. Its field neededBytes is then the size
+//     of that event.
 //
 // Each event comes with the previous value of its key, unless q.noPrev is set. q.ranges may list
 // the keys that are watched. The result may then leave out the events of other keys, and its field
-// leapt says whether it does.
+// onlyRanges says whether it does.
 func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyRequest) (history, error) {
 	summary := m.Summary()
 	result := history{
@@ -122,9 +122,9 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 			Ranges:   ranges,
 		})
 	})
-	result.rest = changes.Rest
-	result.need = changes.Need
-	result.leapt = changes.Leapt
+	result.nextSkip = changes.Rest
+	result.neededBytes = changes.Need
+	result.onlyRanges = changes.Leapt
 	// A nonzero changes.Compacted says that q.from has been compacted away.
 	if err != nil || changes.Compacted != 0 {
 		result.Compacted = changes.Compacted

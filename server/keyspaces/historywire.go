@@ -13,7 +13,7 @@ import (
 //
 // A response normally has whole revisions. A revision that does not fit in maxBytes is called
 // large, and is read in several responses, called slices. For example, a response has the
-// revision's first 100 changes and sets history.rest to 100. The next request then has the same
+// revision's first 100 changes and sets history.nextSkip to 100. The next request then has the same
 // from, and a skip of 100.
 type historyRequest struct {
 	group flotilla.GroupID
@@ -129,20 +129,17 @@ type history struct {
 	// nodes, and version 0.2 does not send it.
 	revision int64
 	term     flotilla.Term
-	// These fields describe a response that does not have all events:
-	//   - skip is copied from the request.
-	//   - rest is not 0 if the response ends within revision From. It is the skip for the next
-	//     request.
-	//   - need is not 0 if the first event alone exceeds maxBytes. It is the size of that event
-	//     in bytes.
-	//   - leapt says that the response has only the events of the request's ranges.
-	skip, rest int64
-	need       int
-	leapt      bool
+	// skip is copied from the request. nextSkip is the skip for the next request if the response
+	// ends within revision From, and otherwise 0.
+	skip, nextSkip int64
+	// neededBytes is the size of the first event if that alone exceeds maxBytes, and otherwise 0.
+	neededBytes int
+	// onlyRanges says that the response has only the events of the request's ranges (a leap).
+	onlyRanges bool
 }
 
 // large reports whether revision From does not fit in one slice.
-func (h history) large() bool { return h.rest > 0 || h.need > 0 }
+func (h history) large() bool { return h.nextSkip > 0 || h.neededBytes > 0 }
 
 // Empty reports whether the replica has not reached revision From.
 func (h history) Empty() bool { return !h.large() && h.Batch.Empty() }
@@ -167,10 +164,10 @@ const (
 	historyDelete
 	historyPrev
 	historySkip
-	historyRest
-	historyNeed
+	historyNextSkip
+	historyNeededBytes
 	historyTerm
-	historyLeapt
+	historyOnlyRanges
 )
 
 func (h history) encode() []byte {
@@ -178,10 +175,10 @@ func (h history) encode() []byte {
 	b = mvccwire.AppendInt(b, historyCompacted, h.Compacted)
 	b = mvccwire.AppendInt(b, historyRevision, h.revision)
 	b = mvccwire.AppendInt(b, historySkip, h.skip)
-	b = mvccwire.AppendInt(b, historyRest, h.rest)
-	b = mvccwire.AppendInt(b, historyNeed, int64(h.need))
+	b = mvccwire.AppendInt(b, historyNextSkip, h.nextSkip)
+	b = mvccwire.AppendInt(b, historyNeededBytes, int64(h.neededBytes))
 	b = mvccwire.AppendInt(b, historyTerm, int64(h.term))
-	b = mvccwire.AppendBool(b, historyLeapt, h.leapt)
+	b = mvccwire.AppendBool(b, historyOnlyRanges, h.onlyRanges)
 	for _, e := range h.Events {
 		field := historyPut
 		if e.Deleted {
@@ -198,7 +195,7 @@ func (h history) encode() []byte {
 // decodeHistory decodes a response. from is the first revision that the request has asked for. It
 // refuses events that are out of order or outside the batch. The events point into b.
 func decodeHistory(from int64, b []byte) (history, error) {
-	var ints [historyLeapt + 1]int64
+	var ints [historyOnlyRanges + 1]int64
 	if err := mvccwire.Decode(b, ints[:], nil); err != nil {
 		return history{}, err
 	}
@@ -212,14 +209,14 @@ func decodeHistory(from int64, b []byte) (history, error) {
 		revision: ints[historyRevision],
 	}
 	h.skip = ints[historySkip]
-	h.rest = ints[historyRest]
-	h.need = int(ints[historyNeed])
+	h.nextSkip = ints[historyNextSkip]
+	h.neededBytes = int(ints[historyNeededBytes])
 	h.term = flotilla.Term(ints[historyTerm])
-	h.leapt = ints[historyLeapt] != 0
+	h.onlyRanges = ints[historyOnlyRanges] != 0
 	// last is the highest revision that an event may have. A response that ends within its first
 	// revision has only events of that revision.
 	last := h.Through
-	if h.rest > 0 {
+	if h.nextSkip > 0 {
 		last = from
 	}
 

@@ -72,14 +72,15 @@ func (n *Node) readOrAbandon(
 		slice, failed = read()
 	}()
 	// abandon charges the read's memory to the keyspace until the read returns. feedMemory covers
-	// the goroutine. If hung is 1, the read also counts as hung for that time.
-	abandon := func(hung int) {
+	// the goroutine. hungIncrement is 1 if the read also counts as hung for that time, and
+	// otherwise 0.
+	abandon := func(hungIncrement int) {
 		reservation := n.Tenant(g).Memory.Reservation()
 		reservation.Count(int64(bytes) + feedMemory)
-		n.hung.add(m, hung)
+		n.hung.add(m, hungIncrement)
 		context.AfterFunc(returned, func() {
 			reservation.Close()
-			n.hung.add(m, -hung)
+			n.hung.add(m, -hungIncrement)
 		})
 	}
 	for checks := time.Tick(hungCheckInterval); ; {

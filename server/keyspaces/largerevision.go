@@ -12,15 +12,6 @@ import (
 	"flotilla/mvcc/watch"
 )
 
-// memoryWait is how long a response may wait for the memory budget to grant its memory. After that,
-// its watch is canceled.
-const memoryWait = time.Minute
-
-// SendEvents is a function that sends encoded events to the only watch in selection. If more is
-// true, the message is a fragment, and further events of the same revision follow. The function
-// must close reservation, which accounts for the events' memory.
-type SendEvents = func(selection *watch.Selection, events []byte, more bool, reservation *budget.Reservation) error
-
 // A Feed reads a keyspace's new events in batches of whole revisions, and gives them to a hub
 // (package watch). The hub passes them on to the live watches, which are those that are up to date.
 // A watch that has fallen behind is served by its own stream instead. The hub and its streams may
@@ -36,6 +27,15 @@ type SendEvents = func(selection *watch.Selection, events []byte, more bool, res
 //     revision.
 //  2. Each stream with such watches then reads the revision for itself (deliverLarge). A
 //     watch.Selection of these watches picks the events, which the stream queues or sends.
+
+// memoryWait is how long a response may wait for the memory budget to grant its memory. After that,
+// its watch is canceled.
+const memoryWait = time.Minute
+
+// SendEvents is a function that sends encoded events to the only watch in selection. If more is
+// true, the message is a fragment, and further events of the same revision follow. The function
+// must close reservation, which accounts for the events' memory.
+type SendEvents = func(selection *watch.Selection, events []byte, more bool, reservation *budget.Reservation) error
 
 var errTooMany = errors.New("the events of one revision do not fit in the watch's queue")
 
@@ -248,9 +248,9 @@ func (f *Feed) sendWhole(ctx context.Context, selection *watch.Selection, send S
 
 	body := make([]byte, 0, size)
 	building := f.walk(selection)
-	// Tell the walk to reserve no memory. The reservation above covers its slices too, provided
-	// that they are no larger than in the first walk.
-	building.reserved = true
+	// The reservation above covers this walk's slices too, provided that they are no larger than in
+	// the first walk.
+	building.callerReserved = true
 	building.sliceBytes = measuring.sliceBytes
 	err = building.each(ctx, func(events []watch.Event, _ bool, _ *budget.Reservation) error {
 		body = appendEncoded(body, events)

@@ -27,7 +27,7 @@ func (f *Feed) leap(ctx context.Context, s *watch.Stream, plan *watch.Leap) erro
 			if !batch.large() {
 				s.Leap(plan, batch.Batch)
 			}
-			if batch.large() || !batch.leapt {
+			if batch.large() || !batch.onlyRanges {
 				s.Walk(plan)
 			}
 		})

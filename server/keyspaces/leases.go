@@ -43,7 +43,7 @@ const (
 // it applies. The field queue holds the resulting deadlines, measured on this node's clock. When a
 // machine is made or restored, its leases are read from its file (loadAll). If the queue has no
 // memory for all leases of a keyspace, the due ones among the rest are found by reading the file
-// (search).
+// (fillFromFile).
 //
 // updateLeader tells the queue in which term this node leads a keyspace, or passes the term 0 if
 // the node must not expire that keyspace's leases. For each keyspace with a term, expireDue takes
@@ -58,8 +58,8 @@ type leases struct {
 	diskSpace diskSpace // decides whether the disks have space for a grant, or any other write
 
 	// renewals sends keep-alives to the leaders of their keyspaces (renewal.go).
-	renewals  renewals
-	postponed rate.Sometimes // limits the warnings about expiries that must wait
+	renewals         renewals
+	postponedWarning rate.Sometimes // limits the warnings about expiries that must wait
 
 	mu    sync.Mutex
 	queue *expiry.Queue
@@ -92,7 +92,7 @@ func newLeases(n *Node, memory int64) *leases {
 	l.renewals.waiting = map[flotilla.GroupID][]renewal{}
 	l.following = map[flotilla.GroupID]bool{}
 	l.switched = map[flotilla.GroupID]bool{}
-	l.postponed.Interval = time.Minute
+	l.postponedWarning.Interval = time.Minute
 	n.store.Observe(mvcc.Observer{
 		Leased:     l.leased,
 		LeaseEnded: l.ended,
@@ -188,7 +188,7 @@ func (l *leases) loadAll() {
 				return
 			}
 			err := l.node.guard.Do(g, "reading the leases", func() error {
-				page, err := l.page(g, cursor.from, leasePage)
+				page, err := l.readPage(g, cursor.from, leasePage)
 				if err == nil {
 					l.addPage(g, cursor, page)
 				}
@@ -239,9 +239,9 @@ func (l *leases) addPage(g flotilla.GroupID, cursor *leaseCursor, page []mvcc.Le
 	}
 }
 
-// page reads up to limit leases from the file of g, beginning at the id from. It uses the disk, so
-// the caller must not hold l.mu.
-func (l *leases) page(g flotilla.GroupID, from int64, limit int) ([]mvcc.Lease, error) {
+// readPage reads up to limit leases from the file of g, beginning at the id from. It uses the disk,
+// so the caller must not hold l.mu.
+func (l *leases) readPage(g flotilla.GroupID, from int64, limit int) ([]mvcc.Lease, error) {
 	m := l.node.store.Lookup(g)
 	if m == nil || m.Summary().Leases == 0 {
 		return nil, nil
@@ -249,18 +249,18 @@ func (l *leases) page(g flotilla.GroupID, from int64, limit int) ([]mvcc.Lease, 
 	return m.LeasesFrom(from, limit)
 }
 
-// search fills batch with due leases that it reads from the keyspace's file. That is needed only
-// for leases that did not fit in the queue's memory. batch.Wants reports whether the batch needs
-// more leases from the file, and from which id on. For an ordinary batch it reports false, and
-// search does nothing.
-func (l *leases) search(batch *expiry.Batch) error {
+// fillFromFile fills batch with due leases that it reads from the keyspace's file. That is needed
+// only for leases that did not fit in the queue's memory. batch.Wants reports whether the batch
+// needs more leases from the file, and from which id on. For an ordinary batch it reports false,
+// and fillFromFile does nothing.
+func (l *leases) fillFromFile(batch *expiry.Batch) error {
 	searchPage := func(page []mvcc.Lease) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		l.changeLocked(batch.Group, func() { l.queue.Search(batch, page, l.now()) })
 	}
 	for from, wants := batch.Wants(); wants; from, wants = batch.Wants() {
-		page, err := l.page(batch.Group, from, leasePage)
+		page, err := l.readPage(batch.Group, from, leasePage)
 		if err != nil {
 			return err
 		}
@@ -409,9 +409,9 @@ func (l *leases) nextBatchLocked() (batch expiry.Batch, found bool) {
 // that term, or 0 if any must be tried again.
 func (l *leases) expire(batch *expiry.Batch) flotilla.Term {
 	appliedIn := batch.Term
-	if err := l.search(batch); err != nil {
+	if err := l.fillFromFile(batch); err != nil {
 		appliedIn = 0
-		l.postponed.Do(func() {
+		l.postponedWarning.Do(func() {
 			l.node.log.Warn("cannot search a keyspace for leases that are due", "group", batch.Group, "error", err)
 		})
 	}
@@ -428,7 +428,7 @@ func (l *leases) expire(batch *expiry.Batch) flotilla.Term {
 	for i, refusal := range l.diskSpace.admitDeletes(ctx, batch.Group, commands) {
 		if refusal != nil {
 			appliedIn = 0
-			l.postponed.Do(func() {
+			l.postponedWarning.Do(func() {
 				l.node.log.Warn("a lease cannot expire until there is disk space",
 					"group", batch.Group, "error", refusal)
 			})
@@ -438,16 +438,16 @@ func (l *leases) expire(batch *expiry.Batch) flotilla.Term {
 	}
 
 	for _, p := range proposals {
-		if result, err := p.Result(); err != nil || result.Term != batch.Term || !expired(result.Value) {
+		if result, err := p.Result(); err != nil || result.Term != batch.Term || !isFinalResult(result.Value) {
 			appliedIn = 0
 		}
 	}
 	return appliedIn
 }
 
-// expired reports whether the result of an expiry is final: the lease has ended, or was renewed or
-// revoked before. Any other refusal, as under the alarm CORRUPT, leaves the lease due.
-func expired(result []byte) bool {
+// isFinalResult reports whether the result of an expiry is final: the lease has ended, or was
+// renewed or revoked before. Any other refusal, as under the alarm CORRUPT, leaves the lease due.
+func isFinalResult(result []byte) bool {
 	_, err := mvccwire.ReadAnswer(result)
 	return err == nil || err == mvccwire.ErrLeaseNotFound
 }

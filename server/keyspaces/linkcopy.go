@@ -162,9 +162,9 @@ func (n *Node) replaceCopy(
 		return flotilla.Imported{}, err
 	}
 
-	// kept returns the part of a link that the successor inherits. Unlifted lists the aborted
-	// switches whose alarms may still have to be disarmed at the source.
-	kept := func(link linkwire.Link) linkwire.Link {
+	// inheritedPart returns the part of a link that the successor inherits. Unlifted lists the
+	// aborted switches whose alarms may still have to be disarmed at the source.
+	inheritedPart := func(link linkwire.Link) linkwire.Link {
 		next := linkwire.Link{
 			Source:    link.Source,
 			State:     linkwire.Following,
@@ -181,8 +181,8 @@ func (n *Node) replaceCopy(
 		return next
 	}
 	// seal runs just before the name moves. It calls check, and then commits the seal in g. It
-	// fails if the result of kept has changed since old was read, because the successor's link is
-	// then outdated.
+	// fails if the result of inheritedPart has changed since old was read, because the successor's
+	// link is then outdated.
 	seal := func(ctx context.Context, successor flotilla.GroupID) error {
 		if check != nil {
 			s, err := dryrun.Summary(ctx, n.host.Group(successor))
@@ -200,14 +200,14 @@ func (n *Node) replaceCopy(
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), sealTimeout)
 		defer cancel()
 		// The argument 0 lets the change take effect in any Raft term.
-		now, _, err := n.ChangeLink(ctx, g, 0, linkwire.Change{Step: linkwire.Seal, Successor: uint64(successor)})
-		if err == nil && !bytes.Equal(kept(now).Append(nil), kept(old).Append(nil)) {
+		sealed, _, err := n.ChangeLink(ctx, g, 0, linkwire.Change{Step: linkwire.Seal, Successor: uint64(successor)})
+		if err == nil && !bytes.Equal(inheritedPart(sealed).Append(nil), inheritedPart(old).Append(nil)) {
 			return mvccwire.ErrLinkChanged
 		}
 		return err
 	}
 	name, share := n.nameOf(g), n.Tenant(g).Share
-	next := kept(old)
+	next := inheritedPart(old)
 	produce := n.withLimitNotes(n.etcdSnapshotProducer(share, snapshot, summary.Quota))
 	edit(&next)
 	if snapshot == nil {

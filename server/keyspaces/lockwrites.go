@@ -20,8 +20,8 @@ const (
 	// length of its key.
 	maxWriteLogBytes = 256 << 10
 	writeBytes       = 64
-	// maxRejected bounds the length of writeLog.rejected. The first unmeteredRejected entries are
-	// free. Each further one is charged rejectedBytes in the keyspace's memory budget.
+	// maxRejected bounds the length of writeLog.cancelledEarly. The first unmeteredRejected entries
+	// are free. Each further one is charged rejectedBytes in the keyspace's memory budget.
 	maxRejected       = 4096
 	unmeteredRejected = 128
 	rejectedBytes     = 16
@@ -38,9 +38,9 @@ var errLockRequestCancelled = errors.New("the request for this claim was given u
 // same key. It may even hold the lock by then. The key does not show which request wrote it.
 //
 // Therefore the commands carry a tag with the request's id (mvccwire.ClaimMark). Each replica
-// records in a write log which request wrote at which revision, and which requests were cancelled
-// since. A lock key counts as "abandoned" only if a write log shows that all of its writes were
-// cancelled.
+// records in a list of its own, the write log, which request wrote at which revision, and which
+// requests were cancelled since. A lock key counts as "abandoned" only if a write log shows that
+// all of its writes were cancelled.
 //
 // The write logs are in memory and no part of the replicated state, so they do not affect the
 // result of any command. A write log may lack writes, for example after a restart. That is safe:
@@ -58,11 +58,11 @@ type writeLog struct {
 	// covers the rest.
 	bytes, capacity int64
 	reservation     *budget.Reservation
-	// rejected has the ids of the requests whose cancellation was applied before their write,
+	// cancelledEarly has the ids of the requests whose cancellation was applied before their write,
 	// oldest first. If such a write still reaches the leader, Vet keeps it out of the Raft log.
-	// rejectedReservation covers the memory of the list.
-	rejected            []uint64
-	rejectedReservation *budget.Reservation
+	// cancelledEarlyMemory covers the memory of the list.
+	cancelledEarly       []uint64
+	cancelledEarlyMemory *budget.Reservation
 }
 
 // lockWrite records that a request has written key at a revision.
@@ -87,9 +87,9 @@ func (t *lockWriteTracker) recordBatch(m machine, batch []flotilla.Command, resu
 		known, found := t.writeLogs.Load(m.group)
 		if !found {
 			known = &writeLog{
-				capacity:            unmeteredBytes,
-				reservation:         m.tenant.Memory.ReservationFor(budget.Waiting),
-				rejectedReservation: m.tenant.Memory.ReservationFor(budget.Waiting),
+				capacity:             unmeteredBytes,
+				reservation:          m.tenant.Memory.ReservationFor(budget.Waiting),
+				cancelledEarlyMemory: m.tenant.Memory.ReservationFor(budget.Waiting),
 			}
 			t.writeLogs.Store(m.group, known)
 		}
@@ -115,7 +115,7 @@ func (t *lockWriteTracker) recordBatch(m machine, batch []flotilla.Command, resu
 func (t *lockWriteTracker) forget(g flotilla.GroupID) {
 	if l, found := t.writeLogs.LoadAndDelete(g); found {
 		l.(*writeLog).reservation.Close()
-		l.(*writeLog).rejectedReservation.Close()
+		l.(*writeLog).cancelledEarlyMemory.Close()
 	}
 }
 
@@ -148,22 +148,22 @@ func (t *lockWriteTracker) isRejected(g flotilla.GroupID, request uint64) bool {
 	l := known.(*writeLog)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return slices.Contains(l.rejected, request)
+	return slices.Contains(l.cancelledEarly, request)
 }
 
-// reject adds request to l.rejected, so that Vet refuses its write. If the list is full, or there
-// is no memory to make it longer, the oldest rejected request is forgotten.
+// reject adds request to l.cancelledEarly, so that Vet refuses its write. If the list is full, or
+// there is no memory to make it longer, the oldest rejected request is forgotten.
 func (l *writeLog) reject(request uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if slices.Contains(l.rejected, request) {
+	if slices.Contains(l.cancelledEarly, request) {
 		return
 	}
-	n := len(l.rejected)
-	if n == maxRejected || n >= unmeteredRejected && l.rejectedReservation.TryTake(rejectedBytes) != nil {
-		l.rejected = slices.Delete(l.rejected, 0, 1)
+	n := len(l.cancelledEarly)
+	if n == maxRejected || n >= unmeteredRejected && l.cancelledEarlyMemory.TryTake(rejectedBytes) != nil {
+		l.cancelledEarly = slices.Delete(l.cancelledEarly, 0, 1)
 	}
-	l.rejected = append(l.rejected, request)
+	l.cancelledEarly = append(l.cancelledEarly, request)
 }
 
 // cancel flags the write of request as cancelled, and reports whether the write log has it.

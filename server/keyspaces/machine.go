@@ -90,7 +90,7 @@ func (m machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	// revision before the batch. The node derives the keyspace's rate of writes from its revision,
 	// so restart that measurement. Otherwise the step would show as a burst of writes.
 	if after.Compacted > before.Revision && slices.ContainsFunc(batch, mayBump) {
-		m.node.meters.begin(m.group, after.Revision)
+		m.node.writeRates.begin(m.group, after.Revision)
 	}
 
 	// Tell those who track the commands: the link to a source, the calls that wait for locks, and

@@ -142,7 +142,7 @@ func (c memoryCollector) Describe(ch chan<- *prometheus.Desc) {
 	// Describe the metrics of a made-up report. It needs one holder of memory, because
 	// keyspace_memory_bytes would otherwise be missing.
 	example := memoryReport{used: map[flotilla.GroupID]int64{0: 1}}
-	c.each(example, func(m prometheus.Metric) { ch <- m.Desc() })
+	c.sendMetrics(example, func(m prometheus.Metric) { ch <- m.Desc() })
 }
 
 // Collect implements prometheus.Collector.
@@ -151,11 +151,11 @@ func (c memoryCollector) Collect(ch chan<- prometheus.Metric) {
 	if len(r.used) == 0 {
 		r.used[0] = 0 // so that an idle node has the metric too
 	}
-	c.each(r, func(m prometheus.Metric) { ch <- m })
+	c.sendMetrics(r, func(m prometheus.Metric) { ch <- m })
 }
 
-// each calls send with every metric, taking the values from r and from the node.
-func (c memoryCollector) each(r memoryReport, send func(prometheus.Metric)) {
+// sendMetrics calls send with every metric, taking the values from r and from the node.
+func (c memoryCollector) sendMetrics(r memoryReport, send func(prometheus.Metric)) {
 	gauge := func(name, help string, value int64, keyspace ...string) {
 		labels := []string{}
 		if len(keyspace) > 0 {

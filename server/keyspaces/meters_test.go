@@ -9,7 +9,7 @@ import (
 
 func TestMetersAverageTenSeconds(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		ms := newMeters()
+		ms := newWriteRates()
 		after := func(d time.Duration, want float64) {
 			t.Helper()
 			time.Sleep(d)

@@ -45,29 +45,29 @@ const MaxCommand = flotilla.MaxKeyspaceCommand
 //  4. Close follows the host's Close.
 type Node struct {
 	// These fields are set by Open, and never change. guard catches panics, and tempFiles has the
-	// files of imports and exports. meters measures each replica's rate of writes, and tenants has
-	// each keyspace's share of memory and CPU.
+	// files of imports and exports. writeRates measures each replica's rate of writes, and tenants
+	// has each keyspace's share of memory and CPU.
 
-	store     *mvcc.Store
-	log       *slog.Logger
-	guard     *guard.Guard
-	tempFiles *tempFiles
-	leases    *leases
-	meters    *meters
-	tenants   *tenants
-	compactor *compactor
+	store      *mvcc.Store
+	log        *slog.Logger
+	guard      *guard.Guard
+	tempFiles  *tempFiles
+	leases     *leases
+	writeRates *writeRates
+	tenants    *tenants
+	compactor  *compactor
 	// freeSpace returns the free bytes on a directory's disk. It is mvcc.Options.FreeSpace, if that
 	// is set.
 	freeSpace func(dir string) (int64, error)
 
 	// The host is set later, by Start, but replicas are made and may end while flotilla.Open runs.
-	// Code that can run that early must check hasHost or wait for started before it uses host.
+	// Code that can run that early must check hasHost or wait for signalStart before it uses host.
 
 	host    *flotilla.Host
 	hasHost atomic.Bool
-	// started is called by Start. It triggers the work that has had to wait for the host, such as
-	// reporting damage that was found earlier.
-	started context.CancelFunc
+	// signalStart is called by Start. It triggers the work that has had to wait for the host, such
+	// as reporting damage that was found earlier.
+	signalStart context.CancelFunc
 
 	// These fields control the background work. None of it runs before firstReplica is closed, and
 	// none after Close or Abandon has returned.
@@ -95,8 +95,8 @@ type Node struct {
 	events        events
 	prefixCounts  *prefixCounts
 	backupFigures atomic.Pointer[func(flotilla.GroupID) *protocol.KeyspaceBackup]
-	// retired caches the last result of the method Retired, by group. That method reports whether a
-	// keyspace that a restore has replaced is known to refuse writes.
+	// retired has, by group, the result of the last call of Retired that watchReplaced has made.
+	// That method reports whether a keyspace that a restore has replaced is known to refuse writes.
 	retired sync.Map
 
 	// Proposals consult these fields. lockWrites records which request has written the key of a
@@ -146,7 +146,7 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	// unstarted is a context that is canceled when Start is called. context.AfterFunc on it thus
 	// delays a report of damage until there is a host, and runs later reports immediately.
 	var unstarted context.Context
-	unstarted, n.started = context.WithCancel(context.Background())
+	unstarted, n.signalStart = context.WithCancel(context.Background())
 	if o.Damaged == nil {
 		o.Damaged = func(g flotilla.GroupID, cause error) {
 			context.AfterFunc(unstarted, func() { n.host.ReportDamage(g, cause) })
@@ -164,8 +164,8 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	cfg.KeyspaceMemory = func(id flotilla.GroupID) *budget.Account { return n.Tenant(id).Memory }
 	n.tenants.observe(n.store)
 	n.store.Observe(mvcc.Observer{Ended: n.lockWrites.forget})
-	n.meters = newMeters()
-	n.meters.observe(n.store)
+	n.writeRates = newWriteRates()
+	n.writeRates.observe(n.store)
 	n.tempFiles, cfg.EtcdFiles = newTempFiles(filepath.Dir(dir)), n
 	n.compactor = newCompactor(n, filepath.Dir(dir))
 	n.register(cfg)
@@ -210,7 +210,7 @@ func (n *Node) register(cfg *flotilla.Config) {
 func (n *Node) Start(host *flotilla.Host) {
 	n.host = host
 	n.hasHost.Store(true)
-	n.started()
+	n.signalStart()
 	n.tempFiles.removeScratch() // a crash may have left temporary files
 	n.leases.start()
 	n.compactor.start()
@@ -252,10 +252,10 @@ var _ hooks.Keyspaces = (*Node)(nil)
 func (n *Node) Identify(cluster wire.ClusterID) {
 	n.store.Identify(cluster)
 	n.compactor.file.cluster = cluster
-	// The periodic work needs the host, so add it to n.started, the function that Start calls.
-	started := n.started
-	n.started = sync.OnceFunc(func() {
-		started()
+	// The periodic work needs the host, so add it to n.signalStart, the function that Start calls.
+	earlier := n.signalStart
+	n.signalStart = sync.OnceFunc(func() {
+		earlier()
 		n.runPeriodically(leftoversInterval, n.dropLeftovers)
 	})
 }

@@ -32,9 +32,9 @@ type sharedPosition struct {
 	begun   atomic.Uint64       // the number of reads that have begun
 
 	// Guarded by reading.
-	lastRead uint64 // the number of the read that returned position
-	position watch.Position
-	noQuorum time.Time // when a read last timed out
+	lastRead   uint64 // the number of the read that returned position
+	position   watch.Position
+	timedOutAt time.Time // when a read last timed out
 }
 
 // get returns the result of a call of read that began after get was called. ok is false if that
@@ -52,7 +52,7 @@ func (p *sharedPosition) get(
 	if p.lastRead > tooOld {
 		return p.position, true
 	}
-	if time.Since(p.noQuorum) < positionBackoff {
+	if time.Since(p.timedOutAt) < positionBackoff {
 		return watch.Position{}, false
 	}
 
@@ -65,7 +65,7 @@ func (p *sharedPosition) get(
 	} else if limited.Err() != nil && ctx.Err() == nil {
 		// positionTimeout has expired, not the caller's context. Assume that the group has
 		// no quorum.
-		p.noQuorum = time.Now()
+		p.timedOutAt = time.Now()
 	}
 	return now, err == nil
 }
@@ -76,7 +76,7 @@ func (p *sharedPosition) get(
 // replica has not applied yet. If that read fails, as it does without a quorum, Position returns
 // LocalPosition.
 func (f *Feed) Position(ctx context.Context) watch.Position {
-	host, group := f.node.Host(), f.replicas
+	host, group := f.node.Host(), f.monotonicGroup
 	if replica, _ := host.Replica(f.group); group.Condition().Serves() && replica.Leader == host.NodeID() {
 		return f.LocalPosition()
 	}
@@ -90,9 +90,11 @@ func (f *Feed) Position(ctx context.Context) watch.Position {
 }
 
 // Term returns the highest Raft term of the replicas that have supplied the feed with events or
-// positions. f.replicas knows the terms of the local replica and of those that answered Position.
-// f.term is the highest term in other nodes' answers to reads of the history.
-func (f *Feed) Term() flotilla.Term { return max(f.replicas.Term(), flotilla.Term(f.term.Load())) }
+// positions. f.monotonicGroup knows the terms of the local replica and of those that answered
+// Position. f.term is the highest term in other nodes' answers to reads of the history.
+func (f *Feed) Term() flotilla.Term {
+	return max(f.monotonicGroup.Term(), flotilla.Term(f.term.Load()))
+}
 
 // LocalPosition returns the position of this node's replica, or the zero value if the node has no
 // replica in service.

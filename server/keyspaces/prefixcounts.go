@@ -20,15 +20,15 @@ const (
 	// countTimeout at most.
 	countWaitTimeout = 1500 * time.Millisecond
 	countTimeout     = 2 * time.Minute
-	// maxCounting bounds the counts that run at once. So it also bounds the goroutines that a hung
-	// disk can block.
-	maxCounting = 2
-	// maxCounts bounds the keyspaces whose last count is kept, at up to 4 KiB each.
-	maxCounts = 256
-	// While a keyspace changes little, a count is reused for countReuse times as long as it took.
-	// For example, a count that took 50 ms is reused for 5 s. So repeated questions about a
+	// maxRunningCounts bounds the counts that run at once. So it also bounds the goroutines that a
+	// hung disk can block.
+	maxRunningCounts = 2
+	// maxCachedCounts bounds the keyspaces whose last count is kept, at up to 4 KiB each.
+	maxCachedCounts = 256
+	// While a keyspace changes little, a count is reused for countReuseFactor times as long as it
+	// took. For example, a count that took 50 ms is reused for 5 s. So repeated questions about a
 	// keyspace that is being written take at most 1 % of a core.
-	countReuse = 100
+	countReuseFactor = 100
 )
 
 var errTooManyCounts = errors.New("too many keyspaces are being counted, so try again")
@@ -37,18 +37,18 @@ var errTooManyCounts = errors.New("too many keyspaces are being counted, so try 
 // called a count, and its result is a listing. A count may scan all keys, so callers share it:
 //
 //   - The latest count of each keyspace is kept, and is reused while the keyspace has changed
-//     little (describes).
+//     little (reusableFor).
 //   - Otherwise the caller starts a new count in the background, and later callers join it.
 //   - If that count takes long, callers get the listing of the count before.
 type prefixCounts struct {
 	running *semaphore.Weighted
 	mu      sync.Mutex
-	// of has the latest count of each keyspace, whether running or finished. mu guards it.
-	of map[flotilla.GroupID]*prefixCount
+	// latest has the latest count of each keyspace, whether running or finished. mu guards it.
+	latest map[flotilla.GroupID]*prefixCount
 }
 
 func newPrefixCounts() *prefixCounts {
-	return &prefixCounts{running: semaphore.NewWeighted(maxCounting), of: map[flotilla.GroupID]*prefixCount{}}
+	return &prefixCounts{running: semaphore.NewWeighted(maxRunningCounts), latest: map[flotilla.GroupID]*prefixCount{}}
 }
 
 // prefixCount is one run of mvcc.Machine.LargestPrefixes.
@@ -58,9 +58,9 @@ type prefixCount struct {
 	previous diagnose.PrefixListing
 	done     chan struct{}
 
-	// These belong to the goroutine of the count until done is closed, and then never change. state
-	// is the keyspace's summary from just before the count.
-	state      mvccwire.Summary
+	// These belong to the goroutine of the count until done is closed, and then never change.
+	// summary describes the keyspace just before the count.
+	summary    mvccwire.Summary
 	listing    diagnose.PrefixListing
 	err        error
 	reuseUntil time.Time
@@ -75,19 +75,19 @@ func (c *prefixCount) ended() bool {
 	}
 }
 
-// describes reports whether a finished count may be reused for a keyspace whose summary is now s. A
-// failed count is never reused. Nor is a count reused once the keyspace has been compacted, or its
-// size has changed by more than a tenth. So an operator who frees space immediately sees
-// the effect.
-func (c *prefixCount) describes(s mvccwire.Summary, now time.Time) bool {
-	if c.err != nil || s.Compacted != c.state.Compacted {
+// reusableFor reports whether a finished count may be reused for a keyspace whose summary is now s.
+// A failed count is never reused. Nor is a count reused once the keyspace has been compacted, or
+// its size has changed by more than a tenth. So an operator who frees space immediately sees the
+// effect.
+func (c *prefixCount) reusableFor(s mvccwire.Summary, now time.Time) bool {
+	if c.err != nil || s.Compacted != c.summary.Compacted {
 		return false
 	}
 	near := func(a, b int64) bool { return max(a-b, b-a) <= s.Size/10 }
 	// A listing of the present revision stays valid, unless it is provisional, which means an
 	// estimate that a later count can improve. Any other listing is reused only until reuseUntil.
 	unchanged := !c.listing.Provisional && s.Revision == c.listing.Revision
-	similar := near(s.Size, c.state.Size) && near(s.SizeInUse, c.state.SizeInUse)
+	similar := near(s.Size, c.summary.Size) && near(s.SizeInUse, c.summary.SizeInUse)
 	return unchanged || now.Before(c.reuseUntil) && similar
 }
 
@@ -96,26 +96,26 @@ func (c *prefixCount) describes(s mvccwire.Summary, now time.Time) bool {
 func (cs *prefixCounts) find(g flotilla.GroupID, s mvccwire.Summary) (_ *prefixCount, isNew bool, _ error) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	last := cs.of[g]
-	if last != nil && (!last.ended() || last.describes(s, time.Now())) {
+	last := cs.latest[g]
+	if last != nil && (!last.ended() || last.reusableFor(s, time.Now())) {
 		return last, false, nil
 	}
 	c := &prefixCount{done: make(chan struct{})}
 	if last != nil {
 		c.previous = last.listing
-	} else if len(cs.of) >= maxCounts && !cs.evict() {
+	} else if len(cs.latest) >= maxCachedCounts && !cs.evict() {
 		return nil, false, errTooManyCounts
 	}
-	cs.of[g] = c
+	cs.latest[g] = c
 	return c, true, nil
 }
 
 // evict removes one arbitrary count that has ended, and reports whether there was one. The caller
 // holds cs.mu.
 func (cs *prefixCounts) evict() bool {
-	for g, c := range cs.of {
+	for g, c := range cs.latest {
 		if c.ended() {
-			delete(cs.of, g)
+			delete(cs.latest, g)
 			return true
 		}
 	}
@@ -176,12 +176,12 @@ func (n *Node) countPrefixes(c *prefixCount, t *Tenant, m *mvcc.Machine) error {
 	for {
 		// A count that is refused memory fails with ErrNoMemory. The loop then waits for that
 		// memory (await), and counts again.
-		began, state := time.Now(), m.Summary()
+		began, summary := time.Now(), m.Summary()
 		listing, err := m.LargestPrefixes(meter)
 		if err == nil {
-			c.state = state
+			c.summary = summary
 			c.listing = listing
-			c.reuseUntil = time.Now().Add(countReuse * time.Since(began))
+			c.reuseUntil = time.Now().Add(countReuseFactor * time.Since(began))
 			return nil
 		} else if !errors.Is(err, mvcc.ErrNoMemory) {
 			return err

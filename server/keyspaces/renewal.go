@@ -79,7 +79,7 @@ func (l *leases) renewInMemory(ctx context.Context, g *flotilla.Group, command [
 
 	// Copy the command, because the caller may return before it is sent.
 	r := renewal{command: slices.Clone(command), answer: make(chan []byte, 1), since: time.Now()}
-	delay, sending := l.renewals.add(g.ID(), r)
+	delay, hasSender := l.renewals.add(g.ID(), r)
 	// guard.Do turns a panic into an error.
 	sendGuarded := func() {
 		err := l.node.guard.Do(g.ID(), "renewing leases", func() error {
@@ -92,9 +92,9 @@ func (l *leases) renewInMemory(ctx context.Context, g *flotilla.Group, command [
 	}
 	// Start a sender unless the keyspace has one. A delay lets the calls of many keyspaces go out
 	// together (renewalBatcher).
-	if !sending && delay == 0 {
+	if !hasSender && delay == 0 {
 		go sendGuarded()
-	} else if !sending {
+	} else if !hasSender {
 		time.AfterFunc(delay, sendGuarded)
 	}
 
@@ -118,13 +118,13 @@ func leaseOf(command []byte) int64 {
 
 // add queues a keep-alive. It returns how long to wait before sending it, and whether g already has
 // a sender.
-func (r *renewals) add(g flotilla.GroupID, one renewal) (delay time.Duration, sending bool) {
+func (r *renewals) add(g flotilla.GroupID, one renewal) (delay time.Duration, hasSender bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delay = r.batcher.delay(g, one.since)
-	others, sending := r.waiting[g]
+	others, hasSender := r.waiting[g]
 	r.waiting[g] = append(others, one)
-	return delay, sending
+	return delay, hasSender
 }
 
 // take removes and returns the next batch of keep-alives of g. If there are none, the caller stops

@@ -133,13 +133,13 @@ const revisionBlock = 4096
 // Subtracting one offset from all of them would not do. Each earlier restore has made the revision
 // jump, so the long revisions may be spread over more than 14 digits' worth of numbers. Instead,
 // the blocks that are in use are placed one after the other, which closes those gaps. For example,
-// if only the blocks B and B+1000000 are in use, block B begins at the revision first, and the
-// other at first+4096.
+// if only the blocks B and B+1000000 are in use, block B begins at the revision base, and the other
+// at base+4096.
 type renumbering struct {
 	// blocks has, in ascending order, the numbers of the blocks that contain a long revision of the
-	// state. first is the short revision at which the lowest of them is placed.
+	// state. base is the short revision at which the lowest of them is placed.
 	blocks []int64
-	first  int64
+	base   int64
 }
 
 // planRenumbering reads a state, and returns a renumbering whose results lie above highestShort and
@@ -165,8 +165,8 @@ func planRenumbering(r io.Reader, highestShort int64) (renumbering, error) {
 		add(kv.CreateRevision)
 		return err
 	})
-	m := renumbering{blocks: slices.Sorted(maps.Keys(blocks)), first: revisions.Fresh(highestShort, time.Now())}
-	if err == nil && revisions.Long(m.of(saved.Head().Revision)) {
+	m := renumbering{blocks: slices.Sorted(maps.Keys(blocks)), base: revisions.Fresh(highestShort, time.Now())}
+	if err == nil && revisions.Long(m.shorten(saved.Head().Revision)) {
 		err = &wire.Error{
 			Code:   wire.CodeConflict,
 			Detail: "the keyspace has used up the revisions of 14 digits, so it cannot be renumbered",
@@ -175,13 +175,13 @@ func planRenumbering(r io.Reader, highestShort int64) (renumbering, error) {
 	return m, err
 }
 
-// of returns the revision that replaces revision. A short revision stays as it is.
-func (m renumbering) of(revision int64) int64 {
+// shorten returns the revision that replaces revision. A short revision stays as it is.
+func (m renumbering) shorten(revision int64) int64 {
 	if !revisions.Long(revision) {
 		return revision
 	}
 	i, _ := slices.BinarySearch(m.blocks, revision/revisionBlock)
-	return m.first + int64(i)*revisionBlock + revision%revisionBlock
+	return m.base + int64(i)*revisionBlock + revision%revisionBlock
 }
 
 // copy copies a state from r to w with the new revisions, and marks it as compacted at its latest
@@ -193,14 +193,14 @@ func (m renumbering) copy(w io.Writer, r io.Reader) error {
 	}
 
 	head := saved.Head()
-	head.Revision = m.of(head.Revision)
+	head.Revision = m.shorten(head.Revision)
 	head.Compacted = head.Revision
 	out := state.NewWriter(w, head)
 	record := func(c state.Record) error {
-		c.Revision = m.of(c.Revision)
+		c.Revision = m.shorten(c.Revision)
 		if !c.Deleted {
 			kv, _ := mvccwire.ReadKeyValue(c.KV) // state.Reader has checked the encoding
-			kv.CreateRevision = m.of(kv.CreateRevision)
+			kv.CreateRevision = m.shorten(kv.CreateRevision)
 			kv.ModRevision = c.Revision
 			c.KV = kv.Append(nil)
 		}

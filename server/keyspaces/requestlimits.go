@@ -15,12 +15,12 @@ import (
 	"flotilla/mvcc/state"
 )
 
+// Each node limits the requests at its etcd port, and an operator can set those limits for each
+// node. Data that comes from elsewhere, such as an imported etcd, may have been written under
+// higher limits. Its clients would then be refused here. This file finds the lowest limits of
+// all nodes, and compares them with the largest writes in such data, to warn the operator.
+
 const (
-	// Each node limits the requests at its etcd port, and an operator can set those limits for each
-	// node. Data that comes from elsewhere, such as an imported etcd, may have been written under
-	// higher limits. Its clients would then be refused here. This file finds the lowest limits of
-	// all nodes, and compares them with the largest writes in such data, to warn the operator.
-	//
 	// MaxRequestBytes is the size of the largest client request that fits into a keyspace's log. It
 	// is 1 KiB less than the largest command, because the node adds a little to each request.
 	MaxRequestBytes = MaxCommand - 1<<10

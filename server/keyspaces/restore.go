@@ -132,11 +132,11 @@ func rewritten(
 	rewrite func(context.Context, io.Writer, io.Reader) (etcdfile.Summary, error),
 ) producer {
 	return func(ctx context.Context, w io.Writer) (summary etcdfile.Summary, _ error) {
-		first, err := piped(ctx, produce, func(r io.Reader) (err error) {
+		produced, err := piped(ctx, produce, func(r io.Reader) (err error) {
 			summary, err = rewrite(ctx, w, r)
 			return err
 		})
-		summary.Notes = append(first.Notes, summary.Notes...)
+		summary.Notes = append(produced.Notes, summary.Notes...)
 		return summary, err
 	}
 }

@@ -22,7 +22,7 @@ import (
 // nodes' flags differ, such a keyspace's retention changes with its leader. So the compactor, which
 // runs the compactions on each node, compares the flags. A difference becomes a finding, which is a
 // problem that the cluster's status shows.
-//
+
 // compareFlagsInterval is how often a node whose flags set a retention compares it with the other
 // nodes' flags. A node without such a flag need not compare: if any two nodes differ, at least one
 // of them has a retention.
@@ -30,7 +30,7 @@ const compareFlagsInterval = 15 * time.Second
 
 // serveFlags answers another node's question for the retention in this node's flags.
 func (c *compactor) serveFlags(context.Context, flotilla.NodeID, struct{}) (retention.Policy, error) {
-	return *c.flags.Load(), nil
+	return *c.flagPolicy.Load(), nil
 }
 
 // flagsApply reports whether any keyspace takes its retention from the nodes' flags, because

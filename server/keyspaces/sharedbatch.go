@@ -22,7 +22,7 @@ const (
 	sharedMemoryDivisor = 4
 	// batchOverhead is the memory of a batch without events.
 	batchOverhead = 512
-	// maxSearched is how many of the newest batches the method like searches.
+	// maxSearched is how many of the newest batches similarBatches searches.
 	maxSearched = 512
 )
 
@@ -60,7 +60,7 @@ type batchKey struct {
 // sharedBatch is one read of history, in progress or finished.
 type sharedBatch struct {
 	key  batchKey
-	read chan struct{} // closed once history and err are set
+	done chan struct{} // closed once history and err are set
 	history
 	err error
 	// leapFailed says that the replica has given up searching its index for the ranges of key (a
@@ -82,7 +82,7 @@ func (f *Feed) readShared(ctx context.Context, q historyRequest, reservation *bu
 	cache.mu.Lock()
 	b, found := cache.byKey[key]
 	if !found {
-		b = &sharedBatch{key: key, read: make(chan struct{})}
+		b = &sharedBatch{key: key, done: make(chan struct{})}
 		cache.byKey[key] = b
 	}
 
@@ -92,7 +92,7 @@ func (f *Feed) readShared(ctx context.Context, q historyRequest, reservation *bu
 	}
 
 	select {
-	case <-b.read:
+	case <-b.done:
 		return b.history, b.err
 	case <-ctx.Done():
 		return history{}, ctx.Err()
@@ -102,9 +102,9 @@ func (f *Feed) readShared(ctx context.Context, q historyRequest, reservation *bu
 // fill reads the events of b, tries to keep b in the cache, and then wakes the streams that wait
 // for b.
 func (f *Feed) fill(ctx context.Context, b *sharedBatch, reservation *budget.Reservation) {
-	var kept *budget.Reservation
-	defer close(b.read)
-	defer func() { f.keepBatch(b, kept) }()
+	var cacheMemory *budget.Reservation
+	defer close(b.done)
+	defer func() { f.keepBatch(b, cacheMemory) }()
 	defer f.node.guard.Recover(f.group, "reading the history", &b.err)
 
 	// The semaphore catchUps bounds how many reads of the keyspace's history run at a time.
@@ -129,11 +129,11 @@ func (f *Feed) fill(ctx context.Context, b *sharedBatch, reservation *budget.Res
 		}
 		b.history, b.err = f.read(ctx, q)
 		// The leap has failed if the request had ranges, and the response is not limited to them
-		// (leapt). A response that begins below the compact revision does not count, because the
-		// compaction explains it.
-		b.leapFailed = q.ranges != "" && !b.leapt && b.From >= b.Compacted
+		// (onlyRanges). A response that begins below the compact revision does not count, because
+		// the compaction explains it.
+		b.leapFailed = q.ranges != "" && !b.onlyRanges && b.From >= b.Compacted
 	}
-	kept = f.reserveToKeep(b, reservation)
+	cacheMemory = f.reserveToKeep(b, reservation)
 }
 
 // tailFor answers a request with the end of a kept batch that has the same ranges and contains the
@@ -150,7 +150,7 @@ func (cache *sharedBatches) tailFor(key batchKey) history {
 	if key.skip > 0 {
 		return h
 	}
-	for b := range cache.like(key) {
+	for b := range cache.similarBatches(key) {
 		// Among the batches that contain key.from, take the one that reaches furthest.
 		if b.From <= key.from && b.Through >= max(key.from, h.Through) {
 			h = b.history
@@ -173,7 +173,7 @@ func (cache *sharedBatches) leapHasFailed(key batchKey) bool {
 	}
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
-	for b := range cache.like(key) {
+	for b := range cache.similarBatches(key) {
 		// b.revision is the keyspace's revision when b was read. The left side is how far this
 		// stream is behind, and b.revision-b.From is how far the failed one was.
 		if b.leapFailed && b.revision-key.from <= 2*(b.revision-b.From) {
@@ -183,9 +183,9 @@ func (cache *sharedBatches) leapHasFailed(key batchKey) bool {
 	return false
 }
 
-// like yields the recent kept batches whose requests equal key in everything but the first
-// revision. The caller holds the lock.
-func (cache *sharedBatches) like(key batchKey) iter.Seq[*sharedBatch] {
+// similarBatches yields the recent kept batches whose requests equal key in everything but the
+// first revision. The caller holds the lock.
+func (cache *sharedBatches) similarBatches(key batchKey) iter.Seq[*sharedBatch] {
 	return func(yield func(*sharedBatch) bool) {
 		for _, b := range cache.kept[max(len(cache.kept)-maxSearched, 0):] {
 			key.from = b.From

@@ -38,17 +38,17 @@ type sliceWalk struct {
 	// wants reports whether some watch wants the event for a change of key, and whether some watch
 	// wants its previous record too. If wants is nil, the walk yields the bare slices themselves.
 	wants func(key []byte, deleted bool) (event, prev bool)
-	// reserved is set if the caller has reserved memory for all steps. Otherwise each step reserves
-	// its own.
-	reserved bool
+	// callerReserved is set if the caller has reserved memory for all steps. Otherwise each step
+	// reserves its own.
+	callerReserved bool
 	// sliceBytes is the size of the largest slice that a step may read. It is raised when a single
 	// event is larger than that.
 	sliceBytes int
-	// at is the number of changes that the walk has passed. bare is the offset from which the next
-	// bare slice is read, also in changes. For example, if bare slices hold 100 changes and the
-	// walk has passed 130, then at is 130 and bare is 100.
-	at, bare int64
-	done     bool
+	// passed is the number of changes that the walk has passed. bareStart is the offset from which
+	// the next bare slice is read, also in changes. For example, if bare slices hold 100 changes
+	// and the walk has passed 130, then passed is 130 and bareStart is 100.
+	passed, bareStart int64
+	done              bool
 }
 
 // walk returns a walk for the watches in selection, which all wait for the same revision.
@@ -67,17 +67,17 @@ func (w *sliceWalk) stepBytes() int64 { return batchCopies * int64(w.sliceBytes)
 
 // each calls yield with the events that the watches want, slice by slice. more is false for the
 // last call. reservation holds the memory for the events and for one copy of them. It is nil if
-// w.reserved is set.
+// w.callerReserved is set.
 func (w *sliceWalk) each(
 	ctx context.Context,
 	yield func(events []watch.Event, more bool, reservation *budget.Reservation) error,
 ) (err error) {
 	// step reads one slice and yields its events. It can fail in two ways. If a read fails, it
-	// returns the error as failed, and Feed.retry calls it again after a backoff. For an error that
-	// ends the walk, it sets err, the result of each.
-	step := func() (again bool, failed error) {
+	// returns the error as readErr, and Feed.retry calls it again after a backoff. For an error
+	// that ends the walk, it sets err, the result of each.
+	step := func() (again bool, readErr error) {
 		var reservation *budget.Reservation
-		if !w.reserved {
+		if !w.callerReserved {
 			reservation = w.feed.memory.Reservation()
 			defer reservation.Close()
 			err = reservation.TakeOrOverdraw(ctx, w.stepBytes())
@@ -86,15 +86,15 @@ func (w *sliceWalk) each(
 			}
 		}
 
-		events, ok, failed := w.next(ctx, reservation)
-		if gone, is := failed.(compactedAt); is {
+		events, ok, readErr := w.next(ctx, reservation)
+		if gone, is := readErr.(compactedAt); is {
 			err = gone
 			return false, nil
 		}
 		if ok {
 			err = yield(w.wanted(events), !w.done, reservation)
 		}
-		return !ok, failed
+		return !ok, readErr
 	}
 	for !w.done && err == nil {
 		if ended := w.feed.retry(ctx, w.revision, step); ended != nil {
@@ -107,13 +107,13 @@ func (w *sliceWalk) each(
 // next advances the walk, and returns the events that it has passed. If ok is false, it has passed
 // no events and must be called again.
 //
-// The field rest of a slice is the offset at which the next slice begins, or 0 if it is the last
-// slice of the revision.
+// The field nextSkip of a slice is the offset at which the next slice begins, or 0 if it is the
+// last slice of the revision.
 func (w *sliceWalk) next(
 	ctx context.Context,
 	reservation *budget.Reservation,
 ) (events []watch.Event, ok bool, err error) {
-	bare, ok, err := w.read(ctx, w.bare, true, reservation)
+	bare, ok, err := w.read(ctx, w.bareStart, true, reservation)
 	// countable is true if the slice has an event for each of its changes, so that an offset can be
 	// found by counting events. That is certain only if the replica's compact revision (Compacted)
 	// is below the walk's revision (From). A compaction at this very revision may have removed the
@@ -122,37 +122,37 @@ func (w *sliceWalk) next(
 	switch {
 	case !ok:
 		return nil, false, err
-	case w.at > w.bare && !countable:
+	case w.passed > w.bareStart && !countable:
 		// The walk is in the middle of this slice, but cannot count how many of its events it has
 		// passed. Try again with a bare slice that begins exactly at the next change.
-		w.bare = w.at
+		w.bareStart = w.passed
 		return nil, false, nil
-	case bare.rest > 0 && bare.rest <= w.at:
+	case bare.nextSkip > 0 && bare.nextSkip <= w.passed:
 		// The walk has already passed all of this slice.
-		w.bare = bare.rest
+		w.bareStart = bare.nextSkip
 		return nil, false, nil
 	}
 
 	// Leave out the events of this slice that the walk has passed.
-	events = bare.Events[min(w.at-w.bare, int64(len(bare.Events))):]
+	events = bare.Events[min(w.passed-w.bareStart, int64(len(bare.Events))):]
 	switch n := slices.IndexFunc(events, w.needsPrev); {
 	case n < 0:
 		// No previous record is wanted, so the rest of the bare slice will do.
-		w.at = bare.rest
-		w.bare = bare.rest
-		w.done = bare.rest == 0
+		w.passed = bare.nextSkip
+		w.bareStart = bare.nextSkip
+		w.done = bare.nextSkip == 0
 		return events, true, nil
 	case n > 0 && countable:
 		// Stop before the first event whose previous record is wanted.
-		w.at += int64(n)
+		w.passed += int64(n)
 		return events[:n], true, nil
 	}
 
 	// Either the very next event needs its previous record, or a later event does and the walk
 	// cannot stop before it, because the slice is not countable. Read a full slice from here.
-	full, ok, err := w.read(ctx, w.at, false, reservation)
+	full, ok, err := w.read(ctx, w.passed, false, reservation)
 	if ok {
-		w.at, w.done = full.rest, full.rest == 0
+		w.passed, w.done = full.nextSkip, full.nextSkip == 0
 	}
 	return full.Events, ok, err
 }
@@ -168,10 +168,10 @@ func (w *sliceWalk) read(
 ) (h history, ok bool, err error) {
 	q := historyRequest{from: w.revision, skip: skip, noPrev: noPrev, maxBytes: historyBytes}
 	h, err = w.feed.readShared(ctx, q, reservation)
-	// If one event alone is larger than q.maxBytes, h.need is its size. Read again with that size,
-	// if the step has reserved enough memory.
-	if err == nil && h.need > 0 && h.need <= w.sliceBytes {
-		q.maxBytes = h.need
+	// If one event alone is larger than q.maxBytes, h.neededBytes is its size. Read again with that
+	// size, if the step has reserved enough memory.
+	if err == nil && h.neededBytes > 0 && h.neededBytes <= w.sliceBytes {
+		q.maxBytes = h.neededBytes
 		h, err = w.feed.readShared(ctx, q, reservation)
 	}
 
@@ -179,14 +179,14 @@ func (w *sliceWalk) read(
 	case err != nil || h.Empty():
 		// An empty response means that the replica has not reached the revision yet.
 		return h, false, err
-	case h.need > 0:
+	case h.neededBytes > 0:
 		// Begin the step again with enough memory for that event.
-		w.sliceBytes = max(w.sliceBytes, h.need)
+		w.sliceBytes = max(w.sliceBytes, h.neededBytes)
 		return h, false, nil
-	case h.rest == 0 && h.Through < q.from:
-		// Nothing more of the revision follows (rest is 0), yet the response is complete only up to
-		// an earlier revision (Through). The first case has ruled out that the replica is behind.
-		// So it has compacted the revision.
+	case h.nextSkip == 0 && h.Through < q.from:
+		// Nothing more of the revision follows (nextSkip is 0), yet the response is complete only
+		// up to an earlier revision (Through). The first case has ruled out that the replica is
+		// behind. So it has compacted the revision.
 		return h, false, compactedAt(h.Compacted)
 	}
 	h.Events = h.firstRevision()

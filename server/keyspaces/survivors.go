@@ -20,7 +20,7 @@ import (
 // exportHandle, and the node that serves the operator fetches it from there. Without a quorum, no
 // replica can catch up first. So the export must come from the surviving replica that has got
 // furthest, which survivorSearch finds.
-//
+
 // replicaProgress says how far one replica has applied its log, and what its quota is.
 type replicaProgress struct {
 	Index           flotilla.Index
@@ -76,7 +76,7 @@ func (n *Node) ExportRemains(ctx context.Context, id flotilla.GroupID, w io.Writ
 // survivorSearch is the search for the best export of a keyspace that has no quorum. exportFurthest
 // repeats three steps until one export succeeds:
 //
-//  1. survey asks each node how far its replica has applied, and where its log ends.
+//  1. collectProgress asks each node how far its replica has applied, and where its log ends.
 //  2. best picks the nodes with the newest log, as an election would. The log counts because an
 //     export includes the entries that the replica has not applied yet.
 //  3. exportAt asks those nodes, one after the other, for the export.
@@ -91,9 +91,9 @@ type survivorSearch struct {
 	group flotilla.GroupID
 	// progress has the last response of each replica. A node that stops answering stays in it.
 	progress map[flotilla.NodeID]replicaProgress
-	// ends has the term and index of the last entry in each replica's log, if its node has
+	// logEnds has the term and index of the last entry in each replica's log, if its node has
 	// reported them.
-	ends map[flotilla.NodeID]logEnd
+	logEnds map[flotilla.NodeID]logEnd
 	// failures has the last error of each node that was asked for the export.
 	failures map[flotilla.NodeID]error
 }
@@ -109,11 +109,11 @@ func exportFurthest(
 		via:      via,
 		group:    id,
 		progress: map[flotilla.NodeID]replicaProgress{},
-		ends:     map[flotilla.NodeID]logEnd{},
+		logEnds:  map[flotilla.NodeID]logEnd{},
 		failures: map[flotilla.NodeID]error{},
 	}
 	for since := time.Now(); ; {
-		search.survey(ctx, nodes)
+		search.collectProgress(ctx, nodes)
 		if ctx.Err() != nil {
 			return exportHandle{}, &wire.Error{
 				Code:  wire.CodeTimeout,
@@ -160,11 +160,11 @@ func exportFurthest(
 	}
 }
 
-// survey asks the nodes for their replicas' progress and for the ends of their logs, and records
-// the answers. A node that refuses only for the moment, because it is overloaded or in another
-// epoch, is asked again. If a node is silent, the first round alone takes queryTimeout. So that
-// there is time for retries even then, they go on for twice that long.
-func (search *survivorSearch) survey(ctx context.Context, nodes []flotilla.NodeID) {
+// collectProgress asks the nodes for their replicas' progress and for the ends of their logs, and
+// records the answers. A node that refuses only for the moment, because it is overloaded or in
+// another epoch, is asked again. If a node is silent, the first round alone takes queryTimeout. So
+// that there is time for retries even then, they go on for twice that long.
+func (search *survivorSearch) collectProgress(ctx context.Context, nodes []flotilla.NodeID) {
 	for since := time.Now(); ; {
 		var again []flotilla.NodeID
 		asking, cancel := context.WithTimeout(ctx, queryTimeout)
@@ -176,7 +176,7 @@ func (search *survivorSearch) survey(ctx context.Context, nodes []flotilla.NodeI
 			}
 			switch code := flotilla.CodeOf(err); {
 			case err == nil:
-				search.ends[answer.Node] = end
+				search.logEnds[answer.Node] = end
 			case code == wire.CodeUnknownGroup:
 				// The node says that it has no replica in service.
 				delete(search.progress, answer.Node)
@@ -217,13 +217,13 @@ func (search *survivorSearch) exportAt(ctx context.Context, node flotilla.NodeID
 func (search *survivorSearch) best() []flotilla.NodeID {
 	var newest logEnd
 	for node := range search.progress {
-		if search.ends[node].compare(newest) > 0 {
-			newest = search.ends[node]
+		if search.logEnds[node].compare(newest) > 0 {
+			newest = search.logEnds[node]
 		}
 	}
 	candidates := map[flotilla.NodeID]replicaProgress{}
 	for node, s := range search.progress {
-		if end, reported := search.ends[node]; !reported || end == newest {
+		if end, reported := search.logEnds[node]; !reported || end == newest {
 			// The index that the node's export would reach: the end of its log, or for an old node
 			// its applied index.
 			candidates[node] = replicaProgress{Index: max(s.Index, end.Index)}

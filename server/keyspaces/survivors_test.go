@@ -92,7 +92,7 @@ func TestSurvivorsAreRankedByTheirLogs(t *testing.T) {
 		"old version is behind": {map[flotilla.NodeID]logEnd{2: {1, 9}}, 2},
 		"old version is ahead":  {map[flotilla.NodeID]logEnd{2: {1, 7}}, 1},
 	} {
-		r := survivorSearch{progress: map[flotilla.NodeID]replicaProgress{1: {Index: 8}, 2: {}}, ends: c.ends}
+		r := survivorSearch{progress: map[flotilla.NodeID]replicaProgress{1: {Index: 8}, 2: {}}, logEnds: c.ends}
 		if got := r.best(); len(got) != 1 || got[0] != c.want {
 			t.Errorf("%s: the best are %v", name, got)
 		}

@@ -56,15 +56,15 @@ type timeline struct {
 	// samples are in the order of time. After record there is at least one, and only the first can
 	// be older than the retention.
 	samples []revisionSample
-	// policy is the retention at the last call of record, and since is when that policy was
+	// policy is the retention at the last call of record, and policySince is when that policy was
 	// first seen.
-	policy retention.Policy
-	since  time.Time
+	policy      retention.Policy
+	policySince time.Time
 	// proposed has the revision and the time of the last compaction that this node has proposed
 	// successfully.
 	proposed revisionSample
-	// inherited says that the other replicas have been asked for their samples.
-	inherited bool
+	// peersAsked says that the other replicas have been asked for their samples.
+	peersAsked bool
 }
 
 func (t *timeline) newest() revisionSample {
@@ -79,7 +79,7 @@ func (t *timeline) newest() revisionSample {
 // the last sample.
 func (t *timeline) record(p retention.Policy, revision int64, now time.Time) {
 	if p != t.policy {
-		t.policy, t.since, t.proposed = p, now, revisionSample{}
+		t.policy, t.policySince, t.proposed = p, now, revisionSample{}
 	}
 	// A recovery from a disaster can set the keyspace back to an earlier revision. Drop the samples
 	// of the lost revisions, because new writes will reuse those numbers.
@@ -112,7 +112,7 @@ func (t *timeline) due(s mvccwire.Summary, now time.Time) int64 {
 	case recently && revision == t.proposed.revision:
 		// This compaction was just proposed and has had no effect, so the keyspace has refused it.
 		return 0
-	case p.Age <= 0 && (now.Sub(t.since) < revisionGrace || recently && fullnessOf(s) == belowThreshold):
+	case p.Age <= 0 && (now.Sub(t.policySince) < revisionGrace || recently && fullnessOf(s) == belowThreshold):
 		// With a retention by revisions alone, wait for revisionGrace at first. After that compact
 		// once in a step, or sooner if the keyspace is nearly full.
 		return 0

@@ -18,20 +18,20 @@ import (
 	"flotilla/raft/wire"
 )
 
+// Automatic compaction discards the history that is older than a keyspace's retention.
+// Revisions carry no time, so the node's compactor keeps a timeline for each keyspace. A
+// timeline is a list of samples, each of which says which revision was current at some time.
+// timeline.policy.Age is the keyspace's retention, or 0 if it keeps no history by age.
+//
+// A node that has no samples must wait a whole retention before it compacts. If it restarts
+// more often than that, it would never compact. So a timeline gets older samples from two
+// places: from a file (load and save), and from the keyspace's other voters (inheritAges).
+//
+// Both give ages in place of times, as in "revision 500 is 20 minutes old". An age that is too
+// low only delays a compaction, but one that is too high discards history early.
+
 const (
-	// Automatic compaction discards the history that is older than a keyspace's retention.
-	// Revisions carry no time, so the node's compactor keeps a timeline for each keyspace. A
-	// timeline is a list of samples, each of which says which revision was current at some time.
-	// timeline.policy.Age is the keyspace's retention, or 0 if it has none.
-	//
-	// A node that has no samples must wait a whole retention before it compacts. If it restarts
-	// more often than that, it would never compact. So a timeline gets older samples from two
-	// places: from a file (load and save), and from the keyspace's other voters (inheritAges).
-	//
-	// Both give ages in place of times, as in "revision 500 is 20 minutes old". An age that is too
-	// low only delays a compaction, but one that is too high discards history early.
-	//
-	// agesFile is the name of that file.
+	// agesFile is the name of the file that keeps the timelines over a restart.
 	agesFile = "history-ages"
 	// saveAgesInterval is the longest time between two saves, unless the file is large. After a
 	// crash, the revisions seem younger by up to this much.
@@ -40,7 +40,8 @@ const (
 	agesBytesPerSecond = 64 << 10
 	// maxInheriting is the most keyspaces whose ages one call of inheritAges asks for.
 	maxInheriting = 512
-	// peerTimeout is how long inheritAges waits for the other nodes.
+	// peerTimeout is how long inheritAges, compareFlags and LowestRequestLimits wait for the other
+	// nodes.
 	peerTimeout = time.Second
 )
 
@@ -169,13 +170,13 @@ func (c *compactor) serveAges(_ context.Context, _ flotilla.NodeID, q agesReques
 }
 
 // inheritAges asks the other voters for their samples. It does so once for each new timeline whose
-// keyspace has a retention, and then marks the timeline as inherited. The other voters have older
-// samples if the replica has just moved here, or if this node was down.
+// keyspace has a retention, and then sets timeline.peersAsked. The other voters have older samples
+// if the replica has just moved here, or if this node was down.
 func (c *compactor) inheritAges() {
 	n, peers := c.node, map[flotilla.NodeID]bool{}
 	var q agesRequest
 	for g, timeline := range c.timelines {
-		if !timeline.inherited && timeline.policy.Age > 0 && len(q.Groups) < maxInheriting {
+		if !timeline.peersAsked && timeline.policy.Age > 0 && len(q.Groups) < maxInheriting {
 			q.Groups = append(q.Groups, g)
 			for _, id := range n.votersOf(g) {
 				peers[id] = true
@@ -195,7 +196,7 @@ func (c *compactor) inheritAges() {
 
 	for _, g := range q.Groups {
 		// If there are peers and none has answered, the next call asks again.
-		c.timelines[g].inherited = len(replies) > 0 || len(peers) == 0
+		c.timelines[g].peersAsked = len(replies) > 0 || len(peers) == 0
 	}
 	for _, reply := range replies {
 		for _, k := range reply {

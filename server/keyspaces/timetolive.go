@@ -101,9 +101,9 @@ func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, q lease
 // estimate returns the nanoseconds left for a lease that is not in the queue, or nil if they are
 // unknown.
 func (l *leases) estimate(g flotilla.GroupID, lease int64) *uint64 {
-	// Read the lease from the state machine. l.page lists leases from a given id on, so it returns
-	// a later lease if this one is gone.
-	page, err := l.page(g, lease, 1)
+	// Read the lease from the state machine. l.readPage lists leases from a given id on, so it
+	// returns a later lease if this one is gone.
+	page, err := l.readPage(g, lease, 1)
 	if err != nil || len(page) == 0 || page[0].ID != lease {
 		return nil
 	}

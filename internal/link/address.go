@@ -52,7 +52,7 @@ func (m *Manager) correctAddress(
 	unchanged := slices.Equal(settings.Endpoints, l.Endpoints) &&
 		settings.Credentials == l.Credentials &&
 		settings.Forward == l.Forward
-		// Follow also handles a link that cannot be read, does not exist, or would not change.
+	// Follow also handles a link that cannot be read, does not exist, or would not change.
 	if err != nil || l.State == linkwire.None || unchanged {
 		return none, false, nil
 	}

@@ -36,7 +36,7 @@ func (Admin) Describe(ch chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector.
 func (a Admin) Collect(ch chan<- prometheus.Metric) {
 	defer a.Keyspaces.Guard().Recover(guard.NoGroup, "the metrics", nil)
-	collect(ch, a.led())
+	collect(ch, a.ledLinks())
 }
 
 // collect sends the metrics of the links that this node leads: their counts by state and by
@@ -62,7 +62,7 @@ func collect(ch chan<- prometheus.Metric, led []protocol.KeyspaceStatus) {
 	for state := linkwire.Copying; state <= linkwire.Diverged; state++ {
 		ch <- prometheus.MustNewConstMetric(linksDesc, prometheus.GaugeValue, byState[state.String()], state.String())
 	}
-	for _, p := range problems {
+	for _, p := range problemKinds {
 		ch <- prometheus.MustNewConstMetric(problemsDesc, prometheus.GaugeValue, byProblem[p.Code], p.Code)
 	}
 

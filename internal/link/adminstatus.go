@@ -24,7 +24,7 @@ import (
 //
 // A problem is identified by a code, which is both a Kind of this package and the Code of a kind of
 // finding.
-//
+
 // behindAfter is the lag above which a link is reported as behind. It is longer than an election
 // takes, in this cluster or at the source.
 const behindAfter = 30 * time.Second
@@ -40,11 +40,11 @@ type problemKind struct {
 }
 
 func isKnownProblem(code string) bool {
-	return slices.ContainsFunc(problems, func(p problemKind) bool { return p.Code == code })
+	return slices.ContainsFunc(problemKinds, func(p problemKind) bool { return p.Code == code })
 }
 
-// problems has the kind and the next step of every finding about a link, the most severe first.
-var problems = []problemKind{
+// problemKinds has the kind and the next step of every finding about a link, the most severe first.
+var problemKinds = []problemKind{
 	{findings.SourceDisarmed, "stop whatever has lifted the fence, or shut the source down; `flotilla keyspace switch {keyspace}` checks the fence"},
 	{findings.SourceStillFenced, "the source may refuse writes: make it reachable from the nodes, which then lift the alarm"},
 	{
@@ -67,8 +67,8 @@ var problems = []problemKind{
 	{findings.SourceMembers, "start the member that is down, or name every member with `flotilla keyspace follow {keyspace} --from URLS`"},
 }
 
-// led returns the status of each link whose keyspace this node leads, sorted by name.
-func (a Admin) led() (list []protocol.KeyspaceStatus) {
+// ledLinks returns the status of each link whose keyspace this node leads, sorted by name.
+func (a Admin) ledLinks() (list []protocol.KeyspaceStatus) {
 	if m := a.Manager(); m != nil {
 		for _, r := range m.Reports() {
 			list = append(list, protocol.KeyspaceStatus{
@@ -87,7 +87,7 @@ func (a Admin) led() (list []protocol.KeyspaceStatus) {
 func (a Admin) Figures() []protocol.KeyspaceStatus {
 	list := a.Keyspaces.Figures()
 	led := map[flotilla.GroupID]*protocol.KeyspaceLink{}
-	for _, k := range a.led() {
+	for _, k := range a.ledLinks() {
 		led[k.Group] = k.Link
 	}
 	for i := range list {
@@ -177,7 +177,7 @@ func problemOf(l *protocol.KeyspaceLink, code string) (text string, found bool) 
 // Findings returns one finding for each kind of problem of the links that this node leads. All are
 // warnings, because a source is no part of the cluster, and must not block a rolling restart.
 func (a Admin) Findings() []protocol.Finding {
-	led := a.led()
+	led := a.ledLinks()
 	if len(led) == 0 {
 		return nil
 	}
@@ -217,7 +217,7 @@ func SiteUnreachable(ports []string) protocol.Finding {
 // cluster is a standby, declared has the addresses of its source cluster. All links that cannot
 // reach those addresses then share the one finding SiteUnreachable.
 func findingsOf(self flotilla.NodeID, led []protocol.KeyspaceStatus, declared ...string) (list []protocol.Finding) {
-	for _, p := range problems {
+	for _, p := range problemKinds {
 		var names, texts []string
 		for _, k := range led {
 			text, found := problemOf(k.Link, p.Code)

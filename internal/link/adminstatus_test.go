@@ -99,7 +99,7 @@ func TestManyLinksMakeFewFindingsAndSeries(t *testing.T) {
 	}
 
 	const states = 5
-	if len(series) != labelledLinks+states+len(problems) || series["team-999"] != 999 ||
+	if len(series) != labelledLinks+states+len(problemKinds) || series["team-999"] != 999 ||
 		series["following"] != 1000 || series["source_unreachable"] != 1000 {
 		t.Errorf("series: %v", series)
 	}

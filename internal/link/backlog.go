@@ -110,7 +110,7 @@ func (s *session) checkLiveBacklog(ctx context.Context, events []*mvccpb.Event, 
 	// The backlog reaches from the last revision that the watch has delivered to the source's
 	// highest known revision.
 	_, revision, _ := s.r.lag.read(time.Now(), s.r.revision())
-	err := s.checkBacklog(ctx, revision-s.through.Load(), sampleOfWatch(events))
+	err := s.checkBacklog(ctx, revision-s.deliveredThrough.Load(), sampleOfWatch(events))
 	if errors.Is(err, errLongBacklog) {
 		return err
 	}
@@ -147,21 +147,21 @@ func (r *runner) replayBacklog(ctx context.Context) error {
 // backlogReplay replays the records of a snapshot. Each record is one event, and they come in the
 // order of their revisions:
 //
-//	... skipped ... | from ... copied | copied+1 ... through
-//	                  must equal known  replayed into the copy
+//	... skipped ... | overlapStart ... copyRevision | copyRevision+1 ... lastBuffered
+//	                  must equal the copy's events    replayed into the copy
 //
-// The middle part has revisions that the copy has already. If they equal the copy's own events,
-// called known, the source continues the copy's history.
+// The middle part has revisions that the copy has already. If they equal the copy's own events
+// (overlap), the source continues the copy's history.
 type backlogReplay struct {
 	r *runner
-	// copied is the revision of the copy at the start. Records before revision from are skipped;
-	// from is 0 until begin has run. through is the last revision that was buffered for replay, or
-	// copied if there is none yet.
-	copied, from, through int64
+	// copyRevision is the revision of the copy at the start. Records before overlapStart are
+	// skipped; that field is 0 until the method begin has run. lastBuffered is the last revision
+	// that was buffered for replay, or copyRevision if there is none yet.
+	copyRevision, overlapStart, lastBuffered int64
 	// compacted is the source's compact revision.
 	compacted int64
-	// known has the copy's last events that the snapshot has yet to repeat.
-	known []mvcc.Event
+	// overlap has the copy's last events that the snapshot has yet to repeat.
+	overlap []mvcc.Event
 
 	// events are the events that wait for flush, and bytes is their size in memory.
 	events  []*mvccpb.Event
@@ -173,27 +173,27 @@ type backlogReplay struct {
 // them, the history cannot be checked. begin then fails with errNeedsSnapshot, which asks for a
 // whole new copy in place of a replay.
 func (b *backlogReplay) begin(head state.Head) (err error) {
-	b.copied, b.compacted = b.r.revision(), head.Compacted
-	b.known, err = b.r.lastEvents(b.copied, head.Compacted)
+	b.copyRevision, b.compacted = b.r.revision(), head.Compacted
+	b.overlap, err = b.r.lastEvents(b.copyRevision, head.Compacted)
 	if err != nil {
 		return err
 	}
-	if len(b.known) == 0 {
+	if len(b.overlap) == 0 {
 		return errNeedsSnapshot
 	}
-	b.from, b.through = b.known[0].Revision, b.copied
+	b.overlapStart, b.lastBuffered = b.overlap[0].Revision, b.copyRevision
 	return nil
 }
 
 // add takes the snapshot's next record. It skips, verifies or buffers the record, depending on its
 // revision.
 func (b *backlogReplay) add(ctx context.Context, head state.Head, record state.Record) error {
-	if b.from == 0 {
+	if b.overlapStart == 0 {
 		if err := b.begin(head); err != nil {
 			return err
 		}
 	}
-	if record.Revision < b.from {
+	if record.Revision < b.overlapStart {
 		return nil
 	}
 
@@ -206,22 +206,22 @@ func (b *backlogReplay) add(ctx context.Context, head state.Head, record state.R
 		e.Kv.ModRevision = record.Revision
 	}
 
-	// The snapshot must first repeat the known events exactly, and then go on without a gap.
+	// The snapshot must first repeat the events in overlap exactly, and then go on without a gap.
 	// Anything else means that the source has another history than the copy.
 	switch {
-	case len(b.known) > 0 && sameEvent(b.known[0], e):
-		b.known = b.known[1:]
+	case len(b.overlap) > 0 && sameEvent(b.overlap[0], e):
+		b.overlap = b.overlap[1:]
 		return nil
-	case len(b.known) > 0:
-		return errOtherRevision(min(b.known[0].Revision, record.Revision))
-	case record.Revision <= b.copied:
+	case len(b.overlap) > 0:
+		return errOtherRevision(min(b.overlap[0].Revision, record.Revision))
+	case record.Revision <= b.copyRevision:
 		return errOtherRevision(record.Revision)
-	case record.Revision > b.through+1:
-		return restoredf("its revision %d comes right after %d", record.Revision, b.through)
+	case record.Revision > b.lastBuffered+1:
+		return restoredf("its revision %d comes right after %d", record.Revision, b.lastBuffered)
 	}
 
 	// Flush between two revisions if possible, and inside one only if it is very large.
-	startsRevision := record.Revision > b.through
+	startsRevision := record.Revision > b.lastBuffered
 	if startsRevision && b.bytes >= maxQueuedBytes/2 || b.bytes >= maxQueuedBytes {
 		if err := b.flush(ctx); err != nil {
 			return err
@@ -230,12 +230,12 @@ func (b *backlogReplay) add(ctx context.Context, head state.Head, record state.R
 
 	b.events = append(b.events, e)
 	b.bytes += eventBytes + len(record.KV)
-	b.through = record.Revision
+	b.lastBuffered = record.Revision
 	return nil
 }
 
 // flush replays the buffered events into the copy. It is called only after the snapshot has
-// repeated all known events.
+// repeated all events in overlap.
 func (b *backlogReplay) flush(ctx context.Context) error {
 	// Compact first, to free space if the quota is full.
 	if err := b.r.compactTo(ctx, b.compacted); err != nil {
@@ -250,10 +250,10 @@ func (b *backlogReplay) flush(ctx context.Context) error {
 // finish replays the remaining events, after the snapshot's last record. revision is one that the
 // source had reached before it made the snapshot, so the snapshot's history must reach it too.
 func (b *backlogReplay) finish(ctx context.Context, revision int64) error {
-	if b.from == 0 { // a compaction has left no record at all
+	if b.overlapStart == 0 { // a compaction has left no record at all
 		return errNeedsSnapshot
 	}
-	if len(b.known) > 0 || b.through < revision {
+	if len(b.overlap) > 0 || b.lastBuffered < revision {
 		return restoredf("it has revision %d, but its history ends before that", revision)
 	}
 	if err := b.flush(ctx); err != nil {

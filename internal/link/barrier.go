@@ -52,11 +52,11 @@ func (f *Forwarder) Barrier(ctx context.Context) (revision int64, err error) {
 // askBarrier asks the keyspace's leader once for a barrier.
 func (f *Forwarder) askBarrier(ctx context.Context) (int64, error) {
 	// Make sure that the link forwards, which it does if Refusal returns nil. Usually the local
-	// replica shows that. The costly linearizable read of the link, f.refusal, is needed only if
-	// there is no local replica, or if that replica shows a link that does not forward, because it
-	// may be out of date.
+	// replica shows that. The costly linearizable read of the link, f.readRefusal, is needed only
+	// if there is no local replica, or if that replica shows a link that does not forward, because
+	// it may be out of date.
 	if l, here := f.m.node.LocalLink(f.group.ID()); !here || Refusal(l) != nil {
-		if err := f.refusal(ctx); err != nil {
+		if err := f.readRefusal(ctx); err != nil {
 			return 0, err
 		}
 	}
@@ -79,15 +79,15 @@ func (f *Forwarder) askBarrier(ctx context.Context) (int64, error) {
 	// The call has failed. If the link does not forward at all, as after a switch, return that
 	// reason instead. Otherwise return err as a failure without effect, since a barrier changes
 	// nothing.
-	if refusal := f.refusal(ctx); refusal != nil && ctx.Err() == nil {
+	if refusal := f.readRefusal(ctx); refusal != nil && ctx.Err() == nil {
 		return 0, refusal
 	}
-	return 0, withoutEffect(err)
+	return 0, asNotApplied(err)
 }
 
-// refusal reads the link linearizably. It returns nil if the link forwards, and otherwise the
+// readRefusal reads the link linearizably. It returns nil if the link forwards, and otherwise the
 // reason why it does not (see Refusal).
-func (f *Forwarder) refusal(ctx context.Context) error {
+func (f *Forwarder) readRefusal(ctx context.Context) error {
 	l, _, err := f.readLink(ctx, linkwire.InfoQuery())
 	if err != nil {
 		return err

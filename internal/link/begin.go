@@ -119,7 +119,7 @@ func (m *Manager) follow(
 
 	// Create an empty keyspace with the link; nil stands for no snapshot. Its runner makes the
 	// first copy.
-	settings.Options = m.firstState(ctx, settings, info)
+	settings.Options = m.initialLeaderState(ctx, settings, info)
 	quota := cmp.Or(o.Quota, fittingQuota(info))
 	empty, err := m.node.ImportLinked(ctx, name, nil, quota, settings, info.ClusterID)
 	if err != nil {
@@ -254,7 +254,7 @@ func (m *Manager) followAgain(
 	// sameSource says that the URLs lead to the very cluster that the link follows. Without Anew,
 	// the only other cluster allowed is a successor: a keyspace that has replaced the source in a
 	// restore. A successor has a new cluster id, but the source's tenant id. Its revision must not
-	// be behind that of the copy (wentBack).
+	// be behind that of the copy (isBehindCopy).
 	sameSource := Pins(l, info.ClusterID, info.Tenant)
 	switch {
 	case err != nil:
@@ -269,7 +269,7 @@ func (m *Manager) followAgain(
 			l.ClusterID,
 			info.ClusterID,
 		)
-	case !sameSource && !o.Anew && wentBack(l, revision, info.Revision):
+	case !sameSource && !o.Anew && isBehindCopy(l, revision, info.Revision):
 		return none, conflictf("%s; to give up the copy, add --anew", successorBehind)
 	}
 
@@ -299,7 +299,7 @@ func (m *Manager) followAgain(
 	}
 
 	var ignored []Kind
-	// the source is a successor, so these problems are expected; a new copy ends them
+	// If the source is a successor, these problems are expected, and the new copy ends them.
 	if !sameSource {
 		ignored = []Kind{Restored, Replaced, Moved}
 	}
@@ -320,7 +320,7 @@ func (m *Manager) copyAnew(
 	s linkwire.Source,
 	info source.Info,
 ) (flotilla.Imported, error) {
-	s.Options = m.firstState(ctx, s, info)
+	s.Options = m.initialLeaderState(ctx, s, info)
 	// Without a snapshot (nil) or a minimum revision (0), the new group begins empty.
 	empty, err := m.node.CopyAnew(ctx, id, nil, 0, func(l *linkwire.Link) {
 		l.Source, l.ClusterID, l.Cause = s, info.ClusterID, ""
@@ -386,8 +386,8 @@ func (m *Manager) awaitCopy(
 			}
 			// The problem may be limited to the leader's node. If the leader is about to pass its
 			// leadership to a voter without the problem, keep waiting for up to
-			// maxSuccessorBackoff.
-			if time.Since(problemSince) < maxSuccessorBackoff && m.handsOver(ctx, id, problem) {
+			// maxHandOverBackoff.
+			if time.Since(problemSince) < maxHandOverBackoff && m.willHandOver(ctx, id, problem) {
 				continue
 			}
 			return none, &Problem{problem.Kind, fmt.Sprintf("at node %d: %s", report.Node, problem.Detail)}

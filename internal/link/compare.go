@@ -124,16 +124,18 @@ type compareProgress struct {
 // switching, that is, from taking over from the source. But it leaves the link as it is.
 type comparer struct {
 	r *runner
-	// live says that the copy still follows its source. Otherwise the two can be compared only at
-	// the last revision that was copied.
-	live   bool
-	result Comparison
+	// following says that the copy still follows its source. Otherwise the two can be compared only
+	// at the last revision that was copied.
+	following bool
+	result    Comparison
 }
 
 // errRaced says that the source changed during a step of a comparison, so the step should be
 // repeated.
 var errRaced = errors.New("the source kept changing")
 
+// compare runs one comparison, once no other is running for this link. The state of the link
+// decides how much can be compared.
 func (r *runner) compare(ctx context.Context, o CompareOptions) (Comparison, error) {
 	if err := r.comparing.gate.Acquire(ctx, 1); err != nil {
 		return Comparison{}, fmt.Errorf("wait for another comparison: %w", err)
@@ -142,7 +144,7 @@ func (r *runner) compare(ctx context.Context, o CompareOptions) (Comparison, err
 	defer r.comparing.keys.Store(0)
 
 	began, l := time.Now(), r.link()
-	c := &comparer{r: r, live: l.State == linkwire.Following}
+	c := &comparer{r: r, following: l.State == linkwire.Following}
 	var err error
 	switch l.State {
 	case linkwire.Following:
@@ -159,6 +161,8 @@ func (r *runner) compare(ctx context.Context, o CompareOptions) (Comparison, err
 	return c.result, nil
 }
 
+// compareFollowing compares a keyspace that still follows its source. It stops at the first
+// difference, and records the result in the link.
 func (c *comparer) compareFollowing(ctx context.Context, o CompareOptions) (err error) {
 	c.result.Revision, err = c.catchUp(ctx)
 	if err != nil {
@@ -259,13 +263,14 @@ func (c *comparer) confirmed(ctx context.Context, step compareStep) (*Difference
 	if second == nil || !second.sameAs(first) {
 		return nil, errRaced
 	}
-	if c.live && (s == nil || s.ctx.Err() != nil) { // the session has not lasted through both runs
+	if c.following && (s == nil || s.ctx.Err() != nil) { // the session has not lasted through both runs
 		return nil, errRaced
 	}
 	return second, nil
 }
 
-// confirmedWithRetry is confirmed, repeated after a race.
+// confirmedWithRetry calls c.confirmed, and calls it again if the source has changed meanwhile, up
+// to compareTries times in all. what names the data for the error.
 func (c *comparer) confirmedWithRetry(ctx context.Context, what string, step compareStep) (*Difference, error) {
 	for range compareTries {
 		if d, err := c.confirmed(ctx, step); !c.raced(err) {
@@ -277,7 +282,7 @@ func (c *comparer) confirmedWithRetry(ctx context.Context, what string, step com
 
 // raced reports whether a step failed only because the source changed, so that it can be repeated.
 func (c *comparer) raced(err error) bool {
-	return errors.Is(err, errRaced) || c.live && isCompacted(err)
+	return errors.Is(err, errRaced) || c.following && isCompacted(err)
 }
 
 func isCompacted(err error) bool {
@@ -287,7 +292,7 @@ func isCompacted(err error) bool {
 // catchUp waits until the copy has the source's present revision, and returns that revision. If the
 // copy no longer follows, it returns the revision that is being compared.
 func (c *comparer) catchUp(ctx context.Context) (int64, error) {
-	if !c.live {
+	if !c.following {
 		return c.result.Revision, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, compareCatchUp)
@@ -298,7 +303,7 @@ func (c *comparer) catchUp(ctx context.Context) (int64, error) {
 // withSource calls do with a client of the source. While the copy follows, the client talks to the
 // member whose history the current session has verified. Otherwise it talks to any member.
 func (c *comparer) withSource(ctx context.Context, do func(context.Context, *source.Client) error) error {
-	if c.live {
+	if c.following {
 		return c.r.withMember(ctx, do)
 	}
 	return do(ctx, c.r.source)
@@ -314,6 +319,7 @@ func (r *runner) callCopy(ctx context.Context, op mvccwire.Op, request, into pro
 	return r.queryCopy(ctx, linkwire.Inspect(mvccwire.Request(op, message)), into)
 }
 
+// queryCopy is like callCopy, but takes a query that is already encoded, and does not add Inspect.
 func (r *runner) queryCopy(ctx context.Context, query []byte, into proto.Message) error {
 	encoded, err := r.group.QueryStale(ctx, query)
 	if err != nil {

@@ -17,14 +17,14 @@ import (
 // revision at which that compares.
 //
 // A hash covers the history from the compact revision on, so two hashes can match only if both
-// sides are compacted at the same revision. If the copy still follows its source (c.live), it is
-// therefore first compacted as far as the source is. The source may be compacted again at any
+// sides are compacted at the same revision. If the copy still follows its source (c.following), it
+// is therefore first compacted as far as the source is. The source may be compacted again at any
 // moment. A step that notices this returns errRaced, and confirmedWithRetry then runs the
 // comparison again. confirmedWithRetry also reports a difference only if it shows twice.
 func (c *comparer) compareHashes(ctx context.Context) (*Difference, error) {
 	revision := c.result.Revision
 	return c.confirmedWithRetry(ctx, "hashes", func(ctx context.Context) (_ *Difference, err error) {
-		if c.live {
+		if c.following {
 			if err := c.r.reconcileCompaction(ctx); err != nil {
 				return nil, err
 			}
@@ -136,7 +136,7 @@ func (c *comparer) whyNotComparable(ctx context.Context, revision, compacted int
 	switch theirs, err := c.r.source.CompactRevision(ctx); {
 	case err != nil:
 		return "", err
-	case c.live && theirs > compacted:
+	case c.following && theirs > compacted:
 		return "", errRaced
 	case !sameCompaction(theirs, compacted):
 		return fmt.Sprintf("the keyspace is compacted at revision %d, and the source at %d", compacted, theirs), nil

@@ -22,10 +22,10 @@ import (
 //   - The watch cannot supply the missing revisions, or the link asks for a snapshot. The snapshot
 //     is then imported into a new group, which replaces the keyspace.
 //
-// The runner does this work on the keyspace's leader, and a follower is the loop that drives the
-// runner. What goes wrong is recorded as a Problem of the link, which status shows. The link's
-// replicated state also has a mark, Restored, which is set once the source is known to have gone
-// back to an earlier state.
+// The runner does this work on the keyspace's leader, and its followLoop calls copyOrWait. What
+// goes wrong is recorded as a Problem of the link, which status shows. The link's replicated state
+// also has a mark, Restored, which is set once the source is known to have gone back to an earlier
+// state.
 
 // copyProgress is the progress of fetching a snapshot, for the link's report.
 type copyProgress struct {
@@ -37,15 +37,15 @@ type copyProgress struct {
 // ended the watch. It is nil if the link has asked for a snapshot, and the keyspace has no good
 // copy to lose.
 //
-// It returns these errors for follower.step to handle:
+// It returns these errors for followLoop.step to handle:
 //   - any error that came before the first byte of the snapshot;
 //   - a sign that the source was restored to an earlier state, unless the link has recorded that
 //     already;
 //   - a quota that has filled during a replay.
 //
-// After any other error, it records the problem, waits for f.recopy and returns nil. That wait
+// After any other error, it records the problem, waits for f.recopyDelay and returns nil. That wait
 // doubles each time, because each try costs the source a snapshot.
-func (f *follower) copyOrWait(ctx context.Context, cause error) error {
+func (f *followLoop) copyOrWait(ctx context.Context, cause error) error {
 	quota := f.machine.Summary().Quota
 	longBacklog := errors.Is(cause, errLongBacklog)
 	_, _, caughtUp := f.lag.read(time.Now(), f.revision())
@@ -77,20 +77,20 @@ func (f *follower) copyOrWait(ctx context.Context, cause error) error {
 	case longBacklog && (err == nil || errors.Is(err, mvccwire.ErrNoSpace) && f.machine.Summary().NoSpace):
 		// The replay has succeeded, or has stopped because the keyspace's quota is full. No backoff
 		// is needed.
-		f.recopy = 0
+		f.recopyDelay = 0
 		return err
 	}
 
 	// Report the outcome, and back off.
 	f.setProblem(copyingSnapshot, quotaProblem(err))
-	f.recopy = min(max(2*f.recopy, minRecopy), maxRecopy)
+	f.recopyDelay = min(max(2*f.recopyDelay, minRecopy), maxRecopy)
 	// A new group has replaced this one, so this runner is about to be stopped. Wait as long as
 	// possible, so as not to start another try before that.
 	if err == nil {
-		f.recopy = maxRecopy
+		f.recopyDelay = maxRecopy
 	}
 
-	end := time.Now().Add(f.recopy)
+	end := time.Now().Add(f.recopyDelay)
 	for time.Now().Before(end) && syncutil.Sleep(ctx, idleProbeInterval) == nil {
 		// Stop waiting if the quota has changed, or if an administrator has asked for another try,
 		// which clears the problem.

@@ -71,19 +71,20 @@ func digest(b []byte) uint64 {
 	return h.Sum64()
 }
 
-// after merges an earlier coverage into c. If both are for the same members and URLs, the result
-// has the higher count of named members. So a member that was named earlier stays named while it
-// is down.
-func (c coverage) after(earlier coverage) coverage {
+// mergedWith merges an earlier coverage into c. If both are for the same members and URLs, the
+// result has the higher count of named members. So a member that was named earlier stays named
+// while it is down.
+func (c coverage) mergedWith(earlier coverage) coverage {
 	if c.MemberIDs == earlier.MemberIDs && c.URLs == earlier.URLs {
 		c.Named = max(c.Named, earlier.Named)
 	}
 	return c
 }
 
-// at returns c adjusted to the link's current endpoints. If the endpoints were changed while the
-// source was down, they cannot be verified, and each is assumed to lead to a different member.
-func (c coverage) at(endpoints []string) coverage {
+// forEndpoints returns c adjusted to the link's current endpoints. If the endpoints were changed
+// while the source was down, they cannot be verified, and each is assumed to lead to a different
+// member.
+func (c coverage) forEndpoints(endpoints []string) coverage {
 	if c.URLs != digestOfURLs(endpoints) {
 		c.Named = min(len(endpoints), c.Members)
 	}
@@ -104,9 +105,9 @@ func (c coverage) String() string {
 	return fmt.Sprintf("the URLs lead to only %d of the source's %d voting members", c.Named, c.Members)
 }
 
-// answered adds to set the ids of the source's members that have served a read to one of the
-// keyspace's voters, in this survey or earlier. It returns set.
-func (s surveyResult) answered(set map[uint64]bool) map[uint64]bool {
+// addServingMembers adds to set the ids of the source's members that have served a read to one of
+// the keyspace's voters, in this survey or earlier. It returns set.
+func (s surveyResult) addServingMembers(set map[uint64]bool) map[uint64]bool {
 	for _, v := range s.views {
 		for _, a := range v.Answers {
 			set[a.Member] = true
@@ -115,16 +116,16 @@ func (s surveyResult) answered(set map[uint64]bool) map[uint64]bool {
 	return set
 }
 
-// remembered computes the coverage from the longest list of the source's members that any voter
-// remembers.
-func (s surveyResult) remembered() coverage {
+// rememberedCoverage computes the coverage from the longest list of the source's members that any
+// voter remembers.
+func (s surveyResult) rememberedCoverage() coverage {
 	var longest []source.Member
 	for _, v := range s.views {
 		if len(v.Members) > len(longest) {
 			longest = v.Members
 		}
 	}
-	c, _ := coverageOf(longest, s.endpoints, s.answered(map[uint64]bool{}))
+	c, _ := coverageOf(longest, s.endpoints, s.addServingMembers(map[uint64]bool{}))
 	return c
 }
 
@@ -133,18 +134,18 @@ func (s surveyResult) remembered() coverage {
 // remember.
 func (r *runner) knownCoverage(s surveyResult) coverage {
 	if stored := leaderStateOf(r.link()).Coverage; stored.Members > 0 {
-		return stored.at(s.endpoints)
+		return stored.forEndpoints(s.endpoints)
 	}
-	return s.remembered()
+	return s.rememberedCoverage()
 }
 
 // storesCoverage reports whether links may store a coverage. They may not until the cluster's
 // upgrade to version 0.5 is finalized, because nodes of version 0.4 could not read it.
 func (m *Manager) storesCoverage() bool { return m.host.View().Level() >= level.Version05 }
 
-// firstCoverage probes the source from this node, and returns the coverage that a new link stores.
-// The link needs it if its source is lost before the first survey.
-func (m *Manager) firstCoverage(ctx context.Context, s linkwire.Source, clusterID uint64) coverage {
+// initialCoverage probes the source from this node, and returns the coverage that a new link
+// stores. The link needs it if its source is lost before the first survey.
+func (m *Manager) initialCoverage(ctx context.Context, s linkwire.Source, clusterID uint64) coverage {
 	q := operatorQuestion
 	q.Timeout = probeTimeout
 	cfg := source.Config{
@@ -157,7 +158,7 @@ func (m *Manager) firstCoverage(ctx context.Context, s linkwire.Source, clusterI
 	if err != nil || !m.storesCoverage() {
 		return coverage{}
 	}
-	return surveyResult{endpoints: s.Endpoints, views: []voterView{{View: view}}}.remembered()
+	return surveyResult{endpoints: s.Endpoints, views: []voterView{{View: view}}}.rememberedCoverage()
 }
 
 // storeCoverage stores c in the link for later leaders. If that fails, the next survey tries again.

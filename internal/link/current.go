@@ -180,13 +180,13 @@ func (w *sourceWatch) whyMembersDiffer(ctx context.Context, followed *source.Cli
 // check, and the lag is reported as at least the time since then.
 func (w *sourceWatch) recordMoved(work, reason string, lastChecked time.Time) {
 	if reason != "" {
-		w.lag.doubt(lastChecked)
+		w.lag.suspectMove(lastChecked)
 		w.setProblem(work, &Problem{Moved, reason})
 		return
 	}
 	w.setProblem(work, nil)
 	if w.movedProblem() == nil {
-		w.lag.endDoubt()
+		w.lag.clearSuspectedMove()
 	}
 }
 

@@ -33,7 +33,7 @@ import (
 //   - Unlifted has the aborted attempts whose alarms may still stand.
 //   - Final is the last revision that the keyspace took from the source.
 //   - Cause and Reason are the kind and the text of the breach that was recorded last.
-//
+
 // These are the problems that a fence can have.
 var (
 	// Disarmed means that the fence was lifted after the switch. Either it cannot be raised again,
@@ -279,7 +279,7 @@ func (r *runner) findBreach(ctx context.Context, l linkwire.Link) (Problem, erro
 			}
 			return Problem{Disarmed, detail}, nil
 		}
-		r.raisedAgain = time.Now()
+		r.raisedAgainAt = time.Now()
 		revision, err = r.source.Revision(ctx)
 	}
 	if err == nil {
@@ -319,13 +319,13 @@ func (r *runner) findBreach(ctx context.Context, l linkwire.Link) (Problem, erro
 // ended, when nothing raises it any more. The caller holds r.fencing.
 func (r *runner) reportRaisedAgain() {
 	var problem error
-	if time.Since(r.raisedAgain) < raisedAgainFor {
+	if time.Since(r.raisedAgainAt) < raisedAgainFor {
 		problem = &Problem{
 			Disarmed,
 			fmt.Sprintf(
 				"the source was found without its fence at %s, and was fenced again: it was disarmed or restored, "+
 					"or NOSPACE has changed at etcd 3.4 or 3.5",
-				r.raisedAgain.UTC().Format(time.RFC3339),
+				r.raisedAgainAt.UTC().Format(time.RFC3339),
 			),
 		}
 	}

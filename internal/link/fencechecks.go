@@ -18,14 +18,14 @@ import (
 // The checks are methods of preflight, which embeds the runner that does the link's work. Each
 // returns a Check, whose verdict is passed, warned or failed. p.oldEtcd holds the result of
 // hasOldEtcd.
-//
-// firstSoundFence stands for etcd 3.6, the first minor version that handles each alarm
+
+// independentAlarmsMinor is the minor version of etcd 3.6, the first that handles each alarm
 // independently. etcd 3.4 and 3.5 apply only one set of checks to requests at a time. Raising an
 // alarm replaces that set by the refusals of this one alarm, and disarming any alarm removes all
 // refusals. That has two consequences:
 //   - Disarming the alarm NOSPACE also lifts the fence.
 //   - Raising the fence turns off the check of permissions.
-const firstSoundFence = 6
+const independentAlarmsMinor = 6
 
 // hasOldEtcd reports whether any member of the source is etcd 3.4 or 3.5.
 func (r *runner) hasOldEtcd(ctx context.Context) (bool, error) {
@@ -34,7 +34,7 @@ func (r *runner) hasOldEtcd(ctx context.Context) (bool, error) {
 		return false, nil
 	}
 	minor, err := r.source.ClusterMinor(ctx)
-	return minor < firstSoundFence, err
+	return minor < independentAlarmsMinor, err
 }
 
 func isNoSpace(a *pb.AlarmMember) bool { return a.Alarm == pb.AlarmType_NOSPACE }

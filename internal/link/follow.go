@@ -30,8 +30,8 @@ func (r *runner) wantsCopy(l linkwire.Link) bool {
 	return l.State == linkwire.Copying || l.State == linkwire.Diverged && leaderStateOf(l).Discard == r.id
 }
 
-// follower is the loop that keeps a copy up to date. The copy is the keyspace here, and the source
-// is the etcd or the other keyspace that it follows. Each step of the loop does this:
+// followLoop is the loop that keeps a copy up to date. The copy is the keyspace here, and the
+// source is the etcd or the other keyspace that it follows. Each step of the loop does this:
 //
 //  1. It runs a session, which watches one member of the source and replays its revisions into the
 //     copy, until something fails.
@@ -39,15 +39,15 @@ func (r *runner) wantsCopy(l linkwire.Link) bool {
 //     session if the link asks for a snapshot from the start.
 //  3. It reports the error as a problem of the link, and waits before the next step.
 //
-// The embedded runner does all the work of this link on the keyspace's leader. The other fields
+// The embedded runner does all the work of this link at the keyspace's leader. The other fields
 // belong to the goroutine of runner.follow.
-type follower struct {
+type followLoop struct {
 	*runner
-	// reconnect is the last wait after a failed session, and recopy is the last wait after a failed
-	// copy of a snapshot. Each doubles with every failure.
-	reconnect, recopy time.Duration
-	// timeout is how long the next session's watch may deliver nothing before it is given up.
-	timeout time.Duration
+	// reconnectDelay is the last wait after a failed session, and recopyDelay is the last wait
+	// after a failed copy of a snapshot. Each doubles with every failure.
+	reconnectDelay, recopyDelay time.Duration
+	// watchTimeout is how long the next session's watch may deliver nothing before it is given up.
+	watchTimeout time.Duration
 }
 
 // follow runs until ctx ends. It keeps the copy up to date whenever the link is in a state that
@@ -56,7 +56,7 @@ type follower struct {
 func (r *runner) follow(ctx context.Context) {
 	active := func(l linkwire.Link) bool { return l.Replays() || r.wantsCopy(l) }
 	for r.awaitLink(ctx, active) {
-		f := follower{runner: r, timeout: watchIdleTimeout}
+		f := followLoop{runner: r, watchTimeout: watchIdleTimeout}
 		r.repeatWhile(ctx, active, f.step)
 		for _, work := range []string{connecting, replaying, copyingSnapshot} {
 			r.setProblem(work, nil)
@@ -83,11 +83,11 @@ func (r *runner) repeatWhile(ctx context.Context, met func(linkwire.Link) bool, 
 
 // step is one pass of the loop. It runs a session until that fails, and copies a snapshot of the
 // source if one is needed. Then it reports the error, and waits until another try is worthwhile.
-func (f *follower) step(ctx context.Context) {
+func (f *followLoop) step(ctx context.Context) {
 	began := time.Now()
 	var err error
 	if !f.wantsCopy(f.link()) {
-		err = f.runSession(ctx, f.timeout)
+		err = f.runSession(ctx, f.watchTimeout)
 		// Tell the measurement of the copy's lag that the source is no longer being watched.
 		f.lag.disconnect()
 	}
@@ -107,9 +107,9 @@ func (f *follower) step(ctx context.Context) {
 	// Back off exponentially, but return to the shortest wait if this step has run for a long time
 	// before it failed.
 	if time.Since(began) > unreachableAfter {
-		f.reconnect = 0
+		f.reconnectDelay = 0
 	}
-	f.reconnect = min(max(2*f.reconnect, minReconnect), maxReconnect)
+	f.reconnectDelay = min(max(2*f.reconnectDelay, minReconnect), maxReconnect)
 	switch problem := problemFromError(err); {
 	case source.KindOf(err) == source.Compacted:
 		// The source has compacted a revision that the session asked for. That is not reported as a
@@ -117,13 +117,13 @@ func (f *follower) step(ctx context.Context) {
 	case errors.Is(err, errSilentWatch):
 		// The watch may only be slow, so give the next one more time.
 		f.setProblem(replaying, err)
-		f.timeout = min(2*f.timeout, maxWatchIdleTimeout)
+		f.watchTimeout = min(2*f.watchTimeout, maxWatchIdleTimeout)
 	case problem.Kind == Restored:
 		// The source's history contradicts the copy. Store that in the link for later leaders, and
 		// then check the source again only at long intervals.
 		f.setProblem(connecting, err)
 		if f.recordRestored(ctx, problem.Detail) == nil {
-			f.reconnect = recheckRestored
+			f.reconnectDelay = recheckRestored
 		}
 	case problem.Kind == QuotaFull:
 		f.setProblem(replaying, err)
@@ -134,7 +134,7 @@ func (f *follower) step(ctx context.Context) {
 	default:
 		f.setProblem(connecting, err)
 	}
-	_ = syncutil.Sleep(ctx, f.reconnect)
+	_ = syncutil.Sleep(ctx, f.reconnectDelay)
 }
 
 // awaitSpace waits, for at most limit, until it is worth trying again to replay into a keyspace

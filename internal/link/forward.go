@@ -108,7 +108,7 @@ func (r *runner) serveForward(ctx context.Context, q forwardRequest) (_ forwardR
 		q.Message, err = largeRequestService.Call(ctx, r.m.host, q.Node, q.Ticket)
 		if err != nil {
 			// Nothing was sent to the source, so report that the request had no effect.
-			return forwardReply{}, withoutEffect(err)
+			return forwardReply{}, asNotApplied(err)
 		}
 	}
 
@@ -191,7 +191,7 @@ func (r *runner) awaitStream(ctx context.Context) blockedError {
 // direct writer.
 func (r *runner) sendWrite(ctx context.Context, q forwardRequest) (forwardReply, error) {
 	// Tell the writerLog that a write is in flight, until its outcome has been recorded below.
-	recorded := r.writers.sending()
+	recorded := r.writers.trackRequest()
 	defer recorded()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), writeTimeout)
 	defer cancel()

@@ -206,7 +206,7 @@ func Refusal(l linkwire.Link) error {
 func (f *Forwarder) readLink(ctx context.Context, query []byte) (l linkwire.Link, revision int64, _ error) {
 	reply, err := f.group.Query(ctx, query)
 	if err != nil {
-		return l, 0, withoutEffect(err)
+		return l, 0, asNotApplied(err)
 	}
 	answer, err := mvccwire.ReadAnswer(reply)
 	if err == nil {
@@ -245,7 +245,7 @@ func (f *Forwarder) askLeader(ctx context.Context, q clientRequest) (forwardRepl
 	case reply.Blocked != "":
 		return reply, reply.Blocked
 	case q.repeatable:
-		return reply, withoutEffect(err)
+		return reply, asNotApplied(err)
 	}
 	return reply, err
 }
@@ -263,7 +263,7 @@ func (f *Forwarder) compactCopy(ctx context.Context, q clientRequest) error {
 	} else if errors.Is(err, mvccwire.ErrFutureRevision) {
 		return errBlockedByLag
 	}
-	return withoutEffect(err)
+	return asNotApplied(err)
 }
 
 // confirm is the second linearizable read. It returns nil if the keyspace has the effect of q, so
@@ -299,10 +299,10 @@ func (f *Forwarder) confirm(ctx context.Context, q clientRequest, reply *forward
 	return rpctypes.ErrGRPCTimeout
 }
 
-// withoutEffect turns an error that reports an unknown outcome into one that reports no effect
+// asNotApplied turns an error that reports an unknown outcome into one that reports no effect
 // (CodeNotApplied), so that the operation is retried. It is only for operations that can safely be
 // repeated.
-func withoutEffect(err error) error {
+func asNotApplied(err error) error {
 	if flotilla.CodeOf(err) == flotilla.CodeUnknownOutcome {
 		return &flotilla.Error{Code: flotilla.CodeNotApplied, Detail: err.Error()}
 	}

@@ -94,6 +94,7 @@ func (s *session) checkOverlap(
 	return events, nil
 }
 
+// sameEvent reports whether an event of the copy (ours) equals one of the source (theirs).
 func sameEvent(ours mvcc.Event, theirs *mvccpb.Event) bool {
 	if theirs.Type == mvccpb.DELETE {
 		return ours.Deleted && ours.Revision == theirs.Kv.ModRevision && bytes.Equal(ours.Key, theirs.Kv.Key)
@@ -177,8 +178,8 @@ func (s *session) readKeys(ctx context.Context, request *pb.RangeRequest) (*pb.R
 
 // checkLineage checks that the source's keys can descend from the copy's, by the rules of type
 // lineage. It reads the keys of both sides in pages, without their values. Finally it compares one
-// value, that of the newest key that is unchanged (descent.newest). revision and compacted are the
-// source's current and compact revision.
+// value, that of the newest key that is unchanged (descent.newestUnchanged). revision and compacted
+// are the source's current and compact revision.
 //
 // This is weaker evidence than equal events in checkOverlap. So it must not overrule an earlier
 // finding: if the link's state records that the source was found restored, checkLineage returns
@@ -187,27 +188,27 @@ func (r *runner) checkLineage(ctx context.Context, read keyReader, revision, com
 	if reason := leaderStateOf(r.link()).Restored; reason != "" {
 		return &Problem{Restored, reason}
 	}
-	descent := lineage{copied: r.revision(), compacted: compacted}
+	descent := lineage{copyRevision: r.revision(), compacted: compacted}
 	var readAt int64 // the source's revision to read at; 0 is the latest, which is never compacted
 	// If the source still has the copy's revision, read at that revision. The keys must then be
 	// exactly the same.
-	if compacted <= descent.copied && revision >= descent.copied {
-		readAt, descent.exact = descent.copied, true
+	if compacted <= descent.copyRevision && revision >= descent.copyRevision {
+		readAt, descent.exact = descent.copyRevision, true
 	}
 
 	if err := traceLineage(ctx, r.rangeOfCopy, read, &descent, readAt); err != nil {
 		return err
 	}
-	if err := descent.result(); err != nil || descent.newest == nil {
+	if err := descent.result(); err != nil || descent.newestUnchanged == nil {
 		return err
 	}
-	return checkValue(ctx, r.rangeOfCopy, read, descent.newest)
+	return checkValue(ctx, r.rangeOfCopy, read, descent.newestUnchanged)
 }
 
 // traceLineage passes the keys of both sides to descent. It reads the copy with readCopy at the
-// revision descent.copied, and the source with read at the revision readAt. Each page of the copy
-// sets the range of keys that is then read from the source. As in etcd, the key {0} stands for the
-// first key at the beginning of a range, and for no limit at its end.
+// revision descent.copyRevision, and the source with read at the revision readAt. Each page of the
+// copy sets the range of keys that is then read from the source. As in etcd, the key {0} stands for
+// the first key at the beginning of a range, and for no limit at its end.
 func traceLineage(ctx context.Context, readCopy, read keyReader, descent *lineage, readAt int64) error {
 	for from, more := []byte{0}, true; more; {
 		ours, err := readCopy(ctx, &pb.RangeRequest{
@@ -215,7 +216,7 @@ func traceLineage(ctx context.Context, readCopy, read keyReader, descent *lineag
 			RangeEnd: []byte{0},
 			Limit:    lineagePage,
 			KeysOnly: true,
-			Revision: descent.copied,
+			Revision: descent.copyRevision,
 		})
 		if err != nil {
 			return err
@@ -264,11 +265,11 @@ func checkPage(
 			return err
 		}
 		for _, kv := range theirs.Kvs {
-			if err := descent.present(unmatched[string(kv.Key)], kv); err != nil {
+			if err := descent.addSourceKey(unmatched[string(kv.Key)], kv); err != nil {
 				return err
 			}
 			// A key that was created later is not the copy's key, even if it has the same name.
-			if kv.CreateRevision <= descent.copied {
+			if kv.CreateRevision <= descent.copyRevision {
 				delete(unmatched, string(kv.Key))
 			}
 		}
@@ -279,19 +280,19 @@ func checkPage(
 	}
 
 	for _, kv := range unmatched {
-		// descent keeps only the highest create revision of a missing key, in lost. An older key
-		// cannot change that, so it is not worth a read.
-		if kv.CreateRevision <= descent.lost {
+		// descent keeps only the highest create revision of a missing key (newestMissing). An older
+		// key cannot change that, so it is not worth a read.
+		if kv.CreateRevision <= descent.newestMissing {
 			continue
 		}
 		// Read the key again, because a keys-only range omits its lease. A missing key with a lease
 		// may simply have expired.
-		whole, err := readCopy(ctx, &pb.RangeRequest{Key: kv.Key, Revision: descent.copied})
+		whole, err := readCopy(ctx, &pb.RangeRequest{Key: kv.Key, Revision: descent.copyRevision})
 		if err != nil {
 			return err
 		}
 		for _, kv := range whole.Kvs {
-			descent.missing(kv)
+			descent.addMissingKey(kv)
 		}
 	}
 	return nil
@@ -320,6 +321,7 @@ func keyAfter(page []*mvccpb.KeyValue) []byte {
 	return append(bytes.Clone(page[len(page)-1].Key), 0)
 }
 
+// rangeOfCopy is the keyReader of the copy's local replica.
 func (r *runner) rangeOfCopy(ctx context.Context, request *pb.RangeRequest) (*pb.RangeResponse, error) {
 	response := new(pb.RangeResponse)
 	return response, r.callCopy(ctx, mvccwire.OpRange, request, response)

@@ -33,10 +33,10 @@ type lagMeter struct {
 	// that the copy has reached some probe's revision, so it has caught up with the source at
 	// least once.
 	connected, confirmed bool
-	// doubted is normally zero. It is set if the source's clients may have moved to another
+	// movedSince is normally zero. It is set if the source's clients may have moved to another
 	// cluster, where the probes cannot see their writes. It is then the earliest time at which they
 	// may have moved.
-	doubted time.Time
+	movedSince time.Time
 }
 
 // observation is a revision of the source, and the time from which its age counts.
@@ -90,26 +90,28 @@ func (m *lagMeter) dropApplied(applied int64) {
 	m.confirmed = m.confirmed || len(m.pending) < before
 }
 
+// disconnect records that the connection has failed, which begins a gap in the probes.
 func (m *lagMeter) disconnect() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.connected = false
 }
 
-// doubt records that clients may have been writing to another cluster since the given time. Until
-// endDoubt is called, the lag is at least the time since then, whatever the probes show.
-func (m *lagMeter) doubt(since time.Time) {
+// suspectMove records that clients may have been writing to another cluster since the given time.
+// Until clearSuspectedMove is called, the lag is at least the time since then, whatever the probes
+// show.
+func (m *lagMeter) suspectMove(since time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.doubted.IsZero() {
-		m.doubted = since
+	if m.movedSince.IsZero() {
+		m.movedSince = since
 	}
 }
 
-func (m *lagMeter) endDoubt() {
+func (m *lagMeter) clearSuspectedMove() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.doubted = time.Time{}
+	m.movedSince = time.Time{}
 }
 
 func (m *lagMeter) recordContact(now time.Time) {
@@ -135,8 +137,8 @@ func (m *lagMeter) read(now time.Time, applied int64) (lag time.Duration, revisi
 	} else if m.probesMissing(now) {
 		lag = now.Sub(m.latest.at)
 	}
-	if !m.doubted.IsZero() {
-		lag = max(lag, now.Sub(m.doubted))
+	if !m.movedSince.IsZero() {
+		lag = max(lag, now.Sub(m.movedSince))
 	}
 	return max(lag, 0), max(m.latest.revision, applied), m.confirmed
 }

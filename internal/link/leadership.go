@@ -25,15 +25,15 @@ import (
 //   2. handOver measures this node's access to the source. There are three grades of access, from
 //      worst to best: noAccess, answered (the source replies, but with an error), and served.
 //   3. handOver runs a survey, which asks the other voters to measure their access.
-//   4. If some have better access, chooseSuccessor picks one, and it gets the leadership.
+//   4. If some have better access, chooseNextLeader picks one, and it gets the leadership.
 //
 // The cluster's placement normally moves each leadership to the group's preferred leader
-// (Group.Leader in the catalog). The new leader keeps it from moving this one back to a node
-// without access (limitLeaders).
+// (Group.Leader in the catalog). So that placement does not undo the hand-over, the new leader
+// limits the leadership to the nodes that have access (limitLeaders in voters.go).
 
-// suspectAccess wakes watchAccess, so that it checks immediately whether to hand over. It does
+// wakeAccessWatch wakes watchAccess, so that it checks immediately whether to hand over. It does
 // not block.
-func (r *runner) suspectAccess() { syncutil.Notify(r.suspicion) }
+func (r *runner) wakeAccessWatch() { syncutil.Notify(r.accessWake) }
 
 // watchAccess tries to hand over the leadership while the link's work fails, or while an aborted
 // switch may have left the source fenced. It makes no call while all is well.
@@ -60,7 +60,7 @@ func (r *runner) watchAccess(ctx context.Context) {
 			// Some of the link's work fails. Try to hand over, with a backoff that doubles
 			// each time.
 			r.handOver(ctx, probeTimeout)
-			backoff = min(max(2*backoff, surveyInterval), maxSuccessorBackoff)
+			backoff = min(max(2*backoff, surveyInterval), maxHandOverBackoff)
 			due = time.Now().Add(backoff)
 		}
 
@@ -69,7 +69,7 @@ func (r *runner) watchAccess(ctx context.Context) {
 		case <-timer.C:
 		case <-changed:
 			due = time.Time{}
-		case <-r.suspicion:
+		case <-r.accessWake:
 			due = time.Time{}
 		case <-ctx.Done():
 		}
@@ -96,7 +96,7 @@ func (r *runner) inTrouble() bool {
 // from another node.
 func (r *runner) handOver(ctx context.Context, timeout time.Duration) {
 	candidates := slices.DeleteFunc(slices.Clone(r.voters()), func(n flotilla.NodeID) bool {
-		return !r.maySucceed(n)
+		return !r.mayBecomeLeader(n)
 	})
 	// Do nothing if no voter can take over, or if this node has handed the keyspace over within the
 	// last handOverInterval. The Manager's set handedOver lists such keyspaces.
@@ -109,7 +109,7 @@ func (r *runner) handOver(ctx context.Context, timeout time.Duration) {
 		return
 	}
 
-	q := successorQuestion
+	q := handOverQuestion
 	q.Timeout = timeout
 	s := r.survey(ctx, candidates, q)
 	// Stay unless a candidate has better access than this node. Measure this node's access a second
@@ -118,7 +118,7 @@ func (r *runner) handOver(ctx context.Context, timeout time.Duration) {
 		return
 	}
 
-	to := r.chooseSuccessor(s)
+	to := r.chooseNextLeader(s)
 	r.log.Warn("a keyspace's leader cannot use the source, and hands over to a voter that can", "to", to)
 	if err := r.group.HandOver(ctx, to); err != nil && ctx.Err() == nil {
 		r.log.Warn("a keyspace's leader could not hand over", "to", to, "error", err)
@@ -129,8 +129,8 @@ func (r *runner) handOver(ctx context.Context, timeout time.Duration) {
 }
 
 // ownAccess returns this node's access to the source, measured on the runner's own connections. It
-// first asks the member of the source that the runner is using. If it is not served within
-// stragglerWait, it asks all members in parallel. The best result counts.
+// first asks the member of the source that the runner is using. If that member has not served a
+// read within stragglerWait, ownAccess asks all members in parallel. The best result counts.
 func (r *runner) ownAccess(ctx context.Context, timeout time.Duration) access {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -162,31 +162,31 @@ func (r *runner) ownAccess(ctx context.Context, timeout time.Duration) access {
 	return slices.Max(got)
 }
 
-// mayLead reports whether placement would leave the leadership at node n. Placement moves it away
-// from a node that is being drained, is not among the planned voters (g.Voters), or has lost its
-// disk (g.Lost).
-func (r *runner) mayLead(n flotilla.NodeID) bool {
+// placementAllowsLeader reports whether placement would leave the leadership at node n. Placement
+// moves it away from a node that is being drained, is not among the planned voters (g.Voters), or
+// has lost its disk (g.Lost).
+func (r *runner) placementAllowsLeader(n flotilla.NodeID) bool {
 	view := r.m.host.View()
 	g, _ := view.FindGroup(r.id)
 	node, _ := view.Topology.Find(n)
 	return node.State == catalog.NodeActive && slices.Contains(g.Voters, n) && !slices.Contains(g.Lost, n)
 }
 
-// maySucceed reports whether voter n can become this node's successor as leader now, and would stay
-// the leader. It cannot if it declines to lead (Unfit), lags (Behind), or does not serve the group
-// (Refusing).
-func (r *runner) maySucceed(n flotilla.NodeID) bool {
+// mayBecomeLeader reports whether voter n can take the leadership from this node now, and would
+// stay the leader. It cannot if it declines to lead (Unfit), lags (Behind), or does not serve the
+// group (Refusing).
+func (r *runner) mayBecomeLeader(n flotilla.NodeID) bool {
 	replica, _ := r.m.host.Replica(r.id)
 	return n != r.m.host.NodeID() &&
-		r.mayLead(n) &&
+		r.placementAllowsLeader(n) &&
 		!slices.Contains(slices.Concat(replica.Unfit, replica.Behind, replica.Refusing), n)
 }
 
-// chooseSuccessor picks the next leader among the voters with the best access. s.views has each
+// chooseNextLeader picks the next leader among the voters with the best access. s.views has each
 // voter's answer to the survey. The first choice is the preferred leader, and the second a voter in
 // the preferred leader's zone. The group's id decides among equals, so that the leaderships of many
 // keyspaces spread over them.
-func (r *runner) chooseSuccessor(s surveyResult) flotilla.NodeID {
+func (r *runner) chooseNextLeader(s surveyResult) flotilla.NodeID {
 	view := r.m.host.View()
 	g, _ := view.FindGroup(r.id)
 	preferred, _ := view.Topology.Find(g.Leader)
@@ -211,10 +211,10 @@ func (r *runner) chooseSuccessor(s surveyResult) flotilla.NodeID {
 	return choice[uint64(r.id)%uint64(len(choice))]
 }
 
-// handsOver reports whether the leader of keyspace id, whose link has the problem p, is about to
+// willHandOver reports whether the leader of keyspace id, whose link has the problem p, is about to
 // hand over to a voter that the source serves. It asks the leader to survey its voters. Only
 // refused credentials and an unreachable source count as problems that another node may not have.
-func (m *Manager) handsOver(ctx context.Context, id flotilla.GroupID, p Problem) bool {
+func (m *Manager) willHandOver(ctx context.Context, id flotilla.GroupID, p Problem) bool {
 	if p.Kind != Credentials && p.Kind != Unreachable {
 		return false
 	}

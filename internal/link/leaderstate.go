@@ -52,13 +52,13 @@ func leaderStateOf(l linkwire.Link) (state leaderState) {
 	return state
 }
 
-// firstState returns the encoded leaderState with which a new link begins. s holds the link's
-// settings, and info is what the source has said about itself. Coverage and Tenant stay zero below
-// upgrade level 5.
-func (m *Manager) firstState(ctx context.Context, s linkwire.Source, info source.Info) []byte {
+// initialLeaderState returns the encoded leaderState with which a new link begins. s holds the
+// link's settings, and info is what the source has said about itself. Coverage and Tenant stay zero
+// below upgrade level 5.
+func (m *Manager) initialLeaderState(ctx context.Context, s linkwire.Source, info source.Info) []byte {
 	return leaderStateCodec.Marshal(&leaderState{
 		Flotilla: info.Flotilla,
-		Coverage: m.firstCoverage(ctx, s, info.ClusterID),
+		Coverage: m.initialCoverage(ctx, s, info.ClusterID),
 		Tenant:   m.storableTenant(info.Tenant),
 	})
 }

@@ -29,27 +29,28 @@ type leaseMirror struct {
 	// gate is a lock. It is held from the request for a list until the resulting changes are
 	// committed, so that an older list never undoes a newer one.
 	gate *fair.Gate
-	// realTTLs has the sorted ids of the leases whose true TTL happens to equal PlaceholderTTL, so
-	// that the source is not asked about them again. gate guards it.
-	realTTLs []int64
+	// notPlaceholders has the sorted ids of the leases whose true TTL happens to equal
+	// PlaceholderTTL, so that the source is not asked about them again. gate guards it.
+	notPlaceholders []int64
 
 	mu sync.Mutex
-	// used has up to leaseBatch leases to which a new key was attached since the last list. Their
-	// TTLs are checked again, because the source may have granted the same id anew with
+	// withNewKeys has up to leaseBatch leases to which a new key was attached since the last list.
+	// Their TTLs are checked again, because the source may have granted the same id anew with
 	// another TTL.
-	used map[int64]bool
+	withNewKeys map[int64]bool
 }
 
-// recordUses adds to m.used the leases of the keys that events create. A key is new at version 1.
+// recordUses adds to m.withNewKeys the leases of the keys that events create. A key is new at
+// version 1.
 func (m *leaseMirror) recordUses(events []*mvccpb.Event) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, e := range events {
-		if e.Kv.Lease != 0 && e.Kv.Version == 1 && len(m.used) < leaseBatch {
-			if m.used == nil {
-				m.used = map[int64]bool{}
+		if e.Kv.Lease != 0 && e.Kv.Version == 1 && len(m.withNewKeys) < leaseBatch {
+			if m.withNewKeys == nil {
+				m.withNewKeys = map[int64]bool{}
 			}
-			m.used[e.Kv.Lease] = true
+			m.withNewKeys[e.Kv.Lease] = true
 		}
 	}
 }
@@ -57,7 +58,7 @@ func (m *leaseMirror) recordUses(events []*mvccpb.Event) {
 func (m *leaseMirror) takeUsed() (used map[int64]bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	used, m.used = m.used, nil
+	used, m.withNewKeys = m.withNewKeys, nil
 	return used
 }
 
@@ -112,8 +113,8 @@ func (r *runner) mirrorLeases(ctx context.Context, member *source.Client) error 
 // must be asked of the source, each with its TTL in the copy, or 0 if the copy lacks it.
 func (r *runner) diffLeases(ids []int64) (uncertain []linkwire.Lease, gone []int64, _ error) {
 	used := r.leases.takeUsed()
-	// r.leases.realTTLs is rebuilt on the way, which drops the leases that are gone.
-	var realTTLs []int64
+	// r.leases.notPlaceholders is rebuilt on the way, which drops the leases that are gone.
+	var notPlaceholders []int64
 	// Read the copy's leases in pages, from the lowest possible id on. Ids may be negative.
 	for from, more := int64(math.MinInt64), r.machine.Summary().Leases > 0; more; {
 		page, err := r.machine.LeasesFrom(from, leaseBatch)
@@ -134,12 +135,12 @@ func (r *runner) diffLeases(ids []int64) (uncertain []linkwire.Lease, gone []int
 			ids = ids[1:]
 			// Both sides have this lease. Its TTL is uncertain if it has a new key, or may be a
 			// placeholder's.
-			_, known := slices.BinarySearch(r.leases.realTTLs, ours.ID)
+			_, known := slices.BinarySearch(r.leases.notPlaceholders, ours.ID)
 			isPlaceholder := ours.TTL == linkwire.PlaceholderTTL && !known
 			if used[ours.ID] || isPlaceholder {
 				uncertain = append(uncertain, linkwire.Lease{ID: ours.ID, TTL: ours.TTL})
 			} else if known {
-				realTTLs = append(realTTLs, ours.ID)
+				notPlaceholders = append(notPlaceholders, ours.ID)
 			}
 		}
 		// Go on after a full page, unless it ended with the highest possible id, so that from has
@@ -150,7 +151,7 @@ func (r *runner) diffLeases(ids []int64) (uncertain []linkwire.Lease, gone []int
 	for _, id := range ids {
 		uncertain = append(uncertain, linkwire.Lease{ID: id})
 	}
-	r.leases.realTTLs = realTTLs
+	r.leases.notPlaceholders = notPlaceholders
 	return uncertain, gone, nil
 }
 
@@ -170,7 +171,7 @@ func (r *runner) copyTTLs(ctx context.Context, member *source.Client, ours []lin
 	var grants []linkwire.Lease
 	for i, l := range theirs {
 		if l.Granted == linkwire.PlaceholderTTL {
-			r.leases.realTTLs = append(r.leases.realTTLs, ids[i])
+			r.leases.notPlaceholders = append(r.leases.notPlaceholders, ids[i])
 		}
 		// Granted is the lease's full TTL at the source. It is not positive if the lease has ended
 		// since the list was made.
@@ -179,7 +180,7 @@ func (r *runner) copyTTLs(ctx context.Context, member *source.Client, ours []lin
 		}
 	}
 
-	slices.Sort(r.leases.realTTLs)
+	slices.Sort(r.leases.notPlaceholders)
 	if len(grants) == 0 {
 		return nil
 	}

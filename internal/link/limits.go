@@ -150,8 +150,8 @@ const (
 	// reaches the source. It is also how long ownAccess waits for one member before it asks all.
 	stragglerWait = 200 * time.Millisecond
 	// If a leader finds no voter to hand over to, its backoff doubles from surveyInterval to
-	// maxSuccessorBackoff.
-	maxSuccessorBackoff = 30 * time.Second
+	// maxHandOverBackoff.
+	maxHandOverBackoff = 30 * time.Second
 	// handOverInterval is the least time between two hand-overs of one keyspace by one node. It
 	// keeps the leadership from moving constantly if the source answers only intermittently.
 	handOverInterval = 10 * time.Second

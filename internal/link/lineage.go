@@ -5,12 +5,13 @@ import "go.etcd.io/etcd/api/v3/mvccpb"
 // lineage checks whether a source still has the history that its copy has replayed, or was restored
 // from a backup and has lost part of it. The copy is the keyspace that follows the source. lineage
 // is used when the source has compacted the revisions that could be compared directly, so only its
-// current keys are left as evidence. Call present for each key of the source, missing for each key
-// that only the copy has, and then result.
+// current keys are left as evidence. Call addSourceKey for each key of the source, addMissingKey
+// for each key that only the copy has, and then result.
 //
 // The first rule looks at single keys. A key's create revision, mod revision and version (its
 // number of puts) tell part of its past. Up to the copy's revision, that past must agree with the
-// copy, or the histories certainly differ.
+// copy, or the histories certainly differ. For example, if the copy is at revision 100, it must
+// have every key of the source that was created at revision 90.
 //
 // But a key that a restore has lost looks like one that was deleted, so a second rule looks for
 // traces of a restore. A restore can bump the revision: the revision jumps ahead without any write,
@@ -25,19 +26,19 @@ import "go.etcd.io/etcd/api/v3/mvccpb"
 // When in doubt, lineage refuses. A wrong refusal costs an administrator one command. A wrong
 // approval could overwrite the copy, which may be the only place that still has the lost data.
 type lineage struct {
-	// copied is the revision of the copy, and compacted the source's compact revision.
-	copied, compacted int64
-	// exact is set if the source's keys are read as of revision copied. None of the copy's keys may
+	// copyRevision is the revision of the copy, and compacted is the source's compact revision.
+	copyRevision, compacted int64
+	// exact is set if the source's keys are read as of copyRevision. None of the copy's keys may
 	// then be missing.
 	exact bool
 
-	// newest is the most recently written key that is the same on both sides.
-	newest *mvccpb.KeyValue
-	// shared is the last revision that both sides are known to have in common.
-	shared int64
-	// lost is the highest create revision among the copy's keys that the source lacks. A key with a
-	// lease may have expired, so it counts only if exact is set.
-	lost int64
+	// newestUnchanged is the most recently written key that is the same on both sides.
+	newestUnchanged *mvccpb.KeyValue
+	// lastCommon is the last revision that both sides are known to have in common.
+	lastCommon int64
+	// newestMissing is the highest create revision among the copy's keys that the source lacks. A
+	// key with a lease may have expired, so it counts only if exact is set.
+	newestMissing int64
 	// hasGapWrite says that a key of the source has a create or mod revision in the gap.
 	hasGapWrite bool
 	// puts counts the source's puts since the copy's revision, as far as the keys' versions
@@ -45,42 +46,42 @@ type lineage struct {
 	puts int64
 	// lastPut is the highest mod revision among the copy's keys. The caller sets it.
 	lastPut int64
-	// wentOn is set if the source has written a key after the copy's revision, but fewer than
-	// minBump revisions after it. That write must have come before any bump.
-	wentOn bool
+	// wroteBeforeBump is set if the source has written a key after the copy's revision, but fewer
+	// than minBump revisions after it. That write must have come before any bump.
+	wroteBeforeBump bool
 }
 
-// present examines theirs, a key of the source. ours is the same key in the copy, or nil. It
+// addSourceKey examines theirs, a key of the source. ours is the same key in the copy, or nil. It
 // returns an error if the two cannot have the same past.
-func (l *lineage) present(ours, theirs *mvccpb.KeyValue) error {
+func (l *lineage) addSourceKey(ours, theirs *mvccpb.KeyValue) error {
 	for _, revision := range []int64{theirs.CreateRevision, theirs.ModRevision} {
-		l.hasGapWrite = l.hasGapWrite || l.copied < revision && revision <= l.compacted
-		l.wentOn = l.wentOn || l.copied < revision && revision < l.copied+minBump
+		l.hasGapWrite = l.hasGapWrite || l.copyRevision < revision && revision <= l.compacted
+		l.wroteBeforeBump = l.wroteBeforeBump || l.copyRevision < revision && revision < l.copyRevision+minBump
 	}
 	switch {
-	case theirs.CreateRevision > l.copied: // created after the copy
+	case theirs.CreateRevision > l.copyRevision: // created after the copy
 		l.puts += theirs.Version
 	case ours == nil || ours.CreateRevision != theirs.CreateRevision:
 		// The key existed at the copy's revision, so the copy should have it.
 		return restoredf("it has a key from revision %d that did not exist at revision %d of the copy",
-			theirs.CreateRevision, l.copied)
-	case theirs.ModRevision > l.copied && theirs.Version > ours.Version: // updated after the copy
+			theirs.CreateRevision, l.copyRevision)
+	case theirs.ModRevision > l.copyRevision && theirs.Version > ours.Version: // updated after the copy
 		l.puts += theirs.Version - ours.Version
-		l.shared = max(l.shared, ours.CreateRevision)
+		l.lastCommon = max(l.lastCommon, ours.CreateRevision)
 	case theirs.ModRevision != ours.ModRevision || theirs.Version != ours.Version:
 		// The two sides differ, and no update after the copy's revision explains that.
 		return restoredf("the key that was written at revision %d has another history there", ours.ModRevision)
-	case ours.ModRevision > l.newest.GetModRevision(): // unchanged
-		l.newest = ours
-		l.shared = max(l.shared, ours.ModRevision)
+	case ours.ModRevision > l.newestUnchanged.GetModRevision(): // unchanged
+		l.newestUnchanged = ours
+		l.lastCommon = max(l.lastCommon, ours.ModRevision)
 	}
 	return nil
 }
 
-// missing records a key of the copy that the source lacks, or has created again.
-func (l *lineage) missing(ours *mvccpb.KeyValue) {
+// addMissingKey records a key of the copy that the source lacks, or has created again.
+func (l *lineage) addMissingKey(ours *mvccpb.KeyValue) {
 	if ours.Lease == 0 || l.exact {
-		l.lost = max(l.lost, ours.CreateRevision)
+		l.newestMissing = max(l.newestMissing, ours.CreateRevision)
 	}
 }
 
@@ -95,21 +96,21 @@ func (l *lineage) missing(ours *mvccpb.KeyValue) {
 //
 // Without a bump, a later write proves nothing, because it may have been made after the loss.
 func (l *lineage) hasLastWrite() bool {
-	bumped := l.compacted-l.copied >= minBump
-	return l.newest.GetModRevision() == l.lastPut || bumped && l.wentOn
+	bumped := l.compacted-l.copyRevision >= minBump
+	return l.newestUnchanged.GetModRevision() == l.lastPut || bumped && l.wroteBeforeBump
 }
 
 // result returns an error if the source seems to have been restored, by the second rule, or if
 // exact is set and a key is missing. Call it after the last key.
 func (l *lineage) result() error {
 	// unexplained counts the compacted revisions that no known put accounts for.
-	unexplained := l.compacted - l.copied - l.puts
+	unexplained := l.compacted - l.copyRevision - l.puts
 	switch {
-	case l.exact && l.lost > 0:
-		return restoredf("it lacks a key that was created at revision %d", l.lost)
-	case !l.hasGapWrite && (unexplained >= minBump || unexplained >= minLossyBump && l.lost > l.shared):
+	case l.exact && l.newestMissing > 0:
+		return restoredf("it lacks a key that was created at revision %d", l.newestMissing)
+	case !l.hasGapWrite && (unexplained >= minBump || unexplained >= minLossyBump && l.newestMissing > l.lastCommon):
 		return restoredf("it seems to have skipped the revisions from %d to %d, since none of its keys was written in them",
-			l.copied+1, l.compacted)
+			l.copyRevision+1, l.compacted)
 	}
 	return nil
 }

@@ -28,12 +28,12 @@ func TestLineage(t *testing.T) {
 		{"bumped, and written again", kv(5, 9, 2), kv(5, 1e9+5, 6), 1e9, true},
 		{"bumped a little, without the newest key", kv(9, 9, 1), nil, 1000, true},
 	} {
-		l := lineage{copied: 10, compacted: c.compacted}
+		l := lineage{copyRevision: 10, compacted: c.compacted}
 		var err error
 		if c.theirs == nil {
-			l.missing(c.ours)
+			l.addMissingKey(c.ours)
 		} else {
-			err = l.present(c.ours, c.theirs)
+			err = l.addSourceKey(c.ours, c.theirs)
 		}
 		err = cmp.Or(err, l.result())
 		if (err != nil) != c.restored {

@@ -64,7 +64,7 @@ func (r *runner) checkLost(ctx context.Context, o switchRequest) (lost, voters C
 		return lost, Check{Verdict: Skipped, Detail: `the check "source" has failed`}
 	}
 
-	if sentences := s.sentences(s.voterWarnings()); sentences != nil {
+	if sentences := s.warningTexts(s.voterWarnings()); sentences != nil {
 		return lost, warned("%s", strings.Join(sentences, "; "))
 	}
 	return lost, passed("every voter has asked the source")

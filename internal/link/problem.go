@@ -112,7 +112,7 @@ func (ps *problemSet) any() bool {
 
 // setProblem records err as the problem of the named activity. A nil err ends that activity's
 // problem. It logs only a change of the problem's kind. A new problem also makes the runner check
-// its access to the source immediately (suspectAccess).
+// its access to the source immediately (wakeAccessWatch).
 func (r *runner) setProblem(activity string, err error) {
 	var p Problem
 	if err != nil {
@@ -123,7 +123,7 @@ func (r *runner) setProblem(activity string, err error) {
 		// Log nothing if the kind is unchanged, or if the runner is ending.
 	case err != nil:
 		r.log.Warn("a keyspace's link has a problem", "work", activity, "problem", p.Kind, "detail", p.Detail)
-		r.suspectAccess()
+		r.wakeAccessWatch()
 	default:
 		r.log.Info("a problem of a keyspace's link has ended", "work", activity, "problem", old.Kind)
 	}

@@ -125,11 +125,11 @@ func (r *runner) mayLackWritesOf(ctx context.Context, old replacedCopy) (bool, e
 	// recovery compacts at the state that it has kept, so at that revision no later write hides
 	// a loss.
 	readAt := min(max(now.Compacted, old.revision), now.Revision)
-	descent := lineage{copied: old.revision, compacted: now.Compacted}
+	descent := lineage{copyRevision: old.revision, compacted: now.Compacted}
 	oldKeys := keysOfGroup(r.m.host.Group(old.id))
 	err := traceLineage(ctx, oldKeys, r.rangeOfCopy, &descent, readAt)
-	if err == nil && descent.newest != nil {
-		err = checkValue(ctx, oldKeys, r.rangeOfCopy, descent.newest)
+	if err == nil && descent.newestUnchanged != nil {
+		err = checkValue(ctx, oldKeys, r.rangeOfCopy, descent.newestUnchanged)
 	}
 	if err == nil {
 		return !descent.hasLastWrite(), nil

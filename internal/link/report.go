@@ -45,8 +45,9 @@ type Report struct {
 	Confirmed bool
 	// Troubles are the link's current problems, the most severe first.
 	Troubles []Problem
-	// Warnings are problems that the copy's other voters have in reaching the source. They would
-	// matter only if one of those voters became the leader, so the link may work well despite them.
+	// Warnings are what the surveys of the copy's voters have found: a voter that cannot use the
+	// source, or members of the source that no URL leads to. They would matter only after a failure
+	// or a change of leader, so the link may work well despite them.
 	Warnings []Problem `record:",optional"`
 }
 

@@ -52,11 +52,11 @@ type runner struct {
 	// until it ends. So any other holder that finds that state knows that the attempt was
 	// abandoned.
 	fencing *fair.Gate
-	// raisedAgain is when the fence was last found lifted, and raised again. fencing guards it.
-	raisedAgain time.Time
-	// examined caches the last result of lastWritten: whether the fenced source, at this revision,
-	// had writes that the keyspace lacks. fencing guards it.
-	examined struct {
+	// raisedAgainAt is when the fence was last found lifted, and raised again. fencing guards it.
+	raisedAgainAt time.Time
+	// lastWrittenCache holds the last result of lastWritten: whether the fenced source, at this
+	// revision, had writes that the keyspace lacks. fencing guards it.
+	lastWrittenCache struct {
 		revision int64
 		written  bool
 	}
@@ -77,8 +77,8 @@ type runner struct {
 	leases leaseMirror
 	users  userMirror
 	// surveys has the voters' answers to whether they reach the source.
-	surveys   surveyLog
-	suspicion chan struct{} // wakes watchAccess, which may hand over the leadership
+	surveys    surveyLog
+	accessWake chan struct{} // wakes watchAccess, which may hand over the leadership
 }
 
 // task is work that has a goroutine for the lifetime of a runner. Its name appears in the report of
@@ -114,7 +114,7 @@ func newRunner(ctx context.Context, m *Manager, id flotilla.GroupID, term flotil
 	r.comparing.gate = fair.NewGate(1)
 	r.configuring = fair.NewGate(1)
 	r.fencing = fair.NewGate(1)
-	r.suspicion = make(chan struct{}, 1)
+	r.accessWake = make(chan struct{}, 1)
 	r.lag.start(time.Now())
 	r.ctx, r.cancel = context.WithCancel(ctx)
 	return r, nil

@@ -36,15 +36,15 @@ type session struct {
 	r      *runner
 	member *source.Client
 	ctx    context.Context
-	// first is the source's revision when the session began.
-	first int64
-	// checked is closed once the source is known to continue the history of the copy.
-	checked chan struct{}
-	queue   *eventQueue
+	// startRevision is the source's revision when the session began.
+	startRevision int64
+	// historyChecked is closed once the source is known to continue the history of the copy.
+	historyChecked chan struct{}
+	queue          *eventQueue
 
-	// responses counts the watch's responses. through is the last revision that the watch has
-	// delivered.
-	responses, through atomic.Int64
+	// responses counts the watch's responses. deliveredThrough is the last revision that the watch
+	// has delivered.
+	responses, deliveredThrough atomic.Int64
 	// listening is true while receive waits for the watch's next response. It is false while
 	// receive does other work, such as waiting for room in the queue. A lack of responses is then
 	// not the source's fault.
@@ -63,13 +63,13 @@ func (r *runner) runSession(ctx context.Context, timeout time.Duration) error {
 
 	work, ctx := errgroup.WithContext(ctx)
 	s := &session{
-		r:        r,
-		member:   member,
-		ctx:      ctx,
-		first:    revision,
-		checked:  make(chan struct{}),
-		queue:    newEventQueue(r.tenant.Memory),
-		activity: make(chan struct{}, 1),
+		r:              r,
+		member:         member,
+		ctx:            ctx,
+		startRevision:  revision,
+		historyChecked: make(chan struct{}),
+		queue:          newEventQueue(r.tenant.Memory),
+		activity:       make(chan struct{}, 1),
 	}
 	defer s.queue.close()
 
@@ -94,17 +94,17 @@ func (r *runner) runSession(ctx context.Context, timeout time.Duration) error {
 // source for what a watch does not show: leases, users and compactions.
 func (s *session) publish(ctx context.Context) error {
 	select {
-	case <-s.checked:
+	case <-s.historyChecked:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 
 	// Restored is a mark in the link's replicated state. An earlier session has set it if it found
 	// that the source contradicts the copy. Although this session's check has passed, clear the
-	// mark only after the copy has replayed the source up to s.first. Nothing less proves that the
-	// source has the copy's history again.
+	// mark only after the copy has replayed the source up to s.startRevision. Nothing less proves
+	// that the source has the copy's history again.
 	if leaderStateOf(s.r.link()).Restored != "" {
-		if err := s.r.m.node.AwaitRevision(ctx, s.r.id, s.first); err != nil {
+		if err := s.r.m.node.AwaitRevision(ctx, s.r.id, s.startRevision); err != nil {
 			return err
 		}
 		if err := s.r.recordRestored(ctx, ""); err != nil {
@@ -116,7 +116,7 @@ func (s *session) publish(ctx context.Context) error {
 	// of the activities that have now succeeded.
 	s.r.setProblem(connecting, nil)
 	s.r.setProblem(copyingSnapshot, nil)
-	if s.r.revision() >= s.first {
+	if s.r.revision() >= s.startRevision {
 		s.r.setProblem(replaying, nil)
 	}
 
@@ -160,7 +160,7 @@ func (s *session) probeLoop(ctx context.Context, timeout time.Duration) error {
 		}
 		// The watch is not stuck if it has delivered something, is not being read, or has nothing
 		// to deliver.
-		if after != responses || !s.listening.Load() || revision <= s.through.Load() {
+		if after != responses || !s.listening.Load() || revision <= s.deliveredThrough.Load() {
 			responses, progressed = after, time.Now()
 		} else if time.Since(progressed) > timeout {
 			return errSilentWatch

@@ -22,15 +22,16 @@ import (
 //
 // The source may have been restored from a backup, and then has other events under the same
 // revisions. So receive checks the history before it queues anything. The watch begins a few
-// revisions early, and must repeat the copy's last events, which are called known (checkOverlap).
-// If those are compacted, the keys are compared instead (checkLineage). s.checked is closed once
-// the check has passed.
+// revisions early, and must repeat the copy's last events (checkOverlap).
+// If those are compacted, the keys are compared instead (checkLineage). s.historyChecked is closed
+// once the check has passed.
 //
 // leaderStateOf returns what the keyspace's leaders have found out about the source, and stored in
 // the link: whether the source is a flotilla cluster, and whether it was found restored.
-//
-// receive returns errNeedsSnapshot if the source has compacted revisions that the copy lacks. It
-// returns errLongBacklog if the copy lacks so many that a snapshot is the cheaper way to get them.
+
+// receive reads the watch, checks the source's history, and queues the new revisions. It returns
+// errNeedsSnapshot if the source has compacted revisions that the copy lacks. It returns
+// errLongBacklog if the copy lacks so many that a snapshot is the cheaper way to get them.
 func (s *session) receive(ctx context.Context) error {
 	compacted, err := s.member.CompactRevision(ctx)
 	if err != nil {
@@ -54,10 +55,9 @@ func (s *session) receive(ctx context.Context) error {
 		}
 	}
 
-	// s.first is the source's revision at the start of the session, so the difference is the
-	// backlog: the number of revisions that the copy lacks. checkBacklog estimates their size from
-	// that of the known events.
-	if err := s.checkBacklog(ctx, s.first-last, sampleOfCopy(known)); err != nil {
+	// The backlog is the number of revisions that the copy lacks. checkBacklog estimates their size
+	// from that of the copy's last events, in known.
+	if err := s.checkBacklog(ctx, s.startRevision-last, sampleOfCopy(known)); err != nil {
 		// To replay a long backlog from a snapshot, the history must be checked against the known
 		// events. Without any, take a whole new copy, whose keys are checked instead.
 		if errors.Is(err, errLongBacklog) && len(known) == 0 {
@@ -71,8 +71,7 @@ func (s *session) receive(ctx context.Context) error {
 		from = known[0].Revision
 	}
 
-	// s.through is the last revision that the watch has delivered.
-	s.through.Store(from - 1)
+	s.deliveredThrough.Store(from - 1)
 	watch, err := s.member.Watch(ctx, from)
 	if err != nil {
 		return err
@@ -83,7 +82,7 @@ func (s *session) receive(ctx context.Context) error {
 	if len(known) > 0 {
 		events, err = s.checkOverlap(ctx, watch, known)
 	} else {
-		err = s.r.checkLineage(ctx, s.readKeys, s.first, compacted)
+		err = s.r.checkLineage(ctx, s.readKeys, s.startRevision, compacted)
 	}
 	if err == nil {
 		err = s.r.compactTo(ctx, compacted) // before any replay, to free space if the quota is full
@@ -91,7 +90,7 @@ func (s *session) receive(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	close(s.checked)
+	close(s.historyChecked)
 	return s.relay(ctx, watch, last, events)
 }
 
@@ -149,7 +148,7 @@ func (s *session) next(watch *source.Watch) ([]*mvccpb.Event, error) {
 		return nil, err
 	}
 	s.responses.Add(1)
-	s.through.Store(events[len(events)-1].Kv.ModRevision)
+	s.deliveredThrough.Store(events[len(events)-1].Kv.ModRevision)
 	s.r.lag.recordContact(time.Now())
 	syncutil.Notify(s.activity)
 	return events, nil

@@ -39,13 +39,13 @@ const copyingSuccessor = "copying the source's successor"
 // compare this text, so it never changes.
 const successorBehind = "the source was restored to a lower revision than the copy has, or the cluster from before its restore has come back"
 
-// wentBack reports whether a supposed successor is behind the copy, or has been behind it earlier.
-// theirs is its revision, and copied is the copy's. It is false unless the copy is replaying the
-// source's changes.
+// isBehindCopy reports whether a supposed successor is behind the copy, or has been behind it
+// earlier. theirs is its revision, and copied is the copy's. It is false unless the copy is
+// replaying the source's changes.
 //
 // A restore raises the revision. So a keyspace that is behind may really be a predecessor of the
 // source, and the copy may be the only place that has the later writes.
-func wentBack(l linkwire.Link, copied, theirs int64) bool {
+func isBehindCopy(l linkwire.Link, copied, theirs int64) bool {
 	return l.Replays() && (theirs < copied || leaderStateOf(l).Restored == successorBehind)
 }
 
@@ -89,6 +89,7 @@ func (r *runner) askUnpinned(ctx context.Context, url string) urlAnswer {
 	return a
 }
 
+// askAllUnpinned calls askUnpinned for all of the source's URLs in parallel.
 func (r *runner) askAllUnpinned(ctx context.Context) []urlAnswer {
 	answers := make([]urlAnswer, len(r.dialed.Endpoints))
 	var asking sync.WaitGroup
@@ -142,7 +143,7 @@ func (w *sourceWatch) seekSuccessor(ctx context.Context) {
 	w.searchDelay = min(max(2*w.searchDelay, time.Second), recheckRestored)
 	delay := w.searchDelay
 	switch l := w.link(); {
-	case found.serves() && !wentBack(l, w.revision(), found.revision):
+	case found.serves() && !isBehindCopy(l, w.revision(), found.revision):
 		// Copy the successor. Then wait with a growing delay, in case the copy has failed. After a
 		// success the delay does not matter, because the new copy is another group, with a runner
 		// of its own.
@@ -243,12 +244,12 @@ func (r *runner) copySuccessor(ctx context.Context, a urlAnswer) error {
 // A restore raises the revision without any write. lastWritten returns l.Final if a restore
 // explains the difference between the two, and otherwise revision. A difference below minBump
 // always counts as writes. The caller holds r.fencing, which guards the cached result in
-// r.examined.
+// r.lastWrittenCache.
 func (r *runner) lastWritten(ctx context.Context, l linkwire.Link, revision int64) (int64, error) {
 	if revision-l.Final < minBump || !leaderStateOf(l).Flotilla {
 		return revision, nil
 	}
-	if r.examined.revision != revision {
+	if r.lastWrittenCache.revision != revision {
 		compacted, err := r.source.CompactRevision(ctx)
 		if err != nil {
 			return 0, err
@@ -258,11 +259,11 @@ func (r *runner) lastWritten(ctx context.Context, l linkwire.Link, revision int6
 			return 0, err
 		}
 		// If the keys were too many to read in time, assume that there were writes.
-		r.examined.revision = revision
-		r.examined.written = written || err != nil
+		r.lastWrittenCache.revision = revision
+		r.lastWrittenCache.written = written || err != nil
 	}
 
-	if r.examined.written {
+	if r.lastWrittenCache.written {
 		return revision, nil
 	}
 	return l.Final, nil

@@ -64,9 +64,9 @@ var (
 		ConnectedWithin: time.Second,
 		ServedWithin:    servedMemory,
 	}
-	// successorQuestion looks for a voter that could take over as the keyspace's leader. The source
+	// handOverQuestion looks for a voter that could take over as the keyspace's leader. The source
 	// must serve that voter right now, so no earlier success counts.
-	successorQuestion = source.Question{
+	handOverQuestion = source.Question{
 		ConnectedWithin: time.Second,
 		FailedWithin:    failureMemory,
 		UntilServed:     true,

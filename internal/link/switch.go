@@ -240,11 +240,11 @@ func (r *runner) repeatSwitch(
 		check = warned("%s", lifted.Detail)
 	}
 	result.Checks = []Check{check.named("fence")}
-	// r.raisedAgain is when the alarm was last raised again, and the lock r.fencing guards it. Once
-	// it is zero, reportRaisedAgain withdraws the warning.
+	// r.raisedAgainAt is when the alarm was last raised again, and the lock r.fencing guards it.
+	// Once it is zero, reportRaisedAgain withdraws the warning.
 	if !o.DryRun && r.fencing.Acquire(ctx, 1) == nil {
 		defer r.fencing.Release(1)
-		r.raisedAgain = time.Time{}
+		r.raisedAgainAt = time.Time{}
 		r.reportRaisedAgain()
 	}
 	return result

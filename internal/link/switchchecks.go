@@ -69,8 +69,8 @@ func (c Check) named(name string) Check {
 // Some of them therefore also do work: they wait for the keyspace to catch up (catchUp), compare
 // all keys, and copy the source's users and leases (reconcileUsers, reconcileLeases).
 //
-// The embedded runner does the following, at the keyspace's leader. p.link returns the stored state
-// of the link to the source.
+// The embedded runner keeps the keyspace up to date, at the keyspace's leader. p.link returns the
+// stored state of the link to the source.
 type preflight struct {
 	*runner
 	// These are the options of the switch; see SwitchOptions. quiet is how long no client may have
@@ -219,6 +219,8 @@ func (p *preflight) checkEqual(ctx context.Context) Check {
 	return passed("both sides are equal at revision %d (keys: %d)", c.Revision, c.Keys)
 }
 
+// checkUsers brings the keyspace's users and roles up to date. Before that it stores their
+// fingerprint at the source in p.users, by which the attempt later notices a change.
 func (p *preflight) checkUsers(ctx context.Context) Check {
 	var err error
 	p.users, err = p.readSourceUsers(ctx)
@@ -231,6 +233,7 @@ func (p *preflight) checkUsers(ctx context.Context) Check {
 	return passed("the keyspace has the source's users and roles")
 }
 
+// checkLeases brings the keyspace's leases up to date, and warns if a TTL is below safeTTL.
 func (p *preflight) checkLeases(ctx context.Context) Check {
 	if err := p.reconcileLeases(ctx); err != nil {
 		return failed("%v", err)
@@ -252,6 +255,7 @@ func (p *preflight) checkLeases(ctx context.Context) Check {
 	return passed("the keyspace has the source's leases (%d), and each gets its full TTL at the switch", p.leases)
 }
 
+// checkLag fails unless the keyspace catches up within maxSwitchLag in one of lagSamples tries.
 func (p *preflight) checkLag(ctx context.Context) Check {
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()

@@ -35,7 +35,7 @@ import (
 //
 // A voter is cut off if another voter has better access. A member is named if one of the link's
 // URLs leads to it. The coverage says how many of the source's voting members are named.
-//
+
 // These are the kinds of warning that a survey can give.
 var (
 	// VoterCutOff means that a voter could not do the link's work if it became the leader.
@@ -45,12 +45,12 @@ var (
 )
 
 // warning is a Problem that a survey has found. The field subject identifies the warning from one
-// survey to the next. The field after is how long the warning must last before the link's status
-// shows it.
+// survey to the next. The field showAfter is how long the warning must last before the link's
+// status shows it.
 type warning struct {
 	Problem
-	subject string
-	after   time.Duration
+	subject   string
+	showAfter time.Duration
 }
 
 // surveyLog holds what a runner remembers from one survey to the next.
@@ -61,9 +61,8 @@ type surveyLog struct {
 	members  []source.Member
 	troubled bool
 	changed  time.Time
-	// answered is the set of the ids of the members that have served a read to any voter. It is
-	// unrelated to the level of access that has the same name.
-	answered map[uint64]bool
+	// servingMembers has the ids of the members that have ever served a read to any voter.
+	servingMembers map[uint64]bool
 	// cutOff has the voters with worse access than another voter, as of the last survey in which
 	// any voter had access.
 	cutOff []flotilla.NodeID
@@ -77,14 +76,14 @@ type surveyLog struct {
 // all runners on this node.
 func (r *runner) watchVoters(ctx context.Context) {
 	for r.m.surveyRate.Wait(ctx) == nil {
-		r.review(ctx, routineQuestion)
+		r.surveyAndApply(ctx, routineQuestion)
 		_ = syncutil.Sleep(ctx, surveyInterval)
 	}
 }
 
-// review surveys all voters. With the result it limits which voters may lead, stores the coverage
-// of the source's members, and updates the warnings in the status.
-func (r *runner) review(ctx context.Context, q source.Question) (surveyResult, []warning) {
+// surveyAndApply surveys all voters. With the result it limits which voters may lead, stores the
+// coverage of the source's members, and updates the warnings in the status.
+func (r *runner) surveyAndApply(ctx context.Context, q source.Question) (surveyResult, []warning) {
 	members := r.listMembers(ctx)
 	// A voter may reply with the outcome of an earlier read, if that is no older than ServedWithin
 	// for a success or FailedWithin for a failure. Allow no outcome from before the source's
@@ -102,11 +101,11 @@ func (r *runner) review(ctx context.Context, q source.Question) (surveyResult, [
 	warnings := s.voterWarnings()
 	if l := r.link(); l.Follows() {
 		// The keyspace still follows its source, so check the coverage c too. unnamed lists the
-		// members that no URL leads to. A member stays named while it is down, so c.after raises
+		// members that no URL leads to. A member stays named while it is down, so mergedWith raises
 		// the count to that of the coverage stored in the link. If no member is named even then,
 		// fall back on what is known from earlier.
-		c, unnamed := r.surveys.count(members, s)
-		c = c.after(leaderStateOf(l).Coverage)
+		c, unnamed := r.surveys.countCoverage(members, s)
+		c = c.mergedWith(leaderStateOf(l).Coverage)
 		if c.Named > 0 {
 			r.storeCoverage(ctx, c)
 		} else {
@@ -147,15 +146,16 @@ func (l *surveyLog) steadyFor(members []source.Member, troubled bool) time.Durat
 	return time.Since(l.changed)
 }
 
-// count returns the coverage and the members that no URL leads to. It accumulates the members over
-// all surveys, because the URL of a load balancer leads to a different member each time.
-func (l *surveyLog) count(members []source.Member, s surveyResult) (coverage, []source.Member) {
+// countCoverage returns the coverage and the members that no URL leads to. It accumulates the
+// members over all surveys, because the URL of a load balancer leads to a different member each
+// time.
+func (l *surveyLog) countCoverage(members []source.Member, s surveyResult) (coverage, []source.Member) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.answered == nil {
-		l.answered = map[uint64]bool{}
+	if l.servingMembers == nil {
+		l.servingMembers = map[uint64]bool{}
 	}
-	return coverageOf(members, s.endpoints, s.answered(l.answered))
+	return coverageOf(members, s.endpoints, s.addServingMembers(l.servingMembers))
 }
 
 // limitLeaders tells the group which voters may be given the leadership. That keeps the balancer of
@@ -182,7 +182,7 @@ func (r *runner) limitLeaders(s surveyResult) {
 		case v.Credentials != "" && anyHasCredentials, slices.Contains(r.surveys.cutOff, v.node):
 			// The voter is not allowed: it lacks credentials that another has, or was cut off
 			// before the outage.
-		case r.mayLead(v.node):
+		case r.placementAllowsLeader(v.node):
 			// The voter has the best access, and its node is neither being drained nor losing its
 			// replica.
 			allowed = append(allowed, v.node)
@@ -198,7 +198,7 @@ func (r *runner) limitLeaders(s surveyResult) {
 	// If this leader is cut off and another voter could lead, wake the goroutine that hands over
 	// the leadership (watchAccess).
 	if slices.Contains(r.surveys.cutOff, self) && best > noAccess && len(allowed) > 1 {
-		r.suspectAccess()
+		r.wakeAccessWatch()
 	}
 }
 
@@ -261,7 +261,7 @@ func (s surveyResult) memberWarnings(c coverage, unnamed []source.Member) (list 
 		// has worked before (Member is the member that has last served a read there). Its member
 		// may only be restarting.
 		if c.complete() || slices.ContainsFunc(answers, func(a source.Answer) bool { return a.Member != 0 }) {
-			w.after = deadAfter
+			w.showAfter = deadAfter
 		}
 		list = append(list, w)
 	}
@@ -277,7 +277,7 @@ func (l *surveyLog) record(warnings []warning) {
 	l.lasting = nil
 	for _, w := range warnings {
 		since[w.subject] = cmp.Or(l.since[w.subject], now)
-		if now.Sub(since[w.subject]) < w.after {
+		if now.Sub(since[w.subject]) < w.showAfter {
 			continue
 		}
 		if last := len(l.lasting) - 1; last >= 0 && l.lasting[last].Kind == w.Kind {
@@ -294,9 +294,9 @@ func (l *surveyLog) lastingWarnings() (list []Problem) {
 	return list
 }
 
-// sentences returns the texts of all warnings, however short a time they have lasted, for an
+// warningTexts returns the texts of all warnings, however short a time they have lasted, for an
 // operator who has asked for the survey. A last sentence names the voters that have not replied.
-func (s surveyResult) sentences(warnings []warning) (list []string) {
+func (s surveyResult) warningTexts(warnings []warning) (list []string) {
 	for _, w := range warnings {
 		list = append(list, w.Detail)
 	}
@@ -313,8 +313,8 @@ func (s surveyResult) sentences(warnings []warning) (list []string) {
 // checkVoters is the check "voters" before a planned switch. It warns unless every voter reaches
 // the source.
 func (r *runner) checkVoters(ctx context.Context) Check {
-	s, warnings := r.review(ctx, operatorQuestion)
-	switch sentences := s.sentences(warnings); {
+	s, warnings := r.surveyAndApply(ctx, operatorQuestion)
+	switch sentences := s.warningTexts(warnings); {
 	case sentences != nil:
 		return warned("%s", strings.Join(sentences, "; "))
 	case s.best() < served:
@@ -335,12 +335,12 @@ type surveyReply struct {
 }
 
 func (r *runner) serveSurvey(ctx context.Context, _ peerrpc.None) (reply surveyReply, _ error) {
-	s, warnings := r.review(ctx, operatorQuestion)
-	reply.Warnings = s.sentences(warnings)
+	s, warnings := r.surveyAndApply(ctx, operatorQuestion)
+	reply.Warnings = s.warningTexts(warnings)
 	reply.Served = r.ownAccess(ctx, probeTimeout) == served
 	reply.Successor = !reply.Served &&
 		slices.ContainsFunc(s.views, func(v voterView) bool {
-			return v.access() == served && r.maySucceed(v.node)
+			return v.access() == served && r.mayBecomeLeader(v.node)
 		})
 	if r.ctx.Err() != nil {
 		return reply, errInterrupted

@@ -63,18 +63,18 @@ func (m *Manager) turnAround(
 		// restored keyspace, and fence it again after the next switch.
 		return m.host.Admin().SetTenant(ctx, id, rand.Uint64()|1)
 	}
-	// The old content expires automatically only if the source has all its writes. kept is the text
-	// that tells the operator for how long it stays.
-	kept := "until you delete it, because it may have writes that the source lacks"
+	// The old content expires automatically only if the source has all its writes. keptForText
+	// tells the operator for how long it stays.
+	keptForText := "until you delete it, because it may have writes that the source lacks"
 	expires := func(ctx context.Context) bool {
 		if !m.nothingLeftBehind(ctx, id, info.Identity) {
 			return false
 		}
-		kept = "for a day; it has no write that the source lacks"
+		keptForText = "for a day; it has no write that the source lacks"
 		return true
 	}
 	// A link keeps the encoded state of its leader in s.Options. Set the initial state.
-	s.Options = m.firstState(ctx, s, info)
+	s.Options = m.initialLeaderState(ctx, s, info)
 	// Unless the operator names a quota, take the larger of the keyspace's and the source's.
 	quota := cmp.Or(o.Quota, max(cmp.Or(head.Quota, mvccwire.DefaultQuota), info.Quota))
 	empty, err := m.node.FollowInPlace(
@@ -85,7 +85,7 @@ func (m *Manager) turnAround(
 	}
 	m.log.Info("a fenced keyspace begins to follow the one that has taken over",
 		"keyspace", name, "source", s.Endpoints)
-	return m.awaitReplacement(ctx, name, id, empty.Group, kept)
+	return m.awaitReplacement(ctx, name, id, empty.Group, keptForText)
 }
 
 // checkTakenOver fails unless the source that info describes has taken over from keyspace id. It
@@ -199,19 +199,19 @@ func writtenAfter(ctx context.Context, read keyReader, final, revision, compacte
 }
 
 // awaitReplacement waits until the group empty, which has taken over the keyspace's name from the
-// group old, has made its first copy of the source. kept is the text that says for how long
+// group old, has made its first copy of the source. keptForText says for how long
 // old stays.
 func (m *Manager) awaitReplacement(
 	ctx context.Context,
 	name string,
 	old, empty flotilla.GroupID,
-	kept string,
+	keptForText string,
 ) (imported flotilla.Imported, err error) {
 	view := m.host.View()
 	var notes []string
 	if oldName := view.NameOf(old); oldName != "" {
 		notes = append(notes, fmt.Sprintf("its earlier content is kept, suspended, as the keyspace %s, %s",
-			oldName, kept))
+			oldName, keptForText))
 	}
 	// A suspended keyspace copies nothing, so do not wait for it.
 	if view.PausesLink(empty) {

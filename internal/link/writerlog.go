@@ -44,7 +44,8 @@ type ownRenewal struct {
 // second time, in the source's answer. The two may come in either order, and are matched by their
 // revision:
 //
-//   - If the answer comes first, the revision is kept in early, and the events are then ignored.
+//   - If the answer comes first, the revision is kept in answeredEarly, and the events are then
+//     ignored.
 //   - If the events come first, the write is added to puts or deletes, and the answer removes it.
 //
 // A write that stays in puts or deletes is unmatched, and is probably a direct one.
@@ -55,10 +56,10 @@ type writerLog struct {
 	// forwarded.
 	since    time.Time
 	baseline int64
-	// latest is the last revision whose events have come. early has the revisions of forwarded
-	// writes whose answers have come before their events.
-	latest int64
-	early  map[int64]struct{}
+	// latest is the last revision whose events have come. answeredEarly has the revisions of
+	// forwarded writes whose answers have come before their events.
+	latest        int64
+	answeredEarly map[int64]struct{}
 	// puts and deletes have the latest unmatched writes, oldest first. puts has the revisions with
 	// at least one put, and deletes the others. They are kept apart because a revision without a
 	// put may be the expiry of a lease, which needs no client.
@@ -84,9 +85,9 @@ func (w *writerLog) begin(baseline int64, now time.Time) {
 	w.since, w.baseline = now, baseline
 }
 
-// sending records that a forwarded request is being sent to the source. The caller calls done when
-// it has recorded the outcome.
-func (w *writerLog) sending() (done func()) {
+// trackRequest records that a forwarded request is being sent to the source. The caller calls done
+// when it has recorded the outcome.
+func (w *writerLog) trackRequest() (done func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.underWay == nil {
@@ -102,8 +103,8 @@ func (w *writerLog) sending() (done func()) {
 	}
 }
 
-// awaitSent waits until the outcomes of all requests that are under way now have been recorded.
-func (w *writerLog) awaitSent(ctx context.Context) error {
+// awaitTracked waits until the outcomes of all requests that are under way now have been recorded.
+func (w *writerLog) awaitTracked(ctx context.Context) error {
 	w.mu.Lock()
 	requests := slices.Collect(maps.Keys(w.underWay))
 	w.mu.Unlock()
@@ -132,10 +133,10 @@ func (w *writerLog) recordEvents(events []*mvccpb.Event, now time.Time) {
 				representative = events[0]
 			}
 		}
-		if _, forwarded := w.early[revision]; !forwarded && revision > w.latest {
+		if _, forwarded := w.answeredEarly[revision]; !forwarded && revision > w.latest {
 			w.addLocked(representative, now)
 		}
-		delete(w.early, revision)
+		delete(w.answeredEarly, revision)
 		w.latest = max(w.latest, revision)
 	}
 }
@@ -162,10 +163,10 @@ func (w *writerLog) recordForwarded(revision int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if revision > w.latest {
-		if w.early == nil {
-			w.early = map[int64]struct{}{}
+		if w.answeredEarly == nil {
+			w.answeredEarly = map[int64]struct{}{}
 		}
-		w.early[revision] = struct{}{}
+		w.answeredEarly[revision] = struct{}{}
 		return
 	}
 	same := func(write unmatchedWrite) bool { return write.revision == revision }
@@ -216,9 +217,9 @@ type unmatchedWrites struct {
 	puts, deletes    []unmatchedWrite
 }
 
-// observed returns the unmatched writes that were seen at the time from or later, and whose
-// revision is at most through.
-func (w *writerLog) observed(from time.Time, through int64) unmatchedWrites {
+// unmatchedSince returns the unmatched writes that were seen at or after the given time, and whose
+// revision is no higher than the given one.
+func (w *writerLog) unmatchedSince(from time.Time, through int64) unmatchedWrites {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	outside := func(write unmatchedWrite) bool {

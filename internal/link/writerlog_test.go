@@ -17,7 +17,7 @@ func TestWriterLogMatchesAnswersAndEventsInAnyOrder(t *testing.T) {
 	}
 	want := func(revisions ...int64) {
 		t.Helper()
-		seen := w.observed(now, 1<<20)
+		seen := w.unmatchedSince(now, 1<<20)
 		if len(seen.deletes) > 0 ||
 			!slices.EqualFunc(seen.puts, revisions, func(s unmatchedWrite, r int64) bool { return s.revision == r }) {
 			t.Fatalf("got %v, want the puts %v", seen, revisions)

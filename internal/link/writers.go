@@ -115,7 +115,7 @@ func (r *runner) observeWriters(ctx context.Context) {
 // not taken for those of a direct client.
 func (r *runner) renewOwn(ctx context.Context, ids ...int64) (ttls []int64, err error) {
 	// Tell the writerLog that a request is in flight, until its outcome has been recorded below.
-	recorded := r.writers.sending()
+	recorded := r.writers.trackRequest()
 	defer recorded()
 	ttls, err = r.source.Renew(ctx, ids...)
 	if err != nil {
@@ -138,10 +138,10 @@ func (r *runner) directWriters(ctx context.Context, quiet time.Duration) (found 
 	// requests that are under way. Only then does an unmatched event show a direct write.
 	revision, err := r.catchUp(ctx)
 	if err == nil {
-		err = r.writers.awaitSent(ctx)
+		err = r.writers.awaitTracked(ctx)
 	}
 
-	seen := r.writers.observed(from, revision)
+	seen := r.writers.unmatchedSince(from, revision)
 	// seen has the unmatched writes since from. seen.since is when the writerLog was started, and
 	// is zero if it has not been started yet.
 	if err != nil || seen.since.IsZero() {
@@ -227,7 +227,7 @@ func (r *runner) findRenewal(ctx context.Context, ids []int64, from time.Time) (
 		asked := time.Now()
 		leases, err := r.source.TimeToLive(ctx, part...)
 		if err == nil {
-			err = r.writers.awaitSent(ctx)
+			err = r.writers.awaitTracked(ctx)
 		}
 		if err != nil {
 			return "", err

@@ -78,16 +78,16 @@ func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) 
 	before := d.Revision
 	d.meter, d.progress = meter, &m.progress
 	// Bound the memory that this batch may add to the recent layer:
-	//   - base is the layer's present size, and limit the size that it may reach.
+	//   - earlierBytes is the layer's present size, and limit the size that it may reach.
 	//   - At the limit, a batch with large set "spills": it moves its changes to a file of the
-	//     store in overflow.to, and goes on. Any other batch ends with errOverflow.
+	//     store in overflow.spillTo, and goes on. Any other batch ends with errOverflow.
 	//   - The same happens earlier if the meter has no memory left, but not before the batch has
 	//     added minSpill bytes.
 	d.overflow.limit = d.data.Recent.Bytes + overfullShare*m.store.options.FlushBytes
-	d.overflow.base = d.data.Recent.Bytes
+	d.overflow.earlierBytes = d.data.Recent.Bytes
 	d.overflow.minSpill = m.store.options.FlushBytes / minSpillPart
 	if large {
-		d.overflow.to = m.store
+		d.overflow.spillTo = m.store
 	}
 
 	results := d.applyAll(batch, m.store.batchResponses)
@@ -140,7 +140,7 @@ func (d *draft) applyAll(batch []flotilla.Command, maxResponses int) [][]byte {
 			err = mvccwire.ErrAnswerDropped
 		}
 		results[i] = d.endResponse(err)
-		d.kept += int64(len(results[i]))
+		d.earlierResponses += int64(len(results[i]))
 		d.applied, d.term = int64(c.Index), int64(c.Term)
 	}
 	return results
@@ -148,9 +148,9 @@ func (d *draft) applyAll(batch []flotilla.Command, maxResponses int) [][]byte {
 
 // dropsResponse reports whether the current response, d.out, cannot be returned. Either some of its
 // bytes were left out for lack of memory (d.skipped), or it would exceed maxResponses together with
-// the batch's earlier responses (d.kept).
+// the batch's earlier responses (d.earlierResponses).
 func (d *draft) dropsResponse(maxResponses int) bool {
-	overLimit := d.kept+int64(len(d.out)) > int64(maxResponses)
+	overLimit := d.earlierResponses+int64(len(d.out)) > int64(maxResponses)
 	return d.skipped > 0 || overLimit && len(d.out) > smallResponse
 }
 

@@ -317,9 +317,9 @@ func (d *draft) revokeFromAll(role string) error {
 		u.Roles = slices.Delete(u.Roles, at, at+1)
 		// The next scan begins just after this user.
 		from = u.Name + "\x00"
-		// A role may have very many users. So stage accounts for the memory of each change, and
-		// spillIfFull writes the changes to the file if they take too much memory.
-		d.stage(int(u.Size()))
+		// A role may have very many users. So reserveChange accounts for the memory of each change,
+		// and spillIfFull writes the changes to the file if they take too much memory.
+		d.reserveChange(int(u.Size()))
 		if err := d.setUser(u.Name, &u); err != nil {
 			return err
 		}

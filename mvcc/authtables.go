@@ -103,6 +103,8 @@ func intervalsOf(permissions []state.Permission, a access) (merged []interval) {
 	return merged
 }
 
+// validRange reports whether p names a single key, all keys from one on, or a range whose end lies
+// above its start.
 func validRange(p state.Permission) bool {
 	return len(p.Key) > 0 && (len(p.End) == 0 || string(p.End) == "\x00" || bytes.Compare(p.Key, p.End) < 0)
 }
@@ -182,9 +184,8 @@ func (d *draft) setRole(name string, r *state.Role) error {
 		value, permissions = r.Append(nil), r.Permissions
 	}
 
-	// stage asks for memory for a change of this size. Then store the role, and update its
-	// intervals.
-	d.stage(len(value))
+	// Ask for memory for a change of this size. Then store the role, and update its intervals.
+	d.reserveChange(len(value))
 	d.set(roleKey(d.key[:0], name), value)
 	for _, a := range [...]access{reading, writing} {
 		d.replaceIntervals(

@@ -39,11 +39,11 @@ func (m *Machine) room() int64 {
 	return min(limit-ownBytes, nodeRoom, 2*o.MaxDirtyBytes-nodeBytes)
 }
 
-// behind reports whether the machine's flush is long overdue, as happens when Tick is busy with
-// other keyspaces. There are two cases:
+// flushOverdue reports whether the machine's flush is long overdue, as happens when Tick is busy
+// with other keyspaces. There are two cases:
 //   - The machine's dirty bytes exceed the planned flush by FlushBytes.
 //   - The node has used seven eighths of its limit, and the machine has enough for a small flush.
-func (m *Machine) behind() bool {
+func (m *Machine) flushOverdue() bool {
 	o, own := &m.store.options, m.view.Load().dirty()
 	if own >= m.flushBytes()+o.FlushBytes {
 		return true

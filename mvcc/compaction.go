@@ -54,6 +54,7 @@ type sweep struct {
 	removed int64
 }
 
+// reached reports whether the sweep has removed all that a compaction at revision makes obsolete.
 func (s sweep) reached(revision int64) bool { return !s.running && s.goal >= revision }
 
 // addSweepWork is called when written bytes have been added to the file. If a sweep is running, it
@@ -61,7 +62,7 @@ func (s sweep) reached(revision int64) bool { return !s.running && s.goal >= rev
 // any writer.
 func (m *Machine) addSweepWork(written int64) {
 	if m.view.Load().sweep.running {
-		m.plan.pendingBytes += 2 * written
+		m.plan.sweepBacklog += 2 * written
 	}
 }
 
@@ -72,24 +73,24 @@ const sweepShare = 4
 
 // advanceSweep runs the slices of the sweep that are due at this tick.
 //
-// The sweep is paced at Options.FlushBytes of work per tick. m.plan.pendingBytes is the work that
+// The sweep is paced at Options.FlushBytes of work per tick. m.plan.sweepBacklog is the work that
 // is due. Each call adds FlushBytes to it, and runs slices while it is positive. For example, a
 // slice of 3*FlushBytes leaves it at -2*FlushBytes, so the next two calls run no slice.
 func (m *Machine) advanceSweep() error {
 	defer m.busyWith(choreSweep)()
 	p, perTick := &m.plan, m.store.options.FlushBytes
-	for p.pendingBytes += perTick; p.pendingBytes > 0; {
+	for p.sweepBacklog += perTick; p.sweepBacklog > 0; {
 		work, err := m.sweepSlice(p.sweepGoal)
 		if err != nil {
-			p.pendingBytes -= perTick // undo the addition, since the next call repeats it
+			p.sweepBacklog -= perTick // undo the addition, since the next call repeats it
 			return err
 		}
 		// Even a small slice uses up a whole tick's allowance.
-		p.pendingBytes -= max(work, perTick)
+		p.sweepBacklog -= max(work, perTick)
 		crashpoint.Here(crashpoint.SweepCommitted)
 		if !m.view.Load().sweep.running {
 			// The sweep has finished, so take it off the plan.
-			p.sweep, p.pendingBytes = 0, 0
+			p.sweep, p.sweepBacklog = 0, 0
 		}
 	}
 	return nil

@@ -45,27 +45,27 @@ const (
 type rangeCount struct {
 	end      string // the end of the range; "\x00" means that it has no end
 	revision int64
-	// past says that the count has served a read at an older revision than the newest. The later
-	// pages of a list are such reads. The cache keeps such a count when one for a newer revision
-	// arrives, because the list may still be under way.
-	past bool
+	// servedOldRead says that the count has served a read at an older revision than the newest. The
+	// later pages of a list are such reads. The cache keeps such a count when one for a newer
+	// revision arrives, because the list may still be under way.
+	servedOldRead bool
 	milestones
 }
 
 // milestones is a list of sampled keys with their counts. It uses parallel slices, so that the
 // cached counts of several revisions can share the keys.
 type milestones struct {
-	keys [][]byte // in order; they need not exist
-	left []int64  // for each key, the number of keys from it to the end of the range
+	keys      [][]byte // in order; they need not exist
+	keysToEnd []int64  // for each key, the number of keys from it to the end of the range
 }
 
 func (m *milestones) add(key []byte, left int64) {
 	m.keys = append(m.keys, key)
-	m.left = append(m.left, left)
+	m.keysToEnd = append(m.keysToEnd, left)
 }
 
-// next returns the position of the first milestone after key.
-func (c *rangeCount) next(key []byte) int {
+// milestoneAfter returns the index of the first milestone after key.
+func (c *rangeCount) milestoneAfter(key []byte) int {
 	i, found := slices.BinarySearchFunc(c.keys, key, bytes.Compare)
 	return i + int(boolToInt(found))
 }
@@ -73,7 +73,8 @@ func (c *rangeCount) next(key []byte) int {
 // memory returns the bytes that c takes, including the keys that it shares with other
 // cached counts.
 func (c *rangeCount) memory() int64 {
-	size := int(unsafe.Sizeof(cachedCount{})) + len(c.end) + cap(c.keys)*int(unsafe.Sizeof(c.keys[0])) + cap(c.left)*8
+	size := int(unsafe.Sizeof(cachedCount{})) + len(c.end) + cap(c.keys)*int(unsafe.Sizeof(c.keys[0])) +
+		cap(c.keysToEnd)*8
 	for _, key := range c.keys {
 		size += cap(key)
 	}
@@ -84,15 +85,15 @@ func (c *rangeCount) memory() int64 {
 func (c rangeCount) thinned(gap int64) rangeCount {
 	// Return c itself, without allocating, if all milestones are far enough apart.
 	n := 1
-	for n < len(c.left) && c.left[n-1]-c.left[n] >= gap {
+	for n < len(c.keysToEnd) && c.keysToEnd[n-1]-c.keysToEnd[n] >= gap {
 		n++
 	}
-	if n == len(c.left) {
+	if n == len(c.keysToEnd) {
 		return c
 	}
 	var kept milestones
-	for i, left := range c.left {
-		if i == 0 || kept.left[len(kept.left)-1]-left >= gap {
+	for i, left := range c.keysToEnd {
+		if i == 0 || kept.keysToEnd[len(kept.keysToEnd)-1]-left >= gap {
 			kept.add(c.keys[i], left)
 		}
 	}
@@ -108,24 +109,24 @@ func (c rangeCount) thinned(gap int64) rangeCount {
 // effort that limits a transaction, because that must be the same on all replicas, and their
 // caches differ.
 func (d *draft) countCached(s span, revision int64) int64 {
-	cached, known := d.rangeCountAt(s.end, revision)
+	cached, unchanged := d.rangeCountAt(s.end, revision)
 	// Cut the span off at the next milestone. beyond is the known count from there on.
-	i, beyond := cached.next(s.key), int64(0)
+	i, beyond := cached.milestoneAfter(s.key), int64(0)
 	if i < len(cached.keys) {
-		s.end, beyond = cached.keys[i], cached.left[i]
+		s.end, beyond = cached.keys[i], cached.keysToEnd[i]
 	}
 
 	count, added := d.sampleMilestones(s, revision, beyond)
 	if len(added.keys) > 0 {
 		cached.keys = slices.Concat(cached.keys[:i], added.keys, cached.keys[i:])
-		cached.left = slices.Concat(cached.left[:i], added.left, cached.left[i:])
+		cached.keysToEnd = slices.Concat(cached.keysToEnd[:i], added.keysToEnd, cached.keysToEnd[i:])
 		// The milestones differ from those of the cache's entry, so they must be stored anew.
-		known = nil
+		unchanged = nil
 	}
 
-	cached.past = revision < d.Revision
+	cached.servedOldRead = revision < d.Revision
 	if len(cached.keys) > 0 && d.data.Err == nil {
-		d.counts.keep(cached, known)
+		d.counts.keep(cached, unchanged)
 	}
 	return count
 }
@@ -168,16 +169,17 @@ func (d *draft) sampleMilestones(s span, revision, beyond int64) (count int64, s
 	if d.data.Err == nil {
 		d.data.Err = reader.Err
 	}
-	for i := range sampled.left {
-		sampled.left[i] += count + beyond
+	for i := range sampled.keysToEnd {
+		sampled.keysToEnd[i] += count + beyond
 	}
 	return count + beyond, sampled
 }
 
 // rangeCountAt returns the count of the range that ends at end, at revision. If that count is
-// cached, known is its entry in the cache. Otherwise known is nil, and the count is derived from
-// the cached count of the nearest revision. If there is none, the count has no milestones.
-func (d *draft) rangeCountAt(end []byte, revision int64) (count rangeCount, known *cachedCount) {
+// cached, cacheEntry is its entry in the cache. Otherwise cacheEntry is nil, and the count is
+// derived from the cached count of the nearest revision. If there is none, the count has no
+// milestones.
+func (d *draft) rangeCountAt(end []byte, revision int64) (count rangeCount, cacheEntry *cachedCount) {
 	var nearest *cachedCount
 	for _, entry := range d.counts.kept {
 		if entry.end != string(end) || entry.revision < d.Compacted {
@@ -213,7 +215,7 @@ func (c *rangeCount) distance(revision int64) int64 {
 func (d *draft) milestonesAt(base *rangeCount, revision int64) milestones {
 	// The budget is the cost of counting again: one step for each key from the first milestone on.
 	// Each revision has at least one record, so a great distance exceeds the budget for certain.
-	stepsLeft := base.left[0]
+	stepsLeft := base.keysToEnd[0]
 	if base.distance(revision) > stepsLeft/recordSteps {
 		return milestones{}
 	}
@@ -222,9 +224,9 @@ func (d *draft) milestonesAt(base *rangeCount, revision int64) milestones {
 	// gains[0], for the keys before the first milestone, is ignored.
 	gains := make([]int64, 1+len(base.keys))
 	var slot int // the index in gains of the last record's key
-	// obsolete is what the keyspace's total of obsolete bytes (see below) would be after the last
-	// record, if that record had replaced no key-value pair.
-	var obsolete int64
+	// obsoleteIfNoneReplaced is what head.obsolete (see below) would be after the record that was
+	// read last, if that record had replaced no key-value pair.
+	var obsoleteIfNoneReplaced int64
 	// A record changes the count by +1 if its key exists afterwards, and by -1 if it existed
 	// before. The record itself does not show whether the key existed before. Its version number
 	// does not tell, because an imported history may have gaps in its versions.
@@ -232,9 +234,9 @@ func (d *draft) milestonesAt(base *rangeCount, revision int64) milestones {
 	// But the keyspace keeps a running total of obsolete bytes (head.obsolete), which rises when a
 	// change replaces a pair. Each record stores the total from before its own change. So the next
 	// record shows whether this one has replaced a pair, and subtractReplaced is called one record
-	// late. after is the total after the last record.
+	// late. Its argument is the total after the record that was read last.
 	subtractReplaced := func(after int64) {
-		if after > obsolete {
+		if after > obsoleteIfNoneReplaced {
 			gains[slot]--
 		}
 		// Until another record sets slot, further calls only change the ignored gains[0].
@@ -251,11 +253,11 @@ func (d *draft) milestonesAt(base *rangeCount, revision int64) milestones {
 		}
 		// Only the keys before the end of the range count. An end of "\x00" includes all keys.
 		if key := r.decode().Key; base.end == "\x00" || string(key) < base.end {
-			slot = base.next(key)
-			obsolete = r.obsolete
+			slot = base.milestoneAfter(key)
+			obsoleteIfNoneReplaced = r.obsolete
 			if r.deleted {
 				// A deletion's own record counts as obsolete immediately.
-				obsolete += int64(len(r.pair) + recordOverhead)
+				obsoleteIfNoneReplaced += int64(len(r.pair) + recordOverhead)
 			} else {
 				gains[slot]++
 			}
@@ -279,7 +281,7 @@ func (d *draft) milestonesAt(base *rangeCount, revision int64) milestones {
 		} else {
 			gain -= gains[1+i]
 		}
-		left[i] = base.left[i] + gain
+		left[i] = base.keysToEnd[i] + gain
 	}
 	return milestones{base.keys, left}
 }

@@ -48,10 +48,10 @@ type countList struct {
 	// the entries; the slice is replaced, never changed in place
 	kept  atomic.Pointer[[]*cachedCount]
 	bytes int64
-	// generation counts the calls of clear. keep compares it with the snapshot's, to reject a count
-	// that was made from the history before a Restore. Changing it needs both Machine.mu and
-	// countCache.mu.
-	generation int64
+	// clears counts the calls of countCache.clear. The method keep compares it with
+	// countSnapshot.clears, to reject a count that was made from the history before a Restore.
+	// Changing it needs both Machine.mu and countCache.mu.
+	clears int64
 }
 
 // cachedCount is an entry of a countList.
@@ -65,10 +65,10 @@ type cachedCount struct {
 // countSnapshot is a countList as it was when a draft began. Counts that are added later may be of
 // revisions which the draft does not have, and the snapshot hides them.
 type countSnapshot struct {
-	cache      *countCache
-	countList  *countList
-	generation int64
-	kept       []*cachedCount
+	cache     *countCache
+	countList *countList
+	clears    int64
+	kept      []*cachedCount
 }
 
 func (l *countList) entries() []*cachedCount {
@@ -78,9 +78,9 @@ func (l *countList) entries() []*cachedCount {
 	return nil
 }
 
-// open returns a snapshot of list. The caller holds Machine.mu.
-func (c *countCache) open(list *countList) countSnapshot {
-	return countSnapshot{c, list, list.generation, list.entries()}
+// snapshotOf returns a snapshot of list. The caller holds Machine.mu.
+func (c *countCache) snapshotOf(list *countList) countSnapshot {
+	return countSnapshot{c, list, list.clears, list.entries()}
 }
 
 // clear empties list, and prevents the drafts that began earlier from adding to it. The caller
@@ -88,36 +88,35 @@ func (c *countCache) open(list *countList) countSnapshot {
 func (c *countCache) clear(list *countList) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	list.generation++
+	list.clears++
 	c.setLocked(list, nil)
 }
 
 // keep adds count to the cache, and evicts other entries if the cache is then too full. If count
-// was made from a cached entry and has the same milestones, known is that entry. Otherwise known
-// is nil.
-func (snap *countSnapshot) keep(count rangeCount, known *cachedCount) {
+// was made from a cached entry and has the same milestones, unchanged is that entry. Otherwise
+// unchanged is nil.
+func (snap *countSnapshot) keep(count rangeCount, unchanged *cachedCount) {
 	c, list := snap.cache, snap.countList
-	// A count's flag past says that it has served a read at an older revision, such as a later page
-	// of a list. If count has the milestones of known and the same flag, it adds nothing new. Then
-	// only mark known as used.
-	if known != nil && known.past == count.past {
-		known.used.Store(c.uses.Add(1))
+	// If the cache has this count already, with the same milestones and the same servedOldRead,
+	// only mark its entry as used.
+	if unchanged != nil && unchanged.servedOldRead == count.servedOldRead {
+		unchanged.used.Store(c.uses.Add(1))
 		return
 	}
 
 	entry := c.fit(count)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if entry == nil || list.generation != snap.generation {
+	if entry == nil || list.clears != snap.clears {
 		return
 	}
 
 	// The new entry replaces an old one of the same range in two cases. The first is that both have
 	// the same revision. The second is that both have served only reads of the newest revision
-	// (past is false). Without the second rule, a client that counts after each write would fill
-	// the list, and push out the counts of paged lists that are under way.
+	// (servedOldRead is false). Without the second rule, a client that counts after each write
+	// would fill the list, and push out the counts of paged lists that are under way.
 	others := slices.DeleteFunc(slices.Clone(list.entries()), func(old *cachedCount) bool {
-		return old.end == entry.end && (old.revision == entry.revision || !old.past && !entry.past)
+		return old.end == entry.end && (old.revision == entry.revision || !old.servedOldRead && !entry.servedOldRead)
 	})
 	c.setLocked(list, append(others, entry))
 	if len(list.entries()) > maxCachedCounts {

@@ -129,19 +129,19 @@ func (s *Store) suspectReason(g flotilla.GroupID) error {
 func (m *Machine) guardPanic(work string, f func() error) error {
 	o := &m.store.options
 	panicErr := o.Guard.Do(m.group, work, f)
-	// If f has returned normally, panicErr is just its result.
+	// Do returns f's own result unless f has panicked, which guard.Aborted detects.
 	if !guard.Aborted(panicErr) {
 		return panicErr
 	}
 
 	// Stopping the machine may panic again, so it runs under the guard too. Notify the node,
 	// through the callback Damaged, only if this panic is the machine's first failure.
-	first := false
+	wasRunning := false
 	_ = o.Guard.Do(m.group, "closing the file", func() error {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		first = m.err == nil
-		if first {
+		wasRunning = m.err == nil
+		if wasRunning {
 			m.failLocked(&flotilla.Error{
 				Code:  flotilla.CodeQuarantined,
 				Group: m.group,
@@ -150,7 +150,7 @@ func (m *Machine) guardPanic(work string, f func() error) error {
 		}
 		return nil
 	})
-	if first && o.Damaged != nil {
+	if wasRunning && o.Damaged != nil {
 		o.Damaged(m.group, panicErr)
 	}
 	return m.failure()

@@ -22,7 +22,7 @@ import (
 // DeleteCost finds the ranges or the lease in the command (deleteTargets), walks through their keys
 // in the current state d, and adds each key to a tally (deletions).
 func (m *Machine) DeleteCost(ctx context.Context, command []byte, limit int64) (cost int64, err error) {
-	tally := deletions{index: m.Footprint().Index, spill: overfullShare * m.store.options.FlushBytes}
+	tally := deletions{indexBytes: m.Footprint().Index, spillBytes: overfullShare * m.store.options.FlushBytes}
 	err = m.read(func(d *draft) error {
 		// Once makes the reads bypass the cache, since these keys are read only once.
 		d.data.Once = true
@@ -90,50 +90,51 @@ func deletedRanges(spans []span, op any) []span {
 // key. The index is all tables that lead from keys to their records: that of the latest versions,
 // and that of the history.
 type deletions struct {
-	// index is the size of the file's index in bytes. A large delete collects its changes in
-	// memory, and merges them into the file each time that they reach spill bytes (largebatch.go).
-	index, spill int64
+	// indexBytes is the size of the file's index. A large delete collects its changes in memory,
+	// and merges them into the file each time that they reach spillBytes (largebatch.go).
+	indexBytes, spillBytes int64
 
-	// keys counts the deleted keys. hashed counts those that are so long that their history is
+	// keys counts the deleted keys. hashedKeys counts those that are so long that their history is
 	// stored under a hash of the key.
-	keys, hashed int64
-	latest       int64 // bytes of the keys' entries in the index
-	added        int64 // bytes of the keys' new records and history entries
-	layer        int64 // bytes of the changes in memory, before they are merged into the file
+	keys, hashedKeys int64
+	latestBytes      int64 // bytes of the keys' entries in the index
+	addedBytes       int64 // bytes of the keys' new records and history entries
+	memoryBytes      int64 // bytes of the changes in memory, before they are merged into the file
 }
 
+// add counts the deletion of key. leased says that the key is attached to a lease.
 func (d *deletions) add(key []byte, leased bool) {
 	// layerOverhead is the estimated memory for one deletion, apart from the bytes of its key.
 	const layerOverhead = 256
 	d.keys++
-	d.hashed += boolToInt(len(key) > maxHistoryKey)
-	d.latest += filesize.OfKey(key)
-	d.added += int64(len(key)) + filesize.Entry + filesize.OfHistory(key)
+	d.hashedKeys += boolToInt(len(key) > maxHistoryKey)
+	d.latestBytes += filesize.OfKey(key)
+	d.addedBytes += int64(len(key)) + filesize.Entry + filesize.OfHistory(key)
 	// In memory, the key is in the deletion's record and in the index, and a third time if it is
 	// attached to a lease.
-	d.layer += (2+boolToInt(leased))*int64(len(key)) + layerOverhead
+	d.memoryBytes += (2+boolToInt(leased))*int64(len(key)) + layerOverhead
 }
 
 // cost returns the estimate in bytes. filesize.Entry and filesize.Leaf are the sizes of an entry
 // and of a leaf of the file's tree. The tree is copy-on-write: changing one entry writes its whole
 // leaf again, and the branches above that leaf.
 func (d *deletions) cost() int64 {
-	merges := d.layer / d.spill
+	merges := d.memoryBytes / d.spillBytes
 
 	// Entries of other keys are written again if they share a leaf with a deleted key. That is at
 	// most one leaf for each deleted key, and at most the rest of the index.
-	neighbours := min(max(d.index-d.latest, 0), d.keys*filesize.Leaf)
+	neighbours := min(max(d.indexBytes-d.latestBytes, 0), d.keys*filesize.Leaf)
 
 	// History entries under a hash are scattered over their table. So each merge writes again the
 	// leaves with the entries of the earlier merges, which on average are half of all such entries.
 	// One entry takes 2*filesize.Entry bytes, so each merge costs about filesize.Entry for each
 	// key. The estimate adds a quarter to that, and caps the sum for a key at one and a
 	// half leaves.
-	scattered := d.hashed * min(merges*filesize.Entry*5/4, filesize.Leaf*3/2)
+	scattered := d.hashedKeys * min(merges*filesize.Entry*5/4, filesize.Leaf*3/2)
 	// Each merge also writes the branches on the path from the root to its changes. To be safe,
 	// assume that the tree is as deep as a binary tree.
 	depth := int64(bits.Len64(uint64(d.keys)))
-	nodeBytes := max(filesize.Leaf, d.latest/max(d.keys, 1))
+	nodeBytes := max(filesize.Leaf, d.latestBytes/max(d.keys, 1))
 	paths := merges * depth * nodeBytes
-	return d.latest + d.added + neighbours + scattered + paths
+	return d.latestBytes + d.addedBytes + neighbours + scattered + paths
 }

@@ -42,8 +42,8 @@ type draft struct {
 	changes int64 // how many changes of keys the request has made
 	undo    []tree.Undo
 	work    int64 // in steps; see maxTxnSteps
-	// metLease says that the request has read a key that has a lease; see noteLease.
-	metLease bool
+	// readLeasedKey says that the request has read a key that has a lease; see noteLease.
+	readLeasedKey bool
 
 	// These belong to the whole batch of commands, or to the whole query. responseBuilder builds
 	// the responses, and metering reports to the Meter. overflow handles a batch whose changes are
@@ -234,9 +234,10 @@ func (d *draft) survives(r record, revision int64) bool {
 	return (!r.deleted || r.revision == revision) && d.isLatestAt(r, revision)
 }
 
-// index makes v the latest version of key in place of old. It updates the head's counters and the
-// tables of keys, history and attached keys, and returns the record that the caller must store.
-func (d *draft) index(key []byte, old, v version, pair []byte) record {
+// indexVersion makes v the latest version of key in place of old. It updates the head's counters
+// and the tables of keys, history and attached keys, and returns the record that the caller must
+// store.
+func (d *draft) indexVersion(key []byte, old, v version, pair []byte) record {
 	r := record{
 		position: v.position,
 		deleted:  !v.exists(),
@@ -290,9 +291,9 @@ func (d *draft) change(old version, kv mvccwire.KeyValue) {
 	d.changes++
 	// Ask the meter for memory. If it has none, or the recent layer grows too large, spillIfFull
 	// below moves that layer out of memory.
-	d.stage(len(kv.Key) + len(kv.Value))
+	d.reserveChange(len(kv.Key) + len(kv.Value))
 	d.pair = kv.Append(d.pair[:0])
-	r := d.index(kv.Key, old, v, d.pair)
+	r := d.indexVersion(kv.Key, old, v, d.pair)
 	d.value = r.append(d.value[:0])
 	d.set(recordKey(d.key[:0], r.position), d.value)
 	d.spillIfFull()

@@ -14,7 +14,7 @@ import (
 // not be told that its lease lasts, or two clients would believe that they hold one lock. This file
 // refuses the answers that could tell it so.
 //
-// A draft is the state of the keyspace on which one query or command runs. Its field metLease
+// A draft is the state of the keyspace on which one query or command runs. Its field readLeasedKey
 // records that the query has read a key that is attached to a lease.
 
 // checkFencedQuery is called after a query has run. In a fenced keyspace, it refuses the query if
@@ -33,7 +33,7 @@ func (d *draft) checkFencedQuery(op mvccwire.Op, message []byte) error {
 		return mvccwire.ErrCorrupt
 	case op == mvccwire.OpLeaseInfo:
 		// This query asks for a lease's time to live. Go on to the check for the mark below.
-	case !d.metLease:
+	case !d.readLeasedKey:
 		// Any other query is harmless unless it has read a key with a lease.
 		return nil
 	case op != mvccwire.OpTxn:
@@ -52,10 +52,11 @@ func (d *draft) checkFencedQuery(op mvccwire.Op, message []byte) error {
 	return mvccwire.ErrCorrupt
 }
 
-// noteLease sets d.metLease if a request that reads the present state has met a key with a lease. v
-// is the key's version, and revision is the one that the request names, or 0 for the present.
+// noteLease sets d.readLeasedKey if a request that reads the present state has met a key with a
+// lease. v is the key's version, and revision is the one that the request names, or 0 for the
+// present.
 func (d *draft) noteLease(v version, revision int64) {
-	d.metLease = d.metLease || v.lease != 0 && revision <= 0
+	d.readLeasedKey = d.readLeasedKey || v.lease != 0 && revision <= 0
 }
 
 // refusesRenewal reports whether command is a client's renewal of a lease in a fenced keyspace.

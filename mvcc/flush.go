@@ -43,6 +43,7 @@ func (m *Machine) Flush() error {
 // which tests crash the process.
 func (m *Machine) flush() error { return m.guardPanic(flushTask, m.flushLayers) }
 
+// flushLayers repeats flushNext until a commit has covered all changes.
 func (m *Machine) flushLayers() error {
 	for {
 		if all, err := m.flushNext(); all || err != nil {
@@ -52,9 +53,9 @@ func (m *Machine) flushLayers() error {
 }
 
 // flushNext makes one commit, and reports whether that has covered all changes. Normally it commits
-// the current view, so all is true. If a freezeRequest waits, it commits that request's frozen view
-// instead, and all is false.
-func (m *Machine) flushNext() (all bool, err error) {
+// the current view, so flushedAll is true. If a freezeRequest waits, it commits that request's
+// frozen view instead, and flushedAll is false.
+func (m *Machine) flushNext() (flushedAll bool, err error) {
 	if m.sealed != nil { // an earlier flush has sealed a layer, and failed to commit it
 		if err := m.commitSealed(); err != nil {
 			return false, err
@@ -122,7 +123,7 @@ func (m *Machine) unflushed() bool {
 // Until then the file may be another keyspace's, put here by mistake. If it got this owner, it
 // would be refused when it is put back where it belongs.
 func (m *Machine) needsOwner() bool {
-	return m.view.Load().owner != m.stored.owner && m.attached.Load() != nil
+	return m.view.Load().owner != m.stored.owner && m.announceRead.Load() != nil
 }
 
 // commitSealed commits the view's sealed layer to the file, and then drops it from the view.
@@ -175,8 +176,8 @@ func (m *Machine) updateView(change func(*view)) error {
 // commit then publishes a view whose Stored is the new version. If base has no file, commit creates
 // the machine's first one.
 func (m *Machine) commit(base tree.Version, layer tree.Layer, h head, s sweep) (err error) {
-	first := base.File == nil
-	if first {
+	isFirstFile := base.File == nil
+	if isFirstFile {
 		base, err = m.create()
 		if err != nil {
 			return err
@@ -193,7 +194,7 @@ func (m *Machine) commit(base tree.Version, layer tree.Layer, h head, s sweep) (
 
 	crashpoint.Here(crashpoint.FlushMerged)
 	update := func(v *view) { v.data.Stored, v.sweep = next, s }
-	if first {
+	if isFirstFile {
 		return m.install(next, h, s, update)
 	}
 	if err := commitWithMetadata(next, h, s); err != nil {

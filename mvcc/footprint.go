@@ -32,8 +32,11 @@ func (v *view) footprint() Footprint {
 	// charges recordOverhead for a record, but in the file it takes only filesize.Entry.
 	records := v.written - v.sweep.removed - v.keys*(recordOverhead-filesize.Entry)
 	f.Index = min(max(f.File-records, 0), maxKeyCopies*f.Size)
-	// A delete writes three things, which are the three terms below: the index again, a record for
-	// each key, and an entry of the history for each key.
+	// A delete writes three things, which are the three terms of f.Delete below. The first is the
+	// index again. The second is a record for each key, which holds the key and so is no larger
+	// than the key's share of the index or of the data. The third is an entry of the history for
+	// each key, which holds at most maxHistoryKey bytes of the key. inUse is the size without the
+	// history that a compaction could free.
 	inUse := v.summary().SizeInUse
 	indexInUse := min(f.Index, maxKeyCopies*inUse)
 	f.Delete = indexInUse + min(indexInUse, inUse) + min(indexInUse, v.keys*(maxHistoryKey+filesize.Entry))

@@ -77,9 +77,8 @@ func (m *Machine) FreezeBeside(resume func(progress *atomic.Uint64)) (flotilla.F
 	if request.state == nil {
 		return nil, cmp.Or(request.err, m.failure(), errRestored)
 	}
-	// The type flushed marks a frozen state that is wholly in the file, so that a snapshot can
-	// refer to it.
-	return flushed{&frozen{m, request.state}}, nil
+	// The state is wholly in the file, so a snapshot can refer to it.
+	return frozenInFile{&frozen{m, request.state}}, nil
 }
 
 // beginStored returns a draft of the state of the file's last commit, without the later changes in

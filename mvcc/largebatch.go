@@ -33,20 +33,20 @@ var errOverflow = errors.New("the changes of a batch do not fit in memory")
 //     into the file without a commit, and goes on with an empty layer. One commit at the end makes
 //     the whole batch durable, so the file never shows a part of it.
 type overflow struct {
-	limit   int64  // the size of the draft's layer above which it must be spilled
-	to      *Store // the store to spill to; nil in the first attempt
-	written int64  // bytes of all layers that were spilled
-	last    int64  // bytes of the last layer that was spilled
+	limit          int64  // the size of the draft's layer above which it must be spilled
+	spillTo        *Store // the store to spill to; nil in the first attempt
+	spilledBytes   int64  // bytes of all layers that were spilled
+	lastSpillBytes int64  // bytes of the last layer that was spilled
 	// before is the data as it was before the current command, if some of that command's changes
-	// have been spilled. The undo list cannot revert those, so a refused command goes back
-	// to before.
+	// have been spilled. The undo list cannot revert those, so a refused command restores the data
+	// from this field.
 	before *tree.Map
 
 	// These fields keep the Meter informed of the layer's growth.
-	base      int64 // bytes of the layer that belong to earlier batches
-	staged    int64 // the total that was last passed to Meter.Stage
-	minSpill  int64 // changes of fewer bytes are not spilled, even if the Meter has no memory
-	mustSpill bool  // the Meter has no memory, so the layer is spilled at the next chance
+	earlierBytes int64 // bytes of the layer that belong to earlier batches
+	staged       int64 // the total that was last passed to Meter.Stage
+	minSpill     int64 // changes of fewer bytes are not spilled, even if the Meter has no memory
+	mustSpill    bool  // the Meter has no memory, so the layer is spilled at the next chance
 }
 
 // stageStep is how far the changes of a batch may grow between two calls of Meter.Stage. A batch
@@ -58,11 +58,11 @@ const stageStep = 64 << 10
 // small, because hundreds of keyspaces may apply at the same time.
 const minSpillPart = 8
 
-// stage asks the Meter for memory for an upcoming change of about that many bytes. If the Meter has
-// none, the next spillIfFull spills the layer.
-func (d *draft) stage(bytes int) {
+// reserveChange asks the Meter for memory for an upcoming change of about that many bytes. If the
+// Meter has none, the next spillIfFull spills the layer.
+func (d *draft) reserveChange(bytes int) {
 	o := &d.overflow
-	batchBytes := d.data.Recent.Bytes - o.base
+	batchBytes := d.data.Recent.Bytes - o.earlierBytes
 	if total := batchBytes + int64(bytes); d.meter != nil && total > max(o.staged, stageStep) {
 		// Ask for a step more than is needed, so that the next changes need no call.
 		o.staged = total + stageStep
@@ -96,11 +96,11 @@ func (m *Machine) applyLarge(batch []flotilla.Command, meter Meter) ([][]byte, e
 		}
 	}
 
-	// If an earlier attempt at this batch has filled the disk, largeNeeds is the least space that
-	// the batch needs. Otherwise it is 0. Fail early until that much is free. The node retries with
-	// each tick, and each attempt would fill the disk again and so stop the Raft log of all other
-	// keyspaces.
-	if err := m.store.checkFreeSpace(m.plan.largeNeeds); err != nil {
+	// If an earlier attempt at this batch has filled the disk, largeBatchSpace is the least space
+	// that the batch needs. Otherwise it is 0. Fail early until that much is free. The node retries
+	// with each tick, and each attempt would fill the disk again and so stop the Raft log of all
+	// other keyspaces.
+	if err := m.store.checkFreeSpace(m.plan.largeBatchSpace); err != nil {
 		return nil, m.classify(err)
 	}
 	// The last argument lets the batch spill to the file.
@@ -118,19 +118,19 @@ func (m *Machine) commitLarge(d *draft) {
 	if d.data.Err == nil {
 		d.data.Err = commitWithMetadata(d.data.Stored, d.head, d.sweep)
 	}
-	m.plan.largeNeeds = 0
+	m.plan.largeBatchSpace = 0
 	if d.data.Err != nil {
-		reached := m.fileBytes()
+		grownTo := m.fileBytes()
 		d.data.Stored.File.Revert()
 		if fileutil.IsDiskFull(d.data.Err) {
 			// The batch needs what it had added to the file, and the layer that did not fit.
-			m.plan.largeNeeds = reached - m.fileBytes() + d.overflow.last
+			m.plan.largeBatchSpace = grownTo - m.fileBytes() + d.overflow.lastSpillBytes
 		}
 		return
 	}
 	m.stored = d.head
 	// The file has grown, so a sweep that is under way must do more work to keep ahead.
-	m.addSweepWork(d.overflow.written)
+	m.addSweepWork(d.overflow.spilledBytes)
 }
 
 // spillIfFull spills the layer if it is over its limit, or if the meter demands it. Call it after a
@@ -148,12 +148,12 @@ func (d *draft) spillLayer() {
 	if d.data.Err != nil {
 		return
 	}
-	if o.to == nil {
+	if o.spillTo == nil {
 		d.data.Err = errOverflow
 		return
 	}
 
-	stored, err := o.to.merge(d.data.Stored, layer.Changes(), layer.Bytes)
+	stored, err := o.spillTo.merge(d.data.Stored, layer.Changes(), layer.Bytes)
 	if err == nil {
 		// Sync each spill, because one large sync at the end would delay the syncs of the log.
 		err = stored.SyncAndVerify()
@@ -162,9 +162,9 @@ func (d *draft) spillLayer() {
 	// The undo list applies only to this layer, and is emptied below. So keep the data from before
 	// the current command, in case that command is refused.
 	o.before = new(d.beforeCommand())
-	o.written += layer.Bytes
-	o.last = layer.Bytes
-	o.base = 0
+	o.spilledBytes += layer.Bytes
+	o.lastSpillBytes = layer.Bytes
+	o.earlierBytes = 0
 	o.staged = 0
 	o.mustSpill = false
 	d.data = tree.Reader{Map: tree.Map{Stored: stored}, Err: err}

@@ -202,13 +202,13 @@ type head struct {
 }
 
 // appendMetadata encodes the metadata for a file's header. That is the head h, and the progress s
-// of the sweep, which removes compacted history from the file. appendOrigin adds the head's
+// of the sweep, which removes compacted history from the file. appendFileFields adds the head's
 // authBytes, term and owner.
 func appendMetadata(b []byte, h head, s sweep) []byte {
 	b = appendNumbers(b, h.applied, h.keys, h.leases, h.written, h.obsolete, h.reclaimed)
 	b = appendNumbers(b, s.goal, s.next.revision, s.next.sub, boolToInt(s.running))
 	b = h.Append(b)
-	return h.appendOrigin(b)
+	return h.appendFileFields(b)
 }
 
 func readMetadata(b numbers) (h head, s sweep, err error) {
@@ -227,6 +227,6 @@ func readMetadata(b numbers) (h head, s sweep, err error) {
 		removed: h.reclaimed,
 	}
 	h.Head, err = state.ReadHead(b)
-	err = cmp.Or(err, h.readOrigin(b), h.decodeLink())
+	err = cmp.Or(err, h.readFileFields(b), h.decodeLink())
 	return h, s, err
 }

@@ -78,17 +78,17 @@ func (d *draft) findChanges(ranges []KeyRange, from int64, maxBytes int) (found 
 		return affordable()
 	}
 	for _, r := range ranges {
-		first := max(r.From, from)
+		oldestWanted := max(r.From, from)
 		// In a span, the end "\x00" is above all keys.
 		keys := span{[]byte(r.Key), []byte(cmp.Or(r.End, "\x00"))}
 		d.data.Scan(latestKey(nil, keys.key), keys.tableEnd(), func(key, value []byte) bool {
 			keysLeft -= 1 + len(key)/keyBytesPerKey
-			if latest := readVersion(value); latest.revision >= first && add(key, value) {
-				// Add the key's replaced versions too, back to the revision first. They are sorted
-				// newest first. key[1:] is the key without its table's prefix. d.key and d.value
-				// serve as buffers for the two bounds of the scan.
+			if latest := readVersion(value); latest.revision >= oldestWanted && add(key, value) {
+				// Add the key's replaced versions too, back to oldestWanted. They are sorted newest
+				// first. key[1:] is the key without its table's prefix. d.key and d.value serve as
+				// buffers for the two bounds of the scan.
 				d.key = historyKey(d.key[:0], key[1:], latest.position)
-				d.value = historyKey(d.value[:0], key[1:], endOf(first-1))
+				d.value = historyKey(d.value[:0], key[1:], endOf(oldestWanted-1))
 				d.data.Scan(d.key, d.value, add)
 			}
 			return affordable()

@@ -91,9 +91,8 @@ func (d *draft) restampLease(l Lease) {
 	d.leaseEvents = append(d.leaseEvents, leaseEvent{Lease: l})
 }
 
-// expire revokes a lease, unless it has been renewed since the expiry was proposed. The parameter
-// restampLease is unrelated to the method of that name: it is the stamp that the lease had when the
-// expiry was proposed.
+// expire revokes a lease, unless it has been renewed since the expiry was proposed. The second
+// argument is the stamp that the lease had at that time.
 func (d *draft) expire(id int64, restampLease uint64) error {
 	if l, _ := d.lease(id); l.Stamp != restampLease {
 		return mvccwire.ErrLeaseNotFound

@@ -88,6 +88,7 @@ func (m *Machine) rewriteSweeps(now int64) bool {
 	return m.rewrite != nil && m.rewrite.goal != 0 || m.sweepByCopy(now) != 0
 }
 
+// fileBytes returns the size of the machine's file, including its garbage.
 func (m *Machine) fileBytes() int64 {
 	stored := m.view.Load().data.Stored
 	return stored.Live + stored.Garbage()

@@ -56,8 +56,8 @@ type Machine struct {
 	// fileSteps is like progress, but counts only work on the file.
 	fileSteps atomic.Uint64
 	// flushTarget is how many bytes of changes to gather before a flush; see flushBytes.
-	flushTarget atomic.Int64
-	attached    atomic.Pointer[func() (end func())] // the function that Attach was given, or nil
+	flushTarget  atomic.Int64
+	announceRead atomic.Pointer[func() (end func())] // the function that Attach was given, or nil
 	// pendingFreeze is a request for a snapshot (FreezeBeside) that waits for a flush, or nil.
 	pendingFreeze atomic.Pointer[freezeRequest]
 	// lastReadable caches the result of the last check of a right to read: a user, and a range of
@@ -84,9 +84,9 @@ type Machine struct {
 	plan    maintenancePlan
 
 	// Under mu: whether the machine serves, and whether it is idle.
-	err    error // why the machine has stopped
-	used   int64 // the tick of the last use
-	active bool  // whether Store.Tick visits the machine; see touchLocked
+	err      error // why the machine has stopped
+	lastUsed int64 // the tick of the last use
+	active   bool  // whether Store.Tick visits the machine; see touchLocked
 }
 
 var (
@@ -133,7 +133,7 @@ func (m *Machine) Progress() *atomic.Uint64 { return &m.progress }
 // Attach implements multiraft.FileMachine. From now on the machine calls beginRead before each read
 // of its file, and end after it, so that the engine notices a read that hangs.
 func (m *Machine) Attach(beginRead func() (end func())) {
-	m.attached.Store(&beginRead)
+	m.announceRead.Store(&beginRead)
 	// If ownerMissing is set, the file is from a release that did not store the owner (cluster and
 	// group) in the header. touchLocked makes Store.Tick visit the machine, so that the owner is
 	// written soon.
@@ -147,7 +147,7 @@ func (m *Machine) Attach(beginRead func() (end func())) {
 // beginRead announces a read of the file to the function that Attach was given, if there is one.
 // The caller must call end after the read.
 func (m *Machine) beginRead() (end func()) {
-	if begin := m.attached.Load(); begin != nil {
+	if begin := m.announceRead.Load(); begin != nil {
 		return (*begin)()
 	}
 	return func() {}
@@ -193,9 +193,9 @@ func (m *Machine) stop() bool {
 	m.dropRewrite()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	first := m.err != ErrClosed
+	wasOpen := m.err != ErrClosed
 	m.failLocked(ErrClosed)
-	return first
+	return wasOpen
 }
 
 // failLocked stops the machine with err, and drops its data. Only the head stays readable. The
@@ -206,6 +206,7 @@ func (m *Machine) failLocked(err error) {
 	m.swapLocked(&view{head: m.view.Load().head})
 }
 
+// failure returns why the machine has stopped, or nil while it runs.
 func (m *Machine) failure() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -242,7 +243,7 @@ func (m *Machine) begin() (*draft, error) {
 	var cachedCounts countSnapshot
 	var failure, err error
 	guard.Locked(&m.mu, func() {
-		v, cachedCounts, failure = m.view.Load(), m.store.counts.open(&m.counts), m.err
+		v, cachedCounts, failure = m.view.Load(), m.store.counts.snapshotOf(&m.counts), m.err
 		err = v.data.Stored.File.Hold() // a stopped machine has no file, and Hold then does nothing
 		m.touchLocked()
 	})

@@ -33,26 +33,32 @@ const yieldSteps = 1024
 // metering is the part of a draft that reports to the Meter. A draft is the working copy of the
 // keyspace on which one query or batch runs. The zero value bounds nothing.
 //
-// The draft's memory has three parts: the responses to earlier commands of the batch (kept), the
-// response that is being built (d.out), and what an operation gathers on the way (scratch).
+// The draft's memory has three parts: the responses to earlier commands of the batch
+// (earlierResponses), the response that is being built (d.out), and what an operation gathers on
+// the way (scratch).
 //
 // Processor time is counted in steps, one for each key or record that is passed. After yieldSteps
 // of them, the Meter may pause or end a query. It cannot do so to a command, which every replica
 // must apply in full.
 type metering struct {
-	meter   Meter
-	isQuery bool
-	kept    int64 // bytes of the responses to earlier commands of the batch
-	scratch int64 // bytes that the current operation has gathered
-	steps   int
-	stopped error // the error of Meter.Yield, if any; it is also stored in the draft's data.Err
+	meter            Meter
+	isQuery          bool
+	earlierResponses int64 // bytes of the responses to earlier commands of the batch
+	scratch          int64 // bytes that the current operation has gathered
+	steps            int
+	yieldErr         error // the error of Meter.Yield, if any; it is also stored in the draft's data.Err
 }
 
-// total returns how many bytes the draft will hold after allocating the number of bytes in more.
-func (d *draft) total(more int64) int64 { return d.kept + int64(cap(d.out)) + d.scratch + more }
+// memoryWith returns how many bytes the draft will hold after a further allocation of the given
+// size.
+func (d *draft) memoryWith(more int64) int64 {
+	return d.earlierResponses + int64(cap(d.out)) + d.scratch + more
+}
 
 // reserve asks the meter whether the draft may allocate more bytes.
-func (d *draft) reserve(more int64) bool { return d.meter == nil || d.meter.Reserve(d.total(more)) }
+func (d *draft) reserve(more int64) bool {
+	return d.meter == nil || d.meter.Reserve(d.memoryWith(more))
+}
 
 // reserveScratch is like reserve, but also adds the bytes to d.scratch. They count until the
 // operation sets d.scratch to 0.
@@ -73,7 +79,7 @@ func (d *draft) requireScratch(bytes int64) error {
 	} else if d.isQuery {
 		return ErrNoMemory
 	}
-	d.meter.Insist(d.total(bytes))
+	d.meter.Insist(d.memoryWith(bytes))
 	d.scratch += bytes
 	return nil
 }
@@ -95,8 +101,8 @@ func (d *draft) yield() {
 	d.reportProgress()
 	d.steps = 0
 	if d.isQuery && d.meter != nil && d.data.Err == nil {
-		d.stopped = d.meter.Yield()
-		d.data.Err = d.stopped
+		d.yieldErr = d.meter.Yield()
+		d.data.Err = d.yieldErr
 	}
 }
 

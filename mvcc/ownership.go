@@ -18,8 +18,8 @@ type fileOwner struct {
 }
 
 // The metadata in a file's header is a protobuf message. Its first fields are those of state.Head,
-// and these constants are the numbers of the further fields, which are called the origin here. A
-// release that does not know a field skips it.
+// and these constants are the numbers of the further fields, which only a file has. A release that
+// does not know a field skips it.
 const (
 	metadataAuthBytes = 12
 	metadataTerm      = 13
@@ -27,10 +27,10 @@ const (
 	metadataCluster   = 15
 )
 
-// appendOrigin appends the fields of the origin to the metadata in b. They are the size in bytes of
-// the users and roles, the term of the last applied entry, and the owner. Their values come from h,
-// the part of a keyspace's state that is stored in the header.
-func (h *head) appendOrigin(b []byte) []byte {
+// appendFileFields appends the fields that state.Head lacks to the metadata in b. They are the size
+// in bytes of the users and roles, the term of the last applied entry, and the owner. Their values
+// come from h, the part of a keyspace's state that is stored in the header.
+func (h *head) appendFileFields(b []byte) []byte {
 	b = mvccwire.AppendInt(b, metadataAuthBytes, h.authBytes)
 	b = mvccwire.AppendInt(b, metadataTerm, h.term)
 	if h.owner == nil {
@@ -40,9 +40,9 @@ func (h *head) appendOrigin(b []byte) []byte {
 	return mvccwire.AppendBytes(b, metadataCluster, h.owner.cluster[:])
 }
 
-// readOrigin reads what appendOrigin wrote. The owner stays nil if the file is from a release that
-// stored none.
-func (h *head) readOrigin(b []byte) error {
+// readFileFields reads what appendFileFields wrote. The owner stays nil if the file is from a
+// release that stored none.
+func (h *head) readFileFields(b []byte) error {
 	// Decode stores each integer field in n and each field of bytes in blobs, at the index that is
 	// the field's number.
 	var n [metadataGroup + 1]int64

@@ -60,12 +60,12 @@ func (m *Machine) busyWith(c chore) (done func()) {
 // The pacer makes the room last until the end of the round. For example, with 10 MB of room and a
 // horizon of one second, a batch of 1 MB delays the next batch by 100 ms.
 type pacer struct {
-	began, seen time.Time     // when the current round was first and last seen; zero between rounds
-	recent      time.Duration // the longest of the last rounds, halved for each round after it
-	dirty       int64         // the bytes of the machine's changes before the last batch
-	due         time.Time     // when the next batch may begin
+	began, seen  time.Time     // when the current round was first and last seen; zero between rounds
+	recentLength time.Duration // the longest of the last rounds, halved for each round after it
+	dirtyBefore  int64         // the bytes of the machine's changes before the last batch
+	due          time.Time     // when the next batch may begin
 
-	counted time.Time // the start of the current reportInterval
+	intervalStart time.Time // the start of the current reportInterval
 	// paused adds up the pauses in the current reportInterval, by the chore that they waited for.
 	paused   [chores]time.Duration
 	reported bool
@@ -88,18 +88,18 @@ func (m *Machine) Pace() {
 	}
 
 	p := m.pacer
-	p.charge(time.Now(), m.view.Load().dirty(), max(m.room(), m.store.options.FlushBytes/lastRoomPart, 1))
+	p.planNextBatch(time.Now(), m.view.Load().dirty(), max(m.room(), m.store.options.FlushBytes/lastRoomPart, 1))
 	for m.fileIsBusy() {
 		// Sleep in short steps, so that the pause ends soon after the flush does. A step is an
 		// eighth of the round's age, but between 1 and 25 ms. p.seen is the present time here,
-		// because charge and pause both set it.
+		// because planNextBatch and pause both set it.
 		//
-		// A machine that has no room and whose flush is long overdue (behind) keeps waiting. Any
-		// other machine waits only until its batch is due, or until a flush has freed memory.
+		// A machine that has no room and whose flush is long overdue keeps waiting. Any other
+		// machine waits only until its batch is due, or until a flush has freed memory.
 		step := max(min(p.seen.Sub(p.began), maxPause)/8, minPause)
-		if m.room() > 0 || !m.behind() {
+		if m.room() > 0 || !m.flushOverdue() {
 			step = min(step, p.due.Sub(p.seen))
-			if step < minPause || m.view.Load().dirty() < p.dirty {
+			if step < minPause || m.view.Load().dirty() < p.dirtyBefore {
 				return
 			}
 		}
@@ -108,39 +108,38 @@ func (m *Machine) Pace() {
 }
 
 // fileIsBusy reports whether a chore is in progress. If none is and the machine's flush is long
-// overdue (Machine.behind), it tries to start the flush, and reports whether the file is being
-// worked on then.
+// overdue, it tries to start the flush, and reports whether the file is being worked on then.
 func (m *Machine) fileIsBusy() bool {
-	return chore(m.chore.Load()) != choreNone || m.behind() && m.startMaintenance()
+	return chore(m.chore.Load()) != choreNone || m.flushOverdue() && m.startMaintenance()
 }
 
 // endRound records the length of the current round, if there is one. p may be nil.
 func (p *pacer) endRound() {
 	if p != nil && !p.began.IsZero() {
-		p.recent = max(p.seen.Sub(p.began), p.recent/2)
+		p.recentLength = max(p.seen.Sub(p.began), p.recentLength/2)
 		p.began = time.Time{}
 		p.seen = time.Time{}
 	}
 }
 
-// charge sets the time at which the next batch is due. dirty is the size of the machine's changes
-// in memory. Its growth since the last call is the size of the last batch.
-func (p *pacer) charge(now time.Time, dirty, room int64) {
+// planNextBatch sets the time at which the next batch is due. dirty is the size of the machine's
+// changes in memory. Its growth since the last call is the size of the last batch.
+func (p *pacer) planNextBatch(now time.Time, dirty, room int64) {
 	// The round is over if a flush has freed memory, or if no batch has come for long.
-	if dirty < p.dirty || now.Sub(p.seen) > maxHorizon {
+	if dirty < p.dirtyBefore || now.Sub(p.seen) > maxHorizon {
 		p.endRound()
 	}
 	if p.began.IsZero() {
-		p.began, p.due, p.dirty = now, now, dirty
+		p.began, p.due, p.dirtyBefore = now, now, dirty
 	}
-	horizon := min(max(now.Sub(p.began), p.recent), maxHorizon)
+	horizon := min(max(now.Sub(p.began), p.recentLength), maxHorizon)
 	// The last batch has used a fraction of the room, so the next batch is due that fraction of the
 	// horizon after the last one was. The delay from now is at most maxPause.
-	share := time.Duration(float64(horizon) * min(float64(dirty-p.dirty)/float64(room), 1))
+	share := time.Duration(float64(horizon) * min(float64(dirty-p.dirtyBefore)/float64(room), 1))
 	delay := p.due.Add(share).Sub(now)
 	p.due = now.Add(min(max(delay, 0), maxPause))
 	p.seen = now
-	p.dirty = dirty
+	p.dirtyBefore = dirty
 }
 
 // pause sleeps for d, and adds that time to the total of the chore that it waits for. It logs a
@@ -153,8 +152,8 @@ func (m *Machine) pause(d time.Duration) {
 	// A committed command must be applied, so nothing cancels this sleep.
 	_ = syncutil.Sleep(context.Background(), d)
 	p.seen = time.Now()
-	if before.Sub(p.counted) > reportInterval {
-		p.counted = before
+	if before.Sub(p.intervalStart) > reportInterval {
+		p.intervalStart = before
 		p.paused = [chores]time.Duration{}
 		p.reported = false
 	}

@@ -45,7 +45,7 @@ func (m *Machine) LargestPrefixes(meter Meter) (diagnose.PrefixListing, error) {
 // The exact count reads only the index, which has the size of each version of each key. It counts
 // its steps in d.work, and gives up after maxSteps. The estimate reads a sample of the records,
 // which hold the changes with their values. Both call d.step or d.yield as they go, so that the
-// meter can pause or stop the query. If it stops the query, d.stopped has its error.
+// meter can pause or stop the query. If it stops the query, d.yieldErr has its error.
 func (m *Machine) largestPrefixes(
 	meter Meter,
 	maxSteps int64,
@@ -69,10 +69,10 @@ func (m *Machine) largestPrefixes(
 		// then, part of the sample falls on such records and is discarded, so the estimate is less
 		// precise.
 		listing.Provisional = listing.Estimated && !d.sweep.reached(d.Compacted)
-		if d.stopped != nil {
+		if d.yieldErr != nil {
 			d.data.Err = nil // the meter has stopped the query, and the file is not at fault
 		}
-		return d.stopped
+		return d.yieldErr
 	})
 	return listing, err
 }
@@ -96,9 +96,9 @@ func (d *draft) countPrefixes(finder *diagnose.PrefixFinder, maxSteps int64) boo
 }
 
 // usageOf returns how much a key adds to the keyspace's size. latest is the key's latest version,
-// which may be a deletion. usageOf follows the rules of draft.index and draft.compact: a deletion
-// counts until it is compacted, and a replaced version counts until the change that replaced it is
-// compacted. It gives up once d.work exceeds maxSteps.
+// which may be a deletion. usageOf follows the rules of draft.indexVersion and draft.compact: a
+// deletion counts until it is compacted, and a replaced version counts until the change that
+// replaced it is compacted. It gives up once d.work exceeds maxSteps.
 func (d *draft) usageOf(key []byte, latest version, maxSteps int64) diagnose.Usage {
 	u := latest.liveUsage()
 	// Skip the history if this key, or the whole keyspace, has none that is not compacted.

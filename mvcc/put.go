@@ -44,15 +44,15 @@ func (d *draft) checkPut(p *putRequest) error {
 // in memory, and has not yet written to its file, take at least this many bytes.
 const busyBytes = 512 << 10
 
-// replaced returns the latest version of key, which a put is about to replace. A version describes
-// a change of a key without its value: count is etcd's Version, and position leads to the record
-// that has the value.
+// latestForPut returns the latest version of key, which a put is about to replace. A version
+// describes a change of a key without its value: count is etcd's Version, and position leads to the
+// record that has the value.
 //
 // The lookup may read a leaf of the tree in the keyspace's file. There are two ways to do that.
 // d.latest adds the leaf to the page cache, which all keyspaces share, and d.peek does not. If the
 // cache is full, only a busy keyspace may add leaves. Otherwise the leaves of many idle keyspaces
 // would push out the trees' branches, which every lookup needs.
-func (d *draft) replaced(key []byte) version {
+func (d *draft) latestForPut(key []byte) version {
 	if d.data.Recent.Bytes >= busyBytes || d.data.Stored.File.CacheHasSpace() {
 		return d.latest(key)
 	}
@@ -62,7 +62,7 @@ func (d *draft) replaced(key []byte) version {
 
 // put carries out a request that has passed checkPut.
 func (d *draft) put(p *putRequest) error {
-	old, revision := d.replaced(p.key), d.Revision+1
+	old, revision := d.latestForPut(p.key), d.Revision+1
 	kv := mvccwire.KeyValue{
 		Key:            p.key,
 		Value:          p.value,

@@ -32,7 +32,7 @@ func (m *Machine) QueryConcurrent(request []byte) (response []byte, err error) {
 //   - It is refused (mvccwire.Refusal), for example for a lack of rights. The refusal becomes the
 //     response.
 //   - A read of the file fails. That is recorded in d.data.Err, which Machine.read handles.
-//   - The meter ends the query. Its error is then in d.stopped.
+//   - The meter ends the query. Its error is then in d.yieldErr.
 func (m *Machine) QueryMetered(request []byte, meter Meter) (response []byte, err error) {
 	err = m.read(func(d *draft) error {
 		d.meter = meter
@@ -48,9 +48,9 @@ func (m *Machine) QueryMetered(request []byte, meter Meter) (response []byte, er
 		}
 		// To end a query, the meter's error is also put into d.data.Err, so that all further reads
 		// find nothing. Clear that, so that Machine.read does not blame the file.
-		if d.stopped != nil {
+		if d.yieldErr != nil {
 			d.data.Err = nil
-			return d.stopped
+			return d.yieldErr
 		} else if _, refused := err.(mvccwire.Refusal); err != nil && !refused {
 			return err
 		}

@@ -30,7 +30,7 @@ const (
 //
 // The counters and the alarms are in head, the small part of a keyspace's state that is not in its
 // tree. A draft is the state that a command is changing.
-//
+
 // ownAlarm is the NOSPACE that a keyspace raises and clears itself. It names no member.
 var ownAlarm = state.Alarm{Type: alarmNoSpace}
 

@@ -9,17 +9,17 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
+// This file answers etcd's Range. A first pass counts the keys and measures the response. If
+// the range is short, that pass has kept all its keys, and the response is built from them.
+// Otherwise a second pass builds it. So the memory grows with the response, and not with the
+// range. The file uses these words:
+//   - A draft is the working copy of the keyspace's state on which a request runs. d.out is its
+//     response, and d.work counts its effort, in steps.
+//   - A span is a range of keys.
+//   - A candidate is a key of the range that passes the request's filters.
+//   - A pair is the encoded key and value, as a response has them.
+
 const (
-	// This file answers etcd's Range. A first pass counts the keys and measures the response. If
-	// the range is short, that pass has kept all its keys, and the response is built from them.
-	// Otherwise a second pass builds it. So the memory grows with the response, and not with the
-	// range. The file uses these words:
-	//   - A draft is the working copy of the keyspace's state on which a request runs. d.out is its
-	//     response, and d.work counts its effort, in steps.
-	//   - A span is a range of keys.
-	//   - A candidate is a key of the range that passes the request's filters.
-	//   - A pair is the encoded key and value, as a response has them.
-	//
 	// maxFirstPassHits is how many candidates the first pass keeps.
 	maxFirstPassHits = 1024
 	// hitBytes is the size of a hit in memory.
@@ -35,6 +35,7 @@ type hit struct {
 	version
 }
 
+// checkRevision refuses a revision that is in the future or is compacted.
 func (d *draft) checkRevision(revision int64) error {
 	switch {
 	case revision > d.Revision:
@@ -57,9 +58,10 @@ func (d *draft) readAt(revision int64) (int64, error) {
 // filtered reports whether r sets any of the four filters on revisions. 0 means not set.
 func (r *rangeRequest) filtered() bool { return r.minMod|r.maxMod|r.minCreate|r.maxCreate != 0 }
 
-// ordered reports whether r names a sort order that differs from ascending keys. A request with a
-// sort target and no sort order is not ordered, although its response is sorted (see sorts).
-func (r *rangeRequest) ordered() bool {
+// namesOtherOrder reports whether r explicitly names a sort order that differs from ascending keys.
+// It differs from needsSort for a request with a sort target other than the key and no sort order:
+// that response is sorted, but namesOtherOrder is false.
+func (r *rangeRequest) namesOtherOrder() bool {
 	return r.order == orderDescend || r.order == orderAscend && r.target != byKey
 }
 
@@ -82,12 +84,12 @@ func (d *draft) rangeKeys(r *rangeRequest, count counter) error {
 		return err
 	}
 	stats := d.firstPass(r, revision, count)
-	defer d.keepHits(stats.hits)
+	defer d.recycleHits(stats.hits)
 	switch {
 	case int64(len(stats.hits)) == stats.candidates:
 		// The first pass has kept all candidates.
 		err = d.appendHits(r, d.sortAndLimit(r, stats.hits))
-	case r.sorts():
+	case r.needsSort():
 		err = d.sortedRange(r, &stats)
 	default:
 		err = d.longRange(r, &stats)
@@ -138,7 +140,7 @@ func (d *draft) firstPass(r *rangeRequest, revision int64, count counter) rangeS
 	// needsAll says that any key of the range may be in the response, so all must be looked at.
 	// Otherwise, once there are enough candidates, the rest of the range is only counted. r.end is
 	// empty for a single key, which has no rest.
-	needsAll := r.limit <= 0 || r.ordered() || r.filtered() && r.target != byKey
+	needsAll := r.limit <= 0 || r.namesOtherOrder() || r.filtered() && r.target != byKey
 	d.eachKey(r.span, revision, func(key []byte, v version) bool {
 		// Record whether the request has read a key that has a lease.
 		d.noteLease(v, r.revision)
@@ -233,8 +235,8 @@ func appendHit(hits []hit, h hit) []hit {
 	return append(hits, h)
 }
 
-// keepHits clears hits, and keeps the slice for the next range to reuse.
-func (d *draft) keepHits(hits []hit) {
+// recycleHits clears hits, and keeps the slice for the next range to reuse.
+func (d *draft) recycleHits(hits []hit) {
 	clear(hits)
 	d.hits = hits
 }

@@ -46,8 +46,8 @@ func (d *draft) rangeChunk(r *rangeRequest) error {
 		}
 		return !more
 	})
-	// Build the response from the hits. keepHits saves their slice for reuse by the next range.
-	defer d.keepHits(hits)
+	// Build the response from the hits. Their slice is then reused by the next range.
+	defer d.recycleHits(hits)
 	err = d.appendHits(r, hits)
 	d.endRange(more, int64(len(hits)))
 	return err
@@ -59,8 +59,7 @@ func (d *draft) rangeChunk(r *rangeRequest) error {
 // the stream with ErrCompacted. Only the last chunk has the fields More and Count, and send should
 // add a response header only to that chunk.
 //
-// A request is refused if it names a sort order other than ascending keys (ordered), or filters by
-// revisions (filtered).
+// A request is refused if it names a sort order other than ascending keys, or filters by revisions.
 func StreamRange(
 	message []byte,
 	query func(query []byte) ([]byte, error),
@@ -70,11 +69,11 @@ func StreamRange(
 	switch {
 	case err != nil:
 		return err
-	case r.ordered():
+	case r.namesOtherOrder():
 		return mvccwire.ErrStreamSorted
 	case r.filtered():
 		return mvccwire.ErrStreamFiltered
-	case r.sorts():
+	case r.needsSort():
 		// The request names no sort order, but a sort target other than the key, so it is sorted by
 		// that target. A later chunk can only continue after a key, which works only in the order
 		// of the keys. So send the whole answer as one chunk.
@@ -136,7 +135,7 @@ type chunk struct {
 // for those with an ordinary Range.
 func queryChunk(r *rangeRequest, query func([]byte) ([]byte, error)) (c chunk, err error) {
 	op := mvccwire.OpRangeChunk
-	if r.countOnly || r.sorts() {
+	if r.countOnly || r.needsSort() {
 		op = mvccwire.OpRange
 	}
 

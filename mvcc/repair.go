@@ -61,7 +61,8 @@ func (s storeRepairer) openFiles(g flotilla.GroupID, since flotilla.Index, mode 
 // encoded fragmentQuery. It reads the files directly and not through the machine, so damage that it
 // meets does not take this replica out of service.
 func (s storeRepairer) Testify(g flotilla.GroupID, since flotilla.Index, encoded []byte) ([]byte, error) {
-	// If the keyspace is to be left closed on this node, its files must not even be read.
+	// If the operator has told this node not to open the keyspace (--leave-closed), its files must
+	// not even be read.
 	if s.options.Guard.LeftClosed(g) {
 		return nil, &flotilla.Error{
 			Code:  flotilla.CodeQuarantined,
@@ -150,7 +151,7 @@ func (s storeRepairer) Patch(job repairapi.Job) error {
 		// A file is always opened at the newer of its commits, so only that one is worth patching.
 		// And patching finds damage by checksums, so it cannot help if the checksums are all
 		// correct.
-		if !r.base.newest || s.isIncoherent(job.Group) {
+		if !r.base.newerInFile || s.isIncoherent(job.Group) {
 			return repairapi.ErrNoUsableFile
 		}
 		repaired, left, err := r.patch(s.pool.Sync)

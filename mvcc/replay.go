@@ -19,7 +19,7 @@ import (
 // complete revision. If a read of the file fails, they find nothing, and d.data.Err says why.
 // d.change stores one change of a key, d.restampLease stores a lease, and d.leases counts
 // the leases.
-//
+
 // divergence is the error that says which event of the source does not fit the copy. Its text
 // becomes part of the replicated state.
 type divergence string
@@ -180,7 +180,7 @@ func (d *draft) replayEvent(f mvccwire.Fields) error {
 func (d *draft) replayPut(kv mvccwire.KeyValue) error {
 	// old is the key's present version in the copy. old.count is what etcd calls its version, and 0
 	// if the key does not exist.
-	old, created := d.replaced(kv.Key), kv.ModRevision
+	old, created := d.latestForPut(kv.Key), kv.ModRevision
 	if old.exists() {
 		created = old.created
 	}

@@ -17,6 +17,7 @@ import (
 // d.link.Staged has the number, the total size and the checksum of the parts so far. One message is
 // staged at a time, and the first part of another message replaces it.
 
+// setStaged records in the link which parts have arrived.
 func (d *draft) setStaged(staged linkwire.Staged) {
 	l := *d.link
 	l.Staged = staged
@@ -47,9 +48,8 @@ func (d *draft) addPart(part linkwire.Chunk) error {
 		return mvccwire.ErrNoSpace
 	}
 
-	// stage accounts for the part's memory, and set stores it. d.key is only a buffer for building
-	// the key.
-	d.stage(len(part.Body))
+	// Ask for memory for the part, and store it. d.key is only a buffer for building the key.
+	d.reserveChange(len(part.Body))
 	d.set(partKey(d.key[:0], part.Index), part.Body)
 	d.setStaged(linkwire.Staged{
 		Parts: staged.Parts + 1,

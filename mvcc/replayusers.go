@@ -152,11 +152,11 @@ func removeOutdated[T interface{ Append([]byte) []byte }](
 }
 
 // storeAll stores entries by calling set, in the order of their names, so that all replicas do the
-// same. The entries may be large. So d.stage reserves memory for each, and d.spillIfFull moves the
-// pending changes out of memory when they have grown too large.
+// same. The entries may be large. So d.reserveChange reserves memory for each, and d.spillIfFull
+// moves the pending changes out of memory when they have grown too large.
 func storeAll[T interface{ Size() int64 }](d *draft, entries map[string]T, set func(string, *T) error) error {
 	for _, name := range slices.Sorted(maps.Keys(entries)) {
-		d.stage(int(entries[name].Size()))
+		d.reserveChange(int(entries[name].Size()))
 		if err := set(name, new(entries[name])); err != nil {
 			return err
 		}

@@ -105,9 +105,9 @@ func (f File) Rescue(to io.Writer, others []string) (Loss, error) {
 	// the help of all other commits. The donors are patched too, because more of their data can
 	// then be read. A repairer does this for one commit, its base. Its function wait limits the
 	// rate in a running node, and does nothing here.
-	var own *repairer // the repairer whose base is the newer commit of f itself
+	var target *repairer // the repairer whose base is the newer commit of f itself
 	for _, commit := range files.all {
-		if !commit.newest {
+		if !commit.newerInFile {
 			continue
 		}
 		patcher := &repairer{
@@ -119,35 +119,35 @@ func (f File) Rescue(to io.Writer, others []string) (Loss, error) {
 			return Loss{}, err
 		}
 		if commit.path == f.Path {
-			own = patcher
+			target = patcher
 		}
 	}
 
-	if own == nil {
+	if target == nil {
 		return Loss{}, cmp.Or(offlineError(files.err), os.ErrNotExist)
 	}
 	// Refuse to go on if the file's state is at another Raft index than the one that f was
 	// made for.
-	if err := f.checkIndex(own.base.applied); err != nil {
+	if err := f.checkIndex(target.base.applied); err != nil {
 		return Loss{}, err
 	}
 
 	// A dry run shows whether the files add up to the complete state.
-	if err := own.writeComplete(io.Discard); err == nil {
-		return Loss{}, own.writeComplete(to)
+	if err := target.writeComplete(io.Discard); err == nil {
+		return Loss{}, target.writeComplete(to)
 	} else if !errors.Is(err, errIncomplete) {
 		return Loss{}, err
 	}
 
 	// Parts are lost, so write the rest. Also report any read that failed with an I/O error,
 	// because it may succeed another time.
-	loss, err := own.writePartial(to)
+	loss, err := target.writePartial(to)
 	if errors.Is(files.err, syscall.EIO) {
 		loss.Unread = offlineError(files.err)
 	}
 
 	for _, commit := range files.all {
-		if commit.ReadErr != nil && commit.newest {
+		if commit.ReadErr != nil && commit.newerInFile {
 			loss.Unread = commit.ReadErr
 		}
 	}
@@ -170,9 +170,9 @@ func (r *repairer) writePartial(to io.Writer) (Loss, error) {
 	}
 
 	// The dry run above has found the gaps, the ranges that no file has. Describe them, and then
-	// really write the state. r.missing returns how many bytes the last pass has not found, which
-	// must be the same for both passes.
-	missing := r.missing()
+	// really write the state. r.missingBytes returns how many bytes the last pass has not found,
+	// which must be the same for both passes.
+	missing := r.missingBytes()
 	loss, lost, err := r.describeLoss()
 	if err != nil {
 		return Loss{}, err
@@ -182,7 +182,7 @@ func (r *repairer) writePartial(to io.Writer) (Loss, error) {
 	if err := r.writeState(w, lost); err != nil {
 		return Loss{}, err
 	}
-	if r.missing() != missing {
+	if r.missingBytes() != missing {
 		return Loss{}, errors.New("the files read differently from one time to the next: copy them to a healthy disk")
 	}
 	return loss, w.Close()
@@ -194,8 +194,8 @@ func (r *repairer) describeLoss() (loss Loss, lost []lostKey, err error) {
 	addNote := func(format string, args ...any) {
 		loss.Notes = append(loss.Notes, fmt.Sprintf(format, args...))
 	}
-	loss.Share = float64(r.missing()) / float64(max(r.base.size(), 1))
-	addNote("%d of %d bytes are intact in no file", r.missing(), r.base.size())
+	loss.Share = float64(r.missingBytes()) / float64(max(r.base.size(), 1))
+	addNote("%d of %d bytes are intact in no file", r.missingBytes(), r.base.size())
 	// r.base has the counts that the file's header promises, and r has those that writeState has
 	// found. They count the leases, the parts of an unfinished message from a source that the
 	// keyspace follows, and the bytes of users and roles.
@@ -226,7 +226,7 @@ func (r *repairer) describeLoss() (loss Loss, lost []lostKey, err error) {
 
 	// The index has the position of each key's latest record. A key is lost if that position lies
 	// in a gap.
-	err = r.each(tableKeys, func(indexKey, value []byte) error {
+	err = r.eachInTable(tableKeys, func(indexKey, value []byte) error {
 		key, latest := indexKey[1:], readVersion(value)
 		if !inGap(gaps, recordKey(nil, latest.position)) {
 			return nil

@@ -23,9 +23,9 @@ const (
 	// maxLeaf is about the size of the largest leaf of the tree in the keyspace's file. Copying a
 	// pair needs its leaf in memory.
 	maxLeaf = 2 << 20
-	// minGaps is the number of gaps (see gap) that appendManyPairs may track without reserving
-	// memory for them.
-	minGaps = 4096
+	// minSlots is the number of pairSlots that appendManyPairs may track without reserving memory
+	// for them.
+	minSlots = 4096
 	// minSortedPairs is the number of pairs from which reading them in the order of the file saves
 	// more than sorting them costs.
 	minSortedPairs = 64
@@ -196,43 +196,44 @@ func (d *draft) appendPairs(field int, hits []hit) error {
 	return err
 }
 
-// gap is the place in a response where a stored pair belongs. position says where the pair is in
-// the keyspace's history (a revision, and the number of the change within it), and at is the offset
-// in the response.
-type gap struct {
+// pairSlot is the place in a response where a stored pair belongs. position says where the pair is
+// in the keyspace's history (a revision, and the number of the change within it), and at is the
+// offset in the response.
+type pairSlot struct {
 	position
 	at int
 }
 
-// gapBytes is the size of a gap in memory.
-const gapBytes = 24
+// slotBytes is the size of a pairSlot in memory.
+const slotBytes = 24
 
 // appendManyPairs appends count pairs for which reserveResponse has made room. The hits come in the
 // order of the response, but their records lie in the file in the order of their revisions. So it
-// leaves a gap for each pair, and then fills the gaps in the order of the file, with read. If there
-// is memory to record all gaps, it reads no part of the file twice.
+// leaves an empty slot for each pair, and then fills the slots in the order of the file. It gets
+// each record by calling read. If there is memory to track all slots, it reads no part of the file
+// twice.
 func (d *draft) appendManyPairs(field, count int, hits func(yield func(hit) bool), read func(position) record) {
-	// Find how many gaps there is memory to track, by trying ever smaller numbers. From here on,
+	// Find how many slots there is memory to track, by trying ever smaller numbers. From here on,
 	// count is that number.
-	for count > minGaps && !d.reserve(int64(count)*gapBytes+maxLeaf) {
+	for count > minSlots && !d.reserve(int64(count)*slotBytes+maxLeaf) {
 		count /= 4
 	}
-	gaps := make([]gap, 0, count)
+	slots := make([]pairSlot, 0, count)
 	fill := func() {
-		slices.SortFunc(gaps, func(a, b gap) int {
+		slices.SortFunc(slots, func(a, b pairSlot) int {
 			return cmp.Or(cmp.Compare(a.revision, b.revision), cmp.Compare(a.sub, b.sub))
 		})
 		// d.data.Err is set once a read of the file has failed.
-		for i := 0; i < len(gaps) && d.data.Err == nil; i++ {
-			copy(d.out[gaps[i].at:], read(gaps[i].position).pair)
+		for i := 0; i < len(slots) && d.data.Err == nil; i++ {
+			copy(d.out[slots[i].at:], read(slots[i].position).pair)
 		}
-		gaps = gaps[:0]
+		slots = slots[:0]
 	}
 	for h := range hits {
 		d.out = mvccwire.AppendLength(d.out, field, int(h.size))
-		gaps = append(gaps, gap{h.position, len(d.out)})
+		slots = append(slots, pairSlot{h.position, len(d.out)})
 		d.out = d.out[:len(d.out)+int(h.size)]
-		if len(gaps) == cap(gaps) {
+		if len(slots) == cap(slots) {
 			fill()
 		}
 	}

@@ -150,7 +150,7 @@ func (l *loader) addRecord(rec state.Record) error {
 	}
 
 	// Make v the key's latest version in the index. r is the record to store.
-	r := l.index(kv.Key, old, v, rec.KV)
+	r := l.indexVersion(kv.Key, old, v, rec.KV)
 	// The keyspace's size depends on two counters. obsolete counts the bytes of all replaced and
 	// deleted pairs so far. reclaimed is the part of those that has been compacted, and does not
 	// count towards the size. While the records are not beyond the last compaction, all obsolete

@@ -112,7 +112,7 @@ func (m *Machine) finishRewrite(s sweep) error {
 	err := m.install(r.copy, m.stored, s, func(v *view) { v.data.Stored, v.sweep = r.copy, s })
 	// Cancel the planned sweep, which has nothing left to remove.
 	if err == nil && r.goal != 0 {
-		m.plan.sweep, m.plan.pendingBytes = 0, 0
+		m.plan.sweep, m.plan.sweepBacklog = 0, 0
 	}
 	return err
 }

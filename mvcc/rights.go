@@ -36,10 +36,10 @@ type caller struct {
 	name    string // the user's name; "" for an anonymous caller
 	user    []byte // the caller's encoded state.User, or nil if there is no such user
 
-	// The interval and the lease that were last found to be allowed. They save lookups for the next
-	// key of a transaction or a lease.
-	allowed [2]interval // one for reading, one for writing
-	lease   int64
+	// The intervals and the lease that were last found to be allowed. They save lookups for the
+	// next key of a transaction or a lease.
+	allowed      [2]interval // one for reading, one for writing
+	allowedLease int64
 }
 
 // readableInterval is an interval of keys that a user may read at one Auth revision. A machine
@@ -241,9 +241,9 @@ func (d *draft) permitLease(a access, id int64) (err error) {
 // revoke it.
 func (d *draft) permitPut(p *putRequest) error {
 	err := d.permit(writing, span{key: p.key})
-	if err == nil && p.lease != d.caller.lease {
+	if err == nil && p.lease != d.caller.allowedLease {
 		err = d.permitLease(writing, p.lease)
-		d.caller.lease = p.lease
+		d.caller.allowedLease = p.lease
 	}
 	if err == nil && p.withPrev {
 		err = d.permit(reading, span{key: p.key})

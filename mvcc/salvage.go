@@ -34,9 +34,9 @@ const maxFragment = 512 << 10
 type salvagedCommit struct {
 	*tree.Salvager
 	head
-	sweep  sweep
-	path   string
-	newest bool // whether it is the newer commit of its file
+	sweep       sweep
+	path        string
+	newerInFile bool // whether it is the newer commit of its file
 }
 
 // salvageSet holds the commits found in several files of one keyspace, the latest state first. It
@@ -63,6 +63,7 @@ func openSalvageSet(own fileOwner, mode int, paths ...string) *salvageSet {
 	return set
 }
 
+// add opens the file at path, and adds its commits to the set if they belong to own.
 func (set *salvageSet) add(own fileOwner, mode int, path string) error {
 	fd, err := os.OpenFile(path, mode, 0)
 	if err != nil {
@@ -72,7 +73,7 @@ func (set *salvageSet) add(own fileOwner, mode int, path string) error {
 	set.files = append(set.files, fd)
 	commits, err := tree.OpenSalvagers(fd)
 	for i, salvager := range commits {
-		commit := &salvagedCommit{Salvager: salvager, path: path, newest: i == 0}
+		commit := &salvagedCommit{Salvager: salvager, path: path, newerInFile: i == 0}
 		commit.head, commit.sweep, err = readMetadata(salvager.Metadata)
 		if err != nil {
 			return err
@@ -145,7 +146,7 @@ func (set *salvageSet) serve(q fragmentQuery) (fragments []fragment) {
 
 	for _, commit := range set.all {
 		switch {
-		case q.RawBytes > 0 && commit.newest:
+		case q.RawBytes > 0 && commit.newerInFile:
 			// Unverified entries are read from the newer commit of each file only.
 			fragments = append(fragments, commit.readUnverified(q))
 		case q.RawBytes == 0 && len(q.From) > 0:

@@ -38,18 +38,18 @@ func (s *Store) Scrub(wait func(bytes int) error) (bytes int64, damaged int, err
 			continue
 		}
 
-		var stop error
+		var waitErr error
 		// Attempt turns a panic into an error of this keyspace alone.
 		failed := s.options.Guard.Attempt(g, "the scrub", func() error {
 			return m.scrub(func(n int64) bool {
 				bytes += n
-				stop = wait(int(n))
-				return stop == nil
+				waitErr = wait(int(n))
+				return waitErr == nil
 			})
 		})
 		switch {
-		case stop != nil:
-			return bytes, damaged, stop
+		case waitErr != nil:
+			return bytes, damaged, waitErr
 		case errors.Is(failed, flotilla.ErrDamaged), failed == nil && m.view.Load().data.Stored.File.Refreshed():
 			// The file is damaged, or it was damaged and has been repaired from the page cache
 			// (Refreshed).

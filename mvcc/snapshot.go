@@ -27,8 +27,8 @@ func (m *Machine) Freeze() (flotilla.Frozen, error) {
 }
 
 // freeze flushes the changes in memory, and returns the state that the file then holds. The result
-// has the type flushed, which lets a snapshot refer to the file instead of copying the state. The
-// caller holds m.fileMu.
+// has the type frozenInFile, which lets a snapshot refer to the file instead of copying the state.
+// The caller holds m.fileMu.
 func (m *Machine) freeze() (flotilla.Frozen, error) {
 	if err := m.flush(); err != nil {
 		return nil, err
@@ -37,7 +37,7 @@ func (m *Machine) freeze() (flotilla.Frozen, error) {
 	if err != nil {
 		return nil, err
 	}
-	return flushed{&frozen{m, d}}, nil
+	return frozenInFile{&frozen{m, d}}, nil
 }
 
 // compareFormat names the encoding of the states that replicas compare. It must change with any

@@ -25,8 +25,8 @@ const (
 	maxSortedByCommand = 1 << 20
 )
 
-// sorts reports whether the response to r has another order than that of the keys.
-func (r *rangeRequest) sorts() bool { return r.target != byKey || r.order == orderDescend }
+// needsSort reports whether the response to r has another order than that of the keys.
+func (r *rangeRequest) needsSort() bool { return r.target != byKey || r.order == orderDescend }
 
 // sortedRange answers a range request that asks for another order than that of the keys. r.target
 // is the field to sort by. d is the draft, the working copy of the keyspace's state on which the

@@ -66,23 +66,23 @@ type repairer struct {
 // patch repairs the damaged tree nodes of the base: in its file, or only in memory if sync is nil.
 // See tree.Salvager.Patch.
 func (r *repairer) patch(sync func(*os.File) error) (repaired, left int, err error) {
-	return r.base.Patch(tree.Donors{Fetch: r.fetchUnverified, Payload: payload, Wait: r.wait}, sync)
+	return r.base.Patch(tree.Donors{Fetch: r.fetchUnverified, Payload: pairLength, Wait: r.wait}, sync)
 }
 
-// payload returns the length of a record's pair, or 0 for an entry that is no record. Only the pair
-// is equal in all files. The record's value begins with numbers that depend on when the file was
-// last restored.
-func payload(e tree.Entry) int {
+// pairLength returns the length of a record's pair, or 0 for an entry that is no record. Only the
+// pair is equal in all files. The record's value begins with numbers that depend on when the file
+// was last restored.
+func pairLength(e tree.Entry) int {
 	if len(e.Key) != recordKeyBytes || e.Key[0] != tableRecords {
 		return 0
 	}
 	return len(readRecord(e.Key, e.Value).pair)
 }
 
-// fetchUnverified implements tree.Donors.Fetch. It yields each donor's entries with keys from from
-// up to to, as material for a damaged leaf of the given size. They need not be verified, because
-// the rebuilt leaf must match its checksum. It asks for nothing beyond the base's last record or
-// staged part, because a donor with a later state has entries there that the base never had.
+// fetchUnverified implements tree.Donors.Fetch. It yields each donor's entries with from <= key <
+// to, as material for a damaged leaf of the given size. They need not be verified, because the
+// rebuilt leaf must match its checksum. It asks for nothing beyond the base's last record or staged
+// part, because a donor with a later state has entries there that the base never had.
 func (r *repairer) fetchUnverified(from, to []byte, size int) iter.Seq[[]tree.Entry] {
 	q := fragmentQuery{
 		From:     from,
@@ -109,16 +109,16 @@ func (r *repairer) fetchUnverified(from, to []byte, size int) iter.Seq[[]tree.En
 	}
 }
 
-// each calls yield for the entries of a table in the order of their keys, from whichever file has
-// them. It records the gaps in r.gaps.
-func (r *repairer) each(table byte, yield func(key, value []byte) error) error {
+// eachInTable calls yield for the entries of a table in the order of their keys, from whichever
+// file has them. It records the gaps in r.gaps.
+func (r *repairer) eachInTable(table byte, yield func(key, value []byte) error) error {
 	from, to := []byte{table}, []byte{table + 1}
 	if table == tableRecords {
 		to = revisionKey(r.base.Revision + 1)
 	}
 
 	for bytes.Compare(from, to) < 0 {
-		f, size := r.next(from, to), 0
+		f, size := r.bestFragment(from, to), 0
 		for _, e := range f.Entries {
 			if err := yield(e.Key, e.Value); err != nil {
 				return err
@@ -136,16 +136,17 @@ func (r *repairer) each(table byte, yield func(key, value []byte) error) error {
 	return nil
 }
 
-// next returns the best fragment that begins at from and ends at or before to. A fragment has its
-// file's entries with keys from from up to its field Reached. If its field Resume is higher than
-// that, the file is damaged between the two, and can serve keys again from Resume on.
+// bestFragment returns the best fragment of the range from <= key < to that begins at the start of
+// that range. A fragment has its file's entries with from <= key < Reached. If its Resume is above
+// its Reached, the file is damaged between the two, and can serve keys again from Resume on.
 //
 // A donor whose state is later than the base's may have removed some of the base's entries. Its
-// fragment is then only partial, and has the field Ahead set to the Raft index of that state. next
-// takes the first fragment that is not partial, asking the base before the donors. If there are
-// only partial ones, it takes the one from the earliest state. If there is none at all, it records
-// a gap and returns an empty fragment that spans the gap. So the result always reaches beyond from.
-func (r *repairer) next(from, to []byte) fragment {
+// fragment is then only partial, and has the field Ahead set to the Raft index of that state.
+// bestFragment takes the first fragment that is not partial, asking the base before the donors. If
+// there are only partial ones, it takes the one from the earliest state. If there is none at all,
+// it records a gap and returns an empty fragment that spans the gap. So the result always covers
+// some of the range, and the caller advances.
+func (r *repairer) bestFragment(from, to []byte) fragment {
 	q := fragmentQuery{From: from, To: to, Metadata: r.base.Metadata}
 	own := func(q fragmentQuery) []fragment {
 		return []fragment{r.base.read(q.From, q.To, &r.base.head)}
@@ -156,8 +157,8 @@ func (r *repairer) next(from, to []byte) fragment {
 			f = r.filter(f, q)
 			switch {
 			case bytes.Compare(f.Reached, from) <= 0:
-				// This file has nothing at from. End the result where the file can resume, so that
-				// the next call asks it again from there.
+				// This file has nothing at the start of the range. End the result where the file
+				// can resume, so that the next call asks it again from there.
 				if bytes.Compare(f.Resume, from) > 0 {
 					to = minKey(to, f.Resume)
 				}
@@ -200,13 +201,13 @@ func (r *repairer) filter(f fragment, q fragmentQuery) fragment {
 			return fragment{}
 		}
 		if e.Unfiltered && table == tableRecords {
-			indexed := *r.base
+			unswept := *r.base
 
 			// Make the copy of the base claim that its sweep is still running. Otherwise survives
 			// would skip the lookup, and assume that all obsolete records are gone. That is true of
 			// the base's own records, but not of a record from another file.
-			indexed.sweep.running = true
-			if survives, known := indexed.survives(readRecord(e.Key, e.Value), indexed.Compacted); !known {
+			unswept.sweep.running = true
+			if survives, known := unswept.survives(readRecord(e.Key, e.Value), unswept.Compacted); !known {
 				f.Reached, f.Resume = e.Key, append(slices.Clip(e.Key), 0)
 				break
 			} else if !survives {
@@ -240,7 +241,7 @@ func (r *repairer) writeComplete(to io.Writer) error {
 	}
 	if !r.isComplete() {
 		return errors.Join(
-			fmt.Errorf("%w: %d bytes of %d are missing", errIncomplete, r.missing(), r.base.size()),
+			fmt.Errorf("%w: %d bytes of %d are missing", errIncomplete, r.missingBytes(), r.base.size()),
 			r.base.ReadErr,
 		)
 	}
@@ -294,7 +295,7 @@ func (r *repairer) writeState(w *state.Writer, lost []lostKey) error {
 		}))
 	}
 	for _, table := range []byte{tableUsers, tableRoles, tableLeases, tableRecords} {
-		if err := r.each(table, write); err != nil {
+		if err := r.eachInTable(table, write); err != nil {
 			return err
 		}
 	}
@@ -302,14 +303,14 @@ func (r *repairer) writeState(w *state.Writer, lost []lostKey) error {
 	if err := fillBelow([]byte{tableRecords + 1}); err != nil || r.base.currentLink().Staged.Parts == 0 {
 		return err
 	}
-	return r.each(tableParts, func(key, value []byte) error {
+	return r.eachInTable(tableParts, func(key, value []byte) error {
 		r.parts++
 		return w.Part(readOrdered(key[1:]), value)
 	})
 }
 
-// missing returns how many bytes of the state's size the last writeState has not found.
-func (r *repairer) missing() int64 {
+// missingBytes returns how many bytes of the state's size the last writeState has not found.
+func (r *repairer) missingBytes() int64 {
 	return r.base.size() - r.recordBytes - r.leases*leaseOverhead - r.authBytes
 }
 
@@ -323,6 +324,6 @@ func (r *repairer) isComplete() bool {
 	overlapsCompactRevision := func(gap span) bool {
 		return bytes.Compare(gap.key, end) < 0 && bytes.Compare(gap.end, first) > 0
 	}
-	return r.missing() == 0 && r.leases == r.base.leases && r.parts == r.base.currentLink().Staged.Parts &&
+	return r.missingBytes() == 0 && r.leases == r.base.leases && r.parts == r.base.currentLink().Staged.Parts &&
 		(r.base.Compacted <= 0 || !slices.ContainsFunc(r.gaps, overlapsCompactRevision))
 }

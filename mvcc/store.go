@@ -310,6 +310,7 @@ func (s *Store) path(g flotilla.GroupID) string {
 	return filepath.Join(s.dir, strconv.FormatUint(uint64(g), 10)+fileSuffix)
 }
 
+// checkFreeSpace fails unless the disk has space for size bytes besides reserveBytes.
 func (s *Store) checkFreeSpace(size int64) error {
 	_, err := fileutil.CheckSpace(s.options.FreeSpace, s.dir, size+reserveBytes)
 	return err

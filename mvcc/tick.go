@@ -50,13 +50,13 @@ const maintenanceTask = "the maintenance of the file"
 // present state, and m.stored describes the state in its file.
 type maintenancePlan struct {
 	// flush and sweep are the ticks at which those tasks are due.
-	flush, sweep int64
-	sweepGoal    int64 // the compact revision of the planned sweep
-	pendingBytes int64 // bytes that the sweep is behind its schedule; negative while it is ahead
-	retry        int64 // after a failure, no maintenance task is tried before this tick
-	retryRewrite int64 // likewise for a rewrite, which needs much more space than the rest
-	largeNeeds   int64 // the free space needed to retry a batch that has filled the disk
-	shortfall    shortfall
+	flush, sweep    int64
+	sweepGoal       int64 // the compact revision of the planned sweep
+	sweepBacklog    int64 // bytes that the sweep is behind its schedule; negative while it is ahead
+	retry           int64 // after a failure, no maintenance task is tried before this tick
+	retryRewrite    int64 // likewise for a rewrite, which needs much more space than the rest
+	largeBatchSpace int64 // the free space needed to retry a batch that has filled the disk
+	shortfall       shortfall
 }
 
 // Tick runs the maintenance that is due in all keyspaces: it flushes changes, removes compacted
@@ -74,10 +74,10 @@ func (s *Store) Tick() {
 	s.active, s.woken = append(s.active, s.woken...), nil
 	s.mu.Unlock()
 
-	// Visit each active machine. The function returns true (leaves) to take the machine out of the
-	// queue, if it has become idle or has stopped. A machine that gets maintenance is taken out
-	// too. It is collected in served, and put back at the end of the queue, so that the others come
-	// first next time.
+	// Visit each active machine. The callback returns true to take the machine out of the queue, if
+	// it has become idle or has stopped. A machine that gets maintenance is taken out too. It is
+	// collected in served, and put back at the end of the queue, so that the others come first next
+	// time.
 	var served []*Machine
 	averageDirty := s.dirty.Load() / int64(max(len(s.active), 1))
 	var helpers errgroup.Group
@@ -96,7 +96,7 @@ func (s *Store) Tick() {
 			urgent := m.readyToFlush() || memoryIsShort && dirty >= averageDirty
 			if m.schedule(now, urgent) {
 				tickHasRoom := len(served) < maxMaintainedPerTick
-				getsTurn := urgent || tickHasRoom && !m.paused()
+				getsTurn := urgent || tickHasRoom && !m.isSuspended()
 				needsMaintenance = getsTurn && m.failure() == nil
 			}
 			leaves = needsMaintenance || m.deactivate(now)
@@ -142,9 +142,9 @@ func (m *Machine) runGuarded(do func()) bool {
 	return false
 }
 
-// paused reports whether maintenance waits because the keyspace is suspended. On a disk that is low
-// on space it never waits, because maintenance frees space.
-func (m *Machine) paused() bool {
+// isSuspended reports whether maintenance waits because the keyspace is suspended. On a disk that
+// is low on space it never waits, because maintenance frees space.
+func (m *Machine) isSuspended() bool {
 	return m.store.options.Guard.Suspended(m.group) && !m.store.lowSpace.Load()
 }
 
@@ -178,6 +178,7 @@ func (m *Machine) schedule(now int64, urgent bool) bool {
 	return now >= plan.retry && (due(plan.flush, now) || due(plan.sweep, now) || m.rewriteDue(now))
 }
 
+// due reports whether the time has come for a task planned at tick. A tick of 0 means no plan.
 func due(tick, now int64) bool { return tick != 0 && tick <= now }
 
 // rewriteDue reports whether a rewrite is under way or should begin. A new rewrite waits for a
@@ -240,7 +241,7 @@ func (m *Machine) doMaintenance(now int64) {
 // queue, it adds it. The caller holds m.mu.
 func (m *Machine) touchLocked() {
 	s := m.store
-	m.used = s.ticks.Load()
+	m.lastUsed = s.ticks.Load()
 	if !m.active && m.err == nil {
 		m.active = true
 		s.mu.Lock()
@@ -259,7 +260,7 @@ func (m *Machine) deactivate(now int64) bool {
 		m.dropRewrite()
 		return true
 	}
-	closed := now-m.used >= idleTicks && m.view.Load().data.Stored.File.CloseIfIdle()
+	closed := now-m.lastUsed >= idleTicks && m.view.Load().data.Stored.File.CloseIfIdle()
 	m.active = !closed || m.unflushed() || m.plan.sweep != 0 || m.rewrite != nil || m.hasMuchGarbage()
 	return !m.active
 }

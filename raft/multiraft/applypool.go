@@ -57,10 +57,9 @@ type applyState struct {
 	// deferred holds a batch of entries that the machine could not apply for lack of disk space,
 	// and the jobs that came after it. They are retried at each tick.
 	deferred deferredWork
-	// frozen belongs to the latest snapshot that the machine writes while it goes on applying
-	// (FreezeBeside). It is closed when that writing has ended, and is nil before the first such
-	// snapshot.
-	frozen chan struct{}
+	// freezeEnded is closed when the latest call of FreezeBeside has ended, in which the machine
+	// writes its state while it goes on applying. It is nil before the first such call.
+	freezeEnded chan struct{}
 }
 
 func newApplyPool(e *Engine) *applyPool {
@@ -204,7 +203,7 @@ func (p *applyPool) abandon(g *group) {
 	}
 	if !running {
 		g.apply.deferred.drop(g, g.stoppedError())
-		g.apply.drop(g.stoppedError())
+		g.apply.failParked(g.stoppedError())
 	}
 }
 
@@ -219,19 +218,19 @@ func (s *applyState) park(r *read) {
 	// Insert r before the reads with a higher index. There rarely are any, because reads usually
 	// arrive in the order of their indexes.
 	if at > 0 && s.parked[at-1].index > r.index {
-		at = s.reached(r.index)
+		at = s.countParkedUpTo(r.index)
 	}
 	s.parked = slices.Insert(s.parked, at, r)
 }
 
-// reached returns how many of the parked reads have an index of at most applied. Those reads are at
-// the front of s.parked.
-func (s *applyState) reached(applied wire.Index) int {
+// countParkedUpTo returns how many of the parked reads have an index of at most applied. Those
+// reads are at the front of s.parked.
+func (s *applyState) countParkedUpTo(applied wire.Index) int {
 	return sort.Search(len(s.parked), func(i int) bool { return s.parked[i].index > applied })
 }
 
-// drop fails all parked reads with the error why.
-func (s *applyState) drop(why *wire.Error) {
+// failParked fails all parked reads with the error why.
+func (s *applyState) failParked(why *wire.Error) {
 	for _, r := range s.parked {
 		r.finish(nil, why)
 	}

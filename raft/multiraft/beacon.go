@@ -183,7 +183,7 @@ func (b *beacons) appendBeacons(out []wire.Message, p *peer) []wire.Message {
 // responsive.
 func (e *Engine) isResponsive() bool {
 	hangs := func(w *worker) bool {
-		return e.sinceTick(w.ticked.Load()) > deadElections*e.cfg.ElectionTimeout
+		return e.sinceTick(w.lastTick.Load()) > deadElections*e.cfg.ElectionTimeout
 	}
 	return !e.halted.Load() && !slices.ContainsFunc(e.workers, hangs)
 }

@@ -17,10 +17,10 @@ import (
 //
 // In this file, s is a group's record of its snapshots. s.newest is the index of the newest one,
 // and s.bytes is the size of the state in it.
-//
-// The outside reader names its position through Config.NeededAfter. The log keeps up to neededBytes
-// for it. On a node with many groups that bound shrinks, but not below minNeededBytes. That lets
-// the reader stall for minutes if the group is busy, and for hours otherwise.
+
+// neededBytes is the most log that is kept for the outside reader, which names its position through
+// Config.NeededAfter. On a node with many groups that bound shrinks, but not below minNeededBytes.
+// That lets the reader stall for minutes if the group is busy, and for hours otherwise.
 const neededBytes, minNeededBytes = 256 << 20, 16 << 20
 
 // logSizes estimates how many bytes of log follow an index. It keeps a running total of the
@@ -86,28 +86,28 @@ func (sizes *logSizes) forget(index wire.Index) {
 	})
 }
 
-// shareOf returns how many bytes of log one group may keep. That is full if the node has at most
-// fullLogs groups, and shrinks in proportion with more groups, down to minBytes. With 16 as
-// fullLogs, each of 64 groups gets a quarter of full. The number of groups is estimated from those
-// of this worker.
-func (w *worker) shareOf(full, minBytes int64) int64 {
+// bytesPerGroup returns how many bytes of log one group may keep. If the node has at most fullLogs
+// groups, the result is the argument full. With more groups it shrinks in proportion, down to
+// minBytes. With 16 as fullLogs, each of 64 groups gets a quarter of full. The number of groups is
+// estimated from those of this worker.
+func (w *worker) bytesPerGroup(full, minBytes int64) int64 {
 	if groups := int64(len(w.groups) * len(w.e.workers)); groups > fullLogs {
 		return max(full*fullLogs/groups, min(full, minBytes))
 	}
 	return full
 }
 
-// tail returns the size in bytes of the tail, which is the newest part of the log and survives a
-// compaction. It is Config.TailBytes, and shrinks on a node with many groups. It shrinks less for a
-// large state, because a follower that falls behind the tail needs a snapshot, which is then costly
-// to send. s.bytes is the size of the state.
-func (w *worker) tail(s *snapshots) int64 {
-	return w.shareOf(w.e.cfg.TailBytes, max(minTailBytes, s.bytes/stateShare))
+// tailBytes returns the size in bytes of the tail, which is the newest part of the log and survives
+// a compaction. It is Config.TailBytes, and shrinks on a node with many groups. It shrinks less for
+// a large state, because a follower that falls behind the tail needs a snapshot, which is then
+// costly to send. s.bytes is the size of the state.
+func (w *worker) tailBytes(s *snapshots) int64 {
+	return w.bytesPerGroup(w.e.cfg.TailBytes, max(minTailBytes, s.bytes/stateShare))
 }
 
 // beforeTail returns the last index before the tail.
 func (w *worker) beforeTail(s *snapshots) wire.Index {
-	index := s.log.before(w.tail(s))
+	index := s.log.before(w.tailBytes(s))
 	// In a log that grows slowly, entries also leave the tail by their age. agedOut is the last
 	// index that has done so.
 	if s.age != nil {
@@ -116,8 +116,8 @@ func (w *worker) beforeTail(s *snapshots) wire.Index {
 	return index
 }
 
-// keptForFollowers returns how many bytes of log are kept at most for a follower that needs them.
-func (w *worker) keptForFollowers(s *snapshots) int64 {
+// maxFollowerBytes returns how many bytes of log are kept at most for a follower that needs them.
+func (w *worker) maxFollowerBytes(s *snapshots) int64 {
 	return max(s.bytes, tailsForFollowers*w.e.cfg.TailBytes)
 }
 
@@ -157,10 +157,10 @@ func (w *worker) compact(g *group, core *raft.Core, lowSpace bool) {
 	followerBytes := max(s.bytes, minTailBytes)
 	if !lowSpace {
 		to = min(to, w.beforeTail(s), w.limitForReader(g))
-		followerBytes = w.keptForFollowers(s)
+		followerBytes = w.maxFollowerBytes(s)
 	}
 	if !lowSpace && s.followerCatchingUp {
-		followerBytes = max(followerBytes, w.shareOf(neededBytes, minNeededBytes))
+		followerBytes = max(followerBytes, w.bytesPerGroup(neededBytes, minNeededBytes))
 	}
 
 	// floor is the last index before the newest followerBytes of the log. The entries up to floor
@@ -192,7 +192,7 @@ func (w *worker) compact(g *group, core *raft.Core, lowSpace bool) {
 func (w *worker) limitForReader(g *group) wire.Index {
 	if w.e.cfg.NeededAfter != nil {
 		if index, needed := w.e.cfg.NeededAfter(g.id); needed {
-			return max(index, g.snaps.log.before(w.shareOf(neededBytes, minNeededBytes)))
+			return max(index, g.snaps.log.before(w.bytesPerGroup(neededBytes, minNeededBytes)))
 		}
 	}
 	return wire.MaxNumber

@@ -93,18 +93,18 @@ func (g *group) localCondition() Condition {
 	return Fit
 }
 
-// maxIdleTail bounds how many entries without commands lastCommand skips at the end of the log.
+// maxIdleTail bounds how many entries without commands replayTarget skips at the end of the log.
 // Each election leaves one such entry.
 const maxIdleTail = 16
 
-// lastCommand returns how far a replica must replay before it may serve again: the highest index at
-// which it may have applied a command before this start. known is an index that is known to be
+// replayTarget returns how far a replica must replay before it may serve again: the highest index
+// at which it may have applied a command before this start. known is an index that is known to be
 // committed, and last is the end of the log.
 //
 // The stored commit index lags behind the real one, so any command after known may have been
 // applied too. Entries without commands at the end of the log need no replay, because they change
 // nothing that a client sees.
-func (e *Engine) lastCommand(id wire.GroupID, known, last wire.Index) wire.Index {
+func (e *Engine) replayTarget(id wire.GroupID, known, last wire.Index) wire.Index {
 	var entries []wire.Entry
 	// Walk back from the end of the log, one entry at a time, until an entry has commands.
 	for n := 0; last > known && n < maxIdleTail; last, n = last-1, n+1 {

@@ -16,16 +16,17 @@ import (
 //
 // In each case the node tries to pass its leaderships to other nodes. e.emit reports each change as
 // an event.
-//
-// watchDisk handles the first kind. Each worker calls it at each tick. When the log begins to hang,
-// watchDisk hands over the leadership of this worker's groups. A leader with a pending write would
-// step down anyway, but the hand-over also moves the idle groups, before a request needs them.
+
+// watchDisk detects that the log hangs. Each worker calls it at each tick. When the log begins to
+// hang, watchDisk hands over the leadership of this worker's groups. A leader with a pending write
+// would step down anyway, but the hand-over also moves the idle groups, before a request needs
+// them.
 func (w *worker) watchDisk() {
 	// Record the current tick, which shows the engine's health checks that the worker is running.
-	w.ticked.Store(w.e.ticks.Load())
+	w.lastTick.Store(w.e.ticks.Load())
 	// stallTicks counts the ticks for which the worker has been waiting for a write. outstanding is
 	// the number of its batches of log updates that are not durable yet. stallTicks is also reset
-	// elsewhere, whenever one of them becomes durable.
+	// by worker.step, whenever one of them becomes durable.
 	w.stallTicks++
 	if w.outstanding == 0 {
 		w.stallTicks = 0
@@ -110,19 +111,19 @@ func (e *Engine) Err() error {
 }
 
 // A score decides whether the log counts as slow. A write is slow if it takes longer than an
-// election timeout divided by slowShare, and longer than a tick. Each tick that finds a slow write
-// in progress adds slowWeight to the score, and a tick without one subtracts 1. The log becomes
-// slow when the score reaches the number of ticks in slowElections election timeouts. It stays slow
-// until the score is back at zero.
+// election timeout divided by slowWriteDivisor, and longer than a tick. Each tick that finds a slow
+// write in progress adds slowWeight to the score, and a tick without one subtracts 1. The log
+// becomes slow when the score reaches the number of ticks in slowElections election timeouts. It
+// stays slow until the score is back at zero.
 //
 // With the default timeouts, a series of writes that take 700 ms each makes the log slow in about
 // three seconds. It stays so for eight seconds after the last slow write. A single write never
 // makes the log slow, because it stops adding to the score after an election timeout, when it
 // counts as a hang.
 const (
-	slowShare     = 5
-	slowWeight    = 4
-	slowElections = 8
+	slowWriteDivisor = 5
+	slowWeight       = 4
+	slowElections    = 8
 )
 
 // logSlowness holds the score described above, and whether the log counts as slow.
@@ -131,15 +132,14 @@ type logSlowness struct {
 	slow  atomic.Bool
 }
 
-// watchSlowness updates the score, once per tick. e.log.hangs(d) returns an error if the write in
-// progress has taken longer than d.
+// watchSlowness updates the score, once per tick.
 func (e *Engine) watchSlowness() {
 	slowness := &e.slowness
 	limit := slowElections * e.cfg.electionTicks()
 	switch {
-	case e.log.hangs(e.cfg.ElectionTimeout) != nil:
+	case e.log.overdueError(e.cfg.ElectionTimeout) != nil:
 		// A hang is not slowness, and leaves the score as it is.
-	case e.log.hangs(max(e.cfg.ElectionTimeout/slowShare, e.cfg.Heartbeat)) != nil:
+	case e.log.overdueError(max(e.cfg.ElectionTimeout/slowWriteDivisor, e.cfg.Heartbeat)) != nil:
 		slowness.score = min(slowness.score+slowWeight, limit)
 	default:
 		slowness.score = max(slowness.score-1, 0)
@@ -154,13 +154,13 @@ func (e *Engine) watchSlowness() {
 }
 
 // probeSlowDisk keeps a slow log busy, so that its speed is still measured. Whenever no write is in
-// progress (inStore), it has group 0 store its commit index again, which is a harmless write.
+// progress, it has group 0 store its commit index again, which is a harmless write.
 //
 // A slow node hands over its leaderships, and may then have nothing to write. Without the probe its
 // disk would seem fast. The node would get its leaderships back, be slow at their first writes, and
 // hand them over again.
 func (w *worker) probeSlowDisk(g *group) {
-	if g.id == wire.MetadataGroup && g.localCondition() == Slow && !w.e.log.inStore.Load() {
+	if g.id == wire.MetadataGroup && g.localCondition() == Slow && !w.e.log.inStoreCall.Load() {
 		g.core.StoreCommit()
 	}
 }

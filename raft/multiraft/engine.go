@@ -73,10 +73,11 @@ type Engine struct {
 	// To reserve, it adds first, and subtracts again if the sum is over the limit.
 	bytes atomic.Int64 // bytes of waiting requests, at most nodeCapacity
 	sends atomic.Int64 // outgoing snapshot transfers, at most Config.SnapshotSends
-	// urgentUntil is the tick until which one of the Config.SnapshotSends slots is kept free for
-	// urgent transfers. It is set when an urgent transfer has found no slot (see beginSend).
-	urgentUntil atomic.Int64
-	stats       counters
+	// slotReservedUntil is the tick until which one of the Config.SnapshotSends slots is kept free
+	// for transfers with priority. It is set when such a transfer has found no slot (see
+	// takeSendSlot).
+	slotReservedUntil atomic.Int64
+	stats             counters
 	// workCounts lists the groups that have had requests, for the measurement of load.
 	workCounts workTracker
 
@@ -84,8 +85,8 @@ type Engine struct {
 	ticks atomic.Int64 // ticks since the start
 	// nextTick is closed and replaced at each tick, so that a waiting read needs no timer of
 	// its own.
-	nextTick atomic.Pointer[chan struct{}]
-	electing chan struct{} // asks the ticker to shift its phase before an election
+	nextTick         atomic.Pointer[chan struct{}]
+	electionExpected chan struct{} // asks the ticker to shift its phase before an election
 
 	// The worker of group 0 reports once that the node is ready. It sets isReady, and then
 	// closes ready.
@@ -94,7 +95,7 @@ type Engine struct {
 
 	// The log writer writes these fields, which give the state of the log. halt sets halted, stores
 	// failure and closes failedCh, once and in that order.
-	full     atomic.Bool // the last commit found no space; this is temporary
+	diskFull atomic.Bool // the last commit found no space; this is temporary
 	halted   atomic.Bool
 	failure  atomic.Pointer[error]
 	failedCh chan struct{}
@@ -127,12 +128,12 @@ func New(cfg Config) (*Engine, error) {
 		return nil, fmt.Errorf("configure engine: %w", err)
 	}
 	e := &Engine{
-		cfg:      cfg.withDefaults(),
-		ready:    make(chan struct{}),
-		failedCh: make(chan struct{}),
-		killed:   make(chan struct{}),
-		done:     make(chan struct{}),
-		electing: make(chan struct{}, 1),
+		cfg:              cfg.withDefaults(),
+		ready:            make(chan struct{}),
+		failedCh:         make(chan struct{}),
+		killed:           make(chan struct{}),
+		done:             make(chan struct{}),
+		electionExpected: make(chan struct{}, 1),
 	}
 	e.ctx, e.cancel = context.WithCancelCause(context.Background())
 	e.nextTick.Store(new(make(chan struct{})))

@@ -165,7 +165,7 @@ func (e *Engine) ReadAt(
 		req.op = opQueryStale
 	}
 	res, err := e.forward(ctx, e.ctx, to, req)
-	return res, readOnly(err)
+	return res, unknownAsUnreachable(err)
 }
 
 // LeadsAt returns nil if node at considers itself the leader of group id. If it knows another
@@ -173,12 +173,12 @@ func (e *Engine) ReadAt(
 func (e *Engine) LeadsAt(ctx context.Context, at wire.NodeID, id wire.GroupID) error {
 	// Ask the node to transfer the leadership to itself. A leader accepts that and changes nothing,
 	// and any other node refuses it.
-	return readOnly(e.TransferLeaderAt(ctx, at, id, at))
+	return unknownAsUnreachable(e.TransferLeaderAt(ctx, at, id, at))
 }
 
-// readOnly turns CodeUnknownOutcome into CodeUnreachable. It is for a request that changes nothing,
-// and so cannot have had an unknown effect.
-func readOnly(err error) error {
+// unknownAsUnreachable turns CodeUnknownOutcome into CodeUnreachable. It is for a request that
+// changes nothing, and so cannot have had an unknown effect.
+func unknownAsUnreachable(err error) error {
 	if w, ok := errors.AsType[*wire.Error](err); ok && w.Code == wire.CodeUnknownOutcome {
 		c := *w
 		c.Code = wire.CodeUnreachable

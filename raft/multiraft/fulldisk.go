@@ -10,7 +10,7 @@ import (
 
 // The log writer writes the updates of all groups in batches. New updates collect in l.mu.queue,
 // and l.writing is the batch that is being written. When the disk has no space for a batch, the
-// store refuses it, Engine.full is set, and the updates wait in the log writer. Work that could
+// store refuses it, Engine.diskFull is set, and the updates wait in the log writer. Work that could
 // free space must not wait behind them, so the store keeps a reserve of disk space. These updates
 // bypass the queue and use the reserve:
 //   - Those of a group without waiting entries, such as votes, compactions and drops. A drop
@@ -40,7 +40,7 @@ const closingElections = 4
 // tick at which that ends in l.closing. If the disk is full, it wakes the log writer to try again.
 func (l *logWriter) markClosing(id wire.GroupID) {
 	l.closing.Store(id, l.e.ticks.Load()+closingElections*int64(l.e.cfg.electionTicks()))
-	if l.e.full.Load() {
+	if l.e.diskFull.Load() {
 		l.notify()
 	}
 }
@@ -54,7 +54,7 @@ func (l *logWriter) mayUseReserve(id wire.GroupID) bool {
 // logFull reports whether the log refuses the entries of g for lack of space. For group 0 that is
 // so only once the reserve is used up too.
 func (g *group) logFull() bool {
-	return g.e.full.Load() && (g.id != wire.MetadataGroup || g.e.log.reserveExhausted.Load())
+	return g.e.diskFull.Load() && (g.id != wire.MetadataGroup || g.e.log.reserveExhausted.Load())
 }
 
 // commitFromReserve runs when the disk has no space for the batch. It commits what may use the
@@ -75,7 +75,7 @@ func (l *logWriter) commitFromReserve() error {
 		l.mu.queue.move(waiting, len(waiting.turns))
 	}()
 
-	l.forgetDropped()
+	l.discardUpdatesOfDropped()
 	// Classify the groups: which have entries waiting, and which have an entry that is not empty.
 	// privileged lists the groups with entries that may use the reserve.
 	hasEntries := map[wire.GroupID]bool{}
@@ -116,10 +116,11 @@ func (l *logWriter) commitFromReserve() error {
 	return err
 }
 
-// forgetDropped discards the waiting updates that a replica's Raft core has made, if a drop of that
-// replica waits too. The drop then needs no space for them. This is safe because such a core has
-// stopped, and has told nobody that these updates were durable.
-func (l *logWriter) forgetDropped() {
+// discardUpdatesOfDropped looks for replicas whose log is waiting to be dropped, and discards the
+// waiting updates that their Raft cores have made. The drop then needs no space for those updates.
+// This is safe because such a core has stopped, and has told nobody that these updates were
+// durable.
+func (l *logWriter) discardUpdatesOfDropped() {
 	b, dropped := &l.writing, map[wire.GroupID]bool{}
 	for i := range b.updates {
 		if b.updates[i].Drop {
@@ -212,7 +213,7 @@ func (b *logBatch) mergeEmptyTurns() {
 // to a follower that can.
 func (w *worker) handleFullLog() {
 	wasFull := w.sawFull
-	w.sawFull = w.e.full.Load()
+	w.sawFull = w.e.diskFull.Load()
 	if wasFull || !w.sawFull {
 		return
 	}
@@ -226,17 +227,17 @@ func (w *worker) handleFullLog() {
 	}
 }
 
-// outOfSpace records that a commit has found no space. The engine then refuses the commands of all
-// groups but group 0, until that commit succeeds.
-func (e *Engine) outOfSpace(err error) {
-	if !e.full.Swap(true) {
+// markDiskFull records that a commit has found no space. The engine then refuses the commands of
+// all groups but group 0, until that commit succeeds.
+func (e *Engine) markDiskFull(err error) {
+	if !e.diskFull.Swap(true) {
 		e.emit(DiskFull{Err: err})
 	}
 }
 
-// clearNoSpace undoes outOfSpace, so that commands are accepted again.
-func (e *Engine) clearNoSpace() {
-	if e.full.Load() && e.full.Swap(false) {
+// clearDiskFull undoes markDiskFull, so that commands are accepted again.
+func (e *Engine) clearDiskFull() {
+	if e.diskFull.Load() && e.diskFull.Swap(false) {
 		e.log.reserveExhausted.Store(false)
 		e.emit(DiskFreed{})
 	}

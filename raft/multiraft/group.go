@@ -72,10 +72,10 @@ type group struct {
 	campaignTicks int32 // ticks left in which it campaigns (GroupConfig.Campaign)
 	// bumpedTerm is the last term in which this node, as the leader of group 0, proposed the
 	// command that raises the epoch (Config.EpochBump).
-	bumpedTerm wire.Term
-	learner    wire.NodeID // a learner that has caught up in this turn, or NoNode
-	// promote is the log index of the entry that is making a learner a voter, or 0 for none.
-	promote wire.Index
+	bumpedTerm      wire.Term
+	caughtUpLearner wire.NodeID // a learner that has caught up in this turn, or NoNode
+	// promotionIndex is the log index of the entry that is making a learner a voter, or 0 for none.
+	promotionIndex wire.Index
 	// refused holds the peers that have answered that they do not serve the group, each with its
 	// reason. A peer is removed once it serves the group. The map has at most MaxMembers keys.
 	refused map[wire.NodeID]wire.RefuseCode
@@ -131,7 +131,7 @@ type group struct {
 	lastHeartbeatTick atomic.Uint32
 	work              atomic.Uint32 // requests since the last TakeWork
 	bytes             atomic.Int64  // reserved by waiting requests, within Config.GroupBytes
-	nextAbort         atomic.Int64  // no RequestPanicked event is emitted before this tick
+	nextPanicEvent    atomic.Int64  // no RequestPanicked event is emitted before this tick
 
 	// Owned by the applier that runs the group, except for the queue, which the pool's lock guards.
 	apply applyState
@@ -312,7 +312,7 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 		// one. The replica must therefore apply all commands in its log again before it serves. If
 		// there are commands beyond that index, commitUnstored makes the replica store its commit
 		// index when it next falls asleep.
-		g.replayTo.Store(uint64(e.lastCommand(cfg.ID, committed, state.Last)))
+		g.replayTo.Store(uint64(e.replayTarget(cfg.ID, committed, state.Last)))
 		g.sleep.commitUnstored = g.replayTo.Load() > uint64(committed)
 		// Take the membership from the core, because the machine may have applied changes that the
 		// store has not recorded.

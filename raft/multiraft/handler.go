@@ -67,7 +67,7 @@ func (e *Engine) HandleMessages(from wire.NodeID, msgs []wire.Message) {
 			_ = e.cfg.Transport.Send(from, wire.LaneControl, buf.refusals)
 		}
 	}
-	e.putBack(buf)
+	e.recycleRoutingBuffer(buf)
 }
 
 // routingBuffer is the reusable memory in which one call of HandleMessages sorts the messages of a
@@ -90,7 +90,7 @@ func (e *Engine) newRoutingBuffer() *routingBuffer {
 	return &routingBuffer{inbound: make([][]inboundMessage, len(e.workers))}
 }
 
-func (e *Engine) putBack(buf *routingBuffer) {
+func (e *Engine) recycleRoutingBuffer(buf *routingBuffer) {
 	for n := range buf.inbound {
 		clear(buf.inbound[n])
 		buf.inbound[n] = buf.inbound[n][:0]

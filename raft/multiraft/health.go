@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// The loop and the log writer count as dead after deadElections election timeouts without a
+// The workers and the log writer count as dead after deadElections election timeouts without a
 // response, and never before minDead. A supervisor restarts a dead node, and one slow sync is no
 // reason for that.
 const (
@@ -22,13 +22,12 @@ func (e *Engine) sinceTick(tick int64) time.Duration {
 	return time.Duration(e.ticks.Load()-tick) * e.cfg.Heartbeat
 }
 
-// hangs returns an error if the write in progress has taken longer than limit. inStore says that a
-// write is in progress, and entered is the tick at which it began.
-func (l *logWriter) hangs(limit time.Duration) error {
-	if !l.inStore.Load() {
+// overdueError returns an error if a write is in progress and has taken longer than limit.
+func (l *logWriter) overdueError(limit time.Duration) error {
+	if !l.inStoreCall.Load() {
 		return nil
 	}
-	if d := l.e.sinceTick(l.entered.Load()); d > limit {
+	if d := l.e.sinceTick(l.storeCallTick.Load()); d > limit {
 		return fmt.Errorf("the disk has not finished a write to the log for %v", d)
 	}
 	return nil
@@ -42,11 +41,11 @@ func (e *Engine) Alive() error {
 		return err
 	}
 	limit := max(deadElections*e.cfg.ElectionTimeout, minDead)
-	if err := e.log.hangs(limit); err != nil {
+	if err := e.log.overdueError(limit); err != nil {
 		return err
 	}
 	for _, w := range e.workers {
-		if d := e.sinceTick(w.ticked.Load()); d > limit {
+		if d := e.sinceTick(w.lastTick.Load()); d > limit {
 			return fmt.Errorf("worker %d of the loop has not responded for %v", w.number, d)
 		}
 	}
@@ -73,13 +72,13 @@ func (g *group) diskErr() error {
 	if g.noSpace.Load() && g.fault.Load() == nil {
 		return fmt.Errorf("the disk has no space for the state machine of group %d", g.id)
 	}
-	return g.e.log.hangs(g.e.cfg.ElectionTimeout)
+	return g.e.log.overdueError(g.e.cfg.ElectionTimeout)
 }
 
 // logErr is DiskErr for the log alone.
 func (e *Engine) logErr() error {
-	if e.full.Load() {
+	if e.diskFull.Load() {
 		return errLogFull
 	}
-	return e.log.hangs(e.cfg.ElectionTimeout)
+	return e.log.overdueError(e.cfg.ElectionTimeout)
 }

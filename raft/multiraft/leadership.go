@@ -17,7 +17,7 @@ import (
 // A worker is the goroutine that runs the Raft cores of some groups. Other goroutines must not
 // touch a core. They read g.view instead, an immutable summary of the replica. To publish is to
 // replace that view.
-//
+
 // publishLeadership publishes the role, term and leader in rd, the latest output of g's core, and
 // reacts if they have changed.
 func (w *worker) publishLeadership(g *group, rd *raft.Ready) {
@@ -36,7 +36,7 @@ func (w *worker) publishLeadership(g *group, rd *raft.Ready) {
 func (w *worker) leadershipMoved(g *group, before *view, rd *raft.Ready) {
 	if rd.Role != raft.Leader && before.role == raft.Leader {
 		// Forget the promotion of a learner that this node had proposed as the leader.
-		g.promote = 0
+		g.promotionIndex = 0
 	}
 	if rd.Term != before.term || rd.Leader != wire.NoNode {
 		g.campaignTicks = 0

@@ -101,7 +101,7 @@ type logWriter struct {
 		queue logBatch
 	}
 	wake chan struct{} // capacity 1
-	// bytes is the size of the entries that were submitted and are not durable yet. The method full
+	// bytes is the size of the entries that were submitted and are not durable yet. backlogTooLarge
 	// compares it with a limit.
 	bytes atomic.Int64
 
@@ -113,13 +113,13 @@ type logWriter struct {
 
 	// These fields show how long the store is taking. The writer sets them, and anyone may read
 	// them. The start of a commit is recorded twice. since is by the clock, because Engine.Busy
-	// needs that precision to detect a commit that is a little late. entered is in ticks, which do
-	// not jump when the clock is set, and is used to detect a hang.
+	// needs that precision to detect a commit that is a little late. storeCallTick is in ticks,
+	// which do not jump when the clock is set, and is used to detect a hang.
 	//
 	// since is when the commit in progress began, in nanoseconds of Config.Now, or 0 for none.
-	since   atomic.Int64
-	inStore atomic.Bool  // a call of the store is in progress
-	entered atomic.Int64 // Engine.ticks at the start of that call
+	since         atomic.Int64
+	inStoreCall   atomic.Bool  // a call of the store is in progress
+	storeCallTick atomic.Int64 // Engine.ticks at the start of that call
 
 	// These fields decide who may still write when the disk is full.
 	reserveExhausted atomic.Bool // the store has no space even for group 0; set by the writer
@@ -203,15 +203,15 @@ func (l *logWriter) finish() {
 	if errors.Is(err, wire.ErrNoSpace) {
 		// Nothing was written. Write the few updates that may use the store's reserve of space, and
 		// keep the rest for a retry.
-		l.e.outOfSpace(err)
+		l.e.markDiskFull(err)
 		err = l.commitFromReserve()
 	} else if err == nil {
 		// The batch is durable. Record how long it took, for the statistics and for the estimate of
 		// the usual time of a commit. Then tell the workers.
-		l.e.clearNoSpace()
+		l.e.clearDiskFull()
 		took := l.e.cfg.Now().Sub(l.began)
 		l.e.stats.commit(l.writing.turns, took)
-		l.e.foreground.committed(took)
+		l.e.foreground.recordCommitTime(took)
 		for _, t := range l.writing.turns {
 			l.deliveries[t.w.number].turns += 1 + t.merged
 			l.bytes.Add(int64(-t.bytes))
@@ -227,10 +227,10 @@ func (l *logWriter) finish() {
 	}
 }
 
-// full reports whether so many bytes are waiting for the disk that appends from leaders must be
-// dropped. Each leader limits what it has in flight, but with many groups and a hung or full disk
-// the sum would exhaust memory.
-func (l *logWriter) full() bool { return l.bytes.Load() > int64(l.e.cfg.NodeBytes) }
+// backlogTooLarge reports whether so many bytes are waiting for the disk that appends from leaders
+// must be dropped. Each leader limits what it has in flight, but with many groups and a hung or
+// full disk the sum would exhaust memory.
+func (l *logWriter) backlogTooLarge() bool { return l.bytes.Load() > int64(l.e.cfg.NodeBytes) }
 
 // take moves turns from the queue to l.writing, and reports whether some are left in the queue. It
 // stops before the batch would exceed maxCommitBytes, except that an empty batch takes one turn of
@@ -267,9 +267,9 @@ func (l *logWriter) write(updates []wire.LogUpdate) (err error) {
 	if len(updates) == 0 { // the turns are empty: commitFromReserve has taken their updates
 		return nil
 	}
-	l.entered.Store(l.e.ticks.Load())
-	l.inStore.Store(true)
-	defer l.inStore.Store(false)
+	l.storeCallTick.Store(l.e.ticks.Load())
+	l.inStoreCall.Store(true)
+	defer l.inStoreCall.Store(false)
 	return l.e.cfg.Log.Commit(updates)
 }
 

@@ -55,9 +55,9 @@ type Progressor interface {
 	Progress() *atomic.Uint64
 }
 
-// progressed returns the value of the progress counter of g's machine. It returns 0 if g is nil or
-// the machine is not a Progressor.
-func (g *group) progressed() uint64 {
+// progressCount returns the value of the progress counter of g's machine. It returns 0 if g is nil
+// or the machine is not a Progressor.
+func (g *group) progressCount() uint64 {
 	if g == nil || g.progress == nil {
 		return 0
 	}
@@ -175,15 +175,15 @@ func (w *callWatch) continueAsFlush(c *machineCall, progress *atomic.Uint64) {
 	c.method, c.progress = methodFlush, progress
 }
 
-// progressed returns the value of the counter that shows c's progress, or 0 if there is none. g is
-// c's group. A flush has a counter of its own. The machine's counter applies to the applier's own
-// calls, and so neither to concurrent calls nor to a single read of the file.
-func (c *machineCall) progressed(g *group) uint64 {
+// progressCount returns the value of the counter that shows c's progress, or 0 if there is none. g
+// is c's group. A flush has a counter of its own. The machine's counter applies to the applier's
+// own calls, and so neither to concurrent calls nor to a single read of the file.
+func (c *machineCall) progressCount(g *group) uint64 {
 	switch {
 	case c.method == methodFlush:
 		return c.progress.Load()
 	case blocksApplier(c.method) && c.method != methodRead:
-		return g.progressed()
+		return g.progressCount()
 	}
 	return 0
 }
@@ -229,7 +229,7 @@ func (w *callWatch) tick(e *Engine) (stuck map[wire.GroupID]MachineStuck, savers
 			savers++
 		}
 
-		if done := c.progressed(g); done != c.seen {
+		if done := c.progressCount(g); done != c.seen {
 			c.seen = done
 			c.age.Store(0)
 		}
@@ -297,8 +297,8 @@ func (g *group) isBackedUp() bool {
 // emitted at most once per election timeout and group, because a client could otherwise flood the
 // log with it.
 func (g *group) requestAborted(code wire.Code, method string, abort *guard.Abort) *wire.Error {
-	now, next := g.e.ticks.Load(), g.nextAbort.Load()
-	if now >= next && g.nextAbort.CompareAndSwap(next, now+int64(g.e.cfg.electionTicks())) {
+	now, next := g.e.ticks.Load(), g.nextPanicEvent.Load()
+	if now >= next && g.nextPanicEvent.CompareAndSwap(next, now+int64(g.e.cfg.electionTicks())) {
 		g.e.emit(RequestPanicked{Group: g.id, Method: method, Err: abort})
 	}
 	return g.errorf(code, "the state machine's %s %s", method, abort.How)

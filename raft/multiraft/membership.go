@@ -26,8 +26,8 @@ func (w *worker) applyChange(g *group, e *wire.Entry) {
 		w.e.emit(ChangeRefused{Group: g.id, Index: e.Index, Err: err})
 	}
 	// The promotion that was under way is over, so promoteLearners may propose the next.
-	if g.promote != 0 && e.Index >= g.promote {
-		g.promote = 0
+	if g.promotionIndex != 0 && e.Index >= g.promotionIndex {
+		g.promotionIndex = 0
 	}
 	v := *g.view.Load()
 	if err == nil && members.Index != v.members.Index {
@@ -41,20 +41,20 @@ func (w *worker) applyChange(g *group, e *wire.Entry) {
 }
 
 // promoteLearners proposes to make voters of learners that have caught up, one per group at a time.
-// g.learner is a learner that the core has reported as caught up in this turn, and g.promote is the
-// log index of a promotion that is under way, or 0. If another change is in progress, the core
-// refuses, and reports the learner again later.
+// It acts on g.caughtUpLearner, which collectGroup has set earlier in this turn. g.promotionIndex
+// is 0 unless a promotion is under way. If another change is in progress, the core refuses, and
+// reports the learner again later.
 func (w *worker) promoteLearners() {
 	for _, g := range w.active {
-		node := g.learner
-		g.learner = wire.NoNode
-		if node == wire.NoNode || g.promote != 0 || g.view.Load().role != raft.Leader {
+		node := g.caughtUpLearner
+		g.caughtUpLearner = wire.NoNode
+		if node == wire.NoNode || g.promotionIndex != 0 || g.view.Load().role != raft.Leader {
 			continue
 		}
 		w.withActiveCore(g, func(core *raft.Core) {
 			index, _, err := core.ProposeChange(wire.OneChange(wire.ChangePromote, node))
 			if err == nil {
-				g.promote = index
+				g.promotionIndex = index
 				w.e.stats.promotions.Add(1)
 			}
 		})

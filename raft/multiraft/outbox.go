@@ -135,13 +135,13 @@ type lingerClock struct {
 	timer *time.Timer // makes the worker set due when lingerTime has passed
 	// armed says that the timer runs. due says that it has fired, so the next flush sends what
 	// lingers.
-	armed, due     bool
-	tick           int64 // Engine.ticks when the two counts were last reset
-	seen           int   // empty appends in this tick
-	redundantCount int   // redundant heartbeats in this tick
-	// reading says that the worker is busy with reads, so that redundant heartbeats linger. It is
+	armed, due          bool
+	tick                int64 // Engine.ticks when the two counts were last reset
+	seen                int   // empty appends in this tick
+	redundantHeartbeats int   // redundant heartbeats in this tick
+	// busyWithReads makes redundant heartbeats linger. It is
 	// set if the last tick had more than one of them per lingerTime: more than 100, by default.
-	reading bool
+	busyWithReads bool
 }
 
 // start turns lingering on for w's outbox. The timer fires in another goroutine, so it passes the
@@ -160,8 +160,8 @@ func (c *lingerClock) shouldLinger(m *wire.Message, redundant bool) bool {
 	case c.timer == nil || m.Group == wire.MetadataGroup:
 		// Lingering is off, or the group is exempt.
 	case redundant:
-		c.redundantCount++
-		lingers = c.reading
+		c.redundantHeartbeats++
+		lingers = c.busyWithReads
 	case m.Type == wire.MsgAppend && len(m.Entries) == 0:
 		c.seen++
 		lingers = c.seen > promptPerTick
@@ -219,9 +219,9 @@ func supersedes(next, m *wire.Message) bool {
 func (o *outbox) endLingering(w *worker) {
 	c := &o.clock
 	if now := w.e.ticks.Load(); now != c.tick {
-		c.reading = c.redundantCount > int(w.e.cfg.Heartbeat/lingerTime)
+		c.busyWithReads = c.redundantHeartbeats > int(w.e.cfg.Heartbeat/lingerTime)
 		c.tick = now
-		c.seen, c.redundantCount = 0, 0
+		c.seen, c.redundantHeartbeats = 0, 0
 	}
 	if !c.due && !w.e.closing.Load() {
 		return

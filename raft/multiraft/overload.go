@@ -28,28 +28,28 @@ const (
 
 // overload decides which ticks a worker withholds from its groups.
 type overload struct {
-	left    int // how many more ticks the worker counts as overloaded
-	skipped int // how many ticks in a row were withheld
+	ticksLeft int // how many more ticks the worker counts as overloaded
+	skipped   int // how many ticks in a row were withheld
 }
 
 // recordTurn records a turn, one pass of the worker through its loop, of duration d. A turn that
 // takes longer than a heartbeat marks the worker as overloaded.
 func (o *overload) recordTurn(cfg *Config, d time.Duration) {
 	if d > cfg.Heartbeat {
-		o.left = overloadElections * cfg.electionTicks()
+		o.ticksLeft = overloadElections * cfg.electionTicks()
 	}
 }
 
-// skips is called at each tick, and reports whether to withhold that tick. ticking is the number of
-// the worker's groups that are awake.
+// withholdsTick is called at each tick, and reports whether to withhold that tick. ticking is the
+// number of the worker's groups that are awake.
 //
 // Time is slowed by a factor of at most maxSlowdown, and at most a third of the number of ticks in
 // an election timeout. So a follower on another node, whose time is not slowed, still gets three
 // heartbeats per election timeout. For example, with an election timeout of 10 ticks, two of every
 // three ticks are withheld. With one of 6 ticks, every second one is.
-func (o *overload) skips(cfg *Config, ticking int) bool {
-	o.left = max(o.left-1, 0)
-	overloaded := o.left != 0 && ticking >= minOverloadGroups
+func (o *overload) withholdsTick(cfg *Config, ticking int) bool {
+	o.ticksLeft = max(o.ticksLeft-1, 0)
+	overloaded := o.ticksLeft != 0 && ticking >= minOverloadGroups
 	// Withholding n ticks in a row slows time by a factor of n+1.
 	if !overloaded || o.skipped+1 >= min(maxSlowdown, cfg.electionTicks()/3) {
 		o.skipped = 0

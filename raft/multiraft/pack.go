@@ -23,10 +23,10 @@ const maxUnpackedCommands = 1 << 16
 // command's length.
 const packOverhead = 5
 
-// batchOf returns how many of props go into the next entry, at least one. Commands are packed up to
-// the limits. A membership change gets an entry of its own, and so does a barrier (p.empty), which
-// is an entry without content.
-func batchOf(props []*proposal) int {
+// countForNextEntry returns how many of props go into the next entry, at least one. Commands are
+// packed up to the limits. A membership change gets an entry of its own, and so does a barrier
+// (p.empty), which is an entry without content.
+func countForNextEntry(props []*proposal) int {
 	size := 0
 	for n, p := range props {
 		size += len(p.data) + packOverhead

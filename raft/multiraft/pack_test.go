@@ -48,7 +48,7 @@ func TestBatchOf(t *testing.T) {
 		{"a change travels alone", append([]*proposal{change}, propsOf(1)...), 1},
 		{"after commands too", append(propsOf(1, 1), change), 2},
 	} {
-		if got := batchOf(tc.props); got != tc.want {
+		if got := countForNextEntry(tc.props); got != tc.want {
 			t.Errorf("%s: %d, want %d", tc.name, got, tc.want)
 		}
 	}

@@ -15,7 +15,7 @@ import (
 //   - A lane is one of several queues to a peer. Appends have their own, so that votes and
 //     heartbeats do not wait behind them.
 //   - A quarantined replica has been taken out of service, while the other groups go on.
-//
+
 // Transport carries messages to other nodes. Implementations must be safe for concurrent use, and
 // Send must never block.
 type Transport interface {

@@ -23,7 +23,7 @@ import (
 // g.fault is the error that has put the replica out of service, or nil. Once it is set, all reads
 // fail with it.
 func (a *applier) serveReads(g *group) {
-	if n := g.apply.reached(wire.Index(g.applied.Load())); n > 0 {
+	if n := g.apply.countParkedUpTo(wire.Index(g.applied.Load())); n > 0 {
 		// Tell g's worker, the goroutine that runs Raft for it, how many callers are being
 		// answered. The worker may wait a moment for their next requests, to handle them in
 		// one batch.
@@ -31,7 +31,7 @@ func (a *applier) serveReads(g *group) {
 		a.serve(g, n)
 	}
 	if fault := g.fault.Load(); fault != nil {
-		g.apply.drop(fault)
+		g.apply.failParked(fault)
 	}
 }
 

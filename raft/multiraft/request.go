@@ -57,9 +57,9 @@ func (e *Engine) do(ctx context.Context, r *request) (Result, error) {
 	return r.wait(ctx)
 }
 
-// begin starts r and does not wait for the group. expired is nil, unless the caller's context has
-// ended already, in which case it is the context's cause.
-func (r *request) begin(e *Engine, expired error) {
+// begin starts r and does not wait for the group. ctxCause is the cause with which the caller's
+// context has ended, or nil if it has not.
+func (r *request) begin(e *Engine, ctxCause error) {
 	if r.g == nil {
 		r.g, r.out.err = e.group(r.group)
 		if r.out.err != nil {
@@ -76,8 +76,8 @@ func (r *request) begin(e *Engine, expired error) {
 		// The target leads already, so the transfer has succeeded.
 	case r.mayForward() && leader != wire.NoNode && leader != e.cfg.Self:
 		r.forwardTo = leader
-	case expired != nil:
-		r.fail(&wire.Error{Code: wire.CodeTimeout, Group: r.group, Cause: expired})
+	case ctxCause != nil:
+		r.fail(&wire.Error{Code: wire.CodeTimeout, Group: r.group, Cause: ctxCause})
 	case r.op == opTransfer:
 		r.fail(r.beginTransfer())
 	case r.op == opQuery || r.op == opQueryStale:

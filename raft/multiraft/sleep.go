@@ -135,7 +135,7 @@ func (w *worker) tickSleep(g *group) {
 
 // storeCommit has a replica that falls asleep write its commit index to the log, if a command may
 // lie beyond the index stored so far. After a crash, the replica then knows that everything it has
-// shown to clients is committed, and can serve it again without a leader. See lastCommand.
+// shown to clients is committed, and can serve it again without a leader. See replayTarget.
 func (g *group) storeCommit() {
 	if g.sleep.commitUnstored {
 		g.sleep.commitUnstored = false

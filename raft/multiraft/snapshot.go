@@ -88,9 +88,9 @@ type logAge struct {
 
 // snapshotRequest is a call of MakeSnapshot that waits for its snapshot.
 type snapshotRequest struct {
-	from   wire.Index // any snapshot at this index or later will do
-	file   bool       // the snapshot must be a file, and not a reference
-	onDone func(wire.Snapshot, error)
+	minIndex wire.Index // any snapshot at this index or later will do
+	file     bool       // the snapshot must be a file, and not a reference
+	onDone   func(wire.Snapshot, error)
 }
 
 // snapshotDue is called for each entry that is handed to the machine. It counts the entry's bytes,
@@ -99,9 +99,9 @@ type snapshotRequest struct {
 // the same indexes. A new leader therefore has the snapshot that the old leader was sending, and
 // can resume the transfer. Only a small state also gets snapshots by the clock (dueByAge).
 //
-// On a node with many groups the threshold shrinks (shareOf), to bound the sum of their logs. For a
-// large state it grows. It grows only by doubling, so that replicas which know slightly different
-// sizes of the state still arrive at the same threshold.
+// On a node with many groups the threshold shrinks (bytesPerGroup), to bound the sum of their logs.
+// For a large state it grows. It grows only by doubling, so that replicas which know slightly
+// different sizes of the state still arrive at the same threshold.
 func (w *worker) snapshotDue(g *group, e *wire.Entry) bool {
 	s := &g.snaps
 	size := int64(e.Size())
@@ -111,13 +111,13 @@ func (w *worker) snapshotDue(g *group, e *wire.Entry) bool {
 	// s.log notes the log's size at some indexes, its checkpoints. It adds one each time the log
 	// has grown by a fixed fraction of the tail's size. add then returns true, and a compaction may
 	// be able to drop the oldest part of the tail.
-	if s.log.add(e.Index, size, w.tail(s)/checkpointsPerTail) {
+	if s.log.add(e.Index, size, w.tailBytes(s)/checkpointsPerTail) {
 		s.compact = true
 	}
 
 	s.bytesSinceLast += size
 	s.quietTicks = 0
-	threshold := w.shareOf(w.e.cfg.SnapshotBytes, minSnapshotBytes)
+	threshold := w.bytesPerGroup(w.e.cfg.SnapshotBytes, minSnapshotBytes)
 	// Raise the threshold to at least 1/share of the size of the state, so that the cost of
 	// snapshots stays in proportion to the writes. With a share of 4, a state of 4 GiB is saved
 	// again after 1 GiB of log.
@@ -281,7 +281,7 @@ func (w *worker) snapshotFailed(g *group, err error) {
 // that snap is known to be a file, and not a reference.
 func (s *snapshots) completeRequests(snap wire.Snapshot, isFile bool) {
 	s.requests = slices.DeleteFunc(s.requests, func(req snapshotRequest) bool {
-		served := snap.Index >= req.from && (isFile || !req.file)
+		served := snap.Index >= req.minIndex && (isFile || !req.file)
 		if served {
 			req.onDone(snap, nil)
 		}
@@ -416,9 +416,9 @@ func (w *worker) requestSnapshot(g *group, file bool, onDone func(wire.Snapshot,
 			return
 		}
 		s.requests = append(s.requests, snapshotRequest{
-			from:   g.handedOut,
-			file:   file,
-			onDone: onDone,
+			minIndex: g.handedOut,
+			file:     file,
+			onDone:   onDone,
 		})
 		w.withCore(g, func(*raft.Core) { w.takeSnapshot(g) })
 	}

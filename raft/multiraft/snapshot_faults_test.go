@@ -255,7 +255,7 @@ func TestInstallFailsIfTheCorePanics(t *testing.T) {
 func TestFailedStartOfATransferFreesItsSlot(t *testing.T) {
 	n := newCluster(t, 1, 1).prepare(1)
 	g := n.engine.lookup(1)
-	if !n.engine.beginSend(true) {
+	if !n.engine.takeSendSlot(true) {
 		t.Fatal("no place")
 	}
 	g.w.withCore(g, func(*raft.Core) {

@@ -68,7 +68,7 @@ func (e *Engine) servingGroup(id wire.GroupID) (*group, error) {
 	return g, nil
 }
 
-func (g *group) takesNoSnapshots() *wire.Error {
+func (g *group) noSnapshotsError() *wire.Error {
 	return g.errorf(wire.CodeBadRequest, "its state machine takes no snapshots")
 }
 
@@ -76,7 +76,7 @@ func (g *group) takesNoSnapshots() *wire.Error {
 // snapshot, and passes the answer to onDone.
 func (w *worker) handleSnapshotOffer(g *group, m wire.Message, onDone func(error)) {
 	if w.halted || g.core == nil {
-		onDone(g.outOfService())
+		onDone(g.outOfServiceError())
 		return
 	}
 
@@ -96,7 +96,7 @@ func (w *worker) handleSnapshotOffer(g *group, m wire.Message, onDone func(error
 		if wanted {
 			g.quarantine(errNoRestore)
 		}
-		onDone(g.takesNoSnapshots())
+		onDone(g.noSnapshotsError())
 		return
 	}
 
@@ -119,8 +119,8 @@ func (w *worker) handleSnapshotOffer(g *group, m wire.Message, onDone func(error
 	onDone(nil)
 }
 
-// outOfService returns the replica's fault, or else the error for a halted log.
-func (g *group) outOfService() *wire.Error {
+// outOfServiceError returns the replica's fault, or else the error for a halted log.
+func (g *group) outOfServiceError() *wire.Error {
 	if fault := g.fault.Load(); fault != nil {
 		return fault
 	}
@@ -141,7 +141,7 @@ func (e *Engine) InstallSnapshot(ctx context.Context, id wire.GroupID, s wire.Sn
 func (e *Engine) installSnapshot(id wire.GroupID, s wire.Snapshot, onDone func(error)) {
 	g, err := e.servingGroup(id)
 	if err == nil && g.snaps.machine == nil { // safe to read: it never changes
-		err = g.takesNoSnapshots()
+		err = g.noSnapshotsError()
 	}
 	if err != nil {
 		onDone(err)
@@ -156,7 +156,7 @@ func (e *Engine) installSnapshot(id wire.GroupID, s wire.Snapshot, onDone func(e
 // out no more until the install ends (invariant I18 of package raft).
 func (w *worker) beginInstall(g *group, inst *installation) {
 	if w.halted || g.core == nil {
-		inst.onDone(g.outOfService())
+		inst.onDone(g.outOfServiceError())
 		return
 	}
 	// If the core panics, withActiveCore recovers, and err keeps this value.
@@ -258,10 +258,10 @@ func (w *worker) advanceToSnapshot(g *group, s *wire.Snapshot) {
 	// old log had entries beyond s, they were never committed, so do not wait for them.
 	g.replayTo.Store(min(g.replayTo.Load(), uint64(s.Index)))
 	g.pending.advanceToSnapshot(g, s.Index, s.Term)
-	if g.promote != 0 && s.Index >= g.promote {
-		// g.promote is the index of the entry that promotes a learner, while that is in progress.
-		// The snapshot includes that index, so the promotion is decided.
-		g.promote = 0
+	if g.promotionIndex != 0 && s.Index >= g.promotionIndex {
+		// A learner's promotion was under way. The snapshot includes the index of its entry, so the
+		// promotion is decided.
+		g.promotionIndex = 0
 	}
 	// If the snapshot has a newer membership, publish it in g.view, the copy that other
 	// goroutines read.

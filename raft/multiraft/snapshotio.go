@@ -76,21 +76,21 @@ func (e *Engine) load(m Snapshotter, id wire.GroupID, s *wire.Snapshot, onChunk 
 	var broken error   // a *restoreError, if the machine is to blame
 	undefined := false // the machine's state is undefined, even if a damaged snapshot was the cause
 	err := e.cfg.Snapshots.Load(id, s.Index, func(r io.Reader) error {
-		from := &restoreReader{from: r, e: e, onChunk: onChunk}
+		reader := &restoreReader{from: r, e: e, onChunk: onChunk}
 		err := e.callIsolated(id, "Restore", func(c *machineCall) error {
-			from.call = c
-			// If a read fails, from.err records that. This tells a failure of the stream from one
+			reader.call = c
+			// If a read fails, reader.err records that. This tells a failure of the stream from one
 			// of the machine.
-			return m.Restore(s.Index, from)
+			return m.Restore(s.Index, reader)
 		})
-		from.close()
+		reader.close()
 		// callIsolated turns a panic or a runtime.Goexit into an error that Aborted recognizes.
 		// Either may have interrupted Restore anywhere.
 		undefined = guard.Aborted(err)
 		if err == nil {
 			// If Restore has returned nil without reading the whole state, the machine holds only a
 			// part of it. Record that, so that a later start does not trust the machine's state.
-			err = from.checkEnd()
+			err = reader.checkEnd()
 			if err != nil {
 				undefined = true
 				err = errors.Join(err, e.recordRestore(m, id, RestoreNote{
@@ -100,13 +100,13 @@ func (e *Engine) load(m Snapshotter, id wire.GroupID, s *wire.Snapshot, onChunk 
 				}))
 			}
 		}
-		machineFailed := err != nil && from.err == nil && !errors.Is(err, wire.ErrNoSpace)
+		machineFailed := err != nil && reader.err == nil && !errors.Is(err, wire.ErrNoSpace)
 		if undefined || machineFailed {
 			broken = &restoreError{cause: err}
-		} else if from.err != nil && !errors.Is(err, from.err) {
+		} else if reader.err != nil && !errors.Is(err, reader.err) {
 			// The stream has failed, and the machine has returned another error in its place. Add
 			// the stream's error, because the store must learn of damage.
-			err = fmt.Errorf("%w: %w", err, from.err)
+			err = fmt.Errorf("%w: %w", err, reader.err)
 		}
 		return err
 	})
@@ -118,8 +118,9 @@ func (e *Engine) load(m Snapshotter, id wire.GroupID, s *wire.Snapshot, onChunk 
 	return err
 }
 
-// errReturned is the error of a read or write that comes after the machine's call has returned.
-var errReturned = errors.New("the state machine uses a snapshot after its Restore or WriteTo has returned")
+// errUsedAfterReturn is the error of a read or write that comes after the machine's call has
+// returned.
+var errUsedAfterReturn = errors.New("the state machine uses a snapshot after its Restore or WriteTo has returned")
 
 // restoreReader is the reader that Restore gets. It fails when the engine stops, and remembers how
 // far it was read and why it ended early. That is how load finds a Restore that claims success
@@ -144,7 +145,7 @@ func (r *restoreReader) Read(p []byte) (n int, err error) {
 	defer r.mu.Unlock()
 	switch {
 	case r.closed:
-		return 0, errReturned
+		return 0, errUsedAfterReturn
 	case r.eof:
 		return 0, io.EOF
 	case r.err != nil:
@@ -244,27 +245,27 @@ func (w *snapshotWriter) Write(p []byte) (n int, err error) {
 // bufioBytes is the size of the chunks in which a bufio.Writer passes small writes on.
 const bufioBytes = 4096
 
-// finish ends the machine's access to the writer. counted and err are what WriteTo has returned.
+// finish ends the machine's access to the writer. reported and err are what WriteTo has returned.
 // finish returns err if that is not nil. It also returns an error if WriteTo has ignored a failed
 // write, or seems not to have flushed a bufio.Writer.
-func (w *snapshotWriter) finish(counted int64, err error) error {
+func (w *snapshotWriter) finish(reported int64, err error) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	failed := w.err
-	w.err = errReturned
+	w.err = errUsedAfterReturn
 	switch {
 	case err != nil:
 		return err
 	case failed != nil:
 		return fmt.Errorf("the state machine's Frozen.WriteTo returned nil although a write had failed: it must return that error: %w",
 			failed)
-	case counted > w.bytes && w.bytes%bufioBytes == 0 && (w.bytes == 0 || counted-w.bytes <= bufioBytes):
+	case reported > w.bytes && w.bytes%bufioBytes == 0 && (w.bytes == 0 || reported-w.bytes <= bufioBytes):
 		// WriteTo counted more than arrived here, and the numbers look like a bufio.Writer that was
 		// not flushed: only whole buffers arrived, and either nothing arrived or at most one buffer
 		// is missing. Any other wrong count is tolerated, because a machine that compresses often
 		// counts the bytes that went into the compressor.
 		return fmt.Errorf("the state machine's Frozen.WriteTo counted %d bytes and wrote %d: it must flush its buffer before it returns",
-			counted, w.bytes)
+			reported, w.bytes)
 	}
 	return nil
 }

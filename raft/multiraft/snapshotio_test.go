@@ -130,7 +130,7 @@ func TestWriteToMustReturnTheErrorOfAWrite(t *testing.T) {
 	if err := w.finish(int64(n), nil); !errors.Is(err, wire.ErrNoSpace) {
 		t.Errorf("a WriteTo that hides a failed write: %v", err)
 	}
-	if _, err := w.Write([]byte("late")); !errors.Is(err, errReturned) {
+	if _, err := w.Write([]byte("late")); !errors.Is(err, errUsedAfterReturn) {
 		t.Errorf("a write after WriteTo has returned: %v", err)
 	}
 }

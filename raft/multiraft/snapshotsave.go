@@ -138,7 +138,7 @@ func (a *applier) freeze(g *group, req *freezeRequest) error {
 	// the first.
 	resumed := make(chan error, 2)
 	ended := make(chan struct{})
-	g.apply.frozen = ended
+	g.apply.freezeEnded = ended
 	e.running.Go(func() {
 		defer close(ended)
 		err := e.freezeAndSave(g, req, func(c *machineCall) (Frozen, error) {
@@ -159,8 +159,8 @@ func (a *applier) freeze(g *group, req *freezeRequest) error {
 // awaitFreeze waits until no FreezeBeside is in progress. The applier does so before the machine is
 // restored, closed or replaced.
 func (s *applyState) awaitFreeze() {
-	if s.frozen != nil {
-		<-s.frozen
+	if s.freezeEnded != nil {
+		<-s.freezeEnded
 	}
 }
 

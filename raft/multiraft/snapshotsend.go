@@ -93,9 +93,9 @@ func (w *worker) startTransfers(g *group) {
 			}
 		}
 
-		// Transfers of group 0 and transfers to voters have priority for a slot (see beginSend).
-		urgent := g.id == wire.MetadataGroup || !slices.Contains(g.view.Load().members.Learners, need.Node)
-		if w.e.beginSend(urgent) {
+		// Transfers of group 0 and transfers to voters have priority for a slot (see takeSendSlot).
+		hasPriority := g.id == wire.MetadataGroup || !slices.Contains(g.view.Load().members.Learners, need.Node)
+		if w.e.takeSendSlot(hasPriority) {
 			w.send(g, need, snapshot)
 		}
 	}
@@ -113,14 +113,14 @@ func (s *snapshots) postpone(need raft.SnapshotNeed) {
 	}
 }
 
-// send starts a transfer. The caller has taken a slot with beginSend.
+// send starts a transfer. The caller has taken a slot with takeSendSlot.
 func (w *worker) send(g *group, need raft.SnapshotNeed, snapshot wire.Snapshot) {
 	// Give the slot back if the core refuses or panics. Once the courier has the transfer, its
 	// callback gives the slot back.
 	releaseSlot := true
 	defer func() {
 		if releaseSlot {
-			w.e.endSend()
+			w.e.releaseSendSlot()
 		}
 	}()
 
@@ -141,7 +141,7 @@ func (w *worker) send(g *group, need raft.SnapshotNeed, snapshot wire.Snapshot) 
 	}
 	w.e.emit(SnapshotSending{Group: g.id, Peer: transfer.to, Index: snapshot.Index})
 	w.e.cfg.Courier.Send(ctx, m, need.Index, func() { report(raft.SnapshotProgress) }, func(err error) {
-		w.e.endSend()
+		w.e.releaseSendSlot()
 		g.w.inbox.enqueueTask(func(w *worker) { w.finishSend(g, transfer, snapshot.Index, err) })
 	})
 }
@@ -227,26 +227,27 @@ func isSnapshotUnusable(err error) bool {
 	return errors.Is(err, snapshotstream.ErrCorrupt) || ok && refused.Reason == snapshotstream.ReasonQuarantined
 }
 
-// beginSend takes one of the node's SnapshotSends slots. It returns false if all are taken.
+// takeSendSlot takes one of the node's SnapshotSends slots. It returns false if all are taken.
 //
-// urgent gives the transfer priority for a slot, and is unrelated to snapshotSend.urgentFrom. After
-// an urgent transfer has found no slot, the other transfers leave one slot free until the tick
-// e.urgentUntil, unless the node has only one slot. Without that, the urgent transfer would have to
-// compete with the learners of hundreds of groups that are being moved.
-func (e *Engine) beginSend(urgent bool) bool {
+// After a transfer with priority has found no slot, those without priority leave one slot free
+// until the tick e.slotReservedUntil, unless the node has only one slot. Otherwise a transfer to a
+// voter or for group 0 would have to compete with the learners of hundreds of groups that are being
+// moved.
+func (e *Engine) takeSendSlot(hasPriority bool) bool {
 	slots := int64(e.cfg.SnapshotSends)
 	now := e.ticks.Load()
-	if !urgent && now < e.urgentUntil.Load() {
+	if !hasPriority && now < e.slotReservedUntil.Load() {
 		slots = max(slots-1, 1)
 	}
 	if e.sends.Add(1) > slots {
-		e.endSend()
-		if urgent { // the core asks again within one election timeout, so two timeouts are ample
-			e.urgentUntil.Store(now + 2*int64(e.cfg.electionTicks()))
+		e.releaseSendSlot()
+		if hasPriority {
+			// The core asks again within one election timeout, so two timeouts are ample.
+			e.slotReservedUntil.Store(now + 2*int64(e.cfg.electionTicks()))
 		}
 		return false
 	}
 	return true
 }
 
-func (e *Engine) endSend() { e.sends.Add(-1) }
+func (e *Engine) releaseSendSlot() { e.sends.Add(-1) }

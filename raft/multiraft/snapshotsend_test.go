@@ -15,7 +15,7 @@ func TestVoterGetsItsSnapshotAmongLearners(t *testing.T) {
 		leader, behind := c.leaveBehind(t, 300)
 		e := leader.engine
 		learnersAsk := func() (began int) {
-			for e.beginSend(false) {
+			for e.takeSendSlot(false) {
 				began++
 			}
 			return began

@@ -15,9 +15,9 @@ var turnBounds = [...]time.Duration{
 	2500 * time.Microsecond, 5 * time.Millisecond, 10 * time.Millisecond, 50 * time.Millisecond, 250 * time.Millisecond,
 }
 
-// codes is the number of counters for errors. Each error code below it has its own counter, and
-// higher codes share the last one.
-const codes = 32
+// numErrorCounters is the number of counters for errors. Each error code below it has its own
+// counter, and higher codes share the last one.
+const numErrorCounters = 32
 
 // counters are the live values that Engine.Stats copies. The fields of Stats say what they mean.
 // They are atomic, so counting takes no lock.
@@ -35,7 +35,7 @@ type counters struct {
 	reads, readRetries, forwarded        atomic.Uint64
 	stepErrors, changeErrors, promotions atomic.Uint64
 	quarantined, stalls                  atomic.Uint64
-	errors                               [codes]atomic.Uint64
+	errors                               [numErrorCounters]atomic.Uint64
 	visits, sleeps, wakes, beacons       atomic.Uint64
 	acquisitions, work                   atomic.Uint64
 	snapshotsMade, snapshotsFailed       atomic.Uint64
@@ -130,7 +130,7 @@ func (c *counters) commit(turns []logTurn, d time.Duration) {
 }
 
 // count counts a failed request.
-func (c *counters) count(code wire.Code) { c.errors[min(int(code), codes-1)].Add(1) }
+func (c *counters) count(code wire.Code) { c.errors[min(int(code), numErrorCounters-1)].Add(1) }
 
 func (e *Engine) countFailure(err error) error {
 	e.stats.count(wire.CodeOf(err))

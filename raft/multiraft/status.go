@@ -167,9 +167,9 @@ func (g *group) status() GroupStatus {
 func (g *group) watchProgress() {
 	applied := g.applied.Load()
 	entriesWait := false
-	// progressed is a counter that a machine may raise during a long call. So the sum changes if an
-	// entry was applied, or if the machine is still at work on one.
-	progress := applied + g.progressed()
+	// progressCount reads a counter that a machine may raise during a long call. So the sum changes
+	// if an entry was applied, or if the machine is still at work on one.
+	progress := applied + g.progressCount()
 	if g.view.Load().role == raft.Leader && progress == g.lastProgress {
 		_, last := g.e.cfg.Log.Bounds(g.id)
 		entriesWait = uint64(last) > applied

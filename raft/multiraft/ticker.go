@@ -33,7 +33,7 @@ func (e *Engine) runTicker() {
 		select {
 		case <-e.done:
 			return
-		case <-e.electing:
+		case <-e.electionExpected:
 			// expectElection was called. Shift the ticks by a random fraction of a tick, and keep
 			// that shift for randomPhaseElections election timeouts.
 			ticker.Jitter(randomPhaseElections*e.cfg.electionTicks(), phases.Float64())
@@ -69,14 +69,14 @@ func (e *Engine) tick() {
 		}
 	}
 	last.inbox.tick()
-	if e.full.Load() {
+	if e.diskFull.Load() {
 		e.log.notify()
 	}
 }
 
 // expectElection moves this node's ticks to a random phase, away from those of the other nodes. Any
 // goroutine may call it.
-func (e *Engine) expectElection() { syncutil.Notify(e.electing) }
+func (e *Engine) expectElection() { syncutil.Notify(e.electionExpected) }
 
 // expectElectionIfLeaderless calls expectElection if g has no leader, or misses its leader's
 // heartbeats. It runs at each tick of g. A sleeping group has no ticks; for it, the beacons between

@@ -132,13 +132,13 @@ func (g *group) ageTransfers() {
 	for _, t := range g.transfer {
 		t.age++
 		if t.age > 2*g.e.cfg.electionTicks() {
-			g.endTransfers(g.errorf(wire.CodeNotApplied, "node %d did not take over in time", t.to))
+			g.failTransfers(g.errorf(wire.CodeNotApplied, "node %d did not take over in time", t.to))
 			return
 		}
 	}
 }
 
-func (g *group) endTransfers(why *wire.Error) {
+func (g *group) failTransfers(why *wire.Error) {
 	for _, t := range g.transfer {
 		t.respond(outcome{err: why})
 	}

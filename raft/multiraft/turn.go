@@ -60,7 +60,7 @@ func (w *worker) drainInbox() {
 	awaited := w.outstanding - maxOutstandingBatches + 1
 	// The log has failed, or the disk has no space, or it has written nothing for an election
 	// timeout (stalled). No batch will be written soon, so hold no proposal back.
-	if w.e.halted.Load() || w.e.full.Load() || w.stalled {
+	if w.e.halted.Load() || w.e.diskFull.Load() || w.stalled {
 		awaited = 0
 	}
 	w.inboxItems.reset()
@@ -79,7 +79,7 @@ func (w *worker) tick() {
 	}
 	w.watchDisk()
 	// An overloaded worker withholds some ticks, so that its groups' timeouts grow.
-	if w.overload.skips(&w.e.cfg, len(w.ticking)) {
+	if w.overload.withholdsTick(&w.e.cfg, len(w.ticking)) {
 		// Group 0 gets the tick anyway if it has no leader, so that its election is not delayed.
 		w.tickLeaderlessMetadata()
 		return
@@ -226,10 +226,10 @@ func (w *worker) stepMessage(in *inboundMessage) {
 		w.out.add(refusal(&in.m, wire.RefuseRemoved))
 		return
 	}
-	// Drop entries while too many bytes wait to be written (log.full), to bound the memory. There
-	// is one exception. If the disk has no space (e.full) and this group may use the space that the
+	// Drop entries while too many bytes wait to be written, to bound the memory. There
+	// is one exception. If the disk has no space and this group may use the space that the
 	// log keeps in reserve, its entries bypass the waiting ones, and so are accepted.
-	if len(in.m.Entries) > 0 && w.e.log.full() && !(w.e.full.Load() && w.e.log.mayUseReserve(g.id)) {
+	if len(in.m.Entries) > 0 && w.e.log.backlogTooLarge() && !(w.e.diskFull.Load() && w.e.log.mayUseReserve(g.id)) {
 		w.e.stats.dropped.Add(1) // the leader keeps retrying until this disk has caught up
 		return
 	}
@@ -300,7 +300,7 @@ func (w *worker) proposeGroup(g *group) {
 		return !accepted
 	})
 	for len(g.incoming) > 0 {
-		n := batchOf(g.incoming)
+		n := countForNextEntry(g.incoming)
 		w.proposeEntry(g, g.incoming[:n:n])
 		// Remove the proposals only after the call. If the core panics in it, evict must find them
 		// in g.incoming to fail them.
@@ -419,7 +419,7 @@ func (w *worker) collectGroup(g *group) {
 		// a voter, and that is not behind. promoteLearners acts on it later in this turn.
 		for _, node := range rd.Promotable {
 			if (w.e.cfg.Promote == nil || w.e.cfg.Promote(g.id, node)) && !slices.Contains(g.membersBehind(), node) {
-				g.learner = node
+				g.caughtUpLearner = node
 				break
 			}
 		}

@@ -35,10 +35,10 @@ type worker struct {
 	e      *Engine
 	number int // its index in Engine.workers
 	inbox  *inbox
-	// ticked is the value of Engine.ticks at the last tick that the worker has processed. Other
+	// lastTick is the value of Engine.ticks at the last tick that the worker has processed. Other
 	// goroutines can tell from it whether the worker hangs.
-	ticked  atomic.Int64
-	drained chan struct{} // closed when a draining worker has no work left
+	lastTick atomic.Int64
+	drained  chan struct{} // closed when a draining worker has no work left
 
 	// These are the worker's groups, by how much attention they need.
 	groups         []*group  // all of them
@@ -65,7 +65,7 @@ type worker struct {
 	// stalled says that stallTicks has reached an election timeout, and that the leaderships were
 	// offered to other nodes.
 	stalled bool
-	sawFull bool // whether the log's disk was full (Engine.full) at the last tick
+	sawFull bool // whether the log's disk was full (Engine.diskFull) at the last tick
 	halted  bool // the log has failed permanently
 
 	overload overload // whether turns take so long that ticks are withheld
@@ -207,6 +207,6 @@ func (g *group) failAll(why *wire.Error) {
 	}
 	g.incoming = nil
 	g.reads.drop(why)
-	g.endTransfers(why)
+	g.failTransfers(why)
 	g.snaps.drop(why)
 }

@@ -46,9 +46,9 @@ func (load *foregroundLoad) tick() {
 	load.history.Store(uint32(older | latest))
 }
 
-// committed updates usualCommit with the time that one commit took. The estimate falls fast and
-// rises slowly, so it stays near the quicker commits.
-func (load *foregroundLoad) committed(took time.Duration) {
+// recordCommitTime updates usualCommit with the time that one commit took. The estimate falls fast
+// and rises slowly, so it stays near the quicker commits.
+func (load *foregroundLoad) recordCommitTime(took time.Duration) {
 	usual := time.Duration(load.usualCommit.Load())
 	switch {
 	case usual == 0:
@@ -110,7 +110,7 @@ func (w *worker) urgentFrom(s *snapshots, to wire.NodeID, index wire.Index) int6
 			return transfer.urgentFrom
 		}
 	}
-	headroom := max(w.keptForFollowers(s)-s.log.after(index), 0)
+	headroom := max(w.maxFollowerBytes(s)-s.log.after(index), 0)
 	return s.log.total + headroom/urgentShare
 }
 

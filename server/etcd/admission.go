@@ -33,9 +33,9 @@ import (
 const (
 	// maxAnonymous is the size of the anonymous pool, unless files or memory are short.
 	maxAnonymous = 1024
-	// anonymousTurnoverTime paces evictions. New gRPC connections take at least this long to
-	// replace all connections of a full pool. It is also the longest that a new connection waits,
-	// and is below the five seconds that clients usually allow for connecting.
+	// anonymousTurnoverTime paces evictions: it takes at least this long until new gRPC connections
+	// have evicted every connection of a full pool. It is also the longest that a new connection
+	// waits, and is below the five seconds that clients usually allow for connecting.
 	anonymousTurnoverTime = 3 * time.Second
 	// anonymousGroup is the id under which the memory of anonymous connections is counted. No group
 	// has it.
@@ -45,7 +45,8 @@ const (
 // limitScope says against which limits an admitted connection counts. listener.mu guards it.
 type limitScope struct {
 	// sharesLimit is true if the connection counts against Limits.KeyspaceConnections, together
-	// with all others of the same keyspace. listener.restricted has those counts, by keyspace.
+	// with all others of the same keyspace. listener.keyspaceConnections has those counts, by
+	// keyspace.
 	sharesLimit bool
 	// keyspace is empty if the connection's certificate is not for one keyspace.
 	keyspace string
@@ -70,11 +71,11 @@ func (l *listener) admit(c *conn) (err error) {
 			g = groups[0]
 		}
 		first, _ := l.view().FindGroup(g)
-		err = l.assign(c, limitScope{sharesLimit: true, keyspace: first.Name})
+		err = l.moveToScope(c, limitScope{sharesLimit: true, keyspace: first.Name})
 	default:
 		// A certificate of flotilla's own CA, or plain text on loopback. Only a connection with all
 		// rights is exempt from the limit per keyspace.
-		err = l.assign(c, limitScope{sharesLimit: !c.rights.All(), keyspace: c.rights.Keyspace})
+		err = l.moveToScope(c, limitScope{sharesLimit: !c.rights.All(), keyspace: c.rights.Keyspace})
 	}
 	if err != nil {
 		return err
@@ -86,7 +87,7 @@ func (l *listener) admit(c *conn) (err error) {
 	context.AfterFunc(c.ctx, func() {
 		l.mu.Lock()
 		scope := l.admitted[c]
-		l.unassign(c)
+		l.removeFromLimits(c)
 		l.mu.Unlock()
 		l.recordClosed(c, scope)
 		c.countIn(nil)
@@ -101,16 +102,16 @@ func (c *conn) disconnectAt(t time.Time) {
 	context.AfterFunc(c.ctx, func() { timer.Stop() })
 }
 
-// assign moves c to the limits of scope, if they allow it. l.mu is held.
-func (l *listener) assign(c *conn, scope limitScope) (err error) {
-	defer func() { l.countAssigned(c, scope.keyspace, err) }()
+// moveToScope moves c to the limits of scope, if they allow it. l.mu is held.
+func (l *listener) moveToScope(c *conn, scope limitScope) (err error) {
+	defer func() { l.meterAdmission(c, scope.keyspace, err) }()
 	was, assigned := l.admitted[c]
 	switch limits := l.cfg.Limits; {
 	case assigned && was.keyspace == scope.keyspace:
 		return nil
 	case !assigned && len(l.admitted) >= limits.Connections:
 		return fmt.Errorf("the node is at its limit of %d connections", limits.Connections)
-	case !scope.sharesLimit || l.restricted[scope.keyspace] < limits.KeyspaceConnections:
+	case !scope.sharesLimit || l.keyspaceConnections[scope.keyspace] < limits.KeyspaceConnections:
 		// The connection is exempt from the limit per keyspace, or its keyspace is below
 		// that limit.
 	case c.credential.kind == ownCertificate:
@@ -125,17 +126,17 @@ func (l *listener) assign(c *conn, scope limitScope) (err error) {
 		return err
 	}
 
-	l.unassign(c)
+	l.removeFromLimits(c)
 	l.admitted[c] = scope
 	if scope.sharesLimit {
-		l.restricted[scope.keyspace]++
+		l.keyspaceConnections[scope.keyspace]++
 	}
 	return nil
 }
 
-// countAssigned counts in a keyspace's metrics that a connection was admitted, or why it was
-// refused.
-func (l *listener) countAssigned(c *conn, keyspace string, refusal error) {
+// meterAdmission counts in a keyspace's metrics that c was admitted, if refusal is nil, or else
+// which limit has refused it.
+func (l *listener) meterAdmission(c *conn, keyspace string, refusal error) {
 	id, found := l.view().Keyspace(keyspace)
 	switch _, exhausted := errors.AsType[*budget.Error](refusal); {
 	// There is no keyspace to count it for, or no metrics are kept.
@@ -168,15 +169,15 @@ func (l *listener) reserveMemory(c *conn, id flotilla.GroupID) (*budget.Reservat
 	return reservation, nil
 }
 
-// unassign removes c from the limits, if it counts in any. l.mu is held.
-func (l *listener) unassign(c *conn) {
+// removeFromLimits removes c from the limits, if it counts in any. l.mu is held.
+func (l *listener) removeFromLimits(c *conn) {
 	if scope, assigned := l.admitted[c]; assigned {
 		delete(l.admitted, c)
 		scope.memory.Close()
 		if scope.sharesLimit {
-			l.restricted[scope.keyspace]--
-			if l.restricted[scope.keyspace] == 0 {
-				delete(l.restricted, scope.keyspace)
+			l.keyspaceConnections[scope.keyspace]--
+			if l.keyspaceConnections[scope.keyspace] == 0 {
+				delete(l.keyspaceConnections, scope.keyspace)
 			}
 		}
 	} else if i := slices.IndexFunc(l.anonymous, func(s anonymousConn) bool { return s.conn == c }); i >= 0 {
@@ -251,7 +252,7 @@ func (l *listener) evictAnonymous() {
 		return counts[s.from] == highest
 	})
 	c := l.anonymous[oldest].conn
-	l.unassign(c)
+	l.removeFromLimits(c)
 	c.disconnect()
 }
 
@@ -271,7 +272,7 @@ func originOfAddr(from net.Addr) (origin netip.Prefix) {
 // longer anonymous. Connections with a certificate of flotilla's own CA, or in plain text on
 // loopback, have their limits from the start, and stay there. The error is a gRPC status.
 func (c *conn) assignToKeyspace(k *keyspace) error {
-	if kind := c.credential.kind; kind == ownCertificate || kind == plainLoopback || c.assigned.Load() {
+	if kind := c.credential.kind; kind == ownCertificate || kind == plainLoopback || c.assignedToKeyspace.Load() {
 		return nil
 	}
 	l := c.listener
@@ -279,13 +280,13 @@ func (c *conn) assignToKeyspace(k *keyspace) error {
 	defer l.mu.Unlock()
 	// Check again under the lock. Also skip a connection that has ended, because it would never
 	// release its count.
-	if c.assigned.Load() || c.ctx.Err() != nil {
+	if c.assignedToKeyspace.Load() || c.ctx.Err() != nil {
 		return nil
 	}
-	if err := l.assign(c, limitScope{sharesLimit: true, keyspace: k.name}); err != nil {
+	if err := l.moveToScope(c, limitScope{sharesLimit: true, keyspace: k.name}); err != nil {
 		return overloadStatus(err)
 	}
-	c.assigned.Store(true)
+	c.assignedToKeyspace.Store(true)
 	return nil
 }
 

@@ -78,7 +78,7 @@ var errWouldLockOut = status.Error(codes.FailedPrecondition,
 func authMethod(name, path string) method {
 	m := method{name: "/etcdserverpb.Auth/" + name, paths: []string{"/v3/auth/" + path}}
 	if path != "enable" && path != "disable" {
-		m.messages = "Auth" + name
+		m.messagePrefix = "Auth" + name
 	}
 	return m
 }
@@ -214,7 +214,7 @@ func (c *call) hashNewPassword(request []byte) (_ []byte, err error) {
 
 	hashed := &pb.AuthUserChangePasswordRequest{Name: r.Name, HashedPassword: r.HashedPassword}
 	if given, err := base64.StdEncoding.DecodeString(r.HashedPassword); err == nil {
-		if cost, _ := bcrypt.Cost(given); cost > maxCost {
+		if cost, _ := bcrypt.Cost(given); cost > maxBcryptCost {
 			return nil, errCostlyHash
 		}
 	}

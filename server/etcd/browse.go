@@ -106,7 +106,7 @@ func (s *Server) Browse(w http.ResponseWriter, r *http.Request) {
 
 func (s *Server) browse(r *http.Request) (_ any, err error) {
 	defer s.guard.Recover(guard.NoGroup, "the browser of keys", &err)
-	if !s.enter() {
+	if !s.beginRequest() {
 		return nil, rpctypes.ErrGRPCStopped
 	}
 	defer s.running.Done()

@@ -87,7 +87,7 @@ type call struct {
 	// caller is the client's identity, which is sent with every command and query so that the
 	// keyspace can check its rights. It is nil for the keyspace's owner, who has all rights.
 	caller *mvccwire.Caller
-	// loginError is set if the caller has to log in, but its method may run before that
+	// loginError is set if the caller has to log in, but its method may run without a login
 	// (method.beforeLogin). The method then runs without a keyspace, and can return this error to
 	// make the client log in.
 	loginError error
@@ -133,8 +133,8 @@ type call struct {
 	// the latest result of a read or write.
 	memory         *budget.Reservation
 	responseMemory atomic.Pointer[budget.Reservation]
-	// received is the size of the request that recvRequest has counted.
-	received int
+	// receivedBytes is the size of the request that recvRequest has counted.
+	receivedBytes int
 	// untrackedBytes is the size of the messages that were sent without a reservation. Once they
 	// add up to maxUntrackedBytes, send reserves memory for them together.
 	untrackedBytes int
@@ -241,10 +241,10 @@ func (c *call) serve(m *method) (err error) {
 			// Either the caller is admitted, and err is nil. Or it has yet to log in, and the
 			// method may run without a keyspace before that.
 			c.loginError = err
-		case m.ofNode != nil && c.asksAboutNode(err):
-			// The caller has access to no keyspace, but the method has a second handler (ofNode)
-			// that describes the node instead. Use that one.
-			m = &method{name: m.name, unary: m.ofNode, kind: m.kind}
+		case m.nodeHandler != nil && c.asksAboutNode(err):
+			// The caller has access to no keyspace, but the method has a second handler
+			// (nodeHandler) that describes the node instead. Use that one.
+			m = &method{name: m.name, unary: m.nodeHandler, kind: m.kind}
 		default:
 			return statusOf(err)
 		}
@@ -255,7 +255,7 @@ func (c *call) serve(m *method) (err error) {
 		counted := c.count(m)
 		defer func() { counted.end(err) }()
 	} else {
-		c.keyspace = c.server.noKeyspace(c.conn.rights)
+		c.keyspace = c.server.placeholderKeyspace(c.conn.rights)
 		c.needsLeader = false
 		// The connection has no certificate that grants rights, so anybody may be calling. Apply
 		// the limit on unassigned calls.
@@ -303,17 +303,18 @@ func (c *call) serve(m *method) (err error) {
 func (c *call) run(m *method) error {
 	c.memory = c.keyspace.tenant.Memory.Reservation()
 	defer func() {
-		c.requestBytes().add(-c.received)
+		c.requestBytes().add(-c.receivedBytes)
 		c.memory.Close()
 		c.releaseResponse()
 	}()
 
 	purpose, memory := m.fixedCost()
-	fixed := c.keyspace.tenant.Memory.ReservationFor(purpose)
-	defer fixed.Close()
-	// fixed reserves the memory that the call itself takes, besides its messages. Refuse the call
-	// if that is not free. Waiting would not help, because a waiting call uses that memory too.
-	if err := fixed.TryTake(memory); err != nil {
+	overhead := c.keyspace.tenant.Memory.ReservationFor(purpose)
+	defer overhead.Close()
+	// overhead reserves the memory that the call itself takes, besides its messages. Refuse the
+	// call if that is not free. Waiting would not help, because a waiting call uses that memory
+	// too.
+	if err := overhead.TryTake(memory); err != nil {
 		return err
 	}
 	if m.stream != nil {

@@ -57,7 +57,8 @@ func (c *conn) scheduleRecheck() {
 }
 
 // disconnectWhenIdle closes the connection once it has had no call for idleTime, and the client has
-// read all responses. Watches and keep-alive streams do not count as calls here; see resumes.
+// read all responses. Watches and keep-alive streams do not count as calls here; see
+// method.resumes.
 func (c *conn) disconnectWhenIdle() {
 	for {
 		ended := c.callsEnded.Load()

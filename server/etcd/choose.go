@@ -47,21 +47,22 @@ var unverifiedLogin = mvccwire.Caller{Login: 1}
 // choose returns the keyspace of a call other than a login, and sets c.caller.
 func (c *call) choose() (*keyspace, error) {
 	presented := c.conn.readToken(c.token)
-	// isToken says that the client's token has flotilla's format. t.proof is its signature, which
-	// is not verified yet.
-	t, isToken := presented.token, presented.ours
+	// isToken says that the client's token has flotilla's format. claimed.proof is its signature,
+	// which is not verified yet.
+	claimed, isToken := presented.token, presented.isFlotillaToken
 
 	// Find the keyspace. The token, if there is one, names a keyspace too.
-	k, err := c.keyspaceFor(t.keyspace)
+	k, err := c.keyspaceFor(claimed.keyspace)
 	if err != nil && isMismatch(err) {
 		c.refusalCause = err
 	}
 
 	switch {
-	// Ask for a login in two cases. The keyspace is wrong, and the caller has a token or is
-	// anonymous. Or the token is for an earlier keyspace of this name, which had another
-	// cluster id.
-	case isMismatch(err) && (isToken || c.conn.isAnonymous()), isToken && err == nil && t.clusterID != k.clusterID:
+	// Ask for a login in two cases. Either err is a mismatch, and the caller has a token or is
+	// anonymous. Or the token is for an earlier keyspace of this name, which had another cluster
+	// id.
+	case isMismatch(err) && (isToken || c.conn.isAnonymous()),
+		isToken && err == nil && claimed.clusterID != k.clusterID:
 		return nil, c.loginNeeded()
 	case err != nil:
 		return nil, err
@@ -69,8 +70,8 @@ func (c *call) choose() (*keyspace, error) {
 
 	c.requestedKeyspace = k.name
 	verified := false
-	if t.proof != "" {
-		verified, err = c.checkToken(k, t, presented.digest)
+	if claimed.proof != "" {
+		verified, err = c.checkToken(k, claimed, presented.digest)
 		if err != nil {
 			return nil, err
 		}
@@ -80,7 +81,7 @@ func (c *call) choose() (*keyspace, error) {
 	switch {
 	case verified:
 		c.conn.recordLogin(k.id)
-		c.caller = &mvccwire.Caller{User: t.user, Login: t.login, NeedsAuth: c.needsAuth(k)}
+		c.caller = &mvccwire.Caller{User: claimed.user, Login: claimed.authRevision, NeedsAuth: c.needsAuth(k)}
 	case !c.admittedTo(k):
 		// The caller is anonymous, has no valid token, and k is not open to such callers. The
 		// keyspace would refuse it too, but a replica of version 0.2 would not, so refuse here.
@@ -105,8 +106,8 @@ func (c *call) choose() (*keyspace, error) {
 		c.caller = &mvccwire.Caller{User: c.conn.credential.commonName}
 	}
 
-	// enter makes the last checks, such as that k is not suspended.
-	if err := c.enter(k); err != nil {
+	// enterKeyspace makes the last checks, such as that k is not suspended.
+	if err := c.enterKeyspace(k); err != nil {
 		return nil, err
 	}
 	return k, nil
@@ -144,19 +145,19 @@ type loginTarget struct {
 // placeholder that stands for no keyspace. If an anonymous caller names a wrong keyspace,
 // chooseForLogin returns that placeholder and no error. The login then fails as with a wrong
 // password, which does not reveal whether the keyspace exists.
-func (c *call) chooseForLogin(name string) (to loginTarget, err error) {
+func (c *call) chooseForLogin(name string) (target loginTarget, err error) {
 	var named string
 	if at := strings.LastIndexByte(name, '@'); at > 0 && catalog.CheckKeyspaceName(name[at+1:]) == nil {
-		to.shortName, named = name[:at], name[at+1:]
+		target.shortName, named = name[:at], name[at+1:]
 	}
 
-	to.keyspace, err = c.keyspaceFor(named)
+	target.keyspace, err = c.keyspaceFor(named)
 	// The suffix conflicts with the certificate or the host. Try the whole name as a user's name,
 	// in the keyspace that those select.
 	if named != "" && (errors.Is(err, errTwoKeyspaces) || errors.Is(err, errNotTrusted)) {
-		to.keyspace, err = c.keyspaceFor("")
-		to.shortName = ""
-		to.namesOtherKeyspace = c.hostKeyspace == "" ||
+		target.keyspace, err = c.keyspaceFor("")
+		target.shortName = ""
+		target.namesOtherKeyspace = c.hostKeyspace == "" ||
 			certauth.IsKeyspaceName(c.server.host.View(), named)
 	}
 	if isMismatch(err) {
@@ -169,9 +170,9 @@ func (c *call) chooseForLogin(name string) (to loginTarget, err error) {
 		}
 	}
 	if c.conn.isAnonymous() && isMismatch(err) {
-		to.keyspace, err = c.keyspace, nil
+		target.keyspace, err = c.keyspace, nil
 	}
-	return to, err
+	return target, err
 }
 
 // isMismatch reports whether an error of keyspaceFor says that the keyspace does not exist, or that
@@ -183,14 +184,14 @@ func isMismatch(err error) bool {
 		errors.Is(err, errNoBoundKeyspace)
 }
 
-// keyspaceFor gathers the facts for selectKeyspace, and returns the keyspace that it selects. login
-// is the keyspace that a token or a login names, and may be empty.
-func (c *call) keyspaceFor(login string) (_ *keyspace, err error) {
+// keyspaceFor gathers the facts for selectKeyspace, and returns the keyspace that it selects.
+// loginKeyspace is the keyspace that a token or a login names, and may be empty.
+func (c *call) keyspaceFor(loginKeyspace string) (_ *keyspace, err error) {
 	conn := c.conn
 	facts := selectors{
 		rights:        conn.rights,
-		hostCertified: conn.certifiedFor != "" || c.pathKeyspace != "",
-		login:         login,
+		hostIsCertain: conn.serverCertKeyspace != "" || c.pathKeyspace != "",
+		login:         loginKeyspace,
 		foreign:       conn.credential.kind == foreignCertificate,
 	}
 	// A certificate that is limited to one keyspace decides alone. A path that names another
@@ -206,7 +207,7 @@ func (c *call) keyspaceFor(login string) (_ *keyspace, err error) {
 		// must not cause a lookup in group 0. For a foreign certificate, confirmHost makes sure
 		// that the local catalog is not too old to know the host name's keyspace.
 		facts.host, err = c.namedByHost()
-		if err == nil && facts.foreign && facts.host != "" && login == "" {
+		if err == nil && facts.foreign && facts.host != "" && loginKeyspace == "" {
 			err = c.confirmHost(facts.host)
 		}
 		if err != nil {
@@ -241,7 +242,7 @@ func (c *call) keyspaceFor(login string) (_ *keyspace, err error) {
 		id, _ := view.Keyspace(chosen.name)
 		return c.cachedKeyspace(chosen.name, id)
 	}
-	return c.find(chosen.name)
+	return c.findKeyspace(chosen.name)
 }
 
 // admittedTo reports whether the caller may use k without a password while k's Auth is off. k must
@@ -262,8 +263,10 @@ func (c *call) cachedKeyspace(name string, id flotilla.GroupID) (*keyspace, erro
 	return k, err
 }
 
-// find returns the keyspace of this name, even if another node has only just created it.
-func (c *call) find(name string) (*keyspace, error) { return c.lookUp(name, c.acceptsStaleNames()) }
+// findKeyspace returns the keyspace of this name, even if another node has only just created it.
+func (c *call) findKeyspace(name string) (*keyspace, error) {
+	return c.lookUp(name, c.acceptsStaleNames())
+}
 
 // acceptsStaleNames reports whether the call may be told that its keyspace does not exist while
 // group 0 has no leader to confirm that. Most callers are told to try again instead, since their
@@ -272,8 +275,8 @@ func (c *call) find(name string) (*keyspace, error) { return c.lookUp(name, c.ac
 // names exist.
 func (c *call) acceptsStaleNames() bool { return c.isDiagnostic || c.conn.isAnonymous() }
 
-// lookUp implements find. It asks group 0 if the local catalog lacks the name. If group 0 has no
-// leader and bestEffort is set, it uses the newest catalog of any reachable node instead of
+// lookUp implements findKeyspace. It asks group 0 if the local catalog lacks the name. If group 0
+// has no leader and bestEffort is set, it uses the newest catalog of any reachable node instead of
 // failing.
 func (c *call) lookUp(name string, bestEffort bool) (*keyspace, error) {
 	s := c.server
@@ -285,7 +288,7 @@ func (c *call) lookUp(name string, bestEffort bool) (*keyspace, error) {
 	}
 
 	// Anybody can cause a lookup, so the number that may wait for group 0 at a time is limited.
-	lookups := &s.noKeyspace(c.conn.rights).lookups
+	lookups := &s.placeholderKeyspace(c.conn.rights).lookups
 	if !lookups.take(1) {
 		return nil, statusOf(&flotilla.Error{Code: flotilla.CodeOverloaded})
 	}

@@ -20,9 +20,9 @@ const (
 	// ownBackdate is how far package pki backdates the start of a certificate that it issues. That
 	// hour does not count as a part of the certificate's lifetime.
 	ownBackdate = time.Hour
-	// labelledExpiries is the maximum number of keyspaces for which the metrics show when a client
+	// maxExpirySeries is the maximum number of keyspaces for which the metrics show when a client
 	// certificate expires. There is a limit because each of them takes a time series.
-	labelledExpiries = 100
+	maxExpirySeries = 100
 )
 
 // recordCertificate notes the client certificate (c.leaf) of a connection that has just been
@@ -197,7 +197,7 @@ func (c *clientCollector) Collect(ch chan<- prometheus.Metric) {
 	earliest, count := c.server.listener.overdueCertificates()
 	ch <- prometheus.MustNewConstMetric(c.slow, prometheus.CounterValue, float64(c.server.recorder.SlowRequests()))
 	ch <- prometheus.MustNewConstMetric(c.ending, prometheus.GaugeValue, float64(count))
-	for _, cert := range earliest[:min(len(earliest), labelledExpiries)] {
+	for _, cert := range earliest[:min(len(earliest), maxExpirySeries)] {
 		ch <- prometheus.MustNewConstMetric(
 			c.expiry, prometheus.GaugeValue, float64(cert.EndsUnixMS/1000), cert.Keyspace,
 		)

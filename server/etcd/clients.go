@@ -47,9 +47,9 @@ const (
 	deadlineSlack = 5 * time.Millisecond
 )
 
-// recordClients sets up the recording of clients, and the service by which other nodes fetch this
-// node's records.
-func (s *Server) recordClients() {
+// startRecordingClients sets up the recording of clients, and the service by which other nodes
+// fetch this node's records.
+func (s *Server) startRecordingClients() {
 	account := s.node.Tenant(recordsGroup).Memory
 	memory := account.Reservation()
 	context.AfterFunc(s.ctx, memory.Close)
@@ -166,27 +166,27 @@ func (t *countingTransport) recordEnd(timing *diagnose.Timing, err error) {
 	r.Method = path.Base(t.method.name)
 	// A large response may still be on its way to the client, and that time counts too.
 	if t.download != nil && err == nil {
-		c.server.recordAfter(t.download, c.keyspace, r, *timing)
-	} else if took >= t.threshold() || c.timedOut(err) {
+		c.server.recordAfterDownload(t.download, c.keyspace, r, *timing)
+	} else if took >= t.slowThreshold() || c.timedOut(err) {
 		c.server.recordSlow(c.keyspace, &r, timing, c.failureOf(err))
 	}
 }
 
-// threshold returns the duration from which the call counts as slow.
-func (t *countingTransport) threshold() time.Duration {
+// slowThreshold returns the duration from which the call counts as slow.
+func (t *countingTransport) slowThreshold() time.Duration {
 	if t.method.secret {
 		return t.call.server.cfg.SlowRequest + hashGrace
 	}
 	return t.call.server.cfg.SlowRequest
 }
 
-// recordAfter waits in the background until the download d has ended, and then records the request
-// if it was slow. The download counts as time for sending.
-func (s *Server) recordAfter(d *download, k *keyspace, r diagnose.Request, timing diagnose.Timing) {
+// recordAfterDownload waits in the background until the download d has ended, and then records the
+// request if it was slow. The download counts as time for sending.
+func (s *Server) recordAfterDownload(d *download, k *keyspace, r diagnose.Request, timing diagnose.Timing) {
 	// r refers to the request's buffer, and is needed after the call has ended. Detach copies what
 	// r needs, so that the buffer does not stay in memory.
 	r.Detach()
-	d.then(func() {
+	d.whenFinished(func() {
 		defer s.guard.Recover(k.id, panicLabelRequest, nil)
 		now := time.Now()
 		timing[diagnose.Sending] += now.Sub(r.Ended)
@@ -237,31 +237,31 @@ func (c *call) failureOf(err error) string {
 }
 
 // download is a large response on its way to the client. gRPC only queues a response, so the last
-// byte may be written before or after the call has ended. download runs a function (after) once
-// both finish and then have been called, in either order.
+// byte may be written before or after the call has ended. download runs the function onFinish once
+// both finish and whenFinished have been called, in either order.
 type download struct {
 	mu       sync.Mutex
 	finished bool
-	after    func()
+	onFinish func()
 }
 
 // finish records that the response has been written or lost. It may be called more than once.
 func (d *download) finish() {
 	d.mu.Lock()
-	after := d.after
-	d.finished, d.after = true, nil
+	after := d.onFinish
+	d.finished, d.onFinish = true, nil
 	d.mu.Unlock()
 	if after != nil {
 		after()
 	}
 }
 
-// then arranges for f to be called once the response has been written or lost. If that has happened
-// already, it calls f immediately.
-func (d *download) then(f func()) {
+// whenFinished arranges for f to be called once the response has been written or lost. If that has
+// happened already, it calls f immediately.
+func (d *download) whenFinished(f func()) {
 	d.mu.Lock()
 	finished := d.finished
-	d.after = f
+	d.onFinish = f
 	d.mu.Unlock()
 	if finished {
 		d.finish()

@@ -23,7 +23,7 @@ import (
 //   - c.hostKeyspace is set if the dialled host name has selected it, as shop.etcd.example.com
 //     selects shop.
 //   - c.pathKeyspace is set if the gRPC path names it, which works at any host.
-//   - c.conn.certifiedFor is set if the dialled host name is in the keyspace's own server
+//   - c.conn.serverCertKeyspace is set if the dialled host name is in the keyspace's own server
 //     certificate.
 //   - Otherwise the client's certificate or its login has selected it, or it is the default
 //     keyspace.
@@ -113,7 +113,7 @@ func (c *call) clientURLs(node flotilla.NodeID) []string {
 	// are the host and the port that the client has asked for.
 	own := s.advertised(s.host.NodeID())
 	switch port := (&url.URL{Host: firstAddress(c.hostHeader)}).Port(); {
-	case c.conn.certifiedFor != "":
+	case c.conn.serverCertKeyspace != "":
 		// The client was shown its keyspace's own certificate, and can verify no other host name.
 		u.Host = net.JoinHostPort(dialled, cmp.Or(port, u.Port(), "443"))
 	case c.hostKeyspace == "" ||

@@ -32,7 +32,7 @@ func inflate(name string, compressed []byte, limit int, admit admitFunc) ([]byte
 	var message bytes.Buffer
 	// Each step doubles the message, but reads at most one byte beyond limit, which shows that it
 	// is too large.
-	for step := minCounted; err == nil; step = min(message.Len(), limit+1-message.Len()) {
+	for step := minCountedBytes; err == nil; step = min(message.Len(), limit+1-message.Len()) {
 		if message.Len() > limit {
 			return nil, status.Errorf(
 				codes.ResourceExhausted,

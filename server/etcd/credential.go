@@ -150,7 +150,7 @@ func (l *listener) configFor(hello *tls.ClientHelloInfo, c *conn) (*tls.Config, 
 		hostOf(hello.ServerName), l.cfg.certificateFor(hello.ServerName, &conf.Certificates[0]),
 	)
 	conf.Certificates = []tls.Certificate{*shown}
-	c.certifiedFor = keyspace
+	c.serverCertKeyspace = keyspace
 	conf.VerifyConnection = func(state tls.ConnectionState) error {
 		if len(state.PeerCertificates) == 0 {
 			return nil

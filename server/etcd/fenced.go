@@ -15,7 +15,7 @@ import (
 
 // isLink reports whether the caller says that it is a link. Any client may say so; all that it
 // gains is answers that may be out of date.
-func (c *call) isLink() bool { return incoming(c.ctx, source.LinkHeader) != "" }
+func (c *call) isLink() bool { return metadataValue(c.ctx, source.LinkHeader) != "" }
 
 // readDespiteFence calls ask for a linearizable query. If the fence refuses the query of a link, it
 // asks again with the query marked by linkwire.Inspect, which passes the fence. The link needs that

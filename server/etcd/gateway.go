@@ -50,19 +50,19 @@ func (s *Server) serveJSON(m *method, w http.ResponseWriter, r *http.Request) {
 	// any more; see limitUnread.
 	flushes := m.stream != nil || r.ProtoMajor == 2
 	t := &jsonTransport{method: m, httpReply: newHTTPReply(w, flushes), limit: s.cfg.messageBytes()}
-	// The request's body is read through two readers: t.arriving reserves memory, and t.body limits
-	// the size.
-	t.arriving.from, t.body.R = r.Body, &t.arriving
+	// The request's body is read through two readers: t.limitedBodyReader reserves memory, and
+	// t.limitedBody limits the size.
+	t.bodyReader.from, t.limitedBody.R = r.Body, &t.bodyReader
 	if m.stream != nil {
 		_ = t.control.EnableFullDuplex() // only HTTP/1 needs it
 		_ = t.control.SetReadDeadline(time.Time{})
-		t.decoder = json.NewDecoder(&t.body)
+		t.decoder = json.NewDecoder(&t.limitedBody)
 	}
 
 	c := s.httpCall(r)
 	c.transport = t
 	t.call = c
-	t.declared = r.ContentLength
+	t.contentLength = r.ContentLength
 	if r.ProtoMajor == 2 {
 		c.window = &t.window
 		defer t.window.close()
@@ -111,11 +111,11 @@ type jsonTransport struct {
 	window window
 
 	// reading is held while the body is read, so that finish can wait for the read to end.
-	reading  sync.Mutex
-	body     io.LimitedReader
-	arriving admittedReader // the reader that body wraps
-	// declared is the body's Content-Length, or -1 if it has none.
-	declared int64
+	reading     sync.Mutex
+	limitedBody io.LimitedReader
+	bodyReader  admittedReader // the reader that limitedBody wraps
+	// contentLength is the body's Content-Length, or -1 if it has none.
+	contentLength int64
 	// decoder splits the body of a stream into messages.
 	decoder *json.Decoder
 	// received says that recv has already read from the body.
@@ -126,27 +126,28 @@ type jsonTransport struct {
 func (t *jsonTransport) recv(admit admitFunc) ([]byte, error) {
 	t.reading.Lock()
 	defer t.reading.Unlock()
-	// Assume the longest JSON that is allowed, unless the body's length is declared. t.arriving
-	// asks for that memory only if the message turns out to be longer than minCounted.
+	// Assume the longest JSON that is allowed, unless the body's length is declared.
+	// t.limitedBodyReader asks for that memory only if the message turns out to be longer than
+	// minCountedBytes.
 	size := 2 * int64(t.limit)
-	if t.declared >= 0 {
-		size = min(size, t.declared)
+	if t.contentLength >= 0 {
+		size = min(size, t.contentLength)
 	}
 
-	t.arriving.begin(func() error { return admit(min(int(size), t.limit), jsonCopies*size) })
+	t.bodyReader.begin(func() error { return admit(min(int(size), t.limit), jsonCopies*size) })
 	text, err := t.read()
-	if t.arriving.ended.Load() {
+	if t.bodyReader.ended.Load() {
 		t.window.close()
 	}
-	if t.arriving.refusal != nil {
-		return nil, t.arriving.refusal
+	if t.bodyReader.refusal != nil {
+		return nil, t.bodyReader.refusal
 	}
 
 	first := !t.received
 	t.received = true
 	switch {
-	case t.body.N == 0:
-		// t.body.N is what is left of the size limit, so the message is too long.
+	case t.limitedBody.N == 0:
+		// t.limitedBody.N is what is left of the size limit, so the message is too long.
 		return nil, rpctypes.ErrGRPCRequestTooLarge
 	case errors.Is(err, io.EOF) && first: // an empty body is an empty message
 		return nil, nil
@@ -154,9 +155,9 @@ func (t *jsonTransport) recv(admit admitFunc) ([]byte, error) {
 		return nil, io.EOF
 	}
 
-	// Decoding allocates a struct for each JSON object, so reserve partMemory bytes for each
+	// Decoding allocates a struct for each JSON object, so reserve txnPartMemory bytes for each
 	// opening brace.
-	if err := admit(0, int64(bytes.Count(text, []byte("{")))*partMemory); err != nil {
+	if err := admit(0, int64(bytes.Count(text, []byte("{")))*txnPartMemory); err != nil {
 		return nil, err
 	}
 	m := t.method.request.ProtoReflect().New().Interface()
@@ -173,30 +174,32 @@ func (t *jsonTransport) recv(admit admitFunc) ([]byte, error) {
 	return proto.Marshal(m)
 }
 
-// admittedReader reads a request's body. It reads the first minCounted bytes of each message
-// without reserving memory. Before it reads more, it calls admit. If that fails, refusal holds
-// the error.
+// admittedReader reads a request's body. It reads the first minCountedBytes bytes of each message
+// without reserving memory. Before it reads more, it calls admit. If that fails, refusal holds the
+// error.
 type admittedReader struct {
-	from    io.Reader
-	free    int          // bytes that may still be read without asking
-	admit   func() error // nil once it was called
-	refusal error
+	from           io.Reader
+	unreservedLeft int          // bytes that may still be read without asking
+	admit          func() error // nil once it was called
+	refusal        error
 	// ended says that the body was read to its end.
 	ended atomic.Bool
 }
 
 // begin prepares r for the next message.
-func (r *admittedReader) begin(admit func() error) { r.free, r.admit = minCounted, admit }
+func (r *admittedReader) begin(admit func() error) {
+	r.unreservedLeft, r.admit = minCountedBytes, admit
+}
 
 func (r *admittedReader) Read(p []byte) (int, error) {
-	if r.admit != nil && r.free <= 0 {
+	if r.admit != nil && r.unreservedLeft <= 0 {
 		r.refusal, r.admit = r.admit(), nil
 	}
 	if r.refusal != nil {
 		return 0, r.refusal
 	}
 	n, err := r.from.Read(p)
-	r.free -= n
+	r.unreservedLeft -= n
 	if errors.Is(err, io.EOF) {
 		r.ended.Store(true)
 	}
@@ -205,7 +208,7 @@ func (r *admittedReader) Read(p []byte) (int, error) {
 
 // read returns the JSON of the next message.
 func (t *jsonTransport) read() (text json.RawMessage, err error) {
-	t.body.N = 2 * int64(t.limit)
+	t.limitedBody.N = 2 * int64(t.limit)
 	if t.finished.Load() {
 		return nil, net.ErrClosed
 	}
@@ -213,7 +216,7 @@ func (t *jsonTransport) read() (text json.RawMessage, err error) {
 		err = t.decoder.Decode(&text)
 		return text, err
 	}
-	text, err = io.ReadAll(&t.body)
+	text, err = io.ReadAll(&t.limitedBody)
 	if err == nil && len(bytes.TrimSpace(text)) == 0 {
 		return nil, io.EOF
 	}
@@ -283,7 +286,7 @@ func (t *jsonTransport) finish(err error) {
 	t.finished.Store(true)
 	// A long-lived call, such as a stream, may still have a goroutine blocked in reading the body.
 	// A deadline in the past wakes it.
-	unread := t.method.isLongLived() && !t.arriving.ended.Load()
+	unread := t.method.isLongLived() && !t.bodyReader.ended.Load()
 	if unread {
 		_ = t.control.SetReadDeadline(time.Now())
 	}

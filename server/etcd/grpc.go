@@ -107,7 +107,7 @@ func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 	// peerOf records who the client is. Do that only for a connection's first call, because reading
 	// the header allocates.
 	if t.conn.peer.Load() == nil {
-		s.peerOf(t.conn, incoming(ctx, "user-agent"))
+		s.peerOf(t.conn, metadataValue(ctx, "user-agent"))
 	}
 
 	c := &call{
@@ -116,10 +116,13 @@ func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 		conn:         t.conn,
 		transport:    t,
 		window:       &t.window,
-		hostHeader:   incoming(ctx, ":authority"),
+		hostHeader:   metadataValue(ctx, ":authority"),
 		pathKeyspace: keyspace,
-		token:        cmp.Or(incoming(ctx, rpctypes.TokenFieldNameGRPC), incoming(ctx, rpctypes.TokenFieldNameSwagger)),
-		needsLeader:  incoming(ctx, rpctypes.MetadataRequireLeaderKey) == rpctypes.MetadataHasLeader,
+		token: cmp.Or(
+			metadataValue(ctx, rpctypes.TokenFieldNameGRPC),
+			metadataValue(ctx, rpctypes.TokenFieldNameSwagger),
+		),
+		needsLeader: metadataValue(ctx, rpctypes.MetadataRequireLeaderKey) == rpctypes.MetadataHasLeader,
 	}
 	// The guard turns a panic into an error, so that it ends only this call.
 	return statusOf(s.guard.Do(guard.NoGroup, panicLabelRequest, func() error {
@@ -131,8 +134,8 @@ func unknownMethod(name string) error {
 	return status.Errorf(codes.Unimplemented, "unknown method %.200q", name)
 }
 
-// incoming returns the first value of a key in the call's metadata, or "".
-func incoming(ctx context.Context, key string) string {
+// metadataValue returns the first value of a key in the call's metadata, or "".
+func metadataValue(ctx context.Context, key string) string {
 	if values := metadata.ValueFromIncomingContext(ctx, key); len(values) > 0 {
 		return values[0]
 	}
@@ -278,7 +281,7 @@ func (t *grpcTransport) send(message encoded, released func()) error {
 
 // track wraps part in a buffer that calls released when gRPC has written it. That cannot be told
 // from SendMsg, which only queues a message. But gRPC returns a written buffer to its pool, so
-// track gives the buffer a pool of its own (onFree).
+// track gives the buffer a pool of its own (notifyingPool).
 //
 // If a connection or stream breaks, gRPC may drop a buffer without returning it. So released is
 // also called when the connection ends, or when the buffer is garbage collected.
@@ -289,7 +292,7 @@ func (t *grpcTransport) track(part []byte, released func()) mem.Buffer {
 		part = append(make([]byte, 0, minPooled), part...)
 	}
 	stop := context.AfterFunc(t.conn.ctx, released)
-	pool := &onFree{freed: func() {
+	pool := &notifyingPool{freed: func() {
 		stop()
 		released()
 	}}
@@ -297,13 +300,13 @@ func (t *grpcTransport) track(part []byte, released func()) mem.Buffer {
 	return mem.NewBuffer(&part, pool)
 }
 
-// onFree is a pool for a single buffer. It calls freed when gRPC returns the buffer.
-type onFree struct {
+// notifyingPool is a pool for a single buffer. It calls freed when gRPC returns the buffer.
+type notifyingPool struct {
 	mem.NopBufferPool
 	freed func()
 }
 
-func (p *onFree) Put(*[]byte) { p.freed() }
+func (p *notifyingPool) Put(*[]byte) { p.freed() }
 
 // passThrough is the codec of grpcTransport. It leaves messages encoded.
 type passThrough struct{}

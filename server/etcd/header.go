@@ -11,9 +11,10 @@ import (
 	"flotilla/internal/format/etcdfield"
 )
 
-// Clients such as Patroni leave a member whose raft_term is below one that they have seen. So a
-// header must have the real term: that of the local replica, or of the replica that answered in its
-// place. keyspace.group is a monotonic handle, which knows both.
+// This file builds the header of etcd's responses. Clients such as Patroni stop using a member
+// whose raft_term is below one that they have seen. So a header must have the real term: that of
+// the local replica, or of the replica at another node that has answered in its place. The handle
+// keyspace.group knows both, because it comes from Group.Monotonic.
 
 // header returns the header of a response at this revision.
 func (c *call) header(revision int64) *pb.ResponseHeader {

@@ -26,7 +26,8 @@ type hostChoice struct{ hostHeader, keyspace string }
 // clients also reach the cluster under names that mean no keyspace, such as that of a load
 // balancer. These are told apart in steps:
 //
-//  1. keyspaceIn compares the host with the names in the node's certificate. Usually that decides.
+//  1. keyspaceOfHost compares the host with the names in the node's certificate. Usually that
+//     decides.
 //  2. If a doubt remains, the host selects a keyspace only if one of that name exists or has
 //     existed (IsKeyspaceName).
 //  3. The local catalog may lag, so the node asks group 0 before it concludes that there is no such
@@ -34,16 +35,16 @@ type hostChoice struct{ hostHeader, keyspace string }
 //     for the cluster.
 //
 // Two things take precedence over the host: a keyspace named in the gRPC path (pathKeyspace), and a
-// keyspace whose own server certificate the client was shown (certifiedFor).
+// keyspace whose own server certificate the client was shown (serverCertKeyspace).
 func (c *call) namedByHost() (string, error) {
-	if name := cmp.Or(c.pathKeyspace, c.conn.certifiedFor); name != "" {
+	if name := cmp.Or(c.pathKeyspace, c.conn.serverCertKeyspace); name != "" {
 		return name, nil
 	}
 	if last := c.conn.lastHost.Load(); last != nil && last.hostHeader == c.hostHeader {
 		return last.keyspace, nil
 	}
 
-	name, ifItExists := c.server.keyspaceIn(c.dialled())
+	name, ifItExists := c.server.keyspaceOfHost(c.dialled())
 	if ifItExists {
 		if err := c.catchUpOnHost(name); err != nil {
 			return "", err
@@ -97,13 +98,13 @@ func (c *call) dialled() string {
 	return hostOf(c.conn.serverName)
 }
 
-// keyspaceIn returns the keyspace that a host name selects, or "".
+// keyspaceOfHost returns the keyspace that a host name selects, or "".
 //
 // A host that the node's certificate lists by its full name, and not only by a wildcard, may be a
 // load balancer. For such a host ifItExists is true: it selects the keyspace only if that exists or
 // has existed. Any other host always selects a keyspace, so that a mistyped name fails instead of
 // reaching another keyspace.
-func (s *Server) keyspaceIn(host string) (name string, ifItExists bool) {
+func (s *Server) keyspaceOfHost(host string) (name string, ifItExists bool) {
 	// These select no keyspace: text that is no host name, an IP address, and the node's own names.
 	if !hostName.MatchString(host) ||
 		isAddress(host) ||

@@ -100,9 +100,9 @@ func (s *Server) filterRequests(next http.HandlerFunc) http.HandlerFunc {
 		switch {
 		case fromWebPage(r):
 			refuseRequest(w, r, status.Error(codes.PermissionDenied, "flotilla: web pages may not use etcd's API"))
-		case s.enter():
-			// The server is not closing. enter has counted the request in s.running, for which
-			// Close waits.
+		case s.beginRequest():
+			// The server is not closing. beginRequest has counted the request in s.running, for
+			// which Close waits.
 			defer s.running.Done()
 			// OPTIONS gets an empty response with status 200 for any path, as in etcd. It is
 			// HAProxy's default check.

@@ -29,15 +29,17 @@ import (
 // maxListedEndpoints keeps the lines short in a large cluster. Any node serves any keyspace.
 const maxListedEndpoints = 3
 
-// route has the facts that decide how a client reaches one keyspace at this node's etcd port.
-type route struct {
+// connectFacts has the facts that decide how a client reaches one keyspace at this node's etcd
+// port.
+type connectFacts struct {
 	keyspace string
 	// endpoints are client URLs with the scheme of this port. There is at least one.
 	endpoints []url.URL
-	// tls is true if the port has TLS. anonymous is true if it admits callers without a certificate
-	// but does not trust them, so that they reach only keyspaces that are open or have Auth on. A
-	// port without TLS on loopback has both fields false, because it trusts all its callers.
-	tls, anonymous bool
+	// tls is true if the port has TLS. admitsAnonymous is true if it admits callers without a
+	// certificate but does not trust them, so that they reach only keyspaces that are open or have
+	// Auth on. A port without TLS on loopback has both fields false, because it trusts all its
+	// callers.
+	tls, admitsAnonymous bool
 	// otherCA is true if the port presents a server certificate that the operator has supplied
 	// (--etcd-cert). Clients cannot verify that one with the cluster's CA.
 	otherCA bool
@@ -61,15 +63,15 @@ func (s *Server) serveInstructions(
 	}
 
 	entry, _ := s.host.View().FindGroup(g.ID())
-	r := route{
-		keyspace:  q.Keyspace,
-		endpoints: s.listedEndpoints(),
-		tls:       !s.cfg.Plain,
-		anonymous: s.cfg.Passwords || s.cfg.UnsafePlain,
-		open:      entry.Access.Open,
-		trustsCAs: len(entry.Access.Authorities) > 0,
-		suspended: entry.Access.Suspended,
-		isNew:     q.New,
+	r := connectFacts{
+		keyspace:        q.Keyspace,
+		endpoints:       s.listedEndpoints(),
+		tls:             !s.cfg.Plain,
+		admitsAnonymous: s.cfg.Passwords || s.cfg.UnsafePlain,
+		open:            entry.Access.Open,
+		trustsCAs:       len(entry.Access.Authorities) > 0,
+		suspended:       entry.Access.Suspended,
+		isNew:           q.New,
 	}
 	if r.tls {
 		// See which certificate a client of the first endpoint would be shown: the node's own, or
@@ -80,7 +82,7 @@ func (s *Server) serveInstructions(
 
 	// If clients may come without a certificate, the snippets depend on whether Auth is on, so ask
 	// the keyspace. A new keyspace has it off.
-	if !q.New && (!r.tls || r.anonymous) {
+	if !q.New && (!r.tls || r.admitsAnonymous) {
 		ctx, cancel := context.WithTimeout(ctx, s.cfg.ElectionTimeout/2)
 		defer cancel()
 		answer, err := answerOf(g.QuerySerializable(ctx, summaryQuery()))
@@ -116,7 +118,7 @@ func (s *Server) listedEndpoints() (urls []url.URL) {
 
 // snippets returns all snippets for r, beginning with any steps that are needed before a client can
 // connect.
-func (r route) snippets() (all []ops.Snippet) {
+func (r connectFacts) snippets() (all []ops.Snippet) {
 	if r.suspended {
 		all = append(all, ops.Snippet{
 			Title: "First, resume the keyspace",
@@ -126,7 +128,7 @@ func (r route) snippets() (all []ops.Snippet) {
 	if r.tls {
 		return append(all, r.withCertificate()...)
 	}
-	if r.anonymous && !r.open && !r.auth && !r.authUnknown {
+	if r.admitsAnonymous && !r.open && !r.auth && !r.authUnknown {
 		all = append(all, ops.Snippet{
 			Title: "First, open the keyspace", Text: "flotilla keyspace open " + r.keyspace,
 			Note: "This port has no TLS, so anybody who reaches it can then read and change the keys, until you run `etcdctl auth enable`.",
@@ -138,7 +140,7 @@ func (r route) snippets() (all []ops.Snippet) {
 // withCertificate returns the snippets for a port with TLS. They use a client certificate from the
 // cluster's CA. Such a certificate names its keyspace, and so works under any host name, with Auth
 // on or off.
-func (r route) withCertificate() []ops.Snippet {
+func (r connectFacts) withCertificate() []ops.Snippet {
 	dir := r.keyspace
 	if dir == "ca" { // the tenant is given dir, and must not get the directory ca with the CA's key
 		dir = "ca-client"
@@ -155,7 +157,7 @@ func (r route) withCertificate() []ops.Snippet {
 	if r.trustsCAs {
 		notes = append(notes, "A certificate of a CA that the keyspace trusts works too.")
 	}
-	if r.anonymous && (r.auth || r.open) {
+	if r.admitsAnonymous && (r.auth || r.open) {
 		notes = append(notes, "A client without a certificate can log in as USER@"+r.keyspace+".")
 	}
 
@@ -186,7 +188,7 @@ func (r route) withCertificate() []ops.Snippet {
 
 // inPlainText returns the snippets for a port without TLS. They use a login. While Auth is off, any
 // password will do, and the login only chooses the keyspace.
-func (r route) inPlainText() []ops.Snippet {
+func (r connectFacts) inPlainText() []ops.Snippet {
 	var flags, fields, note string
 	switch user := "any@" + r.keyspace; {
 	case r.auth:
@@ -213,7 +215,7 @@ func (r route) inPlainText() []ops.Snippet {
 
 // kubernetesInPlainText returns the snippet for kube-apiserver without TLS. It chooses the keyspace
 // by a host name, because kube-apiserver cannot log in.
-func (r route) kubernetesInPlainText() ops.Snippet {
+func (r connectFacts) kubernetesInPlainText() ops.Snippet {
 	snippet := ops.Snippet{Title: "kube-apiserver"}
 	urls := slices.Clone(r.endpoints)
 	if r.auth {
@@ -244,7 +246,7 @@ func (r route) kubernetesInPlainText() ops.Snippet {
 
 // etcdctl returns the snippet for etcdctl. It uses flags and no environment variables, because a
 // variable that was left over from another keyspace's snippet would lead to that keyspace.
-func (r route) etcdctl(flags, note string) ops.Snippet {
+func (r connectFacts) etcdctl(flags, note string) ops.Snippet {
 	action := "endpoint health"
 	if r.isNew {
 		action = "put greeting hello"
@@ -258,7 +260,7 @@ func (r route) etcdctl(flags, note string) ops.Snippet {
 
 // goClient returns the Go statement that creates a client. fields is the source text of further
 // fields of its Config, beginning with a comma.
-func (r route) goClient(fields string) string {
+func (r connectFacts) goClient(fields string) string {
 	var quoted []string
 	for _, u := range r.endpoints {
 		quoted = append(quoted, strconv.Quote(u.String()))

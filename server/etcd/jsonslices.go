@@ -18,9 +18,9 @@ import (
 // message has the type encoded, which is a list of byte slices that form the message when they are
 // joined. A field may begin and end anywhere in those slices.
 //
-// jsonSlice is the size in bytes of the largest message that is converted in one step. Such a step
-// takes about seven times the message's size in memory.
-const jsonSlice = 32 << 10
+// maxTranslatedBytes is the size in bytes of the largest message that is converted in one step.
+// Such a step takes about seven times the message's size in memory.
+const maxTranslatedBytes = 32 << 10
 
 // writeJSONOf writes an encoded protobuf message as compact JSON. prototype is any message of the
 // same type.
@@ -28,14 +28,14 @@ const jsonSlice = 32 << 10
 // A large message is translated field by field, so the memory does not grow with its size. The
 // items of a repeated field must be adjacent, as they are in every message of this server.
 func writeJSONOf(w io.Writer, prototype protoreflect.Message, message encoded) error {
-	if message.size() <= jsonSlice {
+	if message.size() <= maxTranslatedBytes {
 		text, err := translate(prototype, slices.Concat(message...))
 		if err == nil {
 			_, err = w.Write(text)
 		}
 		return err
 	}
-	o := jsonObject{w: w, kind: prototype}
+	o := jsonObject{w: w, prototype: prototype}
 	o.print("{")
 	// Clone the list of slices, because cut changes it. The bytes are not copied.
 	for rest := slices.Clone(message); o.err == nil && len(rest) > 0; {
@@ -61,14 +61,14 @@ func translate(prototype protoreflect.Message, message []byte) ([]byte, error) {
 	return compact.Bytes(), err
 }
 
-// jsonObject writes the fields of one message as the members of a JSON object. kind is a prototype:
-// any message of the same type. After an error, jsonObject writes nothing more.
+// jsonObject writes the fields of one message as the members of a JSON object. prototype is any
+// message of the same type. After an error, jsonObject writes nothing more.
 type jsonObject struct {
-	w       io.Writer
-	kind    protoreflect.Message
-	list    protoreflect.FieldDescriptor // the repeated field whose JSON array is open, or nil
-	written bool                         // whether any field was written
-	err     error
+	w         io.Writer
+	prototype protoreflect.Message
+	list      protoreflect.FieldDescriptor // the repeated field whose JSON array is open, or nil
+	written   bool                         // whether any field was written
+	err       error
 }
 
 func (o *jsonObject) print(text string) {
@@ -101,13 +101,13 @@ func (o *jsonObject) field(rest *encoded) {
 		content = rest.cut(int(value))
 	}
 
-	switch f := o.kind.Descriptor().Fields().ByNumber(number); {
+	switch f := o.prototype.Descriptor().Fields().ByNumber(number); {
 	// Skip a field that the message's type does not have.
 	case f == nil:
 	case f.Kind() == protoreflect.MessageKind:
 		o.begin(f)
 		if o.err == nil {
-			o.err = writeJSONOf(o.w, o.kindOf(f), content)
+			o.err = writeJSONOf(o.w, o.prototypeOf(f), content)
 		}
 	case f.Kind() == protoreflect.BytesKind && (value > 0 || f.IsList()):
 		// Keys and values can be large, so they are streamed. An empty one that is not in a list
@@ -119,12 +119,12 @@ func (o *jsonObject) field(rest *encoded) {
 	}
 }
 
-// kindOf returns an empty message of the type that the field f holds.
-func (o *jsonObject) kindOf(f protoreflect.FieldDescriptor) protoreflect.Message {
+// prototypeOf returns an empty message of the type that the field f holds.
+func (o *jsonObject) prototypeOf(f protoreflect.FieldDescriptor) protoreflect.Message {
 	if f.IsList() {
-		return o.kind.NewField(f).List().NewElement().Message()
+		return o.prototype.NewField(f).List().NewElement().Message()
 	}
-	return o.kind.NewField(f).Message()
+	return o.prototype.NewField(f).Message()
 }
 
 // begin writes what comes before a value of f: a comma if the value continues the open array, and
@@ -177,7 +177,7 @@ func (o *jsonObject) base64(content encoded) {
 // and is left out.
 func (o *jsonObject) scalar(field []byte) {
 	var text []byte
-	text, o.err = translate(o.kind, field)
+	text, o.err = translate(o.prototype, field)
 	if len(text) > len("{}") {
 		o.separate()
 		o.print(string(text[1 : len(text)-1]))

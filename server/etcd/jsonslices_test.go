@@ -52,7 +52,7 @@ func TestLargeMessagesBecomeTheSameJSONInSlices(t *testing.T) {
 		for _, part := range []int{len(message), 1001} {
 			var got longestWrite
 			err := writeJSONOf(&got, m.ProtoReflect(), slices.Collect(slices.Chunk(message, part)))
-			if err != nil || !bytes.Equal(got.text, want) || got.longest > 2*jsonSlice {
+			if err != nil || !bytes.Equal(got.text, want) || got.longest > 2*maxTranslatedBytes {
 				t.Errorf("%T in parts of %d: %v, a write of %d bytes, and\n%.200s, want\n%.200s",
 					m, part, err, got.longest, got.text, want)
 			}

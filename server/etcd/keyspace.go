@@ -22,7 +22,7 @@ import (
 // value. If the name is used again, it gets a new value.
 type keyspace struct {
 	// These fields identify the keyspace, and never change. clusterID is the id under which it
-	// appears to etcd's clients. group is nil in the placeholder that noKeyspace returns.
+	// appears to etcd's clients. group is nil in the placeholder that placeholderKeyspace returns.
 
 	name      string
 	id        flotilla.GroupID
@@ -96,8 +96,8 @@ func (s *Server) keyspaceOf(name string, id flotilla.GroupID) (*keyspace, error)
 		k.tokenLookup.gate = fair.NewGate(1)
 		// Each of the two quotas limits this keyspace's tokens, and also counts them against the
 		// limit of the whole node.
-		k.tokens.verifiedQuota = s.tokens.part(maxTokensInUse)
-		k.tokens.learnedQuota = s.learnedTokens.part(maxTokensInUse)
+		k.tokens.verifiedQuota = s.tokens.child(maxTokensInUse)
+		k.tokens.learnedQuota = s.learnedTokens.child(maxTokensInUse)
 		k.clients = s.recorder.NewTable(name)
 		k.ctx, k.end = context.WithCancelCause(s.ctx)
 		s.keyspaces[id] = k
@@ -105,25 +105,26 @@ func (s *Server) keyspaceOf(name string, id flotilla.GroupID) (*keyspace, error)
 	return k, nil
 }
 
-// noKeyspace returns a placeholder keyspace for calls that belong to no keyspace. There is one for
-// each role, which is the rights of the caller's certificate. It holds the limits for those calls.
-func (s *Server) noKeyspace(role pki.Rights) *keyspace {
+// placeholderKeyspace returns a placeholder keyspace for calls that belong to no keyspace. There is
+// one for each set of rights that a caller's certificate can have. It holds the limits for those
+// calls.
+func (s *Server) placeholderKeyspace(rights pki.Rights) *keyspace {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.roles[role] == nil {
+	if s.placeholders[rights] == nil {
 		// The memory for these calls is charged to the account of group 0. Callers without any
 		// rights have a separate account, anonymousGroup.
 		var account flotilla.GroupID
-		if role == (pki.Rights{}) {
+		if rights == (pki.Rights{}) {
 			account = anonymousGroup
 		}
-		s.roles[role] = &keyspace{
+		s.placeholders[rights] = &keyspace{
 			ctx:    s.ctx,
 			tenant: s.node.Tenant(account),
 			usage:  s.keyspaceUsage(),
 		}
 	}
-	return s.roles[role]
+	return s.placeholders[rights]
 }
 
 // followDeletions watches the catalog, and ends each keyspace when it is deleted or a restore gives

@@ -72,7 +72,7 @@ func (k *keyspaceCertificates) reload(dir string) error {
 		}
 
 		cert, err := readKeyspaceCertificate(dir, keyspace)
-		// a CA's file, which many tools put here, is no error
+		// A CA's file, which many tools put here, is no error.
 		if err != nil && file.Name() == pki.CAFile {
 			continue
 		}

@@ -43,10 +43,10 @@ func (c *call) kvCompact(request []byte) (encoded, error) {
 // change something, and else as a query.
 func (c *call) serveOp(op mvccwire.Op, message []byte) (encoded, error) {
 	// A large transaction can have many small parts (comparisons and operations), and each takes
-	// about partMemory bytes when it is decoded. Reserve that memory first. A message of up to
-	// minCounted bytes is too small to matter.
-	if op == mvccwire.OpTxn && len(message) > minCounted {
-		if err := c.awaitMemory(countParts(message, 0) * partMemory); err != nil {
+	// about txnPartMemory bytes when it is decoded. Reserve that memory first. A message of up to
+	// minCountedBytes bytes is too small to matter.
+	if op == mvccwire.OpTxn && len(message) > minCountedBytes {
+		if err := c.awaitMemory(countParts(message, 0) * txnPartMemory); err != nil {
 			return nil, err
 		}
 	}

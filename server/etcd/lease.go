@@ -26,10 +26,10 @@ const (
 	// LeaseKeepAlive stream. keepAliveWindow is how many of one stream's keep-alives may be in
 	// progress at a time.
 	keepAliveWindow = 1024
-	// renewalMemory is reserved for a keep-alive from its arrival until it is answered.
+	// unansweredMemory is reserved for a keep-alive from its arrival until it is answered.
 	// renewingMemory is reserved in addition while its lease is being renewed.
-	renewalMemory  = 512
-	renewingMemory = 8 << 10
+	unansweredMemory = 512
+	renewingMemory   = 8 << 10
 )
 
 // minTTL returns the shortest TTL of a lease, in seconds. As in etcd, it is one and a half election
@@ -93,18 +93,18 @@ func (c *call) leaseTimeToLive(request []byte) (encoded, error) {
 }
 
 // renewal is one keep-alive of a stream. response and err are its outcome, and are valid once
-// keepAlives.finish has returned nil.
+// keepAlives.awaitOutcome has returned nil.
 type renewal struct {
 	lease    int64
 	response encoded
 	err      error
-	// counted is the reservation of renewingMemory while the renewal counts against the keyspace's
-	// limit on requests. It is nil if the renewal is not counted; see countAsRequest.
-	counted *budget.Reservation
+	// requestReservation holds renewingMemory while the renewal counts against the keyspace's limit
+	// on requests. It is nil if the renewal is not counted; see countAsRequest.
+	requestReservation *budget.Reservation
 	// done is closed when the outcome is set. It is nil if the stream's answering goroutine (see
 	// keepAlives) is to carry out the renewal itself.
 	done chan struct{}
-	// answered is nil unless renewalMemory could not be reserved for this renewal. The reading
+	// answered is nil unless unansweredMemory could not be reserved for this renewal. The reading
 	// goroutine must then read no further request until this one is answered. It waits on this
 	// channel, which is closed once the response is sent.
 	answered chan struct{}
@@ -117,37 +117,37 @@ type renewal struct {
 // A renewal is carried out in one of three ways:
 //   - The answering goroutine does it, if no other renewal is unanswered.
 //   - Otherwise a new goroutine does it, so that many renewals run concurrently.
-//   - Both need room in the keyspace's limit on requests and in its memory. Without that, the
-//     reading goroutine does it, which slows the stream down.
+//   - The reading goroutine does it, which slows the stream down, if the keyspace has no room in
+//     its limit on requests or in its memory. The first two ways need that room.
 type keepAlives struct {
 	*call
 	renewals chan *renewal
 	// unanswered counts the queued renewals, and the one that is being answered.
 	unanswered atomic.Int32
-	// queued holds the memory that is reserved for unanswered renewals.
-	queued *budget.Reservation
+	// unansweredReservation holds the memory that is reserved for unanswered renewals.
+	unansweredReservation *budget.Reservation
 }
 
 // leaseKeepAlive serves a LeaseKeepAlive stream. It answers in the order of the requests, but
 // renews many leases concurrently, so that they share the round trip to the leader.
 func (c *call) leaseKeepAlive() error {
 	k := &keepAlives{
-		call:     c,
-		renewals: make(chan *renewal, keepAliveWindow),
-		queued:   c.keyspace.tenant.Memory.Reservation(),
+		call:                  c,
+		renewals:              make(chan *renewal, keepAliveWindow),
+		unansweredReservation: c.keyspace.tenant.Memory.Reservation(),
 	}
-	defer k.queued.Close()
+	defer k.unansweredReservation.Close()
 
-	var ended error
+	var readErr error
 	c.server.running.Go(func() {
 		defer close(k.renewals)
-		defer c.server.guard.Recover(c.keyspace.id, panicLabelRequest, &ended)
-		for ended == nil {
-			ended = k.beginNext()
+		defer c.server.guard.Recover(c.keyspace.id, panicLabelRequest, &readErr)
+		for readErr == nil {
+			readErr = k.beginNext()
 		}
 	})
 	for r := range k.renewals {
-		if err := k.finish(r); err != nil {
+		if err := k.awaitOutcome(r); err != nil {
 			return err
 		}
 		if err := c.send(r.response); err != nil {
@@ -158,14 +158,14 @@ func (c *call) leaseKeepAlive() error {
 			close(r.answered)
 		} else {
 			// Release this renewal's share of the reservation.
-			k.queued.Split(renewalMemory).Close()
+			k.unansweredReservation.Split(unansweredMemory).Close()
 		}
 	}
 
-	if errors.Is(ended, io.EOF) {
+	if errors.Is(readErr, io.EOF) {
 		return nil
 	}
-	return ended
+	return readErr
 }
 
 // beginNext reads one keep-alive, queues it, and starts its renewal in one of the three ways.
@@ -180,7 +180,7 @@ func (k *keepAlives) beginNext() error {
 	}
 
 	r := &renewal{lease: request.ID}
-	if k.queued.TryTake(renewalMemory) != nil {
+	if k.unansweredReservation.TryTake(unansweredMemory) != nil {
 		r.answered = make(chan struct{})
 	}
 
@@ -238,7 +238,7 @@ func (k *keepAlives) countAsRequest(r *renewal) bool {
 		memory.Close()
 		return false
 	}
-	r.counted = memory
+	r.requestReservation = memory
 	return true
 }
 
@@ -251,14 +251,15 @@ func (k *keepAlives) execute(r *renewal) {
 	if r.done != nil {
 		close(r.done)
 	}
-	if r.counted != nil {
+	if r.requestReservation != nil {
 		k.keyspace.requests.add(-1)
-		r.counted.Close()
+		r.requestReservation.Close()
 	}
 }
 
-// finish waits for the outcome of r, or carries r out if it was left to the answering goroutine.
-func (k *keepAlives) finish(r *renewal) error {
+// awaitOutcome waits for the outcome of r, or carries r out if it was left to the answering
+// goroutine.
+func (k *keepAlives) awaitOutcome(r *renewal) error {
 	if r.done == nil {
 		k.execute(r)
 		return r.err

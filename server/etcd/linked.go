@@ -68,12 +68,12 @@ func (c *call) forwarder() *link.Forwarder {
 	return f
 }
 
-// localOrForwarded serves a request by calling local, or by calling linked while the keyspace
-// follows a source. It tries local first unless the keyspace is known to follow. If linked finds
+// localOrForwarded serves a request by calling local, or by calling forwarded while the keyspace
+// follows a source. It tries local first unless the keyspace is known to follow. If forwarded finds
 // that the keyspace has been switched, it goes back to local.
 func (c *call) localOrForwarded(
 	local func() ([]byte, error),
-	linked func(*link.Forwarder) ([]byte, error),
+	forwarded func(*link.Forwarder) ([]byte, error),
 ) ([]byte, error) {
 	f := c.keyspace.following.forwarder.Load()
 	if f == nil {
@@ -90,7 +90,7 @@ func (c *call) localOrForwarded(
 
 	// In the timing of the call, the wait for the source counts as the wait for a quorum.
 	c.stopwatch.Enter(diagnose.Quorum)
-	answer, err := linked(f)
+	answer, err := forwarded(f)
 	if !errors.Is(err, link.ErrSwitched) {
 		return answer, err
 	}
@@ -107,7 +107,7 @@ func (c *call) writeOrForward(ctx context.Context, command []byte, propose func(
 			return propose()
 		}
 		// Reserve memory for the extra copies, unless the command is too small to matter.
-		if len(command) >= minCounted {
+		if len(command) >= minCountedBytes {
 			memory := c.keyspace.tenant.Memory.Reservation()
 			defer memory.Close()
 			if err := memory.Take(ctx, forwardCopies*int64(len(command))); err != nil {
@@ -122,14 +122,14 @@ func (c *call) writeOrForward(ctx context.Context, command []byte, propose func(
 	})
 }
 
-// readBehindSource runs a linearizable query. ask sends a query to the keyspace's own machine.
+// readAfterBarrier runs a linearizable query. ask sends a query to the keyspace's own machine.
 // While the keyspace follows a source, a read of keys first passes a barrier, and the source itself
 // answers queries about leases. Each break in the switch below passes the query to the machine
 // unchanged.
 //
 // readDespiteFence, on the local path, matters only if another cluster is taking over from this
 // keyspace. It lets that cluster still read the leases.
-func (c *call) readBehindSource(
+func (c *call) readAfterBarrier(
 	ctx context.Context,
 	query []byte,
 	ask func(query []byte) ([]byte, error),
@@ -282,7 +282,7 @@ func (w *watchCall) latestPosition() watch.Position {
 			failed.Store(new(time.Now()))
 		}
 	}
-	now := w.feed.Position(w.ctx)
-	now.Revision = max(now.Revision, revision)
-	return now
+	position := w.feed.Position(w.ctx)
+	position.Revision = max(position.Revision, revision)
+	return position
 }

@@ -15,14 +15,14 @@ const (
 	// arrive between a ping and its acknowledgement. So withholding it for a smaller amount of data
 	// costs nothing.
 	ackAfterBytes = 16 << 10
-	// longLink is the round-trip time at or above which acknowledgements are not withheld. The
+	// longRoundTrip is the round-trip time at or above which acknowledgements are not withheld. The
 	// client sends a link ping as soon as it receives data. So the time from the server's last
 	// write to its acknowledgement is an estimate of the round trip.
 	//
 	// A withheld acknowledgement makes the client overestimate the round trip. It then widens no
 	// window until several more pings have corrected its estimate. On a link with a long round
 	// trip, those pings would take too much time.
-	longLink = 10 * time.Millisecond
+	longRoundTrip = 10 * time.Millisecond
 )
 
 // linkPingAck is the HTTP/2 frame that acknowledges a link ping, which is the ping with which
@@ -46,22 +46,22 @@ var linkPingAck = []byte{0, 0, 8, byte(http2.FramePing), byte(http2.FlagPingAck)
 // acknowledgement may come later. gRPC writes from one goroutine at a time, so there is no lock.
 type linkPings struct {
 	net.Conn
-	written framePosition
-	wroteAt time.Time
-	// holding says that an acknowledgement is being withheld. since is the number of bytes that
-	// have been written while it was.
-	holding bool
-	since   int
+	position framePosition
+	wroteAt  time.Time
+	// holding says that an acknowledgement is being withheld. bytesWhileHolding is the number of
+	// bytes that have been written in that time.
+	holding           bool
+	bytesWhileHolding int
 }
 
 // Write passes gRPC's bytes on. If they begin with the acknowledgement of a link ping, it may hold
 // that back until ackAfterBytes have been written.
 func (c *linkPings) Write(p []byte) (int, error) {
-	between := c.written.betweenFrames()
+	between := c.position.betweenFrames()
 	withheld := 0
-	if between && !c.holding && bytes.HasPrefix(p, linkPingAck) && time.Since(c.wroteAt) < longLink {
+	if between && !c.holding && bytes.HasPrefix(p, linkPingAck) && time.Since(c.wroteAt) < longRoundTrip {
 		c.holding = true
-		c.since = 0
+		c.bytesWhileHolding = 0
 		withheld = len(linkPingAck)
 	}
 
@@ -70,15 +70,15 @@ func (c *linkPings) Write(p []byte) (int, error) {
 		return withheld, nil
 	}
 
-	c.since += len(p)
-	if between && c.holding && c.since > ackAfterBytes {
+	c.bytesWhileHolding += len(p)
+	if between && c.holding && c.bytesWhileHolding > ackAfterBytes {
 		c.holding = false
 		if _, err := c.Conn.Write(linkPingAck); err != nil {
 			return 0, err
 		}
 	}
 
-	c.written.advance(p)
+	c.position.advance(p)
 	c.wroteAt = time.Now()
 	n, err := c.Conn.Write(p)
 	return withheld + n, err
@@ -89,7 +89,7 @@ func (c *linkPings) Write(p []byte) (int, error) {
 // bytes that look like an acknowledgement may be part of a client's value in a response.
 type framePosition struct {
 	header [frameHeaderBytes]byte // of the current frame
-	// how many bytes of header are filled, while it is incomplete
+	// headerBytes is how many bytes of header are filled, while it is incomplete.
 	headerBytes int
 	// payloadLeft is how many bytes of the current frame's payload are still to come.
 	payloadLeft int

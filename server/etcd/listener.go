@@ -59,8 +59,9 @@ type listener struct {
 	refusals      refusalLog
 	maxHandshakes int
 	maxAnonymous  int
-	// refused queues the rejected connections for the server that tells them why (reject.go).
-	refused *connQueue
+	// rejected queues the connections with a refusal for the server that tells them why
+	// (reject.go).
+	rejected *connQueue
 	// keyspaceCerts are the server certificates of those keyspaces that have their own, from
 	// Config.CertificateDir.
 	keyspaceCerts keyspaceCertificates
@@ -70,10 +71,10 @@ type listener struct {
 	// meter returns the meter that counts a keyspace's connections. The field may be nil.
 	meter func(flotilla.GroupID) *activity.Meter
 	// view returns the node's catalog. catchUp waits until the catalog has all acknowledged
-	// changes. catchUps limits how often handshakes may call catchUp.
-	view     func() *catalog.View
-	catchUp  func(context.Context)
-	catchUps *rate.Limiter
+	// changes. catchUpLimiter limits how often handshakes may call catchUp.
+	view           func() *catalog.View
+	catchUp        func(context.Context)
+	catchUpLimiter *rate.Limiter
 	// trust finds the keyspaces that accept a certificate from another CA than the cluster's. Such
 	// a certificate is called foreign.
 	trust trust
@@ -88,9 +89,9 @@ type listener struct {
 	handshaking []net.Conn
 	// admitted maps each admitted connection to the limits that it is counted against.
 	admitted map[*conn]limitScope
-	// restricted counts, by keyspace, the admitted connections that fall under
+	// keyspaceConnections counts, by keyspace, the admitted connections that fall under
 	// Limits.KeyspaceConnections. Connections with all rights do not.
-	restricted map[string]int
+	keyspaceConnections map[string]int
 	// anonymous has the anonymous connections, which are not among admitted. The oldest is first.
 	anonymous []anonymousConn
 	// While the anonymous pool is full, new gRPC connections wait in line before they evict another
@@ -104,20 +105,20 @@ func newListener(ctx context.Context, socket net.Listener, cfg *Config, source *
 	// so those connections get only a small fraction of that number.
 	addr, files := socket.Addr(), runtimeutil.OpenFiles()
 	return &listener{
-		ctx:           ctx,
-		socket:        socket,
-		cfg:           cfg,
-		grpc:          newConnQueue(addr),
-		http:          newConnQueue(addr),
-		refused:       newConnQueue(addr),
-		tls:           source.EtcdConfig(),
-		admitted:      map[*conn]limitScope{},
-		restricted:    map[string]int{},
-		maxHandshakes: min(maxHandshakes, max(files/8, 1)),
-		maxAnonymous:  min(maxAnonymous, max(files/16, 1)),
-		view:          func() *catalog.View { return &catalog.View{} },
+		ctx:                 ctx,
+		socket:              socket,
+		cfg:                 cfg,
+		grpc:                newConnQueue(addr),
+		http:                newConnQueue(addr),
+		rejected:            newConnQueue(addr),
+		tls:                 source.EtcdConfig(),
+		admitted:            map[*conn]limitScope{},
+		keyspaceConnections: map[string]int{},
+		maxHandshakes:       min(maxHandshakes, max(files/8, 1)),
+		maxAnonymous:        min(maxAnonymous, max(files/16, 1)),
+		view:                func() *catalog.View { return &catalog.View{} },
 		// Allow 20 calls a second, in bursts of up to 100.
-		catchUps: rate.NewLimiter(20, 100),
+		catchUpLimiter: rate.NewLimiter(20, 100),
 	}
 }
 
@@ -202,7 +203,7 @@ func (l *listener) route(raw net.Conn) {
 		c.disconnect()
 		_ = raw.Close()
 	case c.refusal != nil:
-		l.refused.put(c)
+		l.rejected.put(c)
 	case c.onlyGRPC():
 		// linkPings wraps the connection to delay the answers to an idle client's pings, which
 		// saves system calls. scheduleRecheck makes the client reconnect shortly before this node
@@ -267,11 +268,11 @@ type conn struct {
 	// the cluster's own CA (ownCertificate), or uses the plain loopback port (plainLoopback).
 	rights pki.Rights
 	// refusal is why the client is rejected, or nil. A connection that has one goes to
-	// listener.refused.
+	// listener.rejected.
 	refusal    error
 	serverName string
-	// certifiedFor is the keyspace whose own server certificate the client was shown, or "".
-	certifiedFor string
+	// serverCertKeyspace is the keyspace whose own server certificate the client was shown, or "".
+	serverCertKeyspace string
 	// offersHTTP1 says that the client has offered HTTP/1.1 in its TLS handshake.
 	offersHTTP1 bool
 	// expires is when the client's certificate ends, and the connection with it.
@@ -290,9 +291,9 @@ type conn struct {
 	// The following fields are shared by all calls of the connection, mostly as counters.
 
 	usage usage
-	// unassigned counts the calls in progress that have no keyspace yet, and so fall under no
+	// unassignedCalls counts the calls in progress that have no keyspace yet, and so fall under no
 	// keyspace's limits.
-	unassigned atomic.Int32
+	unassignedCalls atomic.Int32
 	// unreadReplies counts the replies that wait in limitUnread, and longLived the streams and
 	// locks in serveGRPCOverHTTP.
 	unreadReplies, longLived atomic.Int32
@@ -303,17 +304,17 @@ type conn struct {
 	wrote atomic.Bool
 	// peer is the identity under which the connection's calls are recorded. The first call sets it.
 	peer atomic.Pointer[diagnose.Peer]
-	// counted is the meter of the keyspace that counts this connection, if any.
-	counted atomic.Pointer[activity.Meter]
+	// meter is the meter of the keyspace that counts this connection, if any.
+	meter atomic.Pointer[activity.Meter]
 
 	// The following fields are changed under listener.mu, when the connection is counted against
 	// other limits.
 
-	// account is the account that is charged for the connection's memory. assigned says that a
-	// keyspace has let the connection in, and that assignToKeyspace has moved it into that
+	// account is the account that is charged for the connection's memory. assignedToKeyspace says
+	// that a keyspace has let the connection in, and that assignToKeyspace has moved it into that
 	// keyspace's limits.
-	account  atomic.Pointer[budget.Account]
-	assigned atomic.Bool
+	account            atomic.Pointer[budget.Account]
+	assignedToKeyspace atomic.Bool
 
 	// The following fields record the keyspaces that have let the client in without a password. If
 	// one of them withdraws that permission, the connection is closed.

@@ -35,12 +35,12 @@ const defaultLockTTL = 60
 // in a detached call (see detach).
 type lockKey struct {
 	name, key []byte
-	// created is the key's create revision, which is its position in the queue.
-	created int64
-	lease   int64
-	// request is a random id of the request that writes the key. It tells that request from others
-	// with the same lease.
-	request uint64
+	// createRevision is the key's position in the queue.
+	createRevision int64
+	lease          int64
+	// requestID is a random id of the request that writes the key. It tells that request from
+	// others with the same lease.
+	requestID uint64
 }
 
 // stillExists returns the condition that the key has not been deleted.
@@ -48,7 +48,7 @@ func (lock lockKey) stillExists() []*pb.Compare {
 	return []*pb.Compare{{
 		Key:         lock.key,
 		Target:      pb.Compare_CREATE,
-		TargetUnion: &pb.Compare_CreateRevision{CreateRevision: lock.created},
+		TargetUnion: &pb.Compare_CreateRevision{CreateRevision: lock.createRevision},
 	}}
 }
 
@@ -105,7 +105,7 @@ func (c *call) acquire(r campaignRequest) (lock lockKey, revision int64, err err
 
 	lock.name = r.name
 	lock.key = fmt.Appendf(nil, "%s/%x", r.name, lock.lease)
-	lock.request = rand.Uint64()
+	lock.requestID = rand.Uint64()
 
 	// Write the key, and read both it and the current holder in the same transaction. The ClaimMark
 	// tags the transaction with this request, so that withdrawUnknown can cancel it while it is
@@ -113,7 +113,7 @@ func (c *call) acquire(r campaignRequest) (lock lockKey, revision int64, err err
 	detached, release := c.detach()
 	defer release()
 	result, err := detached.transactTagged(
-		mvccwire.ClaimMark{Request: lock.request, Key: lock.key}.Append(nil),
+		mvccwire.ClaimMark{Request: lock.requestID, Key: lock.key}.Append(nil),
 		&pb.TxnRequest{
 			Success: []*pb.RequestOp{
 				putOp(lock.key, r.value, lock.lease),
@@ -133,10 +133,10 @@ func (c *call) acquire(r campaignRequest) (lock lockKey, revision int64, err err
 
 	// found has the results of the two reads: this request's key, and the oldest key.
 	own, holder := result.found[0], result.found[1]
-	lock.created = own.CreateRevision
+	lock.createRevision = own.CreateRevision
 	revision = result.revision
 	err = context.Cause(c.ctx)
-	if err == nil && holder.CreateRevision != lock.created {
+	if err == nil && holder.CreateRevision != lock.createRevision {
 		revision, err = c.awaitOldest(lock)
 	}
 	if err != nil {
@@ -181,7 +181,7 @@ func (c *call) awaitOldest(lock lockKey) (int64, error) {
 	// Turn the request around, so that it finds the newest of the keys that are older than lock.
 	previous := oldestLockKey(lock.name)
 	previous.SortOrder = pb.RangeRequest_DESCEND
-	previous.MaxCreateRevision = lock.created - 1
+	previous.MaxCreateRevision = lock.createRevision - 1
 	for {
 		result, err := c.transact(lock.stillExists(), rangeOp(previous))
 		switch {

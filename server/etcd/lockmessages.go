@@ -118,7 +118,7 @@ func readProclaim(message []byte) (leader lockKey, value []byte, err error) {
 	err = mvccwire.Decode(outer[etcdfield.ProclaimRequestLeader], ints[:], blobs[:])
 	return lockKey{
 		name: blobs[etcdfield.LeaderKeyName], key: blobs[etcdfield.LeaderKeyKey],
-		created: ints[etcdfield.LeaderKeyRev], lease: ints[etcdfield.LeaderKeyLease],
+		createRevision: ints[etcdfield.LeaderKeyRev], lease: ints[etcdfield.LeaderKeyLease],
 	}, outer[etcdfield.ProclaimRequestValue], err
 }
 
@@ -126,7 +126,7 @@ func readProclaim(message []byte) (leader lockKey, value []byte, err error) {
 func (lock lockKey) leaderKey() []byte {
 	b := mvccwire.AppendBytes(nil, etcdfield.LeaderKeyName, lock.name)
 	b = mvccwire.AppendBytes(b, etcdfield.LeaderKeyKey, lock.key)
-	b = mvccwire.AppendInt(b, etcdfield.LeaderKeyRev, lock.created)
+	b = mvccwire.AppendInt(b, etcdfield.LeaderKeyRev, lock.createRevision)
 	return mvccwire.AppendInt(b, etcdfield.LeaderKeyLease, lock.lease)
 }
 

@@ -18,10 +18,10 @@ import (
 )
 
 const (
-	// maxCost is the highest bcrypt cost of a hash that is checked. A check at this cost takes
-	// about a second, each further step doubles that, and nothing can interrupt it. etcd's default
-	// is 10.
-	maxCost = 14
+	// maxBcryptCost is the highest bcrypt cost of a hash that is checked. A check at this cost
+	// takes about a second, each further step doubles that, and nothing can interrupt it. etcd's
+	// default is 10.
+	maxBcryptCost = 14
 	// passwordShare is the part of the processors that checking passwords may keep busy, and
 	// signatureShare the same for checking the signatures of tokens.
 	passwordShare, signatureShare = 0.5, 0.125
@@ -55,7 +55,7 @@ func (s *Server) skipDecoyHashes() {
 var errCostlyHash = status.Errorf(
 	codes.InvalidArgument,
 	"flotilla: the password's hash has a bcrypt cost above %d: set the password again",
-	maxCost,
+	maxBcryptCost,
 )
 
 // authenticate serves etcd's Authenticate: it checks the password and answers with a token, which
@@ -72,7 +72,7 @@ var errCostlyHash = status.Errorf(
 //     Auth, which is etcd's system of users and roles.
 //  3. If the keyspace has Auth on, the password is checked, and the token is signed. With Auth off,
 //     the token is unsigned and only names the keyspace.
-//  4. enter makes the last check of access, and assigns the connection to the keyspace.
+//  4. enterKeyspace makes the last check of access, and assigns the connection to the keyspace.
 //
 // An anonymous caller is one without a client certificate. It must not learn which keyspaces and
 // users exist. So if it names a keyspace that does not exist, it gets the placeholder, whose group
@@ -83,12 +83,12 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 		return nil, err
 	}
 
-	to, err := c.chooseForLogin(request.Name)
+	target, err := c.chooseForLogin(request.Name)
 	if err != nil {
 		return nil, err
 	}
 
-	k := to.keyspace
+	k := target.keyspace
 	// Take a place in the keyspace's queue of logins first, so that a flood is refused before it
 	// reads anything.
 	queue, err := c.server.passwords.join(queueName{k.id, c.conn.isAnonymous()})
@@ -107,7 +107,7 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 
 	// The argument false makes the read linearizable, so that a changed password takes effect
 	// immediately.
-	user, state, err := owner.findUser(request.Name, to.shortName, false)
+	user, state, err := owner.findUser(request.Name, target.shortName, false)
 	defer func() { c.auditLogin("Authenticate", k, user, state, err) }()
 	if err != nil {
 		return nil, err
@@ -120,9 +120,9 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 	t := token{keyspace: k.name, clusterID: k.clusterID}
 	if c.needsNoPassword(k, state) {
 		switch {
-		case to.namesOtherKeyspace:
+		case target.namesOtherKeyspace:
 			return nil, errTwoKeyspaces
-		case state.HasUsers && to.shortName == "":
+		case state.HasUsers && target.shortName == "":
 			// The keyspace has users, and the name has no suffix @KEYSPACE. So this is a real
 			// login, and not a mere choice of keyspace. Answer as etcd does while Auth is off. The
 			// client then continues without a token, and finds its keyspace as this call has.
@@ -142,27 +142,27 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 		}
 	}
 
-	if err := c.enter(k); err != nil {
+	if err := c.enterKeyspace(k); err != nil {
 		return nil, err
 	}
 	return encode(&pb.AuthenticateResponse{Header: owner.header(state.keyRevision), Token: t.text()})
 }
 
-// issue returns a signed token for a user. login is the keyspace's Auth revision when the password
-// was checked. That revision counts the changes of users and roles.
+// issue returns a signed token for a user. authRevision is the keyspace's Auth revision when the
+// password was checked. That revision counts the changes of users and roles.
 //
 // If the same token was issued a moment ago, it is taken from k.issued instead of being signed
 // again. The token is added to k.tokens, the tokens in use at this node, so that this node need not
 // check its signature.
-func (s *Server) issue(k *keyspace, user string, login uint64) (token, error) {
-	t, found := k.issued.find(user, login)
+func (s *Server) issue(k *keyspace, user string, authRevision uint64) (token, error) {
+	t, found := k.issued.find(user, authRevision)
 	if !found {
 		t = token{
-			keyspace:  k.name,
-			clusterID: k.clusterID,
-			user:      user,
-			login:     login,
-			issued:    time.Now(),
+			keyspace:     k.name,
+			clusterID:    k.clusterID,
+			user:         user,
+			authRevision: authRevision,
+			issued:       time.Now(),
 		}
 		if err := t.sign(s.host.TLS().Current(), s.host.View().Identity.ClusterID, k.id); err != nil {
 			return token{}, err
@@ -178,9 +178,9 @@ func (s *Server) issue(k *keyspace, user string, login uint64) (token, error) {
 // is read from a replica's own, possibly stale, state, because a scrape must succeed without
 // a leader.
 func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
-	c.keyspace = c.server.noKeyspace(c.conn.rights)
-	to, err := c.chooseForLogin(name)
-	k := to.keyspace
+	c.keyspace = c.server.placeholderKeyspace(c.conn.rights)
+	target, err := c.chooseForLogin(name)
+	k := target.keyspace
 	if err != nil {
 		return nil, err
 	}
@@ -188,7 +188,7 @@ func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 	// A foreign certificate is one from a CA that keyspaces trust, and not from the cluster's. If
 	// its holder names a keyspace that the certificate does not lead to, it must not get the
 	// metrics of the certificate's keyspace instead.
-	wrongKeyspace := to.namesOtherKeyspace && c.conn.credential.kind == foreignCertificate
+	wrongKeyspace := target.namesOtherKeyspace && c.conn.credential.kind == foreignCertificate
 	// A caller that its certificate or a loopback port lets in needs no password.
 	if !c.conn.isAnonymous() && !wrongKeyspace {
 		return k, c.server.accessDenied(k)
@@ -202,15 +202,15 @@ func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 
 	owner := c.asOwner(k)
 	defer owner.releaseResponse()
-	user, state, err := owner.findUser(name, to.shortName, true)
+	user, state, err := owner.findUser(name, target.shortName, true)
 	if err != nil {
 		return nil, err
 	}
 	if c.needsNoPassword(k, state) {
-		if to.namesOtherKeyspace {
+		if target.namesOtherKeyspace {
 			return nil, errTwoKeyspaces
 		}
-		return k, c.enter(k)
+		return k, c.enterKeyspace(k)
 	}
 
 	err = c.checkPassword(k, name, state.Credentials, password)
@@ -225,7 +225,7 @@ func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 		}
 		k.tokens.add(series, time.Now())
 	}
-	return k, c.enter(k)
+	return k, c.enterKeyspace(k)
 }
 
 // needsNoPassword reports whether k exists, has Auth off, and is open to the caller.
@@ -248,19 +248,19 @@ func (c *call) findUser(whole, short string, stale bool) (user string, state aut
 	return short, state, err
 }
 
-// checkPassword fails unless Auth is on (user.Enabled) and password is the user's. Neither the
-// error nor the time taken tells an anonymous caller why.
-func (c *call) checkPassword(k *keyspace, name string, user mvccwire.Credentials, password string) error {
-	cost, err := bcrypt.Cost(user.Hash)
-	hash := user.Hash
-	usable := user.Enabled && !user.NoPassword && err == nil && cost <= maxCost
+// checkPassword fails unless Auth is on (credentials.Enabled) and password is the user's. Neither
+// the error nor the time taken tells an anonymous caller why.
+func (c *call) checkPassword(k *keyspace, name string, credentials mvccwire.Credentials, password string) error {
+	cost, err := bcrypt.Cost(credentials.Hash)
+	hash := credentials.Hash
+	usable := credentials.Enabled && !credentials.NoPassword && err == nil && cost <= maxBcryptCost
 	switch {
 	// If the user's hash cannot be used, a caller with a certificate may be told why. In all other
 	// such cases the password is checked against the decoy, and the login fails afterwards.
 	case usable:
-	case user.NoPassword && !c.conn.isAnonymous():
+	case credentials.NoPassword && !c.conn.isAnonymous():
 		return mvccwire.ErrNoPasswordUser
-	case cost > maxCost && !c.conn.isAnonymous():
+	case cost > maxBcryptCost && !c.conn.isAnonymous():
 		return errCostlyHash
 	default:
 		hash = []byte(decoyHash)
@@ -280,7 +280,7 @@ func (c *call) checkPassword(k *keyspace, name string, user mvccwire.Credentials
 	case err == nil && (!usable || !matches):
 		// Note the keyspace and the real reason for the log. The caller gets neither.
 		c.requestedKeyspace = k.name
-		if k.group != nil && !user.Enabled {
+		if k.group != nil && !credentials.Enabled {
 			c.refusalCause = errNotOpen
 		}
 		return rpctypes.ErrGRPCAuthFailed
@@ -347,7 +347,7 @@ func (c *call) loginHasEnded(k *keyspace, t token) bool {
 	asUser := c.withContext(ctx)
 	defer asUser.releaseResponse()
 	asUser.keyspace = k
-	asUser.caller = &mvccwire.Caller{User: t.user, Login: t.login, NeedsAuth: true}
+	asUser.caller = &mvccwire.Caller{User: t.user, Login: t.authRevision, NeedsAuth: true}
 	_, err := asUser.permit(mvccwire.NeedUser, nil, nil)
 	return errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken)
 }

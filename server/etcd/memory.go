@@ -20,18 +20,19 @@ const (
 	connMemory    = 96 << 10
 	requestMemory = 16 << 10
 	streamMemory  = 48 << 10
-	// minCounted is the size from which a message counts. Smaller ones cost less than their call.
-	minCounted = 4 << 10
+	// minCountedBytes is the size from which memory is reserved for a message. A smaller message is
+	// covered by the fixed cost of its call.
+	minCountedBytes = 4 << 10
 	// requestCopies is how many times a request is in memory: as it arrived, in one piece, and as a
 	// command.
 	requestCopies = 3
-	// partMemory is what a comparison or an operation takes once it is parsed. It can arrive in
-	// two bytes.
-	partMemory = 256
+	// txnPartMemory is what a comparison or an operation of a transaction takes once it is parsed,
+	// although its encoding can be as short as two bytes.
+	txnPartMemory = 256
 	// queuedMemory is what gRPC takes for a message that waits to be written, besides its bytes.
 	queuedMemory = 256
-	// maxUntrackedBytes is how much of a stream's messages may wait in gRPC as a part of
-	// streamMemory.
+	// maxUntrackedBytes is how many bytes of a stream's messages may wait in gRPC without a
+	// reservation of their own (see call.send). streamMemory covers them.
 	maxUntrackedBytes = 8 << 10
 	// slowReaderTimeout is how long a client may take to read a large response before it must free
 	// its memory for other keyspaces.
@@ -60,7 +61,7 @@ type admitFunc = func(size int, memory int64) error
 // budget is exhausted, the request waits here for half of a request's timeout, and is then refused.
 // A small message is covered by its call's fixed cost.
 func (c *call) awaitMemory(memory int64) error {
-	if memory < minCounted*requestCopies || c.memory.TryTake(memory) == nil {
+	if memory < minCountedBytes*requestCopies || c.memory.TryTake(memory) == nil {
 		return nil
 	}
 	was := c.stopwatch.Enter(diagnose.Admission)
@@ -75,7 +76,7 @@ func (c *call) admitRequest(size int, memory int64) error {
 	if !c.requestBytes().take(size) {
 		return c.tooMany(activity.Bytes)
 	}
-	c.received += size
+	c.receivedBytes += size
 	return c.awaitMemory(memory)
 }
 
@@ -103,7 +104,7 @@ func (c *call) withResponseMemory(ctx context.Context, fetch func(context.Contex
 	defer func() { reservation.Close() }()
 	c.stopwatch.AwaitQuorum(&c.keyspace.tenant.Meter.Applying)
 	answer, err := fetch(budget.With(ctx, reservation))
-	if len(answer) >= minCounted {
+	if len(answer) >= minCountedBytes {
 		// Keep the new reservation. The deferred call closes that of the previous response instead.
 		reservation = c.responseMemory.Swap(reservation)
 	}
@@ -111,18 +112,20 @@ func (c *call) withResponseMemory(ctx context.Context, fetch func(context.Contex
 }
 
 // sendResponse sends a response. Until it is written, the response counts in the memory budget and
-// in the gauges unread.
+// in unread, the counts of bytes that the clients of the connection and of the keyspace have yet to
+// read.
 func (c *call) sendResponse(message encoded, unread gaugePair) error {
 	size := message.size()
 	reservation := c.responseMemory.Swap(nil)
-	if size < minCounted {
+	if size < minCountedBytes {
 		reservation.Close()
 		return c.transport.send(message, nil)
 	}
 	if reservation == nil {
 		reservation = c.keyspace.tenant.Memory.Reservation()
 	}
-	// Make the reservation cover the whole response. That of a write may not be covered yet.
+	// Make the reservation cover the whole response. The response to a write may not be covered
+	// yet.
 	reservation.Count(max(int64(size)-reservation.Size(), 0))
 	// Count at most half of the connection's limit, so that one long download stops no other
 	// response.
@@ -156,7 +159,7 @@ func (c *call) send(message encoded) error {
 	return c.sendAndWait(message, reservation)
 }
 
-// sendAndWait is sendReserved that returns when the message is written or lost.
+// sendAndWait is like sendReserved, but returns only when the message is written or lost.
 func (c *call) sendAndWait(message encoded, reservation *budget.Reservation) error {
 	released := make(chan struct{})
 	if err := c.sendReserved(message, reservation, func() { close(released) }); err != nil {
@@ -186,8 +189,8 @@ func (c *call) sendReserved(message encoded, reservation *budget.Reservation, re
 
 // disconnectIfStarving guards against a client that does not read a large response, and so would
 // keep its memory forever. Once timeout has passed without a call of stop, it closes the connection
-// as soon as a keyspace that holds less memory waits for some. Nothing else takes an answer back
-// from gRPC.
+// as soon as another keyspace, which holds less memory than this one, waits for memory. There is no
+// other way to make gRPC drop a queued response.
 func (c *conn) disconnectIfStarving(memory *budget.Account, timeout time.Duration) (stop func()) {
 	ctx, stop := context.WithCancel(c.ctx)
 	go func() {

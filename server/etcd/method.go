@@ -31,16 +31,17 @@ type method struct {
 	// and response, to translate between JSON and protobuf.
 	paths             []string
 	request, response proto.Message
-	// messages is the common prefix of the names of the request and response types, if that is not
-	// the method's name. For Compact it is "Compaction", since its request is a CompactionRequest.
-	messages string
+	// messagePrefix is the common prefix of the names of the request and response types, if that is
+	// not the method's name. For Compact it is "Compaction", since its request is a
+	// CompactionRequest.
+	messagePrefix string
 
 	unary  func(c *call, request []byte) (encoded, error)
 	stream func(c *call) error
-	// ofNode, if set, takes the place of unary when an administrator's health check names no
+	// nodeHandler, if set, takes the place of unary when an administrator's health check names no
 	// keyspace and the keyspace "default" has never existed. It answers from the state of the node
 	// (nodeprobe.go).
-	ofNode func(c *call, request []byte) (encoded, error)
+	nodeHandler func(c *call, request []byte) (encoded, error)
 
 	// clientStreams marks a method whose client sends any number of messages. The client of any
 	// other method sends exactly one.
@@ -74,10 +75,10 @@ const clusterOnly = "members belong to the whole cluster: "
 // handler that is wrapped in forAdmins requires the role root while authentication is on.
 var api = []method{
 	{
-		name:   pb.KV_Range_FullMethodName,
-		paths:  []string{"/v3/kv/range"},
-		unary:  (*call).kvRange,
-		ofNode: (*call).rangeOfNode,
+		name:        pb.KV_Range_FullMethodName,
+		paths:       []string{"/v3/kv/range"},
+		unary:       (*call).kvRange,
+		nodeHandler: (*call).rangeOfNode,
 	},
 	{name: pb.KV_RangeStream_FullMethodName, stream: (*call).rangeStream},
 	{
@@ -101,11 +102,11 @@ var api = []method{
 		needsSlot: true,
 	},
 	{
-		name:     pb.KV_Compact_FullMethodName,
-		paths:    []string{"/v3/kv/compaction"},
-		unary:    (*call).kvCompact,
-		writes:   true,
-		messages: "Compaction",
+		name:          pb.KV_Compact_FullMethodName,
+		paths:         []string{"/v3/kv/compaction"},
+		unary:         (*call).kvCompact,
+		writes:        true,
+		messagePrefix: "Compaction",
 	},
 
 	{
@@ -185,23 +186,23 @@ var api = []method{
 		unary: (*call).elected,
 	},
 	{
-		name:     "/v3electionpb.Election/Observe",
-		paths:    []string{"/v3/election/observe"},
-		stream:   (*call).observe,
-		messages: "Leader",
+		name:          "/v3electionpb.Election/Observe",
+		paths:         []string{"/v3/election/observe"},
+		stream:        (*call).observe,
+		messagePrefix: "Leader",
 	},
 
 	{
-		name:   pb.Maintenance_Status_FullMethodName,
-		paths:  []string{"/v3/maintenance/status"},
-		unary:  (*call).status,
-		ofNode: (*call).statusOfNode,
+		name:        pb.Maintenance_Status_FullMethodName,
+		paths:       []string{"/v3/maintenance/status"},
+		unary:       (*call).status,
+		nodeHandler: (*call).statusOfNode,
 	},
 	{
-		name:   pb.Maintenance_Alarm_FullMethodName,
-		paths:  []string{"/v3/maintenance/alarm"},
-		unary:  (*call).alarm,
-		ofNode: (*call).alarmsOfNode,
+		name:        pb.Maintenance_Alarm_FullMethodName,
+		paths:       []string{"/v3/maintenance/alarm"},
+		unary:       (*call).alarm,
+		nodeHandler: (*call).alarmsOfNode,
 	},
 	{
 		name:  pb.Maintenance_Hash_FullMethodName,
@@ -238,7 +239,7 @@ var api = []method{
 
 	{
 		name: pb.Cluster_MemberList_FullMethodName, paths: []string{"/v3/cluster/member/list"},
-		unary: (*call).memberList, ofNode: (*call).membersOfNode, beforeLogin: true,
+		unary: (*call).memberList, nodeHandler: (*call).membersOfNode, beforeLogin: true,
 	},
 	{
 		name: pb.Cluster_MemberAdd_FullMethodName, paths: []string{"/v3/cluster/member/add"},
@@ -278,7 +279,7 @@ func methodsByName() map[string]*method {
 	methods := map[string]*method{}
 	for _, m := range slices.Concat(api, authAPI) {
 		if m.paths != nil && m.request == nil {
-			stem := protoreflect.Name(cmp.Or(m.messages, path.Base(m.name)))
+			stem := protoreflect.Name(cmp.Or(m.messagePrefix, path.Base(m.name)))
 			m.request, m.response = emptyMessage(stem+"Request"), emptyMessage(stem+"Response")
 		}
 		m.kind = kindOfMethod[m.name]

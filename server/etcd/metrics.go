@@ -117,14 +117,14 @@ func (c *call) addReplica(all *series) {
 		float64(position.Commit))
 	all.gauge("etcd_server_proposals_applied_total", "The last applied index of the keyspace's log.",
 		float64(position.Applied))
-	// ask is a copy of the call with the short timeout. As a diagnostic call, it accepts even the
-	// state of a replica that is cut off from its group.
-	ask := c.withContext(ctx)
-	ask.isDiagnostic = true
-	defer ask.releaseResponse()
+	// diagnostic is a copy of the call with the short timeout. As a diagnostic call, it accepts
+	// even the state of a replica that is cut off from its group.
+	diagnostic := c.withContext(ctx)
+	diagnostic.isDiagnostic = true
+	defer diagnostic.releaseResponse()
 
 	// The argument true asks for a stale read, which needs no leader.
-	summary, err := ask.summary(true)
+	summary, err := diagnostic.summary(true)
 	if err != nil {
 		return
 	}

@@ -65,12 +65,12 @@ func (c *call) recordWrongHost() {
 		return
 	}
 	// Work out which keyspace the client has dialled, once for each connection. If the client was
-	// shown a keyspace's own server certificate (certifiedFor), it is that keyspace.
+	// shown a keyspace's own server certificate (serverCertKeyspace), it is that keyspace.
 	host := c.conn.lastHost.Load()
 	if host == nil {
-		name, _ := c.server.keyspaceIn(c.dialled())
-		if c.conn.certifiedFor != "" {
-			name = c.conn.certifiedFor
+		name, _ := c.server.keyspaceOfHost(c.dialled())
+		if c.conn.serverCertKeyspace != "" {
+			name = c.conn.serverCertKeyspace
 		}
 		host = &hostChoice{c.hostHeader, name}
 		c.conn.lastHost.Store(host)

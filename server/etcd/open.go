@@ -11,9 +11,9 @@ import (
 //
 // An open keyspace admits anonymous callers without a login. If the operator closes the keyspace,
 // the clients that rely on it being open must lose their access, even in the middle of a long call
-// such as a watch. So disconnectIfClosed closes their connections. It spares a connection that has
-// logged in to the keyspace with a password, unless a call that the connection made without a login
-// is still running.
+// such as a watch. So disconnectIfNoLongerOpen closes their connections. It spares a connection
+// that has logged in to the keyspace with a password, unless a call that the connection made
+// without a login is still running.
 //
 // A connection has one openUse for each open keyspace that it has used. conn.mu guards it.
 type openUse struct {
@@ -48,7 +48,7 @@ func (c *conn) useOf(id flotilla.GroupID) *openUse {
 // records that a call relies on that. done is the call's Done channel.
 func (c *conn) admitIfOpen(id flotilla.GroupID, done <-chan struct{}) bool {
 	// Take the lock before reading the catalog (view). If the keyspace is closed after that read,
-	// disconnectIfClosed waits for the lock, and then finds this call.
+	// disconnectIfNoLongerOpen waits for the lock, and then finds this call.
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.listener.view().IsOpen(id) {
@@ -85,10 +85,10 @@ func (c *conn) recordLogin(id flotilla.GroupID) {
 	}
 }
 
-// disconnectIfClosed closes the connection if it relies on a keyspace that has been closed. A
-// connection that has logged in relies on it only while a call that came in without a login
-// still runs.
-func (c *conn) disconnectIfClosed() {
+// disconnectIfNoLongerOpen closes the connection if it relies on a keyspace that has been closed. A
+// connection that has logged in relies on it only while a call that came in without a login still
+// runs.
+func (c *conn) disconnectIfNoLongerOpen() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	view := c.listener.view()

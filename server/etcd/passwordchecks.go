@@ -61,9 +61,9 @@ type checkedUser struct {
 // wait or were abandoned thus evict the right password, which then has to be hashed like any other.
 //
 // A check is in one of these states:
-//   - Running: open is true, and expiry is nil.
-//   - Abandoned: it still runs, but all its logins have left. open is false, and mac is set.
-//   - Remembered: open is true, and expiry is set.
+//   - Running: shareable is true, and expiry is nil.
+//   - Abandoned: it still runs, but all its logins have left. shareable is false, and mac is set.
+//   - Remembered: shareable is true, and expiry is set.
 //   - Closed: it can never be shared again, because it has ended without being remembered, has
 //     expired, or was evicted. mac is nil. A closed check may still occupy its slot.
 type passwordChecks struct {
@@ -75,9 +75,9 @@ type passwordChecks struct {
 	key []byte
 
 	mu sync.Mutex
-	// latest has the slots of each user, with the oldest check first. A user has an entry only
-	// while at least one of these checks is in progress or remembered.
-	latest map[checkedUser][]*passwordCheck
+	// slots has the checks of each user, with the oldest first. A user has an entry only while at
+	// least one of these checks is in progress or remembered.
+	slots map[checkedUser][]*passwordCheck
 	// verified counts the remembered passwords of each keyspace that has any, and allVerified is
 	// their sum. A gauge is a count with a limit.
 	verified    map[flotilla.GroupID]*gauge
@@ -101,9 +101,9 @@ type passwordCheck struct {
 
 	// passwordChecks.mu guards the following fields.
 
-	// open says that further logins may share the check. It is false for a closed check, and for
-	// one that still runs after all its logins have left.
-	open bool
+	// shareable says that further logins may share the check. It is false for a closed check, and
+	// for one that still runs after all its logins have left.
+	shareable bool
 	// waiters counts the logins that wait for the outcome.
 	waiters int
 	// expiry is the timer that closes a remembered check. It is nil in all other states.
@@ -116,7 +116,7 @@ type comparer func(context.Context) (matches bool, _ error)
 
 func newPasswordChecks(ctx context.Context) *passwordChecks {
 	return &passwordChecks{
-		ctx: ctx, key: []byte(rand.Text()), latest: map[checkedUser][]*passwordCheck{},
+		ctx: ctx, key: []byte(rand.Text()), slots: map[checkedUser][]*passwordCheck{},
 		verified: map[flotilla.GroupID]*gauge{}, allVerified: gauge{limit: maxNodeVerified},
 	}
 }
@@ -148,8 +148,8 @@ func (p *passwordChecks) verify(ctx context.Context, q passwordRequest, plan che
 	}
 }
 
-// join returns an open check of this password, which it begins if there is none. The caller must
-// call leave.
+// join returns a shareable check of this password, which it begins if there is none. The caller
+// must call leave.
 func (p *passwordChecks) join(user checkedUser, mac []byte, plan checkPlan) (*passwordCheck, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -157,11 +157,11 @@ func (p *passwordChecks) join(user checkedUser, mac []byte, plan checkPlan) (*pa
 		return nil, err
 	}
 
-	latest := p.latest[user]
-	for _, check := range latest {
+	slots := p.slots[user]
+	for _, check := range slots {
 		// A check without an expiry is still in progress.
 		mayDeadlock := plan.forPeer && check.remote && check.expiry == nil
-		if check.open && hmac.Equal(check.mac, mac) && !mayDeadlock {
+		if check.shareable && hmac.Equal(check.mac, mac) && !mayDeadlock {
 			check.waiters++
 			if check.expiry != nil {
 				check.expiry.Reset(verifiedTTL)
@@ -170,21 +170,21 @@ func (p *passwordChecks) join(user checkedUser, mac []byte, plan checkPlan) (*pa
 		}
 	}
 	// All slots are taken, so evict the oldest check.
-	if len(latest) == checksPerUser {
-		p.closeCheck(user, latest[0])
-		latest = slices.Delete(latest, 0, 1)
+	if len(slots) == checksPerUser {
+		p.closeCheck(user, slots[0])
+		slots = slices.Delete(slots, 0, 1)
 	}
 
 	ctx, cancel := context.WithCancel(p.ctx)
 	check := &passwordCheck{
-		mac:     mac,
-		remote:  plan.remote,
-		cancel:  cancel,
-		done:    make(chan struct{}),
-		open:    true,
-		waiters: 1,
+		mac:       mac,
+		remote:    plan.remote,
+		cancel:    cancel,
+		done:      make(chan struct{}),
+		shareable: true,
+		waiters:   1,
 	}
-	p.latest[user] = append(latest, check)
+	p.slots[user] = append(slots, check)
 	p.underWay++
 	p.running.Go(func() {
 		defer cancel()
@@ -202,7 +202,7 @@ func (p *passwordChecks) leave(check *passwordCheck) {
 	defer p.mu.Unlock()
 	check.waiters--
 	if check.waiters == 0 && check.expiry == nil {
-		check.open = false
+		check.shareable = false
 		check.cancel()
 	}
 }
@@ -213,14 +213,14 @@ func (p *passwordChecks) finish(user checkedUser, check *passwordCheck) {
 	defer p.mu.Unlock()
 	defer close(check.done)
 	p.underWay--
-	position := slices.Index(p.latest[user], check)
+	position := slices.Index(p.slots[user], check)
 	switch {
 	// The check was evicted, or has failed. A failed check keeps its slot, because its password was
 	// not hashed, and such a guess must not be free.
 	case position < 0 || check.err != nil:
 	case check.matches && p.countVerified(user.queue.keyspace):
 		// The password is right, and the limits allow one more to be remembered.
-		check.open = true
+		check.shareable = true
 		check.expiry = time.AfterFunc(verifiedTTL, func() {
 			p.mu.Lock()
 			defer p.mu.Unlock()
@@ -229,7 +229,7 @@ func (p *passwordChecks) finish(user checkedUser, check *passwordCheck) {
 		return
 	default:
 		// The password was hashed and is not remembered, so its slot is free again.
-		p.latest[user] = slices.Delete(p.latest[user], position, position+1)
+		p.slots[user] = slices.Delete(p.slots[user], position, position+1)
 	}
 	p.closeCheck(user, check)
 }
@@ -237,7 +237,7 @@ func (p *passwordChecks) finish(user checkedUser, check *passwordCheck) {
 // countVerified counts one more remembered password of a keyspace, if the limit allows it. p.mu
 // is held.
 func (p *passwordChecks) countVerified(id flotilla.GroupID) bool {
-	count := cmp.Or(p.verified[id], &gauge{limit: maxVerified, sum: &p.allVerified})
+	count := cmp.Or(p.verified[id], &gauge{limit: maxVerified, parent: &p.allVerified})
 	if !count.take(1) {
 		return false
 	}
@@ -256,9 +256,9 @@ func (p *passwordChecks) closeCheck(user checkedUser, check *passwordCheck) {
 			delete(p.verified, id)
 		}
 	}
-	check.open, check.expiry, check.mac = false, nil, nil
-	if !slices.ContainsFunc(p.latest[user], func(other *passwordCheck) bool { return other.mac != nil }) {
-		delete(p.latest, user)
+	check.shareable, check.expiry, check.mac = false, nil, nil
+	if !slices.ContainsFunc(p.slots[user], func(other *passwordCheck) bool { return other.mac != nil }) {
+		delete(p.slots, user)
 	}
 }
 

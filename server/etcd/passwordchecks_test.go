@@ -89,8 +89,8 @@ func TestRememberedPasswordsAreBounded(t *testing.T) {
 		wantUsers := func(want int) {
 			c.mu.Lock()
 			defer c.mu.Unlock()
-			if counted := int(c.allVerified.amount.Load()); len(c.latest) != want || counted != want {
-				t.Errorf("%d users are kept and %d counted, want %d", len(c.latest), counted, want)
+			if counted := int(c.allVerified.amount.Load()); len(c.slots) != want || counted != want {
+				t.Errorf("%d users are kept and %d counted, want %d", len(c.slots), counted, want)
 			}
 		}
 		for i := range maxVerified + 10 {

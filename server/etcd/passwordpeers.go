@@ -16,9 +16,9 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// Checking a password against its bcrypt hash is slow. So s.checks lets logins with the same user
-// and password share one check, but only within a node. After a cold start the clients of one user
-// log in at all nodes, and each node would hash the same password.
+// Checking a password against its bcrypt hash is slow. So s.passwordChecks lets logins with the
+// same user and password share one check, but only within a node. After a cold start the clients of
+// one user log in at all nodes, and each node would hash the same password.
 //
 // So a node that is already busy with a check sends further ones to another node. That node is
 // chosen by the user's name, so all nodes choose the same one, and their checks can be shared
@@ -44,20 +44,20 @@ var (
 	)
 )
 
-// verify reports whether the password of a login at this node is right. If s.checks has a check of
-// the same user and password, the login shares it. Otherwise s.checks runs the checkPlan that is
-// chosen here, which hashes the password either at this node or at another.
+// verify reports whether the password of a login at this node is right. If s.passwordChecks has a
+// check of the same user and password, the login shares it. Otherwise s.passwordChecks runs the
+// checkPlan that is chosen here, which hashes the password either at this node or at another.
 func (s *Server) verify(ctx context.Context, q passwordRequest) (bool, error) {
 	plan := checkPlan{compare: s.compareHere(q)}
 	// Ask another node only if this node has a check pending already. With maxRemoteChecks or more
 	// pending, hash here, so that the calls to a peer stay bounded. A password that is too long is
 	// never sent. The candidates (Reached) are this node and the peers that it is connected to.
-	if n := s.checks.pending(); n > 0 && n < maxRemoteChecks && len(q.Password) <= maxPasswordBytes {
+	if n := s.passwordChecks.pending(); n > 0 && n < maxRemoteChecks && len(q.Password) <= maxPasswordBytes {
 		if node := q.checker(s.host.Reached()); node != s.host.NodeID() {
 			plan = checkPlan{compare: s.compareAt(node, q), remote: true}
 		}
 	}
-	return s.checks.verify(ctx, q, plan)
+	return s.passwordChecks.verify(ctx, q, plan)
 }
 
 // checker chooses the node that checks the passwords of q's user. It uses rendezvous hashing: the
@@ -128,8 +128,8 @@ func (s *Server) callWhileAlive(ctx context.Context, node flotilla.NodeID, q pas
 func (s *Server) servePassword(ctx context.Context, _ flotilla.NodeID, q passwordRequest) (bool, error) {
 	// Answer "no" without hashing if the hash is invalid or too costly to check. A liveness probe
 	// has no hash, so it gets this answer too.
-	if cost, err := bcrypt.Cost(q.Hash); err != nil || cost > maxCost {
+	if cost, err := bcrypt.Cost(q.Hash); err != nil || cost > maxBcryptCost {
 		return false, nil
 	}
-	return s.checks.verify(ctx, q, checkPlan{compare: s.compareHere(q), forPeer: true})
+	return s.passwordChecks.verify(ctx, q, checkPlan{compare: s.compareHere(q), forPeer: true})
 }

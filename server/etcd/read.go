@@ -58,9 +58,9 @@ func (c *call) query(lane *fair.Lane, withoutCaller []byte, stale bool, extra ti
 		if stale {
 			return c.queryInLane(ctx, lane, query, c.readSerializable)
 		}
-		// If the keyspace copies the writes of another cluster (its source), readBehindSource first
+		// If the keyspace copies the writes of another cluster (its source), readAfterBarrier first
 		// waits until it has caught up with that cluster.
-		return c.readBehindSource(ctx, query, func(query []byte) ([]byte, error) {
+		return c.readAfterBarrier(ctx, query, func(query []byte) ([]byte, error) {
 			return c.queryInLane(ctx, lane, query, c.readLatest)
 		})
 	})

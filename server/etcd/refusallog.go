@@ -123,12 +123,12 @@ func (c *call) logRefusal(err error) {
 func (c *call) explainRefusal(err error) (reason, next string) {
 	name, dialled := c.requestedKeyspace, c.dialled()
 	// flotilla's own commands send their flag --keyspace as a made-up host name that ends in
-	// .invalid. The message must not mention that name, which no user has typed. The variable asks
-	// is the beginning of the message, as in "the client asks for" followed by "the keyspace NAME".
+	// .invalid. The message must not mention that name, which no user has typed. opening is the
+	// beginning of the message, as in "the client asks for" followed by "the keyspace NAME".
 	madeUp := strings.HasSuffix(dialled, ".invalid")
-	asks := fmt.Sprintf("the client dials %.100s, which names", dialled)
+	opening := fmt.Sprintf("the client dials %.100s, which names", dialled)
 	if madeUp {
-		asks = "the client asks for"
+		opening = "the client asks for"
 	}
 
 	switch cause := c.refusalCause; {
@@ -140,7 +140,7 @@ func (c *call) explainRefusal(err error) (reason, next string) {
 		// The dialled host names a keyspace that does not exist. If the cluster still knows the
 		// name, the keyspace was deleted.
 		if certauth.IsKeyspaceName(c.server.host.View(), c.hostKeyspace) {
-			reason = fmt.Sprintf("%s the deleted keyspace %.64s", asks, c.hostKeyspace)
+			reason = fmt.Sprintf("%s the deleted keyspace %.64s", opening, c.hostKeyspace)
 			return reason, "restore the keyspace, or stop the client"
 		}
 		next = "correct the name, or create the keyspace"
@@ -153,7 +153,7 @@ func (c *call) explainRefusal(err error) (reason, next string) {
 				next,
 			)
 		}
-		return fmt.Sprintf("%s the keyspace %.64s, and there is no such keyspace", asks, c.hostKeyspace), next
+		return fmt.Sprintf("%s the keyspace %.64s, and there is no such keyspace", opening, c.hostKeyspace), next
 	case cause != nil:
 		// Report the true cause below, in place of what the client was told.
 		err = cause
@@ -171,7 +171,7 @@ func (c *call) explainRefusal(err error) (reason, next string) {
 	if name != "" {
 		reason = "keyspace " + name + ": " + reason
 	} else if c.hostKeyspace != "" {
-		reason = fmt.Sprintf("%s the keyspace %.64s: %s", asks, c.hostKeyspace, reason)
+		reason = fmt.Sprintf("%s the keyspace %.64s: %s", opening, c.hostKeyspace, reason)
 	}
 	return reason, ""
 }

@@ -89,16 +89,16 @@ func (c *Config) refused(meter *activity.Meter, by activity.Limit) {
 }
 
 // countIn moves the connection into meter's count of open connections, and out of the meter that
-// has counted it so far (c.counted). If meter is nil, or the connection has ended, no meter counts
+// has counted it so far (c.meter). If meter is nil, or the connection has ended, no meter counts
 // the connection afterwards.
 func (c *conn) countIn(meter *activity.Meter) {
-	if c.counted.Load() == meter {
+	if c.meter.Load() == meter {
 		return
 	}
 	if meter != nil {
 		meter.Connections.Add(1)
 	}
-	if was := c.counted.Swap(meter); was != nil {
+	if was := c.meter.Swap(meter); was != nil {
 		was.Connections.Add(-1)
 	}
 	// The connection may have ended meanwhile, and then nobody else would take it out of meter.

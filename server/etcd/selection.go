@@ -43,10 +43,10 @@ type selectors struct {
 	// certificate is for one keyspace.
 	rights pki.Rights
 	// host is the keyspace that the dialled host names, as shop.example.com names shop.
-	// hostCertified is true if this name is certainly meant as a keyspace: the server has shown the
+	// hostIsCertain is true if this name is certainly meant as a keyspace: the server has shown the
 	// client that keyspace's own certificate, or the client has named the keyspace in the path.
 	host          string
-	hostCertified bool
+	hostIsCertain bool
 	// login is the keyspace that a token or a login names.
 	login string
 	// foreign is true if the client's certificate is from another CA than the cluster's. Only then
@@ -120,7 +120,7 @@ func selectKeyspace(view *catalog.View, s selectors) (selection, error) {
 // host name may be just the server's own name, and not that of a keyspace.
 //   - With a certificate for one keyspace, the host never counts.
 //   - A login chooses a keyspace, and so does a CA that only one keyspace trusts (otherChooses).
-//     The host then counts only if hostCertified is set, or if a present or past keyspace has that
+//     The host then counts only if hostIsCertain is set, or if a present or past keyspace has that
 //     name. Any other name is taken for the server's own.
 //   - Otherwise the host counts, so that a mistyped name fails instead of reaching another
 //     keyspace.
@@ -129,5 +129,5 @@ func (s selectors) hostCounts(view *catalog.View) bool {
 		return false
 	}
 	otherChooses := s.login != "" || len(s.trustedBy) == 1
-	return s.hostCertified || !otherChooses || certauth.IsKeyspaceName(view, s.host)
+	return s.hostIsCertain || !otherChooses || certauth.IsKeyspaceName(view, s.host)
 }

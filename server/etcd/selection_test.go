@@ -39,7 +39,7 @@ func TestSelectKeyspace(t *testing.T) {
 		"login and host differ":           {selectors{host: "a", login: "b"}, selection{host: "a"}, errTwoKeyspaces},
 		"login under an unknown host":     {selectors{host: "lb", login: "b"}, selection{name: "b"}, nil},
 		"login under a deleted host":      {selectors{host: "gone", login: "b"}, selection{host: "gone"}, errTwoKeyspaces},
-		"login under a certified host":    {selectors{host: "lb", hostCertified: true, login: "b"}, selection{host: "lb"}, errTwoKeyspaces},
+		"login under a certified host":    {selectors{host: "lb", hostIsCertain: true, login: "b"}, selection{host: "lb"}, errTwoKeyspaces},
 		"tenant":                          {selectors{rights: tenant}, selection{name: "a"}, nil},
 		"tenant under another host":       {selectors{rights: tenant, host: "b"}, selection{name: "a"}, nil},
 		"tenant with its own login":       {selectors{rights: tenant, login: "a"}, selection{name: "a"}, nil},

@@ -69,8 +69,8 @@ type Server struct {
 	// passwords and signatures queue work that takes much processor time: hashing passwords, and
 	// checking the signatures of login tokens.
 	passwords, signatures *slowWork
-	// checks lets logins with the same password share one run of bcrypt.
-	checks *passwordChecks
+	// passwordChecks lets logins with the same password share one run of bcrypt.
+	passwordChecks *passwordChecks
 	// tokens counts the login tokens in use at this node. learnedTokens counts those that other
 	// nodes have reported to be in use.
 	tokens, learnedTokens gauge
@@ -80,8 +80,8 @@ type Server struct {
 	// the keys.
 	browsing *fair.Gate
 
-	// The server's lifetime. Close cancels ctx under mu, so enter admits no request that Close
-	// would not wait for.
+	// The server's lifetime. Close cancels ctx under mu, so beginRequest admits no request that
+	// Close would not wait for.
 
 	ctx  context.Context
 	stop context.CancelCauseFunc
@@ -103,9 +103,9 @@ type Server struct {
 	// keyspaces has the state of each keyspace that a client has used at this node. followDeletions
 	// removes an entry when its keyspace is deleted.
 	keyspaces map[flotilla.GroupID]*keyspace
-	// roles has a placeholder keyspace for each set of rights that a certificate can have. A call
-	// that needs no keyspace counts against the limits of its caller's placeholder.
-	roles map[pki.Rights]*keyspace
+	// placeholders has a placeholder keyspace for each set of rights that a certificate can have. A
+	// call that needs no keyspace counts against the limits of its caller's placeholder.
+	placeholders map[pki.Rights]*keyspace
 }
 
 // Serve begins to serve the cluster's keyspaces on l, and returns. The node must have been started.
@@ -131,7 +131,7 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 		methods:       methodsByName(),
 		usage:         nodeUsage(cfg.Limits),
 		keyspaces:     map[flotilla.GroupID]*keyspace{},
-		roles:         map[pki.Rights]*keyspace{},
+		placeholders:  map[pki.Rights]*keyspace{},
 		administrable: node.Host().Administrable,
 	}
 	processors := runtime.GOMAXPROCS(0)
@@ -153,7 +153,7 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	// connections they may have, and how many calls that have no keyspace yet.
 	connections, calls := anonymousCapacity(node.Tenant(anonymousGroup).Memory)
 	s.listener.maxAnonymous = min(s.listener.maxAnonymous, connections)
-	s.unassigned.all.limit, s.unassigned.of = calls, map[netip.Prefix]*gauge{}
+	s.unassigned.all.limit, s.unassigned.byOrigin = calls, map[netip.Prefix]*gauge{}
 	s.listener.view = s.host.View
 	// Looking up any keyspace brings the node's catalog up to date. The result does not matter.
 	s.listener.catchUp = func(ctx context.Context) {
@@ -172,12 +172,12 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 		},
 	}
 	// Start the background work.
-	s.recordClients()
+	s.startRecordingClients()
 	s.contact.Provisional = s.host.Provisional
 	s.running.Go(func() { s.contact.Run(s.ctx) })
 	rejectionServer := newRejectionServer()
 	context.AfterFunc(s.ctx, func() { _ = rejectionServer.Close() })
-	s.running.Go(func() { _ = rejectionServer.Serve(s.listener.refused) })
+	s.running.Go(func() { _ = rejectionServer.Serve(s.listener.rejected) })
 	s.running.Go(func() { s.guard.Keep(s.ctx, "following changes of access", s.followAccess) })
 	s.grpc, s.http = s.newGRPC(), s.newHTTP()
 	view := s.host.View()
@@ -192,7 +192,7 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	})
 	// Begin to accept clients.
 	s.running.Go(s.listener.run)
-	// Serve fails only once its queue is closed
+	// Each Serve fails only once its queue is closed.
 	s.running.Go(func() { _ = s.grpc.Serve(s.listener.grpc) })
 	s.running.Go(func() { _ = s.http.Serve(s.listener.http) })
 	return s, nil
@@ -200,7 +200,7 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 
 // shareLogins begins to share the checks of passwords and the uses of tokens with the other nodes.
 func (s *Server) shareLogins() {
-	s.checks = newPasswordChecks(s.ctx)
+	s.passwordChecks = newPasswordChecks(s.ctx)
 	s.compareHash = bcrypt.CompareHashAndPassword
 	s.tokens.limit, s.learnedTokens.limit = maxNodeTokens, maxNodeTokens
 	passwordService.Serve(s.host, s.servePassword)
@@ -231,14 +231,14 @@ func (s *Server) Close(ctx context.Context) (err error) {
 			s.listener.disconnectAll()
 		}
 		s.running.Wait()
-		s.checks.wait()
+		s.passwordChecks.wait()
 	})
 	return err
 }
 
-// enter counts the caller in s.running and returns true, unless Close has begun. After true, the
-// caller must call s.running.Done.
-func (s *Server) enter() bool {
+// beginRequest counts the caller in s.running and returns true, unless Close has begun. After true,
+// the caller must call s.running.Done.
+func (s *Server) beginRequest() bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	if s.ctx.Err() != nil {

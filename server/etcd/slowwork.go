@@ -27,8 +27,8 @@ import (
 //     its sockets only every 10 ms, and each step of every tenant's write would wait for that.
 type slowWork struct {
 	slots *fair.Gate
-	// half is half the number of slots, and so the number of permits of each queue.
-	half int64
+	// permitsPerQueue is half the number of slots.
+	permitsPerQueue int64
 	// computing limits the running computations, to leave one processor free. That limit is lower
 	// than the number of slots only on a machine with two processors or fewer.
 	computing *fair.Gate
@@ -71,12 +71,12 @@ func newSlowWork(share float64, processors, maxQueued int) *slowWork {
 	allowed := share * float64(processors)
 	slots := max(2, math.Floor(allowed))
 	return &slowWork{
-		slots:     fair.NewGate(int64(slots)),
-		half:      int64(slots) / 2,
-		computing: fair.NewGate(int64(max(processors-1, 1))),
-		cooldown:  max(slots/allowed-1, 0),
-		maxQueued: maxQueued,
-		queues:    map[queueName]*workQueue{},
+		slots:           fair.NewGate(int64(slots)),
+		permitsPerQueue: int64(slots) / 2,
+		computing:       fair.NewGate(int64(max(processors-1, 1))),
+		cooldown:        max(slots/allowed-1, 0),
+		maxQueued:       maxQueued,
+		queues:          map[queueName]*workQueue{},
 	}
 }
 
@@ -87,7 +87,7 @@ func (w *slowWork) join(name queueName) (*workQueue, error) {
 	defer w.mu.Unlock()
 	q := w.queues[name]
 	if q == nil {
-		q = &workQueue{work: w, name: name, permits: fair.NewGate(w.half)}
+		q = &workQueue{work: w, name: name, permits: fair.NewGate(w.permitsPerQueue)}
 		w.queues[name] = q
 	}
 	if q.users >= w.maxQueued {
@@ -97,10 +97,10 @@ func (w *slowWork) join(name queueName) (*workQueue, error) {
 	return q, nil
 }
 
-func (q *workQueue) leave() { q.count(-1) }
+func (q *workQueue) leave() { q.addUsers(-1) }
 
-// count adds n to the queue's users, and deletes the queue if none are left.
-func (q *workQueue) count(n int) {
+// addUsers adds n to the queue's users, and deletes the queue if none are left.
+func (q *workQueue) addUsers(n int) {
 	q.work.mu.Lock()
 	defer q.work.mu.Unlock()
 	q.users += n
@@ -134,7 +134,7 @@ func (q *workQueue) run(ctx context.Context, compute func()) bool {
 	// is not deleted.
 	defer func(began time.Time) {
 		w.computing.Release(1)
-		q.count(1)
+		q.addUsers(1)
 		time.AfterFunc(time.Duration(w.cooldown*float64(time.Since(began))), func() {
 			release()
 			q.leave()

@@ -18,8 +18,8 @@ import (
 //     revocation or a suspension (checkContact).
 //
 // The last two reasons fail the calls but keep the connection, because one connection may use
-// several keyspaces. A new call is refused by enter. A long-running call, such as a watch, is ended
-// as follows:
+// several keyspaces. A new call is refused by enterKeyspace. A long-running call, such as a watch,
+// is ended as follows:
 //
 //  1. The call registers with endIfDenied, which ties it to k.accessCtx. All such calls of the
 //     keyspace k share that context.
@@ -43,7 +43,8 @@ func errSuspended(name string) error {
 // serves them. The error is a gRPC status. It reveals that k exists, so call accessDenied only for
 // a caller who is allowed to know that.
 func (s *Server) accessDenied(k *keyspace) error {
-	// The operator has started the node with --leave-closed for this keyspace.
+	// The operator has started the node with --leave-closed, so that it does no work at all for
+	// this keyspace.
 	if s.guard.LeftClosed(k.id) {
 		return status.Errorf(codes.Unavailable, "flotilla: keyspace %s is left closed at node %d (--leave-closed)",
 			k.name, s.host.NodeID())
@@ -82,9 +83,9 @@ func (c *call) accessDenied(k *keyspace) error {
 	return c.server.checkContact()
 }
 
-// enter is the last check before any call may use k. If the call is allowed, and its connection was
-// not assigned to a keyspace yet, the connection now counts against k's limits.
-func (c *call) enter(k *keyspace) error {
+// enterKeyspace is the last check before any call may use k. If the call is allowed, and its
+// connection was not assigned to a keyspace yet, the connection now counts against k's limits.
+func (c *call) enterKeyspace(k *keyspace) error {
 	if err := c.accessDenied(k); err != nil {
 		return err
 	}

@@ -61,10 +61,10 @@ type token struct {
 	// from an earlier or later one of the same name.
 	clusterID uint64
 	user      string
-	// login is the keyspace's Auth revision at the time when the password was checked. The Auth
-	// revision counts the changes to the keyspace's users and roles.
-	login  uint64
-	issued time.Time
+	// authRevision is the keyspace's Auth revision at the time when the password was checked. The
+	// Auth revision counts the changes to the keyspace's users and roles.
+	authRevision uint64
+	issued       time.Time
 	// proof is the signature and the signer's certificates, in base64.
 	proof string
 }
@@ -88,7 +88,7 @@ func (t token) claims() []byte {
 	b := mvccwire.AppendBytes(nil, tokenKeyspace, []byte(t.keyspace))
 	b = mvccwire.AppendBytes(b, tokenUser, []byte(t.user))
 	b = mvccwire.AppendInt(b, tokenClusterID, int64(t.clusterID))
-	b = mvccwire.AppendInt(b, tokenLogin, int64(t.login))
+	b = mvccwire.AppendInt(b, tokenLogin, int64(t.authRevision))
 	return mvccwire.AppendInt(b, tokenIssued, t.issued.UnixNano())
 }
 
@@ -114,17 +114,17 @@ func parseToken(text string) (_ token, ok bool) {
 	}
 
 	return token{
-		keyspace:  string(blobs[tokenKeyspace]),
-		user:      string(blobs[tokenUser]),
-		clusterID: uint64(ints[tokenClusterID]),
-		login:     uint64(ints[tokenLogin]),
-		issued:    time.Unix(0, ints[tokenIssued]),
-		proof:     proof,
+		keyspace:     string(blobs[tokenKeyspace]),
+		user:         string(blobs[tokenUser]),
+		clusterID:    uint64(ints[tokenClusterID]),
+		authRevision: uint64(ints[tokenLogin]),
+		issued:       time.Unix(0, ints[tokenIssued]),
+		proof:        proof,
 	}, true
 }
 
-// signed returns the bytes that the signature covers.
-func (t token) signed(cluster wire.ClusterID, group flotilla.GroupID) []byte {
+// bytesToSign returns the bytes that the signature covers.
+func (t token) bytesToSign(cluster wire.ClusterID, group flotilla.GroupID) []byte {
 	return slices.Concat(
 		[]byte(signedPrefix),
 		cluster[:],
@@ -150,7 +150,7 @@ func (t *token) sign(node *pki.Credentials, cluster wire.ClusterID, group flotil
 		options = &rsa.PSSOptions{SaltLength: rsa.PSSSaltLengthEqualsHash, Hash: crypto.SHA256}
 	}
 
-	signature, err := crypto.SignMessage(key, rand.Reader, t.signed(cluster, group), options)
+	signature, err := crypto.SignMessage(key, rand.Reader, t.bytesToSign(cluster, group), options)
 	if err != nil {
 		return fmt.Errorf("sign a token: %w", err)
 	}
@@ -182,7 +182,9 @@ func (t token) verify(own *pki.Credentials, view *catalog.View, group flotilla.G
 	case *rsa.PublicKey:
 		algorithm = x509.SHA256WithRSAPSS
 	}
-	return chain[0].CheckSignature(algorithm, t.signed(view.Identity.ClusterID, group), fields[proofSignature]) == nil
+	return chain[0].CheckSignature(
+		algorithm, t.bytesToSign(view.Identity.ClusterID, group), fields[proofSignature],
+	) == nil
 }
 
 // isNodeOf reports whether chain belongs to a node of the same cluster as own. It reports false for
@@ -227,9 +229,9 @@ func digestOf(text string) tokenDigest { return sha256.Sum256([]byte(text)) }
 type presentedToken struct {
 	header string
 	token  token
-	// ours is false if header is not a flotilla token.
-	ours   bool
-	digest tokenDigest
+	// isFlotillaToken is false if header is not a flotilla token.
+	isFlotillaToken bool
+	digest          tokenDigest
 }
 
 var noToken presentedToken
@@ -245,7 +247,7 @@ func (c *conn) readToken(header string) *presentedToken {
 	}
 	text := strings.TrimPrefix(header, "Bearer ")
 	presented := &presentedToken{header: header, digest: digestOf(text)}
-	presented.token, presented.ours = parseToken(text)
+	presented.token, presented.isFlotillaToken = parseToken(text)
 	c.lastToken.Store(presented)
 	return presented
 }

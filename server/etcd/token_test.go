@@ -32,7 +32,7 @@ func TestOnlyANodeOfTheClusterCanSignAToken(t *testing.T) {
 	peer := load(ca.IssueNode("test", 2, nil, time.Hour))
 	cluster := wire.ClusterID{1}
 	signedBy := func(signer *pki.Credentials) token {
-		issued := token{keyspace: "a", clusterID: 1<<63 | 1, user: "app", login: 5, issued: time.Now()}
+		issued := token{keyspace: "a", clusterID: 1<<63 | 1, user: "app", authRevision: 5, issued: time.Now()}
 		must(t, issued.sign(signer, cluster, 7))
 		parsed, _ := parseToken(issued.text())
 		return parsed
@@ -80,7 +80,7 @@ func TestOnlyANodeOfTheClusterCanSignAToken(t *testing.T) {
 		"another cluster": signedBy(load(ca.IssueNode("other", 2, nil, time.Hour))),
 		"another CA":      signedBy(load(another.IssueNode("test", 2, nil, time.Hour))),
 		"another user":    edited(func(t *token) { t.user = "root" }),
-		"a later login":   edited(func(t *token) { t.login++ }),
+		"a later login":   edited(func(t *token) { t.authRevision++ }),
 		"a later time":    edited(func(t *token) { t.issued = t.issued.Add(time.Hour) }),
 		"half a proof":    edited(func(t *token) { t.proof = t.proof[:len(t.proof)/2] }),
 		"no proof":        edited(func(t *token) { t.proof = "" }),

@@ -199,11 +199,11 @@ func (s *Server) lacksService(node flotilla.NodeID, err error) bool {
 type tokenLookup struct {
 	// gate admits one call of usedElsewhere at a time, and guards the other fields.
 	gate *fair.Gate
-	// finished are the peers that need not be asked again in the current period, because they have
-	// answered or have failed too often. began is the start of that period. After askAgainAfter, a
-	// new period begins with an empty list.
-	finished []flotilla.NodeID
-	began    time.Time
+	// donePeers are the peers that need not be asked again in the current period, because they have
+	// answered or have failed too often. periodStart is the start of that period. After
+	// askAgainAfter, a new period begins with an empty list.
+	donePeers   []flotilla.NodeID
+	periodStart time.Time
 	// failures has the nodes that did not answer when they were last asked.
 	failures map[flotilla.NodeID]failureSeries
 }
@@ -233,8 +233,8 @@ func (c *call) usedElsewhere(k *keyspace, d tokenDigest) (bool, error) {
 		return false, c.waitedTooLong()
 	}
 	defer lookup.gate.Release(1)
-	if time.Since(lookup.began) > askAgainAfter {
-		lookup.finished, lookup.began = nil, time.Now()
+	if time.Since(lookup.periodStart) > askAgainAfter {
+		lookup.donePeers, lookup.periodStart = nil, time.Now()
 	}
 
 	// Ask the peers, unless the call that had the gate before this one has learned of the token.
@@ -244,19 +244,19 @@ func (c *call) usedElsewhere(k *keyspace, d tokenDigest) (bool, error) {
 	switch {
 	case k.tokens.isLive(d):
 		return true, nil
-	case !complete, len(lookup.finished) == 0 && !slices.Equal(g.Voters, []flotilla.NodeID{s.host.NodeID()}):
+	case !complete, len(lookup.donePeers) == 0 && !slices.Equal(g.Voters, []flotilla.NodeID{s.host.NodeID()}):
 		// These are the two cases of doubt that are listed above.
 		return false, errTokenUnknown
 	}
 	return false, nil
 }
 
-// askForTokens asks the connected peers that are not in lookup.finished for their tokens of k. It
-// reports whether all of them are finished afterwards. The caller holds the lookup's gate.
+// askForTokens asks the connected peers that are not in lookup.donePeers for their tokens of k. It
+// reports whether all of them are in that list afterwards. The caller holds the lookup's gate.
 func (s *Server) askForTokens(k *keyspace) (complete bool) {
 	lookup := &k.tokenLookup
 	nodes := slices.DeleteFunc(s.peers(), func(id flotilla.NodeID) bool {
-		return slices.Contains(lookup.finished, id)
+		return slices.Contains(lookup.donePeers, id)
 	})
 	// Use the server's context, because the responses also serve the calls that wait behind
 	// this one.
@@ -269,7 +269,7 @@ func (s *Server) askForTokens(k *keyspace) (complete bool) {
 			k.tokens.learn(use)
 		}
 		if lookup.recordReply(answer.Node, answer.Err == nil || s.lacksService(answer.Node, answer.Err)) {
-			lookup.finished = append(lookup.finished, answer.Node)
+			lookup.donePeers = append(lookup.donePeers, answer.Node)
 		} else {
 			complete = false
 		}

@@ -23,20 +23,20 @@ const (
 // new token for each login, many clients would fill tokensInUse and the other nodes' queues for
 // checking signatures.
 type issuedTokens struct {
-	mu sync.Mutex
-	of map[string]token
+	mu     sync.Mutex
+	byUser map[string]token
 }
 
-// find returns the token that was issued to the user within reissueFor. login is the keyspace's
-// current Auth revision, which counts the changes to users and roles. A token from another revision
-// is not reused.
-func (i *issuedTokens) find(user string, login uint64) (_ token, found bool) {
+// find returns the token that was issued to the user within reissueFor. authRevision is the
+// keyspace's current Auth revision, which counts the changes to users and roles. A token from
+// another revision is not reused.
+func (i *issuedTokens) find(user string, authRevision uint64) (_ token, found bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	t, found := i.of[user]
+	t, found := i.byUser[user]
 	// Round(0) drops the monotonic reading, so that the age is measured by the wall clock, as other
 	// nodes measure it. Abs covers a clock that was set back.
-	return t, found && t.login == login && time.Since(t.issued.Round(0)).Abs() < reissueFor
+	return t, found && t.authRevision == authRevision && time.Since(t.issued.Round(0)).Abs() < reissueFor
 }
 
 // keep stores t for reuse, if there is room. Tokens are not removed one by one. Instead, a timer
@@ -44,16 +44,16 @@ func (i *issuedTokens) find(user string, login uint64) (_ token, found bool) {
 func (i *issuedTokens) keep(t token) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if i.of == nil {
-		i.of = map[string]token{}
+	if i.byUser == nil {
+		i.byUser = map[string]token{}
 		time.AfterFunc(reissueFor, func() {
 			i.mu.Lock()
 			defer i.mu.Unlock()
-			i.of = nil
+			i.byUser = nil
 		})
 	}
-	if len(i.of) < maxIssued {
-		i.of[t.user] = t
+	if len(i.byUser) < maxIssued {
+		i.byUser[t.user] = t
 	}
 }
 
@@ -63,9 +63,8 @@ func (i *issuedTokens) keep(t token) {
 // announces the uses that it sees to the other nodes (takeAnnouncements), and records theirs
 // (learn).
 //
-// A token is verified if this node has issued it or checked its signature. It is learned, or
-// unverified, if only other nodes have reported it. The signature of a verified token is not
-// checked again.
+// A token is verified if this node has issued it or checked its signature. It is learned if only
+// other nodes have reported it. The signature of a verified token is not checked again.
 //
 // No token evicts another. If there is no capacity for a new token, its signature is checked with
 // each request, and it expires tokenTTL after it was issued.
@@ -85,8 +84,8 @@ type tokensInUse struct {
 // checked that its login is valid, and when this node last announced it.
 type tokenTimes struct {
 	used, checked, announced time.Time
-	// unverified is set for a learned token.
-	unverified bool
+	// learned says that only other nodes have reported the token, so its signature is unchecked.
+	learned bool
 }
 
 // use reports whether a token is verified and has not expired. If so, it records a use, so that the
@@ -95,7 +94,7 @@ func (u *tokensInUse) use(d tokenDigest, now time.Time) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	last, found := u.times[d]
-	if !found || last.unverified || now.Sub(last.used) > tokenTTL {
+	if !found || last.learned || now.Sub(last.used) > tokenTTL {
 		return false
 	}
 	u.times[d] = tokenTimes{used: now, checked: last.checked, announced: last.announced}
@@ -153,7 +152,7 @@ func (u *tokensInUse) learn(use tokenUse) {
 	if last, known := u.times[d]; used.After(last.used) {
 		last.used = used
 		// A token that is new to this node becomes a learned one. A known token keeps its kind.
-		last.unverified = last.unverified || !known
+		last.learned = last.learned || !known
 		u.set(d, last)
 	}
 }
@@ -172,14 +171,14 @@ func (u *tokensInUse) set(d tokenDigest, times tokenTimes) bool {
 		if !u.quotaFor(times).take(1) {
 			return false
 		}
-	case last.unverified && !times.unverified:
+	case last.learned && !times.learned:
 		// A learned token has been verified here, so move it to the other quota.
 		if u.verifiedQuota.take(1) {
 			u.learnedQuota.add(-1)
 		} else {
 			// verifiedQuota is full. The token stays a learned one, so its signature is checked
 			// with each request.
-			times.unverified = true
+			times.learned = true
 		}
 	}
 	u.times[d] = times
@@ -187,7 +186,7 @@ func (u *tokensInUse) set(d tokenDigest, times tokenTimes) bool {
 }
 
 func (u *tokensInUse) quotaFor(t tokenTimes) *gauge {
-	if t.unverified {
+	if t.learned {
 		return &u.learnedQuota
 	}
 	return &u.verifiedQuota

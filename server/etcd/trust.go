@@ -25,21 +25,22 @@ const (
 	manyCandidates = 16
 )
 
-// trustedCA is a CA that keyspaces trust. serial numbers the CAs in the order in which this node
-// has met them; it is not the certificate's serial number.
+// trustedCA is a CA that keyspaces trust. sequence numbers the CAs in the order in which this node
+// has met them.
 type trustedCA struct {
-	cert   *x509.Certificate
-	serial uint64
+	cert     *x509.Certificate
+	sequence uint64
 }
 
 // trustIndex has the trusted CAs of one view of the catalog, by their encoding (DER) and by their
-// subject. serial is the highest serial that a CA has got so far. The index is immutable.
+// subject. lastSequence is the highest sequence number that a CA has got so far. The index is
+// immutable.
 type trustIndex struct {
 	byDER     map[catalog.Authority]*trustedCA
 	bySubject map[string][]*trustedCA
 	// groups are the keyspaces that trust each CA.
-	groups map[*trustedCA][]flotilla.GroupID
-	serial uint64
+	groups       map[*trustedCA][]flotilla.GroupID
+	lastSequence uint64
 	// view is the view of the catalog from which the index was made.
 	view *catalog.View
 }
@@ -61,15 +62,14 @@ type trustState struct {
 //
 // The search has three steps:
 //
-//  1. The method at returns the index of all trusted CAs.
-//  2. The method check looks up the CAs that are named as an issuer in the client's chain
-//     (candidates), and verifies the chain against each. Those that pass are the certificate's
-//     signers.
+//  1. trust.stateAt returns the index of all trusted CAs.
+//  2. trust.check looks up the CAs that are named as an issuer in the client's chain (candidates),
+//     and verifies the chain against each. Those that pass are the certificate's signers.
 //  3. The keyspaces that trust any signer accept the certificate.
 //
 // Every call needs the answer, so a connection keeps its trustResult for as long as the index of
 // CAs is the same. When the index changes, the connection checks signatures only against the CAs
-// that are new, which it recognizes by their serials.
+// that are new, which it recognizes by their sequence numbers.
 type trust struct {
 	state atomic.Pointer[trustState]
 	// mu is held while the state is replaced. searching is held during a search among more than
@@ -77,9 +77,9 @@ type trust struct {
 	mu, searching sync.Mutex
 }
 
-// at returns the state for view, or for a newer view. It never goes back, so a caller with an old
-// view cannot bring back a CA that has since been distrusted.
-func (t *trust) at(view *catalog.View) *trustState {
+// stateAt returns the state for view, or for a newer view. It never goes back, so a caller with an
+// old view cannot bring back a CA that has since been distrusted.
+func (t *trust) stateAt(view *catalog.View) *trustState {
 	if s := t.state.Load(); s != nil && s.view.Topology.Version >= view.Topology.Version {
 		return s
 	}
@@ -104,14 +104,15 @@ func (t *trust) at(view *catalog.View) *trustState {
 	return now
 }
 
-// next returns the index of view. It parses only the CAs that index lacks.
+// next returns the index of view. It parses only the CAs that the receiver, which is the previous
+// index, lacks.
 func (index *trustIndex) next(view *catalog.View) *trustIndex {
 	next := &trustIndex{
-		byDER:     map[catalog.Authority]*trustedCA{},
-		bySubject: map[string][]*trustedCA{},
-		groups:    map[*trustedCA][]flotilla.GroupID{},
-		serial:    index.serial,
-		view:      view,
+		byDER:        map[catalog.Authority]*trustedCA{},
+		bySubject:    map[string][]*trustedCA{},
+		groups:       map[*trustedCA][]flotilla.GroupID{},
+		lastSequence: index.lastSequence,
+		view:         view,
 	}
 	for g := range view.Live() {
 		for _, der := range g.Access.Authorities {
@@ -125,8 +126,8 @@ func (index *trustIndex) next(view *catalog.View) *trustIndex {
 					if err != nil {
 						continue
 					}
-					next.serial++
-					ca = &trustedCA{cert, next.serial}
+					next.lastSequence++
+					ca = &trustedCA{cert, next.lastSequence}
 				}
 				next.byDER[der] = ca
 				next.bySubject[string(ca.cert.RawSubject)] = append(next.bySubject[string(ca.cert.RawSubject)], ca)
@@ -167,7 +168,7 @@ func (t *trust) check(x *trustIndex, chain []*x509.Certificate, was *trustResult
 		}
 	}
 
-	candidates := x.candidates(chain, was.index.serial)
+	candidates := x.candidates(chain, was.index.lastSequence)
 	// Many tenants can have CAs of the same name, such as etcd-ca, and each candidate costs a check
 	// of a signature. Any client can cause such a search, so these searches run one at a time, and
 	// take at most one CPU.
@@ -235,7 +236,7 @@ type candidate struct {
 }
 
 // candidates returns the CAs that may have signed a certificate of the chain. It considers only CAs
-// whose serial is above after.
+// whose sequence number is greater than the argument after.
 func (index *trustIndex) candidates(chain []*x509.Certificate, after uint64) (found []candidate) {
 	for i, cert := range chain {
 		// Skip a root that the client sends along. It is found as the issuer of another
@@ -246,7 +247,7 @@ func (index *trustIndex) candidates(chain []*x509.Certificate, after uint64) (fo
 		for _, ca := range index.bySubject[string(cert.RawIssuer)] {
 			// The key identifiers must match, if both certificates have one.
 			wanted, has := cert.AuthorityKeyId, ca.cert.SubjectKeyId
-			if ca.serial > after && (len(wanted) == 0 || len(has) == 0 || bytes.Equal(wanted, has)) {
+			if ca.sequence > after && (len(wanted) == 0 || len(has) == 0 || bytes.Equal(wanted, has)) {
 				found = append(found, candidate{ca, cert})
 			}
 		}
@@ -303,13 +304,13 @@ func (c *conn) trustedBy(view *catalog.View) []flotilla.GroupID {
 // is now bound to another keyspace. That ends the client's streams in the former keyspace.
 func (c *conn) trustResultAt(view *catalog.View) *trustResult {
 	t := &c.listener.trust
-	if result := c.trustResult.Load(); result != nil && result.index == t.at(view).index {
+	if result := c.trustResult.Load(); result != nil && result.index == t.stateAt(view).index {
 		return result
 	}
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	now, was := t.at(view), c.trustResult.Load()
+	now, was := t.stateAt(view), c.trustResult.Load()
 	if was == nil {
 		was = &trustResult{index: &trustIndex{}}
 	}
@@ -339,20 +340,20 @@ func (c *conn) trustResultAt(view *catalog.View) *trustResult {
 
 // awaitTrust returns the time at which the foreign certificate of a new connection expires, or the
 // reason why no keyspace accepts it. If none does, this node's catalog may be behind, so it catches
-// up once and looks again. l.catchUps limits how often handshakes can cause that.
+// up once and looks again. l.catchUpLimiter limits how often handshakes can cause that.
 func (l *listener) awaitTrust(ctx context.Context, c *conn) (expires time.Time, _ error) {
-	if len(c.trustedBy(l.view())) == 0 && l.catchUps.Allow() {
+	if len(c.trustedBy(l.view())) == 0 && l.catchUpLimiter.Allow() {
 		ctx, cancel := context.WithTimeout(ctx, trustWait)
 		defer cancel()
 		// Bring the catalog up to date. The call of trustedBy then refreshes c.trustResult.
 		l.catchUp(ctx)
 		c.trustedBy(l.view())
 	}
-	switch v, leaf := c.trustResult.Load(), c.credential.chain[0]; {
-	case len(v.groups) > 0:
-		return v.expires, nil
-	case v.chainErr != nil:
-		return expires, explainInvalid(leaf, v.chainErr)
+	switch result, leaf := c.trustResult.Load(), c.credential.chain[0]; {
+	case len(result.groups) > 0:
+		return result.expires, nil
+	case result.chainErr != nil:
+		return expires, explainInvalid(leaf, result.chainErr)
 	default:
 		return expires, fmt.Errorf("no keyspace trusts %.100q, the issuer of the client's certificate: "+
 			"send its intermediate certificates too, or have the operator run `flotilla keyspace trust NAME ca.crt`",
@@ -360,27 +361,27 @@ func (l *listener) awaitTrust(ctx context.Context, c *conn) (expires time.Time, 
 	}
 }
 
-// recheck closes the connection if it has lost its access: its certificate is revoked, its CA is
-// not trusted any more, or it relies on a keyspace that has stopped admitting callers without a
-// certificate.
-func (c *conn) recheck() {
+// disconnectIfAccessLost closes the connection if it has lost its access: its certificate is
+// revoked, its CA is not trusted any more, or it relies on a keyspace that has stopped admitting
+// callers without a certificate.
+func (c *conn) disconnectIfAccessLost() {
 	c.disconnectIfRevoked()
 	// As a side effect, this disconnects a client whose CA is no longer trusted.
 	c.trustedBy(c.listener.view())
-	c.disconnectIfClosed()
+	c.disconnectIfNoLongerOpen()
 }
 
 // followAccess runs until the server closes. Whenever the Access of any group has changed, it
-// checks all streams (endDenied) and connections (recheck) again.
+// checks all streams (endDenied) and connections (disconnectIfAccessLost) again.
 func (s *Server) followAccess() {
 	var checked *trustIndex
 	for view := range s.host.Topology(s.ctx) {
 		// The index is replaced whenever any Access changes, not only when the CAs do.
-		if index := s.listener.trust.at(view).index; index != checked {
+		if index := s.listener.trust.stateAt(view).index; index != checked {
 			checked = index
 			s.endDenied()
 			for _, c := range s.listener.connections() {
-				c.recheck()
+				c.disconnectIfAccessLost()
 			}
 		}
 	}

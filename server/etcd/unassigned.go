@@ -25,9 +25,9 @@ type unassignedCalls struct {
 	all gauge
 
 	mu sync.Mutex
-	// of maps a machine's address (see originOf) to its gauge. It has only the machines with calls
-	// in progress.
-	of map[netip.Prefix]*gauge
+	// byOrigin maps a machine's address (see originOf) to its gauge. It has only the machines with
+	// calls in progress.
+	byOrigin map[netip.Prefix]*gauge
 }
 
 // anonymousCapacity returns how many connections and calls fit into memory, the account that all
@@ -45,16 +45,16 @@ func anonymousCapacity(memory *budget.Account) (connections, calls int) {
 // call may go ahead if c has fewer than limit such calls, and c's machine is within its share. The
 // caller must then call releaseFor when the call ends.
 func (u *unassignedCalls) takeFor(c *conn, limit int32) bool {
-	if c.unassigned.Add(1) <= limit && u.take(originOf(c.raw)) {
+	if c.unassignedCalls.Add(1) <= limit && u.take(originOf(c.raw)) {
 		return true
 	}
-	c.unassigned.Add(-1)
+	c.unassignedCalls.Add(-1)
 	return false
 }
 
 func (u *unassignedCalls) releaseFor(c *conn) {
 	u.release(originOf(c.raw))
-	c.unassigned.Add(-1)
+	c.unassignedCalls.Add(-1)
 }
 
 // take counts a call of the machine from, and reports whether its share allows the call. If so, the
@@ -62,23 +62,23 @@ func (u *unassignedCalls) releaseFor(c *conn) {
 func (u *unassignedCalls) take(from netip.Prefix) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	machine := u.of[from]
+	machine := u.byOrigin[from]
 	if machine == nil {
-		machine = &gauge{limit: u.all.limit, sum: &u.all}
+		machine = &gauge{limit: u.all.limit, parent: &u.all}
 	}
 	if !machine.take(1) {
 		return false
 	}
-	u.of[from] = machine
+	u.byOrigin[from] = machine
 	return true
 }
 
 func (u *unassignedCalls) release(from netip.Prefix) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	machine := u.of[from]
+	machine := u.byOrigin[from]
 	machine.add(-1)
 	if machine.amount.Load() == 0 {
-		delete(u.of, from)
+		delete(u.byOrigin, from)
 	}
 }

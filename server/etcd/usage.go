@@ -30,9 +30,9 @@ const (
 type usage struct {
 	requests, streams, requestBytes gauge
 	// lookups counts the calls that wait to learn whether their keyspace exists. Such calls count
-	// in a special usage for calls without a keyspace, in which the logins of all tenants count
-	// too. Anybody can cause a lookup. So lookups have a gauge of their own, and cannot fill the
-	// gauge requests, which those logins need.
+	// in the usage of a placeholder keyspace (Server.placeholderKeyspace), as the logins of all
+	// tenants do. Anybody can cause a lookup. So lookups have a gauge of their own, and cannot fill
+	// the gauge requests, which those logins need.
 	lookups gauge
 	// unread and unreadLists are the bytes of responses that their clients have not read yet.
 	// unreadLists counts the responses to scans, which are reads of many keys, and unread
@@ -70,14 +70,14 @@ func (s *Server) keyspaceUsage() usage {
 	}
 
 	return usage{
-		requests:     all.requests.part(l.KeyspaceRequests),
-		streams:      all.streams.part(l.KeyspaceStreams),
-		watches:      all.watches.part(l.KeyspaceWatches),
-		requestBytes: all.requestBytes.part(l.KeyspaceBytes),
-		unread:       all.unread.part(l.KeyspaceBytes),
-		stalled:      all.stalled.part(l.KeyspaceBytes),
-		unreadLists:  all.unreadLists.part(l.KeyspaceBytes),
-		lookups:      all.requests.part(l.KeyspaceRequests),
+		requests:     all.requests.child(l.KeyspaceRequests),
+		streams:      all.streams.child(l.KeyspaceStreams),
+		watches:      all.watches.child(l.KeyspaceWatches),
+		requestBytes: all.requestBytes.child(l.KeyspaceBytes),
+		unread:       all.unread.child(l.KeyspaceBytes),
+		stalled:      all.stalled.child(l.KeyspaceBytes),
+		unreadLists:  all.unreadLists.child(l.KeyspaceBytes),
+		lookups:      all.requests.child(l.KeyspaceRequests),
 		scans:        fair.NewGate(maxScans),
 		writes:       writes,
 	}
@@ -102,19 +102,20 @@ func connUsage(cfg *Config) usage {
 type gauge struct {
 	amount atomic.Int64
 	limit  int
-	// sum is the node's gauge if this one is a keyspace's, and nil otherwise.
-	sum *gauge
+	// parent, if not nil, is a wider gauge in which the amount counts too. The parent of a
+	// keyspace's gauge is the node's.
+	parent *gauge
 }
 
-// part returns a keyspace's gauge with the given limit, whose amount also counts in the node's
+// child returns a keyspace's gauge with the given limit, whose amount also counts in the node's
 // gauge g.
-func (g *gauge) part(limit int) gauge { return gauge{limit: limit, sum: g} }
+func (g *gauge) child(limit int) gauge { return gauge{limit: limit, parent: g} }
 
 // add adds n without checking any limit. A negative n releases that much.
 func (g *gauge) add(n int) {
 	g.amount.Add(int64(n))
-	if g.sum != nil {
-		g.sum.add(n)
+	if g.parent != nil {
+		g.parent.add(n)
 	}
 }
 
@@ -131,16 +132,16 @@ func (g *gauge) allows(amount int64, n int) bool {
 	// keyspace holds nothing and asks for nothing. Unread responses are added without a check, so
 	// those of other keyspaces can put the node over its limit, and that must not stop this
 	// keyspace.
-	if g.sum == nil || amount == 0 {
+	if g.parent == nil || amount == 0 {
 		return true
 	}
 	// A keyspace that holds little may use all of the node's limit, and any other only the
 	// first half.
-	capacity := g.sum.limit
+	capacity := g.parent.limit
 	if amount > int64(max(g.limit/lightUseDivisor, 1)) {
 		capacity /= 2
 	}
-	return g.sum.amount.Load()+int64(n) <= int64(capacity)
+	return g.parent.amount.Load()+int64(n) <= int64(capacity)
 }
 
 // take adds n if the limits allow it, and reports whether it has.
@@ -149,8 +150,8 @@ func (g *gauge) take(n int) bool {
 		g.amount.Add(int64(-n))
 		return false
 	}
-	if g.sum != nil {
-		g.sum.add(n)
+	if g.parent != nil {
+		g.parent.add(n)
 	}
 	return true
 }

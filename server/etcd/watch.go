@@ -24,15 +24,16 @@ const (
 	// watchQueueBytes bounds the responses that wait to be sent on one stream. Beyond it, the
 	// stream's watches fall behind, and must later read their events from the history.
 	watchQueueBytes = 2 << 20
-	// A stream is stalled if its client takes no message for stallElections times the election
-	// timeout. The keyspace limits the memory of its stalled streams, and charges stalledBytes for
-	// each. That amount covers the message that the stream is sending, and its queue.
-	stallElections = 5
-	stalledBytes   = 2 * watchQueueBytes
+	// A stream is stalled if its client takes no message for stallElectionTimeouts times the
+	// election timeout. The keyspace limits the memory of its stalled streams, and charges
+	// stalledBytes for each. That amount covers the message that the stream is sending, and its
+	// queue.
+	stallElectionTimeouts = 5
+	stalledBytes          = 2 * watchQueueBytes
 	// maxPostponedWeight decides what happens when the node has no capacity for a new watch (see
-	// postpone). A stream whose watches weigh no more than this is ended, so that its client tries
-	// again. On a heavier stream, only the new watch is cancelled. A watch weighs 1, and more if
-	// its keys are long.
+	// refuseForNow). A stream whose watches weigh no more than this is ended, so that its client
+	// tries again. On a heavier stream, only the new watch is cancelled. A watch weighs 1, and more
+	// if its keys are long.
 	maxPostponedWeight = 1024
 	// positionTTL is how long new watches of a stream may reuse the result of one linearizable read
 	// of the keyspace's revisions (see positionFor).
@@ -57,7 +58,6 @@ var errStalled = status.Error(codes.Unavailable, "flotilla: too many watch strea
 //
 // The file uses these words:
 //   - A position is the keyspace's current revision, and the revision up to which it is compacted.
-//     Variables named now hold a position, not a time.
 //   - A watch is behind if it has to read older events from the history before it gets new ones
 //     from the feed.
 //   - A client resumes a watch by creating it again, with a start revision, on a new stream.
@@ -65,16 +65,16 @@ var errStalled = status.Error(codes.Unavailable, "flotilla: too many watch strea
 type watchCall struct {
 	*call
 	*meteredQueue
-	// requests carries the client's prepared requests to run, which passes each to change.
+	// requests carries the client's prepared requests from the goroutine of receive to that of run.
 	requests chan func()
 	woken    chan struct{}
-	// stall is a timer that runs during a send. If it fires, countStalled charges the stream to the
-	// keyspace's limit, and sends the charged amount on the channel stalled.
-	stall   *time.Timer
-	stalled chan int
-	encoder watch.Encoder
-	// watches reserves the memory of the watches themselves.
-	watches *budget.Reservation
+	// stallTimer runs during a send. If it fires, countStalled charges the stream to the keyspace's
+	// limit, and sends the charged amount on stallCharge.
+	stallTimer  *time.Timer
+	stallCharge chan int
+	encoder     watch.Encoder
+	// watchMemory reserves the memory of the watches themselves.
+	watchMemory *budget.Reservation
 	// weight is the amount that this stream's watches have added to the keyspace's count of
 	// watches.
 	weight int
@@ -107,19 +107,19 @@ func (c *call) watch() error {
 	defer feed.Release()
 
 	w := &watchCall{
-		call:     c,
-		requests: make(chan func()),
-		woken:    make(chan struct{}, 1),
-		stalled:  make(chan int, 1),
+		call:        c,
+		requests:    make(chan func()),
+		woken:       make(chan struct{}, 1),
+		stallCharge: make(chan int, 1),
 	}
 	w.encoder = watch.Encoder{
 		AppendHeader:  w.appendHeader,
 		FragmentBytes: c.server.cfg.messageBytes(),
-		Send:          w.sendTimed,
+		Send:          w.sendDetectingStall,
 	}
 	w.meteredQueue = c.openQueue(feed, watchQueueBytes, w.wake)
-	w.watches = c.keyspace.tenant.Memory.ReservationFor(budget.Waiting)
-	defer w.watches.Close()
+	w.watchMemory = c.keyspace.tenant.Memory.ReservationFor(budget.Waiting)
+	defer w.watchMemory.Close()
 	defer w.reservation.Close()
 	// w.stream.Close, below, normally takes the weight to 0. Any weight that a panic has left is
 	// given back here.
@@ -196,7 +196,7 @@ func (w *watchCall) change(do func()) {
 		do()
 		w.keyspace.watches.add(w.stream.Weight() - w.weight)
 		w.weight = w.stream.Weight()
-		w.watches.Shrink(w.stream.Memory())
+		w.watchMemory.Shrink(w.stream.Memory())
 	})
 }
 
@@ -224,23 +224,23 @@ func (w *watchCall) prepare(request *pb.WatchRequest) func() {
 	switch r := request.RequestUnion.(type) {
 	case *pb.WatchRequest_CreateRequest:
 		wanted := watchRequest(r.CreateRequest)
-		now := w.positionFor(wanted)
+		position := w.positionFor(wanted)
 		switch err := w.mayWatch(wanted); {
 		case isRefusalOfCaller(err):
-			return func() { w.stream.Refuse(err.Error(), now) }
+			return func() { w.stream.Refuse(err.Error(), position) }
 		case err != nil:
 			// The right could not be checked. End the stream with a code after which clients resume
 			// their watches.
 			w.abort(status.Error(codes.Unavailable, status.Convert(err).Message()))
 			return func() {}
 		}
-		return func() { w.create(wanted, now) }
+		return func() { w.create(wanted, position) }
 	case *pb.WatchRequest_CancelRequest:
-		now := w.afterOwnWrites(w.feed.LocalPosition())
-		return func() { w.stream.Cancel(r.CancelRequest.WatchId, now) }
+		position := w.afterOwnWrites(w.feed.LocalPosition())
+		return func() { w.stream.Cancel(r.CancelRequest.WatchId, position) }
 	case *pb.WatchRequest_ProgressRequest:
-		now := w.afterOwnWrites(w.latestPosition())
-		return func() { w.stream.RequestProgress(now) }
+		position := w.afterOwnWrites(w.latestPosition())
+		return func() { w.stream.RequestProgress(position) }
 	}
 	return func() {}
 }
@@ -311,7 +311,7 @@ func watchRequest(r *pb.WatchCreateRequest) watch.Request {
 }
 
 // create adds the watch r to the stream, if the limit on watches and the memory budget allow it.
-func (w *watchCall) create(r watch.Request, now watch.Position) {
+func (w *watchCall) create(r watch.Request, position watch.Position) {
 	if all := &w.keyspace.watches; !all.fits(r.Weight()) {
 		w.server.cfg.refused(w.keyspace.tenant.Meter, activity.Watches)
 		why := fmt.Sprintf("flotilla: too many watches: a keyspace may have %d at one node, and fewer at a crowded one",
@@ -319,31 +319,31 @@ func (w *watchCall) create(r watch.Request, now watch.Position) {
 		// If the keyspace's own limit is exceeded, refuse the watch. Otherwise only the node is
 		// crowded, and the watch may succeed later.
 		if int(all.amount.Load())+r.Weight() > all.limit {
-			w.stream.Refuse(why, now)
+			w.stream.Refuse(why, position)
 		} else {
-			w.postpone(r, why, now)
+			w.refuseForNow(r, why, position)
 		}
 		return
 	}
 
-	if err := w.watches.TryTake(r.Memory()); err != nil {
+	if err := w.watchMemory.TryTake(r.Memory()); err != nil {
 		w.server.cfg.refused(w.keyspace.tenant.Meter, activity.Memory)
-		w.postpone(r, "flotilla: too many watches: "+err.Error(), now)
+		w.refuseForNow(r, "flotilla: too many watches: "+err.Error(), position)
 		return
 	}
-	w.stream.Create(r, now)
+	w.stream.Create(r, position)
 }
 
-// postpone answers a watch for which the node has no capacity now. It does not cancel the watch,
-// because clients take that as final. It ends the stream instead, so that the client resumes its
-// watches later or at another node.
+// refuseForNow answers a watch for which the node has no capacity now. It does not cancel the
+// watch, because clients take that as final. It ends the stream instead, so that the client resumes
+// its watches later or at another node.
 //
 // A stream with very many watches is the exception. It is itself a cause of the shortage, and its
 // client would create them all again and again. Such a stream stays open, and only its new watch is
 // cancelled.
-func (w *watchCall) postpone(r watch.Request, why string, now watch.Position) {
+func (w *watchCall) refuseForNow(r watch.Request, why string, position watch.Position) {
 	if w.stream.Weight()+r.Weight() > maxPostponedWeight {
-		w.stream.Refuse(why, now)
+		w.stream.Refuse(why, position)
 		return
 	}
 	w.abort(overloadError{code: codes.Unavailable, text: why})
@@ -399,25 +399,25 @@ func (w *watchCall) sendEvents(
 	reservation *budget.Reservation,
 ) error {
 	head := watched.AppendHead(w.appendHeader(nil, watched.Revision()), more)
-	return w.timed(func() error { return w.sendAndWait(encoded{head, events}, reservation) })
+	return w.detectStall(func() error { return w.sendAndWait(encoded{head, events}, reservation) })
 }
 
-func (w *watchCall) sendTimed(message [][]byte) error {
-	return w.timed(func() error { return w.send(message) })
+func (w *watchCall) sendDetectingStall(message [][]byte) error {
+	return w.detectStall(func() error { return w.send(message) })
 }
 
-// timed calls send. While that takes too long, the stream counts as stalled.
-func (w *watchCall) timed(send func() error) error {
-	timeout := stallElections * w.server.cfg.ElectionTimeout
-	if w.stall == nil {
-		w.stall = time.AfterFunc(timeout, w.countStalled)
+// detectStall calls send. If that takes too long, the stream counts as stalled until it returns.
+func (w *watchCall) detectStall(send func() error) error {
+	timeout := stallElectionTimeouts * w.server.cfg.ElectionTimeout
+	if w.stallTimer == nil {
+		w.stallTimer = time.AfterFunc(timeout, w.countStalled)
 	} else {
-		w.stall.Reset(timeout)
+		w.stallTimer.Reset(timeout)
 	}
 	defer func() {
 		// The timer has fired. Wait for countStalled, and take back what it has counted.
-		if !w.stall.Stop() {
-			counted := <-w.stalled
+		if !w.stallTimer.Stop() {
+			counted := <-w.stallCharge
 			w.keyspace.stalled.add(-counted)
 		}
 	}()
@@ -428,9 +428,9 @@ func (w *watchCall) timed(send func() error) error {
 // stalled streams, or ends the stream if that limit is reached.
 func (w *watchCall) countStalled() {
 	if w.keyspace.stalled.take(stalledBytes) {
-		w.stalled <- stalledBytes
+		w.stallCharge <- stalledBytes
 		return
 	}
 	w.abort(errStalled)
-	w.stalled <- 0
+	w.stallCharge <- 0
 }

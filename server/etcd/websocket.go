@@ -55,8 +55,8 @@ type webSocket struct {
 	cancel context.CancelFunc
 
 	in io.Reader // the message that is being read, or nil
-	// requested says that the method takes only one request, and that it has been read.
-	requested bool
+	// onlyRequestRead says that the method takes only one request, and that it has been read.
+	onlyRequestRead bool
 
 	out           io.WriteCloser // the message that is being written, or nil
 	writeDeadline atomic.Pointer[time.Time]
@@ -66,7 +66,7 @@ type webSocket struct {
 // cancels the call.
 func (s *webSocket) Read(p []byte) (n int, err error) {
 	for n == 0 && err == nil && len(p) > 0 {
-		if s.requested {
+		if s.onlyRequestRead {
 			return 0, io.EOF
 		}
 		if s.in == nil {
@@ -82,8 +82,8 @@ func (s *webSocket) Read(p []byte) (n int, err error) {
 		// deadline.
 		if err == io.EOF {
 			s.in, err = nil, nil
-			s.requested = !s.clientStreams
-			if s.requested {
+			s.onlyRequestRead = !s.clientStreams
+			if s.onlyRequestRead {
 				_ = s.SetReadDeadline(time.Time{})
 				go s.awaitClose()
 			}

@@ -51,8 +51,8 @@ func (c *call) withdraw(lock lockKey, written *mvccpb.KeyValue) {
 	op := deleteOp(lock.key)
 	// A version above 1 means that an earlier request has written the key too. So delete the key
 	// only if it does not hold the lock. The comparison covers all keys of the lock, and is true if
-	// none was created before this key (lock.created), which means that this key holds the lock. So
-	// the delete goes in the transaction's Failure branch.
+	// none was created before this key (lock.createRevision), which means that this key holds the
+	// lock. So the delete goes in the transaction's Failure branch.
 	if written.Version > 1 {
 		all := oldestLockKey(lock.name)
 		oldest := &pb.Compare{
@@ -60,7 +60,7 @@ func (c *call) withdraw(lock lockKey, written *mvccpb.KeyValue) {
 			RangeEnd:    all.RangeEnd,
 			Target:      pb.Compare_CREATE,
 			Result:      pb.Compare_GREATER,
-			TargetUnion: &pb.Compare_CreateRevision{CreateRevision: lock.created - 1},
+			TargetUnion: &pb.Compare_CreateRevision{CreateRevision: lock.createRevision - 1},
 		}
 		op = &pb.RequestOp{
 			Request: &pb.RequestOp_RequestTxn{
@@ -93,24 +93,24 @@ func (c *call) withdrawUnknown(lock lockKey) {
 	}
 }
 
-// cancelLockRequest commits a transaction that marks the request lock.request as cancelled. The
+// cancelLockRequest commits a transaction that marks the request lock.requestID as cancelled. The
 // transaction also runs op, if the key was last written at revision. If the key still exists
 // afterwards and all requests that wrote it are cancelled, a second transaction deletes it.
 func (c *call) cancelLockRequest(lock lockKey, revision int64, op *pb.RequestOp) error {
 	readKey := rangeOp(&pb.RangeRequest{Key: lock.key, KeysOnly: true})
 	// A ClaimMark without a Key says that the request is cancelled.
-	left, err := c.retryUntilAnswered(mvccwire.ClaimMark{Request: lock.request}.Append(nil), &pb.TxnRequest{
+	result, err := c.retryUntilAnswered(mvccwire.ClaimMark{Request: lock.requestID}.Append(nil), &pb.TxnRequest{
 		Compare: unchangedSince(lock.key, revision),
 		Success: []*pb.RequestOp{op, readKey},
 		Failure: []*pb.RequestOp{readKey},
 	})
-	if err != nil || len(left.found) == 0 {
+	if err != nil || len(result.found) == 0 {
 		return err
 	}
 
 	// The key still exists. Delete it if all requests that have written it are cancelled, unless it
 	// has been written again by then.
-	kv := left.found[0]
+	kv := result.found[0]
 	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.ElectionTimeout)
 	defer cancel()
 	seen := mvccwire.KeyValue{

@@ -203,7 +203,7 @@ func (a *assembly) stateOf(ctx context.Context, id wire.GroupID) (s *State, err 
 	err = reread(ctx, func() (err error) {
 		s, err = a.replayWithFallback(ctx, source.history, source.chain, a.moment)
 		// isPieceError and IsUnsound both mean that data in the backup is damaged or missing.
-		if source.inventoried && (isPieceError(err) || IsUnsound(err)) {
+		if source.fromInventory && (isPieceError(err) || IsUnsound(err)) {
 			s, err = a.replayListed(ctx, source, s)
 		}
 		// A transient error may mean that an object has moved since it was listed, and reread will
@@ -255,7 +255,7 @@ func (a *assembly) replayListed(ctx context.Context, source *keyspaceSource, fai
 		return nil, err
 	}
 
-	source.inventoried = false
+	source.fromInventory = false
 	c, err := a.chainOf([]*keyspaceHistory{source.history})
 	if err != nil {
 		return nil, err

@@ -26,10 +26,10 @@ const (
 	idleAuditInterval = 24 * time.Hour
 	// markerCheckInterval is how often checkMarker runs between audits, as long as data is shipped.
 	markerCheckInterval = 5 * time.Minute
-	// maxHoles bounds the holes of one keyspace that an audit reports. perAudit is how many results
-	// fit into one auditMessage.
-	maxHoles = 32
-	perAudit = 512
+	// maxHoles bounds how many holes (runs of missing commands) an audit reports for one keyspace.
+	// resultsPerMessage is how many results fit into one auditMessage.
+	maxHoles          = 32
+	resultsPerMessage = 512
 	// steadyTicks is how many ticks a leader must have led before an audit takes its commit index
 	// for that of the group.
 	steadyTicks = 10
@@ -113,14 +113,14 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 		}
 	}
 
-	watermarks, old, err := readWatermarks(ctx, t.bucket, t.cluster)
+	watermarks, oldWatermarkKeys, err := readWatermarks(ctx, t.bucket, t.lifeID)
 	if err != nil {
 		return err
 	}
 
-	listed := newInventory()
+	nextInventory := newInventory()
 	// The new inventory replaces only the inventory objects that exist before the folder is listed.
-	listed.replaces, err = listInventory(ctx, t.bucket, t.cluster)
+	nextInventory.replaces, err = listInventory(ctx, t.bucket, t.lifeID)
 	if err != nil {
 		return err
 	}
@@ -128,10 +128,10 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	// List the folder, and compare each group with its position. mixtures examines the names of
 	// keyspaces that exist in the cluster, and formerMixtures the other names.
 	archives, ctx := newArchiveSearch(ctx, t.bucket)
-	mixtures := mixtureSearch{reader: readerOf(t.bucket, t.cluster)}
+	mixtures := mixtureSearch{reader: readerOf(t.bucket, t.lifeID)}
 	formerMixtures := mixtureSearch{reader: mixtures.reader}
-	err = readerOf(t.bucket, t.cluster).eachGroup(ctx, wholeHistory, func(history *keyspaceHistory) error {
-		listed.add(history.pieces...)
+	err = readerOf(t.bucket, t.lifeID).eachGroup(ctx, wholeHistory, func(history *keyspaceHistory) error {
+		nextInventory.add(history.pieces...)
 		e := history.pieces[0].extent
 		if _, exists := view.Keyspace(e.Name); exists {
 			mixtures.add(ctx, history)
@@ -149,7 +149,7 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 		return nil
 	})
 	// If the backup has begun a new series meanwhile, the results are obsolete.
-	if err != nil || s.followSeries() != t.settings.Series {
+	if err != nil || s.syncSeries() != t.settings.Series {
 		return err
 	}
 
@@ -166,7 +166,7 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	// Readers rely on an inventory only if it is marked complete. They must still notice a mixture,
 	// but that shows only in the whole history, and an inventory omits the older objects. So with a
 	// mixture the inventory is not marked, and readers go on listing the folder.
-	listed.complete = mayCompleteInventory(view) && len(mixed)+len(formerMixtures.result(ctx)) == 0
+	nextInventory.complete = mayCompleteInventory(view) && len(mixed)+len(formerMixtures.result(ctx)) == 0
 
 	// Advance the watermarks.
 	var incomplete []string
@@ -196,22 +196,22 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	// Send the results to the nodes. Then store the new inventory and the watermarks, except those
 	// of deleted groups of which nothing is left. register restores the objects by which readers
 	// find the backup, if they are missing.
-	for some := range slices.Chunk(list, perAudit) {
-		s.sendAuditResults(ctx, auditMessage{Series: t.settings.Series, Results: some})
+	for some := range slices.Chunk(list, resultsPerMessage) {
+		s.broadcastAuditMessage(ctx, auditMessage{Series: t.settings.Series, Results: some})
 	}
 	maps.DeleteFunc(watermarks, func(g flotilla.GroupID, _ watermark) bool {
 		return !stored[g] && isDeleted(view, g)
 	})
 	_, err = s.register(ctx, t)
-	err = errors.Join(err, listed.store(ctx, t.bucket, t.cluster), s.putWatermarks(ctx, t, watermarks))
+	err = errors.Join(err, nextInventory.store(ctx, t.bucket, t.lifeID), s.putWatermarks(ctx, t, watermarks))
 	if err != nil {
 		return err
 	}
 	// An intent is a small object that announces an upload which the inventory does not list yet.
 	// Delete the intents that the new inventory covers, and the objects that held the previous
-	// watermarks (old).
-	intents, err := listIntents(ctx, t.bucket, t.cluster, "")
-	return errors.Join(err, listed.deleteFulfilled(ctx, t, intents), t.bucket.Delete(ctx, old))
+	// watermarks.
+	intents, err := listIntents(ctx, t.bucket, t.lifeID, "")
+	return errors.Join(err, nextInventory.deleteFulfilled(ctx, t, intents), t.bucket.Delete(ctx, oldWatermarkKeys))
 }
 
 // compareWith returns what the history lacks, given that its group was shipped up to the
@@ -264,16 +264,17 @@ func (history *keyspaceHistory) compareWith(at position, t *target) auditResult 
 	return result
 }
 
-func (s *Shipper) sendAuditResults(ctx context.Context, message auditMessage) {
+// broadcastAuditMessage sends audit results, or a request for an audit, to all reachable nodes.
+func (s *Shipper) broadcastAuditMessage(ctx context.Context, message auditMessage) {
 	ctx, cancel := context.WithTimeout(ctx, gossipTimeout)
 	defer cancel()
 	auditService.Gather(ctx, s.host, s.host.Reached(), message)
 }
 
 // serveAudit handles an auditMessage. If a result shows that something is missing, and this node
-// has a replica of that group, the node's next round of shipping examines the group (markOpen).
+// has a replica of that group, the node's next round of shipping examines the group (markPending).
 func (s *Shipper) serveAudit(_ context.Context, _ flotilla.NodeID, message auditMessage) (none peerrpc.None, _ error) {
-	if message.Series != s.followSeries() {
+	if message.Series != s.syncSeries() {
 		return none, nil
 	}
 	if message.Wanted && s.isCoordinator() {
@@ -282,7 +283,7 @@ func (s *Shipper) serveAudit(_ context.Context, _ flotilla.NodeID, message audit
 	for _, r := range message.Results {
 		s.audits.record(r)
 		if r.asksForWork() && s.node.Store().Lookup(r.Group) != nil {
-			s.tracker.markOpen(r.Group, time.Now().UnixMilli())
+			s.tracker.markPending(r.Group, time.Now().UnixMilli())
 		}
 	}
 	return none, nil

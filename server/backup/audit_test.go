@@ -261,7 +261,7 @@ func TestForkMarkerSurvivesARestart(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		c.threeRuns(catalog.Backup{})
 		r := c.reader()
-		check(t, r.bucket.Put(t.Context(), forksFolder(r.cluster)+"1", strings.NewReader("")))
+		check(t, r.bucket.Put(t.Context(), forksFolder(r.lifeID)+"1", strings.NewReader("")))
 		c.startAll()
 		for range 3 * shipInterval / pollInterval {
 			c.wait(pollInterval)

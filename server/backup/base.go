@@ -51,10 +51,10 @@ type jobs struct {
 	running map[flotilla.GroupID]bool
 	// failed has the time at which a group's last job has failed.
 	failed map[flotilla.GroupID]time.Time
-	// saved is the last catalog that this node has saved, or nil. savedTo is the backup's Series at
-	// that time, a number that changes when the backup starts over.
-	saved   *catalog.View
-	savedTo uint64
+	// lastCatalog is the last catalog that this node has saved, or nil. lastCatalogSeries is the
+	// backup's Series at that time, a number that changes when the backup starts over.
+	lastCatalog       *catalog.View
+	lastCatalogSeries uint64
 }
 
 func (j *jobs) has(g flotilla.GroupID) bool {
@@ -184,7 +184,7 @@ func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 		// The group was never saved, or an audit of the bucket has not found its snapshot.
 		missing := !known || s.audits.of(g.ID).Baseless
 		interval := time.Duration(t.settings.EverySeconds) * time.Second
-		if missing || r.Applied > at.Index && at.savedBefore(interval) {
+		if missing || r.Applied > at.Index && at.snapshotOlderThan(interval) {
 			s.beginJob(g.ID, workSnapshots, snapshotTimeout, func(ctx context.Context) error {
 				return s.saveGroup(ctx, t, g.ID)
 			})
@@ -195,12 +195,12 @@ func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 	}
 }
 
-// savedBefore reports whether the group's last snapshot is at least age old. It also reports true
-// if the snapshot's time lies in the future, and so cannot be trusted.
+// snapshotOlderThan reports whether the group's last snapshot is at least age old. It also reports
+// true if the snapshot's time lies in the future, and so cannot be trusted.
 //
 // BaseAt and Shipped both hold the time of that snapshot. But BaseAt never decreases, so it stays
 // in the future after a clock was ahead. Shipped is used then.
-func (p position) savedBefore(age time.Duration) bool {
+func (p position) snapshotOlderThan(age time.Duration) bool {
 	last, now := p.BaseAt, time.Now().UnixMilli()
 	if isFuture(last, now) {
 		last = p.Shipped
@@ -213,9 +213,9 @@ func (p position) savedBefore(age time.Duration) bool {
 func (s *Shipper) saveCatalog(t *target, view *catalog.View) {
 	j := &s.jobs
 	j.mu.Lock()
-	current := j.saved != nil && j.savedTo == t.settings.Series && !catalogsDiffer(j.saved, view)
+	current := j.lastCatalog != nil && j.lastCatalogSeries == t.settings.Series && !catalogsDiffer(j.lastCatalog, view)
 	if current {
-		j.saved = view // The next comparison is cheaper against a recent view.
+		j.lastCatalog = view // The next comparison is cheaper against a recent view.
 	}
 
 	j.mu.Unlock()
@@ -232,7 +232,7 @@ func (s *Shipper) saveCatalog(t *target, view *catalog.View) {
 		if err == nil {
 			j.mu.Lock()
 			defer j.mu.Unlock()
-			j.saved, j.savedTo = view, t.settings.Series
+			j.lastCatalog, j.lastCatalogSeries = view, t.settings.Series
 		}
 		return err
 	})
@@ -272,7 +272,7 @@ func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID)
 	if id == wire.MetadataGroup {
 		// A catalog has no revision, so the field carries its count of deleted groups. The removal
 		// of expired objects from the backup needs that count.
-		e.Revision = deletions(s.host.View())
+		e.Revision = deletionCount(s.host.View())
 	}
 
 	err := t.putPiece(ctx, e, func(w *objectWriter) error {

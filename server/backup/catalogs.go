@@ -26,17 +26,17 @@ var errNoCatalog = fmt.Errorf("%w: the catalog is missing; restore single keyspa
 type savedCatalog struct {
 	*catalog.View
 	state snapshotstream.State
-	// saved is when the snapshot was taken, in Unix milliseconds.
-	saved int64
+	// savedAt is when the snapshot was taken, in Unix milliseconds.
+	savedAt int64
 }
 
-// deletions returns how many groups were ever deleted in the catalog v. If two catalogs give the
-// same count, no group was deleted between them.
+// deletionCount returns how many groups were ever deleted in the catalog v. If two catalogs give
+// the same count, no group was deleted between them.
 //
 // The count is also stored in the name of the catalog's snapshot, in the field Revision. The
 // retention cannot decrypt snapshots, and uses the count to find the last catalog that still has a
 // deleted keyspace.
-func deletions(v *catalog.View) int64 {
+func deletionCount(v *catalog.View) int64 {
 	// The catalog forgets deleted groups whose ids are below v.Spent. So begin by counting every id
 	// below v.Spent as deleted. Then add the deleted groups from v.Spent on, and take off the ids
 	// below it that are still in use, by a live group or by an import.
@@ -59,7 +59,7 @@ func deletions(v *catalog.View) int64 {
 // allSnapshots returns the snapshots of each group that is not a keyspace, oldest first.
 func (r *Reader) allSnapshots(ctx context.Context) (map[wire.GroupID][]piece, error) {
 	all := map[wire.GroupID][]piece{}
-	err := eachHistory(ctx, r.bucket, r.cluster, groupsFolder(r.cluster), func(history *keyspaceHistory) error {
+	err := eachHistory(ctx, r.bucket, r.lifeID, groupsFolder(r.lifeID), func(history *keyspaceHistory) error {
 		if snapshots := history.ofKind(kindSnapshot); len(snapshots) > 0 {
 			all[snapshots[0].Group] = snapshots
 		}
@@ -89,7 +89,7 @@ func (r *Reader) readCatalog(ctx context.Context, p piece) (c savedCatalog, err 
 	}
 	d, err := snapshotstream.NewDecoder(bytes.NewReader(saved))
 	if err == nil {
-		c.state, c.saved = d.Header().State, p.Last
+		c.state, c.savedAt = d.Header().State, p.Last
 		c.View, err = catalog.ReadState(c.state.Index, d)
 	}
 	return c, err
@@ -121,15 +121,15 @@ func (r *Reader) lastCatalog(ctx context.Context, snapshots []piece) (c savedCat
 func (r *Reader) catalogAt(ctx context.Context, snapshots []piece, at time.Time) (savedCatalog, []error, error) {
 	// snapshots[i], if it exists, is the first one after the time. If lastCatalog falls back to a
 	// snapshot from before the time, there is nothing to choose, and that one is returned.
-	i := savedBy(snapshots, at)
+	i := countSavedBy(snapshots, at)
 	after, faults, err := r.lastCatalog(ctx, snapshots[:min(i+1, len(snapshots))])
-	if err != nil || i == 0 || after.saved <= at.UnixMilli() {
+	if err != nil || i == 0 || after.savedAt <= at.UnixMilli() {
 		return after, faults, err
 	}
 	before, faults, err := r.lastCatalog(ctx, snapshots[:i])
 	if isPieceError(err) {
 		return after, []error{err}, nil
-	} else if err == nil && deletions(before.View) == deletions(after.View) {
+	} else if err == nil && deletionCount(before.View) == deletionCount(after.View) {
 		return after, nil, nil
 	}
 	return before, faults, err
@@ -166,8 +166,9 @@ func (r *Reader) lostSuccessor(ctx context.Context, histories []*keyspaceHistory
 	return 0, nil
 }
 
-// savedBy returns how many of the snapshots were saved by that time. The zero time stands for now.
-func savedBy(snapshots []piece, at time.Time) int {
+// countSavedBy returns how many of the snapshots were saved by that time. The zero time stands for
+// now.
+func countSavedBy(snapshots []piece, at time.Time) int {
 	return sort.Search(len(snapshots), func(i int) bool {
 		return !at.IsZero() && snapshots[i].Last > at.UnixMilli()
 	})

@@ -39,10 +39,10 @@ func (s *Shipper) serveClock(context.Context, flotilla.NodeID, clockReading) (cl
 // which is measured by the monotonic clock and cannot jump.
 type jumpWatch struct {
 	mu sync.Mutex
-	// zero is the wall time at which the process started, according to the last trusted reading. It
-	// is unset before the first reading.
-	zero time.Time
-	// trustedAt is the uptime at which the wall clock last agreed with zero.
+	// processStart is the wall time at which the process started, according to the last trusted
+	// reading. It is unset before the first reading.
+	processStart time.Time
+	// trustedAt is the uptime at which the wall clock last agreed with processStart.
 	trustedAt time.Duration
 }
 
@@ -54,12 +54,12 @@ func (w *jumpWatch) observe(wall time.Time, uptime time.Duration) time.Duration 
 	defer w.mu.Unlock()
 	// Work out when the process started according to this reading. The result stays the same unless
 	// the wall clock jumps. Round(0) strips Go's monotonic reading, which would hide a jump.
-	zero := wall.Round(0).Add(-uptime)
-	jump := zero.Sub(w.zero)
-	if !w.zero.IsZero() && jump.Abs() > maxClockError && uptime-w.trustedAt < jumpTrustedAfter {
+	processStart := wall.Round(0).Add(-uptime)
+	jump := processStart.Sub(w.processStart)
+	if !w.processStart.IsZero() && jump.Abs() > maxClockError && uptime-w.trustedAt < jumpTrustedAfter {
 		return jump
 	}
-	w.zero, w.trustedAt = zero, uptime
+	w.processStart, w.trustedAt = processStart, uptime
 	return 0
 }
 

@@ -51,7 +51,7 @@ func TestTimesInTheFutureHoldNothingUp(t *testing.T) {
 		t.Errorf("watermark %+v", x)
 	}
 	for shipped, want := range map[int64]bool{future: true, now: false, now - dayMillis: true} {
-		if got := (position{BaseAt: future, Shipped: shipped}).savedBefore(time.Hour); got != want {
+		if got := (position{BaseAt: future, Shipped: shipped}).snapshotOlderThan(time.Hour); got != want {
 			t.Errorf("a snapshot of %d ms from now is due: %v", shipped-now, got)
 		}
 	}

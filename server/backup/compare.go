@@ -167,11 +167,11 @@ func (s *Shipper) readLives(
 			if err != nil {
 				return err
 			}
-			if _, registered := lives[t.cluster]; !registered && len(earlierLives(lives, t.cluster)) == 0 {
+			if _, registered := lives[t.lifeID]; !registered && len(earlierLives(lives, t.lifeID)) == 0 {
 				// Neither this life nor an earlier one is announced in the bucket. If nothing was
 				// shipped either, that is an error, since the location may be a mount point without
 				// its volume.
-				if has, err := hasHistory(ctx, t.bucket, t.cluster); !has {
+				if has, err := hasHistory(ctx, t.bucket, t.lifeID); !has {
 					return cmp.Or(err, errors.New("it has nothing of this cluster"))
 				}
 			}
@@ -199,10 +199,10 @@ func (s *Shipper) listLives(
 	found map[wire.ClusterID]foundLife,
 	groups []survivors,
 ) error {
-	ids := append([]wire.ClusterID{t.cluster}, earlierLives(found, t.cluster)...)
-	// The tracker knows how far each group was shipped. followSeries first makes it catch up with
-	// any change of the backup's settings, so that it reports nothing about a former destination.
-	s.followSeries()
+	ids := append([]wire.ClusterID{t.lifeID}, earlierLives(found, t.lifeID)...)
+	// The tracker knows how far each group was shipped. syncSeries first makes it catch up with any
+	// change of the backup's settings, so that it reports nothing about a former destination.
+	s.syncSeries()
 	_, positions := s.tracker.all()
 	c.shipped = map[wire.GroupID]position{}
 	for _, p := range positions {
@@ -260,7 +260,7 @@ func (s *Shipper) listLives(
 // list fills byName. It lists only the folders of the given groups if they are few and the life has
 // no forks to check. Otherwise it lists all keyspaces.
 func (l *lifeEnds) list(ctx context.Context, view *catalog.View, groups []survivors) (err error) {
-	l.watermarks, _, err = readWatermarks(ctx, l.bucket, l.cluster)
+	l.watermarks, _, err = readWatermarks(ctx, l.bucket, l.lifeID)
 	if err != nil {
 		return err
 	}
@@ -299,7 +299,7 @@ func (l *lifeEnds) list(ctx context.Context, view *catalog.View, groups []surviv
 	}
 
 	// Add the groups that are not keyspaces.
-	err = eachHistory(ctx, l.bucket, l.cluster, groupsFolder(l.cluster), visit)
+	err = eachHistory(ctx, l.bucket, l.lifeID, groupsFolder(l.lifeID), visit)
 	for _, ends := range l.byName {
 		slices.SortFunc(ends, func(a, b groupEnd) int {
 			return cmp.Compare(a.last.Group, b.last.Group)
@@ -411,7 +411,7 @@ func (s *Shipper) findCopies(
 	groups []survivors,
 ) (map[wire.GroupID]ops.BackupCopy, error) {
 	copies := map[wire.GroupID]ops.BackupCopy{}
-	var claims []*claim
+	var toCheck []*backupEnd
 	for _, lost := range groups {
 		for _, life := range c.lives {
 			end, has := life.endOf(c.view, lost)
@@ -438,16 +438,16 @@ func (s *Shipper) findCopies(
 			}
 
 			// A copy whose end is in doubt counts as ahead, and so does the copy of a successor.
-			// For a copy of the group itself, add a claim: an end for checkClaims to look for in
-			// the survivors' logs. checkClaims sets held if one of them has it.
+			// For a copy of the group itself, note its end. findInSurvivorLogs then sets held if a
+			// survivor's log has that end.
 			found.Ahead = found.Doubt != "" || found.Group != lost.group
 			if found.Group == lost.group {
 				found.Index = max(found.Index, shipped)
-				claims = append(claims, &claim{
-					survivors: lost,
-					from:      life.Reader,
-					last:      end.last,
-					upTo:      found.Index,
+				toCheck = append(toCheck, &backupEnd{
+					survivors:   lost,
+					reader:      life.Reader,
+					last:        end.last,
+					shippedUpTo: found.Index,
 				})
 			}
 			copies[lost.group] = found
@@ -455,8 +455,8 @@ func (s *Shipper) findCopies(
 		}
 	}
 
-	err := s.checkClaims(ctx, claims)
-	for _, x := range claims {
+	err := s.findInSurvivorLogs(ctx, toCheck)
+	for _, x := range toCheck {
 		found := copies[x.group]
 		found.Ahead = found.Ahead || !x.held
 		copies[x.group] = found

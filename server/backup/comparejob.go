@@ -36,7 +36,7 @@ const (
 	// silenceTimeout is how long a request waits for a job that makes no progress, even if the
 	// request has more time.
 	silenceTimeout = stallTimeout + outageTimeout
-	// indexesKeptFor is how long the readIndexes of one comparison are kept for the next.
+	// indexesKeptFor is how long the cachedIndexes of one comparison are kept for the next.
 	indexesKeptFor = time.Minute
 )
 
@@ -61,20 +61,20 @@ type compareJob struct {
 type comparisons struct {
 	mu     sync.Mutex
 	parked map[string]*compareJob
-	// indexes has the readIndexes of each life. Stored objects never change, so the next comparison
-	// has to repeat only the listings. The timer forget empties the map.
-	indexes map[wire.ClusterID]readIndexes
+	// indexes has the cachedIndexes of each life. Stored objects never change, so the next
+	// comparison has to repeat only the listings. The timer forget empties the map.
+	indexes map[wire.ClusterID]cachedIndexes
 	forget  *time.Timer
-	// named are the lives in which the last Review has found lost changes. namedAfter identifies
-	// the latest recovery of group 0 at that time, by its log index.
-	named      []string
-	namedAfter wire.Index
+	// reviewedLives are the lives in which the last Review has found lost changes. reviewedRecovery
+	// identifies the latest recovery of group 0 at that time, by its log index.
+	reviewedLives    []string
+	reviewedRecovery wire.Index
 }
 
-// readIndexes is what a Reader has learned about the content of one life. packs has the table of
+// cachedIndexes is what a Reader has learned about the content of one life. packs has the table of
 // contents of each pack, an object with data of many keyspaces. inventory is the life's inventory.
 // Neither is modified once it has been read.
-type readIndexes struct {
+type cachedIndexes struct {
 	packs     map[string][]locatedSection
 	inventory *inventory
 }
@@ -193,11 +193,11 @@ func (c *comparisons) unpark(question string) *compareJob {
 	return job
 }
 
-// lendIndexes gives r what an earlier comparison has read of r's life, whose id is r.cluster.
+// lendIndexes gives r what an earlier comparison has read of r's life, whose id is r.lifeID.
 func (c *comparisons) lendIndexes(r *Reader) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	r.packs, r.inventory = c.indexes[r.cluster].packs, c.indexes[r.cluster].inventory
+	r.packs, r.inventory = c.indexes[r.lifeID].packs, c.indexes[r.lifeID].inventory
 }
 
 // keepIndexes keeps what r has read for the next comparison.
@@ -205,29 +205,29 @@ func (c *comparisons) keepIndexes(r *Reader) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.indexes == nil {
-		c.indexes = map[wire.ClusterID]readIndexes{}
+		c.indexes = map[wire.ClusterID]cachedIndexes{}
 		c.forget = time.AfterFunc(indexesKeptFor, func() {
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			clear(c.indexes)
 		})
 	}
-	c.indexes[r.cluster] = readIndexes{r.packs, r.inventory}
+	c.indexes[r.lifeID] = cachedIndexes{r.packs, r.inventory}
 	c.forget.Reset(indexesKeptFor)
 }
 
-// setNamed records the lives that a Review has reported.
-func (c *comparisons) setNamed(view *catalog.View, lives []string) {
+// setReviewed records the lives that a Review has reported.
+func (c *comparisons) setReviewed(view *catalog.View, lives []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.named, c.namedAfter = lives, view.Recovery().Index
+	c.reviewedLives, c.reviewedRecovery = lives, view.Recovery().Index
 }
 
-// hasNamed reports whether the last Review has reported all of the lives, and group 0 has not been
-// recovered again since.
-func (c *comparisons) hasNamed(view *catalog.View, lives []string) bool {
+// wereReviewed reports whether the last Review has reported all of the lives, and group 0 has not
+// been recovered again since.
+func (c *comparisons) wereReviewed(view *catalog.View, lives []string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	unnamed := func(life string) bool { return !slices.Contains(c.named, life) }
-	return c.namedAfter == view.Recovery().Index && !slices.ContainsFunc(lives, unnamed)
+	unreviewed := func(life string) bool { return !slices.Contains(c.reviewedLives, life) }
+	return c.reviewedRecovery == view.Recovery().Index && !slices.ContainsFunc(lives, unreviewed)
 }

@@ -56,9 +56,10 @@ type probe struct {
 	Key      string
 }
 
-// locationOf returns what is needed to connect to the bucket of b. In contrast, backupLocationOf
-// identifies the backup's folder, and serves to tell whether two settings use the same one.
-func locationOf(b catalog.Backup) bucket.Location {
+// bucketLocationOf returns what is needed to connect to the bucket of b. In contrast,
+// backupLocationOf identifies the backup's folder, and serves to tell whether two settings use the
+// same one.
+func bucketLocationOf(b catalog.Backup) bucket.Location {
 	return bucket.Location{
 		URL:         b.To,
 		Endpoint:    b.Endpoint,
@@ -67,13 +68,13 @@ func locationOf(b catalog.Backup) bucket.Location {
 	}
 }
 
-// open returns a target for the settings: the bucket, the cluster's folder in it (t.cluster), and
+// open returns a target for the settings: the bucket, the cluster's folder in it (t.lifeID), and
 // the keys to encrypt to. The folder is named after the id in b.Life, or after the cluster's id if
 // b.Life is empty. open makes no request to the bucket.
 func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
-	t = &target{settings: b, cluster: s.cluster(), audits: &s.audits}
+	t = &target{settings: b, lifeID: s.cluster(), audits: &s.audits}
 	if life, ok := parseID(b.Life); ok {
-		t.cluster = life
+		t.lifeID = life
 	} else if b.Life != "" {
 		return nil, fmt.Errorf("%.64q is not the id of a backup history (see `flotilla backup lives`)", b.Life)
 	}
@@ -89,7 +90,7 @@ func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
 		}
 	}
 
-	t.bucket, err = bucket.OpenWithNames(locationOf(b), &s.requests, s.host.Names().Bucket)
+	t.bucket, err = bucket.OpenWithNames(bucketLocationOf(b), &s.requests, s.host.Names().Bucket)
 	if err != nil {
 		return nil, err
 	}
@@ -167,10 +168,9 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 		}
 	}
 	// If the series continues, ask the nodes for an audit once the new settings are stored. An
-	// audit checks that the bucket has all that was uploaded. Despite its name, sendAuditResults
-	// sends only that request here (Wanted).
+	// audit checks that the bucket has all that was uploaded.
 	if b.Series == was.Series {
-		defer s.sendAuditResults(ctx, auditMessage{Series: b.Series, Wanted: true})
+		defer s.broadcastAuditMessage(ctx, auditMessage{Series: b.Series, Wanted: true})
 	}
 	return s.host.Admin().SetBackup(ctx, t.settings)
 }
@@ -204,7 +204,7 @@ func checkLimits(b catalog.Backup) error {
 func (s *Shipper) probeNodes(ctx context.Context, t *target, was catalog.Backup) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	key := probeKey(t.cluster)
+	key := probeKey(t.lifeID)
 	err := bucket.Prepare(t.bucket)
 	if err == nil {
 		err = t.bucket.Put(ctx, key, strings.NewReader(key))
@@ -267,7 +267,7 @@ func (s *Shipper) serveProbe(ctx context.Context, _ flotilla.NodeID, p probe) (p
 // it can read the object that the probe's sender has written, whose key is writtenKey. The content
 // of each probe object is its own key.
 func probeLocally(ctx context.Context, t *target, writtenKey string) error {
-	own := probeKey(t.cluster)
+	own := probeKey(t.lifeID)
 	if err := t.bucket.Put(ctx, own, strings.NewReader(own)); err != nil {
 		return err
 	}
@@ -275,7 +275,7 @@ func probeLocally(ctx context.Context, t *target, writtenKey string) error {
 	if errors.Is(err, bucket.ErrMissing) || err == nil && !bytes.Equal(content, []byte(writtenKey)) {
 		err = errors.New("it does not see what another node has written there")
 	}
-	for _, failure := range t.bucket.List(ctx, t.cluster.String()+"/probes/") {
+	for _, failure := range t.bucket.List(ctx, t.lifeID.String()+"/probes/") {
 		err = cmp.Or(err, failure)
 	}
 	return cmp.Or(err, t.bucket.Delete(ctx, []string{own}))

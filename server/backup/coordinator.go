@@ -75,8 +75,8 @@ func (s *Shipper) sortIfOverdue(settings catalog.Backup) {
 	if settings.IsZero() || rank == 0 || s.catalogHasLeader() || !s.ownsFolder() {
 		return
 	}
-	s.runTask(settings, func(ctx context.Context, t *target) error {
-		packs, err := listPacks(ctx, t.bucket, t.cluster)
+	s.runMaintenanceWork(settings, func(ctx context.Context, t *target) error {
+		packs, err := listPacks(ctx, t.bucket, t.lifeID)
 		if len(packs) == 0 {
 			return err
 		}

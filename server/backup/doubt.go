@@ -29,8 +29,8 @@ const lookAhead = 10 * 60 * 1000
 // the one after 7, or the one after 9.
 //
 // A timeline (timeline.go) collects the times and finds the falls. In a fall f, the time drops from
-// f.high to f.low just after the index f.after. The commands whose times are in doubt begin after
-// the index f.since. In the example, f.high is 11:05, f.low is 10:10 and f.after is 8.
+// f.high to f.low just after f.afterIndex. The commands whose times are in doubt begin after
+// f.doubtAfterIndex. In the example, f.high is 11:05, f.low is 10:10 and f.afterIndex is 8.
 //
 // A piece is a stored base or run of commands. Its extent says that it covers the indexes up to To,
 // and the times from First to Last. A history is all pieces of one keyspace. A chain is a base with
@@ -73,7 +73,7 @@ func (r *Reader) checkTimes(
 // more than lookAhead after the first of them. The restore itself does not need those commands, so
 // an unusable piece is no error.
 func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times *timeline) error {
-	times.pass(index, true)
+	times.consumePieces(index, true)
 	// The call above tells times that the replay has reached index. true says that times was given
 	// every command up to there, so it need not rely on the extents of those pieces. rest has the
 	// pieces that go beyond index.
@@ -84,25 +84,25 @@ func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times
 
 	// The first piece may begin with commands that the replay has already applied. Skip those.
 	rest[0].after = index
-	// first is the time of the first command after index.
-	var first int64
+	// firstTime is the time of the first command after index.
+	var firstTime int64
 	err := r.readPieces(ctx, rest, func(e extent, content io.Reader) error {
 		err := readChanges(content, func(c change) error {
 			if c.Index <= index {
 				return nil
 			}
-			if first == 0 {
-				first = c.time
+			if firstTime == 0 {
+				firstTime = c.time
 			}
 			times.addCommand(c)
-			if c.time > first+lookAhead {
+			if c.time > firstTime+lookAhead {
 				return errStopReading
 			}
 			return nil
 		})
 		if err == nil {
 			index = max(index, e.To)
-			times.pass(index, true)
+			times.consumePieces(index, true)
 		}
 		return err
 	})
@@ -132,7 +132,7 @@ func (r *Reader) choicesAt(
 	bases := history.ofKind(kindBase)
 	c := history.chainFrom(bases[0])
 	for _, base := range bases {
-		if base.To <= f.since || base.To > c.end.To && base.To <= f.after {
+		if base.To <= f.doubtAfterIndex || base.To > c.end.To && base.To <= f.afterIndex {
 			c = history.chainFrom(base)
 		}
 	}
@@ -143,21 +143,21 @@ func (r *Reader) choicesAt(
 	}
 	defer s.Close()
 
-	// Replay until a command is both dated after at (later) and past the fall (beyond). Record the
-	// state just before the first later command, just before the first command beyond, and at
-	// the end.
+	// Replay until a command is both dated after the requested time and past the fall. Record the
+	// state just before the first command with that late a date, just before the first command past
+	// the fall, and at the end.
 	var passedTime, passedFall bool
 	err = r.advance(ctx, s, c.changes, func(next change) (bool, error) {
-		later := next.leaderTime() > at.UnixMilli()
-		beyond := next.Index > f.after
-		if later && !passedTime || beyond && !passedFall {
+		afterTime := next.leaderTime() > at.UnixMilli()
+		afterFall := next.Index > f.afterIndex
+		if afterTime && !passedTime || afterFall && !passedFall {
 			if err := s.flush(); err != nil {
 				return false, err
 			}
 			choices[s.index] = s.Revision
 		}
-		passedTime, passedFall = passedTime || later, beyond
-		return !later || !beyond, nil
+		passedTime, passedFall = passedTime || afterTime, afterFall
+		return !afterTime || !afterFall, nil
 	})
 	if err != nil {
 		return choices, false
@@ -166,9 +166,9 @@ func (r *Reader) choicesAt(
 	choices[s.index] = s.Revision
 	// The choices are complete if the replay began before the doubtful commands or at the oldest
 	// base, reached the fall, and was not cut short by a gap in the backup.
-	beganEarlyEnough := c.base.To <= max(f.since, bases[0].To)
+	beganEarlyEnough := c.base.To <= max(f.doubtAfterIndex, bases[0].To)
 	sawEnough := passedTime && passedFall || c.afterGap == nil
-	return choices, s.index >= f.after && beganEarlyEnough && sawEnough
+	return choices, s.index >= f.afterIndex && beganEarlyEnough && sawEnough
 }
 
 // checkSuccessors returns errClock if, at the time at, the name may already have belonged to a

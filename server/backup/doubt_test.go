@@ -188,7 +188,7 @@ func (f *forged) copyPiece(p piece, e extent) {
 		return putObject(
 			f.t.Context(),
 			f.target.bucket,
-			e.key(f.target.cluster),
+			e.key(f.target.lifeID),
 			f.target.writer(),
 			func(w *objectWriter) error {
 				return w.add(e, parentHash{}, func(to io.Writer) error {

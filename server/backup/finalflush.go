@@ -47,20 +47,20 @@ const (
 //  2. keyspaceObserver.Commands appends whatever the keyspace applies until it closes.
 //  3. Once the catalog shows the deletion, a round uploads the commands (shipFinalFlushes).
 type finalFlush struct {
-	// to is where the backup was stored when the flush began.
-	to    backupLocation
-	began time.Time
+	// location is where the backup was stored when the flush began.
+	location backupLocation
+	began    time.Time
 	// extent gives the range of log indexes that commands covers, without a hole. Its Kind is 0
 	// until the backlog has been added. parentHash identifies the log entry before that range.
 	extent     extent
 	parentHash parentHash
 	commands   []flotilla.Command
 	bytes      int
-	// full says that no further commands are accepted.
-	full bool
-	// until is a time before which all acknowledged commands are known to be included, in Unix
-	// milliseconds. It is 0 if no such time is known.
-	until int64
+	// stopped says that no further commands are accepted.
+	stopped bool
+	// completeUntil is a time before which all acknowledged commands are known to be included, in
+	// Unix milliseconds. It is 0 if no such time is known.
+	completeUntil int64
 }
 
 // finalFlushes has the final flushes of one node. Every replica of a deleted keyspace keeps one. So
@@ -120,16 +120,16 @@ func (o keyspaceObserver) Commands(g flotilla.GroupID, batch []flotilla.Command)
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	f := fs.of[g]
-	if f == nil || f.full || len(batch) > 0 && batch[len(batch)-1].Index <= f.extent.To {
+	if f == nil || f.stopped || len(batch) > 0 && batch[len(batch)-1].Index <= f.extent.To {
 		return
 	}
 
-	f.full = true // If a panic loses this batch, no later batch may follow it.
+	f.stopped = true // If a panic loses this batch, no later batch may follow it.
 	kept, _ := fs.copyLocked(f, batch)
 	// Stop collecting if the batch is empty or does not fit, if the keyspace's machine is gone, or
 	// if the batch overlaps the commands that f has.
-	f.full = len(kept) == 0 || m == nil || batch[0].Index <= f.extent.To
-	if !f.full {
+	f.stopped = len(kept) == 0 || m == nil || batch[0].Index <= f.extent.To
+	if !f.stopped {
 		f.commands = append(f.commands, kept...)
 		f.extent.To = batch[len(batch)-1].Index
 		_, f.extent.Revision = m.Latest()
@@ -142,7 +142,7 @@ func (o keyspaceObserver) Commands(g flotilla.GroupID, batch []flotilla.Command)
 func (o keyspaceObserver) BeforeDelete(ctx context.Context, id flotilla.GroupID) (refusal error) {
 	g, _ := o.host.View().FindGroup(id)
 	// There is no backup, or the group is not a keyspace.
-	if o.followSeries() == 0 || g.Name == "" {
+	if o.syncSeries() == 0 || g.Name == "" {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, 3*shipNowTimeout)
@@ -175,7 +175,7 @@ func (s *Shipper) serveFinalFlush(
 		return none, nil
 	}
 
-	f := &finalFlush{to: backupLocationOf(s.host.View().Backup()), began: time.Now()}
+	f := &finalFlush{location: backupLocationOf(s.host.View().Backup()), began: time.Now()}
 	if s.leads(id) {
 		bounded, cancel := context.WithTimeout(ctx, shipNowTimeout)
 		defer cancel()
@@ -185,7 +185,7 @@ func (s *Shipper) serveFinalFlush(
 		// not 0).
 		_, err := s.host.Group(id).Query(bounded, mvccwire.Request(mvccwire.OpSummary, nil))
 		if err == nil && g.Until == 0 {
-			f.until = f.began.UnixMilli()
+			f.completeUntil = f.began.UnixMilli()
 		}
 		latest, _ := m.Latest()
 		if at, known, _ := s.tracker.position(id); !known || at.Index < latest {
@@ -268,7 +268,7 @@ func (s *Shipper) dueFinalFlushes(view *catalog.View) (list []finalFlush) {
 	for g, f := range all {
 		switch r, _ := s.host.Replica(g); {
 		// The backup has moved to another location, or the expected deletion has not come.
-		case f.to != backupLocationOf(view.Backup()),
+		case f.location != backupLocationOf(view.Backup()),
 			!isDeleted(view, g) && r.Err == nil && time.Since(f.began) > finalFlushTTL:
 			s.finalFlushes.set(g, nil)
 		case isDeleted(view, g) && f.extent.Kind != 0:
@@ -303,8 +303,8 @@ func (s *Shipper) shipFinalFlushes(ctx context.Context, t *target, list []finalF
 		}
 
 		s.finalFlushes.set(f.extent.Group, nil)
-		if f.until != 0 {
-			watermarks.add(watermark{Group: f.extent.Group, To: f.extent.To, Until: f.until})
+		if f.completeUntil != 0 {
+			watermarks.add(watermark{Group: f.extent.Group, To: f.extent.To, Until: f.completeUntil})
 		}
 	}
 

@@ -25,8 +25,8 @@ import (
 //
 //   - The folder of a cluster's first life is named after the cluster's id. For that life, the
 //     field Life of the backup's settings is empty.
-//   - A later life gets a new id of the same type, which Life then holds. In either case, t.cluster
-//     is the id that names the folder, and s.cluster() is the cluster's real id.
+//   - A later life gets a new id of the same type, which Life then holds. In either case, t.lifeID
+//     names the folder.
 //   - A series is a run of the backup with one location and one set of keys. Each node remembers
 //     the series in which it has taken part (Followed).
 //   - A restore finds a life by two small objects. Its marker says that the life exists. A series
@@ -105,8 +105,8 @@ func newLifeID() (id wire.ClusterID) {
 	return id
 }
 
-// generationByte is the position of a counter in the id of a life. When a recovery begins a life,
-// it derives the new id from that of the previous life:
+// recoveryCounterByte is the position of a counter in the id of a life. When a recovery begins a
+// life, it derives the new id from that of the previous life:
 //
 //	bytes 0 to 6   random
 //	byte 7         the predecessor's counter plus one
@@ -114,13 +114,13 @@ func newLifeID() (id wire.ClusterID) {
 //
 // So the ids alone show which lives came before which. Nothing has to be stored for that, which
 // matters while the bucket is down, and at an upgrade level whose catalog has no field for it.
-const generationByte = 7
+const recoveryCounterByte = 7
 
 // nextLifeID returns the id of a life that follows another.
 func nextLifeID(earlier wire.ClusterID) wire.ClusterID {
 	id := earlier
-	_, _ = rand.Read(id[:generationByte]) // rand.Read never fails.
-	id[generationByte]++
+	_, _ = rand.Read(id[:recoveryCounterByte]) // rand.Read never fails.
+	id[recoveryCounterByte]++
 	return id
 }
 
@@ -130,10 +130,10 @@ func earlierLives(found map[wire.ClusterID]foundLife, descendant wire.ClusterID)
 	// distance is the number of recoveries between the life id and descendant. The int8 keeps it
 	// right when the counter wraps.
 	distance := func(id wire.ClusterID) int8 {
-		return int8(descendant[generationByte] - id[generationByte])
+		return int8(descendant[recoveryCounterByte] - id[recoveryCounterByte])
 	}
 	for id := range found {
-		if bytes.Equal(id[generationByte+1:], descendant[generationByte+1:]) && distance(id) > 0 {
+		if bytes.Equal(id[recoveryCounterByte+1:], descendant[recoveryCounterByte+1:]) && distance(id) > 0 {
 			ids = append(ids, id)
 		}
 	}
@@ -145,7 +145,7 @@ func earlierLives(found map[wire.ClusterID]foundLife, descendant wire.ClusterID)
 
 // moveTo points t at the folder of a life.
 func (s *Shipper) moveTo(t *target, life wire.ClusterID) {
-	t.cluster, t.settings.Life = life, life.String()
+	t.lifeID, t.settings.Life = life, life.String()
 	if life == s.cluster() {
 		t.settings.Life = ""
 	}
@@ -159,11 +159,11 @@ func (s *Shipper) register(ctx context.Context, t *target) (missing bool, _ erro
 		return false, err
 	}
 	var keys []string
-	if !slices.Contains(lives[t.cluster].series, t.settings.Series) {
-		keys = append(keys, seriesEntry{t.cluster, s.cluster(), t.settings.Series, time.Now().UnixMilli()}.key())
+	if !slices.Contains(lives[t.lifeID].series, t.settings.Series) {
+		keys = append(keys, seriesEntry{t.lifeID, s.cluster(), t.settings.Series, time.Now().UnixMilli()}.key())
 	}
-	if !lives[t.cluster].hasMarker {
-		keys = append(keys, clustersFolder+t.cluster.String())
+	if !lives[t.lifeID].hasMarker {
+		keys = append(keys, clustersFolder+t.lifeID.String())
 	}
 	for _, key := range keys {
 		err = errors.Join(err, t.bucket.Put(ctx, key, strings.NewReader(s.host.View().Identity.ClusterName)))
@@ -171,11 +171,11 @@ func (s *Shipper) register(ctx context.Context, t *target) (missing bool, _ erro
 	return len(keys) > 0, err
 }
 
-// registerFirst calls register before anything is shipped to t's life. It does nothing for a
+// ensureRegistered calls register before anything is shipped to t's life. It does nothing for a
 // cluster's first life. beginLife also tries to register the life, but the bucket may have been
 // down then. Without the life's series entry, a restore would take the previous life for the
 // latest. If the entry is lost afterwards, the periodic audit of the bucket notices.
-func (s *Shipper) registerFirst(ctx context.Context, t *target) (err error) {
+func (s *Shipper) ensureRegistered(ctx context.Context, t *target) (err error) {
 	if t.registered || t.settings.Life == "" {
 		return nil
 	}
@@ -201,7 +201,7 @@ func (s *Shipper) beginLife(ctx context.Context, t target, next wire.ClusterID) 
 		return err
 	}
 
-	left := t.cluster
+	left := t.lifeID
 	s.moveTo(&t, next)
 	t.settings.Series = newSeries()
 	if err := s.host.Admin().SetBackup(ctx, t.settings); err != nil {
@@ -209,7 +209,7 @@ func (s *Shipper) beginLife(ctx context.Context, t target, next wire.ClusterID) 
 	}
 
 	s.log.Warn("the backup starts a new history, and keeps the earlier one", "life", t.settings.Life)
-	_, err := s.register(ctx, &t) // If this fails, registerFirst does it later.
+	_, err := s.register(ctx, &t) // If this fails, ensureRegistered does it later.
 	// If group 0 was ever recovered, put a note into the old folder. It says that the cluster has
 	// left that folder, and names the epoch of the last recovery (see reconcile.go).
 	if r := s.host.View().Recovery(); err == nil && r.Epoch != 0 {

@@ -8,7 +8,7 @@ import (
 )
 
 func TestIDOfALifeNamesTheEarlierOnes(t *testing.T) {
-	first := wire.ClusterID{generationByte: 254, 15: 1}
+	first := wire.ClusterID{recoveryCounterByte: 254, 15: 1}
 	second := nextLifeID(first)
 	third := nextLifeID(second)
 	fourth := nextLifeID(third)

@@ -28,7 +28,7 @@ import (
 //   - A pack is an uploaded object with pieces of several keyspaces. Sorting later moves those
 //     pieces into a folder for each keyspace.
 //   - A group's position is the log index up to which the nodes remember having shipped it.
-//   - A target is the opened bucket with the backup's settings. Its field cluster is the life's id.
+//   - A target is the opened bucket with the backup's settings.
 //
 // historyService is the call with which two nodes exchange their historyState.
 var historyService = peerrpc.NewService(
@@ -69,13 +69,13 @@ type historyState struct {
 //     there, because the logs show the fork only for a while. The cluster then begins a new life.
 type forkDetector struct {
 	mu sync.Mutex
-	// of is the location of the folder that the fields below describe.
-	of backupLocation
+	// location identifies the folder that the fields below describe.
+	location backupLocation
 	// startedAt is when the node began to use that location, or last saw the clock jump.
 	// clockCheckedAt is when it last checked for a jump.
 	startedAt, clockCheckedAt time.Time
-	// listed is when the node got the result of a listing, or zero before that.
-	listed     time.Time
+	// listedAt is when the node got the result of a listing, or zero before that.
+	listedAt   time.Time
 	unverified map[flotilla.GroupID]unverifiedPiece
 	// fork describes the evidence that the folder has another history. It is empty without a fork.
 	fork string
@@ -88,8 +88,8 @@ func (s *Shipper) lockForkDetector() (*forkDetector, catalog.Backup) {
 	detector := &s.forkDetector
 	detector.mu.Lock()
 	b, now := s.host.View().Backup(), time.Now()
-	if backupLocationOf(b) != detector.of {
-		detector.of = backupLocationOf(b)
+	if backupLocationOf(b) != detector.location {
+		detector.location = backupLocationOf(b)
 		detector.fork = ""
 		detector.clockCheckedAt = time.Time{}
 	}
@@ -99,7 +99,7 @@ func (s *Shipper) lockForkDetector() (*forkDetector, catalog.Backup) {
 	checkedAt := detector.clockCheckedAt
 	if checkedAt.IsZero() || now.Round(0).Sub(checkedAt)-now.Sub(checkedAt) > maxClockJump {
 		detector.startedAt = now
-		detector.listed = time.Time{}
+		detector.listedAt = time.Time{}
 		detector.unverified = map[flotilla.GroupID]unverifiedPiece{}
 	}
 	detector.clockCheckedAt = now
@@ -113,8 +113,8 @@ func (s *Shipper) mergeHistoryState(state historyState) historyState {
 	defer detector.mu.Unlock()
 	if state.Series == b.Series {
 		detector.fork = cmp.Or(detector.fork, state.Fork)
-		if state.Listed && detector.listed.IsZero() {
-			detector.listed = time.Now()
+		if state.Listed && detector.listedAt.IsZero() {
+			detector.listedAt = time.Now()
 			for _, pending := range state.Unverified {
 				// The listing may have two last pieces for one group id, under different names. If
 				// one of them is foreign, keep that one.
@@ -127,20 +127,20 @@ func (s *Shipper) mergeHistoryState(state historyState) historyState {
 	}
 
 	var followed []uint64
-	for series := range s.everFollowed.Range {
+	for series := range s.joinedSeries.Range {
 		followed = append(followed, series.(uint64))
 	}
 	return historyState{
 		Series:     b.Series,
 		Followed:   followed,
-		Listed:     !detector.listed.IsZero(),
+		Listed:     !detector.listedAt.IsZero(),
 		Unverified: slices.Collect(maps.Values(detector.unverified)),
 		Fork:       detector.fork,
 	}
 }
 
 func (s *Shipper) serveHistory(_ context.Context, _ flotilla.NodeID, state historyState) (historyState, error) {
-	s.followSeries()
+	s.syncSeries()
 	return s.mergeHistoryState(state), nil
 }
 
@@ -171,11 +171,12 @@ func (s *Shipper) ownsFolder() bool {
 			g = wire.MetadataGroup
 		}
 		r, here := s.host.Replica(g)
-		if here && r.Err == nil && hasMajority(r.Voters, reached) && time.Since(detector.listed) < followerCheckAfter {
+		if here && r.Err == nil && hasMajority(r.Voters, reached) &&
+			time.Since(detector.listedAt) < followerCheckAfter {
 			return false
 		}
 	}
-	return !detector.listed.IsZero() && detector.fork == ""
+	return !detector.listedAt.IsZero() && detector.fork == ""
 }
 
 // hasMajority reports whether a majority of the voters ids is among the reached nodes.
@@ -239,7 +240,7 @@ func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
 		defer cancel()
 		t.forkMarked = t.bucket.Put(
 			bounded,
-			fmt.Sprint(forksFolder(t.cluster), t.settings.Series),
+			fmt.Sprint(forksFolder(t.lifeID), t.settings.Series),
 			strings.NewReader(formatTime(time.Now().UnixMilli())),
 		) == nil
 	}
@@ -256,7 +257,7 @@ func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
 	// the loss of group 0's majority. A life that was left only because of a revert must not
 	// supply data.
 	if s.host.View().Recovery().Index != 0 {
-		next = nextLifeID(t.cluster)
+		next = nextLifeID(t.lifeID)
 	}
 	if failure := s.beginLife(ctx, *t, next); failure != nil {
 		return errors.Join(err, failure)
@@ -287,14 +288,14 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 	}
 
 	// Any object in this folder is the marker of a fork.
-	for _, err := range t.bucket.List(ctx, forksFolder(t.cluster)) {
+	for _, err := range t.bucket.List(ctx, forksFolder(t.lifeID)) {
 		state.Fork = "that was found before"
 		return state, err
 	}
 
 	// The inventory is a stored list of objects, which a Reader can use in place of a listing.
 	// mayComplete says that all nodes keep it up to date, so that it may be declared complete.
-	r, mayComplete := readerOf(t.bucket, t.cluster), mayCompleteInventory(s.host.View())
+	r, mayComplete := readerOf(t.bucket, t.lifeID), mayCompleteInventory(s.host.View())
 	visit := func(history *keyspaceHistory) error {
 		last := slices.MaxFunc(history.pieces, func(a, b piece) int {
 			return cmp.Or(cmp.Compare(a.To, b.To), cmp.Compare(a.Last, b.Last))
@@ -311,17 +312,17 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 	err := r.eachGroup(ctx, newestState, visit)
 	// The inventory has only the objects that are needed to restore the newest states. Without the
 	// older objects, a history may seem mixed although it is not, so list them all.
-	if err == nil && state.Fork != "" && r.tookInventory {
+	if err == nil && state.Fork != "" && r.usedInventory {
 		state.Fork, state.Unverified = "", nil
 		err = r.eachGroup(ctx, wholeHistory, visit)
 	}
 
 	// An empty folder gets its inventory immediately. If that fails, the first audit of the backup
 	// stores one.
-	if err == nil && mayComplete && len(state.Unverified) == 0 && !r.tookInventory {
+	if err == nil && mayComplete && len(state.Unverified) == 0 && !r.usedInventory {
 		ctx, cancel := context.WithTimeout(ctx, shipInterval)
 		defer cancel()
-		_ = (&inventory{complete: true}).store(ctx, t.bucket, t.cluster)
+		_ = (&inventory{complete: true}).store(ctx, t.bucket, t.lifeID)
 	}
 	return state, err
 }
@@ -352,9 +353,9 @@ func (e extent) subject() string {
 // can be downloaded, a pack that cannot be downloaded does not fail a listing.
 func readerOf(b bucket.Bucket, life wire.ClusterID) *Reader {
 	return &Reader{
-		bucket:  retryingBucket{b},
-		cluster: life,
-		marker:  bucket.Object{Key: clustersFolder + life.String()},
+		bucket: retryingBucket{b},
+		lifeID: life,
+		marker: bucket.Object{Key: clustersFolder + life.String()},
 	}
 }
 
@@ -365,7 +366,7 @@ func (r *Reader) eachGroup(ctx context.Context, need scope, visit func(*keyspace
 	if err := r.eachKeyspace(ctx, "", need, visit); err != nil {
 		return err
 	}
-	return eachHistory(ctx, r.bucket, r.cluster, groupsFolder(r.cluster), visit)
+	return eachHistory(ctx, r.bucket, r.lifeID, groupsFolder(r.lifeID), visit)
 }
 
 // whileFollowed returns a context for long work, which ends when the backup's settings change. This

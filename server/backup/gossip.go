@@ -98,10 +98,10 @@ func (s *Shipper) gossip(ctx context.Context, g gossip) {
 }
 
 // serveGossip answers gossipService. It records the positions in g, and replies with those of the
-// groups in g.Wanted. It calls followSeries first, so that the tracker has the series of the
-// present settings.
+// groups in g.Wanted. It calls syncSeries first, so that the tracker has the series of the present
+// settings.
 func (s *Shipper) serveGossip(_ context.Context, _ flotilla.NodeID, g gossip) (gossip, error) {
-	reply := gossip{Series: s.followSeries()}
+	reply := gossip{Series: s.syncSeries()}
 	s.tracker.merge(g.Series, g.Positions)
 	if len(g.Positions) > 0 {
 		s.shipments.Add(1)
@@ -116,9 +116,9 @@ func (s *Shipper) serveGossip(_ context.Context, _ flotilla.NodeID, g gossip) (g
 			// m is the local replica of the keyspace. The tracker normally hears of each command as
 			// m applies it, and so knows when the group has something to ship. It does not hear of
 			// commands that arrived in a Raft snapshot. So if m is ahead of the position, call
-			// markOpen, which makes the next round of shipping check the group.
+			// markPending, which makes the next round of shipping check the group.
 			if index, _ := m.Latest(); index > p.Index {
-				s.tracker.markOpen(id, time.Now().UnixMilli())
+				s.tracker.markPending(id, time.Now().UnixMilli())
 			}
 		}
 	}
@@ -158,7 +158,7 @@ func (s *Shipper) loadPositions() {
 		s.log.Warn("the file with the backup's positions is not used", "file", positionsFile, "error", err)
 	} else if file.Cluster == s.cluster() {
 		// The file proves that this node has taken part in that series before its restart.
-		s.everFollowed.Store(g.Series, nil)
+		s.joinedSeries.Store(g.Series, nil)
 		s.tracker.merge(g.Series, g.Positions)
 	}
 }

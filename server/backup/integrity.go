@@ -22,9 +22,9 @@ import (
 // is the first of them. A Moment is the point to restore to, and its zero value means the
 // latest state.
 //
-// withoutMixed finds the names that are mixed at or before the moment m. It returns an error for
+// dropMixedNames finds the names that are mixed at or before the moment m. It returns an error for
 // each of those names, and the histories of all other names.
-func (r *Reader) withoutMixed(
+func (r *Reader) dropMixedNames(
 	ctx context.Context,
 	histories []*keyspaceHistory,
 	m Moment,
@@ -35,7 +35,7 @@ func (r *Reader) withoutMixed(
 		byName[history.pieces[0].Name] = append(byName[history.pieces[0].Name], history)
 	}
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
-		if some, err := r.unmixed(ctx, byName[name], m); err != nil {
+		if some, err := r.unmixedUpTo(ctx, byName[name], m); err != nil {
 			faults[name] = err
 		} else {
 			intact = append(intact, some...)
@@ -86,13 +86,13 @@ func (v *verification) mixedOrTruncated(
 	histories []*keyspaceHistory,
 	watermarks watermarks,
 ) (results []Verdict) {
-	histories, faults := v.withoutMixed(ctx, histories, Moment{})
+	histories, faults := v.dropMixedNames(ctx, histories, Moment{})
 	for _, name := range slices.Sorted(maps.Keys(faults)) {
 		results = append(results, Verdict{Span: Span{Name: name}, Err: faults[name]})
 	}
 	// If only the latest state is verified, keep only the last history of each name.
 	if v.latest {
-		histories = v.current(histories)
+		histories = v.newestPerName(histories)
 	}
 
 	for _, history := range histories {

@@ -49,12 +49,12 @@ func (e extent) intentKey(life wire.ClusterID) string {
 // content.
 func (t *target) putPiece(ctx context.Context, e extent, fill func(*objectWriter) error) error {
 	if e.Name != "" && e.Kind != kindBegan {
-		err := t.bucket.Put(ctx, e.intentKey(t.cluster), strings.NewReader(formatTime(time.Now().UnixMilli())))
+		err := t.bucket.Put(ctx, e.intentKey(t.lifeID), strings.NewReader(formatTime(time.Now().UnixMilli())))
 		if err != nil {
 			return err
 		}
 	}
-	return putObject(ctx, t.bucket, e.key(t.cluster), t.writer(), fill)
+	return putObject(ctx, t.bucket, e.key(t.lifeID), t.writer(), fill)
 }
 
 // listIntents returns the objects that are announced for the keyspace name, or for all keyspaces if
@@ -78,7 +78,7 @@ func listIntents(ctx context.Context, b bucket.Bucket, life wire.ClusterID, name
 func (r *Reader) findUploaded(ctx context.Context, intents []extent) ([]piece, error) {
 	byFolder := map[string][]string{}
 	for _, e := range intents {
-		key := e.key(r.cluster)
+		key := e.key(r.lifeID)
 		byFolder[path.Dir(key)+"/"] = append(byFolder[path.Dir(key)+"/"], key)
 	}
 	var prefixes []string
@@ -90,12 +90,12 @@ func (r *Reader) findUploaded(ctx context.Context, intents []extent) ([]piece, e
 	}
 
 	found := make([][]piece, len(prefixes))
-	listing, failing := errgroup.WithContext(ctx)
+	listing, listCtx := errgroup.WithContext(ctx)
 	listing.SetLimit(fetchesAtOnce)
 	for i, prefix := range prefixes {
 		listing.Go(func() error {
 			return guard.Catch(func() error {
-				return eachHistory(failing, r.bucket, r.cluster, prefix, func(history *keyspaceHistory) error {
+				return eachHistory(listCtx, r.bucket, r.lifeID, prefix, func(history *keyspaceHistory) error {
 					found[i] = history.pieces
 					return nil
 				})
@@ -121,7 +121,7 @@ func (v *inventory) deleteFulfilled(ctx context.Context, t *target, intents []ex
 		}
 		givenUp := time.Since(timeAt(e.Last)) > intentLifetime
 		if givenUp || slices.ContainsFunc(v.entries[historyID{e.Name, e.Group}], covers) {
-			keys = append(keys, e.intentKey(t.cluster))
+			keys = append(keys, e.intentKey(t.lifeID))
 		}
 	}
 	if len(keys) == 0 {

@@ -214,7 +214,7 @@ var errInventoryUnusable = errors.New("the inventory cannot be used until the ne
 // not atomic: during a merge it may miss both an old part and the new one. So readInventory lists
 // the parts again after reading them, and starts over if they have changed, up to rereads times.
 func (r *Reader) readInventory(ctx context.Context) (*inventory, error) {
-	parts, err := listInventory(ctx, r.bucket, r.cluster)
+	parts, err := listInventory(ctx, r.bucket, r.lifeID)
 	if err != nil {
 		return nil, err
 	} else if len(parts) == 0 {
@@ -226,7 +226,7 @@ func (r *Reader) readInventory(ctx context.Context) (*inventory, error) {
 		if r.inventory == nil || !slices.Equal(r.inventory.replaces, parts) {
 			r.inventory, readErr = r.readParts(ctx, parts)
 		}
-		again, err := listInventory(ctx, r.bucket, r.cluster)
+		again, err := listInventory(ctx, r.bucket, r.lifeID)
 		switch {
 		case err != nil:
 			return nil, err
@@ -241,6 +241,7 @@ func (r *Reader) readInventory(ctx context.Context) (*inventory, error) {
 	return nil, errInventoryUnusable
 }
 
+// readParts downloads the parts, checks their entries, and returns their union.
 func (r *Reader) readParts(ctx context.Context, parts []bucket.Object) (*inventory, error) {
 	v := newInventory()
 	v.replaces = parts
@@ -285,25 +286,25 @@ func (r *Reader) readParts(ctx context.Context, parts []bucket.Object) (*invento
 // eachSorted calls visit for each history in the folders of the keyspaces, which excludes what is
 // still in packs. name selects one keyspace, or all if it is empty. Histories of the same name are
 // visited one after another. If the inventory was used instead of a listing, eachSorted sets
-// r.tookInventory.
+// r.usedInventory.
 func (r *Reader) eachSorted(ctx context.Context, name string, need scope, visit func(*keyspaceHistory) error) error {
 	if need == newestState {
 		v, err := r.currentInventory(ctx, name)
 		if err != nil && !errors.Is(err, errInventoryUnusable) {
 			return err
 		} else if err == nil && v.complete {
-			r.tookInventory = true
-			return v.each(r.cluster, name, visit)
+			r.usedInventory = true
+			return v.each(r.lifeID, name, visit)
 		}
 	}
-	return eachHistory(ctx, r.bucket, r.cluster, keyspacesFolder(r.cluster, name), visit)
+	return eachHistory(ctx, r.bucket, r.lifeID, keyspacesFolder(r.lifeID, name), visit)
 }
 
 // currentInventory returns the inventory. If it is complete, the objects that intents have
 // announced and that exist are added to it: those of the keyspace name, or of all keyspaces if name
 // is empty.
 func (r *Reader) currentInventory(ctx context.Context, name string) (*inventory, error) {
-	intents, err := listIntents(ctx, r.bucket, r.cluster, name)
+	intents, err := listIntents(ctx, r.bucket, r.lifeID, name)
 	if err != nil {
 		return nil, err
 	}
@@ -341,14 +342,14 @@ func (v *inventory) each(life wire.ClusterID, name string, visit func(*keyspaceH
 	return nil
 }
 
-// newestFirst calls read with the scope newestState. If that call has used the inventory and fails,
-// newestFirst calls read again with wholeHistory. Only a listing shows which objects are lost, and
-// finds an older base to use in place of a damaged one. A cancelled ctx or a lack of temporary disk
-// space (ErrScratch) is not retried.
-func (r *Reader) newestFirst(ctx context.Context, read func(scope) error) error {
-	r.tookInventory = false
+// tryInventoryFirst calls read with the scope newestState. If that call has used the inventory and
+// fails, tryInventoryFirst calls read again with wholeHistory. Only a listing shows which objects
+// are lost, and finds an older base to use in place of a damaged one. A cancelled ctx or a lack of
+// temporary disk space (ErrScratch) is not retried.
+func (r *Reader) tryInventoryFirst(ctx context.Context, read func(scope) error) error {
+	r.usedInventory = false
 	err := read(newestState)
-	if err == nil || !r.tookInventory || ctx.Err() != nil || errors.Is(err, ErrScratch) {
+	if err == nil || !r.usedInventory || ctx.Err() != nil || errors.Is(err, ErrScratch) {
 		return err
 	}
 	return read(wholeHistory)
@@ -357,8 +358,8 @@ func (r *Reader) newestFirst(ctx context.Context, read func(scope) error) error 
 // mergeInventory replaces all parts by a single one, so that readers have few objects to fetch. The
 // new part also lists the objects that intents have announced, and those intents are then deleted.
 func (t *target) mergeInventory(ctx context.Context) error {
-	r := readerOf(t.bucket, t.cluster)
-	intents, err := listIntents(ctx, r.bucket, r.cluster, "")
+	r := readerOf(t.bucket, t.lifeID)
+	intents, err := listIntents(ctx, r.bucket, r.lifeID, "")
 	if err != nil {
 		return err
 	}
@@ -373,7 +374,7 @@ func (t *target) mergeInventory(ctx context.Context) error {
 
 	v = v.with(uploaded)
 	if len(v.replaces) > 1 || len(uploaded) > 0 {
-		if err := v.store(ctx, t.bucket, t.cluster); err != nil {
+		if err := v.store(ctx, t.bucket, t.lifeID); err != nil {
 			return err
 		}
 	}
@@ -396,7 +397,7 @@ func (r *Reader) dropFromInventory(ctx context.Context, ids []wire.GroupID) erro
 		return nil
 	}
 
-	key, err := rest.put(ctx, r.bucket, r.cluster)
+	key, err := rest.put(ctx, r.bucket, r.lifeID)
 	if err == nil {
 		// Keep the old parts if the nodes could not read the new one, because of its owner in the
 		// file system.

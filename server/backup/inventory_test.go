@@ -98,7 +98,7 @@ func TestWayBackAsksAsMuchAfterAYearAsAfterADay(t *testing.T) {
 
 // dropInventory leaves the folder as version 0.5 or an earlier one would have written it.
 func dropInventory(t *testing.T, to *target) {
-	parts, err := listInventory(t.Context(), to.bucket, to.cluster)
+	parts, err := listInventory(t.Context(), to.bucket, to.lifeID)
 	check(t, err)
 	check(t, (&inventory{replaces: parts}).deleteReplaced(t.Context(), to.bucket))
 }
@@ -174,8 +174,8 @@ func (c *cluster) expectSameEnd(wantInventory bool) {
 		}))
 		return last
 	}
-	if got, want := end(newestState), end(wholeHistory); got != want || r.tookInventory != wantInventory {
-		c.t.Fatalf("the backup ends at %d and seems to end at %d; from the inventory: %t", want, got, r.tookInventory)
+	if got, want := end(newestState), end(wholeHistory); got != want || r.usedInventory != wantInventory {
+		c.t.Fatalf("the backup ends at %d and seems to end at %d; from the inventory: %t", want, got, r.usedInventory)
 	}
 }
 

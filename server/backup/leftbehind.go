@@ -62,9 +62,9 @@ func (s *Shipper) Review(ctx context.Context, name string) (review ops.BackupRev
 	review = c.review()
 	if name == "" {
 		if s.catalogHasLeader() && hadLeader {
-			// Remember which lives the review has named, so that Settle need not list the
-			// backup again.
-			s.comparisons.setNamed(view, review.Lives())
+			// Remember which lives the review has reported, so that Settle need not list the backup
+			// again.
+			s.comparisons.setReviewed(view, review.Lives())
 		}
 		return review, nil
 	}
@@ -91,7 +91,7 @@ func (c *comparison) review() ops.BackupReview {
 func (s *Shipper) Settle(ctx context.Context, lives []string) error {
 	view := s.host.View()
 	var err error
-	if !s.comparisons.hasNamed(view, lives) {
+	if !s.comparisons.wereReviewed(view, lives) {
 		var review ops.BackupReview
 		review, err = s.Review(ctx, "")
 		lives = slices.DeleteFunc(review.Lives(), func(life string) bool { return !slices.Contains(lives, life) })
@@ -122,7 +122,7 @@ func (s *Shipper) Settle(ctx context.Context, lives []string) error {
 	}
 	// Ask the coordinator for an audit. It then looks for the markers without delay, and ends its
 	// warning.
-	s.sendAuditResults(ctx, auditMessage{Series: t.settings.Series, Wanted: true})
+	s.broadcastAuditMessage(ctx, auditMessage{Series: t.settings.Series, Wanted: true})
 	return nil
 }
 
@@ -130,15 +130,15 @@ func (s *Shipper) Settle(ctx context.Context, lives []string) error {
 // latest review, or nil.
 type leftBehind struct {
 	review atomic.Pointer[ops.BackupReview]
-	// of says for which folder and which recovery the review was made, and checked is the time of
-	// the last look at the bucket. Only runMaintenance uses these two fields.
-	of      reconciliation
-	checked time.Time
+	// reviewedFor says for which folder and which recovery the review was made, and checked is the
+	// time of the last look at the bucket. Only runMaintenance uses these two fields.
+	reviewedFor reconciliation
+	checked     time.Time
 }
 
 func (b *leftBehind) forget() {
 	b.review.Store(nil)
-	b.of = reconciliation{}
+	b.reviewedFor = reconciliation{}
 }
 
 // watchLeftBehind keeps the coordinator's review up to date. Making a review lists the earlier
@@ -155,7 +155,7 @@ func (s *Shipper) watchLeftBehind(view *catalog.View) {
 
 	// Stop if the review is current and has found nothing. Otherwise look at the bucket once per
 	// interval, or sooner if an audit was asked for.
-	current := b.of == reconciliationOf(view)
+	current := b.reviewedFor == reconciliationOf(view)
 	if current && len(previous.Lives()) == 0 || time.Since(b.checked) < leftBehindInterval && !s.audits.wanted.Load() {
 		return
 	}
@@ -179,7 +179,7 @@ func (s *Shipper) watchLeftBehind(view *catalog.View) {
 		review, err := s.Review(ctx, "")
 		if err == nil {
 			b.review.Store(&review)
-			b.of = reconciliationOf(view)
+			b.reviewedFor = reconciliationOf(view)
 		}
 		return err
 	})

@@ -71,7 +71,7 @@ func (t *target) harmfulRules(ctx context.Context) []storage.Rule {
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	rules, _ := b.HarmfulRules(ctx, t.cluster.String()+"/")
+	rules, _ := b.HarmfulRules(ctx, t.lifeID.String()+"/")
 	return rules
 }
 
@@ -88,15 +88,15 @@ type archiveSearch struct {
 	bucket bucket.Bucket
 	// suspects maps the key of each suspect that has not been examined yet to its storage.Class.
 	suspects sync.Map
-	// verdicts records, for each sample, whether the object of it that was read last was archived.
-	verdicts map[sample]bool
+	// verdicts records, for each category, whether its most recently read object was archived.
+	verdicts map[objectCategory]bool
 	// names lists the groups in which archived objects were found.
 	names []string
 }
 
-// sample identifies a set of objects of which one may stand for the others. They have the same
-// storage class, and are either all needed or all not needed.
-type sample struct {
+// objectCategory identifies a set of objects of which one may stand for the others. They have the
+// same storage class, and are either all needed or all not needed.
+type objectCategory struct {
 	class  storage.Class
 	needed bool
 }
@@ -104,7 +104,7 @@ type sample struct {
 // newArchiveSearch returns a search and a context. Every listing that is made with that context
 // adds its suspects to the search.
 func newArchiveSearch(ctx context.Context, b bucket.Bucket) (*archiveSearch, context.Context) {
-	a := &archiveSearch{bucket: retryingBucket{b}, verdicts: map[sample]bool{}}
+	a := &archiveSearch{bucket: retryingBucket{b}, verdicts: map[objectCategory]bool{}}
 	return a, storage.WatchListings(ctx, func(key string, class storage.Class) { a.suspects.Store(key, class) })
 }
 
@@ -153,14 +153,14 @@ func (a *archiveSearch) removeArchived(ctx context.Context, history *keyspaceHis
 // isArchived reports whether the object with the given key is archived. Of the suspects that are
 // not needed, it reads only one in each class and assumes the same of the rest. So the number of
 // requests does not grow with the backup's age. For a needed suspect, it reuses an earlier verdict
-// only if speaksForAll allows that.
+// only if verdictHoldsForClass allows that.
 func (a *archiveSearch) isArchived(ctx context.Context, key string, needed bool) (bool, error) {
 	class, suspect := a.suspects.LoadAndDelete(key)
 	if !suspect {
 		return false, nil
 	}
-	of := sample{class.(storage.Class), needed}
-	if archived, known := a.verdicts[of]; known && (!needed || speaksForAll(of.class, archived)) {
+	category := objectCategory{class.(storage.Class), needed}
+	if archived, known := a.verdicts[category]; known && (!needed || verdictHoldsForClass(category.class, archived)) {
 		return archived, nil
 	}
 
@@ -172,12 +172,12 @@ func (a *archiveSearch) isArchived(ctx context.Context, key string, needed bool)
 		return false, fmt.Errorf("read %s: %w", key, err)
 	}
 	// The only error that gets here is storage.ErrArchived.
-	a.verdicts[of] = err != nil
+	a.verdicts[category] = err != nil
 	return err != nil, nil
 }
 
-// speaksForAll reports whether the verdict on one object holds for the others of its class.
-func speaksForAll(class storage.Class, archived bool) bool {
+// verdictHoldsForClass reports whether the verdict on one object holds for the others of its class.
+func verdictHoldsForClass(class storage.Class, archived bool) bool {
 	switch class {
 	case storage.Tiering:
 		// This class archives each object separately, when it has not been read for a while.

@@ -158,7 +158,7 @@ func TestMixedHistoriesAreRefused(t *testing.T) {
 		r := c.reader()
 		histories, err := r.histories(t.Context(), "a")
 		check(t, err)
-		to := &target{bucket: r.bucket, cluster: r.cluster}
+		to := &target{bucket: r.bucket, lifeID: r.lifeID}
 		dropInventory(t, to)
 		end := histories[0].chains()[0].end
 		for name, x := range map[string]struct {
@@ -178,11 +178,11 @@ func TestMixedHistoriesAreRefused(t *testing.T) {
 			}
 
 			content := encodeChanges(&e, commands, nil)
-			check(t, putObject(t.Context(), to.bucket, e.key(to.cluster), to.writer(), func(w *objectWriter) error {
+			check(t, putObject(t.Context(), to.bucket, e.key(to.lifeID), to.writer(), func(w *objectWriter) error {
 				return w.addSmall(e, x.after, content)
 			}))
 			_, err := c.restored("a", Moment{})
-			if !errors.Is(err, ErrMixed) || !strings.Contains(err.Error(), e.key(to.cluster)) {
+			if !errors.Is(err, ErrMixed) || !strings.Contains(err.Error(), e.key(to.lifeID)) {
 				t.Errorf("%s: %v", name, err)
 			}
 
@@ -194,7 +194,7 @@ func TestMixedHistoriesAreRefused(t *testing.T) {
 				t.Errorf("%s: assemble says %v", name, err)
 			}
 			c.expect("a", Moment{Time: past[2].time}, past[2])
-			check(t, to.bucket.Delete(t.Context(), []string{e.key(to.cluster)}))
+			check(t, to.bucket.Delete(t.Context(), []string{e.key(to.lifeID)}))
 		}
 
 		check(t, r.readPieces(
@@ -239,7 +239,7 @@ func TestStatusReportsMixedHistories(t *testing.T) {
 			Revision: time.Now().UnixMicro(),
 		}
 		content := encodeChanges(&e, []flotilla.Command{{Index: e.To, Term: 1, Data: put("k", "other", 0)}}, nil)
-		check(t, putObject(t.Context(), to.bucket, e.key(to.cluster), to.writer(), func(w *objectWriter) error {
+		check(t, putObject(t.Context(), to.bucket, e.key(to.lifeID), to.writer(), func(w *objectWriter) error {
 			return w.addSmall(e, parentHash{}, content)
 		}))
 		for _, want := range [][]string{{"backup_incomplete"}, nil} {
@@ -247,7 +247,7 @@ func TestStatusReportsMixedHistories(t *testing.T) {
 			if !slices.Equal(c.findings(), want) {
 				t.Errorf("the findings are %v, want %v", c.findings(), want)
 			}
-			check(t, to.bucket.Delete(t.Context(), []string{e.key(to.cluster)}))
+			check(t, to.bucket.Delete(t.Context(), []string{e.key(to.lifeID)}))
 		}
 	})
 }

@@ -42,9 +42,9 @@ const (
 	// maxSpoolSections sections. A section is one keyspace's part of a pack.
 	maxSpoolBytes    = 4 << 30
 	maxSpoolSections = 1 << 19
-	// singlePacks is how many packs sortOrFreeSpace sorts one at a time, at most. Each such pack
-	// costs a request for every keyspace in it.
-	singlePacks = 64
+	// maxPacksSortedSingly is how many packs sortOrFreeSpace sorts one at a time, at most. Each
+	// such pack costs a request for every keyspace in it.
+	maxPacksSortedSingly = 64
 	// maxUndelivered is how many packs a batch may skip because they cannot be downloaded. With
 	// more failures, the bucket is assumed to be down.
 	maxUndelivered = 8
@@ -72,6 +72,8 @@ type periodicTask struct {
 	retryDelay time.Duration
 }
 
+// due reports whether the task should run now. The interval must have passed, or retryDelay if that
+// is set and shorter. And unless a run is still owed (done is false), something must have changed.
 func (c *periodicTask) due(interval time.Duration, changeCount uint64) bool {
 	if c.retryDelay != 0 {
 		interval = min(interval, c.retryDelay)
@@ -168,7 +170,7 @@ func (s *Shipper) runMaintenance() {
 			if sorting.retryDelay != 0 {
 				sort = s.sortOrFreeSpace
 			}
-			sorting.finish(shipments, s.runTask(settings, sort))
+			sorting.finish(shipments, s.runMaintenanceWork(settings, sort))
 		}
 		if !expiry.IsZero() && time.Now().After(expiry) {
 			retention.done = false
@@ -177,17 +179,20 @@ func (s *Shipper) runMaintenance() {
 		// The deletion of a keyspace makes the retention due too: it changes the catalog, and
 		// saving the catalog counts as a shipment.
 		if sorting.done && s.mayApplyRetention() && retention.due(min(retentionInterval, quarter), shipments) {
-			retention.finish(shipments, s.runTask(settings, func(ctx context.Context, t *target) (err error) {
-				expiry, err = s.retain(ctx, t)
-				return err
-			}))
+			retention.finish(shipments, s.runMaintenanceWork(
+				settings,
+				func(ctx context.Context, t *target) (err error) {
+					expiry, err = s.retain(ctx, t)
+					return err
+				},
+			))
 		}
 		s.auditIfDue(&audits, settings, min(retentionInterval, quarter))
 	}
 }
 
-// runTask is runWork for sorting and the retention.
-func (s *Shipper) runTask(settings catalog.Backup, do func(context.Context, *target) error) error {
+// runMaintenanceWork is runWork for sorting and the retention.
+func (s *Shipper) runMaintenanceWork(settings catalog.Backup, do func(context.Context, *target) error) error {
 	return s.runWork(workMaintenance, settings, do)
 }
 
@@ -220,8 +225,8 @@ func (s *Shipper) sortOrFreeSpace(ctx context.Context, t *target) error {
 	if s.mayApplyRetention() {
 		_, retentionErr = s.retain(ctx, t)
 	}
-	packs, err := listPacks(ctx, t.bucket, t.cluster)
-	for i := 0; i < singlePacks && len(packs) > 0 && err == nil; i++ {
+	packs, err := listPacks(ctx, t.bucket, t.lifeID)
+	for i := 0; i < maxPacksSortedSingly && len(packs) > 0 && err == nil; i++ {
 		// A batch with the limit 0 takes only one pack.
 		packs, err = (&batch{log: s.log.Warn}).sort(ctx, t, s.dir, packs)
 	}
@@ -236,7 +241,7 @@ func (s *Shipper) sortOrFreeSpace(ctx context.Context, t *target) error {
 // when all its sections are in their folders. So a crash, or a second node that sorts too, leaves
 // duplicate sections at worst.
 func (s *Shipper) sortPacks(ctx context.Context, t *target) error {
-	packs, err := listPacks(ctx, retryingBucket{t.bucket}, t.cluster)
+	packs, err := listPacks(ctx, retryingBucket{t.bucket}, t.lifeID)
 	for len(packs) > 0 && err == nil {
 		free, _ := fileutil.FreeSpace(s.dir)
 		b := &batch{limit: min(maxSpoolBytes, free/8), log: s.log.Warn}
@@ -343,7 +348,7 @@ func (b *batch) sort(
 	if len(b.stored) > 0 {
 		added := newInventory()
 		added.add(b.stored...)
-		if err := added.store(ctx, t.bucket, t.cluster); err != nil {
+		if err := added.store(ctx, t.bucket, t.lifeID); err != nil {
 			return nil, err
 		}
 	}
@@ -358,9 +363,9 @@ func (b *batch) hasRoomFor(o bucket.Object) bool {
 // addPack downloads a pack into the batch. A pack that cannot be decoded is skipped. It stays in
 // the bucket for the retention period, so that a restore can report it as damaged.
 func (b *batch) addPack(ctx context.Context, t *target, o bucket.Object) error {
-	sections, bad, err := b.copy(ctx, t, o)
+	sections, bad, err := b.downloadPack(ctx, t, o)
 	if len(bad) > 0 || errors.Is(err, ErrDamaged) { // The damage may have happened in transit.
-		sections, bad, err = b.copy(ctx, t, o)
+		sections, bad, err = b.downloadPack(ctx, t, o)
 	}
 	if errors.Is(err, bucket.ErrMissing) { // An earlier coordinator has just sorted the pack.
 		return nil
@@ -407,13 +412,17 @@ func (b *batch) addPack(ctx context.Context, t *target, o bucket.Object) error {
 	return nil
 }
 
-// copy downloads a pack to the end of the spool. It returns all sections of the pack, and in bad
-// those that have a wrong checksum.
-func (b *batch) copy(ctx context.Context, t *target, o bucket.Object) (sections, bad []locatedSection, err error) {
+// downloadPack downloads a pack to the end of the spool. It returns all sections of the pack, and
+// in bad those that have a wrong checksum.
+func (b *batch) downloadPack(
+	ctx context.Context,
+	t *target,
+	o bucket.Object,
+) (sections, bad []locatedSection, err error) {
 	if err := copyObject(ctx, io.NewOffsetWriter(b.spool, b.size), retryingBucket{t.bucket}, o); err != nil {
 		return nil, nil, err
 	}
-	sections, err = readIndex(t.cluster, o.Size, func(offset, length int64) ([]byte, error) {
+	sections, err = readIndex(t.lifeID, o.Size, func(offset, length int64) ([]byte, error) {
 		content := make([]byte, length)
 		_, err := b.spool.ReadAt(content, b.size+offset)
 		return content, err
@@ -482,7 +491,7 @@ func (b *batch) put(ctx context.Context, t *target, run []locatedSection) error 
 		return fmt.Errorf("a pack has a section of kind %d for %.64q", e.Kind, e.Name)
 	}
 
-	key := extentOf(run).key(t.cluster)
+	key := extentOf(run).key(t.lifeID)
 	var written byteio.CountingWriter
 	err := putObject(ctx, verifyingBucket{retryingBucket{t.bucket}}, key, t.writer(), func(w *objectWriter) error {
 		// Insert the counter between w and its output, to learn the object's size.

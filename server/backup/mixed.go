@@ -53,50 +53,56 @@ func mixedError(p, q piece) error {
 // command there, and that of the command which the section expects there. If they differ, the
 // replay and the section come from different clusters.
 type continuityCheck struct {
-	// have is the last index that the replay has applied, and want is the hash of the replay's
-	// command at that index.
-	have flotilla.Index
-	want parentHash
-	// got is the section's hash for the index have. overlaps says that the section contains that
-	// entry itself. A zero got then means that the entry has no command. Otherwise it means that
-	// the hash is unknown.
-	got      parentHash
-	overlaps bool
+	// appliedIndex is the last index that the replay has applied, and replayHash is the hash of the
+	// replay's command at that index.
+	appliedIndex flotilla.Index
+	replayHash   parentHash
+	// sectionHash is the section's hash for appliedIndex. overlaps says that the section contains
+	// that entry itself. A zero sectionHash then means that the entry has no command. Otherwise it
+	// means that the hash is unknown.
+	sectionHash parentHash
+	overlaps    bool
 }
 
 // newContinuityCheck begins the check of the section with the extent e. If the section begins
-// before the index have, skip computes its hash from the command there. Otherwise the hash is the
-// one that is stored with the section.
-func newContinuityCheck(have flotilla.Index, want parentHash, e extent, content io.Reader) *continuityCheck {
-	if e.From < have {
-		return &continuityCheck{have: have, want: want, overlaps: true}
+// before appliedIndex, the method skip computes its hash from the command there. Otherwise the hash
+// is the one that is stored with the section.
+func newContinuityCheck(
+	appliedIndex flotilla.Index,
+	replayHash parentHash,
+	e extent,
+	content io.Reader,
+) *continuityCheck {
+	if e.From < appliedIndex {
+		return &continuityCheck{appliedIndex: appliedIndex, replayHash: replayHash, overlaps: true}
 	}
-	return &continuityCheck{have: have, want: want, got: parentHashIn(content)}
+	return &continuityCheck{appliedIndex: appliedIndex, replayHash: replayHash, sectionHash: parentHashIn(content)}
 }
 
 // skip is called with each command of the section that the replay has applied already, and
 // so skips.
 func (s *continuityCheck) skip(c change) {
-	if c.Index == s.have {
-		s.got = parentHashOf(c.Command)
+	if c.Index == s.appliedIndex {
+		s.sectionHash = parentHashOf(c.Command)
 	}
 }
 
 // check returns ErrMixed if the hashes differ. Call it after skip has seen all commands that the
 // replay has already applied.
 func (s *continuityCheck) check() error {
-	// Fail only if the hashes differ and both are known. want is known unless it is zero. got is
-	// known if it is not zero, or if the section overlaps.
-	if s.want != (parentHash{}) && s.got != s.want && (s.overlaps || s.got != parentHash{}) {
+	// Fail only if the hashes differ and both are known. replayHash is known unless it is zero.
+	// sectionHash is known if it is not zero, or if the section overlaps.
+	if s.replayHash != (parentHash{}) && s.sectionHash != s.replayHash &&
+		(s.overlaps || s.sectionHash != parentHash{}) {
 		return fmt.Errorf("%w: this object continues another command at index %d than the one before it has",
-			ErrMixed, s.have)
+			ErrMixed, s.appliedIndex)
 	}
 	return nil
 }
 
-// history returns the bases and the changes, ordered by the index at which they end.
-func (history *keyspaceHistory) history() []piece {
-	pieces := append(history.ofKind(kindChanges), history.ofKind(kindBase)...)
+// basesAndChanges returns the bases and the changes, ordered by the index at which they end.
+func (basesAndChanges *keyspaceHistory) history() []piece {
+	pieces := append(basesAndChanges.ofKind(kindChanges), basesAndChanges.ofKind(kindBase)...)
 	slices.SortStableFunc(pieces, func(a, b piece) int { return cmp.Compare(a.To, b.To) })
 	return pieces
 }
@@ -109,10 +115,10 @@ func (r *Reader) checkRevisions(ctx context.Context, history *keyspaceHistory) e
 	// The revision in the name of a piece of changes can lag behind the piece's last command. So a
 	// piece that overlaps a jump may be named with a revision from before the jump, and that is no
 	// fall. jumpedFrom is the revision before the last jump, and jumpedTo the first piece after it.
-	// tooLow is the last lagging revision that was accepted, because later pieces may be named with
-	// it too.
+	// laggingRevision is the last lagging revision that was accepted, because later pieces may be
+	// named with it too.
 	var prev, jumpedTo piece
-	var jumpedFrom, tooLow int64
+	var jumpedFrom, laggingRevision int64
 	for i, next := range pieces {
 		switch rise := next.Revision - prev.Revision; {
 		case i == 0:
@@ -122,8 +128,8 @@ func (r *Reader) checkRevisions(ctx context.Context, history *keyspaceHistory) e
 		case -rise > minBump &&
 			next.Kind == kindChanges &&
 			next.Revision >= jumpedFrom &&
-			(next.From < jumpedTo.To || next.Revision == tooLow):
-			tooLow = next.Revision
+			(next.From < jumpedTo.To || next.Revision == laggingRevision):
+			laggingRevision = next.Revision
 			continue
 		case rise < 0 && next.Kind == kindBase || -rise > minBump:
 			// A real fall. The revision of a base is exact, whereas that of changes may lag by up
@@ -190,11 +196,11 @@ func (r *Reader) mayHaveBumped(ctx context.Context, history *keyspaceHistory, pr
 	return reached > prev.To && prev.Last <= next.Last && (revisions.Long(prev.Revision) || !nearClock)
 }
 
-// unmixed checks the histories of one keyspace's name, and returns those that a restore to the
+// unmixedUpTo checks the histories of one keyspace's name, and returns those that a restore to the
 // moment m can use. Normally it returns them unchanged, with an error if they mix two clusters. If
 // they do and m is given as a time, it drops the pieces after m and checks again. So a moment
 // before the second cluster began can still be restored.
-func (r *Reader) unmixed(
+func (r *Reader) unmixedUpTo(
 	ctx context.Context,
 	histories []*keyspaceHistory,
 	m Moment,

@@ -17,10 +17,10 @@ import (
 const (
 	// maxPackBytes bounds the content of a pack, and so the memory of a round. One keyspace gets at
 	// most maxShareBytes of it, so that a tenant with a backlog delays no other. While uploads
-	// fail, a round tries only probeBytes.
-	maxPackBytes  = 16 << 20
-	maxShareBytes = 4 << 20
-	probeBytes    = 64 << 10
+	// fail, a round tries only retryPackBytes.
+	maxPackBytes   = 16 << 20
+	maxShareBytes  = 4 << 20
+	retryPackBytes = 64 << 10
 	// maxPackedBase is the size of the largest keyspace whose base goes into a pack.
 	maxPackedBase = 256 << 10
 	// A keyspace gets a new base (full copy) when the commands since the last base are as large as
@@ -78,7 +78,7 @@ func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (
 	p.out = &p.bytes
 	// The previous round has failed, so try only a small pack.
 	if s.workErrors.first(workShipping) != "" {
-		p.bytesLeft = probeBytes
+		p.bytesLeft = retryPackBytes
 	}
 
 	var failures, panics []error
@@ -95,7 +95,7 @@ func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (
 	}
 
 	// Record panics under workKeyspace. An error under workShipping would shrink the next pack to
-	// probeBytes, and so let one faulty keyspace slow down all others.
+	// retryPackBytes, and so let one faulty keyspace slow down all others.
 	s.workErrors.record(workKeyspace, errors.Join(panics...))
 	var err error
 	if len(p.positions) > 0 {
@@ -103,7 +103,7 @@ func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (
 		defer cancel()
 		err = p.close()
 		if err == nil {
-			err = t.bucket.Put(bounded, packKey(t.cluster, s.host.NodeID(), time.Now()), &p.bytes)
+			err = t.bucket.Put(bounded, packKey(t.lifeID, s.host.NodeID(), time.Now()), &p.bytes)
 		}
 		if err == nil {
 			s.announce(ctx, t, p.positions)
@@ -186,15 +186,15 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 
 		r, _ := s.host.Replica(id)
 		leads := r.Leader == s.host.NodeID()
-		old := time.Since(time.UnixMilli(since)) > followerCheckAfter
-		// The leader ships. A follower ships if its commands are old and it knows no leader, or if
-		// the leader has asked it to (hasTakenOver). No replica ships while it has failed, while an
-		// imported keyspace is still being copied to its voters (Spreading), or before the
+		overdue := time.Since(time.UnixMilli(since)) > followerCheckAfter
+		// The leader ships. A follower ships if its commands are overdue and it knows no leader, or
+		// if the leader has asked it to (hasTakenOver). No replica ships while it has failed, while
+		// an imported keyspace is still being copied to its voters (Spreading), or before the
 		// replica's log has been checked against the backup (isUnverified).
 		ships := r.Err == nil &&
 			!g.Spreading &&
 			!s.isUnverified(id) &&
-			(leads || old && r.Leader == wire.NoNode || s.tracker.hasTakenOver(id, time.Now().UnixMilli()))
+			(leads || overdue && r.Leader == wire.NoNode || s.tracker.hasTakenOver(id, time.Now().UnixMilli()))
 		// A life is one history of the cluster in the bucket. Life is set if the bucket has an
 		// earlier life of this cluster. That life may have later writes than this replica. A
 		// restore would nevertheless take a first base in the new life for the newest state. So
@@ -207,13 +207,13 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 		} else if !leads {
 			s.ledElsewhere = append(s.ledElsewhere, id)
 		}
-		// Another node may have shipped the old commands, or the first base, without this node
+		// Another node may have shipped the overdue commands, or the first base, without this node
 		// having heard of it.
-		if old || ships && !known {
+		if overdue || ships && !known {
 			unconfirmed = append(unconfirmed, id)
 		}
 	}
-	for _, id := range s.tracker.openGroups() {
+	for _, id := range s.tracker.pendingGroups() {
 		consider(id)
 	}
 	s.fetchPositions(ctx, t, unconfirmed)
@@ -230,7 +230,7 @@ func renamed(g *catalog.Group, p position) bool { return g.Until == 0 && g.Name 
 func (s *Shipper) addKeyspace(p *pack, t *target, due dueKeyspace) error {
 	index, revision := due.machine.Latest()
 	// Read the tracker after Latest, so that all commands up to index have their applied points.
-	at, known, appliedPoints := s.tracker.snapshot(due.group.ID)
+	at, known, appliedPoints := s.tracker.positionAndPoints(due.group.ID)
 	if !known || renamed(&due.group, at) {
 		// Begin the keyspace's backup with a base, and restart its position there. FormerName is
 		// set if a restore has taken the keyspace's name away.
@@ -294,7 +294,7 @@ func (s *Shipper) addKeyspace(p *pack, t *target, due dueKeyspace) error {
 	}
 
 	// Advance the position, and renew the base if that is due.
-	stored := at
+	beforePack := at
 	at.Index = last
 	at.Revision = e.Revision
 	at.Shipped = now
@@ -304,10 +304,10 @@ func (s *Shipper) addKeyspace(p *pack, t *target, due dueKeyspace) error {
 	outgrown := at.SinceBase > max(due.machine.Summary().Size, minRenewal)
 	aged := time.Since(time.UnixMilli(at.BaseAt)) > min(t.keep()/4, maxBaseAge)
 	if (outgrown || aged) && last == index {
-		// Pass stored, the position from before this pack. A large base is uploaded separately, and
-		// its position is recorded even if the pack fails. It must not claim the pack's commands as
+		// Pass the position from before this pack. A large base is uploaded separately, and its
+		// position is recorded even if the pack fails. It must not claim the pack's commands as
 		// shipped.
-		return s.addBase(p, t, due, stored, false)
+		return s.addBase(p, t, due, beforePack, false)
 	}
 	return nil
 }

@@ -134,36 +134,36 @@ func (p *packedNames) update(ctx context.Context, r *Reader) error {
 // pastSearch searches the backup for the keyspaces that have had given names. It is safe for
 // concurrent use.
 type pastSearch struct {
-	// turn guards packed. It is a semaphore because it is held while packs are read, and a waiter
-	// must be able to give up.
-	turn   *semaphore.Weighted
-	packed map[wire.ClusterID]*packedNames
+	// packedLock guards packed. It is a semaphore because it is held while packs are read, and a
+	// waiter must be able to give up.
+	packedLock *semaphore.Weighted
+	packed     map[wire.ClusterID]*packedNames
 	// lives lists the lives that the last search has found, the present one first.
 	lives atomic.Pointer[[]wire.ClusterID]
 }
 
 func newPastSearch() *pastSearch {
-	return &pastSearch{turn: semaphore.NewWeighted(1), packed: map[wire.ClusterID]*packedNames{}}
+	return &pastSearch{packedLock: semaphore.NewWeighted(1), packed: map[wire.ClusterID]*packedNames{}}
 }
 
-// inPacks returns, for each name, the keyspaces of that name in the packs of the life that r reads
-// (r.cluster is that life's id). It also drops the caches of all lives that are not in lives.
+// inPacks returns, for each name, the keyspaces of that name in the packs of the life that r reads.
+// It also drops the caches of all lives that are not in lives.
 func (s *pastSearch) inPacks(
 	ctx context.Context,
 	r *Reader,
 	lives []wire.ClusterID,
 	names []string,
 ) (map[string]namesakes, error) {
-	if err := s.turn.Acquire(ctx, 1); err != nil {
+	if err := s.packedLock.Acquire(ctx, 1); err != nil {
 		return nil, err
 	}
-	defer s.turn.Release(1)
+	defer s.packedLock.Release(1)
 
 	maps.DeleteFunc(s.packed, func(life wire.ClusterID, _ *packedNames) bool {
 		return !slices.Contains(lives, life)
 	})
-	p := cmp.Or(s.packed[r.cluster], &packedNames{})
-	s.packed[r.cluster] = p
+	p := cmp.Or(s.packed[r.lifeID], &packedNames{})
+	s.packed[r.lifeID] = p
 	if err := p.update(ctx, r); err != nil {
 		return nil, err
 	}
@@ -211,12 +211,12 @@ func (s *pastSearch) find(
 			}
 		}
 
-		listing, failing := errgroup.WithContext(ctx)
+		listing, listCtx := errgroup.WithContext(ctx)
 		listing.SetLimit(fetchesAtOnce)
 		for _, name := range names {
 			listing.Go(func() error {
 				return guard.Catch(func() error {
-					w, has, err := r.lastWrittenOf(failing, name, packed[name])
+					w, has, err := r.lastWrittenOf(listCtx, name, packed[name])
 					mu.Lock()
 					defer mu.Unlock()
 					if has {
@@ -239,8 +239,8 @@ func (s *pastSearch) find(
 func (r *Reader) lastWrittenOf(ctx context.Context, name string, packed namesakes) (w Written, has bool, err error) {
 	all := namesakes{}
 	maps.Copy(all, packed)
-	err = eachHistory(ctx, r.bucket, r.cluster, keyspacesFolder(r.cluster, name), func(l *keyspaceHistory) error {
-		for _, p := range l.pieces {
+	err = eachHistory(ctx, r.bucket, r.lifeID, keyspacesFolder(r.lifeID, name), func(history *keyspaceHistory) error {
+		for _, p := range history.pieces {
 			all.add(p.extent)
 		}
 		return nil
@@ -339,17 +339,17 @@ func (s *Shipper) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts, error
 	defer cancel()
 	var pasts ops.Pasts
 	// readLives opens the bucket as t, lists its lives within shipInterval, and calls the function.
-	// t.cluster is the id of the present life, and t.keep() is the retention period.
+	// t.lifeID is the id of the present life, and t.keep() is the retention period.
 	err := s.readLives(
 		bounded,
 		view.Backup(),
 		shipInterval,
 		func(ctx context.Context, t *target, found map[wire.ClusterID]foundLife) error {
 			now := time.Now()
-			own, registered := found[t.cluster]
+			own, registered := found[t.lifeID]
 			if !registered {
 				// The bucket does not list the present life yet. Treat it as beginning now.
-				own = foundLife{id: t.cluster, cluster: s.cluster(), began: now.UnixMilli()}
+				own = foundLife{id: t.lifeID, cluster: s.cluster(), began: now.UnixMilli()}
 			}
 
 			lives, err := lineage(
@@ -370,7 +370,7 @@ func (s *Shipper) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts, error
 			})
 			for _, name := range names {
 				if w, has := written[name]; has {
-					pasts.Keyspaces = append(pasts.Keyspaces, w.describe(name, t.cluster, view))
+					pasts.Keyspaces = append(pasts.Keyspaces, w.describe(name, t.lifeID, view))
 				}
 			}
 			return err

@@ -38,15 +38,16 @@ import (
 type plan struct {
 	*Reader
 	moment  Moment
-	catalog savedCatalog // the catalog at the moment; its field saved is when it was stored
+	catalog savedCatalog // the catalog at the moment; savedAt is when it was stored
 	// newest is the latest usable catalog in the backup.
 	newest    savedCatalog
 	keyspaces map[wire.GroupID]*keyspaceSource
 	snapshots map[wire.GroupID]piece
-	// later are the histories of keyspaces that have got their names after the catalog was saved.
-	later      []*keyspaceHistory
-	watermarks watermarks
-	remarks    []remark
+	// laterKeyspaces are the histories of keyspaces that have got their names after the catalog was
+	// saved.
+	laterKeyspaces []*keyspaceHistory
+	watermarks     watermarks
+	remarks        []remark
 }
 
 // remark is a sentence that tells the operator what the restore lacks (Assembled.Lacking). It is
@@ -63,9 +64,9 @@ type remark struct {
 type keyspaceSource struct {
 	history *keyspaceHistory
 	chain   chain
-	// inventoried says that history was read from the inventory, and not from a listing of the
+	// fromInventory says that history was read from the inventory, and not from a listing of the
 	// bucket. The inventory names only the objects that the newest states need.
-	inventoried bool
+	fromInventory bool
 }
 
 func (p *plan) addWarning(id wire.GroupID, format string, args ...any) {
@@ -95,9 +96,9 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time, need scope) (*plan, 
 
 	// Ignore an error. Without watermarks the restore still works, but can confirm less of the
 	// backup as complete.
-	p.watermarks, _, _ = readWatermarks(ctx, r.bucket, r.cluster)
-	// historiesFor sets tookInventory if it reads the inventory instead of listing the bucket.
-	r.tookInventory = false
+	p.watermarks, _, _ = readWatermarks(ctx, r.bucket, r.lifeID)
+	// historiesFor sets usedInventory if it reads the inventory instead of listing the bucket.
+	r.usedInventory = false
 	histories, err := r.historiesFor(ctx, "", need)
 	if err != nil {
 		return nil, err
@@ -116,13 +117,13 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time, need scope) (*plan, 
 
 	// Leave out the keyspaces whose folder is "mixed": it has pieces from two diverging histories
 	// of the cluster. mixed has an error for each such name.
-	histories, mixed := r.withoutMixed(ctx, histories, p.moment)
+	histories, mixed := r.dropMixedNames(ctx, histories, p.moment)
 	for _, name := range slices.Sorted(maps.Keys(mixed)) {
 		id, _ := p.catalog.Keyspace(name)
 		p.addFault(id, fmt.Errorf("keyspace %s is left out: %w", name, mixed[name]))
 	}
 
-	byName := p.byName(histories)
+	byName := p.groupByName(histories)
 	for g := range p.catalog.Live() {
 		if g.Name != "" && g.Until == 0 && mixed[g.Name] == nil {
 			p.findKeyspace(g.ID, g.Name, byName[g.Name], p.watermarks[g.ID].To)
@@ -133,7 +134,7 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time, need scope) (*plan, 
 		}
 	}
 	// The moment is before the backup began if no keyspace and no catalog was saved by then.
-	if !at.IsZero() && len(p.keyspaces) == 0 && savedBy(snapshots[wire.MetadataGroup], at) == 0 {
+	if !at.IsZero() && len(p.keyspaces) == 0 && countSavedBy(snapshots[wire.MetadataGroup], at) == 0 {
 		return nil, fmt.Errorf("%w: it has nothing as early as %s", ErrNoMoment, formatTime(at.UnixMilli()))
 	}
 
@@ -176,12 +177,12 @@ func (p *plan) findCatalog(ctx context.Context, catalogs []piece) error {
 		p.addFault(
 			0,
 			fmt.Errorf("keyspaces, trust and revocations are those of %s, because a later catalog cannot be used: %w",
-				formatTime(newest.saved), fault),
+				formatTime(newest.savedAt), fault),
 		)
 	}
 
 	p.catalog, p.newest = newest, newest
-	if err != nil || p.moment.Time.IsZero() || newest.saved <= p.moment.Time.UnixMilli() {
+	if err != nil || p.moment.Time.IsZero() || newest.savedAt <= p.moment.Time.UnixMilli() {
 		return err
 	}
 
@@ -192,7 +193,7 @@ func (p *plan) findCatalog(ctx context.Context, catalogs []piece) error {
 
 	for _, fault := range faults {
 		p.addFault(0, fmt.Errorf("the keyspaces are those of %s, because a nearer catalog cannot be used: %w",
-			formatTime(p.catalog.saved), fault))
+			formatTime(p.catalog.savedAt), fault))
 	}
 
 	// Bring the access rules up to date. A group that still has its name gets its newest rules. A
@@ -245,36 +246,39 @@ func fitAccessToLevel(v, newest *catalog.View) {
 	meta.Revoked, meta.RevokedNames = all, nil
 }
 
-// byName groups the histories by the name of the keyspace that they may restore. It adds a warning
-// for each history that the catalog does not account for, and collects the later ones in p.later.
-func (p *plan) byName(histories []*keyspaceHistory) map[string][]*keyspaceHistory {
+// groupByName groups the histories by the name of the keyspace that they may restore. It adds a
+// warning for each history that the catalog does not account for, and collects the later ones in
+// p.laterKeyspaces.
+func (p *plan) groupByName(histories []*keyspaceHistory) map[string][]*keyspaceHistory {
 	byName := map[string][]*keyspaceHistory{}
 	for _, history := range histories {
-		// e has the history's group and name. earlier says that the moment is not the latest state.
-		e, earlier := history.pieces[0].extent, !p.moment.Time.IsZero()
+		// e has the history's group and name. toPastTime says that the moment is not the latest
+		// state.
+		e, toPastTime := history.pieces[0].extent, !p.moment.Time.IsZero()
 		switch g, _ := p.catalog.FindGroup(e.Group); {
-		case g.Name == e.Name && g.Until == 0, earlier && g.FormerName == e.Name:
+		case g.Name == e.Name && g.Until == 0, toPastTime && g.FormerName == e.Name:
 			// The name of the history is the group's permanent name, or for an earlier moment the
 			// name that the group had before a restore replaced it. This excludes a history that
 			// was shipped under a temporary name.
 			byName[e.Name] = append(byName[e.Name], history)
 		case !p.existedByMoment(history):
 			// The history begins after the moment, so its absence needs no warning.
-		case isLater(e, p.catalog.View):
-			p.later = append(p.later, history)
+		case isNamedAfterCatalog(e, p.catalog.View):
+			p.laterKeyspaces = append(p.laterKeyspaces, history)
 			p.addWarning(e.Group, "keyspace %s was created or restored after the catalog was last saved: restore it by itself into the new cluster",
 				e.Name)
-		case earlier && isDeleted(p.catalog.View, e.Group) && p.mayHaveExisted(history):
+		case toPastTime && isDeleted(p.catalog.View, e.Group) && p.mayHaveExisted(history):
 			p.addWarning(0, "keyspace %s (group %d) was deleted before %s: if it is wanted, restore it by itself",
-				e.Name, e.Group, formatTime(p.catalog.saved))
+				e.Name, e.Group, formatTime(p.catalog.savedAt))
 		}
 	}
 	return byName
 }
 
-// isLater reports whether the group of e got its name after the catalog view was saved. Either view
-// does not know the group, or it still gives the name to an older group, which has a lower id.
-func isLater(e extent, view *catalog.View) bool {
+// isNamedAfterCatalog reports whether the group of e got its name after the catalog view was saved.
+// Either view does not know the group, or it still gives the name to an older group, which has a
+// lower id.
+func isNamedAfterCatalog(e extent, view *catalog.View) bool {
 	if isDeleted(view, e.Group) {
 		return false
 	}
@@ -297,7 +301,7 @@ func (p *plan) existedByMoment(history *keyspaceHistory) bool {
 func (p *plan) mayHaveExisted(history *keyspaceHistory) bool {
 	at := p.moment.Time.UnixMilli()
 	endedBefore := func(marker piece) bool { return marker.Last <= at }
-	return p.catalog.saved > at && !slices.ContainsFunc(history.ofKind(kindEnded), endedBefore)
+	return p.catalog.savedAt > at && !slices.ContainsFunc(history.ofKind(kindEnded), endedBefore)
 }
 
 // findKeyspace adds a keyspace's chain to the plan, or a remark that says why it has none. shipped
@@ -333,7 +337,7 @@ func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceH
 	if err := checkSuccessors(histories, c, p.moment.Time); err != nil {
 		p.addFault(id, err)
 	}
-	p.keyspaces[id] = &keyspaceSource{historyOf(histories, c), c, p.tookInventory}
+	p.keyspaces[id] = &keyspaceSource{historyOf(histories, c), c, p.usedInventory}
 }
 
 // chainOf returns the chain with which to restore the moment. For the latest state, that is the
@@ -365,7 +369,7 @@ func (p *plan) findSnapshot(ctx context.Context, id wire.GroupID, snapshots []pi
 		return nil
 	}
 
-	savedByMoment := savedBy(snapshots, p.moment.Time)
+	savedByMoment := countSavedBy(snapshots, p.moment.Time)
 	for i, s := range slices.Backward(snapshots[:max(savedByMoment, 1)]) {
 		if err := p.readPieces(ctx, []piece{s}, discard); isPieceError(err) {
 			p.addFault(id, fmt.Errorf("group %d lacks its state of %s: %w", id, formatTime(s.Last), err))

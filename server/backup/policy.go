@@ -50,10 +50,10 @@ type Terms struct {
 //   - If the name has passed to another group, the result admits only the clients that both
 //     groups admit.
 func (r *Reader) Terms(ctx context.Context, name string, id wire.GroupID) (policy Terms, err error) {
-	// Both wrappers only retry. newestFirst first tries with the stored list of the newest objects,
-	// and then with a full listing. reread starts again if an object has vanished since it
+	// Both wrappers only retry. tryInventoryFirst first tries with the stored list of the newest
+	// objects, and then with a full listing. reread starts again if an object has vanished since it
 	// was listed.
-	err = r.newestFirst(ctx, func(need scope) error {
+	err = r.tryInventoryFirst(ctx, func(need scope) error {
 		return reread(ctx, func() error {
 			all, err := r.allSnapshots(ctx)
 			if err != nil {
@@ -144,7 +144,7 @@ func (r *Reader) lastPolicy(
 
 	g, _ := c.FindGroup(owner)
 	return Terms{
-		Access: g.Access, Wishes: g.Wishes, Saved: timeAt(c.saved), Tenant: g.TenantID(r.Cluster()),
+		Access: g.Access, Wishes: g.Wishes, Saved: timeAt(c.savedAt), Tenant: g.TenantID(r.Cluster()),
 		Shared: certauth.Shared(c.View, &g), Routes: certauth.Routes(c.View, &g),
 	}, nil
 }

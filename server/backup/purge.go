@@ -75,7 +75,7 @@ func (r *Reader) Deleted(ctx context.Context, ids []wire.GroupID) ([]wire.GroupI
 func (r *Reader) OtherLives(ctx context.Context) (ids []string, _ error) {
 	found, err := findLives(ctx, r.bucket)
 	for id := range found {
-		if id != r.cluster {
+		if id != r.lifeID {
 			ids = append(ids, id.String())
 		}
 	}
@@ -154,7 +154,7 @@ func (r *Reader) repack(ctx context.Context, o bucket.Object, toDelete func(loca
 			ctx,
 			verifyingBucket{r.bucket},
 			key,
-			objectWriter{index: index{Cluster: r.cluster}},
+			objectWriter{index: index{Cluster: r.lifeID}},
 			func(w *objectWriter) (err error) {
 				for _, s := range kept {
 					err = cmp.Or(err, w.addEncoded(s.section, bytes.NewReader(stored[s.offset:])))

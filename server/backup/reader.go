@@ -67,11 +67,11 @@ type Source struct {
 //  2. readPieces downloads and decodes the pieces that the caller has chosen from a history.
 type Reader struct {
 	bucket bucket.Bucket
-	// life is the history of the cluster that is read. cluster is the id of that life, which
-	// appears in its keys and objects, and may differ from the id that Cluster returns. marker is
-	// the object with the cluster's name, which is fetched to test whether the bucket responds.
+	// life is the history of the cluster that is read. lifeID is its id, which appears in the keys
+	// and in the objects. marker is the object with the cluster's name, which is fetched to test
+	// whether the bucket responds.
 	life       foundLife
-	cluster    wire.ClusterID
+	lifeID     wire.ClusterID
 	marker     bucket.Object
 	identities []age.Identity
 	tempDir    string
@@ -83,10 +83,10 @@ type Reader struct {
 	unreadable map[string]error
 	spool      *spool
 	// An inventory is a stored list of the objects that the newest states need, which saves listing
-	// the folders. inventory is the last that was read. tookInventory is set whenever an inventory
+	// the folders. inventory is the last that was read. usedInventory is set whenever an inventory
 	// is used in place of a listing.
 	inventory     *inventory
-	tookInventory bool
+	usedInventory bool
 	// freeSpace replaces the query of the file system, in tests.
 	freeSpace func(dir string) (int64, error)
 }
@@ -132,7 +132,7 @@ func trimLines(text string) string {
 
 func (r *Reader) findCluster(ctx context.Context, s Source) (err error) {
 	r.life, err = chooseLife(ctx, r.bucket, s)
-	r.cluster = r.life.id
+	r.lifeID = r.life.id
 	r.marker = r.life.nameObject
 	return err
 }
@@ -144,14 +144,14 @@ func (r *Reader) Close() { r.bucket.Close() }
 func (r *Reader) Cluster() wire.ClusterID { return r.life.cluster }
 
 // Life returns the id of the life that is read, in hexadecimal.
-func (r *Reader) Life() string { return r.cluster.String() }
+func (r *Reader) Life() string { return r.lifeID.String() }
 
 // List returns the spans of history that can be restored for the keyspace name, or for all
 // keyspaces if name is empty. They are sorted by name and then by age. List needs no private key.
 func (r *Reader) List(ctx context.Context, name string) (spans []Span, err error) {
 	// A watermark records how far a keyspace was once uploaded. An error is tolerated: without
 	// watermarks, List works, but cannot show that the end of a history is lost.
-	watermarks, _, _ := readWatermarks(ctx, r.bucket, r.cluster)
+	watermarks, _, _ := readWatermarks(ctx, r.bucket, r.lifeID)
 	err = r.eachKeyspace(ctx, name, wholeHistory, func(history *keyspaceHistory) error {
 		spans = append(spans, history.spans()...)
 		// The newest chain is the newest full copy with the commands that follow it. If it has no
@@ -223,7 +223,7 @@ func (r *Reader) eachKeyspace(ctx context.Context, name string, need scope, visi
 
 // readPacks lists the packs, and reads the indexes that it does not have yet.
 func (r *Reader) readPacks(ctx context.Context) ([]bucket.Object, error) {
-	packs, err := listPacks(ctx, r.bucket, r.cluster)
+	packs, err := listPacks(ctx, r.bucket, r.lifeID)
 	if err != nil {
 		return nil, err
 	}
@@ -232,27 +232,26 @@ func (r *Reader) readPacks(ctx context.Context) ([]bucket.Object, error) {
 	r.packs = map[string][]locatedSection{}
 	r.unreadable = map[string]error{}
 	var mu sync.Mutex
-	// failing is a context that ends when the first read fails. guard.Catch turns a panic into
-	// an error.
-	reading, failing := errgroup.WithContext(ctx)
+	// readCtx ends when the first read fails. guard.Catch turns a panic into an error.
+	reading, readCtx := errgroup.WithContext(ctx)
 	reading.SetLimit(fetchesAtOnce)
 	for _, o := range packs {
 		reading.Go(func() error {
 			return guard.Catch(func() (err error) {
 				sections := known[o.Key]
 				if sections == nil {
-					sections, err = r.indexOf(failing, o)
+					sections, err = r.indexOf(readCtx, o)
 					// Tell the caller's progress display of one more object.
 					saved.Progress(ctx)(1)
 				}
 				if errors.Is(err, ErrDamaged) { // The damage may have happened in transit.
-					sections, err = r.indexOf(failing, o)
+					sections, err = r.indexOf(readCtx, o)
 				}
 
 				// If the bucket delivers other objects, the failure is this pack's own, and the
 				// read goes on without the pack. A pack that is missing has been sorted or removed,
 				// and is no error either.
-				onlyThisPack := errors.Is(err, errUndelivered) && r.bucketResponds(failing)
+				onlyThisPack := errors.Is(err, errUndelivered) && r.bucketResponds(readCtx)
 				mu.Lock()
 				defer mu.Unlock()
 				r.packs[o.Key] = sections
@@ -288,7 +287,7 @@ func (r *Reader) fetch(ctx context.Context, key string, offset, length int64) ([
 
 // indexOf downloads the index of an object, and returns the sections that it lists.
 func (r *Reader) indexOf(ctx context.Context, o bucket.Object) ([]locatedSection, error) {
-	return readIndex(r.cluster, o.Size, func(offset, length int64) ([]byte, error) {
+	return readIndex(r.lifeID, o.Size, func(offset, length int64) ([]byte, error) {
 		return r.fetch(ctx, o.Key, offset, length)
 	})
 }
@@ -322,7 +321,7 @@ func (r *Reader) open(ctx context.Context, p piece) (o openedPiece) {
 		// The piece is a small object. Download it, and read its index from memory.
 		o.stored, o.err = r.fetch(ctx, p.object.Key, 0, p.size())
 		if o.err == nil {
-			o.sections, o.err = readIndex(r.cluster, p.size(), func(offset, length int64) ([]byte, error) {
+			o.sections, o.err = readIndex(r.lifeID, p.size(), func(offset, length int64) ([]byte, error) {
 				return o.stored[offset:][:length], nil
 			})
 		}
@@ -420,6 +419,8 @@ func reread(ctx context.Context, do func() error) error {
 	}
 }
 
+// isTransient reports whether a new listing and read may avoid err: an object has vanished since it
+// was listed, or was garbled in transit.
 func isTransient(err error) bool {
 	return errors.Is(err, bucket.ErrMissing) || errors.Is(err, errGarbled)
 }

@@ -18,7 +18,7 @@ import (
 
 // This file checks the backup's folder against a recovered catalog (ADR 0052). The folder is the
 // part of the bucket that holds one history of the cluster, which is called a life. A target t is
-// the opened bucket, and t.cluster is the id of the life and names its folder. The folder consists
+// the opened bucket, and t.lifeID is the id of the life and names its folder. The folder consists
 // of pieces, each a part of one group's history, and an extent describes such a piece.
 //
 // When group 0 loses its quorum, it is recovered from the surviving nodes. That may lose the last
@@ -61,7 +61,7 @@ func (s *Shipper) isReconciled(view *catalog.View) bool {
 // then acts on it.
 func (s *Shipper) reconcile(ctx context.Context, t *target, view *catalog.View) error {
 	r := view.Recovery()
-	unchecked, _, err := uncheckedForks(ctx, t.bucket, t.cluster, r.Forks)
+	unchecked, _, err := uncheckedForks(ctx, t.bucket, t.lifeID, r.Forks)
 	if err != nil {
 		return err
 	}
@@ -76,7 +76,7 @@ func (s *Shipper) reconcile(ctx context.Context, t *target, view *catalog.View) 
 		return err
 	}
 
-	err = t.bucket.Put(ctx, reconciledKey(t.cluster, r.Epoch), strings.NewReader(formatTime(time.Now().UnixMilli())))
+	err = t.bucket.Put(ctx, reconciledKey(t.lifeID, r.Epoch), strings.NewReader(formatTime(time.Now().UnixMilli())))
 	if err == nil {
 		s.reconciled.Store(reconciliationOf(view))
 	}
@@ -125,7 +125,7 @@ const leftPrefix = "left-"
 // survivor. It must not ship into the survivors' folder. Nor must it begin a new life, because a
 // restore would take that life for the latest.
 func (t *target) checkNotShutOut(ctx context.Context, view *catalog.View) error {
-	for o, err := range t.bucket.List(ctx, recoveriesFolder(t.cluster)) {
+	for o, err := range t.bucket.List(ctx, recoveriesFolder(t.lifeID)) {
 		if err != nil {
 			return err
 		}
@@ -145,7 +145,7 @@ func (t *target) findLostChanges(
 	view *catalog.View,
 	forks []catalog.Fork,
 ) (found string, _ error) {
-	err := readerOf(t.bucket, t.cluster).eachGroup(ctx, newestState, func(history *keyspaceHistory) error {
+	err := readerOf(t.bucket, t.lifeID).eachGroup(ctx, newestState, func(history *keyspaceHistory) error {
 		for _, p := range history.pieces {
 			for _, f := range forks {
 				found = cmp.Or(found, lostAt(f, view, p.extent))
@@ -225,7 +225,7 @@ func (s *Shipper) PrepareRecovery(
 
 	// beginLife may fail at the bucket after it has changed the catalog. That must not hold up the
 	// recovery, so only check whether the catalog has the new life.
-	err = s.beginLife(ctx, *t, nextLifeID(t.cluster))
+	err = s.beginLife(ctx, *t, nextLifeID(t.lifeID))
 	if backupLocationOf(s.host.View().Backup()) == backupLocationOf(settings) {
 		return false, refusal(cmp.Or(err, errors.New("its settings have just changed")))
 	}

@@ -119,9 +119,9 @@ func (x *lostCluster) flip(pieces ...piece) {
 // sortThrough sorts the packs, with b in front of the bucket.
 func (x *lostCluster) sortThrough(b *faultyBucket) error {
 	r := x.readerThrough(b)
-	packs, err := listPacks(x.t.Context(), r.bucket, r.cluster)
+	packs, err := listPacks(x.t.Context(), r.bucket, r.lifeID)
 	check(x.t, err)
-	to := &target{bucket: b, cluster: r.cluster, settings: catalog.Backup{KeepSeconds: 3600}}
+	to := &target{bucket: b, lifeID: r.lifeID, settings: catalog.Backup{KeepSeconds: 3600}}
 	_, err = (&batch{limit: 1 << 20, log: func(string, ...any) {}}).sort(x.t.Context(), to, x.dir, packs)
 	return err
 }
@@ -412,8 +412,8 @@ func (x *lostCluster) predecessorIsNotTheLatest() {
 	check(x.t, putObject(
 		ctx,
 		r.bucket,
-		e.key(r.cluster),
-		objectWriter{index: index{Cluster: r.cluster}},
+		e.key(r.lifeID),
+		objectWriter{index: index{Cluster: r.lifeID}},
 		func(w *objectWriter) error {
 			return w.add(e, parentHash{}, s.machine.WriteState)
 		},
@@ -463,7 +463,7 @@ func (x *lostCluster) emptyLifeIsNotTheLatest() {
 		strings.NewReader("test"),
 	))
 	got, err := chooseLife(x.t.Context(), r.bucket, Source{Life: LatestLife})
-	if err != nil || got.id != r.cluster {
+	if err != nil || got.id != r.lifeID {
 		x.t.Errorf("the latest is %v, %v", got.id, err)
 	}
 }

@@ -261,7 +261,7 @@ func (s *Shipper) findTakeOver(t *target, due dueKeyspace, at position) bool {
 // keys. So the request is refused unless both nodes are in the same series.
 func (s *Shipper) serveTakeOver(_ context.Context, _ flotilla.NodeID, g gossip) (none peerrpc.None, _ error) {
 	refusal := &flotilla.Error{Code: flotilla.CodeConflict, Detail: "the replica here lacks those commands too"}
-	if g.Series != s.followSeries() || len(g.Positions) != 1 {
+	if g.Series != s.syncSeries() || len(g.Positions) != 1 {
 		return none, refusal
 	}
 

@@ -72,11 +72,11 @@ type State struct {
 	// records the hash of the command that it follows. If the two differ, that section continues a
 	// different log.
 	parentHash parentHash
-	// through, unless 0, is the revision at which the replay stops. A keyspace that follows a
+	// stopRevision, unless 0, is the revision at which the replay stops. A keyspace that follows a
 	// source copies several of the source's revisions with one command, and such a command is cut
-	// off after the revision through. shortened says that the last command was cut off.
-	through   int64
-	shortened bool
+	// off after stopRevision. lastCutOff says that the last command was cut off.
+	stopRevision int64
+	lastCutOff   bool
 }
 
 // WriteTo writes the state as a stream of package mvcc/state, which Client.RestoreKeyspace takes.
@@ -107,9 +107,9 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 		return err
 	}
 	if m == (Moment{}) {
-		// The zero Moment asks for the latest state. newestFirst tries with only the newest base
-		// and what follows it, before it resorts to the whole history.
-		err = r.newestFirst(ctx, read)
+		// The zero Moment asks for the latest state. tryInventoryFirst tries with only the newest
+		// base and what follows it, before it resorts to the whole history.
+		err = r.tryInventoryFirst(ctx, read)
 	} else {
 		err = read(wholeHistory)
 	}
@@ -121,11 +121,11 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 func (r *Reader) restore(ctx context.Context, name string, m Moment, need scope) (s *State, err error) {
 	err = reread(ctx, func() error {
 		// Ignore an error. Without watermarks, State.Complete is merely earlier than it could be.
-		watermarks, _, _ := readWatermarks(ctx, r.bucket, r.cluster)
+		watermarks, _, _ := readWatermarks(ctx, r.bucket, r.lifeID)
 		histories, err := r.historiesFor(ctx, name, need)
 		if err == nil {
 			// Refuse pieces that two different clusters have written.
-			histories, err = r.unmixed(ctx, histories, m)
+			histories, err = r.unmixedUpTo(ctx, histories, m)
 		}
 		if err != nil {
 			return err
@@ -156,10 +156,10 @@ func (r *Reader) restore(ctx context.Context, name string, m Moment, need scope)
 			)
 		}
 		// The wanted revision never existed, because one command made the revision jump over it.
-		if err == nil && s.through > 0 && s.Revision > s.through {
+		if err == nil && s.stopRevision > 0 && s.Revision > s.stopRevision {
 			return errors.Join(
 				fmt.Errorf("%w: %s has skipped revision %d at a recovery or a promotion, and went on at %d",
-					ErrNoMoment, name, s.through, s.Revision),
+					ErrNoMoment, name, s.stopRevision, s.Revision),
 				s.Close(),
 			)
 		}
@@ -223,16 +223,16 @@ func (r *Reader) replay(
 		return nil, false, err
 	}
 	if m.Time.IsZero() {
-		s.through = m.Revision
+		s.stopRevision = m.Revision
 	}
 
 	// Record the times of the pieces up to the base. false says that their commands were not read.
-	times.pass(c.base.To, false)
+	times.consumePieces(c.base.To, false)
 	err = r.advance(ctx, s, c.changes, func(next change) (bool, error) {
 		stop := !m.Time.IsZero() && next.time > m.Time.UnixMilli()
 		// s.Revision does not include the batch. Apply the batch to learn whether the wanted
 		// revision is reached.
-		if s.through > 0 && s.mayReach(s.through) {
+		if s.stopRevision > 0 && s.mayReach(s.stopRevision) {
 			if err := s.flush(); err != nil {
 				return false, err
 			}
@@ -248,7 +248,7 @@ func (r *Reader) replay(
 		return nil, false, errors.Join(err, s.Close())
 	}
 	// The replay has also stopped early if the last command was cut off at the wanted revision.
-	return s, stopped || s.shortened && s.Revision == s.through, nil
+	return s, stopped || s.lastCutOff && s.Revision == s.stopRevision, nil
 }
 
 // mayReach reports whether applying the batch may reach a revision. An ordinary command creates at
@@ -347,8 +347,8 @@ func (r *Reader) advance(ctx context.Context, s *State, pieces []piece, wanted f
 
 // flush applies the batch.
 func (s *State) flush() error {
-	if last := len(s.batch) - 1; last >= 0 && s.through > 0 {
-		s.batch[last].Data, s.shortened = linkwire.TruncateAfter(s.batch[last].Data, s.through)
+	if last := len(s.batch) - 1; last >= 0 && s.stopRevision > 0 {
+		s.batch[last].Data, s.lastCutOff = linkwire.TruncateAfter(s.batch[last].Data, s.stopRevision)
 	}
 	_, err := s.machine.Apply(s.batch)
 	s.batch, s.batchBytes = nil, 0

@@ -25,16 +25,16 @@ import (
 //
 // The result combines three records that the Shipper keeps:
 //
-//   - The tracker knows up to which log index each keyspace has been shipped (uploaded). It calls a
-//     group "open" if the group may have something to ship. The next round of shipping checks the
-//     open groups.
+//   - The tracker knows up to which log index each keyspace has been shipped (uploaded). It also
+//     knows the pending groups, which may have something to ship. The next round of shipping checks
+//     those.
 //   - Audits check that the bucket still has every object that a restore needs.
 //   - workErrors has the last error of each kind of work.
 func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	defer s.guard.Recover(g, "the status of the backup", nil)
-	// followSeries returns the number of the backup's present settings, which is 0 if there is
-	// no backup.
-	if s.followSeries() == 0 {
+	// syncSeries returns the number of the backup's present settings, which is 0 if there is no
+	// backup.
+	if s.syncSeries() == 0 {
 		return nil
 	}
 
@@ -61,7 +61,7 @@ func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	}
 	if !known && since == 0 { // no round has checked the keyspace yet, so make the next one do so
 		since = time.Now().UnixMilli()
-		s.tracker.markOpen(g, since)
+		s.tracker.markPending(g, since)
 	}
 
 	if m := s.node.Store().Lookup(g); m != nil && since != 0 {
@@ -92,7 +92,7 @@ const firstLateAfter = 15 * time.Minute
 // laggingKeyspaces returns the names of the keyspaces led here whose backup is late. worst is the
 // largest lag in seconds, including that of keyspaces that are not late yet.
 func (s *Shipper) laggingKeyspaces() (names []string, worst float64) {
-	for _, id := range s.tracker.openGroups() {
+	for _, id := range s.tracker.pendingGroups() {
 		if f := s.keyspaceStatus(id); f != nil {
 			limit := lateAfter
 			if f.Shipped.IsZero() && f.Error == "" {

@@ -30,16 +30,16 @@ import (
 // for each copy, and replays the chains concurrently, up to Moment{}, which stands for the
 // latest state.
 //
-// There are up to two passes, which newestFirst runs. Their parameter need says how much is read.
-// The first pass looks only for the newest states, and uses the inventory, a stored list of the
-// objects that those states need. If a copy fails there, the second pass tries it again with a
+// There are up to two passes, which tryInventoryFirst runs. Their parameter need says how much is
+// read. The first pass looks only for the newest states, and uses the inventory, a stored list of
+// the objects that those states need. If a copy fails there, the second pass tries it again with a
 // listing of the whole history. Between the passes, the copies that are left to do are those that
 // have an error.
 //
 // Concurrent restores share restoresAtOnce slots. A keyspace takes one slot, and another for each
-// turnBytes that it has in the bucket. So one of 5 MiB takes 3 slots. One of 30 MiB or more takes
-// all 16, and has the temporary disk space to itself.
-const restoresAtOnce, turnBytes = 16, 2 << 20
+// bytesPerSlot that it has in the bucket. So one of 5 MiB takes 3 slots. One of 30 MiB or more
+// takes all 16, and has the temporary disk space to itself.
+const restoresAtOnce, bytesPerSlot = 16, 2 << 20
 
 // plannedRestore says how to restore one copy of a keyspace that a recovery has found in the backup
 // (see Shipper.Compare). chain has the base and the changes to replay, unless err says why the copy
@@ -106,10 +106,10 @@ func (r *Reader) planRestores(
 // meet, or nil. It reads only a listing or the inventory, and one object. It is for `flotilla
 // cluster recover`.
 func (r *Reader) CheckCopies(ctx context.Context, copies []ops.BackupCopy) ([]error, error) {
-	// Each pass plans the copies that have an error, so all begin with one.
+	// Each pass plans the copies that have an error, so every copy begins with a placeholder error.
 	plans := slices.Repeat([]plannedRestore{{err: ErrNoMoment}}, len(copies))
 	var err error
-	_ = r.newestFirst(ctx, func(need scope) (unplanned error) { // The errors are in plans and err.
+	_ = r.tryInventoryFirst(ctx, func(need scope) (unplanned error) { // The errors are in plans and err.
 		var found []plannedRestore
 		found, err = r.planRestores(ctx, copies, func(i int) bool { return plans[i].err != nil }, need)
 		for i := range plans {
@@ -151,18 +151,18 @@ func (r *Reader) RestoreCopies(
 	copies []ops.BackupCopy,
 	use func(i int, s *State, bump int64) error,
 ) []error {
-	// restoreMissing works on the copies whose problem is a transient error. ErrMissing is such an
+	// restorePending works on the copies whose problem is a transient error. ErrMissing is such an
 	// error, so it serves as the mark for "to do". All copies begin with that mark. The second pass
 	// puts it back on those that have met damaged or missing data, which is called unsound.
 	problems := slices.Repeat([]error{bucket.ErrMissing}, len(copies))
 	unsound := func(err error) bool { return IsUnsound(err) || isPieceError(err) }
-	_ = r.newestFirst(ctx, func(need scope) error { // The errors are in problems.
+	_ = r.tryInventoryFirst(ctx, func(need scope) error { // The errors are in problems.
 		for i, err := range problems {
 			if unsound(err) {
 				problems[i] = bucket.ErrMissing
 			}
 		}
-		r.restoreMissing(ctx, copies, problems, need, use)
+		r.restorePending(ctx, copies, problems, need, use)
 		if i := slices.IndexFunc(problems, unsound); i >= 0 {
 			return problems[i]
 		}
@@ -171,10 +171,10 @@ func (r *Reader) RestoreCopies(
 	return problems
 }
 
-// restoreMissing restores each copy whose entry in problems is a transient error, and replaces that
+// restorePending restores each copy whose entry in problems is a transient error, and replaces that
 // entry by the result. Through reread, it tries again if an object has disappeared since the
 // listing or was garbled in transit.
-func (r *Reader) restoreMissing(
+func (r *Reader) restorePending(
 	ctx context.Context,
 	copies []ops.BackupCopy,
 	problems []error,
@@ -197,7 +197,7 @@ func (r *Reader) restoreMissing(
 			if !isTransient(problems[i]) {
 				continue
 			}
-			weight := min(1+storedBytes(planned.chain.until(Moment{}))/turnBytes, restoresAtOnce)
+			weight := min(1+storedBytes(planned.chain.piecesUpTo(Moment{}))/bytesPerSlot, restoresAtOnce)
 			problems[i] = cmp.Or(err, planned.err)
 			if problems[i] == nil {
 				problems[i] = slots.Acquire(ctx, weight)

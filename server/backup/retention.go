@@ -100,8 +100,8 @@ func applyRetentionOnce(
 		}
 		return nil
 	}
-	for _, folder := range []string{keyspacesFolder(t.cluster, ""), groupsFolder(t.cluster)} {
-		if err := eachHistory(ctx, t.bucket, t.cluster, folder, visit); err != nil {
+	for _, folder := range []string{keyspacesFolder(t.lifeID, ""), groupsFolder(t.lifeID)} {
+		if err := eachHistory(ctx, t.bucket, t.lifeID, folder, visit); err != nil {
 			return next, err
 		}
 	}
@@ -130,7 +130,7 @@ func (history *keyspaceHistory) safelyExpired(
 	}
 
 	oldestKept := bases[expiredBases].object
-	r := &Reader{bucket: retryingBucket{t.bucket}, cluster: t.cluster}
+	r := &Reader{bucket: retryingBucket{t.bucket}, lifeID: t.lifeID}
 	var bad []locatedSection
 	sections, err := r.indexOf(ctx, oldestKept)
 	if err == nil {

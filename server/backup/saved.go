@@ -52,7 +52,7 @@ func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error
 	err := makePlan(need)
 	// For the latest state, the plan may come from the inventory, a stored list of only the objects
 	// that the newest states need. If that plan has a fault, plan again from a full listing.
-	if err == nil && r.tookInventory && slices.ContainsFunc(p.remarks, func(x remark) bool { return x.fault != nil }) {
+	if err == nil && r.usedInventory && slices.ContainsFunc(p.remarks, func(x remark) bool { return x.fault != nil }) {
 		err = makePlan(wholeHistory)
 	}
 	if err != nil {
@@ -74,9 +74,10 @@ func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error
 		}
 	}
 
-	// p.later has the keyspaces that were created after the catalog was saved. For the latest
-	// state, add them, unless they have been deleted again, which a piece of kindEnded shows.
-	for _, history := range p.later {
+	// p.laterKeyspaces has the keyspaces that were created after the catalog was saved. For the
+	// latest state, add them, unless they have been deleted again, which a piece of kindEnded
+	// shows.
+	for _, history := range p.laterKeyspaces {
 		e := history.pieces[0]
 		if at.IsZero() && len(history.ofKind(kindEnded)) == 0 {
 			p.findKeyspace(e.Group, e.Name, []*keyspaceHistory{history}, p.watermarks[e.Group].To)
@@ -89,7 +90,7 @@ func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error
 	for id, k := range p.keyspaces {
 		p.describeKeyspace(cluster.Groups[id], id)
 		chains = append(chains, k.chain)
-		largest = max(largest, storedBytes(k.chain.until(p.moment)))
+		largest = max(largest, storedBytes(k.chain.piecesUpTo(p.moment)))
 	}
 
 	for id, snapshot := range p.snapshots {
@@ -98,7 +99,7 @@ func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error
 		}
 	}
 
-	p.sortRemarks(cluster)
+	p.distributeRemarks(cluster)
 	cluster.Begin = func(scratch string) {
 		r.tempDir = scratch
 		endSpool = r.beginSpool(chains, scratchReserve+spoolReserve*largest)
@@ -118,7 +119,7 @@ func (p *plan) catalogOnly(ctx context.Context) *saved.Cluster {
 		Groups: map[wire.GroupID]*saved.Group{wire.MetadataGroup: {
 			Position: saved.Position{Index: state.Index, Term: state.Term, Committed: state.Index},
 			From:     p.url,
-			Lacks:    "changes after " + formatTime(p.catalog.saved),
+			Lacks:    "changes after " + formatTime(p.catalog.savedAt),
 		}},
 	}
 }
@@ -134,9 +135,9 @@ func (s *State) saved() saved.State {
 	}
 }
 
-// sortRemarks distributes the plan's remarks. Each becomes a fault of its group, a fault of the
-// cluster, or a note on the cluster. A mere warning about a group that has a state is dropped.
-func (p *plan) sortRemarks(c *saved.Cluster) {
+// distributeRemarks distributes the plan's remarks. Each becomes a fault of its group, a fault of
+// the cluster, or a note on the cluster. A mere warning about a group that has a state is dropped.
+func (p *plan) distributeRemarks(c *saved.Cluster) {
 	for _, remark := range p.remarks {
 		g := c.Groups[remark.group]
 		switch ofGroup := g != nil && remark.group != wire.MetadataGroup; {
@@ -181,7 +182,7 @@ func (p *plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 		term := p.lastTerm(ctx, source.history, c.end.To)
 		// If the history comes from the inventory, it lacks the changes from before the newest
 		// base. The last command may be among those, so list the whole history and look again.
-		if term == 0 && source.inventoried && len(source.history.ofKind(kindChanges)) > 0 {
+		if term == 0 && source.fromInventory && len(source.history.ofKind(kindChanges)) > 0 {
 			_ = p.relist(ctx, source.history) // After an error the term stays unknown.
 			term = p.lastTerm(ctx, source.history, c.end.To)
 		}

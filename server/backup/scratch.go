@@ -26,7 +26,7 @@ const (
 	// These constants estimate a keyspace's real size from its compressed size in the backup. Data
 	// usually expands by usualRatio at most. Some data compresses extremely well, so a margin is
 	// added: extremeRatio times the compressed size, but at most ampleBytes. For example, 1 MiB in
-	// the backup is assumed to fit into about 4 GiB, and 1 GiB into about 32 GiB (see ample).
+	// the backup is assumed to fit into about 4 GiB, and 1 GiB into about 32 GiB (see ampleSpace).
 	//
 	// Only if the disk has less space than that is the real size measured, because measuring
 	// downloads the keyspace a second time.
@@ -80,22 +80,22 @@ func (r *Reader) checkSpace(ctx context.Context, chains []chain, m Moment, archi
 
 	var stored int64
 	for _, c := range chains {
-		stored += storedBytes(c.until(m))
+		stored += storedBytes(c.piecesUpTo(m))
 	}
 
 	archiveFree, err := r.free(archiveDir)
 	// archiveTight says that the archive may not fit, so that all chains must be measured. An error
 	// is ignored here, because creating the archive reports a wrong directory.
-	archiveTight := archiveDir != "" && err == nil && archiveFree < ample(stored)
+	archiveTight := archiveDir != "" && err == nil && archiveFree < ampleSpace(stored)
 	// One object in the bucket may hold pieces of many keyspaces. Cache those objects until this
 	// function returns, so that measuring downloads each only once.
 	defer r.beginSpool(chains, 0)()
 
 	var all footprint
 	for _, c := range chains {
-		pieces := c.until(m)
+		pieces := c.piecesUpTo(m)
 		need := footprint{scratch: scratchReserve + usualRatio*storedBytes(pieces)}
-		if archiveTight || free < ample(storedBytes(pieces)) {
+		if archiveTight || free < ampleSpace(storedBytes(pieces)) {
 			need, err = r.measure(ctx, c, m)
 			if err != nil {
 				return 0, err
@@ -126,15 +126,15 @@ func sameVolume(a, b string) bool {
 	return syscall.Stat(a, &x) == nil && syscall.Stat(b, &y) == nil && x.Dev == y.Dev
 }
 
-// ample returns the disk space that is assumed to be enough for a keyspace which takes stored bytes
-// in the backup.
-func ample(stored int64) int64 {
+// ampleSpace returns the disk space that is assumed to be enough for a keyspace which takes stored
+// bytes in the backup.
+func ampleSpace(stored int64) int64 {
 	return scratchReserve + usualRatio*stored + min(extremeRatio*stored, ampleBytes)
 }
 
-// until returns the pieces of c that a replay up to m needs. Those are the base, and the pieces of
-// changes up to and including the first one that lies after m.
-func (c *chain) until(m Moment) []piece {
+// piecesUpTo returns the pieces of c that a replay up to m needs. Those are the base, and the
+// pieces of changes up to and including the first one that lies after m.
+func (c *chain) piecesUpTo(m Moment) []piece {
 	changes := c.changes
 	if i := slices.IndexFunc(changes, m.precedes); i >= 0 {
 		changes = changes[:i+1]
@@ -158,7 +158,7 @@ func (r *Reader) measure(ctx context.Context, c chain, m Moment) (footprint, err
 		f.scratch = f.scratch + int64(len(data)) + recordBytes
 		f.archive = f.archive + int64(len(data))
 	}
-	err := r.readPieces(ctx, c.until(m), func(e extent, content io.Reader) error {
+	err := r.readPieces(ctx, c.piecesUpTo(m), func(e extent, content io.Reader) error {
 		if e.Kind == kindBase {
 			saved, err := state.NewReader(content)
 			if err == nil {

@@ -60,19 +60,20 @@ type Shipper struct {
 
 	tracker tracker
 	// series identifies the present run of the backup, with one location and one set of keys. It
-	// equals the tracker's, and is 0 without a backup. followed has the settings of that series.
-	// following guards followed, and is held while series changes.
-	series    atomic.Uint64
-	followed  catalog.Backup
-	following sync.Mutex
-	// firstSeries is the series with which the node has started. The keys of everFollowed are all
+	// equals the tracker's, and is 0 without a backup. seriesSettings has the settings of that
+	// series. seriesMu guards seriesSettings, and is held while series changes.
+	series         atomic.Uint64
+	seriesSettings catalog.Backup
+	seriesMu       sync.Mutex
+	// seriesAtStart is the series with which the node has started. The keys of joinedSeries are all
 	// series that this node is known to have worked on.
-	firstSeries  uint64
-	everFollowed sync.Map
-	// replacedEarlier has the keyspaces that were replaced before the series began. named has when
-	// this node saw a restored keyspace get its name, in Unix milliseconds. following guards both.
+	seriesAtStart uint64
+	joinedSeries  sync.Map
+	// replacedEarlier has the keyspaces that were replaced before the series began. namingTimes has
+	// when this node saw a restored keyspace get its name, in Unix milliseconds. seriesMu guards
+	// both.
 	replacedEarlier map[flotilla.GroupID]bool
-	named           map[flotilla.GroupID]int64
+	namingTimes     map[flotilla.GroupID]int64
 	// shipments counts the packs and bases that any node is known here to have uploaded. requests
 	// counts this node's own requests to the bucket.
 	shipments atomic.Uint64
@@ -125,9 +126,8 @@ type Shipper struct {
 // target is the destination of a backup: its settings, with the bucket opened and the keys parsed.
 type target struct {
 	settings catalog.Backup
-	// cluster is the id that names the folder in the bucket. The folder holds one history of the
-	// cluster, which is called a life.
-	cluster    wire.ClusterID
+	// lifeID names the folder in the bucket. The folder holds one life (history) of the cluster.
+	lifeID     wire.ClusterID
 	bucket     bucket.Bucket
 	recipients []age.Recipient
 	// audits is notified of damage, unless it is nil. forkMarked says that the folder has a marker
@@ -135,7 +135,7 @@ type target struct {
 	audits     *audits
 	forkMarked bool
 	// registered says that the bucket has the record which names this life as the latest, or needs
-	// none (see registerFirst).
+	// none (see ensureRegistered).
 	registered bool
 }
 
@@ -143,7 +143,7 @@ type target struct {
 func (t *target) keep() time.Duration { return time.Duration(t.settings.KeepSeconds) * time.Second }
 
 func (t *target) writer() objectWriter {
-	return objectWriter{recipients: t.recipients, index: index{Cluster: t.cluster}}
+	return objectWriter{recipients: t.recipients, index: index{Cluster: t.lifeID}}
 }
 
 // Start returns a running Shipper for node. dir is the node's data directory, and log may be nil.
@@ -163,13 +163,13 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	s.began, s.past = time.Now(), newPastSearch()
 	s.observeClock()
 	s.tracker.reset(0)
-	s.named = map[flotilla.GroupID]int64{}
+	s.namingTimes = map[flotilla.GroupID]int64{}
 	s.roundRequests = make(chan func(), 1)
 	s.audits.results = map[flotilla.GroupID]auditResult{}
 	s.finalFlushes.of = map[flotilla.GroupID]*finalFlush{}
-	s.firstSeries = s.followSeries()
+	s.seriesAtStart = s.syncSeries()
 	s.loadPositions()
-	s.recoverReplacedEarlier()
+	s.correctReplacedEarlier()
 	// Merging an empty state makes the fork detector record its start time. That must happen before
 	// the node takes commands.
 	s.mergeHistoryState(historyState{})
@@ -215,16 +215,16 @@ func (o keyspaceObserver) Shipped(g flotilla.GroupID) (flotilla.Index, bool) {
 
 func (s *Shipper) cluster() wire.ClusterID { return s.host.View().Identity.ClusterID }
 
-// followSeries returns the series of the backup's present settings. If the series has changed, it
+// syncSeries returns the series of the backup's present settings. If the series has changed, it
 // first makes the tracker begin the new one. The tracker keeps its positions if only the encryption
 // keys have changed, and otherwise starts from nothing.
-func (s *Shipper) followSeries() uint64 {
-	s.following.Lock()
-	defer s.following.Unlock()
+func (s *Shipper) syncSeries() uint64 {
+	s.seriesMu.Lock()
+	defer s.seriesMu.Unlock()
 	view := s.host.View()
 	now := view.Backup()
 	if now.Series != s.series.Load() {
-		if onlyRekeyed(s.followed, now) {
+		if onlyRekeyed(s.seriesSettings, now) {
 			s.tracker.rekey(now.Series)
 		} else {
 			s.tracker.reset(now.Series)
@@ -236,18 +236,18 @@ func (s *Shipper) followSeries() uint64 {
 			}
 		}
 		s.series.Store(now.Series)
-		s.everFollowed.Store(now.Series, nil)
+		s.joinedSeries.Store(now.Series, nil)
 		s.audits.forget(func(flotilla.GroupID) bool { return true })
 	}
-	s.followed = now
+	s.seriesSettings = now
 	return now.Series
 }
 
-// recoverReplacedEarlier corrects replacedEarlier after a restart. followSeries mistakes a restart
+// correctReplacedEarlier corrects replacedEarlier after a restart. syncSeries mistakes a restart
 // for the beginning of the series, and so lists every replaced keyspace there. A keyspace is taken
 // off the list if it, or an earlier keyspace of its former name, has a position. That shows that it
 // still had the name during the series.
-func (s *Shipper) recoverReplacedEarlier() {
+func (s *Shipper) correctReplacedEarlier() {
 	_, positions := s.tracker.all()
 	maps.DeleteFunc(s.replacedEarlier, func(id flotilla.GroupID, _ bool) bool {
 		g, _ := s.host.View().FindGroup(id)
@@ -264,13 +264,13 @@ func (s *Shipper) watchCatalog() {
 	for view := range s.host.Topology(s.ctx) {
 		for g := range view.ChangedSince(was) {
 			old, _ := was.FindGroup(g.ID)
-			s.following.Lock()
+			s.seriesMu.Lock()
 			if g.Deleted {
-				delete(s.named, g.ID)
+				delete(s.namingTimes, g.ID)
 			} else if old.Until != 0 && g.Until == 0 && s.host.Serving() {
-				s.named[g.ID] = time.Now().UnixMilli()
+				s.namingTimes[g.ID] = time.Now().UnixMilli()
 			}
-			s.following.Unlock()
+			s.seriesMu.Unlock()
 			// A final flush may be waiting for this deletion, so ask for a round.
 			if g.Deleted && s.finalFlushes.any.Load() {
 				select {
@@ -285,17 +285,17 @@ func (s *Shipper) watchCatalog() {
 
 // namedAt returns when this node saw a restored keyspace get its name, or 0.
 func (s *Shipper) namedAt(g flotilla.GroupID) int64 {
-	s.following.Lock()
-	defer s.following.Unlock()
-	return s.named[g]
+	s.seriesMu.Lock()
+	defer s.seriesMu.Unlock()
+	return s.namingTimes[g]
 }
 
 // hadRealName reports whether a keyspace with a temporary name has had a real name during the
 // series, and was then replaced. Any other keyspace with a temporary name must get no base, because
 // that base would pass for the state of the keyspace that has the real name.
 func (s *Shipper) hadRealName(g *catalog.Group) bool {
-	s.following.Lock()
-	defer s.following.Unlock()
+	s.seriesMu.Lock()
+	defer s.seriesMu.Unlock()
 	return g.FormerName != "" && !s.replacedEarlier[g.ID]
 }
 
@@ -379,7 +379,7 @@ func (t *target) close() {
 func (s *Shipper) round(ctx context.Context) (more bool) {
 	view := s.host.View()
 	s.waiting, s.ledElsewhere = false, nil
-	if s.followSeries() != view.Backup().Series || !s.host.Serving() {
+	if s.syncSeries() != view.Backup().Series || !s.host.Serving() {
 		s.waiting = !view.Backup().IsZero()
 		return false
 	}
@@ -418,7 +418,7 @@ func (s *Shipper) round(ctx context.Context) (more bool) {
 		return false
 	}
 
-	if err := s.registerFirst(ctx, s.target); err != nil {
+	if err := s.ensureRegistered(ctx, s.target); err != nil {
 		s.workErrors.record(workShipping, err)
 		return false
 	}
@@ -436,7 +436,7 @@ func (s *Shipper) findNew(view *catalog.View) {
 	for g := range view.ChangedSince(s.seen) {
 		deleted = deleted || g.Deleted
 		if g.Name != "" && g.Hosted(s.host.NodeID()) {
-			s.tracker.markOpen(g.ID, cmp.Or(s.seenAt, now))
+			s.tracker.markPending(g.ID, cmp.Or(s.seenAt, now))
 		}
 	}
 	s.seen, s.seenAt = view, now
@@ -449,6 +449,8 @@ func (s *Shipper) findNew(view *catalog.View) {
 	}
 }
 
+// isDeleted reports whether the catalog v marks the group as deleted, or has already dropped the
+// record of its deletion.
 func isDeleted(v *catalog.View, id flotilla.GroupID) bool {
 	g, _ := v.FindGroup(id)
 	return g.Deleted || v.Swept(id)

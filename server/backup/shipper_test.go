@@ -162,7 +162,7 @@ func TestFirstBackupGetsMoreTime(t *testing.T) {
 		check(t, c.leader(g).Configure(t.Context(), catalog.Backup{To: c.source.URL}))
 		s.keyspaceStatus(g) // notices the new backup
 		for _, waited := range []time.Duration{2 * lateAfter, firstLateAfter} {
-			s.tracker.markOpen(g, time.Now().Add(-waited).UnixMilli())
+			s.tracker.markPending(g, time.Now().Add(-waited).UnixMilli())
 			names, worst := s.laggingKeyspaces()
 			if (len(names) > 0) != (waited == firstLateAfter) || worst < waited.Seconds() {
 				t.Errorf("after %v, %v are late, and the lag is %v s", waited, names, worst)

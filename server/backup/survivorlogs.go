@@ -86,29 +86,29 @@ func (s *Shipper) serveEntries(_ context.Context, _ flotilla.NodeID, q logEntrie
 	return reply, nil
 }
 
-// claim is the end of one group's history in the backup, to be checked against the group's
+// backupEnd is the end of one group's history in the backup, to be checked against the group's
 // surviving replicas. The embedded survivors names the group and the nodes of those replicas, and
-// from reads the backup. Unless a survivor's log holds that end, the backup is ahead of the
+// reader reads the backup. Unless a survivor's log holds that end, the backup is ahead of the
 // survivors.
-type claim struct {
+type backupEnd struct {
 	survivors
-	from *Reader
-	// last is the group's last piece in the backup, if there is one. upTo is the index up to which
-	// the group was uploaded. It is beyond the end of last if objects are missing.
-	last piece
-	upTo flotilla.Index
+	reader *Reader
+	// last is the group's last piece in the backup, if there is one. shippedUpTo is the index up to
+	// which the group was uploaded. It is beyond the end of last if objects are missing.
+	last        piece
+	shippedUpTo flotilla.Index
 
 	// logs has the survivors' answers. held is the result: one of the logs has all writes.
 	logs []logEntry
 	held bool
 }
 
-// checkClaims sets held in each claim whose end some survivor's log holds. It asks each node about
-// many groups in one call, up to perGossip of them.
-func (s *Shipper) checkClaims(ctx context.Context, claims []*claim) error {
+// findInSurvivorLogs sets the field held in each of the ends that some survivor's log holds. It
+// asks each node about many groups in one call, up to perGossip of them.
+func (s *Shipper) findInSurvivorLogs(ctx context.Context, ends []*backupEnd) error {
 	asked := map[flotilla.NodeID][]logEntry{}
-	byGroup := map[flotilla.GroupID]*claim{}
-	for _, c := range claims {
+	byGroup := map[flotilla.GroupID]*backupEnd{}
+	for _, c := range ends {
 		byGroup[c.group] = c
 		for _, node := range c.nodes {
 			asked[node] = append(asked[node], logEntry{Group: c.group, Index: c.last.To})
@@ -141,7 +141,7 @@ func (s *Shipper) checkClaims(ctx context.Context, claims []*claim) error {
 
 	var checking errgroup.Group
 	checking.SetLimit(fetchesAtOnce)
-	for _, c := range claims {
+	for _, c := range ends {
 		checking.Go(func() error {
 			return guard.Catch(func() error {
 				c.held = slices.ContainsFunc(c.logs, func(e logEntry) bool {
@@ -155,14 +155,14 @@ func (s *Shipper) checkClaims(ctx context.Context, claims []*claim) error {
 }
 
 // isHeldBy reports whether a log is known to have every write that the backup has of its group.
-func (c *claim) isHeldBy(ctx context.Context, log logEntry) bool {
-	if log.Last < c.upTo {
+func (c *backupEnd) isHeldBy(ctx context.Context, log logEntry) bool {
+	if log.Last < c.shippedUpTo {
 		return false
 	}
 	// The index in a snapshot's name is from just before it was made, and may be too low. So
 	// compare with the index and term in its header.
 	if c.last.Kind == kindSnapshot {
-		if state, read := c.from.snapshotState(ctx, c.last); read {
+		if state, read := c.reader.snapshotState(ctx, c.last); read {
 			return log.Last >= state.Index && log.LastTerm >= state.Term
 		}
 	}
@@ -183,7 +183,7 @@ func (c *claim) isHeldBy(ctx context.Context, log logEntry) bool {
 		return true
 	}
 
-	if hash := c.from.hashAtEnd(ctx, c.last); hash != (parentHash{}) {
+	if hash := c.reader.hashAtEnd(ctx, c.last); hash != (parentHash{}) {
 		return hash == log.Hash
 	}
 	// The backup's hash cannot be read, as when it is encrypted. Then only the time of the last

@@ -53,9 +53,9 @@ func isFuture(at, now int64) bool { return at > now+futureSkew }
 
 // stretch is a run of a log whose times neither fall nor pause for more than ordinarySkew.
 type stretch struct {
-	// after is the index before the stretch's first command. first and last are the times at which
-	// the stretch begins and ends.
-	after       wire.Index
+	// afterIndex is the index before the stretch's first command. first and last are the times at
+	// which the stretch begins and ends.
+	afterIndex  wire.Index
 	first, last int64
 	// unread says that the stretch includes commands that were not read, so it may have pauses.
 	unread bool
@@ -66,15 +66,14 @@ type stretch struct {
 // times in their extents.
 type timeline struct {
 	stretches []stretch
-	// pending are the pieces that pass has not consumed yet. reached is the index up to which the
-	// times are recorded. revision is the highest revision of the consumed pieces.
+	// pending are the pieces that consumePieces has yet to take. reached is the index up to which
+	// the times are recorded. revision is the highest revision of the consumed pieces.
 	pending  []piece
 	reached  wire.Index
 	revision int64
 }
 
-// newTimeline returns a timeline in which all pieces of a group are pending. The method
-// history.history returns the bases and the changes in log order.
+// newTimeline returns a timeline in which all pieces of a group are pending.
 func newTimeline(history *keyspaceHistory) *timeline {
 	t := &timeline{pending: append(history.history(), history.ofKind(kindSnapshot)...)}
 	// Begin with the time of the first base, because the pause between it and the first command may
@@ -96,7 +95,7 @@ func (t *timeline) add(at int64) {
 	if n > 0 && max(at-t.stretches[n-1].last, t.stretches[n-1].last-at) <= ordinarySkew {
 		t.stretches[n-1].last = max(at, t.stretches[n-1].last)
 	} else {
-		t.stretches = append(t.stretches, stretch{after: t.reached, first: at, last: at})
+		t.stretches = append(t.stretches, stretch{afterIndex: t.reached, first: at, last: at})
 	}
 }
 
@@ -114,8 +113,8 @@ func (t *timeline) addBound(at int64) {
 // them. Any other has only the time at which a replica applied it, which is an upper bound, since
 // that replica may have lagged.
 func (t *timeline) addCommand(c change) {
-	// Consume the pieces before c. The argument true says that their commands have been read.
-	t.pass(c.Index-1, true)
+	// Consume the pieces before c, whose commands are recorded already.
+	t.consumePieces(c.Index-1, true)
 	if _, found := mvccwire.ReadTime(c.Data); found {
 		t.add(c.leaderTime())
 	} else {
@@ -124,10 +123,10 @@ func (t *timeline) addCommand(c change) {
 	t.reached = c.Index
 }
 
-// pass consumes the pending pieces that end at or before index, and records the times of their
-// extents. If read is set, addCommand has already seen their commands, and the extents of changes
-// are skipped.
-func (t *timeline) pass(index wire.Index, read bool) {
+// consumePieces removes the pending pieces that end at or before index, and records the times of
+// their extents. If commandsRecorded is set, addCommand has already seen their commands, and the
+// extents of changes are skipped.
+func (t *timeline) consumePieces(index wire.Index, commandsRecorded bool) {
 	for ; len(t.pending) > 0 && t.pending[0].To <= index; t.pending = t.pending[1:] {
 		switch p := t.pending[0]; {
 		case p.Kind == kindSnapshot:
@@ -135,7 +134,7 @@ func (t *timeline) pass(index wire.Index, read bool) {
 		case p.Kind == kindBase:
 			t.reached = max(t.reached, p.To)
 			t.addBound(p.Last)
-		case read || p.To <= t.reached:
+		case commandsRecorded || p.To <= t.reached:
 			// The times of these changes are recorded already.
 		case p.Revision == t.revision:
 			// The revision has not moved, so the piece may have no command. Its time is then that
@@ -168,13 +167,13 @@ func (t *timeline) addChanges(e extent) {
 
 // fall is a place at which the times go back. All its times are in Unix milliseconds.
 type fall struct {
-	// after is the last index before the fall. since is an earlier or equal index, which comes
-	// before all commands whose times are in doubt.
-	after, since wire.Index
+	// afterIndex is the last index before the fall. doubtAfterIndex is an earlier or equal index,
+	// which comes before all commands whose times are in doubt.
+	afterIndex, doubtAfterIndex wire.Index
 	// high is the last time before the fall, and low is the first time after it.
 	high, low int64
-	// The times in doubt are those in [from, until).
-	from, until int64
+	// The times in doubt are those in [doubtFrom, doubtUntil).
+	doubtFrom, doubtUntil int64
 	// toNow says that the log ends with a time in the future. low is then the present time on this
 	// machine.
 	toNow bool
@@ -185,15 +184,15 @@ type fall struct {
 func (t *timeline) falls() (falls []fall) {
 	// The commands of the remaining pieces have not been read (false), so their extents give
 	// the times.
-	t.pass(wire.MaxNumber, false)
+	t.consumePieces(wire.MaxNumber, false)
 	for i := 1; i < len(t.stretches); i++ {
 		if t.stretches[i].first < t.stretches[i-1].last {
 			falls = append(falls, fallBetween(t.stretches[:i], t.stretches[i:]))
 		}
 	}
 	if n, now := len(t.stretches), time.Now().UnixMilli(); n > 0 && isFuture(t.stretches[n-1].last, now) {
-		f := fallBetween(t.stretches, []stretch{{after: t.reached, first: now, last: now}})
-		f.toNow, f.until = true, now+1
+		f := fallBetween(t.stretches, []stretch{{afterIndex: t.reached, first: now, last: now}})
+		f.toNow, f.doubtUntil = true, now+1
 		falls = append(falls, f)
 	}
 	return falls
@@ -209,19 +208,19 @@ func (t *timeline) falls() (falls []fall) {
 func fallBetween(before, after []stretch) fall {
 	high, low := before[len(before)-1].last, after[0].first
 	size := high - low
-	f := fall{after: after[0].after, high: high, low: low, from: low, until: high}
+	f := fall{afterIndex: after[0].afterIndex, high: high, low: low, doubtFrom: low, doubtUntil: high}
 	// Look back for the place where a clock may have jumped ahead. That is a pause of at least size
 	// between two stretches, or anywhere within an unread stretch that is long enough to hide one.
 	// The search ends noticedWithin*size before the fall.
 	for i, s := range slices.Backward(before) {
 		if s.unread && s.last-s.first >= size && high-s.last <= noticedWithin*size {
-			f.from = min(f.from, max(s.first, low-noticedWithin*size))
+			f.doubtFrom = min(f.doubtFrom, max(s.first, low-noticedWithin*size))
 		}
 		if i == 0 || high-s.first > noticedWithin*size {
 			break
 		}
 		if s.first-before[i-1].last >= size {
-			f.from = min(f.from, before[i-1].last)
+			f.doubtFrom = min(f.doubtFrom, before[i-1].last)
 			break
 		}
 	}
@@ -229,29 +228,29 @@ func fallBetween(before, after []stretch) fall {
 	// Look forward in the same way for the place where a clock may have caught up.
 	for i, s := range after {
 		if s.unread && s.last-s.first >= size && s.first-low <= noticedWithin*size {
-			f.until = max(f.until, min(s.last, high+noticedWithin*size))
+			f.doubtUntil = max(f.doubtUntil, min(s.last, high+noticedWithin*size))
 		}
 		if s.last-low > noticedWithin*size {
 			break
 		}
 		if i+1 < len(after) && after[i+1].first-s.last >= size {
-			f.until = max(f.until, after[i+1].first)
+			f.doubtUntil = max(f.doubtUntil, after[i+1].first)
 			break
 		}
 		if i+1 == len(after) && s.last < high { // the log ends while the clock may still be behind
-			f.until = max(f.until, high+noticedWithin*size)
+			f.doubtUntil = max(f.doubtUntil, high+noticedWithin*size)
 		}
 	}
 
-	firstInDoubt := slices.IndexFunc(before, func(s stretch) bool { return s.last >= f.from })
-	f.since = before[max(0, firstInDoubt)].after
+	firstInDoubt := slices.IndexFunc(before, func(s stretch) bool { return s.last >= f.doubtFrom })
+	f.doubtAfterIndex = before[max(0, firstInDoubt)].afterIndex
 	return f
 }
 
 // fallAt returns the first fall that puts a time in doubt.
 func (t *timeline) fallAt(at time.Time) (fall, bool) {
 	for _, f := range t.falls() {
-		if f.from <= at.UnixMilli() && at.UnixMilli() < f.until {
+		if f.doubtFrom <= at.UnixMilli() && at.UnixMilli() < f.doubtUntil {
 			return f, true
 		}
 	}
@@ -272,14 +271,14 @@ func (f fall) String() string {
 // indexes first and last. It returns "" if there is no such fall.
 func (t *timeline) describe(first, last wire.Index) string {
 	falls := slices.DeleteFunc(t.falls(), func(f fall) bool {
-		return f.after < first || f.after > last
+		return f.afterIndex < first || f.afterIndex > last
 	})
 	if len(falls) == 0 {
 		return ""
 	}
 	from, until := int64(math.MaxInt64), int64(0)
 	for _, f := range falls {
-		from, until = min(from, f.from), max(until, f.until)
+		from, until = min(from, f.doubtFrom), max(until, f.doubtUntil)
 	}
 	return fmt.Sprintf("%v; between %s and %s, --at may be refused, and --revision is exact",
 		falls[0], formatTime(from), formatTime(until))

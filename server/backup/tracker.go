@@ -52,7 +52,7 @@ type appliedPoint struct {
 //
 //   - Its position says how far it has been shipped. Every node has the positions of all groups.
 //   - Its backlog says when the local replica has applied the commands beyond that position, as a
-//     list of applied points. A group with a backlog is called open.
+//     list of applied points. A group with a backlog is pending: the next round checks it.
 //
 // Every replica keeps its backlog until it learns that the commands are shipped. So any replica can
 // continue the backup when it becomes the leader.
@@ -67,9 +67,9 @@ type tracker struct {
 	// 0 while there is no backup. Positions of another series are ignored.
 	series    uint64
 	positions map[flotilla.GroupID]position
-	// open has the groups with a local replica that may have something to ship, and their applied
-	// points, oldest first.
-	open map[flotilla.GroupID]*backlog
+	// backlogs has the groups with a local replica that may have something to ship, and their
+	// applied points, oldest first.
+	backlogs map[flotilla.GroupID]*backlog
 	// changes counts the changes of positions.
 	changes uint64
 }
@@ -97,20 +97,20 @@ func (t *tracker) reset(series uint64) {
 	defer t.mu.Unlock()
 	t.series = series
 	t.positions = map[flotilla.GroupID]position{}
-	t.open = map[flotilla.GroupID]*backlog{}
+	t.backlogs = map[flotilla.GroupID]*backlog{}
 	t.changes++
 }
 
 func (t *tracker) backlogLocked(g flotilla.GroupID, now int64) *backlog {
-	if t.open[g] == nil {
-		t.open[g] = &backlog{since: now}
+	if t.backlogs[g] == nil {
+		t.backlogs[g] = &backlog{since: now}
 	}
-	return t.open[g]
+	return t.backlogs[g]
 }
 
-// markOpen makes a group open, so that the next round checks it. If nothing of the group has been
-// shipped yet, its backup counts as lagging from the time since, or from earlier.
-func (t *tracker) markOpen(g flotilla.GroupID, since int64) {
+// markPending makes a group pending, so that the next round checks it. If nothing of the group has
+// been shipped yet, its backup counts as lagging from the time since, or from earlier.
+func (t *tracker) markPending(g flotilla.GroupID, since int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	b := t.backlogLocked(g, since)
@@ -130,7 +130,7 @@ func (t *tracker) takeOver(g flotilla.GroupID, now int64) {
 func (t *tracker) hasTakenOver(g flotilla.GroupID, now int64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.open[g] != nil && now-t.open[g].askedAt <= followerCheckAfter.Milliseconds()
+	return t.backlogs[g] != nil && now-t.backlogs[g].askedAt <= followerCheckAfter.Milliseconds()
 }
 
 // applied records that the local replica has applied the commands up to index at the time now, and
@@ -227,7 +227,7 @@ func (t *tracker) merge(series uint64, positions []position) {
 
 		t.positions[p.Group] = p
 		t.changes++
-		if b := t.open[p.Group]; b != nil {
+		if b := t.backlogs[p.Group]; b != nil {
 			// Drop what is shipped from the backlog.
 			b.appliedPoints = slices.DeleteFunc(b.appliedPoints, func(point appliedPoint) bool {
 				return point.index <= p.Index
@@ -240,11 +240,11 @@ func (t *tracker) merge(series uint64, positions []position) {
 	}
 }
 
-// snapshot returns the position and the applied points of a group.
-func (t *tracker) snapshot(g flotilla.GroupID) (p position, known bool, appliedPoints []appliedPoint) {
+// positionAndPoints returns the position and the applied points of a group.
+func (t *tracker) positionAndPoints(g flotilla.GroupID) (p position, known bool, appliedPoints []appliedPoint) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if b := t.open[g]; b != nil {
+	if b := t.backlogs[g]; b != nil {
 		appliedPoints = slices.Clone(b.appliedPoints)
 	}
 	p, known = t.positions[g]
@@ -252,35 +252,35 @@ func (t *tracker) snapshot(g flotilla.GroupID) (p position, known bool, appliedP
 }
 
 // position returns the position of a group. since is the time from which its local replica has had
-// something to ship, or 0 if the group is not open.
+// something to ship, or 0 if the group is not pending.
 func (t *tracker) position(g flotilla.GroupID) (p position, known bool, since int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	p, known = t.positions[g]
-	if b := t.open[g]; b != nil {
+	if b := t.backlogs[g]; b != nil {
 		since = b.since
 	}
 	return p, known, since
 }
 
-// openGroups returns the groups that may have something to ship.
-func (t *tracker) openGroups() []flotilla.GroupID {
+// pendingGroups returns the groups that may have something to ship.
+func (t *tracker) pendingGroups() []flotilla.GroupID {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return slices.Collect(maps.Keys(t.open))
+	return slices.Collect(maps.Keys(t.backlogs))
 }
 
-// markIdle removes a group from the open ones, unless it has applied a command after index or a
+// markIdle removes a group from the pending ones, unless it has applied a command after index or a
 // base is being uploaded.
 func (t *tracker) markIdle(g flotilla.GroupID, index flotilla.Index) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	b := t.open[g]
+	b := t.backlogs[g]
 	if b == nil || b.hasPendingBase {
 		return
 	}
 	if n := len(b.appliedPoints); n == 0 || b.appliedPoints[n-1].index <= index {
-		delete(t.open, g)
+		delete(t.backlogs, g)
 	}
 }
 
@@ -296,7 +296,7 @@ func (t *tracker) forget(gone func(flotilla.GroupID) bool) {
 func (t *tracker) setPendingBase(g flotilla.GroupID, index flotilla.Index, on bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if b := t.open[g]; b != nil {
+	if b := t.backlogs[g]; b != nil {
 		b.pendingBase, b.hasPendingBase = index, on
 	}
 }
@@ -307,7 +307,7 @@ func (t *tracker) setPendingBase(g flotilla.GroupID, index flotilla.Index, on bo
 func (t *tracker) neededAfter(g flotilla.GroupID) (flotilla.Index, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if b := t.open[g]; b != nil && b.hasPendingBase {
+	if b := t.backlogs[g]; b != nil && b.hasPendingBase {
 		return b.pendingBase, true
 	}
 	p, known := t.positions[g]

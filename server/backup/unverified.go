@@ -67,11 +67,11 @@ func (s *Shipper) verifyPieces(ctx context.Context, t *target, unverified []unve
 			// A node remembers shipping the piece, or the group is gone.
 		case !here || r.Err != nil:
 			continue
-		case s.isBefore(last):
+		case s.replicaIsBehind(last):
 			// The replica has not reached the piece's end, but it may only be lagging. There is a
 			// fork only if the replica leads and has all that was committed. hasAllCommitted takes
 			// time, so the other two checks are repeated after it.
-			if s.leads(last.Group) && s.hasAllCommitted(ctx, last) && s.leads(last.Group) && s.isBefore(last) {
+			if s.leads(last.Group) && s.hasAllCommitted(ctx, last) && s.leads(last.Group) && s.replicaIsBehind(last) {
 				return fmt.Sprintf("its %s was further at %s than it is now", last.subject(), formatTime(last.Last))
 			}
 			continue
@@ -79,7 +79,7 @@ func (s *Shipper) verifyPieces(ctx context.Context, t *target, unverified []unve
 			// The group is no keyspace, so the backup has no commands of it to compare.
 		case s.wasOverwritten(pending) || known && s.hasFewerCommands(last, at):
 			return fmt.Sprintf("its %s had other commands at %s", last.subject(), formatTime(last.Last))
-		case (!known || s.hasCompacted(at)) && t.settings.Series == s.firstSeries:
+		case (!known || s.hasCompacted(at)) && t.settings.Series == s.seriesAtStart:
 			// The piece matches, but the position is lost, or the log does not reach back to it.
 			// Continue shipping from the end of the piece. The exception is a backup that has been
 			// begun anew since this node started, which shows as another Series.
@@ -113,9 +113,9 @@ func (s *Shipper) hasCompacted(at position) bool {
 	return errors.Is(err, flotilla.ErrCompacted)
 }
 
-// isBefore reports whether the local replica has not reached the end of the piece with the extent
-// e, in its revision or in its commit index.
-func (s *Shipper) isBefore(e extent) bool {
+// replicaIsBehind reports whether the local replica has not reached the end of the piece with the
+// extent e, in its revision or in its commit index.
+func (s *Shipper) replicaIsBehind(e extent) bool {
 	r, _ := s.host.Replica(e.Group)
 	if m := s.node.Store().Lookup(e.Group); m != nil {
 		if _, revision := m.Latest(); revision < e.Revision {
@@ -132,7 +132,7 @@ func (s *Shipper) hasAllCommitted(ctx context.Context, e extent) bool {
 	// A group that is no keyspace has an unknown state machine, so no query can be made for it. But
 	// an export begins with a linearizable read too, so start one and abort it.
 	if e.Name == "" {
-		var export firstWrite
+		var export abortingWriter
 		_, _ = g.Export(ctx, &export)
 		if !export.written {
 			return false
@@ -148,11 +148,11 @@ func (s *Shipper) hasAllCommitted(ctx context.Context, e extent) bool {
 	return ctx.Err() == nil
 }
 
-// firstWrite is a writer that ends an export as soon as it begins, and notes that it has begun.
-type firstWrite struct{ written bool }
+// abortingWriter is a writer that ends an export as soon as it begins, and notes that it has begun.
+type abortingWriter struct{ written bool }
 
 // Write implements io.Writer.
-func (w *firstWrite) Write([]byte) (int, error) {
+func (w *abortingWriter) Write([]byte) (int, error) {
 	w.written = true
 	return 0, io.ErrClosedPipe
 }

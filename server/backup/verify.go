@@ -110,7 +110,7 @@ func (x *verification) run(ctx context.Context) error {
 
 	// A watermark says up to which index a keyspace was once backed up. A history that ends before
 	// its watermark has lost its last objects.
-	watermarks, _, err := readWatermarks(ctx, x.bucket, x.cluster)
+	watermarks, _, err := readWatermarks(ctx, x.bucket, x.lifeID)
 	if err != nil {
 		return err
 	}
@@ -120,16 +120,20 @@ func (x *verification) run(ctx context.Context) error {
 		return err
 	}
 
-	otherVerdicts = slices.Concat(x.mixedOrTruncated(ctx, histories, watermarks), x.missing(histories), otherVerdicts)
+	otherVerdicts = slices.Concat(
+		x.mixedOrTruncated(ctx, histories, watermarks),
+		x.missingKeyspaces(histories),
+		otherVerdicts,
+	)
 	if x.latest {
-		histories = x.current(histories)
+		histories = x.newestPerName(histories)
 	}
 
 	// Check that the replays fit on the disk. The space that remains is for the spool, a temporary
 	// file that saves downloading a pack once for each of its keyspaces.
 	var chains []chain
 	for _, history := range histories {
-		chains = append(chains, x.wanted(history).stages()...)
+		chains = append(chains, x.partToVerify(history).stages()...)
 	}
 
 	needed, err := x.checkSpace(ctx, chains, Moment{}, "")
@@ -188,7 +192,7 @@ func (x *verification) verifyGroups(ctx context.Context) (results []Verdict, _ e
 	}
 	// Report the groups that should have a snapshot by this time, and have none. Only keyspaces
 	// have names.
-	if x.catalog.View != nil && time.Since(timeAt(x.catalog.saved)) > firstSaveTimeout {
+	if x.catalog.View != nil && time.Since(timeAt(x.catalog.savedAt)) > firstSaveTimeout {
 		for g := range x.catalog.Live() {
 			if _, saved := snapshots[g.ID]; !saved && g.Name == "" {
 				results = append(results, Verdict{
@@ -222,7 +226,8 @@ func (x *verification) awaitCatalog(ctx context.Context) (map[wire.GroupID]piece
 func (x *verification) awaitHistories(ctx context.Context) ([]*keyspaceHistory, error) {
 	for {
 		histories, err := x.histories(ctx, x.name)
-		if err != nil || len(x.missing(histories)) == 0 || time.Since(timeAt(x.catalog.saved)).Abs() > 3*shipInterval {
+		if err != nil || len(x.missingKeyspaces(histories)) == 0 ||
+			time.Since(timeAt(x.catalog.savedAt)).Abs() > 3*shipInterval {
 			return histories, err
 		}
 		if err := syncutil.Sleep(ctx, shipInterval/2); err != nil {
@@ -231,9 +236,9 @@ func (x *verification) awaitHistories(ctx context.Context) ([]*keyspaceHistory, 
 	}
 }
 
-// missing returns a failed verdict for each keyspace of the catalog of which the backup has
-// no data.
-func (x *verification) missing(histories []*keyspaceHistory) (results []Verdict) {
+// missingKeyspaces returns a failed verdict for each keyspace of the catalog of which the backup
+// has no data.
+func (x *verification) missingKeyspaces(histories []*keyspaceHistory) (results []Verdict) {
 	if x.catalog.View == nil {
 		return nil
 	}
@@ -261,10 +266,10 @@ func (x *verification) missing(histories []*keyspaceHistory) (results []Verdict)
 	return results
 }
 
-// current returns the newest history of each keyspace name. A name has several if it was deleted
-// and created again, or restored. histories must be sorted by name, and then oldest first. The
-// history of a deleted keyspace is included only if it was asked for by name.
-func (x *verification) current(histories []*keyspaceHistory) (current []*keyspaceHistory) {
+// newestPerName returns the newest history of each keyspace name. A name has several if it was
+// deleted and created again, or restored. histories must be sorted by name, and then oldest first.
+// The history of a deleted keyspace is included only if it was asked for by name.
+func (x *verification) newestPerName(histories []*keyspaceHistory) (current []*keyspaceHistory) {
 	for i, history := range histories {
 		e := history.pieces[0].extent
 		replaced := i+1 < len(histories) && histories[i+1].pieces[0].Name == e.Name
@@ -282,7 +287,7 @@ func (x *verification) reportHistory(ctx context.Context, history *keyspaceHisto
 	// A transient error means that sorting has just moved an object, or that a download was
 	// garbled. In that case the pieces are listed again, and reread repeats the verification.
 	err := reread(ctx, func() error {
-		results = x.verifyHistory(ctx, x.wanted(history), x.live)
+		results = x.verifyHistory(ctx, x.partToVerify(history), x.live)
 		for _, v := range results {
 			if isTransient(v.Err) {
 				return cmp.Or(x.relist(ctx, history), v.Err)
@@ -311,9 +316,9 @@ func (x *verification) reportHistory(ctx context.Context, history *keyspaceHisto
 	return nil
 }
 
-// wanted returns the part of a history that is to be verified. For VerifyLatest it drops all bases
-// but that of the newest chain.
-func (x *verification) wanted(history *keyspaceHistory) *keyspaceHistory {
+// partToVerify returns the part of a history that is to be verified. For VerifyLatest it drops all
+// bases but that of the newest chain.
+func (x *verification) partToVerify(history *keyspaceHistory) *keyspaceHistory {
 	c, found := history.newestChain()
 	if !x.latest || !found {
 		return history
@@ -426,10 +431,11 @@ func (r *Reader) verifyChain(
 		return nil
 	}
 	// The timeline collects the times of the history, to find out whether a clock was wrong.
-	// addCommand records the time of each replayed command. pass records the times of the pieces up
-	// to an index. Its argument true leaves out the pieces whose commands addCommand has seen.
+	// addCommand records the time of each replayed command. consumePieces records the times of the
+	// pieces up to an index. Its argument true leaves out the pieces whose commands addCommand has
+	// seen.
 	times := newTimeline(history)
-	times.pass(c.base.To, false)
+	times.consumePieces(c.base.To, false)
 	err = r.advance(ctx, s, c.changes, func(next change) (bool, error) {
 		times.addCommand(next)
 		return true, compareBefore(next.Index)
@@ -437,7 +443,7 @@ func (r *Reader) verifyChain(
 	if err != nil {
 		return err
 	}
-	times.pass(c.end.To, true)
+	times.consumePieces(c.end.To, true)
 	v.Clock = times.describe(c.base.To, c.end.To)
 	// Compare the final state with all remaining checkpoints.
 	return compareBefore(wire.MaxNumber)

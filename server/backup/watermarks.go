@@ -126,10 +126,10 @@ func readWatermarks(
 // putWatermarks stores marks as a new object. Its name is made from this node's id and the time, in
 // the same way as the names of packs, the objects that hold changes.
 func (s *Shipper) putWatermarks(ctx context.Context, t *target, marks watermarks) error {
-	body := codec.Marshal(&storedWatermarks{Format: 1, Life: t.cluster, Reaches: slices.Collect(maps.Values(marks))})
+	body := codec.Marshal(&storedWatermarks{Format: 1, Life: t.lifeID, Reaches: slices.Collect(maps.Values(marks))})
 	sum := sha256.Sum256(body)
-	name := path.Base(packKey(t.cluster, s.host.NodeID(), time.Now()))
-	return t.bucket.Put(ctx, watermarksFolder(t.cluster)+name, bytes.NewReader(append(body, sum[:]...)))
+	name := path.Base(packKey(t.lifeID, s.host.NodeID(), time.Now()))
+	return t.bucket.Put(ctx, watermarksFolder(t.lifeID)+name, bytes.NewReader(append(body, sum[:]...)))
 }
 
 // loadWatermarks reads from the bucket when an audit last found each keyspace's backup complete,
@@ -138,7 +138,7 @@ func (s *Shipper) putWatermarks(ctx context.Context, t *target, marks watermarks
 func (s *Shipper) loadWatermarks(ctx context.Context, t *target) {
 	ctx, cancel := context.WithTimeout(ctx, shipInterval)
 	defer cancel()
-	marks, _, _ := readWatermarks(ctx, t.bucket, t.cluster)
+	marks, _, _ := readWatermarks(ctx, t.bucket, t.lifeID)
 	for _, mark := range marks {
 		s.audits.setResult(auditResult{Group: mark.Group, Seen: mark.Seen})
 	}

@@ -16,9 +16,9 @@ import (
 //
 // The history is the longest sequence of entries that could be put together from the data
 // directories. It begins at a base, which is a snapshot, a state machine's own file (h.diskState)
-// or, for group 0, a catalog (h.view). It continues with ranges of entries (h.ranges) from the
-// intact logs (h.replicas), up to h.index. h.committed is the highest index that any file shows to
-// be committed.
+// or, for group 0, a catalog (h.baseCatalog). It continues with ranges of entries (h.ranges) from
+// the intact logs (h.replicas), up to h.index. h.committed is the highest index that any file shows
+// to be committed.
 //
 // An acknowledged write is in the logs of a majority of the voters, and any two majorities overlap.
 // So h has all such writes if the logs of a majority were read, for every membership that may have
@@ -33,8 +33,8 @@ func (h *history) classify(ctx context.Context, g *catalog.Group, nodes *catalog
 		ID:        g.ID,
 		Index:     h.index,
 		Committed: max(h.committed, possible[0].Index),
-		From:      h.from,
-		Written:   h.written.UTC().Truncate(time.Second),
+		From:      h.lastDir,
+		Written:   h.lastWritten.UTC().Truncate(time.Second),
 		Voters:    possible[len(possible)-1].AllVoters(),
 		Absent:    []wire.NodeID{},
 		Keyspace:  g.Name,
@@ -65,12 +65,12 @@ func (h *history) classify(ctx context.Context, g *catalog.Group, nodes *catalog
 		out.Verdict = Incomplete
 		out.Damaged = true
 		out.LostKeys = h.diskState.loss.Keys
-	case hasMajority && !reverted && !h.cut && out.Index >= out.Committed:
+	case hasMajority && !reverted && !h.mayEndEarly && out.Index >= out.Committed:
 		// A majority was read, no directory is an older copy, and the history reaches the last
 		// entry that is known to be committed. Also, no log is left that might continue the history
-		// (h.cut).
+		// (h.mayEndEarly).
 		out.Verdict = Complete
-	case out.Index == 0 && h.view == nil:
+	case out.Index == 0 && h.baseCatalog == nil:
 		// Neither an entry nor, for group 0, a catalog was found.
 		out.Verdict = Missing
 	case out.Index < out.Committed:
@@ -116,8 +116,8 @@ func (h *history) memberships(ctx context.Context, g *catalog.Group) ([]wire.Mem
 		// The history of group 0 may begin at a catalog, and h.ranges then has only the entries
 		// after the catalog's applied index. The membership that a log has stored can be older than
 		// that catalog, so read the entries in between too.
-		if h.view != nil && r.commit >= h.view.Applied {
-			ranges = append(ranges, logRange{r, max(r.First, r.Membership.Index+1), h.view.Applied})
+		if h.baseCatalog != nil && r.commit >= h.baseCatalog.Applied {
+			ranges = append(ranges, logRange{r, max(r.First, r.Membership.Index+1), h.baseCatalog.Applied})
 		}
 	}
 

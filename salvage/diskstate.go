@@ -37,16 +37,12 @@ type Kept struct {
 
 // diskState is a Kept and the directory that holds it.
 //
-// A salvage, which is run by a job, reconstructs the state of each group from the data directories
-// of nodes. It builds a history h for the group: a base, which is a state at some index, and ranges
-// of log entries that follow it. h.index and h.term are those of the last entry that the history
-// reaches so far, and h.committed is the highest index that is known to be committed. A disk state
-// is one possible base. It is worth using if it is ahead of what the snapshots and the committed
-// log entries reach.
+// It is one possible base of a group's history (history.go), that is, a state to which the later
+// log entries are applied. For example, if the snapshots and the committed log entries reach index
+// 180, but a keyspace's file includes entry 200, then the history starts from that file.
 //
-// A log continues a base if it has the base's last entry, with the same index and term. The entries
-// of such a log that are not known to be committed are its tail. A new leader would commit them, so
-// a salvage includes them, unless Config.CommittedOnly is set.
+// A log can supply the later entries only if it has the base's last entry, with the same index and
+// term. Such a log is said to continue the base.
 type diskState struct {
 	Kept
 	dir  *directory
@@ -76,7 +72,7 @@ func (j *job) listDiskStates(ctx context.Context, d *directory, cluster wire.Clu
 	})
 	for _, state := range states {
 		if state.Err != nil {
-			j.addNote("group %d: %s is not used: %v", state.Group, state.Path, j.explain(state.Err))
+			j.addNote("group %d: %s is not used: %v", state.Group, state.Path, j.flagUnreadable(state.Err))
 		} else if state.Group != wire.MetadataGroup {
 			j.diskStates[state.Group] = append(j.diskStates[state.Group], diskState{Kept: state, dir: d})
 		}
@@ -91,7 +87,7 @@ func (j *job) startAtDiskState(ctx context.Context, h *history, doubtful bool) b
 	all := j.diskStates[h.group]
 	slices.SortStableFunc(all, func(a, b diskState) int { return cmp.Compare(b.Index, a.Index) })
 	for _, state := range all {
-		if state.Doubtful != doubtful || !j.leadsFurther(h, &state) {
+		if state.Doubtful != doubtful || !j.isBetterBase(h, &state) {
 			continue
 		}
 		// Even a damaged state shows that its index was committed, so record that first. Then test
@@ -102,7 +98,7 @@ func (j *job) startAtDiskState(ctx context.Context, h *history, doubtful bool) b
 			return state.Write(&state.size)
 		})
 		if err != nil {
-			j.addNote("group %d: %s is not used as it is: %v", h.group, state.Path, j.explain(err))
+			j.addNote("group %d: %s is not used as it is: %v", h.group, state.Path, j.flagUnreadable(err))
 			continue
 		}
 		j.startAt(h, state)
@@ -111,26 +107,28 @@ func (j *job) startAtDiskState(ctx context.Context, h *history, doubtful bool) b
 	return false
 }
 
-// leadsFurther reports whether state is a better base than the one that h has. It must be ahead of
-// h. If the state's term is unknown, no log can be shown to continue it, so choosing it gives up
-// any tail. Such a state is therefore not better if h has a tail that reaches at least as far, and
-// tails are used.
-func (j *job) leadsFurther(h *history, state *diskState) bool {
+// isBetterBase reports whether state is a better base than the one that h has. It must be ahead of
+// h.index, the last entry that h reaches so far.
+//
+// A log may have a tail: entries after h.index that are not known to be committed. A new leader
+// would commit them, so they are salvaged too, unless Config.CommittedOnly is set. But if the
+// state's term is unknown, no log can be shown to continue it, so choosing it gives up the tail.
+// Such a state is therefore not better than a salvaged tail that reaches at least as far.
+func (j *job) isBetterBase(h *history, state *diskState) bool {
 	tail := h.bestTail()
 	return state.Index > h.index && (state.Term != 0 || j.cfg.CommittedOnly || tail == nil || tail.Last < state.Index)
 }
 
 // startAt makes state the base of h, and drops the ranges of log entries that h had.
 func (j *job) startAt(h *history, state diskState) {
-	// j.terse asks for a short report. It leaves out where a state was found, unless that state may
-	// be damaged.
-	if !j.terse || state.Doubtful {
+	// A state that may be damaged always gets a note on where it was found.
+	if !j.omitOriginNotes || state.Doubtful {
 		j.addNote("group %d: the state up to entry %d is taken from %s", h.group, state.Index, state.Path)
 	}
 	h.diskState = &state
 	h.ranges = nil
 	h.index, h.term = state.Index, state.Term
-	h.from, h.written = state.dir.path, modified(state.Path)
+	h.lastDir, h.lastWritten = state.dir.path, modified(state.Path)
 
 	// The state may not know its term, but a log that has the entry committed does.
 	for _, r := range h.replicas {
@@ -138,9 +136,9 @@ func (j *job) startAt(h *history, state diskState) {
 			h.term = term
 		}
 	}
-	// If the term is still unknown, no log can be shown to continue the state. h.cut records that
-	// later entries may exist, but are left out.
-	h.cut = h.term == 0
+	// If the term is still unknown, no log can be shown to continue the state. Later entries may
+	// then exist, but are left out.
+	h.mayEndEarly = h.term == 0
 }
 
 // restore loads the state into machine.

@@ -24,7 +24,7 @@ const batchBytes = 1 << 20
 //	(up to 100)      101..180    181..200          201..203
 //	base             committed   committed         tail: a new leader would commit it
 //
-// trace builds it in three steps. It chooses a base with the methods whose names begin with
+// findHistory builds it in three steps. It chooses a base with the methods whose names begin with
 // startAt. It follows the logs as far as any of them is committed. Last it adds the tail, which is
 // the entries that are not known to be committed, from the log that would win an election.
 //
@@ -38,25 +38,26 @@ type history struct {
 	group    wire.GroupID
 	replicas []*replica // the intact logs
 
-	// The base is the first of view, diskState and snapshot that is not nil. If all are nil, it is
-	// the empty state. view is a catalog, and is used only for group 0.
-	view      *catalog.View
-	diskState *diskState
-	snapshot  *snapshot
-	ranges    []logRange
+	// The base is the first of baseCatalog, diskState and snapshot that is not nil. If all are nil,
+	// it is the empty state. baseCatalog is used only for group 0.
+	baseCatalog *catalog.View
+	diskState   *diskState
+	snapshot    *snapshot
+	ranges      []logRange
 	// partial is the newest damaged disk state that could be repaired only in part, or nil.
 	partial *diskState
 
-	// index and term are those of the last entry that the history has reached so far. from is the
-	// directory in which that entry was found, and written is when its file was last written.
-	index   wire.Index
-	term    wire.Term
-	from    string
-	written time.Time
+	// index and term are those of the last entry that the history has reached so far. lastDir is
+	// the directory in which that entry was found, and lastWritten is when its file was last
+	// written.
+	index       wire.Index
+	term        wire.Term
+	lastDir     string
+	lastWritten time.Time
 	// committed is the highest index that any file shows to be committed, even a damaged file.
 	committed wire.Index
-	// cut says that the history may be incomplete: some log may continue it, but was not followed.
-	cut bool
+	// mayEndEarly says that some log may have later entries, which the history leaves out.
+	mayEndEarly bool
 }
 
 // logRange is the entries first to last of one log.
@@ -65,8 +66,8 @@ type logRange struct {
 	first, last wire.Index
 }
 
-// trace finds the longest history of group g that the directories support.
-func (j *job) trace(ctx context.Context, g wire.GroupID) (*history, error) {
+// findHistory finds the longest history of group g that the directories support.
+func (j *job) findHistory(ctx context.Context, g wire.GroupID) (*history, error) {
 	if err := context.Cause(ctx); err != nil {
 		return nil, err
 	}
@@ -78,7 +79,7 @@ func (j *job) trace(ctx context.Context, g wire.GroupID) (*history, error) {
 		}
 		h.committed = max(h.committed, r.commit)
 		if r.Err != nil {
-			j.addNote("group %d: the log in %s is not used: %v", g, d.path, j.explain(r.Err))
+			j.addNote("group %d: the log in %s is not used: %v", g, d.path, j.flagUnreadable(r.Err))
 			continue
 		}
 		h.replicas = append(h.replicas, r)
@@ -134,7 +135,7 @@ func (j *job) followCommitted(h *history) {
 	for _, r := range h.replicas {
 		switch {
 		case r.First > h.index+1:
-			h.cut = true
+			h.mayEndEarly = true
 			j.addNote("group %d: the log in %s is not used: it begins at %d, and no snapshot reaches there",
 				g, r.dir.path, r.First)
 		case r.commit > h.index:
@@ -147,7 +148,7 @@ func (j *job) followCommitted(h *history) {
 // would commit. With the option CommittedOnly, it only notes that they are left out.
 func (j *job) followTail(h *history) {
 	if r := h.bestTail(); r != nil && j.cfg.CommittedOnly {
-		h.cut = true
+		h.mayEndEarly = true
 		j.addNote("group %d: entries %d to %d in %s are left out", h.group, h.index+1, r.Last, r.dir.path)
 	} else if r != nil {
 		h.extend(r, r.Last)
@@ -173,12 +174,12 @@ func (j *job) startAtSnapshot(ctx context.Context, h *history) {
 		// Read the snapshot only to find out whether it is intact.
 		err := retryRead(ctx, func() error { return s.read(func(io.Reader) error { return nil }) })
 		if err != nil {
-			j.addNote("group %d: %s is not used: %v", h.group, s.Path, j.explain(err))
+			j.addNote("group %d: %s is not used: %v", h.group, s.Path, j.flagUnreadable(err))
 			continue
 		}
 		h.snapshot = &s
 		h.index, h.term = s.Header.Index, s.Header.Term
-		h.from, h.written = s.dir.path, modified(s.Path)
+		h.lastDir, h.lastWritten = s.dir.path, modified(s.Path)
 		return
 	}
 }
@@ -191,9 +192,9 @@ func (j *job) startAtCatalog(h *history) {
 	if h.snapshot != nil && h.index >= d.view.Applied {
 		return
 	}
-	h.view = d.view
+	h.baseCatalog = d.view
 	h.index = d.view.Applied
-	h.from, h.written = d.path, modified(catalogPath(d.path))
+	h.lastDir, h.lastWritten = d.path, modified(catalogPath(d.path))
 	for _, r := range h.replicas {
 		if term, known := r.term(h.index); known && r.commit >= h.index {
 			h.term = term
@@ -202,7 +203,7 @@ func (j *job) startAtCatalog(h *history) {
 	}
 	// A catalog stores the index of its last applied entry, but not the term, and no log has told
 	// the term either. Without the term, no uncommitted tail can be shown to continue the catalog.
-	h.term, h.cut = 0, true
+	h.term, h.mayEndEarly = 0, true
 }
 
 // checkAgreement refuses files that hold different committed entries at one index. It compares each
@@ -210,7 +211,7 @@ func (j *job) startAtCatalog(h *history) {
 // Raft's rules, two logs that agree on one entry agree on all before it.
 func (h *history) checkAgreement() error {
 	for _, r := range h.replicas {
-		if err := r.checkEntry(h.from, h.index, h.term); err != nil {
+		if err := r.checkEntry(h.lastDir, h.index, h.term); err != nil {
 			return err
 		}
 		for _, other := range h.replicas {
@@ -228,7 +229,7 @@ func (h *history) checkAgreement() error {
 func (h *history) extents() string {
 	var all []string
 	if h.snapshot != nil {
-		all = append(all, fmt.Sprintf("the snapshot in %s reaches entry %d", h.from, h.index))
+		all = append(all, fmt.Sprintf("the snapshot in %s reaches entry %d", h.lastDir, h.index))
 	}
 	for _, r := range h.replicas {
 		all = append(all, fmt.Sprintf("the log in %s reaches entry %d (committed %d, last written %s)",
@@ -267,23 +268,23 @@ func (h *history) bestTail() (best *replica) {
 // extend continues h with the entries of r through last.
 func (h *history) extend(r *replica, last wire.Index) {
 	h.ranges = append(h.ranges, logRange{r, h.index + 1, last})
-	h.index, h.from, h.written = last, r.dir.path, r.dir.log.Written()
+	h.index, h.lastDir, h.lastWritten = last, r.dir.path, r.dir.log.Written()
 	h.term, _ = r.term(last)
 }
 
 // walk hands the entries of the ranges to use, in batches.
 func walk(ctx context.Context, ranges []logRange, use func([]wire.Entry) error) error {
-	for _, s := range ranges {
-		for next := s.first; next <= s.last; {
+	for _, span := range ranges {
+		for next := span.first; next <= span.last; {
 			if err := context.Cause(ctx); err != nil {
 				return err
 			}
-			entries, err := s.dir.log.Entries(s.Group, nil, next, s.last+1, batchBytes)
+			entries, err := span.dir.log.Entries(span.Group, nil, next, span.last+1, batchBytes)
 			if err == nil {
 				err = use(entries)
 			}
 			if err != nil {
-				return fmt.Errorf("entries from %d in %s: %w", next, s.dir.path, err)
+				return fmt.Errorf("entries from %d in %s: %w", next, span.dir.path, err)
 			}
 			next += wire.Index(len(entries))
 		}

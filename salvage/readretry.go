@@ -26,9 +26,9 @@ func retryRead(ctx context.Context, read func() error) error {
 	}
 }
 
-// explain returns err as it should appear in a note. If err is a failed read of the disk, it says
-// that the failure may be temporary, and sets Report.Unreadable.
-func (j *job) explain(err error) error {
+// flagUnreadable returns err as it should appear in a note. If err is a failed read of the disk, it
+// says that the failure may be temporary, and sets Report.Unreadable.
+func (j *job) flagUnreadable(err error) error {
 	if !errors.Is(err, syscall.EIO) {
 		return err
 	}

@@ -15,10 +15,10 @@ import (
 // This file computes a group's state from its history. A history is the recipe for the group's
 // latest state: a base, which is a saved state, and ranges of log entries that follow it. The base
 // is one of these, or the empty state if none is set:
-//   - h.view, a node's catalog, only for group 0
+//   - h.baseCatalog, a node's catalog, only for group 0
 //   - h.diskState, the files in which a Durable machine has kept its own state
 //   - h.snapshot
-//
+
 // replay reads the log entries of h, and passes their commands to apply, in batches that are
 // never empty.
 func (h *history) replay(ctx context.Context, apply func([]flotilla.Command) error) error {
@@ -40,7 +40,7 @@ func (h *history) replay(ctx context.Context, apply func([]flotilla.Command) err
 // rebuildCatalog returns group 0's state at the end of its history h. It adds a note to the report
 // for each group that the replayed entries delete, since such a group is not in the archive.
 func (j *job) rebuildCatalog(ctx context.Context, h *history) (*catalog.View, error) {
-	view := h.view
+	view := h.baseCatalog
 	if view == nil {
 		err := h.snapshot.read(func(body io.Reader) (err error) {
 			view, err = catalog.ReadState(h.snapshot.Header.Index, body)
@@ -134,7 +134,7 @@ func (j *job) writeState(ctx context.Context, w io.Writer, g *catalog.Group, h *
 	}
 	// A base that was pieced together from damaged files may need some commands that clean up after
 	// the lost parts.
-	if err := h.finish(machine); err != nil {
+	if err := h.cleanUpAfterRescue(machine); err != nil {
 		return err
 	}
 

@@ -20,7 +20,7 @@ import (
 // If such a file is damaged, its Rescue function fills the gaps from the group's files in the other
 // directories. Where those are damaged too, the result is partial, and a Loss says what it lacks. A
 // partial state is the last resort, if no complete one reaches as far.
-//
+
 // maxLostShare decides between a newer state that is partial and an older one that is complete. The
 // newer state is used unless it lacks more than this share of its data.
 const maxLostShare = 0.5
@@ -42,11 +42,11 @@ type Loss struct {
 	Unread error
 }
 
-// repair makes a trial run of rescuing a damaged state, with the help of the group's other states.
-// The trial only counts the rescued bytes, so that the candidates can be compared before anything
-// is written. repair returns a copy of state that has the size and the loss of the result, and
-// whose Write repeats the rescue.
-func (j *job) repair(ctx context.Context, state diskState) (_ diskState, err error) {
+// tryRescue makes a trial run of rescuing a damaged state, with the help of the group's other
+// states. The trial only counts the rescued bytes, so that the candidates can be compared before
+// anything is written. tryRescue returns a copy of state that has the size and the loss of the
+// result, and whose Write repeats the rescue.
+func (j *job) tryRescue(ctx context.Context, state diskState) (_ diskState, err error) {
 	var others []string
 	for _, other := range j.diskStates[state.Group] {
 		if other.Path != state.Path {
@@ -61,7 +61,8 @@ func (j *job) repair(ctx context.Context, state diskState) (_ diskState, err err
 		return cmp.Or(err, state.loss.Unread)
 	})
 	if err == nil && readErr != nil {
-		j.addNote("group %d: another attempt may find more of %s: %v", state.Group, state.Path, j.explain(readErr))
+		j.addNote("group %d: another attempt may find more of %s: %v",
+			state.Group, state.Path, j.flagUnreadable(readErr))
 	}
 
 	state.Write = func(w io.Writer) error {
@@ -82,12 +83,12 @@ func (j *job) repair(ctx context.Context, state diskState) (_ diskState, err err
 // startAtPartial.
 func (j *job) startAtRepaired(ctx context.Context, h *history) bool {
 	for _, state := range j.diskStates[h.group] {
-		if state.Rescue == nil || !j.leadsFurther(h, &state) {
+		if state.Rescue == nil || !j.isBetterBase(h, &state) {
 			continue
 		}
-		switch state, err := j.repair(ctx, state); {
+		switch state, err := j.tryRescue(ctx, state); {
 		case err != nil:
-			j.addNote("group %d: %s cannot be repaired: %v", h.group, state.Path, j.explain(err))
+			j.addNote("group %d: %s cannot be repaired: %v", h.group, state.Path, j.flagUnreadable(err))
 		case len(state.loss.Notes) == 0:
 			j.addNote("group %d: the damage in %s is repaired, and nothing is lost", h.group, state.Path)
 			j.startAt(h, state)
@@ -105,7 +106,7 @@ func (j *job) startAtRepaired(ctx context.Context, h *history) bool {
 // source reaches as far. It reports whether it has done so.
 func (j *job) startAtPartial(h *history) bool {
 	state := h.partial
-	if state == nil || !j.leadsFurther(h, state) {
+	if state == nil || !j.isBetterBase(h, state) {
 		return false
 	}
 	hasOlderState := h.index > 0
@@ -134,9 +135,9 @@ func (j *job) startAtPartial(h *history) bool {
 	return true
 }
 
-// finish applies the clean-up commands of a rescued base (Loss.Finish) to machine, which has
-// already applied all entries of h.
-func (h *history) finish(machine flotilla.StateMachine) error {
+// cleanUpAfterRescue applies the clean-up commands of a rescued base (Loss.Finish) to machine,
+// which has already applied all entries of h.
+func (h *history) cleanUpAfterRescue(machine flotilla.StateMachine) error {
 	if h.diskState == nil {
 		return nil
 	}

@@ -158,7 +158,7 @@ func Save(ctx context.Context, cfg Config) (Report, error) {
 	defer j.close()
 	// findReverted marks the directories that are outdated copies of their nodes' directories.
 	for _, step := range []func(context.Context) error{
-		j.open, j.findReverted, j.traceGroups, j.checkAccepted, j.checkSpace, j.write,
+		j.open, j.findReverted, j.findHistories, j.checkAccepted, j.checkSpace, j.write,
 	} {
 		if err := step(ctx); err != nil {
 			return j.report, err
@@ -175,19 +175,19 @@ type job struct {
 	catalog    *catalog.View // the catalog as it goes into the archive
 	histories  []*history    // in the order of report.Groups
 	report     Report
-	// terse leaves out the notes that say only where an intact state was found.
-	terse bool
+	// omitOriginNotes leaves out the notes that say only where an intact state was found.
+	omitOriginNotes bool
 }
 
 func (j *job) addNote(format string, args ...any) {
 	j.report.Notes = append(j.report.Notes, fmt.Sprintf(format, args...))
 }
 
-// traceGroups finds ("traces") the longest history of group 0 that the directories support, and
-// rebuilds the catalog from it. A history is a starting state and the log entries that follow it.
-// traceGroups then traces each group in that catalog, and gives it a Verdict.
-func (j *job) traceGroups(ctx context.Context) error {
-	meta, err := j.trace(ctx, wire.MetadataGroup)
+// findHistories finds the longest history of group 0 that the directories support, and rebuilds the
+// catalog from it. A history is a starting state and the log entries that follow it. findHistories
+// then finds the history of each group in that catalog, and gives the group a Verdict.
+func (j *job) findHistories(ctx context.Context) error {
+	meta, err := j.findHistory(ctx, wire.MetadataGroup)
 	if err == nil {
 		j.catalog, err = j.rebuildCatalog(ctx, meta)
 	}
@@ -198,7 +198,7 @@ func (j *job) traceGroups(ctx context.Context) error {
 	for g := range j.catalog.Live() {
 		h := meta
 		if g.ID != wire.MetadataGroup {
-			h, err = j.trace(ctx, g.ID)
+			h, err = j.findHistory(ctx, g.ID)
 			if err != nil {
 				return fmt.Errorf("group %d: %w", g.ID, err)
 			}

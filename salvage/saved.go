@@ -20,13 +20,12 @@ import (
 //
 //  1. Open the directories.
 //  2. Find the directories that are outdated copies of a node's data, which are called reverted.
-//  3. Trace a history for each group. A history is a saved state and the log entries to apply to
+//  3. Find a history for each group. A history is a saved state and the log entries to apply to
 //     it, which may come from different directories. Each group also gets a Verdict, which says
 //     whether its history has all acknowledged writes.
 func Open(ctx context.Context, cfg Config) (*saved.Cluster, error) {
-	// terse leaves out the notes that say only where an intact state was found.
-	j := &job{cfg: cfg, terse: true}
-	for _, step := range []func(context.Context) error{j.open, j.findReverted, j.traceGroups} {
+	j := &job{cfg: cfg, omitOriginNotes: true}
+	for _, step := range []func(context.Context) error{j.open, j.findReverted, j.findHistories} {
 		if err := step(ctx); err != nil {
 			j.close()
 			return nil, err
@@ -59,11 +58,10 @@ func (j *job) cluster() *saved.Cluster {
 func (j *job) describe(h *history, found *Group) *saved.Group {
 	g := &saved.Group{
 		Position: saved.Position{Index: h.index, Term: h.term, Committed: found.Committed},
-		From:     h.from,
+		From:     h.lastDir,
 		Damaged:  found.Damaged,
 	}
-	// h.from is the directory in which the history's last entry was found. If there is none, name
-	// the first directory.
+	// If no directory has supplied anything to the history, name the first directory.
 	if g.From == "" {
 		g.From = j.dirs[0].path
 	}

@@ -62,8 +62,8 @@ func moveClients(ctx context.Context, t *task, q ops.TrustRequest) (ops.None, er
 	return ops.None{}, t.host().Admin().MoveClients(ctx, q.Keyspace, ca)
 }
 
-// trustingText names the CA by the first eight bytes of its fingerprint.
-func trustingText(q ops.TrustRequest) (keyspace, target string) {
+// trustRequestText names the CA by the first eight bytes of its fingerprint.
+func trustRequestText(q ops.TrustRequest) (keyspace, target string) {
 	return q.Keyspace, fmt.Sprintf("%.8x", sha256.Sum256(q.Authority))
 }
 
@@ -118,10 +118,12 @@ func distrust(ctx context.Context, t *task) error {
 	return t.host().Admin().DistrustAuthorities(ctx, t.keyspace.Name, fingerprints...)
 }
 
+// openKeyspace makes the keyspace admit clients without a certificate.
 func openKeyspace(ctx context.Context, t *task) error {
 	return t.host().Admin().SetKeyspaceOpen(ctx, t.keyspace.Name, true)
 }
 
+// closeKeyspace undoes openKeyspace. It has nothing to do with closing a group for deletion.
 func closeKeyspace(ctx context.Context, t *task) error {
 	return t.host().Admin().SetKeyspaceOpen(ctx, t.keyspace.Name, false)
 }

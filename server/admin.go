@@ -35,8 +35,8 @@ func onNode(op *ops.Op, do adminFunc) handler {
 }
 
 // administer passes the administrative operation of the task t to the host. While there is no
-// leader, as during an election, it waits and retries at this node (redirectsWaited), instead of
-// redirecting the client.
+// leader, as during an election, it waits and retries at this node, instead of redirecting the
+// client.
 func administer(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 	s := t.conn.server
 	if t.revokesItself() {
@@ -47,7 +47,7 @@ func administer(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 	}
 
 	reply := protocol.Reply{Kind: protocol.ReplyAdmin}
-	_, err := s.withLeader(ctx, redirectsWaited, func() (_ []byte, err error) {
+	_, err := s.withLeader(ctx, retryHere, func() (_ []byte, err error) {
 		reply.Group, reply.Text, err = s.host.Administer(ctx, t.admin)
 		return nil, err
 	})

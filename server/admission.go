@@ -26,7 +26,7 @@ func (s *Server) enter(c *clientConn) (displaced *clientConn, refusal *closeReas
 
 	c.touch()
 	s.mu.conns[c] = struct{}{}
-	s.tasks.Add(1)
+	s.goroutines.Add(1)
 	s.metrics.conns.Inc()
 	return displaced, nil
 }
@@ -36,11 +36,11 @@ func (s *Server) leave(c *clientConn) {
 	delete(s.mu.conns, c)
 	s.mu.Unlock()
 	s.metrics.conns.Dec()
-	s.tasks.Done()
+	s.goroutines.Done()
 }
 
 // touch records that c is in use.
-func (c *clientConn) touch() { c.used.Store(int64(time.Since(c.server.startedAt))) }
+func (c *clientConn) touch() { c.lastUsed.Store(int64(time.Since(c.server.startedAt))) }
 
 // idlest returns the connection that has been idle longest, or nil if none is idle; s.mu is held.
 func (s *Server) idlest() (found *clientConn) {
@@ -48,7 +48,7 @@ func (s *Server) idlest() (found *clientConn) {
 	// idleAfter ago, and has no request in progress and no unsent reply.
 	oldest := int64(time.Since(s.startedAt) - idleAfter)
 	for c := range s.mu.conns {
-		if used := c.used.Load(); used < oldest && c.inFlight.Load() == 0 && c.out.Backlog() == 0 {
+		if used := c.lastUsed.Load(); used < oldest && c.inFlight.Load() == 0 && c.out.Backlog() == 0 {
 			found, oldest = c, used
 		}
 	}

@@ -68,8 +68,8 @@ func backupText(t *task) string {
 		return "none"
 	}
 	// Without an @, LastIndex gives -1 and the whole URL is kept.
-	host := func(url string) string { return url[strings.LastIndex(url, "@")+1:] }
-	return strings.TrimSpace(fmt.Sprintf("%.512s %.512s", host(b.To), host(b.Endpoint)))
+	afterUserinfo := func(url string) string { return url[strings.LastIndex(url, "@")+1:] }
+	return strings.TrimSpace(fmt.Sprintf("%.512s %.512s", afterUserinfo(b.To), afterUserinfo(b.Endpoint)))
 }
 
 // trustedText lists the fingerprints of the CAs that a request asks a keyspace to trust, as
@@ -143,7 +143,7 @@ func (t *task) audit(reply *protocol.Reply, err *wire.Error) {
 		targets = append(targets, "node "+t.admin.Node.String())
 	}
 	// subject describes the operation's arguments, for example with one of the ...Text functions.
-	if subject := handlers[t.op].subject; subject != nil {
+	if subject := handlers[t.op].auditSubject; subject != nil {
 		keyspace, target := subject(t)
 		targets = append(targets, target)
 		e.Keyspace = cmp.Or(e.Keyspace, keyspace)
@@ -197,9 +197,9 @@ func (c *clientConn) auditRefusal(action string, why *wire.Error) {
 	}
 }
 
-// auditHTTP logs the refusal of an HTTP request. Its query and headers are left out, because they
-// may hold a token.
-func (s *Server) auditHTTP(r *http.Request, why string) {
+// auditHTTPRefusal logs the refusal of an HTTP request. Its query and headers are left out, because
+// they may hold a token.
+func (s *Server) auditHTTPRefusal(r *http.Request, why string) {
 	if s.cfg.Audit != nil {
 		s.cfg.Audit.Write(audit.Event{
 			Kind:     audit.Refusal,

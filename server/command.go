@@ -84,7 +84,7 @@ func bindCommand[Request, Reply any](
 		})
 	}
 
-	h.subject = func(t *task) (keyspace, target string) {
+	h.auditSubject = func(t *task) (keyspace, target string) {
 		if q, err := c.DecodeRequest(t.payload); err == nil && subject != nil {
 			return subject(q)
 		}
@@ -99,7 +99,7 @@ func (t *task) tryCommand(ctx context.Context, do func() ([]byte, error)) ([]byt
 	if t.op.Has(ops.Untimed) {
 		return do()
 	}
-	return t.conn.server.withLeader(ctx, redirectsWaited, do)
+	return t.conn.server.withLeader(ctx, retryHere, do)
 }
 
 // unknownCommand reports whether q is a command for which this node has no handler.

@@ -37,19 +37,20 @@ type clientConn struct {
 	out    *protocol.Writer
 	// ctx ends with the connection or the server.
 	ctx context.Context
-	// bytes limits the total payload of the requests in progress, and inFlight counts those
+	// requestBudget limits the total payload of the requests in progress, and inFlight counts those
 	// requests.
-	bytes    *semaphore.Weighted
-	inFlight atomic.Int64
+	requestBudget *semaphore.Weighted
+	inFlight      atomic.Int64
 	// version is the protocol version agreed on in the hellos.
 	version protocol.Version
-	// exporting is set while this connection runs an export, or the import of a keyspace.
-	exporting atomic.Bool
+	// transferring is set while this connection runs an export, an import or another operation
+	// without a timeout (longRunning). Only one of them may run at a time.
+	transferring atomic.Bool
 	// upload is the import that waits for chunks, or nil.
 	upload atomic.Pointer[upload]
-	// used is the time of the last reply, in nanoseconds since the server's start. It shows which
-	// connection has been idle longest.
-	used atomic.Int64
+	// lastUsed is the time of the last reply, or of the admission before any reply, in nanoseconds
+	// since the server's start. It shows which connection has been idle longest.
+	lastUsed atomic.Int64
 	// leaf is the client's certificate. serial is its serial number, and rights are the rights that
 	// it grants.
 	leaf   *x509.Certificate
@@ -77,8 +78,8 @@ func (s *Server) ServeClientConn(qc *quic.Conn) {
 	defer stop()
 
 	c := &clientConn{
-		server: s, qc: qc, ctx: ctx, bytes: semaphore.NewWeighted(s.limits.requestBytes),
-		out: protocol.NewWriter(s.limits.hardReply, s.limits.writeTimeout),
+		server: s, qc: qc, ctx: ctx, requestBudget: semaphore.NewWeighted(s.limits.requestBytes),
+		out: protocol.NewWriter(s.limits.hardReplyBytes, s.limits.writeTimeout),
 	}
 	state := qc.ConnectionState().TLS
 	c.rights, c.leaf = rightsOf(&state), leafOf(&state)
@@ -258,7 +259,7 @@ func (c *clientConn) dispatch(q *protocol.Request) error {
 	if refusal := s.requireContact(); refusal != nil && c.needsContact(q) {
 		return c.refuse(q.ID, refusal)
 	}
-	if err := s.answering(); err != nil && !servedWhenNotReady(q) {
+	if err := s.checkTakesRequests(); err != nil && !servedWhenNotReady(q) {
 		// The node is not ready for requests. If that is only because it waits for a leader, it
 		// still reports its status, since operators need that most when there is no quorum.
 		if why := notServing(err); q.Kind != protocol.KindStatus || why.Code != wire.CodeNoLeader {
@@ -280,14 +281,14 @@ func (c *clientConn) dispatch(q *protocol.Request) error {
 	// Wait until the connection's budget has room for the payload. The cost is capped at the whole
 	// budget, or an oversized request would wait forever.
 	t.cost = min(int64(len(t.payload)), s.limits.requestBytes)
-	if err := c.bytes.Acquire(c.ctx, t.cost); err != nil {
+	if err := c.requestBudget.Acquire(c.ctx, t.cost); err != nil {
 		return err
 	}
 
 	c.inFlight.Add(1)
 	if !s.pool.run(t) {
 		c.inFlight.Add(-1)
-		c.bytes.Release(t.cost)
+		c.requestBudget.Release(t.cost)
 		return c.refuse(q.ID, &wire.Error{
 			Code:   wire.CodeOverloaded,
 			Detail: "too many requests in flight on this node",
@@ -298,7 +299,7 @@ func (c *clientConn) dispatch(q *protocol.Request) error {
 
 // refuse answers request id with an error. It fails when the client does not read its replies.
 func (c *clientConn) refuse(id uint64, e *wire.Error) error {
-	c.server.metrics.request(e)
+	c.server.metrics.countRequest(e)
 	return c.reply(&protocol.Reply{Kind: protocol.ReplyError, ID: id, Err: e})
 }
 

@@ -9,6 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
+// howToConnect returns the commands and code that a user can paste to reach the keyspace
+// q.Keyspace. httpConnect serves the same over HTTP.
 func howToConnect(ctx context.Context, t *task, q ops.ConnectRequest) (ops.Instructions, error) {
 	if _, _, err := t.findKeyspace(ctx, q.Keyspace); err != nil {
 		return ops.Instructions{}, err

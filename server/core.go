@@ -55,7 +55,7 @@ func (s *Server) get(
 	query []byte,
 	c protocol.Consistency,
 ) (kv.Item, bool, *wire.Error) {
-	defer s.metrics.read(time.Now())
+	defer s.metrics.observeRead(time.Now())
 	encoded, err := s.withLeader(ctx, r, func() ([]byte, error) {
 		return s.host.Query(ctx, g, query, c)
 	})
@@ -74,7 +74,7 @@ func (s *Server) scan(
 	query []byte,
 	c protocol.Consistency,
 ) (kv.Page, *wire.Error) {
-	defer s.metrics.read(time.Now())
+	defer s.metrics.observeRead(time.Now())
 	encoded, err := s.withLeader(ctx, r, func() ([]byte, error) {
 		return s.host.Query(ctx, g, query, c)
 	})

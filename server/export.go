@@ -23,14 +23,14 @@ import (
 // time the client gets that chunk and asks for the next snapshot.
 func (t *task) export() (protocol.Reply, *wire.Error) {
 	c := t.conn
-	if !c.exporting.CompareAndSwap(false, true) {
+	if !c.transferring.CompareAndSwap(false, true) {
 		return protocol.Reply{}, &wire.Error{
 			Code:   wire.CodeOverloaded,
 			Group:  t.group,
 			Detail: "another snapshot is being sent on this connection",
 		}
 	}
-	defer c.exporting.Store(false)
+	defer c.transferring.Store(false)
 	if !c.server.exports.TryAcquire(1) {
 		return protocol.Reply{}, &wire.Error{
 			Code:   wire.CodeOverloaded,

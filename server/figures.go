@@ -24,7 +24,7 @@ import (
 // the protocol (forVersion, showKeyspace), the HTTP path /v1/status (chooseKeyspaces), and
 // Prometheus (keyspaceCollector). All three start from lists that other requests may share, so a
 // list is cloned before it is changed.
-//
+
 // labelledKeyspaces is the most keyspaces that get metrics labelled with their name in one scrape.
 const labelledKeyspaces = 100
 
@@ -89,6 +89,8 @@ type httpStatus struct {
 	GroupNames map[wire.GroupID]string `json:"group_names,omitzero"`
 }
 
+// groupNamesIn returns the value of httpStatus.GroupNames for st, or nil if no group in st.Groups
+// is a keyspace.
 func groupNamesIn(st *protocol.Status) (names map[wire.GroupID]string) {
 	listed := map[wire.GroupID]bool{}
 	for i := range st.Groups {

@@ -22,14 +22,14 @@ func New(host *flotilla.Host, cfg Config) *Server {
 		host:         host,
 		version:      cfg.Version.Version,
 		kv:           new(kvGroups),
-		started:      started,
-		added:        new(newReplicas),
+		startCheck:   started,
+		newReplicas:  new(newReplicas),
 		clientSocket: cfg.clientSocket,
 	}
 	s := Over(n, cfg)
 	s.bundle = s.newBundleSource(host)
-	s.tasks.Go(func() { started.run(s.ctx, host.Ready()) })
-	s.tasks.Go(func() { n.added.run(s.ctx, host) })
+	s.goroutines.Go(func() { started.run(s.ctx, host.Ready()) })
+	s.goroutines.Go(func() { n.newReplicas.run(s.ctx, host) })
 	return s
 }
 
@@ -41,11 +41,11 @@ type node struct {
 	// kv checks that a group runs the state machine of package kv. Clients' commands and queries
 	// are meant for that machine, and must not reach a group with another one.
 	kv *kvGroups
-	// started makes the node report itself as not ready if a replica has failed during the node's
-	// start. That stops a rolling update to a bad version.
-	started *startCheck
-	// added tracks for how long each new replica has been catching up, for the status.
-	added *newReplicas
+	// startCheck makes the node report itself as not ready if a replica has failed during the
+	// node's start. That stops a rolling update to a bad version.
+	startCheck *startCheck
+	// newReplicas tracks for how long each new replica has been catching up, for the status.
+	newReplicas *newReplicas
 	// clientSocket is Config.clientSocket. If it is set, it makes the sockets with which the node
 	// dials others as a client.
 	clientSocket func() net.PacketConn
@@ -98,18 +98,18 @@ func (n node) Serving() error {
 }
 
 // whyNotServing returns the error with which a node that does not serve refuses requests. failure
-// is the node's fatal error, if any. disk is ErrReverted if the node's data directory is an older
-// copy. ready is closed when the node first becomes ready. If it is closed and the node does not
-// serve, the node must be stopping.
-func whyNotServing(failure, disk error, ready <-chan struct{}) error {
+// is the node's fatal error, if any. reverted is ErrReverted if the node's data directory is an
+// older copy. ready is closed when the node first becomes ready. If it is closed and the node does
+// not serve, the node must be stopping.
+func whyNotServing(failure, reverted error, ready <-chan struct{}) error {
 	switch {
 	case failure != nil:
 		return &wire.Error{Code: wire.CodeStorage, Detail: "the node has failed", Cause: failure}
-	case errors.Is(disk, flotilla.ErrReverted):
+	case errors.Is(reverted, flotilla.ErrReverted):
 		return &wire.Error{
 			Code:   wire.CodeStorage,
 			Detail: "the node's data directory is an older copy or a clone: ask another node",
-			Cause:  disk,
+			Cause:  reverted,
 		}
 	}
 	select {
@@ -251,7 +251,7 @@ func (n node) Health() Health {
 		// during this start. Skip that while group 0 has no leader (Frozen), because no replica is
 		// repaired then, and the cluster needs every node to be ready.
 		if c.Name == replicasCheck && c.Err == nil && !health.Frozen {
-			c.Err = n.started.err(replicas)
+			c.Err = n.startCheck.err(replicas)
 		}
 		// Add the names of keyspaces to the group numbers in the texts.
 		c.Note = survey.NameGroups(c.Note, nameOf)

@@ -83,8 +83,8 @@ var handlers = byRow(append(partHandlers(),
 	command(ops.Confirm, confirmCatalog, nil),
 	command(ops.ShowUpgrade, showUpgrade, nil),
 	command(ops.FinalizeUpgrade, finalizeUpgrade, nil),
-	command(ops.PlanTrust, planTrust, trustingText),
-	command(ops.MoveClients, moveClients, trustingText),
+	command(ops.PlanTrust, planTrust, trustRequestText),
+	command(ops.MoveClients, moveClients, trustRequestText),
 	command(ops.NoteMissing, noteMissing, func(q ops.MissingRequest) (keyspace, target string) {
 		return q.Keyspace, ""
 	}),

@@ -87,16 +87,17 @@ func (s *Server) serving() error {
 }
 
 // wholeChecks limits the rate of the surveys for /readyz?whole, which anyone may request. A survey
-// collects the reports of all nodes. The embedded surveys lets concurrent requests share one, and
-// next is the earliest time for the next survey.
+// collects the reports of all nodes. The embedded field surveys lets concurrent requests share one,
+// and next is the earliest time for the next survey.
 type wholeChecks struct {
 	surveys
 	next time.Time // guarded by surveys.mu
 }
 
 // checkWhole returns nil if a survey that begins after the call finds no node or replica missing.
-// Concurrent callers share one survey. If others is set, the replicas on this node may be missing.
-func (s *Server) checkWhole(others bool) error {
+// Concurrent callers share one survey. If exceptSelf is set, the replicas on this node may be
+// missing.
+func (s *Server) checkWhole(exceptSelf bool) error {
 	// After each survey, pause for four times as long as it took, but at most a second.
 	// Unauthorized callers then cannot keep the nodes busy with surveys.
 	const idlePerWork, maxIdle = 4, time.Second
@@ -104,19 +105,19 @@ func (s *Server) checkWhole(others bool) error {
 		// Sleep fails only if the server is closing, and the check "serving" reports that.
 		_ = syncutil.Sleep(s.ctx, time.Until(s.wholeChecks.next))
 		began := time.Now()
-		view := s.survey()
+		surveyed := s.survey()
 		s.wholeChecks.next = time.Now().Add(min(idlePerWork*time.Since(began), maxIdle))
-		return view
+		return surveyed
 	})
-	if others {
+	if exceptSelf {
 		return whyNotWhole(st, st.Node)
 	}
 	return whyNotWhole(st, wire.NoNode)
 }
 
-// missingParts are the codes of those findings, or warnings of a survey, which say that a node or a
-// connection between nodes is missing, or may be.
-var missingParts = []string{
+// missingNodeCodes are the codes of those findings, or warnings of a survey, which say that a node
+// or a connection between nodes is missing, or may be.
+var missingNodeCodes = []string{
 	findings.FoundersAwaited.Code, findings.NodeForeign.Code, findings.NodeReverted.Code,
 	findings.NodeSilent.Code, findings.NodeFailed.Code,
 	findings.LinkDown.Code, findings.CertificateRefused.Code, findings.Disk.Code, findings.Rebuilding.Code,
@@ -128,7 +129,7 @@ var missingParts = []string{
 func whyNotWhole(st *protocol.Status, stopping wire.NodeID) error {
 	for _, f := range st.Findings {
 		// A node that is down counts as missing only while it is still a voter somewhere.
-		if slices.Contains(missingParts, f.Code) || f.Code == findings.NodeDown.Code && voterDown(st) {
+		if slices.Contains(missingNodeCodes, f.Code) || f.Code == findings.NodeDown.Code && voterDown(st) {
 			return errors.New(f.Text)
 		}
 	}

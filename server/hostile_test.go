@@ -195,7 +195,7 @@ func openAll(r *rawConn) {
 func TestSlowReaderIsCutOff(t *testing.T) {
 	l := defaultLimits()
 	l.writeTimeout = 500 * time.Millisecond
-	l.replyBytes, l.hardReply = 4<<20, 8<<20
+	l.replyBytes, l.hardReplyBytes = 4<<20, 8<<20
 	c := newCluster(t, newBackend(1), 1, l)
 	cl := c.dial(t)
 	_, err := cl.Put(t.Context(), key(1), make([]byte, protocol.MaxValueBytes))

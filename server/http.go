@@ -45,7 +45,7 @@ func (s *Server) routes() http.Handler {
 	mux.HandleFunc("GET /version", func(w http.ResponseWriter, _ *http.Request) {
 		writeJSON(w, http.StatusOK, s.cfg.Version)
 	})
-	mux.HandleFunc("GET /v1/status", s.withErrors(s.status))
+	mux.HandleFunc("GET /v1/status", s.withErrors(s.serveStatus))
 	if s.cfg.Metrics != nil {
 		mux.Handle("GET /metrics", promhttp.HandlerFor(s.cfg.Metrics, promhttp.HandlerOpts{}))
 	}
@@ -67,7 +67,7 @@ func (s *Server) routes() http.Handler {
 	mux.HandleFunc("OPTIONS /readyz", s.readyz)
 	mux.Handle("/", unrouted(mux))
 	keys := s.withErrors(s.kv)
-	// Only the token's hash is needed; see bearer.
+	// Only the token's hash is needed; see hasBearerToken.
 	tokenHash := sha256.Sum256(s.cfg.Token)
 	var first sync.Once
 	// Every request passes through root, which limits its body, sets common headers and authorizes
@@ -173,13 +173,13 @@ func isPublic(r *http.Request) bool {
 //     DNS rebinding, in which a web page points its own host name at the loopback address.
 func (s *Server) authorize(w http.ResponseWriter, r *http.Request, tokenHash [sha256.Size]byte) bool {
 	if err := cmp.Or(s.permitCertificate(r), permitHTTP(r)); err != nil {
-		s.auditHTTP(r, err.Detail)
+		s.auditHTTPRefusal(r, err.Detail)
 		s.writeError(w, err)
 		return false
 	}
 
 	refuse := func(message, hint string) bool {
-		s.auditHTTP(r, message)
+		s.auditHTTPRefusal(r, message)
 		writeProblem(w, http.StatusUnauthorized, protocol.Problem{
 			Code:    "unauthorized",
 			Class:   protocol.ClassAuth,
@@ -190,7 +190,7 @@ func (s *Server) authorize(w http.ResponseWriter, r *http.Request, tokenHash [sh
 	}
 	switch {
 	case len(s.cfg.Token) > 0:
-		if !bearer(r, tokenHash) {
+		if !hasBearerToken(r, tokenHash) {
 			w.Header().Set("WWW-Authenticate", `Bearer realm="flotilla"`)
 			return refuse("missing or wrong bearer token", "send the header: Authorization: Bearer TOKEN")
 		}
@@ -198,23 +198,23 @@ func (s *Server) authorize(w http.ResponseWriter, r *http.Request, tokenHash [sh
 		if r.TLS == nil || len(r.TLS.PeerCertificates) == 0 {
 			return refuse("no client certificate", "present one: curl --cacert ca.crt --cert client.crt --key client.key")
 		}
-	case s.cfg.LocalNames && !plainHost(r.Host):
+	case s.cfg.LocalNames && !isLocalhostOrIP(r.Host):
 		return refuse("without a token, the host must be an IP address or localhost, not "+strconv.Quote(r.Host),
 			"use the IP address, or start the node with --http-token-file")
 	}
 	return true
 }
 
-// bearer reports whether r carries the token whose hash is want. It compares hashes, so that the
-// comparison takes the same time whatever the lengths of the tokens are.
-func bearer(r *http.Request, want [sha256.Size]byte) bool {
+// hasBearerToken reports whether r carries the token whose hash is want. It compares hashes, so
+// that the comparison takes the same time whatever the lengths of the tokens are.
+func hasBearerToken(r *http.Request, want [sha256.Size]byte) bool {
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	got := sha256.Sum256([]byte(strings.TrimLeft(token, " ")))
 	return subtle.ConstantTimeCompare(got[:], want[:]) == 1 && strings.EqualFold(scheme, "Bearer")
 }
 
-// plainHost reports whether a Host header is empty, localhost or an IP address.
-func plainHost(host string) bool {
+// isLocalhostOrIP reports whether a Host header is empty, localhost or an IP address.
+func isLocalhostOrIP(host string) bool {
 	if h, _, err := net.SplitHostPort(host); err == nil {
 		host = h
 	}
@@ -245,7 +245,7 @@ func writeProblem(w http.ResponseWriter, code int, p protocol.Problem) {
 
 // writeError counts e in the metrics, and answers with the matching HTTP status.
 func (s *Server) writeError(w http.ResponseWriter, e *wire.Error) {
-	s.metrics.request(e)
+	s.metrics.countRequest(e)
 	p := protocol.ProblemOf(e)
 	code := http.StatusServiceUnavailable
 	switch {

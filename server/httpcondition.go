@@ -16,7 +16,7 @@ import (
 // This file implements conditional requests for the keys of package kv. With the headers If-Match
 // and If-None-Match, an HTTP client makes a request depend on a key's entity tag (ETag), which here
 // is the key's revision.
-//
+
 // entityTag matches the first element of a list of entity tags: *, "7", or the weak tag W/"7". A
 // revision without quotes passes too, because shells remove the quotes.
 var entityTag = regexp.MustCompile(`^(\*|(?:W/)?"[^"]*"|[1-9][0-9]*)[ \t]*(?:,|$)`)
@@ -68,8 +68,8 @@ func parseConditions(h http.Header) (c conditions, err *wire.Error) {
 	return c, err
 }
 
-// mismatch reports whether If-Match fails for a key at revision r.
-func (c conditions) mismatch(r kv.Revision) bool { return c.ifMatch.given && !c.ifMatch.match(r) }
+// failsIfMatch reports whether If-Match fails for a key at revision r.
+func (c conditions) failsIfMatch(r kv.Revision) bool { return c.ifMatch.given && !c.ifMatch.match(r) }
 
 // proposeIf proposes cmd so that it takes effect only if both c and cmd's own precondition hold
 // when it is applied. Otherwise the result is a conflict, with the key's revision.
@@ -78,17 +78,14 @@ func (c conditions) mismatch(r kv.Revision) bool { return c.ifMatch.given && !c.
 // proposeIf picks a revision that satisfies all conditions, and has the command require it. If the
 // key is at another revision, the command fails and reports that revision. If that one satisfies
 // the conditions too, proposeIf tries again with it.
-//
-// The argument redirectsWaited makes this node retry a request that it would otherwise redirect to
-// another node, because an HTTP client does not follow such a redirect.
 func (s *Server) proposeIf(ctx context.Context, g wire.GroupID, cmd kv.Command, c conditions) (kv.Result, *wire.Error) {
 	if !c.ifMatch.given && !c.ifNoneMatch.given {
-		return s.propose(ctx, g, redirectsWaited, kv.AppendCommand(nil, &cmd))
+		return s.propose(ctx, g, retryHere, kv.AppendCommand(nil, &cmd))
 	}
 	// If hasOwn is set, cmd itself requires the key to be at ownRevision.
 	ownRevision, hasOwn := cmd.Require.Revision()
 	satisfied := func(r kv.Revision) bool {
-		return !c.mismatch(r) && !c.ifNoneMatch.match(r) && (!hasOwn || r == ownRevision)
+		return !c.failsIfMatch(r) && !c.ifNoneMatch.match(r) && (!hasOwn || r == ownRevision)
 	}
 	// assumed is the revision that the key is believed to have. Begin with a guess: the first
 	// revision in If-Match, or else 0 for a key that does not exist. For the usual conditions that
@@ -98,7 +95,7 @@ func (s *Server) proposeIf(ctx context.Context, g wire.GroupID, cmd kv.Command, 
 		assumed = c.ifMatch.revisions[0]
 	}
 	if !satisfied(assumed) {
-		item, _, err := s.get(ctx, g, redirectsWaited, kv.AppendGet(nil, cmd.Key), protocol.Linearizable)
+		item, _, err := s.get(ctx, g, retryHere, kv.AppendGet(nil, cmd.Key), protocol.Linearizable)
 		if err != nil {
 			return kv.Result{}, err
 		}
@@ -110,7 +107,7 @@ func (s *Server) proposeIf(ctx context.Context, g wire.GroupID, cmd kv.Command, 
 			return kv.Result{}, queryError(g, err) // nothing was written
 		}
 		cmd.Require = kv.AtRevision(assumed)
-		result, err := s.propose(ctx, g, redirectsWaited, kv.AppendCommand(nil, &cmd))
+		result, err := s.propose(ctx, g, retryHere, kv.AppendCommand(nil, &cmd))
 		if err != nil || result.Status != kv.StatusConflict {
 			return result, err
 		}
@@ -131,7 +128,7 @@ func (s *Server) refuseHeaders(w http.ResponseWriter, r *http.Request) bool {
 		s.writeError(w, badRequest("a value is written whole: leave out Content-Range"))
 	case r.Method == http.MethodPut && coding != "" && !strings.EqualFold(coding, "identity"):
 		e := badRequest("a value is stored as it is sent: leave out Content-Encoding")
-		s.metrics.request(e)
+		s.metrics.countRequest(e)
 		w.Header().Set("Accept-Encoding", "identity")
 		writeProblem(w, http.StatusUnsupportedMediaType, protocol.ProblemOf(e))
 	default:

@@ -56,8 +56,7 @@ func (s *Server) kv(w http.ResponseWriter, r *http.Request) *wire.Error {
 	if err != nil {
 		return err
 	}
-	// answering fails unless the node takes requests.
-	if err := s.answering(); err != nil {
+	if err := s.checkTakesRequests(); err != nil {
 		return notServing(err)
 	}
 	return serve(w, r, q)
@@ -149,10 +148,8 @@ func (s *Server) httpGet(w http.ResponseWriter, r *http.Request, q keyRequest) *
 	memory := bodyReservation{gate: s.downloads}
 	defer memory.release()
 
-	// redirectsWaited makes this node retry the read itself, instead of sending the client to
-	// another node.
 	g, query := s.groupOf(q.key), kv.AppendGet(nil, q.key)
-	it, found, err := s.get(ctx, g, redirectsWaited, query, consistency)
+	it, found, err := s.get(ctx, g, retryHere, query, consistency)
 	// A value's size is known only after reading it, so the memory is reserved afterwards. If none
 	// is free, wait for enough to hold the largest possible value.
 	if !memory.try(int64(len(it.Value))) {
@@ -160,18 +157,17 @@ func (s *Server) httpGet(w http.ResponseWriter, r *http.Request, q keyRequest) *
 		if err := memory.wait(ctx, maxBody); err != nil {
 			return err
 		}
-		it, found, err = s.get(ctx, g, redirectsWaited, query, consistency)
+		it, found, err = s.get(ctx, g, retryHere, query, consistency)
 	}
 	if err != nil {
 		return err
 	}
 
-	s.metrics.request(nil)
+	s.metrics.countRequest(nil)
 	switch {
 	case !found:
 		writeProblem(w, http.StatusNotFound, noSuchKey)
-	case q.mismatch(it.Revision):
-		// If-Match names another revision.
+	case q.failsIfMatch(it.Revision):
 		writeConflict(w, it.Revision)
 	case q.ifNoneMatch.match(it.Revision):
 		setRevision(w, it.Revision, true)
@@ -277,6 +273,6 @@ func (s *Server) httpWrite(w http.ResponseWriter, r *http.Request, q keyRequest)
 			Detail: fmt.Sprintf("refused by the state machine (%d)", result.Status),
 		}
 	}
-	s.metrics.request(nil)
+	s.metrics.countRequest(nil)
 	return nil
 }

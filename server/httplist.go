@@ -50,7 +50,7 @@ func (s *Server) httpList(w http.ResponseWriter, r *http.Request) *wire.Error {
 	if err := cmp.Or(badQuery, badScan, badConsistency); err != nil {
 		return err
 	}
-	if err := s.answering(); err != nil {
+	if err := s.checkTakesRequests(); err != nil {
 		return notServing(err)
 	}
 
@@ -69,8 +69,7 @@ func (s *Server) httpList(w http.ResponseWriter, r *http.Request) *wire.Error {
 		return err
 	}
 
-	// Count a request that has ended without an error.
-	s.metrics.request(nil)
+	s.metrics.countRequest(nil)
 	page := &httpListing{Keys: m.keys}
 	if m.last != "" {
 		query.Set("after", m.last)
@@ -117,8 +116,7 @@ func (s *Server) scanAll(ctx context.Context, scan kv.Scan, c protocol.Consisten
 	asking.SetLimit(listedAtOnce)
 	for g := range groups {
 		asking.Go(func() error {
-			// With redirectsWaited, this node retries the query instead of redirecting the client.
-			page, err := s.scan(ctx, g, redirectsWaited, query, c)
+			page, err := s.scan(ctx, g, retryHere, query, c)
 			if err != nil {
 				return err
 			}

@@ -21,12 +21,12 @@ import (
 // Text. Most functions in this file are such a do.
 //
 // While group 0 has no leader or is changing it, the handler calls do again at this node
-// (withLeader, redirectsWaited). It cannot send the client to another node, because the client of
-// such an operation follows no redirects.
+// (withLeader, retryHere). It cannot send the client to another node, because the client of such an
+// operation follows no redirects.
 func onKeyspace(op *ops.Op, do func(context.Context, *task) (wire.GroupID, string, error)) handler {
 	return direct(op, func(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 		var reply protocol.Reply
-		_, err := t.conn.server.withLeader(ctx, redirectsWaited, func() (_ []byte, err error) {
+		_, err := t.conn.server.withLeader(ctx, retryHere, func() (_ []byte, err error) {
 			reply.Group, reply.Text, err = do(ctx, t)
 			return nil, err
 		})

@@ -20,7 +20,7 @@ import (
 const uploadTimeout = time.Minute
 
 // longRunning returns a handler that calls do without a timeout. A connection runs one such
-// operation at a time. Its flag exporting is set meanwhile, for imports too.
+// operation at a time.
 //
 // longRunning is for the operations in this file, most of which move a file between client and
 // node. A file travels in chunks, in either direction:
@@ -35,13 +35,13 @@ const uploadTimeout = time.Minute
 func longRunning(op *ops.Op, do func(*task, *chunkWriter) (protocol.Reply, *wire.Error)) handler {
 	return direct(op, func(_ context.Context, t *task) (protocol.Reply, *wire.Error) {
 		c := t.conn
-		if !c.exporting.CompareAndSwap(false, true) {
+		if !c.transferring.CompareAndSwap(false, true) {
 			return protocol.Reply{}, &wire.Error{
 				Code:   wire.CodeOverloaded,
 				Detail: "another file is being sent on this connection",
 			}
 		}
-		defer c.exporting.Store(false)
+		defer c.transferring.Store(false)
 		out, stop := t.startChunks()
 		defer stop()
 		return do(t, out)

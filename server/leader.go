@@ -13,10 +13,11 @@ import (
 type redirectPolicy uint8
 
 const (
-	// redirectsReturned passes the answer on to a native client, which follows it.
-	redirectsReturned redirectPolicy = iota
-	// redirectsWaited retries at this node, for requests whose client does not follow redirects.
-	redirectsWaited
+	// redirectClient passes the answer on to a native client, which follows it.
+	redirectClient redirectPolicy = iota
+	// retryHere waits and tries again at this node. It is for requests whose client does not follow
+	// redirects.
+	retryHere
 )
 
 // withLeader calls attempt, and retries while the group has no leader, until ctx ends or
@@ -41,7 +42,7 @@ func (s *Server) withLeader(ctx context.Context, r redirectPolicy, attempt func(
 }
 
 // leaderless reports whether err is a refusal that withLeader should retry: the request had no
-// effect, because its group had no leader that could be reached. With redirectsReturned, that is so
+// effect, because its group had no leader that could be reached. With redirectClient, that is so
 // only if no leader is known. The client deals with the other refusals itself.
 func leaderless(err error, r redirectPolicy) bool {
 	var e *wire.Error
@@ -52,9 +53,9 @@ func leaderless(err error, r redirectPolicy) bool {
 	case wire.CodeNoLeader:
 		return true
 	case wire.CodeNotLeader:
-		return r == redirectsWaited || e.Leader == wire.NoNode
+		return r == retryHere || e.Leader == wire.NoNode
 	case wire.CodeUnreachable, wire.CodeStaleEpoch: // These clear within a round trip.
-		return r == redirectsWaited
+		return r == retryHere
 	}
 	return false
 }

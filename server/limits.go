@@ -47,7 +47,7 @@ const (
 type limits struct {
 	conns, inFlight, workers   int
 	requestBytes               int64
-	replyBytes, hardReply      int
+	replyBytes, hardReplyBytes int
 	helloTimeout, writeTimeout time.Duration
 	leaderWait                 time.Duration
 	exports                    int64
@@ -74,7 +74,7 @@ func defaultLimits() limits {
 		replyBytes: 8 << 20,
 		// The size of a client's unread replies at which it is disconnected. Such a client does not
 		// even read the overload errors.
-		hardReply: 16 << 20,
+		hardReplyBytes: 16 << 20,
 		// How long a new connection may take to send its first message. It occupies a goroutine
 		// meanwhile.
 		helloTimeout: 5 * time.Second,

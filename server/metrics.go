@@ -27,8 +27,9 @@ type metrics struct {
 	// refusals counts what each limit has refused. Its labels are the names that
 	// protocol.Refusals.ByLimit gives to the limits.
 	refusals *prometheus.CounterVec
-	// written records the durations of recent successful writes, which the node's status shows.
-	written *latency.Recent
+	// recentWrites records the durations of recent successful writes, which the node's status
+	// shows.
+	recentWrites *latency.Recent
 }
 
 func newMetrics(r prometheus.Registerer) metrics {
@@ -55,7 +56,7 @@ func newMetrics(r prometheus.Registerer) metrics {
 	}, []string{"kind"})
 	m.reads = times.WithLabelValues("read")
 	m.writes = times.WithLabelValues("write")
-	m.written = new(latency.Recent)
+	m.recentWrites = new(latency.Recent)
 	m.refusals = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "flotilla_client_refusals_total",
 		Help: "Requests, watches and connections at the etcd port that a limit has refused.",
@@ -69,8 +70,8 @@ func newMetrics(r prometheus.Registerer) metrics {
 	return m
 }
 
-// read records the duration of a read that started at began and ends now.
-func (m *metrics) read(began time.Time) { m.reads.Observe(time.Since(began).Seconds()) }
+// observeRead records the duration of a read that started at began and ends now.
+func (m *metrics) observeRead(began time.Time) { m.reads.Observe(time.Since(began).Seconds()) }
 
 // Wrote records a write that started at began and has just been answered, with the error err. Every
 // write counts in the histogram of request durations, and a successful one also in the node's
@@ -79,7 +80,7 @@ func (s *Server) Wrote(began time.Time, err error) {
 	took := time.Since(began)
 	s.metrics.writes.Observe(took.Seconds())
 	if err == nil {
-		s.metrics.written.Observe(began.Add(took), took)
+		s.metrics.recentWrites.Observe(began.Add(took), took)
 	}
 }
 
@@ -90,8 +91,8 @@ func (s *Server) Read(took time.Duration) { s.metrics.reads.Observe(took.Seconds
 // limit is one of the names from protocol.Refusals.ByLimit.
 func (s *Server) Refused(limit string) { s.metrics.refusals.WithLabelValues(limit).Inc() }
 
-// request counts one request by its outcome. e is nil if the request succeeded.
-func (m *metrics) request(e *wire.Error) {
+// countRequest counts one request by its outcome. e is nil if the request succeeded.
+func (m *metrics) countRequest(e *wire.Error) {
 	if e == nil {
 		m.ok.Inc()
 		return

@@ -29,9 +29,9 @@ type handler struct {
 	// administer is set if serve only passes the operation on to the interface Administration. A
 	// flotilla node implements that interface by calling this function.
 	administer adminFunc
-	// subject returns the keyspace and the arguments that the audit log shows. It may be nil. It
-	// must return no secret.
-	subject func(*task) (keyspace, target string)
+	// auditSubject returns the keyspace and the arguments that the audit log shows. It may be nil.
+	// It must return no secret.
+	auditSubject func(*task) (keyspace, target string)
 }
 
 // byRow indexes handlers by their rows in the table of operations.
@@ -54,16 +54,16 @@ func direct(op *ops.Op, serve func(context.Context, *task) (protocol.Reply, *wir
 // commands. target need not mention the request's keyspace, node and group, which are
 // always logged.
 func (h handler) withAuditTarget(target func(*task) string) handler {
-	h.subject = func(t *task) (string, string) { return t.keyspace.Name, target(t) }
+	h.auditSubject = func(t *task) (string, string) { return t.keyspace.Name, target(t) }
 	return h
 }
 
-// answering returns nil if the node takes requests, and otherwise the reason why not.
+// checkTakesRequests returns nil if the node takes requests, and otherwise the reason why not.
 //
 // It differs from Host.Serving only for a provisional node, which has started without reaching the
 // other nodes. Serving fails for such a node, so that load balancers avoid it. But it may be the
 // last survivor of the cluster, so it does take requests.
-func (s *Server) answering() error {
+func (s *Server) checkTakesRequests() error {
 	err := s.host.Serving()
 	if n, isNode := s.host.(node); isNode && wire.CodeOf(err) == wire.CodeNoLeader && n.host.Provisional() {
 		return nil

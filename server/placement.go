@@ -40,7 +40,7 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 	for _, zone := range slices.Sorted(maps.Keys(unmet.AtRisk)) {
 		warn(
 			findings.ZoneAtRisk,
-			phrase.Of("the loss of zone %s would cost the quorum of %s", zone, tenantNames(v, unmet.AtRisk[zone])),
+			phrase.Of("the loss of zone %s would cost the quorum of %s", zone, describeGroups(v, unmet.AtRisk[zone])),
 			phrase.Next("add_zones", "replicas move by themselves if that helps; otherwise add nodes in further zones, three zones at least"),
 		)
 	}
@@ -64,7 +64,7 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 		},
 	} {
 		if len(setting.groups) > 0 {
-			warn(findings.WishUnmet, phrase.Of(setting.format, tenantNames(v, setting.groups)), setting.next)
+			warn(findings.WishUnmet, phrase.Of(setting.format, describeGroups(v, setting.groups)), setting.next)
 		}
 	}
 
@@ -148,7 +148,7 @@ func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
 
 	warn := func(groups []wire.GroupID, risk phrase.Phrase, next phrase.Step) {
 		if len(groups) > 0 {
-			text := phrase.Of("%s of %s", risk, tenantNames(v, groups))
+			text := phrase.Of("%s of %s", risk, describeGroups(v, groups))
 			list = append(list, emit.Finding(findings.LowRedundancy, text, next))
 		}
 	}
@@ -172,9 +172,9 @@ func flappingFindings(nodes []wire.NodeID) (list []protocol.Finding) {
 	return list
 }
 
-// tenantNames describes the groups ids for the text of a finding. If there are keyspaces among
-// them, it gives their names, and only the number of the other groups.
-func tenantNames(v *catalog.View, ids []wire.GroupID) phrase.Phrase {
+// describeGroups describes the groups with the given ids for the text of a finding. If there are
+// keyspaces among them, it gives their names, and only the number of the other groups.
+func describeGroups(v *catalog.View, ids []wire.GroupID) phrase.Phrase {
 	var names []string
 	for _, id := range ids {
 		if g, _ := v.FindGroup(id); g.Name != "" {

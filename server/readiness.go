@@ -63,7 +63,7 @@ func healthOf(
 		Alive: h.Alive,
 		Checks: []Check{
 			leaders,
-			ledProgress(replicas, totals.Led, isKeyspace),
+			ledGroupsProgress(replicas, totals.Led, isKeyspace),
 			replicasResult,
 			{Name: "disk", Err: h.Disk},
 			certificateValid(expiry),
@@ -138,12 +138,12 @@ func leadersKnown(replicas []flotilla.GroupStatus, asleep int) Check {
 	return c
 }
 
-// ledProgress returns the check that every group which this node leads accepts commands and applies
-// its log. led is the number of those groups. A replica's Stuck, if not nil, says why its group
-// makes no progress. Contact with the majority needs no check, because a leader without it steps
-// down. A stuck keyspace is only one tenant's problem, so it goes into the note and does not fail
-// the check.
-func ledProgress(replicas []flotilla.GroupStatus, led int, isKeyspace func(wire.GroupID) bool) Check {
+// ledGroupsProgress returns the check that every group which this node leads accepts commands and
+// applies its log. led is the number of those groups. A replica's Stuck, if not nil, says why its
+// group makes no progress. Contact with the majority needs no check, because a leader without it
+// steps down. A stuck keyspace is only one tenant's problem, so it goes into the note and does not
+// fail the check.
+func ledGroupsProgress(replicas []flotilla.GroupStatus, led int, isKeyspace func(wire.GroupID) bool) Check {
 	c := Check{Name: "progress"}
 	var stuck, keyspaces []wire.GroupID
 	for _, g := range replicas {

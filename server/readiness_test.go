@@ -65,7 +65,7 @@ func TestReadiness(t *testing.T) {
 			return c.Err.Error()
 		}
 		leaders := leadersKnown(c.replicas, c.asleep)
-		progress := ledProgress(c.replicas, 0, isKeyspace)
+		progress := ledGroupsProgress(c.replicas, 0, isKeyspace)
 		if text(leaders) != c.leaders || text(progress) != c.progress || leaders.Note != c.note {
 			t.Errorf("%s: leaders %+v, progress %+v", name, leaders, progress)
 		}

@@ -21,7 +21,7 @@ import (
 //
 // Package recovery does the work. In all functions, t is the request that is being served, and
 // t.host() is the node that serves it.
-//
+
 // groupRecovery returns the recovery.Groups with which this node plans and directs the recovery of
 // data groups that have lost their quorum.
 func (t *task) groupRecovery() recovery.Groups {

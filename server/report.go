@@ -56,12 +56,12 @@ func (n node) report() *protocol.Status {
 	s := n.statusOf(hostStatus)
 	s.Findings = findingsOf(s.Node, health, disk.Free, expiry, time.Now(), keyspaceNamesIn(view))
 	// Add the findings on the placement of replicas, on peers that keep failing, and on new
-	// replicas that are slow to catch up (n.added).
+	// replicas that are slow to catch up.
 	s.Findings = slices.Concat(
 		s.Findings,
 		placementFindings(view, reached),
 		flappingFindings(health.Flapping),
-		n.added.findings(reached, time.Now(), keyspaceNamesIn(view)),
+		n.newReplicas.findings(reached, time.Now(), keyspaceNamesIn(view)),
 	)
 	// Awaited are the initial nodes that a first start still waits for. A new cluster gets its
 	// upgrade level only once they have all started, so until then a low level is no pending

@@ -38,7 +38,7 @@ type task struct {
 	// it is the request's Value.
 	payload []byte
 	// cost is the number of bytes that the task has reserved in its connection's memory budget,
-	// clientConn.bytes. run releases them.
+	// clientConn.requestBudget. run releases them.
 	cost int64
 	// failure is for the audit log. It is set if an operation has returned no error, but its reply
 	// describes a failure (see ops.FailureReporter).
@@ -100,6 +100,7 @@ func (c *clientConn) prepare(q *protocol.Request) (task, *wire.Error) {
 	return t, nil
 }
 
+// prepareWrite checks the put or delete q, and sets t's group and payload.
 func (c *clientConn) prepareWrite(t *task, q *protocol.Request) *wire.Error {
 	if err := cmp.Or(checkKey(q.Key), checkValue(len(q.Value))); err != nil {
 		return err
@@ -132,7 +133,7 @@ func (t task) run() {
 	c := t.conn
 	defer func() {
 		c.inFlight.Add(-1)
-		c.bytes.Release(t.cost)
+		c.requestBudget.Release(t.cost)
 	}()
 
 	var reply protocol.Reply
@@ -154,7 +155,7 @@ func (t task) run() {
 		reply = protocol.Reply{Kind: protocol.ReplyError, ID: t.id, Err: t.withKeyspaceName(err)}
 	}
 	_ = c.reply(&reply) // On failure, reply closes the connection.
-	c.server.metrics.request(err)
+	c.server.metrics.countRequest(err)
 }
 
 // withKeyspaceName adds the keyspace's name to an error about its group, unless the request itself
@@ -213,14 +214,14 @@ func (t *task) executeGuarded(ctx context.Context) (reply protocol.Reply, refusa
 // execute carries the task out on the host. If the error is not nil, it is sent instead of
 // the reply.
 //
-// The argument redirectsReturned means that an answer which points to another node, such as the
-// leader, is passed to the client, and the client goes there itself. A status is stripped of the
-// fields that the client's version of the protocol cannot decode.
+// A native client follows redirects, so an answer that names another node as the leader is passed
+// on to it. forVersion strips a status of the fields that the client's protocol version cannot
+// decode.
 func (t *task) execute(ctx context.Context) (protocol.Reply, *wire.Error) {
 	s := t.conn.server
 	switch t.kind {
 	case protocol.KindPut, protocol.KindDelete:
-		r, err := s.propose(ctx, t.group, redirectsReturned, t.payload)
+		r, err := s.propose(ctx, t.group, redirectClient, t.payload)
 		return protocol.Reply{
 			Kind:     protocol.ReplyWrite,
 			Outcome:  r.Status,
@@ -229,14 +230,14 @@ func (t *task) execute(ctx context.Context) (protocol.Reply, *wire.Error) {
 			Epoch:    s.host.Epoch(),
 		}, err
 	case protocol.KindOpenSession, protocol.KindCloseSession:
-		r, err := s.propose(ctx, t.group, redirectsReturned, t.payload)
+		r, err := s.propose(ctx, t.group, redirectClient, t.payload)
 		return protocol.Reply{
 			Kind:    protocol.ReplySession,
 			Outcome: r.Status,
 			Session: r.Session,
 		}, err
 	case protocol.KindGet:
-		it, found, err := s.get(ctx, t.group, redirectsReturned, t.payload, t.consistency)
+		it, found, err := s.get(ctx, t.group, redirectClient, t.payload, t.consistency)
 		reply := protocol.Reply{
 			Kind:    protocol.ReplyValue,
 			Outcome: protocol.OutcomeNotFound,
@@ -249,7 +250,7 @@ func (t *task) execute(ctx context.Context) (protocol.Reply, *wire.Error) {
 		}
 		return reply, err
 	case protocol.KindScan:
-		page, err := s.scan(ctx, t.group, redirectsReturned, t.payload, t.consistency)
+		page, err := s.scan(ctx, t.group, redirectClient, t.payload, t.consistency)
 		return protocol.Reply{Kind: protocol.ReplyPage, More: page.More, Items: page.Items}, err
 	case protocol.KindExport:
 		return t.export() // An export has no timeout.

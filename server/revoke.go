@@ -52,8 +52,8 @@ func (s *Server) watchAccess(host *flotilla.Host) {
 	// A node is provisional if it has started without a leader of group 0, and has not heard from
 	// one since. Such a node must not serve for another CutOffAfter just because it was restarted.
 	s.contact.Provisional = host.Provisional
-	s.tasks.Go(func() { s.contact.Run(s.ctx) })
-	s.tasks.Go(func() {
+	s.goroutines.Go(func() { s.contact.Run(s.ctx) })
+	s.goroutines.Go(func() {
 		// Whenever the cluster's revocations or other access settings change, check the open
 		// connections again.
 		var checked catalog.Access
@@ -75,11 +75,13 @@ func (s *Server) disconnectRevoked() {
 		if err := certauth.CheckRevoked(s.view(), c.leaf); err != nil {
 			// reject blocks until the connection's own goroutine has noticed the close, so it runs
 			// in the background.
-			s.tasks.Go(func() { c.reject(err.Error()) })
+			s.goroutines.Go(func() { c.reject(err.Error()) })
 		}
 	}
 }
 
+// rejectIfRevoked closes the connection if the client's certificate is revoked, and reports whether
+// it is.
 func (c *clientConn) rejectIfRevoked() bool {
 	err := certauth.CheckRevoked(c.server.view(), c.leaf)
 	if err != nil {
@@ -92,7 +94,7 @@ func (c *clientConn) rejectIfRevoked() bool {
 func (c *clientConn) reject(why string) {
 	c.rejectOnce.Do(func() {
 		refusal := &wire.Error{Code: wire.CodeForbidden, Detail: why}
-		c.server.metrics.request(refusal)
+		c.server.metrics.countRequest(refusal)
 		c.auditRefusal("connect", refusal)
 		c.close(&closeReason{code: protocol.CloseForbidden, text: why})
 	})

@@ -152,12 +152,11 @@ type Server struct {
 	// wholeChecks limits the rate of the surveys that /readyz?whole causes.
 	wholeChecks wholeChecks
 
-	// ctx is cancelled, by calling end, when the server closes. tasks counts the goroutines for
-	// which Close waits.
-	ctx   context.Context
-	end   context.CancelCauseFunc
-	tasks sync.WaitGroup
-	mu    struct {
+	// ctx is cancelled when the server closes. goroutines counts those for which Close waits.
+	ctx        context.Context
+	cancel     context.CancelCauseFunc
+	goroutines sync.WaitGroup
+	mu         struct {
 		sync.Mutex
 		closed bool
 		conns  map[*clientConn]struct{}
@@ -171,7 +170,7 @@ func Over(host Host, cfg Config) *Server { return newServer(host, cfg, defaultLi
 func newServer(host Host, cfg Config, l limits) *Server {
 	s := &Server{host: host, cfg: cfg, limits: l, metrics: newMetrics(cfg.Registerer)}
 	s.limits.leaderWait = cmp.Or(cfg.LeaderWait, l.leaderWait)
-	s.ctx, s.end = context.WithCancelCause(context.Background())
+	s.ctx, s.cancel = context.WithCancelCause(context.Background())
 	s.mu.conns = make(map[*clientConn]struct{})
 	s.exports = fair.NewGate(l.exports)
 	s.uploads, s.downloads = fair.NewGate(bodyBytes), fair.NewGate(bodyBytes)
@@ -215,14 +214,14 @@ func (s *Server) Close(ctx context.Context) error {
 	conns := s.mu.conns
 	s.mu.conns = make(map[*clientConn]struct{})
 	s.mu.Unlock()
-	s.end(errClosed)
+	s.cancel(errClosed)
 	for c := range conns {
 		c.close(&closeReason{code: protocol.CloseShutdown, text: "node is stopping"})
 	}
 
 	joined := make(chan struct{})
 	go func() {
-		s.tasks.Wait()
+		s.goroutines.Wait()
 		s.pool.wg.Wait()
 		close(joined)
 	}()

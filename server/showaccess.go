@@ -16,22 +16,26 @@ func showAccess(ctx context.Context, t *task, q ops.KeyspaceRequest) (ops.Access
 		return ops.AccessSummary{NameWarning: t.host().Admin().NameWarning(q.Keyspace)}, nil
 	}
 	g, _ := view.FindGroup(id)
-	e := ops.AccessSummary{Exists: true, Open: g.Access.Open}
+	access := ops.AccessSummary{Exists: true, Open: g.Access.Open}
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	// Ignore an error, because an operator must still be able to restore or close a keyspace
 	// without a quorum.
 	if summary, err := dryrun.Summary(ctx, t.host().Group(id)); err == nil {
-		e.AuthOn = summary.AuthEnabled
-		e.AuthOff = !summary.AuthEnabled
+		access.AuthOn = summary.AuthEnabled
+		access.AuthOff = !summary.AuthEnabled
 	}
-	return e, nil
+	return access, nil
 }
 
+// describeDeclared serves the dry run of `flotilla apply`. It returns the present state of what the
+// operator's file declares, and says which of the changes would be refused.
 func describeDeclared(ctx context.Context, t *task, q ops.Declaration) (ops.Description, error) {
 	return dryrun.Describe(ctx, t.host(), q)
 }
 
+// showPast reports which of the unused names in q once belonged to a keyspace with data, and how
+// that data can be restored.
 func showPast(ctx context.Context, t *task, q ops.PastRequest) (ops.Pasts, error) {
 	return dryrun.Past(ctx, t.host(), t.conn.server.parts(), q)
 }

@@ -46,7 +46,7 @@ func newStartCheck(
 	return c
 }
 
-// run waits until ready is closed, and then calls release every startCheckTime. It returns once no
+// run waits until ready is closed, and then calls confirm every startCheckTime. It returns once no
 // replica is unconfirmed, or ctx has ended.
 func (c *startCheck) run(ctx context.Context, ready <-chan struct{}) {
 	select {
@@ -54,15 +54,15 @@ func (c *startCheck) run(ctx context.Context, ready <-chan struct{}) {
 	case <-ctx.Done():
 	}
 	for syncutil.Sleep(ctx, startCheckTime) == nil {
-		if c.release() == 0 {
+		if c.confirm() == 0 {
 			return
 		}
 	}
 }
 
-// release confirms the replicas that are in service or were removed, and returns how many are still
-// unconfirmed.
-func (c *startCheck) release() int {
+// confirm drops from c.unconfirmed the replicas that are in service or were removed, and returns
+// how many are still unconfirmed.
+func (c *startCheck) confirm() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for id := range c.unconfirmed {

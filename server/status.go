@@ -59,10 +59,10 @@ type surveys struct {
 	mu      sync.Mutex // held during a survey
 	// last is the result of the latest survey. It is nil while no call is inside share.
 	last *protocol.Status
-	// confirmed holds the codes of the transientFindings that were still there when the last survey
-	// ended. Repeating the survey did not make them go away, so later surveys are not repeated
-	// for them.
-	confirmed []string
+	// persistent holds the codes of the transientFindings that were still there when the last
+	// survey ended. Repeating the survey did not make them go away, so later surveys are not
+	// repeated for them.
+	persistent []string
 }
 
 // share returns the result of a call of run that began after share was called. Callers that wait at
@@ -116,7 +116,7 @@ func (s *Server) report() *protocol.Status {
 	st.Findings = slices.Concat(st.Findings, s.accessFindings(st.Node), s.auditFindings(st.Node))
 	st.Verdict = survey.Verdict(st.Findings)
 	// Add the number and the latency of this node's writes in each recent second.
-	for _, x := range s.metrics.written.Before(time.Now()) {
+	for _, x := range s.metrics.recentWrites.Before(time.Now()) {
 		st.Traffic = append(st.Traffic, protocol.Second{
 			Writes:    uint64(x.Count),
 			SumUS:     uint64(x.Sum.Microseconds()),
@@ -135,24 +135,24 @@ func (s *Server) survey() *protocol.Status {
 	}
 
 	return s.surveys.share(func() *protocol.Status {
-		began, view := time.Now(), s.collect(host)
+		began, merged := time.Now(), s.collect(host)
 		// If a group is in the middle of a routine change, collect the reports once more. Skip that
 		// if the first round was slow, because a second one might exceed the client's timeout.
-		if slices.ContainsFunc(view.Groups, unsettled) &&
+		if slices.ContainsFunc(merged.Groups, unsettled) &&
 			time.Since(began) < reportTimeout/4 &&
 			syncutil.Sleep(s.ctx, resurveyDelay) == nil {
-			view = s.collect(host)
+			merged = s.collect(host)
 		}
 		// Collect the reports again, for up to settleTime, while there is a finding that may be
 		// transient and that the previous survey did not end with.
-		isNew := func(code string) bool { return !slices.Contains(s.surveys.confirmed, code) }
-		for slices.ContainsFunc(transientFindings(view), isNew) &&
+		isNew := func(code string) bool { return !slices.Contains(s.surveys.persistent, code) }
+		for slices.ContainsFunc(transientFindings(merged), isNew) &&
 			time.Since(began)+resurveyDelay < settleTime &&
 			syncutil.Sleep(s.ctx, resurveyDelay) == nil {
-			view = s.collect(host)
+			merged = s.collect(host)
 		}
-		s.surveys.confirmed = transientFindings(view)
-		return view
+		s.surveys.persistent = transientFindings(merged)
+		return merged
 	})
 }
 
@@ -233,8 +233,8 @@ func gather(
 	return others, failures
 }
 
-// status serves /v1/status with a survey of the whole cluster, even if the node is not ready. The
-// parameters are:
+// serveStatus serves /v1/status with a survey of the whole cluster, even if the node is not ready.
+// The parameters are:
 //
 //	local          asks no peer
 //	groups=N       keeps the N worst groups
@@ -244,7 +244,7 @@ func gather(
 //	keyspaces=N    keeps the N most unhealthy or busy keyspaces
 //	sort, offset   page through the keyspaces
 //	keyspace=NAME  keeps only that keyspace and its group, and adds its history
-func (s *Server) status(w http.ResponseWriter, r *http.Request) *wire.Error {
+func (s *Server) serveStatus(w http.ResponseWriter, r *http.Request) *wire.Error {
 	query, getStatus := r.URL.Query(), s.survey
 	limit, err := strconv.ParseUint(query.Get("groups"), 10, 31)
 	if query.Has("groups") && err != nil {

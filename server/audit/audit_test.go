@@ -143,11 +143,11 @@ func TestABadDiskDelaysNobodyAndWhatIsLostIsCounted(t *testing.T) {
 }
 
 func TestRotationKeepsTheNewestLines(t *testing.T) {
-	f := file{path: filepath.Join(t.TempDir(), "a"), limit: 4, kept: 3}
+	f := file{path: filepath.Join(t.TempDir(), "a"), maxBytes: 4, maxParts: 3}
 	for i := range 7 {
 		must(t, f.append(fmt.Appendln(nil, i)))
 	}
-	f.limit = 100
+	f.maxBytes = 100
 	must(t, errors.Join(os.WriteFile(f.path, []byte("6\ntor"), 0o600), f.append([]byte("7\n"))))
 	for n, want := range []string{"6\ntor\n7\n", "4\n5\n", "2\n3\n", ""} {
 		if got, _ := os.ReadFile(f.part(n)); string(got) != want {

@@ -12,9 +12,11 @@ import (
 // file is one file of the audit log, with its rotated parts path.1 (the newest), path.2 and so on.
 // It is opened for each write, so other tools may move or remove it at any time.
 type file struct {
-	path  string
-	limit int64
-	kept  int
+	path string
+	// maxBytes is the size at which the file is rotated. maxParts is how many parts are kept, the
+	// current file included.
+	maxBytes int64
+	maxParts int
 	// synced makes each write durable. The busy files, of accesses and writes, are not synced,
 	// because they may share their disk with the Raft log.
 	synced bool
@@ -26,7 +28,7 @@ func (f file) append(lines []byte) (err error) {
 	if info, err := os.Stat(f.path); err == nil &&
 		len(lines) > 0 &&
 		info.Size() > 0 &&
-		info.Size()+int64(len(lines)) > f.limit {
+		info.Size()+int64(len(lines)) > f.maxBytes {
 		if err := f.rotate(); err != nil {
 			return err
 		}
@@ -62,11 +64,11 @@ func (f file) append(lines []byte) (err error) {
 // rotate renames each part to the next number, up to the first free number or over the oldest part.
 // So repeating a rotation that failed halfway loses no further part.
 func (f file) rotate() error {
-	if f.kept <= 1 {
+	if f.maxParts <= 1 {
 		return os.Remove(f.path)
 	}
 	free := 1
-	for ; free < f.kept-1; free++ {
+	for ; free < f.maxParts-1; free++ {
 		if _, err := os.Lstat(f.part(free)); errors.Is(err, fs.ErrNotExist) {
 			break
 		}
@@ -79,6 +81,7 @@ func (f file) rotate() error {
 	return nil
 }
 
+// part returns the path of the nth rotated part. Part 0 is the current file.
 func (f file) part(n int) string {
 	if n == 0 {
 		return f.path

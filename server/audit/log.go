@@ -60,9 +60,9 @@ type Log struct {
 	ctx                   context.Context
 	stop                  context.CancelFunc
 	stopped               chan struct{}
-	// unprepared points to the error that has kept the directory and its files from being created
+	// prepareErr points to the error that has kept the directory and its files from being created
 	// so far. The pointer itself is never nil. The error is nil once they exist.
-	unprepared atomic.Pointer[error]
+	prepareErr atomic.Pointer[error]
 }
 
 // Open returns the audit log in dir, and creates dir if necessary. Each node needs a directory of
@@ -80,10 +80,10 @@ func Open(dir string, o Options) (*Log, error) {
 	var stores [3]func([]byte) error
 	for i, name := range []string{"admin.jsonl", "access.jsonl", "writes.jsonl"} {
 		f := file{
-			path:   filepath.Join(dir, name),
-			limit:  cmp.Or(o.FileBytes, DefaultFileBytes),
-			kept:   cmp.Or(o.Files, DefaultFiles),
-			synced: i == 0,
+			path:     filepath.Join(dir, name),
+			maxBytes: cmp.Or(o.FileBytes, DefaultFileBytes),
+			maxParts: cmp.Or(o.Files, DefaultFiles),
+			synced:   i == 0,
 		}
 		stores[i] = f.append
 	}
@@ -113,11 +113,11 @@ func open(prepare func() error, stores [3]func([]byte) error) (*Log, error) {
 	l := start(stores[0], stores[1], stores[2])
 	first := make(chan error, 1)
 	// Until the first attempt returns, Err reports that the disk does not answer.
-	l.unprepared.Store(&errHung)
+	l.prepareErr.Store(&errHung)
 	go func() { // Nobody waits for this goroutine, because the disk may hang permanently.
 		for {
 			err := prepare()
-			l.unprepared.Store(&err)
+			l.prepareErr.Store(&err)
 			select {
 			case first <- err:
 			default:
@@ -158,7 +158,7 @@ func start(admin, access, writes func([]byte) error) *Log {
 		writes:  newStream(writes, writeBytes),
 		stopped: make(chan struct{}),
 	}
-	l.unprepared.Store(new(error))
+	l.prepareErr.Store(new(error))
 	l.ctx, l.stop = context.WithCancel(context.Background())
 	var writers sync.WaitGroup
 	for _, s := range l.streams() {
@@ -200,7 +200,7 @@ func (l *Log) Lost() (n uint64) {
 // Err returns why lines do not reach the disk at present, or nil.
 func (l *Log) Err() (err error) {
 	if l != nil {
-		err = *l.unprepared.Load()
+		err = *l.prepareErr.Load()
 		for _, s := range l.streams() {
 			err = cmp.Or(err, s.problem())
 		}

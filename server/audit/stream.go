@@ -64,10 +64,10 @@ type stream struct {
 	second int64
 	// lost counts the dropped events of each source that no line has reported yet.
 	lost map[source]int
-	// storing is when the present call of store began, or zero if there is none. failure is the
+	// storeBegan is when the present call of store began, or zero if there is none. failure is the
 	// result of the last call.
-	storing time.Time
-	failure error
+	storeBegan time.Time
+	failure    error
 }
 
 func newStream(store func([]byte) error, rateLimit int) *stream {
@@ -98,8 +98,8 @@ func (s *stream) add(e Event) {
 		clear(s.used)
 	}
 	// Drop the event if the queue is full, or if its source has used up its bytes for this second.
-	if len(s.queue) >= queueBytes || rateLimit > 0 && s.used[bounded(s.used, from)] >= rateLimit {
-		s.lost[bounded(s.lost, from)]++
+	if len(s.queue) >= queueBytes || rateLimit > 0 && s.used[counterKey(s.used, from)] >= rateLimit {
+		s.lost[counterKey(s.lost, from)]++
 		s.lostEver.Add(1)
 		return
 	}
@@ -109,12 +109,12 @@ func (s *stream) add(e Event) {
 		Time time.Time `json:"time"`
 		*Event
 	}{now.UTC(), &e})
-	s.used[bounded(s.used, from)] += len(s.queue) - before
+	s.used[counterKey(s.used, from)] += len(s.queue) - before
 }
 
-// bounded returns the key under which from is counted in counts. That is from itself, unless counts
-// is full and lacks it. It is then a key that all such sources of one Kind share.
-func bounded(counts map[source]int, from source) source {
+// counterKey returns the key under which from is counted in counts. That is from itself, unless
+// counts is full and lacks it. It is then a key that all such sources of one Kind share.
+func counterKey(counts map[source]int, from source) source {
 	if _, known := counts[from]; !known && len(counts) >= maxSources {
 		return source{Kind: from.Kind}
 	}
@@ -193,12 +193,12 @@ func (s *stream) write(lines []byte) error {
 		return nil
 	}
 	s.mu.Lock()
-	s.storing = time.Now()
+	s.storeBegan = time.Now()
 	s.mu.Unlock()
 	err := s.store(lines)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.storing, s.failure = time.Time{}, err
+	s.storeBegan, s.failure = time.Time{}, err
 	return err
 }
 
@@ -207,7 +207,7 @@ func (s *stream) write(lines []byte) error {
 func (s *stream) problem() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.storing.IsZero() && time.Since(s.storing) >= hungAfter {
+	if !s.storeBegan.IsZero() && time.Since(s.storeBegan) >= hungAfter {
 		return errHung
 	}
 	return s.failure

@@ -15,18 +15,20 @@ import (
 	"path/filepath"
 )
 
-// listed is a package as go list prints it, after its dependencies.
-type listed struct {
+// listedPackage is a package as go list prints it. go list prints a package's dependencies first,
+// so they have been checked by the time that Import is asked for them.
+type listedPackage struct {
 	ImportPath, Dir string
 	GoFiles         []string
 	ImportMap       map[string]string
 	DepOnly         bool
 
+	// checked has the packages checked so far, by import path. All listedPackages share it.
 	checked map[string]*types.Package
 }
 
 // Import implements types.Importer.
-func (p *listed) Import(path string) (*types.Package, error) {
+func (p *listedPackage) Import(path string) (*types.Package, error) {
 	if path == "unsafe" {
 		return types.Unsafe, nil
 	}
@@ -36,7 +38,9 @@ func (p *listed) Import(path string) (*types.Package, error) {
 	return p.checked[path], nil
 }
 
-func (p *listed) check(positions *token.FileSet, arch string) error {
+// check parses and type-checks p for the GOARCH arch, adds it to p.checked, and returns all its
+// type errors. It skips the function bodies of a package that is only a dependency.
+func (p *listedPackage) check(positions *token.FileSet, arch string) error {
 	var files []*ast.File
 	for _, name := range p.GoFiles {
 		f, err := parser.ParseFile(positions, filepath.Join(p.Dir, name), nil, parser.SkipObjectResolution)
@@ -65,7 +69,7 @@ func main() {
 	checked := map[string]*types.Package{}
 	var faults error
 	for in := json.NewDecoder(os.Stdin); in.More(); {
-		p := listed{checked: checked}
+		p := listedPackage{checked: checked}
 		if err := in.Decode(&p); err != nil {
 			log.Fatal(err)
 		}

@@ -154,7 +154,7 @@ func (c *Client) change(ctx context.Context, q *protocol.Request, want protocol.
 		case err == nil && r.Kind == want:
 			if !readOnly {
 				// The next Status asks this node, which is sure to have applied the change.
-				c.changedAt.Store(peer)
+				c.lastChangePeer.Store(peer)
 			}
 			return r, nil
 		case err == nil && readOnly:

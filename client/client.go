@@ -27,8 +27,8 @@ type Client struct {
 	tls       *tls.Config
 	socket    net.PacketConn
 	transport *quic.Transport
-	// names caches the addresses that the nodes' host names resolve to.
-	names dnscache.Cache
+	// dnsCache caches the addresses that the nodes' host names resolve to.
+	dnsCache dnscache.Cache
 
 	// ctx ends when the client closes, and end cancels it. tasks counts the goroutines for which
 	// Close waits.
@@ -45,12 +45,12 @@ type Client struct {
 	// cluster ids itself.
 	anyCluster bool
 
-	routes atomic.Pointer[routes]
-	cursor atomic.Uint64 // rotates anyPeer's choice, so that equally good peers share the load
-	stale  chan struct{} // asks refreshRoutesLoop for fresh routes
-	// changedAt is the node that confirmed the client's last administrative change. The next call
-	// of Status asks that node, because others may not have applied the change yet.
-	changedAt atomic.Pointer[peer]
+	routes        atomic.Pointer[routes]
+	cursor        atomic.Uint64 // rotates anyPeer's choice, to spread the load over equal peers
+	refreshWanted chan struct{} // asks refreshRoutesLoop for fresh routes
+	// lastChangePeer is the node that confirmed the client's last administrative change. The next
+	// call of Status asks that node, because others may not have applied the change yet.
+	lastChangePeer atomic.Pointer[peer]
 
 	mu struct {
 		sync.Mutex
@@ -59,9 +59,9 @@ type Client struct {
 		// A session lets a group recognize a retried write, so that it is applied only once.
 		sessions map[wire.GroupID]*session
 	}
-	// once makes Close run only once, and err is its result.
-	once sync.Once
-	err  error
+	// closeOnce makes Close run only once, and closeErr is its result.
+	closeOnce sync.Once
+	closeErr  error
 }
 
 // Dial connects to a cluster and learns its routes, trying the endpoints in turn until ctx ends.
@@ -71,7 +71,7 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.names.Add(dnscache.EntriesOf(ctx))
+	c.dnsCache.Add(dnscache.EntriesOf(ctx))
 	r, err := c.firstView(ctx, protocol.KindRoutes)
 	if err != nil {
 		_ = c.Close() // the error of the dial is the one to report
@@ -79,8 +79,7 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 	}
 	c.setRoutes(newRoutes(r.Routes, c.endpoints))
 	c.spawn(c.refreshRoutesLoop)
-	// watch retries the calls that wait for a node which no longer leads.
-	c.spawn(c.watch)
+	c.spawn(c.redirectSlowCalls)
 	c.spawn(c.followRestores)
 	return c, nil
 }
@@ -117,12 +116,12 @@ func newClient(cfg Config) (*Client, error) {
 	}
 
 	c := &Client{
-		endpoints:    cfg.Endpoints,
-		tls:          cfg.TLS.Clone(),
-		socket:       socket,
-		transport:    &quic.Transport{Conn: socket},
-		stale:        make(chan struct{}, 1),
-		otherCluster: make(chan struct{}, 1),
+		endpoints:     cfg.Endpoints,
+		tls:           cfg.TLS.Clone(),
+		socket:        socket,
+		transport:     &quic.Transport{Conn: socket},
+		refreshWanted: make(chan struct{}, 1),
+		otherCluster:  make(chan struct{}, 1),
 	}
 	c.tls.NextProtos = []string{protocol.ALPN}
 	c.ctx, c.end = context.WithCancelCause(context.Background())
@@ -170,7 +169,7 @@ func (c *Client) spawn(fn func()) bool {
 // Close tries briefly to close the client's sessions, fails pending calls, waits for all goroutines
 // and closes the socket. It is idempotent.
 func (c *Client) Close() error {
-	c.once.Do(func() {
+	c.closeOnce.Do(func() {
 		c.closeSessions()
 		c.mu.Lock()
 		c.mu.closed = true
@@ -186,10 +185,10 @@ func (c *Client) Close() error {
 		// This wait is short. Ending c.ctx has canceled any pending dial, and no dial can start a
 		// connection once closed is set.
 		c.tasks.Wait()
-		c.names.Close()
-		c.err = errors.Join(c.transport.Close(), ignoreClosed(c.socket.Close()))
+		c.dnsCache.Close()
+		c.closeErr = errors.Join(c.transport.Close(), ignoreClosed(c.socket.Close()))
 	})
-	return c.err
+	return c.closeErr
 }
 
 // ignoreClosed returns err unless it says that the socket is closed already.

@@ -29,7 +29,7 @@ func (c *Client) Command(ctx context.Context, name string, request []byte) ([]by
 	// A command without a time limit runs on a connection of its own, as a longOp. It has no file
 	// to download, so that output is discarded.
 	if ops.Named(name).Has(ops.Untimed) {
-		m := &longOp{command: name, value: request, to: io.Discard}
+		m := &longOp{command: name, value: request, output: io.Discard}
 		err := c.runLongOp(ctx, m)
 		return m.reply.Value, err
 	}

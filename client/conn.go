@@ -44,10 +44,10 @@ func (c *call) release() {
 // conn is one connection to one node, which many calls share. The embedded link is the QUIC
 // connection, with the one stream that carries all requests and replies.
 //
-// Each call gets the next id (mu.last) and enters the table mu.calls. out queues its request, and
-// the goroutine that runs write sends it. The goroutine that runs read finds the call by the id in
-// the reply, removes it from the table, and wakes the caller. A caller that gives up removes its
-// call itself. When the connection ends, fail sets mu.err and fails all calls in the table.
+// Each call gets the next id (mu.lastID) and enters the table mu.calls. Its request is queued in
+// c.out, and the goroutine c.write sends it. The goroutine c.read finds the call by the id in the
+// reply, removes it from the table, and wakes the caller. A caller that gives up removes its call
+// itself. When the connection ends, fail sets mu.err and fails all calls in the table.
 type conn struct {
 	*link
 	addr string
@@ -58,14 +58,15 @@ type conn struct {
 	silent atomic.Bool
 	mu     struct {
 		sync.Mutex
-		calls map[uint64]*call
-		last  uint64
-		err   error
-		// replies counts the replies received. seen and quietSince belong to Client.watch, the
-		// goroutine that sets silent. quietSince is when it last found the connection making
-		// progress, and seen is the value of replies at that time.
-		replies, seen uint64
-		quietSince    time.Time
+		calls  map[uint64]*call
+		lastID uint64
+		err    error
+		// replies counts the replies received. repliesAtCheck and quietSince belong to
+		// Client.redirectSlowCalls, the goroutine that sets silent. quietSince is when it last
+		// found the connection making progress, and repliesAtCheck is the value of replies at that
+		// time.
+		replies, repliesAtCheck uint64
+		quietSince              time.Time
 	}
 }
 
@@ -196,8 +197,8 @@ func (c *conn) call(ctx context.Context, g wire.GroupID, q *protocol.Request) (_
 		return protocol.Reply{}, false, err
 	}
 
-	c.mu.last++
-	q.ID = c.mu.last
+	c.mu.lastID++
+	q.ID = c.mu.lastID
 	c.mu.calls[q.ID] = pending
 	c.mu.Unlock()
 	if err := c.out.Request(q); err != nil {

@@ -43,7 +43,7 @@ func (links exportLinks) close() {
 // export implements Export. It takes idle connections from links, and returns them there. likely is
 // the caller's guess at g's leader, or NoNode.
 //
-// Each try chooses a node (exporter), and streams the snapshot from it to consume (exportOnce).
+// Each try chooses a node (exportPeer), and streams the snapshot from it to consume (exportOnce).
 // After a failed try, export waits and tries again. An export changes nothing, so its errors are
 // marked as having had no effect.
 func (c *Client) export(
@@ -69,7 +69,7 @@ func (c *Client) export(
 	// interrupted counts the tries that broke after data had begun to arrive. In each round, err is
 	// still the error of the previous try.
 	for interrupted := 0; ; {
-		at := c.exporter(g, likely, err)
+		at := c.exportPeer(g, likely, err)
 		gotData := false
 		var final bool
 		final, err = c.exportOnce(ctx, links, at, g, func() {
@@ -98,10 +98,10 @@ func (c *Client) export(
 	}
 }
 
-// exporter chooses the node to ask for g's snapshot. last is the error of the previous try, or nil.
-// Only the leader exports. So if last names the leader, that node is chosen even if no connection
-// to it is open.
-func (c *Client) exporter(g wire.GroupID, likely wire.NodeID, last error) *peer {
+// exportPeer chooses the node to ask for g's snapshot. last is the error of the previous try, or
+// nil. Only the leader exports. So if last names the leader, that node is chosen even if no
+// connection to it is open.
+func (c *Client) exportPeer(g wire.GroupID, likely wire.NodeID, last error) *peer {
 	refused, ok := errors.AsType[*wire.Error](last)
 	if ok && refused.Code == wire.CodeNotLeader && c.knowsAddr(refused.Leader) {
 		return c.peerOf(refused.Leader)
@@ -118,7 +118,7 @@ func (c *Client) exporter(g wire.GroupID, likely wire.NodeID, last error) *peer 
 }
 
 // beginTransfer returns the context for transferring a file. The context ends when the client is
-// closed, or when onData has not been called for exportTimeout. The caller must call end
+// closed, or when onData has not been called for transferIdleTimeout. The caller must call end
 // afterwards, and Client.Close waits for that.
 func (c *Client) beginTransfer(ctx context.Context) (_ context.Context, onData, end func(), _ error) {
 	ended := make(chan struct{})
@@ -129,8 +129,8 @@ func (c *Client) beginTransfer(ctx context.Context) (_ context.Context, onData, 
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	detach := context.AfterFunc(c.ctx, func() { cancel(ErrClosed) })
-	idleTimer := time.AfterFunc(exportTimeout, func() { cancel(protocol.NoAnswer(exportTimeout)) })
-	return ctx, func() { idleTimer.Reset(exportTimeout) }, func() {
+	idleTimer := time.AfterFunc(transferIdleTimeout, func() { cancel(protocol.NoAnswer(transferIdleTimeout)) })
+	return ctx, func() { idleTimer.Reset(transferIdleTimeout) }, func() {
 		idleTimer.Stop()
 		detach()
 		cancel(nil)
@@ -153,7 +153,7 @@ func (c *Client) exportOnce(
 	l := links[p]
 	delete(links, p)
 	if l == nil {
-		l, err = c.connectExport(ctx, p)
+		l, err = c.connectDedicated(ctx, p)
 		if err != nil {
 			return false, err
 		}
@@ -185,8 +185,8 @@ func (c *Client) exportOnce(
 	return false, cmp.Or(chunks.err, err)
 }
 
-// connectExport makes a new connection to p.
-func (c *Client) connectExport(ctx context.Context, p *peer) (*link, error) {
+// connectDedicated makes a new connection to p, which the client's other calls do not share.
+func (c *Client) connectDedicated(ctx context.Context, p *peer) (*link, error) {
 	if p == nil {
 		return nil, errors.New("no address to try")
 	}
@@ -209,7 +209,7 @@ func (c *Client) connectExport(ctx context.Context, p *peer) (*link, error) {
 func (c *Client) hintFromEndpoints() {
 	for _, addr := range c.endpoints {
 		if cn := c.peer(addr).connected(); cn != nil {
-			c.names.Hint(c.routes.Load().addrs[cn.node], cn.qc.RemoteAddr().String())
+			c.dnsCache.Hint(c.routes.Load().addrs[cn.node], cn.qc.RemoteAddr().String())
 		}
 	}
 }

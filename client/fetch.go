@@ -43,24 +43,24 @@ const (
 //  3. Any other snapshot is streamed from a node when Save asks for it.
 type fetcher struct {
 	c *Client
-	// workers holds each worker's idle connections to the nodes. Exports outside prefetch use those
-	// of worker 0.
-	workers    [prefetchWorkers]exportLinks
-	prefetched sync.Map     // wire.GroupID -> []byte, verified
-	through    wire.GroupID // the id of the last group that prefetch has covered
-	skipped    wire.GroupID // a group without a leader, which must not be prefetched, or 0
+	// workerLinks holds each worker's idle connections to the nodes. Exports outside prefetch use
+	// those of worker 0.
+	workerLinks    [prefetchWorkers]exportLinks
+	prefetched     sync.Map     // wire.GroupID -> []byte, verified
+	coveredThrough wire.GroupID // the id of the last group that prefetch has covered
+	skipped        wire.GroupID // the group that SaveWithout saves empty; 0 if none
 }
 
 func newFetcher(c *Client) *fetcher {
 	f := &fetcher{c: c}
-	for i := range f.workers {
-		f.workers[i] = exportLinks{}
+	for i := range f.workerLinks {
+		f.workerLinks[i] = exportLinks{}
 	}
 	return f
 }
 
 func (f *fetcher) close() {
-	for _, links := range f.workers {
+	for _, links := range f.workerLinks {
 		links.close()
 	}
 }
@@ -70,18 +70,18 @@ func (f *fetcher) close() {
 // exported, since the catalog comes from that group's snapshot.
 func (f *fetcher) export(ctx context.Context, v *catalog.View, id wire.GroupID, consume func(io.Reader) error) error {
 	if v == nil {
-		return f.c.export(ctx, f.workers[0], id, wire.NoNode, consume)
+		return f.c.export(ctx, f.workerLinks[0], id, wire.NoNode, consume)
 	}
 	at, _ := slices.BinarySearchFunc(v.Groups, id, func(g catalog.Group, id wire.GroupID) int {
 		return cmp.Compare(g.ID, id)
 	})
-	if len(v.Groups) > minPrefetchGroups && id > f.through {
+	if len(v.Groups) > minPrefetchGroups && id > f.coveredThrough {
 		f.prefetch(ctx, v.Groups[at:min(at+prefetchGroups, len(v.Groups))])
 	}
 	if b, ok := f.prefetched.LoadAndDelete(id); ok {
 		return consume(bytes.NewReader(b.([]byte)))
 	}
-	return f.c.export(ctx, f.workers[0], id, v.Groups[at].Leader, consume)
+	return f.c.export(ctx, f.workerLinks[0], id, v.Groups[at].Leader, consume)
 }
 
 // prefetch fetches the small snapshots of groups. A large snapshot is discarded and streamed later,
@@ -89,10 +89,10 @@ func (f *fetcher) export(ctx context.Context, v *catalog.View, id wire.GroupID, 
 // also stops at an error, which the other workers may have caused by keeping a node busy. The
 // groups that are left over are streamed later.
 func (f *fetcher) prefetch(ctx context.Context, groups []catalog.Group) {
-	f.through = groups[len(groups)-1].ID
+	f.coveredThrough = groups[len(groups)-1].ID
 	started := make([]atomic.Bool, len(groups))
 	var running sync.WaitGroup
-	for worker := range f.workers {
+	for worker := range f.workerLinks {
 		running.Go(func() {
 			var err error
 			for i := 0; i < len(groups) && err == nil; i++ {
@@ -102,7 +102,7 @@ func (f *fetcher) prefetch(ctx context.Context, groups []catalog.Group) {
 				// each part, and started decides which of them takes a group.
 				ownLeader := int(g.Leader%prefetchLeaders) == worker%prefetchLeaders
 				if wanted && ownLeader && !started[i].Swap(true) {
-					err = f.c.export(ctx, f.workers[worker], g.ID, g.Leader, func(r io.Reader) error {
+					err = f.c.export(ctx, f.workerLinks[worker], g.ID, g.Leader, func(r io.Reader) error {
 						return f.cache(g.ID, r)
 					})
 				}

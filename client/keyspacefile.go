@@ -32,12 +32,13 @@ type Imported struct {
 func (c *Client) ImportKeyspace(ctx context.Context, name string, r io.Reader, quota int64) (Imported, error) {
 	op := &longOp{
 		keyspaceOp: protocol.Keyspace{Op: protocol.KeyspaceImport, Name: name, Quota: quota},
-		from:       r,
-		to:         io.Discard,
+		input:      r,
+		output:     io.Discard,
 	}
 	return c.makeKeyspace(ctx, op)
 }
 
+// makeKeyspace runs op, which creates a keyspace, and describes that keyspace.
 func (c *Client) makeKeyspace(ctx context.Context, op *longOp) (Imported, error) {
 	if err := c.runLongOp(ctx, op); err != nil {
 		return Imported{}, err
@@ -53,7 +54,7 @@ func (c *Client) makeKeyspace(ctx context.Context, op *longOp) (Imported, error)
 // After an error, discard the output. An unknown name is ErrNotFound. An error of w is returned
 // unchanged.
 func (c *Client) ExportKeyspace(ctx context.Context, name string, w io.Writer) (revision int64, err error) {
-	op := &longOp{keyspaceOp: protocol.Keyspace{Op: protocol.KeyspaceExport, Name: name}, to: w}
+	op := &longOp{keyspaceOp: protocol.Keyspace{Op: protocol.KeyspaceExport, Name: name}, output: w}
 	err = c.runLongOp(ctx, op)
 	return int64(op.reply.Revision), err
 }
@@ -61,28 +62,26 @@ func (c *Client) ExportKeyspace(ctx context.Context, name string, w io.Writer) (
 // longOp is an import or an export of a keyspace, or another operation that may take long. It runs
 // on a connection of its own, called a link:
 //  1. The client sends one request.
-//  2. For an import, the node asks for the file, and the client uploads what it reads from op.from.
-//     For an export, the node sends chunks, which the client writes to op.to.
+//  2. For an import, the node asks for the file, and the client uploads it from op.input.
+//     For an export, the node sends chunks, which the client writes to op.output.
 //  3. A last reply has the result.
 //
-// Two flags decide what follows a failure. If sent is set, the node has received enough to make the
-// change. It is then unknown whether the change was made, unless the node has clearly refused. If
-// begun is set, a part of the file was read or written, which cannot be repeated. With neither, the
-// client may try another node.
+// The chunks come in replies of the kind ReplyExport, even if the operation is no export.
 //
-// exportTimeout, connectExport and ReplyExport serve all these operations, not only exports.
+// After a failure the client may try another node, unless fileTouched is set, or the outcome is
+// unknown. It is unknown if mayTakeEffect is set and the node has not clearly refused.
 type longOp struct {
 	keyspaceOp protocol.Keyspace
 	// command, if set, names an administrative command that has no time limit (ops.Untimed). It is
 	// sent in place of keyspaceOp.
-	command  string
-	value    []byte // the request's Value
-	from     io.Reader
-	to       io.Writer
-	reply    protocol.Reply // the latest reply
-	begun    bool           // from or to was used, so the operation cannot be retried
-	sent     bool           // the node may have all that it needs to make the change
-	localErr error          // an error of from or to
+	command       string
+	value         []byte // the request's Value
+	input         io.Reader
+	output        io.Writer
+	reply         protocol.Reply // the latest reply
+	fileTouched   bool           // input or output was used, so the operation cannot be retried
+	mayTakeEffect bool           // the node may have all that it needs to make the change
+	localErr      error          // an error of input or output
 }
 
 func (op *longOp) request() *protocol.Request {
@@ -133,7 +132,7 @@ func (c *Client) runLongOp(ctx context.Context, op *longOp) error {
 	diskFaults := map[*peer]int{}
 	for delay, began := newBackoff(), time.Now(); ; {
 		at := c.anyPeer()
-		op.sent = false
+		op.mayTakeEffect = false
 		err := c.tryLongOp(ctx, at, op, onData)
 		// Take the node's refusal from the reply and not from err. If ctx has ended, err is its
 		// cause, which may be a refusal that some other call has got.
@@ -143,7 +142,7 @@ func (c *Client) runLongOp(ctx context.Context, op *longOp) error {
 			return op.localErr
 		case err == nil:
 			return keyspaceOutcome(action, op.keyspaceOp.Name, &op.reply)
-		case op.sent && (refusal == nil || refusal.Ambiguous()):
+		case op.mayTakeEffect && (refusal == nil || refusal.Ambiguous()):
 			// The node may have received enough to make the change, and has not clearly refused it.
 			// So the outcome is unknown.
 			return aboutKeyspace(op.keyspaceOp.Name, uncertainChange(action, err))
@@ -156,10 +155,10 @@ func (c *Client) runLongOp(ctx context.Context, op *longOp) error {
 		if refusal != nil && refusal.Code == wire.CodeStorage {
 			diskFaults[at]++
 		}
-		mayRetry := !op.begun && !op.isFinal(refusal) && diskFaults[at] < maxDiskFaults
+		mayRetry := !op.fileTouched && !op.isFinal(refusal) && diskFaults[at] < maxDiskFaults
 		// awaitRetry waits, and returns nil if another try should follow. If it is not called, err
 		// stays set and ends the loop.
-		if mayRetry && time.Since(began) < exportTimeout {
+		if mayRetry && time.Since(began) < transferIdleTimeout {
 			err = c.awaitRetry(ctx, wire.MetadataGroup, &delay, err)
 		}
 		if err != nil {
@@ -171,7 +170,7 @@ func (c *Client) runLongOp(ctx context.Context, op *longOp) error {
 // tryLongOp makes one attempt at the node p, on a connection of its own. It calls onData for each
 // reply before the last, which restarts the timeout for lack of progress.
 func (c *Client) tryLongOp(ctx context.Context, p *peer, op *longOp, onData func()) error {
-	l, err := c.connectExport(ctx, p)
+	l, err := c.connectDedicated(ctx, p)
 	if err != nil {
 		return err
 	}
@@ -186,9 +185,9 @@ func (c *Client) tryLongOp(ctx context.Context, p *peer, op *longOp, onData func
 	}
 
 	// ops.Once marks an operation that must not be repeated. For such an operation the request
-	// alone makes the change, so it counts as sent from here on. For an import, upload sets sent at
-	// the end of the file.
-	op.sent = op.operation().Retry == ops.Once
+	// alone makes the change, so it may take effect from here on. For an import, upload sets
+	// mayTakeEffect at the end of the file.
+	op.mayTakeEffect = op.operation().Retry == ops.Once
 	if err := l.send(ctx, op.request()); err != nil {
 		return err
 	}
@@ -202,21 +201,21 @@ func (c *Client) tryLongOp(ctx context.Context, p *peer, op *longOp, onData func
 			return r.Err
 		case lacksCommand(r):
 			// The node is too old to know the command, so it has changed nothing.
-			op.sent = false
+			op.mayTakeEffect = false
 			return tooOld(p, 0)
 		case r.Kind == protocol.ReplyKeyspace && !r.More, r.Kind == protocol.ReplyCommand && op.command != "":
 			// This is the last reply.
 			return nil
-		case r.Kind == protocol.ReplyKeyspace && op.from != nil && !op.begun:
+		case r.Kind == protocol.ReplyKeyspace && op.input != nil && !op.fileTouched:
 			// The node is ready for the file.
-			op.begun = true
+			op.fileTouched = true
 			sending.Go(func() { op.upload(ctx, l) })
 		case r.Kind != protocol.ReplyExport:
 			return errUnexpected
 		case len(r.Value) > 0:
 			// This is a chunk of the export. An empty one is only a keep-alive.
-			op.begun = true
-			if _, err := op.to.Write(r.Value); err != nil {
+			op.fileTouched = true
+			if _, err := op.output.Write(r.Value); err != nil {
 				op.localErr = err
 				return err
 			}
@@ -231,11 +230,11 @@ func (op *longOp) upload(ctx context.Context, l *link) {
 		return l.send(ctx, &protocol.Request{Kind: protocol.KindPiece, ID: 1, Value: chunk})
 	}
 	for chunk := make([]byte, protocol.MaxPieceBytes); ; {
-		switch n, err := op.from.Read(chunk); {
+		switch n, err := op.input.Read(chunk); {
 		case n > 0 && send(chunk[:n]) != nil:
 			return
 		case err == io.EOF:
-			op.sent = true
+			op.mayTakeEffect = true
 			_ = send(nil)
 			return
 		case err != nil:

@@ -30,9 +30,9 @@ const (
 	// avoidDuration is how long the client prefers other nodes after a node could not serve a
 	// request. It is long enough for several elections.
 	avoidDuration = 5 * time.Second
-	// surveyTimeout is how long the client waits for the other endpoints when the first to answer
+	// bestViewTimeout is how long the client waits for the other endpoints when the first to answer
 	// knows no leader. If an endpoint is dead, the wait takes that whole time.
-	surveyTimeout = time.Second
+	bestViewTimeout = time.Second
 	// tokenTimeout is how long each further node may take to make a join token, after the first
 	// node has refused to make one.
 	tokenTimeout = time.Second
@@ -58,9 +58,9 @@ const (
 	idleTimeout = 2 * time.Second
 	keepAlive   = 600 * time.Millisecond
 
-	// exportTimeout is how long the export of a snapshot may receive nothing. That is ample: nodes
-	// send a keep-alive every second, and an election is much shorter.
-	exportTimeout = 30 * time.Second
+	// transferIdleTimeout is how long an export, an import or another longOp may receive nothing.
+	// That is ample: nodes send a keep-alive every second, and an election is much shorter.
+	transferIdleTimeout = 30 * time.Second
 	// maxDiskFaults is how often one node may refuse an uploaded file because of its disk. The
 	// other nodes are tried in between.
 	maxDiskFaults = 3

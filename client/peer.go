@@ -276,7 +276,7 @@ func (c *Client) connect(ctx context.Context, addr string) (*link, error) {
 			return nil, err
 		}
 		// Remember the address, in case the name servers fail later.
-		c.names.Reached(addr, to)
+		c.dnsCache.Reached(addr, to)
 		return l, nil
 	})
 }
@@ -288,7 +288,7 @@ func (c *Client) dialAny(
 	addr string,
 	dial func(context.Context, *net.UDPAddr) (*link, error),
 ) (*link, error) {
-	return dnscache.Dial(ctx, &c.names, c.socket.LocalAddr(), addr, dial, (*link).close)
+	return dnscache.Dial(ctx, &c.dnsCache, c.socket.LocalAddr(), addr, dial, (*link).close)
 }
 
 func (c *Client) connectTo(ctx context.Context, addr *net.UDPAddr) (*link, error) {

@@ -24,7 +24,7 @@ func TestSilentNameService(t *testing.T) {
 	}}
 	c := &Client{socket: quictest.Loopback(t)}
 	defer c.socket.Close()
-	defer c.names.Close()
+	defer c.dnsCache.Close()
 
 	c.ctx, c.end = context.WithCancelCause(context.Background())
 	c.mu.peers = make(map[string]*peer)

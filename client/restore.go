@@ -62,7 +62,7 @@ func (c *Client) RestoreKeyspace(ctx context.Context, name string, r io.Reader, 
 			Renumber: o.Renumber,
 			Recover:  o.Recover,
 		}.Marshal(),
-		from: r, to: io.Discard,
+		input: r, output: io.Discard,
 	})
 }
 
@@ -73,7 +73,7 @@ func (c *Client) CopyKeyspace(ctx context.Context, from, name string, revision i
 	made, err := c.makeKeyspace(ctx, &longOp{
 		keyspaceOp: protocol.Keyspace{Op: protocol.KeyspaceCopy, Name: name},
 		value:      protocol.Restoring{From: from, Revision: max(revision, 0)}.Marshal(),
-		to:         io.Discard,
+		output:     io.Discard,
 	})
 	if e, ok := errors.AsType[*Error](err); ok && errors.Is(err, ErrNotFound) {
 		// The keyspace that was not found is the one to copy from.
@@ -85,7 +85,7 @@ func (c *Client) CopyKeyspace(ctx context.Context, from, name string, revision i
 // ExportRemains is like ExportKeyspace, for a keyspace that has lost its majority. It exports the
 // most advanced replica that is reachable, which may lack writes that were acknowledged.
 func (c *Client) ExportRemains(ctx context.Context, name string, w io.Writer) (revision int64, err error) {
-	m := &longOp{keyspaceOp: protocol.Keyspace{Op: protocol.KeyspaceRemains, Name: name}, to: w}
+	m := &longOp{keyspaceOp: protocol.Keyspace{Op: protocol.KeyspaceRemains, Name: name}, output: w}
 	err = c.runLongOp(ctx, m)
 	return int64(m.reply.Revision), err
 }
@@ -115,16 +115,16 @@ func (c *Client) ConfigureBackup(ctx context.Context, b catalog.Backup) error {
 	return c.runLongOp(ctx, &longOp{
 		keyspaceOp: protocol.Keyspace{Op: protocol.KeyspaceSetBackup},
 		value:      value,
-		to:         io.Discard,
+		output:     io.Discard,
 	})
 }
 
 // fetchJSON runs the operation ask, and decodes its output, which is JSON, into the value into.
 // Like all operations in this file, it is a longOp: it has a connection of its own, and the node's
-// output is written to the field to.
+// output is written to longOp.output.
 func (c *Client) fetchJSON(ctx context.Context, ask protocol.Keyspace, into any) error {
 	var answer bytes.Buffer
-	m := &longOp{keyspaceOp: ask, to: &answer}
+	m := &longOp{keyspaceOp: ask, output: &answer}
 	if err := c.runLongOp(ctx, m); err != nil {
 		return err
 	}

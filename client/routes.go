@@ -110,9 +110,9 @@ func (c *Client) anyPeer() *peer {
 	allAddrs := c.routes.Load().allAddrs
 	start := c.cursor.Add(1)
 	now := time.Now()
-	var best, fallback *peer
-	// Start with a rank that is worse than any. since is when an avoided peer last failed. fallback
-	// is the first idle peer.
+	var best, firstIdle *peer
+	// Start with a rank that is worse than any. bestSince is when the best peer last failed, if its
+	// rank is rankAvoided.
 	bestRank, bestSince := rankBackingOff+1, now
 	for i := range uint64(len(allAddrs)) {
 		p := c.peer(allAddrs[(start+i)%uint64(len(allAddrs))])
@@ -123,8 +123,8 @@ func (c *Client) anyPeer() *peer {
 		if rank == rankConnected {
 			return p
 		}
-		if rank == rankIdle && fallback == nil {
-			fallback = p
+		if rank == rankIdle && firstIdle == nil {
+			firstIdle = p
 		}
 		if rank < bestRank || rank == bestRank && since.Before(bestSince) {
 			best, bestRank, bestSince = p, rank, since
@@ -132,7 +132,7 @@ func (c *Client) anyPeer() *peer {
 	}
 
 	if bestRank == rankAvoided {
-		c.ensureDialing(fallback)
+		c.ensureDialing(firstIdle)
 	}
 	return best
 }
@@ -177,7 +177,7 @@ func (p *peer) evict() bool {
 }
 
 // requestRefresh asks for fresh routes soon, without waiting.
-func (c *Client) requestRefresh() { syncutil.Notify(c.stale) }
+func (c *Client) requestRefresh() { syncutil.Notify(c.refreshWanted) }
 
 // refreshRoutesLoop refreshes the routes from time to time and when asked to.
 func (c *Client) refreshRoutesLoop() {
@@ -190,7 +190,7 @@ func (c *Client) refreshRoutesLoop() {
 		case <-c.ctx.Done():
 			return
 		case <-ticker.C:
-		case <-c.stale:
+		case <-c.refreshWanted:
 		}
 		gap = nextGap(gap, time.Since(idle))
 		// After a failure the old routes stay in use, and replies still correct their leaders.

@@ -67,7 +67,7 @@ func TestOlderRoutesAreIgnored(t *testing.T) {
 // A hint to a node that joined after the last refresh causes another refresh. A hint to a known
 // node is followed at once.
 func TestHintToUnknownNode(t *testing.T) {
-	c := &Client{ctx: context.Background(), stale: make(chan struct{}, 1)}
+	c := &Client{ctx: context.Background(), refreshWanted: make(chan struct{}, 1)}
 	c.routes.Store(newRoutes(&protocol.Routes{Nodes: []protocol.NodeAddress{{Node: 1, Address: "a:1"}}}, nil))
 	for leader, want := range map[wire.NodeID]struct {
 		leader wire.NodeID
@@ -79,12 +79,13 @@ func TestHintToUnknownNode(t *testing.T) {
 			Group:  3,
 			Leader: leader,
 		}))
-		if got := c.routes.Load().leaders[3]; got != want.leader || len(c.stale) != want.fresh {
-			t.Errorf("hint to %d: goes to %d, asks for routes %d times; want %+v", leader, got, len(c.stale), want)
+		if got := c.routes.Load().leaders[3]; got != want.leader || len(c.refreshWanted) != want.fresh {
+			t.Errorf("hint to %d: goes to %d, asks for routes %d times; want %+v",
+				leader, got, len(c.refreshWanted), want)
 		}
 		c.learnLeader(3, wire.NoNode)
-		for len(c.stale) > 0 {
-			<-c.stale
+		for len(c.refreshWanted) > 0 {
+			<-c.refreshWanted
 		}
 	}
 }

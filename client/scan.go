@@ -24,8 +24,9 @@ type ScanOptions struct {
 	PageTimeout time.Duration
 }
 
-// firstPages is the highest number of groups that are asked for their first page at the same time.
-const firstPages = 16
+// maxParallelFetches is the highest number of groups that are asked for their first page at the
+// same time.
+const maxParallelFetches = 16
 
 // Scan yields the keys that start with prefix, in order over all groups. It fetches page by page.
 // Each page is consistent in itself, but the whole is not a snapshot. An error, always an *Error,
@@ -72,7 +73,7 @@ func (c *Client) cursors(ctx context.Context, prefix []byte, o ScanOptions) ([]*
 	cursors := make([]*cursor, len(groups))
 	// The first error cancels the other fetches, so that they do not each wait for a timeout.
 	asking, ctx := errgroup.WithContext(ctx)
-	asking.SetLimit(firstPages)
+	asking.SetLimit(maxParallelFetches)
 	for i, g := range groups {
 		cursors[i] = &cursor{
 			client:  c,

@@ -23,7 +23,7 @@ func Reports(ctx context.Context, cfg Config) ([]Report, error) {
 		return nil, err
 	}
 	c.anyCluster = true
-	c.names.Add(dnscache.EntriesOf(ctx))
+	c.dnsCache.Add(dnscache.EntriesOf(ctx))
 	reports := make([]Report, len(cfg.Endpoints))
 	var asking sync.WaitGroup
 	for i, addr := range cfg.Endpoints {

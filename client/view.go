@@ -44,7 +44,7 @@ func (c *Client) Status(ctx context.Context) (Status, error) {
 	// Prefer the node that confirmed this client's last change to the cluster, because others may
 	// not have applied the change yet. If there is no such node, or it is not connected
 	// (ensureDialing returns false), choose one as for any request to group 0.
-	peer := c.changedAt.Swap(nil)
+	peer := c.lastChangePeer.Swap(nil)
 	if !c.ensureDialing(peer) {
 		peer = c.target(wire.MetadataGroup)
 	}
@@ -135,7 +135,7 @@ func (c *Client) bestView(ctx context.Context, kind protocol.Kind, view protocol
 	if hasLeader(&view) {
 		return view
 	}
-	timeout := surveyTimeout
+	timeout := bestViewTimeout
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = min(timeout, time.Until(deadline)/4)
 	}

@@ -13,10 +13,10 @@ import (
 // call's group.
 var errMoved = errors.New("no answer, and another node leads now")
 
-// watch is the goroutine that redirects unanswered calls. It has nothing to do with watching keys.
+// redirectSlowCalls runs as a goroutine, and moves unanswered calls to their group's new leader.
 //
 // QUIC takes seconds to notice a dead or unreachable leader, and the group may have elected another
-// one long before. So watch does this at each tick:
+// one long before. So redirectSlowCalls does this at each tick:
 //  1. It looks for calls that are slow, which means that they have waited for slowAfter.
 //  2. If there are any, it fetches the routes, which name each group's leader, from another node
 //     (refresh).
@@ -25,7 +25,7 @@ var errMoved = errors.New("no answer, and another node leads now")
 //
 // A write keeps its session and sequence number in the retry, so it is not applied twice. Calls to
 // a node that is slow but still leads are left alone.
-func (c *Client) watch() {
+func (c *Client) redirectSlowCalls() {
 	ticker := time.NewTicker(watchInterval)
 	defer ticker.Stop()
 	var (
@@ -108,10 +108,10 @@ func (c *conn) slow(now time.Time) bool {
 	for _, pending := range c.mu.calls {
 		slow = slow || now.Sub(pending.since) >= slowAfter
 	}
-	// mu.replies counts all replies, and mu.seen is its value at the last check. The quiet period
-	// begins again if a reply has arrived since then, or if no call is slow.
-	if c.mu.replies != c.mu.seen || !slow {
-		c.mu.seen, c.mu.quietSince = c.mu.replies, now
+	// mu.replies counts all replies, and mu.repliesAtCheck is its value at the last check. The
+	// quiet period begins again if a reply has arrived since then, or if no call is slow.
+	if c.mu.replies != c.mu.repliesAtCheck || !slow {
+		c.mu.repliesAtCheck, c.mu.quietSince = c.mu.replies, now
 	}
 	c.silent.Store(slow && now.Sub(c.mu.quietSince) >= slowAfter)
 	return slow

@@ -14,7 +14,8 @@ type Welcome struct {
 	Version Version
 	Node    wire.NodeID
 	Cluster string `cut:"text"`
-	// ClusterID is as in Status. It is sent from VersionSurvey on, unless it is empty.
+	// ClusterID is the cluster's id, whereas Cluster is its name. It is sent from VersionSurvey on,
+	// unless it is empty.
 	ClusterID string `cut:"text" record:",optional"`
 }
 

@@ -79,7 +79,7 @@ const (
 const ReasonBorrowing = "it has lost its state, and is getting that of a peer"
 
 // ReasonLeftClosed is the ReplicaStatus.Reason of a replica that is out of service because the
-// operator has asked for it.
+// operator has told its node not to open it, with the flag --leave-closed.
 const ReasonLeftClosed = "it is left closed (--leave-closed)"
 
 // A state is encoded as its position in one of these lists. An unknown number is decoded as "".
@@ -195,9 +195,9 @@ func surveyOf(s *Status) *surveyRecord {
 //
 // The nodes and groups are in the same order as in the status, which has been encoded with their
 // other fields already. The rows are written by hand rather than by codec, because they hold only
-// some fields of their structs, and encode states and times as numbers. If replicas is false, the
-// groups have no rows for their replicas.
-func appendSurvey(dst []byte, s *Status, replicas bool) []byte {
+// some fields of their structs, and encode states and times as numbers. If withReplicas is false,
+// the groups have no rows for their replicas.
+func appendSurvey(dst []byte, s *Status, withReplicas bool) []byte {
 	dst = codec.AppendFields(wire.AppendArray(dst, 7), surveyOf(s))
 	zoned := slices.ContainsFunc(s.Nodes, func(n NodeStatus) bool { return n.Zone != "" })
 	fields := 3
@@ -213,7 +213,7 @@ func appendSurvey(dst []byte, s *Status, replicas bool) []byte {
 		return dst
 	})
 	limit := 0
-	if replicas {
+	if withReplicas {
 		// A group may have MaxReplicas voters and as many learners.
 		limit = 2 * MaxReplicas
 	}
@@ -299,6 +299,7 @@ func readNodeReport(r *wire.Reader) *NodeReport {
 	return nil
 }
 
+// appendState appends the position of state in states, or 0 if it is not listed.
 func appendState(dst []byte, states []string, state string) []byte {
 	return wire.AppendUint(dst, uint64(max(slices.Index(states, state), 0)))
 }
@@ -321,6 +322,7 @@ func appendList[T any](dst []byte, list []T, limit, fields int, element func([]b
 	return dst
 }
 
+// readList reads what appendList wrote. It calls element to read the content of each array.
 func readList[T any](r *wire.Reader, limit, fields int, element func() T) (list []T) {
 	for range r.ArrayLen(limit) {
 		r.Array(fields)

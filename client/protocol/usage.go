@@ -250,18 +250,18 @@ func readUsage(r *wire.Reader, list []KeyspaceStatus) {
 		k.Leases, k.Usage = u.Leases, u.Usage
 		// Backup, Link and History have at most one element each.
 		for _, b := range u.Backup {
-			// the end of the year 9999; JSON cannot encode a later time
-			const endMS = 253_402_300_799_000
+			// JSON cannot encode a later time.
+			const endOfYear9999MS = 253_402_300_799_000
 			k.Backup = &KeyspaceBackup{
 				Revision:      b.Revision,
-				BehindSeconds: float64(min(b.BehindMS, endMS)) / 1000,
+				BehindSeconds: float64(min(b.BehindMS, endOfYear9999MS)) / 1000,
 				Error:         b.Error,
 			}
 			if b.WholeUnixMS > 0 {
-				k.Backup.Whole = time.UnixMilli(min(b.WholeUnixMS, endMS)).UTC()
+				k.Backup.Whole = time.UnixMilli(min(b.WholeUnixMS, endOfYear9999MS)).UTC()
 			}
 			if b.ShippedUnixMS > 0 {
-				k.Backup.Shipped = time.UnixMilli(min(b.ShippedUnixMS, endMS)).UTC()
+				k.Backup.Shipped = time.UnixMilli(min(b.ShippedUnixMS, endOfYear9999MS)).UTC()
 			}
 		}
 

@@ -129,15 +129,15 @@ func (c Config) validate() error {
 
 	aloneOnEtcd := c.Etcd && slices.Equal(c.Workloads, []Workload{Rounds})
 	for _, w := range c.Workloads {
-		if !slices.Contains(c.possible(), w) && !aloneOnEtcd {
+		if !slices.Contains(c.supportedWorkloads(), w) && !aloneOnEtcd {
 			errs = append(errs, errors.New("this cluster does not take the workload "+string(w)))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// possible returns the workloads that can run together on this cluster.
-func (c Config) possible() []Workload {
+// supportedWorkloads returns the workloads that can run together on this cluster.
+func (c Config) supportedWorkloads() []Workload {
 	if c.Etcd {
 		return []Workload{Steady, Leases, Locks}
 	}

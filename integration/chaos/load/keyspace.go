@@ -28,11 +28,9 @@ const (
 // keyspace is the load's access to one keyspace: a connection to each node, and helpers for
 // requests.
 //
-// The load is the clients of a chaos run. They are divided into workloads, and each of their
-// requests is reported as a Sample. Some workloads use a fresh keyspace for each short round, and
-// delete it afterwards. Others use a long-lived one, which is compacted now and then, and whose
-// hashes are compared at the end. A check that fails is recorded with board.Reject, which fails
-// the run.
+// Some workloads use a fresh keyspace for each short round, and delete it afterwards. Others use a
+// long-lived one, which is compacted now and then, and whose hashes are compared at the end. A
+// check that fails is recorded with board.Reject, which fails the run.
 //
 // Loops call Load.pace between their requests. It sleeps, waits while the load is paused, and
 // returns false once the given context has ended.
@@ -77,9 +75,8 @@ func (l *Load) longLivedKeyspace(ctx context.Context, name string) (*keyspace, e
 
 	k := l.newKeyspace(name, l.cfg.Nodes)
 	l.keyspaces = append(l.keyspaces, k)
-	// The functions in readBacks run at the end of the run. This one compares the nodes' hashes of
-	// the keyspace.
-	l.readBacks = append(l.readBacks, k.compareHashes)
+	// At the end of the run, compare the nodes' hashes of the keyspace.
+	l.finalChecks = append(l.finalChecks, k.compareHashes)
 	// Wait until every node serves the keyspace.
 	for _, n := range l.cfg.Nodes() {
 		err := retry(ctx, requestTimeout, func(ctx context.Context) error {

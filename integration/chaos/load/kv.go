@@ -37,7 +37,7 @@ type kvRound struct {
 // startKV starts a goroutine that plays one round after another, until the clients are to stop.
 func (l *Load) startKV(context.Context) error {
 	l.tasks.Go(func() {
-		slots := make(chan struct{}, openRounds)
+		slots := make(chan struct{}, maxOpenRounds)
 		for i := 1; l.pace(l.running, 0); i++ {
 			// Take a slot, which limits how many rounds are being played or verified at one time.
 			// This cannot block for ever, because verify gives up, and frees its slot, when the
@@ -91,7 +91,7 @@ func (r *kvRound) call(n Node, op history.Op) (err error) {
 	l, key := r.load, op.Key
 	write := op.Kind != history.Get
 	if write {
-		op.Value = l.value()
+		op.Value = l.uniqueValue()
 	}
 
 	r.mu.Lock()

@@ -24,7 +24,7 @@ const (
 )
 
 // The clients in this file check that no lease ends early. Each grants a lease, and measures the
-// time from its last renewal until its key is gone (outliveLease). It passes the result to the
+// time from its last renewal until its key is gone (measureLease). It passes the result to the
 // run's board, which fails the run if that time is shorter than the TTL. A node whose clock runs
 // fast may rightly end a lease sooner: at twice the true rate, a lease of 4 s may end after 2 s. So
 // the board also gets the highest rate that any clock had meanwhile.
@@ -32,7 +32,7 @@ const (
 // The clients run until the context l.running ends. l.pace sleeps between their steps, and returns
 // false once they are to stop. k.read and k.write send one request to a node, and record it in the
 // statistics of a workload, here Leases.
-//
+// CUT
 // clocks remembers when the monotonic clock of some node ran fast.
 type clocks struct {
 	mu    sync.Mutex
@@ -78,6 +78,7 @@ func (c *clocks) fastestSince(t time.Time) float64 {
 	return rate
 }
 
+// startLeases starts the clients, each of which measures one lease after another.
 func (l *Load) startLeases(ctx context.Context) error {
 	k, err := l.compactedKeyspace(ctx, firstKeyspace)
 	if err != nil {
@@ -86,16 +87,16 @@ func (l *Load) startLeases(ctx context.Context) error {
 	for i := range leaseClients {
 		l.tasks.Go(func() {
 			for r := l.random("leases", i); l.pace(l.running, jitter(r, leasePoll)); {
-				k.outliveLease(r)
+				k.measureLease(r)
 			}
 		})
 	}
 	return nil
 }
 
-// outliveLease grants a lease with a key, renews it a few times, and waits for the key to
+// measureLease grants a lease with a key, renews it a few times, and waits for the key to
 // disappear. It then reports the lease's lifetime to the board. Each request goes to a random node.
-func (k *keyspace) outliveLease(r *rand.Rand) {
+func (k *keyspace) measureLease(r *rand.Rand) {
 	l := k.load
 	lease := judge.Lease{Renewed: time.Now()}
 	// The TTL is 2 to 4 seconds.

@@ -20,8 +20,8 @@ import (
 
 const (
 	defaultRate = 100
-	// roundLength is how long a workload records a history of requests before that history
-	// is judged.
+	// roundLength is the length of a round, in which a workload records a history of requests. The
+	// history is then checked, and the next round begins.
 	roundLength = 15 * time.Second
 	// requestTimeout bounds most requests.
 	requestTimeout = 2 * time.Second
@@ -35,10 +35,9 @@ const (
 // Load is a running load: clients that use a cluster while a test injects faults into it. Its
 // methods are safe for concurrent use, but Finish is called once.
 //
-// A workload is one kind of client. A judge checks one promise against what the clients saw, for
-// example that no acknowledged write is lost. A broken promise is a violation, and the board
-// collects the violations. Some workloads run in rounds: they record a history of requests for
-// roundLength, have it judged, and begin a new one.
+// Each kind of client is a Workload, and reports what it sees to board. For example, the workload
+// Steady reports its writes and reads, and the run fails if an acknowledged write is missing from a
+// later read. Package judge has these checks, and calls each a judge.
 //
 // Start starts the clients. Quiet pauses them, and the load is then "quiet" until Resume. Finish
 // stops them, reads back what they wrote, and returns the result of each judge.
@@ -61,9 +60,9 @@ type Load struct {
 	// The following fields are set during Start.
 	native *client.Client // a client of flotilla's own protocol that asks any node
 	// pinned has, for each node, a client like native that reaches only that node.
-	pinned    *pool[*client.Client]
-	keyspaces []*keyspace // the long-lived keyspaces
-	readBacks []func()    // what Finish runs once the clients have ended
+	pinned      *pool[*client.Client]
+	keyspaces   []*keyspace // the long-lived keyspaces
+	finalChecks []func()    // what Finish runs once the clients have ended
 
 	mu struct {
 		sync.Mutex
@@ -105,7 +104,7 @@ func Start(ctx context.Context, cfg Config) (*Load, error) {
 	}
 	cfg.Rate = cmp.Or(cfg.Rate, defaultRate)
 	if len(cfg.Workloads) == 0 {
-		cfg.Workloads = cfg.possible()
+		cfg.Workloads = cfg.supportedWorkloads()
 	}
 
 	l := &Load{cfg: cfg, board: judge.NewBoard(cfg.Dir)}
@@ -185,7 +184,7 @@ func (l *Load) Finish(ctx context.Context) []judge.Result {
 	l.Quiet()
 	l.stop()
 	l.tasks.Wait()
-	for _, readBack := range l.readBacks {
+	for _, readBack := range l.finalChecks {
 		l.tasks.Go(readBack)
 	}
 
@@ -287,9 +286,9 @@ func (l *Load) request(s Sample, timeout time.Duration, send func(context.Contex
 	return s.Outcome, err
 }
 
-// value returns a value that no other write of the run has. If values repeated, a stale read would
-// often look right.
-func (l *Load) value() string { return "v" + strconv.FormatInt(l.serial.Add(1), 10) }
+// uniqueValue returns a value that no other write of the run has. If values repeated, a stale read
+// would often look right.
+func (l *Load) uniqueValue() string { return "v" + strconv.FormatInt(l.serial.Add(1), 10) }
 
 // uniqueName adds a suffix to the name of a keyspace or of a prefix of keys, so that a load with
 // another seed does not use the same name.

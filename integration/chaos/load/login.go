@@ -80,8 +80,8 @@ func (l *Load) startLogins(ctx context.Context) error {
 			client.session()
 		}
 	})
-	// The functions in readBacks run once all clients have ended.
-	l.readBacks = append(l.readBacks, client.readBack)
+	// The functions in finalChecks run once all clients have ended.
+	l.finalChecks = append(l.finalChecks, client.readBack)
 	return nil
 }
 
@@ -90,18 +90,18 @@ func (l *Load) startLogins(ctx context.Context) error {
 // function reuses a token for the duration adminTimeout, so that a task that visits all nodes logs
 // in only once.
 func rootLogin() func(context.Context, *grpc.ClientConn) (context.Context, error) {
-	type fresh struct {
+	type cachedToken struct {
 		token string
 		at    time.Time
 	}
-	var last atomic.Pointer[fresh]
+	var last atomic.Pointer[cachedToken]
 	return func(ctx context.Context, conn *grpc.ClientConn) (context.Context, error) {
 		if f := last.Load(); f != nil && time.Since(f.at) < adminTimeout {
 			return withToken(ctx, f.token), nil
 		}
 		token, err := login(ctx, conn, "root", password)
 		if err == nil {
-			last.Store(&fresh{token: token, at: time.Now()})
+			last.Store(&cachedToken{token: token, at: time.Now()})
 		}
 		return withToken(ctx, token), err
 	}
@@ -135,7 +135,7 @@ func (client *logins) session() {
 			"a put outside the user's prefix",
 			rpctypes.ErrPermissionDenied,
 			func(ctx context.Context, conn *grpc.ClientConn) error {
-				_, err := kvOf(conn).Put(withToken(ctx, token), foreignKey, l.value())
+				_, err := kvOf(conn).Put(withToken(ctx, token), foreignKey, l.uniqueValue())
 				return err
 			},
 		)
@@ -155,7 +155,7 @@ func (client *logins) session() {
 // putAndGet puts one of the user's keys and reads it back, each at a random node.
 func (client *logins) putAndGet(token string) {
 	l := client.load
-	key, value := userPrefix+strconv.Itoa(client.random.IntN(userKeys)), l.value()
+	key, value := userPrefix+strconv.Itoa(client.random.IntN(userKeys)), l.uniqueValue()
 	// Record the put before it is sent. The call of ended adds its outcome, against which later
 	// reads are judged.
 	ended := client.writeLog.Put(key, value)

@@ -20,17 +20,17 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// openRounds bounds how many rounds are being played, read back, judged or deleted at one time.
+// maxOpenRounds bounds how many rounds are being played, read back, judged or deleted at one time.
 // That bounds the memory of their histories.
-const openRounds = 4
+const maxOpenRounds = 4
 
-// round is the life of one keyspace, from its creation to the check of its history. Clients "play"
-// in it for a while: they send requests, and record all that they see. etcd's model, the executable
-// specification from etcd's own robustness tests, then judges that history. The model starts from
-// an empty store, so each round needs a new keyspace.
+// round checks that a keyspace behaves as etcd would. Clients send requests to it for a while
+// (play), and record all that they see. etcd's model, the executable specification from etcd's own
+// robustness tests, then checks that history. The model starts from an empty store, so each round
+// needs a new keyspace.
 //
-// Besides the clients, one watch of all keys records every event of the keyspace. In this file,
-// "the log" is that record, seen.Log, and not Raft's log.
+// Besides the clients, one watch of all keys records every event of the keyspace in the event log,
+// seen.Log.
 //
 // Rounds are a part of the Load l, which has two contexts. l.running ends when the clients are to
 // stop, and l.ctx ends later, when even the final reads are given up. l.pace sleeps, also through
@@ -39,21 +39,21 @@ const openRounds = 4
 type round struct {
 	*keyspace
 	began time.Time // the zero of the history's times
-	// streams gives out the ids by which etcd's model tells the clients apart.
-	streams identity.Provider
+	// clientIDs gives out the ids by which etcd's model tells the clients apart.
+	clientIDs identity.Provider
 	// revisions checks that the keyspace's revision never falls.
-	revisions *judge.Monotonic
-	logged    atomic.Int64 // the revision up to which seen.Log is complete
-	// seats is the number of writers, which is also the number of readers and of watchers. Each
-	// seat has one client of each kind, connected to one node. rate is the requests per second of
-	// all writers and readers together.
-	seats int
-	rate  float64
-	// moves is true if the keyspace moves between two clusters, of which one follows the other as a
-	// standby. Compactions are then left out of the history. A standby learns of a compaction only
-	// at its next poll. Until then it answers reads of compacted revisions, which etcd's model
-	// would reject if it knew of the compaction. The content of those answers is still checked.
-	moves bool
+	revisions      *judge.Monotonic
+	loggedRevision atomic.Int64 // the revision up to which seen.Log is complete
+	// clientsPerRole is the number of writers, and also of readers and of watchers. Each client is
+	// connected to one node. rate is the requests per second of all writers and readers together.
+	clientsPerRole int
+	rate           float64
+	// movesBetweenSites is true if the keyspace moves between two clusters, of which one follows
+	// the other as a standby. Compactions are then left out of the history. A standby learns of a
+	// compaction only at its next poll. Until then it answers reads of compacted revisions, which
+	// etcd's model would reject if it knew of the compaction. The content of those answers is still
+	// checked.
+	movesBetweenSites bool
 
 	mu sync.Mutex
 	// seen is all that the clients have observed. Its Log has every event of the keyspace, from one
@@ -78,7 +78,7 @@ func (l *Load) startRounds(context.Context) error {
 // keepPlayingRounds plays one round after the other. A round begins as soon as the clients of the
 // previous round have stopped, while that round is still being judged.
 func (l *Load) keepPlayingRounds() {
-	slots := make(chan struct{}, openRounds)
+	slots := make(chan struct{}, maxOpenRounds)
 	for i := 1; l.pace(l.running, retryDelay); i++ {
 		select {
 		case slots <- struct{}{}:
@@ -132,16 +132,17 @@ func (l *Load) createKeyspace(name string) bool {
 	return false
 }
 
-// newRound returns a round in an empty keyspace, with a seat at each node.
+// newRound returns a round in an empty keyspace, with a writer, a reader and a watcher at each
+// node.
 func (l *Load) newRound(k *keyspace) *round {
 	return &round{
-		keyspace:  k,
-		began:     time.Now(),
-		streams:   identity.NewIDProvider(),
-		seats:     len(k.nodes()),
-		rate:      l.rateOf(Rounds),
-		revisions: l.board.NewMonotonic(judge.Fresh, "the revision of "+k.name),
-		seen:      judge.Round{Keyspace: k.name},
+		keyspace:       k,
+		began:          time.Now(),
+		clientIDs:      identity.NewIDProvider(),
+		clientsPerRole: len(k.nodes()),
+		rate:           l.rateOf(Rounds),
+		revisions:      l.board.NewMonotonic(judge.Fresh, "the revision of "+k.name),
+		seen:           judge.Round{Keyspace: k.name},
 	}
 }
 
@@ -151,24 +152,25 @@ func (r *round) run(await, played func()) {
 	l := r.load
 	defer r.conns.close()
 	// An empty keyspace has revision 1.
-	r.logged.Store(1)
+	r.loggedRevision.Store(1)
 	// The model needs a first read that shows the store empty.
 	if _, err := r.readAll(l.running); err != nil {
 		played()
 		return
 	}
 
-	// One watch collects the log of all events, and outlasts the clients.
+	// One watch collects the event log, and outlasts the clients.
 	logging, stopLogging := context.WithCancel(l.ctx)
 	var logger sync.WaitGroup
 	logger.Go(func() { r.keepLog(logging) })
 	r.play(await)
 	played()
-	// Read the final state, and wait until the log has caught up with it.
+	// Read the final state, and wait until the event log has caught up with it.
 	final, err := r.readAll(l.ctx)
-	for err == nil && r.logged.Load() < final.Header.Revision {
+	for err == nil && r.loggedRevision.Load() < final.Header.Revision {
 		if !testbed.Sleep(l.ctx, 20*time.Millisecond) {
-			err = fmt.Errorf("the watch of all keys stays at revision %d of %d", r.logged.Load(), final.Header.Revision)
+			err = fmt.Errorf("the watch of all keys stays at revision %d of %d",
+				r.loggedRevision.Load(), final.Header.Revision)
 		}
 	}
 
@@ -180,7 +182,7 @@ func (r *round) run(await, played func()) {
 	}
 
 	// A write that its client gave up on may have been applied after the final read. Drop such
-	// events, so that the log ends at the final state.
+	// events, so that the event log ends at the final state.
 	r.seen.Log = slices.DeleteFunc(r.seen.Log, func(e *mvccpb.Event) bool {
 		return e.Kv.ModRevision > final.Header.Revision
 	})
@@ -188,21 +190,21 @@ func (r *round) run(await, played func()) {
 	l.board.Round(r.seen)
 }
 
-// play runs a writer, a reader and a watcher for each seat, and one compactor, until await returns.
+// play runs the writers, readers and watchers, and one compactor, until await returns.
 func (r *round) play(await func()) {
 	l := r.load
 	ctx, cancel := context.WithCancel(l.running)
 	defer cancel()
-	// There are 2*r.seats writers and readers. Each pauses between its requests for so long that
-	// together they reach r.rate.
-	nodes, pause := r.nodes(), pauseFor(2*r.seats, r.rate)
+	// There are 2*r.clientsPerRole writers and readers. Each pauses between its requests for so
+	// long that together they reach r.rate.
+	nodes, pause := r.nodes(), pauseFor(2*r.clientsPerRole, r.rate)
 	var clients sync.WaitGroup
-	for seat := range r.seats {
-		n := nodes[seat%len(nodes)]
-		clients.Go(func() { r.newActor("writer", seat, n).repeat(ctx, pause, (*actor).write) })
-		clients.Go(func() { r.newActor("reader", seat, n).repeat(ctx, pause, (*actor).read) })
+	for number := range r.clientsPerRole {
+		n := nodes[number%len(nodes)]
+		clients.Go(func() { r.newActor("writer", number, n).repeat(ctx, pause, (*actor).write) })
+		clients.Go(func() { r.newActor("reader", number, n).repeat(ctx, pause, (*actor).read) })
 		clients.Go(func() {
-			r.newActor("watcher", seat, n).repeat(ctx, retryDelay, func(a *actor) {
+			r.newActor("watcher", number, n).repeat(ctx, retryDelay, func(a *actor) {
 				a.listAndWatch(ctx)
 			})
 		})

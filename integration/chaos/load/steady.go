@@ -20,26 +20,26 @@ const (
 	// next node. The earlier write is not cancelled. So a cluster that is only slow still
 	// acknowledges writes regularly, and shows no gap.
 	nextNodeAfter = 50 * time.Millisecond
-	// steadyTimeout bounds most writes of a steady writer. Every refusalInterval-th write instead
+	// steadyTimeout bounds most writes of a steady writer. One write in requireLeaderEvery instead
 	// uses etcd's option to require a leader, and the longer refusalTimeout. That gives a node
 	// without a leader the time to refuse the write.
-	steadyTimeout   = time.Second
-	refusalInterval = 8
+	steadyTimeout      = time.Second
+	requireLeaderEvery = 8
 
 	// probeInterval is the time between two probes while writes succeed. A probe is a read of one
 	// key at all nodes.
 	probeInterval = 500 * time.Millisecond
-	// A gap is a long time without an acknowledged write. The first afterGap writes that are
+	// A gap is a long time without an acknowledged write. The first probesAfterGap writes that are
 	// acknowledged after a gap are each followed by a probe.
-	afterGap = 3
+	probesAfterGap = 3
 
 	// auditInterval is the time between two audits, which read all keys. It is well below the time
 	// in which every hot key is rewritten, so that a lost write is seen before a newer one
 	// hides it.
 	auditInterval = 10 * time.Second
-	// Most writes cycle through the hot keys. Every coldInterval-th goes to one of the cold keys. A
+	// Most writes cycle through the hot keys. One in coldWriteEvery goes to one of the cold keys. A
 	// cold key stays unchanged for hours, which tests that old files and snapshots keep their data.
-	hotKeys, coldKeys, coldInterval = 512, 2048, 50
+	hotKeys, coldKeys, coldWriteEvery = 512, 2048, 50
 )
 
 // store is one group as its steady writer sees it.
@@ -96,7 +96,7 @@ func (l *Load) newSteady(w Workload, group string, st store) *steady {
 		writeLog:  l.board.NewWriteLog(group),
 		revisions: l.board.NewMonotonic(judge.Fresh, "the revision of "+group),
 	}
-	l.readBacks = append(l.readBacks, s.readBack)
+	l.finalChecks = append(l.finalChecks, s.readBack)
 	return s
 }
 
@@ -135,14 +135,14 @@ func (s *steady) keepWriting() {
 func (s *steady) write(n Node, i int) (key string, ok bool) {
 	// slot is the number of the key. The cold keys are numbered after the hot ones.
 	slot, timeout := i%hotKeys, steadyTimeout
-	if i%coldInterval == 0 {
-		slot = hotKeys + i/coldInterval%coldKeys
+	if i%coldWriteEvery == 0 {
+		slot = hotKeys + i/coldWriteEvery%coldKeys
 	}
-	if i%refusalInterval == 0 {
+	if i%requireLeaderEvery == 0 {
 		timeout = refusalTimeout
 	}
 
-	key, value := s.store.key(slot), s.load.value()
+	key, value := s.store.key(slot), s.load.uniqueValue()
 	// Tell both judges of the write before it is sent. Each returns a function that takes
 	// its result.
 	ended := s.writeLog.Put(key, value)
@@ -172,7 +172,7 @@ func (s *steady) probeIfDue(key string) {
 	waited := now.Sub(s.mu.acknowledged)
 	// Three intervals without an acknowledgement count as a gap.
 	if waited > 3*steadyInterval {
-		s.mu.probesDue = afterGap
+		s.mu.probesDue = probesAfterGap
 	}
 
 	// A transfer of leadership is too short to make a gap, but delays a write. So a write that is

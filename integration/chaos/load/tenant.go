@@ -5,11 +5,12 @@ import (
 	"sync/atomic"
 )
 
-// A round that moves between sites lasts only for a few switches. It has few clients with many
-// requests each, so that some requests meet the pause of a switch.
+// These are the number of clients and the requests per second in a Tenant's round. Such a round
+// lasts only for a few switches, in which the keyspace moves to the other cluster. It has few
+// clients with many requests each, so that some requests meet the pause of a switch.
 const (
-	tenantSeats = 2
-	tenantRate  = 40
+	tenantClientsPerRole = 2
+	tenantRate           = 40
 )
 
 // Tenant is the clients of a keyspace that moves between two clusters. The caller creates the
@@ -20,7 +21,8 @@ type Tenant struct {
 	// site holds the function that lists the nodes to which the clients now connect.
 	site atomic.Pointer[func() []Node]
 
-	// A steady tenant has only writer. A round has only end and judged.
+	// StartSteadyTenant sets only writer. StartRoundTenant sets only end, which stops the round's
+	// clients, and judged, which is closed when the round has been checked.
 	writer *steady
 	end    context.CancelFunc
 	judged chan struct{}
@@ -50,7 +52,7 @@ func (l *Load) StartSteadyTenant(name string, site func() []Node) *Tenant {
 func (l *Load) StartRoundTenant(name string, site func() []Node) *Tenant {
 	t := l.newTenant(name, site)
 	r := l.newRound(t.keyspace)
-	r.seats, r.rate, r.moves = tenantSeats, tenantRate, true
+	r.clientsPerRole, r.rate, r.movesBetweenSites = tenantClientsPerRole, tenantRate, true
 	playing, end := context.WithCancel(l.running)
 	t.end, t.judged = end, make(chan struct{})
 	l.tasks.Go(func() {
@@ -68,8 +70,8 @@ func (t *Tenant) MoveTo(site func() []Node) {
 	t.keyspace.conns.prune()
 }
 
-// Lose tells the judges of a steady tenant that a forced switch has given up the revisions after
-// final, and goes on at next.
+// Lose tells the checks of a tenant from StartSteadyTenant that a forced switch has given up the
+// revisions after final. The keyspace goes on at the revision next.
 func (t *Tenant) Lose(final, next int64) { t.writer.writeLog.Lose(final, next) }
 
 // EndRound stops the clients of a round. The channel is closed when the round has been read back

@@ -30,9 +30,8 @@ const deletedKey = "/r/deleted"
 
 // actor is one client of a round. It sends its requests to one node, one request at a time.
 //
-// A round is the life of one keyspace. Its actors read and write a few keys, while a watch records
-// every event in the round's log (round.seen.Log). round.logged is the revision up to which that
-// log is complete. At the end the round is judged, from these records:
+// The actors of a round read and write a few keys of a new keyspace, while a watch records every
+// event in the round's log (round.seen.Log). At the end the round is checked, from these records:
 //
 //   - history has each of the actor's requests and answers, with their times. etcd's model checks
 //     that they are linearizable.
@@ -53,12 +52,12 @@ type actor struct {
 	compacted int64
 }
 
-// newActor returns an actor that uses the node n. role and seat, its number in that role, only seed
+// newActor returns an actor that uses the node n. role and number only seed
 // its random choices.
-func (r *round) newActor(role string, seat int, n Node) *actor {
+func (r *round) newActor(role string, number int, n Node) *actor {
 	return &actor{
-		round: r, node: n, random: r.load.random(r.name, role, seat),
-		history: model.NewAppendableHistory(r.streams), known: map[string]int64{},
+		round: r, node: n, random: r.load.random(r.name, role, number),
+		history: model.NewAppendableHistory(r.clientIDs), known: map[string]int64{},
 	}
 }
 
@@ -97,7 +96,7 @@ func (a *actor) read() {
 		_, _ = a.list(prefix, 0, 2)
 	case 4:
 		// Read at one of the last 50 revisions that the round's log has.
-		_, _ = a.list(prefix, max(1, a.round.logged.Load()-a.random.Int64N(50)), 0)
+		_, _ = a.list(prefix, max(1, a.round.loggedRevision.Load()-a.random.Int64N(50)), 0)
 	case 5:
 		a.txn(
 			nil,
@@ -117,7 +116,7 @@ func (a *actor) write() {
 	other := roundKeys[(i+distance)%len(roundKeys)]
 	unchanged := []clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(key), "=", a.known[key])}
 	get := []clientv3.Op{clientv3.OpGet(key)}
-	put := func(key string) clientv3.Op { return clientv3.OpPut(key, a.round.load.value()) }
+	put := func(key string) clientv3.Op { return clientv3.OpPut(key, a.round.load.uniqueValue()) }
 	switch a.random.IntN(8) {
 	case 0:
 		a.put(key)
@@ -167,7 +166,7 @@ func (a *actor) rangeOf(key, end string, revision, limit int64) (*pb.RangeRespon
 // other failure the put may have taken effect.
 func (a *actor) put(key string) {
 	var got *clientv3.PutResponse
-	value := a.round.load.value()
+	value := a.round.load.uniqueValue()
 	begin := a.now()
 	onResponse := a.round.revisions.BeginRequest(a.node.ID)
 	outcome, err := a.send([]string{value}, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
@@ -258,7 +257,7 @@ func (a *actor) send(values []string, send sender) (history.Outcome, error) {
 // compaction without an answer may or may not have been applied. Each try names a higher revision
 // than the one before, so its answer is the same in both cases.
 func (a *actor) compact() {
-	revision := a.round.logged.Load() - a.random.Int64N(40)
+	revision := a.round.loggedRevision.Load() - a.random.Int64N(40)
 	if revision <= a.compacted {
 		return
 	}
@@ -271,7 +270,7 @@ func (a *actor) compact() {
 	})
 	// Leave compactions out of the history if the keyspace moves between sites. A standby learns of
 	// a compaction late, and meanwhile answers reads that etcd's model forbids.
-	if !a.round.moves {
+	if !a.round.movesBetweenSites {
 		a.history.AppendCompact(revision, begin, a.now(), got, err)
 	}
 }

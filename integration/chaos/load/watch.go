@@ -10,20 +10,16 @@ import (
 	"flotilla/integration/etcd/check"
 )
 
+// This file has the watches of a round, which check that a watch gets exactly the events that it
+// should. One long watch of all keys (keepLog) records every event of the round's keyspace in
+// round.seen.Log. Meanwhile the round's clients run short watches (listAndWatch). At the end of the
+// round, their events are compared with that log.
+
 const (
-	// This file has the watching clients of a chaos test. A round (r) is the life of one keyspace,
-	// in which clients send requests and record in r.seen what they get. The records are checked at
-	// the end of the round. There are two kinds of watch:
-	//
-	//   - keepLog records every event of the keyspace in r.seen.Log, called the log. r.logged is
-	//     the revision up to which the log is complete.
-	//   - An actor, which is one client, runs short watches with listAndWatch. Their events are
-	//     later compared with the log.
-	//
-	// watchSteps bounds the number of progress requests on an actor's watch, after which the watch
-	// ends. While the test has paused the clients (Load.Quiet), pace holds those requests back. So
-	// a watch stays open while its group falls asleep.
-	watchSteps = 20
+	// maxProgressRequests bounds the number of progress requests on a short watch, after which the
+	// watch ends. While the test has paused the clients (Load.Quiet), Load.pace holds those
+	// requests back. So a watch stays open while its group falls asleep.
+	maxProgressRequests = 20
 	// progressInterval is the mean time between progress requests. An answer states the revision
 	// that the watch has reached, and so reveals a dropped event even if no later event follows it.
 	progressInterval = 400 * time.Millisecond
@@ -40,7 +36,10 @@ func (a *actor) listAndWatch(ctx context.Context) {
 	r := a.round
 	// Prepare an early start, at one of the last 100 revisions. If the list succeeds, start after
 	// it instead, two times in three. The list's zeros ask for the current revision and no limit.
-	w := check.Watch{Prefix: pick(a.random, roundPrefixes), Start: max(1, r.logged.Load()-a.random.Int64N(100))}
+	w := check.Watch{
+		Prefix: pick(a.random, roundPrefixes),
+		Start:  max(1, r.loggedRevision.Load()-a.random.Int64N(100)),
+	}
 	if list, err := a.list(w.Prefix, 0, 0); err == nil && a.random.IntN(3) > 0 {
 		w.Start = list.Header.Revision + 1
 	}
@@ -61,7 +60,7 @@ func (a *actor) listAndWatch(ctx context.Context) {
 		progress := &pb.WatchRequest{
 			RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}},
 		}
-		for left := a.random.IntN(watchSteps); r.load.pace(ctx, jitter(a.random, progressInterval)); left-- {
+		for left := a.random.IntN(maxProgressRequests); r.load.pace(ctx, jitter(a.random, progressInterval)); left-- {
 			if left == 0 || stream.Send(progress) != nil {
 				return
 			}
@@ -122,7 +121,7 @@ func (r *round) logAt(ctx context.Context, n Node) {
 	defer cancel()
 	silence := time.AfterFunc(logSilence, cancel)
 	defer silence.Stop()
-	stream, err := r.watch(ctx, n, check.Watch{Prefix: roundPrefix, Start: r.logged.Load() + 1})
+	stream, err := r.watch(ctx, n, check.Watch{Prefix: roundPrefix, Start: r.loggedRevision.Load() + 1})
 	for err == nil {
 		var m *pb.WatchResponse
 		m, err = stream.Recv()
@@ -131,7 +130,7 @@ func (r *round) logAt(ctx context.Context, n Node) {
 			r.mu.Lock()
 			r.seen.Log = append(r.seen.Log, m.Events...)
 			r.mu.Unlock()
-			r.logged.Store(m.Events[len(m.Events)-1].Kv.ModRevision)
+			r.loggedRevision.Store(m.Events[len(m.Events)-1].Kv.ModRevision)
 		}
 	}
 }

@@ -14,17 +14,17 @@ const maxColumns = 360
 // A scale converts a value to a y coordinate in the picture. As always in SVG, y grows downwards.
 type scale func(float64) float64
 
-// charts adds three charts to the SVG picture t: throughput, latency and errors over time.
+// drawCharts adds three charts to the SVG picture t: throughput, latency and errors over time.
 //
 // t.window is the period that the picture shows. samples holds the results of the clients'
-// operations, in bins of binWidth each. charts divides the window into columns of equal duration,
-// and computes one value per column for each curve.
+// operations, in bins of binWidth each. drawCharts divides the window into columns of equal
+// duration, and computes one value per column for each curve.
 //
 // The picture is built from the top down, and t.Height is its height so far. Each chart draws its
 // heading and grid there, raises t.Height, and returns the scale with which its values are then
 // drawn. The literal numbers are heights, margins and text offsets in the units of the picture. A
 // class is the CSS class of a shape or text.
-func (t *timeline) charts(samples *Samples) {
+func (t *timeline) drawCharts(samples *Samples) {
 	// step is the duration of a column. It is rounded up to whole bins.
 	step := ((t.window.to-t.window.from)/maxColumns + binWidth - 1).Truncate(binWidth)
 	var columns []span
@@ -43,8 +43,8 @@ func (t *timeline) charts(samples *Samples) {
 	t.area("throughput", columns, succeeded, t.linearChart("Operations per second", 80, slices.Max(succeeded)))
 
 	// Write the legend of the latency chart, which comes next.
-	t.write("key p99", "p99", 70, t.Height+20)
-	t.write("key median", "median", 106, t.Height+20)
+	t.addText("key p99", "p99", 70, t.Height+20)
+	t.addText("key median", "median", 106, t.Height+20)
 	y := t.latencyChart(slices.Concat(median, p99))
 	t.curve("curve p99", columns, p99, y)
 	t.curve("curve median", columns, median, y)
@@ -58,9 +58,9 @@ func (t *timeline) linearChart(title string, height, maxValue float64) scale {
 	t.heading(title)
 	t.Height += height + 8
 	bottom, limit := t.Height, roundUp(maxValue)
-	y := func(v float64) float64 { return tenths(bottom - v/limit*height) }
+	y := func(v float64) float64 { return roundToTenth(bottom - v/limit*height) }
 	for _, v := range []float64{0, limit / 2, limit} {
-		t.level(strconv.FormatFloat(v, 'f', -1, 64), y(v))
+		t.labelledGridLine(strconv.FormatFloat(v, 'f', -1, 64), y(v))
 	}
 	return y
 }
@@ -93,21 +93,21 @@ func (t *timeline) latencyChart(values []float64) scale {
 	t.heading("Latency")
 	t.Height += height + 8
 	bottom := t.Height
-	y := func(v float64) float64 { return tenths(bottom - (math.Log10(v)-low)/(high-low)*height) }
+	y := func(v float64) float64 { return roundToTenth(bottom - (math.Log10(v)-low)/(high-low)*height) }
 	for power := int(low); power <= int(high); power++ {
 		name := fmt.Sprintf("%g s", math.Pow10(power))
 		if power < 0 {
 			name = fmt.Sprintf("%g ms", math.Pow10(power+3))
 		}
-		t.level(name, y(math.Pow10(power)))
+		t.labelledGridLine(name, y(math.Pow10(power)))
 	}
 	return y
 }
 
-// level draws a horizontal grid line with its label.
-func (t *timeline) level(name string, y float64) {
-	t.rule(y)
-	t.write("level", name, plotLeft-8, y+3.5)
+// labelledGridLine draws a horizontal grid line with its label.
+func (t *timeline) labelledGridLine(name string, y float64) {
+	t.gridLine(y)
+	t.addText("level", name, plotLeft-8, y+3.5)
 }
 
 // area draws the values as a filled step chart. In an SVG path, M moves to a point, V and H draw a

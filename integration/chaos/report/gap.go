@@ -9,12 +9,11 @@ import (
 // This file finds the outages of a chaos run, called gaps, in the record of the clients' writes.
 // All times are durations since the start of the run.
 //
-// A silence is a stretch in which a group acknowledged no write. It does not prove an outage, since
-// perhaps nobody was writing. A wait is a stretch in which some write was failing or slow. A gap is
-// a part of a silence that is covered by waits, and by the short pauses between a client's tries.
-// For example, if a silence lasts from second 10 to second 20, and writes fail from second 15 on,
-// the gap is from 15 to 20.
-//
+// That a group acknowledged no write does not prove an outage, since perhaps nobody was writing.
+// Say that it acknowledged none from second 10 to second 20 (a silence), and that writes were
+// failing or slow from second 15 on (their waits). The gap is then from 15 to 20. It is the part of
+// the silence that is covered by waits, and by the short pauses between a client's tries.
+// CUT
 // MinGap is the shortest outage that is reported as a gap. A shorter one shows only as latency.
 const MinGap = 200 * time.Millisecond
 
@@ -106,7 +105,7 @@ func (s *Samples) gaps() (gaps []Gap) {
 
 // silences returns the stretches of at least MinGap without an acknowledgement. The last one runs
 // from the last acknowledgement to infinity.
-func (w *writes) silences() (silences []span) {
+func (w *groupWrites) silences() (silences []span) {
 	const never = 1 << 62
 	var last time.Duration
 	// w.acks divides the run into short slots of time. Each slot holds the times of its first and

@@ -22,37 +22,37 @@ const (
 	// extra memory.
 	joinWithin = 50 * time.Millisecond
 
-	// Latencies are counted in a histogram, whose buckets are called classes. Each class is 9 %
-	// wider than the one before, so eight classes double the latency. 21 doublings lead from 50 µs
+	// Latencies are counted in a histogram. Each bucket is 9 %
+	// wider than the one before, so eight buckets double the latency. 21 doublings lead from 50 µs
 	// to 105 s.
 	minLatency         = 50 * time.Microsecond
-	classesPerDoubling = 8
-	classes            = 21 * classesPerDoubling
+	bucketsPerDoubling = 8
+	latencyBuckets     = 21 * bucketsPerDoubling
 )
 
 // Samples summarizes the operations of a run as they are added, so that its memory does not depend
 // on their rate. For two hours it needs about 10 MiB, and 1 MiB more for each group.
 //
 // It keeps two summaries. The bins, one for each binWidth of time, have the counts and latencies
-// for the charts. For each group, a value of type writes has what is needed to find its gaps. All
+// for the charts. For each group, a groupWrites has what is needed to find its gaps. All
 // times count from the start of the run.
 //
 // The zero value is empty. Add may be called from any goroutine, with operations in any order.
 type Samples struct {
 	mu     sync.Mutex
 	bins   []bin // an operation counts in the bin in which it ended
-	groups map[string]*writes
+	groups map[string]*groupWrites
 }
 
 // bin sums up the operations that ended within one binWidth.
 type bin struct {
 	succeeded, failed int
-	writing           bool            // some write to a group was under way during the bin
-	latencies         [classes]uint32 // counts of the successes, by class of latency
+	writing           bool                   // some write to a group was under way during the bin
+	latencies         [latencyBuckets]uint32 // counts of the successes, by latencyBucket
 }
 
-// writes holds what is needed to find the gaps of one group.
-type writes struct {
+// groupWrites holds what is needed to find the gaps of one group.
+type groupWrites struct {
 	acks  []span // by slot, the times of its first and last acknowledgement; zero if it has none
 	waits []span // the waits of the writes that failed or took longer than a slot
 }
@@ -73,7 +73,7 @@ func (s *Samples) Add(op Op) {
 		b.failed++
 	} else {
 		b.succeeded++
-		b.latencies[class(op.End-op.Start)]++
+		b.latencies[latencyBucket(op.End-op.Start)]++
 	}
 	if !op.Write || op.Group == "" {
 		return
@@ -83,17 +83,17 @@ func (s *Samples) Add(op Op) {
 		s.bins[i].writing = true
 	}
 	if s.groups == nil {
-		s.groups = map[string]*writes{}
+		s.groups = map[string]*groupWrites{}
 	}
 	if s.groups[op.Group] == nil {
-		s.groups[op.Group] = new(writes)
+		s.groups[op.Group] = new(groupWrites)
 	}
 	s.groups[op.Group].add(op)
 }
 
 // add records a write: its acknowledgement, if it succeeded, and its wait, if it failed or
 // was slow.
-func (w *writes) add(op Op) {
+func (w *groupWrites) add(op Op) {
 	if !op.Failed {
 		i := int(op.End / slotWidth)
 		w.acks = grown(w.acks, i)
@@ -124,10 +124,10 @@ func grown[T any](s []T, i int) []T {
 	return append(s, make([]T, i+1-len(s))...)
 }
 
-// class returns the index of a latency in bin.latencies.
-func class(latency time.Duration) int {
+// latencyBucket returns the index of a latency in bin.latencies.
+func latencyBucket(latency time.Duration) int {
 	doublings := math.Log2(float64(max(latency, minLatency)) / float64(minLatency))
-	return min(int(doublings*classesPerDoubling), classes-1)
+	return min(int(doublings*bucketsPerDoubling), latencyBuckets-1)
 }
 
 // quantile returns the q-quantile of the latencies of the successful operations, with an error of
@@ -137,8 +137,8 @@ func (b *bin) quantile(q float64) time.Duration {
 	for i, n := range b.latencies {
 		left -= int(n)
 		if n > 0 && left <= 0 {
-			// Return the middle of class i.
-			return time.Duration(float64(minLatency) * math.Exp2((float64(i)+0.5)/classesPerDoubling))
+			// Return the middle of bucket i.
+			return time.Duration(float64(minLatency) * math.Exp2((float64(i)+0.5)/bucketsPerDoubling))
 		}
 	}
 	return 0

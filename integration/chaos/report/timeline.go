@@ -59,11 +59,11 @@ type text struct {
 // timeline draws the part of the run that lies in window.
 func (r Run) timeline(window span, outages []outage) *timeline {
 	t := &timeline{window: window, Height: 16}
-	t.faults(r.Faults)
-	t.leaders(r.Leaders)
-	t.gaps(outages)
-	t.charts(r.Samples)
-	t.axis()
+	t.drawFaults(r.Faults)
+	t.drawLeaders(r.Leaders)
+	t.drawOutages(outages)
+	t.drawCharts(r.Samples)
+	t.drawAxis()
 	// Only outages of at least minShaded are shaded. A busy machine has so many shorter ones that
 	// shading them would hide the rest.
 	const minShaded = 500 * time.Millisecond
@@ -86,22 +86,22 @@ func (t *timeline) dense() bool { return t.window.to-t.window.from > closeUpAbov
 // x returns the horizontal position of a time, clamped to the plot.
 func (t *timeline) x(at time.Duration) float64 {
 	share := float64(at-t.window.from) / float64(t.window.to-t.window.from)
-	return tenths(plotLeft + min(max(share, 0), 1)*(plotRight-plotLeft))
+	return roundToTenth(plotLeft + min(max(share, 0), 1)*(plotRight-plotLeft))
 }
 
-// tenths rounds a coordinate to one decimal place.
-func tenths(v float64) float64 { return math.Round(v*10) / 10 }
+// roundToTenth rounds a coordinate to one decimal place.
+func roundToTenth(v float64) float64 { return math.Round(v*10) / 10 }
 
 // bar returns the SVG path of a rectangle that covers the time during. It is at least minBar wide,
 // so that it can be seen and pointed at.
 func (t *timeline) bar(during span, top, height float64) string {
-	w := tenths(max(t.x(during.to)-t.x(during.from), minBar))
-	return fmt.Sprintf("M%g %gh%gv%gh%gz", t.x(during.from), tenths(top), w, tenths(height), -w)
+	w := roundToTenth(max(t.x(during.to)-t.x(during.from), minBar))
+	return fmt.Sprintf("M%g %gh%gv%gh%gz", t.x(during.from), roundToTenth(top), w, roundToTenth(height), -w)
 }
 
-// write adds a text at a position. class is its CSS class in page.html.
-func (t *timeline) write(class, s string, x, y float64) {
-	t.Texts = append(t.Texts, text{class, s, tenths(x), tenths(y)})
+// addText adds a text at a position. class is its CSS class in page.html.
+func (t *timeline) addText(class, s string, x, y float64) {
+	t.Texts = append(t.Texts, text{class, s, roundToTenth(x), roundToTenth(y)})
 }
 
 // fits reports whether the text s fits into the bar for the time during.
@@ -113,9 +113,9 @@ func (t *timeline) fits(s string, during span) bool {
 func width(s string) float64 { return float64(len(s))*letterWidth + 5 }
 
 // placeLabel decides where a fault's name goes: into its bar, or else after it, or else before it.
-// name is the x at which the text starts. left and right are the range of x that text and bar take
+// textX is the x at which the text starts. left and right are the range of x that text and bar take
 // together.
-func (t *timeline) placeLabel(f Fault) (name, left, right float64) {
+func (t *timeline) placeLabel(f Fault) (textX, left, right float64) {
 	left, right = t.x(f.Start), max(t.x(f.end()), t.x(f.Start)+minBar)
 	switch w := width(f.Kind); {
 	case t.fits(f.Kind, span{f.Start, f.end()}):
@@ -134,27 +134,27 @@ func shorten(s string, letters int) string {
 	return s
 }
 
-// rule draws a horizontal grid line.
-func (t *timeline) rule(y float64) {
-	t.Back = append(t.Back, shape{Class: "grid", Path: fmt.Sprintf("M%g %gH%g", plotLeft, tenths(y), plotRight)})
+// gridLine draws a horizontal grid line.
+func (t *timeline) gridLine(y float64) {
+	t.Back = append(t.Back, shape{Class: "grid", Path: fmt.Sprintf("M%g %gH%g", plotLeft, roundToTenth(y), plotRight)})
 }
 
 func (t *timeline) heading(s string) {
-	t.write("heading", s, 0, t.Height+20)
+	t.addText("heading", s, 0, t.Height+20)
 	t.Height += 26
 }
 
-// lane adds a lane of the given name and height, and returns the y of its top.
-func (t *timeline) lane(name string, height float64) (top float64) {
+// addLane adds a lane of the given name and height, and returns the y of its top.
+func (t *timeline) addLane(name string, height float64) (top float64) {
 	top = t.Height
-	t.write("name", shorten(name, maxLabel), plotLeft-8, top+height/2+3)
+	t.addText("name", shorten(name, maxLabel), plotLeft-8, top+height/2+3)
 	t.Height += height + 3
-	t.rule(t.Height - 2.5)
+	t.gridLine(t.Height - 2.5)
 	return top
 }
 
-// axis draws the time axis, with the smallest round step that gives at most maxTicks intervals.
-func (t *timeline) axis() {
+// drawAxis draws the time axis, with the smallest round step that gives at most maxTicks intervals.
+func (t *timeline) drawAxis() {
 	var step time.Duration
 	for _, s := range []time.Duration{1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 21600, 86400} {
 		step = s * time.Second
@@ -165,13 +165,13 @@ func (t *timeline) axis() {
 	// Draw a grid line at each multiple of step, with its time above and below.
 	for at := (t.window.from + step - 1).Truncate(step); at <= t.window.to; at += step {
 		t.Back = append(t.Back, shape{Class: "grid", Path: fmt.Sprintf("M%g 18V%g", t.x(at), t.Height+4)})
-		t.write("tick", formatClock(at), t.x(at), 12)
-		t.write("tick", formatClock(at), t.x(at), t.Height+17)
+		t.addText("tick", formatClock(at), t.x(at), 12)
+		t.addText("tick", formatClock(at), t.x(at), t.Height+17)
 	}
 }
 
-// faults draws a lane of faults for each node, and one for the faults without a node.
-func (t *timeline) faults(faults []Fault) {
+// drawFaults draws a lane of faults for each node, and one for the faults without a node.
+func (t *timeline) drawFaults(faults []Fault) {
 	const cluster = math.MaxInt // a made-up node id that sorts last, for faults without a node
 	byNode := map[int][]Fault{}
 	byStart := func(a, b Fault) int { return cmp.Compare(a.Start, b.Start) }
@@ -211,7 +211,7 @@ func (t *timeline) faultLane(name string, faults []Fault) {
 		height = stripeHeight
 	}
 
-	top := t.lane(name, max(float64(slices.Max(rows)+1)*height, rowHeight))
+	top := t.addLane(name, max(float64(slices.Max(rows)+1)*height, rowHeight))
 	for i, f := range faults {
 		during := span{f.Start, f.end()}
 		y := top + float64(rows[i])*height
@@ -225,9 +225,9 @@ func (t *timeline) faultLane(name string, faults []Fault) {
 		case t.dense():
 			// There is no room for a label.
 		case t.fits(f.Kind, during):
-			t.write("inside", f.Kind, x+3, y+11)
+			t.addText("inside", f.Kind, x+3, y+11)
 		default:
-			t.write("", f.Kind, x+3, y+11)
+			t.addText("", f.Kind, x+3, y+11)
 		}
 	}
 }
@@ -253,8 +253,8 @@ func (t *timeline) rows(faults []Fault) (rows []int) {
 	return rows
 }
 
-// leaders draws a lane for each group, with a bar for each of its leaders.
-func (t *timeline) leaders(leaders []Leader) {
+// drawLeaders draws a lane for each group, with a bar for each of its leaders.
+func (t *timeline) drawLeaders(leaders []Leader) {
 	var groups []string
 	byGroup := map[string][]Leader{}
 	for _, l := range leaders {
@@ -271,7 +271,7 @@ func (t *timeline) leaders(leaders []Leader) {
 		changes := byGroup[group]
 		slices.SortStableFunc(changes, func(a, b Leader) int { return cmp.Compare(a.At, b.At) })
 		changes = slices.CompactFunc(changes, func(a, b Leader) bool { return a.Node == b.Node })
-		top, shown := t.lane(group, rowHeight), 0
+		top, shown := t.addLane(group, rowHeight), 0
 		for i, l := range changes {
 			during := span{l.At, t.window.to}
 			if i+1 < len(changes) {
@@ -286,16 +286,16 @@ func (t *timeline) leaders(leaders []Leader) {
 			class := fmt.Sprint("leader", shown%2)
 			t.Shapes = append(t.Shapes, shape{Class: class, Path: t.bar(during, top, rowHeight-1), Tooltip: tooltip})
 			if number := strconv.Itoa(l.Node); t.fits(number, during) {
-				t.write("", number, t.x(during.from)+3, top+11)
+				t.addText("", number, t.x(during.from)+3, top+11)
 			}
 			shown++
 		}
 	}
 }
 
-// gaps draws a bar for each outage. Its height shows the outage's length, since in a dense picture
-// all bars are equally narrow.
-func (t *timeline) gaps(outages []outage) {
+// drawOutages draws a bar for each outage. Its height shows the outage's length, since in a dense
+// picture all bars are equally narrow.
+func (t *timeline) drawOutages(outages []outage) {
 	outages = slices.DeleteFunc(slices.Clone(outages), func(o outage) bool {
 		return !t.window.overlaps(span{o.Start, o.End})
 	})
@@ -324,7 +324,7 @@ func (t *timeline) gaps(outages []outage) {
 		})
 		// A dense picture labels only as many outages as the report shows in close-up.
 		if !crowded && (!t.dense() || len(labelled) < closeUps) {
-			t.write("value", o.Lasted, x, top-3)
+			t.addText("value", o.Lasted, x, top-3)
 			labelled = append(labelled, x)
 		}
 	}

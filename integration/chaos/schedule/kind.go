@@ -55,7 +55,7 @@ const (
 	// SlowSyncs makes a replica catch up while clients write and the disks are slow. A run that has
 	// this kind also slows the syncs in some other steps.
 	SlowSyncs Kind = "slow-syncs"
-	// a bit flips on the disk, while the page cache has the intact one
+	// Rot flips a bit on the disk, while the page cache has the intact one.
 	Rot       Kind = "rot"
 	DamageAll Kind = "damage-all" // each replica of the large keyspace loses different records
 
@@ -184,11 +184,11 @@ const (
 type class int
 
 const (
-	mild    class = iota // may be combined with any fault
-	cuts                 // cuts links; at most one in a step
-	stops                // stops or may stop a node; no other such fault hits that node
-	destroy              // loses data; no other node may be stopped until that is repaired
-	moves                // changes the members; at most one in a step
+	mild           class = iota // may be combined with any fault
+	cutsLinks                   // cuts links; at most one in a step
+	stopsNode                   // stops or may stop a node; no other such fault hits that node
+	losesData                   // loses data; no other node may be stopped until that is repaired
+	changesMembers              // changes the members; at most one in a step
 )
 
 // traits are what the schedule knows of a kind.
@@ -210,57 +210,63 @@ var files = []string{CatalogFile, LogFile, JournalFile, SnapshotFile, KeyspaceFi
 // table has the traits of all kinds. Its columns are kind, family, class, weight, shortest and
 // longest duration, and variants.
 var table = []traits{
-	{Kill, "process", stops, 30, 0.1, 3, nil},
-	{KillMajority, "process", stops, 4, 0.1, 2, nil},
-	{KillAll, "process", stops, 3, 0.1, 1, nil},
-	{Pause, "process", stops, 4, 1.5, 5, nil},
-	{Upgrade, "process", stops, 0, 0, 0, nil},
+	{Kill, "process", stopsNode, 30, 0.1, 3, nil},
+	{KillMajority, "process", stopsNode, 4, 0.1, 2, nil},
+	{KillAll, "process", stopsNode, 3, 0.1, 1, nil},
+	{Pause, "process", stopsNode, 4, 1.5, 5, nil},
+	{Upgrade, "process", stopsNode, 0, 0, 0, nil},
 
-	{Partition, "network", cuts, 8, 3, 6, nil},
-	{OneWay, "network", cuts, 6, 2, 5, []string{"deaf", "mute"}},
-	{Bridge, "network", cuts, 5, 2, 5, nil},
-	{Flap, "network", cuts, 2, 4, 6, nil},
-	{PauseCut, "network", stops, 3, 3, 4, nil},
+	{Partition, "network", cutsLinks, 8, 3, 6, nil},
+	{OneWay, "network", cutsLinks, 6, 2, 5, []string{"deaf", "mute"}},
+	{Bridge, "network", cutsLinks, 5, 2, 5, nil},
+	{Flap, "network", cutsLinks, 2, 4, 6, nil},
+	{PauseCut, "network", stopsNode, 3, 3, 4, nil},
 	{Loss, "network", mild, 2, 3, 5, nil},
 	{Delay, "network", mild, 2, 3, 5, nil},
 	{Duplicate, "network", mild, 1, 3, 5, nil},
 	{SmallMTU, "network", mild, 1, 3, 5, nil},
 
-	{PowerCut, "disk", stops, 7, 0.1, 2, nil},
-	{PowerCutAll, "disk", stops, 3, 0.1, 1, nil},
+	{PowerCut, "disk", stopsNode, 7, 0.1, 2, nil},
+	{PowerCutAll, "disk", stopsNode, 3, 0.1, 1, nil},
 	{SlowDisk, "disk", mild, 4, 3, 5, nil},
-	{HungDisk, "disk", stops, 4, 2, 5, nil},
-	{FullDisk, "disk", stops, 4, 2, 5, nil},
-	{EIO, "disk", stops, 4, 1, 3, nil},
-	{FlipBit, "disk", destroy, 4, 0.1, 1, files},
-	{CutFile, "disk", destroy, 4, 0.1, 1, files},
-	{SlowSyncs, "disk", stops, 1, 0, 0, nil},
-	{Rot, "disk", destroy, 1, 0, 0, []string{CatalogFile, KeyspaceFile, LogFile, SnapshotFile}},
-	{DamageAll, "disk", destroy, 1, 0.1, 1, []string{Running, Cached, Down}},
+	{HungDisk, "disk", stopsNode, 4, 2, 5, nil},
+	{FullDisk, "disk", stopsNode, 4, 2, 5, nil},
+	{EIO, "disk", stopsNode, 4, 1, 3, nil},
+	{FlipBit, "disk", losesData, 4, 0.1, 1, files},
+	{CutFile, "disk", losesData, 4, 0.1, 1, files},
+	{SlowSyncs, "disk", stopsNode, 1, 0, 0, nil},
+	{Rot, "disk", losesData, 1, 0, 0, []string{CatalogFile, KeyspaceFile, LogFile, SnapshotFile}},
+	{DamageAll, "disk", losesData, 1, 0.1, 1, []string{Running, Cached, Down}},
 
-	{CrashJournal, "crash", stops, 1, 0.1, 1, points(crashpoint.JournalWritten, crashpoint.JournalSynced, crashpoint.JournalFed)},
-	{CrashFlush, "crash", stops, 1, 0.1, 1, points(crashpoint.FlushMerged, crashpoint.FlushHeader, crashpoint.FlushCommitted)},
-	{CrashSweep, "crash", stops, 1, 0.1, 1, points(crashpoint.SweepPlanned, crashpoint.SweepCommitted)},
-	{CrashRewrite, "crash", stops, 1, 0.1, 1, points(crashpoint.RewriteCopied, crashpoint.RewriteCommitted, crashpoint.RewriteRenamed)},
-	{CrashImport, "crash", stops, 1, 0.1, 1, points(
+	{CrashJournal, "crash", stopsNode, 1, 0.1, 1, points(
+		crashpoint.JournalWritten, crashpoint.JournalSynced, crashpoint.JournalFed,
+	)},
+	{CrashFlush, "crash", stopsNode, 1, 0.1, 1, points(
+		crashpoint.FlushMerged, crashpoint.FlushHeader, crashpoint.FlushCommitted,
+	)},
+	{CrashSweep, "crash", stopsNode, 1, 0.1, 1, points(crashpoint.SweepPlanned, crashpoint.SweepCommitted)},
+	{CrashRewrite, "crash", stopsNode, 1, 0.1, 1, points(
+		crashpoint.RewriteCopied, crashpoint.RewriteCommitted, crashpoint.RewriteRenamed,
+	)},
+	{CrashImport, "crash", stopsNode, 1, 0.1, 1, points(
 		crashpoint.ImportStaged, crashpoint.ImportReserved, crashpoint.ImportMade, crashpoint.ImportEnded,
 	)},
 
 	{ClockJump, "clock", mild, 2, 2, 5, []string{"forward", "back"}},
 	{ClockDrift, "clock", mild, 2, 3, 5, []string{"fast", "slow"}},
 
-	{Join, "members", moves, 1, 0, 0, nil},
-	{Drain, "members", moves, 1, 3, 5, nil},
-	{Leave, "members", moves, 1, 0, 0, nil},
-	{LoseDisk, "members", destroy, 1, 0.1, 1, nil},
+	{Join, "members", changesMembers, 1, 0, 0, nil},
+	{Drain, "members", changesMembers, 1, 3, 5, nil},
+	{Leave, "members", changesMembers, 1, 0, 0, nil},
+	{LoseDisk, "members", losesData, 1, 0.1, 1, nil},
 
-	{KillZone, "placement", stops, 1, 0.1, 2, nil},
-	{DeadNode, "placement", moves, 1, 0.1, 1, nil},
+	{KillZone, "placement", stopsNode, 1, 0.1, 2, nil},
+	{DeadNode, "placement", changesMembers, 1, 0.1, 1, nil},
 
-	{CatalogDown, "outage", stops, 1, 14, 15, []string{VotersKilled, ColdStart, VotersCutOff}},
-	{DeadNameServer, "outage", stops, 1, 3, 4, []string{BothServers, FirstServer}},
-	{CrashLoop, "outage", stops, 1, 8, 10, nil},
-	{ColdLogins, "outage", stops, 1, 0.1, 1, nil},
+	{CatalogDown, "outage", stopsNode, 1, 14, 15, []string{VotersKilled, ColdStart, VotersCutOff}},
+	{DeadNameServer, "outage", stopsNode, 1, 3, 4, []string{BothServers, FirstServer}},
+	{CrashLoop, "outage", stopsNode, 1, 8, 10, nil},
+	{ColdLogins, "outage", stopsNode, 1, 0.1, 1, nil},
 
 	{CreateKeyspace, "keyspaces", mild, 2, 0, 0, nil},
 	{DeleteKeyspace, "keyspaces", mild, 3, 0, 0, nil},
@@ -270,8 +276,8 @@ var table = []traits{
 	{LargeWrite, "keyspaces", mild, 3, 0, 0, []string{ManyKeys, LargeBatch, Overwrite}},
 
 	{Switch, "standby", mild, 5, 0, 0, []string{Forwarded, Direct}},
-	{CrashSwitch, "standby", stops, 3, 0.1, 2, points(crashpoint.Switch()...)},
-	{SourceKilled, "standby", stops, 1, 0.1, 1, []string{Direct, Forwarded}},
+	{CrashSwitch, "standby", stopsNode, 3, 0.1, 2, points(crashpoint.Switch()...)},
+	{SourceKilled, "standby", stopsNode, 1, 0.1, 1, []string{Direct, Forwarded}},
 	{SourceCutOff, "standby", mild, 2, 0.1, 1, []string{Forwarded, Direct}},
 	{CutSites, "standby", mild, 3, 2, 8, []string{AllNodes, SomeNodes, Flapping, Distant}},
 
@@ -304,18 +310,18 @@ func (k Kind) Switches() bool { return k.Family() == "standby" && k != CutSites 
 func (k Kind) losesSource() bool { return k == SourceKilled || k == SourceCutOff }
 
 // Destroys reports whether k loses data that the node had made durable.
-func (k Kind) Destroys() bool { return k.traits().class == destroy }
+func (k Kind) Destroys() bool { return k.traits().class == losesData }
 
-// extra returns the time that the schedule allows for a fault of kind k, in addition to its
+// extraTime returns the time that the schedule allows for a fault of kind k, in addition to its
 // duration (Fault.For) and to the healing that follows every step.
-func (k Kind) extra() time.Duration {
+func (k Kind) extraTime() time.Duration {
 	if k == SlowSyncs || k == BucketLoses || k.losesSource() {
 		return 8 * time.Second
 	}
 	if k == DeadNode {
 		return ReplaceAfter + 4*time.Second
 	}
-	if class := k.traits().class; class == destroy || class == moves {
+	if class := k.traits().class; class == losesData || class == changesMembers {
 		return 4 * time.Second
 	}
 	if k.Family() == "crash" || k == PauseCut || k.Switches() {

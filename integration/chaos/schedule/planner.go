@@ -6,26 +6,24 @@ import (
 	"time"
 )
 
-// reported lists the kinds of fault that the cluster's status and health checks must report.
-var reported = []Kind{Kill, Pause, Partition, HungDisk, FullDisk}
+// mustBeReported lists the kinds of fault that the cluster's status and health checks must report.
+var mustBeReported = []Kind{Kill, Pause, Partition, HungDisk, FullDisk}
 
 // runAlone lists the kinds of fault that get a step of their own. The checks of such a fault wait
 // for the cluster to repair itself, which another fault could delay or make unnecessary.
 var runAlone = []Kind{SlowSyncs, Rot, DamageAll, BucketLoses, CatalogDown, DeadNameServer, CrashLoop, ColdLogins}
 
 // planner makes the steps of a schedule, one after the other. A step is a set of faults that strike
-// the cluster together. The driver injects them, and judges then check how the cluster has coped.
+// the cluster together. The driver, which is the program that runs the schedule, injects them and
+// then checks how the cluster has coped.
 //
 // The planner deals the faults from a shuffled deck, in which each kind occurs as often as its
 // weight says. A kind that does not fit into a step stays in the deck for a later one. What fits
-// depends mostly on the kind's class: a fault is mild, cuts links, stops a node, destroys data, or
-// moves members.
+// depends mostly on the kind's class: a fault is mild, cuts links, stops a node, loses data, or
+// changes the members.
 //
 // Faults name nodes by rank. The driver ranks the members before each step, and rank 0 is the node
 // that the step aims at. With Step.AtLeader, that node is a leader.
-//
-// One tenant has a standby at a second site. A "switch" is a fault that makes the standby take over
-// from its source, so the tenant moves back and forth between the sites.
 //
 // With Config.Alone, each step has a single fault, so that the gap in service that it causes can be
 // measured.
@@ -33,19 +31,21 @@ type planner struct {
 	Config
 	rand *rand.Rand
 	deck []Kind
-	// members is the size of the cluster after the steps so far. old is the number of members that
-	// still run an earlier release, and are yet to be upgraded.
-	members, old int
-	// away says that the steps so far leave the tenant at the second site.
-	away bool
-	// turns counts the faults of each kind so far. The count chooses the variant of the next one.
-	turns map[Kind]int
+	// members is the size of the cluster after the steps so far. notUpgraded is the number of
+	// members that still run an earlier release, and are yet to be upgraded.
+	members, notUpgraded int
+	// atSecondSite says that the steps so far leave the tenant at the second of the run's two
+	// clusters. The tenant is the keyspace that has a standby at the other cluster. Each switch
+	// (Kind.Switches) makes that standby take over, so the tenant moves back and forth.
+	atSecondSite bool
+	// dealt counts the faults of each kind so far. The count chooses the variant of the next one.
+	dealt map[Kind]int
 }
 
 // step returns the next step. It reports false if the configured kinds yield no step.
 func (p *planner) step() (Step, bool) {
 	s := Step{Members: p.members, AtLeader: p.chance(2, 3), Seed: p.rand.Uint64()}
-	if p.old > 0 {
+	if p.notUpgraded > 0 {
 		return p.upgrade(s), true
 	}
 	if len(p.deck) == 0 {
@@ -66,8 +66,8 @@ func (p *planner) step() (Step, bool) {
 		want = 3 + p.rand.IntN(maxFaults-2)
 	case p.chance(1, 2):
 		// This step gets a single fault. Only such a step can check that status reports its fault,
-		// so move a kind from the list reported to the top of the deck.
-		i := max(0, slices.Index(p.deck, reported[p.rand.IntN(len(reported))]))
+		// so move a kind from mustBeReported to the top of the deck.
+		i := max(0, slices.Index(p.deck, mustBeReported[p.rand.IntN(len(mustBeReported))]))
 		p.deck[0], p.deck[i] = p.deck[i], p.deck[0]
 	}
 
@@ -94,7 +94,7 @@ func (p *planner) step() (Step, bool) {
 	// Status must report a fault only if it is the step's only one, strikes one node and meets a
 	// running load.
 	s.AwaitReport = !p.Alone && !s.Asleep && len(s.Faults) == 1 && len(s.Faults[0].Ranks) == 1 &&
-		slices.Contains(reported, first)
+		slices.Contains(mustBeReported, first)
 	return s, true
 }
 
@@ -102,7 +102,7 @@ func (p *planner) step() (Step, bool) {
 // combines them with no fault other than a kill, because other faults could trigger known bugs of
 // the released version.
 func (p *planner) upgrade(s Step) Step {
-	p.old--
+	p.notUpgraded--
 	s.AtLeader = false // The driver gives rank 0 to a node of the old version.
 	s.Faults = []Fault{{Kind: Upgrade, Ranks: []int{0}}}
 	if !p.Alone && slices.Contains(p.Kinds, Kill) && p.chance(1, 2) {
@@ -122,7 +122,7 @@ func (p *planner) shuffle() {
 	}
 	p.rand.Shuffle(len(p.deck), func(i, j int) { p.deck[i], p.deck[j] = p.deck[j], p.deck[i] })
 	// Until a Switch has been dealt, one goes to the top, so that even a short run has it.
-	if i := slices.Index(p.deck, Switch); i >= 0 && p.turns[Switch] == 0 {
+	if i := slices.Index(p.deck, Switch); i >= 0 && p.dealt[Switch] == 0 {
 		p.deck[0], p.deck[i] = p.deck[i], p.deck[0]
 	}
 }
@@ -130,7 +130,7 @@ func (p *planner) shuffle() {
 // add adds a fault of kind k to s if it fits with the faults that s already has, and reports
 // whether it did. The first fault of a step always fits.
 func (p *planner) add(s *Step, k Kind) bool {
-	k = p.possible(k)
+	k = p.kindOrPrerequisite(k)
 	if slices.ContainsFunc(s.Faults, func(f Fault) bool { return clash(f.Kind, k) }) {
 		return false
 	}
@@ -139,11 +139,11 @@ func (p *planner) add(s *Step, k Kind) bool {
 	f := Fault{Kind: k}
 	if len(t.variants) > 0 {
 		// The variants come in turn, and the seed chooses the first.
-		f.Variant = t.variants[(int(p.Seed%1000)+p.turns[k])%len(t.variants)]
+		f.Variant = t.variants[(int(p.Seed%1000)+p.dealt[k])%len(t.variants)]
 	}
 
 	var ok bool
-	f.Ranks, ok = p.ranks(s, f)
+	f.Ranks, ok = p.chooseRanks(s, f)
 	if !ok {
 		return false
 	}
@@ -157,7 +157,7 @@ func (p *planner) add(s *Step, k Kind) bool {
 
 	f.For, f.Seed = p.between(t.shortest, t.longest), p.rand.Uint64()
 	s.Faults = append(s.Faults, f)
-	p.turns[k]++
+	p.dealt[k]++
 	switch k {
 	case Join:
 		p.members++
@@ -165,16 +165,16 @@ func (p *planner) add(s *Step, k Kind) bool {
 		p.members--
 	}
 	if k.Switches() {
-		p.away = !p.away
+		p.atSecondSite = !p.atSecondSite
 	}
 	return true
 }
 
-// possible returns k, unless k is a change of members that the size of the cluster does not allow.
-// It then returns the Join or Leave that makes k possible later. The cluster must always have
-// p.Nodes members, or one more. Drain and DeadNode need more members than the replication factor,
-// so that there is a node to which replicas can move.
-func (p *planner) possible(k Kind) Kind {
+// kindOrPrerequisite returns k, unless k is a change of members that the size of the cluster does
+// not allow. It then returns the Join or Leave that makes k possible later. The cluster must always
+// have p.Nodes members, or one more. Drain and DeadNode need more members than the replication
+// factor, so that there is a node to which replicas can move.
+func (p *planner) kindOrPrerequisite(k Kind) Kind {
 	switch {
 	case k == Join && p.members > p.Nodes:
 		return Leave
@@ -194,7 +194,7 @@ func clash(a, b Kind) bool {
 		return true
 	case b.Switches(): // likewise, a switch must be first, so that rank 0 can lead its tenant
 		return true
-	case a.losesSource() && classB == moves:
+	case a.losesSource() && classB == changesMembers:
 		// a is a switch that kills or cuts off all members of the source. The standby must know all
 		// of those members, so they must not change in the same step.
 		return true
@@ -207,7 +207,7 @@ func clash(a, b Kind) bool {
 		return true
 	case slices.Contains(runAlone, a), slices.Contains(runAlone, b):
 		return true
-	case (a == ImportKeyspace || a.Switches()) && classB == destroy, b == ImportKeyspace && classA == destroy:
+	case (a == ImportKeyspace || a.Switches()) && classB == losesData, b == ImportKeyspace && classA == losesData:
 		// An imported keyspace or a new standby has only one copy for a moment, and a fault that
 		// destroys data could hit that copy.
 		return true
@@ -215,20 +215,20 @@ func clash(a, b Kind) bool {
 		// A mild fault goes with anything but itself, and a step has at most one fault of clocks
 		// and one of keyspaces.
 		return a == b || a.Family() == b.Family() && (a.Family() == "clock" || a.Family() == "keyspaces")
-	case classA == cuts || classB == cuts:
+	case classA == cutsLinks || classB == cutsLinks:
 		// A step has at most one fault that cuts links.
 		return classA == classB
-	case classA == destroy || classB == destroy:
+	case classA == losesData || classB == losesData:
 		// While data is lost, no other node may be stopped or moved.
 		return true
 	}
 	// A step changes the members at most once.
-	return classA == moves && classB == moves
+	return classA == changesMembers && classB == changesMembers
 }
 
-// ranks chooses the nodes that f strikes, as ranks. It reports false if the other faults of s have
-// left too few.
-func (p *planner) ranks(s *Step, f Fault) ([]int, bool) {
+// chooseRanks chooses the nodes that f strikes, as ranks. It reports false if the other faults of s
+// have left too few.
+func (p *planner) chooseRanks(s *Step, f Fault) ([]int, bool) {
 	all := make([]int, s.Members)
 	for i := range all {
 		all[i] = i
@@ -244,7 +244,8 @@ func (p *planner) ranks(s *Step, f Fault) ([]int, bool) {
 		f.Kind.Family() == "keyspaces":
 		// These need no node, or the driver chooses their nodes.
 		return nil, true
-	case f.Kind == Switch, f.Kind == SourceCutOff, f.Kind == SourceKilled && p.away, f.Kind == CrashSwitch && !p.away:
+	case f.Kind == Switch, f.Kind == SourceCutOff, f.Kind == SourceKilled && p.atSecondSite,
+		f.Kind == CrashSwitch && !p.atSecondSite:
 		// if these stop a node, it is at the second site, whose nodes have no ranks
 		return nil, true
 	case f.Kind == CutSites && f.Variant != SomeNodes:
@@ -252,7 +253,7 @@ func (p *planner) ranks(s *Step, f Fault) ([]int, bool) {
 	case f.Kind == Bridge:
 		// The largest minority, and one more node as the bridge.
 		return all[:1+(s.Members-1)/2], true
-	case class == cuts, f.Kind == CutSites:
+	case class == cutsLinks, f.Kind == CutSites:
 		// A minority of random size.
 		return all[:1+p.rand.IntN((s.Members-1)/2)], true
 	case class == mild && f.Kind.Family() == "network":
@@ -287,10 +288,10 @@ func (p *planner) ranks(s *Step, f Fault) ([]int, bool) {
 }
 
 // taken reports whether a fault of s has exclusive use of the node with that rank. That holds for
-// the classes stops, destroy and moves, which are the last three.
+// the classes stopsNode, losesData and changesMembers, which are the last three.
 func (s *Step) taken(rank int) bool {
 	return slices.ContainsFunc(s.Faults, func(f Fault) bool {
-		return f.Kind.traits().class >= stops && slices.Contains(f.Ranks, rank)
+		return f.Kind.traits().class >= stopsNode && slices.Contains(f.Ranks, rank)
 	})
 }
 

@@ -103,16 +103,16 @@ func Plan(c Config) (steps []Step) {
 		Config:  c,
 		rand:    rand.New(rand.NewPCG(c.Seed, 0)),
 		members: c.Nodes,
-		turns:   map[Kind]int{},
+		dealt:   map[Kind]int{},
 	}
 	if slices.Contains(c.Kinds, Upgrade) {
 		// All nodes begin with the old version, and are yet to be upgraded.
-		ordinary.old = c.Nodes
+		ordinary.notUpgraded = c.Nodes
 	}
 
 	// A planner deals steps from a deck of its Kinds. The second one, outages, deals the outages.
 	// With Alone it has no kinds, and the ordinary planner deals the outages too.
-	outages := planner{Config: c, rand: rand.New(rand.NewPCG(c.Seed, 1)), turns: ordinary.turns}
+	outages := planner{Config: c, rand: rand.New(rand.NewPCG(c.Seed, 1)), dealt: ordinary.dealt}
 	outages.Kinds = nil
 	if !c.Alone {
 		ordinary.Kinds = slices.DeleteFunc(slices.Clone(c.Kinds), Kind.IsOutage)
@@ -141,11 +141,11 @@ func Plan(c Config) (steps []Step) {
 	return steps
 }
 
-// length returns the time planned for s, including the healing after it. Kind.extra is the time
+// length returns the time planned for s, including the healing after it. Kind.extraTime is the time
 // that a kind needs in addition to Fault.For.
 func (s Step) length() (d time.Duration) {
 	for _, f := range s.Faults {
-		d = max(d, f.After+f.For+f.Kind.extra())
+		d = max(d, f.After+f.For+f.Kind.extraTime())
 	}
 	if s.Asleep {
 		d += sleepTime

@@ -107,7 +107,7 @@ func TestFaultsStayWithinThePromises(t *testing.T) {
 			destroys := false
 			for _, f := range s.Faults {
 				members += one(f.Kind == Join) - one(f.Kind == Leave)
-				if f.Kind.traits().class >= stops {
+				if f.Kind.traits().class >= stopsNode {
 					ended = append(ended, f.Ranks...)
 				}
 				destroys = destroys || f.Kind.Destroys()

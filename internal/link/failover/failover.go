@@ -6,17 +6,16 @@
 // Each standby keyspace, a Tenant here, follows a source at the other site. A planned switch stops
 // the writes at the source, catches up, and then lets the keyspace take writes. Clients can write
 // to neither side during that pause. A promotion is a switch without the source, for a site that is
-// lost (SourceLost). Both have a dry run, also called a rehearsal, which only makes the checks. A
-// site is "split" while some of its keyspaces have switched and others have not.
+// lost (SourceLost). Both have a dry run, which only makes the checks. A site is "split" while some
+// of its keyspaces have switched and others have not.
 //
-//	site, err := failover.Find(ctx, cluster, failover.Choice{SourceLost: true})
-//	...
-//	err = site.Switch(ctx, failover.Options{Request: ops.SwitchRequest{SourceLost: true}})
+// site, err := failover.Find(ctx, cluster, failover.Choice{SourceLost: true}) ... err =
+// site.Switch(ctx, failover.Options{Request: ops.SwitchRequest{SourceLost: true}})
 //
 // # Files
 //
-//	site.go      which keyspaces belong to the site, and calling each of them
-//	failover.go  checking all, deciding, switching, and ending the links
+// site.go      which keyspaces belong to the site, and calling each of them failover.go  checking
+// all, deciding, switching, and ending the links
 package failover
 
 import (
@@ -44,9 +43,9 @@ const (
 	// maxFinishes bounds the number of concurrent calls in Site.Finish. Each takes one of a node's
 	// 512 connections, and waits if the source is gone.
 	maxFinishes = 128
-	// rehearsalTimeout is how long the dry run of one keyspace may hold up the promotion of the
+	// dryRunTimeout is how long the dry run of one keyspace may hold up the promotion of the
 	// others. It is twice the time for which a dry run waits for a lost source.
-	rehearsalTimeout = 12 * time.Second
+	dryRunTimeout = 12 * time.Second
 	// switchRounds is how often a planned switch is tried. A failed switch is tried again because
 	// the site stays split until the last keyspace has switched.
 	switchRounds = 3
@@ -84,12 +83,12 @@ func (s *Site) Switch(ctx context.Context, o Options) error {
 	q.Failover = q.QuietMS == 0
 	switch {
 	case !q.SourceLost:
-		s.call(ctx, step{done: "checked", op: ops.PlanSwitch, limit: maxSwitches}, q, pending)
+		s.runPhase(ctx, phase{progressWord: "checked", op: ops.PlanSwitch, parallel: maxSwitches}, q, pending)
 	case o.DryRun:
-		s.call(ctx, step{"checked", ops.PlanPromotion, maxPromotions, protocol.MaxTimeout}, q, pending)
+		s.runPhase(ctx, phase{"checked", ops.PlanPromotion, maxPromotions, protocol.MaxTimeout}, q, pending)
 	default:
 		// Real promotions follow, so a slow dry run gets less time than in the case above.
-		s.call(ctx, step{"checked", ops.PlanPromotion, maxPromotions, rehearsalTimeout}, q, pending)
+		s.runPhase(ctx, phase{"checked", ops.PlanPromotion, maxPromotions, dryRunTimeout}, q, pending)
 	}
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -105,14 +104,14 @@ func (s *Site) Switch(ctx context.Context, o Options) error {
 		}
 	}
 	if q.SourceLost {
-		s.call(ctx, step{"promoted", ops.Promote, maxPromotions, protocol.MaxTimeout}, q, ready)
+		s.runPhase(ctx, phase{"promoted", ops.Promote, maxPromotions, protocol.MaxTimeout}, q, ready)
 		return nil
 	}
 
 	// The dry runs have just compared each keyspace with its source, so the switches need not.
 	q.Rehearsed = true
 	for range switchRounds {
-		s.call(ctx, step{done: "switched", op: ops.Switch, limit: maxSwitches}, q, ready)
+		s.runPhase(ctx, phase{progressWord: "switched", op: ops.Switch, parallel: maxSwitches}, q, ready)
 		ready = slices.DeleteFunc(ready, func(t *Tenant) bool { return t.Switched })
 		if ctx.Err() != nil {
 			break
@@ -136,15 +135,15 @@ func (o Options) decide(checked []*Tenant) (ready []*Tenant, _ error) {
 	lost := o.Request.SourceLost
 	sourceNotLost := func(c ops.Check) bool { return c.Name == "source" && c.Verdict == "failed" }
 	// answered counts the keyspaces whose dry run has given a result. That excludes those of which
-	// the cluster has no copy (absent). served counts those whose check "source" has failed, which
-	// in a promotion means that the source seems to be alive.
-	answered, served := 0, 0
+	// the cluster has no copy (absent). sourceAlive counts those whose check "source" has failed,
+	// which in a promotion means that the source seems to be alive.
+	answered, sourceAlive := 0, 0
 	for _, t := range checked {
 		if t.Err == nil && !t.absent {
 			answered++
 		}
 		if slices.ContainsFunc(t.Checks, sourceNotLost) {
-			served++
+			sourceAlive++
 		}
 		// A keyspace is ready if its dry run has passed. For a promotion, it is also ready if the
 		// dry run has ended with an error, such as a timeout, because the promotion makes its
@@ -157,8 +156,9 @@ func (o Options) decide(checked []*Tenant) (ready []*Tenant, _ error) {
 	switch {
 	case o.Partial:
 		// With Partial, no keyspace holds back the others.
-	case lost && 2*served > answered:
-		return nil, fmt.Errorf("%w: the check of the source has failed for %d of %d", ErrNotLost, served, len(checked))
+	case lost && 2*sourceAlive > answered:
+		return nil, fmt.Errorf("%w: the check of the source has failed for %d of %d",
+			ErrNotLost, sourceAlive, len(checked))
 	case !lost && len(ready) < len(checked):
 		return nil, fmt.Errorf("%w, because the checks have failed for %d of %d",
 			ErrNotReady, len(checked)-len(ready), len(checked))
@@ -166,28 +166,28 @@ func (o Options) decide(checked []*Tenant) (ready []*Tenant, _ error) {
 	return ready, nil
 }
 
-// step is a phase of a failover. It calls op once for each keyspace.
-type step struct {
-	// done is the word for Site.Progress, such as "checked".
-	done string
-	op   ops.Command[ops.SwitchRequest, ops.Switchover]
-	// limit is the number of calls that run at once.
-	limit int
+// phase is one stage of a failover, such as the dry runs. It calls op once for each keyspace.
+type phase struct {
+	// progressWord names the phase for Site.Progress, such as "checked".
+	progressWord string
+	op           ops.Command[ops.SwitchRequest, ops.Switchover]
+	// parallel is the number of calls that run at once.
+	parallel int
 	// timeout bounds each call, unless it is 0.
 	timeout time.Duration
 }
 
-// call runs one step for some keyspaces, and stores each result in its Tenant.
-func (s *Site) call(ctx context.Context, phase step, q ops.SwitchRequest, tenants []*Tenant) {
-	s.each(ctx, phase.done, tenants, phase.limit, func(ctx context.Context, t *Tenant) (err error) {
-		if phase.timeout > 0 {
+// runPhase runs the phase p for some keyspaces, and stores each result in its Tenant.
+func (s *Site) runPhase(ctx context.Context, p phase, q ops.SwitchRequest, tenants []*Tenant) {
+	s.callEach(ctx, p.progressWord, tenants, p.parallel, func(ctx context.Context, t *Tenant) (err error) {
+		if p.timeout > 0 {
 			var cancel context.CancelFunc
-			ctx, cancel = context.WithTimeoutCause(ctx, phase.timeout, protocol.NoAnswer(phase.timeout))
+			ctx, cancel = context.WithTimeoutCause(ctx, p.timeout, protocol.NoAnswer(p.timeout))
 			defer cancel()
 		}
 		own := q
 		own.Keyspace = t.Name
-		t.Switchover, err = phase.op.Call(ctx, s.cluster, own)
+		t.Switchover, err = p.op.Call(ctx, s.cluster, own)
 		return err
 	})
 }
@@ -196,7 +196,7 @@ func (s *Site) call(ctx context.Context, phase step, q ops.SwitchRequest, tenant
 // has switched, and leaves the notes or the error of each in its Tenant.
 func (s *Site) Finish(ctx context.Context, q ops.FinishRequest) {
 	switched := s.Filter(func(t *Tenant) bool { return t.Switched })
-	s.each(ctx, "finished", switched, maxFinishes, func(ctx context.Context, t *Tenant) error {
+	s.callEach(ctx, "finished", switched, maxFinishes, func(ctx context.Context, t *Tenant) error {
 		r, err := ops.Finish.Call(ctx, s.cluster, ops.FinishRequest{Keyspace: t.Name, Force: q.Force})
 		t.Notes = r.Notes
 		return err

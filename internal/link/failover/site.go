@@ -173,7 +173,7 @@ func Find(ctx context.Context, c Cluster, choice Choice) (*Site, error) {
 			// Measured says that a replica has reported. So the keyspace is known not to follow
 			// this site, and is left out.
 		case plan.Declared.Covers(k.Name):
-			// No replica has reported, here and in the next case, so the link is unknown.
+			// In this case and the next, no replica has reported, so the link is unknown.
 			s.Tenants = append(s.Tenants, absentTenant(k.Name, "none of its replicas answers: see `flotilla status`"))
 		case !s.declared:
 			s.Notes = append(s.Notes, fmt.Sprintf(
@@ -275,6 +275,7 @@ func (s *Site) addLatecomers(ctx context.Context) {
 	}
 }
 
+// absentTenant returns a Tenant that has no copy to switch, for the reason why.
 func absentTenant(name, why string) *Tenant {
 	return &Tenant{
 		Name:       name,
@@ -283,6 +284,7 @@ func absentTenant(name, why string) *Tenant {
 	}
 }
 
+// tenantOf returns the Tenant for a keyspace that has a link.
 func tenantOf(k protocol.KeyspaceStatus) *Tenant {
 	t := &Tenant{Name: k.Name, lagMS: k.Link.LagMS}
 	if k.Link.State == linkwire.Switched.String() {
@@ -316,12 +318,12 @@ func (s *Site) Filter(met func(*Tenant) bool) []*Tenant {
 	return slices.DeleteFunc(slices.Clone(s.Tenants), func(t *Tenant) bool { return !met(t) })
 }
 
-// each calls do for the tenants, up to limit at a time, and stores each error in its Tenant. It
+// callEach calls do for the tenants, up to limit at a time, and stores each error in its Tenant. It
 // does not call do for an absent tenant. Once ctx has ended, the remaining tenants get its cause as
-// their error. done is the word that names this step for Progress.
-func (s *Site) each(
+// their error. progressWord names this step for Progress.
+func (s *Site) callEach(
 	ctx context.Context,
-	done string,
+	progressWord string,
 	tenants []*Tenant,
 	limit int,
 	do func(context.Context, *Tenant) error,
@@ -342,7 +344,7 @@ func (s *Site) each(
 			defer mu.Unlock()
 			n++
 			if s.Progress != nil {
-				s.Progress(done, n, len(tenants))
+				s.Progress(progressWord, n, len(tenants))
 			}
 			return nil
 		})

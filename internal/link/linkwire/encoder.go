@@ -26,20 +26,21 @@ const (
 // together when the last one arrives. Each part has a checksum that also covers the parts
 // before it.
 type Encoder struct {
-	// done has the complete commands that Take has not returned yet.
-	done    [][]byte
-	command []byte // the command that is being filled, or nil
+	// complete has the finished commands that Take has not returned yet.
+	complete [][]byte
+	command  []byte // the command that is being filled, or nil
 	// chunk holds the events of the current revision that are in no command yet. Its Index is the
 	// number of parts that were cut off so far, and its Sum is the checksum of the last of them.
 	// Its Growth estimates by how many bytes the whole revision makes the keyspace's file grow.
-	chunk Chunk
-	pair  []byte // a reusable buffer for one encoded key-value pair
+	chunk    Chunk
+	kvBuffer []byte // a reusable buffer for one encoded key-value pair
 }
 
 // Lease adds an item that grants the lease id. It takes effect before the events that are added
 // afterwards.
 func (e *Encoder) Lease(id, ttl int64) {
-	e.command = mvccwire.AppendBytes(e.open(), ItemGrant, appendInts(nil, []int64{leaseID: id, leaseTTL: ttl}))
+	e.command = mvccwire.AppendBytes(e.commandWithRoom(), ItemGrant,
+		appendInts(nil, []int64{leaseID: id, leaseTTL: ttl}))
 }
 
 // Event adds a copy of the next event. Its revision is kv.ModRevision, also for a deletion.
@@ -58,16 +59,16 @@ func (e *Encoder) Event(kv mvccwire.KeyValue, deleted bool) {
 		chunk.Body = mvccwire.AppendBytes(chunk.Body, EventDelete, kv.Key)
 		chunk.Growth += keyCopies * int64(len(kv.Key)+entryBytes)
 	} else {
-		e.pair = kv.Append(e.pair[:0])
-		chunk.Body = mvccwire.AppendBytes(chunk.Body, EventPut, e.pair)
-		chunk.Growth += int64(len(e.pair) + entryBytes)
+		e.kvBuffer = kv.Append(e.kvBuffer[:0])
+		chunk.Body = mvccwire.AppendBytes(chunk.Body, EventPut, e.kvBuffer)
+		chunk.Growth += int64(len(e.kvBuffer) + entryBytes)
 	}
 	e.cutParts()
 }
 
 // Take returns the commands that are complete so far. It may be called in the middle of a revision.
 func (e *Encoder) Take() (commands [][]byte) {
-	commands, e.done = e.done, nil
+	commands, e.complete = e.complete, nil
 	return commands
 }
 
@@ -78,13 +79,13 @@ func (e *Encoder) Flush() [][]byte {
 		e.endChunk()
 	}
 	e.endCommand()
-	e.chunk.Body, e.pair = nil, nil // an idle link keeps no buffers
+	e.chunk.Body, e.kvBuffer = nil, nil // an idle link keeps no buffers
 	return e.Take()
 }
 
-// open returns the command that the next item is appended to. It begins a new one if there is none,
-// or if the current one is full. The caller stores the result.
-func (e *Encoder) open() []byte {
+// commandWithRoom returns the command that the next item is appended to. It begins a new one if
+// there is none, or if the current one is full. The caller stores the result in e.command.
+func (e *Encoder) commandWithRoom() []byte {
 	if len(e.command) >= commandBytes {
 		e.endCommand()
 	}
@@ -94,9 +95,10 @@ func (e *Encoder) open() []byte {
 	return e.command
 }
 
+// endCommand moves the command that is being filled, if there is one, to e.complete.
 func (e *Encoder) endCommand() {
 	if e.command != nil {
-		e.done, e.command = append(e.done, e.command), nil
+		e.complete, e.command = append(e.complete, e.command), nil
 	}
 }
 
@@ -115,13 +117,13 @@ func (e *Encoder) addPart(part Chunk) {
 	part.Sum = part.SumAfter(e.chunk.Sum)
 	e.chunk.Index, e.chunk.Sum = part.Index+1, part.Sum
 	e.endCommand()
-	e.done = append(e.done, part.appendAs(e.open(), ItemPart))
+	e.complete = append(e.complete, part.appendAs(e.commandWithRoom(), ItemPart))
 }
 
 // endChunk ends the current revision: as a whole item, or as the last part if it was cut.
 func (e *Encoder) endChunk() {
 	if chunk := e.chunk; chunk.Index == 0 {
-		e.command = chunk.appendAs(e.open(), ItemWhole)
+		e.command = chunk.appendAs(e.commandWithRoom(), ItemWhole)
 	} else {
 		e.addPart(Chunk{Body: chunk.Body, Growth: chunk.Growth, Last: true})
 	}

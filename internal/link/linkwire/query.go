@@ -13,22 +13,24 @@ const (
 	inspectField = 1005
 )
 
-// MayWriteCommand is the field of the command in the message of mvccwire.OpMayWrite.
+// MayWriteCommand is the number of the field that holds the client's command in a query made by
+// MayWrite.
 const MayWriteCommand = 1
 
 // InfoQuery returns the query that is answered with the keyspace's Link.
 func InfoQuery() []byte { return mvccwire.Request(mvccwire.OpLinkInfo, nil) }
 
 // MayWrite returns the query that checks the form of a client's command and the rights of its
-// caller, and runs nothing. It also takes the queries about leases. It is answered with the
-// keyspace's Link.
+// caller, and runs nothing. command may also be a query about leases. The returned query is
+// answered with the keyspace's Link.
 func MayWrite(command []byte) []byte {
 	return mvccwire.AppendBytes([]byte{byte(mvccwire.OpMayWrite)}, MayWriteCommand, command)
 }
 
-// AfterBarrier returns a copy of a linearizable query that a following keyspace answers once it has
-// a revision, and refuses with mvccwire.ErrBehindSource until then. The source must have named the
-// revision after the client's request arrived.
+// AfterBarrier makes a query linearizable at a keyspace that follows a source, and so may lag
+// behind it. revision, the barrier, must be one that the source has reported as its current
+// revision after the client's request arrived. AfterBarrier returns a copy of the query, which the
+// keyspace refuses with mvccwire.ErrBehindSource until it has reached that revision.
 func AfterBarrier(query []byte, revision int64) []byte {
 	return mvccwire.AppendInt(slices.Clip(query), barrierField, max(revision, 1))
 }
@@ -40,7 +42,7 @@ func Inspect(query []byte) []byte {
 }
 
 // ReadBarrier returns the revision that AfterBarrier has added to a message, or 0, and whether
-// Inspect has made it.
+// Inspect has marked the message.
 func ReadBarrier(message []byte) (revision int64, inspects bool) {
 	for f := (mvccwire.Fields{Rest: message}); f.Next(); {
 		if f.Number == barrierField {

@@ -148,7 +148,7 @@ func ReadChunk(item []byte) (Chunk, error) {
 func Leases(grant []Lease, drop []int64) [][]byte {
 	var e Encoder
 	for _, id := range drop {
-		e.command = mvccwire.AppendInt(e.open(), ItemDrop, id)
+		e.command = mvccwire.AppendInt(e.commandWithRoom(), ItemDrop, id)
 	}
 	for _, l := range grant {
 		e.Lease(l.ID, l.TTL)

@@ -41,18 +41,17 @@ func (c *Client) Auth(ctx context.Context) (Auth, error) {
 //   - At 3.5, it is safe while Auth is on. A member can be rolled back to 3.4 without notice, but
 //     that procedure needs Auth to be off.
 //
-// Otherwise auth finds out only whether Auth is on. r.before is the member's status, which has its
-// version, and minor is the x in the cluster's version 3.x. r.logged makes a call, and counts the
-// log entry that the call causes.
+// Otherwise auth finds out only whether Auth is on.
 func (r *authReader) auth(ctx context.Context) (a Auth, _ error) {
-	minor, err := r.clusterMinor(ctx, r.before)
+	// minor is the x in the cluster's version 3.x.
+	minor, err := r.clusterMinor(ctx, r.statusBefore)
 	if err != nil {
 		return a, err
 	}
 
-	// authCache.enabled is when this connection last saw Auth on. At 3.5, assume that Auth is still
-	// on if that was less than authStaysOn ago. Otherwise find out with harmless calls.
-	safe := minor > 5 || minor == 5 && time.Since(r.conn.authCache.enabled) < authStaysOn
+	// At 3.5, assume that Auth is still on if this connection saw it on less than authStaysOn ago.
+	// Otherwise find out with harmless calls.
+	safe := minor > 5 || minor == 5 && time.Since(r.conn.authCache.lastSeenOn) < authStaysOn
 	if !safe {
 		a.Enabled, err = r.isEnabled(ctx)
 		if err != nil {
@@ -61,16 +60,18 @@ func (r *authReader) auth(ctx context.Context) (a Auth, _ error) {
 		safe = minor == 5 && a.Enabled
 	}
 	if safe {
-		a, err = authStatus(ctx, r.logged)
+		a, err = authStatus(ctx, r.countedCall)
 	}
 
-	r.conn.authCache.enabled = time.Time{}
+	r.conn.authCache.lastSeenOn = time.Time{}
 	if a.Enabled {
-		r.conn.authCache.enabled = time.Now()
+		r.conn.authCache.lastSeenOn = time.Now()
 	}
 	return a, err
 }
 
+// authStatus sends the request AuthStatus through call. The caller must know that no member runs
+// etcd 3.4 (see authReader.auth).
 func authStatus(ctx context.Context, call func(context.Context, string, proto.Message, response) error) (Auth, error) {
 	var r pb.AuthStatusResponse
 	err := call(ctx, pb.Auth_AuthStatus_FullMethodName, &pb.AuthStatusRequest{}, &r)
@@ -87,7 +88,7 @@ func authStatus(ctx context.Context, call func(context.Context, string, proto.Me
 //     last, because etcd logs the failure and counts it for its alerts.
 func (r *authReader) isEnabled(ctx context.Context) (bool, error) {
 	var users pb.AuthUserListResponse
-	if err := r.logged(ctx, pb.Auth_UserList_FullMethodName, &pb.AuthUserListRequest{}, &users); err != nil ||
+	if err := r.countedCall(ctx, pb.Auth_UserList_FullMethodName, &pb.AuthUserListRequest{}, &users); err != nil ||
 		!slices.Contains(users.Users, "root") {
 		return false, err
 	}
@@ -126,7 +127,7 @@ func (c *Client) Access(ctx context.Context) (Access, error) {
 
 func (r *authReader) access(ctx context.Context) (Access, error) {
 	return ReadAccess(ctx, func(ctx context.Context, method string, request, into proto.Message) error {
-		err := r.logged(ctx, method, request, into.(response))
+		err := r.countedCall(ctx, method, request, into.(response))
 		userGone := method == pb.Auth_UserGet_FullMethodName && errors.Is(err, rpctypes.ErrGRPCUserNotFound)
 		if userGone || errors.Is(err, rpctypes.ErrGRPCRoleNotFound) {
 			return nil // it was deleted after it was listed

@@ -20,38 +20,38 @@ type authCache struct {
 	// mu guards the fields below. It is held during the reads, so that no other read on this
 	// connection adds an entry that the holder does not count.
 	mu ctxMutex
-	// index is etcd's commit index up to which auth and access are known to be valid. auth says
-	// whether etcd's authentication is on, and access has the users and roles. Each is nil if it is
-	// not cached.
-	index  uint64
-	auth   *Auth
-	access *Access
-	// enabled is the time at which this connection last saw that authentication was on. It is zero
-	// if the last read did not find it on.
-	enabled time.Time
+	// validAtIndex is etcd's commit index up to which auth and access are known to be valid. auth
+	// says whether etcd's authentication is on, and access has the users and roles. Each is nil if
+	// it is not cached.
+	validAtIndex uint64
+	auth         *Auth
+	access       *Access
+	// lastSeenOn is the time at which this connection last saw that authentication was on. It is
+	// zero if the last read did not find it on.
+	lastSeenOn time.Time
 }
 
-// authReader reads etcd's users and roles, and counts in entries how many entries its reads add to
-// etcd's log. The embedded session is the connection to one member of etcd.
+// authReader reads etcd's users and roles, and counts in addedEntries the entries that its reads
+// add to etcd's log. The embedded session is the connection to one member of etcd.
 type authReader struct {
 	*session
-	before  *pb.StatusResponse // the status of the member before the reads
-	entries atomic.Uint64
+	statusBefore *pb.StatusResponse // the status of the member before the reads
+	addedEntries atomic.Uint64
 }
 
-// logged sends a request that goes through etcd's log, as session.call does, and counts its entry
-// if it succeeds.
-func (r *authReader) logged(ctx context.Context, method string, request proto.Message, into response) error {
+// countedCall sends a request that goes through etcd's log, as session.call does, and counts its
+// entry if it succeeds.
+func (r *authReader) countedCall(ctx context.Context, method string, request proto.Message, into response) error {
 	err := r.call(ctx, method, request, into)
 	if err == nil {
-		r.entries.Add(1)
+		r.addedEntries.Add(1)
 	}
 	return err
 }
 
 // cachedAuthRead returns the cached answer in slot, which points to the field auth or access of the
 // connection's authCache. If that answer is missing or out of date, it calls read, which must send
-// each request that goes through etcd's log with authReader.logged.
+// each request that goes through etcd's log with authReader.countedCall.
 func cachedAuthRead[T any](
 	ctx context.Context,
 	s *session,
@@ -71,13 +71,13 @@ func cachedAuthRead[T any](
 	}
 
 	r := &authReader{session: s}
-	r.before, err = s.status(ctx)
+	r.statusBefore, err = s.status(ctx)
 	if err != nil {
 		return answer, err
 	}
 	// RaftIndex is the commit index. If it has moved, anything may have changed.
-	if r.before.RaftIndex != cache.index {
-		cache.index = r.before.RaftIndex
+	if r.statusBefore.RaftIndex != cache.validAtIndex {
+		cache.validAtIndex = r.statusBefore.RaftIndex
 		cache.auth = nil
 		cache.access = nil
 	} else if *slot != nil {
@@ -89,8 +89,8 @@ func cachedAuthRead[T any](
 		return answer, err
 	}
 	// Cache the answer only if the log has grown by exactly the entries of these reads.
-	if after, err := s.status(ctx); err == nil && after.RaftIndex == cache.index+r.entries.Load() {
-		cache.index, *slot = after.RaftIndex, &answer
+	if after, err := s.status(ctx); err == nil && after.RaftIndex == cache.validAtIndex+r.addedEntries.Load() {
+		cache.validAtIndex, *slot = after.RaftIndex, &answer
 	}
 	return answer, nil
 }

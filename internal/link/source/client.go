@@ -83,11 +83,11 @@ func New(cfg Config) (*Client, error) {
 			return nil, err
 		}
 		c.members = append(c.members, &member{
-			cluster: c,
-			index:   int32(i),
-			url:     u,
-			dialing: newCtxMutex(),
-			users:   map[*connection]int{},
+			cluster:   c,
+			index:     int32(i),
+			url:       u,
+			dialMu:    newCtxMutex(),
+			refCounts: map[*connection]int{},
 		})
 	}
 	return &Client{cluster: c, members: c.members}, nil
@@ -134,8 +134,8 @@ func (c *Client) String() string {
 
 // do runs work at one member after the other, beginning with the preferred one. Each attempt is a
 // session. do stops when work succeeds, fails for a reason that is not the member's fault, or has
-// sent a request that may have had an effect (session.sent). If all members fail, it returns the
-// most severe error.
+// sent a request that may have had an effect (session.mustNotRepeat). If all members fail, it
+// returns the most severe error.
 func (c *Client) do(ctx context.Context, work func(*session) error) error {
 	var worst error
 	first := int(c.cluster.preferred.Load())
@@ -158,7 +158,7 @@ func (c *Client) do(ctx context.Context, work func(*session) error) error {
 		switch {
 		case err != nil && errors.Is(ctx.Err(), context.Canceled):
 			return ctx.Err()
-		case !isMemberFault(err), s.sent:
+		case !isMemberFault(err), s.mustNotRepeat:
 			return err
 		case severity(err) > severity(worst):
 			worst = err

@@ -32,9 +32,9 @@ type connection struct {
 	tcp  net.Conn
 	// secrets are the credentials with which the connection was made.
 	secrets *secrets
-	// answered is the time of the member's last answer. It is nil before the first answer, and
+	// answeredAt is the time of the member's last answer. It is nil before the first answer, and
 	// after a failure until the next answer.
-	answered atomic.Pointer[time.Time]
+	answeredAt atomic.Pointer[time.Time]
 	// compacted caches the last compact revision that the member has reported. It stays 0 if the
 	// source is flotilla, where a restore can lower that revision.
 	compacted atomic.Int64
@@ -69,7 +69,7 @@ func (m *member) dial(ctx context.Context, s *secrets) (*connection, error) {
 	name := cmp.Or(s.serverName, m.url.Hostname())
 	security := insecure.NewCredentials()
 	sock := &socket{Conn: tcp}
-	sock.reading, sock.endReading = context.WithCancelCause(context.Background())
+	sock.readFailed, sock.setReadError = context.WithCancelCause(context.Background())
 	if m.url.Scheme == "https" {
 		secured := tls.Client(tcp, s.tlsConfig(name, "h2"))
 		if err := secured.HandshakeContext(ctx); err != nil {
@@ -116,11 +116,11 @@ func (c *connection) awaitReady(ctx context.Context, sock *socket) error {
 	waiting, cancel := context.WithCancel(ctx)
 	defer cancel()
 	// Stop waiting as soon as a read of the socket fails.
-	defer context.AfterFunc(sock.reading, cancel)()
+	defer context.AfterFunc(sock.readFailed, cancel)()
 	c.grpc.Connect()
 	for state := c.grpc.GetState(); state != connectivity.Ready; state = c.grpc.GetState() {
 		if state == connectivity.TransientFailure || !c.grpc.WaitForStateChange(waiting, state) {
-			return cmp.Or(context.Cause(sock.reading), ctx.Err(), errNoGRPC)
+			return cmp.Or(context.Cause(sock.readFailed), ctx.Err(), errNoGRPC)
 		}
 	}
 	return nil
@@ -153,15 +153,15 @@ func (m *member) handshakeError(err error, s *secrets) error {
 		err)
 }
 
-// socket is the net.Conn that gRPC gets. When a read fails, socket cancels the context in its field
-// reading, with the read's error as the cause. This preserves the error for awaitReady. In TLS 1.3,
-// a client learns only from that error that its certificate was refused.
+// socket is the net.Conn that gRPC gets. When a read fails, socket cancels the context readFailed,
+// with the read's error as the cause. This preserves the error for awaitReady. In TLS 1.3, a client
+// learns only from that error that its certificate was refused.
 type socket struct {
 	net.Conn
 	// taken is set once gRPC has got the socket.
-	taken      atomic.Bool
-	reading    context.Context
-	endReading context.CancelCauseFunc
+	taken        atomic.Bool
+	readFailed   context.Context
+	setReadError context.CancelCauseFunc
 }
 
 // takeOnce is gRPC's dialer. It hands out the socket only once, so gRPC cannot reconnect.
@@ -175,7 +175,7 @@ func (s *socket) takeOnce(context.Context, string) (net.Conn, error) {
 func (s *socket) Read(p []byte) (int, error) {
 	n, err := s.Conn.Read(p)
 	if err != nil {
-		s.endReading(err)
+		s.setReadError(err)
 	}
 	return n, err
 }
@@ -184,7 +184,7 @@ func (s *socket) Read(p []byte) (int, error) {
 func (s *socket) Write(p []byte) (int, error) {
 	n, err := s.Conn.Write(p)
 	if err != nil && !errors.Is(err, net.ErrClosed) {
-		_ = syncutil.Sleep(s.reading, alertWait)
+		_ = syncutil.Sleep(s.readFailed, alertWait)
 	}
 	return n, err
 }

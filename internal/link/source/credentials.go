@@ -131,9 +131,9 @@ func (s *secrets) tlsConfig(serverName string, protocols ...string) *tls.Config 
 type credentialDir struct {
 	path string
 
-	mu      sync.Mutex
-	valid   *secrets        // the last secrets that could be read, or nil
-	reading context.Context // is canceled when the latest check of the files is done
+	mu        sync.Mutex
+	valid     *secrets        // the last secrets that could be read, or nil
+	checkDone context.Context // is canceled when the latest check of the files ends
 	// checked is when the latest check began, and err is its error. failingSince is when the checks
 	// began to fail.
 	checked      time.Time
@@ -148,18 +148,18 @@ type credentialDir struct {
 func (d *credentialDir) current() (*secrets, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if old, reading := d.valid, d.reading; old != nil && reading != nil && reading.Err() == nil {
+	if old, checkDone := d.valid, d.checkDone; old != nil && checkDone != nil && checkDone.Err() == nil {
 		// Another call is checking the files. Wait for it, but only briefly, because the disk may
 		// hang. Then go on with the secrets that there are.
 		timeout := rereadWait - time.Since(d.checked)
 		d.mu.Unlock()
-		_ = syncutil.Sleep(reading, timeout)
+		_ = syncutil.Sleep(checkDone, timeout)
 		d.mu.Lock()
 	} else if old == nil || time.Since(d.checked) >= rereadAfter {
 		// Check the files, without holding the lock.
-		reading, done := context.WithCancel(context.Background())
+		checkDone, done := context.WithCancel(context.Background())
 		defer done()
-		d.checked, d.reading = time.Now(), reading
+		d.checked, d.checkDone = time.Now(), checkDone
 		d.mu.Unlock()
 		s, err := readSecrets(d.path, old)
 		d.mu.Lock()
@@ -198,9 +198,9 @@ func findFiles(dir string) (f credentialFiles, _ error) {
 		return f, fmt.Errorf("%s is a file: name the directory that holds it", dir)
 	}
 
-	// first returns the path of the first of names that exists. A file that may not be accessed
-	// counts too, so that reading it reports the real problem.
-	first := func(names ...string) string {
+	// firstExisting returns the path of the first of names that exists. A file that may not be
+	// accessed counts too, so that reading it reports the real problem.
+	firstExisting := func(names ...string) string {
 		for _, name := range names {
 			if _, err := os.Stat(prefix + name); err == nil || errors.Is(err, fs.ErrPermission) {
 				return prefix + name
@@ -209,14 +209,14 @@ func findFiles(dir string) (f credentialFiles, _ error) {
 		return ""
 	}
 	f = credentialFiles{
-		ca:         first(caNames...),
-		user:       first(userNames...),
-		password:   first(passwordNames...),
-		serverName: first(serverNames...),
+		ca:         firstExisting(caNames...),
+		user:       firstExisting(userNames...),
+		password:   firstExisting(passwordNames...),
+		serverName: firstExisting(serverNames...),
 	}
-	if i := slices.IndexFunc(pairNames, func(pair [2]string) bool { return first(pair[0]) != "" }); i >= 0 {
+	if i := slices.IndexFunc(pairNames, func(pair [2]string) bool { return firstExisting(pair[0]) != "" }); i >= 0 {
 		cert, key := pairNames[i][0], pairNames[i][1]
-		f.cert, f.key = first(cert), first(key, strings.TrimSuffix(cert, ".pem")+".key")
+		f.cert, f.key = firstExisting(cert), firstExisting(key, strings.TrimSuffix(cert, ".pem")+".key")
 		if f.key == "" {
 			return f, fmt.Errorf("%s has %s, but not its key %s", dir, cert, key)
 		}
@@ -274,6 +274,7 @@ func readSmall(path string) ([]byte, error) {
 	return os.ReadFile(path)
 }
 
+// readTLS fills in the CAs, the client certificate and the server name from the files in f.
 func (s *secrets) readTLS(f credentialFiles) (err error) {
 	if f.ca != "" {
 		data, err := readSmall(f.ca)
@@ -305,6 +306,8 @@ func (s *secrets) readTLS(f credentialFiles) (err error) {
 	return err
 }
 
+// readLogin fills in the user and the password from the files in f. It refuses a password in a file
+// that others can read.
 func (s *secrets) readLogin(f credentialFiles) (err error) {
 	s.user, err = readLine(f.user)
 	if err != nil {
@@ -316,25 +319,26 @@ func (s *secrets) readLogin(f credentialFiles) (err error) {
 		return err
 	}
 
-	// secret is the path of the file that holds the password, or "" if there is no login.
-	secret := f.password
+	// passwordPath is "" if there is no login.
+	passwordPath := f.password
 	s.user = unquote(s.user)
-	if secret == "" { // the user's file may hold USER:PASSWORD, as etcdctl takes it
-		secret = f.user
+	if passwordPath == "" { // the user's file may hold USER:PASSWORD, as etcdctl takes it
+		passwordPath = f.user
 		s.user, s.password, _ = strings.Cut(s.user, ":")
 	}
-	if secret == "" {
+	if passwordPath == "" {
 		return nil
 	} else if s.user == "" || s.password == "" {
-		return fmt.Errorf("%s needs both the files user and password, or neither", filepath.Dir(secret))
+		return fmt.Errorf("%s needs both the files user and password, or neither", filepath.Dir(passwordPath))
 	}
 
-	info, err := os.Stat(secret)
+	info, err := os.Stat(passwordPath)
 	if err != nil {
 		return err
 	}
 	if err := fileutil.CheckSecret(info); err != nil {
-		return fmt.Errorf("%s is readable by others (%w): run chmod 600 on it, or mount it with mode 0440", secret, err)
+		return fmt.Errorf("%s is readable by others (%w): run chmod 600 on it, or mount it with mode 0440",
+			passwordPath, err)
 	}
 	return nil
 }

@@ -20,9 +20,9 @@ import (
 // request can have had an effect.
 //
 // Client.do tries one member (node) of the source after another, and each try is a session. It goes
-// on to the next member only while session.sent is false. Despite its name, that flag means that
-// the request may have had an effect. sendOnce sets it as soon as the request has left, and clears
-// it again only if the member's refusal proves that nothing happened.
+// on to the next member only while session.mustNotRepeat is false. sendOnce sets that flag as soon
+// as the request has left, and clears it again only if the member's refusal proves that nothing
+// happened.
 //
 // KindOf classifies the errors of a session, and statusIn extracts the gRPC status from one.
 
@@ -63,20 +63,20 @@ type Result struct {
 // at another member or with a new login token, only if the request has certainly had no effect.
 func (c *Client) Forward(ctx context.Context, method string, request []byte) Result {
 	var r Result
-	sent := false
+	mayHaveEffect := false
 	r.Err = c.do(ctx, func(s *session) (err error) {
 		err = s.confirm(ctx)
 		if err == nil {
 			r.Response, r.Revision, err = s.sendOnce(ctx, method, request)
 		}
-		sent = s.sent
+		mayHaveEffect = s.mustNotRepeat
 		return err
 	})
 	// If no case applies, the outcome stays Unknown.
 	switch {
 	case r.Err == nil:
 		r.Outcome = Done
-	case !sent:
+	case !mayHaveEffect:
 		r.Outcome = NotSent
 	case KindOf(r.Err) == Corrupt:
 		r.Outcome = Fenced
@@ -115,14 +115,14 @@ func (c *Client) isRejection(err error, size int) bool {
 // the write is sent: a failed read can be repeated at another member, whereas a failed write
 // often cannot.
 func (s *session) confirm(ctx context.Context) (err error) {
-	if last := s.conn.answered.Load(); last == nil || time.Since(*last) > confirmAfter {
+	if last := s.conn.answeredAt.Load(); last == nil || time.Since(*last) > confirmAfter {
 		_, err = s.revision(ctx)
 	}
 	return err
 }
 
-// sendOnce sends a request with an effect, and sets s.sent unless the member has certainly not
-// accepted it. It uses a stream, because a unary call of gRPC does not tell whether it failed
+// sendOnce sends a request with an effect, and sets s.mustNotRepeat unless the member has certainly
+// not accepted it. It uses a stream, because a unary call of gRPC does not tell whether it failed
 // before or after sending.
 func (s *session) sendOnce(ctx context.Context, method string, request any) (encoded []byte, revision int64, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
@@ -133,7 +133,7 @@ func (s *session) sendOnce(ctx context.Context, method string, request any) (enc
 	}
 	defer st.close()
 
-	s.sent = true
+	s.mustNotRepeat = true
 	// If the member is slow, let later requests begin at another member. This request must keep
 	// waiting, because it cannot be sent again.
 	slow := time.AfterFunc(failoverTimeout, s.markSuspect)
@@ -142,7 +142,7 @@ func (s *session) sendOnce(ctx context.Context, method string, request any) (enc
 		err = s.wrapError(st.ctx, err)
 		// Two refusals prove that the request had no effect. The source checks for a leader before
 		// it proposes a request, and checks the caller's credentials before it applies one.
-		s.sent = KindOf(err) != NoLeader && KindOf(err) != Credentials
+		s.mustNotRepeat = KindOf(err) != NoLeader && KindOf(err) != Credentials
 		return nil, 0, err
 	}
 

@@ -86,7 +86,7 @@ func (c *Client) Range(ctx context.Context, request *pb.RangeRequest) (*pb.Range
 	return doValue(ctx, c, func(s *session, ctx context.Context) (*pb.RangeResponse, error) {
 		if len(request.RangeEnd) > 0 {
 			// A read of several keys may have a large answer, so it gets a longer timeout.
-			s = s.within(transferTimeout)
+			s = s.withTimeout(transferTimeout)
 		}
 		var r pb.RangeResponse
 		if err := s.call(ctx, pb.KV_Range_FullMethodName, request, &r); err != nil {
@@ -117,12 +117,12 @@ func (c *Client) HashKV(ctx context.Context, revision int64) (Hash, error) {
 			return Hash{}, err
 		}
 		var r pb.HashKVResponse
-		err = s.within(scanTimeout).call(
+		err = s.withTimeout(scanTimeout).call(
 			ctx, pb.Maintenance_HashKV_FullMethodName, &pb.HashKVRequest{Revision: revision}, &r,
 		)
-		// Setting sent keeps doValue from trying another member. A member that has refused the
-		// credentials has not begun to hash, so another attempt is harmless then.
-		s.sent = KindOf(err) != Credentials
+		// Keep doValue from trying another member. A member that has refused the credentials has
+		// not begun to hash, so another attempt is harmless then.
+		s.mustNotRepeat = KindOf(err) != Credentials
 		return Hash{
 			Hash:      r.Hash,
 			Compacted: max(r.CompactRevision, 0),

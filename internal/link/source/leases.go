@@ -27,7 +27,9 @@ func (c *Client) Leases(ctx context.Context) (ids []int64, revision int64, err e
 		if err != nil {
 			return err
 		}
-		return s.within(transferTimeout).call(ctx, pb.Lease_LeaseLeases_FullMethodName, &pb.LeaseLeasesRequest{}, &list)
+		return s.withTimeout(transferTimeout).call(
+			ctx, pb.Lease_LeaseLeases_FullMethodName, &pb.LeaseLeasesRequest{}, &list,
+		)
 	})
 	if err != nil {
 		return nil, 0, err

@@ -42,7 +42,9 @@ func (s *session) logIn(ctx context.Context) error {
 	if l := c.login; l == nil || l == s.login || l.err != nil && time.Since(l.at) >= loginBackoff {
 		var response pb.AuthenticateResponse
 		request := &pb.AuthenticateRequest{Name: c.secrets.user, Password: c.secrets.password}
-		err := s.anonymous().within(lastTimeout).call(ctx, pb.Auth_Authenticate_FullMethodName, request, &response)
+		err := s.anonymous().withTimeout(lastTimeout).call(
+			ctx, pb.Auth_Authenticate_FullMethodName, request, &response,
+		)
 		// Go on without a token if Auth is off, or if the source has no Authenticate at all. The
 		// latter is true of kine, an imitation of etcd, which identifyServer later refuses with a
 		// better message.

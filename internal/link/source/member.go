@@ -18,12 +18,13 @@ type member struct {
 	cluster *cluster
 	index   int32
 	url     *url.URL
-	dialing ctxMutex
-	current *connection // guarded by dialing
+	dialMu  ctxMutex
+	current *connection // guarded by dialMu
 
 	mu sync.Mutex
-	// the number of users of each open connection; nil once the member is closed
-	users map[*connection]int
+	// refCounts has the number of users of each open connection. It is nil once the member is
+	// closed.
+	refCounts map[*connection]int
 }
 
 // view returns a Client that uses only this member.
@@ -39,10 +40,10 @@ func (m *member) connect(ctx context.Context) (*connection, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := m.dialing.lock(ctx); err != nil {
+	if err := m.dialMu.lock(ctx); err != nil {
 		return nil, m.errorf(Unreachable, "no connection in time: %w", err)
 	}
-	defer m.dialing.unlock()
+	defer m.dialMu.unlock()
 
 	if old := m.current; old != nil && (old.secrets != secrets || !old.usable()) {
 		m.current = nil
@@ -69,23 +70,23 @@ func (m *member) connect(ctx context.Context) (*connection, error) {
 func (m *member) retain(c *connection) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.users != nil {
-		m.users[c]++
+	if m.refCounts != nil {
+		m.refCounts[c]++
 	}
-	return m.users != nil
+	return m.refCounts != nil
 }
 
 // release removes a user from c, and closes c if that was its last user.
 func (m *member) release(c *connection) {
 	m.mu.Lock()
-	users := m.users[c]
-	if users > 1 {
-		m.users[c]--
+	refs := m.refCounts[c]
+	if refs > 1 {
+		m.refCounts[c]--
 	} else {
-		delete(m.users, c)
+		delete(m.refCounts, c)
 	}
 	m.mu.Unlock()
-	if users == 1 {
+	if refs == 1 {
 		c.close()
 	}
 }
@@ -93,13 +94,13 @@ func (m *member) release(c *connection) {
 func (m *member) closed() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.users == nil
+	return m.refCounts == nil
 }
 
 func (m *member) close() {
 	m.mu.Lock()
-	open := m.users
-	m.users = nil
+	open := m.refCounts
+	m.refCounts = nil
 	m.mu.Unlock()
 	for c := range open {
 		c.close()

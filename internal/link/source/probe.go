@@ -18,10 +18,34 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// Question holds the options of a probe. A probe tests whether this node can use a source, the
-// cluster that a keyspace follows, by trying a linearizable read at each of the source's members. A
-// read is served if it succeeds. Prober describes the steps, and the earlier results that a probe
-// may reuse.
+// Prober tests whether this node can use a source, the cluster that a keyspace follows through its
+// link. One such test is a probe, which has these steps:
+//
+//  1. It reads the link's credentials from their directory.
+//  2. For each member of the source, it checks that a server answers at the member's address
+//     (checkReachable).
+//  3. It tries a linearizable read at that member (ask).
+//
+// A thousand links may have their sources at the same addresses, so a Prober remembers two things:
+//   - For each address, the outcome of the last connection. All links share it, so an address that
+//     is down is dialled once for all.
+//   - For each source, the outcome of the last read at each endpoint.
+//
+// The zero value is usable, and safe for concurrent use.
+type Prober struct {
+	// reading allows only one read of each directory of credentials at a time, so that a hung disk
+	// does not pile up goroutines.
+	reading singleflight.Group
+
+	mu        sync.Mutex
+	sources   map[sourceKey]*probedSource
+	addresses map[addressKey]*probedAddress
+	// swept is when the unused entries of the two maps were last dropped.
+	swept time.Time
+}
+
+// Question holds the options of a probe, mainly how old the results of earlier probes may be that
+// it reuses. A member "serves" the probe's read if that read succeeds.
 type Question struct {
 	// Timeout bounds the wait for the members.
 	Timeout time.Duration
@@ -70,33 +94,6 @@ type Member struct {
 	URL string
 }
 
-// Prober finds out what one node sees of sources. A source is the cluster that a keyspace follows,
-// and a link is that relation. A probe has these steps:
-//
-//  1. It reads the link's credentials from their directory. What the files hold is called the
-//     secrets.
-//  2. For each member of the source, it checks that a server answers at the member's address
-//     (connect).
-//  3. It tries a linearizable read at that member (ask).
-//
-// A thousand links may have their sources at the same addresses, so a Prober remembers two things:
-//   - For each address, the outcome of the last connection. All links share it, so an address that
-//     is down is dialled once for all.
-//   - For each source, the outcome of the last read at each endpoint.
-//
-// The zero value is usable, and safe for concurrent use.
-type Prober struct {
-	// reading allows only one read of each directory of credentials at a time, so that a hung disk
-	// does not pile up goroutines.
-	reading singleflight.Group
-
-	mu        sync.Mutex
-	sources   map[sourceKey]*probedSource
-	addresses map[addressKey]*probedAddress
-	// swept is when the unused entries of the two maps were last dropped.
-	swept time.Time
-}
-
 type sourceKey struct {
 	endpoints, credentials string
 	clusterID              uint64
@@ -110,13 +107,13 @@ type probedSource struct {
 	members []Member
 }
 
-// probedRead is the last read at an endpoint. at is when it was made. since is when the current
-// series of reads with the same Kind of answer began. secrets are the credentials that the read
-// used, or nil if its answer must not be reused.
+// probedRead is the last read at an endpoint. at is when it was made. sameKindSince is when the
+// current series of reads with the same Kind of answer began. secrets are the credentials that the
+// read used, or nil if its answer must not be reused.
 type probedRead struct {
 	Answer
-	secrets   *secrets
-	at, since time.Time
+	secrets           *secrets
+	at, sameKindSince time.Time
 }
 
 // addressKey identifies an address. It includes the TLS server name, because a load balancer may
@@ -127,9 +124,9 @@ type addressKey struct{ scheme, host, serverName string }
 type probedAddress struct {
 	used time.Time // guarded by Prober.mu
 
-	// turn is held while connecting, and guards the fields below.
-	turn ctxMutex
-	at   time.Time
+	// dialMu is held while connecting, and guards the fields below.
+	dialMu   ctxMutex
+	dialedAt time.Time
 	// failure is the error of the connection. It is nil if a server has answered, even if only to
 	// refuse the certificate.
 	failure error
@@ -147,8 +144,8 @@ func (p *Prober) Probe(ctx context.Context, cfg Config, q Question) (view View, 
 	}
 	defer c.Close()
 
-	known := p.source(cfg, len(c.members))
-	s, err := p.readSecrets(ctx, cfg.Credentials, known)
+	remembered := p.sourceEntry(cfg, len(c.members))
+	s, err := p.readSecrets(ctx, cfg.Credentials, remembered)
 	if err != nil {
 		view.Credentials, s = err.Error(), &secrets{}
 	}
@@ -160,7 +157,7 @@ func (p *Prober) Probe(ctx context.Context, cfg Config, q Question) (view View, 
 		c.cluster.credentials.checked = time.Now().Add(q.Timeout)
 		ctx, cancel := context.WithTimeout(ctx, q.Timeout)
 		defer cancel()
-		thisProbe := probe{Prober: p, Question: q, known: known, secrets: s, anonymous: err != nil}
+		thisProbe := probe{Prober: p, Question: q, remembered: remembered, secrets: s, anonymous: err != nil}
 		view.Answers = make([]Answer, len(c.members))
 		err = inParallel(ctx, len(c.members), func(ctx context.Context, i int) error {
 			view.Answers[i] = thisProbe.askUntilSure(ctx, c.members[i])
@@ -176,16 +173,16 @@ func (p *Prober) Probe(ctx context.Context, cfg Config, q Question) (view View, 
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	view.Members = known.members
+	view.Members = remembered.members
 	for i := range view.Answers {
-		view.Answers[i].Member = known.reads[i].Member
+		view.Answers[i].Member = remembered.reads[i].Member
 	}
 	return view, nil
 }
 
-// source returns what p remembers of a source, and creates the entry if there is none. Now and then
-// it also drops the entries that have not been used for forgetAfter.
-func (p *Prober) source(cfg Config, endpoints int) *probedSource {
+// sourceEntry returns what p remembers of a source, and creates the entry if there is none. Now and
+// then it also drops the entries that have not been used for forgetAfter.
+func (p *Prober) sourceEntry(cfg Config, endpoints int) *probedSource {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
@@ -211,21 +208,22 @@ func (p *Prober) source(cfg Config, endpoints int) *probedSource {
 	return p.sources[key]
 }
 
-func (p *Prober) address(key addressKey) *probedAddress {
+// addressEntry returns what p remembers of an address, and creates the entry if there is none.
+func (p *Prober) addressEntry(key addressKey) *probedAddress {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.addresses[key] == nil {
-		p.addresses[key] = &probedAddress{turn: newCtxMutex()}
+		p.addresses[key] = &probedAddress{dialMu: newCtxMutex()}
 	}
 	p.addresses[key].used = time.Now()
 	return p.addresses[key]
 }
 
-// readSecrets reads the credentials in dir, and remembers them in known. It gives up after
+// readSecrets reads the credentials in dir, and stores them in remembered. It gives up after
 // readTimeout, although the read goes on in the background.
-func (p *Prober) readSecrets(ctx context.Context, dir string, known *probedSource) (*secrets, error) {
+func (p *Prober) readSecrets(ctx context.Context, dir string, remembered *probedSource) (*secrets, error) {
 	var old *secrets
-	guard.Locked(&p.mu, func() { old = known.secrets })
+	guard.Locked(&p.mu, func() { old = remembered.secrets })
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 
@@ -242,7 +240,7 @@ func (p *Prober) readSecrets(ctx context.Context, dir string, known *probedSourc
 			return nil, read.Err
 		}
 		s := read.Val.(*secrets)
-		guard.Locked(&p.mu, func() { known.secrets = s })
+		guard.Locked(&p.mu, func() { remembered.secrets = s })
 		return s, nil
 	case <-ctx.Done():
 		return nil, fmt.Errorf("reading %s takes longer than %v", dir, readTimeout)
@@ -253,8 +251,8 @@ func (p *Prober) readSecrets(ctx context.Context, dir string, known *probedSourc
 type probe struct {
 	*Prober
 	Question
-	known   *probedSource
-	secrets *secrets
+	remembered *probedSource
+	secrets    *secrets
 	// anonymous is set if the credentials cannot be read. secrets is empty then.
 	anonymous bool
 }
@@ -278,8 +276,8 @@ func (p probe) askUntilSure(ctx context.Context, m *member) Answer {
 // ask returns one member's answer to a read. It reuses an earlier answer if the Question
 // allows that.
 func (p probe) ask(ctx context.Context, m *member) Answer {
-	read := &p.known.reads[m.index]
-	if err := p.connect(ctx, m); err != nil {
+	read := &p.remembered.reads[m.index]
+	if err := p.checkReachable(ctx, m); err != nil {
 		// Forget the last read, because another server may come back at this address. A cancelled
 		// probe says nothing about the address, and keeps the read.
 		if !errors.Is(ctx.Err(), context.Canceled) {
@@ -294,7 +292,7 @@ func (p probe) ask(ctx context.Context, m *member) Answer {
 	guard.Locked(&p.mu, func() { last = *read })
 	reuseFor := p.ServedWithin
 	if last.Kind != "" {
-		reuseFor = min(p.FailedWithin, last.at.Sub(last.since))
+		reuseFor = min(p.FailedWithin, last.at.Sub(last.sameKindSince))
 	}
 	sameSecrets := last.secrets != nil && last.secrets.digest == p.secrets.digest
 	if sameSecrets && !p.anonymous && time.Since(last.at) < reuseFor {
@@ -327,29 +325,29 @@ func (p probe) ask(ctx context.Context, m *member) Answer {
 	defer p.mu.Unlock()
 	read.at = time.Now()
 	if read.secrets == nil || read.Kind != answer.Kind {
-		read.since = read.at
+		read.sameKindSince = read.at
 	}
 
 	read.Kind = answer.Kind
 	read.Detail = answer.Detail
 	read.secrets = p.secrets
 	if id != 0 {
-		read.Member, p.known.members = id, members
+		read.Member, p.remembered.members = id, members
 	}
 	return answer
 }
 
-// connect returns an error if no server answers at m's address. It reuses the outcome of a recent
-// connection by any link, and only one link dials an address at a time.
-func (p probe) connect(ctx context.Context, m *member) error {
-	address := p.address(addressKey{m.url.Scheme, m.url.Host, p.secrets.serverName})
+// checkReachable returns an error if no server answers at m's address. It reuses the outcome of a
+// recent connection by any link, and only one link dials an address at a time.
+func (p probe) checkReachable(ctx context.Context, m *member) error {
+	address := p.addressEntry(addressKey{m.url.Scheme, m.url.Host, p.secrets.serverName})
 	oldest := time.Now().Add(-p.ConnectedWithin)
-	if err := address.turn.lock(ctx); err != nil {
+	if err := address.dialMu.lock(ctx); err != nil {
 		return m.errorf(Unreachable, "no connection in time: %w", err)
 	}
-	defer address.turn.unlock()
-	outdated := !address.at.After(oldest)
-	forAnotherSource := address.onlyFor != nil && address.onlyFor != p.known
+	defer address.dialMu.unlock()
+	outdated := !address.dialedAt.After(oldest)
+	forAnotherSource := address.onlyFor != nil && address.onlyFor != p.remembered
 	if outdated || forAnotherSource {
 		// Do not dial without time left. The outcome would not be stored, so every waiting link
 		// would dial too.
@@ -375,16 +373,16 @@ func (p probe) connect(ctx context.Context, m *member) error {
 			// gets (failoverTimeout). Do not store the failure, so that it does not count for
 			// other links.
 			return err
-		case ended(dialing), failedBefore && address.onlyFor != p.known:
+		case ended(dialing), failedBefore && address.onlyFor != p.remembered:
 			// The failure counts for all sources in two cases. One is a timeout. The other is that
 			// the previous try has failed too, and that failure was another source's or already
 			// counted for all.
 			address.failure, address.onlyFor = errors.Unwrap(err), nil
 		default:
 			// Only this source is known to fail here, perhaps because of its tenant's limit.
-			address.failure, address.onlyFor = errors.Unwrap(err), p.known
+			address.failure, address.onlyFor = errors.Unwrap(err), p.remembered
 		}
-		address.at = time.Now()
+		address.dialedAt = time.Now()
 	}
 
 	if address.failure != nil {
@@ -393,6 +391,7 @@ func (p probe) connect(ctx context.Context, m *member) error {
 	return nil
 }
 
+// answerOf turns the error of a read into an Answer. For nil, the Answer has the empty Kind.
 func answerOf(err error) Answer {
 	switch kind := KindOf(err); {
 	case err == nil:

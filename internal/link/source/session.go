@@ -40,8 +40,9 @@ type session struct {
 	// login holds the token to send with each request. If it is nil, none is sent.
 	login   *login
 	timeout time.Duration // the time limit of each request
-	// sent says that a request may have had an effect, which rules out another attempt.
-	sent bool
+	// mustNotRepeat rules out another attempt. It is set if a request may have had an effect, or is
+	// too costly to repeat (Client.HashKV).
+	mustNotRepeat bool
 }
 
 // response is any of etcd's responses.
@@ -66,7 +67,7 @@ func (s *session) run(ctx context.Context, work func(*session) error) (err error
 		if err == nil {
 			err = work(s)
 		}
-		if s.sent || !s.needsNewLogin(err) {
+		if s.mustNotRepeat || !s.needsNewLogin(err) {
 			break
 		}
 	}
@@ -95,12 +96,12 @@ func (s *session) markSuspect() {
 	m := s.member
 	m.cluster.preferred.CompareAndSwap(m.index, (m.index+1)%int32(len(m.cluster.members)))
 	if s.conn != nil {
-		s.conn.answered.Store(nil)
+		s.conn.answeredAt.Store(nil)
 	}
 }
 
-// within returns a copy of s with another timeout.
-func (s *session) within(timeout time.Duration) *session {
+// withTimeout returns a copy of s with another timeout.
+func (s *session) withTimeout(timeout time.Duration) *session {
 	return &session{member: s.member, conn: s.conn, login: s.login, timeout: timeout}
 }
 
@@ -146,7 +147,7 @@ func (s *session) checkCluster(id uint64) error {
 	if id != 0 && !pinned.CompareAndSwap(0, id) && pinned.Load() != id {
 		return s.member.errorf(Replaced, "its cluster id is %x instead of %x", id, pinned.Load())
 	}
-	s.conn.answered.Store(new(time.Now()))
+	s.conn.answeredAt.Store(new(time.Now()))
 	return nil
 }
 
@@ -192,7 +193,7 @@ func (s *session) open(
 		s.member.release(s.conn)
 	})
 	// Bound the time for opening and sending, but not the life of the stream.
-	defer st.limit(s.timeout).Stop()
+	defer st.cancelAfter(s.timeout).Stop()
 
 	st.grpc, err = s.conn.grpc.NewStream(st.ctx, &kind, method)
 	if err != nil {
@@ -209,14 +210,14 @@ func (s *session) open(
 	return st, nil
 }
 
-// limit cancels the stream after timeout, unless the caller stops the returned timer first.
-func (st *stream) limit(timeout time.Duration) *time.Timer {
+// cancelAfter cancels the stream after timeout, unless the caller stops the returned timer first.
+func (st *stream) cancelAfter(timeout time.Duration) *time.Timer {
 	return time.AfterFunc(timeout, func() { st.cancel(context.DeadlineExceeded) })
 }
 
 // receive reads the next message. At the regular end of the stream it returns io.EOF.
 func (st *stream) receive(into response, timeout time.Duration) error {
-	defer st.limit(timeout).Stop()
+	defer st.cancelAfter(timeout).Stop()
 	if err := st.grpc.RecvMsg(into); errors.Is(err, io.EOF) {
 		return io.EOF
 	} else if err != nil {
@@ -239,8 +240,8 @@ func (st *stream) expect(into response, timeout time.Duration) error {
 // error to report.
 func (st *stream) fail(err error) error {
 	defer st.close()
-	// Check whether the caller has ended the stream. A timeout from limit cancels the context too,
-	// but has DeadlineExceeded as its cause.
+	// Check whether the caller has ended the stream. A timeout from cancelAfter cancels the context
+	// too, but has DeadlineExceeded as its cause.
 	if errors.Is(st.ctx.Err(), context.Canceled) && !errors.Is(context.Cause(st.ctx), context.DeadlineExceeded) {
 		return context.Canceled
 	}

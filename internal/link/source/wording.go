@@ -33,30 +33,31 @@ var (
 	}
 )
 
-// inputError refuses the URLs or the directory of credentials that a user has given.
+// inputError refuses the URLs or the directory of credentials that a user has given. text builds
+// its message from either wording.
 type inputError struct {
-	word  func(wording) string
+	text  func(wording) string
 	cause error // may be nil
 }
 
-func refuseInput(word func(wording) string) error { return &inputError{word: word} }
+func refuseInput(text func(wording) string) error { return &inputError{text: text} }
 
-// refuseDirectory reports that the directory of credentials cannot be found. more ends the text.
-func refuseDirectory(cause error, more string) error {
+// refuseDirectory reports that the directory of credentials cannot be found. suffix ends the text.
+func refuseDirectory(cause error, suffix string) error {
 	return &inputError{
-		word:  func(w wording) string { return fmt.Sprintf("%v%s%s", cause, w.mustExist, more) },
+		text:  func(w wording) string { return fmt.Sprintf("%v%s%s", cause, w.mustExist, suffix) },
 		cause: cause,
 	}
 }
 
-func (e *inputError) Error() string { return e.word(linkWording) }
+func (e *inputError) Error() string { return e.text(linkWording) }
 func (e *inputError) Unwrap() error { return e.cause }
 
 // DirectText words an error of ParseEndpoints or ReadIdentity for a command that connects to an
 // etcd itself, so that there are no nodes and no source.
 func DirectText(err error) string {
 	if e, ok := errors.AsType[*inputError](err); ok {
-		return e.word(directWording)
+		return e.text(directWording)
 	}
 	return err.Error()
 }

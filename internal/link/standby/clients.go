@@ -23,7 +23,7 @@ import (
 // Each has a Port, which describes how one node of that cluster serves etcd's API. c.declared is
 // the operator's declaration of the standby: the source's addresses (Of), the credentials for it,
 // and which keyspaces to follow (Covers).
-//
+
 // warnings returns one message for each difference in TLS, certificates, compaction and request
 // limits. It also warns if the password for the source is sent without TLS.
 func (c *comparison) warnings() (list []string) {

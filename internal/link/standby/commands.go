@@ -33,11 +33,11 @@ func init() {
 // makes the copies. A plan is the result of such a comparison: what is to be done, and which
 // problems stand in the way. A keyspace's policy, which is its access rules and settings, is
 // copied too.
-//
+
 // Show implements ops.Standbys. It returns the plan for the stored declaration. With q.Cached, it
 // returns the loop's last plan, which is available even if the source is lost.
 func (k *Keeper) Show(ctx context.Context, q ops.StandbyRequest) (ops.StandbyPlan, error) {
-	// called only to bring the local catalog up to date
+	// Read the settings only to bring the local catalog up to date.
 	if _, err := k.local.Settings(ctx); err != nil {
 		return ops.StandbyPlan{}, err
 	}
@@ -49,14 +49,14 @@ func (k *Keeper) Show(ctx context.Context, q ops.StandbyRequest) (ops.StandbyPla
 
 var codec = record.Codec{Limits: record.Limits{"text": 512, "name": 63, "urls": 16, "patterns": 64}, SkipUnknown: true}
 
-// lastPlanService asks the leader of group 0 for Keeper.last, the plan from the last time that its
-// loop could read the source.
+// lastPlanService asks the leader of group 0 for Keeper.latestPlan, the plan from the last time
+// that its loop could read the source.
 var lastPlanService = peerrpc.NewService(
 	"standby.last", peerrpc.Record[peerrpc.None](&codec), peerrpc.Record[ops.StandbyPlan](&codec),
 )
 
 func (k *Keeper) serveLastPlan(context.Context, flotilla.NodeID, peerrpc.None) (ops.StandbyPlan, error) {
-	return *cmp.Or(k.last.Load(), &ops.StandbyPlan{}), nil
+	return *cmp.Or(k.latestPlan.Load(), &ops.StandbyPlan{}), nil
 }
 
 // noLastPlan is the problem that is reported when no last plan is available. That happens if group
@@ -190,13 +190,13 @@ func (k *Keeper) plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, 
 	pairs := slices.Clone(c.copies)
 	for _, name := range c.incomplete {
 		if !c.isCopy(name) {
-			pairs = append(pairs, pair{name, c.local[name], c.remote[name]})
+			pairs = append(pairs, pair{name, c.keyspacesHere[name], c.keyspacesThere[name]})
 		}
 	}
 
-	// mirror works out which of the source's rules for certificates are to be copied. It is called
-	// here only because it adds a problem to c for a rule that cannot be copied.
-	c.mirror(pairs)
+	// rulesToMirror works out which of the source's rules for certificates are to be copied. It is
+	// called here only because it adds a problem to c for a rule that cannot be copied.
+	c.rulesToMirror(pairs)
 	policy, err := c.planPolicy(ctx, k.local, pairs)
 	if err != nil {
 		return p, err
@@ -209,11 +209,11 @@ func (k *Keeper) plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, 
 	}
 
 	changed := policy.changed()
-	// Without pairs, mirror returns only the source's revocations of certificates. A revocation
-	// that has not been copied yet may concern any keyspace, so all keyspaces then count as
-	// changed.
-	if len(c.mirror(nil).Changes(k.host.View())) > 0 {
-		changed = slices.Sorted(maps.Keys(c.local))
+	// Without pairs, rulesToMirror returns only the source's revocations of certificates. A
+	// revocation that has not been copied yet may concern any keyspace, so all keyspaces then count
+	// as changed.
+	if len(c.rulesToMirror(nil).Changes(k.host.View())) > 0 {
+		changed = slices.Sorted(maps.Keys(c.keyspacesHere))
 	}
 
 	p = c.plan(changed)

@@ -11,6 +11,38 @@ import (
 	"flotilla/internal/link/source"
 )
 
+// comparison says what must be done for each keyspace so that this cluster ("here") is a standby of
+// its source ("there"). For example, if keyspace a takes writes there and does not exist here, it
+// needs a link, through which a copy here will follow the original there. If a takes writes and has
+// data at both clusters, that is a problem for the operator.
+//
+// Either cluster's keyspace can be found following, writable, or fenced (refusing writes). That is
+// because the roles change: in a switch, the copy begins to take writes and fences the original,
+// which may later become a copy in turn.
+//
+// The function compare fills in the lists below, which are sorted by name.
+type comparison struct {
+	// declared is the operator's declaration. It has the addresses of the source (Of), and says
+	// which names are to be copied (Covers).
+	declared    catalog.Standby
+	here, there *ops.Site
+	// keyspacesHere and keyspacesThere have all keyspaces of the two clusters, by name.
+	keyspacesHere, keyspacesThere map[string]*side
+	// deleted has the names of the keyspaces that the source remembers having deleted.
+	deleted map[string]bool
+
+	// needLink has the keyspaces that need a link, or other addresses in their link. incomplete has
+	// the keyspaces that have no complete copy yet, and can get one.
+	needLink, incomplete []string
+	// copies are the keyspaces that follow their original, and so are to get its access and
+	// settings (its policy). outdated follow this source too, but their original has been replaced
+	// there by another keyspace of the same name.
+	copies, outdated []pair
+	// primary has the keyspaces that take their writes here.
+	primary  []string
+	problems problems
+}
+
 // side is a keyspace at one of the two clusters that type comparison compares. Of the embedded
 // fields, Known says that a replica has answered, and Empty that the keyspace has no data. Fenced
 // says that it refuses writes, because another keyspace has taken over from it. link says which
@@ -69,38 +101,6 @@ type pair struct {
 	here, there *side
 }
 
-// comparison says what must be done for each keyspace so that this cluster is a standby of another.
-// Throughout this package, "here" is this cluster, the standby, and "there" is its source. A
-// keyspace there is an original, and its follower here is a copy.
-//
-// The operator's declaration has the addresses of the source (Of), and says which names it covers.
-// A keyspace follows through a link, which is part of its state. In a switch, the copy takes over:
-// it begins to take writes, and fences the original, which then refuses writes. The original may
-// later become a copy in turn, so each side can be found following, fenced or writable. A
-// keyspace's policy is its access and its settings.
-//
-// compare looks at the two sides of each name, and enters the name in the lists below, or records a
-// problem for the operator. The lists are sorted by name.
-type comparison struct {
-	declared    catalog.Standby
-	here, there *ops.Site
-	// local and remote have all keyspaces of the two clusters.
-	local, remote map[string]*side
-	// deleted has the names of the keyspaces that the source remembers having deleted.
-	deleted map[string]bool
-
-	// follow has the keyspaces that need a link, or other addresses in their link. incomplete has
-	// the keyspaces that have no complete copy yet, and can get one.
-	follow, incomplete []string
-	// copies are the keyspaces that follow their original, and so are to get its policy. outdated
-	// follow this source too, but their original has been replaced there by another keyspace of the
-	// same name.
-	copies, outdated []pair
-	// primary has the keyspaces that take their writes here.
-	primary  []string
-	problems problems
-}
-
 // compare compares the descriptions of both clusters. It is a pure function. hadName reports
 // whether this cluster has ever had a keyspace of the given name.
 //
@@ -109,17 +109,17 @@ type comparison struct {
 // the other order, the two keyspaces could seem to follow each other.
 func compare(d catalog.Standby, here, there *ops.Site, hadName func(string) bool) *comparison {
 	c := &comparison{
-		declared: d,
-		here:     here,
-		there:    there,
-		local:    sidesOf(here),
-		remote:   sidesOf(there),
-		deleted:  deletedNames(there),
+		declared:       d,
+		here:           here,
+		there:          there,
+		keyspacesHere:  sidesOf(here),
+		keyspacesThere: sidesOf(there),
+		deleted:        deletedNames(there),
 	}
-	names := slices.AppendSeq(slices.Collect(maps.Keys(c.local)), maps.Keys(c.remote))
+	names := slices.AppendSeq(slices.Collect(maps.Keys(c.keyspacesHere)), maps.Keys(c.keyspacesThere))
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
-		switch p := (pair{name, c.local[name], c.remote[name]}); {
+		switch p := (pair{name, c.keyspacesHere[name], c.keyspacesThere[name]}); {
 		case !d.Covers(name):
 			// The declaration leaves this name alone.
 		case p.there != nil && (!p.there.Known || p.here != nil && !p.here.Known):
@@ -137,8 +137,9 @@ func compare(d catalog.Standby, here, there *ops.Site, hadName func(string) bool
 	return c
 }
 
+// needsCopy records that a keyspace needs a link and a first copy of its data.
 func (c *comparison) needsCopy(name string) {
-	c.follow = append(c.follow, name)
+	c.needLink = append(c.needLink, name)
 	c.incomplete = append(c.incomplete, name)
 }
 
@@ -189,9 +190,9 @@ func (c *comparison) compareFollower(p pair) {
 		asDeclared := slices.Equal(l.Endpoints, source.OfKeyspace(c.declared.Of, p.name)) &&
 			l.Credentials == c.declared.Credentials
 		if (!asDeclared || l.Cause == linkwire.CauseInherited) && !l.Forward && l.State != linkwire.Switching {
-			c.follow = append(c.follow, p.name)
+			c.needLink = append(c.needLink, p.name)
 		}
-	case !c.namesSource(p):
+	case !c.hasSourceURL(p):
 		// The link leads to another source. In the cases below it leads to the declared source, but
 		// its original is gone from there.
 		if p.there != nil && !p.there.link.Follows() {
@@ -211,9 +212,9 @@ func (c *comparison) compareFollower(p pair) {
 	}
 }
 
-// namesSource reports whether the URLs in the link of the keyspace here point to the keyspace of
+// hasSourceURL reports whether the URLs in the link of the keyspace here point to the keyspace of
 // the same name at the declared source.
-func (c *comparison) namesSource(p pair) bool {
+func (c *comparison) hasSourceURL(p pair) bool {
 	ports, keyspace := source.CutKeyspace(p.here.link.Endpoints)
 	return keyspace == p.name &&
 		slices.ContainsFunc(ports, func(port string) bool {
@@ -241,7 +242,7 @@ func (c *comparison) compareWritable(p pair) {
 	switch {
 	case p.there == nil, p.there.link.Follows(), p.there.Fenced:
 		// The source has no keyspace of this name that takes writes.
-	case p.here.link.State == linkwire.Switched && (p.here.isLinkedTo(p.there) || c.namesSource(p)):
+	case p.here.link.State == linkwire.Switched && (p.here.isLinkedTo(p.there) || c.hasSourceURL(p)):
 		// The keyspace here has just taken over from the one there. Its link fences that keyspace,
 		// or reports why it cannot.
 	case p.there.isLinkedTo(p.here):
@@ -257,12 +258,12 @@ func (c *comparison) compareWritable(p pair) {
 
 // isCopy reports whether the keyspace of a name here follows this source.
 func (c *comparison) isCopy(name string) bool {
-	k := c.local[name]
+	k := c.keyspacesHere[name]
 	if k == nil || !k.link.Follows() || !c.declared.Covers(name) {
 		return false
 	}
-	there := c.remote[name]
-	return k.isLinkedTo(there) || c.namesSource(pair{name, k, there})
+	there := c.keyspacesThere[name]
+	return k.isLinkedTo(there) || c.hasSourceURL(pair{name, k, there})
 }
 
 // plan returns c in the form that the commands show to the operator. changed has the keyspaces
@@ -279,7 +280,7 @@ func (c *comparison) plan(changed []string) ops.StandbyPlan {
 	p.Declared.Life = c.there.Life
 	// A keyspace that is missing here needs a copy, even if its original has not answered.
 	for _, name := range c.problems.names[unanswered] {
-		if c.local[name] == nil {
+		if c.keyspacesHere[name] == nil {
 			p.Copy = append(p.Copy, name)
 		}
 	}

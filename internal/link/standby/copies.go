@@ -14,8 +14,8 @@ import (
 // source. Making a link begins with copying all the keyspace's data, which can take long. The
 // standby must also repeat other changes of the source, such as revocations of certificates, and
 // those must not wait for a copy. So it only tells the queue which keyspaces lack a link, by
-// calling want, and up to maxCopies workers make the links. A keyspace that fails is tried again by
-// a later call of want, after a backoff.
+// calling setWanted, and up to maxCopies workers make the links. A keyspace that fails is tried
+// again by a later call of setWanted, after a backoff.
 type copyQueue struct {
 	// follow makes one link, and returns when its copy is complete.
 	follow  func(ctx context.Context, name string) error
@@ -24,9 +24,9 @@ type copyQueue struct {
 	mu      sync.Mutex
 	waiting []string
 	running map[string]bool
-	// started is the number of workers that have not ended.
-	started  int
-	failures map[string]failure
+	// liveWorkers is the number of workers that have not ended.
+	liveWorkers int
+	failures    map[string]failure
 }
 
 // failure is the last failure to make a keyspace's link, and its backoff.
@@ -40,10 +40,10 @@ func newCopyQueue(follow func(context.Context, string) error) *copyQueue {
 	return &copyQueue{follow: follow, running: map[string]bool{}, failures: map[string]failure{}}
 }
 
-// want sets the keyspaces that need a link, and starts workers for them. It leaves out those that
-// are in their backoff. Links that are already being made go on until ctx ends. names must
-// be sorted.
-func (q *copyQueue) want(ctx context.Context, names []string) {
+// setWanted sets the keyspaces that need a link, and starts workers for them. It leaves out those
+// that are in their backoff. Links that are already being made go on until ctx ends. names must be
+// sorted.
+func (q *copyQueue) setWanted(ctx context.Context, names []string) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	// Forget the failures of keyspaces that need no link any more.
@@ -55,7 +55,7 @@ func (q *copyQueue) want(ctx context.Context, names []string) {
 		return q.running[name] || time.Now().Before(q.failures[name].retryAt)
 	})
 	// Start a worker for each keyspace that is running or waiting, up to maxCopies.
-	for ; q.started < min(maxCopies, len(q.running)+len(q.waiting)); q.started++ {
+	for ; q.liveWorkers < min(maxCopies, len(q.running)+len(q.waiting)); q.liveWorkers++ {
 		q.workers.Go(func() {
 			for name := q.next(ctx); name != ""; name = q.next(ctx) {
 				q.finish(name, q.follow(ctx, name))
@@ -69,7 +69,7 @@ func (q *copyQueue) next(ctx context.Context) (name string) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if len(q.waiting) == 0 || ctx.Err() != nil {
-		q.started--
+		q.liveWorkers--
 		return ""
 	}
 	name, q.waiting = q.waiting[0], q.waiting[1:]
@@ -77,6 +77,8 @@ func (q *copyQueue) next(ctx context.Context) (name string) {
 	return name
 }
 
+// finish records the outcome of a try to make a keyspace's link. A failure doubles the backoff,
+// within minRetry and maxRetry.
 func (q *copyQueue) finish(name string, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -93,7 +95,7 @@ func (q *copyQueue) finish(name string, err error) {
 func (q *copyQueue) busy() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.started > 0
+	return q.liveWorkers > 0
 }
 
 // failed returns the keyspaces whose last try has failed, sorted, and the error of the first.

@@ -53,11 +53,11 @@ type Keeper struct {
 	local localCluster
 	// report holds the findings of the last pass at this node. It is nil before the first pass.
 	report atomic.Pointer[report]
-	// last is the result of the last pass that could read the source, or nil.
-	last atomic.Pointer[ops.StandbyPlan]
-	// digest is a hash of the description that the source gave of itself in the pass that produced
-	// last, or nil.
-	digest atomic.Pointer[[]byte]
+	// latestPlan is the result of the last pass that could read the source, or nil.
+	latestPlan atomic.Pointer[ops.StandbyPlan]
+	// sourceDigest is a hash of the description that the source gave of itself in the pass that
+	// produced latestPlan, or nil.
+	sourceDigest atomic.Pointer[[]byte]
 
 	cancel  context.CancelFunc
 	running sync.WaitGroup

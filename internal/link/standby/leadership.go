@@ -55,8 +55,8 @@ func (k *Keeper) watchVoters(ctx context.Context) {
 	defer group.LimitLeaders(nil)
 
 	for failures := 0; ; {
-		meta, _ := k.host.View().FindGroup(wire.MetadataGroup)
-		able, unable := k.askVoters(ctx, meta.Members.Voters)
+		group0, _ := k.host.View().FindGroup(wire.MetadataGroup)
+		able, unable := k.askVoters(ctx, group0.Members.Voters)
 		interval := surveyInterval
 		switch {
 		case len(able) == 0 || len(unable) == 0:
@@ -96,7 +96,7 @@ func (k *Keeper) askVoters(ctx context.Context, voters []flotilla.NodeID) (able,
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	var request readableRequest
-	if digest := k.digest.Load(); digest != nil {
+	if digest := k.sourceDigest.Load(); digest != nil {
 		request.Known = *digest
 	}
 	for answer := range readableService.Each(ctx, k.host, voters, request) {

@@ -26,7 +26,7 @@ import (
 // Each pass of the loop has these steps:
 //  1. Read the descriptions of both clusters. The embedded reader keeps them in l.here and l.there
 //     (the source).
-//  2. Compare them. The comparison lists the keyspaces that need a link (follow), those that have
+//  2. Compare them. The comparison lists the keyspaces that need a link (needLink), those that have
 //     no complete copy yet (incomplete), and those that follow their original (copies).
 //  3. Queue the missing links, which workers make in the background.
 //  4. Give each copy the policy of its original: its quota, settings and access.
@@ -40,21 +40,21 @@ type loop struct {
 	*reader
 	declared catalog.Standby
 	queue    *copyQueue
-	// fresh is the set of keyspaces that this loop has seen without a complete copy. A keyspace
-	// stays in it until its copy is complete and has the original's policy.
-	fresh map[string]bool
-	// settled is when a pass last found nothing to do. It is zero if the last pass had work. While
-	// it is set, passes skip the comparison unless a cluster's description has changed.
-	settled time.Time
-	// answered is when the source last answered, or else when the loop began.
-	answered time.Time
+	// awaitingPolicy is the set of keyspaces that this loop has seen without a complete copy. A
+	// keyspace stays in it until its copy is complete and has the original's policy.
+	awaitingPolicy map[string]bool
+	// settledAt is when a pass last found nothing to do. It is zero if the last pass had work.
+	// While it is set, passes skip the comparison unless a cluster's description has changed.
+	settledAt time.Time
+	// sourceAnsweredAt is when the source last answered, or else when the loop began.
+	sourceAnsweredAt time.Time
 }
 
 // keep runs the passes of a loop for the declaration d until ctx ends. It then clears the findings
-// (report) and the plan (last) that the passes have left in k.
+// (report) and the plan (latestPlan) that the passes have left in k.
 func (k *Keeper) keep(ctx context.Context, d catalog.Standby) {
 	defer k.report.Store(nil)
-	defer k.last.Store(nil)
+	defer k.latestPlan.Store(nil)
 	r, err := k.newReader(d)
 	if err != nil { // a node of another version may have accepted URLs that this version rejects
 		k.publish(d, unreadable(d, err))
@@ -63,7 +63,7 @@ func (k *Keeper) keep(ctx context.Context, d catalog.Standby) {
 	}
 	defer r.source.Close()
 
-	l := loop{reader: r, declared: d, fresh: map[string]bool{}, answered: time.Now()}
+	l := loop{reader: r, declared: d, awaitingPolicy: map[string]bool{}, sourceAnsweredAt: time.Now()}
 	l.queue = newCopyQueue(func(ctx context.Context, name string) error {
 		return k.cfg.Keyspaces.Guard().Do(guard.NoGroup, "making a link for the standby", func() error {
 			return k.follow(ctx, d, name)
@@ -105,29 +105,29 @@ func (k *Keeper) follow(ctx context.Context, d catalog.Standby, name string) err
 // pass runs one pass of the loop. It reports whether it has changed a policy, or links are being
 // made. The next pass then comes sooner.
 func (l *loop) pass(ctx context.Context) (busy bool) {
-	if time.Since(l.settled) > recheckInterval && !l.settled.IsZero() {
+	if time.Since(l.settledAt) > recheckInterval && !l.settledAt.IsZero() {
 		// A cluster whose digest is unchanged sends no description, and the digest does not cover
 		// the sizes of keyspaces. So forget the digests from time to time, to read both clusters
 		// in full.
-		l.settled, l.here.Digest, l.there.Digest = time.Time{}, nil, nil
+		l.settledAt, l.here.Digest, l.there.Digest = time.Time{}, nil, nil
 	}
 
 	sourceChanged, err := l.readSource(ctx)
 	if err != nil {
-		l.withoutSource(ctx, err)
+		l.passWithoutSource(ctx, err)
 		return false
 	}
 
-	l.answered = time.Now()
+	l.sourceAnsweredAt = time.Now()
 	localChanged, err := l.readLocal(ctx)
 	if err != nil {
-		l.settled = time.Time{}
+		l.settledAt = time.Time{}
 		var own problems
 		own.add(failed("this cluster cannot be compared with its source", err))
 		l.publishUnlessEnded(ctx, own.findings()...)
 		return false
 	}
-	if !sourceChanged && !localChanged && !l.settled.IsZero() {
+	if !sourceChanged && !localChanged && !l.settledAt.IsZero() {
 		return false
 	}
 
@@ -138,45 +138,45 @@ func (l *loop) pass(ctx context.Context) (busy bool) {
 	}
 
 	// Start the missing links, and copy the policies. The plan, which says what each keyspace still
-	// lacks, is kept in l.last. A failover needs it if the source is lost by then.
+	// lacks, is kept in l.latestPlan. A failover needs it if the source is lost by then.
 	for _, name := range c.incomplete {
-		l.fresh[name] = true
+		l.awaitingPolicy[name] = true
 	}
-	l.queue.want(ctx, c.follow)
+	l.queue.setWanted(ctx, c.needLink)
 	changed, err := l.copyPolicies(ctx, c, c.copies)
 	if err != nil {
 		c.problems.add(failed("quota, settings or access differ from those at the source", err), changed...)
-		l.last.Store(new(c.plan(changed)))
+		l.latestPlan.Store(new(c.plan(changed)))
 	} else {
-		l.forgetFresh(c)
-		l.last.Store(new(c.plan(nil)))
+		l.forgetCompleted(c)
+		l.latestPlan.Store(new(c.plan(nil)))
 	}
 
-	l.digest.Store(new(l.there.Digest))
+	l.sourceDigest.Store(new(l.there.Digest))
 	// Record the orphans, which are the copies whose original was deleted.
 	orphansErr := l.storeOrphans(ctx, c)
 	l.addIncomplete(c)
 	l.publishUnlessEnded(ctx, c.problems.findings()...)
-	l.settled = time.Time{}
-	if err == nil && orphansErr == nil && len(changed) == 0 && len(c.follow) == 0 {
-		l.settled = time.Now()
+	l.settledAt = time.Time{}
+	if err == nil && orphansErr == nil && len(changed) == 0 && len(c.needLink) == 0 {
+		l.settledAt = time.Now()
 	}
 	return err == nil && len(changed) > 0 || l.queue.busy()
 }
 
-// withoutSource takes the place of a pass while the source cannot be read. The copies in l.fresh
-// still get their policy, from the source's last description, because a failover may come next. All
-// other copies are left as they are, even if an operator changes them meanwhile.
-func (l *loop) withoutSource(ctx context.Context, cause error) {
-	l.settled = time.Time{}
-	l.queue.want(ctx, nil)
+// passWithoutSource takes the place of a pass while the source cannot be read. The copies in
+// l.awaitingPolicy still get their policy, from the source's last description, because a failover
+// may come next. All other copies are left as they are, even if an operator changes them meanwhile.
+func (l *loop) passWithoutSource(ctx context.Context, cause error) {
+	l.settledAt = time.Time{}
+	l.queue.setWanted(ctx, nil)
 	kind := source.KindOf(cause)
 	// Report a silent or leaderless source only after unreadableAfter, and any other failure
 	// immediately.
-	if time.Since(l.answered) >= unreadableAfter || kind != source.Unreachable && kind != source.NoLeader {
+	if time.Since(l.sourceAnsweredAt) >= unreadableAfter || kind != source.Unreachable && kind != source.NoLeader {
 		l.publishUnlessEnded(ctx, unreadable(l.declared, cause))
 	}
-	if l.there == nil || len(l.fresh) == 0 {
+	if l.there == nil || len(l.awaitingPolicy) == 0 {
 		return
 	}
 
@@ -184,19 +184,19 @@ func (l *loop) withoutSource(ctx context.Context, cause error) {
 		return
 	}
 	c := l.compare(l.host.View().Standby())
-	fresh := slices.DeleteFunc(slices.Clone(c.copies), func(p pair) bool {
-		return !l.fresh[p.name]
+	awaiting := slices.DeleteFunc(slices.Clone(c.copies), func(p pair) bool {
+		return !l.awaitingPolicy[p.name]
 	})
-	if _, err := l.copyPolicies(ctx, c, fresh); err == nil && !l.queue.busy() {
-		clear(l.fresh)
+	if _, err := l.copyPolicies(ctx, c, awaiting); err == nil && !l.queue.busy() {
+		clear(l.awaitingPolicy)
 	}
 }
 
-// forgetFresh removes the keyspaces whose copies are complete from l.fresh.
-func (l *loop) forgetFresh(c *comparison) {
-	for name := range l.fresh {
+// forgetCompleted removes the keyspaces whose copies are complete from l.awaitingPolicy.
+func (l *loop) forgetCompleted(c *comparison) {
+	for name := range l.awaitingPolicy {
 		if _, incomplete := slices.BinarySearch(c.incomplete, name); !incomplete {
-			delete(l.fresh, name)
+			delete(l.awaitingPolicy, name)
 		}
 	}
 }
@@ -211,7 +211,7 @@ func (l *loop) copyPolicies(ctx context.Context, c *comparison, copies []pair) (
 	// only the revocations, until an operator has confirmed the declaration.
 	if held := c.heldBack(); len(held) > 0 {
 		c.problems.add(heldBack, held...)
-		return nil, l.local.Mirror(ctx, c.mirror(nil))
+		return nil, l.local.Mirror(ctx, c.rulesToMirror(nil))
 	}
 	// If the source has a new life and no copy is held back, accept that life, once all originals
 	// could be compared.
@@ -221,7 +221,7 @@ func (l *loop) copyPolicies(ctx context.Context, c *comparison, copies []pair) (
 		}
 	}
 
-	mirrorErr := l.local.Mirror(ctx, c.mirror(copies))
+	mirrorErr := l.local.Mirror(ctx, c.rulesToMirror(copies))
 	// If the revocations could not be copied, go on only with the keyspaces that are suspended at
 	// the source, because a suspension must not wait. The others must wait: their policy may trust
 	// a new CA, and so let in a revoked certificate of that CA.
@@ -274,11 +274,11 @@ func (l *loop) addIncomplete(c *comparison) {
 	if err != nil {
 		c.problems.add(failed("it cannot be followed", err), names...)
 	}
-	rest := slices.DeleteFunc(slices.Clone(c.incomplete), func(name string) bool {
+	beingCopied := slices.DeleteFunc(slices.Clone(c.incomplete), func(name string) bool {
 		return slices.Contains(names, name)
 	})
-	if len(rest) > 0 {
-		c.problems.add(copying, rest...)
+	if len(beingCopied) > 0 {
+		c.problems.add(copying, beingCopied...)
 	}
 }
 

@@ -8,12 +8,12 @@ import (
 	"flotilla/internal/tenant/certauth"
 )
 
-// authorities caches the parsed CAs of the source's keyspaces, by their DER bytes.
-type authorities map[string]*x509.Certificate
+// caCache caches the parsed CAs of the source's keyspaces, by their DER bytes.
+type caCache map[string]*x509.Certificate
 
-// of returns the certificates of the CAs that the keyspace k trusts. It leaves out those that
-// cannot be parsed, which are cached as nil.
-func (a authorities) of(k *side) (cas []*x509.Certificate) {
+// trustedBy returns the certificates of the CAs that the keyspace k trusts. It leaves out those
+// that cannot be parsed, which are cached as nil.
+func (a caCache) trustedBy(k *side) (cas []*x509.Certificate) {
 	for _, trusted := range k.Trust {
 		ca, parsed := a[string(trusted.DER)]
 		if !parsed {
@@ -27,14 +27,12 @@ func (a authorities) of(k *side) (cas []*x509.Certificate) {
 	return cas
 }
 
-// mirror returns the cluster-wide rules for client certificates that this cluster, the standby,
-// must copy from its source. With them, a client lands in the same keyspace after a failover as
-// before it.
+// rulesToMirror returns the cluster-wide rules for client certificates that this cluster, the
+// standby, must copy from its source. With them, a client lands in the same keyspace after a
+// failover as before it.
 //
-// c.here describes this cluster and c.there the source. c.local and c.remote have their keyspaces,
-// by name. Each of pairs is a keyspace of the source (the original, p.there) with the keyspace that
-// follows it here (the copy). c.declared is the operator's declaration of the standby, which covers
-// the names of the keyspaces that are to be copied.
+// pairs has the keyspaces whose clients matter. Each is an original at the source (p.there), with
+// its copy here.
 //
 // There are three kinds of rule:
 //   - Revocations of certificates. All of them are copied.
@@ -45,9 +43,9 @@ func (a authorities) of(k *side) (cas []*x509.Certificate) {
 //     keyspace without a copy is recorded here, or its clients could land in the copy of another
 //     keyspace.
 //
-// If a binding cannot be copied because of one of this cluster's own keyspaces, mirror adds a
-// problem to c.problems, for the operator.
-func (c *comparison) mirror(pairs []pair) certauth.Mirror {
+// If a binding cannot be copied because of one of this cluster's own keyspaces, rulesToMirror adds
+// a problem to c.problems, for the operator.
+func (c *comparison) rulesToMirror(pairs []pair) certauth.Mirror {
 	// Life identifies a cluster. A copied revocation records from which cluster it comes.
 	m := certauth.Mirror{
 		Source:      c.there.Life,
@@ -59,16 +57,16 @@ func (c *comparison) mirror(pairs []pair) certauth.Mirror {
 	// keyspace is a copy. It also does if no keyspace here has the name yet and the declaration
 	// covers it, because a copy is then going to be made.
 	m.Copies = func(name string) bool {
-		return c.isCopy(name) || c.local[name] == nil && c.declared.Covers(name)
+		return c.isCopy(name) || c.keyspacesHere[name] == nil && c.declared.Covers(name)
 	}
 
 	// trusted has the CAs that the originals in pairs trust. relevant has the CAs whose bindings
 	// must be copied.
-	parsed := authorities{}
+	parsed := caCache{}
 	trusted := map[certauth.ID]bool{}
 	relevant := map[certauth.ID]bool{}
 	for _, p := range pairs {
-		for _, ca := range parsed.of(p.there) {
+		for _, ca := range parsed.trustedBy(p.there) {
 			trusted[certauth.IDOf(ca)] = true
 			relevant[certauth.IDOf(ca)] = true
 			relevant[certauth.IssuerOf(ca)] = true
@@ -80,8 +78,8 @@ func (c *comparison) mirror(pairs []pair) certauth.Mirror {
 
 	// Go through all keyspaces of the source. If one shares clients with a copy but is not copied
 	// itself, reserve its name here, so that its clients do not land in the copy.
-	for _, name := range slices.Sorted(maps.Keys(c.remote)) {
-		for _, ca := range parsed.of(c.remote[name]) {
+	for _, name := range slices.Sorted(maps.Keys(c.keyspacesThere)) {
+		for _, ca := range parsed.trustedBy(c.keyspacesThere[name]) {
 			// A copy accepts the clients of this CA too, because it trusts the CA or its issuer.
 			if trusted[certauth.IDOf(ca)] || trusted[certauth.IssuerOf(ca)] {
 				relevant[certauth.IDOf(ca)] = true
@@ -117,7 +115,7 @@ func (c *comparison) isBoundToOwn(theirs certauth.Bound, pairs []pair) bool {
 	ours := c.here.Bindings[i]
 	// Find the keyspace that ours leads to. A binding may hold a shortened name, so each name has
 	// to be tried with LeadsTo.
-	for name := range c.local {
+	for name := range c.keyspacesHere {
 		if !ours.LeadsTo(name) || c.isCopy(name) {
 			continue
 		}

@@ -19,17 +19,16 @@ import (
 // replicated state.
 
 // storeOrphans records the deletions that c, a comparison of the two clusters, has found. It clears
-// the record once the source has a keyspace of that name again. c.local has this cluster's
-// keyspaces by name, and c.remote those of the source.
+// the record once the source has a keyspace of that name again.
 func (k *Keeper) storeOrphans(ctx context.Context, c *comparison) error {
 	// A copy without a quorum must not delay the next pass for long.
 	ctx, cancel := context.WithTimeout(ctx, pollInterval)
 	defer cancel()
 	var storing errgroup.Group
 	storing.SetLimit(maxCopies)
-	for name, here := range c.local {
+	for name, here := range c.keyspacesHere {
 		isRecorded := link.SourceDeleted(here.link)
-		recreated := isRecorded && c.remote[name] != nil && c.isCopy(name)
+		recreated := isRecorded && c.keyspacesThere[name] != nil && c.isCopy(name)
 		newlyDeleted := !isRecorded && slices.Contains(c.problems.names[deletedThere], name)
 		if recreated || newlyDeleted {
 			storing.Go(func() error {

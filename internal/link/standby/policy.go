@@ -24,16 +24,13 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// A standby cluster ("here") keeps a copy of each keyspace of its source cluster ("there"). The
-// keyspace at the source is the copy's original. A pair has both sides of one name, and its field
-// here is nil if the copy does not exist yet. A comparison has the descriptions of both clusters
-// (here, there), and their keyspaces by name (local, remote). A copy's link is its record of the
-// original that it follows. A copy that has switched takes writes itself, and does not follow
-// any more.
+// This file gives each copy at the standby ("here") the policy of its original at the source
+// ("there"). The policy of a keyspace is its quota, its settings and its access. If an operator
+// suspends a tenant at the source, for example, the copy must be suspended too, or a failover would
+// let the tenant back in.
 //
-// The policy of a keyspace is its quota, its settings and its access. This file gives each copy the
-// policy of its original. It expresses the source's policies as a declared.File, so that package
-// declared plans and makes the changes as it does for `flotilla apply`.
+// planPolicy expresses the source's policies as a declared.File, so that package declared plans and
+// makes the changes as it does for `flotilla apply`.
 //
 // Issuers are handled separately. An issuer is the CA of another flotilla cluster. A keyspace
 // accepts a certificate from one of its issuers if the certificate is for the keyspace's name. A
@@ -75,9 +72,9 @@ type policyPlan struct {
 }
 
 // planPolicy plans the changes that give the copies in pairs the policies of their originals. Each
-// pair must have a keyspace at the source. planPolicy first collects the originals that differ from
-// their copies, then declares them in a file, and lets package declared plan the changes for
-// that file.
+// pair must have a keyspace at the source. Its field here is nil if the copy does not exist yet.
+// planPolicy first collects the originals that differ from their copies, then declares them in a
+// file, and lets package declared plan the changes for that file.
 func (c *comparison) planPolicy(ctx context.Context, local localCluster, pairs []pair) (*policyPlan, error) {
 	policy := &policyPlan{issuers: map[string][]catalog.Issuer{}, suspended: map[string]bool{}}
 	differing := ops.Description{}
@@ -87,16 +84,16 @@ func (c *comparison) planPolicy(ctx context.Context, local localCluster, pairs [
 			continue
 		}
 
-		// A file cannot declare issuers, so they are set separately. ofIssuers counts the changes
-		// of access that concern issuers. Any further change needs an entry in the file.
+		// A file cannot declare issuers, so they are set separately. issuerChanges counts the
+		// changes of access that concern issuers. Any further change needs an entry in the file.
 		access := c.accessChanges(p)
-		ofIssuers := len(access.Of(certauth.TrustedIssuer))
-		if ofIssuers > 0 {
+		issuerChanges := len(access.Of(certauth.TrustedIssuer))
+		if issuerChanges > 0 {
 			policy.issuers[p.name] = c.issuersOf(p.there)
 			policy.suspended[p.name] = p.there.Suspended
 		}
 		sameSettings := p.here.Quota == p.there.Quota && slices.Equal(p.here.Settings, p.there.Settings)
-		if len(access) > ofIssuers || !sameSettings {
+		if len(access) > issuerChanges || !sameSettings {
 			differing.Keyspaces = append(differing.Keyspaces, *p.there.DescribedKeyspace)
 		}
 	}
@@ -108,7 +105,7 @@ func (c *comparison) planPolicy(ctx context.Context, local localCluster, pairs [
 
 	var file declared.File
 	for _, name := range slices.Sorted(maps.Keys(state.Keyspaces)) {
-		p := pair{name, c.local[name], c.remote[name]}
+		p := pair{name, c.keyspacesHere[name], c.keyspacesThere[name]}
 		original := state.Keyspaces[name]
 		original.Trust = slices.DeleteFunc(original.Trust, func(ca *x509.Certificate) bool {
 			return !policy.canTrust(local, p, ca)
@@ -116,7 +113,7 @@ func (c *comparison) planPolicy(ctx context.Context, local localCluster, pairs [
 		k := original.Declare(name)
 		k.Suspended = &original.Suspended
 		// Declare no quota if the original's is not valid in a file, or the copy cannot take it.
-		if _, err := declared.ParseQuota(k.Quota); err != nil || p.here != nil && !takesQuota(p) {
+		if _, err := declared.ParseQuota(k.Quota); err != nil || p.here != nil && !canTakeQuota(p) {
 			k.Quota = ""
 		}
 		if p.here != nil {
@@ -151,10 +148,10 @@ func (pp *policyPlan) canTrust(local localCluster, p pair, ca *x509.Certificate)
 	return err == nil
 }
 
-// takesQuota reports whether the copy can be given the quota of its original. A higher quota is
+// canTakeQuota reports whether the copy can be given the quota of its original. A higher quota is
 // always safe. Any other must not be below the size of either side, because the copy would stop
 // following. The size is not known while the first copy of the data is still being made (Copying).
-func takesQuota(p pair) bool {
+func canTakeQuota(p pair) bool {
 	return p.there.Quota > p.here.Quota ||
 		p.here.link.State != linkwire.Copying && max(p.there.Size, p.here.Size) <= p.there.Quota
 }
@@ -193,6 +190,7 @@ func (c *comparison) keepPlacement(wanted map[string]string, current []ops.Setti
 	}
 }
 
+// clusterReplication returns the cluster-wide setting replication, or 0 if it is not a number.
 func clusterReplication(s *ops.Site) uint64 {
 	n, _ := strconv.ParseUint(settingOf(s.Description.Settings, "replication"), 10, 64)
 	return n
@@ -247,7 +245,7 @@ func (c *comparison) heldBack() (names []string) {
 // a copy has not answered on one of the two sides (Known is false).
 func (c *comparison) seesAllOriginals() bool {
 	mayBeCopy := func(name string) bool {
-		k := c.local[name]
+		k := c.keyspacesHere[name]
 		return k != nil && (!k.Known || k.link.Follows())
 	}
 	return len(c.problems.names[missingThere]) == 0 && !slices.ContainsFunc(c.problems.names[unanswered], mayBeCopy)
@@ -266,16 +264,17 @@ func (pp *policyPlan) changed() []string {
 var errSwitched = errors.New("the keyspace no longer follows the source")
 
 // apply makes the changes. It checks just before each change that the keyspace still follows, since
-// one that has switched keeps its own policy. The issuers come last, so that a copy is suspended
-// before it accepts the certificates of a suspended tenant.
+// one that has switched, and so takes writes itself, keeps its own policy. The issuers come last,
+// so that a copy is suspended before it accepts the certificates of a suspended tenant.
 func (pp *policyPlan) apply(ctx context.Context, local localCluster) error {
 	stillFollows := func(ctx context.Context, name string) error {
 		id, _ := local.node.Host().View().Keyspace(name)
 		// Refuse if the keyspace is gone, or if this node's replica has a link that has stopped
 		// following. If there is no replica here, or it has no link yet, ReadLink decides below.
-		if l, here := local.node.LocalLink(id); id == 0 || here && !l.Follows() && l.State != linkwire.None {
+		if l, hasReplica := local.node.LocalLink(id); id == 0 ||
+			hasReplica && !l.Follows() && l.State != linkwire.None {
 			return errSwitched
-		} else if here && l.Follows() {
+		} else if hasReplica && l.Follows() {
 			// Reading the local replica needs no quorum, so a copy without one can still be
 			// suspended.
 			return nil
@@ -286,25 +285,26 @@ func (pp *policyPlan) apply(ctx context.Context, local localCluster) error {
 		}
 		return err
 	}
-	failure := pp.plan.Apply(ctx, local, declared.Options{Timeout: changeTimeout, Before: stillFollows})
-	var setting errgroup.Group
-	setting.SetLimit(maxCopies)
+	// Change quota, settings and access, and then set the issuers in parallel.
+	planErr := pp.plan.Apply(ctx, local, declared.Options{Timeout: changeTimeout, Before: stillFollows})
+	var issuerUpdates errgroup.Group
+	issuerUpdates.SetLimit(maxCopies)
 	for name, issuers := range pp.issuers {
-		setting.Go(func() error {
+		issuerUpdates.Go(func() error {
 			return guard.Catch(func() error {
 				ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 				defer cancel()
 				err := stillFollows(ctx, name)
 				// Also leave the issuers alone if the plan has failed to suspend the copy. The
 				// error of the plan is returned below.
-				if err != nil || failure != nil && pp.awaitsSuspension(local, name) {
+				if err != nil || planErr != nil && pp.awaitsSuspension(local, name) {
 					return err
 				}
 				return local.SetIssuers(ctx, name, issuers)
 			})
 		})
 	}
-	return errors.Join(failure, setting.Wait())
+	return errors.Join(planErr, issuerUpdates.Wait())
 }
 
 // awaitsSuspension reports whether the original of a copy is suspended, and the copy is not.

@@ -35,6 +35,7 @@ func (k *Keeper) newReader(d catalog.Standby) (*reader, error) {
 
 var errSelf = errors.New("the addresses of the source lead to this cluster itself")
 
+// readSource refreshes r.there. It fails if the source's addresses lead to this cluster.
 func (r *reader) readSource(ctx context.Context) (changed bool, _ error) {
 	return refresh(ctx, &r.there, func(ctx context.Context, known []byte) (*ops.Site, error) {
 		site, err := r.source.Site(ctx, known)
@@ -46,6 +47,7 @@ func (r *reader) readSource(ctx context.Context) (changed bool, _ error) {
 	})
 }
 
+// readLocal refreshes r.here.
 func (r *reader) readLocal(ctx context.Context) (changed bool, _ error) {
 	return refresh(ctx, &r.here, func(ctx context.Context, known []byte) (*ops.Site, error) {
 		return r.cfg.Keyspaces.Site(ctx, r.cfg.Port(), known)

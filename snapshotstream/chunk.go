@@ -71,7 +71,7 @@ func appendTrailer(dst []byte, length uint64, sum [sha256.Size]byte) []byte {
 // of the body.
 func parseTrailer(b []byte, h *Header) ([sha256.Size]byte, error) {
 	// at is the trailer's position in the file, for error messages.
-	at := uint64(h.at(h.BodyLength))
+	at := uint64(h.filePosition(h.BodyLength))
 	var sum [sha256.Size]byte
 	switch {
 	case len(b) != TrailerSize:

@@ -92,8 +92,9 @@ func (w *Writer) Commit() (Header, error) {
 	assert.That(!w.ended, "snapshot of group %d ends twice", w.header.Group)
 	err := w.writeTrailer()
 	if err == nil {
-		// publish renames the file. Just before that it calls w.current, under the group's lock.
-		err = w.publish(w.current)
+		// publish renames the file. Just before that it calls w.checkRegistered, under the group's
+		// lock.
+		err = w.publish(w.checkRegistered)
 	}
 	if err != nil {
 		return Header{}, errors.Join(
@@ -104,8 +105,9 @@ func (w *Writer) Commit() (Header, error) {
 	return w.header, nil
 }
 
-// current returns ErrTakenOver unless w is the group's Writer. The caller holds the group's lock.
-func (w *Writer) current() error {
+// checkRegistered returns ErrTakenOver unless w is the group's Writer. The caller holds the group's
+// lock.
+func (w *Writer) checkRegistered() error {
 	if w.g.creating != &w.draft {
 		return ErrTakenOver
 	}
@@ -119,7 +121,7 @@ func (w *Writer) Abort() error {
 	w.end()
 	// If w is no longer the group's Writer, its temporary file is gone. Another Writer may be using
 	// the same name by now, so remove nothing.
-	if w.current() != nil {
+	if w.checkRegistered() != nil {
 		return nil
 	}
 	w.g.creating = nil

@@ -86,7 +86,7 @@ func (d *Decoder) next() error {
 func (d *Decoder) end() error {
 	b := make([]byte, TrailerSize)
 	// at is the trailer's position in the file, for error messages.
-	at := uint64(d.header.at(d.header.BodyLength))
+	at := uint64(d.header.filePosition(d.header.BodyLength))
 	if err := readFull(d.r, b, "trailer", at); err != nil {
 		return err
 	}

@@ -20,8 +20,8 @@
 // # Files
 //
 //   - The format: header.go, chunk.go, encode.go, decode.go; errors.go, limits.go.
-//   - The store: store.go, names.go, files.go, snapshot.go (reading), reference.go (no file),
-//     shelf.go (the engine's adapter).
+//   - The store: store.go, names.go, files.go, snapshot.go (reading), reference.go (snapshots
+//     without a file), shelf.go (the engine's adapter).
 //   - Writing: create.go, import.go, draft.go (the temporary file of both).
 //   - Receiving: staging.go (a partial snapshot), receiver.go, checkpoint.go (how much of it is
 //     durable).

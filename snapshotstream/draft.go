@@ -17,15 +17,13 @@ import (
 //  2. Write passes the body to a chunker, which cuts it into chunks and computes its checksum.
 //  3. writeTrailer ends the body.
 //  4. publish fills in the header, syncs the file, and renames it.
-//
-// Header.at converts an offset in the body to a position in the file.
 type draft struct {
 	s      *Store
 	header Header
 	path   string
-	// sized says that header.BodyLength is known in advance, and that the disk's free space was
-	// checked for it. Otherwise Write checks the space as the body grows.
-	sized bool
+	// lengthKnown says that header.BodyLength is known in advance, and that the disk's free space
+	// was checked for it. Otherwise Write checks the space as the body grows.
+	lengthKnown bool
 
 	file           File
 	body           *chunker
@@ -41,7 +39,7 @@ var errBodyLength = fmt.Errorf("%w: body length", ErrHeader)
 // create creates the file. The body is written behind the space that is left for the header.
 func (d *draft) create() (err error) {
 	d.file, err = d.s.files.Create(d.path)
-	d.body = newChunker(io.NewOffsetWriter(d.file, d.header.at(0)), d.header.ChunkSize)
+	d.body = newChunker(io.NewOffsetWriter(d.file, d.header.filePosition(0)), d.header.ChunkSize)
 	return err
 }
 
@@ -51,9 +49,9 @@ func (d *draft) Write(p []byte) (int, error) {
 	switch length := d.body.length() + uint64(len(p)); {
 	case d.body.err != nil:
 		// Keep the first error.
-	case length > MaxBody, d.sized && length > d.header.BodyLength:
+	case length > MaxBody, d.lengthKnown && length > d.header.BodyLength:
 		d.body.err = errBodyLength
-	case !d.sized && length > d.spaceCheckedAt+spaceCheckBytes:
+	case !d.lengthKnown && length > d.spaceCheckedAt+spaceCheckBytes:
 		d.spaceCheckedAt = length
 		d.body.err = d.s.checkSpace(int64(len(p)), length)
 	}
@@ -73,11 +71,11 @@ func (d *draft) writeTrailer() (err error) {
 	if err != nil {
 		return err
 	}
-	if d.sized && d.body.offset != d.header.BodyLength {
+	if d.lengthKnown && d.body.offset != d.header.BodyLength {
 		return errBodyLength
 	}
 	d.header.BodyLength = d.body.offset
-	_, err = d.file.WriteAt(appendTrailer(nil, d.header.BodyLength, d.sum), d.header.at(d.header.BodyLength))
+	_, err = d.file.WriteAt(appendTrailer(nil, d.header.BodyLength, d.sum), d.header.filePosition(d.header.BodyLength))
 	return err
 }
 

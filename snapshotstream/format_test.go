@@ -136,7 +136,7 @@ func mustBeFound(t *testing.T, bit int, file []byte) {
 func TestChunksAreCheckedOneByOne(t *testing.T) {
 	body := bytesOf(4, 3*MinChunk)
 	file, h := encoded(t, stateAt(4, 20), MinChunk, body)
-	file[h.at(MinChunk)+ChunkLead+100] ^= 1
+	file[h.filePosition(MinChunk)+ChunkLead+100] ^= 1
 	_, read, err := decode(bytes.NewReader(file))
 	var bad *CorruptError
 	if !errors.As(err, &bad) || bad.What != "chunk" || bad.Offset != MinChunk {
@@ -165,7 +165,10 @@ func TestEveryTruncationIsFound(t *testing.T) {
 func TestReadersOwnErrors(t *testing.T) {
 	file, h := encoded(t, stateAt(4, 20), MinChunk, bytesOf(6, 2*MinChunk))
 	broken := errors.New("broken")
-	for _, n := range []int64{0, 5, 30, h.at(0) + 3, h.at(0) + 30, h.at(MinChunk), h.at(2 * MinChunk), h.FileSize()} {
+	for _, n := range []int64{
+		0, 5, 30, h.filePosition(0) + 3, h.filePosition(0) + 30,
+		h.filePosition(MinChunk), h.filePosition(2 * MinChunk), h.FileSize(),
+	} {
 		_, err := Verify(io.MultiReader(bytes.NewReader(file[:n]), iotest.ErrReader(broken)))
 		if !errors.Is(err, broken) || errors.Is(err, ErrCorrupt) {
 			t.Errorf("broken after %d bytes: %v", n, err)

@@ -106,11 +106,11 @@ func (h *Header) Snapshot() wire.Snapshot {
 }
 
 // FileSize returns the size of the snapshot's file in bytes: header, chunks and trailer.
-func (h *Header) FileSize() int64 { return h.at(h.BodyLength) + TrailerSize }
+func (h *Header) FileSize() int64 { return h.filePosition(h.BodyLength) + TrailerSize }
 
-// at converts the body offset of a chunk to its position in the file. For the end of the body it
-// returns the trailer's position.
-func (h *Header) at(offset uint64) int64 {
+// filePosition converts the body offset of a chunk to its position in the file. For the end of the
+// body it returns the trailer's position.
+func (h *Header) filePosition(offset uint64) int64 {
 	size := uint64(h.ChunkSize)
 	// Each chunk before offset adds its prefix. Round up, because the last chunk may be short.
 	chunks := (offset + size - 1) / size

@@ -16,9 +16,9 @@ type Staged struct{ draft }
 // Errors: ErrHeader; *fileutil.LowSpaceError; the file system's.
 func (s *Store) Stage(state State, length uint64) (*Staged, error) {
 	st := &Staged{draft{
-		s:      s,
-		header: Header{State: state, ChunkSize: s.cfg.ChunkSize, BodyLength: length},
-		sized:  true,
+		s:           s,
+		header:      Header{State: state, ChunkSize: s.cfg.ChunkSize, BodyLength: length},
+		lengthKnown: true,
 	}}
 	st.header.Group = 0
 	err := st.header.Validate()
@@ -29,7 +29,7 @@ func (s *Store) Stage(state State, length uint64) (*Staged, error) {
 		err = s.checkSpace(st.header.FileSize(), MaxBody)
 	}
 	if err == nil {
-		st.path = filepath.Join(s.paths.received(), strconv.FormatUint(s.stages.Add(1), 10)+importSuffix)
+		st.path = filepath.Join(s.paths.received(), strconv.FormatUint(s.importCount.Add(1), 10)+importSuffix)
 		err = st.create()
 	}
 	if err != nil {

@@ -31,7 +31,7 @@ const (
 	namingSuffix = ".naming" + tmpSuffix
 )
 
-// layout makes paths.
+// layout builds the paths above for the data directory dir.
 type layout struct{ dir string }
 
 func (l layout) snaps() string               { return filepath.Join(l.dir, snapDir) }
@@ -43,8 +43,8 @@ func (l layout) file(h *Header, suffix string) string {
 	return filepath.Join(l.group(h.Group), stem(h)+suffix)
 }
 
-// staged returns the path of h's file in recv/, with the given suffix.
-func (l layout) staged(h *Header, suffix string) string {
+// partial returns the path of h's file in recv/, with the given suffix.
+func (l layout) partial(h *Header, suffix string) string {
 	return filepath.Join(l.dir, recvDir, h.Group.String()+"-"+h.ID.String()+suffix)
 }
 
@@ -57,8 +57,8 @@ func groupNumber(name string) (wire.GroupID, bool) {
 	return g, err == nil && g.String() == name
 }
 
-// isStagedName reports whether name has the form GROUP-ID.
-func isStagedName(name string) bool {
+// isPartialName reports whether name has the form GROUP-ID.
+func isPartialName(name string) bool {
 	number, id, _ := strings.Cut(name, "-")
 	_, ok := groupNumber(number)
 	// The ID must consist of lower-case hex digits, two for each byte.

@@ -55,8 +55,8 @@ func (s Step) String() string {
 //
 //   - temps were being written when the process ended, and are removed.
 //   - snaps are complete snapshots. A damaged one is set aside: it is renamed and kept for
-//     inspection. aside has those of earlier starts.
-//   - staged are the snapshots that were being received, in the directory recv/. Each has two
+//     inspection. setAside has those of earlier starts.
+//   - partials are the snapshots that were being received, in the directory recv/. Each has two
 //     files: the part with the bytes so far, and a checkpoint that says how many of them are
 //     durable.
 //   - orphans are the files in recv/ that cannot be used, and are removed.
@@ -82,11 +82,11 @@ func plan(contents *dirContents, paths layout) []Step {
 		if f.Err == nil {
 			stored[f.Group] = append(stored[f.Group], f.Header)
 		} else {
-			steps = append(steps, planSetAside(f, contents.aside)...)
+			steps = append(steps, planSetAside(f, contents.setAside)...)
 		}
 	}
 
-	steps = append(steps, planStaged(contents, paths, stored)...)
+	steps = append(steps, planPartials(contents, paths, stored)...)
 	for _, g := range slices.Sorted(maps.Keys(stored)) {
 		list := stored[g]
 		slices.SortFunc(list, func(a, b Header) int { return newerFirst(&a, &b) })
@@ -121,26 +121,26 @@ func planSetAside(f Listed, earlier []Listed) (steps []Step) {
 	})
 }
 
-// planStaged returns the steps for the snapshots that were being received. A snapshot whose
+// planPartials returns the steps for the snapshots that were being received. A snapshot whose
 // checkpoint is sealed is complete and verified, so it is adopted and added to stored. Of the
 // partial snapshots, the newest of each group is kept, so that its transfer can resume. A snapshot
 // of either kind is dropped if stored has one of its group that is at least as new.
-func planStaged(contents *dirContents, paths layout, stored map[wire.GroupID][]Header) []Step {
+func planPartials(contents *dirContents, paths layout, stored map[wire.GroupID][]Header) []Step {
 	var steps []Step
-	drop := func(f *stagedFile, why string) {
+	drop := func(f *partialFiles, why string) {
 		steps = append(
 			steps,
 			Step{Kind: StepRemove, Path: f.checkpointPath, Why: why},
 			Step{Kind: StepRemove, Path: f.partPath, Why: why},
 		)
 	}
-	superseded := func(f *stagedFile) bool {
+	superseded := func(f *partialFiles) bool {
 		return slices.ContainsFunc(stored[f.header.Group], func(h Header) bool {
 			return h.Index >= f.header.Index
 		})
 	}
-	for i := range contents.staged {
-		f := &contents.staged[i]
+	for i := range contents.partials {
+		f := &contents.partials[i]
 		if f.checkpoint.state != sealed || superseded(f) {
 			continue
 		}
@@ -154,9 +154,9 @@ func planStaged(contents *dirContents, paths layout, stored map[wire.GroupID][]H
 	}
 
 	// Of the partial snapshots that remain, keep the newest of each group.
-	newestPartial := map[wire.GroupID]*stagedFile{}
-	for i := range contents.staged {
-		f := &contents.staged[i]
+	newestPartial := map[wire.GroupID]*partialFiles{}
+	for i := range contents.partials {
+		f := &contents.partials[i]
 		g := f.header.Group
 		switch other := newestPartial[g]; {
 		case slices.ContainsFunc(steps, func(s Step) bool { return s.Path == f.partPath }):

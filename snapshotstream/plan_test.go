@@ -22,11 +22,11 @@ func TestPlan(t *testing.T) {
 	}
 	part := func(i wire.Index, as string) string {
 		h := head(i)
-		return at.staged(&h, as)
+		return at.partial(&h, as)
 	}
 	snap := func(i wire.Index) Listed { return Listed{Group: 4, Path: path(i, snapSuffix), Header: head(i)} }
-	staged := func(i wire.Index, state checkpointState) stagedFile {
-		return stagedFile{
+	staged := func(i wire.Index, state checkpointState) partialFiles {
+		return partialFiles{
 			header:         head(i),
 			checkpoint:     checkpoint{state: state},
 			partPath:       part(i, partSuffix),
@@ -41,38 +41,46 @@ func TestPlan(t *testing.T) {
 		want []string // kind's first letter, blank, path
 	}{
 		{"nothing", dirContents{}, nil},
-		{"two and a part that is newer", dirContents{snaps: []Listed{snap(5), snap(6)}, staged: []stagedFile{staged(7, receiving)}}, nil},
+		{
+			"two and a part that is newer",
+			dirContents{snaps: []Listed{snap(5), snap(6)}, partials: []partialFiles{staged(7, receiving)}},
+			nil,
+		},
 		{"half made", dirContents{temps: []string{path(7, tmpSuffix)}}, []string{"r " + path(7, tmpSuffix)}},
 		{"strays", dirContents{orphans: []string{part(7, checkpointSuffix)}}, []string{"r " + part(7, checkpointSuffix)}},
 		{"three", dirContents{snaps: []Listed{snap(5), snap(6), snap(7)}}, []string{"r " + path(5, snapSuffix)}},
 		{
 			"sealed",
-			dirContents{snaps: []Listed{snap(5), snap(6)}, staged: []stagedFile{staged(7, sealed)}},
+			dirContents{snaps: []Listed{snap(5), snap(6)}, partials: []partialFiles{staged(7, sealed)}},
 			[]string{"a " + part(7, partSuffix), "r " + part(7, checkpointSuffix), "r " + path(5, snapSuffix)},
 		},
 		{
 			"sealed and there already",
-			dirContents{snaps: []Listed{snap(7)}, staged: []stagedFile{staged(7, sealed)}},
+			dirContents{snaps: []Listed{snap(7)}, partials: []partialFiles{staged(7, sealed)}},
 			[]string{"r " + part(7, checkpointSuffix), "r " + part(7, partSuffix)},
 		},
 		{
 			"overtaken",
-			dirContents{snaps: []Listed{snap(8)}, staged: []stagedFile{staged(7, receiving)}},
+			dirContents{snaps: []Listed{snap(8)}, partials: []partialFiles{staged(7, receiving)}},
 			[]string{"r " + part(7, checkpointSuffix), "r " + part(7, partSuffix)},
 		},
 		{
 			"two parts",
-			dirContents{staged: []stagedFile{staged(8, receiving), staged(7, receiving)}},
+			dirContents{partials: []partialFiles{staged(8, receiving), staged(7, receiving)}},
 			[]string{"r " + part(7, checkpointSuffix), "r " + part(7, partSuffix)},
 		},
 		{
 			"a part beside a newer sealed one",
-			dirContents{staged: []stagedFile{staged(7, receiving), staged(8, sealed)}},
+			dirContents{partials: []partialFiles{staged(7, receiving), staged(8, sealed)}},
 			[]string{"a " + part(8, partSuffix), "r " + part(8, checkpointSuffix), "r " + part(7, checkpointSuffix), "r " + part(7, partSuffix)},
 		},
 		{
 			"damaged, and the whole of it was received again",
-			dirContents{snaps: []Listed{snap(6), bad}, aside: []Listed{{Group: 4, Path: path(3, badSuffix)}}, staged: []stagedFile{staged(7, sealed)}},
+			dirContents{
+				snaps:    []Listed{snap(6), bad},
+				setAside: []Listed{{Group: 4, Path: path(3, badSuffix)}},
+				partials: []partialFiles{staged(7, sealed)},
+			},
 			[]string{"r " + path(3, badSuffix), "s " + path(7, snapSuffix), "a " + part(7, partSuffix), "r " + part(7, checkpointSuffix)},
 		},
 	} {

@@ -11,15 +11,13 @@ import (
 
 // Receiver writes an incoming snapshot into a Store.
 //
-// A snapshot's body arrives in chunks, and may need several sessions if connections break. A
-// Receiver serves one session. It writes the chunks to the part, a partial snapshot file in recv/.
-// After each window, which is a run of chunks, it syncs the part. It then records in a second file,
-// the checkpoint, how much of the part is durable. A later session resumes there.
+// A snapshot's body arrives in chunks. A Receiver serves one attempt to transfer it, a session, and
+// writes the chunks to a .part file in recv/ (the part). Every Window bytes it syncs the part, and
+// records the offset in a checkpoint file. If the connection breaks, a later session resumes at
+// that offset.
 //
-// A group has at most one partial snapshot. Its staging (r.g.staged) holds the checkpoint, and the
-// Receiver that owns the transfer. s.unstage deletes the part and its checkpoint. A snapshot that
-// arrives corrupt twice in a row is quarantined, which means that the store refuses it for a while.
-// The calls of crashpoint.Here mark places at which tests crash the process.
+// What outlives the session is in the group's partialSnapshot (staging.go), of which there is at
+// most one.
 //
 // A Receiver is not safe for concurrent use. But another call of Accept may take the transfer over
 // at any time, and this Receiver then returns ErrTakenOver.
@@ -29,12 +27,12 @@ import (
 //	header, err = r.Finish(trailer)
 //	err = r.Close()                                              // always
 type Receiver struct {
-	s                    *Store
-	g                    *group
+	store                *Store
+	group                *group
 	header               Header
 	part, checkpointFile File
 	written              uint64 // the offset in the body at which the next chunk goes
-	widened              uint64 // the least size of a window, as set by Widen; else 0
+	minWindow            uint64 // the least size of a window, as set by Widen; else 0
 }
 
 // Header returns the header of the incoming snapshot.
@@ -48,20 +46,20 @@ func (r *Receiver) Window() uint64 {
 	size := uint64(r.header.ChunkSize)
 	// Take a fixed fraction of the body, or more after Widen, but at most maxWindow. Then round
 	// down to whole chunks, of which there is at least one.
-	n := min(max(r.header.BodyLength/windowsPerBody, size, r.widened), maxWindow)
+	n := min(max(r.header.BodyLength/windowsPerBody, size, r.minWindow), maxWindow)
 	return max(n-n%size, size)
 }
 
 // Widen doubles the window, up to its limit, for a disk on which checkpoints are costly. Call it
 // only between two windows.
-func (r *Receiver) Widen() { r.widened = 2 * r.Window() }
+func (r *Receiver) Widen() { r.minWindow = 2 * r.Window() }
 
 // Durable returns the offset in the body up to which the part is synced, or 0 if the transfer was
 // taken over. After a crash the transfer resumes there or later.
 func (r *Receiver) Durable() uint64 {
-	r.g.mu.Lock()
-	defer r.g.mu.Unlock()
-	if st := r.g.staged; st != nil && st.owner == r {
+	r.group.mu.Lock()
+	defer r.group.mu.Unlock()
+	if st := r.group.partial; st != nil && st.owner == r {
 		return st.checkpoint.offset
 	}
 	return 0
@@ -79,7 +77,7 @@ func (r *Receiver) Durable() uint64 {
 //
 // Call Close after an error. Earlier chunks are kept, except after a quarantine or a failed sync.
 func (r *Receiver) Chunk(record []byte) error {
-	return r.do("chunk", func(st *staging) error {
+	return r.asOwner("chunk", func(st *partialSnapshot) error {
 		if r.written == r.header.BodyLength {
 			return r.recordCorruption(corrupt("chunk", r.written, ErrTrailing))
 		}
@@ -90,8 +88,7 @@ func (r *Receiver) Chunk(record []byte) error {
 			return r.recordCorruption(err)
 		}
 
-		// header.at converts an offset in the body to an offset in the file.
-		if _, err := r.part.WriteAt(record, r.header.at(r.written)); err != nil {
+		if _, err := r.part.WriteAt(record, r.header.filePosition(r.written)); err != nil {
 			return err
 		}
 		r.written += uint64(len(record) - ChunkLead)
@@ -102,20 +99,20 @@ func (r *Receiver) Chunk(record []byte) error {
 		}
 
 		// Check that the rest of the file still fits on the disk.
-		err := r.s.checkSpace(r.header.FileSize()-r.header.at(r.written), r.header.BodyLength)
+		err := r.store.checkSpace(r.header.FileSize()-r.header.filePosition(r.written), r.header.BodyLength)
 		if err != nil {
 			return err
 		}
-		return r.advance(st)
+		return r.checkpointOrDelete(st)
 	})
 }
 
-// advance moves the checkpoint to the end of what was written. If that fails, it deletes the part:
-// a failed sync may drop bytes that reads still return from the cache, so even earlier checkpoints
-// cannot be trusted.
-func (r *Receiver) advance(st *staging) error {
+// checkpointOrDelete moves the checkpoint to the end of what was written. If that fails, it deletes
+// the part: a failed sync may drop bytes that reads still return from the cache, so even earlier
+// checkpoints cannot be trusted.
+func (r *Receiver) checkpointOrDelete(st *partialSnapshot) error {
 	if err := r.saveCheckpoint(st, receiving); err != nil {
-		return errors.Join(err, r.s.unstage(r.g))
+		return errors.Join(err, r.store.deletePartial(r.group))
 	}
 	crashpoint.Here(crashpoint.ReceiveMarked)
 	return nil
@@ -138,7 +135,7 @@ func (r *Receiver) Finish(trailer []byte) (Header, error) {
 // makes. onRead may sleep to slow the verification down.
 func (r *Receiver) FinishPaced(trailer []byte, onRead func(bytes int)) (Header, error) {
 	var part File
-	err := r.do("end", func(*staging) error {
+	err := r.asOwner("end", func(*partialSnapshot) error {
 		if r.written != r.header.BodyLength {
 			return ErrIncomplete
 		}
@@ -146,7 +143,7 @@ func (r *Receiver) FinishPaced(trailer []byte, onRead func(bytes int)) (Header, 
 			return r.recordCorruption(err)
 		}
 		part = r.part
-		_, err := part.WriteAt(trailer, r.header.at(r.written))
+		_, err := part.WriteAt(trailer, r.header.filePosition(r.written))
 		return err
 	})
 	if err != nil {
@@ -154,15 +151,15 @@ func (r *Receiver) FinishPaced(trailer []byte, onRead func(bytes int)) (Header, 
 	}
 
 	// Verifying takes long, so it runs without the group's lock. If another session takes over
-	// meanwhile, do returns ErrTakenOver below.
+	// meanwhile, asOwner returns ErrTakenOver below.
 	verifyErr := verify(pacedReader{from: fromDisk(part, &r.header), onRead: onRead}, &r.header)
-	err = r.do("install", func(st *staging) error {
+	err = r.asOwner("install", func(st *partialSnapshot) error {
 		if verifyErr != nil {
-			return r.fail(st, verifyErr)
+			return r.rewindOrDelete(st, verifyErr)
 		}
 		crashpoint.Here(crashpoint.ReceiveVerified)
-		if err := r.g.checkIsNewer(&r.header.State); err != nil {
-			return errors.Join(err, r.s.unstage(r.g))
+		if err := r.group.checkIsNewer(&r.header.State); err != nil {
+			return errors.Join(err, r.store.deletePartial(r.group))
 		}
 		return r.install(st)
 	})
@@ -187,68 +184,70 @@ func (f pacedReader) Read(p []byte) (int, error) {
 
 // install seals the checkpoint of a verified part, and renames the part to a snapshot of the store.
 // The caller holds the group's lock.
-func (r *Receiver) install(st *staging) error {
+func (r *Receiver) install(st *partialSnapshot) error {
 	if err := r.saveCheckpoint(st, sealed); err != nil {
-		return errors.Join(err, r.s.unstage(r.g))
+		return errors.Join(err, r.store.deletePartial(r.group))
 	}
 	crashpoint.Here(crashpoint.ReceiveSealed)
-	if err := r.s.makeGroupDir(r.g.id); err != nil {
+	if err := r.store.makeGroupDir(r.group.id); err != nil {
 		return err
 	}
 
-	err := publish(r.s.files, r.s.paths.staged(&r.header, partSuffix), r.s.paths.file(&r.header, snapSuffix))
+	err := publish(r.store.files,
+		r.store.paths.partial(&r.header, partSuffix), r.store.paths.file(&r.header, snapSuffix))
 	if err != nil {
 		return err
 	}
 
 	crashpoint.Here(crashpoint.ReceiveHeld)
-	r.g.staged = nil
+	r.group.partial = nil
 	r.closeFiles()
 	// If this fails, the next start removes the stray checkpoint.
-	_ = removeIfExists(r.s.files, r.s.paths.staged(&r.header, checkpointSuffix))
-	r.g.clearCorruptions(&r.header)
-	r.s.addSnapshot(r.g, r.header)
+	_ = removeIfExists(r.store.files, r.store.paths.partial(&r.header, checkpointSuffix))
+	r.group.clearCorruptions(&r.header)
+	r.store.addSnapshot(r.group, r.header)
 	return nil
 }
 
-// fail handles a part whose verification has failed. Every chunk was intact on arrival, so a bad
-// chunk was damaged by this node's disk, and the transfer resumes at that chunk. Other damage
-// cannot be located, so the part is deleted.
-func (r *Receiver) fail(st *staging, verifyErr error) error {
+// rewindOrDelete handles a part whose verification has failed. Every chunk was intact on arrival,
+// so a bad chunk was damaged by this node's disk, and the transfer resumes at that chunk. Other
+// damage cannot be located, so the part is deleted.
+func (r *Receiver) rewindOrDelete(st *partialSnapshot, verifyErr error) error {
 	if !errors.Is(verifyErr, ErrCorrupt) {
 		return verifyErr
 	}
 	err := r.recordCorruption(verifyErr)
 	damage, ok := errors.AsType[*CorruptError](verifyErr)
 	// Go back to the damaged chunk, unless a quarantine has just deleted the part.
-	if ok && damage.What == "chunk" && r.header.Boundary(damage.Offset) && r.g.staged == st {
+	if ok && damage.What == "chunk" && r.header.Boundary(damage.Offset) && r.group.partial == st {
 		r.written = damage.Offset
-		return errors.Join(err, r.advance(st))
+		return errors.Join(err, r.checkpointOrDelete(st))
 	}
-	return errors.Join(err, r.s.unstage(r.g))
+	return errors.Join(err, r.store.deletePartial(r.group))
 }
 
 // recordCorruption counts a corrupt transfer of the snapshot, and returns the error for the caller.
-// The second one in a row quarantines the snapshot, and deletes the part.
+// The second one in a row deletes the part and quarantines the snapshot, so that the store refuses
+// it for a while (checkQuarantine).
 func (r *Receiver) recordCorruption(cause error) error {
-	if r.g.addCorruption(&r.header, cause) <= corruptionsAllowed {
+	if r.group.addCorruption(&r.header, cause) <= corruptionsAllowed {
 		return cause
 	}
-	return errors.Join(&QuarantinedError{Header: r.header, Err: cause}, r.s.unstage(r.g))
+	return errors.Join(&QuarantinedError{Header: r.header, Err: cause}, r.store.deletePartial(r.group))
 }
 
 // Close ends the session. It makes the received chunks durable, so that a later session can resume.
 // Close is idempotent.
 func (r *Receiver) Close() error {
-	err := r.do("close", func(st *staging) error {
+	err := r.asOwner("close", func(st *partialSnapshot) error {
 		if r.written == st.checkpoint.offset {
 			return nil
 		}
-		return r.advance(st)
+		return r.checkpointOrDelete(st)
 	})
-	r.g.mu.Lock()
-	defer r.g.mu.Unlock()
-	if st := r.g.staged; st != nil && st.owner == r {
+	r.group.mu.Lock()
+	defer r.group.mu.Unlock()
+	if st := r.group.partial; st != nil && st.owner == r {
 		st.owner = nil
 	}
 	r.closeFiles()
@@ -258,13 +257,12 @@ func (r *Receiver) Close() error {
 	return err
 }
 
-// do runs f under the group's lock, and passes it the group's staging: the shared record of the
-// part, its checkpoint and the session that owns it. If this session no longer owns the transfer,
-// do returns ErrTakenOver instead. what names the step in the error.
-func (r *Receiver) do(what string, f func(*staging) error) error {
-	r.g.mu.Lock()
-	defer r.g.mu.Unlock()
-	st := r.g.staged
+// asOwner calls f with the group's partial snapshot, under the group's lock. If this session no
+// longer owns the transfer, asOwner returns ErrTakenOver instead. what names the step in the error.
+func (r *Receiver) asOwner(what string, f func(*partialSnapshot) error) error {
+	r.group.mu.Lock()
+	defer r.group.mu.Unlock()
+	st := r.group.partial
 	err := ErrTakenOver
 	if st != nil && st.owner == r {
 		err = f(st)
@@ -293,8 +291,8 @@ func (s *Store) Staged(id wire.GroupID) (h Header, durable uint64, ok bool) {
 	g := s.group(id)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.staged == nil {
+	if g.partial == nil {
 		return Header{}, 0, false
 	}
-	return g.staged.header, g.staged.checkpoint.offset, true
+	return g.partial.header, g.partial.checkpoint.offset, true
 }

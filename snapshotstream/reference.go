@@ -67,15 +67,14 @@ type segment struct {
 }
 
 // addReference makes the state in source the newest snapshot of its group, and removes the group's
-// older snapshot files (prune). A group keeps at most two references: the newest in g.latest, and
-// the one that was last sent to a peer in g.sent. The latter stays so that a broken transfer
-// can resume.
+// older snapshot files (prune). A group keeps at most two references: the newest, and the one that
+// was last sent to a peer. The latter stays so that a broken transfer can resume.
 func (s *Store) addReference(state State, source Source) {
 	g := s.group(state.Group)
-	g.latest.Store(&reference{state: state, source: source})
+	g.newestRef.Store(&reference{state: state, source: source})
 	// Forget the reference that was last sent, if the machine has discarded its state.
-	if sent := g.sent.Load(); sent != nil && sent.source.Lapsed() {
-		g.sent.CompareAndSwap(sent, nil)
+	if sent := g.lastSentRef.Load(); sent != nil && sent.source.Lapsed() {
+		g.lastSentRef.CompareAndSwap(sent, nil)
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -89,8 +88,7 @@ func (s *Store) newestReference(id wire.GroupID) *reference {
 	if g == nil {
 		return nil
 	}
-	// g.newest is the header of the group's newest file, and g.latest is its newest reference.
-	if file, r := g.newest.Load(), g.latest.Load(); r != nil && (file == nil || file.Index < r.state.Index) {
+	if file, r := g.newestFile.Load(), g.newestRef.Load(); r != nil && (file == nil || file.Index < r.state.Index) {
 		return r
 	}
 	return nil
@@ -111,7 +109,7 @@ func (s *Store) OpenReferences(
 	g := s.group(id)
 	// A group has at most two references: the newest, and the one that was last sent. They may be
 	// the same.
-	for _, r := range slices.Compact([]*reference{g.latest.Load(), g.sent.Load()}) {
+	for _, r := range slices.Compact([]*reference{g.newestRef.Load(), g.lastSentRef.Load()}) {
 		if r == nil || r.state.Index < minIndex || r.state.Index > maxIndex {
 			continue
 		}
@@ -155,12 +153,12 @@ func (s *Store) openReference(r *reference, wait func(bytes int) error) (_ *Snap
 	}
 
 	file := &virtualFile{
-		sourceIndex: index,
-		source:      r.source,
-		release:     release,
-		trailerAt:   index.header.at(index.header.BodyLength),
-		prefix:      AppendHeader(nil, &index.header),
-		trailer:     appendTrailer(nil, index.header.BodyLength, index.sum),
+		sourceIndex:   index,
+		source:        r.source,
+		release:       release,
+		trailerAt:     index.header.filePosition(index.header.BodyLength),
+		encodedHeader: AppendHeader(nil, &index.header),
+		trailer:       appendTrailer(nil, index.header.BodyLength, index.sum),
 	}
 	return &Snapshot{
 		s:         s,
@@ -204,9 +202,9 @@ func (r *reference) scanSource(chunkSize uint32, wait func(bytes int) error) (*s
 // in memory.
 type virtualFile struct {
 	*sourceIndex
-	source          Source
-	release         func()
-	prefix, trailer []byte // the encoded header and trailer
+	source                 Source
+	release                func()
+	encodedHeader, trailer []byte // the encoded header and trailer
 	// trailerAt is the position of the trailer in the file.
 	trailerAt int64
 
@@ -223,7 +221,7 @@ func (f *virtualFile) ReadAt(p []byte, at int64) (n int, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for n < len(p) {
-		rest, err := f.from(at + int64(n))
+		rest, err := f.bytesFrom(at + int64(n))
 		if err != nil {
 			return n, err
 		}
@@ -232,14 +230,14 @@ func (f *virtualFile) ReadAt(p []byte, at int64) (n int, err error) {
 	return n, nil
 }
 
-// from returns the file's bytes from position at to the end of the header, chunk or trailer in
+// bytesFrom returns the file's bytes from position at to the end of the header, chunk or trailer in
 // which at lies.
-func (f *virtualFile) from(at int64) ([]byte, error) {
+func (f *virtualFile) bytesFrom(at int64) ([]byte, error) {
 	size := int64(f.header.ChunkSize)
-	afterHeader := at - int64(len(f.prefix))
+	afterHeader := at - int64(len(f.encodedHeader))
 	switch {
 	case afterHeader < 0:
-		return f.prefix[at:], nil
+		return f.encodedHeader[at:], nil
 	case at >= f.trailerAt+TrailerSize:
 		return nil, io.EOF
 	case at >= f.trailerAt:

@@ -89,7 +89,7 @@ func TestReferenceReadsAsTheCopyWould(t *testing.T) {
 		for _, i := range rng.Perm(int(h.BodyLength+DefaultChunk-1) / DefaultChunk) {
 			offset := uint64(i) * DefaultChunk
 			chunk, err := open[0].Chunk(nil, offset)
-			if err != nil || !bytes.HasPrefix(want[h.at(offset):], chunk) {
+			if err != nil || !bytes.HasPrefix(want[h.filePosition(offset):], chunk) {
 				t.Fatalf("seed %d: chunk %d differs: %v", seed, i, err)
 			}
 		}

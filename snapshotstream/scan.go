@@ -12,10 +12,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// stagedFile is a partly received snapshot in the directory recv/. It consists of two files. The
-// "part" has the bytes received so far. The "checkpoint" says how many of them are durable, so that
-// the transfer can resume there.
-type stagedFile struct {
+// partialFiles describes a partly received snapshot in the directory recv/. It consists of two
+// files. The "part" has the bytes received so far. The "checkpoint" says how many of them are
+// durable, so that the transfer can resume there.
+type partialFiles struct {
 	header                   Header
 	checkpoint               checkpoint
 	partPath, checkpointPath string
@@ -33,11 +33,11 @@ type stagedFile struct {
 // be intact.
 type dirContents struct {
 	// snaps are the finished snapshots. A damaged one has Err set.
-	snaps   []Listed
-	temps   []string // files that were still being written when the process ended
-	aside   []Listed // set aside earlier as damaged; only Group and Path are set
-	staged  []stagedFile
-	orphans []string // unusable files in recv/
+	snaps    []Listed
+	temps    []string // files that were still being written when the process ended
+	setAside []Listed // set aside earlier as damaged; only Group and Path are set
+	partials []partialFiles
+	orphans  []string // unusable files in recv/
 }
 
 // scanDir lists the snapshot files under paths, and reads their headers, trailers and checkpoints.
@@ -76,7 +76,7 @@ func (s *dirContents) scanGroup(files Files, paths layout, g wire.GroupID) error
 		case strings.HasSuffix(name, tmpSuffix):
 			s.temps = append(s.temps, path)
 		case strings.HasSuffix(name, badSuffix):
-			s.aside = append(s.aside, Listed{Group: g, Path: path})
+			s.setAside = append(s.setAside, Listed{Group: g, Path: path})
 		case strings.HasSuffix(name, snapSuffix):
 			h, err := peek(files, path)
 			if err != nil && !errors.Is(err, ErrCorrupt) {
@@ -102,7 +102,7 @@ func peek(files Files, path string) (Header, error) {
 	}
 	defer f.Close()
 
-	h, err := headerIn(f)
+	h, err := readFileHeader(f)
 	if err != nil {
 		return Header{}, err
 	}
@@ -113,12 +113,12 @@ func peek(files Files, path string) (Header, error) {
 	case size != h.FileSize():
 		return h, corrupt("file", uint64(size), ErrLength)
 	}
-	_, err = trailerIn(f, &h)
+	_, err = readFileTrailer(f, &h)
 	return h, err
 }
 
-// unreadable reports whether err is an I/O error, as opposed to corruption or an unknown version.
-func unreadable(err error) bool {
+// isIOError reports whether err is an I/O error, as opposed to corruption or an unknown version.
+func isIOError(err error) bool {
 	return err != nil && !errors.Is(err, ErrCorrupt) && !errors.As(err, new(*VersionError))
 }
 
@@ -137,19 +137,19 @@ func (s *dirContents) scanReceived(files Files, paths layout) error {
 		case suffix == importSuffix:
 			// An import that was interrupted cannot be resumed.
 			s.temps = append(s.temps, path)
-		case !isStagedName(base), suffix != partSuffix && suffix != checkpointSuffix:
+		case !isPartialName(base), suffix != partSuffix && suffix != checkpointSuffix:
 			// not made by this package
 		case !slices.Contains(names, base+partSuffix) || !slices.Contains(names, base+checkpointSuffix):
 			s.orphans = append(s.orphans, path)
 		case suffix == partSuffix:
 			// Both files exist. Handle the pair once, when the loop reaches the part.
-			pair := stagedFile{partPath: path, checkpointPath: filepath.Join(paths.received(), base+checkpointSuffix)}
+			pair := partialFiles{partPath: path, checkpointPath: filepath.Join(paths.received(), base+checkpointSuffix)}
 			switch usable, err := pair.read(files); {
-			case unreadable(err):
+			case isIOError(err):
 				return err
-			case usable && paths.staged(&pair.header, partSuffix) == path:
+			case usable && paths.partial(&pair.header, partSuffix) == path:
 				// The pair fits together, and has the name that its header implies.
-				s.staged = append(s.staged, pair)
+				s.partials = append(s.partials, pair)
 			default:
 				s.orphans = append(s.orphans, pair.partPath, pair.checkpointPath)
 			}
@@ -159,14 +159,14 @@ func (s *dirContents) scanReceived(files Files, paths layout) error {
 }
 
 // read fills in header and checkpoint, and reports whether the checkpoint fits the part.
-func (s *stagedFile) read(files Files) (bool, error) {
+func (s *partialFiles) read(files Files) (bool, error) {
 	part, err := files.Open(s.partPath)
 	if err != nil {
 		return false, err
 	}
 	defer part.Close()
 
-	s.header, err = headerIn(part)
+	s.header, err = readFileHeader(part)
 	if err != nil {
 		return false, err
 	}
@@ -200,8 +200,8 @@ func (s *dirContents) sort() {
 	slices.Sort(s.orphans)
 	byPath := func(a, b Listed) int { return cmp.Compare(a.Path, b.Path) }
 	slices.SortFunc(s.snaps, byPath)
-	slices.SortFunc(s.aside, byPath)
-	slices.SortFunc(s.staged, func(a, b stagedFile) int {
+	slices.SortFunc(s.setAside, byPath)
+	slices.SortFunc(s.partials, func(a, b partialFiles) int {
 		return cmp.Compare(a.partPath, b.partPath)
 	})
 }

@@ -125,7 +125,7 @@ func VerifyDir(dir string, report func(Finding)) error {
 		}
 	}
 
-	for _, f := range found.aside {
+	for _, f := range found.setAside {
 		report(Finding{
 			Group:    f.Group,
 			Path:     f.Path,
@@ -134,10 +134,10 @@ func VerifyDir(dir string, report func(Finding)) error {
 		})
 	}
 
-	// staged are the partly received snapshots. Damage to one is harmless, because the transfer
-	// repeats those chunks. The exception is one whose checkpoint is sealed, which marks it as
-	// complete and verified. The next start would publish it as it is.
-	for _, f := range found.staged {
+	// Damage to a partly received snapshot is harmless, because the transfer repeats those chunks.
+	// The exception is one whose checkpoint is sealed, which marks it as complete and verified. The
+	// next start would publish it as it is.
+	for _, f := range found.partials {
 		if err := verifyFile(f.partPath, &f.header, f.checkpoint); errors.Is(err, ErrCorrupt) {
 			report(Finding{
 				Group:    f.header.Group,
@@ -163,6 +163,6 @@ func verifyFile(path string, h *Header, cp checkpoint) error {
 	if cp.state == sealed {
 		return verify(fromDisk(f, h), h)
 	}
-	_, err = intactIn(f, h, 0, cp.offset)
+	_, err = endOfIntactChunks(f, h, 0, cp.offset)
 	return err
 }

@@ -252,7 +252,7 @@ func (s *Shelf) StageState(ctx context.Context, r io.Reader, members wire.Member
 	}
 	// The length of a bare state is not known in advance. Tell st not to take the 0 above for the
 	// body's length.
-	st.sized = false
+	st.lengthKnown = false
 	return fill(ctx, st, paced(ctx, s.urgent, st), r)
 }
 

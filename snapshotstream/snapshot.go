@@ -14,11 +14,9 @@ import (
 // A snapshot's file has a header, a body and a trailer. The body is the machine's state, cut into
 // chunks. Before each chunk stands a prefix of ChunkLead bytes with its offset, length and
 // checksum. A "body offset" counts only the bytes of the state, without header and prefixes.
-// Header.at converts it to a position in the file, and Header.ChunkAt returns the length of the
-// chunk that begins there.
 //
-// The file is never modified. The store keeps the newest few files of a group (Kept), and prunes,
-// that is deletes, the others. It spares those that are open, which storedSnapshot.readers counts.
+// The file is never modified. While it is open, the store does not delete it, even if the group has
+// newer snapshots.
 //
 // A snapshot may instead be a reference. It then has no file, and points to a frozen state that the
 // machine keeps on its own disk. A virtualFile presents that state as the bytes of a file.
@@ -103,13 +101,13 @@ func (x *Snapshot) Chunk(dst []byte, offset uint64) ([]byte, error) {
 	if x.reference != nil {
 		// Remember that this reference is being sent. An interrupted transfer can then resume from
 		// it, even after a newer reference was made.
-		x.g.sent.Store(x.reference)
+		x.g.lastSentRef.Store(x.reference)
 	}
-	return chunkIn(dst, x.file, &x.stored.header, offset)
+	return readFileChunk(dst, x.file, &x.stored.header, offset)
 }
 
 // Trailer returns the verified trailer.
-func (x *Snapshot) Trailer() ([]byte, error) { return trailerIn(x.file, &x.stored.header) }
+func (x *Snapshot) Trailer() ([]byte, error) { return readFileTrailer(x.file, &x.stored.header) }
 
 // Close releases the file. It is idempotent.
 func (x *Snapshot) Close() error {
@@ -126,32 +124,32 @@ func (x *Snapshot) Close() error {
 	return err
 }
 
-// headerIn reads the header of a file.
-func headerIn(f File) (Header, error) {
+// readFileHeader reads the header of a file.
+func readFileHeader(f File) (Header, error) {
 	return readHeader(io.NewSectionReader(f, 0, MaxHeader))
 }
 
-// chunkIn reads the chunk at the given body offset from the file f, whose header is h. It appends
-// the chunk to dst, including its prefix, and verifies it.
-func chunkIn(dst []byte, f io.ReaderAt, h *Header, offset uint64) ([]byte, error) {
+// readFileChunk reads the chunk at the given body offset from the file f, whose header is h. It
+// appends the chunk to dst, including its prefix, and verifies it.
+func readFileChunk(dst []byte, f io.ReaderAt, h *Header, offset uint64) ([]byte, error) {
 	assert.That(h.Boundary(offset) && offset < h.BodyLength, "no chunk of snapshot %s begins at %d", h.ID, offset)
 	n := ChunkLead + h.ChunkAt(offset)
 	start := len(dst)
 	dst = append(dst, make([]byte, n)...)
-	err := readFull(io.NewSectionReader(f, h.at(offset), int64(n)), dst[start:], "chunk", offset)
+	err := readFull(io.NewSectionReader(f, h.filePosition(offset), int64(n)), dst[start:], "chunk", offset)
 	if err != nil {
 		return dst[:start], err
 	}
 	return dst, checkChunk(dst[start:], offset)
 }
 
-// intactIn verifies the chunks of f between the body offsets from and to. It returns the offset at
-// which the intact chunks end. If that is before to, it also returns the error of the chunk that
-// begins there.
-func intactIn(f File, h *Header, from, to uint64) (end uint64, err error) {
+// endOfIntactChunks verifies the chunks of f between the body offsets from and to. It returns the
+// offset at which the intact chunks end. If that is before to, it also returns the error of the
+// chunk that begins there.
+func endOfIntactChunks(f File, h *Header, from, to uint64) (end uint64, err error) {
 	var buf []byte
 	for end = from; end < to; end += uint64(h.ChunkAt(end)) {
-		buf, err = chunkIn(buf[:0], f, h, end)
+		buf, err = readFileChunk(buf[:0], f, h, end)
 		if err != nil {
 			break
 		}
@@ -159,10 +157,10 @@ func intactIn(f File, h *Header, from, to uint64) (end uint64, err error) {
 	return end, err
 }
 
-// trailerIn reads and verifies the trailer of the file f, whose header is h.
-func trailerIn(f io.ReaderAt, h *Header) ([]byte, error) {
+// readFileTrailer reads and verifies the trailer of the file f, whose header is h.
+func readFileTrailer(f io.ReaderAt, h *Header) ([]byte, error) {
 	b := make([]byte, TrailerSize)
-	at := h.at(h.BodyLength)
+	at := h.filePosition(h.BodyLength)
 	if err := readFull(io.NewSectionReader(f, at, TrailerSize), b, "trailer", uint64(at)); err != nil {
 		return nil, err
 	}

@@ -11,26 +11,23 @@ import (
 	"flotilla/internal/util/assert"
 )
 
-// staging is a group's partly received snapshot. It outlives restarts, so that a broken transfer
-// can resume. The group's lock guards it.
+// partialSnapshot is a group's partly received snapshot. It outlives restarts, so that a broken
+// transfer can resume. The group's lock guards it.
 //
-// A snapshot's body arrives in chunks. A session is one attempt to receive it, and has the type
-// Receiver. In a Receiver, s is the Store, and g the Store's record of the group, whose field
-// staged is the staging. A session writes two files in the directory recv/:
+// For example, a connection breaks after 3 GiB of a 4 GiB snapshot. The next attempt (a session, of
+// the type Receiver) then needs only the last GiB. That takes two files in the directory recv/:
 //   - The part has the snapshot's header and the chunks so far.
-//   - The checkpoint records up to which offset of the body the part is durable. Its file has two
-//     slots, which are written in turn, so that one is always intact. The higher seq marks the
-//     newer slot. Its state is "receiving", and becomes "sealed" once the part is complete and
-//     verified.
+//   - The checkpoint records up to which offset of the body the part is durable. checkpoint.go has
+//     its format.
 //
 // A new session resumes at the checkpoint. If the previous session may have ended abruptly, the new
 // one first reads the chunks around the checkpoint, to find where the intact ones really end.
-type staging struct {
+type partialSnapshot struct {
 	header     Header
 	checkpoint checkpoint
-	// recheck is set if an earlier process wrote the checkpoint. The chunks near it must be
-	// read again.
-	recheck bool
+	// fromEarlierProcess says that the checkpoint was found on disk at the start. The next session
+	// must then read the chunks near the checkpoint again.
+	fromEarlierProcess bool
 	// owner is the session that is receiving, or nil. An earlier session that is still open gets
 	// ErrTakenOver from its next call.
 	owner *Receiver
@@ -45,7 +42,7 @@ type staging struct {
 // a newer one. Other errors are *QuarantinedError, *fileutil.LowSpaceError, ErrHeader, and those of
 // the file system.
 func (s *Store) Accept(h Header) (*Receiver, error) {
-	r := &Receiver{s: s, g: s.group(h.Group), header: h}
+	r := &Receiver{store: s, group: s.group(h.Group), header: h}
 	err := h.Validate()
 	if err == nil {
 		err = r.open()
@@ -59,16 +56,16 @@ func (s *Store) Accept(h Header) (*Receiver, error) {
 // open resumes the group's partly received snapshot if that is the one on offer. Otherwise it
 // starts afresh.
 func (r *Receiver) open() error {
-	r.g.mu.Lock()
-	defer r.g.mu.Unlock()
-	if err := r.g.checkIsNewer(&r.header.State); err != nil {
+	r.group.mu.Lock()
+	defer r.group.mu.Unlock()
+	if err := r.group.checkIsNewer(&r.header.State); err != nil {
 		return err
 	}
-	if err := r.g.checkQuarantine(&r.header); err != nil {
+	if err := r.group.checkQuarantine(&r.header); err != nil {
 		return err
 	}
 
-	if st := r.g.staged; st != nil && st.header.sameContent(&r.header) {
+	if st := r.group.partial; st != nil && st.header.sameContent(&r.header) {
 		offered := r.header
 		// Keep the header that is in the file. The new offer may differ from it in the epoch, which
 		// is not part of the content.
@@ -82,7 +79,7 @@ func (r *Receiver) open() error {
 		r.header = offered
 	}
 
-	if err := r.s.unstage(r.g); err != nil {
+	if err := r.store.deletePartial(r.group); err != nil {
 		return err
 	}
 	err := r.start()
@@ -95,34 +92,38 @@ func (r *Receiver) open() error {
 func (r *Receiver) start() (err error) {
 	// Require space for the whole part, and for the two slots of the checkpoint file. The second
 	// slot begins at checkpointStride.
-	if err := r.s.checkSpace(r.header.FileSize()+checkpointStride+checkpointSize, r.header.BodyLength); err != nil {
+	if err := r.store.checkSpace(r.header.FileSize()+checkpointStride+checkpointSize, r.header.BodyLength); err != nil {
 		return err
 	}
-	if admit := r.s.cfg.Admit; admit != nil {
+	if admit := r.store.cfg.Admit; admit != nil {
 		if err := admit(r.header); err != nil {
 			return err
 		}
 	}
 
-	partPath := r.s.paths.staged(&r.header, partSuffix)
-	checkpointPath := r.s.paths.staged(&r.header, checkpointSuffix)
-	if err := errors.Join(removeIfExists(r.s.files, checkpointPath), removeIfExists(r.s.files, partPath)); err != nil {
+	partPath := r.store.paths.partial(&r.header, partSuffix)
+	checkpointPath := r.store.paths.partial(&r.header, checkpointSuffix)
+	if err := errors.Join(
+		removeIfExists(r.store.files, checkpointPath),
+		removeIfExists(r.store.files, partPath),
+	); err != nil {
 		return err
 	}
 
 	// Make the removal of any earlier checkpoint of this snapshot durable. After a power cut, a
 	// sealed checkpoint could otherwise reappear and vouch for the new, incomplete part.
-	if err := r.s.files.SyncDir(r.s.paths.received()); err != nil {
+	if err := r.store.files.SyncDir(r.store.paths.received()); err != nil {
 		return err
 	}
 	defer func() {
 		if err != nil {
 			r.closeFiles()
-			err = errors.Join(err, removeIfExists(r.s.files, checkpointPath), removeIfExists(r.s.files, partPath))
+			err = errors.Join(err,
+				removeIfExists(r.store.files, checkpointPath), removeIfExists(r.store.files, partPath))
 		}
 	}()
 
-	r.part, err = r.s.files.Create(partPath)
+	r.part, err = r.store.files.Create(partPath)
 	if err != nil {
 		return err
 	}
@@ -133,7 +134,7 @@ func (r *Receiver) start() (err error) {
 		return err
 	}
 
-	r.checkpointFile, err = r.s.files.Create(checkpointPath)
+	r.checkpointFile, err = r.store.files.Create(checkpointPath)
 	if err != nil {
 		return err
 	}
@@ -142,18 +143,19 @@ func (r *Receiver) start() (err error) {
 	if err := writeCheckpoint(r.checkpointFile, &m); err != nil {
 		return err
 	}
-	if err := r.s.files.SyncDir(r.s.paths.received()); err != nil {
+	if err := r.store.files.SyncDir(r.store.paths.received()); err != nil {
 		return err
 	}
-	r.g.staged = &staging{header: r.header, checkpoint: m, owner: r}
+	r.group.partial = &partialSnapshot{header: r.header, checkpoint: m, owner: r}
 	return nil
 }
 
 // resume opens the part and the checkpoint. After a restart or a takeover it rechecks the chunks.
-func (r *Receiver) resume(st *staging) (err error) {
-	// Require space for the rest of the part. Header.at converts an offset in the body to a
-	// position in the file.
-	if err := r.s.checkSpace(r.header.FileSize()-r.header.at(st.checkpoint.offset), r.header.BodyLength); err != nil {
+func (r *Receiver) resume(st *partialSnapshot) (err error) {
+	// Require space for the rest of the part.
+	if err := r.store.checkSpace(
+		r.header.FileSize()-r.header.filePosition(st.checkpoint.offset), r.header.BodyLength,
+	); err != nil {
 		return err
 	}
 	defer func() {
@@ -162,12 +164,12 @@ func (r *Receiver) resume(st *staging) (err error) {
 		}
 	}()
 
-	r.part, err = r.s.files.Open(r.s.paths.staged(&r.header, partSuffix))
+	r.part, err = r.store.files.Open(r.store.paths.partial(&r.header, partSuffix))
 	if err != nil {
 		return err
 	}
 
-	r.checkpointFile, err = r.s.files.Open(r.s.paths.staged(&r.header, checkpointSuffix))
+	r.checkpointFile, err = r.store.files.Open(r.store.paths.partial(&r.header, checkpointSuffix))
 	if err != nil {
 		return err
 	}
@@ -175,18 +177,18 @@ func (r *Receiver) resume(st *staging) (err error) {
 	r.written = st.checkpoint.offset
 	// An earlier process, or a session that is taken over, may have written chunks after its last
 	// checkpoint.
-	if st.recheck || st.owner != nil {
+	if st.fromEarlierProcess || st.owner != nil {
 		if err := r.recheck(st); err != nil {
 			return err
 		}
 	}
-	st.owner, st.recheck = r, false
+	st.owner, st.fromEarlierProcess = r, false
 	return nil
 }
 
 // recheck moves the checkpoint to the end of the intact chunks. It moves back if the disk has lost
 // synced data, and forward over chunks that a killed process wrote after its last checkpoint.
-func (r *Receiver) recheck(st *staging) error {
+func (r *Receiver) recheck(st *partialSnapshot) error {
 	good, err := r.goodUpTo(st.checkpoint.offset)
 	if err != nil {
 		return err
@@ -206,8 +208,8 @@ func (r *Receiver) goodUpTo(offset uint64) (uint64, error) {
 		// Step back by recheckBytes, but not below 0, and round down to the start of a chunk.
 		start = max(start, recheckBytes) - recheckBytes
 		start -= start % uint64(r.header.ChunkSize)
-		switch end, err := intactIn(r.part, &r.header, start, r.header.BodyLength); {
-		case unreadable(err):
+		switch end, err := endOfIntactChunks(r.part, &r.header, start, r.header.BodyLength); {
+		case isIOError(err):
 			// This is an I/O error. Any other error only marks the first bad chunk.
 			return 0, err
 		case end > start || start == 0:
@@ -219,7 +221,7 @@ func (r *Receiver) goodUpTo(offset uint64) (uint64, error) {
 
 // saveCheckpoint syncs the part, then writes the checkpoint. In the other order, a power cut could
 // leave a checkpoint that covers lost bytes.
-func (r *Receiver) saveCheckpoint(st *staging, state checkpointState) error {
+func (r *Receiver) saveCheckpoint(st *partialSnapshot, state checkpointState) error {
 	assert.That(r.header.Boundary(r.written), "mark of snapshot %s at %d, amid a chunk", r.header.ID, r.written)
 	if err := r.part.Sync(); err != nil {
 		return err
@@ -232,19 +234,20 @@ func (r *Receiver) saveCheckpoint(st *staging, state checkpointState) error {
 	return nil
 }
 
-// unstage deletes the group's partial snapshot. The caller holds the group's lock.
-func (s *Store) unstage(g *group) error {
-	st := g.staged
+// deletePartial deletes the part and the checkpoint of the group's partial snapshot. The caller
+// holds the group's lock.
+func (s *Store) deletePartial(g *group) error {
+	st := g.partial
 	if st == nil {
 		return nil
 	}
-	g.staged = nil
+	g.partial = nil
 	if st.owner != nil {
 		st.owner.closeFiles()
 	}
 	return errors.Join(
-		removeIfExists(s.files, s.paths.staged(&st.header, checkpointSuffix)),
-		removeIfExists(s.files, s.paths.staged(&st.header, partSuffix)),
+		removeIfExists(s.files, s.paths.partial(&st.header, checkpointSuffix)),
+		removeIfExists(s.files, s.paths.partial(&st.header, partSuffix)),
 	)
 }
 

@@ -43,9 +43,9 @@ type Config struct {
 // do not.
 //
 // A snapshot is first written under a temporary name: by a Writer if it is taken at this node, or
-// by a Receiver if it comes from a peer. A partly received snapshot is called staged, and survives
-// a restart. A complete file is published, which means renamed to its final name. The group's older
-// files are then pruned. A file that turns out to be damaged is set aside under another name.
+// by a Receiver if it comes from a peer. A partly received snapshot survives a restart. A complete
+// file is published, which means renamed to its final name. The group's older files are then
+// pruned. A file that turns out to be damaged is set aside under another name.
 //
 // A reference is a snapshot without a file. It refers to a state that the group's state machine
 // keeps in its own files (Shelf.Refer). It "lapses" when the machine discards that state. Of the
@@ -55,8 +55,8 @@ type Store struct {
 	files Files
 	paths layout
 	// recovered lists the steps with which Open has cleaned up the directory.
-	recovered []Step
-	stages    atomic.Uint64 // numbers the temporary files of imports (Stage)
+	recovered   []Step
+	importCount atomic.Uint64 // numbers the temporary files of imports (Stage)
 
 	mu     sync.Mutex
 	groups map[wire.GroupID]*group
@@ -65,17 +65,17 @@ type Store struct {
 // group holds the store's knowledge of one group's snapshots.
 type group struct {
 	id wire.GroupID
-	// newest is the header of stored[0], or nil. It can be read without mu, which is held during
-	// disk I/O.
-	newest atomic.Pointer[Header]
-	// latest is the newest reference. sent is the reference from which a transfer to a peer last
-	// read a chunk. Both may be nil, and need no lock.
-	latest, sent atomic.Pointer[reference]
+	// newestFile is the header of stored[0], or nil. It can be read without mu, which is held
+	// during disk I/O.
+	newestFile atomic.Pointer[Header]
+	// newestRef is the newest snapshot without a file. lastSentRef is the one from which a transfer
+	// to a peer last read a chunk. Both may be nil, and need no lock.
+	newestRef, lastSentRef atomic.Pointer[reference]
 
 	mu     sync.Mutex        // guards everything below and the group's files
 	stored []*storedSnapshot // newest first
-	// staged is the group's partly received snapshot, or nil.
-	staged *staging
+	// partial is the group's partly received snapshot, or nil.
+	partial *partialSnapshot
 	// creating is the unfinished file of the group's Writer, of which there is at most one, or nil.
 	// Drop clears it, which invalidates that Writer.
 	creating    *draft
@@ -157,13 +157,13 @@ func (s *Store) recover() error {
 		s.addSnapshot(s.group(f.Group), f.Header)
 	}
 	// Partly received snapshots can be resumed from their checkpoint, which says how many bytes are
-	// durable. An earlier process wrote them, so recheck makes the receiver read their last chunks
-	// again first.
-	for _, f := range after.staged {
-		s.group(f.header.Group).staged = &staging{
-			header:     f.header,
-			checkpoint: f.checkpoint,
-			recheck:    true,
+	// durable. Since an earlier process wrote them, Receiver.resume first reads their last chunks
+	// again.
+	for _, f := range after.partials {
+		s.group(f.header.Group).partial = &partialSnapshot{
+			header:             f.header,
+			checkpoint:         f.checkpoint,
+			fromEarlierProcess: true,
 		}
 	}
 	return nil
@@ -212,7 +212,7 @@ func (s *Store) Newest(id wire.GroupID) (Header, bool) {
 	if g == nil {
 		return Header{}, false
 	}
-	if h := g.newest.Load(); h != nil {
+	if h := g.newestFile.Load(); h != nil {
 		return *h, true
 	}
 	return Header{}, false
@@ -241,10 +241,10 @@ func (s *Store) drop(g *group) error {
 	g.creating = nil
 	g.stored = nil
 	g.corruptions = nil
-	g.sent.Store(nil)
-	g.latest.Store(nil)
+	g.lastSentRef.Store(nil)
+	g.newestRef.Store(nil)
 	g.updateNewest()
-	if err := s.unstage(g); err != nil {
+	if err := s.deletePartial(g); err != nil {
 		return err
 	}
 
@@ -281,7 +281,7 @@ func (s *Store) Forget(deleted func(wire.GroupID) bool) {
 			return false
 		}
 		defer g.mu.Unlock()
-		return len(g.stored) == 0 && g.staged == nil && g.creating == nil
+		return len(g.stored) == 0 && g.partial == nil && g.creating == nil
 	})
 }
 
@@ -291,7 +291,7 @@ func (s *Store) Groups() []wire.GroupID {
 	defer s.mu.Unlock()
 	var ids []wire.GroupID
 	for id, g := range s.groups {
-		if g.newest.Load() != nil {
+		if g.newestFile.Load() != nil {
 			ids = append(ids, id)
 		}
 	}
@@ -331,13 +331,13 @@ func (s *Store) SetAside(h Header) error {
 	return nil
 }
 
-// updateNewest updates g.newest. The caller holds the group's lock.
+// updateNewest updates g.newestFile. The caller holds the group's lock.
 func (g *group) updateNewest() {
 	if len(g.stored) == 0 {
-		g.newest.Store(nil)
+		g.newestFile.Store(nil)
 		return
 	}
-	g.newest.Store(&g.stored[0].header)
+	g.newestFile.Store(&g.stored[0].header)
 }
 
 // find returns the position in g.stored of the snapshot with the log index i, or -1.
@@ -385,7 +385,7 @@ func (s *Store) Trim(id wire.GroupID, minIndex wire.Index) {
 func (s *Store) prune(g *group, keep int) {
 	var referenceIndex wire.Index
 	// A reference that has lapsed does not count, because the machine may then need an older file.
-	if r := g.latest.Load(); r != nil && !r.source.Lapsed() {
+	if r := g.newestRef.Load(); r != nil && !r.source.Lapsed() {
 		referenceIndex = r.state.Index
 	}
 	for i := len(g.stored) - 1; i >= 0; i-- {
@@ -437,16 +437,16 @@ func publish(files Files, from, to string) error {
 	if err := files.Rename(from, to); err != nil {
 		return errors.Join(err, removeIfExists(files, marker))
 	}
-	if err := syncNames(files, from, to); err != nil {
+	if err := syncRename(files, from, to); err != nil {
 		return err
 	}
 	_ = removeIfExists(files, marker) // if this fails, the next start removes it
 	return nil
 }
 
-// syncNames makes a rename durable. It syncs the target directory first; in the other order a power
-// cut could lose both names.
-func syncNames(files Files, from, to string) error {
+// syncRename makes a rename durable. It syncs the target directory first; in the other order a
+// power cut could lose both names.
+func syncRename(files Files, from, to string) error {
 	// Tests can crash the process here, right after a received snapshot has been renamed.
 	if filepath.Ext(from) == partSuffix {
 		crashpoint.Here(crashpoint.ReceiveRenamed)

@@ -28,27 +28,27 @@ import (
 // is closed.
 type Collector struct {
 	host *flotilla.Host
-	// short counts the under-replicated groups, and caches that count between scrapes.
-	short shortGroups
+	// underReplicated counts the groups that lack voters, and caches that count between scrapes.
+	underReplicated underReplicatedCache
 }
 
 // New returns the collector of host.
 func New(host *flotilla.Host) *Collector { return &Collector{host: host} }
 
 // scrape holds what one scrape has read from the host. Collect fills it in. Its method collect then
-// sends the metrics, with the help of checks, transfers, engine and transport, each of which sends
-// those of one part of the node.
+// sends the metrics.
 type scrape struct {
 	flotilla.Stats
-	expires time.Time // when the node's certificate expires
-	// expiry is earlier than expires if the CA expires first. Its field Authority is then set.
-	expiry pki.Expiry
-	// short counts the cluster's under-replicated groups.
-	short     int
-	level     level.Level
-	health    flotilla.Health
-	disk      flotilla.DiskUsage
-	transfers []flotilla.Transfer
+	certificateExpiry time.Time // when the node's certificate expires
+	// firstExpiry says when the certificate or its CA expires, whichever is sooner. Its field
+	// Authority is set if that is the CA.
+	firstExpiry pki.Expiry
+	// underReplicated counts the cluster's groups that have fewer working voters than they should.
+	underReplicated int
+	level           level.Level
+	health          flotilla.Health
+	disk            flotilla.DiskUsage
+	transfers       []flotilla.Transfer
 	// behind counts this node's replicas that are in service but lag.
 	behind int
 	// limits says how close the cluster is to each of its fixed limits.
@@ -60,7 +60,10 @@ type scrape struct {
 func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
 	// Run collect on an example, whose fields are set so that it sends every metric, even those
 	// that depend on a condition.
-	example := scrape{expiry: pki.Expiry{Authority: true}, limits: headroom.OfCluster(&catalog.View{}, time.Time{})}
+	example := scrape{
+		firstExpiry: pki.Expiry{Authority: true},
+		limits:      headroom.OfCluster(&catalog.View{}, time.Time{}),
+	}
 	example.Engine.Errors = map[wire.Code]uint64{}
 	prometheus.CollectorFunc(example.collect).Describe(ch)
 }
@@ -72,14 +75,15 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	credentials := c.host.TLS().Current()
 	awake := c.host.AwakeReplicas()
 	r := scrape{
-		Stats:     c.host.Stats(),
-		expires:   credentials.Expires(),
-		expiry:    credentials.Expiry(),
-		disk:      c.host.DiskUsage(),
-		transfers: c.host.Transfers(),
+		Stats:             c.host.Stats(),
+		certificateExpiry: credentials.Expires(),
+		firstExpiry:       credentials.Expiry(),
+		disk:              c.host.DiskUsage(),
+		transfers:         c.host.Transfers(),
 		// A group is under-replicated if too few of its voters are reachable, or if enough are
 		// reachable but too few of their replicas are in service.
-		short:  c.short.count(view, reached) + shortByFaults(view, reached, c.host.NodeID(), awake),
+		underReplicated: c.underReplicated.count(view, reached) +
+			countUnderReplicatedByFaults(view, reached, c.host.NodeID(), awake),
 		health: c.host.Health(),
 		level:  view.Level(),
 		behind: countBehind(c.host.NodeID(), awake),
@@ -115,17 +119,18 @@ func (r *scrape) collect(ch chan<- prometheus.Metric) {
 	gauge("epoch_observed", "The highest epoch heard of.", float64(r.Epoch.Observed))
 	gauge("upgrade_level", "The cluster's upgrade level.", float64(r.level))
 	gauge("upgrade_top_level", "The highest upgrade level that this node knows.", float64(level.Top))
-	gauge("certificate_expiry_seconds", "Unix time at which the node's certificate expires.", float64(r.expires.Unix()))
-	if r.expiry.Authority {
+	gauge("certificate_expiry_seconds", "Unix time at which the node's certificate expires.",
+		float64(r.certificateExpiry.Unix()))
+	if r.firstExpiry.Authority {
 		gauge(
 			"authority_expiry_seconds",
 			"Unix time at which the CA expires, if that is before the node's certificate.",
-			float64(r.expiry.At.Unix()),
+			float64(r.firstExpiry.At.Unix()),
 		)
 	}
 
 	gauge("short_groups", "Under-replicated groups of the cluster. Take the maximum over the nodes: only its own node and its leader know that a replica is out of service.",
-		float64(r.short))
+		float64(r.underReplicated))
 	gauge("behind_replicas", "Replicas on this node that await a snapshot, or lack what their leader applied a while ago.",
 		float64(r.behind))
 	for kind, n := range map[string]int64{
@@ -178,13 +183,13 @@ func (r *scrape) collect(ch chan<- prometheus.Metric) {
 		ch <- l.Metric()
 	}
 
-	r.checks(gauge, count)
-	transfers(r.transfers, gauge)
-	engine(&r.Engine, ch, gauge, count)
-	transport(&r.Transport, gauge, count)
+	r.sendChecks(gauge, count)
+	sendTransfers(r.transfers, gauge)
+	sendEngine(&r.Engine, ch, gauge, count)
+	sendTransport(&r.Transport, gauge, count)
 }
 
-func (r *scrape) checks(gauge, count sendFunc) {
+func (r *scrape) sendChecks(gauge, count sendFunc) {
 	s := &r.Checks
 	for outcome, n := range map[string]uint64{
 		"agreed":       s.Agreed,
@@ -209,7 +214,7 @@ func histogram(name, help string, c *latency.Counts) prometheus.Metric {
 	return prometheus.MustNewConstHistogram(describe(name, help), c.Total, c.Seconds, c.BySeconds())
 }
 
-func transfers(moving []flotilla.Transfer, gauge sendFunc) {
+func sendTransfers(moving []flotilla.Transfer, gauge sendFunc) {
 	number := map[courier.Direction]int{}
 	left := map[courier.Direction]uint64{}
 	for i := range moving {
@@ -224,7 +229,7 @@ func transfers(moving []flotilla.Transfer, gauge sendFunc) {
 	}
 }
 
-func engine(s *multiraft.Stats, ch chan<- prometheus.Metric, gauge, count sendFunc) {
+func sendEngine(s *multiraft.Stats, ch chan<- prometheus.Metric, gauge, count sendFunc) {
 	up := 0.0
 	if s.Up {
 		up = 1
@@ -270,7 +275,7 @@ func engine(s *multiraft.Stats, ch chan<- prometheus.Metric, gauge, count sendFu
 	}
 }
 
-func transport(s *quictransport.Stats, gauge, count sendFunc) {
+func sendTransport(s *quictransport.Stats, gauge, count sendFunc) {
 	count("fence_refused_frames_total", "Frames refused because their epoch was stale.",
 		float64(s.FenceRefused+s.AuthorityRefused))
 	count("fence_implausible_frames_total", "Frames refused because their epoch was implausibly far ahead.",

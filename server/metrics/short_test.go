@@ -18,7 +18,7 @@ func TestShortGroups(t *testing.T) {
 		v.Groups = []catalog.Group{catalog.Group{ID: 1, Voters: voters}.Founded()}
 		return v
 	}
-	var s shortGroups
+	var s underReplicatedCache
 	all, whole := []wire.NodeID{1, 2, 3}, view(catalog.NodeActive, 1, 2, 3)
 	for _, c := range []struct {
 		name    string
@@ -39,9 +39,9 @@ func TestShortGroups(t *testing.T) {
 
 	refused := []flotilla.GroupStatus{{ID: 1, Leader: 1, Refusing: []wire.NodeID{2}}}
 	got := [3]int{
-		shortByFaults(whole, all, 1, refused),
-		shortByFaults(whole, all, 3, refused),
-		shortByFaults(whole, all[:2], 1, refused),
+		countUnderReplicatedByFaults(whole, all, 1, refused),
+		countUnderReplicatedByFaults(whole, all, 3, refused),
+		countUnderReplicatedByFaults(whole, all[:2], 1, refused),
 	}
 	if got != [3]int{1, 0, 0} {
 		t.Errorf("a refusal at the leader, at a former leader, and in a group that is short already: %v", got)

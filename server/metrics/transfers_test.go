@@ -11,7 +11,7 @@ import (
 // TestTransfers: how many snapshots are on their way, and how much of them is left, each way.
 func TestTransfers(t *testing.T) {
 	got := map[string]float64{}
-	transfers([]flotilla.Transfer{
+	sendTransfers([]flotilla.Transfer{
 		{Direction: courier.Out, Done: 3, Total: 10},
 		{Direction: courier.Out, Done: 5, Total: 5},
 		{Direction: courier.In}, // nothing is known of it yet

@@ -180,7 +180,7 @@ var startOrRemove = phrase.Next("start_or_remove",
 // the error for each node whose report could not be fetched.
 func (m *merger) checkNodes() {
 	var refused *pki.Error
-	var down, listed []wire.NodeID
+	var down, neverStarted []wire.NodeID
 	versions := map[string][]wire.NodeID{}
 	for _, n := range m.view.Nodes {
 		switch {
@@ -190,7 +190,7 @@ func (m *merger) checkNodes() {
 			// The node is out of reach, but it has not stopped, and a finding already says why.
 		case !n.Reached && n.State == "listed":
 			// A listed node was added to the cluster, but has never started.
-			listed = append(listed, n.ID)
+			neverStarted = append(neverStarted, n.ID)
 		case !n.Reached:
 			down = append(down, n.ID)
 		case errors.As(m.failures[n.ID], &refused):
@@ -223,10 +223,10 @@ func (m *merger) checkNodes() {
 		}
 		m.addFinding(findings.NodeDown, phrase.Of("no contact with %s", phrase.Nodes(down)), next)
 	}
-	if len(listed) > 0 {
+	if len(neverStarted) > 0 {
 		m.addFinding(
 			findings.NodeListed,
-			phrase.Of("added, but not started yet: %s", phrase.Nodes(listed)),
+			phrase.Of("added, but not started yet: %s", phrase.Nodes(neverStarted)),
 			phrase.Next("start_or_remove", "start it with --join, or remove it with `flotilla member remove`"),
 		)
 	}
@@ -275,8 +275,8 @@ func (m *merger) checkLinks(r *protocol.Status) {
 
 // checkReplicas adds one finding for each combination of a node and an unhealthy state of its
 // replicas. The finding quotes the first reason that one of those replicas has given. checkReplicas
-// skips replicas that the operator has left closed, and new ones that are catching up. The finding
-// has the level fault if the node votes in any of the groups.
+// skips replicas that the operator has told their node not to open (--leave-closed), and new ones
+// that are catching up. The finding has the level fault if the node votes in any of the groups.
 func (m *merger) checkReplicas(nameOf func(wire.GroupID) string) {
 	type key struct {
 		node  wire.NodeID
@@ -329,12 +329,12 @@ func isCatchingUp(g *protocol.GroupStatus, r protocol.ReplicaStatus) bool {
 // leader. Only a leader can replace a replica. So such a group recovers without help only if enough
 // of its replicas are already repairing themselves, by fetching the state of a peer.
 func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
-	// The groups in repairing will regain a quorum without help, and those in lost will not. names
-	// has the keyspaces of the lost groups, and replaced has those of them that a restore has
-	// replaced. onlyKeyspaces says that all lost groups are keyspaces, and someDown that one of
+	// The groups in repairing will regain a quorum without help, and those in lost will not.
+	// lostNames has the keyspaces of the lost groups, and replaced has those of them that a restore
+	// has replaced. onlyKeyspaces says that all lost groups are keyspaces, and someDown that one of
 	// them has a replica on a node that is down.
 	var lost, repairing []wire.GroupID
-	var names, replaced []string
+	var lostNames, replaced []string
 	onlyKeyspaces, someDown := true, false
 	for _, g := range m.view.Groups {
 		out, notFetching := m.votersOutOfService(&g)
@@ -352,7 +352,7 @@ func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 			repairing = append(repairing, g.ID)
 			continue
 		}
-		lost, names = append(lost, g.ID), append(names, nameOf(g.ID))
+		lost, lostNames = append(lost, g.ID), append(lostNames, nameOf(g.ID))
 		onlyKeyspaces = onlyKeyspaces && g.Kind == catalog.KeyspaceKind
 		someDown = someDown ||
 			slices.ContainsFunc(g.Replicas, func(r protocol.ReplicaStatus) bool {
@@ -384,7 +384,7 @@ func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 		if someDown {
 			next = phrase.Next("start_then_restore_keyspace", "first start their nodes that are down; then "+repair)
 		}
-		next = next.For(names...)
+		next = next.For(lostNames...)
 	default:
 		next = phrase.Next("restore_cluster",
 			"if this lasts, fix the cause that their nodes log and restart them; if their data is damaged, waiting does not help: "+

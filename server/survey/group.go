@@ -24,8 +24,9 @@ type replicaReports struct {
 	term     wire.Term
 	leader   wire.NodeID // the leader of term, or NoNode
 	commit   wire.Index
-	// overdue is set if some replica has been without a leader for longer than an election takes.
-	overdue bool
+	// electionOverdue is set if some replica has been without a leader for longer than an election
+	// takes.
+	electionOverdue bool
 }
 
 // collectReports combines the reports on one group. It ignores replicas that are empty or out of
@@ -33,7 +34,7 @@ type replicaReports struct {
 func (m *merger) collectReports(id wire.GroupID) (combined replicaReports) {
 	for _, node := range m.reporters {
 		g := groupIn(m.reports[node], id)
-		combined.overdue = combined.overdue || g.State == protocol.GroupLeaderless
+		combined.electionOverdue = combined.electionOverdue || g.State == protocol.GroupLeaderless
 		// A term of 0 means that the node has no replica, or an empty one.
 		if g.Term == 0 || problemIn(g, node).State == protocol.ReplicaOutOfService {
 			continue
@@ -49,7 +50,8 @@ func (m *merger) collectReports(id wire.GroupID) (combined replicaReports) {
 		combined.commit = max(combined.commit, g.Commit)
 	}
 
-	if self := groupIn(m.reports[combined.leader], id); self.Term == combined.term && self.Leader != combined.leader {
+	if atLeader := groupIn(m.reports[combined.leader], id); atLeader.Term == combined.term &&
+		atLeader.Leader != combined.leader {
 		// The leader's own report is from the same term, and does not name it as the leader. So it
 		// has stepped down, and its followers do not know yet.
 		combined.leader = wire.NoNode
@@ -59,17 +61,17 @@ func (m *merger) collectReports(id wire.GroupID) (combined replicaReports) {
 
 // mergeGroup works out the status of one group from the reports of all nodes. A report is what one
 // node says of itself and its replicas. m.reports has them by node, m.reporters lists the nodes
-// that have sent one, and m.own is the report of the node that answers the client. g begins as a
-// copy from the report with the newest catalog, and is completed in these steps:
+// that have sent one, and m.answering is the report of the node that answers the client. g begins
+// as a copy from the report with the newest catalog, and is completed in these steps:
 //
 //  1. collectReports finds the newest term, its leader, and the newest membership.
-//  2. replica gives each member a state, such as down, lagging or ok.
+//  2. replicaStatus gives each member a state, such as down, lagging or ok.
 //  3. The working voters are counted, and stateOf gives the group a state.
 //
 // groupIn looks a group up in a report. It returns an empty status, whose term is 0, if the report
 // is nil or lacks the group.
 func (m *merger) mergeGroup(g *protocol.GroupStatus) {
-	combined, own := m.collectReports(g.ID), groupIn(m.own, g.ID)
+	combined, own := m.collectReports(g.ID), groupIn(m.answering, g.ID)
 	g.Term, g.Commit, g.Applied = combined.term, combined.commit, 0
 	if combined.furthest != nil {
 		g.Voters = combined.furthest.Voters
@@ -79,7 +81,7 @@ func (m *merger) mergeGroup(g *protocol.GroupStatus) {
 
 	members := slices.Concat(g.Voters, g.Learners)
 	// If the answering node has a replica, or is to get one, Commit and Applied are its own.
-	if slices.Contains(members, m.own.Node) || slices.Contains(g.WantedVoters, m.own.Node) {
+	if slices.Contains(members, m.answering.Node) || slices.Contains(g.WantedVoters, m.answering.Node) {
 		g.Commit, g.Applied = own.Commit, own.Applied
 	}
 
@@ -87,7 +89,7 @@ func (m *merger) mergeGroup(g *protocol.GroupStatus) {
 	// Work out the state of each replica. The reported leader counts only if its replica works.
 	g.Replicas = make([]protocol.ReplicaStatus, len(members))
 	for i, node := range members {
-		g.Replicas[i] = m.replica(g.ID, node, &combined)
+		g.Replicas[i] = m.replicaStatus(g.ID, node, &combined)
 	}
 
 	factsAbout := func(node wire.NodeID) voters.Facts { return reported.Replica(g, node) }
@@ -114,7 +116,7 @@ func stateOf(g *protocol.GroupStatus, combined *replicaReports) string {
 	switch {
 	case combined.furthest == nil:
 		return protocol.GroupUnknown
-	case g.Leader == wire.NoNode && combined.overdue:
+	case g.Leader == wire.NoNode && combined.electionOverdue:
 		return protocol.GroupLeaderless
 	case g.Leader == wire.NoNode:
 		return protocol.GroupElecting
@@ -133,8 +135,8 @@ func stateOf(g *protocol.GroupStatus, combined *replicaReports) string {
 	return protocol.GroupOK
 }
 
-// replica returns the state of the replica of group id on one node.
-func (m *merger) replica(id wire.GroupID, node wire.NodeID, combined *replicaReports) protocol.ReplicaStatus {
+// replicaStatus returns the state of the replica of group id on one node.
+func (m *merger) replicaStatus(id wire.GroupID, node wire.NodeID, combined *replicaReports) protocol.ReplicaStatus {
 	report := m.reports[node]
 	g := groupIn(report, id)
 	r := problemIn(g, node)

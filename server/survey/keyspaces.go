@@ -45,13 +45,12 @@ func (m *merger) mergeKeyspaces() {
 		return
 	}
 
-	// Begin with a row for each keyspace whose group is in the view. For any other group, groupIn
-	// returns &unlisted. position maps a group to its row.
+	// Begin with a row for each keyspace whose group is in the view.
 	var list []protocol.KeyspaceStatus
-	position := make(map[wire.GroupID]int, len(newest.Keyspaces))
+	rowOf := make(map[wire.GroupID]int, len(newest.Keyspaces))
 	for _, k := range newest.Keyspaces {
-		if g := groupIn(m.view, k.Group); g != &unlisted {
-			position[k.Group] = len(list)
+		if g := groupIn(m.view, k.Group); g != &noSuchGroup {
+			rowOf[k.Group] = len(list)
 			list = append(list, protocol.KeyspaceStatus{
 				Name:  k.Name,
 				Group: k.Group,
@@ -60,29 +59,29 @@ func (m *merger) mergeKeyspaces() {
 		}
 	}
 
-	// For each row, led says that its figures are the leader's, and reported has the state that
-	// came with the figures. disksFull says that any node has reported full disks.
-	led := make([]bool, len(list))
+	// For each row, fromLeader says that its figures are the leader's, and reported has the state
+	// that came with the figures. disksFull says that any node has reported full disks.
+	fromLeader := make([]bool, len(list))
 	disksFull := make([]bool, len(list))
 	reported := make([]string, len(list))
 	for _, id := range m.reporters {
 		for _, k := range m.reports[id].Keyspaces {
-			i, listed := position[k.Group]
+			i, listed := rowOf[k.Group]
 			if !listed {
 				continue
 			}
 
-			sum := &list[i]
+			row := &list[i]
 			// In an idle cluster, only the nodes that lack space know that the disks are full. So
 			// any node's report of that counts, not only the best replica's.
 			disksFull[i] = disksFull[i] || k.State == protocol.GroupDisksFull
-			sum.Watches += k.Watches
-			sum.Usage.Connections += k.Usage.Connections
-			sum.Usage.Recent.Add(k.Usage.Recent)
-			sum.Usage.Refused.Add(k.Usage.Refused)
+			row.Watches += k.Watches
+			row.Usage.Connections += k.Usage.Connections
+			row.Usage.Recent.Add(k.Usage.Recent)
+			row.Usage.Refused.Add(k.Usage.Refused)
 			// A deposed leader may still report a backup, so the current leader's report wins.
-			if k.Backup != nil && (sum.Backup == nil || groupIn(m.view, k.Group).Leader == id) {
-				sum.Backup = k.Backup
+			if k.Backup != nil && (row.Backup == nil || groupIn(m.view, k.Group).Leader == id) {
+				row.Backup = k.Backup
 			}
 
 			// The leader's figures are preferred, because a replica that catches up counts old
@@ -91,13 +90,13 @@ func (m *merger) mergeKeyspaces() {
 			// Take this replica's figures if it leads or has a higher revision, unless the row has
 			// the leader's already. k replaces the row, so first copy the merged state and the sums
 			// into k.
-			if k.Measured && !led[i] && (leads || k.Revision > list[i].Revision) {
+			if k.Measured && !fromLeader[i] && (leads || k.Revision > list[i].Revision) {
 				reported[i] = k.State
-				k.State = sum.State
-				k.Watches = sum.Watches
-				k.Usage = sum.Usage
-				k.Backup = sum.Backup
-				list[i], led[i] = k, leads
+				k.State = row.State
+				k.Watches = row.Watches
+				k.Usage = row.Usage
+				k.Backup = row.Backup
+				list[i], fromLeader[i] = k, leads
 			}
 		}
 	}
@@ -114,16 +113,16 @@ func (m *merger) mergeKeyspaces() {
 	m.view.KeyspaceTotals.Count += max(newest.KeyspaceTotals.Count-int64(len(newest.Keyspaces)), 0)
 }
 
-// noteRefusal sets k.State to state, the reported reason why the keyspace refuses writes. An empty
-// state means that it accepts them. A keyspace without a leader keeps the state that says so.
+// noteRefusal sets k.State to reason, which says why the keyspace refuses writes, or is empty if it
+// accepts them. A keyspace without a leader keeps the state that says so.
 //
 // A keyspace is fenced if another keyspace has taken over from it. Its name is added to m.fenced
 // even if it has no leader, so that the finding keyspace_fenced still lists it.
-func (m *merger) noteRefusal(k *protocol.KeyspaceStatus, state string) {
-	if state != "" && serving.HasLeader(k.State) {
-		k.State = state
+func (m *merger) noteRefusal(k *protocol.KeyspaceStatus, reason string) {
+	if reason != "" && serving.HasLeader(k.State) {
+		k.State = reason
 	}
-	if state == protocol.GroupFenced {
+	if reason == protocol.GroupFenced {
 		m.fenced = append(m.fenced, k.Name)
 	}
 }
@@ -202,7 +201,7 @@ func TroubledFirst(list []protocol.KeyspaceStatus, limit int) []protocol.Keyspac
 }
 
 func busier(a, b protocol.KeyspaceStatus) int {
-	return cmp.Or(cmp.Compare(work(&b), work(&a)), cmp.Compare(b.Watches, a.Watches),
+	return cmp.Or(cmp.Compare(requestsPerSecond(&b), requestsPerSecond(&a)), cmp.Compare(b.Watches, a.Watches),
 		cmp.Compare(b.SizeBytes, a.SizeBytes), cmp.Compare(a.Name, b.Name))
 }
 

@@ -7,8 +7,11 @@ import (
 	"flotilla/internal/status/findings"
 )
 
-// reportedLeftClosed reports whether r is left closed, and its node has a finding that says so.
-// Further findings would only send the operator looking for another cause.
+// reportedLeftClosed reports whether the operator has told r's node not to open that replica (the
+// flag --leave-closed), and the view already has that node's finding about it.
+//
+// Such a replica is out of service on purpose. The checks in findings.go skip it, because further
+// findings would only send the operator looking for another cause.
 func (m *merger) reportedLeftClosed(r protocol.ReplicaStatus) bool {
 	return r.Reason == protocol.ReasonLeftClosed &&
 		slices.ContainsFunc(m.view.Findings, func(f protocol.Finding) bool {
@@ -16,7 +19,8 @@ func (m *merger) reportedLeftClosed(r protocol.ReplicaStatus) bool {
 		})
 }
 
-// votersLeftClosed counts the voters of g for which reportedLeftClosed holds.
+// votersLeftClosed counts the voters of g that are out of service because of --leave-closed, and
+// whose node has reported that.
 func (m *merger) votersLeftClosed(g *protocol.GroupStatus) (count int) {
 	for _, r := range g.Replicas {
 		if m.reportedLeftClosed(r) && slices.Contains(g.Voters, r.Node) {

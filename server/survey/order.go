@@ -22,7 +22,7 @@ import (
 // Usage.Recent has the totals of the last protocol.LoadSeconds seconds.
 var orders = map[string]func(*protocol.KeyspaceStatus) float64{
 	"name":  func(*protocol.KeyspaceStatus) float64 { return 0 },
-	"load":  work,
+	"load":  requestsPerSecond,
 	"state": func(k *protocol.KeyspaceStatus) float64 { return float64(severity(*k)) },
 	"size":  func(k *protocol.KeyspaceStatus) float64 { return float64(k.SizeBytes) },
 	"keys":  func(k *protocol.KeyspaceStatus) float64 { return float64(k.Keys) },
@@ -57,12 +57,12 @@ var orders = map[string]func(*protocol.KeyspaceStatus) float64{
 	},
 }
 
-// work returns the number of reads, writes and refused requests of k per second.
+// requestsPerSecond returns the rate of k's reads, writes and refused requests together.
 //
-// There are two counts of writes, and each misses some, so work takes the higher one.
-// WritesPerSecond counts new revisions, but the renewal of a lease makes none. recent.Writes counts
-// the requests of clients, but not those that came through a node that has not reported.
-func work(k *protocol.KeyspaceStatus) float64 {
+// There are two counts of writes, and each misses some, so the higher one is taken. WritesPerSecond
+// counts new revisions, but the renewal of a lease makes none. recent.Writes counts the requests of
+// clients, but not those that came through a node that has not reported.
+func requestsPerSecond(k *protocol.KeyspaceStatus) float64 {
 	recent := &k.Usage.Recent
 	return float64(recent.Reads+recent.Refusals)/protocol.LoadSeconds +
 		max(k.WritesPerSecond, float64(recent.Writes)/protocol.LoadSeconds)

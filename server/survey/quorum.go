@@ -133,7 +133,7 @@ func (m *merger) leaderlessAdvice(nameOf func(wire.GroupID) string) phrase.Step 
 	case down:
 		return m.recoveryStep(findings.StartOrRecover)
 	case removed:
-		return m.recoverRemoved()
+		return m.adviceAfterRemovals()
 	case len(replaced) > 0 && !unexplained:
 		return deleteReplaced.For(replaced...)
 	}
@@ -141,9 +141,9 @@ func (m *merger) leaderlessAdvice(nameOf func(wire.GroupID) string) phrase.Step 
 		"a leader needs a quorum of working voters: follow the other findings, and check the network between the nodes")
 }
 
-// recoverRemoved returns the step for groups that have lost their quorum because nodes were
-// removed. The step differs if other nodes, which have run and were not removed, are down too.
-func (m *merger) recoverRemoved() phrase.Step {
+// adviceAfterRemovals returns the next step for groups that have lost their quorum because nodes
+// were removed. The step differs if other nodes, which have run and were not removed, are down too.
+func (m *merger) adviceAfterRemovals() phrase.Step {
 	othersDown := slices.ContainsFunc(m.view.Nodes, func(n protocol.NodeStatus) bool {
 		return !n.Reached && n.State != "removed" && n.State != "listed"
 	})
@@ -186,7 +186,7 @@ func (m *merger) checkRemovals(nameOf func(wire.GroupID) string) {
 		m.addFinding(findings.MajorityRemoved, text, next)
 	}
 	if len(inUse) > 0 {
-		report(inUse, m.recoverRemoved())
+		report(inUse, m.adviceAfterRemovals())
 	}
 	if len(replaced) > 0 {
 		report(replaced, deleteReplaced.For(names...))

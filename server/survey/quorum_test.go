@@ -116,7 +116,7 @@ func TestAdviceFitsWithManyLostNodes(t *testing.T) {
 	for id := range wire.NodeID(protocol.MaxNodes) {
 		m.view.Nodes = append(m.view.Nodes, protocol.NodeStatus{ID: wire.MaxNodeID - id, State: "down"})
 		a := m.recoveryStep(findings.StartOrRecover).String()
-		b := m.recoverRemoved().String()
+		b := m.adviceAfterRemovals().String()
 		if max(len(a), len(b)) > protocol.MaxTextBytes {
 			t.Fatalf("too long:\n%s\n%s", a, b)
 		}

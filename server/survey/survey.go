@@ -23,8 +23,9 @@ import (
 // copied from the report with the newest catalog. Each entry is then completed from the other
 // reports.
 type merger struct {
-	// own is the report of the answering node. reports has all reports by node, including own.
-	own       *protocol.Status
+	// answering is the report of the node that the client has asked. reports has all reports by
+	// node, including that one.
+	answering *protocol.Status
 	reports   map[wire.NodeID]*protocol.Status
 	reporters []wire.NodeID // the keys of reports, sorted
 	// failures has an error for each node that was asked and gave no report.
@@ -42,10 +43,10 @@ type merger struct {
 // groups in each report must be sorted by id. The reports are not changed.
 func Merge(own *protocol.Status, others []*protocol.Status, failures map[wire.NodeID]error) *protocol.Status {
 	m := merger{
-		own:      own,
-		reports:  map[wire.NodeID]*protocol.Status{own.Node: own},
-		failures: failures,
-		up:       map[wire.NodeID]bool{},
+		answering: own,
+		reports:   map[wire.NodeID]*protocol.Status{own.Node: own},
+		failures:  failures,
+		up:        map[wire.NodeID]bool{},
 		view: &protocol.Status{
 			Cluster:   own.Cluster,
 			ClusterID: own.ClusterID,
@@ -84,7 +85,7 @@ func Merge(own *protocol.Status, others []*protocol.Status, failures map[wire.No
 	}
 
 	m.mergeKeyspaces()
-	m.count()
+	m.fillSummary()
 	m.evaluate()
 	m.view.Normalize()
 	return m.view
@@ -132,16 +133,16 @@ func (m *merger) receives(node, sender wire.NodeID, g wire.GroupID) bool {
 func (m *merger) mergeNode(n *protocol.NodeStatus) {
 	self := nodeIn(m.reports[n.ID], n.ID)
 	n.Report, n.Version = self.Report, cmp.Or(self.Version, n.Version)
-	n.HTTP = cmp.Or(self.HTTP, n.HTTP, nodeIn(m.own, n.ID).HTTP)
+	n.HTTP = cmp.Or(self.HTTP, n.HTTP, nodeIn(m.answering, n.ID).HTTP)
 	n.Reached = m.up[n.ID]
 	if n.Reached && n.State == "down" {
 		n.State = "up"
 	}
 }
 
-// count fills in the view's summary, and each node's number of replicas and of groups that
-// it leads.
-func (m *merger) count() {
+// fillSummary fills in the view's summary, and each node's number of replicas and of groups that it
+// leads.
+func (m *merger) fillSummary() {
 	sum := &m.view.Summary
 	replicas := map[wire.NodeID]int{}
 	leads := map[wire.NodeID]int{}
@@ -168,11 +169,11 @@ func (m *merger) count() {
 	}
 }
 
-// unlisted stands for a group that a report does not have. It is never changed.
-var unlisted protocol.GroupStatus
+// noSuchGroup stands for a group that a report does not have. It is never changed.
+var noSuchGroup protocol.GroupStatus
 
-// groupIn returns the entry of group id in the report r. It returns &unlisted if there is none, or
-// if r is nil.
+// groupIn returns the entry of group id in the report r. It returns &noSuchGroup if there is none,
+// or if r is nil.
 func groupIn(r *protocol.Status, id wire.GroupID) *protocol.GroupStatus {
 	if r != nil {
 		i, found := sort.Find(len(r.Groups), func(i int) int {
@@ -182,7 +183,7 @@ func groupIn(r *protocol.Status, id wire.GroupID) *protocol.GroupStatus {
 			return &r.Groups[i]
 		}
 	}
-	return &unlisted
+	return &noSuchGroup
 }
 
 // nodeIn returns the entry of node id in the report r. It returns the zero value if there is none,

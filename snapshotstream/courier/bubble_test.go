@@ -340,9 +340,9 @@ func TestStalledPeers(t *testing.T) {
 				mine, theirs := newPipe()
 				if announced {
 					writeGreeting(mine, &greetingRequest{
-						stamp:  a.fence.Stamp(),
-						m:      announce(1, 2, 20),
-						offers: []offer{{index: 20}},
+						stamp:        a.fence.Stamp(),
+						announcement: announce(1, 2, 20),
+						offers:       []offer{{index: 20}},
 					})
 				}
 

@@ -150,8 +150,8 @@ func (c *Courier) Close() {
 	c.running.Wait()
 }
 
-// finish closes a stream, or resets it with ReasonShutdown if the Courier is closing.
-func (c *Courier) finish(s Stream) {
+// closeStream closes a stream, or resets it with ReasonShutdown if the Courier is closing.
+func (c *Courier) closeStream(s Stream) {
 	if c.ctx.Err() != nil {
 		s.Reset(quictransport.ReasonShutdown)
 		return
@@ -159,8 +159,9 @@ func (c *Courier) finish(s Stream) {
 	_ = s.Close() // the peer notices if bytes are missing
 }
 
-// begin registers work that Close must wait for. It returns false if the Courier is closed.
-func (c *Courier) begin() bool {
+// addRunning adds to c.running a piece of work that Close must wait for. It returns false if the
+// Courier is closed.
+func (c *Courier) addRunning() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.closed {

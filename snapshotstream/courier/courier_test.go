@@ -400,16 +400,18 @@ func (c *stallingStream) Write(p []byte) (int, error) {
 // What a sender says is checked before anything is done.
 func TestHostileGreetings(t *testing.T) {
 	good := greetingRequest{
-		m:      wire.Message{Type: wire.MsgSnapshot, Group: 7, From: 1, To: 2, Term: 4, Index: 10, LogTerm: 3},
-		offers: []offer{{index: 10}},
+		announcement: wire.Message{Type: wire.MsgSnapshot, Group: 7, From: 1, To: 2, Term: 4, Index: 10, LogTerm: 3},
+		offers:       []offer{{index: 10}},
 	}
 	for name, b := range map[string][]byte{
 		"nothing":  nil,
 		"garbage":  []byte("garbage"),
-		"no offer": appendGreeting(nil, &greetingRequest{m: good.m}),
-		"too many": appendGreeting(nil, &greetingRequest{m: good.m, offers: make([]offer, maxOffers+1)}),
+		"no offer": appendGreeting(nil, &greetingRequest{announcement: good.announcement}),
+		"too many": appendGreeting(nil, &greetingRequest{
+			announcement: good.announcement, offers: make([]offer, maxOffers+1),
+		}),
 		"another message": appendGreeting(nil, &greetingRequest{
-			m: wire.Message{Type: wire.MsgHeartbeat, Group: 7, From: 1, To: 2}, offers: good.offers,
+			announcement: wire.Message{Type: wire.MsgHeartbeat, Group: 7, From: 1, To: 2}, offers: good.offers,
 		}),
 		"cut": appendGreeting(nil, &good)[:20],
 	} {
@@ -419,7 +421,7 @@ func TestHostileGreetings(t *testing.T) {
 	}
 
 	c, err := parseGreeting(appendGreeting(nil, &good))
-	if err != nil || c.m.Index != 10 || len(c.offers) != 1 {
+	if err != nil || c.announcement.Index != 10 || len(c.offers) != 1 {
 		t.Errorf("%+v, %v", c, err)
 	}
 	if _, err := readFrame(bytes.NewReader([]byte{0xff, 0xff, 0xff, 0xff})); !errors.Is(err, errFrame) {
@@ -430,13 +432,13 @@ func TestHostileGreetings(t *testing.T) {
 // FuzzCall and FuzzReply: for any input, nothing panics, and what is read is what would be written.
 func FuzzCall(f *testing.F) {
 	f.Add(appendGreeting(nil, &greetingRequest{
-		m:      wire.Message{Type: wire.MsgSnapshot, Group: 7, From: 1, To: 2, Index: 10},
-		offers: []offer{{index: 10}},
+		announcement: wire.Message{Type: wire.MsgSnapshot, Group: 7, From: 1, To: 2, Index: 10},
+		offers:       []offer{{index: 10}},
 	}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if c, err := parseGreeting(b); err == nil {
 			again, err := parseGreeting(appendGreeting(nil, &c))
-			if err != nil || again.m.Index != c.m.Index {
+			if err != nil || again.announcement.Index != c.announcement.Index {
 				t.Errorf("%+v became %+v, %v", c, again, err)
 			}
 		}

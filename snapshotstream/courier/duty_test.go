@@ -48,9 +48,9 @@ func TestSenderReportsProgressDuringVerification(t *testing.T) {
 		a, b := newPipe()
 		reports := 0
 		s := sending{
-			session: newSession(t.Context(), a, sessionConfig{Progress: func(uint64) { reports++ }}),
-			x:       x,
-			h:       x.Header(),
+			session:  newSession(t.Context(), a, sessionConfig{Progress: func(uint64) { reports++ }}),
+			snapshot: x,
+			header:   x.Header(),
 		}
 		time.AfterFunc(20*time.Second, func() {
 			_ = newSession(t.Context(), b, sessionConfig{}).sendResponse(response{outcome: outcomeStored})

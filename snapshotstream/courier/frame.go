@@ -41,12 +41,12 @@ const (
 // errFrame reports a malformed greeting.
 var errFrame = errors.New("not a frame of the snapshot protocol")
 
-// greetingRequest is the sender's half of the greeting. m is the MsgSnapshot that announces the
-// snapshot. docs/internals/format.md has the layout.
+// greetingRequest is the sender's half of the greeting. announcement is Raft's MsgSnapshot.
+// docs/internals/format.md has the layout.
 type greetingRequest struct {
-	stamp  epoch.Stamp
-	m      wire.Message
-	offers []offer // newest first
+	stamp        epoch.Stamp
+	announcement wire.Message
+	offers       []offer // newest first
 }
 
 // offer names a snapshot.
@@ -97,7 +97,7 @@ func appendGreeting(dst []byte, request *greetingRequest) []byte {
 	dst = wire.AppendArray(dst, requestFields)
 	dst = wire.AppendUint(dst, version)
 	dst = appendStamp(dst, request.stamp)
-	dst = wire.AppendMessages(dst, []wire.Message{request.m})
+	dst = wire.AppendMessages(dst, []wire.Message{request.announcement})
 	dst = wire.AppendArray(dst, len(request.offers))
 	for _, o := range request.offers {
 		dst = wire.AppendArray(dst, offerFields)
@@ -125,12 +125,13 @@ func parseGreeting(b []byte) (request greetingRequest, err error) {
 		return request, fmt.Errorf("%d messages, %d offers: %w", len(msgs), len(request.offers), errFrame)
 	}
 
-	request.m = msgs[0]
+	request.announcement = msgs[0]
 	for _, o := range request.offers {
 		// The receiver's Raft core validates only the index in the message, and never sees the
 		// offers. So no offer may be newer than that index.
-		if o.index == 0 || o.index > request.m.Index {
-			return request, fmt.Errorf("snapshot %d was not announced, %d was: %w", o.index, request.m.Index, errFrame)
+		if o.index == 0 || o.index > request.announcement.Index {
+			return request, fmt.Errorf("snapshot %d was not announced, %d was: %w",
+				o.index, request.announcement.Index, errFrame)
 		}
 	}
 	return request, nil

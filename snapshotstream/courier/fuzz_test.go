@@ -49,7 +49,7 @@ func sessionOf(t testing.TB, n int) []byte {
 	frame := func(dst []byte, kind frameKind, payload []byte) []byte {
 		return append(appendPrefix(dst, kind, len(payload), epoch.Stamp{}), payload...)
 	}
-	b := frame(nil, frameOffer, snapshotstream.AppendHeader(nil, &h))
+	b := frame(nil, frameHeader, snapshotstream.AppendHeader(nil, &h))
 	for offset := uint64(0); offset < h.BodyLength; offset += chunk {
 		record, err := x.Chunk(nil, offset)
 		must(t, err)
@@ -57,7 +57,7 @@ func sessionOf(t testing.TB, n int) []byte {
 	}
 	trailer, err := x.Trailer()
 	must(t, err)
-	return frame(b, frameDone, trailer)
+	return frame(b, frameTrailer, trailer)
 }
 
 // FuzzReceive: whatever a peer sends, a receiver does not panic, and what it installs is intact.

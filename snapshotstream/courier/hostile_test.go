@@ -126,9 +126,9 @@ func TestOneInstallAtATime(t *testing.T) {
 		mine, theirs := newPipe()
 		w.served.Go(func() { b.Serve(context.Background(), 1, theirs) })
 		writeGreeting(mine, &greetingRequest{
-			stamp:  a.fence.Stamp(),
-			m:      announce(1, 2, 30),
-			offers: []offer{{30, h.ID}},
+			stamp:        a.fence.Stamp(),
+			announcement: announce(1, 2, 30),
+			offers:       []offer{{30, h.ID}},
 		})
 		if _, err := readFrame(mine); err != nil { // agreed
 			t.Fatal(err)
@@ -208,9 +208,9 @@ func TestFlippedBitsInFlight(t *testing.T) {
 func TestHostileSenders(t *testing.T) {
 	with := func(change func(*greetingRequest)) []byte {
 		c := greetingRequest{
-			stamp:  epoch.Stamp{Observed: 5, Applied: 5},
-			m:      announce(1, 2, 20),
-			offers: []offer{{index: 20}},
+			stamp:        epoch.Stamp{Observed: 5, Applied: 5},
+			announcement: announce(1, 2, 20),
+			offers:       []offer{{index: 20}},
 		}
 		change(&c)
 		var b bytes.Buffer
@@ -225,19 +225,23 @@ func TestHostileSenders(t *testing.T) {
 		code  wire.Code
 		says  string
 	}{
-		"nothing":                {nil, 0, ""},
-		"half a frame":           {whole[:len(whole)-1], 0, ""},
-		"noise":                  {bytes.Repeat([]byte{1}, 4000), wire.CodeBadRequest, "frame of"},
-		"noise in a frame":       {append([]byte{0, 0, 1, 0}, bytes.Repeat([]byte{1}, 256)...), wire.CodeBadRequest, "not a frame"},
-		"a later version":        {append(later, 1), wire.CodeBadRequest, "version 2"},
-		"in another node's name": {with(func(c *greetingRequest) { c.m.From = 3 }), wire.CodeBadRequest, "for node 3"},
-		"another message":        {with(func(c *greetingRequest) { c.m.Type = wire.MsgHeartbeat }), wire.CodeBadRequest, "offers"},
-		"no snapshot":            {with(func(c *greetingRequest) { c.offers = nil }), wire.CodeBadRequest, "0 offers"},
-		"too many snapshots":     {with(func(c *greetingRequest) { c.offers = slices.Repeat(c.offers, maxOffers+1) }), wire.CodeBadRequest, "array"},
-		"a later snapshot":       {with(func(c *greetingRequest) { c.offers[0].index = 21 }), wire.CodeBadRequest, "was not announced"},
-		"an epoch that is over":  {with(func(c *greetingRequest) { c.stamp.Applied = 4 }), wire.CodeStaleEpoch, "epoch"},
-		"an epoch out of reach":  {with(func(c *greetingRequest) { c.stamp.Observed = 1 << 40 }), wire.CodeStaleEpoch, "epoch"},
-		"a contradictory epoch":  {with(func(c *greetingRequest) { c.stamp.Applied = 6 }), wire.CodeStaleEpoch, "epoch"},
+		"nothing":          {nil, 0, ""},
+		"half a frame":     {whole[:len(whole)-1], 0, ""},
+		"noise":            {bytes.Repeat([]byte{1}, 4000), wire.CodeBadRequest, "frame of"},
+		"noise in a frame": {append([]byte{0, 0, 1, 0}, bytes.Repeat([]byte{1}, 256)...), wire.CodeBadRequest, "not a frame"},
+		"a later version":  {append(later, 1), wire.CodeBadRequest, "version 2"},
+		"in another node's name": {
+			with(func(c *greetingRequest) { c.announcement.From = 3 }), wire.CodeBadRequest, "for node 3",
+		},
+		"another message": {
+			with(func(c *greetingRequest) { c.announcement.Type = wire.MsgHeartbeat }), wire.CodeBadRequest, "offers",
+		},
+		"no snapshot":           {with(func(c *greetingRequest) { c.offers = nil }), wire.CodeBadRequest, "0 offers"},
+		"too many snapshots":    {with(func(c *greetingRequest) { c.offers = slices.Repeat(c.offers, maxOffers+1) }), wire.CodeBadRequest, "array"},
+		"a later snapshot":      {with(func(c *greetingRequest) { c.offers[0].index = 21 }), wire.CodeBadRequest, "was not announced"},
+		"an epoch that is over": {with(func(c *greetingRequest) { c.stamp.Applied = 4 }), wire.CodeStaleEpoch, "epoch"},
+		"an epoch out of reach": {with(func(c *greetingRequest) { c.stamp.Observed = 1 << 40 }), wire.CodeStaleEpoch, "epoch"},
+		"a contradictory epoch": {with(func(c *greetingRequest) { c.stamp.Applied = 6 }), wire.CodeStaleEpoch, "epoch"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, nil, func(t *testing.T, _ *testNetwork, _, b *node) {
@@ -271,9 +275,9 @@ func TestHostileSenders(t *testing.T) {
 func TestOtherThanAgreed(t *testing.T) {
 	for name, lie := range map[string]func(*greetingRequest){
 		"id":    func(c *greetingRequest) { c.offers[0].id[3] ^= 1 },
-		"index": func(c *greetingRequest) { c.offers[0].index, c.m.Index = 19, 19 },
-		"group": func(c *greetingRequest) { c.m.Group++ },
-		"term":  func(c *greetingRequest) { c.m.LogTerm = 2 },
+		"index": func(c *greetingRequest) { c.offers[0].index, c.announcement.Index = 19, 19 },
+		"group": func(c *greetingRequest) { c.announcement.Group++ },
+		"term":  func(c *greetingRequest) { c.announcement.LogTerm = 2 },
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, nil, func(t *testing.T, _ *testNetwork, a, b *node) {
@@ -283,7 +287,9 @@ func TestOtherThanAgreed(t *testing.T) {
 				defer x.Close()
 
 				mine, theirs := newPipe()
-				c := greetingRequest{stamp: a.fence.Stamp(), m: announce(1, 2, 20), offers: []offer{{20, h.ID}}}
+				c := greetingRequest{
+					stamp: a.fence.Stamp(), announcement: announce(1, 2, 20), offers: []offer{{20, h.ID}},
+				}
 				lie(&c)
 				writeGreeting(mine, &c)
 				served := make(chan struct{})

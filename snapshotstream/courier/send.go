@@ -27,7 +27,7 @@ const greetingTimeout = 10 * time.Second
 // done gets an ErrCorrupt if the local file is damaged, and a *snapshotstream.RefusedError or
 // *wire.Error if the receiver refused.
 func (c *Courier) Send(ctx context.Context, m wire.Message, minIndex wire.Index, onProgress func(), done func(error)) {
-	if !c.begin() {
+	if !c.addRunning() {
 		done(errClosed)
 		return
 	}
@@ -79,7 +79,7 @@ func (c *Courier) send(ctx context.Context, m wire.Message, minIndex wire.Index,
 	if err != nil {
 		return fmt.Errorf("open a stream to node %d: %w", m.To, err)
 	}
-	defer c.finish(stream)
+	defer c.closeStream(stream)
 
 	snap, err := c.negotiate(ctx, stream, m, minIndex, references)
 	if err != nil {
@@ -113,9 +113,9 @@ func (c *Courier) send(ctx context.Context, m wire.Message, minIndex wire.Index,
 		Admit:   c.cfg.Fence.Admit,
 		Progress: func(durable uint64) {
 			transfer.advance(durable)
-			// durable is how many bytes of the body the receiver has on disk. transfer.x.Before is
-			// how many it had when this transfer began.
-			count(durable - transfer.x.Before)
+			// durable is how many bytes of the body the receiver has on disk. transfer.row.Before
+			// is how many it had when this transfer began.
+			count(durable - transfer.row.Before)
 			onProgress()
 		},
 	})
@@ -149,7 +149,7 @@ func (c *Courier) negotiate(
 	minIndex wire.Index,
 	references []*snapshotstream.Snapshot,
 ) (*snapshotstream.Snapshot, error) {
-	greeting := greetingRequest{m: m}
+	greeting := greetingRequest{announcement: m}
 	for _, snap := range references {
 		greeting.offers = append(greeting.offers, offer{index: snap.Header().Index, id: snap.Header().ID})
 	}
@@ -236,11 +236,11 @@ type sentRange struct {
 // connection. Those other errors are ErrPeer, which means that the receiver broke the protocol, and
 // the errors of Admit and of the connection.
 func sendSnapshot(ctx context.Context, conn link, snap *snapshotstream.Snapshot, cfg sessionConfig) (sentRange, error) {
-	s := &sending{session: newSession(ctx, conn, cfg), x: snap, h: snap.Header()}
+	s := &sending{session: newSession(ctx, conn, cfg), snapshot: snap, header: snap.Header()}
 	defer s.release()
 	err := s.run()
 	if err != nil {
-		err = fmt.Errorf("send snapshot %s of group %d at %d: %w", s.h.ID, s.h.Group, s.h.Index, err)
+		err = fmt.Errorf("send snapshot %s of group %d at %d: %w", s.header.ID, s.header.Group, s.header.Index, err)
 	}
 	return s.sent, err
 }
@@ -248,18 +248,17 @@ func sendSnapshot(ctx context.Context, conn link, snap *snapshotstream.Snapshot,
 // sending is the sender's side of a session.
 type sending struct {
 	*session
-	// x is the snapshot that is sent, and h is its header.
-	x      *snapshotstream.Snapshot
-	h      snapshotstream.Header
-	offset uint64 // where in the body the next chunk begins
-	sent   sentRange
+	snapshot *snapshotstream.Snapshot
+	header   snapshotstream.Header
+	offset   uint64 // where in the body the next chunk begins
+	sent     sentRange
 }
 
 // run sends the header, and then one window of chunks for each response of the receiver, from the
 // offset that the receiver names. It ends with the trailer.
 func (s *sending) run() error {
-	err := s.write(frameOffer, func(dst []byte) ([]byte, error) {
-		return snapshotstream.AppendHeader(dst, &s.h), nil
+	err := s.write(frameHeader, func(dst []byte) ([]byte, error) {
+		return snapshotstream.AppendHeader(dst, &s.header), nil
 	})
 	if err != nil {
 		return s.preferRefusal(err)
@@ -274,10 +273,10 @@ func (s *sending) run() error {
 	s.sent.From, s.offset = resp.offset, resp.offset
 	for {
 		s.cfg.Progress(s.offset)
-		if s.offset == s.h.BodyLength {
+		if s.offset == s.header.BodyLength {
 			return s.finish()
 		}
-		if err := s.window(resp.window); err != nil {
+		if err := s.sendWindow(resp.window); err != nil {
 			return s.preferRefusal(err)
 		}
 		resp, err = s.readResponse(0)
@@ -290,16 +289,16 @@ func (s *sending) run() error {
 	}
 }
 
-// window sends chunks until it has sent at least size bytes or the body ends.
-func (s *sending) window(size uint64) error {
+// sendWindow sends chunks until it has sent at least size bytes or the body ends.
+func (s *sending) sendWindow(size uint64) error {
 	s.cfg.Duty.Resume()
-	for end := s.offset + min(size, s.h.BodyLength-s.offset); s.offset < end; {
-		n := s.h.ChunkAt(s.offset)
+	for end := s.offset + min(size, s.header.BodyLength-s.offset); s.offset < end; {
+		n := s.header.ChunkAt(s.offset)
 		if err := s.cfg.Pacer.Wait(s.ctx, n); err != nil {
 			return err
 		}
 		err := s.write(frameChunk, func(dst []byte) ([]byte, error) {
-			return s.x.Chunk(dst, s.offset)
+			return s.snapshot.Chunk(dst, s.offset)
 		})
 		if err != nil {
 			return err
@@ -313,12 +312,12 @@ func (s *sending) window(size uint64) error {
 
 // finish sends the trailer and waits until the receiver holds the snapshot.
 func (s *sending) finish() error {
-	trailer, err := s.x.Trailer()
+	trailer, err := s.snapshot.Trailer()
 	if err != nil {
 		return err
 	}
 
-	err = s.write(frameDone, func(dst []byte) ([]byte, error) {
+	err = s.write(frameTrailer, func(dst []byte) ([]byte, error) {
 		return append(dst, trailer...), nil
 	})
 	if err != nil {
@@ -327,7 +326,7 @@ func (s *sending) finish() error {
 
 	// The receiver reads the whole file again to verify it before it answers. Allow it time
 	// for that.
-	verifying := time.Duration(s.h.BodyLength/verifyBytesPerSecond) * time.Second
+	verifying := time.Duration(s.header.BodyLength/verifyBytesPerSecond) * time.Second
 	if verifying > 0 {
 		defer s.keepReporting()()
 	}
@@ -374,7 +373,7 @@ func (s *sending) readResponse(extraTime time.Duration) (response, error) {
 		return response{}, err
 	case resp.outcome == outcomeRefused:
 		return resp, &snapshotstream.RefusedError{Reason: resp.reason, Detail: resp.detail}
-	case resp.outcome == outcomeContinue && !s.h.Boundary(resp.offset):
+	case resp.outcome == outcomeContinue && !s.header.Boundary(resp.offset):
 		// A transfer can continue only at the boundary of a chunk.
 		return response{}, fmt.Errorf("%w: it wants bytes from %d on", ErrPeer, resp.offset)
 	}

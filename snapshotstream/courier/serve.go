@@ -20,8 +20,8 @@ import (
 // Such a transfer has three steps:
 //
 //  1. The greeting. The sender names the snapshots that it can send (the offers), and includes the
-//     Raft message that announces a snapshot (request.m). This node asks its Raft engine whether it
-//     wants a snapshot, and picks one of the offers.
+//     Raft message that announces a snapshot. This node asks its Raft engine whether it wants a
+//     snapshot, and picks one of the offers.
 //  2. The session. The sender sends the snapshot's header, its body in chunks, and its trailer. A
 //     window is the run of chunks that it sends before it waits for a response. After each window
 //     this node syncs the chunks to disk (a checkpoint), so that a broken transfer can
@@ -31,9 +31,8 @@ import (
 // Each frame carries a stamp with its sender's epochs, which count the leaderships of group 0. The
 // fence (cfg.Fence.AdmitAuthority) refuses a frame whose stamp is outdated.
 func (c *Courier) Serve(ctx context.Context, from wire.NodeID, stream Stream) {
-	defer c.finish(stream)
-	// begin returns false if the Courier is closed. Otherwise it adds this call to c.running.
-	if !c.begin() {
+	defer c.closeStream(stream)
+	if !c.addRunning() {
 		return
 	}
 	defer c.running.Done()
@@ -58,14 +57,14 @@ func (c *Courier) respondToGreeting(
 		if err == nil {
 			request, err = parseGreeting(b)
 		}
-		if err == nil && request.m.From != from {
-			err = fmt.Errorf("node %d announces a snapshot for node %d: %w", from, request.m.From, errFrame)
+		if err == nil && request.announcement.From != from {
+			err = fmt.Errorf("node %d announces a snapshot for node %d: %w", from, request.announcement.From, errFrame)
 		}
 		if err == nil {
 			want, err = c.acceptOffer(ctx, &request)
 		}
 
-		resp := greetingReply{index: want.index, refusal: refusal(request.m.Group, err)}
+		resp := greetingReply{index: want.index, refusal: refusal(request.announcement.Group, err)}
 		if err != nil {
 			c.stats.refused.Add(1)
 			// An error without a refusal means that the connection has failed, so no reply can
@@ -96,7 +95,7 @@ func refusal(g wire.GroupID, err error) *wire.Error {
 
 // acceptOffer picks the snapshot to receive, or returns the refusal.
 func (c *Courier) acceptOffer(ctx context.Context, request *greetingRequest) (offer, error) {
-	g := request.m.Group
+	g := request.announcement.Group
 	if err := c.cfg.Fence.AdmitAuthority(request.stamp); err != nil {
 		return offer{}, &wire.Error{Code: wire.CodeStaleEpoch, Group: g, Detail: err.Error()}
 	}
@@ -107,7 +106,7 @@ func (c *Courier) acceptOffer(ctx context.Context, request *greetingRequest) (of
 			Detail: "an earlier snapshot is being installed",
 		}
 	}
-	if err := c.askEngine(ctx, request.m); err != nil {
+	if err := c.askEngine(ctx, request.announcement); err != nil {
 		return offer{}, err
 	}
 	return c.choose(ctx, request), nil
@@ -133,12 +132,13 @@ func (c *Courier) choose(ctx context.Context, request *greetingRequest) offer {
 	})
 	// The staged snapshot is the one of which an earlier, broken transfer has left a part in
 	// the store.
-	staged, _, ok := c.cfg.Store.Staged(request.m.Group)
+	staged, _, ok := c.cfg.Store.Staged(request.announcement.Group)
 	if !ok || staged.ID == newest.id {
 		return newest
 	}
 	for _, o := range request.offers {
-		if o.id == staged.ID && o.index == staged.Index && c.askEngine(ctx, retarget(request.m, staged.State)) == nil {
+		if o.id == staged.ID && o.index == staged.Index &&
+			c.askEngine(ctx, retarget(request.announcement, staged.State)) == nil {
 			return o
 		}
 	}
@@ -154,7 +154,7 @@ func retarget(m wire.Message, s snapshotstream.State) wire.Message {
 
 // receive receives the snapshot want, which was chosen in the greeting, and starts its install.
 func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, request *greetingRequest, want offer) {
-	g := request.m.Group
+	g := request.announcement.Group
 	// transfer is the entry in the Courier's table of running transfers. It only reports progress.
 	transfer := c.track(Transfer{Group: g, Peer: from, Direction: In, Index: want.index})
 	// A Pacer limits the rate, and a Duty sleeps while the node has other work. One of the two is
@@ -168,14 +168,14 @@ func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, 
 		Admit:   c.cfg.Fence.AdmitAuthority,
 		Wants: func(h snapshotstream.Header) error {
 			agreed := h.Group == g && h.Index == want.index && h.ID == want.id
-			// The announcement request.m gives the Raft term of one snapshot only. So the header's
-			// term is checked only if it is that snapshot.
-			wrongTerm := h.Index == request.m.Index && h.Term != request.m.LogTerm
+			// The announcement gives the Raft term of one snapshot only. So the header's term is
+			// checked only if it is that snapshot.
+			wrongTerm := h.Index == request.announcement.Index && h.Term != request.announcement.LogTerm
 			if !agreed || wrongTerm {
 				return fmt.Errorf("snapshot %d of group %d was agreed on, not %d of group %d",
 					want.index, g, h.Index, h.Group)
 			}
-			transfer.size(h.BodyLength)
+			transfer.setTotal(h.BodyLength)
 			return nil
 		},
 		Progress: func(durable uint64) {
@@ -193,7 +193,7 @@ func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, 
 		newest, ok := c.cfg.Store.Newest(g)
 		// Announce the newer snapshot to the engine first. If this node has restarted since that
 		// snapshot arrived, the engine has not seen its announcement.
-		if !ok || c.askEngine(ctx, retarget(request.m, newest.State)) != nil {
+		if !ok || c.askEngine(ctx, retarget(request.announcement, newest.State)) != nil {
 			return
 		}
 		h = newest
@@ -270,7 +270,7 @@ func receiveSnapshot(
 func (s *session) receive(store *snapshotstream.Store) (h snapshotstream.Header, err error) {
 	// The arguments of read are the kind of the frame, its least and greatest size, and extra time
 	// to wait for it.
-	b, err := s.read(frameOffer, snapshotstream.HeaderLead, snapshotstream.MaxHeader, 0)
+	b, err := s.read(frameHeader, snapshotstream.HeaderLead, snapshotstream.MaxHeader, 0)
 	if err != nil {
 		return h, err
 	}
@@ -301,7 +301,7 @@ func (s *session) receive(store *snapshotstream.Store) (h snapshotstream.Header,
 		return h, errors.Join(err, r.Close())
 	}
 
-	trailer, err := s.read(frameDone, snapshotstream.TrailerSize, snapshotstream.TrailerSize, 0)
+	trailer, err := s.read(frameTrailer, snapshotstream.TrailerSize, snapshotstream.TrailerSize, 0)
 	if err != nil {
 		return h, errors.Join(err, r.Close())
 	}

@@ -36,13 +36,12 @@ func corrupt(what string, offset uint64, err error) error {
 // A snapshot file consists of a header, the chunks of its body, and a trailer. The sender's frames
 // carry exactly those:
 //
-//  1. The sender writes an offer, with the header.
+//  1. The sender writes the header.
 //  2. The receiver responds with the offset from which it needs the body, and with a window, which
 //     is the number of bytes that it wants next.
 //  3. The sender writes that many bytes of chunks, and waits for the next response. Steps 2 and 3
 //     repeat until the body is complete.
-//  4. The sender writes a done frame, with the trailer. The receiver responds that the snapshot
-//     is stored.
+//  4. The sender writes the trailer. The receiver responds that the snapshot is stored.
 //
 // Any response may be a refusal instead. Every frame begins with a prefix of fixed size. It has the
 // epochs of its writer (an epoch.Stamp), by which the other node refuses a writer that is out
@@ -50,10 +49,10 @@ func corrupt(what string, offset uint64, err error) error {
 type frameKind uint8
 
 const (
-	frameOffer    frameKind = 1 // payload: a header, as in a file
+	frameHeader   frameKind = 1 // payload: a header, as in a file
 	frameResponse frameKind = 2
 	frameChunk    frameKind = 3 // payload: a chunk, as in a file
-	frameDone     frameKind = 4 // payload: a trailer, as in a file
+	frameTrailer  frameKind = 4 // payload: a trailer, as in a file
 )
 
 // appendPrefix appends the prefix of a frame of kind with a payload of n bytes.

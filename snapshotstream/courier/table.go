@@ -34,21 +34,21 @@ type Transfer struct {
 }
 
 // activeTransfer is a row in the Courier's table of running transfers. The transfer's goroutine
-// calls track to add the row, size and advance as it makes progress, and end to remove it. Each
+// calls track to add the row, setTotal and advance as it makes progress, and end to remove it. Each
 // transfer emits exactly one TransferStarted and one TransferEnded.
 //
 // Only that goroutine changes the row, so it reads the row without a lock. It holds the Courier's
 // mutex for a change, because Courier.Transfers reads the row too.
 type activeTransfer struct {
 	c     *Courier
-	begun bool     // whether TransferStarted has been emitted
-	x     Transfer // the row's data
+	begun bool // whether TransferStarted has been emitted
+	row   Transfer
 }
 
 // track adds a new transfer to the table.
 func (c *Courier) track(row Transfer) *activeTransfer {
 	row.Since = time.Now()
-	t := &activeTransfer{c: c, x: row}
+	t := &activeTransfer{c: c, row: row}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.transfers[t] = struct{}{}
@@ -58,11 +58,11 @@ func (c *Courier) track(row Transfer) *activeTransfer {
 func (t *activeTransfer) change(f func(row *Transfer)) {
 	t.c.mu.Lock()
 	defer t.c.mu.Unlock()
-	f(&t.x)
+	f(&t.row)
 }
 
-// size records the body's length.
-func (t *activeTransfer) size(total uint64) { t.change(func(row *Transfer) { row.Total = total }) }
+// setTotal records the body's length.
+func (t *activeTransfer) setTotal(total uint64) { t.change(func(row *Transfer) { row.Total = total }) }
 
 // advance records how many bytes are durable at the receiver, and returns the increase since the
 // last call. The first call gives the bytes that the receiver had already, and returns 0. If there
@@ -74,7 +74,7 @@ func (t *activeTransfer) advance(durable uint64) (more uint64) {
 		}
 		t.begin(durable)
 	}
-	more = durable - t.x.Done
+	more = durable - t.row.Done
 	t.change(func(row *Transfer) { row.Done = durable })
 	return more
 }
@@ -83,7 +83,7 @@ func (t *activeTransfer) advance(durable uint64) (more uint64) {
 func (t *activeTransfer) begin(before uint64) {
 	t.begun = true
 	t.change(func(row *Transfer) { row.Before, row.Done = before, before })
-	row := &t.x
+	row := &t.row
 	t.c.cfg.Events(TransferStarted{
 		Group:       row.Group,
 		Peer:        row.Peer,
@@ -97,7 +97,7 @@ func (t *activeTransfer) begin(before uint64) {
 // end removes the transfer from the table and emits TransferEnded. If advance was never called, it
 // emits TransferStarted first.
 func (t *activeTransfer) end(err error) {
-	row := &t.x
+	row := &t.row
 	switch {
 	case !t.begun && err == nil:
 		t.begin(row.Total) // the receiver had the whole snapshot already
@@ -127,7 +127,7 @@ func (c *Courier) Transfers() []Transfer {
 	defer c.mu.Unlock()
 	all := make([]Transfer, 0, len(c.transfers))
 	for t := range c.transfers {
-		all = append(all, t.x)
+		all = append(all, t.row)
 	}
 	slices.SortFunc(all, func(a, b Transfer) int {
 		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Peer, b.Peer))

@@ -31,36 +31,36 @@ const sector = 512
 // That has everything that was synced, and some of the unsynced changes, chosen by a function of
 // the type Survival.
 type Disk struct {
-	mu       sync.Mutex
-	root     *node
-	left     int // how many steps remain until the power is cut; -1 for no limit
-	cut      bool
-	steps    []string
-	capacity int64 // the most bytes that all files together may have
+	mu            sync.Mutex
+	root          *node
+	stepsUntilCut int // how many steps remain until the power is cut; -1 for no limit
+	cut           bool
+	steps         []string
+	capacity      int64 // the most bytes that all files together may have
 }
 
-// node is a file or a directory. A file's current content is data, and its content as of the last
-// sync is durable. For a directory, the same two are names and synced. failSync is the error of the
-// file's next Sync, or nil.
+// node is a file or a directory. A file has data, and a directory has names. syncedData and
+// syncedNames are the same as of the last sync. nextSyncErr is the error that FailSync has
+// arranged, or nil.
 type node struct {
-	dir           bool
-	data, durable []byte
-	names, synced map[string]*node
-	failSync      error
+	dir                bool
+	data, syncedData   []byte
+	names, syncedNames map[string]*node
+	nextSyncErr        error
 }
 
 func newDir() *node {
-	return &node{dir: true, names: map[string]*node{}, synced: map[string]*node{}}
+	return &node{dir: true, names: map[string]*node{}, syncedNames: map[string]*node{}}
 }
 
 // NewDisk returns an empty disk whose root is "/".
-func NewDisk() *Disk { return &Disk{root: newDir(), left: -1, capacity: 1 << 40} }
+func NewDisk() *Disk { return &Disk{root: newDir(), stepsUntilCut: -1, capacity: 1 << 40} }
 
 // CutAfter lets n more steps succeed, and cuts the power at the next.
 func (d *Disk) CutAfter(n int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.left = n
+	d.stepsUntilCut = n
 }
 
 // Steps describes all steps so far in order, including the one that the power cut has prevented.
@@ -104,7 +104,7 @@ func (d *Disk) FailSync(file string, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if n, _, e := d.find(file); e == nil {
-		n.failSync = err
+		n.nextSyncErr = err
 	}
 }
 
@@ -118,8 +118,8 @@ func (d *Disk) Flip(file string, bit int) error {
 	}
 	n.data = slices.Clone(n.data)
 	n.data[bit/8] ^= 1 << (bit % 8)
-	if bit/8 < len(n.durable) {
-		n.durable[bit/8] ^= 1 << (bit % 8)
+	if bit/8 < len(n.syncedData) {
+		n.syncedData[bit/8] ^= 1 << (bit % 8)
 	}
 	return nil
 }
@@ -133,7 +133,7 @@ func (d *Disk) Truncate(file string, size int) error {
 		return err
 	}
 	n.data = slices.Clone(n.data[:size])
-	n.durable = n.durable[:min(size, len(n.durable))]
+	n.syncedData = n.syncedData[:min(size, len(n.syncedData))]
 	return nil
 }
 
@@ -186,11 +186,11 @@ func (d *Disk) Restart(survives Survival) *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.cut = true
-	tree := &survivorTree{survives: survives, copies: map[*node]*node{}, moved: map[*node]bool{}}
+	tree := &survivorTree{survives: survives, copies: map[*node]*node{}, nameChangeSurvives: map[*node]bool{}}
 	return &Disk{
-		root:     tree.of(d.root),
-		left:     -1,
-		capacity: d.capacity,
+		root:          tree.of(d.root),
+		stepsUntilCut: -1,
+		capacity:      d.capacity,
 	}
 }
 
@@ -201,7 +201,7 @@ func (d *Disk) Kill() *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.cut = true
-	return &Disk{root: d.root.copy(map[*node]*node{}), left: -1, capacity: d.capacity}
+	return &Disk{root: d.root.copy(map[*node]*node{}), stepsUntilCut: -1, capacity: d.capacity}
 }
 
 // copy makes a deep copy of n. copies maps the nodes that were copied already to their copies.
@@ -209,29 +209,29 @@ func (n *node) copy(copies map[*node]*node) *node {
 	if n == nil || copies[n] != nil {
 		return copies[n]
 	}
-	c := &node{dir: n.dir, data: slices.Clone(n.data), durable: slices.Clone(n.durable)}
+	c := &node{dir: n.dir, data: slices.Clone(n.data), syncedData: slices.Clone(n.syncedData)}
 	copies[n] = c
 	if n.dir {
-		c.names, c.synced = map[string]*node{}, map[string]*node{}
+		c.names, c.syncedNames = map[string]*node{}, map[string]*node{}
 	}
 	for name, below := range n.names {
 		c.names[name] = below.copy(copies)
 	}
-	for name, below := range n.synced {
-		c.synced[name] = below.copy(copies)
+	for name, below := range n.syncedNames {
+		c.syncedNames[name] = below.copy(copies)
 	}
 	return c
 }
 
 // survivorTree builds the tree of files that Restart returns. For each node that was created,
 // renamed or removed since its directory's last sync, it decides only once whether that change
-// survives, and records the decision in the field moved. A rename therefore takes effect for both
-// names or neither, as in a journalling file system. The field copies maps each node that was
+// survives, and records the decision in nameChangeSurvives. A rename therefore takes effect for
+// both names or neither, as in a journalling file system. The field copies maps each node that was
 // visited to its counterpart in the new tree.
 type survivorTree struct {
-	survives Survival
-	copies   map[*node]*node
-	moved    map[*node]bool
+	survives           Survival
+	copies             map[*node]*node
+	nameChangeSurvives map[*node]bool
 }
 
 // of returns the counterpart of n in the new tree, and builds it if necessary.
@@ -243,22 +243,22 @@ func (t *survivorTree) of(n *node) *node {
 	t.copies[n] = survivor
 	if !n.dir {
 		survivor.data = survivingBytes(n, t.survives)
-		survivor.durable = slices.Clone(survivor.data)
+		survivor.syncedData = slices.Clone(survivor.data)
 		return survivor
 	}
 
-	survivor.names, survivor.synced = map[string]*node{}, map[string]*node{}
+	survivor.names, survivor.syncedNames = map[string]*node{}, map[string]*node{}
 	for _, name := range allNames(n) {
 		// entry begins as the node that had this name at the last sync, and now is the one that has
 		// it at present. Either may be nil. If they differ and the change survives, the restart
 		// finds the present node.
-		entry, now := n.synced[name], n.names[name]
+		entry, now := n.syncedNames[name], n.names[name]
 		if entry != now && t.happened(cmp.Or(now, entry)) {
 			entry = now
 		}
 		if entry != nil {
 			survivor.names[name] = t.of(entry)
-			survivor.synced[name] = survivor.names[name]
+			survivor.syncedNames[name] = survivor.names[name]
 		}
 	}
 	return survivor
@@ -266,15 +266,15 @@ func (t *survivorTree) of(n *node) *node {
 
 // happened reports whether the unsynced creation, rename or removal of n survives.
 func (t *survivorTree) happened(n *node) bool {
-	if _, ok := t.moved[n]; !ok {
-		t.moved[n] = t.survives()
+	if _, ok := t.nameChangeSurvives[n]; !ok {
+		t.nameChangeSurvives[n] = t.survives()
 	}
-	return t.moved[n]
+	return t.nameChangeSurvives[n]
 }
 
 // allNames returns the synced and current names, sorted to keep runs deterministic.
 func allNames(n *node) []string {
-	all := maps.Clone(n.synced)
+	all := maps.Clone(n.syncedNames)
 	maps.Copy(all, n.names)
 	return slices.Sorted(maps.Keys(all))
 }
@@ -286,10 +286,10 @@ func survivingBytes(n *node, survives Survival) []byte {
 	if len(n.data) > 8*sector && survives() {
 		return slices.Clone(n.data) // the kernel had written the whole file back
 	}
-	b := slices.Clone(n.durable)
+	b := slices.Clone(n.syncedData)
 	for at := 0; at < len(n.data); at += sector {
 		end := min(at+sector, len(n.data))
-		unchanged := end <= len(n.durable) && string(n.data[at:end]) == string(n.durable[at:end])
+		unchanged := end <= len(n.syncedData) && string(n.data[at:end]) == string(n.syncedData[at:end])
 		if unchanged || !survives() {
 			continue
 		}
@@ -306,13 +306,13 @@ func survivingBytes(n *node, survives Survival) []byte {
 func (d *Disk) step(what, name string) error {
 	if !d.cut {
 		d.steps = append(d.steps, what+" "+name)
-		d.cut = d.left == 0
+		d.cut = d.stepsUntilCut == 0
 	}
 	if d.cut {
 		return ErrCut
 	}
 	// Count the change. -1 means no limit, and stays.
-	d.left = max(d.left-1, -1)
+	d.stepsUntilCut = max(d.stepsUntilCut-1, -1)
 	return nil
 }
 
@@ -433,8 +433,8 @@ func (d *Disk) SyncDir(at string) error {
 	if err := d.step("syncdir", at); err != nil {
 		return err
 	}
-	clear(n.synced)
-	maps.Copy(n.synced, n.names)
+	clear(n.syncedNames)
+	maps.Copy(n.syncedNames, n.names)
 	return nil
 }
 
@@ -506,11 +506,11 @@ func (f *file) Sync() error {
 	if err := f.disk.step("sync", f.path); err != nil {
 		return err
 	}
-	if err := f.node.failSync; err != nil {
-		f.node.failSync = nil
+	if err := f.node.nextSyncErr; err != nil {
+		f.node.nextSyncErr = nil
 		return err
 	}
-	f.node.durable = slices.Clone(f.node.data)
+	f.node.syncedData = slices.Clone(f.node.data)
 	return nil
 }
 

@@ -49,10 +49,10 @@ func (m Image) Newest() uint64 {
 	return seq
 }
 
-// newest returns two sequence numbers. seq is the highest in any trailer, and record is the highest
-// of a record whose data is in the journal. They can differ because the caller may store a record
-// elsewhere. Writer.Trace then writes only a marker to the journal, whose trailer has the special
-// length traceLength.
+// newest returns two sequence numbers. The result seq is the highest in any intact trailer, and the
+// result record is the highest of a record whose data is in the journal. They can differ because
+// the caller may store a record elsewhere. Writer.Trace then writes only a marker to the journal,
+// whose trailer has the special length traceLength.
 func (m Image) newest() (seq, record uint64) {
 	for off := int64(0); off < int64(len(m.Bytes)); off += SectorBytes {
 		if s, ok := m.trailer(off); ok {
@@ -65,9 +65,9 @@ func (m Image) newest() (seq, record uint64) {
 	return seq, record
 }
 
-// Scan returns the records from sequence number next on. It leaves out a last record that was torn
-// by a crash. An error means that acknowledged records may be missing after those returned. A crash
-// never causes an error.
+// Scan returns the records whose sequence numbers are next or higher. It leaves out a last record
+// that was torn by a crash. An error means that acknowledged records may be missing after those
+// returned. A crash never causes an error.
 //
 // The argument after is the last record of the journal that the caller has already: after.Seq is
 // its sequence number, and after.End is where it ends. Record number next begins there, or at the

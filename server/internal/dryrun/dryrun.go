@@ -38,10 +38,10 @@ const (
 type dryRun struct {
 	admin      *flotilla.Admin
 	now, after *catalog.View
-	// creates says that some declared keyspace does not exist yet. trusts says that some declared
-	// CA would change the catalog. Describe then reports how much room the catalog has for more
-	// groups, or for more CAs.
-	creates, trusts bool
+	// createsKeyspace says that some declared keyspace does not exist yet. changesCAs says that
+	// some declared CA would change the catalog. Describe then reports how much room the catalog
+	// has for more groups, or for more CAs.
+	createsKeyspace, changesCAs bool
 }
 
 // Describe answers the administrative operation ops.Describe. The request q has what an operator's
@@ -58,16 +58,16 @@ func Describe(ctx context.Context, host *flotilla.Host, q ops.Declaration) (ops.
 		return ops.Description{}, err
 	}
 	r := dryRun{admin: host.Admin(), now: host.View()}
-	meta, _ := r.now.FindGroup(wire.MetadataGroup)
+	group0, _ := r.now.FindGroup(wire.MetadataGroup)
 	d := ops.Description{
 		Level:    r.now.Level(),
-		Settings: settingsOf(r.now, &meta),
-		Standby:  meta.Standby,
+		Settings: settingsOf(r.now, &group0),
+		Standby:  group0.Standby,
 	}
-	// meta is the record of group 0, which holds the settings of the whole cluster. meta.Missing
-	// lists what a restore of the cluster has not brought back. Report whether that includes the
-	// declaration that the cluster is a standby of another.
-	d.StandbyMissing = slices.ContainsFunc(meta.Missing, func(m catalog.Missing) bool {
+	// The record of group 0 holds the settings of the whole cluster. Its field Missing lists what a
+	// restore of the cluster has not brought back. Report whether that includes the declaration
+	// that the cluster is a standby of another.
+	d.StandbyMissing = slices.ContainsFunc(group0.Missing, func(m catalog.Missing) bool {
 		return m.Name == property.Standby
 	})
 	// A trial is a declared setting that differs from the current one, with the refusal that it
@@ -87,14 +87,14 @@ func Describe(ctx context.Context, host *flotilla.Host, q ops.Declaration) (ops.
 		d.Keyspaces = append(d.Keyspaces, k)
 		bytes += ops.EncodedSize(&k)
 	}
-	if r.creates {
+	if r.createsKeyspace {
 		d.FreeGroups = uint64(max(r.now.RoomForGroups(), 0))
 	}
-	if r.trusts {
+	if r.changesCAs {
 		d.FreeTrustBytes = freeTrustBytes(r.now)
 	}
 	// Add the quotas and sizes, which are not in the catalog, by asking the replicas.
-	measure(ctx, host, d.Keyspaces)
+	fillSizes(ctx, host, d.Keyspaces)
 	return d, nil
 }
 
@@ -130,7 +130,7 @@ func (r *dryRun) describeKeyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspa
 			return m.Keyspace == g.Name && m.Name == property.Trust
 		})
 	} else {
-		r.creates = true
+		r.createsKeyspace = true
 		// new(g) is a copy of g, which tryAll changes. g itself must keep the defaults, which are
 		// reported below.
 		k.Trials = tryAll(r.after, new(g), want.Settings)
@@ -172,7 +172,7 @@ func (r *dryRun) describeKeyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspa
 			}
 			err = r.admin.TryAuthority(ca)
 		}
-		r.trusts = true
+		r.changesCAs = true
 		if err != nil {
 			k.TrustRefusal = reason(err)
 			break

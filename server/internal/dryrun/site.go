@@ -38,7 +38,7 @@ func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte)
 
 	// Group 0 holds the settings and revocations of the whole cluster. Life is a number that
 	// changes if the cluster is rebuilt or restored.
-	meta, _ := v.FindGroup(wire.MetadataGroup)
+	group0, _ := v.FindGroup(wire.MetadataGroup)
 	s := &ops.Site{Cluster: v.Identity.ClusterID, Life: v.Life(), Port: port}
 	own := host.TLS().Current()
 	for _, ca := range own.CAs {
@@ -56,18 +56,18 @@ func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte)
 
 	// Ask the replicas for each keyspace's size, quota and further facts (Tenant), which are not in
 	// the catalog.
-	sizes := gather(ctx, host, all)
+	sizes := askReplicas(ctx, host, all)
 	// The digest covers s so far, the quotas, and the version of the topology, which rises with
 	// every change of a group. It leaves out the sizes, which change all the time.
-	figures := binary.BigEndian.AppendUint64(nil, v.Topology.Version)
+	digestInput := binary.BigEndian.AppendUint64(nil, v.Topology.Version)
 	for _, k := range all {
 		t := sizes[k.Group].Tenant
 		t.ID = v.TenantOf(k.Group)
 		s.Tenants = append(s.Tenants, t)
-		figures = binary.AppendVarint(figures, sizes[k.Group].Quota)
+		digestInput = binary.AppendVarint(digestInput, sizes[k.Group].Quota)
 	}
 
-	digest := sha256.Sum256(append(figures, s.Encode()...))
+	digest := sha256.Sum256(append(digestInput, s.Encode()...))
 	s.Digest = digest[:]
 	if bytes.Equal(s.Digest, known) {
 		return &ops.Site{Digest: known}, nil
@@ -85,17 +85,17 @@ func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte)
 
 	s.Description = ops.Description{
 		Level:     v.Level(),
-		Settings:  settingsOf(v, &meta),
+		Settings:  settingsOf(v, &group0),
 		Keyspaces: all,
 	}
 	// The list of revocations also has entries that revoke nothing, in which package certauth
 	// stores data of its own. Leave those out. Bindings say which keyspace each CA's clients reach
 	// by default. Former are the names of deleted keyspaces, and RevokedNames are the keyspace
 	// names whose certificates are revoked.
-	s.Revocations = slices.DeleteFunc(slices.Clone(meta.Access.Revoked), certauth.IsRecord)
+	s.Revocations = slices.DeleteFunc(slices.Clone(group0.Access.Revoked), certauth.IsRecord)
 	s.Bindings = certauth.Bindings(v)
-	s.Former = meta.Access.Former
-	s.RevokedNames = meta.Access.RevokedNames
+	s.Former = group0.Access.Former
+	s.RevokedNames = group0.Access.RevokedNames
 	for _, n := range v.Topology.Nodes {
 		if v.Eligible(n) {
 			s.Nodes++

@@ -15,8 +15,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// sizeTimeout bounds each of the two steps of measure. Both steps together must take less time than
-// a client waits for an answer.
+// sizeTimeout bounds each of the two steps of fillSizes. Both steps together must take less time
+// than a client waits for an answer.
 const sizeTimeout = 1500 * time.Millisecond
 
 // Size is one replica's report on the size and quota of its keyspace. The replica takes the figures
@@ -42,16 +42,16 @@ var SizesService = peerrpc.NewService(
 	"keyspace.sizes", peerrpc.Record[[]wire.GroupID](&codec), peerrpc.Record[[]Size](&codec),
 )
 
-// measure fills in Quota and Size for each keyspace in page, which is the list of keyspaces for one
-// answer to the client. A linearizable read would wake a sleeping keyspace, so measure works in
-// two steps:
+// fillSizes fills in Quota and Size for each keyspace in page, which is the list of keyspaces for
+// one answer to the client. A linearizable read would wake a sleeping keyspace, so fillSizes works
+// in two steps:
 //  1. It asks all replicas for the figures in their memory, and trusts the replica that has applied
 //     the most entries.
 //  2. It makes a linearizable read only if the keyspace's leader has not answered. In that case
 //     either the keyspace is awake for an election anyway, or its leader runs a release without
 //     SizesService.
-func measure(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeyspace) {
-	sizes := gather(ctx, host, page)
+func fillSizes(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeyspace) {
+	sizes := askReplicas(ctx, host, page)
 	ctx, cancel := context.WithTimeout(ctx, sizeTimeout)
 	defer cancel()
 	var reading sync.WaitGroup
@@ -59,7 +59,7 @@ func measure(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeysp
 		k := &page[i]
 		s := sizes[k.Group]
 		k.Quota, k.Size = s.Quota, s.Bytes
-		// Group 0 here means that the keyspace does not exist. s.Leads means that its leader has
+		// A k.Group of 0 means that the keyspace does not exist. s.Leads means that its leader has
 		// answered.
 		if k.Group == 0 || s.Leads {
 			continue
@@ -77,9 +77,9 @@ func measure(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeysp
 	reading.Wait()
 }
 
-// gather asks the replicas of the keyspaces in page, and returns the newest Size of each keyspace.
-// Leads is set in it if any of the answers came from the leader.
-func gather(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeyspace) map[wire.GroupID]Size {
+// askReplicas asks the replicas of the keyspaces in page, and returns the newest Size of each
+// keyspace. Leads is set in it if any of the answers came from the leader.
+func askReplicas(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeyspace) map[wire.GroupID]Size {
 	var ids []wire.GroupID
 	var nodes []wire.NodeID
 	view, reached := host.View(), host.Reached()

@@ -4,15 +4,16 @@
 // at the start is much cheaper than growing twice from deep inside a request.
 package stack
 
-// Grow8KiB gives the goroutine a stack of that size at least. Stack sizes are powers of two, so a
-// frame of half that size is enough to force it.
+// Grow8KiB gives the goroutine a stack of at least 8 KiB. Stack sizes are powers of two, so a frame
+// of half that size is enough to force it.
 func Grow8KiB() { frame[[4 << 10]byte](false) }
 
-// Grow16KiB gives the goroutine a stack of that size at least.
+// Grow16KiB gives the goroutine a stack of at least 16 KiB.
 func Grow16KiB() { frame[[8 << 10]byte](false) }
 
-// frame has space for a T. The compiler cannot know that it is never used, and unused it takes no
-// time to clear.
+// frame is a function whose stack frame has room for a T, so calling it grows a stack that is too
+// small. Callers pass false for used. The compiler cannot know that, so it reserves the room, but
+// no time is spent on clearing it.
 //
 //go:noinline
 func frame[T any](used bool) {

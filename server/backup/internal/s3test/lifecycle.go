@@ -64,13 +64,12 @@ type Lifecycle struct {
 	uploads  map[string]*upload
 }
 
-// version is a version of an object, or a delete marker. stored, read and outdated are values of
-// Lifecycle.today: the days on which the version was written, was last read, and became noncurrent.
+// version is a version of an object, or a delete marker. Its days are values of Lifecycle.today.
 type version struct {
-	isMarker               bool
-	size                   int64
-	class                  string
-	stored, read, outdated int
+	isMarker                              bool
+	size                                  int64
+	class                                 string
+	storedDay, lastReadDay, noncurrentDay int
 	// restored says that an archived object has a readable copy.
 	restored bool
 }
@@ -128,14 +127,14 @@ func (l *Lifecycle) answer(w *httptest.ResponseRecorder, r *http.Request, body [
 	default:
 		healthy.ServeHTTP(w, r)
 		if w.Code < http.StatusMultipleChoices {
-			l.follow(w, r, key, body)
+			l.recordEffect(w, r, key, body)
 		}
 	}
 }
 
-// follow records the effect of a request that has succeeded. If the request is a listing, follow
-// adds the storage classes to the response instead.
-func (l *Lifecycle) follow(w *httptest.ResponseRecorder, r *http.Request, key string, body []byte) {
+// recordEffect records the effect of a request that has succeeded. If the request is a listing,
+// recordEffect adds the storage classes to the response instead.
+func (l *Lifecycle) recordEffect(w *httptest.ResponseRecorder, r *http.Request, key string, body []byte) {
 	query := r.URL.Query()
 	id := query.Get("uploadId")
 	switch {
@@ -163,7 +162,7 @@ func (l *Lifecycle) follow(w *httptest.ResponseRecorder, r *http.Request, key st
 	case r.Method == http.MethodDelete:
 		l.add(key, version{isMarker: true})
 	case r.Method == http.MethodGet && l.current(key) != nil:
-		l.current(key).read = l.today
+		l.current(key).lastReadDay = l.today
 	}
 }
 
@@ -174,7 +173,7 @@ func (l *Lifecycle) withClass(entry string) string {
 	if v == nil {
 		return entry
 	}
-	modified := time.Now().Add(time.Duration(v.stored-l.today) * day).UTC().Format(time.RFC3339)
+	modified := time.Now().Add(time.Duration(v.storedDay-l.today) * day).UTC().Format(time.RFC3339)
 	return fmt.Sprintf("%s<StorageClass>%s</StorageClass><LastModified>%s</LastModified></Contents>",
 		strings.TrimSuffix(classOrTime.ReplaceAllString(entry, ""), "</Contents>"), v.class, modified)
 }
@@ -190,9 +189,9 @@ func (l *Lifecycle) current(key string) *version {
 // add makes v the newest version of key. The previous version becomes noncurrent if the bucket is
 // versioned, and is forgotten otherwise.
 func (l *Lifecycle) add(key string, v version) {
-	v.class, v.stored, v.read = standard, l.today, l.today
+	v.class, v.storedDay, v.lastReadDay = standard, l.today, l.today
 	if all := l.versions[key]; l.Versioned && len(all) > 0 {
-		all[len(all)-1].outdated = l.today
+		all[len(all)-1].noncurrentDay = l.today
 	} else {
 		delete(l.versions, key)
 	}
@@ -203,7 +202,7 @@ func (l *Lifecycle) add(key string, v version) {
 
 func (l *Lifecycle) isArchived(v *version) bool {
 	if v.class == tiering {
-		return l.ArchiveTierDays != 0 && l.today-v.read >= l.ArchiveTierDays
+		return l.ArchiveTierDays != 0 && l.today-v.lastReadDay >= l.ArchiveTierDays
 	}
 	return (v.class == "GLACIER" || v.class == "DEEP_ARCHIVE") && !v.restored
 }
@@ -237,7 +236,7 @@ func (l *Lifecycle) applyToCurrent(rule *lifecycle.Rule, key string) {
 	}
 	isDue := func(days lifecycle.ExpirationDays, date lifecycle.ExpirationDate) bool {
 		if date.IsZero() {
-			return l.today-v.stored >= int(days)
+			return l.today-v.storedDay >= int(days)
 		}
 		return time.Now().Add(time.Duration(l.today) * day).After(date.Time)
 	}
@@ -261,7 +260,7 @@ func (l *Lifecycle) applyToNoncurrent(rule *lifecycle.Rule, key string) {
 	expiration, transition := rule.NoncurrentVersionExpiration, rule.NoncurrentVersionTransition
 	all := l.versions[key]
 	for i := len(all) - 2; i >= 0; i-- {
-		age, newer := l.today-all[i].outdated, len(all)-2-i
+		age, newer := l.today-all[i].noncurrentDay, len(all)-2-i
 		switch {
 		case !matches(rule, key, all[i].size):
 			// The rule does not apply to this version.
@@ -311,7 +310,7 @@ func (l *Lifecycle) Restore() {
 	defer l.mu.Unlock()
 	for key := range l.versions {
 		if v := l.current(key); v != nil {
-			v.restored, v.read = v.class != standard, l.today
+			v.restored, v.lastReadDay = v.class != standard, l.today
 		}
 	}
 }

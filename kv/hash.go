@@ -18,7 +18,7 @@ func (m *Machine) Hash() [sha256.Size]byte {
 		_, _ = h.Write([]byte(it.value))
 		return true
 	})
-	putNumbers(h, uint64(len(m.sessions.byID)), uint64(m.sessions.last), uint64(m.sessions.results))
+	putNumbers(h, uint64(len(m.sessions.byID)), uint64(m.sessions.lastID), uint64(m.sessions.totalSlots))
 	for e := m.sessions.byUse.Front(); e != nil; e = e.Next() {
 		s := e.Value.(*session)
 		putNumbers(h, uint64(s.id), uint64(s.acked), uint64(len(s.ring)))

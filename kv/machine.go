@@ -105,14 +105,14 @@ func (m *Machine) writeOnce(c *Command) Result {
 	}
 
 	// Make room for this sequence's result. A slot with status 0 is empty, so the command is new.
-	m.sessions.fit(s, c.Sequence)
+	m.sessions.growRing(s, c.Sequence)
 	kept := *s.at(c.Sequence)
 	if kept.status == 0 {
 		r := m.write(c)
 		kept = outcome{status: r.Status, revision: r.Revision}
-		// A snapshot that is being written may share the ring of results. If so, own copies the
-		// ring before it is changed.
-		m.sessions.own(s)
+		// A snapshot that is being written may share the ring of results, and must not see the
+		// change.
+		m.sessions.unshareRing(s)
 		*s.at(c.Sequence) = kept
 	}
 	return Result{Status: kept.status, Revision: kept.revision}

@@ -147,7 +147,7 @@ func (m *Machine) stats() []byte {
 	dst = wire.AppendUint(dst, m.bytes)
 	dst = wire.AppendUint(dst, uint64(m.revision))
 	dst = wire.AppendUint(dst, uint64(len(m.sessions.byID)))
-	return wire.AppendUint(dst, uint64(m.sessions.results))
+	return wire.AppendUint(dst, uint64(m.sessions.totalSlots))
 }
 
 // appendText appends s, encoded as a byte string. The conversion to []byte makes no copy, because

@@ -42,7 +42,7 @@ func (m *Machine) read(s *stateReader) error {
 			r.Fail(fmt.Sprintf("state of version %d", v), wire.ErrInvalid)
 		}
 		m.revision = Revision(r.UintMax(wire.MaxNumber))
-		m.sessions.last = SessionID(r.UintMax(wire.MaxNumber))
+		m.sessions.lastID = SessionID(r.UintMax(wire.MaxNumber))
 		sessions, items = r.UintMax(MaxSessions), r.UintMax(wire.MaxNumber)
 	})
 	for ; err == nil && sessions > 0; sessions-- {
@@ -53,14 +53,14 @@ func (m *Machine) read(s *stateReader) error {
 		}
 	}
 
-	last := ""
+	lastKey := ""
 	for ; err == nil && items > 0; items-- {
 		var key, value []byte
 		var it item
-		err = s.record(func(r *wire.Reader) { key, value, it.revision = m.readItem(r, last) })
+		err = s.record(func(r *wire.Reader) { key, value, it.revision = m.readItem(r, lastKey) })
 		if err == nil {
-			last, it.value = join(key, value)
-			m.tree.Load(last, it)
+			lastKey, it.value = join(key, value)
+			m.tree.Load(lastKey, it)
 			m.bytes += uint64(len(key) + len(value))
 		}
 	}
@@ -79,9 +79,9 @@ func (m *Machine) read(s *stateReader) error {
 // each result from acked on: its status and its revision.
 func (m *Machine) readSession(r *wire.Reader) *session {
 	n := r.ArrayLen(3 + 2*MaxWindow)
-	s := &session{id: SessionID(r.UintMax(uint64(m.sessions.last))), acked: Sequence(r.Uint())}
+	s := &session{id: SessionID(r.UintMax(uint64(m.sessions.lastID))), acked: Sequence(r.Uint())}
 	// The ring must fit the limit for one session, and what is left of the limit for all sessions.
-	size := int(r.UintMax(uint64(min(MaxWindow, MaxResults-m.sessions.results))))
+	size := int(r.UintMax(uint64(min(MaxWindow, MaxResults-m.sessions.totalSlots))))
 	kept := (n - 3) / 2
 	if r.Err() != nil {
 		return nil
@@ -159,10 +159,10 @@ func (s *stateReader) record(read func(*wire.Reader)) error {
 			return nil
 		}
 		if s.ended || !errors.Is(err, wire.ErrShort) {
-			return s.placed(err)
+			return s.withStreamOffset(err)
 		}
 		if s.buf.Len() >= maxRecordBytes {
-			return s.placed(&wire.DecodeError{What: "record", Err: wire.ErrLimit})
+			return s.withStreamOffset(&wire.DecodeError{What: "record", Err: wire.ErrLimit})
 		}
 		if err := s.fill(); err != nil {
 			return err
@@ -178,14 +178,14 @@ func (s *stateReader) end() error {
 		}
 	}
 	if s.buf.Len() > 0 {
-		return s.placed(&wire.DecodeError{What: "end of the state", Err: wire.ErrTrailing})
+		return s.withStreamOffset(&wire.DecodeError{What: "end of the state", Err: wire.ErrTrailing})
 	}
 	return nil
 }
 
-// placed converts the offset in a decoding error from one within the buffer to one within the whole
-// stream, and returns the error.
-func (s *stateReader) placed(err error) error {
+// withStreamOffset converts the offset in a decoding error from one within the buffer to one within
+// the whole stream, and returns the error.
+func (s *stateReader) withStreamOffset(err error) error {
 	if bad, ok := errors.AsType[*wire.DecodeError](err); ok {
 		bad.Offset = int(min(s.used+int64(bad.Offset), math.MaxInt))
 	}

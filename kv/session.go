@@ -27,14 +27,15 @@ type outcome struct {
 //
 // A snapshot freezes the machine's state: it keeps the rings as they are, without copying them,
 // while writes go on. So a ring that existed at the last freeze must be copied before it is
-// changed. Each freeze begins a new era, which is how own recognizes such a ring.
+// changed. unshareRing does that.
 type session struct {
 	id    SessionID
 	acked Sequence
 	ring  []outcome
-	// era is the value of sessions.era when the ring was allocated.
-	era   uint64
-	place *list.Element // the session's element in sessions.byUse
+	// ringFreezes is the value of sessions.freezes when the ring was allocated. If the two differ,
+	// a snapshot may share the ring.
+	ringFreezes uint64
+	place       *list.Element // the session's element in sessions.byUse
 }
 
 // sessions is the table of a group's sessions. Never iterate over the map: its order is not
@@ -42,12 +43,12 @@ type session struct {
 type sessions struct {
 	byID  map[SessionID]*session
 	byUse list.List // of *session, the most recently used first
-	// last is the highest session id that was given out.
-	last SessionID
-	// results is the total length of all rings, which MaxResults limits.
-	results int
-	// era counts how often the table was frozen for a snapshot.
-	era uint64
+	// lastID is the highest session id that was given out.
+	lastID SessionID
+	// totalSlots is the total length of all rings, which MaxResults limits.
+	totalSlots int
+	// freezes counts how often the table was frozen for a snapshot.
+	freezes uint64
 }
 
 // oldest returns the least recently used session. The table must not be empty.
@@ -58,8 +59,8 @@ func (t *sessions) open() *session {
 	if len(t.byID) >= MaxSessions {
 		t.drop(t.oldest())
 	}
-	t.last++
-	s := &session{id: t.last, acked: 1, era: t.era}
+	t.lastID++
+	s := &session{id: t.lastID, acked: 1, ringFreezes: t.freezes}
 	t.byID[s.id] = s
 	s.place = t.byUse.PushFront(s)
 	return s
@@ -78,24 +79,24 @@ func (t *sessions) use(id SessionID) *session {
 // drop forgets s.
 func (t *sessions) drop(s *session) {
 	t.byUse.Remove(s.place)
-	t.results -= len(s.ring)
+	t.totalSlots -= len(s.ring)
 	delete(t.byID, s.id)
-	assert.That(t.results >= 0, "session results counted below zero")
+	assert.That(t.totalSlots >= 0, "session results counted below zero")
 }
 
 // pushBack adds s, which was read from a snapshot, at the least recently used end of the table.
 func (t *sessions) pushBack(s *session) {
 	s.place = t.byUse.PushBack(s)
 	t.byID[s.id] = s
-	t.results += len(s.ring)
-	assert.That(len(t.byID) <= MaxSessions && t.results <= MaxResults, "%d sessions with %d results",
-		len(t.byID), t.results)
+	t.totalSlots += len(s.ring)
+	assert.That(len(t.byID) <= MaxSessions && t.totalSlots <= MaxResults, "%d sessions with %d results",
+		len(t.byID), t.totalSlots)
 }
 
-// fit grows the ring of s until it covers sequence q. q must lie within MaxWindow of s.acked. If
-// all rings together would then exceed MaxResults, fit first evicts the least recently used
+// growRing grows the ring of s until it covers sequence q. q must lie within MaxWindow of s.acked.
+// If all rings together would then exceed MaxResults, growRing first evicts the least recently used
 // sessions.
-func (t *sessions) fit(s *session, q Sequence) {
+func (t *sessions) growRing(s *session, q Sequence) {
 	need := int(q-s.acked) + 1
 	if need <= len(s.ring) {
 		return
@@ -106,7 +107,7 @@ func (t *sessions) fit(s *session, q Sequence) {
 		size *= 2
 	}
 
-	for t.results+size-len(s.ring) > MaxResults && t.oldest() != s {
+	for t.totalSlots+size-len(s.ring) > MaxResults && t.oldest() != s {
 		t.drop(t.oldest())
 	}
 	// Move each outcome to its slot in the larger ring.
@@ -115,14 +116,15 @@ func (t *sessions) fit(s *session, q Sequence) {
 		at := s.acked + i
 		ring[at&Sequence(size-1)] = s.ring[at&Sequence(len(s.ring)-1)]
 	}
-	t.results += size - len(s.ring)
-	s.ring, s.era = ring, t.era
+	t.totalSlots += size - len(s.ring)
+	s.ring, s.ringFreezes = ring, t.freezes
 }
 
-// own makes the ring of s safe to write to. It copies the ring if a frozen state may share it.
-func (t *sessions) own(s *session) {
-	if s.era != t.era {
-		s.ring, s.era = slices.Clone(s.ring), t.era
+// unshareRing makes the ring of s safe to write to. It copies the ring if a frozen state may share
+// it.
+func (t *sessions) unshareRing(s *session) {
+	if s.ringFreezes != t.freezes {
+		s.ring, s.ringFreezes = slices.Clone(s.ring), t.freezes
 	}
 }
 
@@ -131,12 +133,13 @@ func (t *sessions) acknowledge(s *session, mark Sequence) {
 	if mark <= s.acked {
 		return
 	}
-	t.own(s)
+	t.unshareRing(s)
 	for i := range min(mark-s.acked, Sequence(len(s.ring))) {
 		*s.at(s.acked + i) = outcome{}
 	}
 	s.acked = mark
 }
 
-// at returns the slot of sequence q, which the ring must cover. Call own before writing to it.
+// at returns the slot of sequence q, which the ring must cover. Call unshareRing before writing to
+// it.
 func (s *session) at(q Sequence) *outcome { return &s.ring[q&Sequence(len(s.ring)-1)] }

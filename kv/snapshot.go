@@ -26,9 +26,9 @@ const stateVersion = 1
 type frozen struct {
 	tree     *btree.Map[string, item]
 	revision Revision
-	// last is the highest session id that was given out.
-	last     SessionID
-	sessions []session // the most recently used first; only id, acked and ring are set
+	// lastSessionID is the highest session id that was given out.
+	lastSessionID SessionID
+	sessions      []session // the most recently used first; only id, acked and ring are set
 }
 
 // Freeze implements multiraft.Snapshotter. Its cost is linear in the number of sessions. Later
@@ -36,18 +36,18 @@ type frozen struct {
 func (m *Machine) Freeze() (multiraft.Frozen, error) {
 	t := m.sessions
 	f := &frozen{
-		tree:     m.tree.Copy(),
-		revision: m.revision,
-		last:     t.last,
-		sessions: make([]session, 0, len(t.byID)),
+		tree:          m.tree.Copy(),
+		revision:      m.revision,
+		lastSessionID: t.lastID,
+		sessions:      make([]session, 0, len(t.byID)),
 	}
 	for e := t.byUse.Front(); e != nil; e = e.Next() {
 		s := e.Value.(*session)
 		f.sessions = append(f.sessions, session{id: s.id, acked: s.acked, ring: s.ring})
 	}
-	// A new era tells the machine that every existing ring is shared, and must be copied before it
-	// is changed.
-	t.era++
+	// Counting this freeze tells the machine that every existing ring is shared, and must be copied
+	// before it is changed.
+	t.freezes++
 	assert.That(len(f.sessions) == len(t.byID), "%d sessions of %d", len(f.sessions), len(t.byID))
 	return f, nil
 }
@@ -85,7 +85,7 @@ func (f *frozen) WriteTo(w io.Writer) (int64, error) {
 	// The head has five elements: the version, the revision, the last session id, and the numbers
 	// of sessions and of keys.
 	b := wire.AppendUint(wire.AppendArray(nil, 5), stateVersion)
-	b = wire.AppendUint(wire.AppendUint(b, uint64(f.revision)), uint64(f.last))
+	b = wire.AppendUint(wire.AppendUint(b, uint64(f.revision)), uint64(f.lastSessionID))
 	b = wire.AppendUint(wire.AppendUint(b, uint64(len(f.sessions))), uint64(f.tree.Len()))
 	put(b)
 	for i := range f.sessions {

@@ -83,7 +83,7 @@ func (t *Transport) admitConn(qc *quic.Conn) *CloseError {
 			return &CloseError{Reason: ReasonIdentity, Text: "this is node " + name.Node.String() + " too"}
 		}
 		const dialedByUs = false
-		return t.begin(newConn(t, qc, name.Node, dialedByUs))
+		return t.startConn(newConn(t, qc, name.Node, dialedByUs))
 	}
 	return &CloseError{Reason: ReasonRefused, Text: fmt.Sprintf("protocol %q", state.NegotiatedProtocol)}
 }

@@ -113,7 +113,7 @@ func TestUnreadRefusalsAreBounded(t *testing.T) {
 				break
 			}
 			c.forward.mu.Lock()
-			maxSeen = max(maxSeen, c.forward.bytes)
+			maxSeen = max(maxSeen, c.forward.queuedBytes)
 			c.forward.mu.Unlock()
 		}
 

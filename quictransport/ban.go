@@ -46,8 +46,8 @@ func (t *Transport) RemovePeer(id wire.NodeID) {
 		return
 	}
 	p.addr = ""
-	p.stop()
-	p.disconnect(t.removalLocked(id))
+	p.stopDialing()
+	p.disconnect(t.removedErrorLocked(id))
 	t.forgetIfUnusedLocked(p)
 }
 
@@ -59,20 +59,20 @@ func (t *Transport) ShutOut(ids []wire.NodeID) {
 	t.shutOut = slices.Compact(slices.Sorted(slices.Values(slices.Concat(t.shutOut, ids))))
 	for _, id := range ids {
 		if p := t.peers[id]; p != nil {
-			p.disconnect(t.banLocked(id))
+			p.disconnect(t.banErrorLocked(id))
 		}
 	}
 }
 
-// ban returns the error with which to close a connection of node id if it is banned, and
+// banError returns the error with which to close a connection of node id if it is banned, and
 // otherwise nil.
-func (t *Transport) ban(id wire.NodeID) *CloseError {
+func (t *Transport) banError(id wire.NodeID) *CloseError {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.banLocked(id)
+	return t.banErrorLocked(id)
 }
 
-func (t *Transport) banLocked(id wire.NodeID) *CloseError {
+func (t *Transport) banErrorLocked(id wire.NodeID) *CloseError {
 	switch {
 	case slices.Contains(t.shutOut, id):
 		return &CloseError{
@@ -80,7 +80,7 @@ func (t *Transport) banLocked(id wire.NodeID) *CloseError {
 			Text:   "group 0 was recovered without that node" + bannedText(t.shutOut),
 		}
 	case t.removed[id]:
-		return t.removalLocked(id)
+		return t.removedErrorLocked(id)
 	}
 	return nil
 }
@@ -110,13 +110,14 @@ func (t *Transport) refuseRevoked(node wire.NodeID, certificate *x509.Certificat
 	}
 }
 
-// removalLocked returns the error with which to close a connection of the removed node id.
-func (t *Transport) removalLocked(id wire.NodeID) *CloseError {
+// removedErrorLocked returns the error with which to close a connection of the removed node id.
+func (t *Transport) removedErrorLocked(id wire.NodeID) *CloseError {
 	text := fmt.Sprintf("node %d was removed from the cluster", id)
 	return &CloseError{Reason: ReasonRemoved, Text: text + bannedText(slices.Sorted(maps.Keys(t.removed)))}
 }
 
-// bannedText returns the end of such an error's text, as in "; refused are nodes 4,7".
+// bannedText returns the list of nodes that ends the text of a ban, as in "; refused are nodes
+// 4,7".
 func bannedText(sorted []wire.NodeID) string {
 	var words []string
 	for _, id := range sorted[max(0, len(sorted)-maxBannedNamed):] {

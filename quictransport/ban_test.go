@@ -26,7 +26,7 @@ func TestRevokedPeerIsDisconnectedAndRefused(t *testing.T) {
 			return Event{Err: other.Peers()[0].LastError}.Said() == ReasonIdentity
 		})
 		connections := member.counters.connected.Load()
-		after(3 * dialTimeout)
+		after(3 * higherIDDialDelay)
 		if member.counters.connected.Load() != connections {
 			t.Error("the revoked peer has connected again")
 		}

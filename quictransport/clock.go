@@ -10,13 +10,13 @@ import (
 // costs one load.
 type clock int64
 
-// never is before every time.
+// never is the time of something that has not happened. The clock itself starts at 1.
 const never clock = 0
 
 func (c clock) since(earlier clock) time.Duration { return time.Duration(c - earlier) }
 
 // now returns the coarse time.
-func (t *Transport) now() clock { return clock(t.coarse.Load()) }
+func (t *Transport) now() clock { return clock(t.coarseNow.Load()) }
 
 // tick is the transport's one ticker: it moves the coarse time and checks the health of every
 // connection in use.
@@ -26,7 +26,7 @@ func (t *Transport) tick() {
 	for ticker.Wait(t.ctx) == nil {
 		before := t.now()
 		now := clock(time.Since(t.created)) + 1 // never 0, which means "not set"
-		t.coarse.Store(int64(now))
+		t.coarseNow.Store(int64(now))
 		// If this process was paused (SIGSTOP, a busy machine), the peers only seem silent: their
 		// frames are waiting in the socket.
 		paused := now.since(before) > t.limits.Silence/2

@@ -90,7 +90,7 @@ func (t *Transport) beginClosing() bool {
 	}
 	t.closing = true
 	for _, p := range t.peers {
-		p.stop()
+		p.stopDialing()
 	}
 	return true
 }

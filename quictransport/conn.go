@@ -35,9 +35,8 @@ type conn struct {
 	peer wire.NodeID
 	// certificate is the one that the peer has shown.
 	certificate *x509.Certificate
-	// dialed is true when this side dialled.
-	dialed bool
-	// preface is sent first on every lane.
+	dialedByUs  bool
+	// preface is this node's own, which it sends first on every lane.
 	preface framing.Preface
 	// ctx ends with the QUIC connection.
 	ctx context.Context
@@ -56,23 +55,25 @@ type conn struct {
 	closeRequest chan CloseError
 
 	mu sync.Mutex
-	// hello is the peer's preface; guarded by mu until ready is closed, then immutable.
-	hello *framing.Preface
+	// peerPreface is the first preface that arrived, or nil before that. It is guarded by mu until
+	// ready is closed, and then immutable.
+	peerPreface *framing.Preface
 	// establishedAt is when the connection was put to use; guarded by the transport's mutex.
 	establishedAt time.Time
 	// rejectedProcess is the last other process that has claimed to be this peer, and was refused
 	// because this connection exists; guarded by the transport's mutex.
 	rejectedProcess rejectedProcess
-	// seen holds the kind and index of each lane that the peer has opened; guarded by mu.
-	seen map[[2]uint8]bool
+	// peerLanes holds the kind and index of each lane that the peer has opened; guarded by mu.
+	peerLanes map[[2]uint8]bool
 
-	// lastReceived is when the last frame arrived. refusedSince is when this node began to refuse
-	// the peer's frames because they carry an outdated epoch, or 0 while it admits them. Both hold
-	// values of type clock.
-	lastReceived, refusedSince atomic.Int64
-	// lastFrame is when the last frame really arrived. Unlike lastReceived, it is not moved forward
-	// after a pause of this process.
-	lastFrame atomic.Int64
+	// aliveAt is when the peer's present silence began. That is when its last frame arrived, or
+	// when this process woke from a pause, during which it could not hear the peer. refusedSince is
+	// when this node began to refuse the peer's frames because they carry an outdated epoch, or 0
+	// while it admits them. Both hold values of type clock.
+	aliveAt, refusedSince atomic.Int64
+	// lastFrameAt is when the last frame arrived. Unlike aliveAt, it is not moved forward after a
+	// pause of this process.
+	lastFrameAt atomic.Int64
 	// goodbye is set once the peer has said that it is stopping.
 	goodbye atomic.Bool
 	// suspected is signalled when ICMP reports that the peer's port is closed. dead is set if the
@@ -89,12 +90,12 @@ func newConn(t *Transport, qc *quic.Conn, peer wire.NodeID, dialed bool) *conn {
 		qc:           qc,
 		peer:         peer,
 		certificate:  certificateOf(qc),
-		dialed:       dialed,
+		dialedByUs:   dialed,
 		ctx:          qc.Context(),
 		validated:    make(chan struct{}),
 		ready:        make(chan struct{}),
 		closeRequest: make(chan CloseError, 1),
-		seen:         map[[2]uint8]bool{},
+		peerLanes:    map[[2]uint8]bool{},
 		suspected:    make(chan struct{}, 1),
 		tail:         tail{wrote: make(chan struct{}, 1)},
 	}
@@ -111,7 +112,7 @@ func newConn(t *Transport, qc *quic.Conn, peer wire.NodeID, dialed bool) *conn {
 		c.preface.Registration = t.cfg.Registration(peer)
 	}
 
-	c.lastReceived.Store(int64(t.now()))
+	c.aliveAt.Store(int64(t.now()))
 	for i := range c.appends.lanes {
 		c.appends.lanes[i].wake = make(chan struct{}, 1)
 	}
@@ -123,12 +124,12 @@ func newConn(t *Transport, qc *quic.Conn, peer wire.NodeID, dialed bool) *conn {
 // does not arrive in time, or if fail is called. It returns when the connection and all those
 // goroutines have ended.
 func (c *conn) run() {
-	if c.t.ban(c.peer) != nil {
+	if c.t.banError(c.peer) != nil {
 		// Send a banned peer no preface, and only read its lanes, so that it can be told of the
 		// ban. The peer might refuse our preface, for example if this node has got a new data
 		// directory since the ban. It would then never learn that it is banned.
 		c.wg.Go(c.acceptLanes)
-	} else if err := c.open(); err != nil {
+	} else if err := c.openLanes(); err != nil {
 		// Start no readers: they would answer the peer on streams that do not exist.
 		c.fail(ReasonOverload, err.Error())
 	} else {
@@ -156,7 +157,7 @@ func (c *conn) run() {
 	}
 
 	<-c.ctx.Done()
-	c.t.drop(c, endOf(c.qc))
+	c.t.drop(c, closeCauseOf(c.qc))
 	c.endForwards()
 	c.endStreams()
 	c.wg.Wait()
@@ -177,8 +178,8 @@ func (c *conn) emit(kind EventKind, err error) {
 	c.t.emit(Event{Kind: kind, Peer: c.peer, Addr: c.qc.RemoteAddr().String(), Err: err})
 }
 
-// open opens this side's lanes and writes their prefaces. Nothing here waits for the peer.
-func (c *conn) open() error {
+// openLanes opens this side's lanes and writes their prefaces. Nothing here waits for the peer.
+func (c *conn) openLanes() error {
 	const controlUrgency, forwardUrgency, appendUrgency = 0, 2, 3
 	var err error
 	c.control.stream, err = c.openLane(framing.LaneControl, 0, controlUrgency)
@@ -214,8 +215,8 @@ func (c *conn) openLane(kind framing.Lane, index uint8, urgency int8) (*quic.Sen
 	return s, nil
 }
 
-// markAlive records that a frame has arrived from the peer.
-func (c *conn) markAlive() { c.lastReceived.Store(int64(c.t.now())) }
+// markAlive restarts the time for which the peer counts as silent.
+func (c *conn) markAlive() { c.aliveAt.Store(int64(c.t.now())) }
 
 // checkHealth runs at each tick. It closes the connection if the peer's certificate has been
 // revoked, if the peer is silent or keeps sending stale frames, or if a lane is stuck. Otherwise it
@@ -227,11 +228,11 @@ func (c *conn) checkHealth(now clock) {
 	}
 
 	limits := &c.t.limits
-	if now.since(clock(c.lastReceived.Load())) > limits.Silence {
+	if now.since(clock(c.aliveAt.Load())) > limits.Silence {
 		c.fail(ReasonSilence, fmt.Sprintf("nothing heard for %v", limits.Silence))
 		return
 	}
-	if since := c.refusedSince.Load(); since != 0 && now.since(clock(since)) > max(refuseTimeout, limits.Silence) {
+	if since := c.refusedSince.Load(); since != 0 && now.since(clock(since)) > max(staleEpochTimeout, limits.Silence) {
 		c.fail(ReasonStaleEpoch, "it keeps sending frames of a stale epoch")
 		return
 	}

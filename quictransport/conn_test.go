@@ -157,12 +157,12 @@ func TestPausedProcessKeepsConnections(t *testing.T) {
 		after(time.Second)
 		// This is the state of a process after SIGSTOP: its last tick and the last frame that it
 		// received are ten seconds old.
-		past := a.coarse.Load() - int64(10*time.Second)
+		past := a.coarseNow.Load() - int64(10*time.Second)
 		a.Transport.mu.Lock()
 		c := a.Transport.peers[2].conn
 		a.Transport.mu.Unlock()
-		a.coarse.Store(past)
-		c.lastReceived.Store(past)
+		a.coarseNow.Store(past)
+		c.aliveAt.Store(past)
 		after(time.Second)
 		if s := a.Stats(); s.Connected != 1 || len(s.Closed) != 0 {
 			t.Fatalf("%+v", s)
@@ -220,9 +220,9 @@ func TestWhichConnectionIsKept(t *testing.T) {
 	// at returns a connection as one side sees it; the peer's process is the same unless said.
 	at := func(side *Transport, dialer wire.NodeID, incarnation wire.Incarnation, boot uint64) *conn {
 		return &conn{
-			peer:   3 - side.cfg.Self,
-			dialed: dialer == side.cfg.Self,
-			hello:  &framing.Preface{Incarnation: incarnation, Boot: boot},
+			peer:        3 - side.cfg.Self,
+			dialedByUs:  dialer == side.cfg.Self,
+			peerPreface: &framing.Preface{Incarnation: incarnation, Boot: boot},
 		}
 	}
 	rows := []struct {

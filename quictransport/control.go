@@ -28,12 +28,11 @@ type controlLane struct {
 	mu     sync.Mutex
 	stream *quic.SendStream // set before the connection is known to anybody, then immutable
 	box    framing.Outbox   // empty whenever mu is free
-	// used says that messages were written since the last call of beacon; guarded by mu.
-	used bool
-	// sentCommits is the number of this node's durable log commits that the peer was last told.
-	// With that number the peer can detect later that this node's disk was reverted.
-	// queueCommitCount adds the notice that carries it. sentCommits is 0 if that notice may not
-	// have arrived.
+	// sentSinceBeacon says that messages were written since the last call of beacon; guarded by mu.
+	sentSinceBeacon bool
+	// sentCommits is the count of this node's durable log commits that was last sent to the peer,
+	// or 0 if it may not have arrived. The peer remembers the count, in order to detect later that
+	// this node's disk was reverted (see queueCommitCount in starts.go).
 	sentCommits atomic.Uint64
 }
 
@@ -47,8 +46,8 @@ func (c *conn) sendControl(msgs []wire.Message) error {
 		lane.box.AddMessage(&msgs[i])
 	}
 	err := c.flushControl(len(msgs))
-	lane.used = err == nil
-	// On a lossy path, tail follows the write with a few pings, so that QUIC soon notices if the
+	lane.sentSinceBeacon = err == nil
+	// On a lossy link, a few pings follow the write (tail.go), so that QUIC soon notices if the
 	// write was lost.
 	c.tail.recordWrite()
 	return err
@@ -69,8 +68,8 @@ func (c *conn) beacon() error {
 	lane := &c.control
 	lane.mu.Lock()
 	defer lane.mu.Unlock()
-	if lane.used && c.t.limits.Silence >= minBeaconsToSkip*c.t.limits.Beacon {
-		lane.used = false
+	if lane.sentSinceBeacon && c.t.limits.Silence >= minBeaconsToSkip*c.t.limits.Beacon {
+		lane.sentSinceBeacon = false
 		return nil
 	}
 	c.queueCommitCount()

@@ -18,25 +18,25 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// start starts the goroutine that dials the peer (keepConnected), unless it is running already. The
-// caller holds the transport's mutex.
-func (p *peer) start() {
+// startDialing starts the goroutine that dials the peer (keepConnected), unless it is running
+// already. The caller holds the transport's mutex.
+func (p *peer) startDialing() {
 	// Do nothing if the goroutine runs, the address is unknown, or this node has withdrawn from the
 	// cluster.
-	if p.cancel != nil || p.addr == "" || p.t.withdrawn != nil {
+	if p.stopDialer != nil || p.addr == "" || p.t.withdrawn != nil {
 		return
 	}
 	ctx, cancel := context.WithCancel(p.t.ctx)
 	wake := make(chan struct{}, 1)
-	p.cancel, p.wake = cancel, wake
+	p.stopDialer, p.wake = cancel, wake
 	p.t.wg.Go(func() { p.keepConnected(ctx, wake) })
 }
 
-// stop ends the dialling goroutine. The caller holds the transport's mutex.
-func (p *peer) stop() {
-	if p.cancel != nil {
-		p.cancel()
-		p.cancel = nil
+// stopDialing ends the dialling goroutine. The caller holds the transport's mutex.
+func (p *peer) stopDialing() {
+	if p.stopDialer != nil {
+		p.stopDialer()
+		p.stopDialer = nil
 	}
 }
 
@@ -49,13 +49,13 @@ func (p *peer) stop() {
 func (t *Transport) Redial() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.urgentUntil = time.Now().Add(t.limits.Silence)
+	t.dialAtOnceUntil = time.Now().Add(t.limits.Silence)
 	for _, p := range t.peers {
-		p.stop()
+		p.stopDialing()
 		p.disconnect(&CloseError{Reason: ReasonSilence, Text: "this node was paused"})
 		// Dial only if the transport has been started, which sets handler, and is not closing.
 		if t.handler != nil && !t.closing {
-			p.start()
+			p.startDialing()
 		}
 	}
 }
@@ -65,14 +65,15 @@ func (t *Transport) Redial() {
 func (p *peer) waitsForPeer() bool {
 	p.t.mu.Lock()
 	defer p.t.mu.Unlock()
-	return p.t.cfg.Self > p.id && !time.Now().Before(p.t.urgentUntil)
+	return p.t.cfg.Self > p.id && !time.Now().Before(p.t.dialAtOnceUntil)
 }
 
 // keepConnected is the peer's dialling goroutine. It sleeps while the peer is connected, and
 // otherwise dials with back-off. wake is signalled when the peer's connection or address changes.
 //
 // Two nodes need only one connection, which either may dial. To keep them from dialling at the same
-// time, the one with the lower id dials immediately, and the other first waits for dialTimeout.
+// time, the one with the lower id dials immediately, and the other first waits for
+// higherIDDialDelay.
 //
 // A dialled connection is not used immediately. The two sides first exchange prefaces, which are
 // their opening messages. Only then is the connection "put to use": it becomes p.conn, and its
@@ -89,7 +90,7 @@ func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 				connectedSince = time.Now()
 			}
 			// Wait until the peer's connection or address changes.
-			sleep(ctx, wake, nil)
+			waitForWake(ctx, wake, nil)
 			continue
 		}
 
@@ -105,7 +106,7 @@ func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 		}
 		// Let the peer dial first. If this goroutine is woken meanwhile, look at the peer's
 		// state again.
-		if p.waitsForPeer() && sleep(ctx, wake, time.After(dialTimeout)) {
+		if p.waitsForPeer() && waitForWake(ctx, wake, time.After(higherIDDialDelay)) {
 			continue
 		}
 
@@ -133,9 +134,9 @@ func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 	}
 }
 
-// sleep waits until wake is signalled, timeout fires or ctx ends, and reports whether it was woken.
-// timeout may be nil.
-func sleep(ctx context.Context, wake <-chan struct{}, timeout <-chan time.Time) bool {
+// waitForWake waits until wake is signalled, timeout fires or ctx ends, and reports whether it was
+// woken. timeout may be nil.
+func waitForWake(ctx context.Context, wake <-chan struct{}, timeout <-chan time.Time) bool {
 	select {
 	case <-wake:
 		return true
@@ -223,8 +224,8 @@ func (p *peer) dial(ctx context.Context, addr string) (*conn, error) {
 
 	const dialedByUs = true
 	c := newConn(t, qc, p.id, dialedByUs)
-	// begin starts the exchange of prefaces.
-	if err := t.begin(c); err != nil {
+	// Start the exchange of prefaces.
+	if err := t.startConn(c); err != nil {
 		closeWithReason(qc, err.Reason, err.Text)
 		return nil, err
 	}

@@ -19,13 +19,13 @@ import (
 // and the writer; serve.go has the answering side.
 //
 // A request takes these steps:
-//  1. request records it in calls, and adds it as an item to box, which packs items into frames.
-//     Replies and cancellations are items too.
+//  1. queueRequest records it in calls, and adds it as an item to box, which packs items into
+//     frames. Replies and cancellations are items too.
 //  2. The writer goroutine takes all frames from box, stamps each with this node's epoch, and
 //     writes them to the stream.
 //  3. If the stamp is outdated, the peer refuses the frame (its epoch fence), and resend queues the
 //     frame again.
-//  4. complete hands the peer's reply to the caller, which waits in reply.
+//  4. complete hands the peer's reply to the caller, which waits in awaitReply.
 //
 // All requests share one stream each way, because opening a stream can block and a half-closed
 // stream leaks flow control credit.
@@ -33,23 +33,23 @@ type forwardLane struct {
 	stream *quic.SendStream
 	wake   chan struct{}
 	stall  stallWatch
-	// callers counts the callers that have just received a reply. They are likely to send their
-	// next request soon, so the writer waits briefly (Gather) in order to put those requests into
-	// one frame.
-	callers syncutil.Coalescer
-	// idle holds call structs for reuse, once their result was read. The struct of an abandoned
-	// call is not reused, because its result may still arrive.
-	idle sync.Pool
+	// coalescer counts the callers of Forward that have just received a reply. They are likely to
+	// send their next request soon, so the writer waits briefly (Gather) in order to put those
+	// requests into one frame.
+	coalescer syncutil.Coalescer
+	// freeCalls holds call structs for reuse, once their result was read. The struct of an
+	// abandoned call is not reused, because its result may still arrive.
+	freeCalls sync.Pool
 
 	mu sync.Mutex // guards everything below
-	// bytes is the size of the frames that are queued or being written.
-	bytes int
-	box   framing.Outbox
-	items int // the number of items in box
-	// written is the number of the last frame that was written. sent keeps the latest frames by
-	// their numbers, for resend.
-	written uint64
-	sent    framing.Ring
+	// queuedBytes is the size of the frames that are queued or being written.
+	queuedBytes int
+	box         framing.Outbox
+	items       int // the number of items in box
+	// lastFrameSeq is the number of the last frame that was written. sent keeps the latest frames
+	// by their numbers, for resend.
+	lastFrameSeq uint64
+	sent         framing.Ring
 	// calls are this side's requests in flight, by id. The map is nil once the connection has
 	// ended. callBytes is the sum of their sizes.
 	calls     map[uint64]*call
@@ -61,7 +61,7 @@ type forwardLane struct {
 }
 
 func (l *forwardLane) init() {
-	l.idle.New = func() any { return &call{done: make(chan result, 1)} }
+	l.freeCalls.New = func() any { return &call{done: make(chan result, 1)} }
 	l.wake = make(chan struct{}, 1)
 	l.calls = map[uint64]*call{}
 	l.serving = map[uint64]*inboundRequest{}
@@ -73,13 +73,14 @@ type call struct {
 	done  chan result // buffered, for the only result
 }
 
+// result is the outcome of a call: the reply of the peer, or an error.
 type result struct {
 	reply []byte
 	err   *wire.Error
 }
 
-// request queues one request and returns its id and the call that will receive the reply.
-func (c *conn) request(ctx context.Context, body []byte) (uint64, *call, error) {
+// queueRequest queues one request and returns its id and the call that will receive the reply.
+func (c *conn) queueRequest(ctx context.Context, body []byte) (uint64, *call, error) {
 	// The peer is told the remaining time in milliseconds. 0 means no deadline, so a real one is at
 	// least 1.
 	timeoutMillis := uint64(0)
@@ -100,14 +101,14 @@ func (c *conn) request(ctx context.Context, body []byte) (uint64, *call, error) 
 		c.t.counters.lanes[framing.LaneForward].dropped.Add(1)
 		return 0, nil, c.peerError(wire.CodeOverloaded, "%d requests of %d bytes are under way",
 			len(lane.calls), lane.callBytes)
-	case lane.bytes > 0 && lane.bytes+item.Size() > limits.LaneBytes:
+	case lane.queuedBytes > 0 && lane.queuedBytes+item.Size() > limits.LaneBytes:
 		// Too many bytes wait for the writer.
 		c.t.counters.lanes[framing.LaneForward].dropped.Add(1)
 		return 0, nil, c.overloaded("forward lane")
 	}
 
 	lane.lastID++
-	pending := lane.idle.Get().(*call)
+	pending := lane.freeCalls.Get().(*call)
 	pending.bytes = len(body)
 	lane.calls[lane.lastID] = pending
 	lane.callBytes += pending.bytes
@@ -122,7 +123,7 @@ func (l *forwardLane) add(it framing.Item) {
 	before := l.box.Len()
 	l.box.AddItem(&it)
 	l.items++
-	l.bytes += l.box.Len() - before
+	l.queuedBytes += l.box.Len() - before
 	syncutil.Notify(l.wake)
 }
 
@@ -166,7 +167,7 @@ func (c *conn) complete(id uint64, r result) {
 	c.forward.mu.Unlock()
 	if ok {
 		// Tell the writer that this caller may soon send another request.
-		c.forward.callers.Expect(1)
+		c.forward.coalescer.Expect(1)
 		pending.done <- r
 	}
 }
@@ -177,17 +178,17 @@ func (c *conn) abandon(id uint64) {
 	l := &c.forward
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if _, ok := c.removeCall(id); ok && l.bytes < c.t.limits.LaneBytes {
+	if _, ok := c.removeCall(id); ok && l.queuedBytes < c.t.limits.LaneBytes {
 		l.add(framing.Item{Kind: framing.ItemCancel, ID: id})
 	}
 }
 
-// reply waits for the reply to a call. until is a second context that limits the wait. If either
-// context ends first, reply abandons the call.
-func (c *conn) reply(ctx, until context.Context, id uint64, pending *call) ([]byte, error) {
+// awaitReply waits for the reply to a call. until is a second context that limits the wait. If
+// either context ends first, awaitReply abandons the call.
+func (c *conn) awaitReply(ctx, until context.Context, id uint64, pending *call) ([]byte, error) {
 	select {
 	case r := <-pending.done:
-		c.forward.idle.Put(pending)
+		c.forward.freeCalls.Put(pending)
 		if r.err != nil {
 			return nil, r.err
 		}
@@ -223,7 +224,7 @@ func (c *conn) writeForwards() {
 	var out framing.Outbox // owned by this goroutine, swapped with the lane's
 	for c.await(lane.wake) {
 		// Give further items a moment to arrive, so that they share a frame.
-		lane.callers.Gather(lane.queued)
+		lane.coalescer.Gather(lane.queued)
 		if lane.expectsMore() {
 			runtime.Gosched()
 		}
@@ -239,17 +240,17 @@ func (c *conn) writeForwards() {
 			frame := out.Sealed(i, c.t.cfg.Fence.Stamp())
 			count, elements := out.Elements(i)
 			lane.mu.Lock()
-			lane.written++
+			lane.lastFrameSeq++
 			// Keep the frame before writing it, because the peer's refusal may arrive before the
 			// write returns.
-			lane.sent.Keep(lane.written, count, elements)
+			lane.sent.Keep(lane.lastFrameSeq, count, elements)
 			lane.mu.Unlock()
 			if !c.write(lane.stream, &lane.stall, frame) {
 				return
 			}
 			c.t.counters.lanes[framing.LaneForward].sent(len(frame))
 			lane.mu.Lock()
-			lane.bytes -= len(frame)
+			lane.queuedBytes -= len(frame)
 			lane.mu.Unlock()
 		}
 		out.Reset()
@@ -268,7 +269,7 @@ func (c *conn) resend(seq uint64) {
 	}
 	before := l.box.Len()
 	l.box.AddFrame(count, elements)
-	l.bytes += l.box.Len() - before
+	l.queuedBytes += l.box.Len() - before
 	c.t.counters.resent.Add(1)
 	syncutil.Notify(l.wake)
 }
@@ -300,11 +301,11 @@ func (t *Transport) ForwardUntil(ctx, until context.Context, to wire.NodeID, req
 		return nil, c.tooLarge("request", len(request), framing.MaxBody)
 	}
 
-	id, pending, err := c.request(ctx, request)
+	id, pending, err := c.queueRequest(ctx, request)
 	if err != nil {
 		return nil, err
 	}
-	return c.reply(ctx, until, id, pending)
+	return c.awaitReply(ctx, until, id, pending)
 }
 
 // errorOf converts a handler's error for the wire. An error without a code becomes

@@ -155,7 +155,7 @@ func TestPersistentlyStalePeer(t *testing.T) {
 			after(100 * time.Millisecond)
 		}
 		wantEnd(t, qc, ReasonStaleEpoch)
-		if took := time.Since(start); took < refuseTimeout || took > refuseTimeout+time.Second {
+		if took := time.Since(start); took < staleEpochTimeout || took > staleEpochTimeout+time.Second {
 			t.Fatalf("cut off after %v", took)
 		}
 	})
@@ -301,7 +301,7 @@ func TestConnectionCaps(t *testing.T) {
 			standing.fail(ReasonSilence, "test")
 			b.rec.waitPeer(t, 1, wire.PeerDown)
 			a.Transport.mu.Lock()
-			a.Transport.peers[2].stop() // node 2 must dial by itself
+			a.Transport.peers[2].stopDialing() // node 2 must dial by itself
 			a.Transport.mu.Unlock()
 			must(t, b.SetPeer(1, a.addr))
 			start := time.Now()

@@ -255,7 +255,7 @@ func askJoin(
 			// The stream may learn of the connection's end before the connection's context does.
 			err = closeErrorOf(err)
 		case qc.Context().Err() != nil:
-			err = endOf(qc)
+			err = closeCauseOf(qc)
 		}
 		err = fmt.Errorf("ask %s: %w", addr, err)
 	}

@@ -193,7 +193,7 @@ func TestTooManyJoinersAreRefused(t *testing.T) {
 
 		extra := dial()
 		<-extra.Context().Done()
-		if end := endOf(extra); end.Reason != ReasonOverload {
+		if end := closeCauseOf(extra); end.Reason != ReasonOverload {
 			t.Errorf("one too many: %v", end)
 		}
 
@@ -222,7 +222,7 @@ func TestTooManyJoinersAreRefused(t *testing.T) {
 		start := time.Now()
 		for _, qc := range append(occupying, twice[0]) {
 			<-qc.Context().Done()
-			if end := endOf(qc); end.Reason != ReasonSilence {
+			if end := closeCauseOf(qc); end.Reason != ReasonSilence {
 				t.Errorf("silent: %v", end)
 			}
 			took := time.Since(start)
@@ -241,7 +241,7 @@ func TestTooManyJoinersAreRefused(t *testing.T) {
 			}
 			must(t, errors.Join(err, s.Close()))
 			<-qc.Context().Done()
-			if end := endOf(qc); end.Reason != ReasonBadFrame {
+			if end := closeCauseOf(qc); end.Reason != ReasonBadFrame {
 				t.Errorf("%s: %v", name, end)
 			}
 		}

@@ -70,17 +70,17 @@ const (
 	// One is not enough, because the first packets to arrive may have been sent before it died. Nor
 	// can the transport wait for a second report, because machines limit the rate of those.
 	probeRounds = 3
-	// firstPacket is the size of the UDP payloads with which a connection begins. It is the minimum
-	// that QUIC allows, and fits through tunnels whose MTU is 1,280 bytes. QUIC then probes for
-	// larger sizes.
-	firstPacket = 1200
+	// initialPacketBytes is the size of the UDP payloads with which a connection begins. It is the
+	// minimum that QUIC allows, and fits through tunnels whose MTU is 1,280 bytes. QUIC then probes
+	// for larger sizes.
+	initialPacketBytes = 1200
 	// wantBuffer is the size in bytes that QUIC needs for the UDP socket's buffers. With less, the
 	// kernel drops datagrams.
 	wantBuffer = 7 << 20
 )
 
 // Fixed timeouts and intervals. If Limits.Silence is long, it extends idleTimeout, stallTimeout and
-// refuseTimeout.
+// staleEpochTimeout.
 const (
 	// handshakeIdle is how long an unauthenticated caller may keep a half-open handshake.
 	handshakeIdle = 2 * time.Second
@@ -97,13 +97,13 @@ const (
 	// stallTimeout is how long a lane may take to write one writeStep. That amounts to a minimum
 	// rate of about 50 KB/s.
 	stallTimeout = 5 * time.Second
-	// refuseTimeout is how long a peer may keep sending frames with an outdated epoch (see package
-	// epoch) before its connection is closed. Each refusal tells the peer the current epoch, so an
-	// honest peer stops after a round trip.
-	refuseTimeout = 5 * time.Second
-	// Of two nodes, the one with the lower id normally dials. dialTimeout is how long the other
-	// waits before it dials too, which is needed in networks that allow only that direction.
-	dialTimeout = time.Second
+	// staleEpochTimeout is how long a peer may keep sending frames with an outdated epoch (see
+	// package epoch) before its connection is closed. Each refusal tells the peer the current
+	// epoch, so an honest peer stops after a round trip.
+	staleEpochTimeout = 5 * time.Second
+	// Of two nodes, the one with the lower id normally dials. higherIDDialDelay is how long the
+	// other waits before it dials too, which is needed in networks that allow only that direction.
+	higherIDDialDelay = time.Second
 	// errorReportInterval is the minimum time between reports about a peer that has used up
 	// maxReportedErrors.
 	errorReportInterval = time.Minute

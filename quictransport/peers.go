@@ -18,8 +18,8 @@ import (
 //
 // Either node may dial, so a peer can have several connections for a moment, but only one is in
 // use. A connection goes through these steps:
-//  1. begin registers it, once TLS has authenticated the peer.
-//  2. Each side sends a preface (hello), and validate checks the peer's.
+//  1. startConn registers it, once TLS has authenticated the peer.
+//  2. Each side sends a preface, and validate checks the peer's.
 //  3. establish puts it to use.
 //  4. drop removes it when it has ended.
 //
@@ -34,15 +34,15 @@ type peer struct {
 	// conn is the connection in use. conns also holds those still in their handshake, oldest first.
 	conn  *conn
 	conns []*conn
-	// wake tells the dialling goroutine that addr or conn has changed; cancel ends it. Each
+	// wake tells the dialling goroutine that addr or conn has changed; stopDialer ends it. Each
 	// goroutine gets a new channel, so one that is exiting cannot consume its successor's signal.
-	wake    chan struct{}
-	cancel  context.CancelFunc
-	lastErr error
+	wake       chan struct{}
+	stopDialer context.CancelFunc
+	lastErr    error
 	// cancelDial ends the latest attempt to dial. It is nil before the first.
 	cancelDial context.CancelCauseFunc
-	// hello is the preface of the latest connection in use, nil before the first.
-	hello *framing.Preface
+	// lastPreface is the preface of the latest connection in use, nil before the first.
+	lastPreface *framing.Preface
 }
 
 // peerNotification is one queued notification for the handler.
@@ -73,7 +73,7 @@ func (t *Transport) SetPeer(id wire.NodeID, addr string) error {
 	p := t.peerLocked(id)
 	p.addr = addr
 	if c := p.conn; c != nil {
-		if end := expected.refuse(c.hello); end != nil {
+		if end := expected.refuse(c.peerPreface); end != nil {
 			c.fail(end.Reason, end.Text)
 		} else {
 			t.cfg.Names.Reached(addr, c.qc.RemoteAddr())
@@ -84,7 +84,7 @@ func (t *Transport) SetPeer(id wire.NodeID, addr string) error {
 		t.exemptLocked(literal)
 	}
 	if t.handler != nil {
-		p.start()
+		p.startDialing()
 	}
 	syncutil.Notify(p.wake)
 	return nil
@@ -107,8 +107,8 @@ func (t *Transport) Peers() []PeerStatus {
 		s := PeerStatus{ID: id, Addr: p.addr, LastError: p.lastErr}
 		if p.conn != nil {
 			s.Connected = true
-			s.Incarnation = p.conn.hello.Incarnation
-			s.Generation = p.conn.hello.Generation
+			s.Incarnation = p.conn.peerPreface.Incarnation
+			s.Generation = p.conn.peerPreface.Generation
 		}
 		all = append(all, s)
 	}
@@ -146,8 +146,8 @@ func (t *Transport) Profile(id wire.NodeID) (framing.Profile, wire.Generation) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if p := t.peers[id]; p != nil && p.hello != nil {
-		return p.hello.Profile, p.hello.Generation
+	if p := t.peers[id]; p != nil && p.lastPreface != nil {
+		return p.lastPreface.Profile, p.lastPreface.Generation
 	}
 	return framing.Profile{}, 0
 }
@@ -164,23 +164,24 @@ func (t *Transport) peerLocked(id wire.NodeID) *peer {
 
 // forgetIfUnusedLocked forgets a peer that is neither dialled nor connected; mu is held.
 func (t *Transport) forgetIfUnusedLocked(p *peer) {
-	if p.addr == "" && len(p.conns) == 0 && p.cancel == nil {
+	if p.addr == "" && len(p.conns) == 0 && p.stopDialer == nil {
 		delete(t.peers, p.id)
 	}
 }
 
-// begin registers and runs an authenticated connection. If the peer already has maxConnsPerNode
+// startConn registers and runs an authenticated connection. If the peer already has maxConnsPerNode
 // connections, the oldest unused one is closed.
-func (t *Transport) begin(c *conn) *CloseError {
+func (t *Transport) startConn(c *conn) *CloseError {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch {
 	case t.closing:
 		return &CloseError{Reason: ReasonShutdown, Text: "node is stopping"}
 	case t.withdrawn != nil:
-		// After Withdraw, every peer is refused. Withdraw is told when a peer has dialled.
-		if !c.dialed {
-			syncutil.Notify(t.dialed)
+		// After Withdraw (starts.go), every peer is refused. If the peer has dialled, signal the
+		// channel that Withdraw has returned.
+		if !c.dialedByUs {
+			syncutil.Notify(t.dialedAfterWithdraw)
 		}
 		return t.withdrawn
 	case t.peers[c.peer] == nil && len(t.peers) >= t.limits.Peers:
@@ -217,7 +218,8 @@ func (t *Transport) establish(c *conn) error {
 		old.fail(ReasonDuplicate, "a newer connection is kept")
 	}
 
-	restarted := old != nil && old.hello.Boot != c.hello.Boot
+	// If the old connection led to another process, tell the handler that the peer was down.
+	restarted := old != nil && old.peerPreface.Boot != c.peerPreface.Boot
 	if restarted {
 		t.notifyDeathLocked(old)
 		t.notifyLocked(p.id, wire.PeerDown)
@@ -229,7 +231,7 @@ func (t *Transport) establish(c *conn) error {
 	c.establishedAt = time.Now()
 	p.conn = c
 	p.lastErr = nil
-	p.hello = c.hello
+	p.lastPreface = c.peerPreface
 	if p.cancelDial != nil {
 		p.cancelDial(errConnected)
 	}
@@ -239,7 +241,7 @@ func (t *Transport) establish(c *conn) error {
 	t.cfg.Names.Reached(p.addr, c.qc.RemoteAddr())
 	c.markAlive()
 	t.counters.connected.Add(1)
-	t.publishLocked()
+	t.publishRoutesLocked()
 	syncutil.Notify(p.wake)
 	return nil
 }
@@ -255,12 +257,12 @@ func (t *Transport) validateLocked(c *conn) error {
 	if t.closing {
 		return &CloseError{Reason: ReasonShutdown, Text: "node is stopping"}
 	}
-	if ban := t.banLocked(c.peer); ban != nil {
+	if ban := t.banErrorLocked(c.peer); ban != nil {
 		return ban
 	}
 	if old := t.peers[c.peer].conn; old != nil {
 		// Another process, at another address, claims to be the same node.
-		if old.hello.Boot != c.hello.Boot && old.qc.RemoteAddr().String() != c.qc.RemoteAddr().String() {
+		if old.peerPreface.Boot != c.peerPreface.Boot && old.qc.RemoteAddr().String() != c.qc.RemoteAddr().String() {
 			return t.refuseSecondProcess(old, c)
 		}
 		if why := t.refuseDuplicate(old, c); why != "" {
@@ -278,14 +280,14 @@ func (t *Transport) validateLocked(c *conn) error {
 //   - Between the same two processes, the connection dialled by the lower id wins.
 //   - If one side dialled both, the newer wins, because that side has abandoned the older.
 func (t *Transport) refuseDuplicate(old, c *conn) string {
-	current, candidate := old.hello, c.hello
+	current, candidate := old.peerPreface, c.peerPreface
 	switch {
 	case candidate.Incarnation < current.Incarnation:
 		return fmt.Sprintf("incarnation %d, but incarnation %d is connected",
 			candidate.Incarnation, current.Incarnation)
 	case candidate.Incarnation == current.Incarnation && candidate.Boot != current.Boot:
 		return "another process with the same identity is connected: was the data directory copied?"
-	case candidate.Boot == current.Boot && old.dialed != c.dialed && c.dialed != (t.cfg.Self < c.peer):
+	case candidate.Boot == current.Boot && old.dialedByUs != c.dialedByUs && c.dialedByUs != (t.cfg.Self < c.peer):
 		// Each side has dialled one of the two, and c is the one that the higher id has dialled.
 		return "the connection dialled by the lower node id is kept"
 	}
@@ -301,6 +303,8 @@ func (t *Transport) drop(c *conn, end *CloseError) {
 	t.counters.closed[end.Reason].Add(1)
 	t.mu.Lock()
 	p := t.peers[c.peer]
+	// Choose the event. The end of an established connection is always reported, and a failure to
+	// establish one only if the throttle on repeated errors allows it.
 	kind, report := EventRefused, true
 	if c.isEstablished() {
 		kind = EventClosed
@@ -309,16 +313,17 @@ func (t *Transport) drop(c *conn, end *CloseError) {
 			delete(t.errorThrottles, c.peer)
 		}
 	} else {
-		if c.dialed && !end.Reason.sendable() { // the peer did not refuse: it is starting or gone
+		if c.dialedByUs && !end.Reason.sendable() { // the peer did not refuse: it is starting or gone
 			kind = EventDialFailed
 		}
 		report = t.shouldReportLocked(c.peer, end)
 	}
 
+	// Forget the connection. If it was the one in use, the peer is down.
 	p.conns = slices.DeleteFunc(p.conns, func(o *conn) bool { return o == c })
 	if p.conn == c {
 		p.conn = nil
-		t.publishLocked()
+		t.publishRoutesLocked()
 		if c.dead.Load() || end.Reason == ReasonReset {
 			t.notifyDeathLocked(c)
 		}
@@ -336,8 +341,8 @@ func (t *Transport) drop(c *conn, end *CloseError) {
 	}
 }
 
-// publishLocked replaces t.routes with the connections that are in use; mu is held.
-func (t *Transport) publishLocked() {
+// publishRoutesLocked replaces t.routes with the connections that are in use; mu is held.
+func (t *Transport) publishRoutesLocked() {
 	routes := make(map[wire.NodeID]*conn, len(t.peers))
 	for id, p := range t.peers {
 		if p.conn != nil {

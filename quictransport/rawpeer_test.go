@@ -91,7 +91,7 @@ func ended(t testing.TB, qc *quic.Conn) *CloseError {
 	t.Helper()
 	select {
 	case <-qc.Context().Done():
-		return endOf(qc)
+		return closeCauseOf(qc)
 	case <-time.After(20 * time.Second):
 		t.Fatal("connection is still open")
 		return nil

@@ -190,5 +190,6 @@ func closeErrorOf(err error) *CloseError {
 	return &CloseError{Reason: ReasonOther, Text: err.Error()}
 }
 
-// endOf returns how the connection qc has ended. It must be called only after qc's context is done.
-func endOf(qc *quic.Conn) *CloseError { return closeErrorOf(context.Cause(qc.Context())) }
+// closeCauseOf returns how the connection qc has ended. It must be called only after qc's context
+// is done.
+func closeCauseOf(qc *quic.Conn) *CloseError { return closeErrorOf(context.Cause(qc.Context())) }

@@ -40,15 +40,16 @@ func (c *conn) acceptLanes() {
 // readLane reads one lane until the connection ends. Any error on the lane closes this connection
 // with a matching Reason.
 func (c *conn) readLane(s *quic.ReceiveStream) {
-	// An error that failFor does not know means that the lane was closed or reset.
-	if err := c.serveLane(s); !c.failFor(err) {
+	// An error that closeIfFatal leaves alone means that the lane was closed or reset. A lane must
+	// last as long as its connection, so that closes the connection too.
+	if err := c.serveLane(s); !c.closeIfFatal(err) {
 		c.fail(ReasonBadFrame, fmt.Sprintf("lane ended: %v", err))
 	}
 }
 
-// failFor closes the connection if err says that this node refuses the peer, or that the peer has
-// broken the protocol. It reports whether the connection is ending.
-func (c *conn) failFor(err error) bool {
+// closeIfFatal closes the connection if err says that this node refuses the peer, or that the peer
+// has broken the protocol. It reports whether the connection is ending.
+func (c *conn) closeIfFatal(err error) bool {
 	var refused *CloseError
 	switch {
 	case c.ctx.Err() != nil:
@@ -105,7 +106,7 @@ func readPreface(s timedReader) (framing.Preface, error) {
 // a connection decides whether the peer is accepted; later ones must agree with it. The other lanes
 // wait for the peer's first control frame, which shows that the peer has accepted this side too.
 func (c *conn) acceptPreface(p *framing.Preface) error {
-	if err := c.identify(p); err != nil {
+	if err := c.checkPeer(p); err != nil {
 		return err
 	}
 	known := p.Lane == framing.LaneControl && p.Index == 0 ||
@@ -149,10 +150,10 @@ func (c *conn) waitForGate(gate <-chan struct{}) error {
 	}
 }
 
-// identify checks the identity and the versions in a preface, and returns the reason to refuse the
+// checkPeer checks the identity and the versions in a preface, and returns the reason to refuse the
 // peer, if any. The cluster id is checked first, because no other field of a foreign cluster means
 // anything here.
-func (c *conn) identify(p *framing.Preface) error {
+func (c *conn) checkPeer(p *framing.Preface) error {
 	t := c.t
 	switch {
 	case p.Cluster != t.cfg.Cluster:
@@ -169,7 +170,7 @@ func (c *conn) identify(p *framing.Preface) error {
 
 	// Check for a ban before the remaining refusals. A peer that got one of those instead would
 	// keep trying to connect.
-	if ban := t.ban(c.peer); ban != nil {
+	if ban := t.banError(c.peer); ban != nil {
 		return ban
 	}
 	if refusal := t.refuseRevoked(c.peer, c.certificate); refusal != nil {
@@ -198,20 +199,20 @@ func (c *conn) identify(p *framing.Preface) error {
 }
 
 // recordLane records that the peer has opened the lane of p, and reports whether it is the
-// connection's first. The first preface becomes c.hello, and later ones must agree with it.
+// connection's first. The first preface becomes c.peerPreface, and later ones must agree with it.
 func (c *conn) recordLane(p *framing.Preface) (first bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	key := [2]uint8{uint8(p.Lane), p.Index}
-	if c.seen[key] {
+	if c.peerLanes[key] {
 		return false, fmt.Errorf("lane %d.%d opened twice: %w", p.Lane, p.Index, framing.ErrBadFrame)
 	}
-	c.seen[key] = true
-	if c.hello == nil {
-		c.hello = p
+	c.peerLanes[key] = true
+	if c.peerPreface == nil {
+		c.peerPreface = p
 		return true, nil
 	}
-	return false, c.hello.Confirms(p)
+	return false, c.peerPreface.Confirms(p)
 }
 
 // laneReader is the receiving end of one lane. One goroutine owns it.
@@ -240,15 +241,15 @@ func (l *laneReader) serve() error {
 			if err := l.c.t.establish(l.c); err != nil {
 				return err
 			}
-			// Remember the peer's present start. Its number of commits is not known yet, hence
-			// the 0.
+			// Record which process of the peer this is (starts.go). Its count of log commits comes
+			// later in a notice, hence the 0.
 			l.c.recordStart(0)
 			l.c.emit(EventConnected, nil)
 			close(l.c.ready)
 		}
 
 		l.c.markAlive()
-		l.c.lastFrame.Store(int64(l.c.t.now()))
+		l.c.lastFrameAt.Store(int64(l.c.t.now()))
 		l.c.t.counters.lanes[l.kind].received(framing.LengthBytes + len(frame))
 		if err := l.handleFrame(frame); err != nil {
 			return err
@@ -286,7 +287,7 @@ func (l *laneReader) handleFrame(frame []byte) error {
 	if err := l.reader.Done(); err != nil {
 		return fmt.Errorf("frame: %w: %w", err, framing.ErrBadFrame)
 	}
-	if err := l.check(); err != nil {
+	if err := l.checkMessages(); err != nil {
 		return err
 	}
 	if len(l.msgs) > 0 {
@@ -302,9 +303,9 @@ func (l *laneReader) handleFrame(frame []byte) error {
 	return nil
 }
 
-// check verifies the sender, receiver and lane of each message, so that a peer cannot speak for
-// another node.
-func (l *laneReader) check() error {
+// checkMessages verifies the sender, receiver and lane of each message, so that a peer cannot speak
+// for another node.
+func (l *laneReader) checkMessages() error {
 	self, lane := l.c.t.cfg.Self, wire.LaneControl
 	if l.kind == framing.LaneAppend {
 		lane = wire.LaneAppend

@@ -86,10 +86,10 @@ type ForwardStarter interface {
 	StartForward(from wire.NodeID, request []byte, done func(reply []byte, err error)) (cancelRequest func(cause error))
 }
 
-// maxStarted is the longest time for which a ForwardStarter may hold a request. Without this bound,
-// the requests to a group that makes no progress could use up Limits.Forwards, the number of
-// requests that a peer may have in flight.
-const maxStarted = 30 * time.Second
+// maxAsyncForwardTime is the longest time for which a ForwardStarter may hold a request. Without
+// this bound, the requests to a group that makes no progress could use up Limits.Forwards, the
+// number of requests that a peer may have in flight.
+const maxAsyncForwardTime = 30 * time.Second
 
 // inboundRequest is a request of the peer that is in flight.
 type inboundRequest struct {
@@ -143,8 +143,8 @@ func (req *inboundRequest) start(request []byte, timeout time.Duration) {
 			// Read the exact time. The transport's cached clock lags, which would end the
 			// request early.
 			now := time.Since(c.t.created)
-			// The request expires after its timeout, and after maxStarted at the latest.
-			req.expires.Store(int64(now + min(cmp.Or(timeout, maxStarted), maxStarted)))
+			// The request expires after its timeout, and after maxAsyncForwardTime at the latest.
+			req.expires.Store(int64(now + min(cmp.Or(timeout, maxAsyncForwardTime), maxAsyncForwardTime)))
 			return
 		}
 	}
@@ -199,7 +199,7 @@ func (c *conn) respond(id uint64, reply []byte, err error) {
 
 	lane := &c.forward
 	lane.mu.Lock()
-	if lane.bytes > 2*c.t.limits.LaneBytes {
+	if lane.queuedBytes > 2*c.t.limits.LaneBytes {
 		// Error replies are queued even beyond the lane's limit, because a caller waits for each. A
 		// peer that keeps asking and never reads would make the queue grow without end, so it is
 		// disconnected at twice the limit.
@@ -210,7 +210,7 @@ func (c *conn) respond(id uint64, reply []byte, err error) {
 	defer lane.mu.Unlock()
 	// lane.bytes is what is queued for sending. A reply that would take it over the limit is
 	// replaced by a short error, unless the queue is empty.
-	if err == nil && lane.bytes > 0 && lane.bytes+item.Size() > c.t.limits.LaneBytes {
+	if err == nil && lane.queuedBytes > 0 && lane.queuedBytes+item.Size() > c.t.limits.LaneBytes {
 		c.t.counters.lanes[framing.LaneForward].dropped.Add(1)
 		err = &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "done, but there is no room for the reply"}
 	}

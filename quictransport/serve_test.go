@@ -60,7 +60,7 @@ func TestStartedRequestsEnd(t *testing.T) {
 		}
 		until, cancel := context.WithCancel(t.Context())
 		ends("cancelled", until, cancel)
-		ends("without a deadline", t.Context(), func() { time.Sleep(maxStarted) })
+		ends("without a deadline", t.Context(), func() { time.Sleep(maxAsyncForwardTime) })
 		ends("disconnected", t.Context(), a.Kill)
 	})
 }

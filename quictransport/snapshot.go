@@ -124,9 +124,9 @@ func (c *conn) acceptSnapshots() {
 func (c *conn) serveSnapshot(qs *quic.Stream) {
 	s := &Stream{c: c, qs: qs, incoming: true}
 	if err := c.checkPreface(qs); err != nil || c.ctx.Err() != nil {
-		// failFor closes the whole connection, and returns true, if err means that the peer is not
-		// admitted or has broken the protocol. Otherwise only this stream is given up.
-		if !c.failFor(err) {
+		// If err means that the peer is not admitted or has broken the protocol, close the whole
+		// connection. Otherwise give up only this stream.
+		if !c.closeIfFatal(err) {
 			s.Reset(ReasonBadFrame)
 		}
 		return
@@ -152,7 +152,7 @@ func (c *conn) checkPreface(qs *quic.Stream) error {
 	if err != nil {
 		return err
 	}
-	if err := c.identify(&p); err != nil {
+	if err := c.checkPeer(&p); err != nil {
 		return err
 	}
 	if p.Lane != framing.LaneSnapshot {
@@ -163,9 +163,8 @@ func (c *conn) checkPreface(qs *quic.Stream) error {
 	if err := c.waitForGate(c.ready); err != nil {
 		return err
 	}
-	// The preface must agree with c.hello, which is the preface with which the peer began the
-	// connection.
-	return c.hello.Confirms(&p)
+	// The preface must agree with the one with which the peer began the connection.
+	return c.peerPreface.Confirms(&p)
 }
 
 // registerStream registers a stream and returns ReasonNone, or returns the reason to refuse it.

@@ -490,7 +490,7 @@ func TestHostileSnapshots(t *testing.T) {
 				} else {
 					after(3 * time.Second)
 					if qc.Context().Err() != nil {
-						t.Errorf("the connection ended: %v", endOf(qc))
+						t.Errorf("the connection ended: %v", closeCauseOf(qc))
 					}
 				}
 

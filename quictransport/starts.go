@@ -18,16 +18,17 @@ import (
 // Incarnation counts the starts from it, Boot is a random number that identifies the process, and
 // Commits counts the writes that the log has made durable.
 //
-// Each side of a connection c begins with a preface: c.preface is this node's, and c.hello is the
-// peer's. A preface names its sender's process, and the latest point at which the sender has seen
-// the receiver (Seen). The receiver checks that this point is in its own history. KeepsStarts in a
-// preface says that the sender has such a record, which older releases do not.
+// Each side of a connection begins with a preface. A preface names its sender's process, and the
+// latest point at which the sender has seen the receiver (Seen). The receiver checks that this
+// point is in its own history. KeepsStarts in a preface says that the sender has such a record,
+// which older releases do not.
 type Starts interface {
 	// Own returns the start of this process, with the number of log commits that are durable now.
 	Own() wire.Start
 	// Seen returns the latest point in the history of peer's data directory that this node has
-	// seen. Note records such a point.
+	// seen.
 	Seen(peer wire.NodeID) wire.Start
+	// Note records that this node has seen the point s of peer's history.
 	Note(peer wire.NodeID, s wire.Start)
 	// Check returns an error if this node's data directory has never reached the point seen, which
 	// peer remembers of it. The directory is then an older copy.
@@ -46,10 +47,10 @@ func (t *Transport) Withdraw(why string) (dialed <-chan struct{}) {
 	defer t.mu.Unlock()
 	t.withdrawn = &CloseError{Reason: ReasonReverted, Text: why}
 	for _, p := range t.peers {
-		p.stop()
+		p.stopDialing()
 		p.disconnect(t.withdrawn)
 	}
-	return t.dialed
+	return t.dialedAfterWithdraw
 }
 
 // refuseOlderImage refuses a peer that was restored from a disk image made before an upgrade. p is
@@ -78,13 +79,13 @@ func (c *conn) recordStart(commits uint64) {
 	if c.t.cfg.Starts == nil {
 		return
 	}
-	s := wire.Start{Generation: c.hello.Generation}
+	s := wire.Start{Generation: c.peerPreface.Generation}
 	// If the peer keeps no record of starts, note only its directory. Otherwise the peer would
 	// later be upgraded, fail to find this start in its own record, and conclude that its directory
 	// was reverted.
-	if c.hello.KeepsStarts {
-		s.Incarnation = c.hello.Incarnation
-		s.Boot = c.hello.Boot
+	if c.peerPreface.KeepsStarts {
+		s.Incarnation = c.peerPreface.Incarnation
+		s.Boot = c.peerPreface.Boot
 		s.Commits = commits
 	}
 	c.t.cfg.Starts.Note(c.peer, s)
@@ -98,7 +99,7 @@ func (c *conn) recordStart(commits uint64) {
 // peer has recorded a commit before it relies on the commit's content, and will detect it if a
 // revert loses that commit.
 func (c *conn) queueCommitCount() {
-	if c.t.cfg.Starts == nil || !c.hello.KeepsStarts {
+	if c.t.cfg.Starts == nil || !c.peerPreface.KeepsStarts {
 		return
 	}
 	// Record the count as sent, and queue a notice if it differs from the one sent before.
@@ -122,10 +123,9 @@ type rejectedProcess struct {
 // the new process succeeds. If the old process keeps sending frames, the new one is a clone, which
 // runs on a copy of the data directory.
 func (t *Transport) refuseSecondProcess(old, c *conn) *CloseError {
-	// Note when this process was first refused, unless that is recorded already. never is the
-	// zero time.
-	if old.rejectedProcess.since == never || old.rejectedProcess.boot != c.hello.Boot {
-		old.rejectedProcess = rejectedProcess{boot: c.hello.Boot, since: t.now()}
+	// Note when this process was first refused, unless that is recorded already.
+	if old.rejectedProcess.since == never || old.rejectedProcess.boot != c.peerPreface.Boot {
+		old.rejectedProcess = rejectedProcess{boot: c.peerPreface.Boot, since: t.now()}
 	}
 	why := &CloseError{
 		Reason: ReasonDuplicate,
@@ -135,7 +135,7 @@ func (t *Transport) refuseSecondProcess(old, c *conn) *CloseError {
 	// bothAliveFor is the time from the first refusal of the new process to the latest frame of the
 	// old one. A dead process is disconnected after Limits.Silence, so twice that time shows that
 	// both are running.
-	bothAliveFor := clock(old.lastFrame.Load()).since(old.rejectedProcess.since)
+	bothAliveFor := clock(old.lastFrameAt.Load()).since(old.rejectedProcess.since)
 	if bothAliveFor > 2*t.limits.Silence {
 		why.Reason = ReasonClone
 	}

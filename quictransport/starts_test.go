@@ -26,7 +26,7 @@ func TestImageFromBeforeTheUpgrade(t *testing.T) {
 		c := &conn{t: &Transport{}, peer: 2, preface: framing.Preface{Seen: tc.seen}}
 		c.t.preface.Versions.Min, c.t.preface.Versions.Max = 1, 1
 		tc.hello.Node, tc.hello.Versions = 2, c.t.preface.Versions
-		if err := c.identify(&tc.hello); (err != nil) != tc.refused {
+		if err := c.checkPeer(&tc.hello); (err != nil) != tc.refused {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -41,8 +41,9 @@ type Transport struct {
 	receiveBuffer atomic.Int64
 	counters      counters
 	created       time.Time
-	// coarse is a clock that is cheap to read, because only the goroutine tick advances it.
-	coarse atomic.Int64
+	// coarseNow is the time since created, as a value of type clock. It is cheap to read, and
+	// advances only at each tick (clock.go).
+	coarseNow atomic.Int64
 	// routes has the connection in use for each peer. The map is replaced as a whole under mu, and
 	// is read without mu.
 	routes atomic.Pointer[map[wire.NodeID]*conn]
@@ -53,12 +54,12 @@ type Transport struct {
 	handshakes atomic.Int64
 
 	// ctx ends when the transport closes, with the cause errClosing.
-	ctx    context.Context
-	cancel context.CancelCauseFunc
-	wg     sync.WaitGroup
-	done   chan struct{} // closed when Close or Kill has finished
-	notify chan struct{} // wakes the goroutine that delivers peer events to the handler
-	dialed chan struct{} // signalled when a peer dials this node after it has withdrawn (see below)
+	ctx                 context.Context
+	cancel              context.CancelCauseFunc
+	wg                  sync.WaitGroup
+	done                chan struct{} // closed when Close or Kill has finished
+	notify              chan struct{} // wakes the goroutine that delivers peer events to the handler
+	dialedAfterWithdraw chan struct{} // signalled when a peer dials this node after Withdraw
 
 	mu       sync.Mutex // guards what follows
 	listener *quic.Listener
@@ -77,8 +78,8 @@ type Transport struct {
 	notifications []peerNotification
 	closeErr      error
 	// Normally, of two nodes, the one with the higher id waits for the other to dial. Until
-	// urgentUntil, this node dials every peer without waiting (see Redial).
-	urgentUntil time.Time
+	// dialAtOnceUntil, this node dials every peer without waiting (see Redial).
+	dialAtOnceUntil time.Time
 	// withdrawn is nil until Withdraw takes this node out of its cluster, because its data
 	// directory has been reverted to an older copy. It is then the error with which every peer is
 	// refused.
@@ -109,15 +110,15 @@ func New(cfg Config) (*Transport, error) {
 			Boot:        rand.Uint64(),
 			Versions:    cfg.versions,
 		},
-		done:           make(chan struct{}),
-		notify:         make(chan struct{}, 1),
-		dialed:         make(chan struct{}, 1),
-		peers:          map[wire.NodeID]*peer{},
-		removed:        map[wire.NodeID]bool{},
-		clients:        map[*quic.Conn]struct{}{},
-		joiners:        map[*quic.Conn]Joiner{},
-		errorThrottles: map[wire.NodeID]*errorThrottle{},
-		streams:        map[*Stream]struct{}{},
+		done:                make(chan struct{}),
+		notify:              make(chan struct{}, 1),
+		dialedAfterWithdraw: make(chan struct{}, 1),
+		peers:               map[wire.NodeID]*peer{},
+		removed:             map[wire.NodeID]bool{},
+		clients:             map[*quic.Conn]struct{}{},
+		joiners:             map[*quic.Conn]Joiner{},
+		errorThrottles:      map[wire.NodeID]*errorThrottle{},
+		streams:             map[*Stream]struct{}{},
 	}
 	// Boot is a random number that identifies this process. If the node keeps a record of its
 	// starts (cfg.Starts), that record has chosen the number already.
@@ -126,7 +127,7 @@ func New(cfg Config) (*Transport, error) {
 	}
 
 	// The clock starts at 1, because 0 stands for "never".
-	t.coarse.Store(1)
+	t.coarseNow.Store(1)
 	t.ctx, t.cancel = context.WithCancelCause(context.Background())
 	t.routes.Store(&map[wire.NodeID]*conn{})
 	t.peerAddrs.Store(&map[netip.AddrPort]bool{})
@@ -178,7 +179,7 @@ func (t *Transport) listen(h Handler) error {
 	t.wg.Go(t.tick)
 	t.wg.Go(t.deliverNotifications)
 	for _, p := range t.peers {
-		p.start()
+		p.startDialing()
 	}
 	return nil
 }
@@ -197,7 +198,7 @@ func (t *Transport) peerConfig() *quic.Config {
 // quicConfig returns the settings that all connections share, dialled or accepted.
 func quicConfig() *quic.Config {
 	return &quic.Config{
-		InitialPacketSize:              firstPacket,
+		InitialPacketSize:              initialPacketBytes,
 		HandshakeIdleTimeout:           handshakeIdle,
 		MaxIdleTimeout:                 idleTimeout,
 		KeepAlivePeriod:                keepAlive,

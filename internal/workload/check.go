@@ -47,9 +47,8 @@ func (l *Load) Check(ctx context.Context) (Checked, error) {
 	}
 
 	for _, t := range l.tenants {
-		// t.contradiction is the first wrong answer that the tenant has got. Report it in
-		// preference to any other error.
-		if first := t.contradiction.Load(); first != nil {
+		// Report a wrong answer in preference to any other error.
+		if first := t.firstWrongAnswer.Load(); first != nil {
 			err = fmt.Errorf("%s: %w", t.Name, *first)
 			break
 		}
@@ -83,18 +82,17 @@ func (t *tenant) checkKeys(ctx context.Context, checked *atomic.Int64) error {
 	}
 	err := pages(ctx, t.readAnywhere, all, func(page *pb.RangeResponse) error {
 		for _, kv := range page.Kvs {
-			// A key ends in its number, by which t.known finds its last acknowledged write. If the
-			// key is not one of the load's, want stays zero. A revision above want's is wrong,
-			// unless the key is uncertain, in which case a failed write may have made that
-			// revision.
+			// A key ends in its number, by which its last acknowledged write is found. If the key
+			// is not one of the load's, want stays zero. A revision above want's is wrong, unless
+			// the key is uncertain, in which case a failed write may have made that revision.
 			var want version
 			number := kv.Key[bytes.LastIndexByte(kv.Key, '/')+1:]
 			n, err := strconv.ParseUint(string(number), 10, 31)
 			if err == nil {
-				want = t.known(int(n))
+				want = t.lastAcknowledged(int(n))
 			}
 			if kv.ModRevision > want.revision && !want.uncertain {
-				return t.wrong("%s has revision %d, which this load did not write or has deleted",
+				return t.wrongAnswer("%s has revision %d, which this load did not write or has deleted",
 					kv.Key, kv.ModRevision)
 			}
 			if err := t.checkNotBefore(kv, want); err != nil {
@@ -108,7 +106,7 @@ func (t *tenant) checkKeys(ctx context.Context, checked *atomic.Int64) error {
 		return nil
 	})
 	if err == nil && missing != 0 {
-		return t.wrong("keys are missing: %d", missing)
+		return t.wrongAnswer("keys are missing: %d", missing)
 	}
 	return err
 }
@@ -129,10 +127,10 @@ func (t *tenant) readAnywhere(ctx context.Context, request *pb.RangeRequest) (r 
 func (t *tenant) checkNotBefore(kv *mvccpb.KeyValue, acknowledged version) error {
 	switch got := versionOf(kv.Key, kv.Value, kv.ModRevision); {
 	case got.revision < acknowledged.revision:
-		return t.wrong("%s has revision %d, but revision %d was acknowledged",
+		return t.wrongAnswer("%s has revision %d, but revision %d was acknowledged",
 			kv.Key, got.revision, acknowledged.revision)
 	case got.revision == acknowledged.revision && got.checksum != acknowledged.checksum:
-		return t.wrong("%s has another value than was written at revision %d", kv.Key, got.revision)
+		return t.wrongAnswer("%s has another value than was written at revision %d", kv.Key, got.revision)
 	}
 	return nil
 }
@@ -156,15 +154,15 @@ func (s *stream) checkWatch(ctx context.Context, i int, checked *atomic.Int64) e
 	// failed writes. The two summaries must be equal if their counts are, that is, if no failed
 	// write has added an event.
 	want := t.written[resource]
-	uncertain := t.uncertain[resource]
+	uncertain := t.failedWrites[resource]
 	seen, err := s.await(ctx, i, want.latest)
-	switch name, _ := t.bounds(resource); {
+	switch name, _ := t.keyRange(resource); {
 	case err != nil:
 		return fmt.Errorf("the watch of %s has %d events for %d writes: %w", name, seen.count, want.count, err)
 	case seen.count < want.count || seen.count > want.count+uncertain:
-		return t.wrong("the watch of %s got %d events for %d writes", name, seen.count, want.count)
+		return t.wrongAnswer("the watch of %s got %d events for %d writes", name, seen.count, want.count)
 	case seen.count == want.count && seen != want:
-		return t.wrong("the events of %s differ from the writes", name)
+		return t.wrongAnswer("the events of %s differ from the writes", name)
 	}
 	checked.Add(seen.count)
 	return nil

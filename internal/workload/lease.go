@@ -78,7 +78,7 @@ func (t *tenant) renew(id int64) (err error) {
 	_ = l.stream.Send(&pb.LeaseKeepAliveRequest{ID: id}) // if Send fails, Recv returns the error
 	answer, err := l.stream.Recv()
 	if err == nil && (answer.ID != id || answer.TTL <= 0) {
-		return t.wrong("the renewal of lease %x gave %d s to lease %x", id, answer.TTL, answer.ID)
+		return t.wrongAnswer("the renewal of lease %x gave %d s to lease %x", id, answer.TTL, answer.ID)
 	}
 	return err
 }

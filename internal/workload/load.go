@@ -101,7 +101,7 @@ func New(cfg Config, tenants []Tenant) (*Load, error) {
 		}
 		t := newTenant(l, given)
 		// Count the keys that Prepare will store against the tenant's MaxGrowth.
-		if err := t.spend(cfg.Mix.Keys, cfg.Mix.ValueBytes); err != nil {
+		if err := t.chargeGrowth(cfg.Mix.Keys, cfg.Mix.ValueBytes); err != nil {
 			return nil, err
 		}
 		l.tenants = append(l.tenants, t)

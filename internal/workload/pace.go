@@ -11,17 +11,17 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
+// This file sends requests at fixed rates, however slow the server is: a request with a rate of 10
+// becomes due every 100 ms for each tenant, even if the last one has no answer yet. A round, which
+// is one call of Load.Play, works like this:
+//
+//  1. paced waits for the earliest timer, and adds its request to the tenant's backlog (enqueue).
+//  2. The tenant's clients, which are goroutines, take requests from the backlog and send them
+//     (runClient).
+//  3. If the server cannot keep up, the backlogs grow, and the round is reported as saturated.
+
 // timer schedules one kind of request for one tenant. next is when the request is due, counted from
 // the beginning of the round, and period is the time between two such requests.
-//
-// A load simulates several tenants. Its mix lists the kinds of requests that each tenant sends,
-// with their rates. A round is one measured stretch of the load. This file implements paced rounds,
-// in which requests become due at those rates, however slow the server is:
-//
-//  1. paced waits for the earliest timer, and adds its request to the tenant's backlog (offer).
-//  2. The tenant's clients, which are goroutines, take requests from the backlog and send them
-//     (drain).
-//  3. If the server cannot keep up, the backlogs grow, and the round is reported as saturated.
 type timer struct {
 	next, period time.Duration
 	tenant       int
@@ -66,9 +66,9 @@ func (s schedule) Pop() any           { panic("a schedule does not shrink") }
 type pacer struct {
 	*round
 	backlogs []backlog // by tenant
-	// open counts the requests that are queued or under way. missed counts those that were dropped,
-	// because the queue was full or they had waited too long.
-	open, missed atomic.Int64
+	// outstanding counts the requests that are queued or under way. missed counts those that were
+	// dropped, because the queue was full or they had waited too long.
+	outstanding, missed atomic.Int64
 }
 
 // backlog has the requests of a tenant that wait for a client. clients counts the tenant's running
@@ -98,14 +98,14 @@ func (r *round) paced(ctx context.Context) Result {
 			break
 		}
 		r.counts.lateness.add(time.Since(at))
-		p.offer(ctx, first.tenant, dueRequest{first.request, at})
+		p.enqueue(ctx, first.tenant, dueRequest{first.request, at})
 		first.next += first.period
 		heap.Fix(&r.schedule, 0)
 	}
 
 	_ = syncutil.Sleep(ctx, r.length-time.Since(r.began)) // the caller, Play, checks ctx
 	played := min(time.Since(r.began), r.length)
-	open := p.open.Load()
+	open := p.outstanding.Load()
 	// Shift the timers, so that the next round continues the schedule where this round ends.
 	for i := range r.schedule {
 		r.schedule[i].next -= played
@@ -123,9 +123,9 @@ func (r *round) paced(ctx context.Context) Result {
 	return result
 }
 
-// offer queues a request for a tenant, and starts another client if the tenant may have one. If the
-// queue is full, the request counts as missed.
-func (p *pacer) offer(ctx context.Context, tenant int, request dueRequest) {
+// enqueue queues a request for a tenant, and starts another client if the tenant may have one. If
+// the queue is full, the request counts as missed.
+func (p *pacer) enqueue(ctx context.Context, tenant int, request dueRequest) {
 	b := &p.backlogs[tenant]
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -134,17 +134,17 @@ func (p *pacer) offer(ctx context.Context, tenant int, request dueRequest) {
 		p.missed.Add(1)
 		return
 	}
-	p.open.Add(1)
+	p.outstanding.Add(1)
 	b.waiting = append(b.waiting, request)
 	if b.clients < p.cfg.Clients {
 		b.clients++
-		p.clients.Go(func() { p.drain(ctx, tenant) })
+		p.clients.Go(func() { p.runClient(ctx, tenant) })
 	}
 }
 
-// drain is the goroutine of one client. It sends the tenant's waiting requests until there
-// are none.
-func (p *pacer) drain(ctx context.Context, tenant int) {
+// runClient is the goroutine of one client. It sends the tenant's waiting requests until there are
+// none.
+func (p *pacer) runClient(ctx context.Context, tenant int) {
 	for ctx.Err() == nil {
 		request, ok := p.backlogs[tenant].take()
 		if !ok {
@@ -155,7 +155,7 @@ func (p *pacer) drain(ctx context.Context, tenant int) {
 		} else {
 			p.send(ctx, p.tenants[tenant], request.Request, request.at)
 		}
-		p.open.Add(-1)
+		p.outstanding.Add(-1)
 	}
 }
 

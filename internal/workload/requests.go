@@ -20,11 +20,11 @@ import (
 // numbered, and t.key(n) is the key with number n. The keys below t.mix.Keys are the stored keys,
 // which exist from the start and are never deleted. A Create adds a key with a higher number, and a
 // Delete removes only such keys. The keys are divided among t.mix.Resources prefixes, like the
-// objects of Kubernetes. A List or a Count reads one prefix, whose range t.bounds returns.
+// objects of Kubernetes. A List or a Count reads one prefix, whose range t.keyRange returns.
 //
 // The tenant remembers the last acknowledged write of each key: t.acknowledge records it, and
-// t.known returns it. Each answer is checked against that record. t.wrong returns the error for an
-// answer that contradicts it.
+// t.lastAcknowledged returns it. Each answer is checked against that record. t.wrongAnswer returns
+// the error for an answer that contradicts it.
 
 // anySize is the call option that removes gRPC's limit on the size of an answer.
 var anySize = []grpc.CallOption{grpc.MaxCallRecvMsgSize(math.MaxInt32)}
@@ -70,7 +70,7 @@ func (t *tenant) send(ctx context.Context, r *Request) (_ Kind, err error) {
 		// The first created key gets the number after the last stored key.
 		return Create, t.write(ctx, Create, t.mix.Keys+int(t.creates.Add(1))-1, size)
 	case List:
-		from, to := t.bounds(rand.IntN(t.mix.Resources))
+		from, to := t.keyRange(rand.IntN(t.mix.Resources))
 		first := &pb.RangeRequest{
 			Key:      from,
 			RangeEnd: to,
@@ -79,7 +79,7 @@ func (t *tenant) send(ctx context.Context, r *Request) (_ Kind, err error) {
 		}
 		err = t.list(ctx, first)
 	case Count:
-		from, to := t.bounds(rand.IntN(t.mix.Resources))
+		from, to := t.keyRange(rand.IntN(t.mix.Resources))
 		_, err = t.read(ctx, &pb.RangeRequest{Key: from, RangeEnd: to, CountOnly: true})
 	case Grant:
 		_, err = t.grant(ctx, r)
@@ -100,18 +100,18 @@ func (t *tenant) send(ctx context.Context, r *Request) (_ Kind, err error) {
 }
 
 // write changes key n, and records the write once it is acknowledged. It first counts the bytes
-// against the limit on the growth of the tenant's database (spend). A write that fails may have
-// taken effect all the same, so the key is then marked as uncertain.
+// against the limit on the growth of the tenant's database. A write that fails may have taken
+// effect all the same, so the key is then marked as uncertain.
 func (t *tenant) write(ctx context.Context, kind Kind, n, size int) error {
-	if err := t.spend(1, size); err != nil {
+	if err := t.chargeGrowth(1, size); err != nil {
 		return err
 	}
 	key := t.key(n)
 	value := t.value(size)
-	before := t.known(n).revision
-	revision, err := t.change(ctx, kind, key, value, before)
+	before := t.lastAcknowledged(n).revision
+	revision, err := t.sendWrite(ctx, kind, key, value, before)
 	if err == nil && revision <= before {
-		err = t.wrong("%s was written at revision %d after revision %d", key, revision, before)
+		err = t.wrongAnswer("%s was written at revision %d after revision %d", key, revision, before)
 	}
 	if err != nil {
 		t.markUncertain(n)
@@ -121,17 +121,17 @@ func (t *tenant) write(ctx context.Context, kind Kind, n, size int) error {
 	return nil
 }
 
-// change sends one write and returns the key's new revision. Except for a Put, the write is
+// sendWrite sends one write and returns the key's new revision. Except for a Put, the write is
 // conditional on the key's revision being equal to expected, where 0 means that the key does not
 // exist. An Update that finds a later revision has raced with another client, and tries again. Any
 // other mismatch is a wrong answer.
-func (t *tenant) change(ctx context.Context, kind Kind, key, value []byte, expected int64) (int64, error) {
+func (t *tenant) sendWrite(ctx context.Context, kind Kind, key, value []byte, expected int64) (int64, error) {
 	if kind == Put {
 		r, err := call(ctx, t, pb.NewKVClient, pb.KVClient.Put, &pb.PutRequest{Key: key, Value: value})
 		return r.GetHeader().GetRevision(), err
 	}
 	for {
-		r, err := call(ctx, t, pb.NewKVClient, pb.KVClient.Txn, guarded(kind, key, value, expected))
+		r, err := call(ctx, t, pb.NewKVClient, pb.KVClient.Txn, conditionalTxn(kind, key, value, expected))
 		if err != nil || r.Succeeded {
 			return r.GetHeader().GetRevision(), err
 		}
@@ -140,16 +140,16 @@ func (t *tenant) change(ctx context.Context, kind Kind, key, value []byte, expec
 			found = r.Responses[0].GetResponseRange().GetKvs()
 		}
 		if kind != Update || len(found) != 1 || found[0].ModRevision <= expected {
-			return 0, t.wrong("the %s of %s did not find it at revision %d", kind, key, expected)
+			return 0, t.wrongAnswer("the %s of %s did not find it at revision %d", kind, key, expected)
 		}
 		expected = found[0].ModRevision
 	}
 }
 
-// guarded returns the transaction with which Kubernetes updates, creates or deletes an object. It
-// writes only if the key was last modified at the revision expected. Otherwise it reads the key,
-// except for a Create.
-func guarded(kind Kind, key, value []byte, expected int64) *pb.TxnRequest {
+// conditionalTxn returns the transaction with which Kubernetes updates, creates or deletes an
+// object. It writes only if the key was last modified at the revision expected. Otherwise it reads
+// the key, except for a Create.
+func conditionalTxn(kind Kind, key, value []byte, expected int64) *pb.TxnRequest {
 	txn := &pb.TxnRequest{
 		Compare: []*pb.Compare{{
 			Key:         key,
@@ -180,7 +180,7 @@ func (t *tenant) read(ctx context.Context, request *pb.RangeRequest) (*pb.RangeR
 func (t *tenant) get(ctx context.Context, q *Request) error {
 	span := max(q.Span, 1)
 	n := rand.IntN(t.mix.Keys - span + 1)
-	before := t.known(n)
+	before := t.lastAcknowledged(n)
 	request := &pb.RangeRequest{Key: t.key(n), Serializable: q.Serializable}
 	if span > 1 {
 		request.RangeEnd = t.key(n + span)
@@ -190,9 +190,9 @@ func (t *tenant) get(ctx context.Context, q *Request) error {
 	case err != nil:
 		return err
 	case len(r.Kvs) != span && span > 1:
-		return t.wrong("a range from %s has %d keys in place of %d", request.Key, len(r.Kvs), span)
+		return t.wrongAnswer("a range from %s has %d keys in place of %d", request.Key, len(r.Kvs), span)
 	case len(r.Kvs) != span:
-		return t.wrong("%s is missing", request.Key)
+		return t.wrongAnswer("%s is missing", request.Key)
 	case q.Serializable:
 		return nil
 	default:
@@ -214,7 +214,7 @@ func (t *tenant) list(ctx context.Context, request *pb.RangeRequest) error {
 		return nil
 	})
 	if err == nil && listed != counted {
-		return t.wrong("a list at revision %d has %d keys and a count of %d", request.Revision, listed, counted)
+		return t.wrongAnswer("a list at revision %d has %d keys and a count of %d", request.Revision, listed, counted)
 	}
 	return err
 }

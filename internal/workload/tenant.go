@@ -41,18 +41,18 @@ type tenant struct {
 	leases  leases
 
 	// calls, updates and creates count requests, and select the next connection, the next key to
-	// update and the next key to create. spent is the growth that spend has counted.
-	calls, updates, creates, spent atomic.Int64
-	// contradiction is the error for the first answer that contradicts the acknowledged writes.
-	contradiction atomic.Pointer[error]
+	// update and the next key to create. growth is the bytes that chargeGrowth has counted.
+	calls, updates, creates, growth atomic.Int64
+	// firstWrongAnswer is the error for the first answer that contradicts the acknowledged writes.
+	firstWrongAnswer atomic.Pointer[error]
 
 	mu sync.Mutex
 	// stored has the versions of the keys below Mix.Keys, and created those of the later keys.
-	stored    []version
-	created   map[int]version
-	deletable []int     // the created keys, oldest first
-	written   []summary // for each resource, the writes since the watches began
-	uncertain []int64   // for each resource, the number of failed writes
+	stored       []version
+	created      map[int]version
+	deletable    []int     // the created keys, oldest first
+	written      []summary // for each resource, the writes since the watches began
+	failedWrites []int64   // for each resource, the number of failed writes
 	// revision is that of the latest write. compactAt is the value that revision had when the last
 	// Compact was sent, and is where the next one compacts.
 	revision, compactAt int64
@@ -87,15 +87,15 @@ func versionOf(key, value []byte, revision int64) version {
 func newTenant(l *Load, given Tenant) *tenant {
 	mix := &l.cfg.Mix
 	return &tenant{
-		Tenant:    given,
-		load:      l,
-		mix:       mix,
-		prefix:    l.cfg.Prefix + given.Subprefix,
-		stored:    make([]version, mix.Keys),
-		created:   map[int]version{},
-		index:     len(l.tenants),
-		written:   make([]summary, mix.Resources),
-		uncertain: make([]int64, mix.Resources),
+		Tenant:       given,
+		load:         l,
+		mix:          mix,
+		prefix:       l.cfg.Prefix + given.Subprefix,
+		stored:       make([]version, mix.Keys),
+		created:      map[int]version{},
+		index:        len(l.tenants),
+		written:      make([]summary, mix.Resources),
+		failedWrites: make([]int64, mix.Resources),
 	}
 }
 
@@ -153,8 +153,8 @@ func (t *tenant) key(n int) []byte {
 	return fmt.Appendf(nil, "%s%03d/%08d", t.prefix, n%t.mix.Resources, n)
 }
 
-// bounds returns the range of the keys of a resource. '0' is the character after '/'.
-func (t *tenant) bounds(resource int) (from, to []byte) {
+// keyRange returns the range of the keys of a resource. '0' is the character after '/'.
+func (t *tenant) keyRange(resource int) (from, to []byte) {
 	return fmt.Appendf(nil, "%s%03d/", t.prefix, resource), fmt.Appendf(nil, "%s%03d0", t.prefix, resource)
 }
 
@@ -167,19 +167,19 @@ func (t *tenant) value(size int) []byte {
 	return value[:size]
 }
 
-// spend estimates how much some writes, each with a value of valueBytes, make the tenant's database
-// grow. It returns ErrNoQuota once the total exceeds MaxGrowth. It counts each byte twice, because
-// the pages of a database may be half empty.
-func (t *tenant) spend(writes, valueBytes int) error {
+// chargeGrowth estimates how much some writes, each with a value of valueBytes, make the tenant's
+// database grow. It returns ErrNoQuota once the total exceeds MaxGrowth. It counts each byte twice,
+// because the pages of a database may be half empty.
+func (t *tenant) chargeGrowth(writes, valueBytes int) error {
 	const overhead = 80 // the rest of the key, the revisions, and an entry in a page
-	if t.MaxGrowth > 0 && t.spent.Add(2*int64(writes)*int64(len(t.prefix)+valueBytes+overhead)) > t.MaxGrowth {
+	if t.MaxGrowth > 0 && t.growth.Add(2*int64(writes)*int64(len(t.prefix)+valueBytes+overhead)) > t.MaxGrowth {
 		return fmt.Errorf("%s: %w", t.Name, ErrNoQuota)
 	}
 	return nil
 }
 
-// known returns the version of key n, which is zero if the key should not exist.
-func (t *tenant) known(n int) version {
+// lastAcknowledged returns the version of key n, which is zero if the key should not exist.
+func (t *tenant) lastAcknowledged(n int) version {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if n < len(t.stored) {
@@ -211,7 +211,7 @@ func (t *tenant) acknowledge(kind Kind, n int, v version) {
 func (t *tenant) markUncertain(n int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.uncertain[n%t.mix.Resources]++
+	t.failedWrites[n%t.mix.Resources]++
 	if n < len(t.stored) {
 		t.stored[n].uncertain = true
 	} else {
@@ -229,10 +229,10 @@ func (t *tenant) takeDeletable() (n int, ok bool) {
 	return n, true
 }
 
-// wrong returns an error that wraps ErrWrong, for an answer that is wrong. The first such error is
-// kept, and Check reports it.
-func (t *tenant) wrong(format string, args ...any) error {
+// wrongAnswer returns an error that wraps ErrWrong, for an answer that is wrong. The first such
+// error is kept, and Check reports it.
+func (t *tenant) wrongAnswer(format string, args ...any) error {
 	err := fmt.Errorf("%w: %s", ErrWrong, fmt.Sprintf(format, args...))
-	t.contradiction.CompareAndSwap(nil, &err)
+	t.firstWrongAnswer.CompareAndSwap(nil, &err)
 	return err
 }

@@ -19,10 +19,9 @@ import (
 
 var errCancelled = errors.New("the server cancelled a watch")
 
-// stream is the gRPC stream that carries the watches of one connection of a tenant. A tenant is one
-// keyspace that receives generated requests. tenant.mix says how many watches it has, and into how
-// many key prefixes ("resources") its keys are divided. tenant.load is the load generator that runs
-// all tenants, and holds the counters for the results.
+// stream is the gRPC stream that carries the watches of one connection of a tenant, which is one
+// keyspace under load. Each watch covers one resource, that is, one of the prefixes among which the
+// tenant's keys are divided (Mix.Resources).
 //
 // The watches serve two purposes. They measure how long an event takes to arrive after its write.
 // They also sum up their events, so that the tenant can check at the end that each watch has seen
@@ -33,8 +32,8 @@ var errCancelled = errors.New("the server cancelled a watch")
 type stream struct {
 	tenant *tenant
 	conn   Conn
-	// progress queues the progress requests that feed has yet to send. Such a request asks the
-	// server up to which revision the watches are up to date.
+	// progress queues the progress requests that sendRequests has yet to send. Such a request asks
+	// the server up to which revision the watches are up to date.
 	progress chan struct{}
 
 	mu        sync.Mutex
@@ -66,12 +65,12 @@ func newStream(t *tenant, conn int) *stream {
 // until the load generator is closed.
 func (s *stream) start(ctx context.Context) error {
 	l := s.tenant.load
-	first := make(chan error, 1)
+	startResult := make(chan error, 1)
 	var once sync.Once
 	// setBroken records that the stream has broken, or with nil that it works. The first call
 	// decides the result of start. A failure is counted only when a working stream breaks.
 	setBroken := func(err error) {
-		once.Do(func() { first <- err })
+		once.Do(func() { startResult <- err })
 		s.mu.Lock()
 		was := s.broken
 		s.broken = err
@@ -91,7 +90,7 @@ func (s *stream) start(ctx context.Context) error {
 		}
 	})
 	select {
-	case err := <-first:
+	case err := <-startResult:
 		return err
 	case <-time.After(l.cfg.Timeout):
 		return status.Error(codes.DeadlineExceeded, "the watches were not created within the timeout")
@@ -116,7 +115,7 @@ func (s *stream) run(ctx context.Context, allCreated func()) error {
 	}
 
 	creations := s.creations()
-	sender.Go(func() { s.feed(ctx, client, creations) })
+	sender.Go(func() { s.sendRequests(ctx, client, creations) })
 	for created := 0; ; {
 		r, err := client.Recv()
 		switch {
@@ -140,7 +139,7 @@ func (s *stream) run(ctx context.Context, allCreated func()) error {
 // creations returns the requests that create the stream's watches.
 func (s *stream) creations() (requests []*pb.WatchCreateRequest) {
 	for i, w := range s.watches {
-		from, to := s.tenant.bounds(w.resource)
+		from, to := s.tenant.keyRange(w.resource)
 		requests = append(requests, &pb.WatchCreateRequest{
 			WatchId:        int64(i + 1),
 			Key:            from,
@@ -153,9 +152,9 @@ func (s *stream) creations() (requests []*pb.WatchCreateRequest) {
 	return requests
 }
 
-// feed sends the requests that create the watches, and then the requests for progress. It is the
-// only goroutine that sends on the stream. It ignores errors, because Recv gets them too.
-func (s *stream) feed(ctx context.Context, client pb.Watch_WatchClient, creations []*pb.WatchCreateRequest) {
+// sendRequests sends the requests that create the watches, and then the requests for progress. It
+// is the only goroutine that sends on the stream. It ignores errors, because Recv gets them too.
+func (s *stream) sendRequests(ctx context.Context, client pb.Watch_WatchClient, creations []*pb.WatchCreateRequest) {
 	for _, c := range creations {
 		_ = client.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: c}})
 	}
@@ -195,9 +194,9 @@ func (s *stream) receive(r *pb.WatchResponse) {
 		value := e.Kv.GetValue()
 		revision := e.Kv.GetModRevision()
 		if revision <= w.seen.latest {
-			// The events are out of order. wrong stores the error in the tenant, and the final
-			// Check reports it.
-			_ = s.tenant.wrong("a watch got revision %d of %s after revision %d", revision, key, w.seen.latest)
+			// The events are out of order. wrongAnswer stores the error in the tenant, and the
+			// final Check reports it.
+			_ = s.tenant.wrongAnswer("a watch got revision %d of %s after revision %d", revision, key, w.seen.latest)
 		}
 		w.seen.add(versionOf(key, value, revision))
 		w.next = revision + 1

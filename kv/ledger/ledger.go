@@ -50,7 +50,7 @@ func (l *Ledger) Apply(batch []flotilla.Command) (results [][]byte, err error) {
 			return err
 		}
 
-		s := sheet{Bucket: accounts, used: next.accounts}
+		s := txAccounts{Bucket: accounts, nonEmpty: next.accounts}
 		for _, c := range batch {
 			if err := Vet(c.Data); err != nil {
 				return fmt.Errorf("command at %d: %w", c.Index, err)
@@ -58,7 +58,7 @@ func (l *Ledger) Apply(batch []flotilla.Command) (results [][]byte, err error) {
 			results = append(results, s.execute(c.Data))
 		}
 
-		next.accounts = s.used
+		next.accounts = s.nonEmpty
 		if s.err != nil {
 			return s.err
 		}
@@ -80,17 +80,17 @@ func (l *Ledger) update(change func(*bbolt.Tx) error) error {
 	return l.fault
 }
 
-// sheet gives access to the accounts within a transaction. err is the first error of a write.
-type sheet struct {
+// txAccounts gives access to the accounts within a transaction. err is the first error of a write.
+type txAccounts struct {
 	*bbolt.Bucket
-	// used is the number of accounts that are not empty.
-	used uint64
-	err  error
+	// nonEmpty is the number of accounts that are not empty.
+	nonEmpty uint64
+	err      error
 }
 
 // execute applies the command c entirely or not at all. The result is one byte with the status,
 // followed by a balance: the source's for a transfer, and the target's for a deposit.
-func (s *sheet) execute(c []byte) []byte {
+func (s *txAccounts) execute(c []byte) []byte {
 	// A command has one byte each for the version and the operation, and then three numbers of 8
 	// bytes. from and to stay encoded, because they are the accounts' keys.
 	op, from, to, amount := c[1], c[2:10], c[10:18], binary.BigEndian.Uint64(c[18:])
@@ -102,7 +102,7 @@ func (s *sheet) execute(c []byte) []byte {
 	case op == opTransfer && fromBalance < amount:
 		// The source's balance is too low.
 		status = Short
-	case !toItself && (toBalance > math.MaxUint64-amount || toBalance == 0 && amount > 0 && s.used >= MaxAccounts):
+	case !toItself && (toBalance > math.MaxUint64-amount || toBalance == 0 && amount > 0 && s.nonEmpty >= MaxAccounts):
 		// The target's balance would overflow, or it would be one account too many.
 		status = Full
 	case toItself:
@@ -129,7 +129,7 @@ func balance(accounts *bbolt.Bucket, of []byte) uint64 {
 }
 
 // set changes an account's balance from was to now.
-func (s *sheet) set(account []byte, was, now uint64) {
+func (s *txAccounts) set(account []byte, was, now uint64) {
 	var err error
 	if now == 0 {
 		err = s.Delete(account)
@@ -138,10 +138,10 @@ func (s *sheet) set(account []byte, was, now uint64) {
 	}
 	s.err = cmp.Or(s.err, err)
 	if was == 0 && now > 0 {
-		s.used++
+		s.nonEmpty++
 	}
 	if was > 0 && now == 0 {
-		s.used--
+		s.nonEmpty--
 	}
 }
 

@@ -100,7 +100,7 @@ func (l *Ledger) Restore(at flotilla.Index, state io.Reader) error {
 	}
 
 	// Fill the spare bucket. Then delete the live one and write the new head, in one transaction.
-	next.accounts, err = l.bringIn(next, bufio.NewReaderSize(state, bufferBytes))
+	next.accounts, err = l.fillSpareBucket(next, bufio.NewReaderSize(state, bufferBytes))
 	if err != nil {
 		cleanupErr := l.update(func(tx *bbolt.Tx) error {
 			return tx.Bucket(l.name).DeleteBucket(next.bucket())
@@ -123,13 +123,13 @@ func (l *Ledger) Restore(at flotilla.Index, state io.Reader) error {
 	return err
 }
 
-// bringIn reads a state from r, checks it, and writes it into the spare bucket, which next names.
-// It returns the number of accounts. It reads each batch before it opens the transaction for it,
-// because the stream may be slow and other groups write to the same file.
-func (l *Ledger) bringIn(next head, r *bufio.Reader) (uint64, error) {
+// fillSpareBucket reads a state from r, checks it, and writes it into the spare bucket, which next
+// names. It returns the number of accounts. It reads each batch before it opens the transaction for
+// it, because the stream may be slow and other groups write to the same file.
+func (l *Ledger) fillSpareBucket(next head, r *bufio.Reader) (uint64, error) {
 	start := make([]byte, stateHeadSize)
 	if _, err := io.ReadFull(r, start); err != nil {
-		return 0, cutOff(err)
+		return 0, unexpectedEOF(err)
 	}
 
 	count := binary.BigEndian.Uint64(start[1:])
@@ -143,7 +143,7 @@ func (l *Ledger) bringIn(next head, r *bufio.Reader) (uint64, error) {
 	for left := count; left > 0; {
 		items := batch[:stateItemSize*min(left, restoreBatch)]
 		if _, err := io.ReadFull(r, items); err != nil {
-			return 0, cutOff(err)
+			return 0, unexpectedEOF(err)
 		}
 
 		for item := range slices.Chunk(items, stateItemSize) {
@@ -187,8 +187,8 @@ func fill(accounts *bbolt.Bucket, items []byte) error {
 	return nil
 }
 
-// cutOff turns io.EOF into io.ErrUnexpectedEOF, for a state that ends too early.
-func cutOff(err error) error {
+// unexpectedEOF turns io.EOF into io.ErrUnexpectedEOF, for a state that ends too early.
+func unexpectedEOF(err error) error {
 	if errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF
 	}

@@ -29,10 +29,10 @@ type pendingFrame struct {
 	closed bool
 }
 
-// open makes sure that the last frame has space for an element with the given size and number of
-// log entries. It begins a new frame if necessary. frameTarget is the size at which a frame
-// is full.
-func (o *Outbox) open(size, entries int) {
+// makeRoom makes sure that the last frame has space for an element with the given size and number
+// of log entries. It begins a new frame if necessary. frameTarget is the size at which a frame is
+// full.
+func (o *Outbox) makeRoom(size, entries int) {
 	if n := len(o.frames); n > 0 {
 		f := o.frames[n-1]
 		fits := len(o.buf)-f.start+size <= frameTarget &&
@@ -49,21 +49,22 @@ func (o *Outbox) open(size, entries int) {
 	o.entries = entries
 }
 
-// added counts the element that the caller has just appended to buf, after a call of open.
-func (o *Outbox) added() { o.frames[len(o.frames)-1].count++ }
+// countElement counts the element that the caller has just appended to buf, after a call of
+// makeRoom.
+func (o *Outbox) countElement() { o.frames[len(o.frames)-1].count++ }
 
 // AddMessage appends one message.
 func (o *Outbox) AddMessage(m *wire.Message) {
-	o.open(m.Size(), len(m.Entries))
+	o.makeRoom(m.Size(), len(m.Entries))
 	o.buf = wire.AppendMessage(o.buf, m)
-	o.added()
+	o.countElement()
 }
 
 // AddItem appends one item of a forwarded request or its reply.
 func (o *Outbox) AddItem(it *Item) {
-	o.open(it.Size(), 0)
+	o.makeRoom(it.Size(), 0)
 	o.buf = it.Append(o.buf)
-	o.added()
+	o.countElement()
 }
 
 // AddNotice appends a separate frame that carries n.

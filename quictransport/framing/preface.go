@@ -22,8 +22,8 @@ var prefaceMagic = [4]byte{'F', 'L', 'P', 1}
 //
 // A reader skips any fields that a later release appends.
 const (
-	minPrefaceFields = 10
-	prefaceFields    = 11
+	minPrefaceFields     = 10
+	fieldsWithoutProfile = 11 // up to and including Registration
 )
 
 // Preface is the first thing that a node writes on each stream to a peer. It identifies the node,
@@ -87,7 +87,7 @@ func (p *Preface) Append(dst []byte) []byte {
 	dst = append(dst, prefaceMagic[:]...)
 	lengthAt := len(dst)
 	dst = append(dst, 0, 0) // the length, which is filled in at the end
-	fields := prefaceFields
+	fields := fieldsWithoutProfile
 	if p.Profile != (Profile{}) {
 		fields++
 	}
@@ -117,7 +117,7 @@ func (p *Preface) Append(dst []byte) []byte {
 	dst = wire.AppendArray(dst, 2)
 	dst = wire.AppendUint(dst, uint64(p.Registration.Applied))
 	dst = wire.AppendUint(dst, uint64(p.Registration.Peer))
-	if fields > prefaceFields {
+	if fields > fieldsWithoutProfile {
 		dst = wire.AppendArray(dst, 2)
 		dst = wire.AppendBool(dst, p.Profile.Keyspaces)
 		dst = wire.AppendString(dst, p.Profile.EtcdAddr)
@@ -125,7 +125,7 @@ func (p *Preface) Append(dst []byte) []byte {
 	if p.Profile.Upgraded {
 		dst = wire.AppendBool(dst, true)
 	}
-	if fields > prefaceFields+2 {
+	if fields > fieldsWithoutProfile+2 {
 		// This is field 14, which was counted above only if it is to be sent.
 		dst = wire.AppendUint(dst, uint64(p.Profile.Level))
 	}
@@ -189,18 +189,19 @@ func parsePreface(body []byte) (Preface, error) {
 		p.Seen = wire.ReadStart(r)
 	}
 
+	// Read those of the fields 11 to 14 that the sender has sent.
 	if fields > minPrefaceFields {
 		r.Array(2)
 		p.Registration = wire.Registration{Applied: wire.Index(r.Uint()), Peer: wire.Generation(r.Uint())}
 	}
-	if fields > prefaceFields {
+	if fields > fieldsWithoutProfile {
 		r.Array(2)
 		p.Profile = Profile{Keyspaces: r.Bool(), EtcdAddr: r.String(MaxEtcdAddr)}
 	}
-	if fields > prefaceFields+1 {
+	if fields > fieldsWithoutProfile+1 {
 		p.Profile.Upgraded = r.Bool()
 	}
-	if fields > prefaceFields+2 && p.Profile.Upgraded {
+	if fields > fieldsWithoutProfile+2 && p.Profile.Upgraded {
 		p.Profile.Level = uint8(r.UintMax(0xff))
 	}
 

@@ -86,8 +86,9 @@ func (b *Bundle) Replace(dir string) error {
 	case err != nil:
 		return err
 	case !slices.ContainsFunc(trusted, b.trustedBy):
-		// The right CA may be in a damaged part of the file. withDamage mentions any such damage.
-		return withDamage(&Error{Fault: FaultExists, Path: path, Detail: "a CA other than the signing one"}, path)
+		// The right CA may be in a damaged part of the file.
+		return withPEMDamageNote(
+			&Error{Fault: FaultExists, Path: path, Detail: "a CA other than the signing one"}, path)
 	}
 	return b.write(dir)
 }
@@ -107,7 +108,7 @@ func (b *Bundle) write(dir string, more ...file) error {
 
 // Credentials returns the bundle as it would be after WriteDir and Load, without touching a disk.
 func (b *Bundle) Credentials() (*Credentials, error) {
-	return newCredentials(b.Name, b.chain(), b.key, b.CAs, origin{})
+	return newCredentials(b.Name, b.chain(), b.key, b.CAs, sourceFiles{})
 }
 
 // chain returns the certificates that the holder presents in a handshake. Besides its own, those

@@ -81,9 +81,8 @@ func LoadCA(dir string) (*Authority, error) {
 			return &Authority{Certificate: c, key: key}, nil
 		}
 	}
-	// withDamage adds a note if the file has a damaged PEM block, which may be the missing
-	// certificate.
-	return nil, withDamage(err, filepath.Join(dir, CAFile))
+	// The missing certificate may be in a damaged PEM block.
+	return nil, withPEMDamageNote(err, filepath.Join(dir, CAFile))
 }
 
 // checkCA fails if c may not sign certificates, or is not valid at this time.
@@ -96,13 +95,12 @@ func checkCA(c *x509.Certificate, path string) error {
 			Fault:  FaultWrongRole,
 			Path:   path,
 			Detail: "it may not sign certificates",
-			next:   "a CA needs CA:TRUE and keyCertSign",
+			advice: "a CA needs CA:TRUE and keyCertSign",
 		}
 	}
 	err := checkTime(c, path)
 	if e, ok := errors.AsType[*Error](err); ok && e.Fault == FaultExpired {
-		// next is the advice that the error gives to the operator.
-		e.next = renewCA
+		e.advice = renewCA
 	}
 	return err
 }

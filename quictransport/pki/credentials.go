@@ -23,11 +23,11 @@ type Credentials struct {
 	Rights Rights
 	// Certificate is what is presented to others.
 	Certificate tls.Certificate
-	// CAs are the authorities whose certificates are accepted from others. pool holds the same.
-	CAs  []*x509.Certificate
-	pool *x509.CertPool
-	// paths are the chains that lead from the certificate to a CA in CAs.
-	paths [][]*x509.Certificate
+	// CAs are the authorities whose certificates are accepted from others. caPool holds the same.
+	CAs    []*x509.Certificate
+	caPool *x509.CertPool
+	// verifiedChains lead from the certificate to a CA in CAs.
+	verifiedChains [][]*x509.Certificate
 }
 
 // Expires returns the end of the certificate's validity.
@@ -44,13 +44,13 @@ func LoadNode(dir, cluster string, id wire.NodeID) (*Credentials, error) {
 // are *Error.
 func LoadClient(dir, cluster string) (*Credentials, error) { return load(dir, ClientName(cluster)) }
 
-// origin has the paths of the files that credentials came from, for error messages.
-type origin struct{ cert, key, ca string }
+// sourceFiles has the paths of the files that credentials came from, for error messages.
+type sourceFiles struct{ cert, key, ca string }
 
 // load reads the credentials in dir, and checks that the certificate has the name want.
 func load(dir string, want Name) (*Credentials, error) {
 	certFile, keyFile := fileNames(want.Role)
-	o := origin{
+	o := sourceFiles{
 		cert: filepath.Join(dir, certFile),
 		key:  filepath.Join(dir, keyFile),
 		ca:   filepath.Join(dir, CAFile),
@@ -77,7 +77,7 @@ func load(dir string, want Name) (*Credentials, error) {
 	}
 	c, err := newCredentials(want, chain, key, cas, o)
 	// If a damaged block in one of these files may be the cause of the error, say so in it.
-	return c, withDamage(err, o.ca, o.cert)
+	return c, withPEMDamageNote(err, o.ca, o.cert)
 }
 
 // newCredentials validates a certificate, its key and its CAs. chain begins with that certificate.
@@ -87,7 +87,7 @@ func newCredentials(
 	chain []*x509.Certificate,
 	key crypto.Signer,
 	cas []*x509.Certificate,
-	o origin,
+	o sourceFiles,
 ) (*Credentials, error) {
 	leaf := chain[0]
 	name, rights, err := RightsOf(leaf)
@@ -119,14 +119,14 @@ func newCredentials(
 		Rights:      rights,
 		Certificate: cert,
 		CAs:         cas,
-		pool:        x509.NewCertPool(),
+		caPool:      x509.NewCertPool(),
 	}
 	for _, ca := range cas {
-		c.pool.AddCert(ca)
+		c.caPool.AddCert(ca)
 	}
 
 	usage := x509.ExtKeyUsageClientAuth // node and client certificates both have it
-	c.paths, err = c.verifyChain(chain, usage)
+	c.verifiedChains, err = c.verifyChain(chain, usage)
 	if err != nil {
 		e := chainError(err, o.cert)
 		if e.Fault == FaultUnknownCA {

@@ -40,7 +40,7 @@ const (
 	FaultExists Fault = 13
 )
 
-// faultTable has the text of each fault, and its next step, which is the advice for the operator.
+// faultTable has the text of each fault, and in next the advice on what the operator should do.
 var faultTable = [...]struct{ text, next string }{
 	FaultMissing: {
 		"missing",
@@ -120,14 +120,13 @@ type Error struct {
 	// Detail names what was found and what was wanted.
 	Detail string
 	Cause  error
-	// next, if set, replaces the fault's usual advice where that would mislead, as for a peer's
-	// certificate.
-	next string
+	// advice, if set, replaces Fault.Next where that would mislead, as for a peer's certificate.
+	advice string
 }
 
 // Next returns advice on what an operator should do about the error. Unlike Fault.Next it takes
 // into account whose certificate is at fault.
-func (e *Error) Next() string { return cmp.Or(e.next, e.Fault.Next()) }
+func (e *Error) Next() string { return cmp.Or(e.advice, e.Fault.Next()) }
 
 // Error returns the path, the fault, the detail and the cause. For a local file it adds the advice
 // of Next.

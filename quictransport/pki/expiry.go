@@ -25,18 +25,17 @@ type Expiry struct {
 }
 
 // Expiry returns the time at which others stop accepting c. That is when its certificate expires,
-// or earlier if its chain to a trusted CA expires first. c.paths has those chains. A chain is valid
-// until the first of its certificates expires. If there are several chains, the one that lasts
-// longest counts.
+// or earlier if its chain to a trusted CA expires first. A chain is valid until the first of its
+// certificates expires. If there are several chains, the one that lasts longest counts.
 func (c *Credentials) Expiry() Expiry {
-	var pathsEnd time.Time
-	for _, path := range c.paths {
-		if end := slices.MinFunc(path, byEnd).NotAfter; end.After(pathsEnd) {
-			pathsEnd = end
+	var chainsEnd time.Time
+	for _, chain := range c.verifiedChains {
+		if end := slices.MinFunc(chain, byEnd).NotAfter; end.After(chainsEnd) {
+			chainsEnd = end
 		}
 	}
-	if !pathsEnd.IsZero() && pathsEnd.Before(c.Expires()) {
-		return Expiry{At: pathsEnd, Holder: c.Name, Authority: true}
+	if !chainsEnd.IsZero() && chainsEnd.Before(c.Expires()) {
+		return Expiry{At: chainsEnd, Holder: c.Name, Authority: true}
 	}
 	return Expiry{At: c.Expires(), Holder: c.Name}
 }
@@ -77,9 +76,8 @@ func (n Name) holder() string {
 }
 
 // chainError converts err, the error of package x509 for a chain of certificates that did not
-// verify, to an Error. path is the file that the chain came from, or "". An Error has a Fault,
-// which comes with standard advice for the operator. Its field next replaces that advice if it
-// is set.
+// verify, to an Error. path is the file that the chain came from, or "". Where the standard advice
+// of the Error's Fault would mislead, it is replaced.
 //
 // Package x509 gives the reason Expired both for a certificate that has expired and for one that is
 // not valid yet, and for a CA as well as for the holder's certificate. chainError tells these
@@ -92,10 +90,10 @@ func chainError(err error, path string) *Error {
 	case ok && invalid.Reason == x509.Expired:
 		e.Fault = FaultExpired
 		if invalid.Cert.IsCA {
-			e.Detail, e.next = "that of the signing CA", renewCA
+			e.Detail, e.advice = "that of the signing CA", renewCA
 		}
 		if time.Now().Before(invalid.Cert.NotBefore) {
-			e.Fault, e.next = FaultNotYetValid, ""
+			e.Fault, e.advice = FaultNotYetValid, ""
 		}
 	}
 	return e
@@ -116,9 +114,9 @@ func remoteChainError(err error, chain []*x509.Certificate) *Error {
 	e.Detail = "the one shown by " + who
 	switch e.Fault {
 	case FaultExpired:
-		e.next = "issue a new certificate for " + who + " with `flotilla cert`, copy it there, send SIGHUP there"
+		e.advice = "issue a new certificate for " + who + " with `flotilla cert`, copy it there, send SIGHUP there"
 	case FaultNotYetValid:
-		e.next = "check the clocks of this machine and of the one that issued the certificate of " + who
+		e.advice = "check the clocks of this machine and of the one that issued the certificate of " + who
 	}
 	return e
 }

@@ -58,7 +58,7 @@ func TestExpiredCAIsNamed(t *testing.T) {
 	if !strings.HasPrefix(got, "the CA that signed the certificate of node 7 expired") {
 		t.Errorf("warning %q", got)
 	}
-	_, err := newCredentials(c.Name, b.chain(), b.key, c.CAs, origin{cert: "node.crt"})
+	_, err := newCredentials(c.Name, b.chain(), b.key, c.CAs, sourceFiles{cert: "node.crt"})
 	if !errors.Is(err, &Error{Fault: FaultExpired}) || !strings.Contains(err.Error(), renewCA) {
 		t.Errorf("loading: %v", err)
 	}

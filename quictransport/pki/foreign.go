@@ -15,8 +15,8 @@ import (
 
 // This file reads foreign certificates: those that another tool or another cluster has issued, such
 // as a tenant's CA. Unlike this cluster's own certificates, they need not name a flotilla node or
-// role. A failed check is an *Error, whose Fault says what is wrong and whose field next has advice
-// for the user.
+// role. A failed check is an *Error, whose Fault says what is wrong and whose method Next has
+// advice for the user.
 
 // ParseAuthorities returns the CA certificates in the contents of a PEM or DER file. The file may
 // also hold keys, and certificates that cannot sign or have expired. Those are left out, and
@@ -74,8 +74,8 @@ func CheckAuthority(c *x509.Certificate) error {
 // the rights refuse it. Unlike package x509, VerifyClient accepts that usage. So the caller must
 // check the certificate's name, and enforce the rights that RightsOf returns.
 func VerifyClient(chain []*x509.Certificate, ca *x509.Certificate) error {
-	other := Credentials{pool: x509.NewCertPool()}
-	other.pool.AddCert(ca)
+	other := Credentials{caPool: x509.NewCertPool()}
+	other.caPool.AddCert(ca)
 	_, err := other.verifyChain(chain, x509.ExtKeyUsageClientAuth)
 	return err
 }
@@ -129,7 +129,7 @@ func LoadClientCertificate(certFile, keyFile string) (*tls.Certificate, error) {
 func withForeignAdvice(err error, side string) error {
 	e, ok := errors.AsType[*Error](err)
 	if ok && !slices.Contains([]Fault{FaultUnreadable, FaultKeyMode, FaultNotYetValid}, e.Fault) {
-		e.next = "give a valid " + side + " certificate and its key, both in PEM"
+		e.advice = "give a valid " + side + " certificate and its key, both in PEM"
 	}
 	return err
 }
@@ -149,9 +149,8 @@ func readKeyPair(certFile, keyFile, side string, usage x509.ExtKeyUsage) (*tls.C
 
 	i := slices.IndexFunc(chain, func(c *x509.Certificate) bool { return certifies(c, key) })
 	if i < 0 {
-		// The key's certificate may be in a damaged PEM block. If certFile has such a block,
-		// withDamage says so in the error.
-		return nil, withDamage(&Error{Fault: FaultKeyMismatch, Path: keyFile}, certFile)
+		// The key's certificate may be in a damaged PEM block.
+		return nil, withPEMDamageNote(&Error{Fault: FaultKeyMismatch, Path: keyFile}, certFile)
 	}
 
 	// chain[i] is the certificate of the key. Some tools write the root first, but TLS wants this

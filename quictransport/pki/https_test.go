@@ -28,7 +28,7 @@ func TestHandshakesUseWhatIsCurrent(t *testing.T) {
 				switch {
 				case conf.Certificates[0].Leaf != want.Certificate.Leaf:
 					t.Errorf("%s, round %d: an old certificate", name, round)
-				case !conf.ClientCAs.Equal(want.pool):
+				case !conf.ClientCAs.Equal(want.caPool):
 					t.Errorf("%s, round %d: an old CA bundle", name, round)
 				case !conf.SessionTicketsDisabled || conf.MinVersion != tls.VersionTLS13:
 					t.Errorf("%s: tickets or an old TLS", name)

@@ -39,8 +39,9 @@ const maxHosts = 16
 //
 //  1. A member makes the token, and the cluster stores only the hash of its secret. An operator
 //     gives the token's Text to the new node.
-//  2. The new node dials a member. The token has the hash of the cluster's CA certificate (it
-//     "names" the CA), so the node can authenticate the member before it reveals the secret (TLS).
+//  2. The new node dials a member. The token names the cluster's CA by the hash of its
+//     certificate, so the node can authenticate the member before it reveals the secret (see
+//     JoinToken.TLS).
 //  3. The node sends the secret and a request for a certificate (NewRequest), which is answered
 //     with Authority.SignNode.
 //  4. The node checks the answer and stores it (Request.WriteDir).
@@ -119,8 +120,8 @@ func (t *JoinToken) TLS(cluster string) *tls.Config {
 		if i < 1 {
 			return &Error{Fault: FaultUnknownCA, Detail: "the member does not present the CA that the join token names"}
 		}
-		trusted := &Credentials{pool: x509.NewCertPool(), Name: Name{Cluster: cluster}}
-		trusted.pool.AddCert(cs.PeerCertificates[i])
+		trusted := &Credentials{caPool: x509.NewCertPool(), Name: Name{Cluster: cluster}}
+		trusted.caPool.AddCert(cs.PeerCertificates[i])
 		name, err := trusted.verify(cs, x509.ExtKeyUsageServerAuth)
 		if err == nil && name.Role != RoleNode {
 			err = &Error{Fault: FaultWrongRole, Detail: name.String()}

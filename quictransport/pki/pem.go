@@ -66,13 +66,13 @@ func pemBlocks(data []byte) (blocks []*pem.Block, damage error) {
 	return blocks, damage
 }
 
-// withDamage adds to err a note on damaged PEM blocks in the files at paths. It modifies the *Error
-// in err, and returns err.
+// withPEMDamageNote adds to err a note on damaged PEM blocks in the files at paths. It modifies the
+// *Error in err, and returns err.
 //
 // A file with a damaged block is still used if it also has an intact certificate. The loss of the
 // damaged certificate then shows only later, for example as an unknown CA. The note is added only
 // to the faults that such a loss can cause.
-func withDamage(err error, paths ...string) error {
+func withPEMDamageNote(err error, paths ...string) error {
 	explainable := []Fault{FaultUnknownCA, FaultKeyMismatch, FaultName, FaultExpired, FaultExists}
 	e, ok := errors.AsType[*Error](err)
 	if !ok || !slices.Contains(explainable, e.Fault) {
@@ -176,10 +176,10 @@ func readFile[T any](path string, checkMode func(fs.FileInfo) error, parse func(
 	}
 	if errors.Is(err, syscall.ENOTDIR) {
 		return none, &Error{
-			Fault: FaultUnreadable,
-			Path:  path,
-			Cause: err,
-			next:  "name the directory that holds the files, not one of them",
+			Fault:  FaultUnreadable,
+			Path:   path,
+			Cause:  err,
+			advice: "name the directory that holds the files, not one of them",
 		}
 	}
 	if err != nil {

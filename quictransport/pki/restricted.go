@@ -9,10 +9,10 @@ import (
 )
 
 // A restricted certificate is a client certificate with less than AllRights, such as one for a
-// single keyspace. It has a private key usage (restrictedUsage) in place of clientAuth. So an
-// ordinary TLS listener refuses it, and cannot grant it all rights by mistake. This file has the
-// configurations that do admit such certificates, for listeners that enforce their rights. Each is
-// built anew for every handshake, from the Source's current credentials.
+// single keyspace. It has an extended key usage of flotilla's own (restrictedUsage) in place of
+// clientAuth. So an ordinary TLS listener refuses it, and cannot grant it all rights by mistake.
+// This file has the configurations that do admit such certificates, for listeners that enforce
+// their rights. Each is built anew for every handshake, from the Source's current credentials.
 
 // ServerConfigWithRights is like ServerConfig, but connections of ClientProtocol may also present a
 // restricted certificate. The caller must enforce PeerRights.
@@ -73,9 +73,9 @@ type refusal struct {
 // Unwrap returns the error of the check.
 func (r refusal) Unwrap() error { return r.error }
 
-// refuse attaches the presented certificate to err, for RefusedCertificate. It returns nil if err
-// is nil.
-func refuse(cs tls.ConnectionState, err error) error {
+// withPresentedCertificate attaches the presented certificate to err, for RefusedCertificate. It
+// returns nil if err is nil.
+func withPresentedCertificate(cs tls.ConnectionState, err error) error {
 	if err == nil || len(cs.PeerCertificates) == 0 {
 		return err
 	}
@@ -102,13 +102,13 @@ func RefusedCertificate(err error) *x509.Certificate {
 // RequestClientCert, a client may also come without a certificate.
 func (c *Credentials) rightsConfig(auth tls.ClientAuthType, protocols ...string) *tls.Config {
 	conf := c.baseConfig(protocols...)
-	conf.ClientAuth, conf.ClientCAs = auth, c.pool
+	conf.ClientAuth, conf.ClientCAs = auth, c.caPool
 	conf.VerifyConnection = func(cs tls.ConnectionState) error {
 		if len(cs.PeerCertificates) == 0 && auth == tls.RequestClientCert {
 			return nil
 		}
 		_, _, err := c.verifyRights(cs, x509.ExtKeyUsageClientAuth)
-		return refuse(cs, withAlert(err))
+		return withPresentedCertificate(cs, withAlert(err))
 	}
 	return conf
 }

@@ -42,7 +42,7 @@ func TestRestrictedCertificatesNeedAListenerThatKnowsRights(t *testing.T) {
 	node := source(t, ca, NodeName("alpha", 1), time.Hour)
 	standard := node.Current().baseConfig("h2")
 	standard.ClientAuth = tls.RequireAndVerifyClientCert
-	standard.ClientCAs = node.Current().pool
+	standard.ClientCAs = node.Current().caPool
 	for uri, rights := range restrictedURIs {
 		b := issueRestricted(t, ca, "alpha", rights, time.Hour)
 		c, err := b.Credentials()

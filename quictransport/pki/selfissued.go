@@ -59,7 +59,7 @@ func SelfIssued(caDir, cluster string, id wire.NodeID, hosts ...string) (*Source
 	s := &Source{reload: func() (*Credentials, error) {
 		ca, err := LoadCA(caDir)
 		if e, ok := errors.AsType[*Error](err); ok && e.Fault == FaultMissing {
-			e.next = "the first node creates this directory if it does not exist, and so does `flotilla cert init`; on other machines, copy it from there"
+			e.advice = "the first node creates this directory if it does not exist, and so does `flotilla cert init`; on other machines, copy it from there"
 		}
 		if err != nil {
 			return nil, err
@@ -72,7 +72,7 @@ func SelfIssued(caDir, cluster string, id wire.NodeID, hosts ...string) (*Source
 		if err != nil {
 			return nil, err
 		}
-		return newCredentials(b.Name, b.chain(), b.key, trusted, origin{})
+		return newCredentials(b.Name, b.chain(), b.key, trusted, sourceFiles{})
 	}}
 	first, err := s.reload()
 	if err != nil {

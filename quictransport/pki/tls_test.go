@@ -51,9 +51,9 @@ func source(t *testing.T, ca *Authority, name Name, validity time.Duration) *Sou
 		Name:        name,
 		Certificate: tls.Certificate{Certificate: [][]byte{b.Certificate.Raw}, PrivateKey: b.key, Leaf: b.Certificate},
 		CAs:         b.CAs,
-		pool:        x509.NewCertPool(),
+		caPool:      x509.NewCertPool(),
 	}
-	c.pool.AddCert(ca.Certificate)
+	c.caPool.AddCert(ca.Certificate)
 	return NewSource(c)
 }
 
@@ -70,7 +70,7 @@ func TestHandshakeTable(t *testing.T) {
 	expired := source(t, ca, NodeName("alpha", 2), -time.Minute)
 	outsider := source(t, foreign, NodeName("alpha", 2), NodeValidity)
 	// An outsider that trusts the cluster's CA for what it dials: only the server can refuse it.
-	outsider.Current().pool.AddCert(ca.Certificate)
+	outsider.Current().caPool.AddCert(ca.Certificate)
 	// it claims this cluster, but its certificate names another
 	otherCluster.Current().Name.Cluster = "alpha"
 	otherClient.Current().Name.Cluster = "alpha"
@@ -129,7 +129,7 @@ func TestDialerRefusesImpostors(t *testing.T) {
 	ca, foreign := newCA(t), newCA(t)
 	node := source(t, ca, NodeName("alpha", 2), NodeValidity)
 	impostor := source(t, foreign, NodeName("alpha", 1), NodeValidity)
-	impostor.Current().pool.AddCert(ca.Certificate)
+	impostor.Current().caPool.AddCert(ca.Certificate)
 	client := source(t, ca, ClientName("alpha"), NodeValidity)
 	for name, server := range map[string]*Source{"foreign CA": impostor, "client certificate": client} {
 		if _, err := handshake(server.ServerConfig(), node.DialNode(PeerProtocol, 1)); err == nil {
@@ -145,8 +145,8 @@ func TestCABundleOverlap(t *testing.T) {
 	fromOld := source(t, oldCA, NodeName("alpha", 2), NodeValidity)
 	fromNew := source(t, newer, NodeName("alpha", 3), NodeValidity)
 	for _, s := range []*Source{fromOld, fromNew} {
-		s.Current().pool.AddCert(oldCA.Certificate)
-		s.Current().pool.AddCert(newer.Certificate)
+		s.Current().caPool.AddCert(oldCA.Certificate)
+		s.Current().caPool.AddCert(newer.Certificate)
 	}
 
 	conf := server.ServerConfig() // made once, as a listener does
@@ -155,9 +155,9 @@ func TestCABundleOverlap(t *testing.T) {
 	}
 
 	overlap := *server.Current()
-	overlap.pool = x509.NewCertPool()
-	overlap.pool.AddCert(oldCA.Certificate)
-	overlap.pool.AddCert(newer.Certificate)
+	overlap.caPool = x509.NewCertPool()
+	overlap.caPool.AddCert(oldCA.Certificate)
+	overlap.caPool.AddCert(newer.Certificate)
 	check(t, server.Swap(&overlap))
 	for name, from := range map[string]*Source{"old": fromOld, "new": fromNew} {
 		if s, c := handshake(conf, from.DialNode(PeerProtocol, 1)); s != nil || c != nil {

@@ -49,7 +49,7 @@ func (s *Source) ServerConfig() *tls.Config {
 // that have one of roles. auth says whether the other side must show a certificate at all.
 func (c *Credentials) serverConfig(auth tls.ClientAuthType, protocol string, roles ...Role) *tls.Config {
 	conf := c.baseConfig(protocol)
-	conf.ClientAuth, conf.ClientCAs = auth, c.pool
+	conf.ClientAuth, conf.ClientCAs = auth, c.caPool
 	conf.VerifyConnection = func(cs tls.ConnectionState) error {
 		if len(cs.PeerCertificates) == 0 && auth == tls.VerifyClientCertIfGiven {
 			return nil
@@ -58,8 +58,7 @@ func (c *Credentials) serverConfig(auth tls.ClientAuthType, protocol string, rol
 		if err == nil && !slices.Contains(roles, name.Role) {
 			err = &Error{Fault: FaultWrongRole, Detail: fmt.Sprintf("%s may not speak %s", name, protocol)}
 		}
-		// refuse attaches the presented certificate to an error, and returns nil for nil.
-		return refuse(cs, err)
+		return withPresentedCertificate(cs, err)
 	}
 	return conf
 }
@@ -95,14 +94,13 @@ func (s *Source) HTTPConfig() *tls.Config {
 	})
 }
 
-// baseConfig returns the settings that all configurations in this file share. c.pool holds the
-// trusted CAs.
+// baseConfig returns the settings that all configurations in this file share.
 func (c *Credentials) baseConfig(protocols ...string) *tls.Config {
 	return &tls.Config{
 		MinVersion:             tls.VersionTLS13,
 		NextProtos:             protocols,
 		Certificates:           []tls.Certificate{c.Certificate},
-		RootCAs:                c.pool,
+		RootCAs:                c.caPool,
 		SessionTicketsDisabled: true,
 	}
 }
@@ -140,7 +138,7 @@ func (c *Credentials) verifyChain(chain []*x509.Certificate, usage x509.ExtKeyUs
 		return nil, errors.New("no certificate was presented")
 	}
 	opts := x509.VerifyOptions{
-		Roots:         c.pool,
+		Roots:         c.caPool,
 		Intermediates: x509.NewCertPool(),
 		CurrentTime:   time.Now(),
 		KeyUsages:     []x509.ExtKeyUsage{usage},

@@ -74,8 +74,8 @@ func (b *Budget) Used() int64 {
 	return b.used
 }
 
-// shared returns the size of the budget without the reserve.
-func (b *Budget) shared() int64 { return b.limit - b.limit/reservePart }
+// limitWithoutReserve returns the size of the budget without the reserve.
+func (b *Budget) limitWithoutReserve() int64 { return b.limit - b.limit/reservePart }
 
 // smallAccountLimit returns the size up to which an account counts as small, and may use the
 // reserve. That is normally 1/smallAccountPart of the reserve. On a node with little memory, this
@@ -97,19 +97,19 @@ type Account struct {
 	refusedAt time.Time
 	// overdrawn is the part of used that Overdraw has granted beyond the account's share.
 	overdrawn int64
-	// queued counts the account's large reservations that are waiting. Later large ones line up
-	// behind them, because otherwise the largest would never be served.
-	queued int
-	// blocked is used only during a call of grant. It says that one of those large reservations did
-	// not fit, so that grant must skip the ones behind it.
-	blocked bool
+	// largeWaiters counts the account's large reservations that are waiting. Later large ones line
+	// up behind them, because otherwise the largest would never be served.
+	largeWaiters int
+	// largeWaiterStuck is used only during a call of Budget.grant. It says that one of those large
+	// reservations did not fit, so that grant must skip the ones behind it.
+	largeWaiterStuck bool
 }
 
 // Account returns a new, empty account.
 func (b *Budget) Account() *Account { return &Account{budget: b} }
 
 // MaxReservation returns the size of the largest reservation that can ever be granted.
-func (a *Account) MaxReservation() int64 { return a.budget.shared() / 2 }
+func (a *Account) MaxReservation() int64 { return a.budget.limitWithoutReserve() / 2 }
 
 // Used returns the sum of the account's reservations.
 func (a *Account) Used() int64 {
@@ -140,11 +140,11 @@ func (a *Account) StarvesOthers() bool {
 // the fixed cost of serving a call. The other purposes are long-lived. One of them, Operator, is
 // for connections with rights to the whole cluster.
 //
-// b.parts(beforeCallParts) is 31/32 of the budget. The last 1/32 is only for the purpose Call.
+// b.parts(nonCallParts) is 31/32 of the budget. The last 1/32 is only for the purpose Call.
 func (r *Reservation) fits(n int64) bool {
 	a, b := r.account, r.account.budget
-	own := a.inFlight() + n         // what the account's requests (Work and Call) would hold
-	free := b.shared() - b.used - n // what would remain free outside the reserve
+	own := a.requestBytes() + n                  // what the account's requests (Work and Call) would hold
+	free := b.limitWithoutReserve() - b.used - n // what would remain free outside the reserve
 	switch p := r.purpose; {
 	case p.isLongLived():
 		// Long-lived memory is counted by purpose, apart from the account's requests. It must fit
@@ -156,14 +156,14 @@ func (r *Reservation) fits(n int64) bool {
 		own = a.usedFor[p] + n
 		mayUseReserve := p == Operator || own <= b.smallAccountLimit()
 		return a.fitsLongLived(p, n) &&
-			(own <= smallFactor*free || mayUseReserve && b.used+n <= b.parts(beforeCallParts))
+			(own <= smallFactor*free || mayUseReserve && b.used+n <= b.parts(nonCallParts))
 	case p == Call && a.usedFor[Call]+n <= b.smallAccountLimit():
 		// An account's first few calls may use the very last bytes.
 		return b.used+n <= b.limit
 	case own <= b.smallAccountLimit():
 		// A small account may use the reserve.
-		return b.used+n <= b.parts(beforeCallParts)
-	case r.small(n):
+		return b.used+n <= b.parts(nonCallParts)
+	case r.staysSmall(n):
 		return own <= smallFactor*free
 	}
 	return own <= free
@@ -176,19 +176,19 @@ func (r *Reservation) fits(n int64) bool {
 func (a *Account) mayOverdraw(n int64) bool {
 	b, debt := a.budget, a.overdrawn+n
 	switch {
-	case a.inFlight()+n > b.shared()/4*3:
+	case a.requestBytes()+n > b.limitWithoutReserve()/4*3:
 		return false
 	case debt <= b.smallAccountLimit():
-		return b.used+n <= b.parts(beforeCallParts)
+		return b.used+n <= b.parts(nonCallParts)
 	}
-	free := b.shared() - b.used - n
+	free := b.limitWithoutReserve() - b.used - n
 	// The limit on the debt does not apply to an account's first overdraft.
 	withinLimit := a.overdrawn == 0 || debt <= a.MaxReservation()/overdraftPart
 	return debt <= free && withinLimit
 }
 
-// small reports whether r is still a small reservation after it has grown by more bytes.
-func (r *Reservation) small(more int64) bool { return r.size+more <= Small }
+// staysSmall reports whether r is still a small reservation after it has grown by the given bytes.
+func (r *Reservation) staysSmall(more int64) bool { return r.size+more <= Small }
 
 // add changes the size of r by n, which may be negative. The caller holds the lock.
 func (r *Reservation) add(n int64) {
@@ -218,7 +218,7 @@ type waiter struct {
 	bytes       int64
 	large       bool
 	done        chan struct{} // closed when it has left Budget.waiting
-	got         bool          // the bytes were granted
+	granted     bool          // the bytes were granted
 }
 
 // grant serves the waiters that fit now, and removes those whose reservation was closed. The caller
@@ -229,11 +229,12 @@ func (b *Budget) grant() {
 	}
 	b.waiting = slices.DeleteFunc(b.waiting, func(w *waiter) bool {
 		a := w.reservation.account
-		if w.reservation.open() {
-			mustWaitInLine := w.large && a.blocked
-			w.got = !mustWaitInLine && w.reservation.fits(w.bytes)
-			if !w.got {
-				a.blocked = a.blocked || w.large
+		if w.reservation.markUsedIfOpen() {
+			// Large reservations of one account are served in order.
+			mustWaitInLine := w.large && a.largeWaiterStuck
+			w.granted = !mustWaitInLine && w.reservation.fits(w.bytes)
+			if !w.granted {
+				a.largeWaiterStuck = a.largeWaiterStuck || w.large
 				return false
 			}
 			w.reservation.add(w.bytes)
@@ -242,14 +243,14 @@ func (b *Budget) grant() {
 		return true
 	})
 	for _, w := range b.waiting {
-		w.reservation.account.blocked = false
+		w.reservation.account.largeWaiterStuck = false
 	}
 }
 
-// leave wakes the waiting call, and takes w out of its account's count of queued reservations.
+// leave wakes the waiting call, and takes w out of its account's count of large waiters.
 func (w *waiter) leave() {
 	if w.large {
-		w.reservation.account.queued--
+		w.reservation.account.largeWaiters--
 	}
 	close(w.done)
 }

@@ -10,8 +10,8 @@ import "time"
 // budget, which leaves memory for requests. Watches have the lowest limit, so that clients can
 // still connect when no more watches fit.
 //
-// This file also defines Shortage, which tells whether an account lacks memory and who holds
-// that memory.
+// This file also defines Shortage, which tells whether an account lacks memory and who holds that
+// memory.
 type Purpose uint8
 
 // Reservations for Work and Call end when their request does. The others are long-lived: a client
@@ -45,22 +45,23 @@ const (
 	waitingParts  = 26
 	operatorParts = 27
 	sessionParts  = 28
-	// The last lateParts below each of those limits are kept for accounts that hold little, such as
-	// those that arrive when others have filled the budget. An account may use these parts only
-	// while it holds at most 1/lateFactor of the bytes that remain free below the limit.
-	lateParts  = 4
-	lateFactor = 16
-	// Only a reservation for Call may take the sum of all reservations beyond beforeCallParts.
-	beforeCallParts = 31
+	// The last newcomerParts below each of those limits are kept for accounts that hold little,
+	// such as those that arrive when others have filled the budget. An account may use these parts
+	// only while it holds at most 1/newcomerFactor of the bytes that remain free below the limit.
+	newcomerParts  = 4
+	newcomerFactor = 16
+	// Only a reservation for Call may take the sum of all reservations beyond nonCallParts.
+	nonCallParts = 31
 )
 
 const (
-	// firstSession is the number of bytes that any account may hold for Session, provided that the
-	// limit for that purpose is not reached. It is enough for two connections and a stream.
-	firstSession = 240 << 10
-	// nextClient is about the number of bytes that one more client needs. An account that could not
-	// reserve that much has a shortage.
-	nextClient = 96 << 10
+	// guaranteedSessionBytes is the number of bytes that any account may hold for Session, provided
+	// that the limit for that purpose is not reached. It is enough for two connections and a
+	// stream.
+	guaranteedSessionBytes = 240 << 10
+	// bytesPerClient is about the number of bytes that one more client needs. An account that could
+	// not reserve that much has a shortage.
+	bytesPerClient = 96 << 10
 	// refusalTTL is how long a refused request counts as a shortage.
 	refusalTTL = 15 * time.Second
 	// longWait is how long a request must have waited without success to count as refused.
@@ -72,8 +73,8 @@ func (p Purpose) isLongLived() bool { return p >= Waiting }
 // parts returns n/allParts of the budget, in bytes.
 func (b *Budget) parts(n int64) int64 { return b.limit / allParts * n }
 
-// inFlight returns what a holds for requests under way. The caller holds the lock.
-func (a *Account) inFlight() int64 { return a.usedFor[Work] + a.usedFor[Call] }
+// requestBytes returns what a holds for requests under way. The caller holds the lock.
+func (a *Account) requestBytes() int64 { return a.usedFor[Work] + a.usedFor[Call] }
 
 // fitsLongLived reports whether a may reserve n more bytes for the long-lived purpose p. The caller
 // holds the lock.
@@ -85,17 +86,16 @@ func (a *Account) fitsLongLived(p Purpose, n int64) bool {
 
 	// In two cases the account need not leave room for other accounts, and the bytes only have
 	// to fit:
-	//   - The operators hold at most two thirds of b.shared(), which is the budget without the
-	//     reserve for small accounts.
-	//   - The account's sessions take at most firstSession.
-	if p == Operator && own <= b.shared()/3*2 || p == Session && own <= firstSession {
+	//   - The operators hold at most two thirds of the budget without its reserve.
+	//   - The account's sessions take at most guaranteedSessionBytes.
+	if p == Operator && own <= b.limitWithoutReserve()/3*2 || p == Session && own <= guaranteedSessionBytes {
 		return free >= 0
 	}
 	// Otherwise the account's share shrinks as the budget fills. It may hold smallFactor (2) times
-	// what stays free outside the lateParts, or 1/lateFactor of all that stays free if that is
-	// more. For example, let the lateParts be 400 MiB. If 600 MiB stay free, the account may hold
-	// 400 MiB. If 160 MiB stay free, it may hold 10 MiB.
-	return own <= max(smallFactor*(free-b.parts(lateParts)), free/lateFactor)
+	// what stays free outside the newcomerParts, or 1/newcomerFactor of all that stays free if that
+	// is more. For example, let the newcomerParts be 400 MiB. If 600 MiB stay free, the account may
+	// hold 400 MiB. If 160 MiB stay free, it may hold 10 MiB.
+	return own <= max(smallFactor*(free-b.parts(newcomerParts)), free/newcomerFactor)
 }
 
 // Shortage says why an account is refused memory.
@@ -131,8 +131,8 @@ func (a *Account) Shortage() (s Shortage) {
 		s = a.refused
 	}
 	for p := Waiting; p < purposes; p++ {
-		if !a.fitsLongLived(p, nextClient) {
-			return max(s, a.cause(nextClient))
+		if !a.fitsLongLived(p, bytesPerClient) {
+			return max(s, a.cause(bytesPerClient))
 		}
 	}
 	return s

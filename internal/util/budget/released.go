@@ -1,7 +1,7 @@
 package budget
 
-// Programs reach these methods through keyspaces.Tenant.Memory and Config.KeyspaceMemory, so their
-// released names must stay.
+// These are the earlier names of some methods. Programs reach them through keyspaces.Tenant.Memory
+// and Config.KeyspaceMemory, so their released names must stay.
 
 // Hold is Reservation.
 func (a *Account) Hold() *Reservation { return a.Reservation() }

@@ -42,9 +42,9 @@ const (
 	closed
 )
 
-// open reports whether r may still grow. The caller holds the lock. It also sets everUsed, so that
-// a later Close takes the lock and gives back what the caller adds.
-func (r *Reservation) open() bool { return r.state.Or(everUsed)&closed == 0 }
+// markUsedIfOpen reports whether r is still open, and so may grow. It sets everUsed, so that a
+// later Close takes the lock and gives back what the caller adds. The caller holds the lock.
+func (r *Reservation) markUsedIfOpen() bool { return r.state.Or(everUsed)&closed == 0 }
 
 // Reservation returns an empty reservation on a, for Work.
 func (a *Account) Reservation() *Reservation { return a.ReservationFor(Work) }
@@ -76,7 +76,7 @@ func (r *Reservation) TryTake(n int64) error {
 	// A recorded refusal makes the node report a shortage of memory. Record one only for the
 	// purpose Call. A caller that is refused memory for Work may still wait for it, or do
 	// without it.
-	if r.purpose == Call && r.open() {
+	if r.purpose == Call && r.markUsedIfOpen() {
 		r.account.recordRefusal(n)
 	}
 	return r.refusal(n)
@@ -88,10 +88,9 @@ func (r *Reservation) TryTakeOptional(n int64) bool {
 	a, b := r.account, r.account.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	// inFlight is what the account's requests hold. With n more bytes, that must be either next to
-	// nothing (smallAccountLimit), or no more than then remains free. shared is the size of the
-	// budget without its reserve.
-	return a.inFlight()+n <= max(b.smallAccountLimit(), b.shared()-b.used-n) && r.takeNow(n)
+	// With n more bytes, the account's requests must hold either next to nothing
+	// (smallAccountLimit), or no more than then remains free outside the reserve.
+	return a.requestBytes()+n <= max(b.smallAccountLimit(), b.limitWithoutReserve()-b.used-n) && r.takeNow(n)
 }
 
 // Overdraw is like TryTake, but may grant a little more than the account's share. It is for memory
@@ -104,7 +103,7 @@ func (r *Reservation) Overdraw(n int64) error {
 	if r.takeNow(n) {
 		return nil
 	}
-	if !r.open() || !r.account.mayOverdraw(n) {
+	if !r.markUsedIfOpen() || !r.account.mayOverdraw(n) {
 		return r.refusal(n)
 	}
 	r.add(n)
@@ -131,11 +130,10 @@ func (r *Reservation) TakeOrOverdraw(ctx context.Context, n int64) error {
 // takeNow adds n bytes to r if they fit and r need not wait behind others. The caller holds
 // the lock.
 func (r *Reservation) takeNow(n int64) bool {
-	if !r.open() {
+	if !r.markUsedIfOpen() {
 		return false
 	}
-	// queued counts the account's large reservations that are waiting.
-	mustWaitInLine := r.account.queued > 0 && !r.small(n) && !r.purpose.isLongLived()
+	mustWaitInLine := r.account.largeWaiters > 0 && !r.staysSmall(n) && !r.purpose.isLongLived()
 	if mustWaitInLine || !r.fits(n) {
 		return false
 	}
@@ -172,14 +170,14 @@ func (r *Reservation) Take(ctx context.Context, n int64) error {
 	}
 
 	refusal := r.refusal(n)
-	if !r.open() || refusal.Final() {
+	if !r.markUsedIfOpen() || refusal.Final() {
 		return refusal
 	}
 
-	w := &waiter{reservation: r, bytes: n, large: !r.small(n), done: make(chan struct{})}
+	w := &waiter{reservation: r, bytes: n, large: !r.staysSmall(n), done: make(chan struct{})}
 	b.waiting = append(b.waiting, w)
 	if w.large {
-		r.account.queued++
+		r.account.largeWaiters++
 	}
 
 	began := time.Now()
@@ -196,7 +194,7 @@ func (r *Reservation) Take(ctx context.Context, n int64) error {
 		w.leave()
 		b.grant() // smaller requests may have waited behind w
 	}
-	if !w.got {
+	if !w.granted {
 		if time.Since(began) >= longWait {
 			r.account.recordRefusal(n)
 		}
@@ -211,7 +209,7 @@ func (r *Reservation) Count(n int64) {
 	b := r.account.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if r.open() {
+	if r.markUsedIfOpen() {
 		r.add(n)
 	}
 }

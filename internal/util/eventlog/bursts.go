@@ -30,9 +30,9 @@ type Bursts struct {
 
 // burst is one window of one type of event.
 type burst struct {
-	named map[uint64]bool // the groups that are logged individually
-	more  int             // the number of events of other groups
-	end   func()          // closes the window and logs more; the caller holds the lock
+	loggedGroups map[uint64]bool // the groups that are logged individually
+	demoted      int             // the events of other groups, logged at debug level
+	end          func()          // closes the window and logs that count; the caller holds the lock
 }
 
 // Write logs an event of a group, like the package's function Write. If too many groups have had an
@@ -60,19 +60,19 @@ func (b *Bursts) admit(log *slog.Logger, level slog.Level, source string, group 
 		})
 	}
 
-	if len(w.named) < burstGroups {
-		w.named[group] = true
-	} else if !w.named[group] {
-		w.more++
+	if len(w.loggedGroups) < burstGroups {
+		w.loggedGroups[group] = true
+	} else if !w.loggedGroups[group] {
+		w.demoted++
 	}
-	return w.named[group]
+	return w.loggedGroups[group]
 }
 
-// begin opens a window for events of one type. When the window ends, by its timer or by Flush, sum
-// is called with the number of events that were not logged individually, if there were any. The
-// caller holds the lock.
-func (b *Bursts) begin(kind reflect.Type, sum func(more int)) *burst {
-	w := &burst{named: map[uint64]bool{}}
+// begin opens a window for events of one type. When the window ends, by its timer or by Flush,
+// logDemoted is called with the number of events that were not logged individually, if there were
+// any. The caller holds the lock.
+func (b *Bursts) begin(kind reflect.Type, logDemoted func(more int)) *burst {
+	w := &burst{loggedGroups: map[uint64]bool{}}
 	timer := time.AfterFunc(burstWindow, func() {
 		b.mu.Lock()
 		defer b.mu.Unlock()
@@ -81,8 +81,8 @@ func (b *Bursts) begin(kind reflect.Type, sum func(more int)) *burst {
 	w.end = sync.OnceFunc(func() {
 		timer.Stop()
 		delete(b.open, kind)
-		if w.more > 0 {
-			sum(w.more)
+		if w.demoted > 0 {
+			logDemoted(w.demoted)
 		}
 	})
 	if b.open == nil {

@@ -5,9 +5,9 @@
 // names, apart from its words. Code that compares two texts looks only at those values, so
 // rewording a text does not change what the program does.
 //
-//	text := phrase.Of("node %d has left closed %s", 2, phrase.Keyspaces(names))
-//	text.Long  // "node 2 has left closed keyspaces a, b, c, d, e"
-//	text.Short // "node 2 has left closed 5 keyspaces (a, b, c, ...)"
+//	text := phrase.Of("node %d cannot open %s", 2, phrase.Keyspaces(names))
+//	text.Long  // "node 2 cannot open keyspaces a, b, c, d, e"
+//	text.Short // "node 2 cannot open 5 keyspaces (a, b, c, ...)"
 package phrase
 
 import (

@@ -7,9 +7,9 @@ import (
 )
 
 const (
-	// timeout is how long Gather waits for the next caller, which may be running on another
-	// processor.
-	timeout = 20 * time.Microsecond
+	// nextCallerTimeout is how long Gather waits for the next caller, which may be running on
+	// another processor.
+	nextCallerTimeout = 20 * time.Microsecond
 	// maxWait bounds the time of one Gather. maxYields bounds it in tests whose clock stands still.
 	maxWait   = time.Millisecond
 	maxYields = 512
@@ -48,15 +48,15 @@ func (c *Coalescer) Gather(queued func() int) {
 	}
 
 	began := time.Now()
-	grew := time.Duration(0) // how long after began the queue last grew
+	lastGrowth := time.Duration(0) // how long after began the queue last grew
 	for range maxYields {
 		runtime.Gosched()
-		switch now, waited := queued(), time.Since(began); {
+		switch length, waited := queued(), time.Since(began); {
 		case waited > maxWait:
 			return
-		case now != before:
-			before, grew = now, waited
-		case int64(now) >= c.answered.Load() || waited-grew > timeout:
+		case length != before:
+			before, lastGrowth = length, waited
+		case int64(length) >= c.answered.Load() || waited-lastGrowth > nextCallerTimeout:
 			// All answered callers are back, or the next one takes too long.
 			return
 		}

@@ -15,7 +15,7 @@ func TestGather(t *testing.T) {
 	}{
 		"a lone caller":          {1, 9, 0, 1},
 		"all are back":           {3, 3, 0, 4},
-		"some stay away":         {9, 3, timeout / 2, 6},
+		"some stay away":         {9, 3, nextCallerTimeout / 2, 6},
 		"the queue grows on":     {2, 1e6, maxWait / 4, 6},
 		"the clock stands still": {9, 3, 0, maxYields + 1},
 	} {

@@ -8,9 +8,9 @@ import (
 )
 
 const (
-	// slice is how long a Duty lets the work run between two sleeps. A client's request that needs
-	// the same processor waits about this long.
-	slice = 500 * time.Microsecond
+	// workSlice is how long a Duty lets the work run between two sleeps. A client's request that
+	// needs the same processor waits about this long.
+	workSlice = 500 * time.Microsecond
 	// A Duty sleeps sleepFactor times as long as it has worked.
 	sleepFactor = 3
 	// minRate is the rate, in bytes per second, below which a Duty never slows the work. The sender
@@ -37,11 +37,11 @@ const (
 //
 // Calls of its methods must not overlap. A nil Duty never sleeps.
 type Duty struct {
-	// yield reports whether other work needs the node.
-	yield func() bool
-	since time.Time     // when the present piece of work began
-	owed  time.Duration // sleep that is due; negative after oversleeping
-	lead  time.Duration // how far the work is ahead of a pass at minRate
+	// contended reports whether other work needs the node.
+	contended func() bool
+	since     time.Time     // when the present piece of work began
+	owed      time.Duration // sleep that is due; negative after oversleeping
+	lead      time.Duration // how far the work is ahead of a job that runs at minRate
 }
 
 // NewDuty returns a Duty that sleeps while yield returns true. It returns nil if yield is nil.
@@ -49,7 +49,7 @@ func NewDuty(yield func() bool) *Duty {
 	if yield == nil {
 		return nil
 	}
-	return &Duty{yield: yield, since: time.Now()}
+	return &Duty{contended: yield, since: time.Now()}
 }
 
 // Resume tells d that the time since the last call of Record or Resume was spent waiting for a
@@ -70,18 +70,18 @@ func (d *Duty) Record(ctx context.Context, n int) {
 	now := time.Now()
 	worked := now.Sub(d.since)
 	d.since = now
-	if !d.yield() {
+	if !d.contended() {
 		return
 	}
 
 	// Update the lead: add the time that n bytes would take at minRate, and subtract the time that
 	// they took. Then add the sleep that this work has earned, but never owe more than the lead, so
-	// that the pass stays at or above minRate.
+	// that the job stays at or above minRate.
 	timeAtMinRate := time.Duration(n) * time.Second / minRate
 	d.lead = min(max(d.lead+timeAtMinRate-worked, -maxLead), maxLead)
 	d.owed = min(d.owed+sleepFactor*worked, max(d.lead, 0))
-	// Sleep only once a whole slice of work has been done.
-	if d.owed < sleepFactor*slice {
+	// Sleep only once a whole workSlice of work has been done.
+	if d.owed < sleepFactor*workSlice {
 		return
 	}
 
@@ -89,7 +89,7 @@ func (d *Duty) Record(ctx context.Context, n int) {
 	d.since = time.Now()
 	slept := d.since.Sub(now)
 	// If the sleep was longer than intended, subtract the excess from the next sleep, but no more
-	// than one slice.
-	d.owed = max(d.owed-slept, -slice)
+	// than one workSlice.
+	d.owed = max(d.owed-slept, -workSlice)
 	d.lead -= slept
 }

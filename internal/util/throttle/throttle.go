@@ -36,16 +36,16 @@ const (
 // Pacer is a rate limit that backs off while more urgent work waits. It is safe for concurrent use.
 // A nil Pacer sets no limit.
 type Pacer struct {
-	full float64 // the highest rate, in bytes per second
+	fullRate float64 // the highest rate, in bytes per second
 	// busy reports whether more urgent work is waiting. It may be nil.
 	busy func() bool
 	// adaptive is set by NewAdaptive. The rate then jumps between the lowest and the highest.
 	adaptive bool
 
-	mu      sync.Mutex
-	next    time.Time // when the bytes reserved so far will have moved at the allowed rate
-	share   int       // the current rate is share/steps of full
-	changed time.Time // when share last changed
+	mu           sync.Mutex
+	next         time.Time // when the bytes reserved so far will have moved at the allowed rate
+	currentSteps int       // the current rate is currentSteps/steps of fullRate
+	changed      time.Time // when currentSteps last changed
 }
 
 // New returns a Pacer, or nil if bytesPerSecond is not positive. Each Wait calls busy, which may be
@@ -55,7 +55,7 @@ func New(bytesPerSecond int64, busy func() bool) *Pacer {
 	if bytesPerSecond <= 0 {
 		return nil
 	}
-	return &Pacer{full: float64(bytesPerSecond), busy: busy, next: time.Now(), share: steps}
+	return &Pacer{fullRate: float64(bytesPerSecond), busy: busy, next: time.Now(), currentSteps: steps}
 }
 
 // NewAdaptive returns a Pacer for work whose end somebody is waiting for. It runs at bytesPerSecond
@@ -65,7 +65,7 @@ func New(bytesPerSecond int64, busy func() bool) *Pacer {
 func NewAdaptive(bytesPerSecond int64, busy func() bool) *Pacer {
 	p := New(bytesPerSecond, busy)
 	if p != nil {
-		p.full, p.adaptive = p.full*steps, true
+		p.fullRate, p.adaptive = p.fullRate*steps, true
 	}
 	return p
 }
@@ -91,17 +91,17 @@ func (p *Pacer) reserve(n int, busy bool) time.Duration {
 	now := time.Now()
 	// Regain one step for each recovery interval since the rate last changed.
 	if regained := int(min(now.Sub(p.changed)/recovery, steps)); regained > 0 {
-		p.share = min(p.share+regained, steps)
+		p.currentSteps = min(p.currentSteps+regained, steps)
 		p.changed = now
 	}
 
 	switch {
 	case p.adaptive && busy:
-		p.share = 1
+		p.currentSteps = 1
 	case p.adaptive:
-		p.share = steps
+		p.currentSteps = steps
 	case busy:
-		p.share = max(p.share/2, 1)
+		p.currentSteps = max(p.currentSteps/2, 1)
 		p.changed = now
 	}
 	// If next is in the past, the idle time is a credit of at most burst. Then move next on by the
@@ -112,4 +112,4 @@ func (p *Pacer) reserve(n int, busy bool) time.Duration {
 }
 
 // rate returns the current limit in bytes per second. The caller holds p.mu.
-func (p *Pacer) rate() float64 { return p.full * float64(p.share) / steps }
+func (p *Pacer) rate() float64 { return p.fullRate * float64(p.currentSteps) / steps }

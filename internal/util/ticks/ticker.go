@@ -33,7 +33,7 @@ type Ticker struct {
 
 // NewTicker returns a Ticker whose first tick comes within period, which must be positive.
 func NewTicker(period time.Duration) *Ticker {
-	first := last(time.Now().Add(period), period)
+	first := lastAligned(time.Now().Add(period), period)
 	timer := time.NewTimer(time.Until(first))
 	return &Ticker{C: timer.C, timer: timer, period: period, aligned: first}
 }

@@ -20,9 +20,9 @@ const Interval = 100 * time.Millisecond
 // origin ties the monotonic clock to the wall clock.
 var origin = time.Now()
 
-// last returns the last aligned instant up to t. A period that is no multiple of Interval is
+// lastAligned returns the last aligned instant up to t. A period that is no multiple of Interval is
 // aligned to its own multiples.
-func last(t time.Time, period time.Duration) time.Time {
+func lastAligned(t time.Time, period time.Duration) time.Time {
 	if period%Interval == 0 {
 		period = Interval
 	}
@@ -37,5 +37,5 @@ func last(t time.Time, period time.Duration) time.Time {
 // period, so it never lasts longer than period. If that instant is too close, it lasts half the
 // period instead, and the next Sleep is aligned again.
 func Sleep(ctx context.Context, period time.Duration) error {
-	return syncutil.Sleep(ctx, max(time.Until(last(time.Now().Add(period), period)), period/2))
+	return syncutil.Sleep(ctx, max(time.Until(lastAligned(time.Now().Add(period), period)), period/2))
 }

@@ -23,9 +23,10 @@ import (
 //
 // There are three kinds of checks:
 //
-//   - The one test that a mutant names as its Killer (killer).
+//   - The one test that a mutant names as its Killer (namedTestCheck).
 //   - All tests of a package (wholePackage).
-//   - A general search that was not written for any single fault, such as a simulation (broad).
+//   - A general search that was not written for any single fault, such as a simulation
+//     (searchCheck).
 type check struct {
 	// name identifies the check in the report.
 	name string
@@ -36,22 +37,22 @@ type check struct {
 	// passed matches a line that a successful run must print. If that line is missing, the run has
 	// tested nothing, for example because the test was renamed or skipped.
 	passed *regexp.Regexp
-	// broad says that the check tries many random cases and may simply be slow. A timeout then does
-	// not count as finding the mutant.
-	broad bool
+	// randomized says that the check tries many random cases and may simply be slow. A timeout then
+	// does not count as finding the mutant.
+	randomized bool
 }
 
 // timeout is the longest that a check may take. A mutant that makes a named test hang counts as
-// found. A broad check that times out proves nothing.
+// found. A randomized check that times out proves nothing.
 const timeout = 5 * time.Minute
 
-// memory is a shell script that runs its arguments as a command, with at most 2 GiB of
+// limitMemoryScript is a shell script that runs its arguments as a command, with at most 2 GiB of
 // address space.
-const memory = `ulimit -v 2097152; exec "$0" "$@"`
+const limitMemoryScript = `ulimit -v 2097152; exec "$0" "$@"`
 
-// killer returns the check for a Mutant.Killer, which is a package and a test with a space
+// namedTestCheck returns the check for a Mutant.Killer, which is a package and a test with a space
 // between them.
-func killer(s string) (check, error) {
+func namedTestCheck(s string) (check, error) {
 	pkg, test, ok := strings.Cut(s, " ")
 	if !ok {
 		return check{}, fmt.Errorf("killer %q is not: package, blank, test", s)
@@ -77,10 +78,10 @@ func wholePackage(pkg string) check {
 	}
 }
 
-// broad returns the check for the general search p. That is a replay of the Raft core's scripted
-// tests (transcripts), a comparison of the core with etcd's raft, or a simulation of whole hosts.
-// The arguments limit how long it may search.
-func broad(p mutant.Proof) check {
+// searchCheck returns the check for the general search p. That is a replay of the Raft core's
+// scripted tests (transcripts), a comparison of the core with etcd's raft, or a simulation of whole
+// hosts. The arguments limit how long it may search.
+func searchCheck(p mutant.Proof) check {
 	const sim = "integration/hostsim/cmd/sim"
 	switch p {
 	case mutant.ByTranscripts:
@@ -92,19 +93,19 @@ func broad(p mutant.Proof) check {
 		}
 	case mutant.ByComparison:
 		return check{
-			name:   "comparison",
-			source: "raft/rafttest/diff",
-			args:   []string{"-schedules", "2000", "-seed", "1"},
-			passed: regexp.MustCompile(`2000 schedules`),
-			broad:  true,
+			name:       "comparison",
+			source:     "raft/rafttest/diff",
+			args:       []string{"-schedules", "2000", "-seed", "1"},
+			passed:     regexp.MustCompile(`2000 schedules`),
+			randomized: true,
 		}
 	default:
 		return check{
-			name:   "hosts",
-			source: sim,
-			args:   []string{"-seeds", "40"},
-			passed: regexp.MustCompile(`40 of 40 seeds`),
-			broad:  true,
+			name:       "hosts",
+			source:     sim,
+			args:       []string{"-seeds", "40"},
+			passed:     regexp.MustCompile(`40 of 40 seeds`),
+			randomized: true,
 		}
 	}
 }
@@ -130,8 +131,9 @@ func (rn *runner) run(c check, n mutant.Name) (outcome, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, rn.binary(c.source), c.args...)
-	if c.broad { // a mutant may make a Raft core allocate without end
-		cmd = exec.CommandContext(ctx, "sh", append([]string{"-c", memory, rn.binary(c.source)}, c.args...)...)
+	if c.randomized { // a mutant may make a Raft core allocate without end
+		cmd = exec.CommandContext(ctx, "sh",
+			append([]string{"-c", limitMemoryScript, rn.binary(c.source)}, c.args...)...)
 	}
 
 	cmd.Dir = rn.directory(c.source)
@@ -144,7 +146,7 @@ func (rn *runner) run(c check, n mutant.Name) (outcome, error) {
 	o := outcome{Seconds: time.Since(began).Seconds(), output: out.String()}
 	var exit *exec.ExitError
 	switch {
-	case ctx.Err() != nil && c.broad:
+	case ctx.Err() != nil && c.randomized:
 		o.How = fmt.Sprintf("no end within %v", timeout)
 	case ctx.Err() != nil:
 		o.Killed, o.How = true, fmt.Sprintf("no end within %v", timeout)

@@ -42,13 +42,13 @@ func (r *row) by() string { return cmp.Or(r.Killed, "SURVIVES") }
 func proofs(r *row) string {
 	var parts []string
 	for _, p := range r.mutant.Proofs() {
-		o, tried := r.Broad[broad(p).name]
+		o, tried := r.Broad[searchCheck(p).name]
 		switch {
 		case !tried:
 		case o.Killed:
-			parts = append(parts, fmt.Sprintf("%s %.1f s", broad(p).name, o.Seconds))
+			parts = append(parts, fmt.Sprintf("%s %.1f s", searchCheck(p).name, o.Seconds))
 		default:
-			parts = append(parts, broad(p).name+" -")
+			parts = append(parts, searchCheck(p).name+" -")
 		}
 	}
 	return strings.Join(parts, ", ")

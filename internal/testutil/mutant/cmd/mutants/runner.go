@@ -75,15 +75,14 @@ func (rn *runner) try(chosen []mutant.Mutant, quick bool) ([]row, error) {
 	named := make([]check, len(chosen))
 	var all []check
 	for i, m := range chosen {
-		// killer turns the name of a test into a check.
-		c, err := killer(m.Killer)
+		c, err := namedTestCheck(m.Killer)
 		if err != nil {
 			return nil, fmt.Errorf("mutant %s: %w", m.Name, err)
 		}
 		named[i] = c
 		all = append(all, c)
 		if !quick {
-			all = append(all, rn.others(m)...)
+			all = append(all, rn.extraChecks(m)...)
 		}
 	}
 
@@ -105,12 +104,12 @@ func (rn *runner) try(chosen []mutant.Mutant, quick bool) ([]row, error) {
 	return rows, err
 }
 
-// others returns a mutant's checks besides its named test: its whole package, and the general
+// extraChecks returns a mutant's checks besides its named test: its whole package, and the general
 // searches.
-func (rn *runner) others(m mutant.Mutant) []check {
+func (rn *runner) extraChecks(m mutant.Mutant) []check {
 	list := []check{wholePackage(m.Package())}
 	for _, p := range m.Proofs() {
-		list = append(list, broad(p))
+		list = append(list, searchCheck(p))
 	}
 	return list
 }
@@ -205,14 +204,14 @@ func (rn *runner) tryMutant(m mutant.Mutant, named check, quick bool) (row, erro
 	}
 
 	for _, p := range m.Proofs() {
-		o, err := runCheck(broad(p))
+		o, err := runCheck(searchCheck(p))
 		if err != nil {
 			return r, err
 		}
-		r.Broad[broad(p).name] = o
+		r.Broad[searchCheck(p).name] = o
 		// m.Also is a bit set of the searches that the table expects to find this mutant.
 		if m.Also&p != 0 && !o.Killed {
-			r.Missed = append(r.Missed, broad(p).name)
+			r.Missed = append(r.Missed, searchCheck(p).name)
 		}
 	}
 	return r, nil

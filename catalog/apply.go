@@ -35,11 +35,11 @@ func (c *Catalog) Apply(through wire.Index, cmds []Command) ([][]byte, error) {
 		if !s.Born {
 			return s, ErrUnborn
 		}
-		// table is the array behind View.Groups, which may have spare capacity. Keep it from batch
-		// to batch, so that a new group can be appended without copying all others.
-		pending := pendingView{table: c.mu.table}
+		// appendable is the array behind View.Groups, which may have spare capacity. Keep it from
+		// batch to batch, so that a new group can be appended without copying all others.
+		pending := pendingView{appendable: c.mu.appendable}
 		next, results, err = s.after(&pending, through, cmds)
-		c.mu.table = pending.table
+		c.mu.appendable = pending.appendable
 		if err == nil && next.Applied == s.Applied {
 			// This tells c.change that there is nothing to store. It then returns nil.
 			err = errUnchanged

@@ -42,8 +42,8 @@ type Options struct {
 //  3. It commits the update in one transaction (write).
 //  4. Only then does it publish the new View.
 //
-// bbolt may panic on a damaged file, so its transactions run inside guard, which turns a panic into
-// a *CorruptionError.
+// bbolt may panic on a damaged file, so its transactions run inside catchPanics, which turns a
+// panic into a *CorruptionError.
 type Catalog struct {
 	path string
 	opts Options
@@ -54,9 +54,9 @@ type Catalog struct {
 		db   *bbolt.DB // nil after Close
 		file *os.File  // the file of db
 		// stored describes the records that the file holds now.
-		stored stored
-		table  []Group // the list of groups, kept so that Apply can append without copying it
-		halted error   // the error of the first failed commit; it refuses all later changes
+		stored     stored
+		appendable []Group // the list of groups, kept so that Apply can append without copying it
+		halted     error   // the error of the first failed commit; it refuses all later changes
 	}
 }
 
@@ -117,15 +117,15 @@ func withPath(err error, path string) error {
 	return err
 }
 
-// readFile reads all of db. It returns a description of the stored records, and the View that they
-// encode. The names of keyspaces whose certificates are revoked can be many, so they are stored
-// apart, in pieces called pages.
+// readFile reads all of db. It returns a summary of the stored records, from which the next update
+// is computed, and the View that they encode. The names of keyspaces whose certificates are revoked
+// can be many, so they are stored apart, in pieces called pages.
 func readFile(db *bbolt.DB) (onDisk stored, s *View, err error) {
 	var r records
 	var pages RevokedNames
-	err = guard(func() error {
+	err = catchPanics(func() error {
 		return db.View(func(tx *bbolt.Tx) (err error) {
-			onDisk, r, err = load(tx)
+			onDisk, r, err = loadRecordsAndGroups(tx)
 			if err == nil {
 				pages, err = onDisk.loadPages(tx)
 			}
@@ -149,12 +149,12 @@ func (c *Catalog) Bootstrap(b Birth) error {
 	if err := b.Validate(); err != nil {
 		return fmt.Errorf("bootstrap catalog: %w", err)
 	}
-	return c.begin("bootstrap catalog", b.view())
+	return c.storeFirstView("bootstrap catalog", b.view())
 }
 
-// begin writes the first state of a catalog. If the catalog already has an identity (Born), it
-// refuses with ErrBorn.
-func (c *Catalog) begin(what string, s View) error {
+// storeFirstView writes the first state of a catalog. If the catalog already has an identity
+// (Born), it refuses with ErrBorn.
+func (c *Catalog) storeFirstView(what string, s View) error {
 	return c.change(what, func(was View) (View, error) {
 		if was.Born {
 			return was, ErrBorn
@@ -190,10 +190,10 @@ func (c *Catalog) Close() error {
 		return nil
 	}
 	c.mu.db = nil
-	// On a corrupt file bbolt may have panicked (see guard), and is then not safe to call again.
-	// abandon unlocks and closes the file without bbolt.
+	// On a corrupt file bbolt may have panicked (see catchPanics), and is then not safe to call
+	// again. closeWithoutBolt unlocks and closes the file without bbolt.
 	if errors.As(c.mu.halted, new(*CorruptionError)) {
-		return abandon(c.mu.file)
+		return closeWithoutBolt(c.mu.file)
 	}
 	if err := db.Close(); err != nil {
 		return fmt.Errorf("close catalog %s: %w", c.path, err)
@@ -209,14 +209,14 @@ var errUnchanged = errors.New("unchanged")
 // step gets a copy whose slices are shared with the published view, so it must replace them and
 // never write to them. what names the operation in errors.
 func (c *Catalog) change(what string, step func(View) (View, error)) error {
-	if err := c.changeLocked(step); err != nil && !errors.Is(err, errUnchanged) {
+	if err := c.lockAndChange(step); err != nil && !errors.Is(err, errUnchanged) {
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	return nil
 }
 
-// changeLocked takes c.mu and does the work of change.
-func (c *Catalog) changeLocked(step func(View) (View, error)) error {
+// lockAndChange does the work of change under c.mu. It returns errors unwrapped.
+func (c *Catalog) lockAndChange(step func(View) (View, error)) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.db == nil {
@@ -232,10 +232,10 @@ func (c *Catalog) changeLocked(step func(View) (View, error)) error {
 		return err
 	}
 
-	assertRises(was, &now)
+	assertMonotonic(was, &now)
 	// From upgrade level 3 on, the cluster's level determines the file's format. Below that level,
-	// formatOr returns currentFormat.
-	now.Format = now.formatOr(currentFormat)
+	// levelFormatOr returns currentFormat.
+	now.Format = now.levelFormatOr(currentFormat)
 	// Write only the difference between the two views: the changed records and groups, and the
 	// changed pages of revoked names.
 	if err := c.write(c.mu.stored.updateTo(was, &now).withPages(c.mu.stored, was, &now)); err != nil {
@@ -245,9 +245,9 @@ func (c *Catalog) changeLocked(step func(View) (View, error)) error {
 	return nil
 }
 
-// assertRises asserts that no version, epoch, index or incarnation is lower in now than in was, and
-// that the node's identity is unchanged.
-func assertRises(was, now *View) {
+// assertMonotonic asserts that no version, epoch, index or incarnation is lower in now than in was,
+// and that the node's identity is unchanged.
+func assertMonotonic(was, now *View) {
 	assert.That(now.Topology.Version >= was.Topology.Version && now.Routing.Version >= was.Routing.Version,
 		"catalog: topology %d to %d, routing %d to %d", was.Topology.Version, now.Topology.Version,
 		was.Routing.Version, now.Routing.Version)
@@ -277,25 +277,24 @@ func (c *Catalog) checkSpace(u update) error {
 	return nil
 }
 
-// ranOutOfSpace reports whether the transaction with the given id has failed for lack of space
-// without any effect. bbolt commits by writing its meta page last. Before that it writes only to
-// free pages, so after a failed write the previous commit is intact. A failed sync gives no such
-// assurance.
-func (c *Catalog) ranOutOfSpace(id int, err error) bool {
+// ranOutOfSpace reports whether the transaction txID has failed for lack of space without any
+// effect. bbolt commits by writing its meta page last. Before that it writes only to free pages, so
+// after a failed write the previous commit is intact. A failed sync gives no such assurance.
+func (c *Catalog) ranOutOfSpace(txID int, err error) bool {
 	failed, ok := errors.AsType[*fs.PathError](err)
 	if !ok || failed.Op != "write" || !fileutil.IsDiskFull(err) {
 		return false
 	}
 	// Ask bbolt for the last committed transaction. If that is an earlier one, the meta page is
 	// unchanged.
-	lastCommitted := id
-	err = guard(func() error {
+	lastCommitted := txID
+	err = catchPanics(func() error {
 		return c.mu.db.View(func(tx *bbolt.Tx) error {
 			lastCommitted = tx.ID()
 			return nil
 		})
 	})
-	return err == nil && lastCommitted < id
+	return err == nil && lastCommitted < txID
 }
 
 // write makes u durable in one transaction. wire.ErrNoSpace means that nothing was committed. After
@@ -305,10 +304,10 @@ func (c *Catalog) write(u update) error {
 	if err := c.checkSpace(u); err != nil {
 		return err
 	}
-	var id int
-	err := guard(func() error {
+	var txID int
+	err := catchPanics(func() error {
 		return c.mu.db.Update(func(tx *bbolt.Tx) error {
-			id = tx.ID()
+			txID = tx.ID()
 			if err := u.store(tx, c.mu.stored.records); err != nil {
 				return err
 			}
@@ -318,7 +317,7 @@ func (c *Catalog) write(u update) error {
 			return nil
 		})
 	})
-	if c.ranOutOfSpace(id, err) {
+	if c.ranOutOfSpace(txID, err) {
 		return fmt.Errorf("%w: %w", wire.ErrNoSpace, err)
 	}
 	if err != nil {

@@ -6,10 +6,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file has the commands of group 0 that change the catalog's table of groups. Each has a
-// method Append, which encodes it, and a method apply, which carries it out on a pendingView, the
-// next version of the catalog. apply returns a Result, which is an outcome and a number,
-// Result.Value. The "topology's version" is a counter of changes to the nodes and groups.
+// This file has the commands of group 0 that create, delete and place groups, record their members,
+// and route shards to them. Each implements Change. Several return the topology's version, a
+// counter that rises with each change of a node or a group.
 //
 // Ids of groups are never reused. A deleted group keeps its row in the table as a tombstone, until
 // that is garbage-collected. An import reserves an id and a name for a group whose first replica is
@@ -116,7 +115,7 @@ func (c CreateGroup) apply(s *pendingView, _ wire.Term) Result {
 		Learners: c.Learners,
 		Leader:   c.Leader,
 	}.Founded()
-	if r, ok := s.placeable(&g); !ok {
+	if r, ok := s.checkPlacement(&g); !ok {
 		return r
 	}
 
@@ -168,7 +167,7 @@ func (c DeleteGroup) apply(s *pendingView, _ wire.Term) Result {
 	// restore has reported as missing. A keyspace with Until set is skipped: it has a temporary
 	// name from a restore, which was never a tenant's.
 	if s.Groups[i].Until == 0 {
-		s.rememberTenant(s.Groups[i].Name)
+		s.rememberDeletedName(s.Groups[i].Name)
 		s.forgetMissing(s.Groups[i].Name)
 	}
 	s.putGroup(Group{ID: c.ID, Deleted: true})
@@ -189,7 +188,7 @@ func (c PlaceGroup) apply(s *pendingView, _ wire.Term) Result {
 	g.Voters = c.Voters
 	g.Learners = c.Learners
 	g.Leader = c.Leader
-	if r, ok := s.placeable(&g); !ok {
+	if r, ok := s.checkPlacement(&g); !ok {
 		return r
 	}
 	if same {
@@ -225,8 +224,8 @@ func (c ReportMembers) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, uint64(c.Members.Index)}
 }
 
-// placeable reports whether g's wanted placement is valid. If not, it returns the refusal.
-func (s *View) placeable(g *Group) (Result, bool) {
+// checkPlacement reports whether g's wanted placement is valid. If not, it returns the refusal.
+func (s *View) checkPlacement(g *Group) (Result, bool) {
 	if validWanted(g) != nil {
 		return Result{RefusedInvalid, uint64(g.ID)}, false
 	}

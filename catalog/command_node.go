@@ -117,7 +117,7 @@ func (c SetNodeState) apply(s *pendingView, _ wire.Term) Result {
 
 	n.State = c.State
 	if n.State == NodeRemoved { // a removed node never comes back
-		s.forgetRemovedReplicas(n.ID)
+		s.dropFromLeftLists(n.ID)
 		s.cancelImports(n.ID)
 	}
 	s.Topology.put(n)
@@ -172,8 +172,8 @@ func (c AdmitNode) apply(s *pendingView, _ wire.Term) Result {
 	s.Topology.put(n)
 	// Everything on the node's previous disk is lost: the old replicas that it had yet to delete,
 	// the imports that it was running, and its replicas in all groups. withLost records the last in
-	// each group. forgetRemovedReplicas also makes s.Groups writable for the loop below.
-	s.forgetRemovedReplicas(c.ID)
+	// each group. dropFromLeftLists also makes s.Groups writable for the loop below.
+	s.dropFromLeftLists(c.ID)
 	s.cancelImports(c.ID)
 	for i, g := range s.Groups {
 		if g.Members.Contains(c.ID) {
@@ -209,12 +209,12 @@ func (c MoveNode) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// forgetRemovedReplicas removes the node n from Group.Left of every group. That list has the former
+// dropFromLeftLists removes the node n from Group.Left of every group. That list has the former
 // members which may still have their old replica. n has none, since its disk is gone.
 //
 // s.Groups may be shared with the published view, which others read, so ownGroups first copies it.
 // The caller may then write to s.Groups too.
-func (s *pendingView) forgetRemovedReplicas(n wire.NodeID) {
+func (s *pendingView) dropFromLeftLists(n wire.NodeID) {
 	s.ownGroups()
 	for i, g := range s.Groups {
 		if g.LeftAt(n) != 0 {

@@ -19,9 +19,9 @@ import (
 )
 
 // This file creates and opens the catalog's file, which is a bbolt database. bbolt trusts its file,
-// and can crash the process or silently lose a transaction if the file is damaged. So checkLength
-// examines the file before bbolt maps it into memory, and guard turns a crash inside bbolt into a
-// CorruptionError.
+// and can crash the process or silently lose a transaction if the file is damaged. So
+// checkMetaPagesAndLength examines the file before bbolt maps it into memory, and catchPanics turns
+// a crash inside bbolt into a CorruptionError.
 //
 // tmpInfix is part of the name of a temporary file that is to become the catalog's file.
 const tmpInfix = ".new-"
@@ -57,7 +57,7 @@ func createFile(path string, format uint64) error {
 	}
 	if err := os.Link(tmp, path); err != nil {
 		// If path exists by now, a concurrent call has created it, and that file will do.
-		if _, raced := os.Lstat(path); raced != nil {
+		if _, statErr := os.Lstat(path); statErr != nil {
 			return err
 		}
 	}
@@ -71,24 +71,25 @@ func removeTempFiles(path string) error {
 	dir := filepath.Dir(path)
 	found, err := fs.Glob(os.DirFS(dir), filepath.Base(path)+tmpInfix+"*")
 	for _, name := range found {
-		if rm := os.Remove(filepath.Join(dir, name)); rm != nil && !errors.Is(rm, fs.ErrNotExist) {
-			err = errors.Join(err, rm)
+		removeErr := os.Remove(filepath.Join(dir, name))
+		if removeErr != nil && !errors.Is(removeErr, fs.ErrNotExist) {
+			err = errors.Join(err, removeErr)
 		}
 	}
 	return err
 }
 
 // access says whether a file is opened for writing or only for reading.
-type access int
+type openMode int
 
 const (
-	forWriting access = iota
+	forWriting openMode = iota
 	forReading
 )
 
 // openFile opens the bbolt file at path, which must exist. It waits up to timeout for the file's
-// lock. Besides the database, it returns the os.File that bbolt uses, which abandon needs.
-func openFile(path string, timeout time.Duration, a access) (db *bbolt.DB, file *os.File, err error) {
+// lock. Besides the database, it returns the os.File that bbolt uses, which closeWithoutBolt needs.
+func openFile(path string, timeout time.Duration, a openMode) (db *bbolt.DB, file *os.File, err error) {
 	opts := &bbolt.Options{
 		Timeout: timeout, ReadOnly: a == forReading,
 		OpenFile: func(name string, flag int, _ os.FileMode) (*os.File, error) {
@@ -96,14 +97,14 @@ func openFile(path string, timeout time.Duration, a access) (db *bbolt.DB, file 
 			if err != nil {
 				return nil, err
 			}
-			if err := checkLength(f); err != nil {
+			if err := checkMetaPagesAndLength(f); err != nil {
 				return nil, errors.Join(err, f.Close())
 			}
 			file = f
 			return f, nil
 		},
 	}
-	err = guard(func() (err error) {
+	err = catchPanics(func() (err error) {
 		db, err = bbolt.Open(path, 0o600, opts)
 		return err
 	})
@@ -114,15 +115,15 @@ func openFile(path string, timeout time.Duration, a access) (db *bbolt.DB, file 
 	var corrupt *CorruptionError
 	switch {
 	case file != nil && errors.As(err, &corrupt): // bbolt has panicked and has closed nothing
-		return nil, nil, errors.Join(corrupt, abandon(file))
+		return nil, nil, errors.Join(corrupt, closeWithoutBolt(file))
 	case errors.Is(err, bbolterrors.ErrTimeout):
 		// Another process holds the lock on the file. holderOf returns its id, or 0 if that is
 		// unknown.
 		return nil, nil, &InUseError{Path: path, PID: holderOf(path)}
 	case errors.As(err, &corrupt):
-		// checkLength has refused the file. It ran before the lock was taken, so it may only have
-		// seen another process's write in progress. If a process holds the lock, report that
-		// instead of damage.
+		// checkMetaPagesAndLength has refused the file. It ran before the lock was taken, so it may
+		// only have seen another process's write in progress. If a process holds the lock, report
+		// that instead of damage.
 		if pid := holderOf(path); pid != 0 {
 			return nil, nil, &InUseError{Path: path, PID: pid}
 		}
@@ -134,15 +135,15 @@ func openFile(path string, timeout time.Duration, a access) (db *bbolt.DB, file 
 	return nil, nil, err
 }
 
-// abandon unlocks and closes the file of a database in which bbolt has panicked. bbolt may still
-// hold its mutexes then, so its own Close would wait forever. The file stays mapped into memory
-// until the process ends.
-func abandon(file *os.File) error { return errors.Join(unlock(file), file.Close()) }
+// closeWithoutBolt unlocks and closes the file of a database in which bbolt has panicked. bbolt may
+// still hold its mutexes then, so its own Close would wait forever. The file stays mapped into
+// memory until the process ends.
+func closeWithoutBolt(file *os.File) error { return errors.Join(unlock(file), file.Close()) }
 
-// guard runs f, which may read damaged pages. When bbolt trusts a flipped bit, it panics or touches
-// memory outside its mapping. guard turns both into a CorruptionError, so that the process
-// survives.
-func guard(f func() error) (err error) {
+// catchPanics runs f, which may read damaged pages. When bbolt trusts a flipped bit, it panics or
+// touches memory outside its mapping. catchPanics turns both into a CorruptionError, so that the
+// process survives.
+func catchPanics(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		switch p := recover().(type) {
@@ -165,14 +166,14 @@ const (
 	maxPageSize   = 64 << 10
 )
 
-// checkLength checks that f has as many pages as its meta pages declare, because touching a missing
-// page of a mapped file kills the process with SIGBUS. It also refuses an empty file, which bbolt
-// would initialise as a new database.
+// checkMetaPagesAndLength checks that f has as many pages as its meta pages declare, because
+// touching a missing page of a mapped file kills the process with SIGBUS. It also refuses an empty
+// file, which bbolt would initialise as a new database.
 //
 // Both meta pages must be valid. If one is damaged, bbolt uses the other, and may so silently undo
 // the last transaction. This rule refuses no file that a crash has left, because the content of a
 // meta page lies within one sector, which a disk writes whole.
-func checkLength(f *os.File) error {
+func checkMetaPagesAndLength(f *os.File) error {
 	info, err := f.Stat()
 	if err != nil {
 		return err

@@ -8,13 +8,17 @@ import (
 )
 
 const (
-	// The catalog is a set of named records. It is encoded in two places: in its file, catalog.db,
-	// and in the state of group 0 that nodes send each other. Each encoding begins with a
-	// format number.
+	// The catalog is encoded in two places: in its file, catalog.db, and in the state of group 0
+	// that nodes send each other. Each encoding has a format number, which depends on the cluster's
+	// upgrade level (see Level):
 	//
-	// Which format is written depends on the cluster's upgrade level, a number that rises only when
-	// all nodes can read what the new level writes. Below level 3 the two places use separate
-	// format numbers, so 4 means currentFormat in a file and formatWithKeyspaces between nodes.
+	//	level     file               between nodes
+	//	below 3   4, currentFormat   2, 3 or 4, depending on what the state has
+	//	3         5, formatUpgraded  the same as in the file
+	//	above 3   see package level  the same as in the file
+	//
+	// So the number 4 has two meanings: currentFormat in a file, and formatWithKeyspaces between
+	// nodes.
 	//
 	// currentFormat is, despite its name, not the newest format. It is the format of catalog.db
 	// below upgrade level 3, and stores each group in a record of its own.
@@ -49,9 +53,9 @@ func (s *View) setLevelByFormat(format uint64) {
 	s.setLevel(l)
 }
 
-// formatOr returns the format of the cluster's upgrade level if the level is 3 or higher, which is
-// what s.Upgraded says. Otherwise it returns its argument.
-func (s *View) formatOr(format uint64) uint64 {
+// levelFormatOr returns the format of the cluster's upgrade level if the level is 3 or higher,
+// which is what s.Upgraded says. Otherwise it returns its argument.
+func (s *View) levelFormatOr(format uint64) uint64 {
 	if s.Upgraded {
 		return s.Level().Format(formatName)
 	}

@@ -87,7 +87,7 @@ func goldenView() *View {
 func checkGoldenState(t *testing.T, file string, s *View) {
 	t.Helper()
 	written, all := stateRecords(s), []byte(nil)
-	for _, key := range s.allRecords() {
+	for _, key := range s.allKeys() {
 		all = append(fmt.Append(all, key), written[key]...)
 	}
 	testenv.Golden(t, file, all)

@@ -156,7 +156,7 @@ func (g *Group) Settled() bool {
 // withMembers returns g with a newly reported membership, and with Since, Lost and Left brought up
 // to date.
 func (g Group) withMembers(members wire.Membership) Group {
-	g = g.withRemoved(members)
+	g = g.withRemovedAddedToLeft(members)
 	var since []Since
 	var lost []wire.NodeID
 	for _, n := range slices.Sorted(slices.Values(members.Members())) {
@@ -178,10 +178,10 @@ func (g Group) withMembers(members wire.Membership) Group {
 	return g
 }
 
-// withRemoved returns g with those nodes added to Left that are in g.Members but not in members. It
-// skips lost nodes, because they have no replica to delete or are in Left already. It does nothing
-// for group 0, whose replicas are never deleted.
-func (g Group) withRemoved(members wire.Membership) Group {
+// withRemovedAddedToLeft returns g with those nodes added to Left that are in g.Members but not in
+// members. It skips lost nodes, because they have no replica to delete or are in Left already. It
+// does nothing for group 0, whose replicas are never deleted.
+func (g Group) withRemovedAddedToLeft(members wire.Membership) Group {
 	for _, n := range g.Members.Members() {
 		if g.ID != wire.MetadataGroup && !members.Contains(n) && !slices.Contains(g.Lost, n) && g.LeftAt(n) == 0 {
 			g.Left = insertNodeIndex(g.Left, Since{n, members.Index})

@@ -21,7 +21,7 @@ const (
 	maxKind = 64
 	// maxName bounds the name of a keyspace, which is a DNS label.
 	maxName = 63
-	// maxUsedID bounds View.Spent, the id below which all group ids have been used. It leaves ample
+	// maxUsedID bounds View.Spent. All group ids below View.Spent have been used. It leaves ample
 	// room for further ids.
 	maxUsedID = 1 << 62
 	// maxTokens bounds the join tokens that are valid at one time. It is low because a person asks
@@ -55,10 +55,10 @@ const (
 	// MaxRevocations bounds Access.Revoked, so that it fits one reply to a client, and the state
 	// stays within maxShared.
 	MaxRevocations = 10_000
-	// MaxRevocationNote bounds Revocation.Note. maxRevoked bounds Revocation.Name, and is the
-	// length of a SHA-256 in hexadecimal.
+	// MaxRevocationNote bounds Revocation.Note. maxRevocationName bounds Revocation.Name, and is
+	// the length of a SHA-256 in hexadecimal.
 	MaxRevocationNote = 48
-	maxRevoked        = 64
+	maxRevocationName = 64
 	// Access.RevokedNames lists the keyspaces whose certificates are revoked. Once it has
 	// maxRevokedNamesBytes, a keyspace can no longer be deleted together with such a revocation.
 	// That size holds 50,000 names of the greatest length, or ten times as many short names that
@@ -78,9 +78,9 @@ const (
 	// because each deletion writes the whole list again.
 	maxFormerNames = 4096
 	// maxMissing bounds Group.Missing, the list of settings that restores have not brought back.
-	// maxHint bounds the Value of each element. Together they keep the list below 3 MiB.
-	maxMissing = 4096
-	maxHint    = maxText
+	// maxMissingValue bounds the Value of each element. Together they keep the list below 3 MiB.
+	maxMissing      = 4096
+	maxMissingValue = maxText
 	// maxURLs and maxPatterns bound the lists in a Standby, which declares that this cluster keeps
 	// copies of another's keyspaces.
 	maxURLs     = 16
@@ -101,8 +101,9 @@ const (
 	// these amounts to the epoch, the next group id, and the versions of the topology and the
 	// routing.
 	//
-	// Two of them must not be too large. A node whose epoch lags by epoch.MaxJump/2 is ignored. And
-	// clients take a much larger jump of the routing's version as the sign of a restored cluster.
+	// Two of the amounts must not be too large. A node whose epoch lags by epoch.MaxJump/2 is
+	// ignored. And clients take a much larger jump of the routing's version as the sign of a
+	// restored cluster.
 	recoveryEpochJump    = 10_000
 	recoveryGroupJump    = 1_000_000
 	recoveryTopologyJump = 100_000
@@ -145,12 +146,12 @@ var codec = record.Codec{Limits: record.Limits{
 	"recipients":  MaxRecipients,
 	"recipient":   maxRecipient,
 	"revocations": MaxRevocations,
-	"revoked":     maxRevoked,
+	"revoked":     maxRevocationName,
 	"note":        MaxRevocationNote,
 	"former":      maxFormerNames,
 	"page":        maxPageBytes,
 	"missing":     maxMissing,
-	"hint":        maxHint,
+	"hint":        maxMissingValue,
 	"urls":        maxURLs,
 	"patterns":    maxPatterns,
 	"level":       uint64(level.Top), // this version cannot apply a command with a higher level

@@ -16,7 +16,7 @@ import (
 // until an operator sets that property, to any value. docs/reference/properties.md has the names.
 //
 // All records are in one sorted list, which is stored in the catalog's entry for group 0 (called
-// meta below). Only a cluster at the upgrade level of release 0.5 or later may have them.
+// meta below). They need upgrade level 5.
 type Missing struct {
 	// Keyspace is the keyspace whose property is missing, or empty for a property of the cluster.
 	// It is a name rather than a group id, so that it can be recorded before the keyspace exists.
@@ -37,7 +37,7 @@ func (m Missing) compare(o Missing) int {
 func WithMissing(list []Missing, added ...Missing) []Missing {
 	list = slices.Clone(list)
 	for _, m := range added {
-		if len(m.Value) > maxHint {
+		if len(m.Value) > maxMissingValue {
 			m.Value = ""
 		}
 		if i, found := slices.BinarySearchFunc(list, m, Missing.compare); found {

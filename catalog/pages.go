@@ -20,7 +20,7 @@ import (
 // however long the list is.
 //
 // Each record has a checksum, but that cannot show that a record is missing or outdated. So the
-// main bucket has a seal under the key keyPages: the number of pages and the sum of their
+// main bucket has a seal under the key keyPagesSeal: the number of pages and the sum of their
 // checksums. It is written in the same transaction as the pages. A file that has never had a page
 // has neither this bucket nor the seal.
 var pagesBucket = []byte("revoked names")
@@ -41,12 +41,12 @@ type pageUpdate struct{ dropped, added RevokedNames }
 // sums of checksums.
 func (u update) withPages(old stored, before, after *View) update {
 	pages := after.ClusterAccess().RevokedNames
-	if len(pages) == 0 && old.records[keyPages] == nil {
+	if len(pages) == 0 && old.records[keyPagesSeal] == nil {
 		return u
 	}
 	u.pages.dropped, u.pages.added = pages.Diff(before.ClusterAccess().RevokedNames)
 	u.pageSum = old.pageSum - sumOfChecksums(u.pages.dropped) + sumOfChecksums(u.pages.added)
-	u.records[keyPages] = tableSeal(len(pages), u.pageSum)
+	u.records[keyPagesSeal] = tableSeal(len(pages), u.pageSum)
 	return u
 }
 
@@ -83,12 +83,12 @@ func (u pageUpdate) store(tx *bbolt.Tx) error {
 // loadPages reads the pages and checks them against their seal. It leaves the sum of their
 // checksums in s.pageSum.
 func (s *stored) loadPages(tx *bbolt.Tx) (pages RevokedNames, _ error) {
-	if s.records[keyPages] == nil {
+	if s.records[keyPagesSeal] == nil {
 		return nil, nil
 	}
 	b := tx.Bucket(pagesBucket)
 	if b == nil {
-		return nil, &CorruptionError{Key: keyPages, Reason: "their bucket is missing"}
+		return nil, &CorruptionError{Key: keyPagesSeal, Reason: "their bucket is missing"}
 	}
 
 	size, c := 0, b.Cursor()
@@ -96,7 +96,7 @@ func (s *stored) loadPages(tx *bbolt.Tx) (pages RevokedNames, _ error) {
 		size += len(v)
 		// No valid catalog is this large or has so long a name, so the file is damaged.
 		if size > MaxState || len(k) > maxName {
-			return nil, &CorruptionError{Key: keyPages, Reason: "it holds more records than there are"}
+			return nil, &CorruptionError{Key: keyPagesSeal, Reason: "it holds more records than there are"}
 		}
 		body, err := unframe(string(k), v)
 		if err != nil {
@@ -112,19 +112,19 @@ func (s *stored) loadPages(tx *bbolt.Tx) (pages RevokedNames, _ error) {
 		s.pageSum += uint64(binary.BigEndian.Uint32(v))
 	}
 
-	if !bytes.Equal(s.records[keyPages], tableSeal(len(pages), s.pageSum)) {
-		return nil, &CorruptionError{Key: keyPages, Reason: "the records are not those that were written together"}
+	if !bytes.Equal(s.records[keyPagesSeal], tableSeal(len(pages), s.pageSum)) {
+		return nil, &CorruptionError{Key: keyPagesSeal, Reason: "the records are not those that were written together"}
 	}
 	return pages, nil
 }
 
 // parseFile builds the view from the file's content, and validates it. all has the records that
-// load has read, and pages is the result of loadPages.
+// loadRecordsAndGroups has read, and pages is the result of loadPages.
 func parseFile(all records, pages RevokedNames) (*View, error) {
 	all = maps.Clone(all)
 	// The seal of the pages belongs to the file and not to the state, so parseState must not
 	// see it.
-	delete(all, keyPages)
+	delete(all, keyPagesSeal)
 	view, err := parseState(all)
 	if err != nil || len(pages) == 0 {
 		return view, err
@@ -132,7 +132,7 @@ func parseFile(all records, pages RevokedNames) (*View, error) {
 	// A catalog that has not been bootstrapped cannot have revoked anything.
 	if !view.Born {
 		return nil, &CorruptionError{
-			Key:    keyPages,
+			Key:    keyPagesSeal,
 			Reason: fmt.Sprintf("%d pages in a catalog without an identity", len(pages)),
 		}
 	}
@@ -141,7 +141,7 @@ func parseFile(all records, pages RevokedNames) (*View, error) {
 	meta := &view.Groups[wire.MetadataGroup]
 	meta.Access.RevokedNames = pages
 	if err := validClusterAccess(view, meta.Access); err != nil {
-		return nil, &CorruptionError{Key: keyPages, Reason: "it is invalid", Cause: err}
+		return nil, &CorruptionError{Key: keyPagesSeal, Reason: "it is invalid", Cause: err}
 	}
 	return view, nil
 }

@@ -13,23 +13,24 @@ import (
 // id, and Names are copied on the first write, and so at most once for each batch.
 type pendingView struct {
 	*View
-	index     wire.Index // the log index of the command that is being applied
-	owned     bool       // no other view shares Groups
-	ownsNames bool       // no other view shares Names
-	// table lets a new group be appended without copying all of Groups. It is the slice to which
-	// groups were last appended, with its spare capacity, and the Catalog keeps it from batch to
-	// batch. If Groups is a prefix of table, the next group goes into that spare capacity. That is
-	// safe because no published view is longer than Groups, so none can see the new element.
-	table []Group
+	index      wire.Index // the log index of the command that is being applied
+	ownsGroups bool       // no other view shares Groups
+	ownsNames  bool       // no other view shares Names
+	// appendable lets a new group be appended without copying all of Groups. It is the slice to
+	// which groups were last appended, with its spare capacity, and the Catalog keeps it from batch
+	// to batch. If Groups is a prefix of appendable, the next group goes into that spare capacity.
+	// That is safe because no published view is longer than Groups, so none can see the new
+	// element.
+	appendable []Group
 }
 
 // ownGroups copies s.Groups if another view shares it, so that its elements may be written. The
 // slices within the elements stay shared.
 func (s *pendingView) ownGroups() {
-	if !s.owned {
+	if !s.ownsGroups {
 		s.Groups = slices.Clone(s.Groups)
-		s.owned = true
-		s.table = nil
+		s.ownsGroups = true
+		s.appendable = nil
 	}
 }
 
@@ -47,14 +48,14 @@ func (s *pendingView) putGroup(g Group) {
 		s.ownGroups()
 		s.Groups = slices.Insert(s.Groups, i, g)
 	default:
-		// g has the highest id. Append it in place if Groups lies in the array of table, and
-		// otherwise start a new table.
-		if !extends(s.table, s.Groups) {
+		// g has the highest id. Append it in place if Groups lies in the array of s.appendable, and
+		// otherwise start a new array.
+		if !startsWithInMemory(s.appendable, s.Groups) {
 			// Clip makes the append below copy the array
-			s.table, s.owned = slices.Clip(s.Groups), true
+			s.appendable, s.ownsGroups = slices.Clip(s.Groups), true
 		}
-		s.table = append(s.table[:i], g)
-		s.Groups = slices.Clip(s.table)
+		s.appendable = append(s.appendable[:i], g)
+		s.Groups = slices.Clip(s.appendable)
 	}
 	s.Topology.Version++
 }
@@ -69,7 +70,7 @@ func (s *View) ChangedSince(was *View) iter.Seq[*Group] {
 	return func(yield func(*Group) bool) {
 		now, old := s.Groups, was.Groups
 		// If groups were only appended in place, all the old rows are unchanged.
-		if extends(now, old) {
+		if startsWithInMemory(now, old) {
 			now, old = now[len(old):], nil
 		}
 
@@ -131,9 +132,11 @@ func equalMembers(a, b *wire.Membership) bool {
 
 // equalLists is slices.Equal with a shortcut for slices that share their array.
 func equalLists[T comparable](a, b []T) bool {
-	return len(a) == len(b) && (extends(a, b) || slices.Equal(a, b))
+	return len(a) == len(b) && (startsWithInMemory(a, b) || slices.Equal(a, b))
 }
 
-// extends reports whether b is a prefix of a in memory, which means that both begin at the same
-// element of one array. It compares no values. An empty b is a prefix of any slice.
-func extends[T any](a, b []T) bool { return len(a) >= len(b) && (len(b) == 0 || &a[0] == &b[0]) }
+// startsWithInMemory reports whether b is a prefix of a in memory, which means that both begin at
+// the same element of one array. It compares no values. An empty b is a prefix of any slice.
+func startsWithInMemory[T any](a, b []T) bool {
+	return len(a) >= len(b) && (len(b) == 0 || &a[0] == &b[0])
+}

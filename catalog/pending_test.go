@@ -11,7 +11,7 @@ func TestReplacedTableIsFreed(t *testing.T) {
 	d := pendingView{View: &View{}}
 	d.putGroup(Group{ID: 1})
 	old := weak.Make(&d.Groups[0])
-	d.owned = false // the next batch
+	d.ownsGroups = false // the next batch
 	d.putGroup(Group{ID: 1})
 	runtime.GC()
 	if old.Value() != nil {

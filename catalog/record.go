@@ -36,7 +36,7 @@ const (
 	keyTokens      = "tokens"
 	keyImports     = "imports"
 	keyKeyspaces   = "keyspaces" // only with View.UsesKeyspaces
-	keyPages       = "revoked"   // a separate seal for pagesBucket, once that bucket is used
+	keyPagesSeal   = "revoked"   // a separate seal for pagesBucket, once that bucket is used
 	keySeal        = "seal"
 	maxRecords     = 64 // far more than a catalog has; a file with more is corrupt
 	checksumLength = 4

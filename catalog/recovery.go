@@ -60,10 +60,10 @@ func (r *Recovery) equal(o *Recovery) bool {
 		slices.Equal(r.Forks, o.Forks)
 }
 
-// skipped reports whether id is in a range that a recovery has skipped. That does not prove that
-// there is no such group, because one may have been created with that explicit id before the
-// recovery.
-func (s *View) skipped(id wire.GroupID) bool {
+// skippedByRecovery reports whether id is in a range that a recovery has skipped. That does not
+// prove that there is no such group, because one may have been created with that explicit id before
+// the recovery.
+func (s *View) skippedByRecovery(id wire.GroupID) bool {
 	return slices.ContainsFunc(s.Recovery().Forks, func(f Fork) bool {
 		return f.FirstSkipped <= id && id < f.FirstFree
 	})
@@ -78,8 +78,8 @@ func (s *View) Recovery() Recovery {
 }
 
 // Recover is the first command after group 0 has lost its majority permanently. It removes the lost
-// nodes, which are listed in Gone, and moves each counter far beyond what they can have used.
-// Result.Value is the epoch after it.
+// nodes, which are listed in Gone, and moves each counter far beyond what those nodes can have
+// used. Result.Value is the new epoch.
 //
 // It also takes the cluster to upgrade level 4 (level.Numbered), because the usual command for that
 // cannot be committed without a majority. So every survivor must run a version that knows
@@ -89,7 +89,7 @@ type Recover struct {
 	// Observed is the highest epoch that a survivor has heard of.
 	Observed epoch.Epoch `max:"spent"`
 	// Unknown lists the groups of which a survivor has a replica, but that are not in its catalog.
-	// Changes that are lost have created them.
+	// They were created by commands that were lost with the nodes.
 	Unknown []wire.GroupID
 	// Applied is the highest index of group 0 that a survivor has applied, and becomes Fork.Shared.
 	// The recovery also keeps the entries after it, but they do not count as shared. They may be
@@ -125,7 +125,7 @@ func (c Recover) apply(s *pendingView, term wire.Term) Result {
 
 	meta, _ := s.FindGroup(wire.MetadataGroup)
 	recovery := &meta.Recovery
-	free := s.nextGroupID()
+	nextID := s.nextGroupID()
 	// A repetition keeps the index and the epoch of the first attempt, because that is where the
 	// histories parted.
 	if !repeated {
@@ -135,7 +135,7 @@ func (c Recover) apply(s *pendingView, term wire.Term) Result {
 	// Skip the group ids that the lost nodes may have given out, by jumping ahead from the highest
 	// id that a survivor has seen. An id above half of maxUsedID is ignored, because a jump from
 	// there might leave too few ids for new groups.
-	highest := free
+	highest := nextID
 	for _, id := range c.Unknown {
 		_, found := s.FindGroup(id)
 		if _, importing := s.FindImport(id); !found && !importing && id < maxUsedID/2 {
@@ -145,7 +145,7 @@ func (c Recover) apply(s *pendingView, term wire.Term) Result {
 
 	recovery.FirstFree = min(highest+recoveryGroupJump, maxUsedID)
 	recovery.Gone = slices.Compact(slices.Sorted(slices.Values(slices.Concat(recovery.Gone, c.Gone))))
-	fork := Fork{Epoch: recovery.Epoch, Shared: c.Applied, FirstSkipped: free, FirstFree: recovery.FirstFree}
+	fork := Fork{Epoch: recovery.Epoch, Shared: c.Applied, FirstSkipped: nextID, FirstFree: recovery.FirstFree}
 	recovery.Forks = append(slices.Clip(recovery.Forks), fork)
 	s.putGroup(meta)
 	crashpoint.Here(crashpoint.RecoveryRemoved)

@@ -60,7 +60,7 @@ func (r Revocation) String() string { return r.Kind + ":" + r.Name }
 // Validate returns an error if Note is too long, Kind is unknown, or Name does not have the form
 // that Kind requires.
 func (r Revocation) Validate() error {
-	hex := r.Name != "" && len(r.Name) <= maxRevoked && strings.Trim(r.Name, "0123456789abcdef") == ""
+	hex := r.Name != "" && len(r.Name) <= maxRevocationName && strings.Trim(r.Name, "0123456789abcdef") == ""
 	switch {
 	case len(r.Note) > MaxRevocationNote:
 		return fmt.Errorf("the note of a revocation has %d bytes at most", MaxRevocationNote)
@@ -68,7 +68,7 @@ func (r Revocation) Validate() error {
 		return CheckKeyspaceName(r.Name)
 	// A serial has no leading zeros, and a SHA-256 has its full length.
 	case r.Kind == RevokedSerial && hex && (r.Name == "0" || r.Name[0] != '0'),
-		r.Kind == RevokedForeign && hex && len(r.Name) == maxRevoked:
+		r.Kind == RevokedForeign && hex && len(r.Name) == maxRevocationName:
 		return nil
 	}
 	return fmt.Errorf("%.90q names no certificate: use serial:HEX or keyspace:NAME", r.String())
@@ -166,13 +166,13 @@ func (c Revoke) apply(s *pendingView, _ wire.Term) Result {
 	cluster.RevokedNames = cluster.RevokedNames.withoutExpired(r.At)
 	switch i, found := slices.BinarySearchFunc(cluster.Revoked, r, Revocation.Compare); {
 	case found:
-		cluster.Revoked[i] = cluster.Revoked[i].repeatedBy(r)
+		cluster.Revoked[i] = cluster.Revoked[i].mergedWith(r)
 	case r.Kind == RevokedKeyspace && s.Level() >= level.Version05:
 		// From level 5 on, the revocations of keyspaces have a table of their own. Its size is
 		// limited in bytes. Deleting tenants may fill only maxRevokedNamesBytes of it, but an
 		// explicit revocation may also use the reserve, which is kept for emergencies.
 		if old, found := cluster.RevokedNames.find(r.Name); found {
-			r = old.repeatedBy(r)
+			r = old.mergedWith(r)
 		} else if cluster.RevokedNames.Bytes() >= maxRevokedNamesBytes+revokedNamesReserve {
 			return Result{RefusedInvalid, maxRevokedNamesBytes + revokedNamesReserve}
 		}
@@ -190,9 +190,9 @@ func (c Revoke) apply(s *pendingView, _ wire.Term) Result {
 	return s.putClusterAccess(cluster)
 }
 
-// repeatedBy returns r merged with a later revocation of the same certificates. The result never
+// mergedWith returns r merged with a later revocation of the same certificates. The result never
 // revokes less than r.
-func (r Revocation) repeatedBy(later Revocation) Revocation {
+func (r Revocation) mergedWith(later Revocation) Revocation {
 	r.Until = max(r.Until, later.Until)
 	if r.Kind == RevokedKeyspace {
 		r.At = max(r.At, later.At)
@@ -234,9 +234,9 @@ func (c SetSuspended) apply(s *pendingView, _ wire.Term) Result {
 	return s.changeAccess(c.ID, func(a *Access) { a.Suspended = c.Suspended })
 }
 
-// rememberTenant records the name of a keyspace that is deleted. Below upgrade level 3 it does
+// rememberDeletedName records the name of a keyspace that is deleted. Below upgrade level 3 it does
 // nothing, as older versions do.
-func (s *pendingView) rememberTenant(name string) {
+func (s *pendingView) rememberDeletedName(name string) {
 	if name == "" || !s.Upgraded {
 		return
 	}

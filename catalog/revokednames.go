@@ -31,9 +31,9 @@ const (
 	// pageHeaderBytes is the size of a page's header, which holds the earliest Until in the page.
 	// So only the pages with an expired entry have to be decoded.
 	pageHeaderBytes = 8
-	// hasOwnFields is a flag in the first byte of an entry. It is set if the entry's Until, Node,
+	// fieldsChanged is a flag in the first byte of an entry. It is set if the entry's Until, Node,
 	// Origin or Note differs from the previous entry's, in which case all four are stored.
-	hasOwnFields = 0x80
+	fieldsChanged = 0x80
 )
 
 // All yields the revocations in the order of their names.
@@ -179,32 +179,33 @@ func packNames(list []Revocation) (t RevokedNames) {
 
 // encodePage encodes a sorted list as one page. After the header, each revocation is written as its
 // difference from the previous one:
-//   - a byte with the length of the prefix that the two names share, and the flag hasOwnFields
+//   - a byte with the length of the prefix that the two names share, and the flag fieldsChanged
 //   - a byte with the length of the rest of the name, and that rest
 //   - the difference of At, as a signed varint
-//   - with hasOwnFields only: Until, Node and Origin as varints, and Note after a byte with
-//     its length
+//   - with fieldsChanged only: Until, Node and Origin as varints, and Note after a byte with its
+//     length
 func encodePage(list []Revocation) string {
 	// The capacity is only a guess, of 16 bytes for each entry.
 	b := make([]byte, pageHeaderBytes, 16*len(list)+pageHeaderBytes)
 	earliest := uint64(math.MaxUint64)
-	last := Revocation{}
+	previous := Revocation{}
 	for _, r := range list {
 		shared := 0
-		for shared < min(len(last.Name), len(r.Name)) && last.Name[shared] == r.Name[shared] {
+		for shared < min(len(previous.Name), len(r.Name)) && previous.Name[shared] == r.Name[shared] {
 			shared++
 		}
 		head := len(b)
 		b = append(append(b, byte(shared), byte(len(r.Name)-shared)), r.Name[shared:]...)
-		b = binary.AppendVarint(b, int64(r.At-last.At))
-		if r.Until != last.Until || r.Node != last.Node || r.Origin != last.Origin || r.Note != last.Note {
-			b[head] |= hasOwnFields
+		b = binary.AppendVarint(b, int64(r.At-previous.At))
+		if r.Until != previous.Until || r.Node != previous.Node ||
+			r.Origin != previous.Origin || r.Note != previous.Note {
+			b[head] |= fieldsChanged
 			for _, n := range [...]uint64{r.Until, uint64(r.Node), r.Origin} {
 				b = binary.AppendUvarint(b, n)
 			}
 			b = append(append(b, byte(len(r.Note))), r.Note...)
 		}
-		earliest, last = min(earliest, r.Until), r
+		earliest, previous = min(earliest, r.Until), r
 	}
 	// Fill in the header.
 	binary.BigEndian.PutUint64(b, earliest)
@@ -240,13 +241,13 @@ func (p *pageReader) next() bool {
 	}
 	// Keep the shared prefix of the previous name, and copy the rest of the name after it.
 	head := p.takeByte()
-	shared := min(head&^hasOwnFields, p.nameBytes)
+	shared := min(head&^fieldsChanged, p.nameBytes)
 	p.nameBytes = shared + copy(p.name[shared:], p.take(p.takeByte()))
 	// Undo the zigzag encoding of a signed varint, as binary.Varint does, and add the difference to
 	// the previous At.
 	zigzag := p.takeNumber()
 	p.entry.At += zigzag>>1 ^ -(zigzag & 1)
-	if head&hasOwnFields != 0 {
+	if head&fieldsChanged != 0 {
 		p.entry.Until = p.takeNumber()
 		p.entry.Node = wire.NodeID(p.takeNumber())
 		p.entry.Origin = p.takeNumber()

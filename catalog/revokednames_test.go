@@ -233,7 +233,7 @@ func TestPagesOfDifferentTimes(t *testing.T) {
 		},
 		"lost":     func(tx *bbolt.Tx) error { return tx.Bucket(pagesBucket).Delete([]byte(first)) },
 		"all lost": func(tx *bbolt.Tx) error { return tx.DeleteBucket(pagesBucket) },
-		"no seal":  func(tx *bbolt.Tx) error { return tx.Bucket(bucketName).Delete([]byte(keyPages)) },
+		"no seal":  func(tx *bbolt.Tx) error { return tx.Bucket(bucketName).Delete([]byte(keyPagesSeal)) },
 	}
 	for _, name := range slices.Sorted(maps.Keys(changes)) {
 		_, err := openImage(t, edit(t, file, func(b *bbolt.Bucket) { must(t, changes[name](b.Tx())) }))
@@ -264,7 +264,7 @@ func TestFullTablesFitAJoiner(t *testing.T) {
 	size := func(rows int, row any) int { return rows * len(codec.Marshal(row)) }
 	all := size(maxGroups, &g) + size(maxNodes, &Node{Addr: text, HTTP: text, Version: name, Zone: name}) +
 		size(MaxRevocations, &r) +
-		size(maxMissing, &Missing{name, name, strings.Repeat("h", maxHint)}) + maxFormerNames*(maxName+2) +
+		size(maxMissing, &Missing{name, name, strings.Repeat("h", maxMissingValue)}) + maxFormerNames*(maxName+2) +
 		MaxTrustBytes + maxRevokedNamesBytes + revokedNamesReserve
 	if all > maxShared/2 {
 		t.Errorf("%d bytes", all)

@@ -51,7 +51,7 @@ func (c *Catalog) replaceIfDamaged() (replaced bool, _ error) {
 		return false, c.mu.halted
 	}
 
-	err := checkLength(c.mu.file)
+	err := checkMetaPagesAndLength(c.mu.file)
 	if err == nil {
 		_, _, err = readFile(c.mu.db)
 	}
@@ -81,7 +81,7 @@ func (c *Catalog) replaceFile() error {
 
 	// Fill the new file, and verify it first in the page cache and then on the disk. Only then give
 	// it the catalog's name.
-	err = fresh.changeLocked(func(View) (View, error) { return *c.View(), nil })
+	err = fresh.lockAndChange(func(View) (View, error) { return *c.View(), nil })
 	if err == nil {
 		_, _, err = readFile(fresh.mu.db)
 	}
@@ -96,7 +96,7 @@ func (c *Catalog) replaceFile() error {
 	}
 
 	// Close the old file without going through bbolt.
-	_ = abandon(c.mu.file) // bbolt may have panicked in that file, and its Close would then hang
+	_ = closeWithoutBolt(c.mu.file) // bbolt may have panicked in that file, and its Close would then hang
 	c.mu.db = fresh.mu.db
 	c.mu.file = fresh.mu.file
 	c.mu.stored = fresh.mu.stored

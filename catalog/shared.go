@@ -12,9 +12,8 @@ import (
 // part, so that it can be sent to another node, and initializes a new node's catalog from it.
 //
 // The encoding is an array. Its first element is a format number. The others are the records that
-// sharedRecords lists, each of which holds one part of the state. The record of keyspaces is
-// present only if the cluster uses keyspaces. The format number depends on the cluster's
-// upgrade level:
+// sharedKeys lists, each of which holds one part of the state. The record of keyspaces is present
+// only if the cluster uses keyspaces. The format number depends on the cluster's upgrade level:
 //
 //   - Below level 3 it is formatWithKeyspaces if that record is present, and otherwise
 //     sharedFormat.
@@ -26,10 +25,10 @@ func (s *View) AppendShared(dst []byte) []byte {
 	if s.UsesKeyspaces {
 		format = formatWithKeyspaces
 	}
-	// formatOr returns the level's own format number from level 3 on, and otherwise the one
+	// levelFormatOr returns the level's own format number from level 3 on, and otherwise the one
 	// chosen above.
-	dst = wire.AppendUint(wire.AppendArray(dst, 1+len(s.sharedRecords())), s.formatOr(format))
-	for _, key := range s.sharedRecords() {
+	dst = wire.AppendUint(wire.AppendArray(dst, 1+len(s.sharedKeys())), s.levelFormatOr(format))
+	for _, key := range s.sharedKeys() {
 		dst = s.appendRecord(dst, key)
 	}
 	return dst
@@ -47,17 +46,17 @@ func ReadShared(b []byte) (View, error) {
 	fields, format := r.ArrayLen(maxRecords), r.Uint()
 	s.setLevelByFormat(format)
 	// Find out whether there is a record of keyspaces. Below level 3 the format says so. From level
-	// 3 on, only the length of the array does. UsesKeyspaces is still false here, so sharedRecords
+	// 3 on, only the length of the array does. UsesKeyspaces is still false here, so sharedKeys
 	// omits that record, and a longer array must contain it.
-	s.UsesKeyspaces = format == formatWithKeyspaces || s.Upgraded && fields > 1+len(s.sharedRecords())
+	s.UsesKeyspaces = format == formatWithKeyspaces || s.Upgraded && fields > 1+len(s.sharedKeys())
 	if r.Err() == nil && (format < sharedFormat || format > newestFormat()) {
 		return s, &FormatError{Found: format, Known: newestFormat()}
 	}
-	if fields != 1+len(s.sharedRecords()) {
+	if fields != 1+len(s.sharedKeys()) {
 		r.Fail("shared state", wire.ErrInvalid)
 	}
 
-	for _, key := range s.sharedRecords() {
+	for _, key := range s.sharedKeys() {
 		s.readRecord(r, key)
 	}
 	s.Names = namesOf(s.Groups)
@@ -88,7 +87,7 @@ func (c *Catalog) Join(id Identity, shared *View) error {
 	if self.Generation != id.Generation || self.State == NodeRemoved {
 		return fmt.Errorf("join catalog: %w", ErrNotAdmitted)
 	}
-	return c.begin("join catalog", s)
+	return c.storeFirstView("join catalog", s)
 }
 
 // Refound initializes the catalog of a node of a cluster that is restored from an archive. It
@@ -112,5 +111,5 @@ func (c *Catalog) Refound(id Identity, shared *View) error {
 		return fmt.Errorf("refound catalog: no epoch")
 	}
 	s.Names = namesOf(s.Groups)
-	return c.begin("refound catalog", s)
+	return c.storeFirstView("refound catalog", s)
 }

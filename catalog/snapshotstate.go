@@ -9,16 +9,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// stateName stands in the place of a file's path in errors about a state that comes from a
-// snapshot.
-const stateName = "group 0's state in a snapshot"
+// snapshotPathInErrors is what errors show in place of a file's path, if the state that they are
+// about comes from a snapshot.
+const snapshotPathInErrors = "group 0's state in a snapshot"
 
 // WriteState writes group 0's part of s as the body of a snapshot (docs/internals/format.md, "group
 // 0's state").
 //
 // A catalog is stored as records, each with a key. Most are shared: they are group 0's state, and
-// the same on all nodes. A node's own records (ownRecords), with its identity and its count of
-// starts, are in no snapshot.
+// the same on all nodes. A node's own records (ownKeys), with its identity and its count of starts,
+// are in no snapshot.
 //
 // The state is written in the oldest format that can hold it, so that older versions can read it.
 // In rising order these are formatWithoutImports, sharedFormat, formatWithKeyspaces, and then one
@@ -30,19 +30,19 @@ const stateName = "group 0's state in a snapshot"
 func (s *View) WriteState(w io.Writer) (int64, error) {
 	shared := *s
 	shared.Applied = 0
-	// From upgrade level 3 on (Upgraded), formatOr below replaces this choice by the
-	// level's format.
-	version := sharedFormat
-	keys := slices.Sorted(slices.Values(s.sharedRecords()))
+	// From upgrade level 3 on (Upgraded), levelFormatOr below replaces this choice by the level's
+	// format.
+	format := sharedFormat
+	keys := slices.Sorted(slices.Values(s.sharedKeys()))
 	if s.UsesKeyspaces {
-		version = formatWithKeyspaces
+		format = formatWithKeyspaces
 	} else if len(s.Imports) == 0 && !s.Upgraded { // the form that released versions write
-		version = formatWithoutImports
+		format = formatWithoutImports
 		keys = slices.DeleteFunc(keys, func(key string) bool { return key == keyImports })
 	}
 
 	// The body is one array: the format, and then a key and a body for each record, sorted by key.
-	b := wire.AppendUint(wire.AppendArray(nil, 1+2*len(keys)), s.formatOr(uint64(version)))
+	b := wire.AppendUint(wire.AppendArray(nil, 1+2*len(keys)), s.levelFormatOr(uint64(format)))
 	for _, key := range keys {
 		b = wire.AppendBytes(wire.AppendString(b, key), shared.appendRecord(nil, key))
 	}
@@ -59,7 +59,7 @@ func (s *View) WriteState(w io.Writer) (int64, error) {
 // which means that writing the file has failed, the outcome is unknown. Any other error leaves the
 // catalog unchanged.
 func (c *Catalog) Restore(at wire.Index, state io.Reader) error {
-	r, err := readState(state)
+	r, err := splitSnapshot(state)
 	if err != nil {
 		return fmt.Errorf("restore metadata as of %d: %w", at, err)
 	}
@@ -68,17 +68,17 @@ func (c *Catalog) Restore(at wire.Index, state io.Reader) error {
 		if !was.Born {
 			return was, ErrUnborn
 		}
-		return was.restored(at, r)
+		return was.withSharedRecords(at, r)
 	})
 }
 
 // Restored returns the view that Catalog.Restore would produce. It changes neither s nor any file.
 func (s *View) Restored(at wire.Index, state io.Reader) (View, error) {
-	r, err := readState(state)
+	r, err := splitSnapshot(state)
 	if err != nil {
 		return *s, fmt.Errorf("restore metadata as of %d: %w", at, err)
 	}
-	return s.restored(at, r)
+	return s.withSharedRecords(at, r)
 }
 
 // ReadState reads and validates the output of WriteState. at becomes the view's applied index. The
@@ -86,7 +86,7 @@ func (s *View) Restored(at wire.Index, state io.Reader) (View, error) {
 // bootstrapped, is false. An error is a *FormatError, a *CorruptionError, or an error of
 // the reader.
 func ReadState(at wire.Index, state io.Reader) (*View, error) {
-	all, err := readState(state)
+	all, err := splitSnapshot(state)
 	if err != nil {
 		return nil, err
 	}
@@ -96,10 +96,10 @@ func ReadState(at wire.Index, state io.Reader) (*View, error) {
 	noNode := View{Born: true}
 	s, err := decodeRecords(noNode.withOwnRecords(all))
 	if err != nil {
-		return nil, withPath(err, stateName)
+		return nil, withPath(err, snapshotPathInErrors)
 	}
 	if err := s.validateShared(); err != nil {
-		return nil, withPath(&CorruptionError{Reason: "it is invalid", Cause: err}, stateName)
+		return nil, withPath(&CorruptionError{Reason: "it is invalid", Cause: err}, snapshotPathInErrors)
 	}
 
 	s.Born = false
@@ -109,9 +109,9 @@ func ReadState(at wire.Index, state io.Reader) (*View, error) {
 	return s, nil
 }
 
-// readState splits the output of WriteState into records. A state in formatWithoutImports gets an
-// empty record of imports, which turns it into sharedFormat.
-func readState(state io.Reader) (records, error) {
+// splitSnapshot splits the output of WriteState into records. A state in formatWithoutImports gets
+// an empty record of imports, which turns it into sharedFormat.
+func splitSnapshot(state io.Reader) (records, error) {
 	b, err := io.ReadAll(io.LimitReader(state, MaxState+1))
 	if err != nil {
 		return nil, err
@@ -130,7 +130,7 @@ func readState(state io.Reader) (records, error) {
 	format := r.Uint()
 	for range (n - 1) / 2 {
 		key, body := r.String(maxText), r.Bytes()
-		if key <= last || key == keyFormat || slices.Contains(ownRecords, key) {
+		if key <= last || key == keyFormat || slices.Contains(ownKeys, key) {
 			r.Fail(fmt.Sprintf("record %q", key), wire.ErrInvalid)
 		}
 		last, all[key] = key, body
@@ -143,7 +143,7 @@ func readState(state io.Reader) (records, error) {
 		format, all[keyImports] = sharedFormat, wire.AppendArray(nil, 0)
 	}
 	if r.Err() == nil && format > newestFormat() {
-		return nil, &FormatError{Path: stateName, Found: format, Known: newestFormat()}
+		return nil, &FormatError{Path: snapshotPathInErrors, Found: format, Known: newestFormat()}
 	}
 	// Below formatUpgraded, a state has a record of keyspaces if and only if its format is
 	// formatWithKeyspaces. In later formats the record is optional.
@@ -158,17 +158,18 @@ func readState(state io.Reader) (records, error) {
 // records of the node whose view is s.
 func (s *View) withOwnRecords(shared records) records {
 	own, all := recordsWith(s, nil), maps.Clone(shared)
-	for _, key := range ownRecords {
+	for _, key := range ownKeys {
 		all[key] = own[key]
 	}
 	return all
 }
 
-// restored returns s with group 0's state replaced by shared.
-func (s *View) restored(at wire.Index, shared records) (View, error) {
+// withSharedRecords returns s with group 0's state replaced by the records in shared, and with the
+// applied index at. It fails unless that state is valid and newer than s.
+func (s *View) withSharedRecords(at wire.Index, shared records) (View, error) {
 	next, err := parseState(s.withOwnRecords(shared))
 	if err != nil {
-		return *s, withPath(err, stateName)
+		return *s, withPath(err, snapshotPathInErrors)
 	}
 	next.Format, next.Applied = s.Format, at
 	if err := next.checkNewerThan(s); err != nil {

@@ -292,7 +292,7 @@ func TestRestoreRefuses(t *testing.T) {
 	newer := bytes.Clone(state)
 	newer[1] = byte(newestFormat() + 1)
 	err = wantRefused("a newer format", bytes.NewReader(newer))
-	if !errors.Is(err, ErrNewerFormat) || !strings.Contains(err.Error(), stateName) {
+	if !errors.Is(err, ErrNewerFormat) || !strings.Contains(err.Error(), snapshotPathInErrors) {
 		t.Errorf("got %v", err)
 	}
 

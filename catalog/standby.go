@@ -87,7 +87,8 @@ func (s *View) Standby() Standby {
 	return Standby{}
 }
 
-// Life returns a number that identifies the history of this catalog, and is never 0. It changes
+// Life returns a number that identifies the history of this catalog, and is never 0. A standby
+// compares it with Standby.Life to notice that its source was rebuilt or restored. It changes
 // whenever the catalog may have lost changes, because it is a hash of three things:
 //   - The cluster's id. It differs in a restored cluster.
 //   - The epoch of the last recovery of group 0.
@@ -118,7 +119,7 @@ func (s *View) PausesLink(id wire.GroupID) bool {
 
 // SetStandby is the change that replaces the declaration with Standby. Was is the declaration that
 // the caller has read. If the stored one has changed since, the result is RefusedVersion. Clusters
-// below the feature level of version 0.5 refuse the change.
+// below upgrade level 5 refuse the change.
 type SetStandby struct{ Was, Standby Standby }
 
 // Append implements Change.
@@ -139,9 +140,9 @@ func (c SetStandby) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// Issuer is a CA of another flotilla cluster. A keyspace that has it accepts the certificates which
-// that cluster has issued for the keyspace's name, with the role that each names. It accepts no
-// other certificate of the CA, so none of an administrator or a node.
+// Issuer is a CA of another flotilla cluster. A keyspace that lists it in Access.Issuers accepts
+// the certificates which that cluster has issued for the keyspace's name, with the role that each
+// names. It accepts no other certificate of the CA, so none of an administrator or a node.
 type Issuer struct {
 	// Cluster is the name in those certificates. One CA may sign for several clusters.
 	Cluster string    `max:"text"`
@@ -172,9 +173,8 @@ func (c SetIssuers) apply(s *pendingView, _ wire.Term) Result {
 	return s.changeAccess(c.ID, func(a *Access) { a.Issuers = c.Issuers })
 }
 
-// validStandby checks the invariants of the declarations and issuers in a view. Both need the
-// feature level of version 0.5. Only group 0 may have a declaration, and only other groups may have
-// issuers.
+// validStandby checks the invariants of the declarations and issuers in a view. Both need upgrade
+// level 5. Only group 0 may have a declaration, and only other groups may have issuers.
 func validStandby(s *View) error {
 	for i := range s.Groups {
 		switch g := &s.Groups[i]; {

@@ -10,22 +10,21 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A View is the whole state of a node's catalog: the cluster's nodes, groups, routes and so on. It
-// is stored as a few records. Each record has a key, and a body that encodes one part of the View.
-// This file says which keys exist, and converts between a View and the type records, a map from
-// keys to bodies.
+// This file converts between a View and the records in which it is stored. Each record has a key,
+// and a body that encodes one part of the View. For example, the record keyRouting holds
+// View.Routing. The type records maps the keys to their bodies.
 //
 // The record keyFormat, with the version of the format, is always there. It is the only one until
 // the node has been bootstrapped or has joined a cluster, which sets View.Born. Each of the other
 // records is either shared, which means that it is a part of group 0's replicated state, or the
 // node's own.
 //
-// ownRecords are the keys of the node's own records, which differ between nodes.
-var ownRecords = []string{keyIdentity, keyNode}
+// ownKeys are the keys of the node's own records, which differ between nodes.
+var ownKeys = []string{keyIdentity, keyNode}
 
-// sharedRecords returns the keys of the records that hold group 0's replicated state.
+// sharedKeys returns the keys of the records that hold group 0's replicated state.
 // View.AppendShared encodes them in this order.
-func (s *View) sharedRecords() []string {
+func (s *View) sharedKeys() []string {
 	keys := []string{keySettings, keyTopology, keyGroups, keyRouting, keyProgress, keyTokens, keyImports}
 	if s.UsesKeyspaces {
 		keys = append(keys, keyKeyspaces)
@@ -33,12 +32,12 @@ func (s *View) sharedRecords() []string {
 	return keys
 }
 
-// allRecords returns the keys of all records of s.
-func (s *View) allRecords() []string {
+// allKeys returns the keys of all records of s.
+func (s *View) allKeys() []string {
 	if !s.Born {
 		return []string{keyFormat}
 	}
-	return slices.Concat([]string{keyFormat}, ownRecords, s.sharedRecords())
+	return slices.Concat([]string{keyFormat}, ownKeys, s.sharedKeys())
 }
 
 // stateRecords returns the records of s in the form that parseState reads, in which the one record
@@ -50,7 +49,7 @@ func stateRecords(s *View) records { return recordsWith(s, s.appendRecord(nil, k
 // keyGroups.
 func recordsWith(s *View, groups []byte) records {
 	r := records{}
-	for _, key := range s.allRecords() {
+	for _, key := range s.allKeys() {
 		if key == keyGroups {
 			r[key] = groups
 		} else {
@@ -78,11 +77,11 @@ func decodeRecords(r records) (*View, error) {
 		return nil, err
 	}
 	// Two flags of the View are stored only as the presence of a record. They determine which keys
-	// allRecords expects.
+	// allKeys expects.
 	s := &View{}
 	_, s.Born = r[keyIdentity]
 	_, s.UsesKeyspaces = r[keyKeyspaces]
-	keys := s.allRecords()
+	keys := s.allKeys()
 	if len(r) != len(keys) {
 		return nil, &CorruptionError{Reason: fmt.Sprintf("it holds %d records, want %d", len(r), len(keys))}
 	}
@@ -116,9 +115,10 @@ type (
 	}
 )
 
-// part returns a pointer to the part of s that is stored under key, through which the codec reads
-// or writes it. record.AtMost wraps such a pointer with a limit on the length of a list.
-func (s *View) part(key string) any {
+// fieldsOfRecord returns a pointer to the part of s that is stored under key, through which the
+// codec reads or writes it. record.AtMost wraps such a pointer with a limit on the length of a
+// list.
+func (s *View) fieldsOfRecord(key string) any {
 	switch key {
 	case keyIdentity:
 		return &s.Identity
@@ -152,7 +152,7 @@ func (s *View) part(key string) any {
 // those suffixes, and parseVersion takes them off again.
 func (s *View) appendRecord(dst []byte, key string) []byte {
 	if key != keyTopology {
-		return codec.Append(dst, s.part(key))
+		return codec.Append(dst, s.fieldsOfRecord(key))
 	}
 	nodes := slices.Clone(s.Topology.Nodes)
 	for i := range nodes {
@@ -164,7 +164,7 @@ func (s *View) appendRecord(dst []byte, key string) []byte {
 // readRecord reads the body that appendRecord has written for key into s. The part of s that
 // belongs to key must still be zero.
 func (s *View) readRecord(r *wire.Reader, key string) {
-	codec.Read(r, s.part(key))
+	codec.Read(r, s.fieldsOfRecord(key))
 	if key == keyTopology {
 		for i, n := range s.Topology.Nodes {
 			s.Topology.Nodes[i].parseVersion(n.Version)

@@ -9,8 +9,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// PrepareSwap is a step in replacing a keyspace, as a restore does. The keyspace that takes the
-// place of the old one is called the successor. The steps are:
+// PrepareSwap is the command that copies a keyspace's settings to its successor, the new keyspace
+// that a restore builds to take its place. For example, a restore of the keyspace shop builds a
+// successor called shop-restoring-abcdef while shop goes on serving. The steps are:
 //  1. The successor is imported under a temporary name (EndImport).
 //  2. PrepareSwap copies the settings of the keyspace called Name, if there is one, to the
 //     successor, whose group is ID.
@@ -53,7 +54,7 @@ func (c PrepareSwap) Append(dst []byte) []byte { return appendChange(dst, kindPr
 // Append implements Change.
 func (c Swap) Append(dst []byte) []byte { return appendChange(dst, kindSwap, &c) }
 
-// apply carries out the command on s, the catalog's state. It refuses the command unless ID is a
+// apply copies the old keyspace's settings to the successor. It refuses the command unless ID is a
 // keyspace, which is a group with a name, and is set aside. FindGroup returns a zero Group for an
 // unknown id, so an empty name covers that case too.
 //
@@ -72,10 +73,9 @@ func (c PrepareSwap) apply(s *pendingView, _ wire.Term) Result {
 
 	id, found := s.Keyspace(c.Name)
 	old, _ := s.FindGroup(id)
-	// Work out, on a copy, what the successor would inherit from the old keyspace. property.Tenant
-	// lists the properties of a keyspace. Its Carry copies from old into successor the properties
-	// that survive a restore over an existing keyspace (OverLive). One of them is the field Wishes,
-	// which holds the keyspace's settings.
+	// Work out, on a copy, what the successor would inherit from the old keyspace. Carry (package
+	// property) copies from old into successor the properties that survive a restore over an
+	// existing keyspace (OverLive). The keyspace's settings, Wishes, are among them.
 	successor := g
 	property.Tenant.Carry(property.OverLive, &successor, nil, &old)
 	if !found || g.Wishes.Equal(successor.Wishes) {
@@ -143,8 +143,8 @@ func (c Swap) apply(s *pendingView, _ wire.Term) Result {
 }
 
 // validSwaps checks two invariants of the catalog:
-//   - A group that is set aside (Until is not 0) is a keyspace, and the cluster is Upgraded, which
-//     means that it admits no node of version 0.2 or older.
+//   - A group that is set aside (Until is not 0) is a keyspace, and the cluster has reached upgrade
+//     level 3 (View.Upgraded).
 //   - FormerName, the name that a keyspace had before a Swap, is set only while the keyspace is set
 //     aside, and is a valid name.
 func validSwaps(s *View) error {

@@ -21,9 +21,9 @@ import (
 //
 // A stored record is a checksum followed by a body (frame). The checksum cannot expose a record
 // that is missing or outdated. So the table has a seal, which is the record keyGroups in the main
-// bucket. The seal holds the number of groups and the sum of their checksums, and load compares it
-// with the table. A change subtracts the group's old checksum and adds the new one, so it need not
-// read the other groups.
+// bucket. The seal holds the number of groups and the sum of their checksums, and
+// loadRecordsAndGroups compares it with the table. A change subtracts the group's old checksum and
+// adds the new one, so it need not read the other groups.
 //
 // A deleted group stays in the table for a while as a tombstone. The group is called swept once
 // that tombstone has been garbage-collected.
@@ -37,7 +37,8 @@ func tableSeal(count int, sum uint64) []byte {
 	return wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 2), uint64(count)), sum)
 }
 
-// stored is what the catalog remembers about its file, in order to compute the next update.
+// stored is a summary of what the file holds now. The catalog keeps it in memory, so that it can
+// compute the next update without reading the file.
 type stored struct {
 	// records has the bodies of the records in the main bucket, by key.
 	records records
@@ -48,9 +49,9 @@ type stored struct {
 // update is what one transaction writes. The embedded stored describes the file afterwards.
 type update struct {
 	stored
-	groups     records  // the records of the groups that changed
-	swept      []string // the keys of the groups that were garbage-collected
-	replaceAll bool     // groups has all groups, and replaces the table
+	changedGroups records  // the records of the groups that changed
+	swept         []string // the keys of the groups that were garbage-collected
+	replaceAll    bool     // groups has all groups, and replaces the table
 	// pages is the change to pagesBucket.
 	pages pageUpdate
 }
@@ -58,7 +59,7 @@ type update struct {
 // updateTo returns the update that changes the file from the state was to the state now. The update
 // has only the groups that changed, unless the file has an older format and must be rewritten.
 func (s stored) updateTo(was, now *View) update {
-	u := update{stored: s, groups: records{}}
+	u := update{stored: s, changedGroups: records{}}
 	// Treat a file of an older format as empty, so that every group is written.
 	if was.Format < currentFormat {
 		was, u.sum, u.replaceAll = &View{}, 0, true
@@ -81,8 +82,8 @@ func (s stored) updateTo(was, now *View) update {
 		} else {
 			count++
 		}
-		u.groups[key] = marshalRow(*g)
-		u.sum += uint64(checksum(key, u.groups[key]))
+		u.changedGroups[key] = marshalRow(*g)
+		u.sum += uint64(checksum(key, u.changedGroups[key]))
 	}
 
 	// The count can be wrong if now comes from a snapshot. now may then lack a group of was that
@@ -114,11 +115,11 @@ func (u *update) size(pageSize int) (n int64) {
 	for _, body := range u.records {
 		n += int64(len(body))
 	}
-	for _, body := range u.groups {
+	for _, body := range u.changedGroups {
 		n += int64(len(body))
 	}
 	return n + int64(u.pages.added.Bytes()) +
-		min(int64((len(u.groups)+len(u.swept)+len(u.pages.added))*pageSize), reserveBytes)
+		min(int64((len(u.changedGroups)+len(u.swept)+len(u.pages.added))*pageSize), reserveBytes)
 }
 
 // store writes u within tx. old are the records that the main bucket holds before.
@@ -140,8 +141,8 @@ func (u *update) store(tx *bbolt.Tx, old records) error {
 		}
 	}
 
-	for _, key := range slices.Sorted(maps.Keys(u.groups)) {
-		if err := b.Put([]byte(key), frame(key, u.groups[key])); err != nil {
+	for _, key := range slices.Sorted(maps.Keys(u.changedGroups)) {
+		if err := b.Put([]byte(key), frame(key, u.changedGroups[key])); err != nil {
 			return err
 		}
 	}
@@ -151,9 +152,10 @@ func (u *update) store(tx *bbolt.Tx, old records) error {
 	return u.records.store(tx, old)
 }
 
-// load reads and checks the main bucket and the group table. whole has the same data in the form
-// that parseState reads, in which the record keyGroups holds all groups instead of the seal.
-func load(tx *bbolt.Tx) (s stored, whole records, err error) {
+// loadRecordsAndGroups reads and checks the main bucket and the group table. whole has the same
+// data in the form that parseState reads, in which the record keyGroups holds all groups instead of
+// the seal.
+func loadRecordsAndGroups(tx *bbolt.Tx) (s stored, whole records, err error) {
 	s.records, err = loadRecords(tx)
 	// There is no group table to read in a catalog that is not bootstrapped, or in an older format,
 	// which has all groups in one record.

@@ -121,7 +121,7 @@ func TestNewGroupsShareTheTable(t *testing.T) {
 	for range 30 {
 		was := c.View()
 		apply(t, c, 1, CreateGroup{Voters: nodes(1)})
-		if !extends(c.View().Groups, was.Groups) {
+		if !startsWithInMemory(c.View().Groups, was.Groups) {
 			copies++
 		}
 		_, _, err := was.After(was.Applied+1, []Command{{

@@ -18,16 +18,17 @@ import (
 // View.Spent that has no row belongs to a deleted group. There are two exceptions:
 //   - An import that is under way has no row yet. Its id is reserved in View.Imports.
 //   - A recovery of group 0 skips a range of ids, which the lost nodes may have given out. Nothing
-//     is known about an id in that range that has no row (View.skipped).
+//     is known about an id in that range that has no row (View.skippedByRecovery).
 //
 // A cluster that has never had a keyspace (View.UsesKeyspaces) may still have old nodes that do not
 // know View.Spent. So it never sweeps.
 
 // Before the table is full, a sweep is considered only when the next group id is a multiple of
 // sweepEvery, because counting the tombstones for each new group would take quadratic time. The
-// sweep then happens if tombstones make up at least 1/sweepShare of the table. All replicas of the
-// catalog must sweep at the same command, so only a new upgrade level can change these numbers.
-const sweepEvery, sweepShare = 32, 8
+// sweep then happens if the table has at least one tombstone for every rowsPerTombstone rows. All
+// replicas of the catalog must sweep at the same command, so only a new upgrade level can change
+// these numbers.
+const sweepEvery, rowsPerTombstone = 32, 8
 
 // Swept reports whether id is that of a deleted group whose tombstone was garbage-collected.
 func (s *View) Swept(id wire.GroupID) bool {
@@ -36,13 +37,13 @@ func (s *View) Swept(id wire.GroupID) bool {
 	}
 	_, listed := s.searchGroup(id)
 	_, importing := s.searchImport(id)
-	return !listed && !importing && !s.skipped(id)
+	return !listed && !importing && !s.skippedByRecovery(id)
 }
 
 // collectable reports whether g is a tombstone that a sweep may remove. A tombstone among the ids
 // that a recovery has skipped must stay, because there an id without a row counts as unknown and
 // not as deleted.
-func (s *View) collectable(g *Group) bool { return g.Deleted && !s.skipped(g.ID) }
+func (s *View) collectable(g *Group) bool { return g.Deleted && !s.skippedByRecovery(g.ID) }
 
 // RoomForGroups returns how many more groups can be created. It counts the free rows, and the
 // tombstones that a sweep would remove.
@@ -77,7 +78,7 @@ func (s *View) sweepDue() bool {
 	return s.Level() >= level.Version05 &&
 		next%sweepEvery == 0 &&
 		next > s.Spent &&
-		s.collectableRows()*sweepShare >= len(s.Groups)
+		s.collectableRows()*rowsPerTombstone >= len(s.Groups)
 }
 
 func (s *View) freeRows() int { return maxGroups - len(s.Groups) - len(s.Imports) }

@@ -198,8 +198,8 @@ func TestEveryCommandAndFieldNamesItsLevel(t *testing.T) {
 	}
 	state := &View{Born: true, UsesKeyspaces: true}
 	visit(reflect.TypeFor[View]())
-	for _, key := range state.allRecords() {
-		visit(reflect.TypeOf(state.part(key)))
+	for _, key := range state.allKeys() {
+		visit(reflect.TypeOf(state.fieldsOfRecord(key)))
 	}
 
 	for _, read := range readers {

@@ -23,14 +23,14 @@ type Logs interface {
 //
 // A bootstrap writes the logs first and the catalog afterwards, and is repeated if there is no
 // catalog. So the store may already have logs, for one of two reasons:
-//   - A crash has interrupted an earlier bootstrap. The logs are then untouched: they have no vote
-//     and no entry. CreateLogs replaces them.
-//   - The node has run before and has lost its catalog. Some log is then touched, and CreateLogs
-//     returns an *UnsafeError, whose field Next tells the operator what to do.
+//   - A crash has interrupted an earlier bootstrap. The logs then have no vote and no entry.
+//     CreateLogs replaces them.
+//   - The node has run before and has lost its catalog. Some log may then hold a vote or an entry,
+//     and CreateLogs returns an *UnsafeError, whose field Next tells the operator what to do.
 func CreateLogs(store Logs, self wire.NodeID, groups []catalog.Group) error {
 	var create []wire.LogUpdate
 	for _, old := range store.Groups() {
-		if touched(old) {
+		if mayHoldVoteOrEntry(old) {
 			return &UnsafeError{
 				What: fmt.Sprintf("the log of group %d is not empty, but the catalog is", old.Group),
 				Next: "catalog.db was lost: restore it from this same disk, never from an older copy; " +
@@ -70,11 +70,12 @@ func replaceLogs(store Logs, create []wire.LogUpdate) error {
 }
 
 // Untouched reports whether no log of the store holds a vote or an entry.
-func Untouched(store Logs) bool { return !slices.ContainsFunc(store.Groups(), touched) }
+func Untouched(store Logs) bool { return !slices.ContainsFunc(store.Groups(), mayHoldVoteOrEntry) }
 
-// touched reports whether a log may hold a vote or an entry. A vote is part of the HardState, and a
-// log without entries has Last below First. A log that cannot be read (Err) may hold either.
-func touched(g wire.GroupState) bool {
+// mayHoldVoteOrEntry reports whether a log may hold a vote or an entry. A vote is part of the
+// HardState, and a log without entries has Last below First. A log that cannot be read (Err) may
+// hold either.
+func mayHoldVoteOrEntry(g wire.GroupState) bool {
 	return g.Err != nil || g.Last >= g.First || g.HardState != (wire.HardState{})
 }
 

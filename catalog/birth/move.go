@@ -35,8 +35,8 @@ type Move struct {
 	dir string
 	// nodes is the new list.
 	nodes map[wire.NodeID]string
-	// before is the catalog as it was when the node started.
-	before *catalog.View
+	// viewAtStart is the catalog as it was when the node started.
+	viewAtStart *catalog.View
 }
 
 // Move returns the move that g.Nodes asks for, when the node restarts from the data directory dir.
@@ -45,8 +45,8 @@ type Move struct {
 // listen the address on which it listens.
 //
 // Move returns nil if there is no list, or the list was applied before. A list that is not a move
-// must pass CheckList, which accepts the cluster's first list and its present one. An error is a
-// *ContradictionError, a *ConfigError, or comes from the file system.
+// must pass CheckList, which accepts the list from which the cluster was bootstrapped, and its
+// present one. An error is a *ContradictionError, a *ConfigError, or comes from the file system.
 func (g *Given) Move(view *catalog.View, ca *x509.Certificate, logs Logs, dir, listen string) (*Move, error) {
 	if len(g.Nodes) == 0 {
 		return nil, g.CheckList(view, ca, logs)
@@ -57,17 +57,18 @@ func (g *Given) Move(view *catalog.View, ca *x509.Certificate, logs Logs, dir, l
 	}
 
 	self, _ := view.Topology.Find(view.Identity.NodeID)
-	listed := g.Nodes[self.ID]
+	listedAddr := g.Nodes[self.ID]
 	plan := Plan{Name: view.Identity.ClusterName, Authority: ca, Nodes: g.Nodes}
 	// Two kinds of list are not a move:
 	//   - The list that was applied last.
 	//   - The list from which the cluster was bootstrapped, which is often left in the
-	//     configuration. The cluster's id was derived from that first list, so comparing ids
+	//     configuration. The cluster's id was derived from that bootstrap list, so comparing ids
 	//     recognizes it.
 	//
-	// There is one exception, backAtFirstAddr. The first list is a move back if another list was
-	// applied in the meantime, and this node listens on or advertises its first address again.
-	backAtFirstAddr := len(lastApplied) > 0 && (listed == listen || listed == g.Advertise)
+	// There is one exception, backAtFirstAddr. The bootstrap list is a move back if another list
+	// was applied in the meantime, and this node listens on or advertises its address from that
+	// list again.
+	backAtFirstAddr := len(lastApplied) > 0 && (listedAddr == listen || listedAddr == g.Advertise)
 	if string(lastApplied) == ListText(g.Nodes) || plan.ClusterID() == view.Identity.ClusterID && !backAtFirstAddr {
 		// There is no move, so an advertised address must be the one that the catalog has.
 		return nil, (&Given{Advertise: g.Advertise}).Check(view)
@@ -75,32 +76,32 @@ func (g *Given) Move(view *catalog.View, ca *x509.Certificate, logs Logs, dir, l
 
 	// A list that does not name exactly the cluster's nodes is not a move. Neither is any list if
 	// the cluster has never run, so that its logs have no vote and no entry (Untouched). The
-	// operator may then be correcting a mistake in the first list, and a move would keep the
+	// operator may then be correcting a mistake in the bootstrap list, and a move would keep the
 	// cluster id that was derived from the mistake.
-	if !namesMembers(g.Nodes, &view.Topology) || Untouched(logs) {
+	if !listsExactlyMembers(g.Nodes, &view.Topology) || Untouched(logs) {
 		return nil, errors.Join(g.CheckList(view, ca, logs), (&Given{Advertise: g.Advertise}).Check(view))
 	}
 	// If the list changes this node's own address, check that the others can reach it at the new
 	// one. Elsewhere reports whether two addresses clearly differ.
-	if listed != self.Addr {
+	if listedAddr != self.Addr {
 		if err := plan.CheckSelf(self.ID, g.Advertise); err != nil {
 			return nil, err
 		}
-		if g.Advertise == "" && Elsewhere(listen, listed) {
+		if g.Advertise == "" && Elsewhere(listen, listedAddr) {
 			return nil, &ConfigError{Text: fmt.Sprintf(
 				"the list moves node %d to %s, but it listens on %s: listen there, or advertise that address",
 				self.ID,
-				listed,
+				listedAddr,
 				listen,
 			)}
 		}
 	}
-	return &Move{dir: dir, nodes: g.Nodes, before: view}, nil
+	return &Move{dir: dir, nodes: g.Nodes, viewAtStart: view}, nil
 }
 
-// namesMembers reports whether list names every node of t and no unknown node. Removed nodes may be
-// left out.
-func namesMembers(list map[wire.NodeID]string, t *catalog.Topology) bool {
+// listsExactlyMembers reports whether list names every node of t and no unknown node. Removed nodes
+// may be left out.
+func listsExactlyMembers(list map[wire.NodeID]string, t *catalog.Topology) bool {
 	named := 0
 	for _, n := range t.Nodes {
 		if _, listed := list[n.ID]; listed {
@@ -119,7 +120,7 @@ func (m *Move) Addr(n catalog.Node) string {
 	if m == nil || m.nodes[n.ID] == "" {
 		return n.Addr
 	}
-	if was, _ := m.before.Topology.Find(n.ID); was.Addr != n.Addr {
+	if was, _ := m.viewAtStart.Topology.Find(n.ID); was.Addr != n.Addr {
 		return n.Addr
 	}
 	return m.nodes[n.ID]
@@ -132,7 +133,7 @@ func (m *Move) Announce(ctx context.Context, meta Meta) error {
 	if m == nil {
 		return nil
 	}
-	was, _ := m.before.Topology.Find(m.before.Identity.NodeID)
+	was, _ := m.viewAtStart.Topology.Find(m.viewAtStart.Identity.NodeID)
 	c := catalog.MoveNode{ID: was.ID, Addr: m.nodes[was.ID]}
 	if c.Addr == was.Addr {
 		return nil

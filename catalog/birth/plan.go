@@ -53,10 +53,10 @@ func (p *Plan) Of(self wire.NodeID) catalog.Birth {
 		},
 		Settings: catalog.Settings{Groups: uint64(p.Groups), Replication: uint64(p.Replication)},
 		Topology: catalog.Topology{Version: 1},
-		Groups:   p.place(),
+		Groups:   p.initialGroups(),
 		Routing:  catalog.Routing{Version: 1},
 	}
-	b.Topology.Nodes = p.listed()
+	b.Topology.Nodes = p.initialNodes()
 	// Each key of package kv belongs to a shard. Assign the shards round robin to the data groups,
 	// whose ids begin at 1.
 	for s := range b.Routing.Shards {
@@ -65,9 +65,9 @@ func (p *Plan) Of(self wire.NodeID) catalog.Birth {
 	return b
 }
 
-// listed returns the nodes of the initial topology. They are in the state NodeListed until each
-// starts for the first time and registers.
-func (p *Plan) listed() (nodes []catalog.Node) {
+// initialNodes returns the nodes of the initial topology. They are in the state NodeListed until
+// each starts for the first time and registers.
+func (p *Plan) initialNodes() (nodes []catalog.Node) {
 	for _, id := range p.ids() {
 		nodes = append(nodes, catalog.Node{ID: id, Addr: p.Nodes[id], State: catalog.NodeListed})
 	}
@@ -88,12 +88,13 @@ func ListText(nodes map[wire.NodeID]string) string {
 // ClusterID derives the cluster's id from its name, its list of nodes and its CA. Nodes that differ
 // in any of these refuse each other at the handshake.
 func (p *Plan) ClusterID() wire.ClusterID {
-	return p.clusterID([]byte("flotilla-cluster"))
+	return p.hashClusterID([]byte("flotilla-cluster"))
 }
 
-// clusterID computes a cluster id as a hash. It covers the byte strings in kind, which say how the
-// cluster came about, and then the plan's name, nodes and CA.
-func (p *Plan) clusterID(kind ...[]byte) wire.ClusterID {
+// hashClusterID computes a cluster id as a hash. It covers the byte strings in kind, which tell a
+// new cluster from a restored one (see Refounding.ClusterID), and then the plan's name, nodes and
+// CA.
+func (p *Plan) hashClusterID(kind ...[]byte) wire.ClusterID {
 	h := sha256.New()
 	for _, part := range append(kind, []byte(p.Name), []byte(ListText(p.Nodes)), p.Authority.RawSubjectPublicKeyInfo) {
 		// Write each part's length, so that "ab", "c" hashes differently from "a", "bc".
@@ -126,19 +127,19 @@ func ResetKey(c *pki.Credentials) ([32]byte, error) {
 	return [32]byte(mac.Sum(nil)), nil
 }
 
-// place returns the initial groups. Group 0 is on every node, with the lowest ids as voters and the
-// others as learners. Each data group is on Replication nodes, round robin. Founded makes those
-// nodes the group's initial members.
-func (p *Plan) place() []catalog.Group {
-	out := []catalog.Group{p.meta()}
+// initialGroups returns the initial groups. Group 0 is on every node, with the lowest ids as voters
+// and the others as learners. Each data group is on Replication nodes, round robin. Founded makes
+// those nodes the group's initial members.
+func (p *Plan) initialGroups() []catalog.Group {
+	out := []catalog.Group{p.initialGroup0()}
 	for g := range p.Groups {
 		out = append(out, catalog.Group{ID: wire.GroupID(g + 1), Voters: p.voters(g)}.Founded())
 	}
 	return out
 }
 
-// meta returns the initial group 0, the metadata group.
-func (p *Plan) meta() catalog.Group {
+// initialGroup0 returns the initial group 0, the metadata group.
+func (p *Plan) initialGroup0() catalog.Group {
 	nodes := p.ids()
 	voters := min(len(nodes), metaVoters)
 	return catalog.Group{

@@ -13,14 +13,14 @@ import (
 // its report alone does not stop a node that a quorum accepts. The zero value is ready for use, and
 // safe for concurrent use.
 type Verdict struct {
-	by sync.Map // the refusing peers, as keys of type wire.NodeID
+	refusers sync.Map // the refusing peers, as keys of type wire.NodeID
 }
 
 // Note records that peer has refused this node.
-func (d *Verdict) Note(peer wire.NodeID) { d.by.Store(peer, true) }
+func (d *Verdict) Note(peer wire.NodeID) { d.refusers.Store(peer, true) }
 
 // Retract forgets a refusal by peer.
-func (d *Verdict) Retract(peer wire.NodeID) { d.by.Delete(peer) }
+func (d *Verdict) Retract(peer wire.NodeID) { d.refusers.Delete(peer) }
 
 // Reached reports whether more than half of the other nodes in v refuse self.
 func (d *Verdict) Reached(self wire.NodeID, v *catalog.View) bool {
@@ -30,7 +30,7 @@ func (d *Verdict) Reached(self wire.NodeID, v *catalog.View) bool {
 			continue
 		}
 		others++
-		if _, refuses := d.by.Load(n.ID); refuses {
+		if _, refuses := d.refusers.Load(n.ID); refuses {
 			refusing++
 		}
 	}
@@ -55,7 +55,7 @@ func (d *Verdict) Unopposed(self wire.NodeID, v *catalog.View, accepting []wire.
 			accepted++
 		}
 	}
-	for range d.by.Range { // runs only if at least one node refuses
+	for range d.refusers.Range { // runs only if at least one node refuses
 		return 2*accepted <= len(voters)
 	}
 	return false

@@ -20,9 +20,9 @@ import (
 // each node. The cluster's id is derived from the plan, so that nodes with different plans refuse
 // each other.
 //
-// Package property lists which fields of the catalog each kind of restore keeps.
-// Carry(property.WholeCluster, to, from, nil) copies those that a restore of a whole cluster keeps.
-// property.Cluster has the cluster-wide fields, and property.Tenant those of one group.
+// Package property lists which fields of the catalog such a restore keeps, both of the cluster
+// (property.Cluster) and of each group (property.Tenant). The calls of Carry in this file copy
+// those fields from the saved catalog into the new one.
 //
 // The embedded Plan names the new cluster and its nodes. Plan.Groups and Plan.Replication are not
 // used; they are taken from Old.
@@ -75,7 +75,7 @@ func (r *Refounding) Of(self wire.NodeID) (catalog.Identity, catalog.View) {
 	v := catalog.View{
 		Groups: r.Groups(), Epoch: r.Epoch,
 		// Both versions rise, because clients remember those of the old cluster.
-		Topology: catalog.Topology{Version: r.Old.Topology.Version + versionMargin, Nodes: r.listed()},
+		Topology: catalog.Topology{Version: r.Old.Topology.Version + versionMargin, Nodes: r.initialNodes()},
 		Routing:  catalog.Routing{Version: r.Old.Routing.Version + versionMargin},
 	}
 	// Copy from the old state the remaining fields that a restore of a whole cluster keeps.
@@ -102,7 +102,7 @@ func (r *Refounding) ClusterID() wire.ClusterID {
 	if r.Standbys > 0 {
 		numbers = append(numbers, 1)
 	}
-	return r.clusterID([]byte("flotilla-refounding-2"), r.Archive[:], numbers)
+	return r.hashClusterID([]byte("flotilla-refounding-2"), r.Archive[:], numbers)
 }
 
 // Groups returns the group table of the new cluster. It places the groups of Old round robin, so
@@ -113,7 +113,7 @@ func (r *Refounding) Groups() []catalog.Group {
 	plan.Replication = min(int(r.Old.Replication()), len(plan.Nodes))
 	// out[0] is group 0. It is placed on the new nodes, and takes the cluster-wide properties of
 	// the old group 0.
-	out := []catalog.Group{plan.meta()}
+	out := []catalog.Group{plan.initialGroup0()}
 	meta, _ := r.Old.FindGroup(wire.MetadataGroup)
 	property.Cluster.Carry(property.WholeCluster, &out[0], &meta, nil)
 	// Each Fork describes an earlier recovery from lost nodes. A recovery skips a range of group
@@ -138,7 +138,7 @@ func (r *Refounding) Groups() []catalog.Group {
 	if r.Old.Upgraded && r.Old.ReplaceAfter() == 0 {
 		out[0].Wishes.ReplaceAfter = catalog.Never
 	}
-	n := 0 // the position in the list of nodes at which the next group's voters begin
+	firstVoterAt := 0 // the position in the list of nodes at which the next group's voters begin
 	for i := range r.Old.Groups {
 		switch g := &r.Old.Groups[i]; {
 		case g.ID == wire.MetadataGroup:
@@ -150,14 +150,14 @@ func (r *Refounding) Groups() []catalog.Group {
 			// with a name) also keeps its tenant id, which identifies it across restores. That id
 			// may be derived from the old cluster's id, so it is stored explicitly if the
 			// level allows.
-			restored := catalog.Group{Voters: plan.voters(n)}
+			restored := catalog.Group{Voters: plan.voters(firstVoterAt)}
 			property.Tenant.Carry(property.WholeCluster, &restored, g, nil)
 			if g.Name != "" && r.Old.Level() >= level.Version05 {
 				restored.Tenant = g.TenantID(r.OldID)
 			}
 			// Founded makes the new voters the group's initial membership.
 			out = append(out, restored.Founded())
-			n += plan.Replication
+			firstVoterAt += plan.Replication
 		}
 	}
 	return out

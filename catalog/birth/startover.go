@@ -23,15 +23,15 @@ import (
 //
 // The file has what the node needs in order to join once its catalog is gone. Its first line is the
 // node's own address, and the following lines are the addresses of the other members. The last line
-// has the node's id and the cluster's name, in the format markedNode. For example:
+// has the node's id and the cluster's name, in the format nodeLineFormat. For example:
 //
 //	10.0.0.2:7000
 //	10.0.0.1:7000
 //	10.0.0.3:7000
 //	node=2@prod
 const (
-	markerFile = "superseded"
-	markedNode = "node=%d@%s"
+	markerFile     = "superseded"
+	nodeLineFormat = "node=%d@%s"
 )
 
 // maxMarkerBytes is the size of the largest marker file that is read. It is several times what the
@@ -48,7 +48,7 @@ func MarkSuperseded(dir string, view *catalog.View) error {
 			lines = append(lines, n.Addr)
 		}
 	}
-	lines = append(lines, fmt.Sprintf(markedNode, view.Identity.NodeID, view.Identity.ClusterName))
+	lines = append(lines, fmt.Sprintf(nodeLineFormat, view.Identity.NodeID, view.Identity.ClusterName))
 	err := fileutil.WriteAtomic(filepath.Join(dir, markerFile), []byte(strings.Join(lines, "\n")+"\n"))
 	if err != nil {
 		return fmt.Errorf("mark %s superseded: %w", dir, err)
@@ -70,9 +70,9 @@ func readMarker(dir string) (m marker, err error) {
 	}
 	text, err := os.ReadFile(path)
 	for line := range strings.FieldsSeq(string(bytes.ToValidUTF8(text, nil))) {
-		// The line in the form of markedNode sets the node and the cluster. Every other line is an
-		// address.
-		if n, _ := fmt.Sscanf(line, markedNode, &m.node, &m.cluster); n == 0 {
+		// The line in the form of nodeLineFormat sets the node and the cluster. Every other line is
+		// an address.
+		if n, _ := fmt.Sscanf(line, nodeLineFormat, &m.node, &m.cluster); n == 0 {
 			m.addrs = append(m.addrs, line)
 		}
 	}

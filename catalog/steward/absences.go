@@ -10,9 +10,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Absences tracks for how long each node has been unreachable from this one. From that it derives
-// the placement.Conditions, which the planner uses to decide where replicas should be. Its zero
-// value is ready for use. It is not safe for concurrent use.
+// Absences tracks for how long each node has been unreachable from this one, so that a dead node's
+// replicas are rebuilt elsewhere, but not those of a node that only reboots. It reports its
+// findings as placement.Conditions, the input for planning where replicas should be. Its zero value
+// is ready for use. It is not safe for concurrent use.
 //
 // A node that stays unreachable goes through three stages:
 //   - It is down immediately.
@@ -25,23 +26,24 @@ import (
 // planner avoids moving replicas to an early node while the others are still expected back.
 type Absences struct {
 	down map[wire.NodeID]absence
-	// early has the nodes that are back from an outage while other nodes of that outage are
+	// backEarly has the nodes that are back from an outage while other nodes of that outage are
 	// still down.
-	early map[wire.NodeID]earlyRestart
+	backEarly map[wire.NodeID]earlyReturn
 }
 
 // absence records the downtime of one node.
 type absence struct {
-	// since is when the node was first found unreachable. counted is the time from which its
-	// downtime is counted towards the replace-after time. The two are equal, unless handleRestarts
-	// has moved counted forward by the time that the node spent in a shared outage.
-	since, counted time.Time
+	// since is when the node was first found unreachable. countedFrom is the time from which its
+	// downtime is counted towards the replace-after time. The two are equal, unless
+	// handleReturnedNodes has moved countedFrom forward by the time that the node spent in a shared
+	// outage.
+	since, countedFrom time.Time
 }
 
-// earlyRestart says when a node came back, and which nodes of its outage were still down then.
-type earlyRestart struct {
-	at     time.Time
-	others []wire.NodeID
+// earlyReturn says when a node came back, and which nodes of its outage were still down then.
+type earlyReturn struct {
+	at        time.Time
+	stillDown []wire.NodeID
 }
 
 // Observe updates a from the catalog v and from alive, which reports whether a node is reachable.
@@ -59,21 +61,21 @@ func (a *Absences) Observe(v *catalog.View, alive func(wire.NodeID) bool, now ti
 	}
 	if a.down == nil {
 		a.down = map[wire.NodeID]absence{}
-		a.early = map[wire.NodeID]earlyRestart{}
+		a.backEarly = map[wire.NodeID]earlyReturn{}
 	}
 
-	a.handleRestarts(v, alive, now)
+	a.handleReturnedNodes(v, alive, now)
 	// Find the absent and the overdue nodes. If replaceAfter is 0, nodes are never replaced, and
 	// become neither.
 	replaceAfter := v.ReplaceAfter()
 	for _, n := range c.Down {
 		if _, known := a.down[n]; !known {
-			a.down[n] = absence{since: now, counted: now}
+			a.down[n] = absence{since: now, countedFrom: now}
 		}
 		if replaceAfter > 0 && now.Sub(a.down[n].since) >= min(replaceAfter, absentAfter) {
 			c.Absent = append(c.Absent, n)
 		}
-		if replaceAfter > 0 && now.Sub(a.down[n].counted) >= replaceAfter {
+		if replaceAfter > 0 && now.Sub(a.down[n].countedFrom) >= replaceAfter {
 			c.Overdue = append(c.Overdue, n)
 		}
 	}
@@ -83,15 +85,15 @@ func (a *Absences) Observe(v *catalog.View, alive func(wire.NodeID) bool, now ti
 	awaited := func(n wire.NodeID) bool {
 		return slices.Contains(c.Down, n) && !slices.Contains(c.Overdue, n)
 	}
-	maps.DeleteFunc(a.early, func(_ wire.NodeID, r earlyRestart) bool {
-		return now.Sub(r.at) >= maxEarlyWait || !slices.ContainsFunc(r.others, awaited)
+	maps.DeleteFunc(a.backEarly, func(_ wire.NodeID, r earlyReturn) bool {
+		return now.Sub(r.at) >= maxEarlyWait || !slices.ContainsFunc(r.stillDown, awaited)
 	})
-	c.Early = slices.Sorted(maps.Keys(a.early))
+	c.Early = slices.Sorted(maps.Keys(a.backEarly))
 	return c
 }
 
-// handleRestarts forgets the absences of the nodes that are back, and adjusts the downtime of the
-// nodes that shared an outage with them.
+// handleReturnedNodes forgets the absences of the nodes that are back, and adjusts the downtime of
+// the nodes that shared an outage with them.
 //
 // The nodes of a shared outage never come back at the same moment. When the first returns, the
 // others may be too few to stay exempt, and after a long outage they would be replaced immediately.
@@ -101,7 +103,7 @@ func (a *Absences) Observe(v *catalog.View, alive func(wire.NodeID) bool, now ti
 //
 // The downtime is not simply reset, because a node that keeps crashing would then put off the
 // replacement of a dead node forever.
-func (a *Absences) handleRestarts(v *catalog.View, alive func(wire.NodeID) bool, now time.Time) {
+func (a *Absences) handleReturnedNodes(v *catalog.View, alive func(wire.NodeID) bool, now time.Time) {
 	before := placement.Conditions{Down: slices.Sorted(maps.Keys(a.down))}
 	if !slices.ContainsFunc(before.Down, alive) {
 		return
@@ -124,15 +126,15 @@ func (a *Absences) handleRestarts(v *catalog.View, alive func(wire.NodeID) bool,
 		// that is still down.
 		if slices.Contains(exempt, n) || slices.ContainsFunc(stillDown, sameZone) {
 			sharedFor = max(sharedFor, now.Sub(a.down[n].since))
-			a.early[n] = earlyRestart{at: now, others: stillDown}
+			a.backEarly[n] = earlyReturn{at: now, stillDown: stillDown}
 		}
 		delete(a.down, n)
 	}
 
 	for _, n := range stillDown {
 		was := a.down[n]
-		credit := min(sharedFor, now.Sub(was.counted)) // counted must not move into the future
-		a.down[n] = absence{since: was.since, counted: was.counted.Add(credit)}
+		credit := min(sharedFor, now.Sub(was.countedFrom)) // countedFrom must not move into the future
+		a.down[n] = absence{since: was.since, countedFrom: was.countedFrom.Add(credit)}
 	}
 }
 

@@ -89,10 +89,10 @@ func (a *Admin) DistrustAuthorities(ctx context.Context, name string, fingerprin
 		if len(g.Access.Authorities)+len(g.Access.Issuers) == 0 {
 			return nil, nil
 		}
-		// pinClients runs before the change is proposed. Another keyspace may trust the same CAs.
-		// pinClients keeps it from serving this keyspace's clients once the trust here is
-		// withdrawn.
-		return catalog.Distrust{ID: g.ID, Fingerprints: fingerprints}, a.pinClients(ctx, g.ID)
+		// bindBeforeDistrust runs before the change is proposed. Another keyspace may trust the
+		// same CAs. bindBeforeDistrust keeps it from serving this keyspace's clients once the trust
+		// here is withdrawn.
+		return catalog.Distrust{ID: g.ID, Fingerprints: fingerprints}, a.bindBeforeDistrust(ctx, g.ID)
 	}, property.Trust)
 }
 
@@ -126,7 +126,7 @@ func (a *Admin) changeAccess(
 	decide func(*catalog.Group) (catalog.Change, error),
 	properties ...string,
 ) error {
-	if err := a.administersKeyspaces(); err != nil {
+	if err := a.checkCanChangeKeyspaces(); err != nil {
 		return err
 	}
 	id, err := a.FindKeyspace(ctx, name)

@@ -43,7 +43,7 @@ func (s *Steward) Admin() *Admin { return &Admin{s} }
 // announces itself. It fails with CodeConflict if the node is known at another address (use
 // MoveNode), or if another node is running at addr.
 func (a *Admin) AddNode(ctx context.Context, id wire.NodeID, addr string) error {
-	if err := dialable(addr); err != nil {
+	if err := checkDialable(addr); err != nil {
 		return err
 	}
 	return a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
@@ -142,7 +142,7 @@ func (a *Admin) setState(ctx context.Context, id wire.NodeID, state catalog.Node
 // MoveNode changes the address at which a node is dialled. It fails if another node is
 // running there.
 func (a *Admin) MoveNode(ctx context.Context, id wire.NodeID, addr string) error {
-	if err := dialable(addr); err != nil {
+	if err := checkDialable(addr); err != nil {
 		return err
 	}
 	return a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {

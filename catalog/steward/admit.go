@@ -68,7 +68,7 @@ func (s *Steward) handleAdmit(ctx context.Context, from wire.NodeID, req *admitR
 		}
 	}
 	// Refuse an address that the other nodes could not connect to.
-	if err := dialable(req.Addr); err != nil {
+	if err := checkDialable(req.Addr); err != nil {
 		return nil, err
 	}
 	// Refuse a joiner whose version is too old for the cluster, or that cannot host the cluster's

@@ -161,7 +161,7 @@ func TestAddressesOfJoiners(t *testing.T) {
 		}
 	}
 	for _, addr := range []string{"n:7", "node-1.example.org:7400", "10.0.0.7:7400", "[fe80::1%eth0]:7400"} {
-		testenv.NoError(t, dialable(addr))
+		testenv.NoError(t, checkDialable(addr))
 	}
 }
 

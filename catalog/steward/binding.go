@@ -11,26 +11,26 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A keyspace can trust a tenant's CA, and then admits the clients that have certificates from that
-// CA. Such a certificate names no keyspace, and several keyspaces may trust the same CA. So the
-// catalog has a binding for each CA: the keyspace in which its clients land (are served) if they
-// name no keyspace in another way.
+// A client's certificate from a tenant's CA names no keyspace. If the keyspaces shop and shop-test
+// both trust that CA, something must decide which of them serves a client that names neither. So
+// the catalog has a binding for each CA: the keyspace in which its clients land, that is, by which
+// they are served.
 //
 // This file keeps the bindings up to date when a keyspace trusts a CA, withdraws its trust or is
 // deleted, so that clients never land in another tenant's keyspace. In each case a function of
-// package certauth plans the changes from a view of the catalog, and bind proposes them.
+// package certauth plans the changes from a view of the catalog, and proposePlanned proposes them.
 //
 // Bindings are stored as special entries in the catalog's list of revocations. So they count
 // against the limit of that list, and a change of type catalog.Revoke may be either a real
 // revocation or a binding.
 
-// makeRoom is the advice in error messages on how to shorten the list of revocations.
-const makeRoom = "`flotilla cert unrevoke` those whose certificates have expired, or finalize an upgrade that is pending"
+// fullListAdvice is the advice in error messages on how to shorten the list of revocations.
+const fullListAdvice = "`flotilla cert unrevoke` those whose certificates have expired, or finalize an upgrade that is pending"
 
-var errBindingsFull = conflictError(
+var errRevocationListFull = conflictError(
 	"the cluster keeps %d revocations and bindings of CAs at most: %s; `flotilla keyspace suspend` still works",
 	catalog.MaxRevocations,
-	makeRoom,
+	fullListAdvice,
 )
 
 // MoveClients makes the named keyspace trust cas, as TrustAuthorities does, and also binds those
@@ -41,7 +41,7 @@ func (a *Admin) MoveClients(ctx context.Context, name string, cas ...*x509.Certi
 		return err
 	}
 	for _, ca := range cas {
-		err := a.bind(ctx, func(v *catalog.View) []catalog.Change {
+		err := a.proposePlanned(ctx, func(v *catalog.View) []catalog.Change {
 			return certauth.Move(v, name, ca)
 		})
 		if err != nil {
@@ -75,13 +75,14 @@ func (a *Admin) ForgetKeyspaceName(ctx context.Context, name string) error {
 	if err := checkSpareRevocations(a.s.cfg.Meta.View()); err != nil {
 		return err
 	}
-	return a.bind(ctx, func(v *catalog.View) []catalog.Change { return certauth.Forget(v, name) })
+	return a.proposePlanned(ctx, func(v *catalog.View) []catalog.Change { return certauth.Forget(v, name) })
 }
 
-// bind proposes, in order, the changes that plan returns for the current catalog. Consecutive
-// revocations are proposed as one batch, because there can be very many. For example, a new standby
-// cluster copies the revocations of all tenants that the cluster which it follows has ever had.
-func (a *Admin) bind(ctx context.Context, plan func(*catalog.View) []catalog.Change) error {
+// proposePlanned proposes, in order, the changes that plan returns for the current catalog.
+// Consecutive revocations are proposed as one batch, because there can be very many. For example, a
+// new standby cluster copies the revocations of all tenants that the cluster which it follows has
+// ever had.
+func (a *Admin) proposePlanned(ctx context.Context, plan func(*catalog.View) []catalog.Change) error {
 	// Administrable fails if this node lags behind the newest leadership of group 0. Meta is group
 	// 0, and CatchUp waits until this node's catalog is up to date.
 	if err := a.s.cfg.Administrable(); err != nil {
@@ -119,7 +120,7 @@ func isRevocation(c catalog.Change) bool {
 // bindBeforeTrust stores the bindings of CAs that a keyspace is about to trust.
 func (a *Admin) bindBeforeTrust(ctx context.Context, name string, cas []*x509.Certificate) error {
 	for _, ca := range cas {
-		err := a.bind(ctx, func(v *catalog.View) []catalog.Change {
+		err := a.proposePlanned(ctx, func(v *catalog.View) []catalog.Change {
 			return certauth.BeforeTrust(v, name, ca)
 		})
 		if err != nil {
@@ -129,10 +130,10 @@ func (a *Admin) bindBeforeTrust(ctx context.Context, name string, cas []*x509.Ce
 	return nil
 }
 
-// pinClients stores the bindings that keep the clients of keyspace id from landing in another
-// keyspace. Call it before the keyspace is deleted or withdraws trust, and after catching up with
-// group 0.
-func (a *Admin) pinClients(ctx context.Context, id wire.GroupID) error {
+// bindBeforeDistrust stores the bindings that keep the clients of keyspace id from landing in
+// another keyspace. Call it before the keyspace is deleted or withdraws trust, and after catching
+// up with group 0.
+func (a *Admin) bindBeforeDistrust(ctx context.Context, id wire.GroupID) error {
 	plan := func(v *catalog.View) []catalog.Change {
 		g, _ := v.FindGroup(id)
 		return certauth.BeforeDistrust(v, &g)
@@ -140,14 +141,15 @@ func (a *Admin) pinClients(ctx context.Context, id wire.GroupID) error {
 	if len(plan(a.s.cfg.Meta.View())) == 0 {
 		return nil
 	}
-	return a.bind(ctx, plan)
+	return a.proposePlanned(ctx, plan)
 }
 
-// beforeDelete prepares the deletion of keyspace id. It calls pinClients. If a Keyspace resource of
-// Kubernetes still uses the keyspace, it also records that fact, as another special entry in the
-// list of revocations. If the list is full, the deletion goes ahead without this record.
+// beforeDelete prepares the deletion of keyspace id. It calls bindBeforeDistrust. If a Keyspace
+// resource of Kubernetes still uses the keyspace, it also records that fact, as another special
+// entry in the list of revocations. If the list is full, the deletion goes ahead without this
+// record.
 func (a *Admin) beforeDelete(ctx context.Context, id wire.GroupID) error {
-	if err := a.pinClients(ctx, id); err != nil {
+	if err := a.bindBeforeDistrust(ctx, id); err != nil {
 		return err
 	}
 	plan := func(v *catalog.View) []catalog.Change {
@@ -157,9 +159,9 @@ func (a *Admin) beforeDelete(ctx context.Context, id wire.GroupID) error {
 	if len(plan(a.s.cfg.Meta.View())) == 0 {
 		return nil
 	}
-	// Ignore errBindingsFull. Compare with !=, because errors.Is would match every error with the
-	// same code.
-	if err := a.bind(ctx, plan); err != errBindingsFull {
+	// Ignore errRevocationListFull. Compare with !=, because errors.Is would match every error with
+	// the same code.
+	if err := a.proposePlanned(ctx, plan); err != errRevocationListFull {
 		return err
 	}
 	return nil

@@ -13,7 +13,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// precedence keeps bulk plans from overriding other commands, such as an operator's (ADR 0012).
+// bulkHolds keeps bulk plans from overriding other commands (ADR 0012). For example, an operator
+// moves group 7 to node 4, while a plan that was made a moment earlier is about to put it on node
+// 5.
 //
 // A placement is a command of group 0 that says on which nodes a group is wanted. An ordinary
 // placement names the version of the topology for which it was planned (IfVersion), and is refused
@@ -24,22 +26,23 @@ import (
 //   - It drops a bulk placement if the catalog shows that the group has been placed differently
 //     since the plan was made (Outdated).
 //   - A command that is on its way through the log is not in the catalog yet. So Vet notes such
-//     commands here, and submit holds back the bulk placements that would conflict with them.
-type precedence struct {
+//     commands here, and submitUnlessHeld holds back the bulk placements that would conflict with
+//     them.
+type bulkHolds struct {
 	mu sync.Mutex
-	// groups contains the groups for which an ordinary placement was proposed lately. Bulk
+	// groupUntil contains the groups for which an ordinary placement was proposed lately. Bulk
 	// placements of such a group are held back as long as it is in the map. The value is the time
 	// after which expire may remove it.
-	groups map[wire.GroupID]time.Time
-	// nodes is the time until which all bulk placements are held back, after a change of a node's
-	// state was proposed. Such a change names a version of the topology, and would be refused again
-	// and again if bulk placements kept changing that version.
-	nodes time.Time
+	groupUntil map[wire.GroupID]time.Time
+	// allUntil is the time until which all bulk placements are held back, after a change of a
+	// node's state was proposed. Such a change names a version of the topology, and would be
+	// refused again and again if bulk placements kept changing that version.
+	allUntil time.Time
 }
 
 // Vet checks a command before it is queued for group 0's log. It refuses a command that is
 // malformed, or that needs a higher upgrade level than the cluster has, since an older node could
-// not read that. It also notes in s.precedence the commands that bulk plans must not override.
+// not read that. It also notes in s.bulkHolds the commands that bulk plans must not override.
 func (s *Steward) Vet(command []byte) error {
 	change, err := catalog.ParseChange(command)
 	if err != nil {
@@ -50,41 +53,40 @@ func (s *Steward) Vet(command []byte) error {
 		return err
 	}
 
-	p := &s.precedence
-	// validateName refuses a new keyspace unless all nodes can host keyspaces. validateRaise
-	// refuses to raise the level unless all nodes know the new level. yieldFor is the time for
-	// which bulk placements are held back.
+	p := &s.bulkHolds
+	// Refuse a new keyspace or a higher level that some node could not handle. Note the commands
+	// for which bulk placements are held back.
 	switch c := change.(type) {
 	case catalog.CreateGroup:
-		return s.validateName(c.Name)
+		return s.vetNewKeyspace(c.Name)
 	case catalog.BeginImport:
-		return s.validateName(c.Name)
+		return s.vetNewKeyspace(c.Name)
 	case catalog.Upgrade:
 		return s.validateRaise(c, level.Tenants)
 	case catalog.RaiseLevel:
 		return s.validateRaise(c, c.To)
 	case catalog.PlaceGroup:
 		// Note only ordinary placements. A bulk placement has no version, and must not take p.mu:
-		// it comes here from submit, which holds that lock.
+		// it comes here from submitUnlessHeld, which holds that lock.
 		if c.IfVersion != 0 {
 			p.mu.Lock()
 			defer p.mu.Unlock()
-			p.groups[c.ID] = time.Now().Add(yieldFor)
+			p.groupUntil[c.ID] = time.Now().Add(bulkHoldTime)
 		}
 	case catalog.SetNodeState:
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.nodes = time.Now().Add(yieldFor)
+		p.allUntil = time.Now().Add(bulkHoldTime)
 	}
 	return nil
 }
 
-// expire forgets the entries of p.groups whose time is over. The caller must then wait for a
+// expire forgets the entries of p.groupUntil whose time is over. The caller must then wait for a
 // barrier in group 0, so that the catalog shows those placements.
-func (p *precedence) expire(now time.Time) {
+func (p *bulkHolds) expire(now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	maps.DeleteFunc(p.groups, func(_ wire.GroupID, until time.Time) bool {
+	maps.DeleteFunc(p.groupUntil, func(_ wire.GroupID, until time.Time) bool {
 		return now.After(until)
 	})
 }
@@ -102,7 +104,7 @@ func (a PlaceAll) Outdated(v *catalog.View, id wire.GroupID) bool {
 // because the next plan covers their groups.
 func (s *Steward) placeAll(ctx context.Context, a PlaceAll) error {
 	for batch := range slices.Chunk(a.Commands, maxProposing) {
-		s.precedence.expire(time.Now())
+		s.bulkHolds.expire(time.Now())
 		// The barrier waits until the catalog shows everything that group 0 has committed. That
 		// includes the placements that expire has just forgotten, and those that earlier leaders
 		// have accepted.
@@ -110,7 +112,7 @@ func (s *Steward) placeAll(ctx context.Context, a PlaceAll) error {
 		if err != nil {
 			return err
 		}
-		for _, wait := range s.submit(ctx, PlaceAll{a.From, batch}) {
+		for _, wait := range s.submitUnlessHeld(ctx, PlaceAll{a.From, batch}) {
 			err = cmp.Or(err, wait())
 		}
 		if err != nil {
@@ -120,21 +122,21 @@ func (s *Steward) placeAll(ctx context.Context, a PlaceAll) error {
 	return nil
 }
 
-// submit queues those placements of a that override no other command. For each of them it returns a
-// function that waits for the result.
+// submitUnlessHeld queues those placements of a that override no other command. For each of them it
+// returns a function that waits for the result.
 //
-// submit holds p.mu throughout. A conflicting command that arrives meanwhile waits for that lock in
-// Vet, and so enters the log after these placements.
-func (s *Steward) submit(ctx context.Context, a PlaceAll) (waits []func() error) {
-	p := &s.precedence
+// submitUnlessHeld holds p.mu throughout. A conflicting command that arrives meanwhile waits for
+// that lock in Vet, and so enters the log after these placements.
+func (s *Steward) submitUnlessHeld(ctx context.Context, a PlaceAll) (waits []func() error) {
+	p := &s.bulkHolds
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if time.Now().Before(p.nodes) {
+	if time.Now().Before(p.allUntil) {
 		return nil
 	}
 	v := s.cfg.Meta.View()
 	for _, c := range a.Commands {
-		if _, placing := p.groups[c.ID]; !placing && !a.Outdated(v, c.ID) {
+		if _, held := p.groupUntil[c.ID]; !held && !a.Outdated(v, c.ID) {
 			waits = append(waits, s.cfg.Meta.SubmitHere(ctx, c.Append(nil)))
 		}
 	}

@@ -77,7 +77,7 @@ func TestBulkPlanYields(t *testing.T) {
 						t.Errorf("placed on node %d, want %d: %v", got, want, err)
 					}
 					l.afterBarrier = func() {}
-					time.Sleep(2 * yieldFor)
+					time.Sleep(2 * bulkHoldTime)
 				}
 			})
 		})

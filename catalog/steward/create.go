@@ -142,7 +142,7 @@ func (s *Steward) newGroup(v *catalog.View, kind string) (catalog.CreateGroup, e
 	conditions := placement.Conditions{
 		Down:  placement.Down(v, s.alive()),
 		Full:  s.fullNodes(),
-		Tight: s.loadState.current().Tight,
+		Tight: s.loadState.lastResults().Tight,
 	}
 	c := s.chooser.next(v, conditions, kind)
 	meta, _ := v.FindGroup(wire.MetadataGroup)

@@ -21,9 +21,9 @@ import (
 // Package placement has the rules, and this file turns their results into tasks. A Task is a list
 // of actions, which are run in order. The action Propose proposes a command to group 0.
 //
-// Planning is costly, so it is repeated only if its input has changed. The field Balanced tracks
-// changes of the topology, which is the catalog's table of nodes. The field Weighed tracks the
-// nodes' reports of their load.
+// Planning is costly, so it is repeated only if its input has changed. The field Balanced tells
+// Decide whether the catalog's nodes or groups have changed since the last plan, and the field
+// Weighed whether the nodes have reported new load.
 type Observation struct {
 	Self wire.NodeID
 	View *catalog.View
@@ -36,7 +36,7 @@ type Observation struct {
 	// Importing reports whether this process is running the import that token identifies. If the
 	// function is nil, no import is cancelled.
 	Importing func(token uint64) bool
-	// Strays, also called orphans, are the groups that have snapshots on this node but no replica.
+	// Strays are the groups that have snapshots on this node but no replica.
 	Strays []wire.GroupID
 	// RunningImports counts the imports that this process is running. It must be read after Strays,
 	// so that it includes any running import whose snapshot is among them.
@@ -99,17 +99,17 @@ func Decide(o *Observation) Decision {
 			d.Waiting = append(d.Waiting, r.Group)
 		}
 		if r.Group == wire.MetadataGroup && !o.Planning {
-			o.plan(&d)
+			o.addPlanTasks(&d)
 		}
 	}
 	return d
 }
 
-// plan adds to d the placements that the leader of group 0 has to propose. It rebalances for load
-// only when the groups need no other change.
-func (o *Observation) plan(d *Decision) {
-	// placeAll adds a task that carries out a whole plan with the one action a.
-	placeAll := func(what string, a Action) {
+// addPlanTasks adds to d the placements that the leader of group 0 has to propose. It rebalances
+// for load only when the groups need no other change.
+func (o *Observation) addPlanTasks(d *Decision) {
+	// addPlanTask adds a task that carries out a whole plan with the one action a.
+	addPlanTask := func(what string, a Action) {
 		d.Tasks = append(d.Tasks, Task{
 			Key:     PlanKey(),
 			What:    what,
@@ -121,7 +121,7 @@ func (o *Observation) plan(d *Decision) {
 	// changes in a large cluster, and then an ordinary plan.
 	if o.View.Topology.Version != o.Balanced {
 		if bulk := o.Conditions.PlanBulk(o.View, o.Bulk); len(bulk) > 0 {
-			placeAll("plan placements", PlaceAll{o.View, bulk})
+			addPlanTask("plan placements", PlaceAll{o.View, bulk})
 			return
 		}
 		if changes := o.Conditions.Plan(o.View); len(changes) > 0 {
@@ -134,7 +134,7 @@ func (o *Observation) plan(d *Decision) {
 	d.Weighed = o.Weighed
 	if d.Weighed { // the nodes have reported new load, so rebalance
 		if moves := o.Conditions.Relieve(o.View); len(moves.Commands) > 0 {
-			placeAll("balance the load", Relieve{PlaceAll{o.View, moves.Commands}, &moves})
+			addPlanTask("balance the load", Relieve{PlaceAll{o.View, moves.Commands}, &moves})
 		}
 	}
 }
@@ -213,7 +213,7 @@ func (o *Observation) repairTasks() (tasks []Task) {
 		c.Generation = o.View.Identity.Generation
 		t := groupTask(c.ID, "report that the local replica is damaged", Propose{c})
 		t.backoff = backoffAfterRefusal
-		t.refusal = func(why catalog.Outcome) error {
+		t.refusalError = func(why catalog.Outcome) error {
 			return &wire.Error{
 				Code:   wire.CodeUnsafe,
 				Group:  c.ID,
@@ -278,21 +278,21 @@ func (o *Observation) leaderTasks(r *Replica) []Task {
 		return []Task{groupTask(r.Group, "change the members", ChangeMembers{step.Changes})}
 	case placement.Transfer:
 		t := groupTask(r.Group, fmt.Sprintf("hand leadership to node %d", step.To), Transfer{step.To})
-		t.maxBackoff = backoffAfterTransfer
+		t.maxBackoff = maxTransferBackoff
 		return []Task{t}
 	}
 	return nil
 }
 
 // planTask returns the task that proposes the changes which were planned for a version of the
-// topology, or the first maxPlanned of them. The task's function refusal gives the error for a
-// change that the catalog refuses.
+// topology, or the first maxPlanned of them. A refusal by the catalog fails the task, unless the
+// cause is only that the topology has changed.
 func planTask(version uint64, changes []catalog.Change) Task {
 	t := Task{Key: PlanKey(), What: "plan placements", backoff: backoffAfterError}
 	for _, c := range changes[:min(len(changes), maxPlanned)] {
 		t.Actions = append(t.Actions, Propose{c})
 	}
-	t.refusal = func(why catalog.Outcome) error {
+	t.refusalError = func(why catalog.Outcome) error {
 		if why == catalog.RefusedVersion {
 			return nil // the topology has changed, and the next decision plans again
 		}

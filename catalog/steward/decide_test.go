@@ -146,7 +146,7 @@ func TestRunningImportsAreCountedAfterOrphans(t *testing.T) {
 
 func TestFailingTransfersBackOff(t *testing.T) {
 	s, now, task := NewSchedule(), time.Unix(1, 0), groupTask(1, "")
-	task.maxBackoff = backoffAfterTransfer
+	task.maxBackoff = maxTransferBackoff
 	for range 2 {
 		for _, ms := range []time.Duration{500, 1000, 2000, 4000, 8000, 10000, 10000} {
 			s.End(&task, errors.New("declined"), now)

@@ -25,14 +25,14 @@ import (
 // automatically. Until they have, a node with such a replica answers a repeated call with
 // CodeUnknownOutcome.
 func (a *Admin) DeleteGroup(ctx context.Context, id wire.GroupID) error {
-	return a.unlessClosed(id, a.deleteGroup(ctx, id, Gently))
+	return a.correctErrorIfClosed(id, a.deleteGroup(ctx, id, Gently))
 }
 
 // ForceDeleteGroup deletes a group without closing it, so it also works for a group that has no
 // majority. Replicas that still run but are cut off from group 0 may go on acknowledging writes,
 // and those writes are lost.
 func (a *Admin) ForceDeleteGroup(ctx context.Context, id wire.GroupID) error {
-	return a.unlessClosed(id, a.deleteGroup(ctx, id, Force))
+	return a.correctErrorIfClosed(id, a.deleteGroup(ctx, id, Force))
 }
 
 // ForceReplaceGroup routes the keys of a group to a new, empty group of the same kind, and returns
@@ -58,9 +58,7 @@ func (a *Admin) ForceRestoreGroup(ctx context.Context, id wire.GroupID, r io.Rea
 // replaceGroup creates a successor of group id with create, routes the keys to it, and deletes the
 // old group.
 //
-// a.s is this node's steward, and a.s.cfg.Meta.View returns its copy of the catalog.
-// decideAndPropose calls a function that derives a change from that catalog, and proposes the
-// change to group 0. It calls the function again if the catalog has changed meanwhile.
+// If a step after the creation fails, it returns the successor's id with CodeUnknownOutcome.
 func (a *Admin) replaceGroup(
 	ctx context.Context,
 	id wire.GroupID,
@@ -136,21 +134,22 @@ func (a *Admin) ForceDeleteKeyspace(ctx context.Context, name string) error {
 func (a *Admin) deleteKeyspace(ctx context.Context, name string, how Removal) error {
 	id, err := a.find(ctx, name, (*catalog.View).NameHolder)
 	if err == nil {
-		return a.unlessClosed(id, a.deleteGroup(ctx, id, how))
+		return a.correctErrorIfClosed(id, a.deleteGroup(ctx, id, how))
 	}
 	// The lookup has failed, perhaps because group 0 did not answer. An earlier attempt may have
 	// closed the keyspace already, and the error should say so. Take the group's id from the local
 	// catalog for that.
 	if last, known := a.s.cfg.Meta.View().NameHolder(name); known {
-		return a.unlessClosed(last, err)
+		return a.correctErrorIfClosed(last, err)
 	}
 	return err
 }
 
-// unlessClosed corrects err, the error of a deletion of group id. If this node's replica shows that
-// an earlier attempt has closed the group, a plain refusal would wrongly suggest that the group
-// goes on working. So unlessClosed then returns closedNotDeleted. Otherwise it returns err.
-func (a *Admin) unlessClosed(id wire.GroupID, err error) error {
+// correctErrorIfClosed corrects err, the error of a deletion of group id. If this node's replica
+// shows that an earlier attempt has closed the group, a plain refusal would wrongly suggest that
+// the group goes on working. So the result is then the error of closedNotDeleted. Otherwise it
+// returns err.
+func (a *Admin) correctErrorIfClosed(id wire.GroupID, err error) error {
 	// Keep a success, and an error that already says that the outcome for this group is unknown
 	// (Ambiguous).
 	if e, ok := errors.AsType[*wire.Error](err); err == nil || ok && e.Ambiguous() && e.Group == id {
@@ -185,7 +184,7 @@ func closedNotDeleted(id wire.GroupID, cause error) error {
 //  3. The command DeleteGroup removes the group from the catalog.
 func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) error {
 	decide := func(v *catalog.View) (catalog.Change, error) {
-		if err := deletable(v, id); err != nil {
+		if err := checkDeletable(v, id); err != nil {
 			return nil, err
 		}
 		return catalog.DeleteGroup{ID: id}, a.beforeDelete(ctx, id)
@@ -204,7 +203,7 @@ func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) e
 	}
 
 	v := a.s.cfg.Meta.View()
-	if err := deletable(v, id); err != nil {
+	if err := checkDeletable(v, id); err != nil {
 		return err
 	}
 	// There is nothing to close if the group is deleted already, or is still being imported and so
@@ -226,8 +225,8 @@ func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) e
 	return nil
 }
 
-// deletable returns why group id cannot be deleted, or nil.
-func deletable(v *catalog.View, id wire.GroupID) error {
+// checkDeletable returns why group id cannot be deleted, or nil.
+func checkDeletable(v *catalog.View, id wire.GroupID) error {
 	_, found := v.FindGroup(id)
 	_, importing := v.FindImport(id)
 	switch {

@@ -8,9 +8,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// tableOf returns the settings that apply to g: the cluster's for group 0, and otherwise a
+// settingsTableOf returns the settings that apply to g: the cluster's for group 0, and otherwise a
 // keyspace's.
-func tableOf(g *catalog.Group) map[string]setting {
+func settingsTableOf(g *catalog.Group) map[string]setting {
 	if g.ID == wire.MetadataGroup {
 		return clusterSettings
 	}
@@ -21,7 +21,7 @@ func tableOf(g *catalog.Group) map[string]setting {
 // which stands for the cluster. It need not be part of v, so it may be the result of TrySetting.
 func SettingsOf(v *catalog.View, g *catalog.Group) map[string]string {
 	values := map[string]string{}
-	for name, s := range tableOf(g) {
+	for name, s := range settingsTableOf(g) {
 		values[name] = s.show(v, g)
 	}
 	return values
@@ -30,7 +30,7 @@ func SettingsOf(v *catalog.View, g *catalog.Group) map[string]string {
 // TrySetting is a dry run of Admin.Set or Admin.SetKeyspace: it runs their checks, and proposes
 // nothing. It returns a copy of g with the new value.
 func TrySetting(v *catalog.View, g catalog.Group, name, value string) (catalog.Group, error) {
-	s, found := tableOf(&g)[name]
+	s, found := settingsTableOf(&g)[name]
 	if !found {
 		return g, badRequest("%.40q is not a setting that applies here", name)
 	}

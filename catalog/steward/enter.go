@@ -74,7 +74,7 @@ func (j *Joiner) Enter(
 	c *catalog.Catalog,
 	dir string,
 ) (catalog.Identity, error) {
-	j.askAs(tls)
+	j.askWithCertificate(tls)
 	start, err := j.join(ctx)
 	if err == nil {
 		err = birth.CreateBase(store, start.Base.Index, start.Base.Term, start.Base.Members)
@@ -91,9 +91,9 @@ func (j *Joiner) Enter(
 	return start.Identity, birth.Unmark(dir)
 }
 
-// askAs sets j.Ask to a function that sends from the socket j.Conn, and authenticates with the
-// node's certificate from tls.
-func (j *Joiner) askAs(tls *pki.Source) {
+// askWithCertificate sets j.Ask to a function that sends from the socket j.Conn, and authenticates
+// with the node's certificate from tls.
+func (j *Joiner) askWithCertificate(tls *pki.Source) {
 	j.Ask = func(ctx context.Context, addr string, request []byte) ([]byte, error) {
 		return quictransport.AskJoin(ctx, j.Conn, tls.DialNode(pki.JoinProtocol, wire.NoNode), addr, request)
 	}

@@ -46,7 +46,7 @@ func (a *Admin) FoundGroup(ctx context.Context, kind string, write func(io.Write
 		return g.ID, nil
 	}
 	if !exists && write != nil {
-		if err := a.bootstrapGroup(ctx, kind, write); err != nil && !errors.Is(err, errAlreadyCreated) {
+		if err := a.importFirstOfKind(ctx, kind, write); err != nil && !errors.Is(err, errAlreadyCreated) {
 			return 0, err
 		}
 	}
@@ -74,11 +74,11 @@ func (a *Admin) FoundGroup(ctx context.Context, kind string, write func(io.Write
 	return g.ID, err
 }
 
-// bootstrapGroup creates the group by an import. An import stores the output of write on this
+// importFirstOfKind creates the group by an import. An import stores the output of write on this
 // node's disk (staging), has group 0 reserve a group id, and makes the first replica from the
-// staged state. bootstrapGroup returns errAlreadyCreated if another import of the kind creates the
-// group first.
-func (a *Admin) bootstrapGroup(ctx context.Context, kind string, write func(io.Writer) error) error {
+// staged state. importFirstOfKind returns errAlreadyCreated if another import of the kind creates
+// the group first.
+func (a *Admin) importFirstOfKind(ctx context.Context, kind string, write func(io.Writer) error) error {
 	// Before writing any state, wait for the imports of this kind that are under way. This import
 	// has no id yet. Passing the highest possible id makes it wait for all others.
 	if err := a.s.awaitTurn(ctx, kind, wire.MaxNumber); err != nil {
@@ -107,8 +107,8 @@ func (a *Admin) bootstrapGroup(ctx context.Context, kind string, write func(io.W
 		return stageError(err)
 	}
 
-	// The 0 means that the group has no time at which it is deleted. The callback waits for
-	// nothing, because FoundGroup itself waits for the voters.
+	// The argument 0 means that the group never expires. The callback waits for nothing, because
+	// FoundGroup itself waits for the voters.
 	_, err = a.importStaged(ctx, catalog.Import{Kind: kind}, 0, onlyOfKind{state}, func(wire.GroupID) error {
 		return nil
 	})

@@ -182,10 +182,10 @@ func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 	}
 }
 
-// dialable returns an error if other nodes cannot dial addr, for example because it has no port or
-// a wildcard host. It also refuses an address that is too long or has unprintable characters, which
-// would garble terminals and logs.
-func dialable(addr string) error {
+// checkDialable returns an error if other nodes cannot dial addr, for example because it has no
+// port or a wildcard host. It also refuses an address that is too long or has unprintable
+// characters, which would garble terminals and logs.
+func checkDialable(addr string) error {
 	host, portText, err := net.SplitHostPort(addr)
 	ip, _ := netip.ParseAddr(host)
 	port, errPort := strconv.ParseUint(portText, 10, 16)

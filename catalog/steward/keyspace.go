@@ -39,9 +39,7 @@ func isNeedsKeyspaces(err error) bool {
 // Config.Keyspaces, which is nil in a program without keyspaces.
 //
 // The Admin methods in this file create, import and find keyspaces. A keyspace is a group that has
-// a name in the catalog, which is the state of group 0. In these methods a.s is the node's Steward,
-// and a.s.cfg.Meta gives access to group 0: View returns this node's copy of the catalog, and
-// CatchUp waits until that copy is up to date.
+// a name in the catalog.
 type KeyspaceHost interface {
 	// HostsKeyspaces reports whether n is known to run a program with keyspaces.
 	HostsKeyspaces(n catalog.Node) bool
@@ -63,7 +61,7 @@ type KeyspaceHost interface {
 // to repeat. The first keyspace of a cluster is refused with CodeConflict until every node is known
 // to run a program with keyspaces.
 func (a *Admin) CreateKeyspace(ctx context.Context, name string) (wire.GroupID, error) {
-	if err := a.admitName(ctx, name); err != nil {
+	if err := a.checkCanCreateKeyspace(ctx, name); err != nil {
 		return 0, err
 	}
 	// newGroup chooses the nodes from the catalog, which does not show the groups that other calls
@@ -113,7 +111,7 @@ func (s *Steward) firstUp(nodes []wire.NodeID) wire.NodeID {
 // fail with CodeNotApplied until a majority of the keyspace's voters has the state. Results and
 // errors are those of ImportGroup and CreateKeyspace.
 func (a *Admin) ImportKeyspaceState(ctx context.Context, name string, state io.Reader) (wire.GroupID, error) {
-	if err := a.admitName(ctx, name); err != nil {
+	if err := a.checkCanCreateKeyspace(ctx, name); err != nil {
 		return 0, err
 	}
 	staged, err := a.s.cfg.Keyspaces.StageState(ctx, state)
@@ -154,7 +152,7 @@ func (a *Admin) SetKeyspaceQuota(ctx context.Context, name string, bytes int64) 
 			Detail: fmt.Sprintf("a quota of %d bytes is invalid: it must be positive", bytes),
 		}
 	}
-	if err := a.administersKeyspaces(); err != nil {
+	if err := a.checkCanChangeKeyspaces(); err != nil {
 		return err
 	}
 	id, err := a.FindKeyspace(ctx, name)
@@ -188,9 +186,9 @@ func (a *Admin) find(
 	return id, nil
 }
 
-// administersKeyspaces returns an error if this node cannot change keyspaces now: its program has
-// none, or its catalog lags behind the newest leadership of group 0 (Administrable).
-func (a *Admin) administersKeyspaces() error {
+// checkCanChangeKeyspaces returns an error if this node cannot change keyspaces now: its program
+// has none, or its catalog lags behind the newest leadership of group 0 (Administrable).
+func (a *Admin) checkCanChangeKeyspaces() error {
 	if a.s.cfg.Keyspaces == nil {
 		return &wire.Error{
 			Code:   wire.CodeBadRequest,
@@ -200,13 +198,14 @@ func (a *Admin) administersKeyspaces() error {
 	return a.s.cfg.Administrable()
 }
 
-// admitName returns an error if a keyspace with the given name cannot be created now. Besides the
-// name, it checks the programs of the nodes, and the space on their disks (AdmitKeyspace).
-func (a *Admin) admitName(ctx context.Context, name string) error {
+// checkCanCreateKeyspace returns an error if a keyspace with the given name cannot be created now.
+// Besides the name, it checks the programs of the nodes, and the space on their disks
+// (AdmitKeyspace).
+func (a *Admin) checkCanCreateKeyspace(ctx context.Context, name string) error {
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
-	if err := a.administersKeyspaces(); err != nil {
+	if err := a.checkCanChangeKeyspaces(); err != nil {
 		return err
 	}
 	// Check the name and the nodes against this node's catalog. That catalog may be stale, so
@@ -216,7 +215,7 @@ func (a *Admin) admitName(ctx context.Context, name string) error {
 		if id, taken := v.NameHolder(name); taken {
 			return nil, nameTaken(name, id)
 		}
-		return catalog.CreateGroup{Name: name}, a.s.allHostKeyspaces(v)
+		return catalog.CreateGroup{Name: name}, a.s.checkAllNodesHostKeyspaces(v)
 	})
 	if err == nil && a.s.cfg.AdmitKeyspace != nil {
 		return a.s.cfg.AdmitKeyspace(ctx)
@@ -233,13 +232,13 @@ func nameTaken(name string, holder wire.GroupID) error {
 	}
 }
 
-// allHostKeyspaces checks that every node runs a program with keyspaces, and otherwise returns an
-// error that names the nodes for which that is not known. A node without keyspaces cannot read a
-// command with a keyspace's name, so its replica of group 0 would stop.
+// checkAllNodesHostKeyspaces checks that every node runs a program with keyspaces, and otherwise
+// returns an error that names the nodes for which that is not known. A node without keyspaces
+// cannot read a command with a keyspace's name, so its replica of group 0 would stop.
 //
 // The check is needed only before the first keyspace. From then on a node without keyspaces cannot
 // join the cluster.
-func (s *Steward) allHostKeyspaces(v *catalog.View) error {
+func (s *Steward) checkAllNodesHostKeyspaces(v *catalog.View) error {
 	if v.UsesKeyspaces {
 		return nil
 	}
@@ -257,12 +256,12 @@ func (s *Steward) allHostKeyspaces(v *catalog.View) error {
 	}
 }
 
-// validateName repeats allHostKeyspaces when a command that creates a group reaches the leader of
-// group 0, because a node may have joined while the command was on its way. name is empty if the
-// group is not a keyspace.
-func (s *Steward) validateName(name string) error {
+// vetNewKeyspace repeats checkAllNodesHostKeyspaces when a command that creates a group reaches the
+// leader of group 0, because a node may have joined while the command was on its way. name is empty
+// if the group is not a keyspace.
+func (s *Steward) vetNewKeyspace(name string) error {
 	if name == "" {
 		return nil
 	}
-	return s.allHostKeyspaces(s.cfg.Meta.View())
+	return s.checkAllNodesHostKeyspaces(s.cfg.Meta.View())
 }

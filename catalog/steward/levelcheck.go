@@ -18,12 +18,9 @@ var errNeedsUpgrade = &wire.Error{
 // reachLevelFor makes sure that the cluster has the upgrade level that the command c needs. Every
 // command that the steward proposes passes through here.
 //
-// The upgrade level says which features the cluster may use, and so which older versions can no
-// longer take part. The levels up to 3 are reached automatically, by the first use of one of their
-// features. Level 3 has the names level.Tenants and level.LastAutomatic, and View.Upgraded is true
-// from that level on. A higher level is reached only when the operator finalizes an upgrade. A
-// command that needs one fails until then. RequireLevel does both: it raises the level if that is
-// automatic, and fails otherwise.
+// Levels up to 3 (level.LastAutomatic) are reached automatically, so reachLevelFor raises the
+// cluster to level 3 if c needs that. A higher level is reached only when the operator finalizes an
+// upgrade, and until then reachLevelFor fails for a command that needs one. See upgrade.go.
 //
 // Raising the level cannot be undone, so a command that would fail or change nothing must not raise
 // it. For such a command, reachLevelFor returns the result that group 0 would give, and the caller

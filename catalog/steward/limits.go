@@ -9,10 +9,8 @@ const MaxNodes = 128
 
 // These are the limits and intervals of a steward.
 //
-// A steward runs on every node, and makes the node's replicas match the catalog. It works in
-// passes. In each pass, Decide compares the two and returns tasks, such as creating a replica,
-// which then run in the background. At the leader of group 0, the steward also makes plans, which
-// are lists of commands that change where replicas should be.
+// A task is a piece of work that Decide returns in a pass of the steward's loop, such as creating a
+// replica. A plan is a list of commands that change where replicas should be. See Steward.
 //
 // A peer timeout (Config.Silence) is how long a node may be silent before its connection counts
 // as dead.
@@ -33,9 +31,9 @@ const (
 	// group 0 has refused the report. The usual cause of a refusal is another repair in progress,
 	// which takes a while.
 	backoffAfterRefusal = 2 * time.Second
-	// backoffAfterTransfer is the longest backoff for a transfer of leadership that keeps failing.
-	// It is long, because a leader accepts no proposals during each attempt.
-	backoffAfterTransfer = 10 * time.Second
+	// maxTransferBackoff is the longest backoff for a transfer of leadership that keeps failing. It
+	// is long, because a leader accepts no proposals during each attempt.
+	maxTransferBackoff = 10 * time.Second
 	// LookEvery is the interval at which a steward checks again on the groups that do not match the
 	// catalog yet. In a large cluster, it is also the interval between plans.
 	LookEvery = 200 * time.Millisecond
@@ -78,9 +76,9 @@ const (
 	// catchUpPeerTimeouts is how many peer timeouts a node tries to catch up with group 0 before it
 	// refuses a call. That is long enough for an election.
 	catchUpPeerTimeouts = 3
-	// yieldFor is how long automatic placements are held back after an operator's command that they
-	// could conflict with. It is long enough for that command's next attempt.
-	yieldFor = time.Second
+	// bulkHoldTime is how long automatic placements are held back after an operator's command that
+	// they could conflict with. It is long enough for that command's next attempt.
+	bulkHoldTime = time.Second
 
 	// reservedRevocations is the number of entries in the limited list of revoked certificates that
 	// routine work leaves free, so that a leaked certificate can still be revoked.

@@ -69,10 +69,10 @@ var loadService = peerrpc.NewService(
 type loadState struct {
 	mu sync.Mutex
 	loadRequest
-	// load is the cluster's load, and is nil unless this node leads group 0. loadReported is true
-	// while load is new: the steward has not yet decided whether it calls for moves.
-	load         *placement.Load
-	loadReported bool
+	// load is the cluster's load, and is nil unless this node leads group 0. loadIsNew is true
+	// until the steward has decided whether load calls for moves.
+	load      *placement.Load
+	loadIsNew bool
 	// readAt is when this node last read its request counters. filling says whether its disk then
 	// had too little space for the size of its replicas.
 	readAt  time.Time
@@ -82,14 +82,14 @@ type loadState struct {
 	measuring sync.Mutex
 }
 
-func (state *loadState) current() loadRequest {
+func (state *loadState) lastResults() loadRequest {
 	state.mu.Lock()
 	defer state.mu.Unlock()
 	return state.loadRequest
 }
 
-// change calls do with the lock held.
-func (state *loadState) change(do func()) {
+// withLock calls do with the lock held.
+func (state *loadState) withLock(do func()) {
 	state.mu.Lock()
 	defer state.mu.Unlock()
 	do()
@@ -102,7 +102,7 @@ func (state *loadState) observe(o *Observation) {
 	o.Conditions.Tight = state.Tight
 	o.Conditions.Shifts = state.Shifts
 	o.Conditions.Load = state.load
-	o.Weighed = state.loadReported
+	o.Weighed = state.loadIsNew
 }
 
 // Filling reports whether this node's disk had too little space for the size of its replicas at the
@@ -122,8 +122,8 @@ func (s *Steward) rebalance(ctx context.Context, a Relieve) error {
 	if err == nil {
 		s.cfg.Gauge.Relieved(*a.Relief)
 	}
-	s.loadState.change(func() { s.loadState.Shifts = a.Relief.Shifts(s.cfg.Meta.View()) })
-	update := s.loadState.current()
+	s.loadState.withLock(func() { s.loadState.Shifts = a.Relief.Shifts(s.cfg.Meta.View()) })
+	update := s.loadState.lastResults()
 	update.UpdateOnly = true
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Silence)
 	defer cancel()
@@ -138,15 +138,15 @@ func (s *Steward) pollLoad(ctx context.Context) {
 	for ticks.Sleep(ctx, WeighEvery) == nil {
 		if meta, _ := s.cfg.Engine.Replica(wire.MetadataGroup); !meta.Leads {
 			aggregator = placement.Scales{}
-			state.change(func() { state.load, state.loadReported = nil, false })
+			state.withLock(func() { state.load, state.loadIsNew = nil, false })
 			continue
 		}
 		// Weigh combines the readings of this round with those of earlier rounds. The load is nil
 		// if no group has a weight and no node is low on space.
 		load, lowOnSpace := aggregator.Weigh(s.gatherReadings(ctx))
-		state.change(func() {
+		state.withLock(func() {
 			state.load = load
-			state.loadReported = load != nil
+			state.loadIsNew = load != nil
 			state.Tight = lowOnSpace
 		})
 		if load != nil {
@@ -161,7 +161,7 @@ func (s *Steward) gatherReadings(ctx context.Context) (readings map[wire.NodeID]
 	// Give up on silent nodes well before the next round.
 	ctx, cancel := context.WithTimeout(ctx, WeighEvery/2)
 	defer cancel()
-	replies, asked := s.askAll(ctx, s.loadState.current())
+	replies, asked := s.askAll(ctx, s.loadState.lastResults())
 	readings = map[wire.NodeID]placement.Reading{}
 	for n, reply := range replies {
 		if reply != nil {
@@ -216,7 +216,7 @@ func (s *Steward) ServeWeighing(_ context.Context, from wire.NodeID, request []b
 	// Adopt the leader's results. The leader also asks itself, but adopts nothing then, because its
 	// state may have become newer than its request.
 	if from != s.cfg.Self {
-		state.change(func() { state.Tight, state.Shifts = update.Tight, update.Shifts })
+		state.withLock(func() { state.Tight, state.Shifts = update.Tight, update.Shifts })
 	}
 	if update.UpdateOnly {
 		return nil, nil
@@ -226,19 +226,19 @@ func (s *Steward) ServeWeighing(_ context.Context, from wire.NodeID, request []b
 	}
 	defer state.measuring.Unlock()
 
-	work := s.takeWork()
+	work := s.takeRequestRates()
 	freeBytes, sizes, err := s.cfg.Gauge.Room()
 	if err != nil {
 		return nil, &wire.Error{Code: wire.CodeStorage, Cause: err}
 	}
 	reading := placement.NewReading(freeBytes, work, sizes)
-	state.change(func() { state.filling = reading.Filling() })
+	state.withLock(func() { state.filling = reading.Filling() })
 	return loadService.Reply.Encode(&reading), nil
 }
 
-// takeWork returns the rate of requests of each group at this node since the last call, in requests
-// a minute.
-func (s *Steward) takeWork() map[wire.GroupID]int64 {
+// takeRequestRates returns the rate of requests of each group at this node since the last call, in
+// requests a minute.
+func (s *Steward) takeRequestRates() map[wire.GroupID]int64 {
 	work := s.cfg.Gauge.TakeWork()
 	state := &s.loadState
 	state.mu.Lock()

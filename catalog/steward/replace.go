@@ -134,7 +134,7 @@ func (j *Joiner) Replace(ctx context.Context, tls *pki.Source, view *catalog.Vie
 	self, _ := view.Topology.Find(view.Identity.NodeID)
 	j.Addr, j.Members = self.Addr, nil
 	if j.Ask == nil {
-		j.askAs(tls)
+		j.askWithCertificate(tls)
 	}
 
 	for _, n := range view.Topology.Nodes {
@@ -168,7 +168,7 @@ func (j *Joiner) Replace(ctx context.Context, tls *pki.Source, view *catalog.Vie
 // old address.
 func withAddressOf(reply []byte, view *catalog.View) *catalog.View {
 	var answer replaceReply
-	if codec.Unmarshal(reply, &answer, joinVersion) != nil || dialable(answer.Addr) != nil {
+	if codec.Unmarshal(reply, &answer, joinVersion) != nil || checkDialable(answer.Addr) != nil {
 		return view
 	}
 	moved := *view

@@ -21,7 +21,8 @@ const (
 	// replacedTTL is how long an old keyspace is kept after a restore has given its name to a
 	// new one.
 	replacedTTL = 24 * time.Hour
-	// expireInterval is how often the leader of group 0 looks for such keyspaces.
+	// expireInterval is how often the leader of group 0 looks for keyspaces whose time to be kept
+	// is over.
 	expireInterval = time.Minute
 	// swapTimeout bounds the last step of a restore, which goes on even if its caller has left.
 	swapTimeout = 30 * time.Second
@@ -98,12 +99,12 @@ func (a *Admin) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o
 		return Imported{}, badRequest("a recovery takes a state of the keyspace, and replaces it")
 	}
 
-	err = a.admitName(ctx, name)
+	err = a.checkCanCreateKeyspace(ctx, name)
 	if o.Replace && errors.Is(err, ErrKeyspaceExists) {
-		// admitName checks whether a new keyspace may get this name. It has stopped because the
-		// name is taken, which Replace allows. So run its remaining checks on a temporary name,
-		// like the one that the successor will have at first.
-		err = a.admitName(ctx, successorName(name))
+		// checkCanCreateKeyspace checks whether a new keyspace may get this name. It has stopped
+		// because the name is taken, which Replace allows. So run its remaining checks on a
+		// temporary name, like the one that the successor will have at first.
+		err = a.checkCanCreateKeyspace(ctx, successorName(name))
 	}
 	if err != nil {
 		return Imported{}, err
@@ -121,7 +122,7 @@ func (a *Admin) CopyKeyspace(ctx context.Context, from, name string, revision in
 	}
 	id, err := a.FindKeyspace(ctx, from)
 	if err == nil {
-		err = a.admitName(ctx, name)
+		err = a.checkCanCreateKeyspace(ctx, name)
 	}
 	if err != nil {
 		return Imported{}, err
@@ -389,7 +390,7 @@ func (s *Steward) expireLoop(ctx context.Context) {
 		if meta, _ := s.cfg.Engine.Replica(wire.MetadataGroup); !meta.Leads {
 			continue
 		}
-		for _, c := range expired(s.cfg.Meta.View(), time.Now()) {
+		for _, c := range dueDiscards(s.cfg.Meta.View(), time.Now()) {
 			bounded, cancel := context.WithTimeout(ctx, taskTimeout)
 			if !s.mayHaveLaterWrites(bounded, c) {
 				_, _ = s.propose(bounded, c) // the next round tries again
@@ -414,8 +415,8 @@ func (s *Steward) mayHaveLaterWrites(ctx context.Context, c catalog.Discard) boo
 	return !ok || !keyspaces.Retired(ctx, c.ID)
 }
 
-// expired returns the commands that delete the keyspaces whose catalog.Group.Until has passed.
-func expired(v *catalog.View, now time.Time) (due []catalog.Discard) {
+// dueDiscards returns the commands that delete the keyspaces whose catalog.Group.Until has passed.
+func dueDiscards(v *catalog.View, now time.Time) (due []catalog.Discard) {
 	for g := range v.Live() {
 		if g.Until != 0 && g.Until < now.Unix() {
 			due = append(due, catalog.Discard{ID: g.ID, Name: g.Name})

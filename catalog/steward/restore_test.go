@@ -16,7 +16,7 @@ func TestOnlyKeyspacesPastTheirEndExpire(t *testing.T) {
 			{ID: 1, Name: "live"}, {ID: 2, Name: "past", Until: 99}, {ID: 3, Name: "kept", Until: 101},
 		},
 	}
-	if got := expired(v, time.Unix(100, 0)); !slices.Equal(got, []catalog.Discard{{ID: 2, Name: "past"}}) {
+	if got := dueDiscards(v, time.Unix(100, 0)); !slices.Equal(got, []catalog.Discard{{ID: 2, Name: "past"}}) {
 		t.Errorf("%v", got)
 	}
 }

@@ -42,7 +42,7 @@ func (a *Admin) RevokeCertificate(ctx context.Context, c *x509.Certificate) erro
 // CodeUnsafe, and the node must be removed first. The call is safe to repeat. It is refused with
 // CodeConflict while a node may run version 0.2 or older.
 func (a *Admin) Revoke(ctx context.Context, r catalog.Revocation) error {
-	// RepeatRevocation lowers this time to the present.
+	// Ask for the latest possible time. RepeatRevocation turns a time in the future into now.
 	r.At = math.MaxUint64
 	return a.RepeatRevocation(ctx, r)
 }
@@ -96,7 +96,7 @@ func revocationRefusal(r catalog.Result) error {
 	case 0:
 		return conflictError("%v", r.Outcome)
 	case catalog.MaxRevocations:
-		return errBindingsFull
+		return errRevocationListFull
 	}
 	return conflictError(
 		"the revocations of keyspaces take all of their %d MiB: revoke the certificates by file or serial, "+
@@ -111,15 +111,15 @@ func revocationRefusal(r catalog.Result) error {
 func checkSpareRevocations(v *catalog.View) error {
 	if f := v.Usage(time.Now()).Revocations; f.Limit-f.Used <= reservedRevocations {
 		return conflictError("the last %d of %d revocations are kept for `flotilla cert revoke`: %s",
-			reservedRevocations, f.Limit, makeRoom)
+			reservedRevocations, f.Limit, fullListAdvice)
 	}
 	return nil
 }
 
-// checkRoomForPastTenant is called before a keyspace is deleted and its name revoked. It returns an
+// checkRoomToRevokeName is called before a keyspace is deleted and its name revoked. It returns an
 // error if that revocation would use the space that is kept for revoking leaked certificates. A
 // name that is revoked already needs no more space.
-func checkRoomForPastTenant(v *catalog.View, name string) error {
+func checkRoomToRevokeName(v *catalog.View, name string) error {
 	if _, found := v.FindRevocation(catalog.RevokedKeyspace, name); found {
 		return nil
 	} else if v.Level() < level.Version05 {
@@ -166,15 +166,14 @@ func (a *Admin) checkNotNodeCertificate(ctx context.Context, r catalog.Revocatio
 // Unrevoke removes the revocation with the Kind and Name of r. It is safe to repeat.
 func (a *Admin) Unrevoke(ctx context.Context, r catalog.Revocation) error {
 	// The revocation may be the only trace of a deleted keyspace's name, which must not be
-	// forgotten. So first add a record of that name. a.bind proposes the changes that its function
-	// returns. It fails with errBindingsFull if the list of revocations has no place for
-	// the record.
+	// forgotten. So first add a record of that name. That fails with errRevocationListFull if the
+	// list of revocations has no place for the record.
 	var keepName []catalog.Change
-	err := a.bind(ctx, func(v *catalog.View) []catalog.Change {
+	err := a.proposePlanned(ctx, func(v *catalog.View) []catalog.Change {
 		keepName = certauth.BeforeUnrevoke(v, r)
 		return keepName
 	})
-	full := err == errBindingsFull // errors.Is would match every error with the same code
+	full := err == errRevocationListFull // errors.Is would match every error with the same code
 	if err != nil && !full {
 		return err
 	}
@@ -190,7 +189,7 @@ func (a *Admin) Unrevoke(ctx context.Context, r catalog.Revocation) error {
 	}
 	// The list was too full to record the deleted keyspace's name. Try again, in the place that the
 	// revocation has freed.
-	return a.bind(ctx, func(*catalog.View) []catalog.Change { return keepName })
+	return a.proposePlanned(ctx, func(*catalog.View) []catalog.Change { return keepName })
 }
 
 // Revocations returns the revocations whose certificates have not expired, sorted. It sees every
@@ -199,7 +198,7 @@ func (a *Admin) Revocations(ctx context.Context) ([]catalog.Revocation, error) {
 	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
 		return nil, err
 	}
-	return reported(slices.Clone(a.s.cfg.Meta.View().Revocations())), nil
+	return revocationsForClient(slices.Clone(a.s.cfg.Meta.View().Revocations())), nil
 }
 
 // RevocationsInUse is like Revocations, but may leave out the revocations of deleted keyspaces,
@@ -221,12 +220,12 @@ func (a *Admin) RevocationsInUse(ctx context.Context, deleted ...string) ([]cata
 		}
 	}
 	slices.SortFunc(list, catalog.Revocation.Compare)
-	return reported(slices.Compact(list)), nil
+	return revocationsForClient(slices.Compact(list)), nil
 }
 
-// reported prepares a list of revocations for a client, in place. It drops the expired ones, and
-// the records of package certauth.
-func reported(list []catalog.Revocation) []catalog.Revocation {
+// revocationsForClient prepares a list of revocations for a client, in place. It drops the expired
+// ones, and the records of package certauth.
+func revocationsForClient(list []catalog.Revocation) []catalog.Revocation {
 	now := uint64(time.Now().Unix())
 	list = slices.DeleteFunc(list, func(r catalog.Revocation) bool {
 		return r.Until < now || certauth.IsRecord(r)
@@ -267,7 +266,7 @@ func (a *Admin) DeleteKeyspaceAndRevoke(ctx context.Context, name string, how Re
 		}
 	}
 
-	if err := checkRoomForPastTenant(a.s.cfg.Meta.View(), name); err != nil {
+	if err := checkRoomToRevokeName(a.s.cfg.Meta.View(), name); err != nil {
 		return err
 	}
 	if err := a.deleteKeyspace(ctx, name, how); err != nil {

@@ -121,7 +121,7 @@ func (a *Admin) KeyspaceSettings(ctx context.Context, keyspace string) (map[stri
 //	read-replicas  the replicas that serve reads and watches but never vote, 0 to 9
 //	audit-writes   on, to record the keyspace's writes in the nodes' audit logs, or off
 func (a *Admin) SetKeyspace(ctx context.Context, keyspace, name, value string) error {
-	if err := a.administersKeyspaces(); err != nil {
+	if err := a.checkCanChangeKeyspaces(); err != nil {
 		return err
 	}
 	id, err := a.FindKeyspace(ctx, keyspace)
@@ -209,8 +209,8 @@ func emptyWord(g *catalog.Group) string {
 	return wordDefault
 }
 
-// items splits a list at commas and spaces, and returns its distinct items in sorted order.
-func items(list string) []string {
+// splitList splits a list at commas and spaces, and returns its distinct items in sorted order.
+func splitList(list string) []string {
 	return slices.Compact(slices.Sorted(strings.FieldsFuncSeq(list, func(r rune) bool {
 		return r == ',' || r == ' '
 	})))
@@ -271,7 +271,7 @@ func setLeaderZones(v *catalog.View, g *catalog.Group, value string) error {
 		g.Wishes.LeaderZones = nil
 		return nil
 	}
-	zones := items(value)
+	zones := splitList(value)
 	if len(zones) == 0 || len(zones) > catalog.MaxLeaderZones || value == wordNone || value == wordDefault {
 		return badRequest("leader-zones: 1 to %d zones, or %s", catalog.MaxLeaderZones, emptyWord(g))
 	}
@@ -330,13 +330,13 @@ func setMaintenance(v *catalog.View, g *catalog.Group, value string) error {
 		return nil
 	}
 
-	wrong := badRequest("maintenance %.80q: the ids of 1 to %d nodes, or %s", value, maxMaintenance, wordNone)
+	errInvalid := badRequest("maintenance %.80q: the ids of 1 to %d nodes, or %s", value, maxMaintenance, wordNone)
 	var ids []wire.NodeID
-	for _, item := range items(value) {
+	for _, item := range splitList(value) {
 		// A node id has at most 63 bits.
 		id, err := strconv.ParseUint(item, 10, 63)
 		if err != nil {
-			return wrong
+			return errInvalid
 		}
 		if _, err := findNode(v, wire.NodeID(id)); err != nil {
 			return err
@@ -344,7 +344,7 @@ func setMaintenance(v *catalog.View, g *catalog.Group, value string) error {
 		ids = append(ids, wire.NodeID(id))
 	}
 	if len(ids) == 0 || len(ids) > maxMaintenance {
-		return wrong
+		return errInvalid
 	}
 	slices.Sort(ids)
 	g.Wishes.Maintenance = slices.Compact(ids)

@@ -54,5 +54,5 @@ func (a *Admin) SetIssuers(ctx context.Context, name string, issuers []catalog.I
 // Mirror copies another cluster's revocations, and its bindings of CAs to keyspaces. The call is
 // safe to repeat.
 func (a *Admin) Mirror(ctx context.Context, m certauth.Mirror) error {
-	return a.bind(ctx, m.Changes)
+	return a.proposePlanned(ctx, m.Changes)
 }

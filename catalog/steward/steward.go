@@ -118,22 +118,22 @@ type Steward struct {
 	tasks    sync.WaitGroup
 	// chooser picks the nodes for new groups.
 	chooser sharedChooser
-	// precedence keeps a plan for many groups from undoing an operator's command.
-	precedence precedence
+	// bulkHolds keeps a plan for many groups from undoing an operator's command.
+	bulkHolds bulkHolds
 	// loadState holds the nodes' latest reports of their load.
 	loadState loadState
 	// probation tracks the peers that keep failing.
 	probation probation
-	// balanced is the latest version of the topology for which a plan found nothing to move.
+	// balancedVersion is the latest version of the topology for which a plan found nothing to move.
 	// conditions are the nodes' conditions at that time. absences tracks how long each node has
 	// been down. Only Run uses these three fields.
-	balanced   uint64
-	conditions placement.Conditions
-	absences   Absences
-	// queue holds the groups to examine. planned says that the cluster has very many groups, and
-	// has been planned since the last tick. Only Run uses these two fields.
-	queue   *Agenda
-	planned bool
+	balancedVersion uint64
+	conditions      placement.Conditions
+	absences        Absences
+	// queue holds the groups to examine. plannedThisTick limits a cluster with very many groups to
+	// one plan for each tick, and is always false in a smaller one. Only Run uses these two fields.
+	queue           *Agenda
+	plannedThisTick bool
 
 	mu struct {
 		sync.Mutex
@@ -155,7 +155,7 @@ func New(cfg Config) *Steward {
 	}
 	s.mu.schedule = NewSchedule()
 	s.mu.imports = map[uint64]bool{}
-	s.precedence.groups = map[wire.GroupID]time.Time{}
+	s.bulkHolds.groupUntil = map[wire.GroupID]time.Time{}
 	s.mu.touched = map[wire.GroupID]bool{}
 	s.restorer, _ = cfg.EtcdFiles.(Restorer)
 	s.loadState.readAt = time.Now()
@@ -204,7 +204,7 @@ func (s *Steward) Run(ctx context.Context) {
 			woken = false
 			// Queue the groups again that earlier passes have left unfinished.
 			s.queue.Tick()
-			s.planned = false
+			s.plannedThisTick = false
 		}
 	}
 }
@@ -221,16 +221,16 @@ func (s *Steward) startDueTasks(ctx context.Context) {
 	for more := true; more && ctx.Err() == nil; {
 		o := s.observe()
 		d := Decide(o)
-		s.balanced = d.Balanced
-		// A large cluster is planned at most once for each tick. Decide may plan only if o.Planning
-		// is false, so in that case this tick's chance is used up.
-		s.planned = placement.Large(o.View) && (s.planned || !o.Planning)
+		s.balancedVersion = d.Balanced
+		// A large cluster is planned at most once for each tick. If o.Planning was false, Decide
+		// was allowed to plan just now, which counts as this tick's plan.
+		s.plannedThisTick = placement.Large(o.View) && (s.plannedThisTick || !o.Planning)
 		// Look at the unfinished groups again after the next tick.
 		s.queue.Keep(&d)
 		// Weighed says that Decide has evaluated the nodes' latest reports of load. Mark those
 		// reports as used.
 		if d.Weighed {
-			s.loadState.change(func() { s.loadState.loadReported = false })
+			s.loadState.withLock(func() { s.loadState.loadIsNew = false })
 		}
 		for i := range d.Tasks {
 			s.start(ctx, &d.Tasks[i])
@@ -248,10 +248,10 @@ func (s *Steward) observe() *Observation {
 		Alive:          s.alive(),
 		CanReplaceDisk: s.cfg.Replace != nil,
 		Bulk:           placement.BulkIfLarge,
-		Balanced:       s.balanced,
+		Balanced:       s.balancedVersion,
 	}
 	s.mu.Lock()
-	o.Planning = s.planned || s.mu.schedule.Running(PlanKey())
+	o.Planning = s.plannedThisTick || s.mu.schedule.Running(PlanKey())
 	freeSlots := s.mu.schedule.Room()
 	s.mu.Unlock()
 	// Read the catalog only after asking whether a plan is running. If the plan has ended, the

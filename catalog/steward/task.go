@@ -24,9 +24,9 @@ type Task struct {
 	backoff time.Duration // how long the key is blocked after a failure
 	// maxBackoff, if set, makes the backoff double with each further failure, up to this bound.
 	maxBackoff time.Duration
-	// refusal turns group 0's refusal of a command into an error. If it is nil, no refusal counts
-	// as an error.
-	refusal func(catalog.Outcome) error
+	// refusalError turns group 0's refusal of a command into an error. If it is nil, no refusal
+	// counts as an error.
+	refusalError func(catalog.Outcome) error
 }
 
 func groupTask(id wire.GroupID, what string, actions ...Action) Task {
@@ -35,10 +35,10 @@ func groupTask(id wire.GroupID, what string, actions ...Action) Task {
 
 // Stops reports whether the result of an action ends the task, and with what error. err is the
 // action's error. r is group 0's result if the action is a Propose, and zero otherwise. A refusal
-// by group 0 ends the task, but counts as an error only if t.refusal returns one.
+// by group 0 ends the task, but counts as an error only if t.refusalError returns one.
 func (t *Task) Stops(r catalog.Result, err error) (bool, error) {
-	if err == nil && r.Outcome.Refused() && t.refusal != nil {
-		return true, t.refusal(r.Outcome)
+	if err == nil && r.Outcome.Refused() && t.refusalError != nil {
+		return true, t.refusalError(r.Outcome)
 	}
 	return err != nil || r.Outcome.Refused(), err
 }

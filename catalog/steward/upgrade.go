@@ -47,7 +47,7 @@ type NodeVersion struct {
 	// Level is the highest upgrade level that the program knows, or 0 if the node has never
 	// reported it.
 	Level catalog.Level
-	// Up is true if the node that has made this status is connected to this one.
+	// Up is true if node ID is the node that has made this status, or is connected to it.
 	Up bool
 }
 

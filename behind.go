@@ -25,18 +25,18 @@ const laggingElections = 10
 // still watching from an earlier update.
 type lagTracker struct {
 	self NodeID
-	// firstStart says that the cluster is starting for the first time. A group that has had no
+	// newCluster says that the cluster is starting for the first time. A group that has had no
 	// election yet (term 0) is then new, so its replica cannot be behind.
-	firstStart bool
-	// election is the election timeout.
-	election time.Duration
+	newCluster bool
+	// electionTimeout is Config.ElectionTimeout.
+	electionTimeout time.Duration
 	// leaderlessTicks is the number of ticks after which the node stops waiting for a group that
 	// has no leader.
 	leaderlessTicks int
-	// since maps each watched group to the time at which its replica was first seen behind. The
-	// time is zero if the replica has not been seen behind, as when it has yet to hear from
-	// its leader.
-	since map[GroupID]time.Time
+	// behindSince maps each watched group to the time at which its replica was first seen behind.
+	// The time is zero if the replica has not been seen behind, as when it has yet to hear from its
+	// leader.
+	behindSince map[GroupID]time.Time
 }
 
 // update returns the groups that keep the node from being ready, sorted. changed lists the groups
@@ -51,15 +51,15 @@ func (t *lagTracker) update(
 	wasReady bool,
 ) (behind []GroupID, noLeader bool) {
 	for _, id := range changed {
-		if _, known := t.since[id]; !known {
-			t.since[id] = time.Time{}
+		if _, known := t.behindSince[id]; !known {
+			t.behindSince[id] = time.Time{}
 		}
 	}
 
 	// Only the last two cases below keep a group watched. Any other group is dropped until it
 	// changes again.
 	watched := map[GroupID]time.Time{}
-	for id, since := range t.since {
+	for id, since := range t.behindSince {
 		switch s, _ := local(id); {
 		case s.Err != nil || !s.Members.IsVoter(t.self):
 			// A replica that has failed or does not vote has no effect on readiness.
@@ -71,17 +71,17 @@ func (t *lagTracker) update(
 				since = time.Now()
 			}
 			watched[id] = since
-			if !wasReady || time.Since(since) >= laggingElections*t.election {
+			if !wasReady || time.Since(since) >= laggingElections*t.electionTimeout {
 				behind = append(behind, id)
 			}
-		case s.Leader == wire.NoNode && !wasReady && (s.Term > 0 || !t.firstStart):
+		case s.Leader == wire.NoNode && !wasReady && (s.Term > 0 || !t.newCluster):
 			// A node that has not been ready yet waits until the replica knows a leader. A new
 			// group at the cluster's first start is exempt.
 			watched[id] = since
 			noLeader = true
 		}
 	}
-	t.since = watched
+	t.behindSince = watched
 	slices.Sort(behind)
 	return behind, noLeader
 }

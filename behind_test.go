@@ -11,7 +11,7 @@ import (
 // A node that restarts is unready until it has caught up. One that is ready tolerates a short lag.
 func TestReplicaThatIsBehindBlocksReadiness(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		c := lagTracker{self: 3, election: time.Second, since: map[GroupID]time.Time{}}
+		c := lagTracker{self: 3, electionTimeout: time.Second, behindSince: map[GroupID]time.Time{}}
 		s := GroupStatus{ID: 1, Members: wire.Membership{Voters: []NodeID{1, 2, 3}}}
 		for i, step := range []struct {
 			after                   time.Duration

@@ -57,19 +57,19 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 	log, hasLog := h.store.State(id)
 	// isOwner says that this node has recorded earlier that it writes this group's state.
 	isOwner := ownership.Has(id)
-	// unwritten says that this node cannot have written any of the state. Either it has neither a
-	// log nor a record of ownership, or its log shows that nothing was ever applied.
-	unwritten := !hasLog && !isOwner || hasLog && h.neverApplied(&log)
+	// neverWroteHere says that this node cannot have written any of the state. Either it has
+	// neither a log nor a record of ownership, or its log shows that nothing was ever applied.
+	neverWroteHere := !hasLog && !isOwner || hasLog && h.neverApplied(&log)
 	snapshot, _, _ := h.snapshotStore.Newest(id)
 	// ahead says that the state goes beyond both the log and the snapshot.
 	ahead := hasLog && log.Err == nil && applied > max(log.Last, snapshot.Index)
-	// fromBackup says that the data directory may have been made by Restore: this is the node's
+	// maybeRestored says that the data directory may have been made by Restore: this is the node's
 	// first start, and it does not own the state yet. It matters only if the log has commands,
 	// which at a first start is possible only in a restored directory.
-	fromBackup := !isOwner && h.incarnation == 1
+	maybeRestored := !isOwner && h.incarnation == 1
 	reporter, isReporter := m.(StateReporter)
 	switch {
-	case shared && applied > 0 && (!hasLog || unwritten || ahead):
+	case shared && applied > 0 && (!hasLog || neverWroteHere || ahead):
 		// The shared machine's applied index does not fit this group's log, so it must be another
 		// group's.
 		return fmt.Errorf("%w: the %T of group %d has the applied index of another group: %s",
@@ -87,7 +87,7 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 		} else if has {
 			return h.refuseState(id, m, applied)
 		}
-	case applied > 0 && unwritten:
+	case applied > 0 && neverWroteHere:
 		// The machine has applied commands, but not from this log. They may come from an earlier
 		// replica of the group on this node, whose log is lost. Such a replica cannot have got
 		// beyond SinceOf, the index at which the present one was added to the group. So a later
@@ -97,10 +97,10 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 			return h.refuseState(id, m, applied)
 		}
 		return h.copyState(id, m, applied, true /* required */)
-	case unwritten || fromBackup || ahead:
+	case neverWroteHere || maybeRestored || ahead:
 		// The origin of the state is uncertain, but a refusal would stop correct programs and
 		// repairs:
-		//   - If it is unwritten, the machine has applied nothing and cannot say whether it
+		//   - If neverWroteHere is set, the machine has applied nothing and cannot say whether it
 		//     is empty.
 		//   - If the directory is from a backup, the machine's files may or may not belong to it.
 		//   - If the state is ahead of the log, the disk may just have lost writes to the log.
@@ -203,9 +203,9 @@ type initialState struct {
 	size int64
 }
 
-// initialService is the call by which a node asks a peer for the size of the state with which the
-// peer's machine of a group began. serveInitial handles it.
-var initialService = peerrpc.NewService(
+// initialSizeService is the call by which a node asks a peer for the size of the state with which
+// the peer's machine of a group began. serveInitialSize handles it.
+var initialSizeService = peerrpc.NewService(
 	"flotilla.initial", peerrpc.GroupID, peerrpc.Record[initialReply](new(record.Codec)),
 )
 
@@ -214,7 +214,7 @@ type initialReply struct {
 	Bytes uint64
 }
 
-func (h *Host) serveInitial(_ context.Context, _ NodeID, id GroupID) (initialReply, error) {
+func (h *Host) serveInitialSize(_ context.Context, _ NodeID, id GroupID) (initialReply, error) {
 	size, err := machinestate.OwnershipIn(h.cfg.Dir).Initial(id)
 	return initialReply{Known: size != machinestate.UnknownSize, Bytes: uint64(max(size, 0))}, err
 }
@@ -243,7 +243,7 @@ func (h *Host) compareInitial(id GroupID, own initialState) (done bool) {
 		if peer == h.NodeID() {
 			continue
 		}
-		reply, err := initialService.Call(ctx, h.calls, peer, id)
+		reply, err := initialSizeService.Call(ctx, h.calls, peer, id)
 		if err != nil {
 			done = false
 		} else if reply.Known && reply.Bytes < uint64(own.size) {

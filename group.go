@@ -73,7 +73,7 @@ func (g *Group) Propose(ctx context.Context, data []byte) (Result, error) {
 	} else {
 		result, err = g.proposeElsewhere(ctx, data)
 	}
-	return result, g.proposed(ctx, began, result, err)
+	return result, g.finishProposal(ctx, began, result, err)
 }
 
 // ProposeWait is Propose for a caller that would rather wait than be refused. While the command is
@@ -134,19 +134,19 @@ func (g *Group) proposeAt(ctx context.Context, to NodeID, data []byte) (Result, 
 	return g.host.engine.ProposeAt(ctx, to, g.id, data)
 }
 
-// proposed is called at the end of each proposal. It counts the outcome in the node's statistics,
-// and returns the error for the caller. A handle from Monotonic also remembers the index of an
-// applied command, so that its later reads see the command.
-func (g *Group) proposed(ctx context.Context, began time.Time, result Result, err error) error {
+// finishProposal is called at the end of each proposal. It counts the outcome in the node's
+// statistics, and returns the error for the caller. A handle from Monotonic also remembers the
+// index of an applied command, so that its later reads see the command.
+func (g *Group) finishProposal(ctx context.Context, began time.Time, result Result, err error) error {
 	switch {
 	case err == nil:
 		g.seen.raise(result.Index, result.Term)
-		g.host.applied.Add(1)
+		g.host.proposalsApplied.Add(1)
 		g.host.commitTimes.Observe(time.Since(began))
 	case CodeOf(err) == CodeUnknownOutcome:
-		g.host.unknown.Add(1)
+		g.host.proposalsUnknown.Add(1)
 	default:
-		g.host.notApplied.Add(1)
+		g.host.proposalsNotApplied.Add(1)
 	}
 	return g.confirmUnknown(ctx, err)
 }
@@ -214,8 +214,8 @@ func (g *Group) Snapshot(ctx context.Context) (Index, error) {
 	return s.Index, err
 }
 
-// local reports whether a replica of the group is hosted here.
-func (g *Group) local() bool {
+// hasLocalReplica reports whether a replica of the group is hosted here.
+func (g *Group) hasLocalReplica() bool {
 	_, here := g.host.engine.GroupStatus(g.id)
 	return here
 }
@@ -233,19 +233,19 @@ func (g *Group) inService() bool {
 // other member, it returns the error of the local replica.
 func tryOtherMembers[T any](g *Group, ask func(NodeID) (T, error)) (T, error) {
 	for delay, waited := time.Millisecond, time.Duration(0); ; delay = min(2*delay, g.host.cfg.Heartbeat) {
-		out, moving, err := askMembers(g, ask)
+		out, leaderChanging, err := askMembers(g, ask)
 		waited += delay
-		if !moving || waited > g.host.cfg.ElectionTimeout || syncutil.Sleep(g.host.ctx, delay) != nil {
+		if !leaderChanging || waited > g.host.cfg.ElectionTimeout || syncutil.Sleep(g.host.ctx, delay) != nil {
 			return out, err
 		}
 	}
 }
 
-// askMembers is one round of tryOtherMembers, in which each member is asked once at most. moving is
-// true if all members have refused, and the leadership seems to be changing hands. The sign of that
-// is that one node names another as the leader, although that other node has already answered that
-// it does not lead, or that it is stopping.
-func askMembers[T any](g *Group, ask func(NodeID) (T, error)) (out T, moving bool, err error) {
+// askMembers is one round of tryOtherMembers, in which each member is asked once at most.
+// leaderChanging is true if all members have refused, and the leadership seems to be changing
+// hands. The sign of that is that one node names another as the leader, although that other node
+// has already answered that it does not lead, or that it is stopping.
+func askMembers[T any](g *Group, ask func(NodeID) (T, error)) (out T, leaderChanging bool, err error) {
 	// This error is returned only if there is no other member to ask.
 	err = &Error{Code: CodeUnknownGroup, Group: g.id, Detail: "the cluster has no such group"}
 	if s, _ := g.host.engine.GroupStatus(g.id); s.Err != nil {
@@ -255,7 +255,7 @@ func askMembers[T any](g *Group, ask func(NodeID) (T, error)) (out T, moving boo
 	view := g.host.catalog.View()
 	entry, _ := view.FindGroup(g.id)
 	// refusals has the error code of each node that was asked. This node is entered from the start,
-	// so that it is skipped.
+	// so that it is skipped. The code 0 thus means that a node has not been asked yet.
 	refusals := map[NodeID]Code{g.host.identity.NodeID: CodeUnknownGroup}
 	members := g.host.nearFirst(view, slices.Concat(entry.Members.Voters, entry.Members.Learners))
 	// entry.Members are the members as last reported to the catalog. entry.Voters are the nodes
@@ -271,10 +271,10 @@ func askMembers[T any](g *Group, ask func(NodeID) (T, error)) (out T, moving boo
 			refused, _ := errors.AsType[*Error](err)
 			refusals[id] = refused.Code
 			id = refused.Leader
-			moving = moving || refusals[id] == CodeNotLeader || refusals[id] == CodeStopped
+			leaderChanging = leaderChanging || refusals[id] == CodeNotLeader || refusals[id] == CodeStopped
 		}
 	}
-	return out, moving, err
+	return out, leaderChanging, err
 }
 
 // retryableElsewhere reports whether the request that failed with err may be sent to another
@@ -328,14 +328,14 @@ func (g *Group) ProposeAsync(ctx context.Context, data []byte) *Proposal {
 	go func() {
 		defer close(p.done)
 		result, err := wait()
-		p.result, p.err = result, g.proposed(ctx, began, result, err)
+		p.result, p.err = result, g.finishProposal(ctx, began, result, err)
 	}()
 	return p
 }
 
 // awaitReplica blocks while this node is to have a replica of the group and has not created it yet.
 func (g *Group) awaitReplica(ctx context.Context) error {
-	for delay := time.Millisecond; !g.local(); delay = min(2*delay, g.host.cfg.Heartbeat) {
+	for delay := time.Millisecond; !g.hasLocalReplica(); delay = min(2*delay, g.host.cfg.Heartbeat) {
 		if err := g.catchUpIfUnknown(ctx); err != nil {
 			return err
 		}

@@ -128,8 +128,8 @@ func (h *Host) Provisional() bool {
 		return false
 	default:
 		// Ready is not closed, so the node has not caught up. It answers requests if it has begun
-		// to serve anyway (hasServed), or has given up waiting for a leader (answersAlone).
-		return h.hasServed() || h.answersAlone.Load()
+		// to serve anyway (hasServed), or has given up waiting for a leader (gaveUpOnLeader).
+		return h.hasServed() || h.gaveUpOnLeader.Load()
 	}
 }
 

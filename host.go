@@ -60,10 +60,6 @@ var errClosed = errors.New("node closed")
 //   - scrub looks for damage on the disk, checker compares the replicas' hashes, and repairer
 //     rebuilds damaged replicas.
 //
-// A node's generation identifies its data directory, and its incarnation counts its starts from
-// that directory. A directory is superseded if the cluster has registered another one for the node,
-// and reverted if it has been replaced by an older copy of itself.
-//
 // Open builds a Host by running the list of steps in order, and Close undoes them in reverse. After
 // the last step, the node passes these stages:
 //  1. At a restart, it asks its peers whether it is still a member.
@@ -71,14 +67,14 @@ var errClosed = errors.New("node closed")
 //  3. It registers its data directory with group 0, and catches up. It is then Serving.
 //  4. If it has lost replicas, they are rebuilt. Once they vote again, the node is Ready.
 type Host struct {
-	cfg            Config
-	yieldToClients bool // no SnapshotRate was given, so snapshot transfers slow down for clients
-	log            *slog.Logger
-	identity       catalog.Identity
-	incarnation    wire.Incarnation
-	began          time.Time // when the engine started
-	tls            *pki.Source
-	addrChange     *birth.Move // nil unless this start has a new list of addresses
+	cfg             Config
+	yieldToClients  bool // no SnapshotRate was given, so snapshot transfers slow down for clients
+	log             *slog.Logger
+	identity        catalog.Identity
+	incarnation     wire.Incarnation // counts the starts from this data directory
+	engineStartedAt time.Time        // when the engine started
+	tls             *pki.Source
+	addrChange      *birth.Move // nil unless this start has a new list of addresses
 
 	guard *guard.Guard
 	// the hooks into package keyspaces, from Config.EtcdFiles; never nil
@@ -102,7 +98,7 @@ type Host struct {
 	peerConnected chan struct{} // wakes keepEtcdPeers, which stores those addresses
 	engine        *multiraft.Engine
 	steward       *steward.Steward
-	changed       *multiraft.Feed // the replicas that the steward must check again
+	stewardFeed   *multiraft.Feed // the replicas that the steward must check again
 	scrub         *scrub.Scrubber
 	checker       *hashcheck.Checker
 	// restores records from which snapshot each state machine was last restored.
@@ -110,16 +106,17 @@ type Host struct {
 	repairer *repair.Repairer
 	// catalogSync fetches a newer catalog from the peers while group 0 has no leader.
 	catalogSync *catalogsync.Syncer
-	// directory takes the node out of the cluster if its data directory turns out to be reverted.
-	directory *repair.Directory
+	// revertHandler takes the node out of the cluster if its data directory turns out to be
+	// reverted.
+	revertHandler *repair.Directory
 	// bursts limits the log lines when the same event happens to many groups.
 	bursts eventlog.Bursts
 	events syncutil.Topic[Event]
 	views  syncutil.Topic[*catalog.View]
 
-	// ctx is cancelled when the node closes, and health when it fails. Close waits for the
+	// ctx is cancelled when the node closes, and failCtx when it fails. Close waits for the
 	// goroutines in tasks.
-	ctx, health  context.Context
+	ctx, failCtx context.Context
 	cancel, fail context.CancelCauseFunc
 	tasks        sync.WaitGroup
 
@@ -140,53 +137,53 @@ type Host struct {
 	alertLog *slog.Logger
 
 	// firstStart is set if this start has bootstrapped or joined the cluster. At any other start,
-	// the node first asks its peers whether it is still a member (see splitbrain.go). started is
-	// set when that is done and the replicas run. presence notices long pauses of the process,
-	// after which the node asks again.
-	firstStart bool
-	started    atomic.Bool
-	presence   *rollcall.Presence
-	// answers has the peers that have yet to say whether this node is still a member. A peer's
-	// refusal may name further nodes that are banned too. toNotify has those of them that this node
-	// has yet to tell.
-	answers, toNotify rollcall.Roll
+	// the node first asks its peers whether it is still a member (see splitbrain.go).
+	// replicasStarted is set when that is done and the replicas run. presence notices long pauses
+	// of the process, after which the node asks again.
+	firstStart      bool
+	replicasStarted atomic.Bool
+	presence        *rollcall.Presence
+	// awaitedAnswers has the peers that have yet to say whether this node is still a member. A
+	// peer's refusal may name further nodes that are banned too. toNotify has those of them that
+	// this node has yet to tell.
+	awaitedAnswers, toNotify rollcall.Roll
 	// removalReports counts the peers that say that this node was removed.
 	removalReports    birth.Verdict
 	lastRemovalReport atomic.Pointer[quictransport.Event]
 	refusedOnce       sync.Once
 
 	abandonOnce sync.Once
-	// nextGeneration is the generation that the node asks for if it must give up this data
-	// directory and rejoin. All attempts to rejoin name the same generation, so that the cluster
-	// counts them as one.
+	// nextGeneration is the generation (the id of a data directory) that the node asks for if it
+	// must give up this data directory and rejoin. All attempts to rejoin name the same generation,
+	// so that the cluster counts them as one.
 	nextGeneration wire.Generation
 	ready          chan struct{}
 	closing        atomic.Bool
 	// bootstrapping is set while a node that has founded a cluster waits for the other nodes of
 	// Config.InitialCluster.
 	bootstrapping atomic.Bool
-	// bootstrapped is set if this start has bootstrapped (founded) the cluster. splitBrain then
-	// receives any evidence that these nodes have an earlier cluster that still exists.
-	bootstrapped bool
-	splitBrain   chan quictransport.Event
+	// bootstrapped is set if this start has bootstrapped (founded) the cluster. earlierClusterSigns
+	// then receives any evidence that these nodes have an earlier cluster that still exists.
+	bootstrapped        bool
+	earlierClusterSigns chan quictransport.Event
 	// missingVotes are the groups that are a voter short because this node's replica is lost or
 	// being rebuilt. The pointer is nil until the node serves.
 	missingVotes atomic.Pointer[[]GroupID]
-	// answersAlone says that the node has stopped waiting for a leader of group 0 after its start.
-	// See Provisional.
-	answersAlone atomic.Bool
-	behind       atomic.Pointer[[]GroupID] // the value for Health.Behind
-	// applied, notApplied and unknown count the proposals made here, by outcome.
-	applied, notApplied, unknown atomic.Uint64
+	// gaveUpOnLeader says that the node has stopped waiting for a leader of group 0 after its
+	// start. See Provisional.
+	gaveUpOnLeader atomic.Bool
+	behind         atomic.Pointer[[]GroupID] // the value for Health.Behind
+	// These three count the proposals made here, by outcome.
+	proposalsApplied, proposalsNotApplied, proposalsUnknown atomic.Uint64
 	// commitTimes is a histogram of how long the applied proposals took.
 	commitTimes latency.Histogram
 	disk        diskMeter
 
-	// opened are the completed steps of Open. After Open, only stop reads them. closer makes stop
-	// run once, and closed is its result.
-	opened []step
-	closer sync.Once
-	closed error
+	// opened are the completed steps of Open. After Open, only stop reads them. stopOnce makes stop
+	// run once, and stopErr is its result.
+	opened   []step
+	stopOnce sync.Once
+	stopErr  error
 }
 
 // NodeID returns this node's id.
@@ -239,9 +236,9 @@ func (h *Host) WaitReady(ctx context.Context) error {
 // another group has, it is enough to have caught up with the peers in reach. A node that rebuilds
 // replicas serves before it is ready.
 func (h *Host) Serving() bool {
-	// isAway is true while the node has yet to ask its peers whether it is still a member, after a
-	// start or a long pause.
-	return h.hasServed() && h.Err() == nil && h.starts.Err() == nil && !h.closing.Load() && !h.isAway()
+	// membershipInDoubt is true while the node has yet to ask its peers whether it is still a
+	// member, after a start or a long pause.
+	return h.hasServed() && h.Err() == nil && h.starts.Err() == nil && !h.closing.Load() && !h.membershipInDoubt()
 }
 
 // hasServed reports whether the node has begun to serve since Open.
@@ -249,13 +246,13 @@ func (h *Host) hasServed() bool { return h.missingVotes.Load() != nil }
 
 // Failed returns a channel that is closed when the node cannot go on. Either its log or its catalog
 // has halted after a failed commit, or the cluster refuses its data directory. Err then says which.
-func (h *Host) Failed() <-chan struct{} { return h.health.Done() }
+func (h *Host) Failed() <-chan struct{} { return h.failCtx.Done() }
 
 // Err returns why the node has failed, or nil if it has not.
-func (h *Host) Err() error { return context.Cause(h.health) }
+func (h *Host) Err() error { return context.Cause(h.failCtx) }
 
-// watch makes the node fail if its engine fails.
-func (h *Host) watch() {
+// failWithEngine makes the node fail if its engine fails.
+func (h *Host) failWithEngine() {
 	select {
 	case <-h.engine.Failed():
 		h.fail(h.engine.Err())
@@ -273,7 +270,7 @@ func (h *Host) registerAndServe() {
 	// If group 0 stays without a leader, go on without it, in two stages. The first goroutine makes
 	// the node Provisional, so that it answers requests that need no leader. The second also waits
 	// until the node reaches the leader of another group, and then lets it serve fully.
-	h.tasks.Go(func() { h.answersAlone.Store(h.awaitLeaderless(starting, true)) })
+	h.tasks.Go(func() { h.gaveUpOnLeader.Store(h.awaitLeaderless(starting, true)) })
 	h.tasks.Go(func() {
 		if h.awaitLeaderless(starting, false) {
 			h.log.Warn("group 0 has no leader: this node serves the groups that have one, and the cluster cannot be changed",
@@ -290,7 +287,8 @@ func (h *Host) registerAndServe() {
 		}
 	})
 	// The normal path: register with group 0, wait until the engine has caught up, and serve.
-	// BeginAtTop first takes a new cluster to the highest upgrade level.
+	// BeginAtTop first takes a new cluster to the highest upgrade level, which enables all
+	// features.
 	if h.steward.BeginAtTop(h.ctx) != nil {
 		return // this fails only when the node is closing
 	}
@@ -322,10 +320,10 @@ func (h *Host) registerAndServe() {
 }
 
 // awaitLeaderless waits until the starting node should go on without a leader of group 0. That
-// requires that the local catalog lists this data directory as the node's. Unless alone is set, the
-// node must also reach the leader of another group. It returns false if ctx ends.
-func (h *Host) awaitLeaderless(ctx context.Context, alone bool) bool {
-	for h.catalogSync.AwaitLeaderless(ctx, alone) == nil {
+// requires that the local catalog lists this data directory as the node's. Unless evenIfIsolated is
+// set, the node must also reach the leader of another group. It returns false if ctx ends.
+func (h *Host) awaitLeaderless(ctx context.Context, evenIfIsolated bool) bool {
+	for h.catalogSync.AwaitLeaderless(ctx, evenIfIsolated) == nil {
 		if h.meta.generation(h.identity.NodeID) == h.identity.Generation {
 			return true
 		}
@@ -428,9 +426,10 @@ func Open(ctx context.Context, cfg Config) (*Host, error) {
 	}
 	h, err := open(ctx, cfg)
 	if errors.Is(err, ErrSuperseded) && cfg.Conn == nil {
-		// The first attempt has marked the directory as superseded, so the second empties it and
-		// joins. That works only if the node opens its own socket, because the first attempt has
-		// closed a Conn that the caller gave.
+		// The cluster has registered another data directory for this node. The first attempt has
+		// marked this one as superseded, so the second empties it and joins. That works only if the
+		// node opens its own socket, because the first attempt has closed a Conn that the caller
+		// gave.
 		return open(ctx, cfg)
 	}
 	return h, err
@@ -441,10 +440,10 @@ func open(ctx context.Context, cfg Config) (*Host, error) {
 		return nil, errors.Join(err, closeConn(cfg.Conn))
 	}
 	h := &Host{
-		cfg:        cfg,
-		log:        cfg.withDefaults().Logger,
-		ready:      make(chan struct{}),
-		splitBrain: make(chan quictransport.Event, 1),
+		cfg:                 cfg,
+		log:                 cfg.withDefaults().Logger,
+		ready:               make(chan struct{}),
+		earlierClusterSigns: make(chan quictransport.Event, 1),
 	}
 	h.yieldToClients = cfg.SnapshotRate == 0
 	h.log = eventlog.Naming(h.log, h.keyspaceName)
@@ -455,7 +454,7 @@ func open(ctx context.Context, cfg Config) (*Host, error) {
 
 	h.guard = hooks.GuardOf(cfg.EtcdFiles, h.log)
 	h.ctx, h.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
-	h.health, h.fail = context.WithCancelCause(context.Background())
+	h.failCtx, h.fail = context.WithCancelCause(context.Background())
 	h.keyspaces = hooks.Resolve(cfg.EtcdFiles, func() (int64, error) {
 		return reclaim.Headroom(h.logPath())
 	})
@@ -518,7 +517,7 @@ func (h *Host) openLog(ctx context.Context) (err error) {
 	})
 	if err != nil {
 		// If the log is corrupt, ask the cluster to treat this node's disk as lost.
-		err = h.replaceUnreadable(ctx, err)
+		err = h.rejoinIfLogCorrupt(ctx, err)
 	}
 	return err
 }
@@ -665,10 +664,10 @@ func (h *Host) startUp(context.Context) error {
 	h.meta.dialPeers()
 	stewardCtx, stopSteward := context.WithCancel(h.ctx)
 	h.stopSteward = stopSteward
-	h.began = time.Now()
-	asks := !h.firstStart && len(h.members()) > 0
+	h.engineStartedAt = time.Now()
+	asks := !h.firstStart && len(h.otherMembers()) > 0
 	if asks {
-		h.beginAsking()
+		h.beginMembershipCheck()
 	}
 
 	if err := h.transport.Start(inbound{h.engine, h}); err != nil {
@@ -687,25 +686,25 @@ func (h *Host) startUp(context.Context) error {
 // the replicas and all background work. If the peers have refused the node, its replicas have been
 // taken out of service by then.
 func (h *Host) startWork(stewardCtx context.Context) {
-	h.finishAsking()
+	h.finishMembershipCheck()
 	if h.ctx.Err() != nil {
 		return
 	}
-	// reverted: stop the replicas before any can elect itself
+	// If the data directory is an older copy, stop the replicas before any can elect itself.
 	if why := h.starts.Err(); why != nil {
 		h.quarantineAll(why)
 	}
 
-	h.started.Store(true)
+	h.replicasStarted.Store(true)
 	h.engine.Start()
 	h.tasks.Go(h.watchPauses)
-	h.tasks.Go(h.watch)
+	h.tasks.Go(h.failWithEngine)
 	h.tasks.Go(h.watchExpiry)
 	h.tasks.Go(func() { h.steward.Run(stewardCtx) })
 	h.tasks.Go(func() { h.repairer.Run(stewardCtx) })
 	h.tasks.Go(func() { h.catalogSync.Run(stewardCtx) })
 	h.tasks.Go(func() { h.starts.Run(h.ctx) })
-	h.tasks.Go(func() { h.directory.Run(h.ctx) })
+	h.tasks.Go(func() { h.revertHandler.Run(h.ctx) })
 	if h.bootstrapping.Load() {
 		h.tasks.Go(h.awaitInitialMembers)
 	}
@@ -744,7 +743,7 @@ func (h *Host) Kill() error { return h.stop(context.Background(), true) }
 
 // stop undoes the completed steps of Open in reverse order. Only the first call has an effect.
 func (h *Host) stop(ctx context.Context, abruptly bool) error {
-	h.closer.Do(func() {
+	h.stopOnce.Do(func() {
 		h.closing.Store(true)
 		h.cancel(errClosed)
 		var errs []error
@@ -764,9 +763,9 @@ func (h *Host) stop(ctx context.Context, abruptly bool) error {
 		h.bursts.Flush()
 		h.events.Close()
 		h.views.Close()
-		h.closed = errors.Join(errs...)
+		h.stopErr = errors.Join(errs...)
 	})
-	return h.closed
+	return h.stopErr
 }
 
 // Names returns the cache of host names and their addresses, which the node keeps across restarts.

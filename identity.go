@@ -25,14 +25,14 @@ import (
 
 // This file decides who a node is, and takes it through its first start.
 //
-// At its first start a node either joins a cluster, or bootstraps (founds) one. It bootstraps
-// alone, or together with the "listed" nodes of Config.InitialCluster. Package birth has the rules
-// for that. From then on the node's catalog has its identity, and View.Born is set.
+// At its first start a node either joins a cluster, or bootstraps (founds) one, by the rules in
+// package birth. It bootstraps alone, or together with the nodes listed in Config.InitialCluster.
+// From then on its catalog holds its identity, and View.Born is set.
 //
-// The identity includes a generation, which tells this data directory from any other that the node
-// has had. The node later "registers", which means that it records its generation in group 0.
-// h.starts is a local file with the generations and starts that this node has seen of its peers.
-//
+// The identity includes the generation of the data directory, which the node later registers in
+// group 0. So if node 2 loses its disk and starts again with an empty one, its peers see another
+// generation, and do not take it for the node that has voted before.
+
 // checkFirstStart runs the checks of a first start before the directory is created, so that a
 // refusal leaves nothing behind.
 func (h *Host) checkFirstStart(ctx context.Context) error {
@@ -73,7 +73,7 @@ func (h *Host) identify(ctx context.Context, view *catalog.View) error {
 	}
 
 	h.cfg = h.cfg.withDefaults()
-	h.introduce(view)
+	h.tellAddrCache(view)
 	var err error
 	// The second argument says that this start bootstraps a cluster.
 	h.tls, err = h.openCertificate(ctx, !view.Born && len(h.cfg.Join) == 0)
@@ -86,10 +86,10 @@ func (h *Host) identify(ctx context.Context, view *catalog.View) error {
 	return nil
 }
 
-// introduce gives h.addrCache, which resolves host names, the addresses of this node and of the
+// tellAddrCache gives h.addrCache, which resolves host names, the addresses of this node and of the
 // others. The cache needs them to decide where to listen if a name in Config.Listen resolves to a
 // loopback address.
-func (h *Host) introduce(view *catalog.View) {
+func (h *Host) tellAddrCache(view *catalog.View) {
 	registered, _ := view.Topology.Find(h.cfg.NodeID)
 	self := peeraddr.Self{
 		Own:   []string{h.cfg.Listen, h.cfg.Advertise, h.cfg.InitialCluster[h.cfg.NodeID], registered.Addr},
@@ -167,19 +167,19 @@ func (h *Host) bootstrapOrJoin(ctx context.Context) error {
 // bootstrapReminder is how often a newly bootstrapped node logs which nodes it waits for.
 const bootstrapReminder = 5 * time.Second
 
-// correctFirstStart is the advice for nodes that have bootstrapped with different lists or CAs. The
+// firstStartAdvice is the advice for nodes that have bootstrapped with different lists or CAs. The
 // cluster's id is derived from both, so such nodes refuse each other.
-const correctFirstStart = "if one was wrong and the cluster has never served, correct it and empty that node's data directory"
+const firstStartAdvice = "if one was wrong and the cluster has never served, correct it and empty that node's data directory"
 
 // HandleMessages passes Raft messages from the transport to the engine. It drops them in two cases:
 //   - The node is newly bootstrapped, and waits for the listed nodes.
 //   - The process was paused for long, and has not yet asked its peers whether it is still a member
-//     (isAway).
+//     (membershipInDoubt).
 //
-// isAway is also true after a restart, before h.started is set. Those messages are passed on,
-// because the engine does not run yet and only queues them.
+// membershipInDoubt is also true after a restart, before h.replicasStarted is set. Those messages
+// are passed on, because the engine does not run yet and only queues them.
 func (in inbound) HandleMessages(from NodeID, msgs []wire.Message) {
-	if h := in.host; !h.bootstrapping.Load() && !(h.started.Load() && h.isAway()) {
+	if h := in.host; !h.bootstrapping.Load() && !(h.replicasStarted.Load() && h.membershipInDoubt()) {
 		in.Engine.HandleMessages(from, msgs)
 	}
 }
@@ -190,7 +190,8 @@ func (h *Host) neverParticipated() bool {
 	return meta.Err == nil && meta.HardState.Term == 0 && h.catalog.View().Applied == 0
 }
 
-// neverConnected returns the listed nodes that have never been connected to this one.
+// neverConnected returns the listed nodes that have never been connected to this one. h.starts, a
+// local file, has the generation with which each peer was last seen, or 0 if it never was.
 func (h *Host) neverConnected() (ids []NodeID) {
 	for _, n := range h.catalog.View().Topology.Nodes {
 		if n.ID != h.identity.NodeID && h.starts.Seen(n.ID).Generation == 0 {
@@ -214,7 +215,7 @@ func (h *Host) awaitInitialMembers() {
 		case <-remind.C:
 			h.log.Warn("the first start waits for every node of the initial cluster", "missing", h.neverConnected(),
 				"next",
-				"start them with the same list and CA; "+correctFirstStart+
+				"start them with the same list and CA; "+firstStartAdvice+
 					"; to enter a cluster that has run before, join it instead")
 		case <-h.ctx.Done():
 			return

@@ -67,9 +67,9 @@ func (g *Group) leader(ctx context.Context) (NodeID, error) {
 func (g *Group) WhileLeader(ctx context.Context, work func(ctx context.Context)) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	// End ctx also when the node closes (host.ctx) or fails (host.health).
+	// End ctx also when the node closes (host.ctx) or fails (host.failCtx).
 	defer context.AfterFunc(g.host.ctx, cancel)()
-	defer context.AfterFunc(g.host.health, cancel)()
+	defer context.AfterFunc(g.host.failCtx, cancel)()
 	// Poll at intervals of Config.Heartbeat. served is the last term for which work was called.
 	for served := Term(0); ctx.Err() == nil; _ = ticks.Sleep(ctx, g.host.cfg.Heartbeat) {
 		if term := g.ledTerm(); term > served {

@@ -37,7 +37,7 @@ func (m *metadata) Apply(batch []Command) ([][]byte, error) {
 	before := m.host.catalog.View()
 	results, err := m.host.catalog.Apply(batch[len(batch)-1].Index, cmds)
 	if err != nil {
-		return nil, m.failIfFenced(err)
+		return nil, m.failIfHalted(err)
 	}
 	m.onChange(before)
 	return results, nil
@@ -61,16 +61,16 @@ func (f frozenMetadata) Close() error { return nil }
 func (m *metadata) Restore(at Index, state io.Reader) error {
 	before := m.host.catalog.View()
 	if err := m.host.catalog.Restore(at, state); err != nil {
-		return m.failIfFenced(err)
+		return m.failIfHalted(err)
 	}
 	m.onChange(before)
 	return nil
 }
 
-// failIfFenced fails the node if err says that the catalog has halted after a failed commit, and
+// failIfHalted fails the node if err says that the catalog has halted after a failed commit, and
 // returns err. (Despite its name, ErrFenced has nothing to do with the fence of epochs.) Only a
 // restart opens the catalog again, and until then the node would learn of no change to the cluster.
-func (m *metadata) failIfFenced(err error) error {
+func (m *metadata) failIfHalted(err error) error {
 	if errors.Is(err, catalog.ErrFenced) {
 		m.host.fail(err)
 	}

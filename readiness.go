@@ -30,14 +30,14 @@ const (
 // because operators take "ready" as permission to stop the next node. So each poll looks for two
 // kinds of groups, and the node is ready when it serves and there are none:
 //   - Groups in which this node's vote is missing: they are a voter short because its replica is
-//     lost or being rebuilt. voteCount finds them.
+//     lost or being rebuilt. missingVoteTracker finds them.
 //   - Groups in which this node votes, but is far behind. lagTracker finds them.
 //
 // None of this is stored. The catalog shows which votes are missing, also after a restart.
 func (h *Host) watchReadiness() {
 	pollInterval := h.cfg.Heartbeat
 	ready, reminded := false, time.Now()
-	votes := voteCount{
+	votes := missingVoteTracker{
 		view:          &catalog.View{},
 		voting:        map[GroupID]bool{},
 		stoppedTicks:  stoppedElections * h.cfg.electionTicks(),
@@ -45,9 +45,9 @@ func (h *Host) watchReadiness() {
 	}
 	lagging := lagTracker{
 		self:            h.identity.NodeID,
-		firstStart:      h.bootstrapped,
-		election:        h.cfg.ElectionTimeout,
-		since:           map[GroupID]time.Time{},
+		newCluster:      h.bootstrapped,
+		electionTimeout: h.cfg.ElectionTimeout,
+		behindSince:     map[GroupID]time.Time{},
 		leaderlessTicks: leaderlessElections * h.cfg.electionTicks(),
 	}
 	// servedTicks counts the polls in which the node has been serving but not ready. Until the node
@@ -105,9 +105,9 @@ func (h *Host) catalogLeaderless() bool {
 	return s.Err == nil && s.Leader == wire.NoNode && s.SteadyTicks > stoppedElections*h.cfg.electionTicks()
 }
 
-// voteCount finds the groups that lack this node's vote. To save work, each update visits only the
-// groups that have changed, and those in recheck.
-type voteCount struct {
+// missingVoteTracker finds the groups that lack this node's vote. To save work, each update visits
+// only the groups that have changed, and those in recheck.
+type missingVoteTracker struct {
 	// view is the catalog as it was at the last update.
 	view   *catalog.View
 	voting map[GroupID]bool // the groups in which the node votes, or is expected to
@@ -127,7 +127,7 @@ type voteCount struct {
 // Once the node is ready, a vote counts as missing only if the node has held it before. The reason
 // is that when a dead node is removed, all other nodes get new replicas at the same time, and they
 // must not all turn unready.
-func (c *voteCount) update(
+func (c *missingVoteTracker) update(
 	view *catalog.View,
 	changed []GroupID,
 	local func(GroupID) (GroupStatus, bool),
@@ -147,7 +147,7 @@ func (c *voteCount) update(
 	c.view, c.recheck = view, nil
 	for g := range view.Only(slices.Compact(ids)).Live() {
 		replica, _ := local(g.ID)
-		lacks := lacksVote(view, g, &replica) && !c.stopped(g, &replica)
+		lacks := lacksVote(view, g, &replica) && !c.isStoppedKeyspace(g, &replica)
 		// A replica that is out of service may later turn out to be damaged, and then lacks
 		// its vote.
 		if lacks || replica.Err != nil {
@@ -166,12 +166,12 @@ func (c *voteCount) update(
 	return missing
 }
 
-// stopped reports whether g is a keyspace that has stopped on all its nodes. That is assumed if its
-// replica here is out of service, it makes no progress elsewhere either, and no peer can supply its
-// state. Such a keyspace does not keep the node from being ready. Its other nodes are probably in
-// the same condition. If they all turned unready, one broken keyspace would make the cluster
-// unavailable to all others.
-func (c *voteCount) stopped(g *catalog.Group, replica *GroupStatus) bool {
+// isStoppedKeyspace reports whether g is a keyspace that has stopped on all its nodes. That is
+// assumed if its replica here is out of service, it makes no progress elsewhere either, and no peer
+// can supply its state. Such a keyspace does not keep the node from being ready. Its other nodes
+// are probably in the same condition. If they all turned unready, one broken keyspace would make
+// the cluster unavailable to all others.
+func (c *missingVoteTracker) isStoppedKeyspace(g *catalog.Group, replica *GroupStatus) bool {
 	// ErrNoState says that the replica waits for the state of a peer.
 	mayFetchState := errors.Is(replica.Err, multiraft.ErrNoState) && !c.noStateSource(g.ID)
 	votesInKeyspace := g.Kind == catalog.KeyspaceKind && g.Members.IsVoter(c.view.Identity.NodeID)
@@ -228,7 +228,7 @@ func (h *Host) whyUnready() string {
 	case len(health.Awaited) > 0:
 		why := []string{
 			fmt.Sprintf("the first start waits for nodes %v, which need the same list and CA (%s)",
-				health.Awaited, correctFirstStart),
+				health.Awaited, firstStartAdvice),
 		}
 		for _, p := range h.transport.Peers() {
 			if slices.Contains(health.Awaited, p.ID) && p.LastError != nil {

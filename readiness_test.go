@@ -43,7 +43,7 @@ func TestMissingVotes(t *testing.T) {
 		var view catalog.View
 		view.Identity.NodeID, view.Groups = 1, []catalog.Group{c.group}
 		voting := map[GroupID]bool{}
-		count := voteCount{
+		count := missingVoteTracker{
 			view:          &catalog.View{},
 			voting:        voting,
 			stoppedTicks:  50,
@@ -62,7 +62,7 @@ func TestVoteCountFollowsChanges(t *testing.T) {
 		view.Groups = append(view.Groups, catalog.Group{ID: id, Voters: []NodeID{1, 2, 3}}.Founded())
 	}
 
-	count := voteCount{view: &catalog.View{}, voting: map[GroupID]bool{}}
+	count := missingVoteTracker{view: &catalog.View{}, voting: map[GroupID]bool{}}
 	for i, c := range []struct {
 		changed         []GroupID
 		fault           error

@@ -26,16 +26,16 @@ import (
 //  3. The next Open empties the directory and joins, and the node gets its replicas from its peers.
 //
 // To notice an older copy, each node keeps a history of its process starts (h.starts), which its
-// peers compare with what they have seen. h.directory acts on that evidence.
-//
-// replaceWait is how long Open waits for the cluster to readmit this node, when its log cannot be
-// opened at all.
-const replaceWait = time.Minute
+// peers compare with what they have seen. h.revertHandler acts on that evidence.
 
-// replaceDisk takes the first two steps of rejoining. It asks the cluster to mark this node's data
-// as lost, and then marks the directory and stops the node. Nothing changes before the cluster
+// rejoinTimeout is how long Open waits for the cluster to readmit this node, when its log cannot be
+// opened at all.
+const rejoinTimeout = time.Minute
+
+// requestRejoin takes the first two steps of rejoining. It asks the cluster to mark this node's
+// data as lost, and then marks the directory and stops the node. Nothing changes before the cluster
 // has agreed.
-func (h *Host) replaceDisk(ctx context.Context) error {
+func (h *Host) requestRejoin(ctx context.Context) error {
 	j := h.joiner()
 	j.Generation = h.nextGeneration
 	// A running transport owns the node's socket, so the request must go through it.
@@ -49,18 +49,18 @@ func (h *Host) replaceDisk(ctx context.Context) error {
 	return nil
 }
 
-// replaceUnreadable handles why, an error from opening the log. It calls replaceDisk if the log is
-// corrupt, and the catalog shows that this node is bootstrapped (Born), so that there are
+// rejoinIfLogCorrupt handles why, an error from opening the log. It calls requestRejoin if the log
+// is corrupt, and the catalog shows that this node is bootstrapped (Born), so that there are
 // members to ask. It always returns an error that includes why.
-func (h *Host) replaceUnreadable(ctx context.Context, why error) error {
+func (h *Host) rejoinIfLogCorrupt(ctx context.Context, why error) error {
 	if !errors.As(why, new(*logstore.CorruptionError)) || !h.catalog.View().Born {
 		return why
 	}
 	h.log.Error("the log cannot be opened: this node asks to rejoin the cluster", "error", why)
-	late := fmt.Errorf("the other nodes have not readmitted it within %v: %w", replaceWait, context.DeadlineExceeded)
-	ctx, cancel := context.WithTimeoutCause(ctx, replaceWait, late)
+	late := fmt.Errorf("the other nodes have not readmitted it within %v: %w", rejoinTimeout, context.DeadlineExceeded)
+	ctx, cancel := context.WithTimeoutCause(ctx, rejoinTimeout, late)
 	defer cancel()
-	if err := h.replaceDisk(ctx); err != nil {
+	if err := h.requestRejoin(ctx); err != nil {
 		return errors.Join(why, err)
 	}
 	return errors.Join(h.Err(), why)
@@ -85,7 +85,7 @@ func (h *Host) openStarts(context.Context) (err error) {
 		return err
 	}
 
-	h.directory = &repair.Directory{
+	h.revertHandler = &repair.Directory{
 		Self:            h.identity.NodeID,
 		Addr:            h.cfg.Listen,
 		ElectionTimeout: h.cfg.ElectionTimeout,
@@ -96,7 +96,7 @@ func (h *Host) openStarts(context.Context) (err error) {
 	}
 	// The directory is known to be reverted, and the cluster has no other member from which the
 	// node could get its data back.
-	if why := h.starts.Err(); why != nil && len(h.members()) == 0 {
+	if why := h.starts.Err(); why != nil && len(h.otherMembers()) == 0 {
 		return errors.Join(why, &UnsafeError{
 			What: "no other node has what is missing",
 			Next: fmt.Sprintf("put the newer files back if there are any, then remove the file %q from the directory to go on with what is there",
@@ -141,17 +141,17 @@ func (h *Host) handleRefusal(e quictransport.Event) {
 		h.handleBan(e)
 	default:
 		// The refusal may still be evidence that the directory is reverted or cloned.
-		h.directory.HandleEvent(e)
+		h.revertHandler.HandleEvent(e)
 	}
 }
 
-// rejoiner implements repair.Rejoiner, the operations of the node that h.directory uses.
+// rejoiner implements repair.Rejoiner, the operations of the node that h.revertHandler uses.
 type rejoiner struct{ *Host }
 
 func (h rejoiner) Isolated() bool                      { return len(h.connected()) == 0 }
 func (h rejoiner) Withdraw(why string) <-chan struct{} { return h.transport.Withdraw(why) }
 func (h rejoiner) QuarantineAll(why error)             { h.quarantineAll(why) }
-func (h rejoiner) Rejoin(ctx context.Context) error    { return h.replaceDisk(ctx) }
+func (h rejoiner) Rejoin(ctx context.Context) error    { return h.requestRejoin(ctx) }
 func (h rejoiner) Fail(why error)                      { h.fail(why) }
 
 // peerContactElections is the number of election timeouts that a starting node is given to connect
@@ -180,7 +180,7 @@ func (h *Host) openRecovery(ctx context.Context) error {
 		Top:       probe.From(ctx).TopLevel,
 		Connected: func() []NodeID { return slices.Collect(maps.Keys(h.connected())) },
 		Starting: func() bool {
-			return time.Since(h.began) < peerContactElections*h.cfg.ElectionTimeout
+			return time.Since(h.engineStartedAt) < peerContactElections*h.cfg.ElectionTimeout
 		},
 		Store: func(gone []NodeID) error {
 			if err := recovery.StoreGone(h.cfg.Dir, h.identity.Generation, gone); err != nil {

@@ -20,7 +20,7 @@ import (
 //
 // The store and the courier slow down while the engine is Busy, which means that a write to the
 // Raft log is taking longer than usual.
-//
+
 // openSnapshots opens the snapshot store, which finishes or removes what the previous process left
 // half done.
 func (h *Host) openSnapshots(context.Context) (err error) {
@@ -104,7 +104,7 @@ const exportTries = 3
 // An error is an *Error or comes from w. Discard the output after an error. With CodeNotLeader,
 // Error.Leader is the node to ask next.
 func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header, error) {
-	if !g.local() {
+	if !g.hasLocalReplica() {
 		return snapshotstream.Header{}, &Error{
 			Code:   CodeNotLeader,
 			Group:  g.id,

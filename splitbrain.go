@@ -18,29 +18,27 @@ import (
 
 // This file keeps a node from serving in a second cluster beside the real one.
 //
-// A cluster may go on without a node that is down or cut off. It removes the node, or shuts it out
-// in a recovery from a lost quorum. Several such nodes can be the majority of a group as they
-// remember it, and would acknowledge writes that the cluster never sees. To prevent that
-// (ADR 0032):
-//   1. After a start or a long pause, a node counts as away, and its replicas do not act.
-//      h.presence tracks that: it lapses unless the running process keeps renewing it.
-//   2. The node asks its peers whether it is still a member. It asks by dialling them, and they
-//      accept or refuse the connection. h.answers has the peers that have yet to do either.
-//   3. If it is refused as shut out or removed, it stops permanently. It stores the refusal, so
-//      that a restart changes nothing.
-//   4. The refusal names other nodes that are banned too. The node refuses those in turn, so that
-//      they also learn of it. h.toNotify has the nodes that have yet to be told.
+// For example, nodes 1 and 2 of three are down, and the operator recovers the cluster on node 3,
+// which bans ("shuts out") the other two. If they come back, they are a majority of each group as
+// they remember it, and would acknowledge writes that the cluster never sees. Nodes that were
+// removed while they were down or cut off can do the same.
+//
+// So after a start or a long pause, a node checks its membership before its replicas act (ADR
+// 0032). It dials its peers, and each accepts or refuses the connection. If it is refused as shut
+// out or removed, it stops permanently, and stores the refusal so that a restart changes nothing.
+// The refusal also names the other banned nodes. The node refuses those in turn, so that they learn
+// of their ban too.
 
 // A process that has not run for pauseElections election timeouts, and at least for minPause,
-// counts as away, just as if it had restarted. Its peers have closed their connections long before
-// then, so it must dial them anyway, and asking them again costs nothing.
+// checks its membership again, just as if it had restarted. Its peers have closed their connections
+// long before then, so it must dial them anyway, and asking them again costs nothing.
 const (
 	pauseElections = 5
 	minPause       = 5 * time.Second
 )
 
-// members returns the other nodes in the local catalog that are not removed.
-func (h *Host) members() (ids []NodeID) {
+// otherMembers returns the other nodes in the local catalog that are not removed.
+func (h *Host) otherMembers() (ids []NodeID) {
 	for _, n := range h.catalog.View().Topology.Nodes {
 		if n.ID != h.identity.NodeID && n.State != catalog.NodeRemoved {
 			ids = append(ids, n.ID)
@@ -49,17 +47,17 @@ func (h *Host) members() (ids []NodeID) {
 	return ids
 }
 
-// beginAsking dials all members, to ask them whether this node is still a member. The node counts
-// as away until finishAsking returns.
-func (h *Host) beginAsking() {
-	h.answers.Begin(h.members())
+// beginMembershipCheck dials all members, to ask them whether this node is still a member. Its
+// membership is in doubt until finishMembershipCheck returns.
+func (h *Host) beginMembershipCheck() {
+	h.awaitedAnswers.Begin(h.otherMembers())
 	h.transport.Redial()
 }
 
-// finishAsking waits until each member has accepted or refused this node, but no longer than an
-// election timeout.
-func (h *Host) finishAsking() {
-	silent := h.answers.Wait(h.ctx, h.cfg.ElectionTimeout)
+// finishMembershipCheck waits until each member has accepted or refused this node, but no longer
+// than an election timeout.
+func (h *Host) finishMembershipCheck() {
+	silent := h.awaitedAnswers.Wait(h.ctx, h.cfg.ElectionTimeout)
 	if len(silent) > 0 && h.ctx.Err() == nil && h.Err() == nil {
 		h.log.Info("some peers have not said whether this node is still a member: it goes on without their answer",
 			"peers", silent)
@@ -75,34 +73,37 @@ func (h *Host) watchPauses() {
 			continue
 		}
 		h.log.Info("this process was paused: it asks its peers whether it is still a member")
-		h.beginAsking()
-		h.finishAsking()
+		h.beginMembershipCheck()
+		h.finishMembershipCheck()
 	}
 }
 
-// isAway reports whether the node has yet to ask the other members, after a start or a pause. A
-// node that is alone in its cluster, or is closing, is never away.
-func (h *Host) isAway() bool { return h.presence.Lapsed() && !h.alone() && !h.closing.Load() }
+// membershipInDoubt reports whether the node has yet to ask the other members, after a start or a
+// pause. h.presence detects a pause: it lapses unless the running process keeps renewing it. The
+// result is false for a node that has never had peers, or is closing.
+func (h *Host) membershipInDoubt() bool {
+	return h.presence.Lapsed() && !h.alone() && !h.closing.Load()
+}
 
 func (h *Host) newPresence() *rollcall.Presence {
 	return rollcall.NewPresence(max(pauseElections*h.cfg.ElectionTimeout, minPause))
 }
 
 // noteAnswer records that a peer has answered whether this node is still a member, if e is such an
-// answer. The last answer lets the replicas start. So noteAnswer must be called after
-// handleRefusal, which stops the node if the answer is a refusal.
+// answer. The last answer that h.awaitedAnswers waits for lets the replicas start. So noteAnswer
+// must be called after handleRefusal, which stops the node if the answer is a refusal.
 func (h *Host) noteAnswer(e quictransport.Event) {
 	switch reason := closeErrorOf(e.Err).Reason; reason {
 	case quictransport.ReasonShutOut, quictransport.ReasonRemoved:
 		// Either side may have refused the other, and both cases count as an answer. If this node
 		// has refused the peer, the peer has also been told of its ban now.
-		h.answers.Note(e.Peer)
+		h.awaitedAnswers.Note(e.Peer)
 		h.toNotify.Note(e.Peer)
 	case quictransport.ReasonDuplicate, quictransport.ReasonShutdown, quictransport.ReasonOverload:
 		// This is not an answer. The next attempt to connect decides.
 	default:
 		if e.Kind == quictransport.EventConnected || e.Kind == quictransport.EventRefused {
-			h.answers.Note(e.Peer)
+			h.awaitedAnswers.Note(e.Peer)
 		}
 	}
 }
@@ -111,7 +112,7 @@ func (h *Host) noteAnswer(e quictransport.Event) {
 // that the peer gave when it closed the connection.
 func (h *Host) handleBan(e quictransport.Event) {
 	switch {
-	case !slices.Contains(h.members(), e.Peer):
+	case !slices.Contains(h.otherMembers(), e.Peer):
 		// Ignore a report from a node that is not a member.
 	case e.Said() == quictransport.ReasonShutOut:
 		// One member's report must be enough. The nodes that were shut out may be the majority, so
@@ -122,8 +123,8 @@ func (h *Host) handleBan(e quictransport.Event) {
 		h.removalReports.Note(e.Peer)
 		h.lastRemovalReport.Store(&e)
 		// While the node is still asking, other members may yet accept it. Decide now only if most
-		// of them report the removal. Otherwise finishAsking decides.
-		if !h.isAway() || h.removalReports.Reached(h.identity.NodeID, h.catalog.View()) {
+		// of them report the removal. Otherwise finishMembershipCheck decides.
+		if !h.membershipInDoubt() || h.removalReports.Reached(h.identity.NodeID, h.catalog.View()) {
 			h.checkRemovalReports()
 		}
 	}
@@ -181,9 +182,10 @@ func (h *Host) stopRemoved(why error) {
 
 // forwardRefusal passes the refusal e on to other nodes. e.Banned lists the other nodes that the
 // peer has banned for the same reason. They may be unable to reach that peer and learn of their ban
-// there. So this node refuses them from now on, which tells them.
+// there. So this node refuses them from now on, which tells them. h.toNotify tracks those that have
+// yet to be told.
 func (h *Host) forwardRefusal(e quictransport.Event) {
-	others := slices.DeleteFunc(h.members(), func(id NodeID) bool {
+	others := slices.DeleteFunc(h.otherMembers(), func(id NodeID) bool {
 		return id == e.Peer || !slices.Contains(e.Banned(), id)
 	})
 	h.toNotify.Begin(others)
@@ -209,11 +211,11 @@ func (h *Host) closeTransport(ctx context.Context) error {
 // it. It then stops. This applies only while the new cluster has a single node. Later, such a
 // caller is taken to be outdated, and stops nothing.
 
-// alone reports whether the cluster has never had another node.
+// neverHadPeers reports whether the cluster has never had another node.
 func (h *Host) alone() bool { return len(h.catalog.View().Topology.Nodes) == 1 }
 
 // detectSplitBrain reports whether the transport's event e is a sign of an earlier cluster. If so,
-// it also passes e to watchSplitBrain.
+// it also passes e to serveUnlessSplitBrain.
 func (h *Host) detectSplitBrain(e quictransport.Event) bool {
 	// There are two signs of an earlier cluster. One is a caller that has another data directory on
 	// record for this node (ReasonGeneration). The other is a caller with another cluster id
@@ -225,15 +227,15 @@ func (h *Host) detectSplitBrain(e quictransport.Event) bool {
 		return false
 	}
 	select {
-	case h.splitBrain <- e:
+	case h.earlierClusterSigns <- e:
 	default:
 	}
 	return true
 }
 
-// watchSplitBrain starts registerAndServe, which lets the node serve. A node that has just
+// serveUnlessSplitBrain starts registerAndServe, which lets the node serve. A node that has just
 // bootstrapped alone first waits for Config.FoundingWait. If an earlier cluster shows up, then or
-// later, watchSplitBrain records that in the data directory and fails the node.
+// later, serveUnlessSplitBrain records that in the data directory and fails the node.
 func (h *Host) watchSplitBrain() {
 	var waited <-chan time.Time
 	// If the node has bootstrapped alone, and the catalog does not have its data directory (its
@@ -248,7 +250,7 @@ func (h *Host) watchSplitBrain() {
 		select {
 		case <-waited:
 			h.tasks.Go(h.registerAndServe)
-		case e := <-h.splitBrain:
+		case e := <-h.earlierClusterSigns:
 			why := birth.MarkSplit(h.cfg.Dir, e.Peer, e.Addr)
 			h.quarantineAll(why)
 			h.fail(why)

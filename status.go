@@ -162,9 +162,9 @@ func (h *Host) Stats() Stats {
 		Snapshots:   h.courier.Stats(),
 		CommitTimes: h.commitTimes.Counts(),
 	}
-	s.Proposals.Applied = h.applied.Load()
-	s.Proposals.NotApplied = h.notApplied.Load()
-	s.Proposals.Unknown = h.unknown.Load()
+	s.Proposals.Applied = h.proposalsApplied.Load()
+	s.Proposals.NotApplied = h.proposalsNotApplied.Load()
+	s.Proposals.Unknown = h.proposalsUnknown.Load()
 	return s
 }
 

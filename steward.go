@@ -25,9 +25,9 @@ import (
 // each callback, and stewardHost implements most of them.
 //
 // newSteward also registers three services that peers call: closing a group before its deletion,
-// reporting load (loadService), and sizing a group's initial state (initialService).
+// reporting load (loadService), and sizing a group's initial state (initialSizeService).
 func (h *Host) newSteward() *steward.Steward {
-	h.changed = h.engine.Follow()
+	h.stewardFeed = h.engine.Follow()
 	closer := &closing.Closer{
 		Heartbeat:       h.cfg.Heartbeat,
 		ElectionTimeout: h.cfg.ElectionTimeout,
@@ -44,7 +44,7 @@ func (h *Host) newSteward() *steward.Steward {
 		Administrable: h.fence.Administrable,
 		Base:          h.joinerLogBase,
 		TLS:           h.tls,
-		Replace:       h.replaceDisk,
+		Replace:       h.requestRejoin,
 		Authority:     h.loadCA,
 		Imports:       stewardHost{h},
 		Events:        h.stepEvent,
@@ -66,7 +66,7 @@ func (h *Host) newSteward() *steward.Steward {
 		NodeOfSerial: h.transport.NodeOfSerial,
 	})
 	h.Handle(loadService, s.ServeWeighing)
-	initialService.Serve(h.calls, h.serveInitial)
+	initialSizeService.Serve(h.calls, h.serveInitialSize)
 	return s
 }
 
@@ -108,7 +108,7 @@ func (h stewardHost) Held() []GroupID {
 }
 
 // Changed returns the groups whose replica has changed since the last call.
-func (h stewardHost) Changed() []GroupID { return h.changed.Take() }
+func (h stewardHost) Changed() []GroupID { return h.stewardFeed.Take() }
 
 func (h stewardHost) HasSnapshot(id GroupID) bool {
 	_, has := h.snapshotFiles.Newest(id)
@@ -154,7 +154,7 @@ const startingElections = 10
 // groups are healthy, so their leaders may hand over early. One election timeout is enough for a
 // leader to learn which followers answer.
 func (h stewardHost) electionsUntilStable() int {
-	if placement.Large(h.catalog.View()) && time.Since(h.began) < startingElections*h.cfg.ElectionTimeout {
+	if placement.Large(h.catalog.View()) && time.Since(h.engineStartedAt) < startingElections*h.cfg.ElectionTimeout {
 		return 1
 	}
 	return stableLeaderElections

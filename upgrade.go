@@ -13,8 +13,9 @@ import (
 // UpgradeStatus is the result of Admin.UpgradeStatus.
 type UpgradeStatus = steward.UpgradeStatus
 
-// profile returns what a node that knows the levels up to top advertises to its peers about its
-// program.
+// profile returns what this node tells each peer about its program when they connect. top is the
+// highest upgrade level that the program knows. The level of the cluster says which features all
+// nodes may use.
 func (c *Config) profile(top level.Level) framing.Profile {
 	return framing.Profile{
 		Keyspaces: c.Keyspaces,
@@ -58,7 +59,8 @@ func (h *Host) logLevel(message string) {
 	h.log.Info(message, args...)
 }
 
-// logRaised is steward.Config.Raised.
+// logRaised logs that this node has raised the upgrade level. It is the callback
+// steward.Config.Raised.
 func (h *Host) logRaised(to catalog.Level, cause string) {
 	h.log.Warn("this node has raised the cluster's upgrade level: older versions cannot return",
 		"upgrade_level", to, "cause", cause)

@@ -104,10 +104,10 @@ func (c Conditions) Held(v *catalog.View) []wire.NodeID {
 	// The second case: return those of the missing nodes whose whole zone is down.
 	return filter(missing, func(n wire.NodeID) bool {
 		// zone has the eligible nodes in n's zone, including n.
-		zone := slices.DeleteFunc(slices.Clone(nodes), func(other nodeLoad) bool {
+		zone := slices.DeleteFunc(slices.Clone(nodes), func(other plannedNode) bool {
 			return !other.eligible || !nodes.find(n).sharesZone(&other)
 		})
-		return len(zone) >= 2 && !slices.ContainsFunc(zone, func(other nodeLoad) bool { return !other.down })
+		return len(zone) >= 2 && !slices.ContainsFunc(zone, func(other plannedNode) bool { return !other.down })
 	})
 }
 

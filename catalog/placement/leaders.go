@@ -71,7 +71,7 @@ func (p *planner) planLeaders() {
 			moved++
 		}
 		p.setLeader(g, candidate)
-		p.change(g)
+		p.markChanged(g)
 	}
 }
 
@@ -87,13 +87,13 @@ func (p *planner) wantsRemoved(g *plannedGroup) bool {
 
 // leaderPenalty is 0 for a node that is well suited to lead g. A node outside the zones in which
 // g's leader should be gets 1. A dead node gets 2 more, so that it ranks behind every living one.
-func (p *planner) leaderPenalty(g *plannedGroup, node *nodeLoad) int {
+func (p *planner) leaderPenalty(g *plannedGroup, node *plannedNode) int {
 	return 2*boolToInt(node.dead) + boolToInt(!p.mayLead(g, node))
 }
 
 // bestLeader returns the eligible voter of g with the lowest penalty, or nil if there is none.
 // Among equals it prefers the node that leads the fewest groups, and then the lowest id.
-func (p *planner) bestLeader(g *plannedGroup) (best *nodeLoad) {
+func (p *planner) bestLeader(g *plannedGroup) (best *plannedNode) {
 	var lowest rank
 	for _, n := range g.voters {
 		node := p.nodeTable.find(n)
@@ -109,7 +109,7 @@ func (p *planner) bestLeader(g *plannedGroup) (best *nodeLoad) {
 
 // setLeader makes the node to the preferred leader of g. It moves the group, and its measured work,
 // from the old leader's counts to the new one's.
-func (p *planner) setLeader(g *plannedGroup, to *nodeLoad) {
+func (p *planner) setLeader(g *plannedGroup, to *plannedNode) {
 	p.nodeTable.countLeader(g.leader, -1, g.Weight)
 	g.leader = to.id
 	p.nodeTable.countLeader(g.leader, 1, g.Weight)

@@ -51,7 +51,7 @@ func CanRemove(v *catalog.View, n wire.NodeID, alive func(wire.NodeID) bool) err
 		return &QuorumError{Node: n, Groups: endangered}
 	}
 	nodes := newNodeTable(v, Conditions{})
-	if !slices.ContainsFunc(nodes, func(node nodeLoad) bool { return node.eligible && node.id != n }) {
+	if !slices.ContainsFunc(nodes, func(node plannedNode) bool { return node.eligible && node.id != n }) {
 		return ErrLastNode
 	}
 	return nil

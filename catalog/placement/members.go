@@ -12,33 +12,32 @@ import (
 // free space and its number of replicas.
 //
 // A zone is a set of nodes that may fail together, so a group's voters should be in different
-// zones. A group's leader zones are those in which its leader should be. In a plannedGroup, the
-// fields voters, learners and leader are the plan so far, Members is the real membership, and meta
-// is true for group 0. A nodeLoad describes one node, with these conditions:
-//
-//   - eligible: it may be given replicas.
-//   - down: it cannot be reached at present.
-//   - dead: it has been down for so long that its voters are to be replaced. Group 0 replaces its
-//     voters sooner, and deadFor covers both cases.
-//   - unstable: it keeps failing, or has only just come back from an outage.
-//   - full: it has no disk space for a new replica.
+// zones. For example, if a group has two voters in zone A and one in B, and zone C has a free node,
+// one voter moves from A to C. The conditions of a node, such as down, dead or unstable, are fields
+// of plannedNode (nodetable.go).
 
-// zoneCost says how badly node s would fit among the voters of g. The parameter without names a
-// voter that s would replace, and which therefore does not count. Each other voter in the zone of s
-// costs 2. If g has leader zones, and neither s nor another voter is in one of them, that costs 1.
-// So spreading the voters matters more than having a voter that may lead.
+// zoneCost says how badly node would fit among the voters of g. If node would take the place of a
+// voter, replaced names that voter, which then does not count. Each other voter in the same zone as
+// node costs 2. If g's leader should be in certain zones (its leader zones), and neither node nor
+// another voter is in one of them, that costs 1. So spreading the voters matters more than having a
+// voter that may lead.
 //
 // Think of the whole group as having a total cost: 2 for each pair of voters that share a zone,
 // plus 1 if no voter is in a leader zone. Replacing a voter by a cheaper node lowers that total, so
 // such replacements cannot go on forever. They end at the best spread: as long as one zone has two
 // voters more than another zone with a free node, a further replacement lowers the total.
-func (p *planner) zoneCost(g *plannedGroup, voters []wire.NodeID, without wire.NodeID, s *nodeLoad) (zoneCost int) {
+func (p *planner) zoneCost(
+	g *plannedGroup,
+	voters []wire.NodeID,
+	replaced wire.NodeID,
+	node *plannedNode,
+) (zoneCost int) {
 	if !p.zoned {
 		return 0
 	}
-	hasLeader := p.mayLead(g, s)
+	hasLeader := p.mayLead(g, node)
 	for _, n := range voters {
-		if n == s.id || n == without {
+		if n == node.id || n == replaced {
 			continue
 		}
 		other := p.nodeTable.find(n)
@@ -46,7 +45,7 @@ func (p *planner) zoneCost(g *plannedGroup, voters []wire.NodeID, without wire.N
 			continue
 		}
 		hasLeader = hasLeader || p.mayLead(g, other)
-		if s.sharesZone(other) {
+		if node.sharesZone(other) {
 			zoneCost += 2
 		}
 	}
@@ -57,9 +56,9 @@ func (p *planner) zoneCost(g *plannedGroup, voters []wire.NodeID, without wire.N
 	return zoneCost
 }
 
-// mayLead reports whether s is in one of the leader zones of g, or g has none.
-func (p *planner) mayLead(g *plannedGroup, s *nodeLoad) bool {
-	return len(g.leaderZones) == 0 || slices.Contains(g.leaderZones, s.zone)
+// mayLead reports whether node is in one of the leader zones of g, or g has none.
+func (p *planner) mayLead(g *plannedGroup, node *plannedNode) bool {
+	return len(g.leaderZones) == 0 || slices.Contains(g.leaderZones, node.zone)
 }
 
 // rank is a list of criteria by which nodes are compared, the most important first. The first
@@ -75,15 +74,17 @@ func boolToInt(condition bool) int {
 	return 0
 }
 
-// replicasOn returns the number of replicas on s, as a criterion for placing g. It is 0 for group
-// 0, which has a replica on every node anyway.
-func (g *plannedGroup) replicasOn(s *nodeLoad) int { return s.replicas * boolToInt(!g.meta) }
+// replicasOn returns the number of replicas on node, as a criterion for placing g. It is 0 for
+// group 0, which has a replica on every node anyway.
+func (g *plannedGroup) replicasOn(node *plannedNode) int {
+	return node.replicas * boolToInt(!g.isGroup0)
+}
 
 // bestCandidate returns the best node to add to members in g: an eligible node that is not among
-// them, or nil if there is none. If without is not NoNode, the new node replaces that member. The
-// lowest id wins a tie. A node that has a read replica (a permanent learner) of g is taken only if
-// it is better in some other way than by its number of replicas.
-func (p *planner) bestCandidate(g *plannedGroup, members []wire.NodeID, without wire.NodeID) (best *nodeLoad) {
+// them, or nil if there is none. If the argument without is not NoNode, the new node replaces that
+// member. The lowest id wins a tie. A node that has a read replica (a permanent learner) of g is
+// taken only if it is better in some other way than by its number of replicas.
+func (p *planner) bestCandidate(g *plannedGroup, members []wire.NodeID, without wire.NodeID) (best *plannedNode) {
 	var lowest rank
 	for i := range p.nodeTable {
 		s := &p.nodeTable[i]
@@ -91,14 +92,14 @@ func (p *planner) bestCandidate(g *plannedGroup, members []wire.NodeID, without 
 			continue
 		}
 		// Read replicas exist only in data groups, and from upgrade level 3 on (Upgraded).
-		isReadReplica := !g.meta && p.v.Upgraded && slices.Contains(g.learners, s.id)
-		// The lowest rank wins. Disk space does not count for group 0 (g.meta), which is on every
+		isReadReplica := !g.isGroup0 && p.v.Upgraded && slices.Contains(g.learners, s.id)
+		// The lowest rank wins. Disk space does not count for group 0, which is on every
 		// node anyway.
 		r := rank{
-			boolToInt(s.down), boolToInt(s.full && !g.meta),
+			boolToInt(s.down), boolToInt(s.full && !g.isGroup0),
 			p.zoneCost(g, members, without, s),
 			boolToInt(s.unstable),
-			boolToInt(!s.hasSpaceFor(g) && !g.meta),
+			boolToInt(!s.hasSpaceFor(g) && !g.isGroup0),
 			boolToInt(isReadReplica),
 			g.replicasOn(s),
 		}
@@ -131,10 +132,10 @@ func (p *planner) removalRank(g *plannedGroup, voters []wire.NodeID, n wire.Node
 //
 // A group without a majority (its quorumMargin is not positive) is skipped. It could not change its
 // members, and would only hold up the move of another group.
-func (p *planner) findReplacement(g *plannedGroup, voters []wire.NodeID) (from wire.NodeID, to *nodeLoad) {
+func (p *planner) findReplacement(g *plannedGroup, voters []wire.NodeID) (from wire.NodeID, to *plannedNode) {
 	// Without zones and dead nodes, only group 0 can need a replacement, because it also replaces
 	// voters that are down and not yet dead.
-	nothingToGain := !p.zoned && !p.anyDead && !g.meta
+	nothingToGain := !p.zoned && !p.anyDead && !g.isGroup0
 	if nothingToGain || p.nodeTable.quorumMargin(g.Members.Voters) <= 0 {
 		return wire.NoNode, nil
 	}
@@ -146,12 +147,12 @@ func (p *planner) findReplacement(g *plannedGroup, voters []wire.NodeID) (from w
 			continue
 		}
 		candidate := p.bestCandidate(g, voters, n)
-		if candidate == nil || candidate.down || candidate.full && !g.meta {
+		if candidate == nil || candidate.down || candidate.full && !g.isGroup0 {
 			continue
 		}
 		// A living voter is replaced only for a better spread and, in a data group, only by a
 		// stable node.
-		if !voter.deadFor(g) && (candidate.unstable && !g.meta || p.zoneCost(g, voters, n, candidate) >= zoneCost) {
+		if !voter.deadFor(g) && (candidate.unstable && !g.isGroup0 || p.zoneCost(g, voters, n, candidate) >= zoneCost) {
 			continue
 		}
 		if r := p.removalRank(g, voters, n); to == nil || !r.below(highest) {
@@ -161,13 +162,13 @@ func (p *planner) findReplacement(g *plannedGroup, voters []wire.NodeID) (from w
 	return from, to
 }
 
-// chooseVoters returns the g.want voters that g should have. It avoids dead nodes and spreads the
-// voters over the zones as well as it can. Beyond that it keeps the voters that g has.
+// chooseVoters returns the g.targetVoters voters that g should have. It avoids dead nodes and
+// spreads the voters over the zones as well as it can. Beyond that it keeps the voters that g has.
 func (p *planner) chooseVoters(g *plannedGroup) []wire.NodeID {
 	voters := filter(g.voters, p.nodeTable.eligible)
 	// Drop surplus voters, add missing ones, and then replace voters for as long as that improves
 	// the group.
-	for len(voters) > g.want {
+	for len(voters) > g.targetVoters {
 		firstToRemove := voters[0]
 		for _, n := range voters[1:] {
 			if !p.removalRank(g, voters, n).below(p.removalRank(g, voters, firstToRemove)) {
@@ -177,7 +178,7 @@ func (p *planner) chooseVoters(g *plannedGroup) []wire.NodeID {
 		voters = membership.Without(voters, firstToRemove)
 	}
 
-	for len(voters) < g.want {
+	for len(voters) < g.targetVoters {
 		voters = membership.With(voters, p.bestCandidate(g, voters, wire.NoNode).id)
 	}
 	for {

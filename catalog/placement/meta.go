@@ -12,27 +12,22 @@ import (
 // learners. The group gets no preferred leader: one group's load is negligible, and each change of
 // its leader raises the epoch.
 //
-// g.voters and g.learners are the wanted members, and g.want is the wanted number of voters. The
-// group is moving while its real members differ from the wanted ones. These words describe a node:
-//
-//   - It is eligible if it may be given replicas, and registered if it has run at least once.
-//   - It is down if it cannot be reached.
-//   - It is absent if it has been down for longer than a restart takes.
-//   - It is dead if it has been down for so long that its voters are replaced in all groups.
+// A voter of group 0 is replaced as soon as its node is absent, that is, down for longer than a
+// restart takes. plannedNode describes that and the other conditions of a node.
 func (p *planner) planMeta() {
-	g := &p.meta
+	g := &p.group0
 	if g.Group == nil {
 		return // the cluster is not bootstrapped yet
 	}
 
 	voters := filter(g.voters, p.nodeTable.eligible)
-	g.want = p.metaSize(voters)
-	// Choose the voters again if the group is not moving. While it is moving, its wanted voters
-	// stay as they are, except in three cases:
+	g.targetVoters = p.metaSize(voters)
+	// Choose the voters again if the group is not moving, that is, if its real members are the
+	// wanted ones. While it is moving, its wanted voters stay as they are, except in three cases:
 	//   - One of them is not eligible any more, so that voters is shorter than g.voters.
 	//   - One of them is dead or in a bad zone, and findReplacement has found a node to replace it.
 	//   - There are too many, and one of them is absent (shrinks).
-	shrinks := len(voters) > g.want &&
+	shrinks := len(voters) > g.targetVoters &&
 		slices.ContainsFunc(voters, func(n wire.NodeID) bool { return p.nodeTable.find(n).absent })
 	_, replacement := p.findReplacement(g, voters)
 	if !g.moving || len(voters) < len(g.voters) || replacement != nil || shrinks {
@@ -62,7 +57,7 @@ func (p *planner) planMeta() {
 	if !slices.Contains(voters, g.leader) {
 		g.leader = wire.NoNode
 	}
-	p.change(g)
+	p.markChanged(g)
 }
 
 // metaSize returns how many voters group 0 should have. voters are its wanted voters that are still
@@ -70,17 +65,17 @@ func (p *planner) planMeta() {
 //
 // The size is metaVoters (five), or the number of living nodes if that is lower. A voter that is
 // gone would raise the quorum without ever voting. But lost nodes never take the size below three
-// (few), because a group of two voters needs two votes, just as a group of three does.
+// (smallSize), because a group of two voters needs two votes, just as a group of three does.
 //
 // Four or five voters may put a majority into one zone where three would not. For example, five
 // voters on nodes in the zones A, A, A, B and C lose their majority with zone A. The size is then
 // three, unless the cluster's replication asks for more.
 func (p *planner) metaSize(voters []wire.NodeID) int {
-	const few = 3
+	const smallSize = 3
 	// living has the eligible nodes that are up, and the voters that are down but not yet absent. A
 	// node that is down and has no vote is left out even if it is not absent. Such a node may have
 	// been down for long without being marked absent, if the planning leader has only just started.
-	living := slices.DeleteFunc(slices.Clone(p.nodeTable), func(node nodeLoad) bool {
+	living := slices.DeleteFunc(slices.Clone(p.nodeTable), func(node plannedNode) bool {
 		return !node.eligible || node.absent || node.down && !slices.Contains(voters, node.id)
 	})
 	// In a cluster without zones, more than metaVoters voters can only have been placed by an
@@ -89,13 +84,14 @@ func (p *planner) metaSize(voters []wire.NodeID) int {
 	// living nodes to replace them.
 	if !p.zoned && len(voters) > metaVoters {
 		staying := filter(voters, func(n wire.NodeID) bool { return !p.nodeTable.find(n).dead })
-		return min(max(len(living), len(staying), few), len(voters))
+		return min(max(len(living), len(staying), smallSize), len(voters))
 	}
 	// Take one voter for each living node, within the bounds. Fall back to three if only that
 	// survives the loss of a zone.
-	size := min(max(len(living), few), p.eligible, metaVoters)
-	if size > few && p.v.Replication() <= few && !living.canSurviveZone(size) && living.canSurviveZone(few) {
-		return few
+	size := min(max(len(living), smallSize), p.numEligible, metaVoters)
+	if size > smallSize && p.v.Replication() <= smallSize &&
+		!living.canSurviveZone(size) && living.canSurviveZone(smallSize) {
+		return smallSize
 	}
 	return size
 }

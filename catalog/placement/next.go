@@ -156,7 +156,7 @@ func (d *stepInput) removeMembers(gone func(wire.NodeID) bool) Step {
 		switch {
 		case !gone(n) || len(d.m.Voters) == 1:
 			// Keep a voter that is not gone, and the last voter.
-		case !d.removed(n) && !d.othersServe(n):
+		case !d.removed(n) && !d.othersHaveQuorum(n):
 			// Keep a lost voter for now, as explained above. A voter whose node was removed from
 			// the cluster cannot return, and is not kept.
 		case n == d.w.Self:
@@ -171,8 +171,8 @@ func (d *stepInput) removeMembers(gone func(wire.NodeID) bool) Step {
 	return d.change(wire.ChangeRemove, filter(d.m.Learners, gone)...)
 }
 
-// othersServe reports whether a majority of the voters other than n is alive.
-func (d *stepInput) othersServe(n wire.NodeID) bool {
+// othersHaveQuorum reports whether a majority of the voters other than n is alive.
+func (d *stepInput) othersHaveQuorum(n wire.NodeID) bool {
 	others := filter(d.m.Voters, func(x wire.NodeID) bool { return x != n })
 	return voters.Count(others, func(x wire.NodeID) voters.Facts {
 		return voters.Facts{Down: !d.alive(x)}
@@ -182,11 +182,11 @@ func (d *stepInput) othersServe(n wire.NodeID) bool {
 // add adds all wanted nodes that are not members, as learners. A former member is added only after
 // it has destroyed its old replica, which takes it off the list Left.
 func (d *stepInput) add() Step {
-	absent := func(n wire.NodeID) bool {
+	mayAdd := func(n wire.NodeID) bool {
 		return !d.m.Contains(n) && !d.removed(n) && !slices.Contains(d.g.Lost, n) && d.g.LeftAt(n) == 0
 	}
 	// Wanted voters come first, because a group has at most wire.MaxMembers members.
-	fresh := append(filter(d.g.Voters, absent), filter(d.g.Learners, absent)...)
+	fresh := append(filter(d.g.Voters, mayAdd), filter(d.g.Learners, mayAdd)...)
 	return d.change(
 		wire.ChangeAddLearner,
 		fresh[:min(len(fresh), wire.MaxMembers-len(d.m.Voters)-len(d.m.Learners))]...,
@@ -259,7 +259,7 @@ func (d *stepInput) transferToPreferred() Step {
 	to := d.g.Leader
 	if d.g.ID == wire.MetadataGroup && d.g.SinceOf(d.w.Self) != 0 {
 		initial := filter(d.m.Voters, func(n wire.NodeID) bool {
-			return d.g.SinceOf(n) == 0 && d.willLead(n)
+			return d.g.SinceOf(n) == 0 && d.willingToLead(n)
 		})
 		if len(initial) > 0 {
 			to = initial[0]
@@ -269,15 +269,15 @@ func (d *stepInput) transferToPreferred() Step {
 	// An operator drains a node before stopping it. So if this leader is draining and the preferred
 	// leader cannot take over, any other voter is better. A group without a preferred leader is
 	// left alone.
-	if !d.willLead(to) && d.draining(d.w.Self) {
+	if !d.willingToLead(to) && d.draining(d.w.Self) {
 		others := filter(d.m.Voters, func(n wire.NodeID) bool {
-			return d.willLead(n) && !d.draining(n)
+			return d.willingToLead(n) && !d.draining(n)
 		})
 		if len(others) > 0 && to != wire.NoNode {
 			to = others[0]
 		}
 	}
-	if !d.w.Settled || to == d.w.Self || !d.willLead(to) {
+	if !d.w.Settled || to == d.w.Self || !d.willingToLead(to) {
 		return Step{}
 	}
 	return Step{Kind: Transfer, To: to}
@@ -285,18 +285,19 @@ func (d *stepInput) transferToPreferred() Step {
 
 // handOver moves the leadership away from this node. It takes the first other node from
 // these lists:
-//  1. the preferred leader and the wanted voters, if they are willing to lead (willLead);
+//  1. the preferred leader and the wanted voters, if they are willing to lead (willingToLead);
 //  2. the same, even if they are Unfit (canLead);
 //  3. any willing voter;
 //  4. any voter that can lead.
 //
-// A node that declines to lead accepts the leadership only if the present leader declines too.
+// An Unfit node is still worth trying, because a node that declines to lead does accept the
+// leadership if the present leader declines too.
 func (d *stepInput) handOver() Step {
 	wanted := slices.Concat([]wire.NodeID{d.g.Leader}, d.g.Voters)
 	for _, n := range slices.Concat(
-		filter(wanted, d.willLead),
+		filter(wanted, d.willingToLead),
 		filter(wanted, d.canLead),
-		filter(d.m.Voters, d.willLead),
+		filter(d.m.Voters, d.willingToLead),
 		filter(d.m.Voters, d.canLead),
 	) {
 		if n != d.w.Self {
@@ -306,8 +307,8 @@ func (d *stepInput) handOver() Step {
 	return Step{}
 }
 
-// willLead reports whether n can lead and does not decline to.
-func (d *stepInput) willLead(n wire.NodeID) bool {
+// willingToLead reports whether n can lead and does not decline to.
+func (d *stepInput) willingToLead(n wire.NodeID) bool {
 	return d.canLead(n) && !slices.Contains(d.w.Unfit, n)
 }
 

@@ -8,7 +8,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// nodeLoad is the entry for one node in the planner, which decides which nodes should hold each
+// plannedNode is the entry for one node in the planner, which decides which nodes should hold each
 // group's replicas, and which should lead. Those are the "wanted" replicas, as opposed to those
 // that exist. The entry has the node's condition, and the load that it will have under the plan
 // so far.
@@ -18,7 +18,7 @@ import (
 // heavy groups is then meant to have fewer than the others. Its shift records that intended
 // difference, so that evening out the numbers does not undo those moves. For example, with a shift
 // of -3 it should have three replicas fewer than a node without one.
-type nodeLoad struct {
+type plannedNode struct {
 	id    wire.NodeID
 	state catalog.NodeState
 	// registered says that the node has run at least once, and has registered its data directory in
@@ -39,20 +39,21 @@ type nodeLoad struct {
 	// as their leader. load has three sums of those groups' weights, at the indexes replicaWork,
 	// replicaBytes and leaderWork.
 	replicas, leads int
-	load            [measures]int64
+	load            [numMeasures]int64
 	shift           Shift
 	// baseDisk is the node's disk as it would be without the replicas whose sizes are known. Adding
-	// the wanted replicas to it gives the disk under the plan. It is valid if measured is set.
-	baseDisk Disk
-	measured bool
-	// shedding counts the replicas that the node still holds, but that are not wanted there.
-	shedding int
+	// the wanted replicas to it gives the disk under the plan. It is valid if diskMeasured is set.
+	baseDisk     Disk
+	diskMeasured bool
+	// departingReplicas counts the replicas that the node still holds, but that are not wanted
+	// there.
+	departingReplicas int
 }
 
 // disk returns the node's disk as it will be with its wanted replicas. A disk that was not measured
 // counts as having ample space.
-func (node *nodeLoad) disk() Disk {
-	if !node.measured {
+func (node *plannedNode) disk() Disk {
+	if !node.diskMeasured {
 		return Disk{Room: 1 << 60}
 	}
 	return node.baseDisk.with(node.load[replicaBytes])
@@ -60,7 +61,7 @@ func (node *nodeLoad) disk() Disk {
 
 // hasSpaceFor reports whether node's disk is not low on space, and would not be with a replica of
 // g either.
-func (node *nodeLoad) hasSpaceFor(g *plannedGroup) bool {
+func (node *plannedNode) hasSpaceFor(g *plannedGroup) bool {
 	return !node.lowOnSpace && !node.disk().with(g.Bytes).lowOnSpace()
 }
 
@@ -68,38 +69,38 @@ func (node *nodeLoad) hasSpaceFor(g *plannedGroup) bool {
 // numbers. That takes a difference of two, because with a difference of one a move would just swap
 // the numbers. A difference that the shifts intend does not count. For example, if node's shift is
 // 3 higher than other's, it takes a difference of five.
-func (node *nodeLoad) hasMoreReplicas(other *nodeLoad) bool {
+func (node *plannedNode) hasMoreReplicas(other *plannedNode) bool {
 	return node.replicas-other.replicas >= 2+max(node.shift.Replicas-other.shift.Replicas, 0)
 }
 
 // leadsMore is like hasMoreReplicas, for leaderships.
-func (node *nodeLoad) leadsMore(other *nodeLoad) bool {
+func (node *plannedNode) leadsMore(other *plannedNode) bool {
 	return node.leads-other.leads >= 2+max(node.shift.Leads-other.shift.Leads, 0)
 }
 
 // acceptsOptionalMove reports whether the node may be given a replica that does not have to move,
 // as for balancing.
-func (node *nodeLoad) acceptsOptionalMove() bool {
+func (node *plannedNode) acceptsOptionalMove() bool {
 	return node.eligible && !node.down && !node.full && !node.unstable
 }
 
-// deadFor reports whether a voter of g on node is to be replaced. A voter of group 0 (g.meta) is
+// deadFor reports whether a voter of g on node is to be replaced. A voter of group 0 is
 // replaced earlier than others, as soon as the node is absent.
-func (node *nodeLoad) deadFor(g *plannedGroup) bool { return node.dead || g.meta && node.absent }
+func (node *plannedNode) deadFor(g *plannedGroup) bool { return node.dead || g.isGroup0 && node.absent }
 
 // sharesZone reports whether node and other may fail together. A node without a zone fails
 // alone.
-func (node *nodeLoad) sharesZone(other *nodeLoad) bool {
+func (node *plannedNode) sharesZone(other *plannedNode) bool {
 	return node.zone != "" && node.zone == other.zone
 }
 
 // nodeTable has an entry for each node of the topology, sorted by id.
-type nodeTable []nodeLoad
+type nodeTable []plannedNode
 
 func newNodeTable(v *catalog.View, c Conditions) nodeTable {
 	r := make(nodeTable, len(v.Topology.Nodes))
 	for i, n := range v.Topology.Nodes {
-		r[i] = nodeLoad{
+		r[i] = plannedNode{
 			id:         n.ID,
 			state:      n.State,
 			registered: n.Generation != 0,
@@ -126,7 +127,7 @@ func newNodeTable(v *catalog.View, c Conditions) nodeTable {
 // the nodes that have one. For example, if +4, -2 and -2 lose the first node, the other two become
 // 0. Otherwise a new node, whose shift is 0, would get too many replicas or too few.
 func (r nodeTable) setShifts(shifts []Shift) {
-	var shifted []*nodeLoad
+	var shifted []*plannedNode
 	var sum Shift
 	for _, shift := range shifts {
 		if node := r.find(shift.Node); node != nil && node.state != catalog.NodeRemoved {
@@ -143,8 +144,8 @@ func (r nodeTable) setShifts(shifts []Shift) {
 }
 
 // find returns n's entry, nil if the topology has no such node.
-func (r nodeTable) find(n wire.NodeID) *nodeLoad {
-	i, found := slices.BinarySearchFunc(r, n, func(node nodeLoad, n wire.NodeID) int {
+func (r nodeTable) find(n wire.NodeID) *plannedNode {
+	i, found := slices.BinarySearchFunc(r, n, func(node plannedNode, n wire.NodeID) int {
 		return cmp.Compare(node.id, n)
 	})
 	if !found {
@@ -170,21 +171,21 @@ func (r nodeTable) countEligible() int {
 
 // zoned reports whether any eligible node has a zone.
 func (r nodeTable) zoned() bool {
-	return slices.ContainsFunc(r, func(node nodeLoad) bool { return node.eligible && node.zone != "" })
+	return slices.ContainsFunc(r, func(node plannedNode) bool { return node.eligible && node.zone != "" })
 }
 
 // byReplicas returns the eligible nodes, sorted by their number of replicas: ascending if order is
 // 1, and descending if it is -1. Nodes with equal numbers are sorted by id.
-func (r nodeTable) byReplicas(order int) (nodeLoads []*nodeLoad) {
+func (r nodeTable) byReplicas(order int) (nodes []*plannedNode) {
 	for i := range r {
 		if r[i].eligible {
-			nodeLoads = append(nodeLoads, &r[i])
+			nodes = append(nodes, &r[i])
 		}
 	}
-	slices.SortStableFunc(nodeLoads, func(a, b *nodeLoad) int {
+	slices.SortStableFunc(nodes, func(a, b *plannedNode) int {
 		return order * (a.replicas - b.replicas)
 	})
-	return nodeLoads
+	return nodes
 }
 
 // quorumMargin returns the number of voters that are up minus the number that are down. A group has
@@ -219,8 +220,8 @@ func (r nodeTable) countLeader(n wire.NodeID, delta int, w Weight) {
 }
 
 // countStored accounts for the replicas of g that exist now. It subtracts their size from the
-// baseDisk of their nodes, and counts those that are not wanted in shedding. The nodes in g.Left
-// were removed from the group, but may still hold their replica.
+// baseDisk of their nodes, and counts those that are not wanted in departingReplicas. The nodes in
+// g.Left were removed from the group, but may still hold their replica.
 func (r nodeTable) countStored(g *plannedGroup) {
 	holders := g.Members.Members()
 	for _, left := range g.Left {
@@ -231,7 +232,7 @@ func (r nodeTable) countStored(g *plannedGroup) {
 	for _, n := range holders {
 		if node := r.find(n); node != nil {
 			node.baseDisk = node.baseDisk.with(-g.Bytes)
-			node.shedding += boolToInt(!g.Wants(n))
+			node.departingReplicas += boolToInt(!g.Wants(n))
 		}
 	}
 }

@@ -23,7 +23,7 @@ func Plan(v *catalog.View) []catalog.Change { return Conditions{}.Plan(v) }
 // are down or full.
 func (c Conditions) Plan(v *catalog.View) []catalog.Change {
 	p := newPlanner(v, c)
-	if p.eligible == 0 {
+	if p.numEligible == 0 {
 		return nil // no node could take a replica
 	}
 	p.planMeta()
@@ -65,12 +65,12 @@ func (c Conditions) PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup {
 		return nil
 	}
 	p := newPlanner(v, c)
-	if p.eligible == 0 || when == BulkIfLarge && len(p.data) < bulkGroups {
+	if p.numEligible == 0 || when == BulkIfLarge && len(p.data) < bulkGroups {
 		return nil
 	}
 
 	p.planMeta()
-	if p.meta.changed {
+	if p.group0.changed {
 		return nil
 	}
 
@@ -82,7 +82,7 @@ func (c Conditions) PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup {
 	p.balance()
 	p.planLeaders()
 	// Return nothing if the changed and the moving groups are few enough for an ordinary Plan.
-	if when == BulkIfLarge && len(p.chosen) <= maxMovingData && p.moving <= maxMovingData {
+	if when == BulkIfLarge && len(p.changedGroups) <= maxMovingData && p.moving <= maxMovingData {
 		return nil
 	}
 	return p.placements()
@@ -104,26 +104,27 @@ func (c Conditions) PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup {
 type planner struct {
 	v         *catalog.View
 	nodeTable nodeTable
-	// eligible is the number of eligible nodes. zoned says that at least one node has a zone, and
-	// anyDead that at least one is dead.
-	eligible       int
+	// numEligible is the number of eligible nodes. zoned says that at least one node has a zone,
+	// and anyDead that at least one is dead.
+	numEligible    int
 	zoned, anyDead bool
-	// meta is group 0, and data are the live data groups in order of id. Both include the changes
+	// group0 is group 0, and data are the live data groups in order of id. Both include the changes
 	// planned so far.
-	meta plannedGroup
-	data []plannedGroup
+	group0 plannedGroup
+	data   []plannedGroup
 	// moving counts the data groups that are moving. A group that waits for nodes that are down
 	// (stalled) does not count, because it copies nothing.
 	moving int
 	// limits bounds the moving groups, the commands and the changes of leader in one plan.
 	limits limits
-	// voting and searched speed up the search for a group that can move from one node to another.
-	// voting caches, for each node, the data groups that want it as a voter. searched has, for each
-	// such pair of nodes, the position in the first node's list that the search has reached.
-	voting   map[wire.NodeID][]*plannedGroup
-	searched map[move]int
-	// chosen are the groups that this Plan changes, in that order.
-	chosen []*plannedGroup
+	// groupsByVoter and searched speed up the search for a group that can move from one node to
+	// another. groupsByVoter caches, for each node, the data groups that want it as a voter.
+	// searched has, for each such pair of nodes, the position in the first node's list that the
+	// search has reached.
+	groupsByVoter map[wire.NodeID][]*plannedGroup
+	searched      map[move]int
+	// changedGroups are the groups that this Plan changes, in that order.
+	changedGroups []*plannedGroup
 	// retired are the leaving nodes that are in no group any more, and that this Plan removes.
 	retired []wire.NodeID
 }
@@ -140,12 +141,12 @@ type plannedGroup struct {
 	// moving says that the members differ from the wanted ones, or that one is lost. changed says
 	// that this plan changes the group.
 	moving, changed bool
-	// meta is true for group 0. want is how many voters the group should have. leaderZones are the
-	// zones in which its leader should be, from the group's settings (Wishes) or else from the
-	// cluster's.
-	meta        bool
-	want        int
-	leaderZones []string
+	// isGroup0 is true for group 0. targetVoters is how many voters the group should have.
+	// leaderZones are the zones in which its leader should be, from the group's settings (Wishes)
+	// or else from the cluster's.
+	isGroup0     bool
+	targetVoters int
+	leaderZones  []string
 }
 
 func (p *planner) newPlannedGroup(g *catalog.Group) plannedGroup {
@@ -154,13 +155,13 @@ func (p *planner) newPlannedGroup(g *catalog.Group) plannedGroup {
 		zones = p.v.Wishes().LeaderZones
 	}
 	return plannedGroup{
-		Group:       g,
-		voters:      g.Voters,
-		learners:    g.Learners,
-		leader:      g.Leader,
-		moving:      !g.Settled(),
-		want:        wantedVoters(p.v, g, p.eligible),
-		leaderZones: zones,
+		Group:        g,
+		voters:       g.Voters,
+		learners:     g.Learners,
+		leader:       g.Leader,
+		moving:       !g.Settled(),
+		targetVoters: wantedVoters(p.v, g, p.numEligible),
+		leaderZones:  zones,
 	}
 }
 
@@ -178,7 +179,7 @@ func newPlanner(v *catalog.View, c Conditions) *planner {
 		searched:  map[move]int{},
 	}
 	p.limits = limits{moving: maxMovingData, changes: maxChanges, leaders: maxLeaderMoves}
-	p.eligible = p.nodeTable.countEligible()
+	p.numEligible = p.nodeTable.countEligible()
 	p.zoned = p.nodeTable.zoned()
 	for _, n := range c.dead(v) {
 		if node := p.nodeTable.find(n); node != nil {
@@ -192,7 +193,7 @@ func newPlanner(v *catalog.View, c Conditions) *planner {
 	load := cmp.Or(c.Load, &Load{})
 	for n, disk := range load.Disks {
 		if node := p.nodeTable.find(n); node != nil {
-			node.baseDisk, node.measured = disk, true
+			node.baseDisk, node.diskMeasured = disk, true
 		}
 	}
 
@@ -200,8 +201,8 @@ func newPlanner(v *catalog.View, c Conditions) *planner {
 		g := &v.Groups[i]
 		switch {
 		case g.ID == wire.MetadataGroup:
-			p.meta = p.newPlannedGroup(g)
-			p.meta.meta, p.meta.leaderZones = true, nil
+			p.group0 = p.newPlannedGroup(g)
+			p.group0.isGroup0, p.group0.leaderZones = true, nil
 		case !g.Deleted:
 			p.data = append(p.data, p.newPlannedGroup(g))
 			last := &p.data[len(p.data)-1]
@@ -245,19 +246,19 @@ func (p *planner) countReplicas(g *plannedGroup, delta int) {
 }
 
 // mayChangeMore reports whether this Plan may change another group.
-func (p *planner) mayChangeMore() bool { return len(p.chosen)+len(p.retired) < p.limits.changes }
+func (p *planner) mayChangeMore() bool { return len(p.changedGroups)+len(p.retired) < p.limits.changes }
 
-// change records that this Plan changes g.
-func (p *planner) change(g *plannedGroup) {
+// markChanged records that this Plan changes g.
+func (p *planner) markChanged(g *plannedGroup) {
 	if !g.changed {
 		g.changed = true
-		p.chosen = append(p.chosen, g)
+		p.changedGroups = append(p.changedGroups, g)
 	}
 }
 
 // placements turns the plan into commands that require no version of the topology.
 func (p *planner) placements() (out []catalog.PlaceGroup) {
-	for _, g := range p.chosen {
+	for _, g := range p.changedGroups {
 		out = append(out, catalog.PlaceGroup{
 			ID:       g.ID,
 			Voters:   g.voters,
@@ -292,7 +293,7 @@ func (p *planner) changes() []catalog.Change {
 // isInUse reports whether n is an actual or wanted member of a data group, or voter of group 0,
 // before this plan.
 func (p *planner) isInUse(n wire.NodeID) bool {
-	return p.meta.Members.IsVoter(n) || slices.Contains(p.meta.Voters, n) ||
+	return p.group0.Members.IsVoter(n) || slices.Contains(p.group0.Voters, n) ||
 		slices.ContainsFunc(p.data, func(g plannedGroup) bool {
 			return g.Members.Contains(n) || g.Wants(n)
 		})
@@ -305,7 +306,7 @@ func (p *planner) isInUse(n wire.NodeID) bool {
 // stopping it could then cost the quorum.
 func (p *planner) retire() {
 	for _, s := range p.nodeTable {
-		member := p.meta.Group != nil && (p.meta.Members.Contains(s.id) || p.meta.Wants(s.id))
+		member := p.group0.Group != nil && (p.group0.Members.Contains(s.id) || p.group0.Wants(s.id))
 		if s.state == catalog.NodeLeaving && !p.isInUse(s.id) && !member && p.mayChangeMore() {
 			p.retired = append(p.retired, s.id)
 		}

@@ -37,8 +37,8 @@ const (
 	replicaBytes
 	// leaderWork adds up the work of the groups that a node leads.
 	leaderWork
-	// measures is the number of measures.
-	measures
+	// numMeasures is the number of measures.
+	numMeasures
 )
 
 // of returns what a group of weight w adds to m.
@@ -111,13 +111,13 @@ func (c Conditions) Relieve(v *catalog.View) Relief {
 
 	p := newPlanner(v, c)
 	r.ForRoom = p.shed()
-	if !countOnly && !slices.ContainsFunc(p.nodeTable, func(s nodeLoad) bool { return s.down && s.replicas > 0 }) {
+	if !countOnly && !slices.ContainsFunc(p.nodeTable, func(s plannedNode) bool { return s.down && s.replicas > 0 }) {
 		// At most maxMovingData groups may be changing their members at a time, and p.moving
 		// already are.
 		r.ForWork = p.evenOut(replicaWork, maxMovingData-p.moving)
-		// Even out bytes only in a round without other moves. p.chosen lists the groups that the
-		// round has changed so far.
-		if len(p.chosen) == 0 {
+		// Even out bytes only in a round without other moves. p.changedGroups lists the groups that
+		// the round has changed so far.
+		if len(p.changedGroups) == 0 {
 			r.ForBytes = p.evenOut(replicaBytes, maxMovingData-p.moving)
 		}
 		r.Leaders = p.evenOut(leaderWork, maxRebalanceLeaders)
@@ -132,19 +132,19 @@ func (c Conditions) Relieve(v *catalog.View) Relief {
 func (r *Relief) Shifts(now *catalog.View) (shifts []Shift) {
 	// The table starts with the old shifts and with all counts at 0, so the counts add up what this
 	// round has changed. The moves for disk space are the first ForRoom commands.
-	nodeLoads := newNodeTable(now, Conditions{Shifts: r.shifts})
+	nodes := newNodeTable(now, Conditions{Shifts: r.shifts})
 	for _, c := range r.Commands[r.ForRoom:] {
 		was, _ := r.from.FindGroup(c.ID)
 		// If the command has had its effect, subtract the old placement and add the new one.
 		if g, _ := now.FindGroup(c.ID); g.Leader == c.Leader && slices.Equal(g.Voters, c.Voters) {
-			nodeLoads.count(was.Voters, -1, Weight{})
-			nodeLoads.count(g.Voters, 1, Weight{})
-			nodeLoads.countLeader(was.Leader, -1, Weight{})
-			nodeLoads.countLeader(g.Leader, 1, Weight{})
+			nodes.count(was.Voters, -1, Weight{})
+			nodes.count(g.Voters, 1, Weight{})
+			nodes.countLeader(was.Leader, -1, Weight{})
+			nodes.countLeader(g.Leader, 1, Weight{})
 		}
 	}
 
-	for _, s := range nodeLoads {
+	for _, s := range nodes {
 		shift := Shift{Node: s.id, Replicas: s.shift.Replicas + s.replicas, Leads: s.shift.Leads + s.leads}
 		if shift != (Shift{Node: s.id}) {
 			shifts = append(shifts, shift)
@@ -165,41 +165,43 @@ func (l *Load) anyBusy() bool {
 // shed moves replicas off the nodes whose disks are filling, and returns the number of moves. A
 // disk is filling if it has less free space than minFree. Its headroom is the free space minus
 // minFree, and so is negative then. The node that lacks the most space comes first. The space of a
-// replica that is already moving away counts as free, and from.shedding counts those replicas.
+// replica that is already moving away counts as free, and from.departingReplicas counts those
+// replicas.
 func (p *planner) shed() (moved int) {
 	// byReplicas(1) lists the eligible nodes, those with the fewest replicas first.
-	filling := slices.DeleteFunc(p.nodeTable.byReplicas(1), func(s *nodeLoad) bool {
+	filling := slices.DeleteFunc(p.nodeTable.byReplicas(1), func(s *plannedNode) bool {
 		return s.down || !s.disk().Filling()
 	})
-	slices.SortStableFunc(filling, func(a, b *nodeLoad) int {
+	slices.SortStableFunc(filling, func(a, b *plannedNode) int {
 		return cmp.Compare(a.disk().headroom(), b.disk().headroom())
 	})
 	for _, from := range filling {
-		for moved < maxMovingData && from.shedding < maxMovingData {
+		for moved < maxMovingData && from.departingReplicas < maxMovingData {
 			// Free a quarter more than the minimum, so that the node is not filling again
 			// right away.
 			margin := from.disk().minFree() / 4
-			g, to := p.toShed(from, margin-from.disk().headroom())
+			g, to := p.chooseGroupToShed(from, margin-from.disk().headroom())
 			if g == nil {
 				break
 			}
 			p.moveReplica(g, from, to)
 			moved++
-			from.shedding++
+			from.departingReplicas++
 		}
 	}
 	return moved
 }
 
-// toShed chooses a group to move off the node from, which needs lack more bytes of free space, and
-// the node that it can go to. It takes the smallest group that frees enough, or else the largest. g
-// is nil if no space is lacking or no group can move. A read replica that was placed by hand stays.
-func (p *planner) toShed(from *nodeLoad, lack int64) (g *plannedGroup, to *nodeLoad) {
-	if lack <= 0 {
+// chooseGroupToShed chooses a group to move off the node from, which is neededBytes short of free
+// space, and the node that it can go to. It takes the smallest group that frees enough, or else the
+// largest. g is nil if no space is lacking or no group can move. A read replica that was placed by
+// hand stays.
+func (p *planner) chooseGroupToShed(from *plannedNode, neededBytes int64) (g *plannedGroup, to *plannedNode) {
+	if neededBytes <= 0 {
 		return nil, nil
 	}
 	// A replica may take footprint times its size on disk, so a group of this size frees enough.
-	enough := lack / footprint
+	enough := neededBytes / footprint
 	for i := range p.data {
 		candidate := &p.data[i]
 		// here says that from has a movable replica of the candidate. A learner is movable only if
@@ -223,10 +225,10 @@ func (p *planner) toShed(from *nodeLoad, lack int64) (g *plannedGroup, to *nodeL
 
 // mostFreeSpace returns the node with the most free space that can take the place of from in g, or
 // nil. Only nodes that have reported their free space count.
-func (p *planner) mostFreeSpace(g *plannedGroup, from *nodeLoad) (best *nodeLoad) {
+func (p *planner) mostFreeSpace(g *plannedGroup, from *plannedNode) (best *plannedNode) {
 	for i := range p.nodeTable {
 		s := &p.nodeTable[i]
-		if !s.measured {
+		if !s.diskMeasured {
 			continue
 		}
 		if s.acceptsOptionalMove() &&
@@ -249,9 +251,9 @@ func (p *planner) evenOut(m measure, limit int) (moved int) {
 		case g == nil:
 			return moved
 		case m == leaderWork:
-			// Only the leadership moves. change adds the group to those that get a command.
+			// Only the leadership moves. markChanged adds the group to those that get a command.
 			p.setLeader(g, between.to)
-			p.change(g)
+			p.markChanged(g)
 		default:
 			p.moveReplica(g, between.from, between.to)
 		}
@@ -263,17 +265,17 @@ func (p *planner) evenOut(m measure, limit int) (moved int) {
 // source, and the least loaded first as the target. g is nil if there is no move. Pairs of nodes
 // between which no group can move are added to exhausted, and not searched again.
 func (p *planner) nextLoadMove(m measure, exhausted map[move]bool) (g *plannedGroup, between move) {
-	nodeLoads := slices.DeleteFunc(p.nodeTable.byReplicas(1), func(s *nodeLoad) bool {
+	nodes := slices.DeleteFunc(p.nodeTable.byReplicas(1), func(s *plannedNode) bool {
 		return s.down
 	})
-	slices.SortStableFunc(nodeLoads, func(a, b *nodeLoad) int {
+	slices.SortStableFunc(nodes, func(a, b *plannedNode) int {
 		return cmp.Compare(a.load[m], b.load[m])
 	})
-	for _, from := range slices.Backward(nodeLoads) {
-		if p.dominated(m, from) {
+	for _, from := range slices.Backward(nodes) {
+		if p.dominatedByOneGroup(m, from) {
 			continue
 		}
-		for _, to := range nodeLoads {
+		for _, to := range nodes {
 			between = move{from: from, to: to}
 			// The remaining targets have an even higher load.
 			if !m.uneven(from.load[m], to.load[m]) {
@@ -291,9 +293,9 @@ func (p *planner) nextLoadMove(m measure, exhausted map[move]bool) (g *plannedGr
 	return nil, move{}
 }
 
-// dominated reports whether a single group causes at least nine tenths of the node's load by
-// measure m. Moving the node's other groups would then gain little.
-func (p *planner) dominated(m measure, node *nodeLoad) bool {
+// dominatedByOneGroup reports whether a single group causes at least nine tenths of the node's load
+// by measure m. Moving the node's other groups would then gain little.
+func (p *planner) dominatedByOneGroup(m measure, node *plannedNode) bool {
 	return slices.ContainsFunc(p.votingOn(node.id), func(g *plannedGroup) bool {
 		counts := g.leader == node.id || m != leaderWork && slices.Contains(g.voters, node.id)
 		return counts && 10*m.of(g.Weight) >= 9*node.load[m]
@@ -302,7 +304,7 @@ func (p *planner) dominated(m measure, node *nodeLoad) bool {
 
 // bestLoadMove returns the group whose move brings the loads of the two nodes closest together, or
 // nil. It considers only busy groups, so that the move wakes no sleeping group.
-func (p *planner) bestLoadMove(m measure, from, to *nodeLoad) (best *plannedGroup) {
+func (p *planner) bestLoadMove(m measure, from, to *plannedNode) (best *plannedGroup) {
 	gap := from.load[m] - to.load[m]
 	smallestGap := gap
 	for _, g := range p.votingOn(from.id) {
@@ -321,7 +323,7 @@ func (p *planner) bestLoadMove(m measure, from, to *nodeLoad) (best *plannedGrou
 
 // mayMoveForLoad reports whether g, or for leaderWork only its leadership, may move between the two
 // nodes to even out measure m.
-func (p *planner) mayMoveForLoad(m measure, g *plannedGroup, from, to *nodeLoad) bool {
+func (p *planner) mayMoveForLoad(m measure, g *plannedGroup, from, to *plannedNode) bool {
 	switch m {
 	case leaderWork:
 		// The group must not be changing its members, unless this plan changes it anyway. The new
@@ -345,7 +347,7 @@ func (p *planner) mayMoveForLoad(m measure, g *plannedGroup, from, to *nodeLoad)
 // keepsBalance reports whether g can move between the two nodes without causing another move for
 // measure m. That is so if the target ends up with no more load than the source had. It is also so
 // if neither of the two nodes is then uneven with any other node.
-func (p *planner) keepsBalance(m measure, g *plannedGroup, from, to *nodeLoad) bool {
+func (p *planner) keepsBalance(m measure, g *plannedGroup, from, to *plannedNode) bool {
 	weight := m.of(g.Weight)
 	low := from.load[m] - weight // the source's load after the move
 	high := to.load[m] + weight  // the target's load after the move

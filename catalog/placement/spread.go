@@ -8,17 +8,15 @@ import (
 	"flotilla/raft/wire"
 )
 
+// This file has two phases of a plan. repair finds new members for the groups that need them, as
+// when a voter's node was removed. balance evens out the nodes' numbers of replicas, as when a node
+// has joined.
+//
+// Both change only which nodes are wanted as a group's members (see plannedGroup). The stewards
+// then carry that out, and the group is "moving" until its real members are the wanted ones. Since
+// a move copies data, only a few groups may be moving at a time.
+
 // urgency says why a data group needs other members. repair handles the higher values first.
-//
-// The planner changes only which nodes are wanted as a group's members. The stewards then carry
-// that out, and the group is "moving" until its real members are the wanted ones. Since a move
-// copies data, only a few groups may be moving at a time. This file has two phases of a plan:
-// repair finds new members for the groups that need them, and balance evens out the nodes' numbers
-// of replicas.
-//
-// In a plannedGroup, voters and learners are the wanted members as planned so far, and want is how
-// many voters there should be. Voters, with a capital, are the wanted voters before this plan, and
-// Members are the real ones. A node is "eligible" if it may be given replicas.
 type urgency uint8
 
 const (
@@ -28,17 +26,17 @@ const (
 	misplaced
 	// poorlySpread means that the group's voters could be spread better over the zones.
 	poorlySpread
-	// leaving means that the group is wanted on a leaving node.
-	leaving
+	// onLeavingNode means that the group is wanted on a leaving node.
+	onLeavingNode
 	// memberLost means that the group is wanted on a removed node, or on a node that is dead and
 	// can be replaced. A node is dead once it has been down for a configured time.
 	memberLost
 	// imported means that the group is a newly imported keyspace with too few voters. It takes no
 	// writes until it has them, so it does not wait for other moves.
 	imported
-	// rerouted means that the group is moving to a node that has stopped being a good choice.
+	// badMoveTarget means that the group is moving to a node that has stopped being a good choice.
 	// Changing its target does not add to the number of moving groups.
-	rerouted
+	badMoveTarget
 )
 
 // repair chooses new members for the data groups that need them, within the limits. The most urgent
@@ -46,7 +44,7 @@ const (
 // majority come first. quorumMargin measures that, as the voters that are up minus those that
 // are down.
 func (p *planner) repair() {
-	var queues [rerouted + 1][]*plannedGroup
+	var queues [badMoveTarget + 1][]*plannedGroup
 	for i := range p.data {
 		g := &p.data[i]
 		if level := p.urgencyOf(g); level != wellPlaced {
@@ -57,14 +55,14 @@ func (p *planner) repair() {
 	slices.SortStableFunc(queues[memberLost], func(a, b *plannedGroup) int {
 		return p.nodeTable.quorumMargin(a.Members.Voters) - p.nodeTable.quorumMargin(b.Members.Voters)
 	})
-	for level := rerouted; level > wellPlaced; level-- {
+	for level := badMoveTarget; level > wellPlaced; level-- {
 		for _, g := range queues[level] {
 			// Stop once the plan has its maximum number of changes. Also stop at the limit on
 			// moving groups, unless g is moving already or is imported.
 			if !p.mayChangeMore() || !g.moving && level != imported && !p.mayMove() {
 				break
 			}
-			p.replace(g, p.chooseVoters(g))
+			p.setVoters(g, p.chooseVoters(g))
 		}
 	}
 }
@@ -77,7 +75,7 @@ func (p *planner) mayMove() bool { return p.moving < p.limits.moving }
 func (p *planner) urgencyOf(g *plannedGroup) urgency {
 	// Spreading is set while a freshly imported keyspace does not yet have a majority of
 	// its voters.
-	if g.Spreading && !g.moving && len(g.voters) < g.want {
+	if g.Spreading && !g.moving && len(g.voters) < g.targetVoters {
 		return imported
 	}
 	// First look for wanted members on nodes that may not have replicas.
@@ -89,11 +87,11 @@ func (p *planner) urgencyOf(g *plannedGroup) urgency {
 			case node != nil && node.eligible:
 				// This member is fine.
 			case g.moving:
-				return rerouted
+				return badMoveTarget
 			case node == nil || node.state == catalog.NodeRemoved:
 				return memberLost
 			case node.state == catalog.NodeLeaving:
-				worst = leaving
+				worst = onLeavingNode
 			default:
 				// The node is not eligible for another reason, such as a drain.
 				worst = max(worst, misplaced)
@@ -110,21 +108,21 @@ func (p *planner) urgencyOf(g *plannedGroup) urgency {
 	// asks for.
 	switch from, to := p.findReplacement(g, g.voters); {
 	case to != nil && g.moving:
-		return rerouted
+		return badMoveTarget
 	case to != nil && p.nodeTable.find(from).dead:
 		return memberLost
 	case to != nil:
 		return poorlySpread
-	case !g.moving && (len(g.voters) != g.want || !slices.Equal(g.learners, p.readReplicas(g, g.voters))):
+	case !g.moving && (len(g.voters) != g.targetVoters || !slices.Equal(g.learners, p.readReplicas(g, g.voters))):
 		return misplaced
 	}
 	return wellPlaced
 }
 
-// replace makes voters the wanted voters of g, adjusts its read replicas, and picks a new preferred
-// leader if necessary. It takes g out of the nodes' counts before the change, and adds it again
-// afterwards.
-func (p *planner) replace(g *plannedGroup, voters []wire.NodeID) {
+// setVoters makes voters the wanted voters of g, adjusts its read replicas, and picks a new
+// preferred leader if necessary. It takes g out of the nodes' counts before the change, and adds it
+// again afterwards.
+func (p *planner) setVoters(g *plannedGroup, voters []wire.NodeID) {
 	p.countReplicas(g, -1)
 	g.voters, g.learners = voters, p.readReplicas(g, voters)
 	p.countReplicas(g, 1)
@@ -135,7 +133,7 @@ func (p *planner) replace(g *plannedGroup, voters []wire.NodeID) {
 	if !slices.Contains(voters, g.leader) {
 		p.setLeader(g, p.bestLeader(g))
 	}
-	p.change(g)
+	p.markChanged(g)
 }
 
 // balance moves voters from nodes with many replicas to nodes with few. It makes no move that would
@@ -153,9 +151,9 @@ func (p *planner) balance() {
 
 // nextMove finds the next move for balance. It tries the nodes with the most replicas first as the
 // source, and those with the fewest first as the target. g is nil if there is no move.
-func (p *planner) nextMove() (g *plannedGroup, from, to *nodeLoad) {
+func (p *planner) nextMove() (g *plannedGroup, from, to *plannedNode) {
 	// byReplicas sorts in ascending order for 1, and in descending order for -1.
-	targets := slices.DeleteFunc(p.nodeTable.byReplicas(1), func(node *nodeLoad) bool {
+	targets := slices.DeleteFunc(p.nodeTable.byReplicas(1), func(node *plannedNode) bool {
 		return !node.acceptsOptionalMove()
 	})
 	for _, source := range p.nodeTable.byReplicas(-1) {
@@ -187,13 +185,13 @@ func (p *planner) nextMove() (g *plannedGroup, from, to *nodeLoad) {
 
 // movable returns a group that is not moving and can move a voter between the two nodes, or nil. It
 // prefers a group whose preferred leader is not the node from.
-func (p *planner) movable(from, to *nodeLoad) *plannedGroup {
+func (p *planner) movable(from, to *plannedNode) *plannedGroup {
 	candidates := p.votingOn(from.id)
-	for _, m := range [...]move{{from: from, to: to, led: false}, {from: from, to: to, led: true}} {
+	for _, m := range [...]move{{from: from, to: to, sourceLeads: false}, {from: from, to: to, sourceLeads: true}} {
 		// Resume the last search for this move where it ended. During a plan groups only start to
 		// move and never stop, so no group that was passed over has become movable.
 		at := p.searched[m]
-		for at < len(candidates) && !p.allows(m, candidates[at]) {
+		for at < len(candidates) && !p.mayMoveForCount(m, candidates[at]) {
 			at++
 		}
 		p.searched[m] = at
@@ -207,33 +205,34 @@ func (p *planner) movable(from, to *nodeLoad) *plannedGroup {
 // votingOn returns the data groups that wanted n as a voter before this plan, in order of
 // their ids.
 func (p *planner) votingOn(n wire.NodeID) []*plannedGroup {
-	if p.voting == nil {
-		p.voting = map[wire.NodeID][]*plannedGroup{}
+	if p.groupsByVoter == nil {
+		p.groupsByVoter = map[wire.NodeID][]*plannedGroup{}
 		for i := range p.data {
 			for _, voter := range p.data[i].Voters {
-				p.voting[voter] = append(p.voting[voter], &p.data[i])
+				p.groupsByVoter[voter] = append(p.groupsByVoter[voter], &p.data[i])
 			}
 		}
 	}
-	return p.voting[n]
+	return p.groupsByVoter[n]
 }
 
-// move is a voter's move between two nodes. led says that from is the group's preferred leader.
+// move is a voter's move between two nodes. sourceLeads says that from is the group's preferred
+// leader.
 type move struct {
-	from, to *nodeLoad
-	led      bool
+	from, to    *plannedNode
+	sourceLeads bool
 }
 
-// allows reports whether g may make the move m to even out the numbers of replicas. All of these
-// must hold:
-//   - g is of the kind that m looks for, either led by the source or not (m.led).
+// mayMoveForCount reports whether g may make the move m to even out the numbers of replicas. All of
+// these must hold:
+//   - g is of the kind that m looks for, either led by the source or not (m.sourceLeads).
 //   - The move is possible (canMove).
 //   - The target has space for g. If the source is low on space, it is enough that the target would
 //     still have as much to spare (headroom) as the source has before the move.
 //   - The move does not make the nodes' load so uneven, in requests or in bytes, that rebalancing
 //     would undo it (keepsBalance).
-func (p *planner) allows(m move, g *plannedGroup) bool {
-	return (g.leader == m.from.id) == m.led && p.canMove(g, m.from, m.to) &&
+func (p *planner) mayMoveForCount(m move, g *plannedGroup) bool {
+	return (g.leader == m.from.id) == m.sourceLeads && p.canMove(g, m.from, m.to) &&
 		(m.to.hasSpaceFor(g) ||
 			m.from.lowOnSpace && m.to.disk().with(g.Bytes).headroom() >= m.from.disk().headroom()) &&
 		p.keepsBalance(replicaWork, g, m.from, m.to) && p.keepsBalance(replicaBytes, g, m.from, m.to)
@@ -245,7 +244,7 @@ func (p *planner) allows(m move, g *plannedGroup) bool {
 //     higher zoneCost means a worse spread.
 //   - A majority of g's voters is up.
 //   - g is not wanted on a removed node, because the catalog would then refuse the command.
-func (p *planner) canMove(g *plannedGroup, from, to *nodeLoad) bool {
+func (p *planner) canMove(g *plannedGroup, from, to *plannedNode) bool {
 	return !g.moving && !g.Wants(to.id) &&
 		(slices.Contains(g.learners, from.id) ||
 			p.zoneCost(g, g.voters, from.id, to) <= p.zoneCost(g, g.voters, from.id, from)) &&
@@ -253,7 +252,7 @@ func (p *planner) canMove(g *plannedGroup, from, to *nodeLoad) bool {
 }
 
 // moveReplica moves one voter or read replica of g to another node.
-func (p *planner) moveReplica(g *plannedGroup, from, to *nodeLoad) {
+func (p *planner) moveReplica(g *plannedGroup, from, to *plannedNode) {
 	exchange := func(list []wire.NodeID) []wire.NodeID {
 		if !slices.Contains(list, from.id) {
 			return list
@@ -263,5 +262,5 @@ func (p *planner) moveReplica(g *plannedGroup, from, to *nodeLoad) {
 	p.countReplicas(g, -1)
 	g.learners = exchange(g.learners)
 	p.countReplicas(g, 1)
-	p.replace(g, exchange(g.voters))
+	p.setVoters(g, exchange(g.voters))
 }

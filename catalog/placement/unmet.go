@@ -38,7 +38,7 @@ func (c Conditions) Unmet(v *catalog.View) (u Unmet) {
 	p := newPlanner(v, c)
 	// The planner's nodeTable describes every node. up are the nodes that are reachable, and may be
 	// given replicas (eligible).
-	up := slices.DeleteFunc(slices.Clone(p.nodeTable), func(node nodeLoad) bool {
+	up := slices.DeleteFunc(slices.Clone(p.nodeTable), func(node plannedNode) bool {
 		return !node.eligible || node.down
 	})
 	var zones []string
@@ -57,20 +57,21 @@ func (c Conditions) Unmet(v *catalog.View) (u Unmet) {
 		}
 	}
 
-	// p.data lists all groups except group 0. g.want is the number of voters that the planner aims
-	// at, which is less than the configured number if there are too few nodes.
+	// p.data lists all groups except group 0. g.targetVoters is the number of voters that the
+	// planner aims at, which is less than the configured number if there are too few nodes.
 	for i := range p.data {
 		g := &p.data[i]
 		// Too few voters are reported only if an operator has set their number, for the group or
 		// for the cluster. A Replication of 0 means that it is not set.
 		configured := g.Wishes.Replication > 0 || v.Wishes().Replication > 0
-		if configured && g.want < int(v.ReplicationOf(g.Group)) {
+		if configured && g.targetVoters < int(v.ReplicationOf(g.Group)) {
 			u.Voters = append(u.Voters, g.ID)
 		}
-		if n := int(g.Wishes.ReadReplicas); n > 0 && g.want+n > len(up) {
+		if n := int(g.Wishes.ReadReplicas); n > 0 && g.targetVoters+n > len(up) {
 			u.ReadReplicas = append(u.ReadReplicas, g.ID)
 		}
-		if len(g.leaderZones) > 0 && !slices.ContainsFunc(up, func(node nodeLoad) bool { return p.mayLead(g, &node) }) {
+		if len(g.leaderZones) > 0 &&
+			!slices.ContainsFunc(up, func(node plannedNode) bool { return p.mayLead(g, &node) }) {
 			u.LeaderZones = append(u.LeaderZones, g.ID)
 		}
 	}

@@ -32,11 +32,12 @@ const (
 )
 
 var (
-	// parts are the folders that a restore fills. Each may be a volume of its own, so they are
-	// filled in place instead of being built elsewhere and renamed.
-	parts = []string{"snap", "recv", "log"}
-	// folders are the folders of a node. They may exist in the target directory, if they are empty.
-	folders = append([]string{"keyspaces"}, parts...)
+	// restoredFolders are the folders that a restore fills. Each may be a volume of its own, so
+	// they are filled in place instead of being built elsewhere and renamed.
+	restoredFolders = []string{"snap", "recv", "log"}
+	// nodeFolders are all folders of a node. They may exist in the target directory, if they are
+	// empty.
+	nodeFolders = append([]string{"keyspaces"}, restoredFolders...)
 	// allowedEntries may exist in the target directory, whatever they contain.
 	allowedEntries = []string{"tls", lostFound}
 )
@@ -74,7 +75,7 @@ func Check(dir string) error {
 // which a node could start, so the restore takes these steps:
 //
 //  1. lockDirectory creates the building directory inside it.
-//  2. The parts (snapshots and log) are written in place, and the catalog in the building
+//  2. The snapshots and the log are written in place, and the catalog in the building
 //     directory.
 //  3. publish moves the catalog into place, which is atomic.
 //  4. cleanUp removes the building directory.
@@ -133,27 +134,27 @@ func CheckEmpty(path string) error {
 	// an empty folder that a node uses.
 	interrupted := slices.Contains(names, buildingName) && !slices.Contains(names, catalogName)
 	for _, name := range names {
-		ours := name == buildingName || slices.Contains(parts, name)
-		if !slices.Contains(allowedEntries, name) && (!ours || !interrupted) && !emptyFolder(path, name) {
+		ours := name == buildingName || slices.Contains(restoredFolders, name)
+		if !slices.Contains(allowedEntries, name) && (!ours || !interrupted) && !isEmptyNodeFolder(path, name) {
 			return &NotEmptyError{Dir: path, Entry: name}
 		}
 	}
 	return nil
 }
 
-// emptyFolder reports whether name is listed in folders, and is empty except perhaps for
+// isEmptyNodeFolder reports whether name is listed in nodeFolders, and is empty except perhaps for
 // lost+found.
-func emptyFolder(path, name string) bool {
-	if !slices.Contains(folders, name) {
+func isEmptyNodeFolder(path, name string) bool {
+	if !slices.Contains(nodeFolders, name) {
 		return false
 	}
 	entries, err := os.ReadDir(filepath.Join(path, name))
 	return err == nil && (len(entries) == 0 || len(entries) == 1 && entries[0].Name() == lostFound)
 }
 
-// emptyPart durably removes the content of path, which is one of parts. It removes the folder too,
-// unless the folder is a mount point or a symbolic link.
-func emptyPart(path string) error {
+// clearFolder durably removes the content of path, which is one of restoredFolders. It removes the
+// folder too, unless the folder is a mount point or a symbolic link.
+func clearFolder(path string) error {
 	info, err := os.Lstat(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -189,8 +190,8 @@ func namesIn(dir string) (names []string, err error) {
 // clear removes what an interrupted restore has left. It keeps the building directory itself, so
 // that the data directory still counts as unfinished if the process crashes during clear.
 func (d *directory) clear() error {
-	for _, name := range parts {
-		if err := emptyPart(filepath.Join(d.path, name)); err != nil {
+	for _, name := range restoredFolders {
+		if err := clearFolder(filepath.Join(d.path, name)); err != nil {
 			return err
 		}
 	}
@@ -204,8 +205,8 @@ func (d *directory) clear() error {
 	return err
 }
 
-// publish syncs the directory, so that the parts are durable under their names, and then moves the
-// catalog into place durably.
+// publish syncs the directory, so that the restored folders are durable under their names, and then
+// moves the catalog into place durably.
 func (d *directory) publish() error {
 	if err := errors.Join(fileutil.SyncDir(d.building), fileutil.SyncDir(d.path)); err != nil {
 		return err

@@ -16,9 +16,9 @@ import (
 const (
 	// logReserve is the free disk space that a node needs for its log to accept entries.
 	logReserve = 64 << 20
-	// alwaysCopied is the size up to which a keyspace keeps a full snapshot in addition to its own
-	// file. That is so if the setting for the threshold of snapshots has its default.
-	alwaysCopied = 16 << 20
+	// maxKeptSnapshot is the size up to which a keyspace keeps a full snapshot in addition to its
+	// own file. The value assumes the default of flotilla.Config.SnapshotThreshold.
+	maxKeptSnapshot = 16 << 20
 )
 
 // spaceNeeded is the further disk space that a restored node will need at its first start.
@@ -35,22 +35,22 @@ type spaceNeeded struct {
 }
 
 // writeKeyspace writes the snapshot of a keyspace from its saved state, and adds the space that the
-// keyspace will need to b.spaceNeeded. It raises the keyspace's revision by the amount that b.bump
-// returns, so that no revision which the lost cluster may have used is used again. origin is the
-// keyspace's membership in the restored cluster.
+// keyspace will need to b.spaceNeeded. It raises the keyspace's revision by the amount that
+// b.revisionBump returns, so that no revision which the lost cluster may have used is used again.
+// origin is the keyspace's membership in the restored cluster.
 func (b *builder) writeKeyspace(to io.Writer, from saved.Snapshot, origin wire.Membership) error {
 	snapshot := &byteio.CountingWriter{To: to}
 	// In one pass, copy the state and estimate the size of the file that will be built from it.
 	fileBytes, err := filesize.OfState(func(measured io.Writer) error {
 		return copyKeyspace(io.MultiWriter(snapshot, measured), from.Body, func(revision int64) int64 {
-			return b.bump(revision, from.History)
+			return b.revisionBump(revision, from.History)
 		})
 	})
 	needed := &b.spaceNeeded
 	needed.files += fileBytes
 	// A large keyspace with several voters drops its snapshot once its file is built. Other
 	// keyspaces keep both.
-	if len(origin.Voters) > 1 && snapshot.N > alwaysCopied {
+	if len(origin.Voters) > 1 && snapshot.N > maxKeptSnapshot {
 		needed.reclaimable += snapshot.N
 		needed.largest = max(needed.largest, snapshot.N)
 	}
@@ -69,9 +69,9 @@ func (b *builder) checkSpace(dir string) error {
 		free = fileutil.FreeSpace
 	}
 
-	own := filepath.Join(dir, "keyspaces")
-	if _, err := os.Stat(own); err == nil { // the operator has given the keyspaces their own volume
-		dir = own
+	keyspaceDir := filepath.Join(dir, "keyspaces")
+	if _, err := os.Stat(keyspaceDir); err == nil { // the operator has given the keyspaces their own volume
+		dir = keyspaceDir
 	} else {
 		// Snapshots and files share a volume, so each snapshot that is dropped makes space for the
 		// next file. The last one to be dropped makes space too late, because a snapshot must exist

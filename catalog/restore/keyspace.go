@@ -13,7 +13,7 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// bump returns by how much the revision of a restored keyspace is raised. revision is the
+// revisionBump returns by how much the revision of a restored keyspace is raised. revision is the
 // keyspace's saved revision. The builder b makes the data of a new cluster from an archive of a
 // lost one.
 //
@@ -25,13 +25,13 @@ import (
 //     revision is also above all of history, the other revisions that are known for the
 //     keyspace's name.
 //
-// bump also records the highest resulting revision in b.revision.
-func (b *builder) bump(revision int64, history []revisions.Seen) int64 {
+// revisionBump also records the highest resulting revision in b.highestRevision.
+func (b *builder) revisionBump(revision int64, history []revisions.Seen) int64 {
 	by := b.cfg.BumpRevision
 	if !b.cfg.BumpTime.IsZero() {
 		by = max(by, revisions.Above(history, revision, b.cfg.BumpTime)-revision)
 	}
-	b.revision = max(b.revision, revision+by)
+	b.highestRevision = max(b.highestRevision, revision+by)
 	return by
 }
 

@@ -111,7 +111,7 @@ func run(cfg *Config, src saved.Stream) (Restored, error) {
 			Text: fmt.Sprintf("node %d: %v: issue a new one with 'flotilla cert node'", cfg.NodeID, err),
 		}
 	}
-	b := &builder{cfg: cfg, src: src, last: max(src.Manifest().Epoch, old.Epoch, src.Epoch())}
+	b := &builder{cfg: cfg, src: src, highestEpoch: max(src.Manifest().Epoch, old.Epoch, src.Epoch())}
 	b.plan = birth.Refounding{
 		Plan: birth.Plan{Name: name, Nodes: cfg.Nodes, Authority: birth.AuthorityOf(credentials)},
 		Old:  old,
@@ -124,7 +124,7 @@ func run(cfg *Config, src saved.Stream) (Restored, error) {
 		b.plan.BumpTime = cfg.BumpTime.UnixMicro()
 	}
 
-	b.plan.Epoch, err = cfg.initialEpoch(b.last)
+	b.plan.Epoch, err = cfg.initialEpoch(b.highestEpoch)
 	if err != nil {
 		return Restored{}, err
 	}
@@ -147,13 +147,13 @@ type builder struct {
 	cfg *Config
 	src saved.Stream
 	// plan describes the new cluster, and is the same at every node. plan.Old is the saved catalog.
-	plan birth.Refounding
-	last epoch.Epoch // the highest epoch in the archive
+	plan         birth.Refounding
+	highestEpoch epoch.Epoch // the highest epoch in the archive
 	// bases says, for each group on this node, at which index and term its log begins.
 	bases []birth.Base
 	// spaceNeeded is the further disk space that the node will need at its first start.
-	spaceNeeded spaceNeeded
-	revision    int64 // the highest revision with which a keyspace here begins
+	spaceNeeded     spaceNeeded
+	highestRevision int64 // the highest revision with which a keyspace here begins
 	// keyspaceNotes maps each note for the operator to the names of the keyspaces that it concerns.
 	keyspaceNotes map[string][]string
 }
@@ -194,7 +194,7 @@ func (b *builder) build(dir, building string) (Restored, error) {
 		Bytes:    b.src.Bytes(),
 		Nodes:    len(b.cfg.Nodes),
 		Here:     len(b.bases),
-		Revision: b.revision,
+		Revision: b.highestRevision,
 		Notes:    carry.JoinNotes(b.notes()),
 	}
 	for g := range view.Live() {
@@ -223,7 +223,7 @@ func (b *builder) writeSnapshots(dir, scratch string) error {
 	b.bases = []birth.Base{{Group: wire.MetadataGroup, Index: meta.Index, Term: meta.Term}}
 	err = b.src.Each(scratch, func(g saved.Snapshot) error {
 		// Check that the new cluster's epoch also exceeds that of this snapshot.
-		if _, err := b.cfg.initialEpoch(max(b.last, g.Epoch)); err != nil {
+		if _, err := b.cfg.initialEpoch(max(b.highestEpoch, g.Epoch)); err != nil {
 			return err
 		}
 		group, _ := view.FindGroup(g.Group)

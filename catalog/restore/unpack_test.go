@@ -408,7 +408,7 @@ func TestNotEmpty(t *testing.T) {
 func TestEmptyVolumesAreFilledInPlace(t *testing.T) {
 	s := newTestCluster(t, 1)
 	cfg, volumes := s.config(t, 1), t.TempDir()
-	for _, name := range folders {
+	for _, name := range nodeFolders {
 		volume := filepath.Join(volumes, name)
 		must(t, errors.Join(os.MkdirAll(cfg.Dir, 0o700), os.MkdirAll(filepath.Join(volume, lostFound, "#12"), 0o700),
 			os.Symlink(volume, filepath.Join(cfg.Dir, name))))
@@ -438,7 +438,7 @@ func TestEmptyVolumesAreFilledInPlace(t *testing.T) {
 func TestCutOff(t *testing.T) {
 	s := newTestCluster(t, 1)
 	// version 0.2 built them all in the building directory
-	parts := append(slices.Clone(parts), catalogName)
+	parts := append(slices.Clone(restoredFolders), catalogName)
 	for moved := range len(parts) + 1 {
 		cfg := s.config(t, 1)
 		d, err := lockDirectory(cfg.Dir)

@@ -95,7 +95,8 @@ func (a *caIssuer) ensure(ctx context.Context, c certificate) error {
 }
 
 // issue creates the certificate c with a new key, and stores both in c's Secret together with
-// ca.crt. The entries are named tls.crt (certKey) and tls.key (privateKey), as Kubernetes expects.
+// ca.crt. The entries are named tls.crt (certKey) and tls.key (privateKey), as Kubernetes
+// expects.
 func (a *caIssuer) issue(ctx context.Context, c certificate) error {
 	r := a.release
 	bundle, certFile, keyFile, err := a.sign(c)

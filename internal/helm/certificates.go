@@ -34,8 +34,8 @@ type files map[string][]byte
 // perhaps only after a delay. This file describes the certificates, waits for them, and checks what
 // the Secrets hold.
 //
-// A pod is identified by its ordinal, its number in the StatefulSet. The roster, in the variable
-// list, has the number of pods (Replicas) and the node id of each (IDs).
+// A pod is identified by its ordinal, its number in the StatefulSet. The roster has the number of
+// pods (Replicas) and the node id of each (IDs).
 type certificate struct {
 	secret string
 	name   pki.Name
@@ -67,8 +67,8 @@ func (r *Release) openIssuer(ctx context.Context, fresh bool) (issuer, error) {
 	return r.openCA(ctx)
 }
 
-// client describes a client's certificate, whose Secret is named after the release and suffix.
-func (r *Release) client(suffix string, rights pki.Rights) certificate {
+// clientCert describes a client's certificate, whose Secret is named after the release and suffix.
+func (r *Release) clientCert(suffix string, rights pki.Rights) certificate {
 	return certificate{
 		secret: r.Name + "-" + suffix,
 		name:   pki.ClientName(r.Cluster),
@@ -76,18 +76,18 @@ func (r *Release) client(suffix string, rights pki.Rights) certificate {
 	}
 }
 
-func (r *Release) admin() certificate { return r.client("admin", pki.AllRights()) }
+func (r *Release) adminCert() certificate { return r.clientCert("admin", pki.AllRights()) }
 
-// node describes the certificate of a pod's node. Its hosts include loopback, for "kubectl
+// nodeCert describes the certificate of a pod's node. Its hosts include loopback, for "kubectl
 // port-forward".
-func (r *Release) node(list *roster, ordinal int) certificate {
+func (r *Release) nodeCert(podRoster *roster, ordinal int) certificate {
 	service := r.Name + "." + r.API.Namespace
 	hosts := []string{
 		r.host(ordinal), r.Name, service, service + ".svc", service + ".svc." + r.Domain, "localhost", "127.0.0.1",
 	}
 	return certificate{
 		secret: r.nodeSecret(ordinal),
-		name:   pki.NodeName(r.Cluster, list.IDs[ordinal]),
+		name:   pki.NodeName(r.Cluster, podRoster.IDs[ordinal]),
 		rights: pki.AllRights(),
 		hosts:  append(hosts, r.Hosts...),
 	}
@@ -97,9 +97,9 @@ func (r *Release) nodeSecret(ordinal int) string {
 	return fmt.Sprintf("%s-node-%d", r.Name, ordinal)
 }
 
-// nodeCertificate returns the certificate that a pod has now, with the name in it. It returns nil
-// if the pod's Secret is missing or holds no node's certificate.
-func (r *Release) nodeCertificate(ctx context.Context, ordinal int) (*x509.Certificate, pki.Name, error) {
+// readNodeCertificate returns the certificate that a pod has now, with the name in it. It returns
+// nil if the pod's Secret is missing or holds no node's certificate.
+func (r *Release) readNodeCertificate(ctx context.Context, ordinal int) (*x509.Certificate, pki.Name, error) {
 	data, err := r.readSecret(ctx, r.nodeSecret(ordinal))
 	if err != nil && !errors.Is(err, ErrNotFound) {
 		return nil, pki.Name{}, err
@@ -114,29 +114,29 @@ func (r *Release) nodeCertificate(ctx context.Context, ordinal int) (*x509.Certi
 	return nil, pki.Name{}, nil
 }
 
-// certificates describes the certificate for reading metrics, and those of the nodes.
-func (r *Release) certificates(list *roster) []certificate {
-	all := []certificate{r.client("metrics", pki.Rights{Scope: pki.ScopeMetrics})}
-	for ordinal := range list.Replicas {
-		all = append(all, r.node(list, ordinal))
+// metricsAndNodeCerts describes the certificate for reading metrics, and those of the nodes.
+func (r *Release) metricsAndNodeCerts(podRoster *roster) []certificate {
+	all := []certificate{r.clientCert("metrics", pki.Rights{Scope: pki.ScopeMetrics})}
+	for ordinal := range podRoster.Replicas {
+		all = append(all, r.nodeCert(podRoster, ordinal))
 	}
 	return all
 }
 
-// allCertificates is certificates plus those of the keyspaces and the administrator.
-func (r *Release) allCertificates(list *roster) []certificate {
-	return append(slices.Concat(r.certificates(list), r.keyspaceCertificates()), r.admin())
+// allCertificates is metricsAndNodeCerts plus those of the keyspaces and the administrator.
+func (r *Release) allCertificates(podRoster *roster) []certificate {
+	return append(slices.Concat(r.metricsAndNodeCerts(podRoster), r.keyspaceCertificates()), r.adminCert())
 }
 
 // ensureCertificates requests the certificates, and waits until their Secrets have them.
-func (r *Release) ensureCertificates(ctx context.Context, certIssuer issuer, list ...certificate) error {
-	for _, c := range list {
+func (r *Release) ensureCertificates(ctx context.Context, certIssuer issuer, certs ...certificate) error {
+	for _, c := range certs {
 		if err := certIssuer.ensure(ctx, c); err != nil {
 			return err
 		}
 	}
 
-	for _, c := range list {
+	for _, c := range certs {
 		err := r.await(ctx, func() error {
 			data, err := r.readSecret(ctx, c.secret)
 			if err == nil {
@@ -180,11 +180,11 @@ func (r *Release) readSecret(ctx context.Context, name string) (files, error) {
 }
 
 func (r *Release) adminCredentials(ctx context.Context) (*pki.Credentials, error) {
-	data, err := r.readSecret(ctx, r.admin().secret)
+	data, err := r.readSecret(ctx, r.adminCert().secret)
 	if err != nil {
 		return nil, err
 	}
-	return r.admin().load(data, data)
+	return r.adminCert().load(data, data)
 }
 
 // load checks the certificate and key in data, as the node or client that uses them would. It

@@ -20,21 +20,15 @@ import (
 // Recover is for the loss of some volumes, and Restore for the loss of all. A Kubernetes job runs
 // the step during a Helm upgrade, between the chart's jobs Prepare and Finish.
 //
-// A node id is never used again, so both steps give new ids to pods that have lost their data. They
-// record those in the roster, the ConfigMap that says which node each pod is. The variable list
-// holds the roster. list.Replicas is the number of pods, and list.IDs has their node ids, indexed
-// by each pod's number in the StatefulSet (its ordinal). A pod's next id is idStep higher: node 4
-// becomes node 104.
-//
 // A pod that is merely down may still have data, which these steps would give up. So they need
-// evidence that the data is gone: a pod without data waits, and says so when asked (askEmpty).
+// evidence that the data is gone: a pod without data waits, and says so when asked (askEmpty in
+// volume.go). Such a pod then gets a new node id in the roster, because an id is never used again.
+// For example, node 4 becomes node 104 (idStep).
 //
 // A Helm value stays set after the upgrade that it was meant for, and may even outlive the roster.
 // So the operator confirms a step by adding the current time to the value, which arrives here as
 // the parameter confirmed. A confirmation is valid once, and only for confirmationLife. Without a
 // confirmation, a step only shows its plan.
-//
-// A RefusalError has two texts: why the job does not go on, and what the operator can do.
 
 const (
 	// confirmationLife is how long a confirmation is valid. It leaves time for the change to be
@@ -84,57 +78,57 @@ type Recovery struct {
 // calls it at most once, and only if every pod either serves or says that it has no data. If
 // confirmed is zero, run is asked for a dry run.
 func (r *Release) Recover(ctx context.Context, confirmed time.Time, run func(context.Context, Recovery) error) error {
-	list, err := r.existingRoster(ctx)
+	podRoster, err := r.existingRoster(ctx)
 	if err != nil {
 		return err
 	}
-	if due, err := r.isDue(ctx, list, confirmed); !due {
+	if due, err := r.shouldRunStep(ctx, podRoster, confirmed); !due {
 		return err
 	}
 
 	request := Recovery{DryRun: confirmed.IsZero()}
 	err = r.awaitEvidence(ctx, func() (err error) {
-		request.Gone, err = r.findGone(ctx, list)
+		request.Gone, err = r.findGone(ctx, podRoster)
 		return err
 	})
 	if err != nil {
 		return err
 	}
 
-	request.Client, err = r.clientConfig(ctx, list.Replicas)
+	request.Client, err = r.clientConfig(ctx, podRoster.Replicas)
 	if err != nil {
 		return err
 	}
 	if request.DryRun {
-		return refusePlan(run(ctx, request))
+		return endDryRun(run(ctx, request))
 	}
 
-	list.Disaster.Gone = request.Gone
-	if err := r.writeRoster(ctx, list); err != nil {
+	podRoster.Disaster.Gone = request.Gone
+	if err := r.writeRoster(ctx, podRoster); err != nil {
 		return err
 	}
 
 	failed := run(ctx, request)
 	// Give the pods their new ids even if run has failed. It may have failed for only some groups,
 	// and the others still need their replicas on those pods.
-	before := slices.Clone(list.IDs)
-	if err := r.retireRemoved(ctx, list, failed == nil); err != nil {
+	before := slices.Clone(podRoster.IDs)
+	if err := r.replaceRemovedIDs(ctx, podRoster, failed == nil); err != nil {
 		return cmp.Or(failed, err)
 	}
 	if failed == nil {
-		list.Disaster = disasterRecord{
+		podRoster.Disaster = disasterRecord{
 			Confirmed:  confirmed,
 			Unfinished: stepRecover,
-			Backup:     list.Disaster.Backup,
+			Backup:     podRoster.Disaster.Backup,
 		}
 	}
-	return cmp.Or(failed, r.renumber(ctx, list, before))
+	return cmp.Or(failed, r.applyNodeIDs(ctx, podRoster, before))
 }
 
 // findGone returns the nodes to recover without. It fails while some pod neither serves nor says
 // that it has no data.
-func (r *Release) findGone(ctx context.Context, list *roster) (gone []wire.NodeID, _ error) {
-	empty, err := r.askEmpty(ctx, list.Replicas)
+func (r *Release) findGone(ctx context.Context, podRoster *roster) (gone []wire.NodeID, _ error) {
+	empty, err := r.askEmpty(ctx, podRoster.Replicas)
 	if err != nil {
 		return nil, err
 	}
@@ -147,7 +141,7 @@ func (r *Release) findGone(ctx context.Context, list *roster) (gone []wire.NodeI
 		}
 	}
 
-	st, err := r.survey(ctx, list.Replicas)
+	st, err := r.survey(ctx, podRoster.Replicas)
 	if err != nil {
 		return nil, &RefusalError{
 			"no node answers: " + err.Error(),
@@ -157,11 +151,11 @@ func (r *Release) findGone(ctx context.Context, list *roster) (gone []wire.NodeI
 
 	for _, n := range st.Nodes {
 		votes := func(g client.GroupStatus) bool { return slices.Contains(g.Voters, n.ID) }
-		switch ordinal := slices.Index(list.IDs[:list.Replicas], n.ID); {
+		switch ordinal := slices.Index(podRoster.IDs[:podRoster.Replicas], n.ID); {
 		case n.State == "removed":
 			// A removed node still counts as gone if an earlier attempt has named it, or if some
 			// group still has it as a voter.
-			if slices.Contains(list.Disaster.Gone, n.ID) || slices.ContainsFunc(st.Groups, votes) {
+			if slices.Contains(podRoster.Disaster.Gone, n.ID) || slices.ContainsFunc(st.Groups, votes) {
 				gone = append(gone, n.ID)
 			}
 		case n.Reached || ordinal < 0:
@@ -187,22 +181,22 @@ func (r *Release) refuseUnproven(ordinal int, prefix string) error {
 	}
 }
 
-// retireRemoved updates list, so that each pod whose node the cluster has removed gets its next id.
-// If recovered says that the recovery has succeeded, it waits until all nodes in Disaster.Gone are
-// removed. Otherwise it asks the cluster only once.
-func (r *Release) retireRemoved(ctx context.Context, list *roster, recovered bool) error {
+// replaceRemovedIDs updates podRoster, so that each pod whose node the cluster has removed gets its
+// next id. If recovered says that the recovery has succeeded, it waits until all nodes in
+// Disaster.Gone are removed. Otherwise it asks the cluster only once.
+func (r *Release) replaceRemovedIDs(ctx context.Context, podRoster *roster, recovered bool) error {
 	ask := func() error {
-		nodes, st, err := r.connect(ctx, list.Replicas)
+		nodes, st, err := r.connect(ctx, podRoster.Replicas)
 		if err != nil {
 			return err
 		}
 		defer nodes.Close()
-		list.updateFromStatus(st, r.address)
-		i := slices.IndexFunc(list.Disaster.Gone, func(id wire.NodeID) bool {
-			return slices.Contains(list.IDs, id)
+		podRoster.updateFromStatus(st, r.address)
+		i := slices.IndexFunc(podRoster.Disaster.Gone, func(id wire.NodeID) bool {
+			return slices.Contains(podRoster.IDs, id)
 		})
 		if i >= 0 {
-			return fmt.Errorf("node %d is not removed yet", list.Disaster.Gone[i])
+			return fmt.Errorf("node %d is not removed yet", podRoster.Disaster.Gone[i])
 		}
 		return nil
 	}
@@ -233,31 +227,31 @@ func (r *Release) Restore(
 	volume string,
 	run func(context.Context, Restoration) (catalog.Backup, error),
 ) error {
-	list, err := r.existingRoster(ctx)
+	podRoster, err := r.existingRoster(ctx)
 	if err != nil {
 		return err
 	}
-	if due, err := r.isDue(ctx, list, confirmed); !due {
+	if due, err := r.shouldRunStep(ctx, podRoster, confirmed); !due {
 		return err
 	}
 
-	before := slices.Clone(list.IDs)
+	before := slices.Clone(podRoster.IDs)
 	// An earlier attempt has restored the data and did not finish. Go on from there.
-	if list.Disaster.Unfinished == stepRestore && !confirmed.IsZero() && r.isRestored(ctx, list, volume) {
+	if podRoster.Disaster.Unfinished == stepRestore && !confirmed.IsZero() && r.isRestored(ctx, podRoster, volume) {
 		r.Log.Warn("the first pod has the data of an earlier attempt, which goes on with its own flags; to restore from scratch, delete all claims and pods")
-		list.Disaster.Confirmed = confirmed
-		return r.renumber(ctx, list, before)
+		podRoster.Disaster.Confirmed = confirmed
+		return r.applyNodeIDs(ctx, podRoster, before)
 	}
 
 	// If the first pod does not exist, it cannot say that it is empty. But this job has that pod's
 	// volume mounted, and can look there.
-	firstIsUnused := r.isMissing(ctx, podKind, r.pod(0)) && !HoldsData(volume, list.IDs[0])
-	allEmpty := func() error { return r.checkAllEmpty(ctx, list, firstIsUnused) }
+	firstIsUnused := r.isMissing(ctx, podKind, r.pod(0)) && !HoldsData(volume, podRoster.IDs[0])
+	allEmpty := func() error { return r.checkAllEmpty(ctx, podRoster, firstIsUnused) }
 	if err := r.awaitEvidence(ctx, allEmpty); err != nil {
 		return err
 	}
 
-	request := Restoration{Node: list.IDs[0] + idStep, Address: r.address(0), DryRun: confirmed.IsZero()}
+	request := Restoration{Node: podRoster.IDs[0] + idStep, Address: r.address(0), DryRun: confirmed.IsZero()}
 	// Skip the directories of earlier attempts that ended before they wrote the roster.
 	for hasCatalog(volume, request.Node) {
 		request.Node += idStep
@@ -266,7 +260,7 @@ func (r *Release) Restore(
 	request.Dir = filepath.Join(volume, nodeDir(request.Node))
 	backup, err := run(ctx, request)
 	if err != nil || request.DryRun {
-		return refusePlan(err)
+		return endDryRun(err)
 	}
 
 	// Check again, because a restore takes long enough for a volume to come back.
@@ -274,25 +268,25 @@ func (r *Release) Restore(
 		return err
 	}
 	// The cluster exists, so no pod with an empty volume may bootstrap another.
-	list.Founding = false
-	list.IDs[0] = request.Node
-	list.Disaster = disasterRecord{Confirmed: confirmed, Unfinished: stepRestore, Backup: backup}
-	return r.renumber(ctx, list, before)
+	podRoster.Founding = false
+	podRoster.IDs[0] = request.Node
+	podRoster.Disaster = disasterRecord{Confirmed: confirmed, Unfinished: stepRestore, Backup: backup}
+	return r.applyNodeIDs(ctx, podRoster, before)
 }
 
 // isRestored reports whether the first pod's volume still has what an unfinished restore has
 // written.
-func (r *Release) isRestored(ctx context.Context, list *roster, volume string) bool {
+func (r *Release) isRestored(ctx context.Context, podRoster *roster, volume string) bool {
 	// empty[0] is the node id under which the first pod says that it has no data, if it does.
 	empty, err := r.askEmpty(ctx, 1)
-	return err == nil && empty[0] != list.IDs[0] && hasCatalog(volume, list.IDs[0])
+	return err == nil && empty[0] != podRoster.IDs[0] && hasCatalog(volume, podRoster.IDs[0])
 }
 
 // checkAllEmpty fails unless every pod says that it has no data, or has never started.
 // firstIsUnused says that the caller has found the first pod's volume empty. That is evidence
 // enough for as long as that pod does not exist.
-func (r *Release) checkAllEmpty(ctx context.Context, list *roster, firstIsUnused bool) error {
-	empty, err := r.askEmpty(ctx, list.Replicas)
+func (r *Release) checkAllEmpty(ctx context.Context, podRoster *roster, firstIsUnused bool) error {
+	empty, err := r.askEmpty(ctx, podRoster.Replicas)
 	for ordinal, id := range empty {
 		unused := ordinal == 0 && firstIsUnused && r.isMissing(ctx, podKind, r.pod(0))
 		// NoNode stands for a pod that has not said that it is empty.
@@ -303,19 +297,20 @@ func (r *Release) checkAllEmpty(ctx context.Context, list *roster, firstIsUnused
 	return err
 }
 
-// refusePlan returns err, or if that is nil, the error that ends a dry run. A dry run must fail the
+// endDryRun returns err, or if that is nil, the error that ends a dry run. A dry run must fail the
 // job, so that Helm shows its log and changes nothing.
-func refusePlan(err error) error {
+func endDryRun(err error) error {
 	return cmp.Or[error](err, &RefusalError{
 		"this is only the plan: nothing was changed",
 		"to carry it out, " + confirmAdvice,
 	})
 }
 
-// isDue reports whether a step is to be planned or carried out. If it returns false, the job ends
-// with the returned error, which may be nil.
-func (r *Release) isDue(ctx context.Context, list *roster, confirmed time.Time) (bool, error) {
-	last, age := list.Disaster, time.Since(confirmed)
+// shouldRunStep reports whether a step is to be planned or carried out. That is so without a
+// confirmation, which asks for the plan, and with one that is recent and unused. If it returns
+// false, the job ends with the returned error, which may be nil.
+func (r *Release) shouldRunStep(ctx context.Context, podRoster *roster, confirmed time.Time) (bool, error) {
+	last, age := podRoster.Disaster, time.Since(confirmed)
 	switch {
 	case confirmed.IsZero():
 		return true, nil
@@ -327,7 +322,7 @@ func (r *Release) isDue(ctx context.Context, list *roster, confirmed time.Time) 
 		}
 	case last.Unfinished != "" && confirmed.Equal(last.Confirmed):
 		// The step was carried out, but its job may have ended before all pods had their ids.
-		return false, r.renumber(ctx, list, list.IDs)
+		return false, r.applyNodeIDs(ctx, podRoster, podRoster.IDs)
 	case confirmed.After(last.Confirmed) && age < confirmationLife:
 		return true, nil
 	}
@@ -335,10 +330,10 @@ func (r *Release) isDue(ctx context.Context, list *roster, confirmed time.Time) 
 	// The confirmation is used or too old. Ignore it, unless there are signs of a disaster: the
 	// cluster does not answer, and some pod says that it has no data, or the last pod has never
 	// started.
-	if nodes, _, err := r.connect(ctx, list.Replicas); err == nil {
+	if nodes, _, err := r.connect(ctx, podRoster.Replicas); err == nil {
 		_ = nodes.Close() // only the success of connecting matters
-	} else if empty, _ := r.askEmpty(ctx, list.Replicas); slices.ContainsFunc(empty, isNode) ||
-		r.neverStarted(ctx, list.Replicas-1) {
+	} else if empty, _ := r.askEmpty(ctx, podRoster.Replicas); slices.ContainsFunc(empty, isNode) ||
+		r.neverStarted(ctx, podRoster.Replicas-1) {
 		return false, &RefusalError{
 			"the cluster does not answer, and the confirmation in the value 'disaster' was used already or is more than an hour old: nothing was changed",
 			"remove the value; or if volumes are lost, set it again without --confirm, and read the plan",
@@ -348,12 +343,12 @@ func (r *Release) isDue(ctx context.Context, list *roster, confirmed time.Time) 
 	return false, nil
 }
 
-// renumber gives the pods the ids in list: it stores the roster and issues their certificates. It
-// then restarts each pod whose id differs from the one in before, or that still waits to join under
-// an old id. Without a restart, Kubernetes would update the pod's mounted roster and certificate
-// only after a minute or more, and a waiting node does not read them again.
-func (r *Release) renumber(ctx context.Context, list *roster, before []wire.NodeID) error {
-	if err := r.writeRoster(ctx, list); err != nil {
+// renumber gives the pods the ids in podRoster: it stores the roster and issues their certificates.
+// It then restarts each pod whose id differs from the one in before, or that still waits to join
+// under an old id. Without a restart, Kubernetes would update the pod's mounted roster and
+// certificate only after a minute or more, and a waiting node does not read them again.
+func (r *Release) applyNodeIDs(ctx context.Context, podRoster *roster, before []wire.NodeID) error {
+	if err := r.writeRoster(ctx, podRoster); err != nil {
 		return err
 	}
 	// The argument false forbids making a new CA, which the existing nodes would not trust.
@@ -362,15 +357,15 @@ func (r *Release) renumber(ctx context.Context, list *roster, before []wire.Node
 		return err
 	}
 
-	for ordinal := range list.Replicas {
-		if err := r.ensureCertificates(ctx, certIssuer, r.node(list, ordinal)); err != nil {
+	for ordinal := range podRoster.Replicas {
+		if err := r.ensureCertificates(ctx, certIssuer, r.nodeCert(podRoster, ordinal)); err != nil {
 			return err
 		}
 	}
 
-	empty, err := r.askEmpty(ctx, list.Replicas)
+	empty, err := r.askEmpty(ctx, podRoster.Replicas)
 	for ordinal, waiting := range empty {
-		id := list.IDs[ordinal]
+		id := podRoster.IDs[ordinal]
 		renumbered := ordinal < len(before) && before[ordinal] != id
 		waitsUnderOldID := isNode(waiting) && waiting != id
 		if renumbered || waitsUnderOldID {
@@ -413,15 +408,15 @@ func (r *Release) survey(ctx context.Context, pods int) (client.Status, error) {
 
 // finishDisaster waits until every pod is a member and every group serves after a step, and then
 // starts the backup again.
-func (r *Release) finishDisaster(ctx context.Context, list *roster) error {
-	if list.Disaster.Unfinished == "" {
+func (r *Release) finishDisaster(ctx context.Context, podRoster *roster) error {
+	if podRoster.Disaster.Unfinished == "" {
 		return nil
 	}
-	if err := r.await(ctx, func() error { return r.checkServing(ctx, list) }); err != nil {
-		return fmt.Errorf("the cluster does not serve after '%s': %w", list.Disaster.Unfinished, err)
+	if err := r.await(ctx, func() error { return r.checkServing(ctx, podRoster) }); err != nil {
+		return fmt.Errorf("the cluster does not serve after '%s': %w", podRoster.Disaster.Unfinished, err)
 	}
-	if b := list.Disaster.Backup; !b.IsZero() {
-		err := r.awaitEvidence(ctx, func() error { return r.resumeBackup(ctx, list.Replicas, b) })
+	if b := podRoster.Disaster.Backup; !b.IsZero() {
+		err := r.awaitEvidence(ctx, func() error { return r.resumeBackup(ctx, podRoster.Replicas, b) })
 		if err != nil {
 			return &RefusalError{
 				fmt.Sprintf("the cluster serves, but its backup to %s does not start: %v", b.To, err),
@@ -429,19 +424,19 @@ func (r *Release) finishDisaster(ctx context.Context, list *roster) error {
 			}
 		}
 	}
-	list.Disaster = disasterRecord{Confirmed: list.Disaster.Confirmed}
-	return r.writeRoster(ctx, list)
+	podRoster.Disaster = disasterRecord{Confirmed: podRoster.Disaster.Confirmed}
+	return r.writeRoster(ctx, podRoster)
 }
 
 // checkServing returns an error unless every pod answers under its id, and the status shows no
 // outage and no group that is electing or in an unknown state.
-func (r *Release) checkServing(ctx context.Context, list *roster) error {
-	st, err := r.survey(ctx, list.Replicas)
+func (r *Release) checkServing(ctx context.Context, podRoster *roster) error {
+	st, err := r.survey(ctx, podRoster.Replicas)
 	if err != nil {
 		return err
 	}
 
-	for ordinal, id := range list.IDs[:list.Replicas] {
+	for ordinal, id := range podRoster.IDs[:podRoster.Replicas] {
 		if !slices.ContainsFunc(st.Nodes, func(n client.NodeStatus) bool { return n.ID == id && n.Reached }) {
 			return fmt.Errorf("pod %s has not joined as node %d", r.pod(ordinal), id)
 		}

@@ -87,7 +87,7 @@ func (w *disasterEnv) ConfigureBackup(_ context.Context, b catalog.Backup) error
 
 // identity returns the certificate that a pod would start with now.
 func (w *disasterEnv) identity(ordinal int) (source *pki.Source) {
-	_, name, err := w.nodeCertificate(w.Context(), ordinal)
+	_, name, err := w.readNodeCertificate(w.Context(), ordinal)
 	w.must(err)
 	data := w.secret(w.nodeSecret(ordinal))
 	_, err = inDirectory(

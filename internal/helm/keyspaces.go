@@ -24,17 +24,16 @@ import (
 // that outlives them. roster.Keyspaces maps each listed name to false while the keyspace is new,
 // and to true once it has existed. noteKeyspaces adds the names, and provideKeyspaces creates the
 // keyspaces and sets their names to true.
-//
-// keyspace describes the client certificate for the named keyspace.
-func (r *Release) keyspace(name string) certificate {
-	return r.client("keyspace-"+name, pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: name})
+// keyspaceCert describes the client certificate for the named keyspace.
+func (r *Release) keyspaceCert(name string) certificate {
+	return r.clientCert("keyspace-"+name, pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: name})
 }
 
-func (r *Release) keyspaceCertificates() (list []certificate) {
+func (r *Release) keyspaceCertificates() (certs []certificate) {
 	for _, name := range r.Keyspaces {
-		list = append(list, r.keyspace(name))
+		certs = append(certs, r.keyspaceCert(name))
 	}
-	return list
+	return certs
 }
 
 // noteKeyspaces adds to the roster the listed keyspaces that it does not know yet.
@@ -48,7 +47,7 @@ func (r *Release) noteKeyspaces(ctx context.Context, current *roster) error {
 		if _, noted := current.Keyspaces[name]; noted {
 			continue
 		}
-		_, err := r.readSecret(ctx, r.keyspace(name).secret)
+		_, err := r.readSecret(ctx, r.keyspaceCert(name).secret)
 		if err != nil && !errors.Is(err, ErrNotFound) {
 			return err
 		}

@@ -23,8 +23,8 @@ func Labels(release string) map[string]string {
 // label. It then takes such an object for a leftover, and deletes (prunes) it. It also deletes the
 // object together with the Application, which is its resource for the release.
 //
-// The functions below add the annotations to existing objects. Their argument list is the roster,
-// which lists the release's pods by their ordinals.
+// The functions below add the annotations to existing objects. They find the release's pods in the
+// roster (roster.go).
 func KeepAnnotations() map[string]string {
 	return map[string]string{
 		"argocd.argoproj.io/sync-options":    "Prune=false,Delete=false",
@@ -35,12 +35,12 @@ func KeepAnnotations() map[string]string {
 // keepSecrets adds the KeepAnnotations to the Secrets that an earlier version has written without
 // them. It does nothing if the release names an Issuer, because cert-manager then writes the
 // Secrets and annotates them itself.
-func (r *Release) keepSecrets(ctx context.Context, list *roster) error {
+func (r *Release) keepSecrets(ctx context.Context, podRoster *roster) error {
 	if r.Issuer.Name != "" {
 		return nil
 	}
 	err := r.keep(ctx, secretKind, r.caSecretName())
-	for _, c := range r.allCertificates(list) {
+	for _, c := range r.allCertificates(podRoster) {
 		err = errors.Join(err, r.keep(ctx, secretKind, c.secret))
 	}
 	return err
@@ -50,8 +50,8 @@ func (r *Release) keepSecrets(ctx context.Context, list *roster) error {
 // cannot be added to the StatefulSet's template for claims, because Kubernetes allows no change of
 // that template. A failure is only logged, because the job may still run with the Role of an
 // earlier chart, which gives no access to claims.
-func (r *Release) keepClaims(ctx context.Context, list *roster) {
-	for ordinal := range list.IDs {
+func (r *Release) keepClaims(ctx context.Context, podRoster *roster) {
+	for ordinal := range podRoster.IDs {
 		if err := r.keep(ctx, claimKind, r.claim(ordinal)); err != nil {
 			r.Log.Warn("Argo CD may delete this volume with the Application", "error", err)
 		}

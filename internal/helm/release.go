@@ -7,11 +7,9 @@
 // calls RenewDue, or else by a CronJob that calls Renew. Each job may be repeated after it was
 // cut short.
 //
-// In this package the variable list holds the roster. Its IDs are the node ids, indexed by the
-// pods' ordinals, and its Replicas is the number of pods, or 0 if there is no roster yet. Founding
-// is set from the first installation until the cluster has served. Only while it is set may a pod
-// with an empty volume bootstrap the cluster. A claim is a pod's PersistentVolumeClaim. A job that
-// finds the roster changed by another job starts again (repeatIfOvertaken).
+// A pod is identified by its ordinal, its number in the StatefulSet, and a claim is a pod's
+// PersistentVolumeClaim. The type roster (roster.go) has the node id of each pod. A job that finds
+// the roster changed by another job starts again (repeatIfOvertaken).
 //
 // The names of objects and the ports must agree with the chart's templates.
 package helm
@@ -116,42 +114,42 @@ func (r *Release) Prepare(ctx context.Context, replicas int) error {
 }
 
 func (r *Release) prepare(ctx context.Context, replicas int) error {
-	list, err := r.readRoster(ctx)
+	podRoster, err := r.readRoster(ctx)
 	if err != nil {
 		return err
 	}
 	// There is no roster. Either this is a new installation, or the roster was lost. In the second
 	// case the nodes' certificates still say which node each pod is.
-	if list.Replicas == 0 {
-		if err := r.recoverRoster(ctx, list); err != nil {
+	if podRoster.Replicas == 0 {
+		if err := r.recoverRoster(ctx, podRoster); err != nil {
 			return err
 		}
 	}
 
 	// The release is fresh if nothing is left of an earlier installation: no roster, no certificate
 	// of a node, and none of the administrator.
-	_, err = r.readSecret(ctx, r.admin().secret)
-	fresh := list.Replicas == 0 && errors.Is(err, ErrNotFound)
+	_, err = r.readSecret(ctx, r.adminCert().secret)
+	fresh := podRoster.Replicas == 0 && errors.Is(err, ErrNotFound)
 	// The argument allows a new CA. Only a fresh release may get one, and only if no restore
 	// follows, because the tenants of a restored cluster trust only its old CA.
 	certIssuer, err := r.openIssuer(ctx, fresh && r.RestoreClaim == nil)
 	if err != nil {
 		return err
 	}
-	if err := r.refuseRenaming(ctx, list); err != nil {
+	if err := r.refuseRenaming(ctx, podRoster); err != nil {
 		return err
 	}
 
-	if err := r.noteKeyspaces(ctx, list); err != nil {
+	if err := r.noteKeyspaces(ctx, podRoster); err != nil {
 		return err
 	}
-	if err := r.ensureCertificates(ctx, certIssuer, r.admin()); err != nil {
+	if err := r.ensureCertificates(ctx, certIssuer, r.adminCert()); err != nil {
 		return err
 	}
-	// If the jobs make the certificates with the release's own CA, and the cluster has served,
-	// replace the certificates that were revoked.
-	if own, ok := certIssuer.(*caIssuer); ok && list.Replicas > 0 && !list.Founding {
-		if err := own.replaceRevoked(ctx, list); err != nil {
+	// If the jobs make the certificates with the release's own CA, and the cluster has served
+	// (Founding is no longer set), replace the certificates that were revoked.
+	if own, ok := certIssuer.(*caIssuer); ok && podRoster.Replicas > 0 && !podRoster.Founding {
+		if err := own.replaceRevoked(ctx, podRoster); err != nil {
 			return err
 		}
 	}
@@ -161,54 +159,54 @@ func (r *Release) prepare(ctx context.Context, replicas int) error {
 		return err
 	}
 	if !fresh {
-		if err := r.resize(ctx, list, replicas); err != nil {
+		if err := r.resize(ctx, podRoster, replicas); err != nil {
 			return err
 		}
 	}
 
-	first := list.Replicas == 0
-	list.setReplicas(replicas)
+	noRosterYet := podRoster.Replicas == 0
+	podRoster.setReplicas(replicas)
 	// Store the first roster before any node has a certificate. Otherwise recoverRoster would take
 	// an installation that was cut short for an old cluster.
-	if first {
-		list.Founding = r.RestoreClaim == nil
-		if err := r.writeRoster(ctx, list); err != nil {
+	if noRosterYet {
+		podRoster.Founding = r.RestoreClaim == nil
+		if err := r.writeRoster(ctx, podRoster); err != nil {
 			return err
 		}
 	}
 
 	// Give the pods their certificates, and delete the certificates of the pods that are removed.
-	if err := r.ensureCertificates(ctx, certIssuer, r.certificates(list)...); err != nil {
+	if err := r.ensureCertificates(ctx, certIssuer, r.metricsAndNodeCerts(podRoster)...); err != nil {
 		return err
 	}
-	for ordinal := replicas; ordinal < len(list.IDs); ordinal++ {
-		if err := certIssuer.remove(ctx, r.node(list, ordinal)); err != nil {
+	for ordinal := replicas; ordinal < len(podRoster.IDs); ordinal++ {
+		if err := certIssuer.remove(ctx, r.nodeCert(podRoster, ordinal)); err != nil {
 			return err
 		}
 	}
 
-	if err := r.writeRoster(ctx, list); err != nil {
+	if err := r.writeRoster(ctx, podRoster); err != nil {
 		return err
 	}
 	if err := r.ensureCertificates(ctx, certIssuer, r.keyspaceCertificates()...); err != nil {
 		return err
 	}
 	// Mark the Secrets, so that deployment tools do not delete them.
-	return r.keepSecrets(ctx, list)
+	return r.keepSecrets(ctx, podRoster)
 }
 
 // refuseRenaming fails if a bootstrapped cluster would get another name or other addresses, as
 // after a helm upgrade that leaves out the values of the installation. It takes the present name
 // and addresses from the first node's certificate.
-func (r *Release) refuseRenaming(ctx context.Context, list *roster) error {
-	leaf, name, err := r.nodeCertificate(ctx, 0)
+func (r *Release) refuseRenaming(ctx context.Context, podRoster *roster) error {
+	leaf, name, err := r.readNodeCertificate(ctx, 0)
 	if leaf == nil || (name.Cluster == r.Cluster && slices.Contains(leaf.DNSNames, r.host(0))) {
 		return err
 	}
-	if list.Founding {
+	if podRoster.Founding {
 		// The cluster has never served, so it may still be renamed, unless a pod runs. That pod has
 		// written the old addresses to its volume, and would refuse the new ones.
-		if !r.anyPodAnswers(ctx, list.Replicas) {
+		if !r.anyPodAnswers(ctx, podRoster.Replicas) {
 			return nil
 		}
 		return &RefusalError{
@@ -225,36 +223,36 @@ func (r *Release) refuseRenaming(ctx context.Context, list *roster) error {
 	}
 }
 
-// resize brings list up to date with the cluster. It removes the nodes of the pods whose ordinal is
-// replicas or higher, and waits until they are gone.
-func (r *Release) resize(ctx context.Context, list *roster, replicas int) error {
-	nodes, st, err := r.connect(ctx, max(list.Replicas, replicas))
+// resize brings podRoster up to date with the cluster. It removes the nodes of the pods whose
+// ordinal is replicas or higher, and waits until they are gone.
+func (r *Release) resize(ctx context.Context, podRoster *roster, replicas int) error {
+	nodes, st, err := r.connect(ctx, max(podRoster.Replicas, replicas))
 	switch {
 	case err == nil:
 		defer nodes.Close()
-	case list.Replicas == 0 || list.Replicas == replicas:
+	case podRoster.Replicas == 0 || podRoster.Replicas == replicas:
 		// The cluster does not answer. That is tolerated only if the number of pods does not
 		// change.
 		r.Log.Warn("the cluster does not answer, so its members are not checked", "error", err)
 		return nil
-	case list.Founding:
+	case podRoster.Founding:
 		return &RefusalError{
 			fmt.Sprintf("the cluster is being bootstrapped with %d pods, and waits for all of them: %v",
-				list.Replicas, err),
+				podRoster.Replicas, err),
 			"get them running and keep replicas as it was; or, if it has never served, " + r.reinstallAdvice(),
 		}
 	default:
 		return &RefusalError{
 			fmt.Sprintf("the number of pods changes only while the cluster answers: %v", err),
-			fmt.Sprintf("keep replicas at %d until the cluster has a quorum", list.Replicas),
+			fmt.Sprintf("keep replicas at %d until the cluster has a quorum", podRoster.Replicas),
 		}
 	}
 
 	if err := refuseOlderImage(ctx, nodes); err != nil {
 		return err
 	}
-	list.updateFromStatus(st, r.address)
-	stay, leave := list.split(st, replicas)
+	podRoster.updateFromStatus(st, r.address)
+	stay, leave := podRoster.split(st, replicas)
 	if err := refuseTooFewNodes(ctx, nodes, st, stay, leave); err != nil {
 		return err
 	}
@@ -279,8 +277,8 @@ func (r *Release) resize(ctx context.Context, list *roster, replicas int) error 
 		if err != nil {
 			return err
 		}
-		list.updateFromStatus(st, r.address)
-		_, leave = list.split(st, replicas)
+		podRoster.updateFromStatus(st, r.address)
+		_, leave = podRoster.split(st, replicas)
 		if len(leave) > 0 {
 			return fmt.Errorf("node %d is %s, and has %d replicas left", leave[0].ID, leave[0].State, leave[0].Replicas)
 		}
@@ -326,43 +324,43 @@ func (r *Release) Finish(ctx context.Context) error {
 }
 
 func (r *Release) finish(ctx context.Context) error {
-	list, err := r.existingRoster(ctx)
+	podRoster, err := r.existingRoster(ctx)
 	if err != nil {
 		return err
 	}
-	if err := r.finishDisaster(ctx, list); err != nil {
+	if err := r.finishDisaster(ctx, podRoster); err != nil {
 		return err
 	}
 
 	err = r.awaitOrRefuse(ctx, func() error {
-		nodes, _, err := r.connect(ctx, list.Replicas)
+		nodes, _, err := r.connect(ctx, podRoster.Replicas)
 		if err != nil {
 			return err
 		}
 		defer nodes.Close()
-		if list.Founding {
+		if podRoster.Founding {
 			// The cluster has served, so no pod may bootstrap it again. Change a copy, so that a
 			// failed write is repeated by the next attempt.
-			bootstrapped := *list
+			bootstrapped := *podRoster
 			bootstrapped.Founding = false
 			if err := r.writeRoster(ctx, &bootstrapped); err != nil {
 				return err
 			}
-			list = &bootstrapped
+			podRoster = &bootstrapped
 		}
 
 		// Mark the claims, so that deployment tools do not delete them.
-		r.keepClaims(ctx, list)
-		if err := r.provideKeyspaces(ctx, nodes, list); err != nil {
+		r.keepClaims(ctx, podRoster)
+		if err := r.provideKeyspaces(ctx, nodes, podRoster); err != nil {
 			return err
 		}
-		return r.verifyCertificates(ctx, nodes, list)
+		return r.verifyCertificates(ctx, nodes, podRoster)
 	})
 	if err == nil {
-		return r.finalize(ctx, list.Replicas)
+		return r.finalize(ctx, podRoster.Replicas)
 	}
 
-	if !list.Founding && ctx.Err() != nil {
+	if !podRoster.Founding && ctx.Err() != nil {
 		return &RefusalError{
 			err.Error(),
 			"look at the pods and their logs; if most volumes are lost, use the value 'disaster' " +

@@ -16,11 +16,11 @@ const renewalAge = 7 * 24 * time.Hour
 
 // Renew replaces all certificates of the release.
 func (r *Release) Renew(ctx context.Context) error {
-	nodes, certIssuer, err := r.openRenewal(ctx)
+	podRoster, certIssuer, err := r.openRenewal(ctx)
 	if err != nil {
 		return err
 	}
-	for _, c := range r.allCertificates(nodes) { // one bad Secret must not let the others expire
+	for _, c := range r.allCertificates(podRoster) { // one bad Secret must not let the others expire
 		err = errors.Join(err, certIssuer.issue(ctx, c))
 	}
 	return err
@@ -32,31 +32,31 @@ func (r *Release) Renew(ctx context.Context) error {
 // settings. During a "helm upgrade", Prepare issues certificates from newer settings, and RenewDue
 // would undo that.
 func (r *Release) RenewDue(ctx context.Context) error {
-	nodes, certIssuer, err := r.openRenewal(ctx)
+	podRoster, certIssuer, err := r.openRenewal(ctx)
 	if err != nil {
 		return err
 	}
 	var failures error
-	for _, c := range r.allCertificates(nodes) {
+	for _, c := range r.allCertificates(podRoster) {
 		data, err := r.readSecret(ctx, c.secret)
 		if errors.Is(err, ErrNotFound) || err == nil && certIssuer.isDue(data) {
 			err = certIssuer.issue(ctx, c)
 		}
 		failures = errors.Join(failures, err)
 	}
-	return errors.Join(failures, certIssuer.replaceRevoked(ctx, nodes))
+	return errors.Join(failures, certIssuer.replaceRevoked(ctx, podRoster))
 }
 
 // openRenewal reads what a renewal needs: the CA, and the roster, which is the stored record of the
 // cluster's nodes. A renewal never writes the roster, so it cannot undo a concurrent change of the
 // cluster's size.
 func (r *Release) openRenewal(ctx context.Context) (*roster, *caIssuer, error) {
-	nodes, err := r.existingRoster(ctx)
+	podRoster, err := r.existingRoster(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
 	certIssuer, err := r.openCA(ctx)
-	return nodes, certIssuer, err
+	return podRoster, certIssuer, err
 }
 
 // isDue reports whether the certificate in a Secret's data must be replaced. That is so if:

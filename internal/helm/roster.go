@@ -62,18 +62,18 @@ type roster struct {
 }
 
 // setReplicas sets the number of pods. A pod that has no id yet gets its ordinal plus 1.
-func (list *roster) setReplicas(n int) {
-	list.Replicas = n
-	for len(list.IDs) < n {
-		list.IDs = append(list.IDs, wire.NodeID(len(list.IDs)+1))
+func (r *roster) setReplicas(n int) {
+	r.Replicas = n
+	for len(r.IDs) < n {
+		r.IDs = append(r.IDs, wire.NodeID(len(r.IDs)+1))
 	}
 }
 
 // updateFromStatus corrects the roster to match st, the status of a cluster that has a leader. A
 // pod whose node was removed gets its next id. address returns the address of a pod, and members
 // with any other address are ignored, because they are not pods of this release.
-func (list *roster) updateFromStatus(st client.Status, address func(ordinal int) string) {
-	list.Founding = false
+func (r *roster) updateFromStatus(st client.Status, address func(ordinal int) string) {
+	r.Founding = false
 	for _, n := range st.Nodes {
 		ordinal := ordinalOf(n.ID)
 		if ordinal >= MaxReplicas || n.Address != address(ordinal) {
@@ -81,24 +81,24 @@ func (list *roster) updateFromStatus(st client.Status, address func(ordinal int)
 		}
 		// If the node is a member, Replicas must be large enough to include its pod. If it was
 		// removed, Replicas stays as it is, and the pod's next node gets a new id.
-		id, replicas := n.ID, max(list.Replicas, ordinal+1)
+		id, replicas := n.ID, max(r.Replicas, ordinal+1)
 		if n.State == "removed" {
-			id, replicas = id+idStep, list.Replicas
+			id, replicas = id+idStep, r.Replicas
 		}
 		// setReplicas is called only to extend IDs. A pod may have had several nodes, and its
 		// highest id is the current one.
-		list.setReplicas(ordinal + 1)
-		list.IDs[ordinal] = max(list.IDs[ordinal], id)
-		list.Replicas = replicas
+		r.setReplicas(ordinal + 1)
+		r.IDs[ordinal] = max(r.IDs[ordinal], id)
+		r.Replicas = replicas
 	}
 }
 
 // split sorts the nodes of st for a release that is scaled to the given number of replicas. stay
 // has the nodes whose pods remain, and leave those whose pods go away. A node that is not in the
 // roster is in neither list.
-func (list *roster) split(st client.Status, replicas int) (stay, leave []client.NodeStatus) {
+func (r *roster) split(st client.Status, replicas int) (stay, leave []client.NodeStatus) {
 	for _, n := range st.Nodes {
-		switch ordinal := slices.Index(list.IDs, n.ID); {
+		switch ordinal := slices.Index(r.IDs, n.ID); {
 		case ordinal >= replicas:
 			leave = append(leave, n)
 		case ordinal >= 0:
@@ -108,21 +108,22 @@ func (list *roster) split(st client.Status, replicas int) (stay, leave []client.
 	return stay, leave
 }
 
-// settings returns the text of a pod's configuration file. Each node id has its own data directory,
-// so a volume that is left from a removed node does no harm.
-func (r *Release) settings(list *roster, ordinal int) string {
+// podConfigFile returns the text of a pod's configuration file. Each node id has its own data
+// directory, so a volume that is left from a removed node does no harm.
+func (r *Release) podConfigFile(podRoster *roster, ordinal int) string {
 	// While the cluster is being bootstrapped, a pod gets the list of founders. Later it joins.
 	key, peers := "join", []string{}
-	for other := range list.Replicas {
-		if list.Founding {
+	for other := range podRoster.Replicas {
+		if podRoster.Founding {
 			key = "initial-cluster"
-			peers = append(peers, fmt.Sprintf("%d=%s", list.IDs[other], r.address(other)))
+			peers = append(peers, fmt.Sprintf("%d=%s", podRoster.IDs[other], r.address(other)))
 		} else {
 			peers = append(peers, r.address(other))
 		}
 	}
 	return fmt.Sprintf("node-id: %d\ndata: /data/%s\nadvertise: %s\netcd-advertise: %s:2379\n%s: %s\n",
-		list.IDs[ordinal], nodeDir(list.IDs[ordinal]), r.address(ordinal), r.host(ordinal), key, strings.Join(peers, ","))
+		podRoster.IDs[ordinal], nodeDir(podRoster.IDs[ordinal]), r.address(ordinal), r.host(ordinal),
+		key, strings.Join(peers, ","))
 }
 
 func (r *Release) rosterName() string { return r.Name + "-roster" }
@@ -137,39 +138,39 @@ type rosterObject struct {
 // not exist.
 func (r *Release) readRoster(ctx context.Context) (*roster, error) {
 	var object rosterObject
-	list := &roster{}
+	podRoster := &roster{}
 	switch err := r.API.Get(ctx, configMapKind, r.rosterName(), &object); {
 	case errors.Is(err, ErrNotFound):
-		return list, nil
+		return podRoster, nil
 	case err != nil:
 		return nil, err
 	}
 
-	list.stored = object.Data[rosterKey]
-	if json.Unmarshal([]byte(list.stored), list) != nil ||
-		list.Replicas < 1 ||
-		list.Replicas > len(list.IDs) ||
-		len(list.IDs) > MaxReplicas {
+	podRoster.stored = object.Data[rosterKey]
+	if json.Unmarshal([]byte(podRoster.stored), podRoster) != nil ||
+		podRoster.Replicas < 1 ||
+		podRoster.Replicas > len(podRoster.IDs) ||
+		len(podRoster.IDs) > MaxReplicas {
 		return nil, &RefusalError{
 			fmt.Sprintf("%s in ConfigMap %s is damaged", rosterKey, r.rosterName()),
 			"while the cluster runs, delete the ConfigMap and run helm upgrade, which makes it from the cluster's members",
 		}
 	}
-	return list, nil
+	return podRoster, nil
 }
 
 // recoverRoster fills an empty roster from the nodes' certificates, each of which has its node's
 // id. If such certificates exist, this is no first installation: the roster has been lost, and the
 // cluster may hold data.
-func (r *Release) recoverRoster(ctx context.Context, list *roster) error {
+func (r *Release) recoverRoster(ctx context.Context, podRoster *roster) error {
 	for ordinal := range MaxReplicas {
-		leaf, name, err := r.nodeCertificate(ctx, ordinal)
+		leaf, name, err := r.readNodeCertificate(ctx, ordinal)
 		if err != nil {
 			return err
 		}
 		if leaf != nil {
-			list.setReplicas(ordinal + 1)
-			list.IDs[ordinal] = name.Node
+			podRoster.setReplicas(ordinal + 1)
+			podRoster.IDs[ordinal] = name.Node
 		}
 	}
 	return nil
@@ -177,36 +178,36 @@ func (r *Release) recoverRoster(ctx context.Context, list *roster) error {
 
 // existingRoster is like readRoster, but fails if the ConfigMap does not exist.
 func (r *Release) existingRoster(ctx context.Context) (*roster, error) {
-	list, err := r.readRoster(ctx)
-	if err == nil && list.Replicas == 0 {
+	podRoster, err := r.readRoster(ctx)
+	if err == nil && podRoster.Replicas == 0 {
 		return nil, &RefusalError{
 			fmt.Sprintf("there is no ConfigMap %s", r.rosterName()),
 			"run helm upgrade, which makes it",
 		}
 	}
-	return list, err
+	return podRoster, err
 }
 
-// writeRoster stores list, together with the pods' configuration files. It returns errRosterChanged
-// if the ConfigMap no longer has the roster that list was made from.
-func (r *Release) writeRoster(ctx context.Context, list *roster) error {
+// writeRoster stores podRoster, together with the pods' configuration files. It returns
+// errRosterChanged if the ConfigMap no longer has the roster that podRoster was made from.
+func (r *Release) writeRoster(ctx context.Context, podRoster *roster) error {
 	var present rosterObject
 	err := r.API.Get(ctx, configMapKind, r.rosterName(), &present)
 	if err != nil && !errors.Is(err, ErrNotFound) {
 		return err
 	}
-	if present.Data[rosterKey] != list.stored {
+	if present.Data[rosterKey] != podRoster.stored {
 		return errRosterChanged
 	}
 
-	raw, err := json.Marshal(list)
+	raw, err := json.Marshal(podRoster)
 	if err != nil {
 		return err
 	}
 
 	data := map[string]string{rosterKey: string(raw)}
-	for ordinal := range list.Replicas {
-		data[r.pod(ordinal)+".yaml"] = r.settings(list, ordinal)
+	for ordinal := range podRoster.Replicas {
+		data[r.pod(ordinal)+".yaml"] = r.podConfigFile(podRoster, ordinal)
 	}
 
 	// The resource version makes the API server answer with a conflict if another job has written
@@ -224,8 +225,8 @@ func (r *Release) writeRoster(ctx context.Context, list *roster) error {
 	} else if err != nil {
 		return err
 	}
-	list.stored = string(raw)
-	r.Log.Info("wrote the roster", "nodes", list.IDs[:list.Replicas], "founding", list.Founding)
+	podRoster.stored = string(raw)
+	r.Log.Info("wrote the roster", "nodes", podRoster.IDs[:podRoster.Replicas], "founding", podRoster.Founding)
 	return nil
 }
 

@@ -20,22 +20,22 @@ const revocationsTimeout = 5 * time.Second
 // of the Helm chart. It returns a *RefusalError that names the bad ones.
 //
 // Each certificate is in a Kubernetes Secret of its own, together with its key and a file ca.crt.
-// list says which nodes there are, and so which Secrets must exist. nodes is a connection to the
-// running cluster. It was made with the administrator's Secret, so the ca.crt of that Secret is
+// podRoster says which nodes there are, and so which Secrets must exist. nodes is a connection to
+// the running cluster. It was made with the administrator's Secret, so the ca.crt of that Secret is
 // known to fit the cluster.
-func (r *Release) verifyCertificates(ctx context.Context, nodes Nodes, list *roster) error {
+func (r *Release) verifyCertificates(ctx context.Context, nodes Nodes, podRoster *roster) error {
 	revoked, err := nodes.Revocations(ctx)
 	if err != nil {
 		return err
 	}
 
-	admin, err := r.readSecret(ctx, r.admin().secret)
+	admin, err := r.readSecret(ctx, r.adminCert().secret)
 	if err != nil {
 		return err
 	}
 
 	var faults error
-	for _, c := range r.allCertificates(list) {
+	for _, c := range r.allCertificates(podRoster) {
 		data, err := r.readSecret(ctx, c.secret)
 		if err != nil && !errors.Is(err, ErrNotFound) {
 			return err
@@ -66,14 +66,14 @@ func (r *Release) verifyCertificates(ctx context.Context, nodes Nodes, list *ros
 // cluster has revoked. The revoked certificate stays unusable, and the Secret would have got a
 // valid one at its next regular renewal anyway. replaceRevoked does nothing while the cluster does
 // not answer.
-func (a *caIssuer) replaceRevoked(ctx context.Context, list *roster) error {
+func (a *caIssuer) replaceRevoked(ctx context.Context, podRoster *roster) error {
 	r := a.release
-	revoked, err := a.revocations(ctx, list)
+	revoked, err := a.revocations(ctx, podRoster)
 	if len(revoked) == 0 {
 		return err
 	}
 	var failures error
-	for _, c := range r.allCertificates(list) {
+	for _, c := range r.allCertificates(podRoster) {
 		data, err := r.readSecret(ctx, c.secret)
 		if pair, ok := keyPairIn(data); ok && certauth.IsRevoked(revoked, pair.Leaf) {
 			err = a.issue(ctx, c)
@@ -88,7 +88,7 @@ func (a *caIssuer) replaceRevoked(ctx context.Context, list *roster) error {
 // revocations returns the cluster's revocations, or none if the cluster does not answer. The nodes
 // may refuse the administrator's certificate, with which it connects. It then issues a new one, and
 // tries again.
-func (a *caIssuer) revocations(ctx context.Context, list *roster) ([]catalog.Revocation, error) {
+func (a *caIssuer) revocations(ctx context.Context, podRoster *roster) ([]catalog.Revocation, error) {
 	r := a.release
 	// r.Revoked is an optional function by which the user of the Release supplies revocations that
 	// it knows already. That saves a connection.
@@ -100,12 +100,12 @@ func (a *caIssuer) revocations(ctx context.Context, list *roster) ([]catalog.Rev
 
 	brief, cancel := context.WithTimeout(ctx, revocationsTimeout)
 	defer cancel()
-	nodes, _, err := r.connect(brief, list.Replicas)
+	nodes, _, err := r.connect(brief, podRoster.Replicas)
 	if refusal, ok := errors.AsType[*wire.Error](err); ok && refusal.Code == wire.CodeForbidden {
-		if err := a.issue(ctx, r.admin()); err != nil {
+		if err := a.issue(ctx, r.adminCert()); err != nil {
 			return nil, err
 		}
-		nodes, _, err = r.connect(brief, list.Replicas)
+		nodes, _, err = r.connect(brief, podRoster.Replicas)
 	}
 	if err != nil {
 		r.Log.Warn("the cluster does not answer, so its revocations are not checked", "error", err)

@@ -80,7 +80,7 @@ func TestASecretThatCannotWorkFailsTheJob(t *testing.T) {
 	caFiles, err := inDirectory(nil, ca.WriteDir)
 	w.must(err)
 	stranger := &caIssuer{release: w.Release, signer: ca, trusted: caFiles[pki.CAFile]}
-	for _, c := range []certificate{w.keyspace("a"), w.node(&roster{IDs: []wire.NodeID{1}}, 0)} {
+	for _, c := range []certificate{w.keyspaceCert("a"), w.nodeCert(&roster{IDs: []wire.NodeID{1}}, 0)} {
 		w.must(stranger.issue(t.Context(), c))
 		w.refuses(w.Finish(t.Context()), "the Secret "+c.secret)
 		w.upgrade(1)

@@ -7,7 +7,7 @@ import "flotilla/raft/wire"
 // A shape describes how one Go type is encoded. s.kind says what sort of value it is. s.limit is
 // the largest number or length, or the exact length for a fixed kind. A list has the shape of its
 // elements in s.element. A struct is an array of s.fields, of which the first s.required must be
-// present and the rest are optional. If s.open is set, unknown fields may follow.
+// present and the rest are optional. If s.skipUnknown is set, unknown fields may follow.
 //
 // check reads one value of shape s from r, and appends it to dst in the form that the library
 // needs: with nil for each missing optional field and for each empty list. It also reports whether
@@ -78,7 +78,7 @@ func (s *shape) checkElements(dst []byte, r *wire.Reader, n int) (_ []byte, zero
 // countFields reads the header of a struct's array, and returns the number of fields in it. head is
 // the number of elements, such as a version, that come before the fields.
 func (s *shape) countFields(r *wire.Reader, head int) int {
-	if s.open {
+	if s.skipUnknown {
 		// Any number of fields may come, but each takes at least one of the remaining bytes.
 		return r.ArrayLen(r.Len()) - head
 	}
@@ -96,9 +96,9 @@ func (s *shape) countFields(r *wire.Reader, head int) int {
 // field is optional and zero. This rule gives each value only one encoding, so that equal values
 // have equal checksums.
 func (s *shape) checkFields(dst []byte, r *wire.Reader, n int) (_ []byte, zero bool) {
-	// Refuse a struct that lacks a required field, or that has unknown fields although it is
-	// not open.
-	if n < s.required || n > len(s.fields) && !s.open {
+	// Refuse a struct that lacks a required field, or that has unknown fields without
+	// s.skipUnknown.
+	if n < s.required || n > len(s.fields) && !s.skipUnknown {
 		r.Fail(s.name, wire.ErrInvalid)
 		return dst, true
 	}

@@ -49,10 +49,10 @@ type shape struct {
 	limit uint64
 	cut   bool // whether a writer truncates a text or a list to limit
 
-	element  *shape   // of a list
-	fields   []*shape // of a struct
-	required int      // how many of the fields come before the first optional one
-	open     bool     // whether unknown fields may follow
+	element     *shape   // of a list
+	fields      []*shape // of a struct
+	required    int      // how many of the fields come before the first optional one
+	skipUnknown bool     // whether unknown fields may follow
 }
 
 // shapeOf returns the shape of v, and the pointer to hand to the library. That is v itself, unless
@@ -129,7 +129,7 @@ func (c *Codec) describeType(t reflect.Type) *shape {
 			element: c.describe(t.Elem(), ""),
 		}
 	case reflect.Struct:
-		return c.addFields(&shape{kind: kindStruct, open: c.SkipUnknown}, t)
+		return c.addFields(&shape{kind: kindStruct, skipUnknown: c.SkipUnknown}, t)
 	}
 	panic("record: " + t.String() + " has no encoding")
 }

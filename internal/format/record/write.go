@@ -57,17 +57,17 @@ func (e *encoded) write(dst []byte, s *shape) (_ []byte, zero bool) {
 		return wire.AppendUint(dst, v), v == 0
 	case kindText:
 		v := e.content()
-		return wire.AppendString(dst, string(v[:s.kept(len(v))])), len(v) == 0
+		return wire.AppendString(dst, string(v[:s.lengthToWrite(len(v))])), len(v) == 0
 	case kindBytes, kindFixedBytes, kindBinaryText:
 		v := e.content()
 		return wire.AppendBytes(dst, v), len(v) == 0
 	case kindList, kindFixedList, kindNodeSet:
 		n := e.arrayLen()
-		dst = wire.AppendArray(dst, s.kept(n))
-		for range s.kept(n) {
+		dst = wire.AppendArray(dst, s.lengthToWrite(n))
+		for range s.lengthToWrite(n) {
 			dst, _ = e.write(dst, s.element)
 		}
-		for range n - s.kept(n) {
+		for range n - s.lengthToWrite(n) {
 			must(e.decoder.Skip())
 		}
 		return dst, n == 0
@@ -126,9 +126,9 @@ func (e *encoded) content() []byte {
 	return e.bytes.Next(n)
 }
 
-// kept returns how much is written of a text or a list of length n. That is all of it, unless the
-// field's tag "cut" has it truncated to its limit.
-func (s *shape) kept(n int) int {
+// lengthToWrite returns how much is written of a text or a list of length n. That is all of it,
+// unless the field's tag "cut" has it truncated to its limit.
+func (s *shape) lengthToWrite(n int) int {
 	if s.cut {
 		return min(n, int(s.limit))
 	}

@@ -25,8 +25,8 @@ import (
 // index. It also has a fence in memory.
 //
 // The model drives the product's own code, which it gets as a Code. But states must be comparable,
-// so a state holds each node's fence as a plain stamp. A step calls state.fence to make a real
-// fence from that stamp, works on that fence, and stores its new stamp.
+// so a state holds each node's fence as a plain stamp. A step calls state.rebuildFence to make a
+// real fence from that stamp, works on that fence, and stores its new stamp.
 type World struct {
 	// Terms limits the number of elections of group 0, Entries the number of its committed entries,
 	// and Crashes the number of restarts.
@@ -64,15 +64,15 @@ func (v *Violation) Error() string {
 }
 
 // walk is one exploration. It is breadth first, so the path to a violation is a shortest one.
-// Methods such as log, save and frames each copy the present state, change the copy, and add it as
-// a successor with step.
+// The methods whose names begin with "explore" each copy the present state, change the copy, and
+// pass it to addSuccessor.
 type walk struct {
 	World
 	code  *Code
 	seen  map[state]arrival
 	queue []state
-	// at is the present state, whose successors are being explored.
-	at state
+	// current is the present state, whose successors are being explored.
+	current state
 	// found is the first violation, which ends the walk.
 	found *Violation
 }
@@ -89,25 +89,26 @@ func (w World) Explore(code Code) (states int, violation *Violation) {
 	// The walk begins at the zero state: no leader, an empty log and empty disks.
 	x := walk{World: w, code: &code, seen: map[state]arrival{{}: {}}, queue: []state{{}}}
 	for len(x.queue) > 0 && x.found == nil {
-		x.at, x.queue = x.queue[0], x.queue[1:]
-		x.log()
+		x.current, x.queue = x.queue[0], x.queue[1:]
+		x.exploreLog()
 		for n := range nodes {
-			x.save(n)
-			x.restart(n)
-			x.frames(n)
+			x.exploreApply(n)
+			x.exploreRestart(n)
+			x.exploreFrames(n)
 			x.checkResync(n)
 		}
-		x.quiesce()
+		x.checkCatchUp()
 	}
 	return len(x.seen), x.found
 }
 
-// step records s as a successor of the present state. format and args describe the step that leads
-// there. The nodes are interchangeable, so it sorts them, which makes equivalent states equal.
-func (x *walk) step(s state, format string, args ...any) {
+// addSuccessor records s as a successor of the present state. format and args describe the step
+// that leads there. The nodes are interchangeable, so it sorts them, which makes equivalent states
+// equal.
+func (x *walk) addSuccessor(s state, format string, args ...any) {
 	s.sort()
 	if _, seen := x.seen[s]; !seen {
-		x.seen[s] = arrival{from: x.at, step: fmt.Sprintf(format, args...)}
+		x.seen[s] = arrival{from: x.current, step: fmt.Sprintf(format, args...)}
 		x.queue = append(x.queue, s)
 	}
 }
@@ -120,44 +121,45 @@ func (x *walk) require(property string, ok bool, format string, args ...any) {
 	}
 	x.found = &Violation{Property: property, Detail: fmt.Sprintf(format, args...)}
 	// Follow the arrivals back to the zero state, to list the steps that led here.
-	for s := x.at; s != (state{}); s = x.seen[s].from {
+	for s := x.current; s != (state{}); s = x.seen[s].from {
 		x.found.Steps = append([]string{x.seen[s].step}, x.found.Steps...)
 	}
 }
 
-// log explores the steps of group 0's log. A new leader is elected, or the leader commits an entry.
-// The variable bump is the term that the entry names:
+// exploreLog explores the steps of group 0's log. A new leader is elected, or the leader commits an
+// entry. The variable bumpTerm is the term that the entry names:
 //   - the present term, for the leader's own bump, perhaps a second time;
 //   - an earlier term, for a bump that was delayed;
 //   - 0, for any other command.
-func (x *walk) log() {
-	if s := x.at; s.term < x.Terms {
+func (x *walk) exploreLog() {
+	if s := x.current; s.term < x.Terms {
 		s.term++
-		x.step(s, "a leader of term %d", s.term)
+		x.addSuccessor(s, "a leader of term %d", s.term)
 	}
-	for bump := wire.Term(0); x.at.last < x.Entries && x.at.term > 0 && bump <= x.at.term; bump++ {
-		s := x.at
-		s.log[s.last] = entry{term: s.term, bump: bump}
-		s.last++
-		x.step(s, "entry %d of term %d with the bump of term %d", s.last, s.term, bump)
+	for bumpTerm := wire.Term(0); x.current.logLen < x.Entries && x.current.term > 0 &&
+		bumpTerm <= x.current.term; bumpTerm++ {
+		s := x.current
+		s.log[s.logLen] = entry{term: s.term, bumpTerm: bumpTerm}
+		s.logLen++
+		x.addSuccessor(s, "entry %d of term %d with the bump of term %d", s.logLen, s.term, bumpTerm)
 	}
 }
 
-// save lets node n apply its next entry. The node first saves the entry's effect on its disk, in a
-// transaction of the catalog, and then raises its fence. It may crash in the transaction, or
-// between the two.
-func (x *walk) save(n int) {
-	s := x.at
+// exploreApply lets node n apply its next entry. The node first saves the entry's effect on its
+// disk, in a transaction of the catalog, and then raises its fence. It may crash in the
+// transaction, or between the two.
+func (x *walk) exploreApply(n int) {
+	s := x.current
 	before := s.nodes[n].disk
-	if before.Applied == wire.Index(s.last) {
+	if before.Applied == wire.Index(s.logLen) {
 		return
 	}
 
-	command := s.next(n)
+	command := s.nextCommand(n)
 	// FenceFirst is a fault that tests plant, to see that the model finds it: the fence is raised
 	// before the entry is on disk.
 	if x.code.FenceFirst {
-		fence := s.fence(x.code, n)
+		fence := s.rebuildFence(x.code, n)
 		fence.Apply(apply(before, command).Epoch)
 		s.nodes[n].fence = fence.Stamp()
 	}
@@ -181,13 +183,15 @@ func (x *walk) save(n int) {
 	x.crash(torn, n, "node %v crashes while it saves entry %d", before, command.Index)
 	s.nodes[n].disk = after
 	x.crash(s, n, "node %v crashes once it has saved entry %d", before, command.Index)
-	fence := s.fence(x.code, n)
+	fence := s.rebuildFence(x.code, n)
 	fence.Apply(after.Epoch)
 	s.nodes[n].fence = fence.Stamp()
-	x.step(s, "node %v applies entry %d", before, command.Index)
+	x.addSuccessor(s, "node %v applies entry %d", before, command.Index)
 }
 
-func (x *walk) restart(n int) { x.crash(x.at, n, "node %v crashes", x.at.nodes[n].disk) }
+func (x *walk) exploreRestart(n int) {
+	x.crash(x.current, n, "node %v crashes", x.current.nodes[n].disk)
+}
 
 // crash adds the successor in which node n of s crashes, and starts again from its disk. It does
 // nothing if the World's crashes are used up.
@@ -202,20 +206,20 @@ func (x *walk) crash(s state, n int, format string, args ...any) {
 	x.require("NeverFalls", disk.Epoch >= s.nodes[n].fence.Applied, "epoch %d was shown, %d is saved",
 		s.nodes[n].fence.Applied, disk.Epoch)
 	s.nodes[n].fence = x.code.Restart(disk.Epoch).Stamp()
-	x.step(s, format, args...)
+	x.addSuccessor(s, format, args...)
 }
 
-// frames explores the steps of the network at node n. The node sends a frame, receives the frame
-// that is under way, or receives a frame with a forged stamp.
-func (x *walk) frames(n int) {
-	s := x.at
-	// The network holds one frame, whose stamp is s.old. It can be delivered at any later time, and
-	// more than once.
-	s.old = s.nodes[n].fence
-	x.step(s, "node %v writes a frame", s.nodes[n].disk)
-	x.deliver(n, x.at.old, "the old frame")
+// exploreFrames explores the steps of the network at node n. The node sends a frame, receives the
+// frame that is under way, or receives a frame with a forged stamp.
+func (x *walk) exploreFrames(n int) {
+	s := x.current
+	// The network holds one frame, whose stamp is s.inTransit. It can be delivered at any later
+	// time, and more than once.
+	s.inTransit = s.nodes[n].fence
+	x.addSuccessor(s, "node %v writes a frame", s.nodes[n].disk)
+	x.deliver(n, x.current.inTransit, "the old frame")
 	if x.Forger {
-		for _, forged := range forgedStamps(x.at.nodes[n].fence.Applied) {
+		for _, forged := range forgedStamps(x.current.nodes[n].fence.Applied) {
 			x.deliver(n, forged, "a lie")
 		}
 	}
@@ -240,8 +244,8 @@ func forgedStamps(applied epoch.Epoch) []epoch.Stamp {
 // deliver lets a frame with the stamp reach node n. If the node's fence admits the frame, deliver
 // also checks whether the fence accepts the sender's authority, as a forwarded request needs.
 func (x *walk) deliver(n int, stamp epoch.Stamp, what string) {
-	s := x.at
-	f, applied := s.fence(x.code, n), s.nodes[n].fence.Applied
+	s := x.current
+	f, applied := s.rebuildFence(x.code, n), s.nodes[n].fence.Applied
 	if f.Admit(stamp) == nil {
 		x.require("NothingStale", stamp.Observed >= applied, "stamp %+v was admitted at epoch %d", stamp, applied)
 		x.require(
@@ -253,7 +257,7 @@ func (x *walk) deliver(n int, stamp epoch.Stamp, what string) {
 		)
 	}
 	s.nodes[n].fence = f.Stamp()
-	x.step(s, "%s %+v reaches node %v", what, stamp, s.nodes[n].disk)
+	x.addSuccessor(s, "%s %+v reaches node %v", what, stamp, s.nodes[n].disk)
 }
 
 // checkResync checks that one round trip repairs a stale stamp. Node n sends to each other node. If
@@ -263,7 +267,7 @@ func (x *walk) checkResync(n int) {
 		if to == n {
 			continue
 		}
-		sender, receiver := x.at.fence(x.code, n), x.at.fence(x.code, to)
+		sender, receiver := x.current.rebuildFence(x.code, n), x.current.rebuildFence(x.code, to)
 		before := sender.Stamp()
 		if receiver.Admit(before) != nil {
 			_ = sender.Admit(receiver.Stamp())
@@ -274,22 +278,23 @@ func (x *walk) checkResync(n int) {
 	}
 }
 
-// quiesce checks that all nodes catch up from the present state, if no more elections and crashes
-// happen. A forger goes on forging. The model does not say which node leads, so quiesce tries two
-// extremes: the node that has applied least, and the one that has applied most.
-func (x *walk) quiesce() {
+// checkCatchUp checks that all nodes catch up from the present state, if no more elections and
+// crashes happen. A forger goes on forging. The model does not say which node leads, so
+// checkCatchUp tries two extremes: the node that has applied least, and the one that has applied
+// most.
+func (x *walk) checkCatchUp() {
 	// The nodes are sorted by their applied index, so those two are the first and the last.
 	for _, lead := range []int{0, nodes - 1} {
-		x.follow(x.at, lead)
+		x.checkCatchUpWith(x.current, lead)
 	}
 }
 
-// follow lets each node of s exchange frames with the leader and apply its entries, for enough
-// rounds to catch up. It then checks that every node has caught up.
-func (x *walk) follow(s state, leader int) {
+// checkCatchUpWith lets each node of s exchange frames with the leader and apply its entries, for
+// enough rounds to catch up. It then checks that every node has caught up.
+func (x *walk) checkCatchUpWith(s state, leader int) {
 	var fences [nodes]Fence
 	for n := range fences {
-		fences[n] = s.fence(x.code, n)
+		fences[n] = s.rebuildFence(x.code, n)
 	}
 
 	// Allow two rounds for each entry, because a node whose frame is refused learns the epoch in
@@ -302,8 +307,8 @@ func (x *walk) follow(s state, leader int) {
 			leaderAdmits := fences[leader].Admit(f.Stamp()) == nil
 			nodeAdmits := f.Admit(fences[leader].Stamp()) == nil
 			// An entry is replicated only if frames pass in both directions.
-			if leaderAdmits && nodeAdmits && s.nodes[n].disk.Applied < wire.Index(s.last) {
-				s.nodes[n].disk = x.code.Save(s.nodes[n].disk, s.next(n), false)
+			if leaderAdmits && nodeAdmits && s.nodes[n].disk.Applied < wire.Index(s.logLen) {
+				s.nodes[n].disk = x.code.Save(s.nodes[n].disk, s.nextCommand(n), false)
 			}
 			f.Apply(s.nodes[n].disk.Epoch)
 		}
@@ -313,11 +318,11 @@ func (x *walk) follow(s state, leader int) {
 		disk := s.nodes[n].disk
 		x.require(
 			"CatchesUp",
-			disk.Applied == wire.Index(s.last) && f.Stamp().Applied == disk.Epoch,
+			disk.Applied == wire.Index(s.logLen) && f.Stamp().Applied == disk.Epoch,
 			"node %+v stays at %+v, the log has %d entries",
 			disk,
 			f.Stamp(),
-			s.last,
+			s.logLen,
 		)
 		err := fences[leader].AdmitAuthority(f.Stamp())
 		x.require("CatchesUp", err == nil, "forwards stamped %+v stay refused: %v", f.Stamp(), err)

@@ -85,11 +85,11 @@ type inPlaceState struct {
 	committed keyspaceLog
 	// shutOut says for each survivor whether it refuses the lost nodes.
 	shutOut [2]bool
-	// had is the largest number of lost writes that any survivor has received. written counts the
-	// new writes.
-	had, written int
-	term         wire.Term
-	leader       wire.NodeID
+	// lostWritesReceived is the largest number of lost writes that any survivor has received.
+	// newWritesMade counts the new writes.
+	lostWritesReceived, newWritesMade int
+	term                              wire.Term
+	leader                            wire.NodeID
 }
 
 // ExploreInPlace tries every order of the events in a recovery with two survivors. A survivor can
@@ -108,7 +108,7 @@ func ExploreInPlace(code InPlaceCode) (states int, violation *Violation) {
 	// search visits all states that the first function leads to. The second function returns the
 	// name of the property that a state breaks, or "".
 	return search(func(s inPlaceState) []inPlaceState { return s.successors(&code) }, func(s inPlaceState) string {
-		if s.committed.size > 0 && s.committed.count(LostWrite) < s.had {
+		if s.committed.size > 0 && s.committed.count(LostWrite) < s.lostWritesReceived {
 			return "NothingLost"
 		}
 		if _, known := verdicts[s.committed]; !known {
@@ -140,7 +140,7 @@ func (s inPlaceState) successors(code *InPlaceCode) (all []inPlaceState) {
 		step(true, func(s *inPlaceState) { s.shutOut[n] = true })
 		step(!s.shutOut[n] && log.term == 0 && log.size < lostWrites, func(s *inPlaceState) {
 			s.logs[n].add(LostWrite, 0)
-			s.had = max(s.had, log.size+1)
+			s.lostWritesReceived = max(s.lostWritesReceived, log.size+1)
 		})
 		// The survivor that the plan chooses becomes the leader.
 		chosen := err == nil && plan.Source == id
@@ -154,8 +154,8 @@ func (s inPlaceState) successors(code *InPlaceCode) (all []inPlaceState) {
 		// with BumpProposed, because the election has otherwise appended the bump already.
 		step(leads && log.term < s.term, func(s *inPlaceState) { s.logs[n].add(Bump, s.term) })
 		// The leader appends a client's write.
-		step(leads && s.written < newWrites, func(s *inPlaceState) {
-			s.written++
+		step(leads && s.newWritesMade < newWrites, func(s *inPlaceState) {
+			s.newWritesMade++
 			s.logs[n].add(NewWrite, s.term)
 		})
 		// The leader appends the change of voters, once its whole log is committed in its term.

@@ -8,11 +8,10 @@ import (
 )
 
 // This file checks the recovery of group 0, after the loss of its majority, by trying every order
-// of events in a small model. The model (recoveryState) calls the product's real code for the
-// decisions.
-//
-// RecoveryCode is that code. Tests replace parts of it with faulty versions, to show that the check
-// finds them.
+// of events in a small model (recoveryState).
+
+// RecoveryCode is the product's code that the model calls for its decisions. Tests replace parts of
+// it with faulty versions, to show that the check finds them.
 type RecoveryCode struct {
 	// Next plans the next step of the recovery from the survivors' reports.
 	Next func(gone []wire.NodeID, reports []recovery.Report) (recovery.Step, error)
@@ -32,11 +31,11 @@ var RealRecovery = RecoveryCode{
 
 // One node, lostNode, stands for the whole lost majority, and is the only voter of group 0. The
 // survivors have the ids 1 to nodes. The lost node keeps running, and raises its epoch up to
-// lostEpochs. Each of its log entries raises the epoch by one, so in this model the index of an
+// maxLostEpoch. Each of its log entries raises the epoch by one, so in this model the index of an
 // entry equals its epoch.
 const (
-	lostNode   = nodes + 1
-	lostEpochs = 3
+	lostNode     = nodes + 1
+	maxLostEpoch = 3
 )
 
 // recoveryState is one state of the model in docs/internals/model/recovery.pml.
@@ -52,9 +51,9 @@ const (
 // the lost node.
 type recoveryState struct {
 	survivors [nodes]survivor
-	// lost is the epoch of the lost node. kept is the epoch of the last entry in the log that the
-	// recovery keeps. recovered is the epoch after the recovery, or 0 until then.
-	lost, kept, recovered epoch.Epoch
+	// lostEpoch is the epoch of the lost node. keptEpoch is the epoch of the last entry in the log
+	// that the recovery keeps. recoveredEpoch is the epoch after the recovery, or 0 until then.
+	lostEpoch, keptEpoch, recoveredEpoch epoch.Epoch
 }
 
 // survivor is a surviving node. fence has the two epochs of its fence. shutOut says that it refuses
@@ -81,8 +80,8 @@ func (s recoveryState) successors(code *RecoveryCode) (all []recoveryState) {
 	}
 	// The lost node goes on, and raises its epoch.
 	next := s
-	if s.lost < lostEpochs {
-		next.lost++
+	if s.lostEpoch < maxLostEpoch {
+		next.lostEpoch++
 		all = append(all, next)
 	}
 
@@ -91,16 +90,17 @@ func (s recoveryState) successors(code *RecoveryCode) (all []recoveryState) {
 		restarted := epoch.NewHolder(member.fence.Applied)
 		addWith(n, survivor{fence: restarted.Stamp(), shutOut: member.shutOut && !code.Forgetful})
 		// The survivor admits a frame of the lost node, unless it has shut that node out.
-		if f := member.holder(); !member.shutOut && f.Admit(epoch.Stamp{Observed: s.lost, Applied: s.lost}) == nil {
+		if f := member.holder(); !member.shutOut &&
+			f.Admit(epoch.Stamp{Observed: s.lostEpoch, Applied: s.lostEpoch}) == nil {
 			addWith(n, survivor{fence: f.Stamp()})
 			// The frame may also bring the lost node's next entry, which the survivor applies.
-			f.Apply(min(member.fence.Applied+1, s.lost))
+			f.Apply(min(member.fence.Applied+1, s.lostEpoch))
 			addWith(n, survivor{fence: f.Stamp()})
 		}
-		// The survivor applies the recovery. Before the recovery, s.recovered is 0 and this changes
-		// nothing.
+		// The survivor applies the recovery. Before the recovery, s.recoveredEpoch is 0 and this
+		// changes nothing.
 		f := member.holder()
-		f.Apply(s.recovered)
+		f.Apply(s.recoveredEpoch)
 		addWith(n, survivor{fence: f.Stamp(), shutOut: member.shutOut})
 	}
 
@@ -112,9 +112,9 @@ func (s recoveryState) successors(code *RecoveryCode) (all []recoveryState) {
 	}
 	// Once the plan names a leader, that survivor's log is kept, and the recovery's command is
 	// applied on top of it.
-	if step.Leader != wire.NoNode && s.recovered == 0 {
-		s.kept = s.survivors[step.Leader-1].fence.Applied
-		s.recovered = code.Apply(s.kept, step.Order.Command)
+	if step.Leader != wire.NoNode && s.recoveredEpoch == 0 {
+		s.keptEpoch = s.survivors[step.Leader-1].fence.Applied
+		s.recoveredEpoch = code.Apply(s.keptEpoch, step.Order.Command)
 		all = append(all, s)
 	}
 	return all
@@ -155,17 +155,17 @@ func (s recoveryState) reports() (reports []recovery.Report) {
 //     least one direction, with one that has not. It also accepts administrative requests, which it
 //     would refuse if it had observed a higher epoch than it has applied.
 func (s recoveryState) violation() string {
-	if s.recovered == 0 {
+	if s.recoveredEpoch == 0 {
 		return ""
 	}
 	for _, member := range s.survivors {
 		// fence is the survivor's fence as it will be once it has applied the recovery.
 		fence := member.holder()
-		fence.Apply(s.recovered)
+		fence.Apply(s.recoveredEpoch)
 		switch {
-		case member.fence.Applied > s.kept && member.fence.Applied != s.recovered:
+		case member.fence.Applied > s.keptEpoch && member.fence.Applied != s.recoveredEpoch:
 			return "OneHistory"
-		case fence.Admit(epoch.Stamp{Observed: s.lost}) == nil:
+		case fence.Admit(epoch.Stamp{Observed: s.lostEpoch}) == nil:
 			return "LostAreStale"
 		case fence.Admit(member.fence) != nil && member.holder().Admit(fence.Stamp()) != nil:
 			// The fences from before and after the recovery refuse each other's frames.

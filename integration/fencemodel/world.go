@@ -23,7 +23,7 @@ const (
 //
 // This file defines the world that the model explores: group 0's log, three nodes, and one frame in
 // transit. A state is a plain value, so it holds only the stamp of each fence, from which
-// state.fence rebuilds the real one.
+// state.rebuildFence rebuilds the real one.
 type Fence interface {
 	Stamp() epoch.Stamp
 	Apply(epoch.Epoch)
@@ -76,9 +76,9 @@ func apply(d Disk, c catalog.Command) Disk {
 }
 
 // entry is an entry of group 0's log. term is the term of the leader that committed it. If the
-// entry is a bump, the field bump is the term in which it was proposed. For any other command that
+// entry is a bump, bumpTerm is the term in which it was proposed. For any other command that
 // field is 0.
-type entry struct{ term, bump wire.Term }
+type entry struct{ term, bumpTerm wire.Term }
 
 // node is the state of one node: its disk, and the epochs in its fence.
 type node struct {
@@ -90,12 +90,12 @@ type node struct {
 // kept in a map. The nodes are interchangeable, and are kept sorted.
 type state struct {
 	log [maxEntries]entry
-	// last is the number of entries in log.
-	last    int
-	term    wire.Term
-	nodes   [nodes]node
-	old     epoch.Stamp // the stamp of a frame in transit, which may be arbitrarily old
-	crashes int
+	// logLen is the number of entries in log.
+	logLen    int
+	term      wire.Term
+	nodes     [nodes]node
+	inTransit epoch.Stamp // the stamp of a frame in transit, which may be arbitrarily old
+	crashes   int
 }
 
 // sort puts the nodes in a fixed order, so that states that differ only in the order of their nodes
@@ -118,27 +118,27 @@ func (s *state) sort() {
 func (s *state) expectedEpoch(n wire.Index) epoch.Epoch {
 	counted := map[wire.Term]bool{}
 	for _, e := range s.log[:n] {
-		if e.bump != 0 && e.bump == e.term {
+		if e.bumpTerm != 0 && e.bumpTerm == e.term {
 			counted[e.term] = true
 		}
 	}
 	return epoch.Epoch(len(counted))
 }
 
-// next returns the command that node n has to apply next.
-func (s *state) next(n int) catalog.Command {
+// nextCommand returns the command that node n has to apply next.
+func (s *state) nextCommand(n int) catalog.Command {
 	i := s.nodes[n].disk.Applied
 	return catalog.Command{
 		Index: i + 1,
 		Term:  s.log[i].term,
-		Data:  catalog.EpochBump{Term: s.log[i].bump}.Append(nil),
+		Data:  catalog.EpochBump{Term: s.log[i].bumpTerm}.Append(nil),
 	}
 }
 
-// fence rebuilds node n's fence from its stamp. It restarts the fence at the applied epoch. If the
-// node had observed a higher epoch, it passes the fence a frame with that epoch, so that the fence
-// observes it again.
-func (s *state) fence(code *Code, n int) Fence {
+// rebuildFence rebuilds node n's fence from its stamp. It restarts the fence at the applied epoch.
+// If the node had observed a higher epoch, it passes the fence a frame with that epoch, so that the
+// fence observes it again.
+func (s *state) rebuildFence(code *Code, n int) Fence {
 	was := s.nodes[n].fence
 	f := code.Restart(was.Applied)
 	if was.Observed > was.Applied {

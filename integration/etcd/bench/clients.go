@@ -126,9 +126,9 @@ const (
 	aFollower
 )
 
-// at calls f with a client that talks only to the member that has the role. It returns
+// withClientOf calls f with a client that talks only to the member that has the role. It returns
 // errLeaderMoved if the leader has changed meanwhile.
-func (c *cluster) at(ctx context.Context, r role, f func(*clientv3.Client) error) error {
+func (c *cluster) withClientOf(ctx context.Context, r role, f func(*clientv3.Client) error) error {
 	leader, err := c.leader(ctx)
 	if err != nil {
 		return err

@@ -24,17 +24,18 @@ type cluster struct {
 	// that generate the load. direct has one client for each node, which talks only to that node.
 	root         *clientv3.Client
 	pool, direct pool
-	kept         bool // if set, close leaves the directory in place
+	keepFiles    bool // if set, close leaves the directory in place
 }
 
 // systems are the two programs that are compared, flotilla first.
 var systems = [2]*rig.Program{rig.Flotilla, rig.Etcd}
 
-// newHome creates a directory for the files of one cluster.
-func newHome() (string, error) { return os.MkdirTemp(*dir, "flotilla-etcd-bench-") }
+// newClusterDir creates a directory for the files of one cluster.
+func newClusterDir() (string, error) { return os.MkdirTemp(*dir, "flotilla-etcd-bench-") }
 
-func start(ctx context.Context, o rig.Options) (*cluster, error) {
-	home, err := newHome()
+// startCluster starts a cluster in a new directory. The caller closes it.
+func startCluster(ctx context.Context, o rig.Options) (*cluster, error) {
+	home, err := newClusterDir()
 	if err != nil {
 		return nil, err
 	}
@@ -51,9 +52,9 @@ func options(system *rig.Program, flags ...string) rig.Options {
 	return rig.Options{Server: system, Nodes: 3, Flags: flags}
 }
 
-// with starts a cluster, runs f on it, and closes it.
-func with(ctx context.Context, o rig.Options, f func(context.Context, *cluster) error) error {
-	c, err := start(ctx, o)
+// withCluster starts a cluster, runs f on it, and closes it.
+func withCluster(ctx context.Context, o rig.Options, f func(context.Context, *cluster) error) error {
+	c, err := startCluster(ctx, o)
 	if err != nil {
 		return err
 	}
@@ -62,14 +63,14 @@ func with(ctx context.Context, o rig.Options, f func(context.Context, *cluster) 
 
 // onFlotilla returns a function that runs f on a new cluster of flotilla.
 func onFlotilla(f func(context.Context, *cluster) error) func(context.Context) error {
-	return func(ctx context.Context) error { return with(ctx, options(rig.Flotilla), f) }
+	return func(ctx context.Context) error { return withCluster(ctx, options(rig.Flotilla), f) }
 }
 
 // close stops the cluster and removes its directory. If a node has died, Close fails, and the
 // directory stays so that the node's log can be read.
 func (c *cluster) close() error {
 	c.disconnect()
-	if err := c.Close(); err != nil || c.kept {
+	if err := c.Close(); err != nil || c.keepFiles {
 		return err
 	}
 	return os.RemoveAll(c.Dir)
@@ -81,6 +82,7 @@ func (c *cluster) connect(keyspaces ...string) ([]*clientv3.Client, error) {
 	return c.connectTo(c.Members, keyspaces...)
 }
 
+// connectTo is like connect, but spreads the clients over the given nodes only.
 func (c *cluster) connectTo(nodes []*rig.Member, keyspaces ...string) (clients []*clientv3.Client, err error) {
 	for _, name := range keyspaces {
 		client, err := c.Connect("", "", name, nodes[len(c.clients)%len(nodes)].Addr)

@@ -18,19 +18,18 @@ import (
 	"google.golang.org/grpc/keepalive"
 )
 
-// deployment is one system, flotilla or etcd, set up for one cell of the benchmark scenario
-// "fleets". A cell is one combination of a load and a number of tenants, of which only the first
-// cell.Active get the load. Flotilla gets one cluster with a keyspace for each tenant, and etcd
-// gets one cluster for each tenant. site describes the machine's conditions, such as the time of a
-// sync. To "play" a load is to send its requests for some time.
+// deployment is flotilla or etcd, set up to serve a number of tenants. For 30 tenants, flotilla
+// gets one cluster with 30 keyspaces, and etcd gets 30 clusters.
 //
-// The systems are measured in turns. After start, each call of round measures once and adds a
-// sample. While the other system has its turn, this one is paused. finish checks the data at
-// the end.
+// The scenario "fleets" measures the two deployments in turns, and pauses each while the other has
+// its turn. After start, each call of measureRound adds a sample. finish checks the data at the
+// end.
 type deployment struct {
 	system *rig.Program
-	site   *site
-	cell   subject
+	// site has the machine's conditions, such as the time of a sync.
+	site *site
+	// cell names the load and the number of tenants. Only the first cell.Active get the load.
+	cell subject
 
 	// parent is the thread that starts the nodes, so that it can count and delay their syncs.
 	parent   *syncs.Parent
@@ -82,7 +81,7 @@ func (dep *deployment) startClusters(ctx context.Context) error {
 		started = make([]*cluster, dep.cell.Tenants)
 	}
 	err := inParallel(len(started), 10, func(i int) error {
-		c, err := start(ctx, dep.site.options(dep.system, dep.parent))
+		c, err := startCluster(ctx, dep.site.options(dep.system, dep.parent))
 		if err == nil {
 			started[i] = c
 		}
@@ -135,7 +134,8 @@ func (dep *deployment) prepareLoad(ctx context.Context, mix workload.Mix) (err e
 	return dep.load.Prepare(ctx)
 }
 
-// play plays the load for the duration d. If no tenant has a load, it only waits that long.
+// play sends the requests of the load for the duration d. If no tenant has a load, it only waits
+// that long.
 func (dep *deployment) play(ctx context.Context, d time.Duration) (workload.Result, error) {
 	dep.warm = true
 	if dep.load == nil {
@@ -164,24 +164,24 @@ func (dep *deployment) resume(ctx context.Context) error {
 	if err := dep.signal(syscall.SIGCONT); err != nil {
 		return err
 	}
-	r, err := dep.play(ctx, *recovery)
-	if err == nil && (r.Failed > 0 || r.All.Max > *recovery/2) {
-		_, err = dep.play(ctx, *recovery)
+	r, err := dep.play(ctx, *resumeWarmUp)
+	if err == nil && (r.Failed > 0 || r.All.Max > *resumeWarmUp/2) {
+		_, err = dep.play(ctx, *resumeWarmUp)
 	}
 	return err
 }
 
-// round plays the load for the duration of the flag -duration, and adds a sample. The sample comes
-// from two readings of the counters, such as CPU time, one before and one after. round then saves
-// the samples of all rounds so far in the report.
-func (dep *deployment) round(ctx context.Context) error {
+// measureRound plays the load for the duration of the flag -duration, and adds a sample. The sample
+// comes from two readings of the counters, such as CPU time, one before and one after. measureRound
+// then saves the samples of all rounds so far in the report.
+func (dep *deployment) measureRound(ctx context.Context) error {
 	if !dep.warm {
 		if err := dep.resume(ctx); err != nil {
 			return err
 		}
 	}
 
-	before, err := dep.read()
+	before, err := dep.readCounters()
 	if err != nil {
 		return err
 	}
@@ -190,7 +190,7 @@ func (dep *deployment) round(ctx context.Context) error {
 	// ends them.
 	endProfiles := dep.clusters[0].profile(fmt.Sprintf("fleets-%s-%d", dep.cell.Load, dep.cell.Tenants))
 	r, playErr := dep.play(ctx, *duration)
-	after, readErr := dep.read()
+	after, readErr := dep.readCounters()
 	s := after.since(before, r)
 	s["probed sync ms"] = inMs(dep.site.syncTime)
 	s["probed round trip ms"] = inMs(dep.site.roundTrip)
@@ -221,17 +221,17 @@ func (dep *deployment) finish(ctx context.Context) error {
 	// Index 0 is for reads and index 1 for writes, which alternate.
 	var ms [2][]float64
 	ops := [2]clientv3.Op{clientv3.OpGet(key(0)), clientv3.OpPut(key(0), randomValue(*valueBytes))}
-	requests := min(len(inactive), *samples*len(ops))
+	requests := min(len(inactive), *timedRequests*len(ops))
 	for i, k := range inactive[:requests] {
 		tenant, began := dep.cell.Active+k, time.Now()
-		if err := dep.clusterOf(tenant).first(ctx, tenantName(tenant), ops[i%2]); err != nil {
+		if err := dep.clusterOf(tenant).connectAndSend(ctx, tenantName(tenant), ops[i%2]); err != nil {
 			return err
 		}
-		ms[i%2] = append(ms[i%2], milliseconds(began))
+		ms[i%2] = append(ms[i%2], msSince(began))
 	}
 	if len(ms[1]) > 0 {
 		fmt.Printf("  connecting and a first read: %s\n  connecting and a first write: %s\n",
-			spread(ms[0]), spread(ms[1]))
+			describeLatencies(ms[0]), describeLatencies(ms[1]))
 	}
 	return nil
 }

@@ -45,7 +45,7 @@ func disk(ctx context.Context) error {
 		if system == rig.Etcd {
 			o.Flags = append(o.Flags, "--quota-backend-bytes", strconv.FormatInt(ampleQuota(*diskMiB), 10))
 		}
-		if err := with(ctx, o, fillDisk); err != nil {
+		if err := withCluster(ctx, o, fillDisk); err != nil {
 			return fmt.Errorf("%s: %w", system.Name, err)
 		}
 	}
@@ -70,7 +70,7 @@ func fillDisk(ctx context.Context, c *cluster) error {
 	}
 
 	var rate float64
-	peak, err := peakDuring(time.Second, c.keptMiB, func() (err error) {
+	peak, err := peakDuring(time.Second, c.meanDiskMiB, func() (err error) {
 		rate, err = c.putKeys(ctx, 0, keys)
 		if err != nil {
 			return err
@@ -84,7 +84,7 @@ func fillDisk(ctx context.Context, c *cluster) error {
 	}
 
 	after, usageErr := c.usage()
-	kept, keptErr := c.keptMiB()
+	kept, keptErr := c.meanDiskMiB()
 	if err := errors.Join(usageErr, keptErr, wantKeys(ctx, c.root, keys)); err != nil {
 		return err
 	}
@@ -176,10 +176,10 @@ func (c *cluster) awaitDiskIdle(ctx context.Context) (busy time.Duration, err er
 	return busy, errors.Join(err, ctx.Err())
 }
 
-func (c *cluster) keptMiB() (float64, error) { return keptMiB(c.Members...) }
+func (c *cluster) meanDiskMiB() (float64, error) { return meanDiskMiB(c.Members...) }
 
-// keptMiB returns the disk space that a node's files take, as the mean over the nodes.
-func keptMiB(nodes ...*rig.Member) (mean float64, err error) {
+// meanDiskMiB returns the disk space that a node's files take, as the mean over the nodes.
+func meanDiskMiB(nodes ...*rig.Member) (mean float64, err error) {
 	for _, m := range nodes {
 		mib, err := folderMiB(m.Data)
 		if err != nil {

@@ -13,25 +13,24 @@ import (
 )
 
 var (
-	fleetSize    = flag.Int("keyspaces", 1000, "fleet, leases: keyspaces")
-	fleetKeys    = flag.Int("keys", 2000, "fleet, noisy, import: keys of each keyspace")
-	fleetRate    = flag.Int("rate", 3, "fleet, noisy, import: writes per second to each keyspace")
-	fleetWatches = flag.Int("watches", 20, "fleet: watches of each keyspace, which divide its keys among them")
-	settle       = flag.Duration("settle", time.Minute, "fleet, fleets, leases: time before the measurement")
-	window       = flag.Duration("window", time.Minute, "fleet, leases: length of a measurement, which should include periodic work")
-	samples      = flag.Int("samples", 50, "fleets, create: requests that are timed")
-	neighbours   = flag.Int("neighbours", 50, "noisy, import: quiet keyspaces")
+	fleetSize     = flag.Int("keyspaces", 1000, "fleet, leases: keyspaces")
+	fleetKeys     = flag.Int("keys", 2000, "fleet, noisy, import: keys of each keyspace")
+	fleetRate     = flag.Int("rate", 3, "fleet, noisy, import: writes per second to each keyspace")
+	fleetWatches  = flag.Int("watches", 20, "fleet: watches of each keyspace, which divide its keys among them")
+	settle        = flag.Duration("settle", time.Minute, "fleet, fleets, leases: time before the measurement")
+	window        = flag.Duration("window", time.Minute, "fleet, leases: length of a measurement, which should include periodic work")
+	timedRequests = flag.Int("samples", 50, "fleets, create: requests that are timed")
+	neighbours    = flag.Int("neighbours", 50, "noisy, import: quiet keyspaces")
 )
 
-// The scenarios in this file measure a fleet, which is a cluster with very many keyspaces. The code
-// also calls these keyspaces tenants. A load is a set of clients with the requests that they send.
-// cluster.measure plays a load, and returns its speed and what it cost the nodes. The help text of
-// each flag above begins with the scenarios that use the flag.
-//
-// tenants creates n keyspaces, and gives each the keys and watches that mix describes. It returns a
-// load in which each keyspace has one client, which sends the request r, rate times a second.
-// connect returns a client for each of the keyspaces that it is given.
-func (c *cluster) tenants(
+// The scenarios in this file measure a cluster with very many keyspaces (tenants), such as 1,000
+// that each get three writes a second. The help text of each flag above begins with the scenarios
+// that use the flag.
+
+// prepareTenantLoad creates n keyspaces, and gives each the keys and watches that mix describes. It
+// returns a load in which each keyspace has one client, which sends the request r, rate times a
+// second. connect returns a client for each of the keyspaces that it is given.
+func (c *cluster) prepareTenantLoad(
 	ctx context.Context,
 	n int,
 	connect func(...string) ([]*clientv3.Client, error),
@@ -51,8 +50,8 @@ func (c *cluster) tenants(
 		return nil, err
 	}
 
-	// separate builds a load in which each client has keys of its own.
-	l := pool(clients).separate(n, rate, mix, r)
+	// Each keyspace gets one client.
+	l := pool(clients).ownKeysLoad(n, rate, mix, r)
 	if l.err != nil {
 		return nil, l.err
 	}
@@ -70,13 +69,14 @@ func (c *cluster) tenants(
 // flag -rate.
 func (c *cluster) quietTenants(ctx context.Context, n, watches int) (*load, error) {
 	mix := workload.Mix{Keys: *fleetKeys, Watches: watches}
-	return c.tenants(ctx, n, c.connect, float64(*fleetRate), mix, workload.Request{Kind: workload.Put})
+	return c.prepareTenantLoad(ctx, n, c.connect, float64(*fleetRate), mix, workload.Request{Kind: workload.Put})
 }
 
-// steady measures the load l in its steady state. It first plays l for the time of the flag
-// -settle, and discards that result. It then makes as many measurements as the flag -rounds says,
-// each as long as the flag -window. It writes them to the JSON report, and returns their medians.
-func (c *cluster) steady(ctx context.Context, name string, l *load) (result, error) {
+// measureSteadyState measures the load l in its steady state. It first plays l for the time of the
+// flag -settle, and discards that result. It then makes as many measurements as the flag -rounds
+// says, each as long as the flag -window. It writes them to the JSON report, and returns their
+// medians.
+func (c *cluster) measureSteadyState(ctx context.Context, name string, l *load) (result, error) {
 	if _, err := c.measure(ctx, name+"-settling", l, sleepFor(*settle)); err != nil {
 		return result{}, err
 	}
@@ -108,7 +108,7 @@ func fleet(ctx context.Context, c *cluster) error {
 		return err
 	}
 
-	r, err := c.steady(ctx, "fleet", l)
+	r, err := c.measureSteadyState(ctx, "fleet", l)
 	if err != nil {
 		return err
 	}
@@ -125,8 +125,8 @@ func fleet(ctx context.Context, c *cluster) error {
 	return err
 }
 
-// first opens a new connection to a keyspace, and sends op as its first request.
-func (c *cluster) first(ctx context.Context, keyspace string, op clientv3.Op) error {
+// connectAndSend opens a new connection to a keyspace, and sends op as its first request.
+func (c *cluster) connectAndSend(ctx context.Context, keyspace string, op clientv3.Op) error {
 	ctx, cancel := context.WithTimeout(ctx, rig.Timeout)
 	defer cancel()
 	clients, err := c.connect(keyspace)
@@ -140,16 +140,16 @@ func (c *cluster) first(ctx context.Context, keyspace string, op clientv3.Op) er
 // total time of the command that creates it, a new connection and the first write.
 func create(ctx context.Context, c *cluster) error {
 	var ms []float64
-	for i := range *samples {
+	for i := range *timedRequests {
 		name, began := fmt.Sprint("new-", i), time.Now()
 		if _, err := c.Admin(ctx, "keyspace", "create", name); err != nil {
 			return err
 		}
-		if err := c.first(ctx, name, clientv3.OpPut(key(0), randomValue(*valueBytes))); err != nil {
+		if err := c.connectAndSend(ctx, name, clientv3.OpPut(key(0), randomValue(*valueBytes))); err != nil {
 			return err
 		}
-		ms = append(ms, milliseconds(began))
+		ms = append(ms, msSince(began))
 	}
-	fmt.Println("`keyspace create`, connecting and a first write:", spread(ms))
+	fmt.Println("`keyspace create`, connecting and a first write:", describeLatencies(ms))
 	return nil
 }

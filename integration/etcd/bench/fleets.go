@@ -24,7 +24,7 @@ var (
 	)
 	maxEtcds     = flag.Int("etcds", 30, "fleets: with more tenants than this, flotilla is measured alone; an etcd takes 400 MB of the disk")
 	inactiveKeys = flag.Int("resting-keys", 10, "fleets: keys of a tenant that rests")
-	recovery     = flag.Duration("recover", 5*time.Second, "fleets: time under load between a pause and a measurement")
+	resumeWarmUp = flag.Duration("recover", 5*time.Second, "fleets: time under load between a pause and a measurement")
 )
 
 // tenantLoads maps each value of -loads to the title of its table and to the requests that each
@@ -47,11 +47,9 @@ var tenantLoads = map[string]struct {
 // fleets measures what it costs to serve N tenants. It compares N keyspaces on three nodes of
 // flotilla with N etcd clusters of three processes each.
 //
-// It measures one cell after the other. A cell is one combination of a load and a number of
-// tenants, and is held in a value of type subject. Only the cell's active tenants get the load, and
-// the others are idle. For each cell, both systems are deployed on the same site, which is three
-// simulated machines. Each system is then measured in several rounds, and one table shows the
-// results.
+// It prints one table for each combination of a load and a number of tenants, such as "busy, 30
+// tenants". The code calls such a combination a cell. Both systems run on the same three simulated
+// machines (see site), and are measured in several rounds.
 func fleets(ctx context.Context) error {
 	cells, err := parseCells(*fleetLoads, *fleetTenants)
 	if err != nil {
@@ -164,25 +162,25 @@ func compareFleets(ctx context.Context, s *site, cell subject) (err error) {
 		return err
 	}
 
-	// all has the systems in the order of the next round. The first one is running, and the other
+	// order has the systems in the order of the next round. The first one is running, and the other
 	// is paused.
-	all := []*deployment{ours}
+	order := []*deployment{ours}
 	if cell.Tenants <= *maxEtcds {
 		if err := errors.Join(ours.pause(), theirs.start(ctx)); err != nil {
 			return err
 		}
-		all = []*deployment{theirs, ours}
+		order = []*deployment{theirs, ours}
 	}
 
 	for round := range *rounds {
-		for i, dep := range all {
+		for i, dep := range order {
 			// Before the second system's round, pause the first, which has just been measured.
-			// dep.round resumes its own system.
+			// dep.measureRound resumes its own system.
 			if i > 0 {
-				err = all[0].pause()
+				err = order[0].pause()
 			}
 			if err == nil {
-				err = dep.round(ctx)
+				err = dep.measureRound(ctx)
 			}
 			// After the last round, finish verifies the tenants' keys and events.
 			if err == nil && round == *rounds-1 {
@@ -194,7 +192,7 @@ func compareFleets(ctx context.Context, s *site, cell subject) (err error) {
 		}
 		// Let the system that ran last go first in the next round. That is fair to both, and needs
 		// only half as many pauses.
-		slices.Reverse(all)
+		slices.Reverse(order)
 	}
 	printFleets(ours, theirs)
 	return nil

@@ -36,9 +36,9 @@ const (
 	grownRestart = "restart after kill -9, ms"
 )
 
-// growing is a cluster that is being filled with new random keys. keys counts them, and value is
-// the value of each.
-type growing struct {
+// growingCluster is a cluster that is being filled with new random keys. keys counts them, and
+// value is the value of each.
+type growingCluster struct {
 	*cluster
 	keys  atomic.Int64
 	value string
@@ -126,11 +126,11 @@ func growThrough(ctx context.Context, system *rig.Program, sizes []int64, report
 		o.Flags = append(o.Flags, "--quota-backend-bytes", fmt.Sprint(ampleQuota(mib)))
 	}
 
-	return with(ctx, o, func(ctx context.Context, c *cluster) error {
+	return withCluster(ctx, o, func(ctx context.Context, c *cluster) error {
 		if _, err := c.prepareFill(ctx, mib); err != nil {
 			return err
 		}
-		g := &growing{cluster: c, value: randomValue(*valueBytes)}
+		g := &growingCluster{cluster: c, value: randomValue(*valueBytes)}
 		for step, size := range sizes {
 			s, err := g.measureAt(ctx, size)
 			if err != nil {
@@ -147,7 +147,7 @@ func growThrough(ctx context.Context, system *rig.Program, sizes []int64, report
 // measureAt grows the cluster to size keys, and takes the three figures there. It adds most keys in
 // batches, which are not measured. The measured single puts come last: half of them before the size
 // is reached, and half after it.
-func (g *growing) measureAt(ctx context.Context, size int64) (sample, error) {
+func (g *growingCluster) measureAt(ctx context.Context, size int64) (sample, error) {
 	s := sample{}
 	// half is the number of single puts on each side of size.
 	half := min(size, int64(*growthPuts)) / 2
@@ -182,7 +182,7 @@ func (g *growing) measureAt(ctx context.Context, size int64) (sample, error) {
 func growthKey(n uint64) string { return fmt.Sprintf("%sobjects/%016x", loadPrefix, n) }
 
 // fillTo adds random keys in large transactions, until there are about that many.
-func (g *growing) fillTo(ctx context.Context, keys int64) error {
+func (g *growingCluster) fillTo(ctx context.Context, keys int64) error {
 	// A transaction stays below etcd's limit of 128 operations, and has about 512 KiB of values at
 	// most. 16 transactions run at the same time.
 	batch := min(125, 1+512<<10/(len(g.value)+1))
@@ -199,7 +199,7 @@ func (g *growing) fillTo(ctx context.Context, keys int64) error {
 	})
 }
 
-func (g *growing) put(ctx context.Context, client int) error {
+func (g *growingCluster) put(ctx context.Context, client int) error {
 	_, err := g.pool.of(client).Put(ctx, growthKey(rand.Uint64()), g.value)
 	g.keys.Add(1)
 	return err
@@ -207,8 +207,8 @@ func (g *growing) put(ctx context.Context, client int) error {
 
 // putUntil has all clients put keys at full speed, until done, which it polls, returns true. It
 // returns the longest latency of a put in milliseconds.
-func (g *growing) putUntil(ctx context.Context, done func() (bool, error)) (slowest float64, err error) {
-	r, err := g.pool.repeat(*growthClients, 0, g.put).play(ctx, func(ctx context.Context) error {
+func (g *growingCluster) putUntil(ctx context.Context, done func() (bool, error)) (slowest float64, err error) {
+	r, err := g.pool.customLoad(*growthClients, 0, g.put).play(ctx, func(ctx context.Context) error {
 		for {
 			if enough, err := done(); enough || err != nil || !testbed.Sleep(ctx, 20*time.Millisecond) {
 				return errors.Join(err, ctx.Err())
@@ -221,7 +221,7 @@ func (g *growing) putUntil(ctx context.Context, done func() (bool, error)) (slow
 // timeRestart kills a follower just before its next flush is expected, when it has the most log to
 // replay. It returns the milliseconds from the follower's start until it is ready and has answered
 // a linearizable read.
-func (g *growing) timeRestart(ctx context.Context, cycles flushCycles) (float64, error) {
+func (g *growingCluster) timeRestart(ctx context.Context, cycles flushCycles) (float64, error) {
 	leader, err := g.leader(ctx)
 	if err != nil {
 		return 0, err
@@ -229,16 +229,16 @@ func (g *growing) timeRestart(ctx context.Context, cycles flushCycles) (float64,
 
 	i := (leader + 1) % g.Nodes
 	m := g.Members[i]
-	// longest is the highest number of puts seen between two flushes of the follower. Put until
+	// mostPuts is the highest number of puts seen between two flushes of the follower. Put until
 	// nine tenths of that number have been made since its last flush. If that moment is missed
-	// again and again, stop after three times longest.
-	longest := cycles[i].longest
+	// again and again, stop after three times mostPuts.
+	mostPuts := cycles[i].mostPuts
 	from := g.keys.Load()
 	_, err = g.putUntil(ctx, func() (bool, error) {
 		err := cycles.observe(g)
 		keys := g.keys.Load()
-		flushIsNear := keys-cycles[i].last.keys >= longest*9/10
-		waitedEnough := keys-from >= 3*longest
+		flushIsNear := keys-cycles[i].last.keys >= mostPuts*9/10
+		waitedEnough := keys-from >= 3*mostPuts
 		return flushIsNear || waitedEnough, err
 	})
 	if err := errors.Join(err, m.Kill()); err != nil {
@@ -258,5 +258,5 @@ func (g *growing) timeRestart(ctx context.Context, cycles flushCycles) (float64,
 		}
 		return err
 	}))
-	return milliseconds(began), err
+	return msSince(began), err
 }

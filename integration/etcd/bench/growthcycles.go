@@ -25,7 +25,7 @@ type flushCycles []struct {
 	headers     []byte // the headers of the keyspace's file; nil before the first poll
 	first, last flushEnd
 	ends        int
-	longest     int64 // the highest number of puts in one cycle
+	mostPuts    int64 // the highest number of puts in one cycle
 }
 
 // minCycles is the minimum number of whole cycles to measure. The puts that arrive during a flush
@@ -39,7 +39,7 @@ type flushEnd struct{ keys, bytes int64 }
 
 // observe records the flushes that have ended since the last call. g is the cluster that is being
 // filled with keys.
-func (cycles flushCycles) observe(g *growing) error {
+func (cycles flushCycles) observe(g *growingCluster) error {
 	for i, m := range g.Members {
 		c := &cycles[i]
 		if g.Server == rig.Flotilla {
@@ -71,7 +71,7 @@ func (cycles flushCycles) observe(g *growing) error {
 		if c.ends == 1 {
 			c.first, c.last = end, end
 		}
-		c.longest = max(c.longest, end.keys-c.last.keys)
+		c.mostPuts = max(c.mostPuts, end.keys-c.last.keys)
 		c.last = end
 	}
 	return nil

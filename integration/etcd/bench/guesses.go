@@ -32,7 +32,7 @@ func guesses(ctx context.Context, c *cluster) (err error) {
 		return err
 	}
 
-	separateEtcd, err := start(ctx, rig.Options{Server: rig.Etcd, Nodes: 3})
+	separateEtcd, err := startCluster(ctx, rig.Options{Server: rig.Etcd, Nodes: 3})
 	if err != nil {
 		return err
 	}
@@ -41,18 +41,18 @@ func guesses(ctx context.Context, c *cluster) (err error) {
 		return err
 	}
 
-	validUser, err := c.protect(ctx, "honest")
+	validUser, err := c.enableAuth(ctx, "honest")
 	if err != nil {
 		return err
 	}
 
 	for _, at := range []*cluster{c, separateEtcd} {
-		if _, err := at.protect(ctx, rig.Default); err != nil {
+		if _, err := at.enableAuth(ctx, rig.Default); err != nil {
 			return err
 		}
 	}
 
-	logins := pool{validUser}.repeat(1, loginRate, func(ctx context.Context, _ int) error {
+	logins := pool{validUser}.customLoad(1, loginRate, func(ctx context.Context, _ int) error {
 		_, err := validUser.Authenticate(ctx, "root", loadPassword)
 		return err
 	})
@@ -66,9 +66,9 @@ func guesses(ctx context.Context, c *cluster) (err error) {
 	return nil
 }
 
-// protect switches etcd's Auth on in a keyspace, so that it needs passwords. It returns a client of
-// the first node that has not logged in.
-func (c *cluster) protect(ctx context.Context, keyspace string) (*clientv3.Client, error) {
+// enableAuth switches etcd's Auth on in a keyspace, so that it needs passwords. It returns a client
+// of the first node that has not logged in.
+func (c *cluster) enableAuth(ctx context.Context, keyspace string) (*clientv3.Client, error) {
 	client, err := rig.Client(keyspace, c.Members[0].Addr)
 	if err != nil {
 		return nil, err
@@ -109,7 +109,7 @@ func (c *cluster) measureGuesses(ctx context.Context, quiet, logins *load, flood
 // new wrong password. A rejection counts as a success of the load, and so does the answer that the
 // server is unavailable.
 func guessPasswords(client *clientv3.Client, clients int) *load {
-	return pool{client}.repeat(clients, 0, func(ctx context.Context, _ int) error {
+	return pool{client}.customLoad(clients, 0, func(ctx context.Context, _ int) error {
 		switch _, err := client.Authenticate(ctx, "root", rand.Text()); {
 		case err == nil:
 			return errors.New("a wrong password was accepted")

@@ -86,7 +86,7 @@ func importFile(ctx context.Context, c *cluster) error {
 
 // saveSnapshot fills a temporary etcd with keys, and saves its snapshot to file.
 func saveSnapshot(ctx context.Context, file string, keys int) (err error) {
-	source, err := start(ctx, rig.Options{
+	source, err := startCluster(ctx, rig.Options{
 		Server: rig.Etcd,
 		Nodes:  1,
 		Flags:  []string{"--unsafe-no-fsync", "--quota-backend-bytes", "-1"},

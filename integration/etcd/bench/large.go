@@ -46,7 +46,7 @@ func large(ctx context.Context) error {
 		fmt.Printf("-dir has %d MiB free, and three replicas may take %d: puts may be refused\n\n", free, wanted)
 	}
 
-	return with(
+	return withCluster(
 		ctx,
 		options(rig.Flotilla, "--memory", fmt.Sprint(*memoryMiB, "MiB")),
 		func(ctx context.Context, c *cluster) (err error) {
@@ -73,7 +73,7 @@ func (k *largeKeyspace) step(name string, work func() error) error {
 	began := time.Now()
 	peak, err := peakDuring(100*time.Millisecond, k.maxAnonymousMiB, work)
 	seconds := time.Since(began).Seconds()
-	diskMiB, diskErr := k.keptMiB()
+	diskMiB, diskErr := k.meanDiskMiB()
 	if err := errors.Join(err, diskErr); err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
@@ -174,7 +174,7 @@ func (k *largeKeyspace) awaitReturn(ctx context.Context, name string, m *rig.Mem
 			return err
 		}
 		for {
-			err := serves(ctx, m, client, k.keys, *largeMiB)
+			err := checkServes(ctx, m, client, k.keys, *largeMiB)
 			if err == nil || !testbed.Sleep(ctx, 50*time.Millisecond) {
 				return err
 			}
@@ -186,15 +186,15 @@ func (k *largeKeyspace) awaitReturn(ctx context.Context, name string, m *rig.Mem
 	return wantKeys(ctx, client, k.keys)
 }
 
-// serves returns nil if node m is back: it is ready, which includes that its replicas vote, and it
-// has the last of the keys. mib is the size of all values.
-func serves(ctx context.Context, m *rig.Member, client *clientv3.Client, keys, mib int) error {
+// checkServes returns nil if node m is back: it is ready, which includes that its replicas vote,
+// and it has the last of the keys. mib is the size of all values.
+func checkServes(ctx context.Context, m *rig.Member, client *clientv3.Client, keys, mib int) error {
 	if _, err := m.Get(ctx, "/readyz"); err != nil {
 		return err
 	}
 	// The read below is not proof enough, because a node without a replica could pass it on to
-	// another node. So also require that the node's files (keptMiB) hold nine tenths of the data.
-	if diskMiB, err := keptMiB(m); err != nil || diskMiB < float64(mib)*0.9 {
+	// another node. So also require that the node's files hold nine tenths of the data.
+	if diskMiB, err := meanDiskMiB(m); err != nil || diskMiB < float64(mib)*0.9 {
 		return errors.Join(fmt.Errorf("node %d has only %.0f MiB on disk", m.ID, diskMiB), err)
 	}
 	r, err := client.Get(ctx, key(keys-1))

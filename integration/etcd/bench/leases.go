@@ -21,7 +21,7 @@ const renewInterval = 3 * time.Second
 // and its renewals are evenly spread.
 func leases(ctx context.Context, c *cluster) error {
 	rate := float64(*leasesEach) / renewInterval.Seconds()
-	l, err := c.tenants(ctx, *fleetSize, c.connect, rate, workload.Mix{Leases: *leasesEach}, keepAlive)
+	l, err := c.prepareTenantLoad(ctx, *fleetSize, c.connect, rate, workload.Mix{Leases: *leasesEach}, keepAlive)
 	if err != nil {
 		return err
 	}

@@ -21,15 +21,14 @@ type pool []*clientv3.Client
 // of returns the etcd client that the simulated client with the given number uses.
 func (p pool) of(client int) *clientv3.Client { return p[client%len(p)] }
 
-// load sends one kind of request for a benchmark, and treats every failed request as an error.
+// load sends one kind of request for a benchmark, and treats every failed request as an error. For
+// example, this has 100 clients overwrite the same 1,000 keys for a second:
 //
-// It wraps a workload.Load, whose words it uses. A tenant is a target with its own keys and
-// connections. A mix describes a tenant's data and requests. A paced load sends at a fixed rate,
-// and any other sends at full speed.
+//	l := p.sharedKeysLoad(100, 1000, workload.Request{Kind: workload.Put})
+//	result, err := l.play(ctx, sleepFor(time.Second))
 //
-// The methods shared, separate and repeat of a pool make a load. play then runs it for as long as a
-// task takes. A task is a function such as those that until and sleepFor return. warmUp stores the
-// load's keys first. Without warmUp, the load works on the keys that the function fill has written.
+// Call warmUp first to store the load's keys. Without warmUp, the load works on the keys that the
+// function fill has written.
 type load struct {
 	*workload.Load
 	err       error // the error of workload.New, which play returns
@@ -37,10 +36,11 @@ type load struct {
 }
 
 // newLoad returns a load in which each tenant sends the request r, rate times a second. A rate of
-// zero means full speed.
+// zero means full speed. A tenant is a target with its own keys and connections, and mix describes
+// each tenant's data.
 func newLoad(mix workload.Mix, r workload.Request, rate float64, clients int, tenants []workload.Tenant) *load {
 	r.Rate = rate
-	// In a load that is not paced, Rate is only the request's weight among those of the mix. There
+	// At full speed, Rate is only the request's weight among those of the mix. There
 	// is just one request, so any positive weight will do.
 	if rate == 0 {
 		r.Rate = 1
@@ -59,8 +59,8 @@ func newLoad(mix workload.Mix, r workload.Request, rate float64, clients int, te
 	return &load{Load: l, err: err}
 }
 
-// shared returns a load whose clients all work on the same keys, at full speed.
-func (p pool) shared(clients, keys int, r workload.Request) *load {
+// sharedKeysLoad returns a load whose clients all work on the same keys, at full speed.
+func (p pool) sharedKeysLoad(clients, keys int, r workload.Request) *load {
 	return newLoad(workload.Mix{Keys: keys}, r, 0, clients, p.asOneTenant())
 }
 
@@ -73,9 +73,10 @@ func (p pool) asOneTenant() []workload.Tenant {
 	return []workload.Tenant{tenant}
 }
 
-// separate returns a load in which each client is a tenant, with its own keys and leases. A client
-// has one request under way at a time.
-func (p pool) separate(clients int, rate float64, mix workload.Mix, r workload.Request) *load {
+// ownKeysLoad returns a load in which each client is a tenant, with its own keys and leases. A
+// client has one request under way at a time, and sends rate of them a second. A rate of 0 means
+// full speed.
+func (p pool) ownKeysLoad(clients int, rate float64, mix workload.Mix, r workload.Request) *load {
 	tenants := make([]workload.Tenant, clients)
 	for i := range tenants {
 		conns := []workload.Conn{p.of(i).ActiveConnection()}
@@ -86,14 +87,15 @@ func (p pool) separate(clients int, rate float64, mix workload.Mix, r workload.R
 		}
 	}
 	if rate > 0 {
-		clients = 1 // For a paced load, the number of clients is per tenant, and not in total.
+		clients = 1 // At a fixed rate, the number of clients is per tenant, and not in total.
 	}
 	return newLoad(mix, r, rate, clients, tenants)
 }
 
-// repeat returns a load in which each client calls op again and again.
-func (p pool) repeat(clients int, rate float64, op func(ctx context.Context, client int) error) *load {
-	return p.separate(clients, rate, workload.Mix{}, workload.Request{Kind: workload.Custom, Do: op})
+// customLoad returns a load in which each client calls op, rate times a second. A rate of 0 means
+// full speed.
+func (p pool) customLoad(clients int, rate float64, op func(ctx context.Context, client int) error) *load {
+	return p.ownKeysLoad(clients, rate, workload.Mix{}, workload.Request{Kind: workload.Custom, Do: op})
 }
 
 // play runs the load until task returns, and then waits for the requests under way. It returns an
@@ -108,7 +110,7 @@ func (l *load) play(ctx context.Context, task func(context.Context) error) (work
 		defer stop()
 		ended <- task(ctx)
 	}()
-	// The error only says that the context running has ended.
+	// Ignore Play's error, which only says that its context has ended.
 	r, _ := l.Play(running, math.MaxInt64)
 	l.succeeded += r.All.Count
 	err := <-ended
@@ -129,13 +131,13 @@ func (l *load) warmUp(ctx context.Context, n int) error {
 	if err := l.Prepare(ctx); err != nil {
 		return err
 	}
-	_, err := l.play(ctx, l.until(ctx, n))
+	_, err := l.play(ctx, l.untilSucceeded(ctx, n))
 	return err
 }
 
-// until returns a task to pass to the next call of play. The task ends once n requests have
-// succeeded, one has failed, or the time given by the flag -duration has passed.
-func (l *load) until(ctx context.Context, n int) func(context.Context) error {
+// untilSucceeded returns a task to pass to the next call of play. The task ends once n requests
+// have succeeded, one has failed, or the time given by the flag -duration has passed.
+func (l *load) untilSucceeded(ctx context.Context, n int) func(context.Context) error {
 	// Playing for no time resets the load's counts. Play fails if ctx has ended, which the task
 	// reports too.
 	_, _ = l.Play(ctx, 0)

@@ -117,12 +117,12 @@ func parseArguments() (chosen []scenario) {
 	// These flags must all be positive, so it is enough to check the smallest count and the
 	// shortest time. The test of -scale is written so that it also rejects NaN.
 	leastCount := min(
-		*rounds, *connections, *samples, *neighbours, *listed, *saturateKeys, *leasesEach,
+		*rounds, *connections, *timedRequests, *neighbours, *longListKeys, *saturateKeys, *leasesEach,
 		*fleetSize, *fleetKeys, *fleetRate, *sizingTenants,
 		*noisyClients, *noisyMiB, *importMiB, *importValue,
 		*diskMiB, *fillValue, *fillClients, *largeMiB, *memoryMiB, *replaceMiB, *replaceRate,
 	)
-	leastTime := min(*sizingFor, *sizingEvery, *duration, *quietFor, *window, *recovery)
+	leastTime := min(*sizingFor, *sizingEvery, *duration, *quietFor, *window, *resumeWarmUp)
 	if leastCount < 1 || leastTime <= 0 || !(*scale > 0) || *saturateFor < 0 {
 		log.Fatal("counts, sizes and times must be positive")
 	}

@@ -9,11 +9,12 @@ import (
 	"flotilla/internal/util/latency"
 )
 
-func milliseconds(since time.Time) float64 { return inMs(time.Since(since)) }
+func msSince(since time.Time) float64 { return inMs(time.Since(since)) }
 
 func inMs(d time.Duration) float64 { return d.Seconds() * 1e3 }
 
-func spread(ms []float64) string {
+// describeLatencies formats the median, the 99th percentile and the maximum of the latencies ms.
+func describeLatencies(ms []float64) string {
 	return fmt.Sprintf("median %.1f ms, p99 %.1f ms, longest %.1f ms (%d samples)",
 		latency.Quantile(ms, 0.5), latency.Quantile(ms, 0.99), latency.Quantile(ms, 1), len(ms))
 }
@@ -30,11 +31,11 @@ const (
 	rss
 	anonymous
 	written // MiB
-	figures
+	figureCount
 )
 
 // result is the figures of one measurement, indexed by the constants above.
-type result [figures]float64
+type result [figureCount]float64
 
 func (r result) speed() string {
 	return fmt.Sprintf("%.0f writes/s, median %.2f ms, p99 %.2f ms", r[perSecond], r[p50], r[p99])
@@ -69,7 +70,7 @@ func (c *cluster) measure(
 		return result{}, err
 	}
 
-	profiled, began := c.profile(name), time.Now()
+	endProfiles, began := c.profile(name), time.Now()
 	played, err := l.play(ctx, meanwhile)
 	seconds := time.Since(began).Seconds()
 	ops := float64(played.All.Count)
@@ -86,5 +87,5 @@ func (c *cluster) measure(
 		anonymous:      after.anonymousMiB,
 		clientCPUPerOp: (after.clientCPUSeconds - before.clientCPUSeconds) * 1e6 / max(1, ops),
 		written:        after.writtenMiB - before.writtenMiB,
-	}, errors.Join(err, usageErr, profiled())
+	}, errors.Join(err, usageErr, endProfiles())
 }

@@ -44,7 +44,7 @@ func noisy(ctx context.Context, c *cluster) (err error) {
 		return err
 	}
 
-	separateEtcd, err := start(ctx, rig.Options{Server: rig.Etcd, Nodes: 3})
+	separateEtcd, err := startCluster(ctx, rig.Options{Server: rig.Etcd, Nodes: 3})
 	if err != nil {
 		return err
 	}
@@ -174,10 +174,10 @@ func makeNoise(ctx context.Context, noiseSpec string) error {
 	}
 	defer client.Close()
 
-	l := pool{client}.shared(*noisyClients, *fleetKeys, workload.Request{Kind: workload.Put})
+	l := pool{client}.sharedKeysLoad(*noisyClients, *fleetKeys, workload.Request{Kind: workload.Put})
 	switch kind {
 	case "lister":
-		l = pool{client}.shared(max(*noisyClients/10, 1), listedKeys, workload.Request{
+		l = pool{client}.sharedKeysLoad(max(*noisyClients/10, 1), listedKeys, workload.Request{
 			Kind: workload.Get,
 			Span: listedKeys,
 		})

@@ -77,7 +77,7 @@ func (c *cluster) replaceBesideNeighbours(ctx context.Context, keys int) error {
 	connect := func(names ...string) ([]*clientv3.Client, error) {
 		return c.connectTo(c.Members[1:], names...)
 	}
-	l, err := c.tenants(
+	l, err := c.prepareTenantLoad(
 		ctx,
 		10,
 		connect,
@@ -132,7 +132,7 @@ func (c *cluster) loseDisk(ctx context.Context) error {
 }
 
 // awaitReplica returns the seconds until the first node is ready, which includes that its replicas
-// vote. It then checks that the node has the keyspace's data (serves).
+// vote. It then checks that the node has the keyspace's data.
 func (c *cluster) awaitReplica(ctx context.Context, keys int) (seconds float64, err error) {
 	// The timeout grows by a second for every 4 MiB of the keyspace.
 	ctx, cancel := context.WithTimeout(ctx, 2*rig.Timeout+time.Duration(*replaceMiB)*time.Second/4)
@@ -147,7 +147,7 @@ func (c *cluster) awaitReplica(ctx context.Context, keys int) (seconds float64, 
 		return 0, err
 	}
 	defer client.Close()
-	return seconds, serves(ctx, m, client, keys, *replaceMiB)
+	return seconds, checkServes(ctx, m, client, keys, *replaceMiB)
 }
 
 func (c *cluster) recordReplacement(load string, figures sample) error {

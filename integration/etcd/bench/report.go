@@ -16,12 +16,11 @@ import (
 
 var jsonFile = flag.String("json", "", "`file` for the figures, with an absolute path; its rows of other loads stay")
 
+// This file saves the results of benchmarks in the JSON file that the flag -json names. The file
+// has one row for each thing that was measured, such as etcd under the load put-100. A run replaces
+// only the rows that it has measured, so the file can be filled by several runs.
+
 // sample holds the figures that one round of a benchmark has measured, by name, such as "p99 ms".
-//
-// This file saves the results of benchmarks in the JSON file that the flag -json names. A benchmark
-// measures one subject in one or more rounds, and passes their samples to record. The file has one
-// row for each subject. A run replaces only the rows of the subjects that it has measured, so the
-// file can be filled by several runs.
 type sample map[string]float64
 
 // subject says what was measured: which system, in which scenario, and under which load.

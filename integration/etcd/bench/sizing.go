@@ -50,12 +50,13 @@ const (
 )
 
 // nodeUse tracks the resource usage of one node through the run. first and last are the samples of
-// its first and latest poll, taken at the times began and at. sum and peak cover all polls.
+// its first and latest poll, taken at the times firstPolled and lastPolled. sum and peak cover all
+// polls.
 type nodeUse struct {
 	*rig.Member
-	first, last, sum, peak sample
-	began, at              time.Time
-	polls                  float64
+	first, last, sum, peak  sample
+	firstPolled, lastPolled time.Time
+	polls                   float64
 }
 
 // sizing is the scenario that checks the rules of docs/reference/sizing.md. It runs busy tenants
@@ -63,7 +64,7 @@ type nodeUse struct {
 //  1. It starts a cluster with a keyspace for each tenant. The variable cell describes this setup.
 //  2. playAll runs the load, which compacts as Kubernetes does. It polls the nodes meanwhile, and
 //     prints a line for each interval.
-//  3. print prints the final table.
+//  3. printSummary prints the final table.
 //  4. The load checks that the keys and the watch events are correct.
 //
 // A request that fails is only counted, so that the run survives a busy machine.
@@ -96,7 +97,7 @@ func sizing(ctx context.Context) error {
 		}
 
 		err = run.playAll(ctx)
-		run.print()
+		run.printSummary()
 		if ctx.Err() != nil {
 			fmt.Println("The run was ended early, so keys and events were not checked.")
 			return nil
@@ -133,7 +134,7 @@ type sizingRun struct {
 // playAll runs the load for the duration of the flag -for, and prints a report after each interval.
 func (run *sizingRun) playAll(ctx context.Context) error {
 	run.sizesMiB = make([]float64, run.cell.Tenants)
-	before, err := run.read()
+	before, err := run.readCounters()
 	for began := time.Now(); err == nil && run.played < *sizingFor; run.played = time.Since(began) {
 		var r workload.Result
 		interval := min(*sizingEvery, *sizingFor-run.played)
@@ -153,11 +154,11 @@ func (run *sizingRun) playAll(ctx context.Context) error {
 			run.causes[cause] += n
 		}
 
-		if after, readErr := run.read(); readErr == nil {
+		if after, readErr := run.readCounters(); readErr == nil {
 			run.allSyncs = after.since(before, r)[syncsName]
 		}
 		run.readSizes(ctx)
-		err = errors.Join(err, run.report(time.Since(began), r))
+		err = errors.Join(err, run.reportInterval(time.Since(began), r))
 	}
 	return err
 }
@@ -185,7 +186,7 @@ func (n *nodeUse) poll(ctx context.Context) error {
 		return fmt.Errorf("node %d: %w", n.ID, err)
 	}
 
-	n.at = time.Now()
+	n.lastPolled = time.Now()
 	n.last = sample{
 		nodeCores: u.cpuSeconds,
 		nodeSyncs: syncs,
@@ -200,7 +201,7 @@ func (n *nodeUse) poll(ctx context.Context) error {
 	}
 	n.polls++
 	if n.first == nil {
-		n.began, n.first = n.at, n.last
+		n.firstPolled, n.first = n.lastPolled, n.last
 	}
 
 	for name, value := range n.last {
@@ -216,7 +217,7 @@ func (n *nodeUse) figures() sample {
 	s := maps.Clone(n.last)
 	for name, value := range n.last {
 		if name == nodeCores || name == nodeSyncs || name == nodeWritten {
-			s[name] = (value - n.first[name]) / max(n.at.Sub(n.began), 1).Seconds()
+			s[name] = (value - n.first[name]) / max(n.lastPolled.Sub(n.firstPolled), 1).Seconds()
 		} else {
 			s[name+meanSuffix], s[name+peakSuffix] = n.sum[name]/n.polls, n.peak[name]
 		}
@@ -237,8 +238,8 @@ func (run *sizingRun) readSizes(ctx context.Context) {
 	})
 }
 
-// report prints a line for one interval, and records the figures so far.
-func (run *sizingRun) report(at time.Duration, r workload.Result) (err error) {
+// reportInterval prints a line for one interval, and records the figures so far.
+func (run *sizingRun) reportInterval(at time.Duration, r workload.Result) (err error) {
 	fmt.Printf("%v: %.0f requests/s, p99 %.0f ms, %d failed, %d never sent",
 		at.Round(time.Second), r.Rate(), inMs(r.All.P99), r.Failed, r.Missed)
 	for _, name := range []string{
@@ -264,9 +265,9 @@ func (run *sizingRun) ofNodes(name, separator string) string {
 	return strings.Join(texts, separator)
 }
 
-// print prints the final table, which sets each node's figures beside those that the rules of
-// docs/reference/sizing.md give.
-func (run *sizingRun) print() {
+// printSummary prints the final table, which sets each node's figures beside those that the rules
+// of docs/reference/sizing.md give.
+func (run *sizingRun) printSummary() {
 	tenants := float64(run.cell.Tenants)
 	var total, largest, diskMiB float64
 	for _, size := range run.sizesMiB {

@@ -25,15 +25,11 @@ var (
 // olderName is the name of the third system in the table, the program that the flag -older names.
 const olderName = "older"
 
-// tableLoad is one row of the table that compares flotilla with etcd.
+// tableLoad is one row of the table that compares flotilla with etcd, such as "put, 100 clients".
 //
-// A load is one kind of work, such as writes by many clients. A system is one of the programs that
-// are compared, and gets a cluster of its own. Each load is prepared once on each system, and then
-// measured in several rounds. A round gets a meter, through which it runs the part that is to be
-// measured. The meter's figures for that round are a sample.
-//
-// record saves the samples in a JSON file, under their subject, which names the load and the
-// system. The table is printed from that file.
+// Each of the compared programs gets a cluster of its own. The load is prepared once on each
+// cluster, and then measured in several rounds. The figures of the rounds are saved in a JSON file
+// (see report.go), and the table is printed from that file.
 type tableLoad struct {
 	name, title string
 	// data is what the clusters hold when the load begins. Consecutive loads with the same data
@@ -42,8 +38,8 @@ type tableLoad struct {
 	data *dataset
 	// prepare sets the load up, once on each system. Its context lasts for all rounds.
 	prepare preparer
-	// worst makes the table also show the slowest request of all rounds.
-	worst bool
+	// showSlowest makes the table also show the slowest request of all rounds.
+	showSlowest bool
 	// long makes the load run only with -saturate, and for a single round.
 	long bool
 }
@@ -56,9 +52,9 @@ type (
 	round func(context.Context, *meter) error
 )
 
-// unprepared returns a preparer for a round that needs no set-up and keeps nothing for the
+// withoutSetup returns a preparer for a round that needs no set-up and keeps nothing for the
 // next round.
-func unprepared(r round) preparer {
+func withoutSetup(r round) preparer {
 	return func(context.Context, *cluster) (round, error) { return r, nil }
 }
 
@@ -66,10 +62,10 @@ func tableLoads() []tableLoad {
 	return slices.Concat(writeLoads(), readLoads(), millionLoads(), watchLoads(), leaseLoads(), gapLoads())
 }
 
-// scaled multiplies a number of requests by the flag -scale. sized does the same for an amount of
-// data or a number of clients, but never returns more than n.
-func scaled(n int) int { return max(1, int(*scale*float64(n))) }
-func sized(n int) int  { return min(n, scaled(n)) }
+// scaled multiplies a number of requests by the flag -scale. scaledDown does the same for an amount
+// of data or a number of clients, but never returns more than n.
+func scaled(n int) int     { return max(1, int(*scale*float64(n))) }
+func scaledDown(n int) int { return min(n, scaled(n)) }
 
 // system is one side of the comparison.
 type system struct {
@@ -215,10 +211,10 @@ func (comp *comparison) alternate(ctx context.Context, l tableLoad, prepared []r
 		index := turn / len(comp.systems)
 		i := (turn + index) % len(comp.systems)
 		m := &meter{
-			cluster: comp.clusters[i],
-			index:   index,
-			last:    index == n-1,
-			name:    fmt.Sprint(l.name, ".", comp.systems[i].name, index+1),
+			cluster:     comp.clusters[i],
+			roundIndex:  index,
+			isLastRound: index == n-1,
+			name:        fmt.Sprint(l.name, ".", comp.systems[i].name, index+1),
 		}
 		if err := m.run(ctx, prepared[i]); err != nil {
 			return fmt.Errorf("%s: %w", comp.systems[i].name, err)

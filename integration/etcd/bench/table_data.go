@@ -26,19 +26,19 @@ var keepDir = flag.String("keep", "", "table: `directory` that keeps the cluster
 type dataset struct {
 	// fill writes the data to a running cluster.
 	fill func(context.Context, *cluster) error
-	// stored, if not empty, makes the dataset a stored one, and is part of its directory's name. No
-	// load may change such data, because later runs use it again. The nodes restart after the fill,
-	// even without -keep.
-	stored string
+	// storedAs, if not empty, makes the dataset a stored one, and is part of its directory's name.
+	// No load may change such data, because later runs use it again. The nodes restart after the
+	// fill, even without -keep.
+	storedAs string
 }
 
 // open returns a running cluster that holds the data, and whose clients are connected. The caller
 // must close the cluster if it is not nil, even after an error.
 func (d *dataset) open(ctx context.Context, s system) (*cluster, error) {
-	if d.stored != "" {
+	if d.storedAs != "" {
 		return d.openStored(ctx, s)
 	}
-	c, err := start(ctx, s.Options)
+	c, err := startCluster(ctx, s.Options)
 	if err != nil {
 		return nil, err
 	}
@@ -52,9 +52,9 @@ func (d *dataset) open(ctx context.Context, s system) (*cluster, error) {
 // openStored starts a cluster from the stored data. It first creates that data, unless an earlier
 // run has done so.
 func (d *dataset) openStored(ctx context.Context, s system) (_ *cluster, err error) {
-	home := filepath.Join(*keepDir, s.name+"-"+d.stored)
+	home := filepath.Join(*keepDir, s.name+"-"+d.storedAs)
 	if *keepDir == "" {
-		home, err = newHome()
+		home, err = newClusterDir()
 		if err != nil {
 			return nil, err
 		}
@@ -79,8 +79,8 @@ func (d *dataset) openStored(ctx context.Context, s system) (_ *cluster, err err
 	if err != nil {
 		return nil, err
 	}
-	// kept makes close leave the directory in place.
-	c := &cluster{Cluster: started, kept: *keepDir != ""}
+	// With -keep, the directory must outlast this run.
+	c := &cluster{Cluster: started, keepFiles: *keepDir != ""}
 	return c, c.connectLoad(ctx)
 }
 
@@ -95,7 +95,7 @@ func (d *dataset) store(ctx context.Context, s system, home, peersFile string) (
 		return err
 	}
 
-	c := &cluster{Cluster: started, kept: true}
+	c := &cluster{Cluster: started, keepFiles: true}
 	defer func() { err = errors.Join(err, c.close()) }()
 	// connect makes one client for each keyspace name that it is given, and takes the nodes in
 	// turn. So naming the default keyspace three times gives one client at each of the three nodes.

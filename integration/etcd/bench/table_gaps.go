@@ -16,16 +16,17 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
+// This file measures the gap: the time for which a cluster takes no writes after its leader has
+// failed. One round takes these steps:
+//  1. A gapWriter starts a put at one of the followers every gapInterval.
+//  2. The leader is killed or stopped.
+//  3. The writer goes on until puts succeed again. The gap is the longest time between two
+//     successes.
+//  4. The old leader is repaired, and all acknowledged puts are read back through it.
+
 const (
-	// This file measures the gap: the time for which a cluster takes no writes after its leader has
-	// failed. One round takes these steps:
-	//   1. A gapWriter starts a put at one of the followers every gapInterval.
-	//   2. The leader is killed or stopped (strike).
-	//   3. The writer goes on until puts succeed again. The gap is the longest time between two
-	//      successes.
-	//   4. The old leader is repaired, and all acknowledged puts are read back through it.
-	//
-	// gapInterval is also the precision of a measured gap.
+	// gapInterval is the time between the starts of two puts, and so the precision of a measured
+	// gap.
 	gapInterval = 10 * time.Millisecond
 	// gapTimeout is the timeout of a put. It ends those that were passed to the failed leader.
 	gapTimeout = time.Second
@@ -38,23 +39,23 @@ const (
 
 // gapLoads returns the rows of the benchmark's table that measure the gap. Each round reports its
 // gap as its only latency, and the table shows the median over the rounds. So the column for p99
-// shows the median gap. The field worst adds the longest gap.
+// shows the median gap. The field showSlowest adds the longest gap.
 func gapLoads() []tableLoad {
 	signal := func(s syscall.Signal) func(*rig.Member) error {
 		return func(m *rig.Member) error { return m.Signal(s) }
 	}
 	return []tableLoad{
 		{
-			name:    "crash",
-			title:   "no writes after kill -9 of the leader; median",
-			worst:   true,
-			prepare: gap((*rig.Member).Kill, (*rig.Member).Start),
+			name:        "crash",
+			title:       "no writes after kill -9 of the leader; median",
+			showSlowest: true,
+			prepare:     gap((*rig.Member).Kill, (*rig.Member).Start),
 		},
 		{
-			name:    "silent",
-			title:   "no writes after SIGSTOP of the leader; median",
-			worst:   true,
-			prepare: gap(signal(syscall.SIGSTOP), signal(syscall.SIGCONT)),
+			name:        "silent",
+			title:       "no writes after SIGSTOP of the leader; median",
+			showSlowest: true,
+			prepare:     gap(signal(syscall.SIGSTOP), signal(syscall.SIGCONT)),
 		},
 	}
 }
@@ -62,7 +63,7 @@ func gapLoads() []tableLoad {
 // gap returns a preparer whose rounds each measure one gap, with the cluster's default timeouts.
 // fault makes the leader fail, and repair undoes that.
 func gap(fault, repair func(*rig.Member) error) preparer {
-	return unprepared(func(ctx context.Context, m *meter) error {
+	return withoutSetup(func(ctx context.Context, m *meter) error {
 		leader, err := m.leader(ctx)
 		if err != nil {
 			return err
@@ -90,7 +91,7 @@ func gap(fault, repair func(*rig.Member) error) preparer {
 			return err
 		}
 
-		if err := w.strike(func() error { return fault(m.Members[leader]) }); err != nil {
+		if err := w.causeFault(func() error { return fault(m.Members[leader]) }); err != nil {
 			return err
 		}
 		w.puts.Wait()
@@ -113,12 +114,12 @@ type gapWriter struct {
 
 	mu           sync.Mutex
 	acknowledged []string
-	// struck is when the function that causes the fault has returned, and zero before that. last is
-	// the time of the latest success, or of the fault's start if that is later.
-	struck, last time.Time
+	// faultDone is when the function that causes the fault has returned, and zero before that.
+	// gapStart is the time of the latest success, or of the fault's start if that is later.
+	faultDone, gapStart time.Time
 	// longest is the longest time without a success since the fault began: the gap.
-	longest time.Duration
-	since   int // successes of puts that began after the fault
+	longest             time.Duration
+	successesAfterFault int // successes of puts that began after the fault
 }
 
 // write starts a put every gapInterval until ctx ends. It calls done when the gap is over.
@@ -128,35 +129,35 @@ func (w *gapWriter) write(ctx context.Context, done func()) {
 			ctx, cancel := context.WithTimeout(ctx, gapTimeout)
 			defer cancel()
 			k, began := fmt.Sprint(w.prefix, i), time.Now()
-			if _, err := w.clients.of(i).Put(ctx, k, ""); err == nil && w.succeed(k, began) {
+			if _, err := w.clients.of(i).Put(ctx, k, ""); err == nil && w.recordSuccess(k, began) {
 				done()
 			}
 		})
 	}
 }
 
-// succeed records an acknowledged put, and reports whether the gap is over.
-func (w *gapWriter) succeed(k string, began time.Time) bool {
+// recordSuccess records an acknowledged put, and reports whether the gap is over.
+func (w *gapWriter) recordSuccess(k string, began time.Time) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.acknowledged = append(w.acknowledged, k)
-	w.longest = max(w.longest, time.Since(w.last))
-	w.last = time.Now()
-	if !w.struck.IsZero() && began.After(w.struck) {
-		w.since++
+	w.longest = max(w.longest, time.Since(w.gapStart))
+	w.gapStart = time.Now()
+	if !w.faultDone.IsZero() && began.After(w.faultDone) {
+		w.successesAfterFault++
 	}
-	return w.since >= putsAfterFault
+	return w.successesAfterFault >= putsAfterFault
 }
 
-// strike forgets the gaps so far, and causes the fault.
-func (w *gapWriter) strike(fault func() error) error {
+// causeFault forgets the gaps so far, and causes the fault.
+func (w *gapWriter) causeFault(fault func() error) error {
 	w.mu.Lock()
-	w.longest, w.last = 0, time.Now()
+	w.longest, w.gapStart = 0, time.Now()
 	w.mu.Unlock()
 	err := fault()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.struck = time.Now()
+	w.faultDone = time.Now()
 	return err
 }
 

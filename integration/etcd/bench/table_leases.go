@@ -13,42 +13,34 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// leaseLoads returns the rows about leases in the benchmark's table, which compares flotilla with
-// etcd. Each row is a load, and is measured in several rounds on each system. These helpers
-// are used:
-//
-//   - played(n, f) builds a load with f once, and sends about n of its requests in each round.
-//     unprepared(f) simply calls f for each round.
-//   - Such an f gets a meter m. Only what runs inside m.play, m.repeat or m.timed is measured.
-//   - A pool is a set of etcd clients. Its method separate returns a load with the given number of
-//     clients, each with its own keys and leases. A rate of 0 means as fast as possible.
-//   - scaled(n) and sized(n) adjust n by the flag -scale. sized never increases it.
+// leaseLoads returns the rows about leases in the table that compares flotilla with etcd (see
+// tableLoad). Only what a round runs through its meter's play, repeat or timed is measured.
 func leaseLoads() []tableLoad {
 	return []tableLoad{
-		{name: "keepalive", title: "keep-alive, 64 clients", prepare: played(15_000, keepAlives)},
+		{name: "keepalive", title: "keep-alive, 64 clients", prepare: workloadRounds(15_000, keepAlives)},
 		{
 			name:    "keepalive-long",
 			title:   "keep-alive at a follower, TTL 10 min, 1 client",
-			prepare: unprepared(longKeepAlives),
+			prepare: withoutSetup(longKeepAlives),
 		},
 		{
 			name:    "lease",
 			title:   "grant, put and revoke, 16 clients",
-			prepare: unprepared(shortLeases),
+			prepare: withoutSetup(shortLeases),
 		},
 		{
 			name:    "expiry",
 			title:   "1,000 leases expire; p99 of the delay",
-			prepare: unprepared(expiry),
+			prepare: withoutSetup(expiry),
 		},
 	}
 }
 
-// keepAlives returns a load that renews leases. Their TTL is long enough that they do not expire
-// while the other systems are measured. It is short enough that flotilla renews them in memory,
-// without a write to its log.
+// keepAlives returns a load that renews leases at full speed (the rate 0). Their TTL is long enough
+// that they do not expire while the other systems are measured. It is short enough that flotilla
+// renews them in memory, without a write to its log.
 func keepAlives(_ context.Context, p pool) (*load, error) {
-	return p.separate(sized(64), 0, workload.Mix{Leases: 1}, workload.Request{
+	return p.ownKeysLoad(scaledDown(64), 0, workload.Mix{Leases: 1}, workload.Request{
 		Kind: workload.KeepAlive,
 		TTL:  time.Minute,
 	}), nil
@@ -56,15 +48,15 @@ func keepAlives(_ context.Context, p pool) (*load, error) {
 
 // longKeepAlives measures how one client at a follower renews a lease with a long TTL.
 func longKeepAlives(ctx context.Context, m *meter) error {
-	return m.at(ctx, aFollower, func(client *clientv3.Client) error {
-		l := pool{client}.separate(1, 0, workload.Mix{Leases: 1}, workload.Request{
+	return m.withClientOf(ctx, aFollower, func(client *clientv3.Client) error {
+		l := pool{client}.ownKeysLoad(1, 0, workload.Mix{Leases: 1}, workload.Request{
 			Kind: workload.KeepAlive,
 			TTL:  10 * time.Minute,
 		})
 		if err := l.warmUp(ctx, 2); err != nil {
 			return err
 		}
-		return m.play(ctx, l, l.until(ctx, scaled(500)))
+		return m.play(ctx, l, l.untilSucceeded(ctx, scaled(500)))
 	})
 }
 
@@ -102,7 +94,7 @@ func expiry(ctx context.Context, m *meter) error {
 		return err
 	}
 
-	n, began := sized(1000), time.Now()
+	n, began := scaledDown(1000), time.Now()
 	var due sync.Map // the earliest time of expiry, by key
 	if err := inParallel(n, 100, func(i int) error {
 		// Retry, because on a busy machine the lease may expire before the put.

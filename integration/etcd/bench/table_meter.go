@@ -27,21 +27,21 @@ const (
 // latencies, and the CPU time and memory of the nodes.
 type meter struct {
 	*cluster
-	name  string // the name under which the round's profiles are saved
-	index int    // the number of the round, from 0
-	// last says that this is the load's last round.
-	last    bool
-	figures sample
+	name       string // the name under which the round's profiles are saved
+	roundIndex int    // the number of the round, from 0
+	// isLastRound says that this is the load's last round.
+	isLastRound bool
+	figures     sample
 
 	mu sync.Mutex
-	// ms has the observed latencies, in milliseconds.
-	ms []float64
+	// latenciesMs has the observed latencies, in milliseconds.
+	latenciesMs []float64
 }
 
 // run runs the round r, and repeats it if the leader changed meanwhile.
 func (m *meter) run(ctx context.Context, r round) (err error) {
 	for range maxAttempts {
-		m.figures, m.ms = sample{}, nil
+		m.figures, m.latenciesMs = sample{}, nil
 		ctx, cancel := context.WithTimeout(ctx, 2*rig.Timeout+*duration+*saturateFor)
 		err = r(ctx, m)
 		cancel()
@@ -49,8 +49,12 @@ func (m *meter) run(ctx context.Context, r round) (err error) {
 			break
 		}
 	}
-	if len(m.ms) > 0 {
-		m.setLatencies(latency.Quantile(m.ms, 0.5), latency.Quantile(m.ms, 0.99), latency.Quantile(m.ms, 1))
+	if len(m.latenciesMs) > 0 {
+		m.setLatencies(
+			latency.Quantile(m.latenciesMs, 0.5),
+			latency.Quantile(m.latenciesMs, 0.99),
+			latency.Quantile(m.latenciesMs, 1),
+		)
 	}
 	return err
 }
@@ -65,7 +69,7 @@ func (m *meter) setLatencies(median, p99, slowest float64) {
 func (m *meter) observe(took time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.ms = append(m.ms, inMs(took))
+	m.latenciesMs = append(m.latenciesMs, inMs(took))
 }
 
 // timed runs work, which returns its number of operations. It records their rate, the nodes' peak
@@ -73,8 +77,8 @@ func (m *meter) observe(took time.Duration) {
 // counted until the nodes are idle again, because a follower may do its share after the client has
 // its answer.
 func (m *meter) timed(work func() (operations int, err error)) error {
-	// profile starts the profiles, if any are asked for, and profiled ends them.
-	profiled := m.profile(m.name)
+	// Start the profiles, if any are asked for.
+	endProfiles := m.profile(m.name)
 	before, err := m.usage()
 	var operations int
 	var seconds float64
@@ -93,7 +97,7 @@ func (m *meter) timed(work func() (operations int, err error)) error {
 	m.figures[secondsName] = seconds
 	m.figures[anonymousName] = peak
 	m.figures[cpuName] = (after.cpuSeconds - before.cpuSeconds) * 1e6 / float64(max(1, operations))
-	return errors.Join(err, workErr, usageErr, profiled())
+	return errors.Join(err, workErr, usageErr, endProfiles())
 }
 
 // repeat measures n calls of op, which are shared among that many concurrent clients. Each client
@@ -142,23 +146,22 @@ func (m *meter) play(ctx context.Context, l *load, meanwhile func(context.Contex
 		r.All = r.Events
 	}
 	m.setLatencies(inMs(r.All.P50), inMs(r.All.P99), inMs(r.All.Max))
-	if err == nil && m.last {
+	if err == nil && m.isLastRound {
 		_, err = l.Check(ctx)
 	}
 	return err
 }
 
-// played returns a preparer, which is a function that sets a load up on a cluster and returns its
-// round. This one builds a workload, and warms it up with a tenth of a round's requests. Each round
-// then sends about n requests, multiplied by the flag -scale.
-func played(n int, build func(context.Context, pool) (*load, error)) preparer {
+// workloadRounds returns a preparer that builds a workload once, and warms it up with a tenth of a
+// round's requests. Each round then sends about n requests, multiplied by the flag -scale.
+func workloadRounds(n int, build func(context.Context, pool) (*load, error)) preparer {
 	return func(ctx context.Context, c *cluster) (round, error) {
 		l, err := build(ctx, c.pool)
 		if err == nil {
 			err = l.warmUp(ctx, scaled(n)/10)
 		}
 		return func(ctx context.Context, m *meter) error {
-			return m.play(ctx, l, l.until(ctx, scaled(n)))
+			return m.play(ctx, l, l.untilSucceeded(ctx, scaled(n)))
 		}, err
 	}
 }

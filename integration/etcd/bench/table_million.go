@@ -17,16 +17,12 @@ import (
 	"google.golang.org/grpc"
 )
 
-var listed = flag.Int("listed", 62_500, "table: keys in the lists of million-pages and million-stream; etcd takes minutes for all in pages")
+var longListKeys = flag.Int(
+	"listed", 62_500,
+	"table: keys in the lists of million-pages and million-stream; etcd takes minutes for all in pages",
+)
 
 const (
-	// This file has the benchmarks that read from a keyspace of a million keys. Each is a load, and
-	// gives one row of the table that compares flotilla with etcd. A preparer sets a load up, and
-	// the load then runs in several rounds. A round measures through a meter m, and m.index is the
-	// round's number. m.repeat(c, n, op) times n calls of op by c clients, and m.once(n, op) times
-	// one call that counts as n operations. sized and scaled adjust a number to the flag -scale. To
-	// list is to read a range of keys.
-	//
 	// The million keys are divided into 16 parts, so that a load can read keys that the node has
 	// not read before. A load that measures such first reads takes another part in each round. The
 	// three loads of that kind begin at the parts 0, 5 and 10. So a part is read twice only with
@@ -36,17 +32,18 @@ const (
 	shortList = 250
 )
 
-func millionKeys() int { return max(parts, sized(1_000_000)) }
+func millionKeys() int { return max(parts, scaledDown(1_000_000)) }
 
-// part returns the index of the first key of part i, counted modulo parts. If fewer than n keys
-// begin there, it returns the index of the last n keys instead.
-func part(i, n int) int { return min(i%parts*(millionKeys()/parts), millionKeys()-n) }
+// partStart returns the index of the first key of part i, counted modulo parts. If fewer than n
+// keys begin there, it returns the index of the last n keys instead.
+func partStart(i, n int) int { return min(i%parts*(millionKeys()/parts), millionKeys()-n) }
 
-// millionLoads returns the loads on a keyspace of a million keys. All but the last read from the
-// leader alone. So a read that is the client's first is also the node's first, and a repeated read
-// finds what the node has cached.
+// millionLoads returns the rows of the table (see tableLoad) that read from a keyspace of a million
+// keys. To list is to read a range of keys. All but the last read from the leader alone. So a read
+// that is the client's first is also the node's first, and a repeated read finds what the node has
+// cached.
 func millionLoads() []tableLoad {
-	data := &dataset{fill: fillMillion, stored: fmt.Sprintf("%dx%d", millionKeys(), *valueBytes)}
+	data := &dataset{fill: fillMillion, storedAs: fmt.Sprintf("%dx%d", millionKeys(), *valueBytes)}
 	return []tableLoad{
 		{
 			name:    "million-first",
@@ -88,7 +85,7 @@ func millionLoads() []tableLoad {
 			name:    "million-get",
 			title:   "get of a random key, 100 clients",
 			data:    data,
-			prepare: unprepared(randomGets),
+			prepare: withoutSetup(randomGets),
 		},
 	}
 }
@@ -105,15 +102,15 @@ func fillMillion(ctx context.Context, c *cluster) error {
 	// When etcd starts, it reads its log since the last snapshot into memory. It makes a snapshot
 	// every 10,000 entries. So write that many small entries, 500 at a time. A restart will then
 	// not load the large entries of the fill, which would distort the figure for memory.
-	return inParallel(sized(10_000), 500, func(i int) error {
+	return inParallel(scaledDown(10_000), 500, func(i int) error {
 		return fillNamed(ctx, c.pool.of(i), 1, 0, func(int) string { return loadPrefix + "filled" })
 	})
 }
 
 // atLeader returns a preparer whose rounds call r with a client that talks only to the leader.
 func atLeader(r func(context.Context, *meter, *clientv3.Client) error) preparer {
-	return unprepared(func(ctx context.Context, m *meter) error {
-		return m.at(ctx, theLeader, func(client *clientv3.Client) error {
+	return withoutSetup(func(ctx context.Context, m *meter) error {
+		return m.withClientOf(ctx, theLeader, func(client *clientv3.Client) error {
 			return r(ctx, m, client)
 		})
 	})
@@ -122,10 +119,10 @@ func atLeader(r func(context.Context, *meter, *clientv3.Client) error) preparer 
 // firstShortLists times short lists of keys that the node has not read yet. The lists are spread
 // evenly over the round's part, stride keys apart, and do not overlap.
 func firstShortLists(ctx context.Context, m *meter, client *clientv3.Client) error {
-	lists := sized(200)
+	lists := scaledDown(200)
 	stride := max(1, millionKeys()/parts/lists)
 	return m.repeat(1, lists, func(_, i int) error {
-		return list(ctx, client, part(m.index, lists*stride)+i*stride, min(shortList, stride))
+		return list(ctx, client, partStart(m.roundIndex, lists*stride)+i*stride, min(shortList, stride))
 	})
 }
 
@@ -140,7 +137,7 @@ func afterTwoReads(n, lists, keysEach int, read lister) preparer {
 		// All lists lie in the last part, and are shortened if they would not fit.
 		keys := min(keysEach, max(1, millionKeys()/parts/lists))
 		op := func(_, i int) error {
-			return read(ctx, client, part(parts-1, lists*keys)+i%lists*keys, keys)
+			return read(ctx, client, partStart(parts-1, lists*keys)+i%lists*keys, keys)
 		}
 		if err := inParallel(2*lists, 1, func(i int) error { return op(0, i) }); err != nil {
 			return err
@@ -153,8 +150,8 @@ func afterTwoReads(n, lists, keysEach int, read lister) preparer {
 // first round reads the part firstPart, and each further round the next part.
 func longList(firstPart int, read lister) preparer {
 	return atLeader(func(ctx context.Context, m *meter, client *clientv3.Client) error {
-		n := min(sized(*listed), millionKeys())
-		return m.once(n, func() error { return read(ctx, client, part(firstPart+m.index, n), n) })
+		n := min(scaledDown(*longListKeys), millionKeys())
+		return m.once(n, func() error { return read(ctx, client, partStart(firstPart+m.roundIndex, n), n) })
 	})
 }
 
@@ -220,7 +217,7 @@ func firstCount(ctx context.Context, m *meter, client *clientv3.Client) error {
 	n := millionKeys() / 4
 	// Each round counts another quarter, shifted by a few keys, so that no earlier request has had
 	// these bounds.
-	first := (m.index*n + m.index + 1) % (millionKeys() - n)
+	first := (m.roundIndex*n + m.roundIndex + 1) % (millionKeys() - n)
 	return m.once(1, func() error {
 		r, err := client.Get(ctx, key(first), clientv3.WithRange(key(first+n)), clientv3.WithCountOnly())
 		if err == nil && r.Count != int64(n) {

@@ -126,16 +126,16 @@ func (l tableLoad) cells(ours, theirs row) []string {
 
 	var rate, cpu, ratio, memory string
 	if _, timed := ourMedian[cpuName]; timed {
-		rate = both(ourMedian[rateName], theirMedian[rateName])
-		cpu = costs(ourMedian[cpuName], theirMedian[cpuName])
-		memory = costs(ourMedian[anonymousName], theirMedian[anonymousName])
+		rate = formatPair(ourMedian[rateName], theirMedian[rateName])
+		cpu = formatCostPair(ourMedian[cpuName], theirMedian[cpuName])
+		memory = formatCostPair(ourMedian[anonymousName], theirMedian[anonymousName])
 		ratio = fmt.Sprintf("%.2f", ourMedian[cpuName]/theirMedian[cpuName])
 	}
 
-	p99 := costs(ourMedian[p99Name], theirMedian[p99Name])
+	p99 := formatCostPair(ourMedian[p99Name], theirMedian[p99Name])
 	// For some loads the table also shows the slowest request of all rounds.
-	if l.worst {
-		p99 += ", at worst " + costs(ours.most(slowestName), theirs.most(slowestName))
+	if l.showSlowest {
+		p99 += ", at worst " + formatCostPair(ours.most(slowestName), theirs.most(slowestName))
 	}
 	return []string{name, l.title, rate, cpu, ratio, memory, p99}
 }
@@ -148,15 +148,15 @@ func (r row) most(name string) (most float64) {
 	return most
 }
 
-func both(ours, theirs float64) string { return rounded(ours) + " / " + rounded(theirs) }
+func formatPair(ours, theirs float64) string { return rounded(ours) + " / " + rounded(theirs) }
 
-// costs formats a figure where lower is better, such as a latency, as "ours / theirs". The pair is
-// bold if ours exceeds markAbove times theirs.
-func costs(ours, theirs float64) string {
+// formatCostPair formats a figure where lower is better, such as a latency, as "ours / theirs". The
+// pair is bold if ours exceeds markAbove times theirs.
+func formatCostPair(ours, theirs float64) string {
 	if ours > markAbove*theirs {
-		return "**" + both(ours, theirs) + "**"
+		return "**" + formatPair(ours, theirs) + "**"
 	}
-	return both(ours, theirs)
+	return formatPair(ours, theirs)
 }
 
 // rounded formats n with three significant digits, and with commas between the thousands. For

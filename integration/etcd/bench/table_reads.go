@@ -15,7 +15,7 @@ import (
 )
 
 // smallKeys returns the number of keys in smallData.
-func smallKeys() int { return sized(10_000) }
+func smallKeys() int { return scaledDown(10_000) }
 
 // smallData is the data that most of the loads in this file read.
 var smallData = dataset{
@@ -24,16 +24,12 @@ var smallData = dataset{
 	},
 }
 
-// readLoads returns the loads that measure reads. A load is one row of the table that compares
-// flotilla with etcd. Its data is written into a new cluster. Then its prepare function, a
-// preparer, runs once and returns a round. The round is a function that is called several times,
-// and measures its requests through a meter.
-//
-// The flag -scale changes the numbers in this file. scaled(n) multiplies a number of requests by
-// it. sized(n) does the same for an amount of data, but never returns more than n.
+// readLoads returns the rows about reads in the table that compares flotilla with etcd (see
+// tableLoad). For example, ranges(100, 15_000, 1) means that 100 clients make 15,000 reads of 1 key
+// each, before the flag -scale is applied.
 //
 // Consecutive loads with the same data share their clusters, so the loads with small answers are
-// listed together. ranges(100, 15_000, 1) means that 100 clients make 15,000 reads of 1 key each.
+// listed together.
 func readLoads() []tableLoad {
 	// small is for the loads with small answers, and long for those that go through all keys. The
 	// data is the same, but the pointers differ, so the second set of loads gets new clusters.
@@ -129,8 +125,8 @@ func checkPairs(kvs []*mvccpb.KeyValue, first, n, size int) error {
 // loneGets returns a load in which one client gets random keys from the member that has the role r,
 // which is leader or follower.
 func loneGets(r role) preparer {
-	return unprepared(func(ctx context.Context, m *meter) error {
-		return m.at(ctx, r, func(client *clientv3.Client) error {
+	return withoutSetup(func(ctx context.Context, m *meter) error {
+		return m.withClientOf(ctx, r, func(client *clientv3.Client) error {
 			return m.repeat(1, scaled(1200), func(int, int) error {
 				return list(ctx, client, rand.N(smallKeys()), 1)
 			})
@@ -141,8 +137,8 @@ func loneGets(r role) preparer {
 // ranges returns a load in which the clients together make n reads. Each read covers span keys, and
 // begins at a random key.
 func ranges(clients, n, span int, opts ...clientv3.OpOption) preparer {
-	return unprepared(func(ctx context.Context, m *meter) error {
-		span := sized(span)
+	return withoutSetup(func(ctx context.Context, m *meter) error {
+		span := scaledDown(span)
 		return m.repeat(clients, scaled(n), func(client, _ int) error {
 			return list(ctx, m.pool.of(client), rand.N(smallKeys()-span+1), span, opts...)
 		})
@@ -152,7 +148,7 @@ func ranges(clients, n, span int, opts ...clientv3.OpOption) preparer {
 // wholeRanges returns a load in which two clients make n reads of all keys, and check each answer.
 func wholeRanges(n int, check func(*clientv3.GetResponse) error, opts ...clientv3.OpOption) preparer {
 	opts = append(opts, clientv3.WithPrefix())
-	return unprepared(func(ctx context.Context, m *meter) error {
+	return withoutSetup(func(ctx context.Context, m *meter) error {
 		return m.repeat(2, scaled(n), func(client, _ int) error {
 			r, err := m.pool.of(client).Get(ctx, keyPrefix, opts...)
 			if err != nil {
@@ -182,7 +178,7 @@ func checkSorted(r *clientv3.GetResponse) error {
 // largeGets writes a few values of 1 MB, and returns a round that reads them.
 func largeGets(ctx context.Context, c *cluster) (round, error) {
 	const size = 1e6
-	keys := sized(16)
+	keys := scaledDown(16)
 	return func(ctx context.Context, m *meter) error {
 		return m.repeat(2, scaled(300), func(client, i int) error {
 			r, err := m.pool.of(client).Get(ctx, key(i%keys))
@@ -198,7 +194,7 @@ func largeGets(ctx context.Context, c *cluster) (round, error) {
 // earlier snapshot can be reused. It checks the hash at the end of the file.
 func snapshots(ctx context.Context, c *cluster) (round, error) {
 	const size = 1000
-	keys := sized(40_000)
+	keys := scaledDown(40_000)
 	return func(ctx context.Context, m *meter) error {
 		file := bytes.NewBuffer(make([]byte, 0, 2*keys*size))
 		err := errors.Join(fill(ctx, m.root, 1, size), m.once(1, func() error {

@@ -24,7 +24,7 @@ func TestTableGoesOnAfterAFailureAndReusesKeptData(t *testing.T) {
 		fills <- true
 		return fillMillion(ctx, c)
 	}
-	loads[0].prepare = unprepared(func(context.Context, *meter) error { return errPlanted })
+	loads[0].prepare = withoutSetup(func(context.Context, *meter) error { return errPlanted })
 	ours := comparison{systems: tableSystems(nil)[:1]}
 	ours.systems[0].Nodes = 1
 	if err := ours.run(t.Context(), loads, ""); !errors.Is(err, errPlanted) ||

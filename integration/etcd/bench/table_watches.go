@@ -17,27 +17,15 @@ import (
 // quietKey is the key that most loads watch. It is written only when a load needs an event.
 const quietKey = loadPrefix + "quiet"
 
-// watchLoads returns the rows about watches in the table that compares flotilla with etcd. Each
-// row's prepare sets its load up once, and returns a round, which is a function that is then run
-// several times with a meter. unprepared makes a prepare for a round that needs no set-up.
-// played(n, ...) makes one for a workload of which each round sends about n requests.
-//
-// A round marks the part to be measured with m.timed, m.repeat or m.once. m.root is an
-// administrator's client, m.pool has the clients of the load, and m.direct has one client for each
-// node. pool.of(i) picks a client in rotation.
-//
-// These helpers are used throughout:
-//   - scaled adjusts a number of requests to the flag -scale, and sized does that for an amount of
-//     data or of clients.
-//   - key(i) is the name of the key with number i. fill(ctx, kv, n, size) writes the first n such
-//     keys, and list(ctx, kv, first, n) reads n of them.
-//   - inParallel(n, limit, f) calls f for 0 to n-1, with at most limit calls at a time.
+// watchLoads returns the rows about watches in the table that compares flotilla with etcd (see
+// tableLoad). Only what a round runs through its meter's timed, repeat, once or play is measured.
+// The rest of a round sets up watches and history, or checks the events.
 func watchLoads() []tableLoad {
 	return []tableLoad{
 		{
 			name:    "watch-new",
 			title:   "new watch at a follower, 1 client",
-			prepare: unprepared(newWatches),
+			prepare: withoutSetup(newWatches),
 		},
 		{
 			name:    "watch",
@@ -52,7 +40,7 @@ func watchLoads() []tableLoad {
 		{
 			name:    "watch-latency",
 			title:   "500 puts a second with 10 events each",
-			prepare: played(400, pacedEvents),
+			prepare: workloadRounds(400, pacedEvents),
 		},
 		{
 			name:    "watch-get",
@@ -69,12 +57,12 @@ func watchLoads() []tableLoad {
 		{
 			name:    "delete",
 			title:   "50,000 keys deleted beside 300 watches; their next event",
-			prepare: unprepared(deleteBesideWatches),
+			prepare: withoutSetup(deleteBesideWatches),
 		},
 		{
 			name:    "reconnect",
 			title:   "500 clients reconnect, read and resume a watch",
-			prepare: unprepared(reconnect),
+			prepare: withoutSetup(reconnect),
 		},
 	}
 }
@@ -130,7 +118,7 @@ func touch(ctx context.Context, kv clientv3.KV, key string) (int64, error) {
 // it checks that each watch gets an event.
 func newWatches(ctx context.Context, m *meter) error {
 	var all []clientv3.WatchChan
-	err := m.at(ctx, aFollower, func(client *clientv3.Client) error {
+	err := m.withClientOf(ctx, aFollower, func(client *clientv3.Client) error {
 		w := clientv3.NewWatcher(client)
 		return m.repeat(1, scaled(1000), func(int, int) error {
 			events, err := watch(ctx, w, quietKey)
@@ -153,9 +141,9 @@ func newWatches(ctx context.Context, m *meter) error {
 // of that key have the event. Each client has keysEach keys, each key has watchesEach watches, and
 // a round makes about n puts.
 func watched(n, clients, keysEach, watchesEach int) preparer {
-	return played(n, func(ctx context.Context, p pool) (*load, error) {
-		clients := sized(clients)
-		watchesEach := sized(watchesEach)
+	return workloadRounds(n, func(ctx context.Context, p pool) (*load, error) {
+		clients := scaledDown(clients)
+		watchesEach := scaledDown(watchesEach)
 		value := randomValue(*valueBytes)
 		// The watches of key k begin at index k*watchesEach.
 		watches := make([]clientv3.WatchChan, clients*keysEach*watchesEach)
@@ -164,7 +152,7 @@ func watched(n, clients, keysEach, watchesEach int) preparer {
 			return err
 		})
 		// The rate 0 means as fast as possible.
-		return p.repeat(clients, 0, func(ctx context.Context, client int) error {
+		return p.customLoad(clients, 0, func(ctx context.Context, client int) error {
 			k := client*keysEach + rand.N(keysEach)
 			put, err := p.of(client).Put(ctx, key(k), value)
 			for i := 0; i < watchesEach && err == nil; i++ {
@@ -178,7 +166,7 @@ func watched(n, clients, keysEach, watchesEach int) preparer {
 // pacedEvents returns a load of 500 puts a second. Its keys are divided among ten prefixes
 // (resources), each of which has ten watches, so each put causes ten events.
 func pacedEvents(_ context.Context, p pool) (*load, error) {
-	mix := workload.Mix{Keys: 10 + sized(1000), Resources: 10, Watches: 10 * sized(10)}
+	mix := workload.Mix{Keys: 10 + scaledDown(1000), Resources: 10, Watches: 10 * scaledDown(10)}
 	return newLoad(mix, workload.Request{Kind: workload.Put}, 500, 0, p.asOneTenant()), nil
 }
 
@@ -228,7 +216,7 @@ func getsBesideCatchUp(ctx context.Context, c *cluster) (round, error) {
 }
 
 // busyChanges returns how many keys other than quietKey are written to make a long history.
-func busyChanges() int { return sized(50_000) }
+func busyChanges() int { return scaledDown(50_000) }
 
 // writeHistory makes busyChanges changes of other keys between two writes of quietKey. It returns
 // the revisions of those two writes.
@@ -252,7 +240,7 @@ func resumes(moreKeys int) preparer {
 		var opts []clientv3.OpOption
 		if moreKeys > 0 {
 			opts = append(opts, clientv3.WithPrefix())
-			err := fillNamed(ctx, c.pool[0], sized(moreKeys), *valueBytes, func(i int) string {
+			err := fillNamed(ctx, c.pool[0], scaledDown(moreKeys), *valueBytes, func(i int) string {
 				return quietKey + key(i)
 			})
 			if err != nil {
@@ -262,7 +250,7 @@ func resumes(moreKeys int) preparer {
 
 		before, after, err := c.writeHistory(ctx)
 		return func(ctx context.Context, m *meter) error {
-			n := sized(100)
+			n := scaledDown(100)
 			return m.repeat(n, n, func(_, i int) error {
 				// The start revisions are spread over the first half of the history. Each watch
 				// then gets one event, the second write of quietKey.
@@ -310,7 +298,7 @@ func catchUp(ctx context.Context, c *cluster) (round, error) {
 // busyChanges keys, and then writes quietKey. The latency of each watch is the time from sending
 // the deletion until the watch has the event of that write.
 func deleteBesideWatches(ctx context.Context, m *meter) error {
-	watches := make([]clientv3.WatchChan, sized(300))
+	watches := make([]clientv3.WatchChan, scaledDown(300))
 	fillErr := fill(ctx, m.pool[0], busyChanges(), 16)
 	watchErr := inParallel(len(watches), 32, func(i int) (err error) {
 		watches[i], err = watch(ctx, clientv3.NewWatcher(m.pool.of(i)), quietKey)
@@ -347,7 +335,7 @@ func reconnect(ctx context.Context, m *meter) error {
 		return err
 	}
 
-	clients := make(pool, sized(500))
+	clients := make(pool, scaledDown(500))
 	err = m.repeat(len(clients), len(clients), func(_, i int) (err error) {
 		clients[i], err = m.connectAs(loadUser, m.Members[i%m.Nodes].Addr)
 		if err != nil {

@@ -28,30 +28,23 @@ var (
 // answers only when it has removed the history.
 const sweepDelay = 2300 * time.Millisecond
 
-// writeLoads returns the loads that write. Each is one line of the table that compares the two
-// systems, flotilla and etcd.
+// writeLoads returns the rows about writes in the table that compares flotilla with etcd (see
+// tableLoad). For example, puts(100, 7000, 10_000, 0) means that 100 clients make 7,000 puts to
+// 10,000 keys, before the flag -scale is applied.
 //
-// A load's prepare function runs once on each system. It returns a round, the function that is then
-// measured several times. There are two shortcuts for making a prepare function. played(n, f) sends
-// n requests of the workload that f describes. unprepared(r) is for a round r that needs no set-up.
-//
-// A round gets a meter m. Only what it runs through m.timed, m.repeat or m.play is measured. The
-// code after that call checks that the system has answered correctly. m.pool has the clients of the
-// load, and m.root is an administrator's client.
-//
-// scaled applies the flag -scale to a number of requests. sized applies it to a number of clients
-// or keys, which it only ever shrinks.
+// Only what a round runs through its meter's timed, repeat or play is measured. The code after that
+// call checks that the system has answered correctly.
 func writeLoads() []tableLoad {
 	return []tableLoad{
 		{name: "put-1", title: "put, 1 client", prepare: puts(1, 500, 1000, 0)},
 		{name: "put-100", title: "put, 100 clients", prepare: puts(100, 7000, 10_000, 0)},
 		{name: "put-1000", title: "put, 1,000 clients", prepare: puts(1000, 12_000, 10_000, 0)},
 		{
-			name:    "saturated",
-			title:   "put, 1,000 clients, with compactions",
-			prepare: saturate,
-			worst:   true,
-			long:    true,
+			name:        "saturated",
+			title:       "put, 1,000 clients, with compactions",
+			prepare:     saturate,
+			showSlowest: true,
+			long:        true,
 		},
 		{
 			name:    "put-16k",
@@ -59,21 +52,21 @@ func writeLoads() []tableLoad {
 			prepare: puts(16, 1000, 1000, 16<<10),
 		},
 		{name: "put-1m", title: "put of 1 MB, 2 clients", prepare: puts(2, 25, 16, 1e6)},
-		{name: "txn-update", title: "compare and put, 100 clients", prepare: played(5000, updates)},
+		{name: "txn-update", title: "compare and put, 100 clients", prepare: workloadRounds(5000, updates)},
 		{
 			name:    "txn-put",
 			title:   "transaction of 16 puts, 100 clients",
-			prepare: unprepared(txnPuts),
+			prepare: withoutSetup(txnPuts),
 		},
 		{
 			name:    "txn-mixed",
 			title:   "put or range of 100 in a transaction, 100 clients",
 			data:    new(smallData),
-			prepare: unprepared(txnMixed),
+			prepare: withoutSetup(txnMixed),
 		},
 		{name: "stm", title: "transfer by STM, 16 clients", prepare: transfers},
 		{name: "lock", title: "lock and unlock, 30 contenders", prepare: locks},
-		{name: "compact", title: "compaction, per old version", prepare: unprepared(compaction)},
+		{name: "compact", title: "compaction, per old version", prepare: withoutSetup(compaction)},
 	}
 }
 
@@ -81,15 +74,17 @@ func writeLoads() []tableLoad {
 // whose number is keys. Each put overwrites a random one with size bytes. A size of 0 means the
 // size that the flag -value gives.
 func puts(clients, n, keys, size int) preparer {
-	return played(n, func(_ context.Context, p pool) (*load, error) {
-		return p.shared(sized(clients), sized(keys), workload.Request{Kind: workload.Put, Bytes: size}), nil
+	return workloadRounds(n, func(_ context.Context, p pool) (*load, error) {
+		return p.sharedKeysLoad(
+			scaledDown(clients), scaledDown(keys), workload.Request{Kind: workload.Put, Bytes: size},
+		), nil
 	})
 }
 
 // saturate prepares the load that puts at full speed while the history is compacted regularly. The
 // flag -saturate gives its duration.
 func saturate(ctx context.Context, c *cluster) (round, error) {
-	l := c.pool.shared(sized(1000), sized(*saturateKeys), workload.Request{Kind: workload.Put})
+	l := c.pool.sharedKeysLoad(scaledDown(1000), scaledDown(*saturateKeys), workload.Request{Kind: workload.Put})
 	return func(ctx context.Context, m *meter) error {
 		return m.play(ctx, l, c.compacting(*saturateFor))
 	}, l.warmUp(ctx, scaled(1000))
@@ -98,7 +93,7 @@ func saturate(ctx context.Context, c *cluster) (round, error) {
 // updates returns the load in which each client repeatedly updates one key of its own, with a
 // transaction that compares and then puts. The rate 0 means full speed.
 func updates(_ context.Context, p pool) (*load, error) {
-	return p.separate(sized(100), 0, workload.Mix{Keys: 1}, workload.Request{Kind: workload.Update}), nil
+	return p.ownKeysLoad(scaledDown(100), 0, workload.Mix{Keys: 1}, workload.Request{Kind: workload.Update}), nil
 }
 
 // txnPuts lets each client overwrite 16 keys of its own in each transaction. Afterwards it checks
@@ -106,7 +101,7 @@ func updates(_ context.Context, p pool) (*load, error) {
 func txnPuts(ctx context.Context, m *meter) error {
 	const each = 16
 	value := randomValue(*valueBytes)
-	revisions := make([]int64, sized(100))
+	revisions := make([]int64, scaledDown(100))
 	err := m.repeat(len(revisions), scaled(1500), func(client, _ int) error {
 		var ops []clientv3.Op
 		for k := range each {
@@ -138,8 +133,8 @@ func txnPuts(ctx context.Context, m *meter) error {
 
 // txnMixed measures transactions that alternate between a range of 100 keys and a put.
 func txnMixed(ctx context.Context, m *meter) error {
-	padding, span := randomValue(*valueBytes), sized(100)
-	return m.repeat(sized(100), scaled(2500), func(client, i int) error {
+	padding, span := randomValue(*valueBytes), scaledDown(100)
+	return m.repeat(scaledDown(100), scaled(2500), func(client, i int) error {
 		first := rand.N(smallKeys() - span + 1)
 		op := clientv3.OpPut(key(first), valueOf(key(first), padding))
 		if i%2 == 0 {
@@ -159,7 +154,7 @@ func txnMixed(ctx context.Context, m *meter) error {
 // Each client stays with one node (m.direct). STM makes its later reads without asking the leader,
 // at the revision of its first read, and another node may not have that revision yet.
 func transfers(context.Context, *cluster) (round, error) {
-	accounts := 1 + sized(1000)
+	accounts := 1 + scaledDown(1000)
 	add := func(s concurrency.STM, account, amount int) {
 		balance, _ := strconv.Atoi(s.Get(key(account))) // A missing account has the balance 0.
 		s.Put(key(account), strconv.Itoa(balance+amount))
@@ -201,7 +196,7 @@ func transfers(context.Context, *cluster) (round, error) {
 // locks prepares the load in which 30 clients contend for one lock. It checks that they get the
 // lock in the order in which they asked for it.
 func locks(ctx context.Context, c *cluster) (round, error) {
-	sessions := make([]*concurrency.Session, 1+sized(29))
+	sessions := make([]*concurrency.Session, 1+scaledDown(29))
 	err := inParallel(len(sessions), len(sessions), func(i int) (err error) {
 		sessions[i], err = concurrency.NewSession(c.pool.of(i), concurrency.WithContext(ctx))
 		return err
@@ -230,7 +225,7 @@ func compaction(ctx context.Context, m *meter) error {
 	// fillNamed writes the keys in turn, again and again, in transactions of up to 128 puts. A
 	// transaction may not repeat a key, so there must be at least 128 keys. versions is the number
 	// of writes that overwrite a key, each of which leaves an old version.
-	keys, versions := 128+sized(5000), sized(25_000)
+	keys, versions := 128+scaledDown(5000), scaledDown(25_000)
 	err := fillNamed(ctx, m.pool[0], keys+versions, *valueBytes, func(i int) string {
 		return key(i % keys)
 	})

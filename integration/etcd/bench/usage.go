@@ -16,10 +16,9 @@ import (
 )
 
 // This file measures the CPU, memory and disk writes of the processes under test, through Linux's
-// /proc and /sys. Most values are counters that only rise. The benchmark takes a reading before and
-// after a round of load, and reading.since turns the two into a sample, which maps the name of each
-// figure to its value.
-//
+// /proc and /sys. Most values are counters that only rise. So the benchmark reads them before and
+// after a round of load, and reading.since computes the round's figures from the differences.
+
 // usage is the sum of the resources that the nodes' processes have used. rssMiB is their resident
 // memory, and anonymousMiB is the part of it that is not mapped files.
 type usage struct {
@@ -129,7 +128,7 @@ type reading struct {
 	anonymousMiB float64
 }
 
-func (dep *deployment) read() (reading, error) {
+func (dep *deployment) readCounters() (reading, error) {
 	at := time.Now()
 	u, err := usageOf(dep.members())
 	counters := sample{

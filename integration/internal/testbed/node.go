@@ -14,8 +14,8 @@ import (
 )
 
 // NodeConfig describes a node of a test cluster. Origin says how it finds its cluster, Place in
-// which network it runs, and Disk on which file system it keeps its data. The zero value is a node
-// that bootstraps the cluster, runs on loopback, and has its data in the cluster's directory.
+// which network it runs, and Disk on which file system it keeps its data. The zero value is one of
+// the cluster's founders, which runs on loopback and has its data in the cluster's directory.
 type NodeConfig struct {
 	Origin Origin
 	Place  Place
@@ -134,9 +134,9 @@ func (n *Node) current() *Process {
 	return n.mu.process
 }
 
-// collect notes that a caller has seen the process p end. If p is the latest process, Started then
-// reports false.
-func (n *Node) collect(p *Process) {
+// noteEnded notes that a caller has seen the process p end. If p is the latest process, Started
+// then reports false.
+func (n *Node) noteEnded(p *Process) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.mu.started = n.mu.started && n.mu.process != p
@@ -177,7 +177,7 @@ func (n *Node) Wait(ctx context.Context) (Exit, error) {
 	p := n.current()
 	exit, err := p.Wait(ctx)
 	if err == nil {
-		n.collect(p)
+		n.noteEnded(p)
 	}
 	return exit, err
 }
@@ -190,7 +190,7 @@ func (n *Node) Stop(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("node %d after SIGTERM: %w", n.ID, err)
 	}
-	n.collect(p)
+	n.noteEnded(p)
 	// After SIGTERM, etcd cleans up and then raises the signal again. So for etcd, the exit code
 	// for "ended by SIGTERM" (terminated) is a clean exit too.
 	if exit.Code != 0 && (exit.Code != terminated || !n.cluster.IsEtcd()) {
@@ -223,7 +223,7 @@ func Kill(nodes ...*Node) {
 	for i, p := range processes {
 		if p != nil {
 			<-p.done
-			nodes[i].collect(p)
+			nodes[i].noteEnded(p)
 		}
 	}
 }

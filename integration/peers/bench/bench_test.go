@@ -43,13 +43,13 @@ func TestMediansAndRatios(t *testing.T) {
 	write := shape{kindWrite, 1, 1, 1}
 	follower := shape{kindFollower, 1, 1, 1}
 	for _, n := range []float64{9000, 100, 400} {
-		r.add("a", write, sample{rate: n})
-		r.add("a", follower, sample{rate: n / 2})
-		r.add("<b>", write, sample{rate: n / 4})
+		r.add("a", write, sample{rateName: n})
+		r.add("a", follower, sample{rateName: n / 2})
+		r.add("<b>", write, sample{rateName: n / 4})
 	}
 
 	r.summarize()
-	got := []float64{r.find("a", write).Median[rate], r.find("<b>", write).Ratio, r.find("a", follower).OfBaseline}
+	got := []float64{r.find("a", write).Median[rateName], r.find("<b>", write).Ratio, r.find("a", follower).OfBaseline}
 	if !slices.Equal(got, []float64{400, 4, 0.5}) || !strings.Contains(r.tables(), "100 to 9000") {
 		t.Errorf("median, ratio and share are %v in\n%s", got, r.tables())
 	}
@@ -90,7 +90,7 @@ func TestLoadMeasuresAndVerifies(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		j := job{settings: settings{Time: time.Second}, cluster: &slowTable{}, warm: true}
 		s := shape{kindWrite, 1, 1, 4}
-		if got, err := j.measure(s); err != nil || got[rate] != 2000 || got[median] != 2 {
+		if got, err := j.measure(s); err != nil || got[rateName] != 2000 || got[p50Name] != 2 {
 			t.Errorf("measured %v, %v; want 2000 a second at 2 ms", got, err)
 		}
 		j.cluster = &slowTable{losesWrites: true}

@@ -18,8 +18,8 @@ func (r *report) chart() []byte {
 			panel.Bars = append(panel.Bars, bars.Bar{
 				Label: row.System,
 				Ours:  row.System == r.Rows[0].System,
-				Value: row.Median[rate],
-				Text:  number(row.Median[rate]) + " (" + number(row.Median[median]) + " ms)",
+				Value: row.Median[rateName],
+				Text:  number(row.Median[rateName]) + " (" + number(row.Median[p50Name]) + " ms)",
 			})
 		}
 		if len(panel.Bars) > 1 || systems == 1 {

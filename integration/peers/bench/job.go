@@ -14,9 +14,9 @@ import (
 	"flotilla/integration/peers/system"
 )
 
-// steady is how long the leaders of a new cluster must stay the same before the cluster is
-// measured.
-const steady = 500 * time.Millisecond
+// leadersStableFor is how long the leaders of a new cluster must stay the same before the cluster
+// is measured.
+const leadersStableFor = 500 * time.Millisecond
 
 // warmUp is the load that runs before the first measured load of a cluster, so that the cluster's
 // files and heap have already grown. It is 1,024 clients that write to one group.
@@ -25,7 +25,7 @@ var warmUp = shape{Kind: kindWrite, Groups: 1, Busy: 1, Clients: 1024}
 // settings holds the values of the flags that a job needs:
 //   - Time is how long a load is measured, and Idle is how long an idle cluster is measured.
 //   - Settle is how long the cluster rests before a measurement that needs it idle.
-//   - Timeout is the margin that limit adds to these times.
+//   - Timeout is the margin that timeLimit adds to these times.
 //   - Dir is the directory for the cluster's data. Profiles is the directory for CPU profiles,
 //     or "".
 type settings struct {
@@ -33,11 +33,11 @@ type settings struct {
 	Dir, Profiles               string
 }
 
-// limit returns the time limit for starting a cluster, and also for measuring one shape.
-func (s *settings) limit() time.Duration { return s.Timeout + s.Settle + max(s.Idle, 3*s.Time) }
+// timeLimit returns the time limit for starting a cluster, and also for measuring one shape.
+func (s *settings) timeLimit() time.Duration { return s.Timeout + s.Settle + max(s.Idle, 3*s.Time) }
 
-// warming returns how long a load runs before its measurement begins.
-func (s *settings) warming() time.Duration { return min(s.Time/5, time.Second) }
+// warmUpTime returns how long a load runs before its measurement begins.
+func (s *settings) warmUpTime() time.Duration { return min(s.Time/5, time.Second) }
 
 // job is one run of the benchmark on one cluster. It starts a cluster of one system, which is one
 // of the Raft implementations that are compared. It then measures some shapes, which are kinds of
@@ -53,10 +53,10 @@ type job struct {
 
 	cluster system.Cluster
 	// leaders has the node that leads each group.
-	leaders   []int
-	startTime time.Duration // the time from the start until the leaders stopped changing
-	used      time.Time     // when the last load ended
-	warm      bool          // the cluster has had a load
+	leaders       []int
+	startDuration time.Duration // the time from the start until the leaders stopped changing
+	lastLoadEnded time.Time     // when the last load ended
+	warm          bool          // the cluster has had a load
 }
 
 func (j *job) String() string { return fmt.Sprintf("%s, groups=%d", j.System, j.Shapes[0].Groups) }
@@ -90,7 +90,7 @@ func serveJob(encoded string, known []system.System) error {
 }
 
 func (j *job) start(sys system.System) (err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), j.limit())
+	ctx, cancel := context.WithTimeout(context.Background(), j.timeLimit())
 	defer cancel()
 	began := time.Now()
 	j.cluster, err = sys.Start(ctx, j.Dir, j.Shapes[0].Groups)
@@ -98,15 +98,15 @@ func (j *job) start(sys system.System) (err error) {
 		return err
 	}
 	err = j.findLeaders(ctx)
-	// findLeaders returns only when the leaders have not changed for the duration steady. That wait
-	// is not part of the start.
-	j.startTime = time.Since(began) - steady
-	j.used = time.Now()
+	// findLeaders returns only when the leaders have not changed for the duration leadersStableFor.
+	// That wait is not part of the start.
+	j.startDuration = time.Since(began) - leadersStableFor
+	j.lastLoadEnded = time.Now()
 	return err
 }
 
 // findLeaders updates j.leaders. It returns immediately if they are unchanged. Otherwise it waits
-// until every group has a leader, and none has changed for the duration steady.
+// until every group has a leader, and none has changed for the duration leadersStableFor.
 func (j *job) findLeaders(ctx context.Context) error {
 	// changed is when the leaders last changed. It stays the zero time, which is long ago, if
 	// j.leaders still lead.
@@ -115,20 +115,20 @@ func (j *job) findLeaders(ctx context.Context) error {
 		if now := j.cluster.Leaders(); now == nil || !slices.Equal(now, j.leaders) {
 			j.leaders, changed = now, time.Now()
 		}
-		return time.Since(changed) >= steady
+		return time.Since(changed) >= leadersStableFor
 	})
 }
 
 // measure measures one shape. Before a shape that needs an idle cluster, it lets the cluster rest.
 // Before the first load, it warms the cluster up.
 func (j *job) measure(s shape) (sample, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), j.limit())
+	ctx, cancel := context.WithTimeout(context.Background(), j.timeLimit())
 	defer cancel()
 	if s.Kind == kindIdle || s.Kind == kindWake {
-		time.Sleep(j.Settle - time.Since(j.used))
+		time.Sleep(j.Settle - time.Since(j.lastLoadEnded))
 	} else if !j.warm {
 		j.warm = true
-		if err := drive(ctx, j.clients(warmUp), j.warming(), (*client).write); err != nil {
+		if err := drive(ctx, j.clients(warmUp), j.warmUpTime(), (*client).write); err != nil {
 			return nil, err
 		}
 	}
@@ -149,11 +149,11 @@ func (j *job) measure(s shape) (sample, error) {
 	}
 
 	if s.Kind == kindIdle {
-		return j.idle(), nil
+		return j.measureIdle(), nil
 	}
-	defer func() { j.used = time.Now() }()
+	defer func() { j.lastLoadEnded = time.Now() }()
 	if s.Kind == kindWake {
-		return j.wake(ctx, s)
+		return j.measureWake(ctx, s)
 	}
-	return j.load(ctx, s)
+	return j.measureLoad(ctx, s)
 }

@@ -18,20 +18,19 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// sample holds the figures of one measurement, by name.
-//
-// This benchmark compares Raft libraries, which it calls systems. A job measures one system on one
-// cluster, whose nodes all run in this process. It does so under several shapes. A shape describes
-// a load: its Kind, the number of Clients, and the number of groups that they use (Busy). Each
-// client repeats one request on a key of its own. Besides rate and latency, a sample has the costs
+// This file sends the requests of a load, and measures them. For example, under the shape
+// "write/clients=16", 16 clients each write to a key of their own again and again. The cluster's
+// nodes all run in this process.
+
+// sample holds the figures of one measurement, by name. Besides rate and latency, it has the costs
 // per request, such as CPU time and syncs.
 type sample map[string]float64
 
 // The names of the figures that are compared.
 const (
-	rate   = "ops/s"
-	median = "p50 ms"
-	tail   = "p99 ms"
+	rateName = "ops/s"
+	p50Name  = "p50 ms"
+	p99Name  = "p99 ms"
 )
 
 // keptLatencies bounds the number of latencies that all clients of a load keep in memory. The
@@ -44,7 +43,7 @@ type client struct {
 	cluster     system.Cluster
 	node, group int
 	key         uint64
-	last        []byte // the latest write: the key, followed by the value
+	lastWrite   []byte // the latest write: the key, followed by the value
 	// took has the latencies of a random sample of the requests, in milliseconds. Its capacity is
 	// the size of that sample.
 	took     []float64
@@ -59,7 +58,7 @@ func (j *job) client(s shape, n int) *client {
 		cluster: j.cluster,
 		key:     uint64(n),
 		group:   n % s.Busy,
-		// job.wake needs room for two latencies.
+		// job.measureWake needs room for two latencies.
 		took: make([]float64, 0, max(2, keptLatencies/s.Clients)),
 	}
 	c.node = j.leaders[c.group]
@@ -81,7 +80,7 @@ func (c *client) write(ctx context.Context) error {
 	command := make([]byte, system.CommandBytes)
 	binary.BigEndian.PutUint64(command, c.key)
 	binary.BigEndian.PutUint64(command[system.KeyBytes:], rand.Uint64())
-	c.last = command
+	c.lastWrite = command
 	return c.timed(ctx, func() error { return c.cluster.Write(ctx, c.node, c.group, command) })
 }
 
@@ -89,10 +88,10 @@ func (c *client) write(ctx context.Context) error {
 func (c *client) read(ctx context.Context) error {
 	var value []byte
 	err := c.timed(ctx, func() (err error) {
-		value, err = c.cluster.Read(ctx, c.node, c.group, c.last[:system.KeyBytes])
+		value, err = c.cluster.Read(ctx, c.node, c.group, c.lastWrite[:system.KeyBytes])
 		return err
 	})
-	if err == nil && !bytes.Equal(value, c.last[system.KeyBytes:]) {
+	if err == nil && !bytes.Equal(value, c.lastWrite[system.KeyBytes:]) {
 		return fmt.Errorf("key %d lacks its last acknowledged value", c.key)
 	}
 	return err
@@ -143,9 +142,9 @@ func drive(ctx context.Context, clients []*client, d time.Duration, op func(*cli
 	return all.Wait()
 }
 
-// load measures one shape. It runs the load for a while to warm up, then measures it, and finally
-// checks that each client's last write can be read.
-func (j *job) load(ctx context.Context, s shape) (sample, error) {
+// measureLoad measures one shape. It runs the load for a while to warm up, then measures it, and
+// finally checks that each client's last write can be read.
+func (j *job) measureLoad(ctx context.Context, s shape) (sample, error) {
 	clients, op := j.clients(s), (*client).write
 	// Each client first writes its key once, so that it has something to read.
 	if s.Kind == kindRead {
@@ -154,7 +153,7 @@ func (j *job) load(ctx context.Context, s shape) (sample, error) {
 		}
 		op = (*client).read
 	}
-	if err := drive(ctx, clients, j.warming(), op); err != nil {
+	if err := drive(ctx, clients, j.warmUpTime(), op); err != nil {
 		return nil, err
 	}
 
@@ -173,18 +172,18 @@ func (j *job) load(ctx context.Context, s shape) (sample, error) {
 		result["retries"] += float64(c.retries)
 	}
 
-	result[rate] = ops / seconds
-	result[median] = latency.Quantile(took, 0.5)
-	result[tail] = latency.Quantile(took, 0.99)
+	result[rateName] = ops / seconds
+	result[p50Name] = latency.Quantile(took, 0.5)
+	result[p99Name] = latency.Quantile(took, 0.99)
 	for name, n := range costs {
 		result[name] = n / ops
 	}
 	return result, drive(ctx, clients, 0, (*client).read)
 }
 
-// wake measures what it costs to wake a sleeping group. It compares the first write to each idle
-// group with a second one right after it.
-func (j *job) wake(ctx context.Context, s shape) (sample, error) {
+// measureWake measures what it costs to wake a sleeping group. It compares the first write to each
+// idle group with a second one right after it.
+func (j *job) measureWake(ctx context.Context, s shape) (sample, error) {
 	var first, second []float64
 	for n := range s.Busy {
 		c := j.client(s, n)
@@ -201,9 +200,9 @@ func (j *job) wake(ctx context.Context, s shape) (sample, error) {
 	return sample{"first p50 ms": asleep, "second p50 ms": awake, "ratio": asleep / awake}, nil
 }
 
-// idle measures what the cluster costs while it gets no requests. The figure "birth s" is how long
-// the cluster took to start.
-func (j *job) idle() sample {
+// measureIdle measures what the cluster costs while it gets no requests. The figure "birth s" is
+// how long the cluster took to start.
+func (j *job) measureIdle() sample {
 	debug.FreeOSMemory() // Otherwise the start's garbage would be collected during the measurement.
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
@@ -212,7 +211,7 @@ func (j *job) idle() sample {
 		// One percent of a core is 10,000 µs in each second.
 		"% of a core": costs["CPU µs"] / seconds / 1e4,
 		"goroutines":  float64(runtime.NumGoroutine()),
-		"birth s":     j.startTime.Seconds(),
+		"birth s":     j.startDuration.Seconds(),
 		"heap MiB":    float64(m.HeapAlloc) / (1 << 20),
 		"held MiB":    float64(m.Sys-m.HeapReleased) / (1 << 20),
 	}

@@ -191,8 +191,8 @@ func (j job) spawn(ctx context.Context, r *report) error {
 	}
 
 	// Not every system stops when its context ends, so the process is killed if it takes too long.
-	// It may take j.limit() for each shape, and the same again for its start.
-	ctx, cancel := context.WithTimeout(ctx, time.Duration(len(j.Shapes)+1)*j.limit())
+	// It may take j.timeLimit() for each shape, and the same again for its start.
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(len(j.Shapes)+1)*j.timeLimit())
 	defer cancel()
 	cmd := exec.CommandContext(ctx, self)
 	cmd.Env = append(os.Environ(), jobVariable+"="+string(encoded))

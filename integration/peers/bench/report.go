@@ -12,13 +12,9 @@ import (
 	"flotilla/internal/util/latency"
 )
 
-// report holds the results of the benchmark, and is the content of its JSON file.
-//
-// The benchmark measures several Raft systems under several kinds of load, which it calls shapes.
-// Each pair of a system and a shape is measured in several rounds, and has one row in the report. A
-// round yields a sample, which maps the names of figures to their values. The constants rate,
-// median and tail are such names, for the operations per second and the median and 99th percentile
-// of the latency.
+// report holds the results of the benchmark, and is the content of its JSON file. It has one row
+// for each pair of a Raft system and a load (shape), such as etcd under "write/clients=16". Each
+// round of the benchmark adds one sample to the row.
 type report struct {
 	Machine string
 	Rows    []*row
@@ -103,10 +99,10 @@ func (r *report) summarize() {
 
 	for _, row := range r.loads() {
 		if first := r.find(r.Rows[0].System, row.Shape); first != nil && first != row {
-			row.Ratio = first.Median[rate] / row.Median[rate]
+			row.Ratio = first.Median[rateName] / row.Median[rateName]
 		}
 		if base := r.find(row.System, row.Shape.baseline()); base != nil && base != row {
-			row.OfBaseline = row.Median[rate] / base.Median[rate]
+			row.OfBaseline = row.Median[rateName] / base.Median[rateName]
 		}
 	}
 }
@@ -117,28 +113,31 @@ func (r *report) tables() string {
 	if len(r.Rows) == 0 {
 		return ""
 	}
-	head := []string{"runs", rate, "range", median, tail, "most retries", r.Rows[0].System + " ÷ this", "÷ baseline"}
+	head := []string{
+		"runs", rateName, "range", p50Name, p99Name, "most retries", r.Rows[0].System + " ÷ this", "÷ baseline",
+	}
 	speed := table("Speed on "+r.Machine, r.loads(), head, func(r *row) []string {
 		return []string{
 			fmt.Sprint(len(r.Samples)),
-			number(r.Median[rate]),
-			number(r.quantile(rate, 0)) + " to " + number(r.quantile(rate, 1)),
-			number(r.Median[median]),
-			number(r.Median[tail]),
+			number(r.Median[rateName]),
+			number(r.quantile(rateName, 0)) + " to " + number(r.quantile(rateName, 1)),
+			number(r.Median[p50Name]),
+			number(r.Median[p99Name]),
 			number(r.quantile("retries", 1)),
 			numberIf(r.Ratio, r.Ratio > 0),
 			numberIf(r.OfBaseline, r.OfBaseline > 0),
 		}
 	})
 	return speed +
-		figures("Cost of one operation, all nodes and the client together", r.loads(), rate, median, tail, "retries") +
-		figures("At rest, all nodes together", r.of(kindIdle)) +
-		figures("Writes to a group after a rest", r.of(kindWake))
+		mediansTable("Cost of one operation, all nodes and the client together",
+			r.loads(), rateName, p50Name, p99Name, "retries") +
+		mediansTable("At rest, all nodes together", r.of(kindIdle)) +
+		mediansTable("Writes to a group after a rest", r.of(kindWake))
 }
 
-// figures returns a table with a column for each figure that the rows have, except those named in
-// leftOut. The cells are the medians.
-func figures(title string, rows []*row, leftOut ...string) string {
+// mediansTable returns a table with a column for each figure that the rows have, except those named
+// in leftOut. The cells are the medians.
+func mediansTable(title string, rows []*row, leftOut ...string) string {
 	all := sample{}
 	for _, r := range rows {
 		maps.Copy(all, r.Median)

@@ -65,10 +65,10 @@ func review(ctx context.Context, c ops.Sender, f *File) (*Plan, error) {
 	return &p.plan, nil
 }
 
-// concerns reports whether f applies to a keyspace, given whether that keyspace exists. A file
-// applies to any keyspace, a change only to an existing one, and a creation only to a missing one.
-// In the other cases the cluster will refuse the command, so there is nothing to warn of.
-func (f *File) concerns(exists bool) bool {
+// appliesToKeyspace reports whether f applies to a keyspace, given whether that keyspace exists. A
+// file applies to any keyspace, a change only to an existing one, and a creation only to a missing
+// one. In the other cases the cluster will refuse the command, so there is nothing to warn of.
+func (f *File) appliesToKeyspace(exists bool) bool {
 	return f.origin == fromFile || exists == (f.origin == fromChange)
 }
 
@@ -96,7 +96,7 @@ func (p *planner) acceptedSettings() map[fieldRef]string {
 	// change, and then overwrite them with those of the plan's changes.
 	values := map[fieldRef]string{}
 	for name := range p.file.Cluster.Settings {
-		values[fieldRef{"", name}] = p.cluster[name]
+		values[fieldRef{"", name}] = p.plannedSettings[name]
 	}
 
 	for _, k := range p.file.Keyspaces {

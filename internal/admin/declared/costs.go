@@ -10,14 +10,10 @@ import (
 	"flotilla/server/survey"
 )
 
-// This file words the warnings of a plan. The command "flotilla apply" reads a File that declares
-// the cluster's settings and keyspaces. It makes a plan, which lists each difference from the
-// cluster as a Change: one Field of a keyspace or of the cluster, which goes From one value To
-// another.
-//
-// A change has a "cost" if the operator gives something up by it: redundancy, history, or auditing.
-// A plan lists its costs, so that they can be confirmed before it is carried out.
-//
+// This file words the warnings of a Plan. Most are about costs. A change has a cost if the operator
+// gives up redundancy, history or auditing by it, as when replication falls from 3 to 1. A plan
+// lists its costs, so that they can be confirmed before it is carried out.
+
 // warningSet collects the warnings of a plan. It groups equal ones, so that a warning that applies
 // to a thousand keyspaces is shown once.
 type warningSet struct {

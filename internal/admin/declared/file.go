@@ -201,8 +201,8 @@ func subject(keyspace string) string {
 	return "keyspace " + keyspace
 }
 
-// unknown returns the message for a word that is not among the known ones.
-func unknown(kind, word string, known []string) string {
+// unknownWordMessage returns the message for a word that is not among the known ones.
+func unknownWordMessage(kind, word string, known []string) string {
 	if meant := textutil.Nearest(strings.ToLower(fmt.Sprintf("%.40s", word)), known); meant != "" {
 		return fmt.Sprintf("unknown %s %+.40q: did you mean %s?", kind, word, meant)
 	}

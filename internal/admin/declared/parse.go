@@ -67,8 +67,8 @@ var (
 type parser struct {
 	file     File
 	mistakes mistakes
-	// expanded counts the bytes read so far, towards maxExpanded.
-	expanded int
+	// expandedBytes counts the bytes read so far, towards maxExpanded.
+	expandedBytes int
 	// name is the file name of the text that is being read. dir is the directory to which the paths
 	// in that text are relative.
 	name, dir string
@@ -105,7 +105,7 @@ func (p *parser) read(name, text, dir string) {
 // overLimit reports whether the description has become too large. Nothing more is read or
 // recorded then.
 func (p *parser) overLimit() bool {
-	return p.expanded > maxExpanded || len(p.file.Keyspaces) > protocol.MaxGroups
+	return p.expandedBytes > maxExpanded || len(p.file.Keyspaces) > protocol.MaxGroups
 }
 
 // result returns the description, or its mistakes. If a limit was exceeded, it adds that mistake.
@@ -116,7 +116,7 @@ func (p *parser) result() (File, error) {
 			fmt.Sprintf("%s: more than %d keyspaces are declared, and no cluster can have so many",
 				p.name, protocol.MaxGroups),
 		}
-	case p.expanded > maxExpanded:
+	case p.expandedBytes > maxExpanded:
 		tooLarge := fmt.Sprintf("%s: its aliases and files expand to more than %s",
 			p.name, textutil.FormatSize(maxExpanded))
 		// Cut the list, so that tooLarge is among the maxMistakes that are printed.
@@ -129,9 +129,9 @@ func isNull(n *yaml.Node) bool { return n.Tag == "!!null" }
 
 func (p *parser) placeOf(n *yaml.Node) place { return place{p.name, n.Line} }
 
-// earlier returns where a field was found before, as "line 2" or "other.yaml:2", or "" if it
+// earlierPlace returns where a field was found before, as "line 2" or "other.yaml:2", or "" if it
 // is new.
-func (p *parser) earlier(at fieldRef) string {
+func (p *parser) earlierPlace(at fieldRef) string {
 	switch where, found := p.file.places[at]; {
 	case !found:
 		return ""
@@ -149,7 +149,7 @@ func (p *parser) refuse(n *yaml.Node, format string, args ...any) {
 		return
 	}
 	text := fmt.Sprintf("%v: ", p.placeOf(n)) + fmt.Sprintf(format, args...)
-	p.expanded += len(text)
+	p.expandedBytes += len(text)
 	// Skip duplicates, which arise because each alias repeats the mistake of its anchor. Only the
 	// first maxMistakes are printed, so only those are searched.
 	if !slices.Contains(p.mistakes[:min(len(p.mistakes), maxMistakes)], text) {
@@ -173,7 +173,7 @@ func (p *parser) document(n *yaml.Node) {
 			p.refuse(f.key, "this is a resource of Kubernetes: give it to kubectl apply")
 			return
 		case !strings.HasPrefix(name, "x-"): // Fields that begin with x- are a place for anchors.
-			p.unknown(f, nil, "cluster", "standby", "keyspaces")
+			p.refuseUnknown(f, nil, "cluster", "standby", "keyspaces")
 		}
 	}
 }
@@ -183,7 +183,7 @@ func (p *parser) cluster(n *yaml.Node) {
 		if f.key.Value == "settings" {
 			p.settings(f.value, "", &p.file.Cluster.Settings)
 		} else {
-			p.unknown(f, clusterSettings(), "settings")
+			p.refuseUnknown(f, clusterSettings(), "settings")
 		}
 	}
 }
@@ -191,7 +191,7 @@ func (p *parser) cluster(n *yaml.Node) {
 // standby parses the declaration that this cluster keeps copies of the keyspaces of another one,
 // its source. The value "none" gives an empty Standby, which removes the declaration.
 func (p *parser) standby(entry field) {
-	if first := p.earlier(standbyField); first != "" {
+	if first := p.earlierPlace(standbyField); first != "" {
 		p.refuse(entry.key, "standby is already declared in %s, and a cluster has one source", first)
 	}
 	s, mistakesBefore := new(Standby), len(p.mistakes)
@@ -220,7 +220,7 @@ func (p *parser) standby(entry field) {
 		case "except":
 			s.Except = p.texts(f)
 		default:
-			p.unknown(f, nil, "of", "credentials", "keyspaces", "except")
+			p.refuseUnknown(f, nil, "of", "credentials", "keyspaces", "except")
 		}
 	}
 	if len(s.Of) == 0 && len(p.mistakes) == mistakesBefore {
@@ -255,7 +255,7 @@ func (p *parser) keyspace(n *yaml.Node) {
 		if k.Name != "" {
 			if err := catalog.CheckKeyspaceName(k.Name); err != nil {
 				p.refuse(fields[i].key, "%v", err)
-			} else if first := p.earlier(fieldRef{k.Name, "name"}); first != "" {
+			} else if first := p.earlierPlace(fieldRef{k.Name, "name"}); first != "" {
 				p.refuse(n, "keyspace %s is already declared in %s", k.Name, first)
 				return
 			}
@@ -278,7 +278,7 @@ func (p *parser) keyspace(n *yaml.Node) {
 		case "suspended":
 			k.Suspended = new(p.boolean(f))
 		default:
-			p.unknown(f, keyspaceSettings(), "name", "quota", "settings", "trust", "open", "suspended")
+			p.refuseUnknown(f, keyspaceSettings(), "name", "quota", "settings", "trust", "open", "suspended")
 		}
 	}
 	p.file.Keyspaces = append(p.file.Keyspaces, k)
@@ -291,7 +291,7 @@ func (p *parser) settings(n *yaml.Node, keyspace string, values *map[string]stri
 	for _, f := range p.fields(n, "settings", 0) {
 		at := fieldRef{keyspace, f.key.Value}
 		if _, twice := (*values)[at.field]; twice {
-			p.refuse(f.key, "%.40q is already set in %s", at.field, p.earlier(at))
+			p.refuse(f.key, "%.40q is already set in %s", at.field, p.earlierPlace(at))
 		}
 		if len(*values) > maxSettings { // File.declaration reports this mistake.
 			return
@@ -323,7 +323,7 @@ func (p *parser) trust(list field) CAs {
 			case "home":
 				ca.Home = p.boolean(f)
 			default:
-				p.unknown(f, nil, "file", "pem", "home")
+				p.refuseUnknown(f, nil, "file", "pem", "home")
 			}
 		}
 
@@ -358,7 +358,7 @@ func (p *parser) certificatesOf(ca CA) ([]*x509.Certificate, error) {
 	defer f.Close()
 
 	raw, err := io.ReadAll(io.LimitReader(f, maxCAFile+1))
-	p.expanded += len(raw)
+	p.expandedBytes += len(raw)
 	if err != nil {
 		return nil, err
 	}
@@ -378,24 +378,24 @@ func (p *parser) certificatesOf(ca CA) ([]*x509.Certificate, error) {
 // field is an entry of a mapping. Neither node is an alias.
 type field struct{ key, value *yaml.Node }
 
-// unknown refuses the unknown field f. known lists the fields that are allowed in its place. If f's
-// name is a key of the map settings, which may be nil, the message says that f belongs below
+// refuseUnknown refuses the unknown field f. known lists the fields that are allowed in its place.
+// If f's name is a key of the map settings, which may be nil, the message says that f belongs below
 // "settings:".
-func (p *parser) unknown(f field, settings map[string]string, known ...string) {
+func (p *parser) refuseUnknown(f field, settings map[string]string, known ...string) {
 	// Return early, because the message suggests a similar word, which is slow to find.
 	if p.overLimit() {
 		return
 	} else if _, found := settings[f.key.Value]; found {
 		p.refuse(f.key, "%s is a setting: put it below `settings:`", f.key.Value)
-	} else if !p.typographic(f.key) {
-		p.refuse(f.key, "%s", unknown("field", f.key.Value, known))
+	} else if !p.refuseCurlyQuotes(f.key) {
+		p.refuse(f.key, "%s", unknownWordMessage("field", f.key.Value, known))
 	}
 }
 
 // resolve follows an alias, and counts the node towards maxExpanded.
 func (p *parser) resolve(n *yaml.Node) *yaml.Node {
 	n = cmp.Or(n.Alias, n)
-	p.expanded += nodeBytes + len(n.Value)
+	p.expandedBytes += nodeBytes + len(n.Value)
 	if !yamlflags.IsPlain(n) && n.Tag != "!!merge" {
 		p.refuse(n, "the tag %.40s is not supported", n.Tag)
 	}
@@ -478,15 +478,15 @@ func (p *parser) text(f field) string {
 		p.refuse(f.key, "%.40s must be a single value", f.key.Value)
 	case isNull(f.value) || value == "":
 		p.refuse(f.key, "%.40s has no value: give one, or remove the line", f.key.Value)
-	case !p.typographic(f.value):
+	case !p.refuseCurlyQuotes(f.value):
 		return value
 	}
 	return ""
 }
 
-// typographic refuses a text that begins with one of the curly quotes of a word processor. It
+// refuseCurlyQuotes refuses a text that begins with one of the curly quotes of a word processor. It
 // reports whether it has refused.
-func (p *parser) typographic(n *yaml.Node) bool {
+func (p *parser) refuseCurlyQuotes(n *yaml.Node) bool {
 	found := strings.IndexAny(n.Value, "“”„‘’«»") == 0
 	if found {
 		p.refuse(n, "%.40s is in typographic quotes: use straight ones", n.Value)

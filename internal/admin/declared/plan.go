@@ -15,23 +15,19 @@ import (
 	"flotilla/internal/util/textutil"
 )
 
-// Plan is the difference between a File, which declares keyspaces and settings, and a cluster. It
-// is made as follows:
+// Plan is the difference between a File, which declares keyspaces and settings, and a cluster. For
+// example, if the file gives shop a quota of 8GiB and it has 2GiB, the plan has one Change to show
+// to the operator, and one step, which is the request that sets the quota. A plan is made as
+// follows:
 //  1. The file is sent to a node, which describes the present state. The node also checks whether
-//     the cluster would accept each declared setting that differs. The result of such a check is a
-//     trial (ops.Trial).
-//  2. A planner compares the file with that description. For each difference it adds a Change to
-//     show to the operator, and a step, which is the request that makes the change.
+//     the cluster would accept each declared setting that differs (ops.Trial).
+//  2. A planner compares the file with that answer, and adds a Change and a step for each
+//     difference.
 //  3. The backup is searched for earlier data under the names of new keyspaces (CheckPast).
 //
-// The steps are grouped in phases. Their order ensures that an interrupted run leaves no keyspace
-// with less protection than it has before or after the whole run:
-//   - protecting closes and suspends keyspaces, and gives them their own values of settings.
-//   - defaulting changes the cluster's settings, which keyspaces inherit.
-//   - creating creates keyspaces.
-//   - bindingCAs adds the CAs that decide which keyspace a client reaches, the CA's "home".
-//   - admitting changes the other trusted CAs, and opens and resumes keyspaces.
-//   - resizing changes the quotas of existing keyspaces.
+// The steps are grouped in phases, which apply.go describes. Their order ensures that an
+// interrupted run leaves no keyspace with less protection than it has before or after the whole
+// run.
 //
 // A single command, such as one that changes a quota, is planned as a File too, to get the same
 // warnings. File.origin says whether a File stands for a real file or for such a command.
@@ -57,7 +53,7 @@ type Plan struct {
 
 	steps [phases][]step
 	// accepted maps each setting to its value in the form in which the cluster has accepted it. The
-	// method Review fills it, and the method Spelling reads it.
+	// function Review fills it, and the method Spelling reads it.
 	accepted map[fieldRef]string
 }
 
@@ -168,11 +164,11 @@ type planner struct {
 	checker
 	plan      Plan
 	described *ops.Description
-	// cluster has the settings of the cluster as they will be.
-	cluster                       map[string]string
+	// plannedSettings has the cluster's settings as they will be after the plan.
+	plannedSettings               map[string]string
 	costs, rights, notices, unmet warningSet
-	// issuers records, for each CA in the file, which keyspaces trust it.
-	issuers issuers
+	// caUses records, for each CA in the file, which keyspaces trust it.
+	caUses caUses
 	// created is the number of keyspaces, and trustBytes the size of the trusted CAs, that the plan
 	// adds to the catalog. The catalog has a limit for both.
 	created, trustBytes int
@@ -187,17 +183,17 @@ func newPlan(f *File, q *ops.Declaration, d *ops.Description) (*planner, error) 
 	}
 
 	p := &planner{
-		checker:   checker{file: f},
-		plan:      Plan{State: state},
-		described: d,
-		cluster:   maps.Clone(state.Settings),
+		checker:         checker{file: f},
+		plan:            Plan{State: state},
+		described:       d,
+		plannedSettings: maps.Clone(state.Settings),
 	}
-	p.findIssuers(q)
+	p.findCAUses(q)
 	p.changeSettings("", f.Cluster.Settings, state.Settings, d.Trials)
 	for i := range d.Keyspaces {
 		// Skip a keyspace if a single command would create it although it exists, or change it
 		// although it does not. The cluster refuses such a command itself.
-		if !f.concerns(p.exists(f.Keyspaces[i].Name)) {
+		if !f.appliesToKeyspace(p.exists(f.Keyspaces[i].Name)) {
 			continue
 		}
 		before := len(p.plan.Changes)
@@ -301,7 +297,8 @@ func (p *planner) changeSettings(keyspace string, written, current map[string]st
 		case !known:
 			// This case and the next record their problem in two forms. Prepare reports the mistake
 			// that refuse records, and PrepareWhatFits reports the sentence in unmet.
-			p.refuse(fieldRef{keyspace, t.Name}, "%s", unknown("setting", t.Name, slices.Sorted(maps.Keys(current))))
+			p.refuse(fieldRef{keyspace, t.Name}, "%s",
+				unknownWordMessage("setting", t.Name, slices.Sorted(maps.Keys(current))))
 			p.unmet.add(keyspace, fmt.Sprintf("the setting %.40s is not copied, because this version does not know it",
 				t.Name))
 			continue
@@ -310,7 +307,7 @@ func (p *planner) changeSettings(keyspace string, written, current map[string]st
 			p.unmet.add(keyspace, fmt.Sprintf("%s %s is not copied: %s", t.Name, t.Value, t.Refusal))
 			continue
 		case keyspace == "":
-			p.cluster[t.Name] = t.Value
+			p.plannedSettings[t.Name] = t.Value
 			p.add(defaulting, change, func(ctx context.Context, c Target) error {
 				return c.Set(ctx, t.Name, t.Value)
 			})
@@ -321,9 +318,9 @@ func (p *planner) changeSettings(keyspace string, written, current map[string]st
 		}
 
 		if p.exists(keyspace) {
-			p.costs.add(keyspace, settingCost(change, p.plan.State.Settings, p.cluster))
+			p.costs.add(keyspace, settingCost(change, p.plan.State.Settings, p.plannedSettings))
 		} else {
-			p.notices.add(keyspace, newSettingRisk(change, p.cluster))
+			p.notices.add(keyspace, newSettingRisk(change, p.plannedSettings))
 		}
 		if t.Name == "compaction" {
 			p.notices.add(keyspace, retention.Ambiguity(strings.TrimSpace(written[t.Name])))

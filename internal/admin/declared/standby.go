@@ -55,19 +55,19 @@ func (p *Plan) addStandby(ctx context.Context, c ops.Sender, f *File, d *ops.Des
 	changesCopy := slices.ContainsFunc(p.Changes, func(c Change) bool {
 		return c.Keyspace != "" && d.Standby.Covers(c.Keyspace)
 	})
-	var s ops.StandbyPlan
+	var comparison ops.StandbyPlan
 	switch {
 	case f.Standby == nil && !changesCopy:
 		return nil
 	case f.Standby != nil && f.Standby.stored().IsZero():
 		p.removeStandby(d)
 		return nil
-	case f.Standby == nil || isStored(f.Standby.stored(), d.Standby):
+	case f.Standby == nil || equalsStored(f.Standby.stored(), d.Standby):
 		// The declaration stays as it is, so ShowStandby is enough. Unlike PlanStandby, it works
 		// with a read-only certificate.
-		s, err = ops.ShowStandby.Call(ctx, c, ops.StandbyRequest{})
+		comparison, err = ops.ShowStandby.Call(ctx, c, ops.StandbyRequest{})
 	default:
-		s, err = ops.PlanStandby.Call(ctx, c, f.Standby.stored())
+		comparison, err = ops.PlanStandby.Call(ctx, c, f.Standby.stored())
 	}
 
 	// If the cluster refuses the request as invalid (ClassUsage), report that as a mistake in the
@@ -79,15 +79,15 @@ func (p *Plan) addStandby(ctx context.Context, c ops.Sender, f *File, d *ops.Des
 		return err
 	}
 	if f.Standby != nil && err == nil {
-		p.declareStandby(&check, s, d)
+		p.declareStandby(&check, comparison, d)
 	}
-	p.checkCopies(&check, s)
+	p.checkCopies(&check, comparison)
 	return check.mistakes.orNil()
 }
 
-// isStored reports whether the declaration in a file equals the stored one. Stored URLs always have
-// a scheme and a port, which the file may omit.
-func isStored(given, stored catalog.Standby) bool {
+// equalsStored reports whether the declaration in a file equals the stored one. Stored URLs always
+// have a scheme and a port, which the file may omit.
+func equalsStored(given, stored catalog.Standby) bool {
 	sameURL := func(given, stored string) bool {
 		_, address, _ := strings.Cut(stored, "://")
 		return slices.Contains(
@@ -122,39 +122,40 @@ func (p *Plan) removeStandby(d *ops.Description) {
 	}
 }
 
-// declareStandby plans to store the declaration, s.Declared. If the source cannot be read
-// (s.Failure), it refuses a change of the source's addresses or credentials. The patterns of
-// keyspaces may change even then.
-func (p *Plan) declareStandby(check *checker, s ops.StandbyPlan, d *ops.Description) {
+// declareStandby plans to store the declaration, comparison.Declared. If the source cannot be read
+// (comparison.Failure), it refuses a change of the source's addresses or credentials. The patterns
+// of keyspaces may change even then.
+func (p *Plan) declareStandby(check *checker, comparison ops.StandbyPlan, d *ops.Description) {
 	was := d.Standby
-	p.Standby = &s
-	if s.Failure != "" && (!slices.Equal(s.Declared.Of, was.Of) || s.Declared.Credentials != was.Credentials) {
-		check.refuse(standbyField, "standby: %s", s.Failure)
+	p.Standby = &comparison
+	if comparison.Failure != "" &&
+		(!slices.Equal(comparison.Declared.Of, was.Of) || comparison.Declared.Credentials != was.Credentials) {
+		check.refuse(standbyField, "standby: %s", comparison.Failure)
 	}
-	if s.Declared.Equal(was) {
+	if comparison.Declared.Equal(was) {
 		return
 	}
 
-	change := Change{Field: "standby", From: describeStandby(was), To: describeStandby(s.Declared)}
+	change := Change{Field: "standby", From: describeStandby(was), To: describeStandby(comparison.Declared)}
 	// If the declarations differ but their descriptions are equal, they differ only in Life. Life
 	// identifies the source's history, and changes when the source is rebuilt or restored.
 	if change.From == change.To {
 		change.To = "the same source, which was rebuilt or restored"
 	}
-	// A changed Life means that the plan accepts a rebuilt or restored source. s.Update lists the
-	// copies whose settings or access differ from that source's. They will take over its access
-	// rules, so tell the operator.
-	if was.Life != 0 && was.Life != s.Declared.Life && len(s.Update) > 0 {
+	// A changed Life means that the plan accepts a rebuilt or restored source. comparison.Update
+	// lists the copies whose settings or access differ from that source's. They will take over its
+	// access rules, so tell the operator.
+	if was.Life != 0 && was.Life != comparison.Declared.Life && len(comparison.Update) > 0 {
 		p.Rights = append(
 			p.Rights,
-			survey.Names("keyspace", s.Update)+
+			survey.Names("keyspace", comparison.Update)+
 				": the copy takes the access that the source has now, even where that lets more clients in",
 		)
 	}
 	if d.StandbyMissing {
 		p.Rights = append(p.Rights, "cluster: it was restored, and with the declaration a switch here fences the real source: leave it out in a drill")
 	}
-	p.setStandby(change, s.Declared)
+	p.setStandby(change, comparison.Declared)
 }
 
 // setStandby adds the change c to the plan, with a step that stores the given declaration. The
@@ -170,11 +171,11 @@ func (p *Plan) setStandby(c Change, declaration catalog.Standby) {
 
 // checkCopies refuses to create a keyspace in the place of a copy, and warns of changes that the
 // standby would undo.
-func (p *Plan) checkCopies(check *checker, s ops.StandbyPlan) {
-	// A keyspace counts as a copy if the standby has yet to copy it (s.Copy), has to update it
-	// (s.Update), or has it up to date (s.Current).
+func (p *Plan) checkCopies(check *checker, comparison ops.StandbyPlan) {
+	// A keyspace counts as a copy if the standby has yet to copy it (comparison.Copy), has to
+	// update it (comparison.Update), or has it up to date (comparison.Current).
 	isCopy := map[string]bool{}
-	for _, name := range slices.Concat(s.Copy, s.Update, s.Current) {
+	for _, name := range slices.Concat(comparison.Copy, comparison.Update, comparison.Current) {
 		isCopy[name] = true
 	}
 

@@ -77,7 +77,7 @@ func describe(ctx context.Context, c ops.Sender, q ops.Declaration) (all ops.Des
 	// those that are not described yet. If q asks for all (q.All), the node sets More while it has
 	// further keyspaces, and the next request continues after the name q.After.
 	for rest := q.Keyspaces; ; {
-		q.Keyspaces = firstRequest(rest)
+		q.Keyspaces = nextBatch(rest)
 		d, err := ops.Describe.Call(ctx, c, q)
 		if err != nil {
 			return all, err
@@ -104,9 +104,9 @@ func describe(ctx context.Context, c ops.Sender, q ops.Declaration) (all ops.Des
 	}
 }
 
-// firstRequest returns the first keyspaces of list, until they fill a quarter of a request. The
+// nextBatch returns the first keyspaces of list, until they fill a quarter of a request. The
 // rest of the request leaves room for the last of them and for the cluster's settings.
-func firstRequest(list []ops.DeclaredKeyspace) []ops.DeclaredKeyspace {
+func nextBatch(list []ops.DeclaredKeyspace) []ops.DeclaredKeyspace {
 	n := 0
 	for bytes := 0; n < len(list) && bytes < ops.MaxRequestBytes/4; n++ {
 		bytes += ops.EncodedSize(&list[n])

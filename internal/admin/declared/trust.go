@@ -13,34 +13,29 @@ import (
 	"flotilla/internal/tenant/certauth"
 )
 
-// This file plans the changes to the CAs that keyspaces trust. The planner compares a file, the
-// input of `flotilla apply`, with the cluster, and builds a plan. p.add adds a step to the plan,
-// and p.refuse records a mistake in the file. p.rights and p.plan.Rights collect the warnings about
-// changes of access, which the user must confirm. p.trustBytes sums up by how much the stored
-// CAs grow.
+// This file plans the changes to the CAs that keyspaces trust.
 //
-// The first keyspace to trust a CA becomes its "home": it gets the CA's clients that name no
-// keyspace (ADR 0033). So if several keyspaces trust a CA, the file must decide which is first, and
-// not a race between concurrent steps.
-//
-// A plan runs in phases, and this file uses three of them. In their order:
+// The order of those changes matters. The first keyspace to trust a CA becomes its "home": it gets
+// the CA's clients that name no keyspace (ADR 0033). So if a file lets both shop and billing trust
+// a new CA, the file must decide which is first, and not a race between concurrent steps. The
+// changes are therefore spread over three phases of the plan (see apply.go), in this order:
 //   - protecting removes the CAs that must make room for new ones;
 //   - bindingCAs adds the CAs whose home must be decided, one at a time;
 //   - admitting adds and removes all other CAs.
-//
-// issuer says how the keyspaces of a file use one CA.
-type issuer struct {
-	// first is the keyspace that is to trust the CA first. If the file declares a home for the CA,
-	// it is that keyspace, and declared is set. Otherwise it is the first keyspace in the file that
-	// trusts the CA.
-	first    string
-	declared bool
+
+// caUse says how the keyspaces of a file use one CA.
+type caUse struct {
+	// home is the keyspace that is to trust the CA first. If the file declares a home for the CA,
+	// it is that keyspace, and homeDeclared is set. Otherwise it is the first keyspace in the file
+	// that trusts the CA.
+	home         string
+	homeDeclared bool
 	// shared says that several keyspaces trust the CA. chained says that the file also has the CA
 	// that has signed this one, or one that this one has signed.
 	shared, chained bool
 }
 
-type issuers map[certauth.ID]*issuer
+type caUses map[certauth.ID]*caUse
 
 // parsed returns the certificate of ca. Parsing cannot fail, because File.declaration or StateOf
 // has checked the certificate before.
@@ -49,31 +44,31 @@ func parsed(ca ops.TrustedCA) *x509.Certificate {
 	return cert
 }
 
-// findIssuers fills p.issuers, and refuses a file that declares two homes for a CA.
-func (p *planner) findIssuers(q *ops.Declaration) {
-	p.issuers = issuers{}
+// findCAUses fills p.caUses, and refuses a file that declares two homes for a CA.
+func (p *planner) findCAUses(q *ops.Declaration) {
+	p.caUses = caUses{}
 	parents := map[certauth.ID]certauth.ID{}
 	for _, k := range q.Keyspaces {
 		for _, ca := range k.Trust {
 			cert := parsed(ca)
 			id := certauth.IDOf(cert)
-			if p.issuers[id] == nil {
-				p.issuers[id], parents[id] = &issuer{first: k.Name}, certauth.IssuerOf(cert)
+			if p.caUses[id] == nil {
+				p.caUses[id], parents[id] = &caUse{home: k.Name}, certauth.IssuerOf(cert)
 			}
-			use := p.issuers[id]
-			use.shared = use.shared || use.first != k.Name
-			if ca.Home && use.declared && use.first != k.Name {
+			use := p.caUses[id]
+			use.shared = use.shared || use.home != k.Name
+			if ca.Home && use.homeDeclared && use.home != k.Name {
 				p.refuse(fieldRef{k.Name, "trust"}, "keyspace %s is already the home of %s, and a CA has only one",
-					use.first, nameOf(cert))
+					use.home, nameOf(cert))
 			} else if ca.Home {
-				use.first, use.declared = k.Name, true
+				use.home, use.homeDeclared = k.Name, true
 			}
 		}
 	}
 
 	for id, parent := range parents {
-		if parent != id && p.issuers[parent] != nil {
-			p.issuers[id].chained, p.issuers[parent].chained = true, true
+		if parent != id && p.caUses[parent] != nil {
+			p.caUses[id].chained, p.caUses[parent].chained = true, true
 		}
 	}
 }
@@ -83,9 +78,10 @@ func nameOf(ca *x509.Certificate) string {
 	return fmt.Sprintf("%.60q (%.8x)", ca.Subject, sha256.Sum256(ca.Raw))
 }
 
-// addWarnings adds the cluster's warnings to the plan. A warning may advise the flag
-// --move-clients, whose counterpart in a file is `home: true`. addWarnings replaces that in the
-// text, because nodes of released versions send a warning only as text.
+// addWarnings adds the cluster's warnings to those about changes of access, which the user must
+// confirm (Plan.Rights). A warning may advise the flag --move-clients, whose counterpart in a file
+// is `home: true`. addWarnings replaces that in the text, because nodes of released versions send a
+// warning only as text.
 func (p *planner) addWarnings(warnings []string) {
 	for _, w := range warnings {
 		p.plan.Rights = append(p.plan.Rights, strings.ReplaceAll(w, "--move-clients", "`home: true`"))
@@ -155,8 +151,8 @@ func (p *planner) changeTrust(want []ops.TrustedCA, current *ops.DescribedKeyspa
 // addTrust plans to trust cert in the keyspace name. If the keyspace is to be the CA's home, and
 // the order of steps could change that, its step goes into the earlier phase bindingCAs.
 func (p *planner) addTrust(name string, cert *x509.Certificate) {
-	use, when := p.issuers[certauth.IDOf(cert)], admitting
-	if use.first == name && (use.shared || use.chained || use.declared) {
+	use, when := p.caUses[certauth.IDOf(cert)], admitting
+	if use.home == name && (use.shared || use.chained || use.homeDeclared) {
 		when = bindingCAs
 	}
 	// The Kubernetes controller makes a CA for each Keyspace resource. Only a file that comes from
@@ -168,9 +164,9 @@ func (p *planner) addTrust(name string, cert *x509.Certificate) {
 			nameOf(cert),
 		)
 	}
-	if use.first != name {
+	if use.home != name {
 		p.rights.add(name, fmt.Sprintf("%s is shared with keyspace %s, so all of its clients can reach both",
-			nameOf(cert), use.first))
+			nameOf(cert), use.home))
 	}
 
 	p.trustBytes += len(cert.Raw)

@@ -7,9 +7,10 @@ import (
 
 type leaderWaitKey struct{}
 
-// WithLeaderWait marks the context of work that may take long, but has nothing to gain from waiting
-// for a lost quorum. A request of the client ends with the nodes' refusal once they have said for
-// the time limit that its group has no leader.
+// WithLeaderWait limits how long the client's requests under the returned context wait for a group
+// without a leader. Once the nodes have answered for the duration limit that the group has none, a
+// request fails with that answer. It is for work that needs a long deadline, but has nothing to
+// gain from waiting for a lost quorum.
 func WithLeaderWait(ctx context.Context, limit time.Duration) context.Context {
 	return context.WithValue(ctx, leaderWaitKey{}, limit)
 }

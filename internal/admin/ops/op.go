@@ -162,18 +162,18 @@ func keyspace(number uint8, o Op) *Op {
 func All() iter.Seq[*Op] { return slices.Values(rows) }
 
 // Admin returns the row of a protocol.AdminOp. For an unknown number it returns the default row
-// that unknown describes.
+// that unknownOp describes.
 func Admin(number uint8) *Op {
 	if o := byAdmin[number]; o != nil {
 		return o
 	}
 	// Require version 3 of the protocol, because an older node closes the connection on an
 	// unknown number.
-	return unknown(fmt.Sprint("admin operation ", number), 3)
+	return unknownOp(fmt.Sprint("admin operation ", number), 3)
 }
 
 // Keyspace returns the row of a protocol.KeyspaceOp. For an unknown number it returns the default
-// row that unknown describes.
+// row that unknownOp describes.
 func Keyspace(number uint8) *Op {
 	if o := byKeyspace[number]; o != nil {
 		return o
@@ -184,21 +184,21 @@ func Keyspace(number uint8) *Op {
 	if number == 0 {
 		since = 4
 	}
-	return unknown(fmt.Sprint("keyspace operation ", number), since)
+	return unknownOp(fmt.Sprint("keyspace operation ", number), since)
 }
 
-// Named returns the row of a Command. For an unknown name it returns the default row that unknown
+// Named returns the row of a Command. For an unknown name it returns the default row that unknownOp
 // describes.
 func Named(name string) *Op {
 	if o := byName[name]; o != nil {
 		return o
 	}
-	return unknown(name, CommandsSince)
+	return unknownOp(name, CommandsSince)
 }
 
-// unknown returns the row for an operation that only a newer program knows. It assumes the worst:
+// unknownOp returns the row for an operation that only a newer program knows. It assumes the worst:
 // the operation needs all rights, is not repeated, and is logged as a change.
-func unknown(name string, since uint16) *Op {
+func unknownOp(name string, since uint16) *Op {
 	return &Op{
 		Name:   name,
 		Action: "administer",

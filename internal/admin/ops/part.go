@@ -108,9 +108,9 @@ type partRow[Request, Reply any] struct {
 	subject func(Request) (keyspace, target string)
 	// admit may refuse a request before the part is looked for. It may be nil.
 	admit func(Node, Request) error
-	// withoutPart returns the reply of a node at which the part does not run. If it is nil, such a
-	// node refuses the command.
-	withoutPart func(Parts) Reply
+	// replyWithoutPart returns the reply of a node at which the part does not run. If it is nil,
+	// such a node refuses the command.
+	replyWithoutPart func(Parts) Reply
 }
 
 // PartCommand is a Command that a part carries out, without its type parameters, so that package
@@ -218,8 +218,8 @@ func (p *partCommand[Request, Reply]) Do(ctx context.Context, at Node, request a
 
 // unavailable returns the answer of a node at which the part does not run.
 func (p *partCommand[Request, Reply]) unavailable(parts Parts) (none Reply, _ error) {
-	if p.withoutPart != nil {
-		return p.withoutPart(parts), nil
+	if p.replyWithoutPart != nil {
+		return p.replyWithoutPart(parts), nil
 	}
 	_, refusal := parts.find(p.part)
 	return none, refusal

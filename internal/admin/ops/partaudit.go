@@ -11,8 +11,9 @@ import (
 
 // The functions in this file describe a request for the audit log. Each returns the keyspace that
 // the request is about, and its arguments as they would appear on a command line.
-//
-// followText drops everything before an @, which may be a password in a refused URL.
+
+// followText describes a request to follow a source. It drops everything in the endpoints before an
+// @, which may be a password in a refused URL.
 func followText(q FollowRequest) (keyspace, target string) {
 	from := strings.Join(q.Source.Endpoints, ",")
 	target = fmt.Sprintf("from %.1024s", textutil.Redact(from[strings.LastIndex(from, "@")+1:]))

@@ -113,7 +113,7 @@ var (
 		Retry:  Read,
 		Audit:  Quiet,
 		Traits: LongTimeout,
-	}).inPart(partRow[KeyspaceRequest, BackupReview]{part: backupPart, withoutPart: reviewWithoutBackup})
+	}).inPart(partRow[KeyspaceRequest, BackupReview]{part: backupPart, replyWithoutPart: reviewWithoutBackup})
 	// SettleBackup records that some lives need no more attention. The changes in them that a
 	// recovery had lost are restored, or were reported to the operator.
 	SettleBackup = NewCommand[Lives, None](Op{

@@ -115,26 +115,27 @@ func (s *Syncer) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	for ticks.Sleep(ctx, s.cfg.ElectionTimeout) == nil {
-		for _, peer := range s.due() {
+		for _, peer := range s.peersToCall() {
 			running.Go(func() { s.call(ctx, peer) })
 		}
 	}
 }
 
-func (s *Syncer) replica() multiraft.GroupStatus {
+// group0Status returns the status of this node's replica of group 0.
+func (s *Syncer) group0Status() multiraft.GroupStatus {
 	status, _ := s.cfg.Engine.GroupStatus(wire.MetadataGroup)
 	return status
 }
 
-// within reports whether t is less than that many election timeouts ago.
-func (s *Syncer) within(elections time.Duration, t time.Time) bool {
+// withinElections reports whether t is less than that many election timeouts ago.
+func (s *Syncer) withinElections(elections time.Duration, t time.Time) bool {
 	return time.Since(t) < elections*s.cfg.ElectionTimeout
 }
 
-// due returns the peers to call now. It also forgets the reports of peers that are not connected. A
-// peer without a report counts as having applied nothing.
-func (s *Syncer) due() (due []wire.NodeID) {
-	peers, own := s.cfg.Peers(), s.replica()
+// peersToCall returns the peers to call now. It also forgets the reports of peers that are not
+// connected. A peer without a report counts as having applied nothing.
+func (s *Syncer) peersToCall() (due []wire.NodeID) {
+	peers, own := s.cfg.Peers(), s.group0Status()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.lastReport, func(id wire.NodeID, _ lastReport) bool {
@@ -152,16 +153,16 @@ func (s *Syncer) due() (due []wire.NodeID) {
 // canStoreSnapshot reports whether the replica of group 0 can store a snapshot, its own or
 // a peer's.
 func (s *Syncer) canStoreSnapshot() bool {
-	return s.replica().Err == nil && s.cfg.Engine.DiskErr() == nil
+	return s.group0Status().Err == nil && s.cfg.Engine.DiskErr() == nil
 }
 
 func (s *Syncer) report() report {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return report{
-		Applied: s.replica().Applied,
+		Applied: s.group0Status().Applied,
 		// After a snapshot has failed here, offer none for a while.
-		CanSend: s.canStoreSnapshot() && !s.within(sendElections, s.failed),
+		CanSend: s.canStoreSnapshot() && !s.withinElections(sendElections, s.failed),
 		Leads:   s.cfg.Engine.Totals().Led > 0,
 	}
 }
@@ -171,11 +172,11 @@ func (s *Syncer) report() report {
 func (s *Syncer) handleReport(_ context.Context, from wire.NodeID, theirs report) (report, error) {
 	own := s.report()
 	peerAhead := theirs.CanSend && theirs.Applied > own.Applied
-	needsSnapshot := peerAhead && s.replica().Leader == wire.NoNode && s.canStoreSnapshot()
+	needsSnapshot := peerAhead && s.group0Status().Leader == wire.NoNode && s.canStoreSnapshot()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.lastReport[from] = lastReport{theirs, time.Now()}
-	if needsSnapshot && !s.within(awaitSnapshotElections, s.asked) {
+	if needsSnapshot && !s.withinElections(awaitSnapshotElections, s.asked) {
 		own.Wants = true
 		s.asked = time.Now()
 	}
@@ -230,7 +231,7 @@ func (s *Syncer) send(ctx context.Context, to wire.NodeID) error {
 	// was made.
 	m := wire.Message{
 		Type: wire.MsgSnapshot, Group: wire.MetadataGroup, From: s.cfg.Self, To: to,
-		Term: max(s.replica().Term, snapshot.Term), Index: snapshot.Index, LogTerm: snapshot.Term,
+		Term: max(s.group0Status().Term, snapshot.Term), Index: snapshot.Index, LogTerm: snapshot.Term,
 	}
 	// Mark the snapshot as coming from a node that need not be the leader.
 	m.SetRelayed()

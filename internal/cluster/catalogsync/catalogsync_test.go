@@ -77,8 +77,8 @@ func TestAHealthyClusterMakesNoCalls(t *testing.T) {
 	r := newSyncer(engine{leader: 2})
 	for applied, want := range map[wire.Index]int{9: 1, 10: 0} {
 		r.recordReply(2, report{Applied: applied})
-		if len(r.due()) != want {
-			t.Errorf("with a peer at %d, %v are called", applied, r.due())
+		if len(r.peersToCall()) != want {
+			t.Errorf("with a peer at %d, %v are called", applied, r.peersToCall())
 		}
 	}
 }

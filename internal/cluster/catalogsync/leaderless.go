@@ -15,31 +15,29 @@ import (
 // peer. A peer "offers" its catalog if it is able to send such a snapshot. Two things wait until no
 // peer offers a newer one: the start of a node (AwaitLeaderless), and work that is marked with
 // BestEffort (TolerateNoLeader).
-//
-// s.replica() is the status of this node's replica of group 0. Constants whose names end in
-// Elections are durations, counted in election timeouts.
-//
-// timeoutElections is how long a starting node waits for a leader of group 0 before it goes on
-// without one. That is enough for an election, and for the reports of all connected peers.
-const timeoutElections = 3
+
+// awaitLeaderElections is for how many election timeouts a starting node waits for a leader of
+// group 0 before it goes on without one. That is enough for an election, and for the reports of all
+// connected peers.
+const awaitLeaderElections = 3
 
 // peerSummary sums up the peers' recent reports.
 type peerSummary struct {
-	hasPeers  bool       // at least one peer has reported
-	peerLeads bool       // a peer leads a group
-	furthest  wire.Index // the highest applied index of a peer that can send its catalog
+	hasPeers      bool       // at least one peer has reported
+	peerLeads     bool       // a peer leads a group
+	newestOffered wire.Index // the highest applied index of a peer that offers its catalog
 }
 
 func (s *Syncer) peerSummary() (summary peerSummary) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, last := range s.lastReport {
-		if s.within(freshElections, last.at) {
+		if s.withinElections(freshElections, last.at) {
 			summary.hasPeers = true
 			summary.peerLeads = summary.peerLeads || last.Leads
 			// Wait only for peers that can send, or one full disk could block all other nodes.
 			if last.CanSend {
-				summary.furthest = max(summary.furthest, last.Applied)
+				summary.newestOffered = max(summary.newestOffered, last.Applied)
 			}
 		}
 	}
@@ -60,14 +58,14 @@ func (s *Syncer) ReachesLeader() bool {
 // fails only if ctx ends.
 func (s *Syncer) AwaitLeaderless(ctx context.Context, alone bool) error {
 	const pollsPerElection = 4
-	const enoughPolls = timeoutElections * pollsPerElection
-	behind := func() bool { return s.replica().Applied < s.peerSummary().furthest }
+	const enoughPolls = awaitLeaderElections * pollsPerElection
+	behind := func() bool { return s.group0Status().Applied < s.peerSummary().newestOffered }
 
 	for polls := 0; polls <= enoughPolls || behind(); polls++ {
 		if err := syncutil.Sleep(ctx, s.cfg.ElectionTimeout/pollsPerElection); err != nil {
 			return err
 		}
-		own := s.replica()
+		own := s.group0Status()
 		leaderless := own.Err == nil && own.Leader == wire.NoNode
 		if !leaderless || (!alone && !s.ReachesLeader()) {
 			polls = 0 // the wait begins again
@@ -123,7 +121,7 @@ func (s *Syncer) TolerateNoLeader(ctx context.Context, err error) error {
 	// Allow time for two such attempts.
 	ctx, cancel := context.WithTimeout(ctx, 2*awaitSnapshotElections*s.cfg.ElectionTimeout)
 	defer cancel()
-	for s.replica().Applied < peers.furthest {
+	for s.group0Status().Applied < peers.newestOffered {
 		if !s.canStoreSnapshot() || syncutil.Sleep(ctx, s.cfg.ElectionTimeout/10) != nil {
 			return err
 		}

@@ -83,10 +83,10 @@ func (c *Closer) closeHere(ctx context.Context, _ wire.NodeID, id wire.GroupID) 
 //   - The leader is an "old leader": it runs an earlier version, which cannot close a group. It is
 //     first asked to hand over to a voter with a newer version. If there is none, Close waits until
 //     the old leader has led for an election timeout, which shows that it has a majority.
-//   - The group is "dead", and can never take a write again. A replica is out of service
+//   - The group can never take a write again. A replica is out of service
 //     (quarantined) after a permanent fault, and stateless while it waits for a peer to send it the
-//     group's state. The group is dead if the voters that are out of service leave no majority, or
-//     if every member is out of service or stateless.
+//     group's state. No write is possible if the voters that are out of service leave no majority,
+//     or if every member is out of service or stateless.
 func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 	timeout := closeElections * c.ElectionTimeout
 	if deadline, ok := ctx.Deadline(); ok {
@@ -108,7 +108,7 @@ func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 		uncertain = uncertain || round.uncertain
 		stateless = stateless || round.stateless
 		switch entry, _ := c.View().FindGroup(id); {
-		case round.closed || round.dead || entry.Deleted || c.View().Swept(id):
+		case round.closed || round.neverWritable || entry.Deleted || c.View().Swept(id):
 			// Swept means that the group was deleted so long ago that the catalog has dropped
 			// its entry.
 			return nil
@@ -155,8 +155,8 @@ func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 // closeRound is what the members of a group have answered to a request to close it.
 type closeRound struct {
 	closed bool
-	// dead says that the group can never take a write again; see Close.
-	dead bool
+	// neverWritable says that the group can never take a write again; see Close.
+	neverWritable bool
 	// stateless says that a member is out of service until a peer sends it a state.
 	stateless bool
 	// uncertain says that some member may have closed the group without confirming it.
@@ -197,7 +197,7 @@ func (c *Closer) askToClose(ctx context.Context, id wire.GroupID) (round closeRo
 			// This voter has understood the request, so it could close the group if it led.
 			round.capableVoter = max(round.capableVoter, a.Node)
 		case code == wire.CodeUnreachable:
-			// the node is down or too old for this call: ask whether it leads
+			// The node is down, or too old for this call. Ask whether it leads.
 			probes.Go(func() {
 				if c.Engine.LeadsAt(ctx, a.Node, id) == nil {
 					syncutil.StoreMax(&oldLeader, uint64(a.Node))
@@ -219,6 +219,6 @@ func (c *Closer) askToClose(ctx context.Context, id wire.GroupID) (round closeRo
 		return voters.Facts{OutOfService: outOfService[n]}
 	})
 	noMajority := len(outOfService) > 0 && settled && !tally.HasQuorum()
-	round.dead = noneServes || noMajority
+	round.neverWritable = noneServes || noMajority
 	return round
 }

@@ -58,12 +58,14 @@ func TestAnswersMakeARound(t *testing.T) {
 		all  [3]member
 		want closeRound
 	}{
-		"closed":         {[3]member{silent, follower, {}}, closeRound{closed: true, capableVoter: 2}},
-		"an old leader":  {[3]member{silent, old, follower}, closeRound{oldLeader: 2, capableVoter: 3}},
-		"uncertain":      {[3]member{outOfService, {code: wire.CodeUnknownOutcome}, silent}, closeRound{uncertain: true}},
-		"no quorum":      {[3]member{outOfService, outOfService, silent}, closeRound{dead: true}},
-		"one may serve":  {[3]member{stateless, stateless, silent}, closeRound{stateless: true}},
-		"none can serve": {[3]member{stateless, stateless, outOfService}, closeRound{stateless: true, dead: true}},
+		"closed":        {[3]member{silent, follower, {}}, closeRound{closed: true, capableVoter: 2}},
+		"an old leader": {[3]member{silent, old, follower}, closeRound{oldLeader: 2, capableVoter: 3}},
+		"uncertain":     {[3]member{outOfService, {code: wire.CodeUnknownOutcome}, silent}, closeRound{uncertain: true}},
+		"no quorum":     {[3]member{outOfService, outOfService, silent}, closeRound{neverWritable: true}},
+		"one may serve": {[3]member{stateless, stateless, silent}, closeRound{stateless: true}},
+		"none can serve": {
+			[3]member{stateless, stateless, outOfService}, closeRound{stateless: true, neverWritable: true},
+		},
 	} {
 		testenv.Bubble(t, func(t *testing.T) {
 			m, began := members{all: row.all}, time.Now()

@@ -21,9 +21,9 @@ import (
 // know what the name resolves to for them.
 //
 // So the node widens such a port: it listens on all addresses instead of the loopback address. A
-// port is widened only if it authenticates its callers. The function widens has the exact rules.
+// port is widened only if it authenticates its callers. shouldListenOnAll has the exact rules.
 // Keeper, the type that caches a node's addresses and opens its sockets, records each widened port
-// in its map widened.
+// in wildcardHosts.
 
 // peerLookUpTimeout bounds the look-ups of the other nodes' names in locatePeers. It can be short,
 // because a name that resolves to loopback is normally in the hosts file, which is read
@@ -53,10 +53,10 @@ func Introduce(k *Keeper, self Self) { k.self = self }
 // the result has the configured host name instead: 0.0.0.0:7000 becomes myhost:7000.
 func Dialled(k *Keeper, bound string) string {
 	_, port, err := net.SplitHostPort(bound)
-	if err != nil || k.widened["udp"] == "" {
+	if err != nil || k.wildcardHosts["udp"] == "" {
 		return bound
 	}
-	return net.JoinHostPort(k.widened["udp"], port)
+	return net.JoinHostPort(k.wildcardHosts["udp"], port)
 }
 
 // listenAsMeant resolves addr and calls listen with the result, as dnscache.Listen does. If the
@@ -67,20 +67,20 @@ func listenAsMeant[L any](
 	network, addr string,
 	listen func(network, addr string) (L, error),
 ) (L, error) {
-	k.own = append(k.own, addr)
+	k.listenNames = append(k.listenNames, addr)
 	return dnscache.Listen(ctx, &k.Book, network, addr, func(network, resolved string) (L, error) {
 		at, err := netip.ParseAddrPort(resolved)
-		if err != nil || !at.Addr().IsLoopback() || !k.widens(ctx, addr, at.Addr()) {
+		if err != nil || !at.Addr().IsLoopback() || !k.shouldListenOnAll(ctx, addr, at.Addr()) {
 			return listen(network, resolved)
 		}
-		k.widened[network] = hostOf(addr)
+		k.wildcardHosts[network] = hostOf(addr)
 		return listen(network, netip.AddrPortFrom(netip.IPv4Unspecified(), at.Port()).String())
 	})
 }
 
-// widens reports whether the port at addr, which resolves to the loopback address ip, is to listen
-// on all addresses. If a user might not expect the decision, widens logs it.
-func (k *Keeper) widens(ctx context.Context, addr string, ip netip.Addr) bool {
+// shouldListenOnAll reports whether the port at addr, which resolves to the loopback address ip, is
+// to listen on all addresses. If a user might not expect the decision, it is logged.
+func (k *Keeper) shouldListenOnAll(ctx context.Context, addr string, ip netip.Addr) bool {
 	host := strings.ToLower(hostOf(addr))
 	namesLoopback := strings.Contains(host, "localhost") || host == "ip6-loopback"
 	// A literal IP address or a name such as localhost asks for loopback on purpose. Log is nil if

@@ -74,16 +74,16 @@ type Keeper struct {
 	Aliases Aliases
 
 	path string
-	// own are the names that the node listens on.
-	own []string
+	// listenNames are the names that the node listens on.
+	listenNames []string
 	// storeNow wakes storeLoop.
 	storeNow chan struct{}
 	// self is what Introduce has told the Keeper about its node.
 	self Self
-	// A socket that should listen on a host name listens on all addresses instead, if that is the
-	// machine's own name and resolves to loopback (see ownname.go). widened maps the network of
-	// such a socket, "udp" or "tcp", to that host name.
-	widened map[string]string
+	// wildcardHosts maps "udp" or "tcp" to the host name that the socket of that network was told
+	// to listen on, if the socket listens on all addresses instead. That happens if the name is the
+	// machine's own and resolves to loopback (see ownname.go).
+	wildcardHosts map[string]string
 }
 
 // Load returns a Keeper with the addresses that are stored in dir. A file that is missing or
@@ -91,10 +91,10 @@ type Keeper struct {
 // become this Keeper's own names. Load writes nothing. The caller must close the Keeper.
 func Load(ctx context.Context, dir string) *Keeper {
 	k := &Keeper{
-		Bucket:   dnscache.NewBucketCache(),
-		path:     filepath.Join(dir, File),
-		widened:  map[string]string{},
-		storeNow: make(chan struct{}, 1),
+		Bucket:        dnscache.NewBucketCache(),
+		path:          filepath.Join(dir, File),
+		wildcardHosts: map[string]string{},
+		storeNow:      make(chan struct{}, 1),
 	}
 	var stored entries
 	b, err := os.ReadFile(k.path)
@@ -108,7 +108,7 @@ func Load(ctx context.Context, dir string) *Keeper {
 
 	k.Book.Add(dnscache.EntriesOf(ctx))
 	for _, e := range dnscache.EntriesOf(ctx) {
-		k.own = append(k.own, e.Name)
+		k.listenNames = append(k.listenNames, e.Name)
 	}
 	return k
 }
@@ -136,7 +136,7 @@ func (k *Keeper) ListenTCP(ctx context.Context, addr string) (net.Listener, erro
 // directory is locked. That caller uses a temporary Keeper, and opens the node with this context.
 // The node's own Keeper then stores the names (see Load).
 func (k *Keeper) WithAddresses(ctx context.Context) context.Context {
-	return dnscache.WithEntries(ctx, k.Book.Entries(k.own...))
+	return dnscache.WithEntries(ctx, k.Book.Entries(k.listenNames...))
 }
 
 // PeerConnected tells the Keeper that a peer has connected, so that its address is stored
@@ -192,7 +192,7 @@ func (k *Keeper) storeLoop(ctx context.Context, peers func() []quictransport.Pee
 	for {
 		known := entries{
 			fileFormat,
-			sortedEntries(&k.Book, append(namesOf(peers()), k.own...)),
+			sortedEntries(&k.Book, append(namesOf(peers()), k.listenNames...)),
 			sortedEntries(k.Bucket, k.Bucket.Names()),
 			k.Aliases.sorted(),
 		}

@@ -38,10 +38,11 @@ func (s *Store) Close() error { return s.db.Close() }
 // Machine is the state of one group: a bucket of numbers. The bucket's sequence is the
 // applied index.
 type Machine struct {
-	db       *bbolt.DB
-	bucket   []byte
-	applied  flotilla.Index // when the machine was made
-	hasState bool           // likewise
+	db     *bbolt.DB
+	bucket []byte
+	// applied and hasState describe the bucket as it was when the machine was made.
+	applied  flotilla.Index
+	hasState bool
 }
 
 var _ flotilla.StateReporter = (*Machine)(nil)
@@ -65,10 +66,12 @@ func (s *Store) Machine(id flotilla.GroupID) (flotilla.StateMachine, error) {
 	})
 }
 
-// Applied tells the node where to go on. It gives the machine only the commands after that index.
+// Applied returns the index of the last command that the file had when the machine was made. The
+// node gives the machine only the commands after that index.
 func (m *Machine) Applied() flotilla.Index { return m.applied }
 
-// HasState lets the node refuse data that has no applied index, instead of writing over it.
+// HasState reports whether the group had a bucket when the machine was made. That lets the node
+// refuse data that has no applied index, instead of writing over it.
 func (m *Machine) HasState() bool { return m.hasState }
 
 // Increment is the command: it adds one to a counter. A client sends one at a time, with a Serial
@@ -107,8 +110,8 @@ func (m *Machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	})
 }
 
-// execute applies one command. A bad command gets a result, and only a failure of the store is
-// an error.
+// execute applies one command. A repeat of the client's last Serial changes nothing, and gets the
+// stored answer. A bad command gets a result, and only a failure of the store is an error.
 func execute(b *bbolt.Bucket, command []byte) ([]byte, error) {
 	c, err := parse(command)
 	if err != nil {

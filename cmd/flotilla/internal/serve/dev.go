@@ -60,11 +60,11 @@ func DevCommand(sh *shell.Shell) *cli.Command {
 		Subcommands: devControlCommands(sh),
 		Action: cmdline.Action(func(ctx context.Context, s *cmdline.Settings) error {
 			d := devCluster{
-				sh:     sh,
-				size:   int(s.Number("nodes", 1, maxDevNodes)),
-				groups: int(s.Number("groups", 1, 10_000)),
-				base:   int(s.Number("base-port", 1, 65535-DevHTTPOffset-maxDevNodes)),
-				drain:  s.Duration("drain-timeout", 0, time.Hour),
+				sh:           sh,
+				size:         int(s.Number("nodes", 1, maxDevNodes)),
+				groups:       int(s.Number("groups", 1, 10_000)),
+				basePort:     int(s.Number("base-port", 1, 65535-DevHTTPOffset-maxDevNodes)),
+				drainTimeout: s.Duration("drain-timeout", 0, time.Hour),
 			}
 			etcdPort := int(s.Number("etcd-port", 1, 65535-maxDevNodes))
 			etcdHost := readUnsafeHost(s)
@@ -87,7 +87,7 @@ func DevCommand(sh *shell.Shell) *cli.Command {
 			if err := d.reuseEarlierSettings(s); err != nil {
 				return err
 			}
-			d.etcd = newDevEtcd(d.base, etcdPort)
+			d.etcd = newDevEtcd(d.basePort, etcdPort)
 			d.etcd.expose(etcdHost)
 			return d.run(ctx)
 		}),
@@ -105,16 +105,16 @@ type devCluster struct {
 	sh *shell.Shell
 	// size is the number of nodes, and groups the number of groups for "flotilla kv".
 	size, groups int
-	// base is the UDP port of node 1.
-	base        int
+	// basePort is the UDP port of node 1.
+	basePort    int
 	dir, tlsDir string
 	reusesData  bool // dir holds data from an earlier run
-	// drain is how long stopping may take.
-	drain   time.Duration
-	log     *slog.Logger
-	ca      *pki.Authority
-	etcd    *devEtcd
-	control *devControl
+	// drainTimeout is how long stopping may take.
+	drainTimeout time.Duration
+	log          *slog.Logger
+	ca           *pki.Authority
+	etcd         *devEtcd
+	control      *devControl
 
 	// nodes are the running nodes, and killed has the ids of the nodes that can be restarted. Once
 	// the cluster is up, only the goroutine of eventLoop uses these fields.
@@ -206,7 +206,7 @@ func (d *devCluster) start(ctx context.Context) (err error) {
 		case errors.Is(err, flotilla.ErrRemoved):
 			fmt.Fprintf(d.sh.Out, "node %d was removed from the cluster and is not started\n", i)
 		case err != nil:
-			return d.explain(i, err)
+			return d.startError(i, err)
 		default:
 			d.nodes = append(d.nodes, n)
 		}
@@ -282,13 +282,13 @@ func (d *devCluster) startNode(ctx context.Context, i int) (*node.Node, error) {
 		initial[flotilla.NodeID(j+1)] = addr
 	}
 
-	web := shell.Loopback(d.base + DevHTTPOffset + i - 1)
+	web := shell.Loopback(d.basePort + DevHTTPOffset + i - 1)
 	return startNode(ctx, options{
 		node: flotilla.Config{
 			Dir:            filepath.Join(d.dir, "node-"+strconv.Itoa(i)),
 			NodeID:         flotilla.NodeID(i),
 			Cluster:        devClusterName,
-			Listen:         shell.Loopback(d.base + i - 1),
+			Listen:         shell.Loopback(d.basePort + i - 1),
 			InitialCluster: initial,
 			Groups:         d.groups,
 			TLS:            pki.NewSource(credentials),
@@ -297,12 +297,12 @@ func (d *devCluster) startNode(ctx context.Context, i int) (*node.Node, error) {
 	}, d.log.With("node", i))
 }
 
-// explain returns the error with which node i has failed to start. If a port is busy, it adds
-// a hint.
-func (d *devCluster) explain(i int, err error) error {
+// startError returns the error with which node i has failed to start. If a port is busy, it adds a
+// hint.
+func (d *devCluster) startError(i int, err error) error {
 	if errors.Is(err, syscall.EADDRINUSE) {
 		hint := "another dev or serve runs there: stop it, or start this one with --base-port " +
-			strconv.Itoa(d.base+1000)
+			strconv.Itoa(d.basePort+1000)
 		if d.reusesData {
 			hint = "another dev or serve runs there: stop it; the data belongs to these ports"
 		}
@@ -315,7 +315,7 @@ func (d *devCluster) explain(i int, err error) error {
 func (d *devCluster) endpoints() []string {
 	var list []string
 	for i := range d.size {
-		list = append(list, shell.Loopback(d.base+i))
+		list = append(list, shell.Loopback(d.basePort+i))
 	}
 	return list
 }
@@ -346,7 +346,7 @@ func (d *devCluster) awaitReady(signals <-chan os.Signal) (bool, error) {
 // stop closes all nodes in parallel, and waits for them. If another signal arrives meanwhile, it
 // returns immediately.
 func (d *devCluster) stop(signals <-chan os.Signal) (err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), d.drain)
+	ctx, cancel := context.WithTimeout(context.Background(), d.drainTimeout)
 	defer cancel()
 	results := make(chan error, len(d.nodes))
 	for _, n := range d.nodes {

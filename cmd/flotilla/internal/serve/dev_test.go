@@ -14,7 +14,8 @@ import (
 func TestDevRenewsItsCertificates(t *testing.T) {
 	base := testenv.PortBlock(t)
 	d := devCluster{
-		sh: &shell.Shell{}, size: 1, groups: 1, base: base, dir: t.TempDir(), tlsDir: t.TempDir(), drain: time.Minute,
+		sh: &shell.Shell{}, size: 1, groups: 1, basePort: base,
+		dir: t.TempDir(), tlsDir: t.TempDir(), drainTimeout: time.Minute,
 		log: slog.New(slog.DiscardHandler), etcd: newDevEtcd(base, 0),
 	}
 	must(t, d.start(t.Context()))

@@ -234,8 +234,9 @@ func (d *devCluster) handleRequest(ctx context.Context, r devRequest) (state str
 	}
 }
 
-// find returns node id if it runs, and nil if it is killed.
-func (d *devCluster) find(id int) (*node.Node, error) {
+// runningNode returns the node with this id, or nil if that node is killed. It returns an error if
+// the dev has no such node.
+func (d *devCluster) runningNode(id int) (*node.Node, error) {
 	i := slices.IndexFunc(d.nodes, func(n *node.Node) bool {
 		return n.Host.NodeID() == flotilla.NodeID(id)
 	})
@@ -254,13 +255,13 @@ func (d *devCluster) find(id int) (*node.Node, error) {
 
 // kill stops node id as a crash would. It does nothing if the node is already killed.
 func (d *devCluster) kill(id int) error {
-	n, err := d.find(id)
+	n, err := d.runningNode(id)
 	if n == nil {
 		return err
 	}
 	// The keyspace "default" may not have been created yet. Create it before the kill, because it
 	// is created through the first node, which may be this one.
-	d.etcd.create()
+	d.etcd.ensureDefault()
 	d.nodes = slices.DeleteFunc(d.nodes, func(other *node.Node) bool { return other == n })
 	d.killed = append(d.killed, id)
 	err = n.Kill()
@@ -270,7 +271,7 @@ func (d *devCluster) kill(id int) error {
 
 // restart starts node id, unless it already runs, and returns it.
 func (d *devCluster) restart(ctx context.Context, id int) (*node.Node, error) {
-	n, err := d.find(id)
+	n, err := d.runningNode(id)
 	if n != nil || err != nil {
 		return n, err
 	}

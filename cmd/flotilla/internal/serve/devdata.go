@@ -162,7 +162,7 @@ func (d *devCluster) reuseEarlierSettings(s *cmdline.Settings) error {
 	}{
 		{"nodes", &d.size, initialNodes},
 		{"groups", &d.groups, int(view.Settings.Groups)},
-		{"base-port", &d.base, port},
+		{"base-port", &d.basePort, port},
 	}
 	for _, x := range stored {
 		if s.Given(x.flag) && *x.current != x.original {
@@ -175,7 +175,7 @@ func (d *devCluster) reuseEarlierSettings(s *cmdline.Settings) error {
 	if contradicted {
 		// Usagef takes the hint, and returns a function that formats the error.
 		return cmdline.Usagef("leave out those flags, or choose another --data")(
-			"%s was made with --nodes %d --groups %d --base-port %d", d.dir, d.size, d.groups, d.base)
+			"%s was made with --nodes %d --groups %d --base-port %d", d.dir, d.size, d.groups, d.basePort)
 	}
 	return nil
 }

@@ -38,14 +38,14 @@ type devEtcd struct {
 	// busy, the node fails if fixed is set, and otherwise takes any free port.
 	port  int
 	fixed bool
-	// host is the value of --etcd-unsafe-host. If it is empty, the ports are on loopback.
-	host string
+	// unsafeHost is the value of --etcd-unsafe-host. If it is empty, the ports are on loopback.
+	unsafeHost string
 	// onDemand delays the creation of the keyspace "default" until a client connects.
 	onDemand bool
-	// create creates the keyspace "default". Only its first call has an effect. beginEtcd sets
-	// create, and then closes ready.
-	create func()
-	ready  chan struct{}
+	// ensureDefault creates the keyspace "default". Only its first call has an effect. beginEtcd
+	// sets this field, and then closes the channel ready.
+	ensureDefault func()
+	ready         chan struct{}
 	// bound maps the number of each node that has listened to its address. A node that is restarted
 	// must listen at the same address.
 	bound map[int]string
@@ -95,7 +95,7 @@ var hostLike = regexp.MustCompile(`^\w[\w.-]{0,252}$`)
 // their own name, and a node's own name selects the keyspace "default". That holds even if another
 // keyspace has the same name as host. Any other name that clients dial must be that of a keyspace.
 func (e *devEtcd) expose(host string) {
-	e.host = host
+	e.unsafeHost = host
 	if host != "" {
 		e.fixed, e.onDemand = true, false
 	}
@@ -106,12 +106,12 @@ func (e *devEtcd) expose(host string) {
 func (e *devEtcd) options(ctx context.Context, i int) etcdOptions {
 	addr, advertise := shell.Loopback(e.port+i-1), ""
 	port := strconv.Itoa(e.port + i - 1)
-	if e.host != "" {
-		addr, advertise = ":"+port, net.JoinHostPort(e.host, port)
+	if e.unsafeHost != "" {
+		addr, advertise = ":"+port, net.JoinHostPort(e.unsafeHost, port)
 	}
 
 	return etcdOptions{
-		config:    etcd.Config{Plain: true, UnsafePlain: e.host != ""},
+		config:    etcd.Config{Plain: true, UnsafePlain: e.unsafeHost != ""},
 		advertise: advertise,
 		listen: func() (net.Listener, error) {
 			l, err := net.Listen("tcp", cmp.Or(e.bound[i], addr))
@@ -136,7 +136,7 @@ func (e *devEtcd) options(ctx context.Context, i int) etcdOptions {
 			return preparedListener{Listener: l, prepare: func() {
 				select {
 				case <-e.ready:
-					e.create()
+					e.ensureDefault()
 				case <-ctx.Done():
 				}
 			}}, nil
@@ -163,17 +163,17 @@ func (d *devCluster) beginEtcd(ctx context.Context) {
 	first := d.nodes[0]
 	// next is the advice to print if the keyspace cannot be created.
 	next := "flotilla keyspace create " + etcd.DefaultKeyspace
-	if d.etcd.host != "" {
+	if d.etcd.unsafeHost != "" {
 		next += ", then flotilla keyspace open " + etcd.DefaultKeyspace
 	}
-	d.etcd.create = sync.OnceFunc(func() {
+	d.etcd.ensureDefault = sync.OnceFunc(func() {
 		if err := d.etcd.createDefault(ctx, first); err != nil {
 			fmt.Fprintf(d.sh.Err, "flotilla: %v\nnext: %s\n", err, next)
 		}
 	})
 	close(d.etcd.ready)
 	if !d.etcd.onDemand {
-		d.etcd.create()
+		d.etcd.ensureDefault()
 	}
 }
 
@@ -195,7 +195,7 @@ func (e *devEtcd) createDefault(ctx context.Context, n *node.Node) error {
 
 	for {
 		_, err := n.Host.Admin().CreateKeyspace(ctx, etcd.DefaultKeyspace)
-		if err == nil && e.host != "" {
+		if err == nil && e.unsafeHost != "" {
 			return n.Host.Admin().SetKeyspaceOpen(ctx, etcd.DefaultKeyspace, true)
 		}
 		if err == nil || errors.Is(err, flotilla.ErrKeyspaceExists) {

@@ -28,7 +28,7 @@ import (
 //
 // The ordinary output (d.sh.Out) may escape control characters. Text with the terminal's control
 // sequences is therefore written to escape.Bypass(d.sh.Out).
-//
+
 // callName returns the command that starts this program in another terminal. That is arg0, unless
 // it is a temporary binary of "go run".
 func callName(arg0 string) string {
@@ -56,11 +56,12 @@ func (d *devCluster) welcome(notFoundReason string) {
 
 	more := []string{
 		"as an etcd:       etcdctl --endpoints " +
-			strings.Join(d.etcdEndpoints(cmp.Or(d.etcd.host, loopbackHost)), ",") + " put greeting hello",
+			strings.Join(d.etcdEndpoints(cmp.Or(d.etcd.unsafeHost, loopbackHost)), ",") + " put greeting hello",
 	}
-	// d.etcd.host is set by --etcd-unsafe-host, which is used when the cluster runs in a container.
-	// A browser outside cannot reach the container's loopback address, so no URL is printed then.
-	if d.etcd.host == "" {
+	// d.etcd.unsafeHost is set by --etcd-unsafe-host, which is used when the cluster runs in a
+	// container. A browser outside cannot reach the container's loopback address, so no URL is
+	// printed then.
+	if d.etcd.unsafeHost == "" {
 		more = append(more, "in the browser:   http://"+d.nodes[0].HTTPAddr+"/")
 	}
 	if notFoundReason == "" && d.size > 1 { // "dev kill" finds the cluster only through the file.
@@ -80,7 +81,7 @@ func (d *devCluster) welcome(notFoundReason string) {
 		"status" + flags,
 	}
 	// With --etcd-unsafe-host, bench would be locked out of its temporary keyspace.
-	if d.etcd.host == "" {
+	if d.etcd.unsafeHost == "" {
 		commands = append(commands, "bench keyspaces --duration 5s"+flags+etcdFlags)
 	}
 
@@ -167,7 +168,7 @@ func (d *devCluster) checkNodes() error {
 	for _, n := range slices.Clone(d.nodes) {
 		err := n.Host.Err()
 		if errors.Is(err, flotilla.ErrRemoved) {
-			err = d.retire(n)
+			err = d.closeRemoved(n)
 		}
 		if err != nil {
 			return fmt.Errorf("node %d: %w", n.Host.NodeID(), err)
@@ -176,11 +177,11 @@ func (d *devCluster) checkNodes() error {
 	return nil
 }
 
-// retire closes a node that was removed from the cluster.
-func (d *devCluster) retire(n *node.Node) error {
+// closeRemoved closes a node that was removed from the cluster.
+func (d *devCluster) closeRemoved(n *node.Node) error {
 	d.nodes = slices.DeleteFunc(d.nodes, func(other *node.Node) bool { return other == n })
 	d.announce("node %d was removed from the cluster and has stopped", n.Host.NodeID())
-	ctx, cancel := context.WithTimeout(context.Background(), d.drain)
+	ctx, cancel := context.WithTimeout(context.Background(), d.drainTimeout)
 	defer cancel()
 	return n.Close(ctx)
 }

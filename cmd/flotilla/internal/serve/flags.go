@@ -166,7 +166,7 @@ func readOptions(s *cmdline.Settings) options {
 		tokenFile: s.Text("http-token-file"),
 	}
 	o.memory, o.node.LeaveClosed = readMemory(s), readLeaveClosed(s)
-	readAccessOptions(s, &o)
+	readAuditAndCutOff(s, &o)
 	o.node.SnapshotThreshold = s.Bytes("snapshot-threshold", 64<<10, 1<<40)
 	o.node.SnapshotChunk = s.Bytes("snapshot-chunk", 4<<10, 4<<20)
 	if s.Text("snapshot-rate") != "auto" {
@@ -202,8 +202,8 @@ func readOptions(s *cmdline.Settings) options {
 	return o
 }
 
-// readAccessOptions reads the settings of the audit log, and --cut-off-after, into o.
-func readAccessOptions(s *cmdline.Settings, o *options) {
+// readAuditAndCutOff reads the settings of the audit log, and --cut-off-after, into o.
+func readAuditAndCutOff(s *cmdline.Settings, o *options) {
 	o.auditDir = s.Text("audit-log")
 	o.audit = audit.Options{
 		FileBytes: s.Bytes("audit-log-size", 64<<10, 1<<40),
@@ -278,6 +278,8 @@ func refuseExposedHTTP(s *cmdline.Settings, h httpOptions) {
 	s.Invalid(s.Find("http"), "%s is not loopback: add --http-tls or --http-token-file FILE", h.addr)
 }
 
+// readLeaveClosed returns the keyspaces that --leave-closed names. The node neither opens nor
+// serves them, but keeps their data.
 func readLeaveClosed(s *cmdline.Settings) []string {
 	x := s.Find("leave-closed")
 	names := cmdline.SplitList(x.Value)

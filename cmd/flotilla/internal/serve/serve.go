@@ -45,11 +45,12 @@ const (
 // events until the node stops:
 //   - When the certificates' files change, it reloads them.
 //   - When the node is ready, it prints the "ready" line, for which scripts wait.
-//   - When the node fails, it returns the error. But if the node's data directory is superseded, it
-//     starts the node again, which then joins the cluster with an empty directory.
+//   - When the node fails, it returns the error. But if the node's data is no longer usable, or the
+//     cluster knows the node with another disk (flotilla.ErrSuperseded), it starts the node again,
+//     which then joins the cluster with an empty directory.
 //   - SIGHUP reloads the certificates and the log level. SIGINT and SIGTERM stop the node.
 //
-// If systemd has started the process, run also reports each change of state to it (manager).
+// If systemd has started the process, run also reports each change of state to systemd.
 func run(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) (err error) {
 	o := readOptions(s)
 	o.version = sh.Version
@@ -81,9 +82,9 @@ func run(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) (err error) 
 	defer o.memory.limitHeap(log)()
 
 	go returnIdleMemory(ctx)
-	manager := systemd{log: log}
-	manager.waiting()
-	defer func() { err = manager.ended(err) }()
+	supervisor := systemd{log: log}
+	supervisor.waiting()
+	defer func() { err = supervisor.ended(err) }()
 
 	renewed := watchFiles(ctx, certificatePollInterval, certificateFiles(s, o.node.TLSDir)...)
 	n, err := startUnlessStopped(ctx, o, log)
@@ -96,14 +97,14 @@ func run(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) (err error) 
 	for {
 		select {
 		case <-renewed:
-			retry = renew(n)
+			retry = reloadCertificates(n)
 		case <-retry:
-			retry = renew(n)
+			retry = reloadCertificates(n)
 		case <-ready:
 			// A nil channel is never ready, so this case runs once for each start of the node.
 			ready = nil
 			fmt.Fprintln(sh.Out, readyLine(n))
-			manager.ready(readyLine(n))
+			supervisor.ready(readyLine(n))
 		case <-n.Host.Failed():
 			err := n.Host.Err()
 			// The node has lost its disk, or data that it needs. Restart it within this process, so
@@ -111,7 +112,7 @@ func run(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) (err error) 
 			if errors.Is(err, flotilla.ErrSuperseded) {
 				log.Warn("the data on this disk is no longer usable, or the cluster knows this node with another disk: joining again",
 					"reason", err)
-				manager.waiting()
+				supervisor.waiting()
 				if err := stopNode(n, o.drain, signals, log); err != nil {
 					return err
 				}
@@ -126,11 +127,11 @@ func run(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) (err error) 
 			return errors.Join(err, stopNode(n, o.drain, signals, log))
 		case sig := <-signals:
 			if sig == syscall.SIGHUP {
-				manager.reload(func() error { return reload(s, n, level, log) })
+				supervisor.reload(func() error { return reload(s, n, level, log) })
 				continue
 			}
 			log.Info("stopping", "signal", sig.String(), "drain_timeout", o.drain)
-			manager.stopping()
+			supervisor.stopping()
 			return stopNode(n, o.drain, signals, log)
 		}
 	}
@@ -163,10 +164,11 @@ func certificateFiles(s *cmdline.Settings, dir string) []string {
 	}
 }
 
-// renew reloads the certificates. It returns nil if that succeeds, and otherwise a channel that
-// fires when it is time to try again. A retry may succeed although the files' contents stay the
-// same, because a file's mode may be corrected, or a certificate may become valid.
-func renew(n *node.Node) (retry <-chan time.Time) {
+// reloadCertificates reads the node's certificates from their files again. It returns nil if that
+// succeeds, and otherwise a channel that fires when it is time to try again. A retry may succeed
+// although the files' contents stay the same, because a file's mode may be corrected, or a
+// certificate may become valid.
+func reloadCertificates(n *node.Node) (retry <-chan time.Time) {
 	if n.ReloadCertificates() != nil {
 		return time.After(time.Minute)
 	}

@@ -7,7 +7,8 @@ import (
 	"flotilla/cmd/flotilla/internal/logpipe"
 )
 
-// Queue returns a writer to w that never blocks. The process flushes it before it ends.
+// Queue returns a writer to w that never blocks. The process flushes it before it ends. dropped,
+// which may be nil, is told how many lines were lost because w did not take them.
 func (sh *Shell) Queue(w io.Writer, dropped func(lines int)) *logpipe.Writer {
 	q := logpipe.New(w, dropped)
 	sh.queues = append(sh.queues, q)
@@ -25,7 +26,7 @@ func (sh *Shell) QueuedLogger(format string, level slog.Leveler) (log *slog.Logg
 	return NewLogger(q, format, level), q.Stalled
 }
 
-// NewLogger writes to w in one of the formats.
+// NewLogger returns a logger that writes JSON to w if format is "json", and text otherwise.
 func NewLogger(w io.Writer, format string, level slog.Leveler) *slog.Logger {
 	opts := &slog.HandlerOptions{Level: level}
 	if format == "json" {

@@ -34,8 +34,8 @@ type Access struct {
 	watched []string
 	// leftOut are the namespaces that were forbidden at the start.
 	leftOut []string
-	// fault holds the error of the last check. That error is nil if the check succeeded.
-	fault     atomic.Pointer[error]
+	// lastErr holds the error of the last check. That error is nil if the check succeeded.
+	lastErr   atomic.Pointer[error]
 	forbidden *prometheus.GaugeVec
 }
 
@@ -122,11 +122,11 @@ func (a *Access) check(ctx context.Context) (allowed, forbidden []string) {
 	}
 
 	// Store the result for the readiness probe, and log only the first of a series of failures.
-	if before := a.fault.Swap(&fault); fault != nil && (before == nil || *before == nil) {
+	if before := a.lastErr.Swap(&fault); fault != nil && (before == nil || *before == nil) {
 		log.FromContext(ctx).Error(fault, "some resources are not served: if their namespace was deleted, take it off controller.watchNamespaces")
 	}
 	return allowed, forbidden
 }
 
 // ready is the readiness probe. It returns the error of the last check, and ignores the request.
-func (a *Access) ready(*http.Request) error { return *a.fault.Load() }
+func (a *Access) ready(*http.Request) error { return *a.lastErr.Load() }

@@ -77,7 +77,7 @@ type Config struct {
 //   - Kubernetes reports a change of the resource, of its record, or of one of its Secrets or
 //     Services. AddTo sets up those watches.
 //   - A poll finds a change that concerns it. Kubernetes cannot watch the flotilla cluster or the
-//     mounted files, so the observer reads them periodically (follow), and keeps the latest
+//     mounted files, so the observer reads them periodically (pollLoop), and keeps the latest
 //     observation.
 type Controller struct {
 	Config
@@ -122,7 +122,7 @@ func (c *Controller) AddTo(m manager.Manager) error {
 	c.gauges.register(metrics.Registry)
 	changes := make(chan event.TypedGenericEvent[types.NamespacedName])
 	err := m.Add(manager.RunnableFunc(func(ctx context.Context) error {
-		c.follow(ctx, changes)
+		c.pollLoop(ctx, changes)
 		return nil
 	}))
 	if err != nil {
@@ -215,14 +215,15 @@ func (c *Controller) resourceOf(_ context.Context, s kube.Object) []reconcile.Re
 	return []reconcile.Request{{NamespacedName: types.NamespacedName{Namespace: namespace, Name: name}}}
 }
 
+// watches reports whether the controller serves the resources in namespace.
 func (c *Controller) watches(namespace string) bool {
 	return len(c.Namespaces) == 0 || slices.Contains(c.Namespaces, namespace)
 }
 
-// follow polls until ctx ends, and sends the names of the resources that need a reconcile to
-// changes. The first poll yields every name that has a record, even if the resource no
-// longer exists.
-func (c *Controller) follow(ctx context.Context, changes chan<- event.TypedGenericEvent[types.NamespacedName]) {
+// pollLoop polls until ctx ends, and sends the names of the resources that need a reconcile to
+// changes. The first poll yields every name that has a record, even if the resource no longer
+// exists.
+func (c *Controller) pollLoop(ctx context.Context, changes chan<- event.TypedGenericEvent[types.NamespacedName]) {
 	defer c.observer.close()
 	for err := c.records.load(ctx); err != nil; err = c.records.load(ctx) {
 		log.FromContext(ctx).Error(err, "no resource is reconciled until the records can be read")

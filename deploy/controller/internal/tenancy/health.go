@@ -17,31 +17,26 @@ import (
 )
 
 // This file decides the condition Ready of a Keyspace resource, which says whether its clients can
-// read and write. That is done at the end of a reconciliation p, one pass in which the controller
-// tries to bring the resource to its declared state. A resource may have several keyspaces. The
-// controller's record of it lists them, as p.record.active(), and p.state has their entries as this
-// reconciliation has read them from flotilla's catalog.
+// read and write. For example, a resource whose keyspace has lost its quorum is not ready, even if
+// all its Secrets are in place.
 //
-// Package serving judges each keyspace, as it does for `flotilla status`, and names the obstacle if
-// there is one. An obstacle is "brief" if it ends within seconds, as an election does. The
-// controller could instead try a request with the tenant's certificate, but that would wake a
-// sleeping keyspace.
+// Package serving judges each keyspace from its status, as it does for `flotilla status`. A trial
+// request with the tenant's certificate would tell too, but would wake a sleeping keyspace.
 //
-// There are two sources of information. The observer polls all keyspaces every few seconds
-// (p.observed). If the last poll agrees with the present condition, that is enough, so an idle
-// resource costs no request of its own. Before the condition changes, a survey asks the cluster
-// again, because the poll is seconds old and may not know a new keyspace.
+// The status normally comes from the last background poll (p.observed), so an idle resource costs
+// no request of its own. But that poll is seconds old, and may not know a new keyspace. So before
+// the condition changes, the method survey asks the cluster again.
 
 // verdict says which of a resource's keyspaces does not serve, and what the obstacle is. It is zero
-// if they all serve.
+// if they all serve. An obstacle is Brief if it ends within seconds, as an election does.
 type verdict struct {
 	serving.Obstacle
 	keyspace string
 }
 
-// or returns the verdict that matters more. Any obstacle matters more than none, and a lasting one
-// more than a brief one. Between equals, v wins.
-func (v verdict) or(next verdict) verdict {
+// worse returns the verdict that matters more. Any obstacle matters more than none, and a lasting
+// one more than a brief one. Between equals, v wins.
+func (v verdict) worse(next verdict) verdict {
 	if next.Obstacle != serving.None && (v.Obstacle == serving.None || v.Brief && !next.Brief) {
 		return next
 	}
@@ -57,12 +52,13 @@ func (v verdict) err() error {
 	return refuse(v.Reason, "keyspace %s %s: %s", v.keyspace, v.Text, v.Next.For(v.keyspace))
 }
 
-// health returns why the resource is not ready, or nil if it is. stepsErr is the result of the
-// steps that bring the resource to its declared state.
-func (p *reconciliation) health(ctx context.Context, stepsErr error) error {
+// whyNotReady returns why the resource is not ready, or nil if it is. It runs at the end of a
+// reconciliation, and stepsErr is the result of ensureDeclared. It looks at all keyspaces that the
+// tenant may use (p.record.active).
+func (p *reconciliation) whyNotReady(ctx context.Context, stepsErr error) error {
 	var polled verdict
 	for _, c := range p.record.active() {
-		polled = polled.or(verdict{p.observed.keyspaces[c.Keyspace].obstacle, c.Keyspace})
+		polled = polled.worse(verdict{p.observed.keyspaces[c.Keyspace].obstacle, c.Keyspace})
 	}
 	if stepsErr != nil {
 		// A step has failed. If its error explains nothing, or only says that flotilla is
@@ -79,9 +75,8 @@ func (p *reconciliation) health(ctx context.Context, stepsErr error) error {
 	if err := p.checkAddresses(); err != nil {
 		return err
 	}
-	// The poll is enough if it is current and would leave the condition as it is. readiness turns
-	// an error into the condition that reports it.
-	if v := p.ignoreBrief(polled); !p.pollIsOutdated() && readiness(v.err()).Reason == p.reportedReason() {
+	// The poll is enough if it is current and would leave the condition as it is.
+	if v := p.ignoreBrief(polled); !p.pollIsOutdated() && readyCondition(v.err()).Reason == p.reportedReason() {
 		return v.err()
 	}
 
@@ -123,8 +118,8 @@ func (p *reconciliation) hasNewKeyspace() bool {
 	})
 }
 
-// pollIsOutdated reports whether the catalog, as this reconciliation has read or changed it,
-// differs from the last poll in a keyspace's group, quota or suspension.
+// pollIsOutdated reports whether flotilla's catalog (p.state), as this reconciliation has read or
+// changed it, differs from the last poll in a keyspace's group, quota or suspension.
 func (p *reconciliation) pollIsOutdated() bool {
 	return p.hasNewKeyspace() || slices.ContainsFunc(p.record.active(), func(c *claim) bool {
 		polled := p.observed.keyspaces[c.Keyspace]
@@ -167,7 +162,7 @@ func (p *reconciliation) surveyOnce(ctx context.Context) (v verdict, _ error) {
 		if p.state.Keyspaces[c.Keyspace].Suspended {
 			k.State = protocol.GroupSuspended
 		}
-		v = v.or(verdict{serving.Check(k), c.Keyspace})
+		v = v.worse(verdict{serving.Check(k), c.Keyspace})
 	}
 	return v, nil
 }

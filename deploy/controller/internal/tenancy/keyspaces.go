@@ -21,58 +21,48 @@ import (
 )
 
 // These are the names of the keyspace settings that the controller has to understand. It passes all
-// others through. inherited is not a name, but the value with which a keyspace uses the cluster's
-// setting.
+// others through. inheritFromCluster is the value with which a keyspace uses the cluster's setting.
 const (
 	settingCompaction   = "compaction"
 	settingAuditWrites  = "audit-writes"
 	settingReplication  = "replication"
 	settingReadReplicas = "read-replicas"
-	inherited           = "default"
+	inheritFromCluster  = "default"
 )
 
-// This file brings the keyspaces of one Keyspace resource in line with its spec. It compares three
-// things: the resource (p.resource), the actual keyspaces in flotilla (p.state), and the
-// controller's record of what the resource owns (p.record). The tenant writes the resource. The
-// operator runs the cluster, and sets the limits of each namespace.
+// This file brings the keyspaces in flotilla (p.state) in line with the spec of one Keyspace
+// resource (p.resource). For example, a tenant asks for a keyspace with a quota of 2Gi. The
+// controller checks that against the limits that the cluster's operator has set for the namespace,
+// and notes a claim on the keyspace in the resource's record (p.record, see record.go). Only then
+// does it create the keyspace. Once that has its quota, the claim becomes active, and the tenant
+// may use the keyspace.
 //
-// The record has a claim on each keyspace that the resource owns. A claim has three phases:
-//   - pending, until the keyspace exists and has its quota;
-//   - active, while the tenant may use it;
-//   - retained, once access has ended while the data stays.
-//
-// A claim's Group is the keyspace's Raft group, and is 0 until the resource has been given the
-// keyspace. Its Bytes and Replicas count against the namespace's limits.
-//
-// A resource gets a keyspace in one of three ways:
-//   - The controller creates it, under a name that is derived from the resource's name.
-//   - The resource adopts an existing one, if the namespace's limits list that name in adopt.
-//   - The resource takes its keyspace back after the record was lost, if the limits set reclaim.
-//
-// Each resource has a CA that signs its clients' certificates, and that its keyspaces trust. So a
-// keyspace that trusts a CA made by a controller has belonged to a resource.
-//
-// want is a keyspace that the spec asks for: the main one, whose shard is "", or a further one,
-// called a shard.
-type want struct {
+// Such a keyspace gets a name that is derived from the resource's name. A resource can also get a
+// keyspace that exists already:
+//   - It adopts one, if the namespace's limits list that name in adopt.
+//   - It takes its own keyspace back after the record was lost, if the limits set reclaim.
+
+// wantedKeyspace is a keyspace that the spec asks for: the main one, whose shard is "", or a
+// further one, called a shard.
+type wantedKeyspace struct {
 	keyspace, shard, quota string
 	// existing says that the name comes from spec.existingKeyspace.
 	existing bool
 }
 
 // wanted returns the keyspaces that the spec asks for, the main one first.
-func (p *reconciliation) wanted() []want {
+func (p *reconciliation) wanted() []wantedKeyspace {
 	if p.resource == nil {
 		return nil
 	}
 	spec := &p.resource.Spec
-	all := []want{{
+	all := []wantedKeyspace{{
 		keyspace: cmp.Or(spec.ExistingKeyspace, keyspaceName(p.record.Resource, "")),
 		quota:    string(spec.Quota),
 		existing: spec.ExistingKeyspace != "",
 	}}
 	for _, s := range spec.Shards {
-		all = append(all, want{
+		all = append(all, wantedKeyspace{
 			keyspace: keyspaceName(p.record.Resource, s.Name),
 			shard:    s.Name,
 			quota:    string(s.Quota),
@@ -81,6 +71,7 @@ func (p *reconciliation) wanted() []want {
 	return all
 }
 
+// namespaceLimits returns what the operator allows the resource's namespace, as of the last poll.
 func (p *reconciliation) namespaceLimits() namespaceLimits {
 	return p.observed.policy.of(p.record.Resource.Namespace)
 }
@@ -165,7 +156,7 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 	}
 
 	p.record.UID = p.resource.UID
-	if err := p.save(ctx); err != nil {
+	if err := p.saveRecord(ctx); err != nil {
 		return err
 	}
 	// End the access to the keyspaces that the spec has dropped.
@@ -205,8 +196,9 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 func (p *reconciliation) reclaimed() (claims []*claim) {
 	for _, w := range p.wanted() {
 		actual, exists := p.state.Keyspaces[w.keyspace]
-		// The keyspace has the name that is derived from the resource, or it trusts a
-		// resource's CA.
+		// A keyspace has belonged to a resource if its name is derived from the resource's, or if
+		// it trusts a CA that a controller has made. Each resource has such a CA, which signs its
+		// clients' certificates.
 		wasOwn := !w.existing || slices.ContainsFunc(actual.Trust, certauth.MadeByController)
 		if exists && wasOwn && p.namespaceLimits().reclaim && p.record.claim(w.keyspace) == nil {
 			claims = append(claims, &claim{
@@ -236,7 +228,7 @@ func (p *reconciliation) recount() {
 
 // admit decides whether the resource may have a keyspace. It returns a new claim, or a copy of the
 // recorded one.
-func (p *reconciliation) admit(w want) (*claim, error) {
+func (p *reconciliation) admit(w wantedKeyspace) (*claim, error) {
 	actual, exists := p.state.Keyspaces[w.keyspace]
 	c := claim{Keyspace: w.keyspace, Adopted: exists}
 	recorded := p.record.claim(w.keyspace)
@@ -254,9 +246,10 @@ func (p *reconciliation) admit(w want) (*claim, error) {
 			w.keyspace,
 		)
 	case !exists && (c.Group != 0 || c.Phase == retained || p.isMarked(w.keyspace) || p.hasLostRecord()):
-		// The keyspace is gone, although the resource has been in use. The evidence is the claim,
-		// or the annotation that lists the resource's keyspaces (isMarked), or another keyspace of
-		// the spec that trusts a resource's CA (hasLostRecord).
+		// The keyspace is gone, although the resource has been in use. The evidence is the claim
+		// (its Group is set once the tenant has had access, and it is retained once that access has
+		// ended), or the annotation that lists the resource's keyspaces (isMarked), or another
+		// keyspace of the spec that trusts a resource's CA (hasLostRecord).
 		return nil, refuseMissing(w.keyspace)
 	case !exists && w.existing:
 		return nil, refuse(
@@ -289,7 +282,7 @@ func (p *reconciliation) admit(w want) (*claim, error) {
 // resource's CA. In that case the resource has been in use, and nothing says which of its other
 // keyspaces had data.
 func (p *reconciliation) hasLostRecord() bool {
-	return len(p.record.Claims) == 0 && slices.ContainsFunc(p.wanted(), func(w want) bool {
+	return len(p.record.Claims) == 0 && slices.ContainsFunc(p.wanted(), func(w wantedKeyspace) bool {
 		return slices.ContainsFunc(p.state.Keyspaces[w.keyspace].Trust, certauth.MadeByController)
 	})
 }
@@ -308,7 +301,7 @@ func refuseMissing(keyspace string) error {
 
 // declare returns a keyspace in the form that `flotilla apply` takes. It also raises the claim c to
 // cover the keyspace's quota, replicas and settings.
-func (p *reconciliation) declare(w want, c *claim) (k declared.Keyspace, err error) {
+func (p *reconciliation) declare(w wantedKeyspace, c *claim) (k declared.Keyspace, err error) {
 	actual, exists := p.state.Keyspaces[w.keyspace]
 	k = declared.Keyspace{Name: w.keyspace, Quota: w.quota}
 	k.Settings, err = p.settingsFor(c)
@@ -365,8 +358,8 @@ func (p *reconciliation) settingsFor(c *claim) (map[string]string, error) {
 	// Most adopted keyspaces do not get the default, because it would discard their history. If the
 	// spec sets no retention for such a keyspace either, note that in lacksRetention.
 	current := p.state.Keyspaces[c.Keyspace].Settings
-	unset := cmp.Or(settings[settingCompaction], current[settingCompaction], inherited) == inherited
-	unsetInCluster := retention.Inherits(cmp.Or(p.state.Settings[settingCompaction], inherited))
+	unset := cmp.Or(settings[settingCompaction], current[settingCompaction], inheritFromCluster) == inheritFromCluster
+	unsetInCluster := retention.Inherits(cmp.Or(p.state.Settings[settingCompaction], inheritFromCluster))
 	if unset && unsetInCluster && isRetention(p.Compaction) {
 		if p.getsDefaultRetention(c) {
 			settings[settingCompaction] = p.Compaction
@@ -390,7 +383,7 @@ func (p *reconciliation) settingsFor(c *claim) (map[string]string, error) {
 	// setting out, and note in compactionWaits that a retention is still to be set.
 	if value, set := settings[settingCompaction]; set && p.state.Level < level.Numbered {
 		delete(settings, settingCompaction)
-		p.compactionWaits = p.compactionWaits || value != inherited
+		p.compactionWaits = p.compactionWaits || value != inheritFromCluster
 	}
 	return settings, nil
 }
@@ -440,7 +433,7 @@ func (p *reconciliation) apply(ctx context.Context, plan *declared.Plan) error {
 	// Use only half of the reconcile's time. If a keyspace has no quorum, the other half is left
 	// for writing the Secrets, which need none.
 	err := plan.Apply(ctx, p.observed.client, declared.Options{Timeout: workTimeout / 2, Done: func(c declared.Change) {
-		p.recordWrite(ctx, keyspaceChanged, c.String())
+		p.logWrite(ctx, keyspaceChanged, c.String())
 		if _, existed := p.state.Keyspaces[c.Keyspace]; existed {
 			p.event(corev1.EventTypeNormal, "Changed", "keyspace %s: %s is now %s", c.Keyspace, c.Field, c.To)
 		}

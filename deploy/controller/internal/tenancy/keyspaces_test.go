@@ -116,7 +116,7 @@ func TestSwitchingCompactionOffDiscardsNoHistory(t *testing.T) {
 		w.equal(
 			"with the cluster at "+value,
 			w.actual(w.apply("a/r", "", reasonAvailable).Keyspace).Settings["compaction"],
-			inherited,
+			inheritFromCluster,
 		)
 	}
 }

@@ -66,13 +66,13 @@ func (p *reconciliation) patchResource(ctx context.Context, before *v1alpha1.Key
 	if err != nil {
 		return fmt.Errorf("change the resource's finalizer or annotation: %w", err)
 	}
-	p.recordWrite(ctx, done, p.Release.finalizer())
+	p.logWrite(ctx, done, p.Release.finalizer())
 	return nil
 }
 
 // hasHad reports whether anything shows that the resource has had the keyspace w: its mark, its
 // status, its record or an old Secret.
-func (p *reconciliation) hasHad(ctx context.Context, w want) (bool, error) {
+func (p *reconciliation) hasHad(ctx context.Context, w wantedKeyspace) (bool, error) {
 	// hasMark is whether the annotation exists at all, and isMarked whether it lists the keyspace.
 	_, hasMark := p.resource.Annotations[markAnnotation]
 	switch c := p.record.claim(w.keyspace); {
@@ -140,7 +140,7 @@ func (p *reconciliation) secretNames() (names []string) {
 // after all. And it does not give the resource a keyspace that the earlier certificates can access,
 // because the resource may belong to another team.
 func (p *reconciliation) isStranger() bool {
-	_, main := p.record.given()
+	_, main := p.record.grantedClaims()
 	// main is the record's claim on the main keyspace, or nil if no resource has access to one.
 	if main == nil || p.record.UID == p.resource.UID {
 		return false
@@ -158,7 +158,7 @@ func (p *reconciliation) isStranger() bool {
 // refuseStranger returns the error for a resource for which isStranger is true. The error says what
 // its owner can do, or that the earlier resource's keyspace does not exist.
 func (p *reconciliation) refuseStranger() error {
-	_, main := p.record.given()
+	_, main := p.record.grantedClaims()
 	if _, exists := p.state.Keyspaces[main.Keyspace]; !exists {
 		return refuseMissing(main.Keyspace)
 	}

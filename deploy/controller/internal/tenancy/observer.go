@@ -39,13 +39,13 @@ type observer struct {
 
 // observation is the result of a poll. It is immutable.
 type observation struct {
-	conditions
+	sharedFacts
 	client    *client.Client
 	keyspaces map[string]keyspaceFacts
 }
 
-// conditions are the part of an observation that concerns every resource.
-type conditions struct {
+// sharedFacts are the part of an observation that concerns every resource.
+type sharedFacts struct {
 	// policy is what the operator allows each namespace, as the file of limits gives it.
 	policy policy
 	// serverCAs has the CAs with which clients verify the nodes, in PEM.
@@ -127,6 +127,8 @@ func (o *observer) readOutage(ctx context.Context, into *observation) bool {
 	return noQuorum
 }
 
+// readFiles reloads the controller's credentials, and reads the namespaces' limits and the nodes'
+// CAs into the observation. A value whose file cannot be read stays as it was.
 func (o *observer) readFiles(into *observation) error {
 	limits, limitsErr := readPolicy(o.cfg.LimitsFile)
 	if limitsErr == nil {
@@ -157,6 +159,8 @@ func readServerCAs(path string) (string, error) {
 	return string(certPEM(cas...)), nil
 }
 
+// readCluster reads the cluster's settings, keyspaces and revocations into the observation. After
+// an error, all three stay as they were. claimed lists the keyspaces that any resource owns.
 func (o *observer) readCluster(ctx context.Context, claimed []string, into *observation) error {
 	if err := o.connect(ctx); err != nil {
 		return err
@@ -237,10 +241,10 @@ func (o *observer) close() {
 }
 
 // changedSince compares o with an earlier observation. The returned function takes the keyspaces
-// that a resource uses, and reports whether a change concerns that resource. A change of the
-// conditions concerns all resources.
+// that a resource uses, and reports whether a change concerns that resource. A change of
+// sharedFacts concerns all resources.
 func (o *observation) changedSince(before *observation) func(recordUsage) bool {
-	forAll := !reflect.DeepEqual(o.conditions, before.conditions)
+	forAll := !reflect.DeepEqual(o.sharedFacts, before.sharedFacts)
 	return func(usage recordUsage) bool {
 		return forAll ||
 			slices.ContainsFunc(usage.keyspaces, func(name string) bool {

@@ -41,7 +41,7 @@ func (p *reconciliation) checkPast(
 		}
 	}
 
-	question := pastQuestion{p.resource.UID, strings.Join(missing, ",")}
+	question := pastRefusalKey{p.resource.UID, strings.Join(missing, ",")}
 	if err := p.pastRefusals.find(question); err != nil {
 		return nil, err
 	}
@@ -62,10 +62,10 @@ func (p *reconciliation) checkPast(
 	return warnings, err
 }
 
-// pastQuestion is the key under which a refusal of checkPast is remembered: a resource, and the
+// pastRefusalKey is the key under which a refusal of checkPast is remembered: a resource, and the
 // names of its missing keyspaces. Restoring or creating one of them changes the key, and so causes
 // a new check.
-type pastQuestion struct {
+type pastRefusalKey struct {
 	resource types.UID
 	missing  string
 }
@@ -75,7 +75,7 @@ type pastQuestion struct {
 // concurrent use.
 type pastRefusals struct {
 	mu  sync.Mutex
-	all map[pastQuestion]pastRefusal
+	all map[pastRefusalKey]pastRefusal
 }
 
 type pastRefusal struct {
@@ -84,7 +84,7 @@ type pastRefusal struct {
 }
 
 // find returns the refusal that is remembered for q, or nil.
-func (r *pastRefusals) find(q pastQuestion) error {
+func (r *pastRefusals) find(q pastRefusalKey) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if known := r.all[q]; time.Now().Before(known.expires) {
@@ -94,14 +94,14 @@ func (r *pastRefusals) find(q pastQuestion) error {
 }
 
 // add remembers the refusal err for q, and forgets those that have expired.
-func (r *pastRefusals) add(q pastQuestion, err error) {
+func (r *pastRefusals) add(q pastRefusalKey, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()
 	if r.all == nil {
-		r.all = map[pastQuestion]pastRefusal{}
+		r.all = map[pastRefusalKey]pastRefusal{}
 	}
-	maps.DeleteFunc(r.all, func(_ pastQuestion, old pastRefusal) bool {
+	maps.DeleteFunc(r.all, func(_ pastRefusalKey, old pastRefusal) bool {
 		return now.After(old.expires)
 	})
 	r.all[q] = pastRefusal{err, now.Add(resyncInterval)}

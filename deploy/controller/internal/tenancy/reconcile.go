@@ -51,15 +51,10 @@ const (
 //   - The state says how the keyspaces in flotilla actually are.
 //
 // A resource that exists is brought to its declared state (ensureDeclared). For one that is
-// deleted, the access is ended (finalize). To "retire" a keyspace is to end the access to it and
-// keep its data, and its claim is then "retained". A "stranger" is a new resource with the name of
-// an earlier one that still has access. A refusal is an error that is a known reason for a resource
-// not to be ready.
-//
-// The controller belongs to one Helm release of flotilla, and polls that cluster in the background.
-// observed is the result of the last poll.
+// deleted, the access is ended (finalize).
 type reconciliation struct {
 	*Controller
+	// observed is the result of the last background poll of the flotilla cluster.
 	observed *observation
 	// resource is nil if it is absent or belongs to another release.
 	resource *v1alpha1.Keyspace
@@ -76,7 +71,7 @@ type reconciliation struct {
 	// lacksRetention says that an adopted keyspace, one that the controller has not created, has no
 	// retention of history, and that the spec sets none.
 	lacksRetention bool
-	// pollDisagrees says that state differs from what the last poll has seen of these keyspaces.
+	// pollDisagrees says that a fresh look at the keyspaces' health differs from the last poll's.
 	pollDisagrees bool
 }
 
@@ -111,7 +106,7 @@ func (c *Controller) Reconcile(ctx context.Context, q reconcile.Request) (reconc
 	p.record, err = c.records.read(ctx, q.NamespacedName)
 	if err != nil {
 		if p.resource != nil { // write the error to the status, so that it does not stay Ready
-			err = errors.Join(err, p.report(ctx, err))
+			err = errors.Join(err, p.writeStatus(ctx, err))
 		}
 		return reconcile.Result{}, err
 	}
@@ -120,11 +115,11 @@ func (c *Controller) Reconcile(ctx context.Context, q reconcile.Request) (reconc
 	p.reportAbsence(ctx)
 	work, cancel := context.WithTimeout(ctx, workTimeout)
 	defer cancel()
-	// Maintain a live resource, and finalize one that is deleted or absent. health adds the reasons
-	// why a maintained resource may still not be ready. A deleted resource gets a status only if
-	// its finalization has failed, because it then still exists.
+	// Maintain a live resource, and finalize one that is deleted or absent. whyNotReady adds the
+	// reasons why a maintained resource may still not be ready. A deleted resource gets a status
+	// only if its finalization has failed, because it then still exists.
 	if p.resource != nil && p.resource.DeletionTimestamp == nil {
-		err = p.health(ctx, p.ensureDeclared(work))
+		err = p.whyNotReady(ctx, p.ensureDeclared(work))
 	} else {
 		err = p.finalize(work)
 		if err == nil || p.resource == nil {
@@ -138,7 +133,7 @@ func (c *Controller) Reconcile(ctx context.Context, q reconcile.Request) (reconc
 		return reconcile.Result{RequeueAfter: firstRetry}, nil
 	}
 
-	if reportErr := p.report(ctx, err); reportErr != nil {
+	if reportErr := p.writeStatus(ctx, err); reportErr != nil {
 		return reconcile.Result{}, errors.Join(err, reportErr)
 	}
 	return p.schedule(err)
@@ -175,9 +170,10 @@ func (p *reconciliation) ensureDeclared(ctx context.Context) error {
 	if err := p.syncMark(ctx); err != nil {
 		return err
 	}
-	if !p.record.Deleted && p.record.revoke && p.isStranger() {
-		// The operator has asked, with an annotation (revoke), to end the access of an earlier
-		// resource of this name. Treat that resource as deleted.
+	if !p.record.Deleted && p.record.revokeRequested && p.isStranger() {
+		// The operator has asked, with an annotation on the record, to end the access of an earlier
+		// resource of this name, which may have been another tenant's (isStranger). Treat that
+		// resource as deleted.
 		p.record.Deleted = true
 	}
 	if err := p.readState(ctx); err != nil {
@@ -199,7 +195,7 @@ func (p *reconciliation) ensureDeclared(ctx context.Context) error {
 	}
 	// An earlier resource of this name still has access, and may be another tenant's (mark.go).
 	if p.isStranger() {
-		err := cmp.Or(p.keepWaiting(ctx), p.refuseStranger())
+		err := cmp.Or(p.maintainUnserved(ctx), p.refuseStranger())
 		p.state = nil // the status must not describe another tenant's keyspaces
 		return err
 	}
@@ -207,9 +203,9 @@ func (p *reconciliation) ensureDeclared(ctx context.Context) error {
 	firstErr := p.syncKeyspaces(ctx)
 	// The resource has no usable keyspace, so it gets no certificates either.
 	if len(p.record.active()) == 0 {
-		return cmp.Or(firstErr, p.keepWaiting(ctx))
+		return cmp.Or(firstErr, p.maintainUnserved(ctx))
 	}
-	if err := p.save(ctx); err != nil {
+	if err := p.saveRecord(ctx); err != nil {
 		return err
 	}
 	if err := p.syncMark(ctx); err != nil {
@@ -220,28 +216,28 @@ func (p *reconciliation) ensureDeclared(ctx context.Context) error {
 		return err
 	}
 	// All of these run, in this order, and the first error is reported.
-	return cmp.Or(firstErr, p.syncServices(ctx), p.syncSecrets(ctx), p.syncTenantCAs(ctx), p.save(ctx))
+	return cmp.Or(firstErr, p.syncServices(ctx), p.syncSecrets(ctx), p.syncTenantCAs(ctx), p.saveRecord(ctx))
 }
 
-// keepWaiting maintains the record while the resource cannot be served, because it is a stranger or
-// has no usable keyspace. The existing clients keep their access. But if the operator has
-// distrusted or revoked their CA at the main keyspace, keepWaiting makes the shards distrust
-// it too.
-func (p *reconciliation) keepWaiting(ctx context.Context) (firstErr error) {
+// maintainUnserved does the upkeep for a resource that gets no new certificates, because it is
+// absent, has no usable keyspace, or may not be the tenant that its record belongs to (isStranger).
+// The existing clients keep their access. But if the operator has distrusted or revoked their CA at
+// the main keyspace, it makes the shards distrust that CA too.
+func (p *reconciliation) maintainUnserved(ctx context.Context) (firstErr error) {
 	for _, c := range p.record.Claims {
 		// obsolete selects the CAs to distrust. Those are the CAs that the record has replaced, but
-		// never the resource's present CA. For a retained keyspace, they are all that were trusted
-		// for the resource.
+		// never the resource's present CA. For a keyspace whose access has ended (retained), they
+		// are all that were trusted for the resource.
 		obsolete := func(ca *x509.Certificate) bool {
 			return p.record.supersedes(ca) && (p.ca == nil || !p.ca.hasKeyOf(ca))
 		}
 		if c.Phase == retained {
-			obsolete = p.record.hasTrusted
+			obsolete = p.record.controllerAdded
 		}
 		firstErr = cmp.Or(firstErr, p.changeTrust(ctx, c, obsolete))
 	}
 	p.dropDeleted()
-	return cmp.Or(firstErr, p.save(ctx))
+	return cmp.Or(firstErr, p.saveRecord(ctx))
 }
 
 // readState sets p.state. It reads the keyspaces that the record claims, and those that the
@@ -261,18 +257,17 @@ func (p *reconciliation) readState(ctx context.Context) error {
 	return err
 }
 
-// save writes the record to its Secret, if it has changed.
-func (p *reconciliation) save(ctx context.Context) error {
+// saveRecord writes the record to its Secret, if it has changed.
+func (p *reconciliation) saveRecord(ctx context.Context) error {
 	done, err := p.records.write(ctx, p.record)
 	if done != "" {
-		p.recordWrite(ctx, done, p.Release.recordKey(p.record.Resource).Name)
+		p.logWrite(ctx, done, p.Release.recordKey(p.record.Resource).Name)
 	}
 	return err
 }
 
-// recordWrite logs and counts a write of the kind s that has been made. It has nothing to do with
-// p.record.
-func (p *reconciliation) recordWrite(ctx context.Context, s step, what string) {
+// logWrite logs and counts a write of the kind s that has been made. what names the thing written.
+func (p *reconciliation) logWrite(ctx context.Context, s step, what string) {
 	log.FromContext(ctx).Info("wrote", "step", string(s), "what", what)
 	p.gauges.writes.WithLabelValues(string(s)).Inc()
 	p.afterStep(s)
@@ -281,9 +276,10 @@ func (p *reconciliation) recordWrite(ctx context.Context, s step, what string) {
 // schedule returns when to reconcile again after a reconcile that ended with err.
 func (p *reconciliation) schedule(err error) (reconcile.Result, error) {
 	known, refused := errors.AsType[*refusal](err)
-	// Returning the error makes the work queue retry soon, with a backoff. That suits unexpected
-	// errors, refusals that a failed write has caused (cause), and an unreachable cluster. Other
-	// refusals wait for retryInterval.
+	// A refusal is a known reason why the resource is not ready, such as an exceeded limit. It
+	// normally waits for retryInterval. Returning the error instead makes the work queue retry
+	// soon, with a backoff. That suits unexpected errors, refusals that a failed write has caused
+	// (cause), and an unreachable cluster.
 	if err != nil && (!refused || known.cause != nil || errors.Is(err, errUnreachable)) {
 		return reconcile.Result{}, err
 	}

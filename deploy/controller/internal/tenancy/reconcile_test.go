@@ -195,7 +195,7 @@ func TestSettings(t *testing.T) {
 
 	w.check(w.admin().Set(t.Context(), "compaction", "24h"))
 	w.equal("with a retention of the cluster",
-		w.actual(w.apply("a/later", "", reasonAvailable).Keyspace).Settings["compaction"], inherited)
+		w.actual(w.apply("a/later", "", reasonAvailable).Keyspace).Settings["compaction"], inheritFromCluster)
 }
 
 func TestCompactionWaitsForTheUpgrade(t *testing.T) {

@@ -56,12 +56,13 @@ type record struct {
 	// replaced.
 	Earlier []string `json:"earlier,omitempty"`
 
-	// revoke says that the operator has put revokeAnnotation on the record's Secret, to end the
-	// access of a resource that is absent. The next write of the record removes the annotation.
-	revoke bool
-	// stored is the record's JSON as the Kubernetes API server has it, and version is the
-	// resourceVersion of its Secret. Both are empty for a new record.
-	stored, version string
+	// revokeRequested says that the operator has put revokeAnnotation on the record's Secret, to
+	// end the access of a resource that is absent. The next write of the record removes the
+	// annotation.
+	revokeRequested bool
+	// storedJSON is the record's JSON as the Kubernetes API server has it, and resourceVersion is
+	// that of its Secret. Both are empty for a new record.
+	storedJSON, resourceVersion string
 }
 
 // claim records that the resource owns one keyspace.
@@ -131,10 +132,10 @@ func (r *record) active() []*claim {
 	return append(main, shards...)
 }
 
-// given returns the claims on the keyspaces to which the tenant has been given access, through the
-// certificates in its Secrets. Those are the claims whose Group is set. main is the claim on the
-// main keyspace among them, or nil.
-func (r *record) given() (all []*claim, main *claim) {
+// grantedClaims returns the claims on the keyspaces to which the tenant has been given access,
+// through the certificates in its Secrets. Those are the claims whose Group is set. main is the
+// claim on the main keyspace among them, or nil.
+func (r *record) grantedClaims() (all []*claim, main *claim) {
 	for _, c := range r.Claims {
 		if c.Group == 0 {
 			continue
@@ -149,9 +150,9 @@ func (r *record) given() (all []*claim, main *claim) {
 
 func (r *record) parseCA() (*keyPair, error) { return parseKeyPair([]byte(r.CA), []byte(r.CA)) }
 
-// hasTrusted reports whether it was the controller that made a keyspace trust ca, and not the
+// controllerAdded reports whether it was the controller that made a keyspace trust ca, and not the
 // operator. That is so for a CA that the controller has made, and for one from spec.trust.
-func (r *record) hasTrusted(ca *x509.Certificate) bool {
+func (r *record) controllerAdded(ca *x509.Certificate) bool {
 	return certauth.MadeByController(ca) || slices.Contains(r.Trust, fingerprint(ca))
 }
 

@@ -22,26 +22,16 @@ import (
 // resource in Kubernetes, and its clients log in with certificates of a CA that the controller has
 // made for that resource. To retire a keyspace is to end that access and keep the data.
 //
-// The work is based on the record, a Secret in which the controller keeps the resource's CA and a
-// claim on each of its keyspaces. The record outlives the resource. These fields matter here:
-//
-//   - record.UID is that of the resource which holds the record. It is empty once that resource's
-//     access has ended.
-//   - record.Deleted says that the resource's deletion was seen, and that its access is yet to be
-//     ended. record.revoke says that the operator has asked for the same, with an annotation.
-//   - claim.Phase is pending while the keyspace may not exist yet, and retained once it is retired.
-//   - claim.Group is the keyspace's Raft group, or 0 if none is recorded. It tells the claimed
-//     keyspace from a later one of the same name.
-//   - claim.Adopted says that the keyspace was not created by the controller.
-//
-// p.resource is nil if the resource is absent from Kubernetes. p.state has the keyspaces as the
-// cluster last reported them.
-//
+// For example, when the tenant deletes the resource, finalize first notes the deletion in the
+// resource's record (record.go), a Secret that outlives the resource. It then makes the keyspaces
+// distrust the CA, marks the record's claims on them as retained, and removes the finalizer.
+
 // reportAbsence logs, and shows in a metric, that a resource is absent although its deletion was
-// not seen. Its certificates then still work.
+// not seen. Its certificates then still work. p.resource is nil for an absent resource, and the
+// record has a UID for as long as that resource has access.
 func (p *reconciliation) reportAbsence(ctx context.Context) {
 	rec := p.record
-	if p.resource != nil || rec.UID == "" || rec.Deleted || rec.revoke {
+	if p.resource != nil || rec.UID == "" || rec.Deleted || rec.revokeRequested {
 		p.gauges.absent.DeleteLabelValues(rec.Resource.Namespace, rec.Resource.Name)
 		return
 	}
@@ -59,10 +49,10 @@ func (p *reconciliation) reportAbsence(ctx context.Context) {
 func (p *reconciliation) finalize(ctx context.Context) error {
 	// Record the deletion first, so that the work is finished even if someone removes the
 	// finalizer. finalize is called for an existing resource only if that is being deleted.
-	if p.record.UID != "" && (p.resource != nil || p.record.revoke) {
+	if p.record.UID != "" && (p.resource != nil || p.record.revokeRequested) {
 		p.record.Deleted = true
 	}
-	if err := p.save(ctx); err != nil {
+	if err := p.saveRecord(ctx); err != nil {
 		return err
 	}
 	if err := p.settleClaims(ctx); err != nil || p.resource == nil {
@@ -97,8 +87,8 @@ func (p *reconciliation) settleClaims(ctx context.Context) error {
 	if err := p.followRestores(ctx); err != nil {
 		return err
 	}
-	// The resource is absent but was not deleted, so it keeps its access. keepWaiting only passes
-	// on revocations: if the operator has revoked the resource's CA at its main (first) keyspace,
+	// The resource is absent but was not deleted, so it keeps its access. maintainUnserved only
+	// passes on revocations: if the operator has revoked the resource's CA at its main keyspace,
 	// the resource's other keyspaces distrust that CA too.
 	if p.record.UID != "" && !p.record.Deleted {
 		if err := p.loadCA(); err != nil {
@@ -106,7 +96,7 @@ func (p *reconciliation) settleClaims(ctx context.Context) error {
 			// the cluster, and reconciles again when the restore has ended.
 			return nil
 		}
-		return p.keepWaiting(ctx)
+		return p.maintainUnserved(ctx)
 	}
 
 	if p.discardsData() && p.resource.UID == p.record.UID {
@@ -136,13 +126,14 @@ func (p *reconciliation) followRestores(ctx context.Context) error {
 			}
 		}
 	}
-	return p.save(ctx)
+	return p.saveRecord(ctx)
 }
 
-// ownsKeyspace reports whether a keyspace exists, and the resource may lock or delete it. The
-// resource does not own a keyspace that is already retired. It owns an adopted keyspace only if
-// that has the recorded group. Otherwise the adoption did not take effect, or the operator has
-// since created another keyspace of that name, perhaps for somebody else.
+// ownsKeyspace reports whether a keyspace exists, and the resource may end all access to it or
+// delete it. The resource does not own a keyspace that is already retired. It owns an adopted
+// keyspace, one that the controller has not created, only if that has the Raft group that the claim
+// records. Otherwise the adoption did not take effect, or the operator has since created another
+// keyspace of that name, perhaps for somebody else.
 func (p *reconciliation) ownsKeyspace(c *claim) bool {
 	actual, exists := p.state.Keyspaces[c.Keyspace]
 	return exists && c.Phase != retained && (!c.Adopted || c.Group == actual.Group)
@@ -150,8 +141,8 @@ func (p *reconciliation) ownsKeyspace(c *claim) bool {
 
 // deleteData deletes the resource's keyspaces. It revokes all access first, because revoking works
 // even if a keyspace has no quorum, whereas deleting does not. It spares a keyspace whose group is
-// not the recorded one: the record may come from a backup, and the keyspace may be a later one of
-// the same name.
+// not the one in the claim (c.Group, which is 0 if none is recorded): the record may come from a
+// backup, and the keyspace may be a later one of the same name.
 func (p *reconciliation) deleteData(ctx context.Context) error {
 	toDelete := slices.DeleteFunc(slices.Clone(p.record.Claims), func(c *claim) bool {
 		return !p.ownsKeyspace(c) || c.Group != 0 && c.Group != p.state.Keyspaces[c.Keyspace].Group
@@ -166,8 +157,7 @@ func (p *reconciliation) deleteData(ctx context.Context) error {
 		if err != nil && !errors.Is(err, client.ErrNotFound) {
 			return err
 		}
-		// recordWrite logs the step and counts it in a metric. It does not touch p.record.
-		p.recordWrite(ctx, keyspaceDeleted, c.Keyspace)
+		p.logWrite(ctx, keyspaceDeleted, c.Keyspace)
 	}
 	return p.readState(ctx)
 }
@@ -186,7 +176,7 @@ func (p *reconciliation) retireAll(ctx context.Context) error {
 	p.record.Earlier = nil
 	p.record.Deleted = false
 	p.dropDeleted()
-	return p.save(ctx)
+	return p.saveRecord(ctx)
 }
 
 // retireExcept retires all keyspaces of the record but the given ones. It drops the claims that
@@ -215,7 +205,7 @@ func (p *reconciliation) retireExcept(ctx context.Context, keep []string) error 
 //   - The resource's spec names the keyspace (p.wanted), and asks for its data to be deleted.
 func (p *reconciliation) leavesNothing(c *claim) bool {
 	_, exists := p.state.Keyspaces[c.Keyspace]
-	named := slices.ContainsFunc(p.wanted(), func(w want) bool { return w.keyspace == c.Keyspace })
+	named := slices.ContainsFunc(p.wanted(), func(w wantedKeyspace) bool { return w.keyspace == c.Keyspace })
 	neverCreated := c.Phase == pending && c.Group == 0
 	return !exists && (neverCreated || (named && p.discardsData()))
 }
@@ -223,20 +213,18 @@ func (p *reconciliation) leavesNothing(c *claim) bool {
 // retire ends the resource's access to one keyspace, and keeps the claim on its data as "retained".
 func (p *reconciliation) retire(ctx context.Context, c *claim) error {
 	// The keyspace is already retired. Distrust the resource's CAs again, because a restore of the
-	// cluster may have brought one back. changeTrust makes the keyspace distrust each CA for which
-	// hasTrusted is true. Those are the CAs that the controller has added, as opposed to the
-	// operator.
+	// cluster may have brought one back. CAs that the operator has added stay.
 	if c.Phase == retained {
-		return p.changeTrust(ctx, c, p.record.hasTrusted)
+		return p.changeTrust(ctx, c, p.record.controllerAdded)
 	}
 	if p.ownsKeyspace(c) {
 		if err := p.revokeAccess(ctx, c); err != nil {
 			return err
 		}
 	} else {
-		// The keyspace is missing, or is not the resource's to lock. Distrust only the CAs that the
+		// The keyspace is missing, or the resource does not own it. Distrust only the CAs that the
 		// controller has added, so that the keyspace's other clients keep their access.
-		if err := p.changeTrust(ctx, c, p.record.hasTrusted); err != nil {
+		if err := p.changeTrust(ctx, c, p.record.controllerAdded); err != nil {
 			return err
 		}
 	}
@@ -276,7 +264,7 @@ func (p *reconciliation) revokeCertificates(ctx context.Context, c *claim) error
 		err = p.observed.client.Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: c.Keyspace})
 	}
 	if err == nil {
-		p.recordWrite(ctx, accessRevoked, c.Keyspace)
+		p.logWrite(ctx, accessRevoked, c.Keyspace)
 	}
 	return err
 }
@@ -295,13 +283,13 @@ func (p *reconciliation) lockOutPasswords(ctx context.Context, c *claim) error {
 	}
 	// Record the suspension before making it, so that it is known to be the controller's.
 	c.Suspended = true
-	if err := p.save(ctx); err != nil {
+	if err := p.saveRecord(ctx); err != nil {
 		return err
 	}
 	if err := p.observed.client.SetKeyspaceSuspended(ctx, c.Keyspace, true); err != nil {
 		return err
 	}
-	p.recordWrite(ctx, accessRevoked, c.Keyspace)
+	p.logWrite(ctx, accessRevoked, c.Keyspace)
 	return nil
 }
 

@@ -26,8 +26,7 @@ import (
 // that content.
 //
 // p.record is the controller's own note of what the resource owns, and lists the Secrets that it
-// has written. The method recordWrite is unrelated to it, and only logs and counts a write.
-// p.observed has what the last poll of the cluster has found.
+// has written. p.observed has what the last poll of the cluster has found.
 
 // syncSecrets writes the Secrets that the spec asks for, and deletes the recorded ones that it does
 // not ask for. A Secret that fails does not block the others.
@@ -36,7 +35,7 @@ func (p *reconciliation) syncSecrets(ctx context.Context) error {
 	names := p.secretNames()
 	// Record the names before writing the Secrets, so that none is forgotten after a crash.
 	p.record.Secrets = union(p.record.Secrets, names)
-	if err := p.save(ctx); err != nil {
+	if err := p.saveRecord(ctx); err != nil {
 		return err
 	}
 	for _, l := range layouts {
@@ -97,7 +96,7 @@ func (p *reconciliation) syncSecret(ctx context.Context, l layout) error {
 			}
 			return err
 		}
-		p.recordWrite(ctx, secretWritten, l.name)
+		p.logWrite(ctx, secretWritten, l.name)
 		p.event(corev1.EventTypeNormal, "SecretWritten", "wrote the Secret %s, because %s",
 			l.name, cmp.Or(why, "it was missing or out of date"))
 	}
@@ -226,7 +225,7 @@ func (p *reconciliation) deleteSecretsExcept(ctx context.Context, keep []string)
 			if kube.IgnoreNotFound(err) != nil {
 				return fmt.Errorf("delete the Secret %s: %w", name, err)
 			}
-			p.recordWrite(ctx, secretDeleted, name)
+			p.logWrite(ctx, secretDeleted, name)
 		}
 	}
 	p.record.Secrets = union(keep)

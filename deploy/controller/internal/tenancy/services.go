@@ -64,7 +64,7 @@ func (p *reconciliation) syncServices(ctx context.Context) error {
 					fmt.Errorf("create the Service of shard %s: %w", shard.Shard, err),
 				)
 			}
-			p.recordWrite(ctx, serviceCreated, s.Name)
+			p.logWrite(ctx, serviceCreated, s.Name)
 		} else if err != nil {
 			return fmt.Errorf("read the Service of shard %s: %w", shard.Shard, err)
 		}
@@ -87,7 +87,7 @@ func (p *reconciliation) deleteService(ctx context.Context, c *claim) error {
 	if err == nil && s.Annotations[resourceAnnotation] == p.record.Resource.String() {
 		err = p.API.Delete(ctx, s)
 		if err == nil {
-			p.recordWrite(ctx, serviceDeleted, s.Name)
+			p.logWrite(ctx, serviceDeleted, s.Name)
 		}
 	}
 	if kube.IgnoreNotFound(err) != nil {

@@ -66,19 +66,19 @@ func lockedOutBy(reason string, cause error) error {
 var errUnreachable = refuse(reasonUnreachable,
 	"the controller cannot reach flotilla, or group 0 has no quorum; the keyspace may still serve: see the controller's log and `flotilla status`")
 
-// report writes the status of a Keyspace resource, if it has changed. It is the last step of a
+// writeStatus writes the status of a Keyspace resource, if it has changed. It is the last step of a
 // reconcile, and outcome is the error that the reconcile ended with, or nil.
 //
-// The status has two parts. The condition Ready follows from outcome alone (readiness). The rest
-// describes the keyspaces that the resource owns (describe). A resource owns one main keyspace, and
-// one further keyspace for each of its shards. The controller notes each of them as a claim in
-// p.record, a Secret that it keeps for the resource.
-func (p *reconciliation) report(ctx context.Context, outcome error) error {
+// The status has two parts. The condition Ready follows from outcome alone (readyCondition). The
+// rest describes the keyspaces that the resource owns (describe). A resource owns one main
+// keyspace, and one further keyspace for each of its shards. The controller notes each of them as a
+// claim in p.record, a Secret that it keeps for the resource.
+func (p *reconciliation) writeStatus(ctx context.Context, outcome error) error {
 	before := p.resource.DeepCopy()
 	status := &p.resource.Status
 	status.ObservedGeneration = p.resource.Generation
 	status.Cluster = p.Release.String()
-	ready := readiness(outcome)
+	ready := readyCondition(outcome)
 	ready.ObservedGeneration = p.resource.Generation
 	changed := meta.SetStatusCondition(&status.Conditions, ready)
 	// p.state is what flotilla has reported about its keyspaces. It is nil if the reconcile ended
@@ -101,17 +101,17 @@ func (p *reconciliation) report(ctx context.Context, outcome error) error {
 		return kube.IgnoreNotFound(fmt.Errorf("write the status: %w", err))
 	}
 
-	p.recordWrite(ctx, statusWritten, ready.Reason)
+	p.logWrite(ctx, statusWritten, ready.Reason)
 	if changed && outcome != nil {
 		p.event(corev1.EventTypeWarning, ready.Reason, "%s", ready.Message)
 	}
 	return nil
 }
 
-// readiness returns the condition Ready for the outcome of a reconcile. It is False for a refusal.
-// It is Unknown after any other error, and if flotilla is unreachable, since the keyspace may
-// still serve.
-func readiness(outcome error) metav1.Condition {
+// readyCondition returns the condition Ready for the outcome of a reconcile. It is False for a
+// refusal. It is Unknown after any other error, and if flotilla is unreachable, since the keyspace
+// may still serve.
+func readyCondition(outcome error) metav1.Condition {
 	if outcome == nil {
 		return metav1.Condition{
 			Type:    conditionReady,

@@ -21,11 +21,9 @@ const recordDataKey = "record.json"
 // recordStore stores the records, and decides whether a record may grow within the limits of its
 // namespace.
 //
-// A resource is a tenant's Keyspace object in Kubernetes, and a reconcile is one pass of the
-// controller over one resource. A resource's record says what it owns, with one claim for each
-// keyspace. A record is stored as JSON in a Secret in the namespace of the release, which is the
-// controller's installation. A record's usage is the keyspaces and the storage that its claims
-// count against the limits.
+// A record says what one Keyspace resource owns (record.go), and is stored as JSON in a Secret in
+// the controller's namespace. Its usage is the keyspaces and the storage that it counts against the
+// limits.
 //
 // Reconciles of one namespace run concurrently, and two of them must not both be given what is left
 // under its limits. So the store keeps all usages in memory, and decides under one lock. A usage
@@ -78,9 +76,9 @@ func (store *recordStore) load(ctx context.Context) error {
 
 func decodeRecord(s *corev1.Secret) (*record, error) {
 	r := &record{
-		stored:  string(s.Data[recordDataKey]),
-		version: s.ResourceVersion,
-		revoke:  asksToRevoke(s),
+		storedJSON:      string(s.Data[recordDataKey]),
+		resourceVersion: s.ResourceVersion,
+		revokeRequested: asksToRevoke(s),
 	}
 	if json.Unmarshal(s.Data[recordDataKey], r) != nil || r.Format != recordFormat || slices.Contains(r.Claims, nil) {
 		return nil, fmt.Errorf("the record in Secret %s/%s is damaged or of a newer version: restore it, or upgrade the controller",
@@ -119,11 +117,10 @@ func (store *recordStore) write(ctx context.Context, r *record) (step, error) {
 	if err != nil {
 		return "", err
 	}
-	// r.stored is the JSON that the API server has, and r.version is the Secret's resource version.
-	// Both are empty for a new record. r.revoke says that the Secret has the operator's
-	// revokeAnnotation. The record is then written even if it is equal, to remove that annotation.
-	unchanged := string(encoded) == r.stored && !r.revoke
-	newAndEmpty := len(r.Claims) == 0 && r.version == ""
+	// If the Secret has the operator's revokeAnnotation, write even an equal record, to remove that
+	// annotation. A record that has never been stored has no resourceVersion.
+	unchanged := string(encoded) == r.storedJSON && !r.revokeRequested
+	newAndEmpty := len(r.Claims) == 0 && r.resourceVersion == ""
 	if unchanged || newAndEmpty {
 		return "", nil
 	}
@@ -135,7 +132,7 @@ func (store *recordStore) write(ctx context.Context, r *record) (step, error) {
 		ObjectMeta: metav1.ObjectMeta{
 			Namespace:       key.Namespace,
 			Name:            key.Name,
-			ResourceVersion: r.version,
+			ResourceVersion: r.resourceVersion,
 			Labels:          store.release.Labels(),
 			Annotations:     map[string]string{resourceAnnotation: r.Resource.String()},
 		},
@@ -144,9 +141,9 @@ func (store *recordStore) write(ctx context.Context, r *record) (step, error) {
 	store.release.labelAsOwn(s)
 	switch {
 	case len(r.Claims) == 0:
-		err = store.api.Delete(ctx, s, kube.Preconditions{ResourceVersion: &r.version})
+		err = store.api.Delete(ctx, s, kube.Preconditions{ResourceVersion: &r.resourceVersion})
 		done, s.ResourceVersion = recordDeleted, ""
-	case r.version == "":
+	case r.resourceVersion == "":
 		err = store.api.Create(ctx, s)
 	default:
 		err = store.api.Update(ctx, s)
@@ -155,9 +152,9 @@ func (store *recordStore) write(ctx context.Context, r *record) (step, error) {
 		return "", fmt.Errorf("write the record: %w", err)
 	}
 
-	r.stored = string(encoded)
-	r.version = s.ResourceVersion
-	r.revoke = false
+	r.storedJSON = string(encoded)
+	r.resourceVersion = s.ResourceVersion
+	r.revokeRequested = false
 	store.count(r)
 	return done, nil
 }
@@ -194,6 +191,7 @@ func (store *recordStore) check(owner types.NamespacedName, held, claims []*clai
 	return store.checkLocked(owner, held, claims, limit)
 }
 
+// checkLocked is check for a caller that holds store.mu.
 func (store *recordStore) checkLocked(owner types.NamespacedName, held, claims []*claim, limit namespaceLimits) error {
 	has, wants := usageOf(held), usageOf(claims)
 	count := len(wants.keyspaces)

@@ -83,7 +83,7 @@ func TestEveryReplicaCounts(t *testing.T) {
 	has := map[string]string{"replication": "5", "read-replicas": "1"}
 	claims := []*claim{
 		{Bytes: 10, Replicas: p.replicas(has)},
-		{Bytes: 1, Replicas: p.replicas(has, map[string]string{"replication": inherited})},
+		{Bytes: 1, Replicas: p.replicas(has, map[string]string{"replication": inheritFromCluster})},
 	}
 	if got := usageOf(claims).storageBytes; got != 64 {
 		t.Errorf("got %d bytes, want 10*6 + 1*4", got)
@@ -124,7 +124,7 @@ func TestAdoptionNeedsTheOperator(t *testing.T) {
 	w.apply("a/derived", "", reasonAvailable)
 	w.apply("a/absent", "existingKeyspace: absent", reasonKeyspaceMissing)
 	w.equal("quota", w.apply("a/r", "existingKeyspace: old", reasonAvailable).Quota, "5Gi")
-	w.equal("compaction", w.actual("old").Settings["compaction"], inherited)
+	w.equal("compaction", w.actual("old").Settings["compaction"], inheritFromCluster)
 	w.equal("new and earlier clients", w.swap(w.clientOf("a/r"), "", "more")+w.swap(earlier, "", ""), "datamore")
 	w.remove("a/r")
 	w.equal("earlier client", w.swap(earlier, "", ""), "refused")

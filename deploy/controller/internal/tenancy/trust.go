@@ -24,17 +24,9 @@ import (
 //     resource's Secrets (loadCA, syncCA).
 //   - The tenant's CAs are those listed in spec.trust (syncTenantCAs).
 //
-// p.state has the keyspaces as the cluster reports them. p.record is the Secret in which the
-// controller keeps what the resource owns. It has a claim on each keyspace, and these fields:
-//
-//   - CA has the certificate and the key of the resource's own CA. To retire that CA permanently,
-//     the key is erased and only the certificate stays.
-//   - RevokedAt is the time of the last revocation before that CA was made. A revocation is an
-//     operator's order that ends all certificates of a keyspace. So a revocation after RevokedAt
-//     means that the CA must be replaced.
-//   - Earlier has the fingerprints of CAs whose keys are lost, but whose certificates clients
-//     still use.
-//   - Trust has the fingerprints of the tenant's CAs.
+// The controller keeps the resource's own CA, with its key, in the resource's record (record.go).
+// If the operator distrusts that CA or revokes the keyspace's certificates, for example after a
+// leak, loadCA erases the key, and syncCA makes a new CA.
 
 // loadCA loads the resource's CA from the record into p.ca, if that CA is still good. Otherwise it
 // leaves p.ca nil, and syncCA makes a new one.
@@ -43,9 +35,9 @@ import (
 // may have distrusted it after a leak. But while that keyspace is missing or being restored, the CA
 // stays, and its clients keep their certificates.
 func (p *reconciliation) loadCA() error {
-	// given has the claims on the keyspaces for which clients may have certificates. main is the
+	// granted has the claims on the keyspaces for which clients may have certificates. main is the
 	// one on the main keyspace, or nil.
-	given, main := p.record.given()
+	granted, main := p.record.grantedClaims()
 	if main == nil || p.record.CA == "" {
 		return nil
 	}
@@ -56,8 +48,8 @@ func (p *reconciliation) loadCA() error {
 	case err != nil:
 		// The record has no usable key, for example because an earlier call has erased it.
 	case exists && !p.trusts(main, ca) && actual.TrustMissing:
-		// TrustMissing says that the keyspace was restored without its CAs. Then nobody has
-		// distrusted the CA, so keep it and wait.
+		// actual is the keyspace as the cluster reports it. TrustMissing says that the keyspace was
+		// restored without its CAs. Then nobody has distrusted the CA, so keep it and wait.
 		return refuse(
 			reasonKeyspaceMissing,
 			"a restore has not given keyspace %s its CAs back yet. If it was interrupted or not confirmed, the operator can "+
@@ -68,7 +60,7 @@ func (p *reconciliation) loadCA() error {
 		// The CA was distrusted, or the keyspace was replaced by another of the same name. Set the
 		// claim back to pending, so that the resource's right to the keyspace is checked again.
 		main.Phase = pending
-		later := p.unrevokedCAs(main, ca.cert.NotBefore, lastRevoked(p.observed.revoked, given))
+		later := p.unrevokedCAs(main, ca.cert.NotBefore, lastRevoked(p.observed.revoked, granted))
 		if len(later) > 0 {
 			// The keyspace trusts newer CAs of a controller. So the record was restored from a
 			// backup, and the controller had replaced its CA after that backup. Clients have
@@ -78,16 +70,19 @@ func (p *reconciliation) loadCA() error {
 		}
 		// Erase the CA's key, so that no restore can bring the CA back into use.
 		p.record.CA = string(certPEM(ca.cert))
-	case lastRevoked(p.observed.revoked, given) <= p.record.RevokedAt:
-		// There has been no revocation since the CA was made, so it is still good.
+	case lastRevoked(p.observed.revoked, granted) <= p.record.RevokedAt:
+		// A revocation is an operator's order that ends all certificates of a keyspace. RevokedAt
+		// is the time of the last one before the CA was made. There has been none since, so the CA
+		// is still good.
 		p.ca = ca
 	case exists:
 		// The keyspace's certificates were revoked after the CA was made. Erase its key.
 		p.record.CA = string(certPEM(ca.cert))
 	}
 
-	// Forget all CAs in Earlier if the resource's CA is being replaced. Otherwise forget those that
-	// the keyspace has distrusted.
+	// Earlier lists CAs whose keys are lost, but whose certificates clients still use. Forget them
+	// all if the resource's CA is being replaced. Otherwise forget those that the keyspace has
+	// distrusted.
 	p.record.Earlier = slices.DeleteFunc(p.record.Earlier, func(earlier string) bool {
 		if p.ca == nil {
 			return true
@@ -99,7 +94,8 @@ func (p *reconciliation) loadCA() error {
 }
 
 // unrevokedCAs returns the fingerprints of the CAs that the main keyspace trusts, and that a
-// controller has made later than both of the times after and revokedAt.
+// controller has made. It leaves out each CA whose NotBefore is not later than the argument after,
+// and each that was not made later than the revocation at revokedAt.
 func (p *reconciliation) unrevokedCAs(main *claim, after time.Time, revokedAt uint64) (fingerprints []string) {
 	for _, ca := range p.state.Keyspaces[main.Keyspace].Trust {
 		// A certificate is backdated, so it was made at NotBefore plus backdate. revokedAt is in
@@ -186,7 +182,7 @@ func (p *reconciliation) syncTenantCAs(ctx context.Context) (firstErr error) {
 	// Record the CAs before they are trusted. Only a recorded CA is distrusted again when the spec
 	// drops it.
 	p.record.Trust = union(p.record.Trust, wanted)
-	if err := p.save(ctx); err != nil {
+	if err := p.saveRecord(ctx); err != nil {
 		return err
 	}
 
@@ -281,7 +277,7 @@ func (p *reconciliation) changeTrust(
 	if len(add) > 0 {
 		addErr = p.observed.client.TrustAuthorities(ctx, c.Keyspace, add...)
 		if addErr == nil {
-			p.recordWrite(ctx, trustChanged, c.Keyspace)
+			p.logWrite(ctx, trustChanged, c.Keyspace)
 		} else if !errors.Is(addErr, client.ErrUsage) {
 			return addErr
 		}
@@ -290,7 +286,7 @@ func (p *reconciliation) changeTrust(
 		if err := p.observed.client.DistrustAuthorities(ctx, c.Keyspace, remove...); err != nil {
 			return err
 		}
-		p.recordWrite(ctx, trustChanged, c.Keyspace)
+		p.logWrite(ctx, trustChanged, c.Keyspace)
 	}
 	return addErr
 }

@@ -9,7 +9,7 @@ import (
 // The checkers in this file verify that a replica's messages promise only what its disk holds. Each
 // gets every Event of a simulated run, together with the Model of all replicas, and returns an
 // error for a violation. A ballot is a pair of a voter and a term.
-//
+
 // voteIn returns the ballot and the candidate of the vote that a sent message reveals, if any. A
 // granted vote reveals one, and so does a vote request, since a candidate votes for itself.
 func voteIn(e *Event) (ballot, wire.NodeID, bool) {

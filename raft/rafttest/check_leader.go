@@ -8,14 +8,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-func isLeader(s State) bool { return s.Role == raft.Leader }
-
 // This file has the checkers for Raft's invariants about leaders. A checker is called for each
 // Event of a simulated cluster, such as a change of a replica's state, a message that is sent, or a
 // write that has become durable. It also gets the Model, which is what the events so far have shown
 // of each replica. It returns an error if its invariant is broken. "Thesis" is Ongaro's
 // dissertation on Raft.
-//
+
 // electionSafety checks that a term has at most one leader, even across crashes (thesis figure
 // 3.2). It maps each term to its leader. A replica that leads the same term before and after a
 // restart counts as two leaders, since it may have lost entries that it had appended.
@@ -124,3 +122,5 @@ func onlyVotersCampaign(m *Model, e *Event) error {
 	}
 	return nil
 }
+
+func isLeader(s State) bool { return s.Role == raft.Leader }

@@ -19,18 +19,19 @@ import (
 //     Mark for each entry, which is a fingerprint that includes the entry's term and kind.
 //   - Now is its role, term and commit index. An EventState reports a change of those, and Was has
 //     their values before the last such event.
-type logMatching map[position]link
+type logMatching map[position]firstSeen
 
+// position identifies an entry by its index and term.
 type position struct {
 	index wire.Index
 	term  wire.Term
 }
 
-// link describes the entry that was first seen at a position: its fingerprint, the term of the
+// firstSeen describes the entry that was first seen at a position: its fingerprint, the term of the
 // entry before it, and the node that had it.
-type link struct {
+type firstSeen struct {
 	fingerprint Mark
-	previous    wire.Term
+	prevTerm    wire.Term
 	node        wire.NodeID
 }
 
@@ -47,7 +48,7 @@ func (seen logMatching) observe(m *Model, e *Event) error {
 	}
 
 	for i := range entries {
-		now := link{fingerprintOf(&entries[i]), previous, e.Node}
+		now := firstSeen{fingerprintOf(&entries[i]), previous, e.Node}
 		at := position{entries[i].Index, entries[i].Term}
 		old, ok := seen[at]
 		switch {
@@ -55,9 +56,9 @@ func (seen logMatching) observe(m *Model, e *Event) error {
 			seen[at] = now
 		case old.fingerprint != now.fingerprint:
 			return fmt.Errorf("entry %d of term %d differs between %s and %s", at.index, at.term, old.node, now.node)
-		case old.previous != now.previous:
+		case old.prevTerm != now.prevTerm:
 			return fmt.Errorf("entry %d of term %d follows term %d on %s and term %d on %s",
-				at.index, at.term, old.previous, old.node, now.previous, now.node)
+				at.index, at.term, old.prevTerm, old.node, now.prevTerm, now.node)
 		}
 		if previous > at.term {
 			return fmt.Errorf("%s holds entry %d of term %d after one of term %d", e.Node, at.index, at.term, previous)

@@ -16,8 +16,8 @@ import (
 // configuration: Voters are the new voters, Outgoing the old ones, and a majority must be a
 // majority of both lists.
 type membershipChain struct {
-	known map[wire.Index]wire.Membership  // every membership seen, by its log index
-	at    map[wire.NodeID]wire.Membership // each node's latest membership
+	known  map[wire.Index]wire.Membership  // every membership seen, by its log index
+	latest map[wire.NodeID]wire.Membership // each node's latest membership
 }
 
 // observe checks the membership in e, if e has one. That is so when a replica starts, changes its
@@ -35,8 +35,8 @@ func (c *membershipChain) observe(_ *Model, e *Event) error {
 		return fmt.Errorf("%s has %s, another one had %s", e.Node, got, want)
 	}
 	// Check the overlap once for each change, at the first node that applies it.
-	before, had := c.at[e.Node]
-	c.at[e.Node] = now
+	before, had := c.latest[e.Node]
+	c.latest[e.Node] = now
 	isNewSuccessor := e.Kind == EventMembership && had && !seen && now.Index > before.Index
 	if isNewSuccessor && !majoritiesOverlap(&before, &now) {
 		return fmt.Errorf("%s goes from %s to %s, and not all that decide by one meet all that decide by the other",

@@ -19,7 +19,7 @@ func (asleep quietSleep) observe(m *Model, e *Event) error {
 		asleep[e.Node] = false
 	case EventAsleep:
 		asleep[e.Node] = true
-		return maySleep(m, e.Node)
+		return checkMaySleep(m, e.Node)
 	case EventSend, EventState:
 		if r := m.Replica(e.Node); asleep[e.Node] && (e.Kind == EventSend || r.Now != r.Was) {
 			return fmt.Errorf("%s sleeps and goes on: %s", e.Node, e)
@@ -28,10 +28,10 @@ func (asleep quietSleep) observe(m *Model, e *Event) error {
 	return nil
 }
 
-// maySleep checks a replica that falls asleep, if it leads. Its whole log as the core sees it
+// checkMaySleep checks a replica that falls asleep, if it leads. Its whole log as the core sees it
 // (View) must be committed, and the last entry must be in the log on each member's disk (Durable).
 // The members' commit indexes are not checked, because a restart may lower them.
-func maySleep(m *Model, n wire.NodeID) error {
+func checkMaySleep(m *Model, n wire.NodeID) error {
 	r := m.Replica(n)
 	if !isLeader(r.Now) {
 		return nil

@@ -20,8 +20,8 @@ type Checker struct {
 // Checkers returns a new checker for every invariant that must hold at all times.
 func Checkers() []Checker {
 	memberships := &membershipChain{
-		known: map[wire.Index]wire.Membership{},
-		at:    map[wire.NodeID]wire.Membership{},
+		known:  map[wire.Index]wire.Membership{},
+		latest: map[wire.NodeID]wire.Membership{},
 	}
 	return []Checker{
 		{"I1 election safety", electionSafety{}.observe},

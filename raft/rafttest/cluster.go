@@ -47,11 +47,11 @@ type Cluster struct {
 // node is one replica. Its disk and snaps survive a crash. Its core and its machine are made anew
 // at each start.
 type node struct {
-	id   wire.NodeID
-	disk *Disk
-	core *raft.Core // nil while the node is down
-	rd   raft.Ready
-	last State // as last reported in an EventState
+	id       wire.NodeID
+	disk     *Disk
+	core     *raft.Core // nil while the node is down
+	rd       raft.Ready
+	reported State // as last reported in an EventState
 	// membership is the one last reported in an EventState.
 	membership wire.Membership
 	// toApply has the committed entries that the machine has not applied yet.
@@ -116,10 +116,10 @@ func (c *Cluster) fail(checker string, err error) {
 	}
 }
 
-// guard makes one call into n's core, and then has poll carry out the core's Readys, which list
-// what it wants written, sent and applied. A panic is recorded as a violation. guard does nothing
-// if the node is down, or after a violation.
-func (c *Cluster) guard(n *node, call func()) {
+// callCore makes one call into n's core, and then has poll carry out the core's Readys, which list
+// what it wants written, sent and applied. A panic is recorded as a violation. callCore does
+// nothing if the node is down, or after a violation.
+func (c *Cluster) callCore(n *node, call func()) {
 	if c.err != nil || n == nil || n.core == nil {
 		return
 	}
@@ -179,7 +179,7 @@ func (c *Cluster) Restart(id wire.NodeID) {
 	n.rd = raft.Ready{}
 	n.toApply = nil
 	n.promotable = nil
-	n.last = State{Term: cfg.HardState.Term, Commit: cfg.HardState.Commit}
+	n.reported = State{Term: cfg.HardState.Term, Commit: cfg.HardState.Commit}
 	n.membership = cfg.Membership
 	c.emit(&Event{
 		Kind:       EventStart,
@@ -190,7 +190,7 @@ func (c *Cluster) Restart(id wire.NodeID) {
 		Sum:        sumOf(n.machine),
 	})
 	// Handle whatever the new core has ready.
-	c.guard(n, func() {})
+	c.callCore(n, func() {})
 }
 
 // Crash stops node id as a power cut would: queued writes are lost.
@@ -207,7 +207,7 @@ func (c *Cluster) Crash(id wire.NodeID) {
 // node is down, it does nothing.
 func (c *Cluster) Call(id wire.NodeID, call func(*raft.Core)) {
 	n := c.nodes[id]
-	c.guard(n, func() { call(n.core) })
+	c.callCore(n, func() { call(n.core) })
 }
 
 // Deliver hands m to its receiver. If that node is down, the message is dropped.
@@ -219,7 +219,7 @@ func (c *Cluster) Deliver(m wire.Message) error {
 	}
 	var err error
 	c.emit(&Event{Kind: EventDeliver, Node: m.To, Message: m})
-	c.guard(n, func() { err = n.core.Step(m) })
+	c.callCore(n, func() { err = n.core.Step(m) })
 	return err
 }
 
@@ -234,7 +234,7 @@ func (c *Cluster) Duplicate(m wire.Message) {
 // Read asks node id for a read index. context identifies the request.
 func (c *Cluster) Read(id wire.NodeID, context uint64) {
 	n := c.nodes[id]
-	c.guard(n, func() {
+	c.callCore(n, func() {
 		c.emit(&Event{Kind: EventRead, Node: id, Context: context})
 		n.core.ReadIndex(context)
 	})

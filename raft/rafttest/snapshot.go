@@ -15,17 +15,17 @@ import (
 //	at the follower  Receive, BeginInstall, and then Installed or AbandonInstall
 //
 // A simulated machine is just the list of the data entries that it has applied, and sumOf is its
-// checksum. c.guard runs a function that calls a node's core, and then handles the core's output.
-// It does nothing if the node is down. c.emit passes an event to the checkers of Raft's invariants.
-// A host, in these comments, is the code that runs a core on a real node.
+// checksum. c.callCore runs a function that calls a node's core, and then handles the core's
+// output. It does nothing if the node is down. c.emit passes an event to the checkers of Raft's
+// invariants. A host, in these comments, is the code that runs a core on a real node.
 
 // Snapshot is a state of a node's machine, with its index, term and membership. In the simulation,
 // storing a snapshot takes no time, and it is durable immediately.
 type Snapshot struct {
 	wire.Snapshot
 	machine []wire.Entry
-	// announced is the term of the leader that sent the snapshot, or 0 if this node made it.
-	announced wire.Term
+	// senderTerm is the term of the leader that sent the snapshot, or 0 if this node made it.
+	senderTerm wire.Term
 }
 
 // Transfer is a snapshot in transit, with the MsgSnapshot that announces it.
@@ -71,7 +71,7 @@ func (n *node) restorable() *Snapshot {
 // TakeSnapshot makes a node store a snapshot of its machine.
 func (c *Cluster) TakeSnapshot(id wire.NodeID) (s wire.Snapshot, err error) {
 	n := c.nodes[id]
-	c.guard(n, func() {
+	c.callCore(n, func() {
 		s, err = n.core.SnapshotAt(c.model.Replica(id).Applied)
 		if err != nil || len(n.snaps) > 0 && n.newest().Index >= s.Index {
 			return
@@ -98,7 +98,7 @@ func (c *Cluster) Compact(id wire.NodeID, to, keep wire.Index) (i wire.Index) {
 	to = min(to, c.Stored(id))
 	// The second argument is the index up to which entries are discarded even if followers need
 	// them. For example, it is 90 if to is 100 and keep is 10.
-	c.guard(n, func() { i = n.core.Compact(to, to-min(to, keep)) })
+	c.callCore(n, func() { i = n.core.Compact(to, to-min(to, keep)) })
 	return i
 }
 
@@ -108,7 +108,7 @@ func (c *Cluster) SendSnapshot(id, to wire.NodeID) (t Transfer, err error) {
 	if n.newest() == nil {
 		return t, fmt.Errorf("%s has no snapshot", id)
 	}
-	c.guard(n, func() {
+	c.callCore(n, func() {
 		t.Data = n.newest()
 		t.Message, err = n.core.SendSnapshot(to, t.Data.Snapshot)
 		if err == nil {
@@ -125,7 +125,7 @@ func (c *Cluster) Receive(t Transfer) (wanted bool, err error) {
 		return false, err
 	}
 	n := c.nodes[t.Message.To]
-	c.guard(n, func() { wanted = n.core.WantsSnapshot(t.Message.Index) })
+	c.callCore(n, func() { wanted = n.core.WantsSnapshot(t.Message.Index) })
 	return wanted, nil
 }
 
@@ -140,15 +140,15 @@ func (c *Cluster) BeginInstall(t Transfer) (err error) {
 	for len(n.toApply) > 0 && c.err == nil {
 		c.Apply(n.id, len(n.toApply))
 	}
-	c.guard(n, func() {
+	c.callCore(n, func() {
 		err = n.core.BeginInstall(t.Data.Snapshot)
 		if err != nil {
 			return
 		}
 		n.installing = &Snapshot{
-			Snapshot:  t.Data.Snapshot,
-			machine:   t.Data.machine,
-			announced: t.Message.Term,
+			Snapshot:   t.Data.Snapshot,
+			machine:    t.Data.machine,
+			senderTerm: t.Message.Term,
 		}
 		c.emit(&Event{Kind: EventInstall, Node: n.id, Snapshot: t.Data.Snapshot})
 	})
@@ -161,7 +161,7 @@ func (c *Cluster) Installed(id wire.NodeID) {
 	if n.installing == nil {
 		return
 	}
-	c.guard(n, func() {
+	c.callCore(n, func() {
 		s := n.installing
 		n.store(s)
 		n.installing, n.machine = nil, slices.Clip(s.machine)
@@ -176,7 +176,7 @@ func (c *Cluster) AbandonInstall(id wire.NodeID) {
 	if n.installing == nil {
 		return
 	}
-	c.guard(n, func() {
+	c.callCore(n, func() {
 		s := n.installing
 		n.installing = nil
 		n.core.AbandonInstall()
@@ -194,10 +194,10 @@ func (c *Cluster) FinishInstall(id wire.NodeID) bool {
 	hard, _ := n.disk.Restore()
 	// The log must be reset only if the newest snapshot came from a leader, does not fit the log,
 	// and lies beyond the stored commit index.
-	if s == nil || s.announced == 0 || n.disk.continuesFrom(s) || s.Index <= hard.Commit {
+	if s == nil || s.senderTerm == 0 || n.disk.continuesFrom(s) || s.Index <= hard.Commit {
 		return false
 	}
-	u := raft.MoveTo(Group, hard, s.Snapshot, s.announced)
+	u := raft.MoveTo(Group, hard, s.Snapshot, s.senderTerm)
 	n.disk.apply(u)
 	c.emit(&Event{Kind: EventDurable, Node: id, Update: u})
 	return true

@@ -24,34 +24,34 @@ func (c *Cluster) poll(n *node) {
 			return
 		}
 		if !n.core.HasReady() {
-			c.report(n)
+			c.emitStateChanges(n)
 			if n.core.Asleep() && !n.asleep {
 				n.asleep = true
-				c.emit(&Event{Kind: EventAsleep, Node: n.id, Index: n.last.Commit})
+				c.emit(&Event{Kind: EventAsleep, Node: n.id, Index: n.reported.Commit})
 			}
 			return
 		}
 		n.core.Ready(&n.rd)
-		c.takeUpdate(n, &n.rd)
-		c.report(n)
+		c.queueUpdate(n, &n.rd)
+		c.emitStateChanges(n)
 		c.handleReady(n, &n.rd)
 	}
 	c.fail("core", fmt.Errorf("node %s still has something ready after %d turns", n.id, readyLimit))
 }
 
-// report emits an EventAwake if the core has woken up, and an EventState if its state or membership
-// has changed. n.asleep, n.last and n.membership hold what was last reported.
-func (c *Cluster) report(n *node) {
+// emitStateChanges emits an EventAwake if the core has woken up, and an EventState if its state or
+// membership has changed. n.asleep, n.reported and n.membership hold what was last reported.
+func (c *Cluster) emitStateChanges(n *node) {
 	if n.asleep && !n.core.Asleep() {
 		n.asleep = false
-		c.emit(&Event{Kind: EventAwake, Node: n.id, Index: n.last.Commit})
+		c.emit(&Event{Kind: EventAwake, Node: n.id, Index: n.reported.Commit})
 	}
 	s := n.core.Status()
 	now := State{Role: s.Role, Term: s.Term, Leader: s.Leader, Commit: s.Commit}
-	if now == n.last && s.Membership.Index == n.membership.Index {
+	if now == n.reported && s.Membership.Index == n.membership.Index {
 		return
 	}
-	n.last, n.membership = now, cloneMembership(s.Membership)
+	n.reported, n.membership = now, cloneMembership(s.Membership)
 	c.emit(&Event{
 		Kind: EventState, Node: n.id, Role: s.Role, Term: s.Term, Leader: s.Leader, Index: s.Commit,
 		Membership: n.membership,
@@ -102,10 +102,10 @@ func (c *Cluster) handleReady(n *node, rd *raft.Ready) {
 	clear(rd.Committed)
 }
 
-// takeUpdate queues the update of a Ready as a write to n's simulated disk. The Ready's Token
+// queueUpdate queues the update of a Ready as a write to n's simulated disk. The Ready's Token
 // identifies that write. A Token of 0 means that there is nothing to write, so the update must then
 // be empty.
-func (c *Cluster) takeUpdate(n *node, rd *raft.Ready) {
+func (c *Cluster) queueUpdate(n *node, rd *raft.Ready) {
 	u := rd.Update
 	if rd.Token == 0 {
 		if u.SetHardState || len(u.Entries) > 0 {
@@ -126,7 +126,7 @@ func (c *Cluster) takeUpdate(n *node, rd *raft.Ready) {
 // core. It returns how many it applied. The node's state machine, n.machine, is simply the list of
 // the data entries that were applied.
 //
-// Each call into the core goes through c.guard, which records a panic as a violation and then
+// Each call into the core goes through c.callCore, which records a panic as a violation and then
 // calls poll.
 func (c *Cluster) Apply(id wire.NodeID, limit int) int {
 	n := c.nodes[id]
@@ -140,7 +140,7 @@ func (c *Cluster) Apply(id wire.NodeID, limit int) int {
 	for i := range batch {
 		e := batch[i]
 		if e.Kind == wire.EntryChange {
-			c.guard(n, func() { c.applyChange(n, e) })
+			c.callCore(n, func() { c.applyChange(n, e) })
 		}
 		if e.Kind == wire.EntryData {
 			n.machine = append(n.machine, e)
@@ -148,7 +148,7 @@ func (c *Cluster) Apply(id wire.NodeID, limit int) int {
 		c.emit(&Event{Kind: EventApply, Node: id, Entry: e})
 	}
 	if count > 0 {
-		c.guard(n, func() { n.core.Applied(batch[count-1].Index) })
+		c.callCore(n, func() { n.core.Applied(batch[count-1].Index) })
 	}
 	return count
 }

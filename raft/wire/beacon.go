@@ -6,11 +6,12 @@ package wire
 // It travels as a MsgGroupRefused without a reason, for group MaxNumber. A node that does not know
 // beacons drops that silently, whereas it would close the connection over a new message type.
 type Beacon struct {
-	// Boot names the sender's process: 1 to MaxNumber. Hears is the receiver's Boot if its beacons
-	// arrive, else 0.
+	// Boot identifies the sender's process, and lies between 1 and MaxNumber. Hears echoes the Boot
+	// of the receiver's process while the sender gets beacons from that process, and is 0
+	// otherwise.
 	Boot, Hears uint64
-	// Alarms counts the wake-ups that this process has sent to the receiver, so that a lost one
-	// shows as a gap. Despite its name, it has nothing to do with etcd's alarms.
+	// Alarms counts the wake-ups that the sender's process has sent to the receiver, so that a lost
+	// one shows as a gap. Despite its name, it has nothing to do with etcd's alarms.
 	Alarms uint64
 	// Wake, if not 0, makes the beacon a wake-up: that group must not go on sleeping.
 	Wake GroupID

@@ -1,13 +1,14 @@
 package wire
 
-// Registration is what a node's catalog says about a connection to one peer. The catalog is the
-// state of group 0. It registers one Generation, which identifies a data directory, for each node,
-// and a node normally refuses a peer that runs from another directory.
+// Registration is what a node tells a peer about its own catalog, the state of group 0. The catalog
+// registers one data directory (a Generation) for each node, and a node normally refuses a peer
+// that runs from another directory. A Registration lets the receiver see that its own catalog is
+// the outdated one; see Overrules.
 type Registration struct {
-	// Applied is how far the catalog has applied group 0.
+	// Applied is the index up to which the sender's catalog has applied group 0.
 	Applied Index
-	// Peer is the generation registered for the peer. It is 0 unless the node's own data directory
-	// is the registered one.
+	// Peer is the generation that the sender's catalog registers for the receiver. It is 0 if the
+	// sender does not itself run from its registered data directory.
 	Peer Generation
 }
 

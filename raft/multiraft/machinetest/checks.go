@@ -14,32 +14,22 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file has the checks of a user's state machine. Each gets a checkRun, t, which keeps one log
-// and offers these helpers:
+// This file has the checks that apply to every state machine. Most give the same random commands to
+// two machines, treat one of them differently, for example by restoring it from a snapshot, and
+// require equal results and states. A state is compared as the bytes of a snapshot (t.stateOf).
+// Such a snapshot is written from a frozen state, an unchanging view that Freeze returns.
 //
-//   - next(n) adds n random commands to the log and returns them. t.last is the log's last index.
-//   - machine(cmds) makes a new machine that has applied cmds.
-//   - apply(m, cmds) applies cmds to m in batches, and returns their results.
-//   - stateOf(m) returns the bytes of a snapshot of m. wantState fails the test unless a snapshot
-//     of m has the given bytes.
-//   - restored(state) makes a new machine from such bytes.
-//   - must(err, what) fails the test if err is not nil.
-//
-// t.Query and t.Reopen are optional functions of the user. The first makes a random query, and the
-// second closes a machine on disk and opens it again.
-//
-// To freeze a machine is to take an unchanging view of its state. That view is written as a
-// snapshot while the machine applies further commands. A log entry may hold several commands, which
-// share its index.
-//
+// Each check gets a checkRun, t (harness.go), which generates one log of commands and embeds the
+// user's Harness. A log entry may hold several commands, which share its index.
+
 // checkSameLog checks that results and snapshot bytes do not depend on how a log is cut into
 // batches.
 func checkSameLog(t *checkRun) {
-	cmds := t.next(historyCommands)
-	one, other := t.machine(nil), t.machine(nil)
+	cmds := t.nextCommands(historyCommands)
+	one, other := t.newMachine(nil), t.newMachine(nil)
 	want := t.apply(one, cmds)
 	// Apply the same commands in batches of 7, which differs from the size that t.apply uses.
-	got, err := apply(other, cmds, 7)
+	got, err := applyInBatches(other, cmds, 7)
 	t.must(cmp.Or(err, sameResults(want, got)), "the same log in other batches")
 	state := t.stateOf(one)
 	t.wantState(one, state, "written twice (a map has no order, also in gob: write its keys sorted)")
@@ -54,8 +44,8 @@ func checkSharedIndex(t *checkRun) {
 	// position kept of each entry, which is the first or the last. A machine that keeps only that
 	// command reaches the same state from both logs.
 	for _, kept := range []int{0, perEntry - 1} {
-		one := t.next(probedEntries * perEntry)
-		other := t.next(probedEntries * perEntry)
+		one := t.nextCommands(probedEntries * perEntry)
+		other := t.nextCommands(probedEntries * perEntry)
 		for i := kept; i < len(one); i += perEntry {
 			other[i].Data = one[i].Data
 		}
@@ -77,7 +67,7 @@ func checkSharedIndex(t *checkRun) {
 // overwrites the commands' indexes, so that each log entry holds commandsPerEntry commands. It
 // compares the states after every perEntry commands.
 func (t *checkRun) distinguishes(one, other []multiraft.Command, commandsPerEntry int) bool {
-	a, b := t.machine(nil), t.machine(nil)
+	a, b := t.newMachine(nil), t.newMachine(nil)
 	for i := range one {
 		one[i].Index, one[i].Term = wire.Index(2+i/commandsPerEntry), 1
 		other[i].Index, other[i].Term = one[i].Index, 1
@@ -96,20 +86,20 @@ func (t *checkRun) distinguishes(one, other []multiraft.Command, commandsPerEntr
 // happens after an election, because a new leader appends an entry without commands. The machine
 // must take the index from the argument of Restore, and not from the state.
 func checkRestoreAtLaterIndex(t *checkRun) {
-	m := t.machine(t.next(followUpCommands))
-	// Add two entries without commands to the log. t.restored passes t.last to Restore.
-	t.last += 2
-	replica := t.restored(t.stateOf(m))
+	m := t.newMachine(t.nextCommands(followUpCommands))
+	// Add two entries without commands to the log. t.newRestored passes t.lastIndex to Restore.
+	t.lastIndex += 2
+	replica := t.newRestored(t.stateOf(m))
 	// A machine on disk must report that index when it is opened again.
 	if t.Reopen != nil {
 		var at wire.Index
 		replica, at = t.Reopen(t.TB, replica)
-		if at != t.last {
+		if at != t.lastIndex {
 			t.Fatalf("reopened at %d after Restore was called with %d: store that index, and none that is part of the snapshot",
-				at, t.last)
+				at, t.lastIndex)
 		}
 	}
-	rest := t.next(followUpCommands)
+	rest := t.nextCommands(followUpCommands)
 	t.must(sameResults(t.apply(m, rest), t.apply(replica, rest)), "restored and gone on")
 }
 
@@ -118,20 +108,20 @@ func checkRestoreAtLaterIndex(t *checkRun) {
 // replicas must give the same bytes and format, even if they have applied the log in other batches
 // or were restored. Commands that are applied after the freeze must not change the bytes either.
 func checkComparable(t *checkRun) {
-	first := t.next(historyCommands)
-	one := t.machine(first)
+	first := t.nextCommands(historyCommands)
+	one := t.newMachine(first)
 	if _, can := one.(multiraft.Comparable); !can {
 		return
 	}
 
-	other := t.machine(nil)
-	restored := t.restored(t.stateOf(one))
-	rest := t.next(followUpCommands)
+	other := t.newMachine(nil)
+	restored := t.newRestored(t.stateOf(one))
+	rest := t.nextCommands(followUpCommands)
 	t.apply(one, rest)
 	t.apply(restored, rest)
-	_, err := apply(other, slices.Concat(first, rest), 7)
+	_, err := applyInBatches(other, slices.Concat(first, rest), 7)
 	t.must(err, "the same log in other batches")
-	later := t.next(followUpCommands)
+	later := t.nextCommands(followUpCommands)
 	// sample freezes m, applies the commands in meanwhile, and then returns the format and the
 	// bytes of the frozen state.
 	sample := func(m multiraft.Snapshotter, meanwhile []multiraft.Command) string {
@@ -160,9 +150,9 @@ func checkQueries(t *checkRun) {
 	if t.Query == nil {
 		return
 	}
-	m := t.machine(t.next(historyCommands))
+	m := t.newMachine(t.nextCommands(historyCommands))
 	state := t.stateOf(m)
-	replica := t.restored(state)
+	replica := t.newRestored(state)
 	for range followUpCommands {
 		request := t.Query(t.rng)
 		want, wantErr := query(m, request)
@@ -178,14 +168,14 @@ func checkQueries(t *checkRun) {
 // goroutine writes that state. With -race it also detects memory that the machine and the frozen
 // state share unsafely.
 func checkFrozenStays(t *checkRun) {
-	m := t.machine(nil)
+	m := t.newMachine(nil)
 	for round := range 5 {
-		t.apply(m, t.next(historyCommands/5))
+		t.apply(m, t.nextCommands(historyCommands/5))
 		want := t.stateOf(m)
 		unused := t.freeze(m) // a second frozen state at the same time, which nobody writes
 		frozen := t.freeze(m)
 		// Apply commands before the first byte of the frozen state is written.
-		t.apply(m, t.next(followUpCommands))
+		t.apply(m, t.nextCommands(followUpCommands))
 		var got bytes.Buffer
 		gate := &gate{Writer: &got, begun: make(chan struct{}), resume: make(chan struct{})}
 		written := make(chan error, 1)
@@ -211,9 +201,9 @@ func checkFrozenStays(t *checkRun) {
 // longer than timeout, which means that Apply waits for that write.
 func applyMeanwhile(m multiraft.Snapshotter, t *checkRun, timeout time.Duration) error {
 	applied := make(chan error, 1)
-	cmds := t.next(followUpCommands)
+	cmds := t.nextCommands(followUpCommands)
 	go func() {
-		_, err := apply(m, cmds, batch)
+		_, err := applyInBatches(m, cmds, defaultBatchSize)
 		applied <- err
 	}()
 	select {
@@ -244,13 +234,13 @@ func (g *gate) Write(b []byte) (int, error) {
 // checkRestoredContinues checks that Restore gives an empty or lagging machine exactly the state of
 // the machine that made the snapshot. Both must also give the same results for later commands.
 func checkRestoredContinues(t *checkRun) {
-	first := t.next(historyCommands)
-	m, behind := t.machine(first), t.machine(first)
-	t.apply(m, t.next(historyCommands))
+	first := t.nextCommands(historyCommands)
+	m, behind := t.newMachine(first), t.newMachine(first)
+	t.apply(m, t.nextCommands(historyCommands))
 	state := t.stateOf(m)
-	empty := t.restored(state)
-	t.must(behind.Restore(t.last, bytes.NewReader(state)), "restore a machine that is behind")
-	rest := t.next(followUpCommands)
+	empty := t.newRestored(state)
+	t.must(behind.Restore(t.lastIndex, bytes.NewReader(state)), "restore a machine that is behind")
+	rest := t.nextCommands(followUpCommands)
 	want := t.apply(m, rest)
 	end := t.stateOf(m)
 	for what, replica := range map[string]multiraft.Snapshotter{
@@ -269,14 +259,14 @@ var errStream = errors.New("the stream cannot be trusted")
 // checkRestoreIsAtomic checks that Restore fails and changes nothing if the state is truncated, has
 // trailing bytes or ends in a read error.
 func checkRestoreIsAtomic(t *checkRun) {
-	first := t.next(followUpCommands)
-	m, ahead := t.machine(first), t.machine(first)
+	first := t.nextCommands(followUpCommands)
+	m, ahead := t.newMachine(first), t.newMachine(first)
 	before := t.stateOf(m)
-	t.apply(ahead, t.next(historyCommands))
+	t.apply(ahead, t.nextCommands(historyCommands))
 	state := t.stateOf(ahead)
 	// refused checks that Restore fails for the stream r, and leaves m as it was.
 	refused := func(what string, r io.Reader) {
-		if err := m.Restore(t.last, r); err == nil {
+		if err := m.Restore(t.lastIndex, r); err == nil {
 			t.Fatalf(
 				"Restore took a state that %s: after the last record, read on until io.EOF and refuse anything else. "+
 					"The decoders of json and gob stop after a value, so call Decode once more",
@@ -297,7 +287,7 @@ func checkRestoreIsAtomic(t *checkRun) {
 		bytes.NewReader(state[:len(state)/2]), iotest.ErrReader(errStream),
 	))
 	refused("ends in an error", io.MultiReader(bytes.NewReader(state), iotest.ErrReader(errStream)))
-	t.must(m.Restore(t.last, bytes.NewReader(state)), "the whole state, after all")
+	t.must(m.Restore(t.lastIndex, bytes.NewReader(state)), "the whole state, after all")
 	t.wantState(m, state, "the whole state, after all")
 }
 
@@ -313,16 +303,16 @@ func sampleOffsets(n int) []int {
 // checkDamagedState checks that a flipped bit causes no panic, and that a refused state changes
 // nothing. The machine need not detect the damage, because the snapshot store does.
 func checkDamagedState(t *checkRun) {
-	m := t.machine(t.next(historyCommands))
+	m := t.newMachine(t.nextCommands(historyCommands))
 	state := t.stateOf(m)
-	victim := t.machine(nil)
+	victim := t.newMachine(nil)
 	before := t.stateOf(victim)
 	for i, at := range sampleOffsets(len(state)) {
 		damaged := bytes.Clone(state)
 		damaged[at] ^= 1 << (i % 8)
-		err := victim.Restore(t.last, bytes.NewReader(damaged))
+		err := victim.Restore(t.lastIndex, bytes.NewReader(damaged))
 		if err == nil { // the damage was accepted, so start again with an empty machine
-			victim = t.machine(nil)
+			victim = t.newMachine(nil)
 			continue
 		}
 		t.wantState(victim, before, "after a state with a flipped bit in byte %d was refused", at)
@@ -331,22 +321,22 @@ func checkDamagedState(t *checkRun) {
 
 // checkAnyReader checks that Restore does not depend on how the reader splits the bytes.
 func checkAnyReader(t *checkRun) {
-	m := t.machine(t.next(historyCommands))
+	m := t.newMachine(t.nextCommands(historyCommands))
 	state := t.stateOf(m)
 	for name, r := range map[string]io.Reader{
 		"byte by byte":                  iotest.OneByteReader(bytes.NewReader(state)),
 		"in halves":                     iotest.HalfReader(bytes.NewReader(state)),
 		"with the end at the last byte": iotest.DataErrReader(bytes.NewReader(state)),
 	} {
-		replica := t.machine(nil)
-		t.must(replica.Restore(t.last, r), "read %s", name)
+		replica := t.newMachine(nil)
+		t.must(replica.Restore(t.lastIndex, r), "read %s", name)
 		t.wantState(replica, state, "read %s", name)
 	}
 }
 
 // checkWriteErrors checks that WriteTo returns the writer's error and leaves the machine unharmed.
 func checkWriteErrors(t *checkRun) {
-	m := t.machine(t.next(historyCommands))
+	m := t.newMachine(t.nextCommands(historyCommands))
 	state := t.stateOf(m)
 	for _, capacity := range []int{0, 1, len(state) / 2, len(state) - 1} {
 		f := t.freeze(m)

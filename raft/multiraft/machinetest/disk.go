@@ -12,37 +12,33 @@ import (
 // applying commands and right after a Restore.
 //
 // The checks in this file compare the machine m with a second machine, reference, which gets the
-// same commands and is never reopened. They use these members of t:
-//   - t.machine(nil) returns a new, empty machine, and t.restored one that has restored a state.
-//   - t.next returns new commands. t.last is the index of the last command made so far.
-//   - t.stateOf returns a machine's state as bytes, and t.wantState compares it with given bytes.
-//   - t.Reopen and t.Crash are supplied by the machine's author. Each returns the machine that is
-//     found on the disk, and its applied index.
+// same commands and is never reopened. t.Reopen and t.Crash come from the user's Harness. Each
+// returns the machine that is found on the disk, and its applied index.
 func checkReopen(t *checkRun) {
-	m, reference := t.machine(nil), t.machine(nil)
+	m, reference := t.newMachine(nil), t.newMachine(nil)
 	m, at := t.Reopen(t.TB, m)
 	if at != 0 {
 		t.Fatalf("an empty machine has applied %d", at)
 	}
 
 	for range 4 {
-		cmds := t.next(historyCommands / 4)
+		cmds := t.nextCommands(historyCommands / 4)
 		want := t.apply(reference, cmds)
 		got := t.apply(m, cmds)
 		state := t.stateOf(reference)
 		m, at = t.Reopen(t.TB, m)
-		if at != t.last {
-			t.Fatalf("reopened at %d after everything up to %d was applied", at, t.last)
+		if at != t.lastIndex {
+			t.Fatalf("reopened at %d after everything up to %d was applied", at, t.lastIndex)
 		}
 
 		t.must(sameResults(want, got), "reopened at %d", at)
 		t.wantState(m, state, "reopened at %d", at)
 		// Restore the state into a new machine and reopen that machine. It replaces m in the
 		// next round.
-		other := t.restored(state)
+		other := t.newRestored(state)
 		other, at = t.Reopen(t.TB, other)
-		if at != t.last {
-			t.Fatalf("reopened at %d after a state as of %d was restored", at, t.last)
+		if at != t.lastIndex {
+			t.Fatalf("reopened at %d after a state as of %d was restored", at, t.lastIndex)
 		}
 		t.wantState(other, state, "restored and reopened")
 		m = other
@@ -53,26 +49,26 @@ func checkReopen(t *checkRun) {
 // state's index, so that the log can be replayed from there. Freeze, which begins a snapshot, and
 // Restore must make the state durable, so nothing from before those calls may be lost.
 func checkCrashes(t *checkRun) {
-	m, reference := t.machine(nil), t.machine(nil)
+	m, reference := t.newMachine(nil), t.newMachine(nil)
 	// the state after each batch, by index
 	stateAt := map[wire.Index][]byte{0: t.stateOf(reference)}
 	var log []multiraft.Command
 	for round := range 12 {
-		cmds := t.next(25)
+		cmds := t.nextCommands(25)
 		log = append(log, cmds...)
 		t.apply(m, cmds)
 		t.apply(reference, cmds)
-		stateAt[t.last] = t.stateOf(reference)
+		stateAt[t.lastIndex] = t.stateOf(reference)
 		// minIndex is the index that must survive the crash. Every other round makes the state
 		// durable first.
 		minIndex := wire.Index(0)
 		switch round % 4 {
 		case 1: // stateOf calls Freeze, so the state is durable from here on
 			t.stateOf(m)
-			minIndex = t.last
+			minIndex = t.lastIndex
 		case 3: // a Restore makes the state durable too
-			m = t.restored(stateAt[t.last])
-			minIndex = t.last
+			m = t.newRestored(stateAt[t.lastIndex])
+			minIndex = t.lastIndex
 		}
 
 		// t.Crash opens what a crash at this moment would leave on the disk, as the machine found.
@@ -80,14 +76,14 @@ func checkCrashes(t *checkRun) {
 		found, at := t.Crash(t.TB, m)
 		state, existed := stateAt[at]
 		if !existed || at < minIndex {
-			t.Fatalf("crashed at %d, durable up to %d: it says that it has applied %d", t.last, minIndex, at)
+			t.Fatalf("crashed at %d, durable up to %d: it says that it has applied %d", t.lastIndex, minIndex, at)
 		}
 
-		t.wantState(found, state, "crashed at %d, found at %d", t.last, at)
+		t.wantState(found, state, "crashed at %d, found at %d", t.lastIndex, at)
 		lost := slices.DeleteFunc(slices.Clone(log), func(c multiraft.Command) bool {
 			return c.Index <= at
 		})
 		t.apply(found, lost)
-		t.wantState(found, stateAt[t.last], "crashed at %d, found at %d and brought up to date", t.last, at)
+		t.wantState(found, stateAt[t.lastIndex], "crashed at %d, found at %d and brought up to date", t.lastIndex, at)
 	}
 }

@@ -84,8 +84,8 @@ type checkRun struct {
 	testing.TB
 	*Harness
 	rng *rand.Rand
-	// last is the log index of the latest command that next has generated.
-	last wire.Index
+	// lastIndex is the log index of the latest command that nextCommands has generated.
+	lastIndex wire.Index
 }
 
 // checkRun returns a run for the check with the given number. The number seeds the random commands.
@@ -101,8 +101,8 @@ func (t *checkRun) must(err error, format string, args ...any) {
 	}
 }
 
-// machine returns a new machine that has applied cmds.
-func (t *checkRun) machine(cmds []multiraft.Command) multiraft.Snapshotter {
+// newMachine returns a new machine that has applied cmds.
+func (t *checkRun) newMachine(cmds []multiraft.Command) multiraft.Snapshotter {
 	m := t.New(t.TB)
 	if d, durable := m.(interface{ Applied() wire.Index }); durable {
 		if at := d.Applied(); at != 0 {
@@ -113,18 +113,18 @@ func (t *checkRun) machine(cmds []multiraft.Command) multiraft.Snapshotter {
 	return m
 }
 
-// restored returns a new machine that has restored state.
-func (t *checkRun) restored(state []byte) multiraft.Snapshotter {
-	m := t.machine(nil)
-	t.must(m.Restore(t.last, bytes.NewReader(state)), "restore %d bytes", len(state))
+// newRestored returns a new machine that has restored state as a snapshot at t.lastIndex.
+func (t *checkRun) newRestored(state []byte) multiraft.Snapshotter {
+	m := t.newMachine(nil)
+	t.must(m.Restore(t.lastIndex, bytes.NewReader(state)), "restore %d bytes", len(state))
 	return m
 }
 
-// apply applies cmds to m in batches of the default size (the constant batch), and returns the
-// results. An error ends the check.
+// apply applies cmds to m in batches of defaultBatchSize, and returns the results. An error ends
+// the check.
 func (t *checkRun) apply(m multiraft.StateMachine, cmds []multiraft.Command) [][]byte {
-	results, err := apply(m, cmds, batch)
-	t.must(err, "in batches of %d", batch)
+	results, err := applyInBatches(m, cmds, defaultBatchSize)
+	t.must(err, "in batches of %d", defaultBatchSize)
 	return results
 }
 
@@ -134,19 +134,19 @@ func (t *checkRun) freeze(m multiraft.Snapshotter) multiraft.Frozen {
 	return f
 }
 
-// next generates the next n commands of the log. A log entry may hold several commands, which then
-// share its index. The indexes have gaps, because a real log also has entries without a command.
-// The term rises by one every 100 indexes.
-func (t *checkRun) next(n int) []multiraft.Command {
+// nextCommands generates the next n commands of the log. A log entry may hold several commands,
+// which then share its index. The indexes have gaps, because a real log also has entries without a
+// command. The term rises by one every 100 indexes.
+func (t *checkRun) nextCommands(n int) []multiraft.Command {
 	cmds := make([]multiraft.Command, n)
 	for i := range cmds {
 		// Half of the commands begin a new entry. One new entry in three skips an index.
 		if i == 0 || t.rng.IntN(2) == 0 {
-			t.last += 1 + wire.Index(t.rng.IntN(3)/2)
+			t.lastIndex += 1 + wire.Index(t.rng.IntN(3)/2)
 		}
 		cmds[i] = multiraft.Command{
-			Index: t.last,
-			Term:  1 + wire.Term(t.last/100),
+			Index: t.lastIndex,
+			Term:  1 + wire.Term(t.lastIndex/100),
 			Data:  t.command(),
 		}
 	}
@@ -187,9 +187,9 @@ func query(m multiraft.StateMachine, request []byte) ([]byte, error) {
 	return bytes.Clone(answer), err
 }
 
-// apply applies cmds in batches of maxCommands, and returns all results. A batch is made longer
-// where it would otherwise split the commands of one entry.
-func apply(m multiraft.StateMachine, cmds []multiraft.Command, maxCommands int) ([][]byte, error) {
+// applyInBatches applies cmds in batches of maxCommands, and returns all results. A batch is made
+// longer where it would otherwise split the commands of one entry.
+func applyInBatches(m multiraft.StateMachine, cmds []multiraft.Command, maxCommands int) ([][]byte, error) {
 	var all [][]byte
 	for len(cmds) > 0 {
 		n := min(maxCommands, len(cmds))

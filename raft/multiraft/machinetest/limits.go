@@ -9,9 +9,10 @@ const (
 	historyCommands = 600
 	// followUpCommands is how many follow, to see whether two machines continue alike.
 	followUpCommands = 200
-	// batch is how many commands are applied at once where it does not matter.
-	batch = 64
-	// probedEntries entries of perEntry commands each show whether all commands of an entry count.
+	// defaultBatchSize is how many commands are applied at once where it does not matter.
+	defaultBatchSize = 64
+	// probedEntries and perEntry give the shape of the logs in checkSharedIndex: the number of
+	// entries, and the number of commands in each.
 	probedEntries, perEntry = 50, 4
 	// damageOffsets is the number of offsets at which a state is truncated or damaged.
 	damageOffsets = 100

@@ -9,10 +9,9 @@ import (
 
 // compareState fails the run unless the two sides of p have the same state and log after a step.
 //
-// A pair is one simulated node with two sides, which get the same input: our core ("ours"), and the
-// reference, etcd's raft ("theirs"). p.before and p.now are our core's state before and after the
-// step. A departure is an intended difference between the two, which is counted and tolerated. The
-// dep variables in departures.go name and justify each one. Any other difference fails the run.
+// p runs our core and the reference, etcd's raft ("theirs"), on the same input. p.before and p.now
+// are our core's state before and after the step. An intended difference, which departures.go
+// lists, is only counted (countDeparture).
 func (w *simulation) compareState(p *pair) {
 	theirs := p.theirs.state()
 	ours := p.now
@@ -28,13 +27,13 @@ func (w *simulation) compareState(p *pair) {
 		theirs.demoted = ours.demoted
 	}
 
-	// A leader's next index for a follower may differ between the sides, so it is not compared.
-	// p.theirNext still has the reference's next indexes from before this step. Record in p.inStep
-	// for which followers the sides agreed then, since both sides must send those followers the
-	// same entries.
-	p.inStep = [maxNodes + 1]bool{}
+	// A leader's next index for a follower may differ between the sides, so it is not compared. But
+	// where the sides agreed on it before this step, both must send the same entries, so record
+	// those followers for explainAppend. p.theirNext still has the reference's next indexes from
+	// before this step.
+	p.sameNext = [maxNodes + 1]bool{}
 	for n, next := range p.before.next {
-		p.inStep[n] = next != 0 && next == p.theirNext[n]
+		p.sameNext[n] = next != 0 && next == p.theirNext[n]
 	}
 
 	p.theirNext = theirs.next
@@ -44,7 +43,7 @@ func (w *simulation) compareState(p *pair) {
 		return
 	}
 	w.compareLogs(p)
-	w.verify(p)
+	w.updateVerified(p)
 }
 
 // compareLogs compares what was written to either log since the last step.
@@ -74,17 +73,17 @@ func (w *simulation) compareLogs(p *pair) {
 	}
 }
 
-// verify updates p.verified, the index up to which p's log is known to equal its leader's.
+// updateVerified updates p.verified, the index up to which p's log is known to equal its leader's.
 // Committed entries always count as verified.
 //
 // A change of role, term or leader resets p.verified. It also resets p.readIndex, the read index
-// that p has got as a follower, and p.answered, the highest round of heartbeats that each of p's
-// followers has answered.
-func (w *simulation) verify(p *pair) {
+// that p has got as a follower, and p.answeredRound, the highest round of heartbeats that each of
+// p's followers has answered.
+func (w *simulation) updateVerified(p *pair) {
 	if p.now.role != p.before.role || p.now.term != p.before.term || p.now.lead != p.before.lead {
 		p.verified = 0
 		p.readIndex = 0
-		p.answered = [maxNodes + 1]uint64{}
+		p.answeredRound = [maxNodes + 1]uint64{}
 	}
 	p.verified = max(p.verified, p.before.commit)
 }
@@ -109,16 +108,17 @@ func (p *pair) verifyAppend(m *message) {
 // step. p.out has each side's output of the step. p.asked has a record of each read: its fields
 // done, refused and index hold our answer, and theirsDone and theirsIndex the reference's.
 func (w *simulation) compareReads(p *pair, stim *stimulus) {
-	// Record our answers. None may be stale, that is, below asked.floor, the highest commit index
-	// of any node when the read was asked for.
+	// Record our answers. None may be stale, that is, below asked.minIndex, the highest commit
+	// index of any node when the read was asked for.
 	for _, answer := range p.out[sideOurs].readResults {
 		asked := p.asked[answer.read]
 		switch {
 		case asked == nil || asked.done:
 			w.failf(p, "read %d has an answer that nobody waits for", answer.read)
 			return
-		case !answer.refused && answer.index < asked.floor:
-			w.failf(p, "read %d gets index %d, and %d was committed when it was asked for", answer.read, answer.index, asked.floor)
+		case !answer.refused && answer.index < asked.minIndex:
+			w.failf(p, "read %d gets index %d, and %d was committed when it was asked for",
+				answer.read, answer.index, asked.minIndex)
 		}
 		asked.done, asked.refused, asked.index = true, answer.refused, answer.index
 		w.tracef("        read %d: %d refused %v\n", answer.read, answer.index, answer.refused)
@@ -161,7 +161,7 @@ func (w *simulation) compareReads(p *pair, stim *stimulus) {
 			w.countDeparture(depReadAtChange)
 		case !asked.theirsDone && stim.kind == doDeliver && !(p.now.voting() | p.now.learners).has(stim.m.from):
 			w.countDeparture(depReadOfRemoved)
-		case !asked.theirsDone && w.batched(p):
+		case !asked.theirsDone && w.readsSharedRound(p):
 			w.countDeparture(depRoundsBatched)
 		case !asked.theirsDone:
 			w.failf(p, "read %d is answered by ours with %d, by the reference not yet", answer.read, answer.index)
@@ -171,9 +171,10 @@ func (w *simulation) compareReads(p *pair, stim *stimulus) {
 	}
 }
 
-// batched reports whether p's leader has let several reads share a heartbeat round in this term.
-// The reference's first heartbeat then confirms only one of these reads, while ours confirms all.
-func (w *simulation) batched(p *pair) bool {
+// readsSharedRound reports whether p's leader has let several reads share a heartbeat round in this
+// term. The reference's first heartbeat then confirms only one of these reads, while ours confirms
+// all.
+func (w *simulation) readsSharedRound(p *pair) bool {
 	if p.now.lead == wire.NoNode {
 		return false
 	}

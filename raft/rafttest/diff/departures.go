@@ -14,13 +14,14 @@ import (
 // apart, it also steers the reference to do as our core does.
 type departure int
 
-// row describes a departure: its short name, what differs, and why the difference is safe.
-type row struct{ id, what, why string }
+// departureInfo describes a departure: its short name, what differs, and why the difference is
+// safe.
+type departureInfo struct{ id, what, why string }
 
-var departures []row
+var departures []departureInfo
 
 func addDeparture(id, what, why string) departure {
-	departures = append(departures, row{id, what, why})
+	departures = append(departures, departureInfo{id, what, why})
 	return departure(len(departures) - 1)
 }
 

@@ -9,7 +9,7 @@ import (
 func TestSchedules(t *testing.T) {
 	sum := total{counts: tally{}}
 	for seed := range uint64(1500) {
-		if err := sum.one(seed+1, nil); err != nil {
+		if err := sum.playSchedule(seed+1, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -31,7 +31,7 @@ func TestReplay(t *testing.T) {
 		var first, second strings.Builder
 		for _, out := range []*strings.Builder{&first, &second} {
 			sum := total{counts: tally{}}
-			if err := sum.one(seed, out); err != nil {
+			if err := sum.playSchedule(seed, out); err != nil {
 				t.Fatal(err)
 			}
 		}

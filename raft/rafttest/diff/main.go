@@ -29,7 +29,7 @@ func play(out io.Writer, first uint64, schedules int, trace io.Writer) error {
 	began := time.Now()
 	shown := began
 	for i := range schedules {
-		err := total.one(first+uint64(i), trace)
+		err := total.playSchedule(first+uint64(i), trace)
 		if now := time.Now(); err != nil || i == schedules-1 || now.Sub(shown) > 5*time.Second {
 			shown = now
 			seconds := now.Sub(began).Seconds()
@@ -55,8 +55,9 @@ type total struct {
 	counts   tally
 }
 
-// one plays the schedule of one seed, adds its statistics to t, and returns its failure, if any.
-func (t *total) one(seed uint64, trace io.Writer) error {
+// playSchedule plays the schedule of one seed, adds its statistics to t, and returns its failure,
+// if any.
+func (t *total) playSchedule(seed uint64, trace io.Writer) error {
 	w := newSimulation(seed, t, trace)
 	w.run()
 	t.steps += w.steps

@@ -6,11 +6,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// compareMessages compares the messages that two implementations of Raft have sent in this step of
-// the simulation. A pair is one node that runs both. Its two sides are our core (sideOurs) and the
-// reference, etcd's raft (sideTheirs). They are numbered 0 and 1, so 1-side is the other side. Both
-// have just been given the same input, stim, and p.out holds their output. p.before and p.now are
-// our core's state before and after the step.
+// compareMessages compares the messages (p.out) that our core and the reference, etcd's raft, have
+// sent at node p in response to the same input, stim. p.before and p.now are our core's state
+// before and after that step. The two sides are numbered 0 and 1, so 1-side is the other side.
 //
 // The two sides should send the same messages, except for the departures, which are the intended
 // differences. Each has a variable named dep... in departures.go, with the reason why it is safe.
@@ -153,7 +151,7 @@ func (w *simulation) explain(p *pair, stim *stimulus, side int, m *unmatchedMess
 	case wire.MsgPreVoteReply:
 		// For a pre-vote of the current term, one side has refused and the other has granted in the
 		// same step.
-		return depEqualTermPreVote, p.takeOther(side, func(o unmatchedMessage) bool {
+		return depEqualTermPreVote, p.takeFromOtherSide(side, func(o unmatchedMessage) bool {
 			return o.typ == m.typ &&
 				o.to == m.to &&
 				o.stepNum == m.stepNum &&
@@ -201,7 +199,7 @@ func (w *simulation) explainReadReply(p *pair, side int, m *message) (departure,
 		// The voters have changed in this step, and a majority of the new ones has answered
 		// already.
 		p.endedEarly[m.read] = depReadAtChange
-	case w.batched(p):
+	case w.readsSharedRound(p):
 		// Several reads have shared a round, which confirms all of them in our core and only one in
 		// the reference.
 		p.endedEarly[m.read] = depRoundsBatched
@@ -211,9 +209,9 @@ func (w *simulation) explainReadReply(p *pair, side int, m *message) (departure,
 	return p.endedEarly[m.read], true
 }
 
-// takeOther removes the other side's first unmatched message that satisfies match, and reports
-// whether there was one.
-func (p *pair) takeOther(side int, match func(unmatchedMessage) bool) bool {
+// takeFromOtherSide removes the other side's first unmatched message that satisfies match, and
+// reports whether there was one.
+func (p *pair) takeFromOtherSide(side int, match func(unmatchedMessage) bool) bool {
 	i := slices.IndexFunc(p.unmatched[1-side], match)
 	if i >= 0 {
 		p.unmatched[1-side] = slices.Delete(p.unmatched[1-side], i, i+1)
@@ -238,12 +236,12 @@ func (w *simulation) explainAppend(p *pair, stim *stimulus, side int, m *message
 	switch {
 	case !agreesWithLeader:
 		return 0, false
-	case p.takeOther(side, sameButForCommit):
+	case p.takeFromOtherSide(side, sameButForCommit):
 		return depAppendCommit, true
 	case len(m.entries) == 0:
 		return depEmptyAppend, true
-	case p.inStep[m.to] && (stim.kind != doDeliver || stim.m.typ == wire.MsgAppendReply && !stim.m.reject):
-		// Both sides had the same next index for this follower (inStep), and the input was either
+	case p.sameNext[m.to] && (stim.kind != doDeliver || stim.m.typ == wire.MsgAppendReply && !stim.m.reject):
+		// Both sides had the same next index for this follower (sameNext), and the input was either
 		// no message or a successful acknowledgement. So nothing gave them a reason to differ, and
 		// both must send these entries.
 		return 0, false
@@ -288,7 +286,7 @@ func explainHeartbeatReply(p *pair, side int, m *unmatchedMessage) (departure, b
 		isTheirNotice := func(o unmatchedMessage) bool {
 			return o.typ == wire.MsgAppendReply && o.to == m.to && o.index == 0 && !o.reject && o.term == m.term
 		}
-		if p.takeOther(side, isTheirNotice) {
+		if p.takeFromOtherSide(side, isTheirNotice) {
 			return depNoticeShape, true
 		}
 		return depNoticeToCandidate, p.takeNotice(m.to, m.term)
@@ -313,7 +311,7 @@ func explainAppendReply(p *pair, side int, m *unmatchedMessage) (departure, bool
 // takeNotice reports whether node to is still owed a notice of term, and if so counts the notice as
 // given. See expectTermNotice.
 func (p *pair) takeNotice(to wire.NodeID, term wire.Term) bool {
-	n := &p.noticed[to]
+	n := &p.owedNotices[to]
 	if n.term != term || n.count == 0 {
 		return false
 	}
@@ -324,7 +322,7 @@ func (p *pair) takeNotice(to wire.NodeID, term wire.Term) bool {
 // expectTermNotice records that a vote request or snapshot of an old term came from a node. Our
 // core answers it with a notice of the current term, while the reference stays silent.
 func (p *pair) expectTermNotice(from wire.NodeID) {
-	n := &p.noticed[from]
+	n := &p.owedNotices[from]
 	if n.term != p.now.term {
 		*n = notices{term: p.now.term}
 	}

@@ -29,21 +29,21 @@ import (
 //   - Our election messages carry the sender's commit index, and the reference's do not. This is
 //     one of the deliberate differences that departures.go lists, "commit-advice".
 type message struct {
-	typ         wire.MessageType
-	from, to    wire.NodeID
-	term        wire.Term
-	index       wire.Index
-	logTerm     wire.Term
-	commit      wire.Index
-	hint        wire.Index
-	hintTerm    wire.Term
-	reject      bool
-	forTransfer bool   // MsgVote: the election is for a transfer of leadership
-	counts      bool   // MsgReadIndex: the sender counts towards the quorum
-	read        uint64 // MsgReadIndex and its reply: identifies the read in the run
-	round       uint64 // heartbeats and replies: our number for confirming reads
-	position    uint64 // heartbeats and replies: the reference's number for confirming reads
-	entries     []wire.Entry
+	typ          wire.MessageType
+	from, to     wire.NodeID
+	term         wire.Term
+	index        wire.Index
+	logTerm      wire.Term
+	commit       wire.Index
+	hint         wire.Index
+	hintTerm     wire.Term
+	reject       bool
+	forTransfer  bool   // MsgVote: the election is for a transfer of leadership
+	senderCounts bool   // MsgReadIndex: the sender counts towards the quorum
+	read         uint64 // MsgReadIndex and its reply: identifies the read in the run
+	round        uint64 // heartbeats and replies: our number for confirming reads
+	position     uint64 // heartbeats and replies: the reference's number for confirming reads
+	entries      []wire.Entry
 	// commitHint and commitHintTerm are the commit index and its term in our election messages.
 	commitHint     wire.Index
 	commitHintTerm wire.Term
@@ -174,7 +174,7 @@ func fromOurs(m *wire.Message) message {
 		common.round = m.Context
 		common.index = 0 // our reply has the commit index here, the reference's has none
 	case wire.MsgReadIndex:
-		common.counts, common.reject = m.SenderCounts(), false
+		common.senderCounts, common.reject = m.SenderCounts(), false
 	}
 	return common
 }
@@ -209,7 +209,7 @@ func (a *message) toOurs(context uint64, commit wire.Index) wire.Message {
 	case wire.MsgHeartbeatReply:
 		m.Context, m.Index = a.round, commit
 	case wire.MsgReadIndex:
-		m.SetSenderCounts(a.counts)
+		m.SetSenderCounts(a.senderCounts)
 	}
 	return m
 }

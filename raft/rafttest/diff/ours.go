@@ -191,7 +191,7 @@ func (o *ours) sync(stepNum int) {
 			o.replicaLog.finishReset(&o.pending[n].snap)
 		}
 		o.first = max(o.first, u.CompactTo+1)
-		o.durable = put(o.durable, u.Entries)
+		o.durable = overwrite(o.durable, u.Entries)
 		n++
 	}
 

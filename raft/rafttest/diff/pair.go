@@ -5,17 +5,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// pair is one node of the simulated cluster. It has two halves, or sides: a core of ours, and a
-// RawNode of the reference, etcd's raft. Both get the same input at each step, and must then send
-// the same messages and reach the same state. The inputs come from a schedule, the list of steps of
-// one run. Most fields are the harness' own records, by which it tells a departure (an intended
-// difference) from a bug.
+// pair is one node of the simulated cluster, run twice: with our core, and with the reference,
+// etcd's raft. These two sides get the same input at each step, and must then send the same
+// messages and reach the same state, except for the intended differences in departures.go.
 //
-// A follower forwards a linearizable read to the leader. The leader confirms with heartbeats that
-// it still leads, and answers with the read index, up to which the follower must apply before it
-// reads. Those heartbeats carry a number that the followers echo. The two sides choose these
-// numbers differently. Our number is called a round, and the reference's a position. The harness
-// records which belong together (roundMapping), so that it can translate between them.
+// Most fields record what the node has been sent, so that the comparison can tell an intended
+// difference from a bug without trusting our core. For example, our leader may step down before the
+// reference does, but only if silentTicks shows that a majority was silent.
+//
+// A leader confirms linearizable reads with numbered heartbeats, and the sides number them
+// differently. Our core counts rounds of heartbeats, while the reference counts reads, and its
+// number is called a position. If the first three reads share a round, round 1 corresponds to
+// position 3. The field rounds records such correspondences.
 type pair struct {
 	id     wire.NodeID
 	ours   *ours
@@ -33,32 +34,32 @@ type pair struct {
 	// the core's field of the same name, but is computed by the harness.
 	verified wire.Index
 	rounds   map[wire.Term][]roundMapping // for each term that this node has led
-	// reads maps our core's number of a forwarded read to the read's number in the schedule.
-	reads   map[uint64]uint64
-	numbers map[uint64]uint64 // the inverse of reads
-	asked   map[uint64]*read  // reads asked here since the last restart
-	// arrivals has an entry for some of the reads that followers have forwarded to this leader.
-	// Those are the reads in which the asking follower counts as part of the majority that confirms
-	// the leader. The key is the read's number. The value is the latest round that this leader had
-	// begun when the request first arrived.
-	arrivals map[uint64]uint64
-	// answered holds, for each follower, the highest round that it has answered.
-	answered [maxNodes + 1]uint64
+	// readIDByContext maps the Context that our core has given to a forwarded read to the number
+	// that the simulation has given to that read.
+	readIDByContext map[uint64]uint64
+	contextByReadID map[uint64]uint64 // the inverse of readIDByContext
+	asked           map[uint64]*read  // reads asked here since the last restart
+	// roundAtArrival holds, by the number of a forwarded read, the latest round that this leader
+	// had begun when the request first arrived. It has only the reads whose sender counts towards
+	// the majority that confirms the leader (see reads.go).
+	roundAtArrival map[uint64]uint64
+	// answeredRound holds, for each follower, the highest round that it has answered.
+	answeredRound [maxNodes + 1]uint64
 	// readIndex is the highest read index that this follower has got from its current leader.
-	readIndex wire.Index
-	heard     [maxNodes + 1]int // by peer, ticks since this leader last heard from it
-	acked     highestAck        // the last acknowledgement of ours
-	// noticed counts, for each sender, the requests that carried an old term. Our core must still
-	// answer each of them with its current term.
-	noticed   [maxNodes + 1]notices
-	theirNext [maxNodes + 1]wire.Index // the reference's next index for each follower
-	// inStep marks the followers for which both halves had the same next index before this step.
-	inStep [maxNodes + 1]bool
+	readIndex   wire.Index
+	silentTicks [maxNodes + 1]int // by peer, ticks since this leader last heard from it
+	acked       highestAck        // the last acknowledgement of ours
+	// owedNotices counts, for each sender, the requests that carried an old term. Our core must
+	// still answer each of them with its current term.
+	owedNotices [maxNodes + 1]notices
+	theirNext   [maxNodes + 1]wire.Index // the reference's next index for each follower
+	// sameNext marks the followers for which both sides had the same next index before this step.
+	sameNext [maxNodes + 1]bool
 	// endedEarly holds the forwarded reads that our core ended before the reference did, and why.
-	endedEarly     map[uint64]departure
-	waiting        int // ticks for which a write has been pending
-	currentStep    int // number of the present step
-	roundStartStep int // step in which our latest read round began
+	endedEarly        map[uint64]departure
+	pendingWriteTicks int // ticks for which a write has been pending
+	currentStep       int // number of the present step
+	roundStartStep    int // step in which our latest read round began
 }
 
 // highestAck is the highest acknowledgement that our side has sent to a leader.
@@ -88,7 +89,7 @@ type roundMapping struct{ round, position uint64 }
 // read records the progress of one read of the schedule, at the node that has asked for it. index
 // and theirsIndex are the read indexes that our side and the reference have returned.
 type read struct {
-	floor         wire.Index // the highest commit index of any node when the read began
+	minIndex      wire.Index // the highest commit index of any node when the read began
 	done, refused bool       // whether our core has ended the read, and whether by refusing it
 	index         wire.Index
 	theirsDone    bool
@@ -115,23 +116,23 @@ func (w *simulation) newPair(id wire.NodeID, initial wire.Membership, seed uint6
 		},
 		theirs: newTheirs(id, initial, w.safety[sideTheirs].committedUpTo, w.countDeparture),
 		// These maps survive a restart, because delayed messages do.
-		rounds:  map[wire.Term][]roundMapping{},
-		reads:   map[uint64]uint64{},
-		numbers: map[uint64]uint64{},
+		rounds:          map[wire.Term][]roundMapping{},
+		readIDByContext: map[uint64]uint64{},
+		contextByReadID: map[uint64]uint64{},
 	}
-	p.forget()
+	p.resetVolatile()
 	return p
 }
 
-// forget resets the state that a restart loses.
-func (p *pair) forget() {
+// resetVolatile resets the state that a restart loses.
+func (p *pair) resetVolatile() {
 	p.unmatched = [2][]unmatchedMessage{}
 	p.out = [2]output{}
 	p.asked = map[uint64]*read{}
 	p.endedEarly = map[uint64]departure{}
-	p.arrivals = map[uint64]uint64{}
-	p.answered = [maxNodes + 1]uint64{}
-	p.waiting = 0
+	p.roundAtArrival = map[uint64]uint64{}
+	p.answeredRound = [maxNodes + 1]uint64{}
+	p.pendingWriteTicks = 0
 	p.verified = 0
 	p.readIndex = 0
 	p.acked = highestAck{}
@@ -140,9 +141,9 @@ func (p *pair) forget() {
 // pending reports whether either side has a write that is not durable yet.
 func (p *pair) pending() bool { return len(p.ours.pending) > 0 || len(p.theirs.pending) > 0 }
 
-// oldest returns the step in which the oldest pending write of either side began. At least one side
-// must have a pending write.
-func (p *pair) oldest() int {
+// oldestWriteStep returns the step in which the oldest pending write of either side began. At least
+// one side must have a pending write.
+func (p *pair) oldestWriteStep() int {
 	switch {
 	case len(p.ours.pending) == 0:
 		return p.theirs.pending[0].stepNum

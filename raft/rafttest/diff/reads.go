@@ -6,27 +6,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This program runs each node twice, with our core and with the reference, etcd's raft, and
-// compares the two. A pair holds both halves of one node, and pair.now is our core's present state.
-//
-// Our core has two shortcuts for reads that the reference lacks. Each is a departure, an intended
-// difference that departures.go lists:
+// This file checks two shortcuts for reads that our core takes, and the reference, etcd's raft,
+// does not. departures.go lists them as intended differences:
 //
 //   - asker-counts: a follower that forwards a read (the asker) counts towards the majority that
-//     confirms the leader. The leader may therefore answer sooner than the reference does.
+//     confirms the leader. With three voters, the leader thus answers at once, while the reference
+//     first waits for a round of heartbeats.
 //   - read-commits: a follower that receives a read index commits up to it, as far as its log is
 //     known to equal the leader's.
 //
-// This file checks that our core takes these shortcuts only when they are safe. It does not trust
-// the core's state for that, but keeps its own record of the delivered messages. In a message, read
-// is the number of a read. A round is one of the numbered rounds of heartbeats with which a leader
-// confirms reads. The record is in these fields of a pair:
-//
-//   - asked has the reads that were asked at this node.
-//   - readIndex is the highest read index that a follower has got from its leader.
-//   - rounds has a leader's rounds in each term, and answered has the highest round that each
-//     follower has answered.
-//   - arrivals has, for each forwarded read, the last round that had begun when it arrived.
+// To judge whether a shortcut was safe, the checks use their own record of the delivered messages.
+// recordReadMessage keeps it in the node's pair (pair.go), which also holds both implementations
+// and our core's present state, p.now.
 
 // recordReadMessage updates the record of reads for the message m, which is about to be delivered
 // to p. For a follower it records the read indexes that the follower is given. For a leader it
@@ -43,16 +34,16 @@ func (p *pair) recordReadMessage(m *message) {
 	case !leads(&p.now):
 		// The remaining cases concern only a leader.
 	case m.typ == wire.MsgHeartbeatReply:
-		p.answered[m.from] = max(p.answered[m.from], m.round)
-	case m.typ == wire.MsgReadIndex && m.counts:
+		p.answeredRound[m.from] = max(p.answeredRound[m.from], m.round)
+	case m.typ == wire.MsgReadIndex && m.senderCounts:
 		// The asker counts for this read. Record the last round that had begun when the request
 		// first arrived, or 0 if there was none.
-		if _, repeated := p.arrivals[m.read]; repeated {
+		if _, repeated := p.roundAtArrival[m.read]; repeated {
 			return
 		}
-		p.arrivals[m.read] = 0
+		p.roundAtArrival[m.read] = 0
 		if rounds := p.rounds[m.term]; len(rounds) > 0 {
-			p.arrivals[m.read] = rounds[len(rounds)-1].round
+			p.roundAtArrival[m.read] = rounds[len(rounds)-1].round
 		}
 	}
 }
@@ -61,10 +52,10 @@ func (p *pair) recordReadMessage(m *message) {
 // The majority may consist of p, the asker, and the followers that have answered a heartbeat round
 // which began after the request arrived.
 func (p *pair) confirmedWithAsker(m *message) bool {
-	arrivalRound, askerCounts := p.arrivals[m.read]
+	arrivalRound, askerCounts := p.roundAtArrival[m.read]
 	// A nodeSet has bit n for node n. The reply's receiver, m.to, is the asker.
 	confirmers := setOf([]wire.NodeID{p.id, m.to})
-	for n, round := range p.answered {
+	for n, round := range p.answeredRound {
 		if round > arrivalRound {
 			confirmers |= 1 << n
 		}

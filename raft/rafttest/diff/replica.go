@@ -102,11 +102,11 @@ type replicaLog struct {
 	first wire.Index
 	// snap is the newest snapshot stored, with an Index of 0 for none.
 	snap wire.Snapshot
-	// A reset is the replacement of the log by a snapshot. pendingResets counts the resets that are
-	// not durable yet. before is the applied index from before the first of them. A crash takes the
-	// replica back to that index.
-	pendingResets int
-	before        wire.Index
+	// pendingResets counts the replacements of the log by a snapshot (resets) that are not durable
+	// yet. appliedBeforeReset is the applied index from before the oldest of them. A crash takes
+	// the replica back to that index.
+	pendingResets      int
+	appliedBeforeReset wire.Index
 	// committedUpTo returns this side's committed entries up to an index.
 	committedUpTo func(wire.Index) []wire.Entry
 }
@@ -120,7 +120,7 @@ func newReplicaLog(committedUpTo func(wire.Index) []wire.Entry) replicaLog {
 // before s.
 func (l *replicaLog) beginReset(s *wire.Snapshot, applied wire.Index) {
 	if l.pendingResets == 0 {
-		l.before = applied
+		l.appliedBeforeReset = applied
 	}
 	l.pendingResets++
 	l.log = append(l.log[:0], l.committedUpTo(s.Index)...)
@@ -137,14 +137,16 @@ func (l *replicaLog) finishReset(s *wire.Snapshot) {
 	l.first, l.snap = s.Index+1, *s
 }
 
-// put truncates list at the index of the first of entries, appends entries, and returns the result.
-func put(list, entries []wire.Entry) []wire.Entry {
+// overwrite truncates list at the index of the first of entries, appends entries, and returns the
+// result.
+func overwrite(list, entries []wire.Entry) []wire.Entry {
 	if len(entries) == 0 {
 		return list
 	}
 	return append(list[:entries[0].Index-1], entries...)
 }
 
+// write puts entries into l.log, but not yet into l.durable. It panics if they would leave a gap.
 func (l *replicaLog) write(entries []wire.Entry) {
 	if len(entries) == 0 {
 		return
@@ -153,7 +155,7 @@ func (l *replicaLog) write(entries []wire.Entry) {
 	if first == 0 || int(first) > len(l.log)+1 {
 		panic(fmt.Sprintf("entries from %d are written to a log that ends at %d", first, len(l.log)))
 	}
-	l.log = put(l.log, entries)
+	l.log = overwrite(l.log, entries)
 	if l.firstChanged == 0 || first < l.firstChanged {
 		l.firstChanged = first
 	}
@@ -163,7 +165,7 @@ func (l *replicaLog) write(entries []wire.Entry) {
 // from which the replica restarts.
 func (l *replicaLog) crash(applied wire.Index) wire.Index {
 	if l.pendingResets > 0 {
-		applied, l.pendingResets = l.before, 0
+		applied, l.pendingResets = l.appliedBeforeReset, 0
 	}
 	l.log = append(l.log[:0], l.durable...)
 	l.firstChanged = 1

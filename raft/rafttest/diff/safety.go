@@ -22,7 +22,7 @@ import (
 // are on disk.
 type safety struct {
 	leaders         map[wire.Term]incarnationOf
-	entries         map[entryID]history
+	entries         map[entryID]entryFacts
 	committed       []wire.Entry // entry i at [i-1]
 	committedInTerm []wire.Term  // for each entry, the lowest term in which it was seen committed
 	votes           map[ballot]wire.NodeID
@@ -43,18 +43,18 @@ type (
 	}
 )
 
-// history is what log matching requires to be equal in all entries with the same index and term:
+// entryFacts is what log matching requires to be equal in all entries with the same index and term:
 // their content, and the term of the preceding entry.
-type history struct {
-	before wire.Term
-	kind   wire.EntryKind
-	data   []byte
+type entryFacts struct {
+	prevTerm wire.Term
+	kind     wire.EntryKind
+	data     []byte
 }
 
 func newSafety() *safety {
 	return &safety{
 		leaders: map[wire.Term]incarnationOf{},
-		entries: map[entryID]history{},
+		entries: map[entryID]entryFacts{},
 		votes:   map[ballot]wire.NodeID{},
 	}
 }
@@ -94,28 +94,28 @@ func (f *safety) observe(id wire.NodeID, incarnation int, s *state, l *replicaLo
 		return fmt.Errorf("node %d applied %d after %d", id, s.applied, was.applied)
 	}
 
-	if err := f.matching(id, l); err != nil {
+	if err := f.checkLogMatching(id, l); err != nil {
 		return err
 	}
-	if err := f.commits(id, s, l, was.commit); err != nil {
+	if err := f.checkCommitted(id, s, l, was.commit); err != nil {
 		return err
 	}
 	if s.role == raft.Leader && (was.role != raft.Leader || was.term != s.term) {
-		return f.elected(id, incarnation, s, l)
+		return f.checkNewLeader(id, incarnation, s, l)
 	}
 	return nil
 }
 
-// matching checks the log matching property: entries with the same index and term are equal, and
-// follow entries of the same term. It looks only at the entries written since the last check.
-// l.firstChanged is the lowest index among those, or 0 if there are none.
-func (f *safety) matching(id wire.NodeID, l *replicaLog) error {
+// checkLogMatching checks the log matching property: entries with the same index and term are
+// equal, and follow entries of the same term. It looks only at the entries written since the last
+// check. l.firstChanged is the lowest index among those, or 0 if there are none.
+func (f *safety) checkLogMatching(id wire.NodeID, l *replicaLog) error {
 	if l.firstChanged == 0 {
 		return nil
 	}
 	for i := int(l.firstChanged) - 1; i < len(l.log); i++ {
 		e := &l.log[i]
-		now := history{before: termAt(l.log, e.Index-1), kind: e.Kind, data: e.Data}
+		now := entryFacts{prevTerm: termAt(l.log, e.Index-1), kind: e.Kind, data: e.Data}
 		key := entryID{e.Index, e.Term}
 		old, ok := f.entries[key]
 		switch {
@@ -123,7 +123,7 @@ func (f *safety) matching(id wire.NodeID, l *replicaLog) error {
 			return fmt.Errorf("log of node %d has entry %d in place %d", id, e.Index, i+1)
 		case !ok:
 			f.entries[key] = now
-		case old.before != now.before || old.kind != now.kind || !bytes.Equal(old.data, now.data):
+		case old.prevTerm != now.prevTerm || old.kind != now.kind || !bytes.Equal(old.data, now.data):
 			return fmt.Errorf("log matching: entry %d of term %d differs on node %d, or follows another entry there",
 				e.Index, e.Term, id)
 		}
@@ -132,9 +132,9 @@ func (f *safety) matching(id wire.NodeID, l *replicaLog) error {
 	return nil
 }
 
-// commits checks state machine safety: the entries that a replica has committed after index from
-// must equal those that any other replica has committed there.
-func (f *safety) commits(id wire.NodeID, s *state, l *replicaLog, from wire.Index) error {
+// checkCommitted checks state machine safety: the entries that a replica has committed after index
+// from must equal those that any other replica has committed there.
+func (f *safety) checkCommitted(id wire.NodeID, s *state, l *replicaLog, from wire.Index) error {
 	for i := from + 1; i <= s.commit; i++ {
 		e := l.log[i-1]
 		if int(i) > len(f.committed) {
@@ -151,11 +151,11 @@ func (f *safety) commits(id wire.NodeID, s *state, l *replicaLog, from wire.Inde
 	return nil
 }
 
-// elected checks election safety and leader completeness for a new leader. A term has one leader,
-// and a node that restarts must not lead the same term again. The leader must hold every entry that
-// was committed in an earlier term. It need not hold entries that were committed in later terms,
-// which can exist already if the votes for it were delayed.
-func (f *safety) elected(id wire.NodeID, incarnation int, s *state, l *replicaLog) error {
+// checkNewLeader checks election safety and leader completeness for a new leader. A term has one
+// leader, and a node that restarts must not lead the same term again. The leader must hold every
+// entry that was committed in an earlier term. It need not hold entries that were committed in
+// later terms, which can exist already if the votes for it were delayed.
+func (f *safety) checkNewLeader(id wire.NodeID, incarnation int, s *state, l *replicaLog) error {
 	now := incarnationOf{uint64(id), uint64(incarnation)}
 	if old, ok := f.leaders[s.term]; ok && old != now {
 		return fmt.Errorf("election safety: term %d has leaders %d and %d", s.term, old.node, id)
@@ -175,9 +175,9 @@ func (f *safety) elected(id wire.NodeID, incarnation int, s *state, l *replicaLo
 func (f *safety) checkMessage(m *message, l *replicaLog) error {
 	switch {
 	case m.typ == wire.MsgVote:
-		return f.voted(m, l.hard, m.from)
+		return f.checkVote(m, l.hard, m.from)
 	case m.typ == wire.MsgVoteReply && !m.reject:
-		return f.voted(m, l.hard, m.to)
+		return f.checkVote(m, l.hard, m.to)
 	case m.typ == wire.MsgAppendReply && !m.reject && m.index > 0:
 		if int(m.index) > len(l.durable) || l.hard.Term < m.term {
 			return fmt.Errorf("acknowledgement of what is not durable: %s, durable up to %d, term %d",
@@ -187,10 +187,10 @@ func (f *safety) checkMessage(m *message, l *replicaLog) error {
 	return nil
 }
 
-// voted checks the vote that m expresses: m's sender votes for the node whom. A vote request counts
-// as the candidate's vote for itself. The vote must be durable in hard, unless a later term is. It
-// must also be the sender's only vote in the term.
-func (f *safety) voted(m *message, hard wire.HardState, whom wire.NodeID) error {
+// checkVote checks the vote that m expresses: m's sender votes for the node whom. A vote request
+// counts as the candidate's vote for itself. The vote must be durable in hard, unless a later term
+// is. It must also be the sender's only vote in the term.
+func (f *safety) checkVote(m *message, hard wire.HardState, whom wire.NodeID) error {
 	if hard.Term < m.term || hard.Term == m.term && hard.Vote != whom {
 		return fmt.Errorf("vote durability: %s, durable term %d and vote %d", m, hard.Term, hard.Vote)
 	}

@@ -14,13 +14,9 @@ const maxInFlight = 128
 // plan is drawn from the seed before the first step: the size of the cluster and the rates of
 // its faults.
 //
-// A schedule runs on a simulated cluster (w) in which each node is a pair (p) of two sides: our
-// Raft core, and the reference, etcd's raft. Both sides get the same inputs, and their outputs are
-// compared. Only the messages of one side, the carrier, go onto the network. simulation.run plays
-// random actions, and then ends the faults and requires the cluster to converge.
-//
-// p.now is a node's present state. A node's writes to its log are "pending" until w.sync makes them
-// durable. w.nodes is indexed by node id, from 1. w.failure is set at the first difference.
+// simulation.run plays the random actions, and then ends the faults and requires the cluster to
+// converge. Each node (a pair) runs both our core and the reference, etcd's raft, on the same
+// inputs. The first difference between these two sides sets simulation.failure, which ends the run.
 type plan struct {
 	nodes, voters int
 	carrier       int // the side whose messages the network carries
@@ -28,13 +24,13 @@ type plan struct {
 	// fifo makes the network deliver in order. drop and repeat are the chances that it loses or
 	// duplicates a message, and weights says how often each kind of action is chosen.
 	fifo         bool
-	sync         float64 // chance that a node's writes are durable right after a step
+	syncChance   float64 // chance that a node's writes are durable right after a step
 	drop, repeat float64
 	weights      [kinds]int
 }
 
 // syncAlways reports whether every write becomes durable right after its step.
-func (p *plan) syncAlways() bool { return p.sync >= 1 }
+func (p *plan) syncAlways() bool { return p.syncChance >= 1 }
 
 // kind is a kind of action that a schedule can choose, and of the step that results. These are not
 // obvious from their names:
@@ -70,8 +66,8 @@ const (
 	kinds
 )
 
-// base holds the default weight of each kind.
-var base = [kinds]int{
+// defaultWeights holds the default weight of each kind.
+var defaultWeights = [kinds]int{
 	doDeliver:     300,
 	doTick:        20,
 	doTickAll:     12,
@@ -91,15 +87,15 @@ var base = [kinds]int{
 	doLag:         5,
 }
 
-// draw makes a plan. Rates differ widely between seeds, so that each fault has schedules in which
-// it is rare, frequent, or the only one.
-func draw(rng *rand.Rand) plan {
+// drawPlan makes a plan. Rates differ widely between seeds, so that each fault has schedules in
+// which it is rare, frequent, or the only one.
+func drawPlan(rng *rand.Rand) plan {
 	p := plan{
-		nodes:   1 + rng.IntN(maxNodes),
-		carrier: rng.IntN(2),
-		steps:   60 + rng.IntN(120),
-		fifo:    rng.IntN(3) > 0,
-		sync:    1,
+		nodes:      1 + rng.IntN(maxNodes),
+		carrier:    rng.IntN(2),
+		steps:      60 + rng.IntN(120),
+		fifo:       rng.IntN(3) > 0,
+		syncChance: 1,
 	}
 	p.voters = 1 + rng.IntN(p.nodes)
 	if rng.IntN(3) > 0 {
@@ -107,13 +103,13 @@ func draw(rng *rand.Rand) plan {
 		p.voters = max(p.voters, 3)
 	}
 	if rng.IntN(2) == 0 {
-		p.sync = rng.Float64()
+		p.syncChance = rng.Float64()
 	}
 
 	if rng.IntN(2) == 0 {
 		p.drop, p.repeat = rng.Float64()*0.3, rng.Float64()*0.2
 	}
-	p.weights = base
+	p.weights = defaultWeights
 	// Make one kind in six four times as frequent, and turn one in six off. Delivery, sync and
 	// restart are never turned off, because the cluster would get stuck.
 	for k := range p.weights {
@@ -137,15 +133,15 @@ func (w *simulation) run() {
 		w.quiesce(60, wire.NoNode)
 	}
 	for i := 0; i < w.plan.steps && w.failure == nil; i++ {
-		w.choose()
+		w.playRandomAction()
 	}
 	if w.failure == nil {
 		w.converge()
 	}
 }
 
-// choose draws a kind of action according to the plan's weights, and plays it.
-func (w *simulation) choose() {
+// playRandomAction draws a kind of action according to the plan's weights, and plays it.
+func (w *simulation) playRandomAction() {
 	total := 0
 	for _, n := range w.plan.weights {
 		total += n
@@ -266,6 +262,7 @@ func (w *simulation) likelyLeader() *pair {
 	return w.anyPair()
 }
 
+// tickAll lets one tick pass at every running node.
 func (w *simulation) tickAll() {
 	for _, p := range w.pairs() {
 		w.tick(p)
@@ -314,7 +311,7 @@ func (w *simulation) quiesce(limit int, cutOff wire.NodeID) {
 		for _, p := range w.pairs() {
 			if p.alive && p.pending() {
 				w.action = "sync"
-				w.sync(p, all)
+				w.sync(p, allWrites)
 			}
 		}
 		if len(w.network) == 0 {

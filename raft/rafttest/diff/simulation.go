@@ -11,23 +11,20 @@ import (
 	"flotilla/raft/wire"
 )
 
-// simulation compares our Raft core with a reference, etcd's raft. It plays one schedule, a random
-// sequence of inputs and faults, to a cluster of pairs. The schedule's parameters, such as the
-// number of nodes, are its plan. A pair is a node with two halves, or sides: our core (ours) and
-// the reference (theirs). A pair's fields before and now are our core's state before and after the
-// current step.
+// simulation plays one random sequence of inputs and faults to a cluster in which each node (a
+// pair) runs twice: with our Raft core, and with the reference, etcd's raft. These are the node's
+// two sides, or halves.
 //
-// In each step, act gives both halves of one node the same stimulus, and settle compares what they
-// do. Only the messages of one side, the carrier, go onto the network, and each is delivered to
-// both halves of its receiver. A message that only one side has sent so far is kept as "unmatched",
-// because the other side may send it in a later step.
+// For example, in a step that delivers a vote request, act gives the request to both sides of its
+// receiver. finishStep then compares their states and their replies. The reply of only one side,
+// plan.carrier, goes onto the network, so both sides of the next receiver again get equal input. A
+// message that only one side has sent is kept as unmatched, since the other may send it later.
 //
-// In some ways our core differs from the reference on purpose. Such a difference is called a
-// departure. It is counted, and the reference is then aligned, which means brought into the same
-// state as our core. Any other difference fails the run.
+// A difference fails the run, unless departures.go lists it as intended. Such a departure is
+// counted, and the align functions bring the reference into our core's state where needed.
 //
-// A write to a node's disk stays pending until sync makes it durable. A crash loses the
-// pending writes.
+// A write to a node's disk stays pending until sync makes it durable. A crash loses the pending
+// writes.
 type simulation struct {
 	seed uint64
 	plan plan
@@ -41,9 +38,10 @@ type simulation struct {
 	steps int // the number of steps so far
 	// total holds the statistics of the run, such as the count of each departure.
 	total *total
-	// reads and data count the reads and the proposals so far, which gives each a unique number.
+	// reads and proposals count the reads and the proposals so far, which gives each a unique
+	// number.
 	reads     uint64
-	data      uint64
+	proposals uint64
 	maxCommit wire.Index // highest commit index anywhere
 	trace     io.Writer  // nil for none
 	failure   error
@@ -64,7 +62,7 @@ type stimulus struct {
 
 func newSimulation(seed uint64, total *total, trace io.Writer) *simulation {
 	rng := rand.New(rand.NewPCG(seed, 0x6469666665726e63))
-	w := &simulation{seed: seed, rng: rng, plan: draw(rng), total: total, trace: trace}
+	w := &simulation{seed: seed, rng: rng, plan: drawPlan(rng), total: total, trace: trace}
 	w.safety = [2]*safety{newSafety(), newSafety()}
 	initial := wire.Membership{}
 	for n := range w.plan.voters {
@@ -128,9 +126,9 @@ func tail(log []wire.Entry) string {
 	return fmt.Sprintf("%d entries, the last %s", len(log), entriesString(log[max(0, len(log)-shown):]))
 }
 
-// settle completes a step. It collects the output of both halves of p, compares them, and puts the
-// carrier's messages on the network.
-func (w *simulation) settle(p *pair, stim *stimulus) {
+// finishStep completes a step. It collects the output of both halves of p, compares them, and puts
+// the carrier's messages on the network.
+func (w *simulation) finishStep(p *pair, stim *stimulus) {
 	w.steps++
 	p.currentStep = w.steps
 	p.before = p.now
@@ -168,8 +166,8 @@ func (w *simulation) settle(p *pair, stim *stimulus) {
 
 // translateReadIDs rewrites the read numbers in our core's outgoing messages. Our core numbers its
 // reads itself, but the messages are compared by the number that the schedule has given the read
-// (stim.read). The node that asks for a read index records the mapping: p.reads leads from the
-// core's number to the schedule's, and p.numbers back.
+// (stim.read). The node that asks for a read index records the mapping: p.readIDByContext leads
+// from the core's number to the schedule's, and p.contextByReadID back.
 func (w *simulation) translateReadIDs(p *pair, stim *stimulus) {
 	for i := range p.out[sideOurs].messages {
 		switch m := &p.out[sideOurs].messages[i]; m.typ {
@@ -177,10 +175,10 @@ func (w *simulation) translateReadIDs(p *pair, stim *stimulus) {
 			if stim.kind != doRead {
 				w.failf(p, "a question for a read index without a read: %s", m)
 			}
-			p.reads[m.read], p.numbers[stim.read] = stim.read, m.read
+			p.readIDByContext[m.read], p.contextByReadID[stim.read] = stim.read, m.read
 			m.read = stim.read
 		case wire.MsgReadIndexReply:
-			m.read = w.nodes[m.to].reads[m.read]
+			m.read = w.nodes[m.to].readIDByContext[m.read]
 		}
 	}
 }
@@ -246,15 +244,16 @@ func (w *simulation) checkSafety(p *pair) {
 	}
 }
 
-// sync makes up to maxWrites of p's pending writes durable, oldest first. If maxWrites is all, it
-// continues until none is pending, which includes the writes that the earlier ones cause.
+// sync makes up to maxWrites of p's pending writes durable, oldest first. If maxWrites is
+// allWrites, it continues until none is pending, which includes the writes that the earlier ones
+// cause.
 func (w *simulation) sync(p *pair, maxWrites int) {
 	for ; maxWrites != 0 && p.alive && p.pending() && w.failure == nil; maxWrites-- {
 		// The oldest pending write is identified by the step that made it. Each write becomes
 		// durable in a step of its own. Otherwise the sides would differ: the reference moves its
 		// commit index after every write, but our core only once for all writes that are reported
 		// durable together.
-		stepNum := p.oldest()
+		stepNum := p.oldestWriteStep()
 		w.tracef("%5d sync %d to the write of step %d\n", w.steps, p.id, stepNum)
 		w.guard(p, func() {
 			p.ours.sync(stepNum)
@@ -262,17 +261,17 @@ func (w *simulation) sync(p *pair, maxWrites int) {
 			// first is the first index that a log still has. The reference never compacts its log
 			// itself, so drop the entries that our core has dropped.
 			p.theirs.first = max(p.theirs.first, p.ours.first)
-			w.settle(p, &stimulus{kind: doSync})
+			w.finishStep(p, &stimulus{kind: doSync})
 		})
 		w.compareDisks(p)
 	}
 	if !p.pending() {
-		p.waiting = 0
+		p.pendingWriteTicks = 0
 	}
 }
 
-// all makes sync complete every write.
-const all = -1
+// allWrites makes sync complete every write.
+const allWrites = -1
 
 // compareDisks compares the durable state of the two halves of p: the term, the vote and the length
 // of the log.
@@ -302,18 +301,18 @@ func must(err error) {
 	}
 }
 
-// act runs one step on p: f gives the stimulus to both halves, and settle compares the results.
-// Then, with the probability plan.sync, all of p's pending writes become durable.
+// act runs one step on p: f gives the stimulus to both halves, and finishStep compares the results.
+// Then, with the probability plan.syncChance, all of p's pending writes become durable.
 func (w *simulation) act(p *pair, stim *stimulus, f func()) {
 	if w.failure != nil || !p.alive {
 		return
 	}
 	w.guard(p, func() {
 		f()
-		w.settle(p, stim)
+		w.finishStep(p, stim)
 	})
-	if w.plan.syncAlways() || w.rng.Float64() < w.plan.sync {
-		w.sync(p, all)
+	if w.plan.syncAlways() || w.rng.Float64() < w.plan.syncChance {
+		w.sync(p, allWrites)
 	}
 }
 
@@ -335,7 +334,7 @@ func (w *simulation) crash(p *pair) {
 func (w *simulation) restart(p *pair) {
 	p.alive = true
 	p.incarnation++
-	p.forget()
+	p.resetVolatile()
 	w.describe("restart %d", p.id)
 	w.start(p)
 }
@@ -354,7 +353,7 @@ func (w *simulation) start(p *pair) {
 				w.failf(p, "%s: %v", sideNames[side], err)
 			}
 		}
-		w.settle(p, &stimulus{kind: doRestart})
+		w.finishStep(p, &stimulus{kind: doRestart})
 	})
 }
 

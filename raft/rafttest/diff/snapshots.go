@@ -37,7 +37,7 @@ func (w *simulation) snapshot(p *pair) {
 // compacted to the same index.
 func (w *simulation) compact(p *pair) {
 	// Make all pending writes of p durable.
-	w.sync(p, all)
+	w.sync(p, allWrites)
 	if !p.alive || w.failure != nil {
 		return
 	}

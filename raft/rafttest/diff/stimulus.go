@@ -16,14 +16,12 @@ import (
 // runs one such step, and then compares the states and outputs of the halves.
 //
 // Where our core behaves differently on purpose (a departure), the simulation checks that it was
-// right to, counts the departure, and brings the reference into the same state. The constants that
+// right to, counts the departure, and brings the reference into the same state. The variables that
 // begin with dep name the departures. The functions that begin with align make up for a departure
 // after the step. drain then collects the reference's further output.
 //
 // p.now is the state of our core as it was last read. Inside the function that is passed to w.act,
-// that is still the state before the stimulus. After the step, p.before has that earlier state. A
-// write to the log is "pending" until w.sync makes it durable, and w.sync(p, all) does so for all
-// of p's writes.
+// that is still the state before the stimulus. After the step, p.before has that earlier state.
 
 // deliver gives a message from the network to both halves of its receiver.
 func (w *simulation) deliver(inFlight inFlightMessage) {
@@ -57,8 +55,7 @@ func (w *simulation) deliver(inFlight inFlightMessage) {
 		}
 		isReply := m.typ == wire.MsgAppendReply || m.typ == wire.MsgHeartbeatReply
 		if p.now.role == raft.Leader && m.term == p.now.term && isReply {
-			// heard counts the ticks since the leader last heard from each peer.
-			p.heard[m.from] = 0
+			p.silentTicks[m.from] = 0
 		}
 
 		p.recordReadMessage(m)
@@ -83,9 +80,9 @@ func (w *simulation) deliver(inFlight inFlightMessage) {
 func (w *simulation) context(m *message) uint64 {
 	switch m.typ {
 	case wire.MsgReadIndex:
-		return w.nodes[m.from].numbers[m.read]
+		return w.nodes[m.from].contextByReadID[m.read]
 	case wire.MsgReadIndexReply:
-		return w.nodes[m.to].numbers[m.read]
+		return w.nodes[m.to].contextByReadID[m.read]
 	case wire.MsgAppendReply:
 		// Give every reply the Life that the leader expects, because replicas are never rebuilt
 		// here. The reference accepts every reply too.
@@ -104,7 +101,7 @@ func (w *simulation) deliverTheirs(p *pair, m *message) {
 	s := &p.now
 	switch {
 	case m.typ == wire.MsgTimeoutNow && m.term >= s.term && (s.lead != m.from || m.term > s.term):
-		// Ours obeys an order to campaign only if it comes from the leader that it knows.
+		// Our core obeys a MsgTimeoutNow only if it comes from the leader that it knows.
 		w.countDeparture(depOrderOfNobody)
 		return
 	case m.typ == wire.MsgPreVoteReply && !m.reject && m.term != s.term+1:
@@ -161,18 +158,18 @@ func (w *simulation) tick(p *pair) {
 		return
 	}
 	// Let no write stay pending for more than half an election timeout.
-	p.waiting++
-	if p.pending() && p.waiting > electionTicks/2 {
-		w.sync(p, all)
+	p.pendingWriteTicks++
+	if p.pending() && p.pendingWriteTicks > electionTicks/2 {
+		w.sync(p, allWrites)
 	}
 	if !p.pending() {
-		p.waiting = 0
+		p.pendingWriteTicks = 0
 	}
 
 	w.describe("tick %d", p.id)
 	w.equalizeApplied(p)
-	for n := range p.heard {
-		p.heard[n]++
+	for n := range p.silentTicks {
+		p.silentTicks[n]++
 	}
 
 	w.act(p, &stimulus{kind: doTick}, func() {
@@ -202,7 +199,7 @@ func (w *simulation) campaign(p *pair) {
 // has applied.
 func (w *simulation) equalizeApplied(p *pair) {
 	if p.ours.applied != p.theirs.applied || p.ours.pendingResets > 0 || p.theirs.pendingResets > 0 {
-		w.sync(p, all)
+		w.sync(p, allWrites)
 	}
 }
 
@@ -214,8 +211,8 @@ func (w *simulation) describe(format string, args ...any) {
 
 // propose asks p to append an entry with unique data.
 func (w *simulation) propose(p *pair) {
-	w.data++
-	data := binary.BigEndian.AppendUint32(make([]byte, 0, 4), uint32(w.data))
+	w.proposals++
+	data := binary.BigEndian.AppendUint32(make([]byte, 0, 4), uint32(w.proposals))
 	w.describe("propose %x to %d", data, p.id)
 	w.act(p, &stimulus{kind: doPropose}, func() {
 		_, _, err := p.ours.core.Propose(data)
@@ -228,7 +225,7 @@ func (w *simulation) propose(p *pair) {
 
 // change asks p to change the membership. The reference is asked only if our core accepts.
 func (w *simulation) change(p *pair, set wire.ChangeSet) {
-	w.sync(p, all)
+	w.sync(p, allWrites)
 	w.describe("change %v (base %d, %v) asked of %d", set.Changes, set.Base, set.SetBase, p.id)
 	w.act(p, &stimulus{kind: doChange}, func() {
 		if _, _, err := p.ours.core.ProposeChange(set); err != nil {
@@ -258,12 +255,12 @@ func (w *simulation) transfer(p *pair, to wire.NodeID) {
 
 // readIndex asks p for a read index.
 func (w *simulation) readIndex(p *pair) {
-	w.sync(p, all)
+	w.sync(p, allWrites)
 	w.reads++
 	id := w.reads
 	w.describe("read %d at %d", id, p.id)
 	// The read must get an index at least as high as any that is committed by this time.
-	p.asked[id] = &read{floor: w.maxCommit}
+	p.asked[id] = &read{minIndex: w.maxCommit}
 	w.act(p, &stimulus{kind: doRead, read: id}, func() {
 		p.ours.core.ReadIndex(id)
 		p.theirs.node.ReadIndex(readContext(id))
@@ -402,7 +399,7 @@ func (w *simulation) alignState(p *pair, stim *stimulus) {
 func (w *simulation) alignQuorumClock(p *pair) {
 	heard := nodeSet(1) << p.id
 	for n := range wire.NodeID(maxNodes + 1) {
-		if p.heard[n] < electionTicks {
+		if p.silentTicks[n] < electionTicks {
 			heard |= 1 << n
 		}
 	}

@@ -23,10 +23,8 @@ import (
 // queues that message in pending, with the number of the simulation's step. sync later makes it
 // durable, and sends the responses. A crash loses the pending writes.
 //
-// The embedded replicaLog holds the log in our types, both as written (log) and as on disk
-// (durable). There and in disk, entry i is at [i-1]. Compacted entries stay in the slices, and
-// first is the lowest index that may be read. hard is the term, vote and commit index on disk. A
-// "reset" is the replacement of the log by a snapshot.
+// The embedded replicaLog (replica.go) holds the log in our types, for the comparison. The field
+// disk holds the durable entries again in the reference's types, with entry i at [i-1].
 //
 // A departure is a deliberate difference between our core and the reference (see departures.go).
 // This file makes the reference behave like our core in two of them, and counts each use with
@@ -38,8 +36,8 @@ type theirs struct {
 	disk    []*pb.Entry // the durable log, in the reference's types
 	conf    *pb.ConfState
 	applied wire.Index
-	// confBefore is the membership from before the first reset that is not durable yet. A crash
-	// goes back to it.
+	// confBefore is the membership from before the oldest installed snapshot that is not durable
+	// yet. A crash goes back to it.
 	confBefore     *pb.ConfState
 	pending        []theirWrite
 	countDeparture func(departure)
@@ -286,7 +284,7 @@ func (t *theirs) sync(stepNum int, out *output) {
 			t.disk = make([]*pb.Entry, snap.Index) // entries below the snapshot are never read
 		}
 		if len(w.entries) > 0 {
-			t.durable = put(t.durable, w.entries)
+			t.durable = overwrite(t.durable, w.entries)
 			keep := int(w.entries[0].Index) - 1
 			if keep < len(t.disk) {
 				// Force a new array, because slices that Entries has returned must not change.

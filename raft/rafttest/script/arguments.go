@@ -122,22 +122,22 @@ func (a arguments) matcher() func(*packet) bool {
 				return false
 			}
 		}
-		return a.is("from", uint64(m.From)) && a.is("to", uint64(m.To)) && a.is("term", uint64(m.Term)) &&
-			a.is("index", uint64(m.Index)) && a.is("id", uint64(p.number)) && a.is("context", m.Context) &&
+		return a.allows("from", uint64(m.From)) && a.allows("to", uint64(m.To)) && a.allows("term", uint64(m.Term)) &&
+			a.allows("index", uint64(m.Index)) && a.allows("id", uint64(p.number)) && a.allows("context", m.Context) &&
 			(a.text("type", "") == "" || rafttest.MessageNamed(a.text("type", "")) == m.Type)
 	}
 }
 
-// is reports whether v is among the values of key, or key is not given.
-func (a arguments) is(key string, v uint64) bool {
+// allows reports whether v is among the values of key, or key is not given.
+func (a arguments) allows(key string, v uint64) bool {
 	vals, ok := a.values(key)
 	return !ok || slices.Contains(vals, strconv.FormatUint(v, 10))
 }
 
-// changes parses a set of membership changes from pairs of words, such as "promote 4 remove 2". The
-// pair "if INDEX" makes the set conditional: it then applies only to the membership with that log
-// index, its base.
-func changes(words []string) (wire.ChangeSet, error) {
+// parseChanges parses a set of membership changes from pairs of words, such as "promote 4 remove
+// 2". The pair "if INDEX" makes the set conditional: it then applies only to the membership with
+// that log index, its base.
+func parseChanges(words []string) (wire.ChangeSet, error) {
 	var set wire.ChangeSet
 	for i := 0; i+1 < len(words); i += 2 {
 		kind := rafttest.ChangeNamed(words[i])
@@ -174,7 +174,7 @@ func (a arguments) message() wire.Message {
 	entries, _ := a.values("entries")
 	for _, text := range entries {
 		// An entry is written index@term:data, as in 5@2:hello. Without data it is an empty entry.
-		// A membership change has a plus sign and the words of changes, as in
+		// A membership change has a plus sign and the words for parseChanges, as in
 		// 5@2:+promote/4/remove/2.
 		position, data, _ := strings.Cut(text, ":")
 		index, term, _ := strings.Cut(position, "@")
@@ -184,7 +184,7 @@ func (a arguments) message() wire.Message {
 			Kind:  wire.EntryEmpty,
 		}
 		if words, ok := strings.CutPrefix(data, "+"); ok {
-			set, err := changes(strings.Split(words, "/"))
+			set, err := parseChanges(strings.Split(words, "/"))
 			if err != nil {
 				panic(err)
 			}

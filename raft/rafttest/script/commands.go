@@ -176,14 +176,14 @@ func (s *Script) cmdNodes(a arguments) {
 	s.config = config
 	// keep is the number of entries that a compaction leaves for followers that lag.
 	s.keep = wire.Index(a.number("keep", 10_000))
-	s.auto = a.text("disk", "manual") == "auto"
+	s.autoDiskDefault = a.text("disk", "manual") == "auto"
 	for id := wire.NodeID(1); id <= wire.NodeID(n); id++ {
 		s.add(id)
 	}
 }
 
 func (s *Script) add(id wire.NodeID) {
-	s.manualDisk[id] = !s.auto
+	s.manualDisk[id] = !s.autoDiskDefault
 	// The second argument is the node's random seed. It is fixed, so that a transcript always has
 	// the same output.
 	s.cluster.Add(id, uint64(id)*1000)
@@ -285,7 +285,7 @@ func (s *Script) cmdPropose(a arguments) {
 }
 
 func (s *Script) cmdChange(a arguments) {
-	if set, err := changes(a.words()[1:]); !s.failed(err) {
+	if set, err := parseChanges(a.words()[1:]); !s.failed(err) {
 		s.propose(a.node(0), true, func(c *raft.Core) (wire.Index, wire.Term, error) {
 			return c.ProposeChange(set)
 		})

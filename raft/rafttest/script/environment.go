@@ -22,9 +22,9 @@ import (
 // a.node(i), a.word(i) and a.count(i, default) read the command's argument i, and a.number(key,
 // default) reads an argument key=value. 1<<30 stands for "no limit".
 
-// selected takes the packets of a selection out of the network. With n=COUNT, it takes only the
+// takeSelected takes the packets of a selection out of the network. With n=COUNT, it takes only the
 // first COUNT.
-func (s *Script) selected(a arguments) []packet {
+func (s *Script) takeSelected(a arguments) []packet {
 	match, left := a.matcher(), a.number("n", 1<<30)
 	return s.takePackets(func(p *packet) bool {
 		if left == 0 || !match(p) {
@@ -36,13 +36,13 @@ func (s *Script) selected(a arguments) []packet {
 }
 
 func (s *Script) cmdDeliver(a arguments) {
-	if s.deliver(s.selected(a)) == 0 {
+	if s.deliver(s.takeSelected(a)) == 0 {
 		s.reportError("no such message")
 	}
 }
 
 func (s *Script) cmdDrop(a arguments) {
-	packets := s.selected(a)
+	packets := s.takeSelected(a)
 	for i := range packets {
 		s.cluster.Drop(packets[i].m)
 	}
@@ -173,7 +173,7 @@ func (s *Script) cmdRepair(a arguments) {
 }
 
 // cmdApply has two forms. "apply N auto" and "apply N manual" set whether node N's state machine
-// applies committed entries automatically. "apply N [COUNT]" makes it apply now.
+// applies committed entries automatically. "apply N COUNT" makes it apply up to COUNT entries now.
 func (s *Script) cmdApply(a arguments) {
 	n := a.node(0)
 	switch w := a.word(1); w {
@@ -218,7 +218,7 @@ func (s *Script) cmdViolated(arguments) {
 		s.reportError("no invariant is broken")
 		return
 	}
-	s.expected = true
+	s.violationExpected = true
 }
 
 // chosenNodes returns the node that the first argument names, or all nodes if there is none.

@@ -35,10 +35,10 @@ type Script struct {
 	net  []packet
 	sent int // number of the last packet
 	// cuts are the routes on which messages are dropped.
-	cuts        map[route]bool
-	manualDisk  map[wire.NodeID]bool // nodes that write only on the command "persist"
-	manualApply map[wire.NodeID]bool // nodes that apply only on the command "apply"
-	auto        bool                 // if set, new nodes are not put in manualDisk
+	cuts            map[route]bool
+	manualDisk      map[wire.NodeID]bool // nodes that write only on the command "persist"
+	manualApply     map[wire.NodeID]bool // nodes that apply only on the command "apply"
+	autoDiskDefault bool                 // if set, new nodes are not put in manualDisk
 	// synced holds, for each node, the last write that the command "sync" has made durable. The
 	// node's core learns that the write is durable only with the command "notify".
 	synced map[wire.NodeID]raft.Token
@@ -51,8 +51,8 @@ type Script struct {
 	out      strings.Builder
 	level    level
 	reported bool // the violation has been reported
-	// expected is set if the transcript provokes a violation on purpose.
-	expected bool
+	// violationExpected is set if the transcript provokes a violation on purpose.
+	violationExpected bool
 }
 
 // packet is one message in the network. Packets are numbered in the order in which they were sent.
@@ -157,7 +157,7 @@ func abridge(text string) string {
 // Violation returns the first broken invariant, or nil if there is none or the transcript
 // expects it.
 func (s *Script) Violation() error {
-	if s.cluster == nil || s.expected {
+	if s.cluster == nil || s.violationExpected {
 		return nil
 	}
 	return s.cluster.Err()

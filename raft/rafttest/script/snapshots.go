@@ -58,8 +58,8 @@ func (s *Script) cmdSend(a arguments) {
 	s.transit = append(s.transit, t)
 }
 
-// take removes and returns the first snapshot that is in transit to n.
-func (s *Script) take(n wire.NodeID) (rafttest.Transfer, error) {
+// takeTransfer removes and returns the first snapshot that is in transit to n.
+func (s *Script) takeTransfer(n wire.NodeID) (rafttest.Transfer, error) {
 	at := slices.IndexFunc(s.transit, func(t rafttest.Transfer) bool { return t.Message.To == n })
 	if at < 0 {
 		return rafttest.Transfer{}, fmt.Errorf("no snapshot is in transit to %s", n)
@@ -71,7 +71,7 @@ func (s *Script) take(n wire.NodeID) (rafttest.Transfer, error) {
 
 func (s *Script) cmdReceive(a arguments) {
 	n := a.node(0)
-	t, err := s.take(n)
+	t, err := s.takeTransfer(n)
 	if s.failed(err) {
 		return
 	}
@@ -92,7 +92,7 @@ func (s *Script) cmdReceive(a arguments) {
 }
 
 func (s *Script) cmdLose(a arguments) {
-	t, err := s.take(a.node(0))
+	t, err := s.takeTransfer(a.node(0))
 	if !s.failed(err) {
 		s.cluster.Drop(t.Message)
 	}

@@ -32,27 +32,20 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// This file has the subcommands of "flotilla backup", which set up and examine the continuous
-// backup. It uses these words:
-//   - To ship is to upload. A keyspace's leader ships its changes in rounds. The lag
-//     (BehindSeconds) is the age of the oldest change that it has not shipped yet.
-//   - A base is a full copy of a keyspace, and the shipped changes continue from it.
-//   - A span is a stretch of a keyspace's history in the backup without a gap.
-//   - A life is one history of a cluster. A restore or a recovery begins a new one.
-//   - A survey is the status that is collected from all nodes.
-//   - backup.ErrNoMoment means that the backup lacks the state that was asked for.
-//
-// The commands that read the backup also work without a cluster. c.Client is then nil.
-//
-// shippingTimeout is how long a command waits for the backup to catch up with a keyspace. One round
-// of shipping is usually enough.
+// shippingTimeout is how long a command waits for a keyspace's leader to ship (upload) its latest
+// changes to the backup. The leader ships in rounds, and one round is usually enough.
 const shippingTimeout = 12 * time.Second
 
-// surveyTime is the assumed age of a survey. A lag in a survey was measured that much earlier, so
-// the unshipped changes are that much older than the lag says.
-const surveyTime = time.Second
+// surveyAge is the assumed age of a survey, the status that is collected from all nodes. A
+// keyspace's unshipped changes are that much older than the survey says.
+const surveyAge = time.Second
 
-// Command returns "flotilla backup".
+// Command returns "flotilla backup", whose subcommands set up and examine the continuous backup.
+// That backup has full copies of each keyspace (bases) and the changes that follow them, so that a
+// keyspace can be restored to, say, ten minutes ago.
+//
+// The subcommands that read the backup also work without a cluster. withBackup (source.go) then
+// gives them a Connection whose Client is nil.
 func Command(sh *shell.Shell) *cli.Command {
 	const from = "the backup's `PLACE`, a directory or s3://BUCKET/PREFIX; then no cluster is needed (default: the cluster's)"
 	return &cli.Command{
@@ -291,8 +284,9 @@ func runningKeyspaces(c connect.Connection) map[wire.GroupID]protocol.KeyspaceSt
 	return byGroup
 }
 
-// listedSpan is the JSON form of a line of "backup list". Behind is the lag, which is set only for
-// the last span of a running keyspace.
+// listedSpan is the JSON form of a line of "backup list". A span is a stretch of a keyspace's
+// history that the backup has without a gap. Behind is the age in seconds of the oldest change that
+// is not shipped yet. It is set only for the last span of a running keyspace.
 type listedSpan struct {
 	backup.Span
 	Behind *float64 `json:"behind_seconds,omitempty"`
@@ -307,8 +301,9 @@ func backupList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 			return err
 		}
 		if len(spans) == 0 && name != "" {
-			// A running keyspace will be shipped only to the cluster's current life. With --life,
-			// another life may be meant, so do not suggest waiting for the keyspace.
+			// A running keyspace will be shipped only to the cluster's current life (its history
+			// since the last restore or recovery). With --life, another life may be meant, so do
+			// not suggest waiting for the keyspace.
 			if s.Given("life") {
 				runningKeyspaces = nil
 			}
@@ -356,8 +351,9 @@ func backupList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 	})
 }
 
-// notInBackup returns the error for a keyspace that the backup does not contain. If the keyspace is
-// running, its first upload has probably not finished, so the error says to try again.
+// notInBackup returns the error for a keyspace that the backup does not contain. It wraps
+// backup.ErrNoMoment, which means that the backup lacks the state that was asked for. If the
+// keyspace is running, its first upload has probably not finished, so the error says to try again.
 func notInBackup(name string, running map[wire.GroupID]protocol.KeyspaceStatus) error {
 	for _, k := range running {
 		if k.Name == name {
@@ -408,11 +404,11 @@ func canBeCompared(k protocol.KeyspaceStatus) bool {
 // the keyspaces.
 func awaitShipping(c connect.Connection, name string, at time.Time) map[wire.GroupID]protocol.KeyspaceStatus {
 	for began := time.Now(); ; {
-		runningKeyspaces, waits := runningKeyspaces(c), false
+		runningKeyspaces, pending := runningKeyspaces(c), false
 		for _, k := range runningKeyspaces {
-			waits = waits || (name == "" || k.Name == name) && willShip(k, at)
+			pending = pending || (name == "" || k.Name == name) && willShip(k, at)
 		}
-		if !waits || time.Since(began) > shippingTimeout || syncutil.Sleep(c.BaseCtx, 500*time.Millisecond) != nil {
+		if !pending || time.Since(began) > shippingTimeout || syncutil.Sleep(c.BaseCtx, 500*time.Millisecond) != nil {
 			return runningKeyspaces
 		}
 	}
@@ -425,7 +421,7 @@ var restoringName = regexp.MustCompile(`-restoring-[a-z2-7]{6}$`)
 // backup, and are expected to arrive.
 func willShip(k protocol.KeyspaceStatus, at time.Time) bool {
 	if k.Backup != nil {
-		return lagsBehind(k.Backup, at.Add(surveyTime)) && k.Backup.Error == ""
+		return lagsBehind(k.Backup, at.Add(surveyAge)) && k.Backup.Error == ""
 	}
 	// The keyspace reports no backup. Its leader may not have heard of the backup yet, which is
 	// worth waiting for if the group is healthy. But a keyspace with a temporary name is not waited
@@ -433,9 +429,9 @@ func willShip(k protocol.KeyspaceStatus, at time.Time) bool {
 	return hasHealthyGroup(k) && !catalog.IsReplaced(k.Name, k.Group) && !restoringName.MatchString(k.Name)
 }
 
-// lagsBehind reports whether a keyspace's backup lacks changes from before the time at. For
-// example, a lag of 10 s means that it lacks a change from 10 s ago, and so from before a time 3
-// s ago.
+// lagsBehind reports whether a keyspace's backup lacks changes from before the time at.
+// b.BehindSeconds is the age of the oldest change that is not shipped. If it is 10, for example,
+// the result is true for any time within the last 10 seconds.
 func lagsBehind(b *protocol.KeyspaceBackup, at time.Time) bool {
 	return b != nil && b.BehindSeconds > 0 && b.BehindSeconds >= time.Since(at).Seconds()
 }
@@ -460,12 +456,13 @@ func backupVerify(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	return withBackup(ctx, sh, s, func(c connect.Connection, r *backup.Reader) error {
 		live := liveHashes(c, name, r.Cluster())
 		runningKeyspaces := runningKeyspaces(c)
-		spans := 0
+		verdicts := 0
+		// reached has the revision at which the last reported span of each group ends.
 		reached := map[wire.GroupID]int64{}
 		var failures []error
 		report := func(v backup.Verdict) {
 			line := verifiedSpan{Verdict: v, Intact: v.Err == nil}
-			spans++
+			verdicts++
 			if v.Err != nil {
 				failures, line.Error = append(failures, v.Err), v.Err.Error()
 			}
@@ -477,6 +474,7 @@ func backupVerify(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			return err
 		}
 
+		// Report each keyspace that the cluster has shipped further than the backup reaches.
 		for id := range live {
 			if k := runningKeyspaces[id]; missingObjects(k, reached[id]) != nil {
 				report(backup.Verdict{
@@ -487,7 +485,7 @@ func backupVerify(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		}
 
 		switch {
-		case spans == 0:
+		case verdicts == 0:
 			return fmt.Errorf("%w: there is nothing to verify", backup.ErrNoMoment)
 		case len(failures) > 0 && errors.Is(failures[0], backup.ErrKey),
 			len(failures) > 0 && !slices.ContainsFunc(failures, backup.IsUnsound):
@@ -498,7 +496,7 @@ func backupVerify(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			return exit.New(
 				exit.Corrupt,
 				fmt.Errorf("%d of %d parts of the backup failed verification; the first: %w",
-					len(failures), spans, failures[0]),
+					len(failures), verdicts, failures[0]),
 				"if a keyspace's last span is at fault, repeat 'flotilla backup configure' with all its flags and --anew; older faults stay until they expire",
 			)
 		}
@@ -600,7 +598,7 @@ func backupAssemble(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 
 // backupCosts describes what is lost by changing the backup's settings from was to next.
 func backupCosts(was, next catalog.Backup) (costs []string) {
-	span := func(seconds int64) string {
+	duration := func(seconds int64) string {
 		return textutil.FormatDuration(time.Duration(seconds) * time.Second)
 	}
 	switch {
@@ -613,23 +611,23 @@ func backupCosts(was, next catalog.Backup) (costs []string) {
 	case next.To != was.To:
 		costs = append(costs, fmt.Sprintf(
 			"the history of up to %s stays behind at %s: a restore finds it only with --from",
-			span(was.KeepSeconds),
+			duration(was.KeepSeconds),
 			was.To,
 		))
 	case next.KeepSeconds < was.KeepSeconds:
 		costs = append(costs, fmt.Sprintf(
 			"--keep falls from %s to %s: up to %s of every keyspace's history are deleted from the backup for good",
-			span(was.KeepSeconds),
-			span(next.KeepSeconds),
-			span(was.KeepSeconds-next.KeepSeconds),
+			duration(was.KeepSeconds),
+			duration(next.KeepSeconds),
+			duration(was.KeepSeconds-next.KeepSeconds),
 		))
 	}
 
 	if next.EverySeconds > was.EverySeconds {
 		costs = append(costs, fmt.Sprintf(
 			"--every rises from %s to %s: a disaster loses that much of the groups other than keyspaces",
-			span(was.EverySeconds),
-			span(next.EverySeconds),
+			duration(was.EverySeconds),
+			duration(next.EverySeconds),
 		))
 	}
 

@@ -77,14 +77,14 @@ func serveCommand(s *cmdline.Settings) string {
 			words = append(words, "--"+setting.Name, escape.Word(setting.Value))
 		}
 	}
-	return strings.Join(words, " ") + withoutList(s)
+	return strings.Join(words, " ") + clearInitialClusterFlag(s)
 }
 
-// withoutList returns a flag that clears --initial-cluster, the list of a cluster's first members,
-// if a configuration file or the environment may set that list. Otherwise it returns "". A node
-// refuses to start if the list names members that its cluster does not have yet, and refuses to
-// join with any list.
-func withoutList(s *cmdline.Settings) string {
+// clearInitialClusterFlag returns a flag that clears --initial-cluster, the list of a cluster's
+// first members, if a configuration file or the environment may set that list. Otherwise it returns
+// "". A node refuses to start if the list names members that its cluster does not have yet, and
+// refuses to join with any list.
+func clearInitialClusterFlag(s *cmdline.Settings) string {
 	if s.Given("initial-cluster") && (s.FromEnvOrFile("initial-cluster") || s.Given("config")) {
 		return " --initial-cluster ''"
 	}
@@ -115,7 +115,7 @@ func joinCommands(s *cmdline.Settings, node *flotilla.RestoreConfig, r *clusterr
 		if n.Zone != "" {
 			command += " --zone " + escape.Word(n.Zone)
 		}
-		commands = append(commands, command+withoutList(s))
+		commands = append(commands, command+clearInitialClusterFlag(s))
 	}
 	return commands
 }

@@ -102,39 +102,27 @@ type restoreResult struct {
 // (fromBackup) or from a file (fromFile), and streams it to the cluster (send). Package
 // keyspacerestore has the safety rules; restorer adds the warnings and confirmations.
 //
-// Most warnings say that the restore would lose writes. They come from comparing three things:
-//
-//   - state is what was read from the backup. state.Latest says that the backup has nothing later
-//     of its group.
-//   - live is the keyspace of that name in the running cluster. live.Backup says how far it has
-//     been uploaded, and is nil if that is unknown.
-//   - x.newest is the newest state that the cluster itself has found in the backup. The cluster
-//     looks for that only if it cannot serve the keyspace.
-//
-// Each of the three has a Group. A keyspace gets a new group whenever it is restored or created
-// again, so different groups mean different keyspaces of one name.
-//
-// A life is one history of the whole cluster in the backup. A change is shipped once it is uploaded
-// there. A Moment is the point to restore to, and the zero Moment asks for the latest state.
+// Most warnings say that the restore would lose writes. For example, the user asks for the latest
+// state, but the keyspace's leader has not yet shipped (uploaded) the last minute to the backup.
 type restorer struct {
 	sh *shell.Shell
 	connect.Connection
-	// name is the keyspace's name in the backup. as is the name that the restored keyspace gets,
-	// which is the value of --as, or else name.
-	name, as      string
-	options       client.RestoreOptions
-	yes, dataOnly bool
-	source        keyspacerestore.Source
-	// saved collects what is known about the restored state, for the command's result.
-	saved restoreResult
+	// name is the keyspace's name in the backup. targetName is the name that the restored keyspace
+	// gets, which is the value of --as, or else name.
+	name, targetName string
+	options          client.RestoreOptions
+	yes, dataOnly    bool
+	source           keyspacerestore.Source
+	// result collects what is known about the restored state, to be printed at the end.
+	result restoreResult
 	// head is the header of the saved state, which says whether the keyspace checks users' rights.
 	// It is nil for a snapshot of etcd, which only the cluster parses.
 	head *state.Head
-	// newest is the newest state that the backup has of the keyspace. It is set only if the
-	// keyspace has no quorum, or was lost in a recovery. laterWrites holds the warnings to print if
-	// an older state is restored.
-	newest      ops.BackupCopy
-	laterWrites []string
+	// newestCopy is the newest state of the keyspace that the cluster itself has found in the
+	// backup. The cluster looks only if the keyspace has no quorum, or was lost in a recovery.
+	// lossWarnings are printed if an older state is restored.
+	newestCopy   ops.BackupCopy
+	lossWarnings []string
 }
 
 func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
@@ -144,13 +132,13 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 		yes:      s.On("yes"),
 		dataOnly: s.On("data-only"),
 	}
-	x.as = cmp.Or(s.Text("as"), x.name)
+	x.targetName = cmp.Or(s.Text("as"), x.name)
 	x.options = client.RestoreOptions{
 		Quota:    shell.ReadQuota(s),
 		Replace:  s.Text("as") == "",
 		Renumber: s.On("renumber"),
 	}
-	if err := catalog.CheckKeyspaceName(x.as); err != nil && x.as != x.name {
+	if err := catalog.CheckKeyspaceName(x.targetName); err != nil && x.targetName != x.name {
 		s.Refuse("--as: %w", err)
 	}
 
@@ -169,23 +157,23 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		x.Connection = c
-		x.newest, x.laterWrites = c.BackupOf(x.name)
+		x.newestCopy, x.lossWarnings = c.BackupOf(x.name)
 		if fromFile {
 			return exit.ClassifyFileError(x.fromFile(s.Text("from")))
 		}
 
-		// A recovery of the cluster starts a new life in the backup. A keyspace that has had no
-		// quorum since then is only in the earlier life (newest.Earlier). Read that life, unless
-		// the user has named a backup.
-		inEarlierLife := x.newest.Earlier && source.URL == "" && source.Cluster == "" && source.Life == ""
+		// A recovery of the cluster starts a new life, a separate history in the backup. A keyspace
+		// that has had no quorum since then is only in the earlier life (newestCopy.Earlier). Read
+		// that life, unless the user has named a backup.
+		inEarlierLife := x.newestCopy.Earlier && source.URL == "" && source.Cluster == "" && source.Life == ""
 		if inEarlierLife {
-			source.Life = x.newest.Life
+			source.Life = x.newestCopy.Life
 			sh.PrintNotes([]string{
 				fmt.Sprintf("the backup has %s only in an earlier history, so life %s is read", x.name, source.Life),
 			})
 		}
 
-		r, err := openOwnBackup(ctx, c, source)
+		r, err := openNamedOrOwnBackup(ctx, c, source)
 		if errors.Is(err, errNoBackup) {
 			return exit.New(
 				exit.Precondition,
@@ -197,35 +185,34 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 			return err
 		}
 		defer r.Close()
-		// own says that the backup which is being read is the running cluster's own, and that the
-		// cluster still has the keyspace. The cluster can then say how far the keyspace is shipped.
-		own := !x.isLostKeyspace(r) && (inEarlierLife || isOwnBackup(c, r, source))
-		return classifyBackupError(x.fromBackup(r, moment, own))
+		// The running cluster ships this keyspace to the backup that is being read if that backup
+		// is its own, and it still has the keyspace.
+		clusterShips := !x.isLostKeyspace(r) && (inEarlierLife || isOwnBackup(c, r, source))
+		return classifyBackupError(x.fromBackup(r, moment, clusterShips))
 	})
 }
 
-// isLostKeyspace reports whether the keyspace is only in the backup (newest.Only), in the life that
-// r reads. The cluster's catalog lacks it, so the cluster cannot say how far it is shipped.
+// isLostKeyspace reports whether the keyspace is only in the backup (newestCopy.Only), in the life
+// that r reads. The cluster's catalog lacks it, so the cluster cannot say how far it is shipped.
 func (x *restorer) isLostKeyspace(r *backup.Reader) bool {
-	return x.newest.Only && x.newest.Life == r.Life()
+	return x.newestCopy.Only && x.newestCopy.Life == r.Life()
 }
 
 // recoverHint names the command that recovers a keyspace from a surviving replica.
 const recoverHint = "run 'flotilla cluster recover' with the nodes that are gone"
 
 // survivorNotes returns a warning if a recovery would lose fewer writes than this restore. That is
-// so if the user restores the latest state, whose revision is saved, while the keyspace has no
-// leader and a surviving replica has a later revision. The replica's node could not upload
-// those writes.
-func survivorNotes(live protocol.KeyspaceStatus, m backup.Moment, saved int64) []string {
-	if m != (backup.Moment{}) || live.State != protocol.GroupLeaderless || live.Revision <= saved {
+// so if the user restores the latest state while the keyspace has no leader, and a surviving
+// replica is ahead of backupRevision. The replica's node could not upload those writes.
+func survivorNotes(live protocol.KeyspaceStatus, m backup.Moment, backupRevision int64) []string {
+	if m != (backup.Moment{}) || live.State != protocol.GroupLeaderless || live.Revision <= backupRevision {
 		return nil
 	}
 	return []string{
 		fmt.Sprintf(
 			"the backup ends at revision %d, but a surviving replica has revision %d; to lose less, %s instead "+
 				"(once this restore is done, that replica is in %s-replaced-%d)",
-			saved,
+			backupRevision,
 			live.Revision,
 			recoverHint,
 			live.Name,
@@ -234,24 +221,29 @@ func survivorNotes(live protocol.KeyspaceStatus, m backup.Moment, saved int64) [
 	}
 }
 
-// fromBackup restores from the continuous backup. own says that the running cluster writes to this
-// backup, so the cluster can tell whether the latest changes have been shipped (uploaded).
-func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, own bool) error {
+// fromBackup restores the keyspace from the continuous backup to moment, or to its latest state if
+// moment is zero. clusterShips says that the running cluster writes the keyspace to this backup,
+// and so can tell whether the latest changes have been shipped.
+//
+// It waits for those changes, reads the state, checks that this is the state that the user means,
+// and sends it. The checks compare group ids: a keyspace gets a new group whenever it is restored
+// or created again, so different groups mean different keyspaces of one name.
+func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, clusterShips bool) error {
 	bar := x.sh.Progress()
 	defer bar.End()
-	// live is the status of the running keyspace. It stays zero unless the backup is the cluster's
-	// own and the keyspace exists. wanted is the time up to which the changes must have been
-	// shipped. awaitShipping waits a limited time for that before the backup is read.
+	// Wait a limited time until the backup has the changes made before shippedUpTo, and note the
+	// status of the running keyspace in live. live stays zero unless clusterShips is set and the
+	// keyspace exists. live.Backup says how far it is shipped, and is nil if that is unknown.
 	var live protocol.KeyspaceStatus
-	wanted := cmp.Or(moment.Time, time.Now())
+	shippedUpTo := cmp.Or(moment.Time, time.Now())
 	bar.Waiting("reading the backup")
-	if own {
+	if clusterShips {
 		for _, k := range runningKeyspaces(x.Connection) {
 			if k.Name == x.name && k.Backup != nil && moment.Revision > 0 && moment.Revision <= k.Backup.Revision {
-				wanted = time.Time{} // The revision is shipped already, so do not wait.
+				shippedUpTo = time.Time{} // The revision is shipped already, so do not wait.
 			}
 		}
-		for _, k := range awaitShipping(x.Connection, x.name, wanted) {
+		for _, k := range awaitShipping(x.Connection, x.name, shippedUpTo) {
 			if k.Name == x.name {
 				live = k
 			}
@@ -265,7 +257,7 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, own b
 	defer state.Close()
 	// The user wants the latest state, and that is of a keyspace that was never written to.
 	if moment == (backup.Moment{}) && state.Revision == backup.EmptyRevision {
-		if err := x.checkNewcomer(reader); err != nil {
+		if err := x.refuseIfEarlierHadData(reader); err != nil {
 			return err
 		}
 	}
@@ -273,15 +265,16 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, own b
 	bar.End()
 
 	// If the state's group is not the live one, the state is of an earlier keyspace of this name.
-	// The exception is x.newest's group, which may be a later keyspace that the cluster has lost.
-	if live.Group != 0 && state.Group != live.Group && state.Group != x.newest.Group {
-		if err := x.checkPredecessor(state, live, moment); err != nil {
+	// The exception is the group of x.newestCopy, which may be a later keyspace that the cluster
+	// has lost.
+	if live.Group != 0 && state.Group != live.Group && state.Group != x.newestCopy.Group {
+		if err := x.checkEarlierKeyspace(state, live, moment); err != nil {
 			return err
 		}
 	}
-	// The state is the last that the backup has of the live keyspace. Refuse if the cluster has
-	// shipped later revisions, whose objects must then have gone missing. Warn if later writes were
-	// never shipped.
+	// Check a state that is the last that the backup has (state.Latest) of the live keyspace.
+	// Refuse if the cluster has shipped later revisions, whose objects must then have gone missing.
+	// Warn if later writes were never shipped.
 	if state.Latest && state.Group == live.Group && moment.Revision == 0 {
 		if err := missingObjects(live, state.Revision); err != nil {
 			return exit.New(exit.Corrupt, err, fmt.Sprintf(
@@ -290,23 +283,23 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, own b
 			))
 		}
 		x.sh.PrintNotes(survivorNotes(live, moment, state.Revision))
-		if lagsBehind(live.Backup, wanted) {
+		if lagsBehind(live.Backup, shippedUpTo) {
 			x.sh.PrintNotes([]string{
 				fmt.Sprintf("the backup is %.0f s behind, and ends before that time", live.Backup.BehindSeconds),
 			})
 		}
 	}
 
-	earlierOnPurpose := own && moment != (backup.Moment{})
-	isNewest := state.Group == x.newest.Group && state.Revision >= x.newest.Revision
-	nodeCannotRead := own && x.newest.Life == ""
+	earlierOnPurpose := clusterShips && moment != (backup.Moment{})
+	isNewest := state.Group == x.newestCopy.Group && state.Revision >= x.newestCopy.Revision
+	nodeCannotRead := clusterShips && x.newestCopy.Life == ""
 	if earlierOnPurpose || isNewest || nodeCannotRead {
 		// Drop the cluster's warnings about later writes in these cases:
 		//   - The user has chosen an earlier point on purpose.
 		//   - The state is the newest one, so there are no later writes.
 		//   - The node could not read the backup, and has warned only as a precaution. This command
 		//     has been able to read it.
-		x.laterWrites = nil
+		x.lossWarnings = nil
 	}
 	// A Successor is a later group of this name, of which the backup has no data. It is 0 if there
 	// is none.
@@ -329,10 +322,10 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, own b
 	// Stream the state to the cluster. options.State says that it is in flotilla's format, and not
 	// a snapshot of etcd. state.Avoided has notes on damaged objects that the replay has
 	// worked around.
-	x.saved = restoreResult{SavedRevision: state.Revision, Time: state.Time.UTC()}
+	x.result = restoreResult{SavedRevision: state.Revision, Time: state.Time.UTC()}
 	x.options.State = true
-	x.saved.Notes = append(x.saved.Notes, state.Avoided...)
-	x.source = keyspacerestore.FromBackup(reader, x.name, state, own)
+	x.result.Notes = append(x.result.Notes, state.Avoided...)
+	x.source = keyspacerestore.FromBackup(reader, x.name, state, clusterShips)
 	from, to := io.Pipe()
 	defer from.Close()
 
@@ -342,12 +335,12 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, own b
 		to.CloseWithError(cmp.Or(err, buffered.Flush()))
 	}()
 	return x.send(from, 0, fmt.Sprintf("its revision %d, last changed at %s",
-		state.Revision, x.saved.Time.Format(TimeLayout)))
+		state.Revision, x.result.Time.Format(TimeLayout)))
 }
 
-// checkNewcomer is called if the latest state is empty. It refuses the restore if an earlier
-// keyspace of the same name had data, because the user most likely wants that one.
-func (x *restorer) checkNewcomer(r *backup.Reader) error {
+// refuseIfEarlierHadData is called if the latest state is empty. It refuses the restore if an
+// earlier keyspace of the same name had data, because the user most likely wants that one.
+func (x *restorer) refuseIfEarlierHadData(r *backup.Reader) error {
 	earlier, found, err := r.LastWritten(x.BaseCtx, x.name)
 	if err != nil || !found {
 		return err
@@ -360,9 +353,10 @@ func (x *restorer) checkNewcomer(r *backup.Reader) error {
 			life+moment, backup.EmptyRevision))
 }
 
-// checkPredecessor is called if state belongs to an earlier keyspace of the same name. Restoring it
-// is right only if the live keyspace did not exist yet at m.
-func (x *restorer) checkPredecessor(state *backup.State, live protocol.KeyspaceStatus, m backup.Moment) error {
+// checkEarlierKeyspace is called if state belongs to an earlier keyspace of the same name.
+// Restoring it is right only if the live keyspace did not exist yet at m. The function either
+// refuses the restore, or prints a note.
+func (x *restorer) checkEarlierKeyspace(state *backup.State, live protocol.KeyspaceStatus, m backup.Moment) error {
 	// The earlier keyspace may have been found only because the backup lacks the live one. Refuse
 	// in the two cases where that is so:
 	//   - The user wants the latest state.
@@ -392,7 +386,7 @@ func (x *restorer) fromFile(path string) error {
 	}
 	defer f.Close()
 
-	x.saved.File = path
+	x.result.File = path
 	in := bufio.NewReaderSize(f, protocol.MaxPieceBytes)
 	// A file that is no archive is taken for a snapshot of etcd, which the cluster checks.
 	if lead, _ := in.Peek(archive.LeadBytes); !archive.Begins(lead) {
@@ -437,10 +431,10 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 		}
 	}
 	if !x.options.Replace {
-		x.laterWrites = nil
+		x.lossWarnings = nil
 	}
 
-	x.sh.PrintNotes(x.laterWrites)
+	x.sh.PrintNotes(x.lossWarnings)
 	sent := &shell.ProgressWriter{
 		Progress: x.sh.Progress(),
 		Verb:     "sent",
@@ -448,7 +442,7 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 		Next:     "the cluster checks and replicates it",
 	}
 	restored, err := keyspacerestore.Keyspace(x.BaseCtx, x.Client, keyspacerestore.Request{
-		Name:          x.as,
+		Name:          x.targetName,
 		Options:       x.options,
 		Source:        x.source,
 		DataOnly:      x.dataOnly,
@@ -476,19 +470,19 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 	defer stop()
 
 	imported := restored.Imported
-	imported.Notes = slices.Concat(x.saved.Notes, imported.Notes, restored.Notes)
-	x.saved.GivenBack = restored.Applied
-	x.saved.Withheld = restored.Withheld
+	imported.Notes = slices.Concat(x.result.Notes, imported.Notes, restored.Notes)
+	x.result.GivenBack = restored.Applied
+	x.result.Withheld = restored.Withheld
 	x.sh.PrintNotes(imported.Notes)
-	result := x.saved
-	result.Name = x.as
+	result := x.result
+	result.Name = x.targetName
 	result.Group = imported.Group
 	result.Revision = imported.Revision
-	result.Notes = append(x.laterWrites, imported.Notes...)
+	result.Notes = append(x.lossWarnings, imported.Notes...)
 	message := fmt.Sprintf("keyspace %s is restored to %s, and continues from revision %d",
 		x.name, what, imported.Revision)
-	if x.as != x.name {
-		message = fmt.Sprintf("keyspace %s is a copy of %s with %s", x.as, x.name, what)
+	if x.targetName != x.name {
+		message = fmt.Sprintf("keyspace %s is a copy of %s with %s", x.targetName, x.name, what)
 	}
 	return x.sh.ShowDone(x.Mode, message, result)
 }

@@ -59,19 +59,19 @@ func (x *restorer) confirmReplace(what string) error {
 	return x.sh.ConfirmLoss(x.BaseCtx, loss)
 }
 
-// confirmNew is used if the restore replaces no keyspace, but creates one named x.as. It tells the
-// user who will have access to the new keyspace, and asks for confirmation.
+// confirmNew is used if the restore replaces no keyspace, but creates one named x.targetName. It
+// tells the user who will have access to the new keyspace, and asks for confirmation.
 func (x *restorer) confirmNew() error {
 	var rights []string
 	if !x.options.Replace {
 		// ReusedNames warns if the certificates of an earlier keyspace of this name may give access
 		// to the new one.
-		rights = x.ReusedNames(x.sh, x.yes, x.as)
+		rights = x.ReusedNames(x.sh, x.yes, x.targetName)
 	}
 	if x.head != nil && x.head.Auth.Enabled {
 		rights = append(rights, fmt.Sprintf(
 			"the saved passwords open keyspace %s, also those that were changed or removed since",
-			x.as,
+			x.targetName,
 		))
 	}
 	return x.sh.ConfirmRights(x.BaseCtx, "Restore it?", rights, x.yes)

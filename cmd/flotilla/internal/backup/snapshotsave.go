@@ -48,7 +48,7 @@ func snapshotSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		var omitted []wire.GroupID
 		var omittedNames string
 		if partial {
-			omitted, omittedNames = leaderless(c)
+			omitted, omittedNames = leaderlessGroups(c)
 			if len(omitted) > 0 {
 				// Program is the version of the saving program, and a suffix to it marks the
 				// archive as partial. The field may have 64 bytes, so the version is cut to leave
@@ -113,9 +113,9 @@ func reportSaving(p *progress.Progress, saving *client.Saving) {
 	}
 }
 
-// leaderless returns the groups that a survey of all nodes shows in the state leaderless. names
-// lists them in words, for messages.
-func leaderless(c connect.Connection) (ids []wire.GroupID, names string) {
+// leaderlessGroups returns the groups that a survey of all nodes shows in the state leaderless.
+// names lists them in words, for messages.
+func leaderlessGroups(c connect.Connection) (ids []wire.GroupID, names string) {
 	ctx, cancel := context.WithTimeout(c.BaseCtx, c.Timeout)
 	defer cancel()
 	// A failed survey gives no groups, and the save then reports the problem.
@@ -146,7 +146,7 @@ func leaderless(c connect.Connection) (ids []wire.GroupID, names string) {
 // group has no leader, or was deleted meanwhile. It returns any other error unchanged.
 func classifySaveError(c connect.Connection, err error) error {
 	if e, ok := errors.AsType[*client.Error](err); ok && e.Class == protocol.ClassUnavailable {
-		if ids, names := leaderless(c); len(ids) > 0 {
+		if ids, names := leaderlessGroups(c); len(ids) > 0 {
 			return exit.New(
 				exit.Unavailable,
 				fmt.Errorf("nothing was saved, because there is no leader in %.400s", names),

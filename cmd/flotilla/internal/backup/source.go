@@ -109,10 +109,14 @@ func readSource(s *cmdline.Settings) backup.Source {
 	return source
 }
 
-// openOwnBackup opens the backup that source names, or the cluster's own backup if source has no
-// URL. ctx bounds only the questions to the cluster. The backup is opened with c.BaseCtx, which has
-// no timeout.
-func openOwnBackup(ctx context.Context, c connect.Connection, source backup.Source) (_ *backup.Reader, err error) {
+// openNamedOrOwnBackup opens the backup that source names, or the cluster's own backup if source
+// has no URL. ctx bounds only the questions to the cluster. The backup is opened with c.BaseCtx,
+// which has no timeout.
+func openNamedOrOwnBackup(
+	ctx context.Context,
+	c connect.Connection,
+	source backup.Source,
+) (_ *backup.Reader, err error) {
 	if source.URL == "" {
 		source, err = ownSource(ctx, c, source)
 		if err != nil {
@@ -168,7 +172,7 @@ func withBackup(
 ) error {
 	source, opened := readSource(s), false
 	use := func(ctx context.Context, c connect.Connection) error {
-		r, err := openOwnBackup(ctx, c, source)
+		r, err := openNamedOrOwnBackup(ctx, c, source)
 		if err != nil {
 			return err
 		}

@@ -36,11 +36,10 @@ func (b *loadRun) classifyError(err error) error {
 		err = withoutGRPCFrame(err, grpcErr)
 	}
 
-	// The advice names the flags of the command in use. b.noun is "etcd" for a run against an etcd,
-	// and "keyspace" for one against flotilla.
+	// The advice names the flags of the command in use, "bench etcd" or "bench keyspaces".
 	accessFlags := "--credentials"
 	portsHint := "are these client URLs, with https:// if they have TLS?"
-	if b.noun == "keyspace" {
+	if b.tenantKind == "keyspace" {
 		accessFlags = "--tls-dir and --etcd-ca"
 		portsHint = "are these the ports of --etcd-listen? one without TLS needs --etcd-endpoints http://h:p;"
 	}
@@ -72,7 +71,7 @@ func (b *loadRun) classifyError(err error) error {
 	case code == codes.PermissionDenied, code == codes.Unauthenticated,
 		errors.Is(grpcErr, rpctypes.ErrGRPCUserEmpty), errors.Is(grpcErr, rpctypes.ErrGRPCAuthFailed):
 		return exit.Named(exit.Auth, "forbidden", err, "check "+accessFlags+"; the load reads and writes below --key-prefix")
-	case code == codes.NotFound && b.noun == "keyspace" && b.temporary:
+	case code == codes.NotFound && b.tenantKind == "keyspace" && b.temporary:
 		// The run has created temporary keyspaces through --endpoints. If the etcd endpoints do not
 		// know them, the two flags probably name different clusters.
 		return exit.Named(

@@ -16,13 +16,10 @@ import (
 // A run of the benchmark writes keys into one or more tenants. A tenant is a keyspace or an etcd.
 // The run deletes its keys at the end, but their old revisions take space until the tenant's owner
 // compacts. This file makes the messages that tell the user so, before and after the run.
-//
-// b.noun is the word for a tenant in messages, "keyspace" or "etcd". t.before and t.after are a
-// tenant's usage before and after the run, or nil if it could not be read.
 
-// sizeTimeout is how long readUsage waits. It is short, because the result only adds figures to a
+// usageTimeout is how long readUsage waits. It is short, because the result only adds figures to a
 // message.
-const sizeTimeout = 5 * time.Second
+const usageTimeout = 5 * time.Second
 
 // usage is a tenant's size, its quota and its current revision. quota is zero if the server does
 // not report it.
@@ -31,7 +28,7 @@ type usage struct{ size, quota, revision int64 }
 // readUsage reads the usage of t from its first endpoint. It returns nil if that fails, as it may
 // for a user without the role root.
 func (b *loadRun) readUsage(ctx context.Context, t *tenant) (u *usage) {
-	ctx, cancel := context.WithTimeout(ctx, min(b.Timeout, sizeTimeout))
+	ctx, cancel := context.WithTimeout(ctx, min(b.Timeout, usageTimeout))
 	defer cancel()
 	_ = t.endpoints[0].WithConn(func(conn *grpc.ClientConn) error {
 		st, err := pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})
@@ -43,19 +40,19 @@ func (b *loadRun) readUsage(ctx context.Context, t *tenant) (u *usage) {
 	return u
 }
 
-// historyNotice returns the warning that is printed before a run on existing tenants.
-func (b *loadRun) historyNotice() string {
+// historyWarningBeforeRun says how much history a run may leave in existing tenants.
+func (b *loadRun) historyWarningBeforeRun() string {
 	limit := "half of its free quota"
 	if b.maxGrowth > 0 {
 		limit = progress.Size(b.maxGrowth)
 	}
 	return fmt.Sprintf("the keys below %s are deleted afterwards, but their history stays until you compact: each %s may grow by up to %s (--max-growth)",
-		b.Prefix, b.noun, limit)
+		b.Prefix, b.tenantKind, limit)
 }
 
-// historyNote returns the note that is printed after the run. It gives the sizes of the tenant that
-// grew most, and the command that frees the space.
-func (b *loadRun) historyNote() string {
+// historyNoteAfterRun gives the sizes of the tenant that grew most, and the command that frees the
+// space. Tenants whose usage could not be read before and after the run are not compared.
+func (b *loadRun) historyNoteAfterRun() string {
 	measured := slices.DeleteFunc(slices.Clone(b.tenants), func(t *tenant) bool {
 		return t.before == nil || t.after == nil
 	})
@@ -78,7 +75,7 @@ func (b *loadRun) historyNote() string {
 	}
 
 	command := "`flotilla keyspace compact " + name + "`"
-	if b.noun == "etcd" {
+	if b.tenantKind == "etcd" {
 		command = "`etcdctl compact " + revision + "` and then `etcdctl defrag --cluster`"
 	}
 	return text + "; to free it, run " + command + ", which discards the history of all other keys too"

@@ -40,13 +40,12 @@ func benchKeyspacesCommand(sh *shell.Shell) *cli.Command {
 // benchKeyspaces implements "flotilla bench keyspaces". It runs the load against the named
 // keyspaces. Without names, it creates temporary keyspaces and deletes them afterwards.
 //
-// b is the run, and b.run is a name that identifies it. Each keyspace is one tenant of the run. The
-// run uses up to three ports of the nodes:
+// Each keyspace is one tenant of the run. The run uses up to three ports of the nodes:
 //   - The load goes to the port for etcd's clients (--etcd-endpoints).
 //   - Keyspaces are created and deleted, and the nodes are listed, at flotilla's own port
 //     (--endpoints).
-//   - b.meter reads the servers' CPU time and memory from the metrics at the HTTP port. If the user
-//     has not named those ports with --metrics, b.findMetrics is set, and findNodes looks them up.
+//   - The servers' CPU time and memory are read from the metrics at the HTTP port. Unless the user
+//     names those ports with --metrics, findNodes looks them up.
 func benchKeyspaces(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	names := shell.ReadKeyspaceNames(s, len(s.Args))
 	count := int(s.Number("count", 1, 16_000))
@@ -62,7 +61,7 @@ func benchKeyspaces(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	b.temporary = len(names) == 0
 	if b.temporary {
 		for i := range count {
-			names = append(names, "bench-"+b.run+"-"+strconv.Itoa(i+1))
+			names = append(names, "bench-"+b.runID+"-"+strconv.Itoa(i+1))
 		}
 	}
 

@@ -64,16 +64,16 @@ type serverMeter struct {
 // meteredServer holds the last two readings of one server. Once err is set, the server is not
 // read again.
 type meteredServer struct {
-	name         string      // the URL of its metrics, if that is known
-	tls          *tls.Config // nil means serverMeter.tls
-	before, last reading
-	err          error
+	name           string      // the URL of its metrics, if that is known
+	tls            *tls.Config // nil means serverMeter.tls
+	previous, last reading
+	err            error
 }
 
 // reading is one scrape of a server: the start time, CPU seconds and resident bytes of its process,
 // and the size and quota of its database.
 type reading struct {
-	started, seconds, resident, size, quota float64
+	started, cpuSeconds, resident, size, quota float64
 }
 
 // add returns the server whose metrics are at url, and adds it to the meter if it is new.
@@ -94,15 +94,15 @@ func (m *serverMeter) read(ctx context.Context) {
 			continue
 		}
 		running.Go(func() error {
-			s.before = s.last
+			s.previous = s.last
 			s.last, s.err = m.scrape(ctx, s)
 			// Two readings can be compared only if they come from the same process. After a
 			// restart, the server reports less CPU time than before, or another start time. The
 			// reported start time depends on the server's clock, so it may move by two seconds
-			// without a restart. At the first reading, s.before is zero and there is nothing to
+			// without a restart. At the first reading, s.previous is zero and there is nothing to
 			// compare.
-			restarted := s.last.seconds < s.before.seconds || math.Abs(s.last.started-s.before.started) > 2
-			if s.err == nil && s.before != (reading{}) && restarted {
+			restarted := s.last.cpuSeconds < s.previous.cpuSeconds || math.Abs(s.last.started-s.previous.started) > 2
+			if s.err == nil && s.previous != (reading{}) && restarted {
 				s.err = errors.New("it has restarted, or several processes answer there")
 			}
 			return nil
@@ -141,11 +141,11 @@ func (m *serverMeter) scrape(ctx context.Context, s *meteredServer) (reading, er
 }
 
 func parseReading(metrics io.Reader) (reading, error) {
-	// seconds stays negative if the metrics do not have the CPU time.
-	r := reading{seconds: -1}
+	// cpuSeconds stays negative if the metrics do not have the CPU time.
+	r := reading{cpuSeconds: -1}
 	wanted := map[string]*float64{
 		"process_start_time_seconds":       &r.started,
-		"process_cpu_seconds_total":        &r.seconds,
+		"process_cpu_seconds_total":        &r.cpuSeconds,
 		"process_resident_memory_bytes":    &r.resident,
 		"etcd_mvcc_db_total_size_in_bytes": &r.size,
 		"etcd_server_quota_backend_bytes":  &r.quota,
@@ -159,7 +159,7 @@ func parseReading(metrics io.Reader) (reading, error) {
 		}
 	}
 
-	if lines.Err() == nil && r.seconds < 0 {
+	if lines.Err() == nil && r.cpuSeconds < 0 {
 		return r, errors.New("it has no process_cpu_seconds_total")
 	}
 	return r, lines.Err()

@@ -67,17 +67,17 @@ func loadFlags(own ...cli.Flag) []cli.Flag {
 // not returned. s.Invalid and s.Refuse record them in the Settings, and s.Err reports them.
 type loadPlan struct {
 	workload.Config
-	// run is the random name of this run, and load is the value of --load.
-	run, load        string
+	// runID is the random name of this run, and loadName is the value of --load.
+	runID, loadName  string
 	duration, warmup time.Duration
 	// maxGrowth is the value of --max-growth, or 0 for the default.
 	maxGrowth int64
-	// compact is the value of --compact, which permits the load to compact a tenant that existed
+	// mayCompact is the value of --compact, which permits the load to compact a tenant that existed
 	// before the run.
-	compact bool
-	// metrics has the URLs in --metrics. findMetrics says that the flag is not given, so that the
-	// metrics are read at each server.
-	metrics     []string
+	mayCompact bool
+	// metricsURLs has the URLs in --metrics. findMetrics says that the flag is not given, so that
+	// the metrics are read at each server.
+	metricsURLs []string
 	findMetrics bool
 	// mode is the output format.
 	mode string
@@ -85,16 +85,16 @@ type loadPlan struct {
 
 func readLoadPlan(s *cmdline.Settings, sh *shell.Shell, tenants int) loadPlan {
 	p := loadPlan{
-		run:         strings.ToLower(rand.Text()[:8]),
-		load:        s.OneOf("load", loadNames...),
+		runID:       strings.ToLower(rand.Text()[:8]),
+		loadName:    s.OneOf("load", loadNames...),
 		mode:        shell.ReadOutput(s, sh),
-		compact:     s.On("compact"),
+		mayCompact:  s.On("compact"),
 		duration:    s.Duration("duration", time.Millisecond, 24*time.Hour),
 		warmup:      s.Duration("warmup", 0, time.Hour),
-		metrics:     readMetricsURLs(s),
+		metricsURLs: readMetricsURLs(s),
 		findMetrics: !s.Given("metrics"),
 	}
-	p.Prefix = s.Text("key-prefix") + p.run + "/"
+	p.Prefix = s.Text("key-prefix") + p.runID + "/"
 	p.Clients = int(s.Number("clients", 1, 8192))
 	p.Timeout = s.Duration("timeout", time.Millisecond, time.Hour)
 	if s.Given("max-growth") {
@@ -109,7 +109,7 @@ func readLoadPlan(s *cmdline.Settings, sh *shell.Shell, tenants int) loadPlan {
 	}
 
 	p.Mix.Connections = cmp.Or(p.Mix.Connections, 1)
-	if p.compact && !p.compacts() {
+	if p.mayCompact && !p.hasCompactions() {
 		s.Invalid(s.Find("compact"), "only a Kubernetes load without --rate compacts")
 	}
 	if s.Err() == nil {
@@ -120,7 +120,7 @@ func readLoadPlan(s *cmdline.Settings, sh *shell.Shell, tenants int) loadPlan {
 
 func (p *loadPlan) readMix(s *cmdline.Settings) {
 	mix := workload.Mix{Keys: 1000, ValueBytes: int(s.Bytes("value-size", 0, 1<<20))}
-	switch p.load {
+	switch p.loadName {
 	case "put":
 		mix.Requests = []workload.Request{{Kind: workload.Put, Rate: 1}}
 	case "get":
@@ -142,8 +142,8 @@ func (p *loadPlan) readMix(s *cmdline.Settings) {
 		mix, p.Paced = workload.KubernetesBusy(), true
 	}
 
-	if strings.HasPrefix(p.load, "kubernetes") && s.Given("value-size") {
-		s.Invalid(s.Find("value-size"), "the load %s has its own sizes", p.load)
+	if strings.HasPrefix(p.loadName, "kubernetes") && s.Given("value-size") {
+		s.Invalid(s.Find("value-size"), "the load %s has its own sizes", p.loadName)
 	}
 	// s.Number returns 0 for a flag that is not given, and the mix then keeps its own value.
 	mix.Keys = cmp.Or(int(s.Number("keys", 1, 10_000_000)), mix.Keys)
@@ -170,7 +170,7 @@ func (p *loadPlan) readRate(s *cmdline.Settings, tenants int) {
 	p.Mix = p.Mix.Without(workload.Compact).Without(workload.Grant)
 	x := s.Find("rate")
 	switch rate, err := strconv.ParseFloat(strings.TrimSpace(x.Value), 64); {
-	case p.load == "rest":
+	case p.loadName == "rest":
 		s.Invalid(x, "the load rest sends no requests")
 	case x.Value == "max":
 		p.Paced = false
@@ -184,7 +184,7 @@ func (p *loadPlan) readRate(s *cmdline.Settings, tenants int) {
 	}
 }
 
-func (p *loadPlan) compacts() bool {
+func (p *loadPlan) hasCompactions() bool {
 	return slices.ContainsFunc(p.Mix.Requests, func(r workload.Request) bool {
 		return r.Kind == workload.Compact
 	})
@@ -205,7 +205,7 @@ func (p *loadPlan) checkMachine(s *cmdline.Settings, tenants int64) {
 	// message is the size of one request or answer. The answer to a list holds a whole page
 	// of values.
 	message := int64(p.Mix.ValueBytes)
-	if p.load == "list" {
+	if p.loadName == "list" {
 		message *= int64(min(p.Mix.Keys, workload.DefaultPage))
 	}
 

@@ -62,6 +62,7 @@ type loadResult struct {
 	Notes    []string    `json:"notes,omitempty"`
 }
 
+// benchRow has the count, rate and latencies of one row in the table of results.
 type benchRow struct {
 	Ops  int64   `json:"ops"`
 	Rate float64 `json:"ops_per_second"`
@@ -111,9 +112,9 @@ func (c *benchCheck) run(ctx context.Context, load *workload.Load) error {
 	return err
 }
 
-// summarize builds the result of a measurement. own is the CPU time that this process used
+// summarize builds the result of a measurement. ownCPU is the CPU time that this process used
 // during it.
-func (b *loadRun) summarize(measured workload.Result, own time.Duration) *loadResult {
+func (b *loadRun) summarize(measured workload.Result, ownCPU time.Duration) *loadResult {
 	seconds := max(measured.Took, time.Microsecond).Seconds()
 	row := func(l workload.Latency) benchRow {
 		return benchRow{
@@ -126,7 +127,7 @@ func (b *loadRun) summarize(measured workload.Result, own time.Duration) *loadRe
 		}
 	}
 	r := &loadResult{
-		Load:        b.load,
+		Load:        b.loadName,
 		Tenants:     len(b.tenants),
 		Clients:     b.Clients,
 		Connections: b.Mix.Connections,
@@ -142,7 +143,7 @@ func (b *loadRun) summarize(measured workload.Result, own time.Duration) *loadRe
 		Missed:      measured.Missed,
 		Saturated:   measured.Saturated,
 		Lateness:    row(measured.Lateness),
-		OwnCores:    toDecimals(own.Seconds()/seconds, 3),
+		OwnCores:    toDecimals(ownCPU.Seconds()/seconds, 3),
 	}
 	for kind, l := range measured.Kinds {
 		r.Requests[kind.String()] = row(l)
@@ -161,8 +162,8 @@ func (b *loadRun) summarize(measured workload.Result, own time.Duration) *loadRe
 }
 
 // addServers adds each server's CPU time and memory to r, and their total if all servers could be
-// read. Each server has two readings of its metrics: before is from the start of the measurement,
-// and last from its end. Their field seconds is the CPU time that the server had used until then.
+// read. seconds is the duration of the measurement. A server's previous reading is from the start
+// of the measurement, and its last reading from the end.
 func (b *loadRun) addServers(r *loadResult, seconds float64) {
 	use := func(cpuSeconds, residentBytes float64) *processUse {
 		u := &processUse{Cores: toDecimals(cpuSeconds/seconds, 3), Memory: int64(residentBytes)}
@@ -182,15 +183,15 @@ func (b *loadRun) addServers(r *loadResult, seconds float64) {
 		}
 		r.Servers = append(r.Servers, serverUse{
 			Server:     s.name,
-			processUse: use(s.last.seconds-s.before.seconds, s.last.resident),
+			processUse: use(s.last.cpuSeconds-s.previous.cpuSeconds, s.last.resident),
 		})
-		cpuSeconds = cpuSeconds + s.last.seconds - s.before.seconds
+		cpuSeconds = cpuSeconds + s.last.cpuSeconds - s.previous.cpuSeconds
 		residentBytes = residentBytes + s.last.resident
 	}
 
 	if len(unread) > 0 {
 		flags := "--metrics"
-		if b.noun == "keyspace" {
+		if b.tenantKind == "keyspace" {
 			flags += ", --http-tls and --http-token-file"
 		}
 		b.addNote("no metrics of %d of %d servers (see %s); %s: %v",
@@ -202,7 +203,7 @@ func (b *loadRun) addServers(r *loadResult, seconds float64) {
 
 func toDecimals(x float64, n int) float64 { return math.Round(x*math.Pow10(n)) / math.Pow10(n) }
 
-// text formats the result for people. b.noun is the word for a tenant, "keyspace" or "etcd".
+// text formats the result for people.
 func (b *loadRun) text(r *loadResult) string {
 	var lines []string
 	addLine := func(label, format string, args ...any) {
@@ -214,7 +215,7 @@ func (b *loadRun) text(r *loadResult) string {
 		addLine("load", "%s for %.1fs, at full speed with %d at a time", r.Load, r.Seconds, r.Clients)
 	}
 
-	addLine(b.noun+"s", "%d, each with keys: %d of %d bytes, watches: %d, connections: %d",
+	addLine(b.tenantKind+"s", "%d, each with keys: %d of %d bytes, watches: %d, connections: %d",
 		r.Tenants, r.Keys, r.ValueBytes, r.Watches, r.Connections)
 	if t := r.table(); t.HasRows() {
 		lines = append(lines, "", t.String(), "")

@@ -44,9 +44,9 @@ const cleanUpTimeout = 30 * time.Second
 type loadRun struct {
 	loadPlan
 	sh *shell.Shell
-	// noun is the word for a tenant in messages: "keyspace" or "etcd".
-	noun    string
-	tenants []*tenant
+	// tenantKind is the word for a tenant in messages: "keyspace" or "etcd".
+	tenantKind string
+	tenants    []*tenant
 	// temporary says that the run creates its own keyspaces.
 	temporary bool
 	// meter reads the servers' CPU time and memory from their metrics.
@@ -58,13 +58,13 @@ type loadRun struct {
 	leavesHistory bool
 	// result is nil until something was measured.
 	result *loadResult
-	// leftovers is the error that says which keys or keyspaces could not be removed, or nil.
-	leftovers *exit.Error
+	// cleanupErr says which keys or keyspaces could not be removed, or nil.
+	cleanupErr *exit.Error
 }
 
-func newLoadRun(sh *shell.Shell, plan loadPlan, noun string) *loadRun {
-	b := &loadRun{loadPlan: plan, sh: sh, noun: noun, progress: sh.Progress()}
-	for _, url := range plan.metrics {
+func newLoadRun(sh *shell.Shell, plan loadPlan, tenantKind string) *loadRun {
+	b := &loadRun{loadPlan: plan, sh: sh, tenantKind: tenantKind, progress: sh.Progress()}
+	for _, url := range plan.metricsURLs {
 		b.meter.add(url)
 	}
 	return b
@@ -101,9 +101,9 @@ func (b *loadRun) execute(ctx context.Context, work func(context.Context) error)
 	// Say how much history the run has left: as a note of the result, or on its own if there is
 	// no result.
 	if b.leavesHistory && b.result != nil {
-		b.addNote("%s", b.historyNote())
+		b.addNote("%s", b.historyNoteAfterRun())
 	} else if b.leavesHistory {
-		b.sh.PrintNotes([]string{escape.Line(b.historyNote())})
+		b.sh.PrintNotes([]string{escape.Line(b.historyNoteAfterRun())})
 	}
 
 	if r := b.result; r != nil {
@@ -112,14 +112,14 @@ func (b *loadRun) execute(ctx context.Context, work func(context.Context) error)
 	}
 	// Report what was left behind together with any other error. That other error decides the
 	// exit code.
-	if b.leftovers == nil {
+	if b.cleanupErr == nil {
 		return err
 	}
 	if err != nil {
-		b.leftovers.Code = exit.Classify(err).Code
-		b.leftovers.Err = fmt.Errorf("%w\n%w", err, b.leftovers.Err)
+		b.cleanupErr.Code = exit.Classify(err).Code
+		b.cleanupErr.Err = fmt.Errorf("%w\n%w", err, b.cleanupErr.Err)
 	}
-	return b.leftovers
+	return b.cleanupErr
 }
 
 // measure connects to the tenants, which must exist. It then stores the keys, warms up, measures,
@@ -148,7 +148,7 @@ func (b *loadRun) measure(ctx context.Context) error {
 	}
 	b.leavesHistory = !b.temporary
 	if b.leavesHistory {
-		b.sh.PrintNotes([]string{escape.Line(b.historyNotice())})
+		b.sh.PrintNotes([]string{escape.Line(b.historyWarningBeforeRun())})
 	}
 
 	b.withProgress(func() string {
@@ -166,7 +166,7 @@ func (b *loadRun) measure(ctx context.Context) error {
 
 	b.meter.read(ctx)
 	ownCPU := ownProcessorTime()
-	measured, stopped := b.runPhase(ctx, load, "measuring", b.duration)
+	measured, measureErr := b.runPhase(ctx, load, "measuring", b.duration)
 	ownCPU = ownProcessorTime() - ownCPU
 	// Even after a signal, read the servers' metrics, so that the result covers what was measured.
 	b.meter.read(context.WithoutCancel(ctx))
@@ -174,13 +174,13 @@ func (b *loadRun) measure(ctx context.Context) error {
 	b.withProgress(func() string { return "checking keys and events" }, func() {
 		err = b.result.Check.run(ctx, load)
 	})
-	return cmp.Or(err, stopped)
+	return cmp.Or(err, measureErr)
 }
 
 // newLoad builds the workload. For existing tenants it limits how many bytes the load may add
 // (MaxGrowth), and leaves out compactions unless --compact is given.
 func (b *loadRun) newLoad() (*workload.Load, error) {
-	if b.compacts() && !b.temporary && !b.compact {
+	if b.hasCompactions() && !b.temporary && !b.mayCompact {
 		b.Mix = b.Mix.Without(workload.Compact)
 		b.addNote("the compactions of this load were left out; --compact sends them")
 	}
@@ -201,7 +201,7 @@ func (b *loadRun) newLoad() (*workload.Load, error) {
 		if !b.temporary && b.maxGrowth == 0 {
 			// Use half of the free quota, divided among the tenants that may share it. Use at least
 			// 1, because 0 means no limit.
-			tenants[i].MaxGrowth = max(t.free/2/sharing[t.clusterID], 1)
+			tenants[i].MaxGrowth = max(t.freeQuota/2/sharing[t.clusterID], 1)
 		}
 		// Tenants with the same cluster id are not refused, because separate etcds can have the
 		// same id. But two tenants in one etcd would overwrite each other's keys, so give each its
@@ -266,7 +266,7 @@ func (b *loadRun) cleanUp(ctx context.Context, step string, remove func(context.
 		// Skip a tenant that has nothing to remove. If the tenants are keyspaces, also give up
 		// after many failures in a row. Keyspaces are all in one cluster, which is then probably
 		// gone, and waiting for a timeout for each of a thousand would take a quarter of an hour.
-		if !t.needsCleanup || b.noun == "keyspace" && consecutiveFailures.Load() >= connect.MaxParallel {
+		if !t.needsCleanup || b.tenantKind == "keyspace" && consecutiveFailures.Load() >= connect.MaxParallel {
 			return nil
 		}
 		if err := remove(ctx, t); err != nil {
@@ -282,7 +282,7 @@ func (b *loadRun) cleanUp(ctx context.Context, step string, remove func(context.
 	if first := failure.Load(); first != nil {
 		cause = *first
 	}
-	b.leftovers = b.leftoverError(cause)
+	b.cleanupErr = b.leftoverError(cause)
 }
 
 // forTenants runs do for each tenant, several at a time, and shows the progress under the name

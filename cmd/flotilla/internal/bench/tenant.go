@@ -44,8 +44,8 @@ type tenant struct {
 	clusterID uint64
 	// members is the number of members that an etcd reports, or zero.
 	members int
-	// free is the unused part of the quota, in bytes.
-	free int64
+	// freeQuota is the unused part of the quota, in bytes.
+	freeQuota int64
 	// before and after are the space that the tenant uses before and after the run, or nil if that
 	// is unknown.
 	before, after *usage
@@ -142,8 +142,8 @@ func (b *loadRun) awaitTenant(ctx context.Context, t *tenant, conn *grpc.ClientC
 	}
 }
 
-// readFreeQuota sets t.free to the minimum over all endpoints. The members of an etcd differ in
-// size and may differ in quota, and the first one to fill up stops all writes.
+// readFreeQuota sets t.freeQuota to the minimum over all endpoints. The members of an etcd differ
+// in size and may differ in quota, and the first one to fill up stops all writes.
 func (b *loadRun) readFreeQuota(ctx context.Context, t *tenant) error {
 	var free []int64
 	for _, e := range t.endpoints {
@@ -170,7 +170,7 @@ func (b *loadRun) readFreeQuota(ctx context.Context, t *tenant) error {
 			)
 		}
 	}
-	t.free = slices.Min(free)
+	t.freeQuota = slices.Min(free)
 	return nil
 }
 

@@ -44,8 +44,8 @@ func TestBenchTakesNoMemberForTheWholeEtcd(t *testing.T) {
 
 	b := &loadRun{tenants: []*tenant{etcd}}
 	b.Timeout = time.Minute
-	if err := b.readFreeQuota(t.Context(), etcd); err != nil || etcd.free != 10 {
-		t.Errorf("%d bytes are free, %v; the fullest member has 10", etcd.free, err)
+	if err := b.readFreeQuota(t.Context(), etcd); err != nil || etcd.freeQuota != 10 {
+		t.Errorf("%d bytes are free, %v; the fullest member has 10", etcd.freeQuota, err)
 	}
 
 	err := b.countMembers(t.Context(), etcd)

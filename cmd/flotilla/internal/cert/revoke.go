@@ -138,7 +138,7 @@ func certRevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 				sh.PrintNotes([]string{"there is no keyspace " + r.Name + " now: check the name"})
 			}
 		}
-		return eachRevocation(c, sh, s.Args, all, true, c.Revoke)
+		return changeRevocations(c, sh, s.Args, all, true, c.Revoke)
 	})
 }
 
@@ -162,14 +162,14 @@ func certUnrevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 				)
 			}
 		}
-		return eachRevocation(c, sh, s.Args, all, false, c.Unrevoke)
+		return changeRevocations(c, sh, s.Args, all, false, c.Unrevoke)
 	})
 }
 
-// eachRevocation calls change for each revocation in turn, and prints each success. args[i] is the
-// argument that named all[i]. revoked is true if change revokes, and false if it undoes a
+// changeRevocations calls change for each revocation in turn, and prints each success. args[i] is
+// the argument that named all[i]. revoked is true if change revokes, and false if it undoes a
 // revocation.
-func eachRevocation(
+func changeRevocations(
 	c connect.Connection,
 	sh *shell.Shell,
 	args []string,

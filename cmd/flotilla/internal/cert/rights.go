@@ -48,17 +48,17 @@ func readReplaced(s *cmdline.Settings, certFile, keyFile string) (*oldCertificat
 	return nil, fmt.Errorf("%s is missing, unreadable or not flotilla's", path)
 }
 
-// readRights returns the rights of a new client certificate. It starts from was, the rights of the
-// certificate that is replaced, and changes only what a flag mentions. An empty flag is an error,
-// so that a script's unset variable cannot widen the rights.
+// applyRightsFlags returns the rights of a new client certificate. It starts from was, the rights
+// of the certificate that is replaced or else all rights, and changes only what a flag mentions. An
+// empty flag is an error, so that a script's unset variable cannot widen the rights.
 //
 // pki.Rights has three parts: a scope, a keyspace and a read-only bit. A role is a value of --role,
 // and sets some of them:
-//
-//   - all, metrics and standby fix all three parts.
-//   - keyspace and proxy set the scope, which limits the certificate to the keyspace in --keyspace.
-//   - read-only sets the bit, as --read-only does. The bit can be combined with a keyspace.
-func readRights(s *cmdline.Settings, was pki.Rights) pki.Rights {
+//   - "all", "metrics" and "standby" fix all three parts.
+//   - "keyspace" and "proxy" set the scope, which limits the certificate to the keyspace in
+//     --keyspace.
+//   - "read-only" sets the bit, as --read-only does. The bit can be combined with a keyspace.
+func applyRightsFlags(s *cmdline.Settings, was pki.Rights) pki.Rights {
 	role, rights := "", was
 	if s.Given("role") {
 		role = s.OneOf("role", "all", "read-only", "metrics", "keyspace", "proxy", "standby")
@@ -93,7 +93,7 @@ func readRights(s *cmdline.Settings, was pki.Rights) pki.Rights {
 	if s.Given("read-only") || role == "read-only" {
 		rights.ReadOnly = s.On("read-only") || role == "read-only"
 	}
-	ofKeyspace := role == "keyspace" || role == "proxy"
+	needsKeyspace := role == "keyspace" || role == "proxy"
 	// --keyspace without a role limits the scope to that keyspace, except that a proxy stays
 	// a proxy.
 	if role == "proxy" {
@@ -103,7 +103,7 @@ func readRights(s *cmdline.Settings, was pki.Rights) pki.Rights {
 	}
 	// Take the keyspace from the flag. The flag is required if the role needs a keyspace and the
 	// old certificate has none.
-	if s.Given("keyspace") || ofKeyspace && rights.Keyspace == "" {
+	if s.Given("keyspace") || needsKeyspace && rights.Keyspace == "" {
 		rights.Keyspace = shell.ReadRequired(s, "keyspace")
 		if err := rights.Validate(); err != nil && rights.Keyspace != "" {
 			s.Invalid(s.Find("keyspace"), "%v", err)
@@ -124,10 +124,10 @@ func readClientRights(s *cmdline.Settings) (rights pki.Rights, changes []string)
 		s.Refuse("%v, so its rights cannot be kept: name them with --role or --keyspace", err)
 	}
 	if old == nil {
-		return readRights(s, pki.AllRights()), nil
+		return applyRightsFlags(s, pki.AllRights()), nil
 	}
 
-	rights = readRights(s, old.rights)
+	rights = applyRightsFlags(s, old.rights)
 	if rights != old.rights {
 		change := fmt.Sprintf("the certificate's role changes from '%s' to '%s'", old.rights, rights)
 		changes = append(changes, change+"; the old certificate works until it ends or is revoked")

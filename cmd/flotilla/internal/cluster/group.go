@@ -77,7 +77,7 @@ func groupTransfer(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 	group, node := readGroupID(s, 0), shell.ReadNodeID(s, 1)
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		if err := c.TransferLeader(ctx, group, node); err != nil {
-			return unknownGroup(c, group, err)
+			return clarifyUnknownGroup(c, group, err)
 		}
 		name := keyspaceOf(c, group)
 		return printGroup(
@@ -121,11 +121,11 @@ func keyspaceOf(c connect.Connection, id wire.GroupID) string {
 	return ""
 }
 
-// unknownGroup replaces an unknown_group error by a clearer one if the cluster's status confirms
-// that the group does not exist. The error alone does not prove that, because it may come from a
-// node that has yet to learn of the group. For the same reason the client has retried the request
-// until its context expired, so the status is read with a new context.
-func unknownGroup(c connect.Connection, id wire.GroupID, err error) error {
+// clarifyUnknownGroup replaces an unknown_group error by a clearer one if the cluster's status
+// confirms that the group does not exist. The error alone does not prove that, because it may come
+// from a node that has yet to learn of the group. For the same reason the client has retried the
+// request until its context expired, so the status is read with a new context.
+func clarifyUnknownGroup(c connect.Connection, id wire.GroupID, err error) error {
 	if refused, ok := errors.AsType[*client.Error](err); !ok || refused.Code != "unknown_group" {
 		return err
 	}
@@ -190,12 +190,12 @@ func groupDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		// Costs, for losses such as that of redundancy. c.Costs fetches the cluster's status and
 		// passes it to the callback. Here the callback uses it only to describe the deletion, and
 		// returns no cost. If the status cannot be fetched, c.Costs returns a cost that says so.
-		var state []string
+		var deletions []string
 		loss.Costs = c.Costs(ctx, func(st *client.Status) []string {
-			state = describeState(st, group)
+			deletions = describeDeletedData(st, group)
 			return nil
 		})
-		loss.Deletions = state
+		loss.Deletions = deletions
 
 		err := c.ConfirmAndRun(sh, loss, func(ctx context.Context) error {
 			return remove(c.Client, ctx, group)
@@ -255,9 +255,9 @@ func snapshotReplica(
 	)
 }
 
-// describeState describes the data that deleting group id would destroy. It returns nil for group 0
-// and for keyspaces, which the cluster refuses to delete this way.
-func describeState(st *client.Status, id wire.GroupID) []string {
+// describeDeletedData describes the data that deleting group id would destroy. It returns nil for
+// group 0 and for keyspaces, which the cluster refuses to delete this way.
+func describeDeletedData(st *client.Status, id wire.GroupID) []string {
 	for _, g := range st.Groups {
 		if g.ID == id && id != wire.MetadataGroup && g.Kind != catalog.KeyspaceKind {
 			return []string{fmt.Sprintf("the state of group %d, at log index %d, from its %s",

@@ -25,16 +25,14 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// confirmFlag returns the flag --confirm of the two jobs with which the Helm chart repairs a
-// cluster after a disaster. kubernetesRecover brings back groups that have lost their quorum, and
-// kubernetesRestore makes a new cluster from a backup.
-//
-// Without the flag, a job only shows its plan. The flag's value is the current time, not a boolean,
-// because a Helm value stays set for later upgrades. A time confirms only one run, and only for
-// an hour.
-//
-// In both jobs, helm.Release inspects and prepares the pods, and then calls a function of this file
-// for the actual recovery or restore.
+// This file has the two jobs with which the Helm chart repairs a cluster after a disaster.
+// kubernetesRecover brings back groups that have lost their quorum, and kubernetesRestore makes a
+// new cluster from a backup. In both, helm.Release inspects and prepares the pods, and then calls
+// back for the actual recovery or restore. adviseChart points "flotilla status" to the first job.
+
+// confirmFlag returns the flag --confirm of both jobs. Without the flag, a job only shows its plan.
+// The flag's value is the current time, not a boolean, because a Helm value stays set for later
+// upgrades. A time confirms only one run, and only for an hour.
 func confirmFlag() cli.Flag {
 	return cmdline.Text("confirm", "", "the current `TIME`, like 2026-03-01T12:00:00Z; it counts once, and for an hour (default: only show the plan)")
 }
@@ -56,7 +54,7 @@ func readConfirmation(s *cmdline.Settings) time.Time {
 // kubernetesRecover runs the chart's recovery job. helm.Release finds out which nodes are lost
 // (work.Gone), and run then does what `flotilla cluster recover` does.
 func kubernetesRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	confirmed := readConfirmation(s)
+	confirmedAt := readConfirmation(s)
 	source := backup.ReadOwnSource(s)
 	q := disaster.Request{AcceptEmpty: s.On("accept-empty"), WithoutBackup: s.On("without-backup")}
 	run := func(ctx context.Context, work helm.Recovery) error {
@@ -79,13 +77,13 @@ func kubernetesRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings
 		if err == nil || exit.HasCause[*disaster.IncompleteError](err) {
 			// A dry run prints the plan with all groups. A real run prints the outcome, and
 			// shortens a long table to the groups that need attention.
-			fmt.Fprintln(sh.Out, recoveryAccount(&r, !q.DryRun, q.DryRun))
+			fmt.Fprintln(sh.Out, recoveryTextForChart(&r, !q.DryRun, q.DryRun))
 		}
 		return classifyRecoveryError(err)
 	}
 	return withRelease(ctx, sh, s, func(r *helm.Release, ctx context.Context) error {
 		r.Issuer = readIssuer(s)
-		return r.Recover(ctx, confirmed, run)
+		return r.Recover(ctx, confirmedAt, run)
 	})
 }
 
@@ -114,13 +112,13 @@ func kubernetesRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings
 			ctx,
 			confirmed,
 			s.Text("volume"),
-			func(ctx context.Context, work helm.Restoration) (resumed catalog.Backup, err error) {
+			func(ctx context.Context, work helm.Restoration) (toResume catalog.Backup, err error) {
 				// The restore needs a CA, but only to derive a new cluster id from it. The node
 				// gets its real certificate later, once its directory is complete. So use a
 				// throwaway CA.
 				scratchCA, err := os.MkdirTemp("", "flotilla-ca-")
 				if err != nil {
-					return resumed, err
+					return toResume, err
 				}
 				defer func() { err = errors.Join(err, os.RemoveAll(scratchCA)) }()
 
@@ -139,13 +137,13 @@ func kubernetesRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings
 				case result.BackupSettings.IsZero():
 					fmt.Fprintln(sh.Out, "the sources name no backup to start again")
 				case resume:
-					resumed = result.BackupSettings
-					fmt.Fprintf(sh.Out, "once the cluster serves, its backup starts a new history at %s\n", resumed.To)
+					toResume = result.BackupSettings
+					fmt.Fprintf(sh.Out, "once the cluster serves, its backup starts a new history at %s\n", toResume.To)
 				default:
 					fmt.Fprintf(sh.Out, "without --resume-backup, nothing is written to %s, and the cluster has no backup\n",
 						result.BackupSettings.To)
 				}
-				return resumed, err
+				return toResume, err
 			},
 		)
 	})
@@ -155,10 +153,10 @@ func kubernetesRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings
 // give in a finding. They send that advice only as text, without the structured Finding.Facts.
 var releasedRecoverCommand = regexp.MustCompile("`flotilla cluster recover --gone [^`]+`")
 
-// adviseChart rewrites the findings' advice for a lost quorum, if this command runs in a pod of the
-// Helm chart. Otherwise release is empty. The normal advice is `flotilla cluster recover`. With the
-// chart, its recovery job must be used instead, because that also gives the pods their new
-// node ids.
+// adviseChart rewrites the advice that the status's findings give for a lost quorum. The normal
+// advice is `flotilla cluster recover`. With the Helm chart, the chart's recovery job must be used
+// instead, because it also gives the pods their new node ids. Outside a pod of the chart, release
+// is empty and nothing is rewritten.
 func adviseChart(release shell.Release, found []protocol.Finding) {
 	if release == "" {
 		return

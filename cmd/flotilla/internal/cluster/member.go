@@ -27,8 +27,7 @@ import (
 // whose Costs are sentences for the user. ConfirmAndRun asks the user before it acts if there are
 // any costs, unless Loss.Yes is set.
 func MemberCommand(sh *shell.Shell) *cli.Command {
-	// leaf makes a subcommand that connects to a cluster.
-	leaf := func(
+	subcommand := func(
 		name, args, usage string,
 		run func(context.Context, *cmdline.Settings) error,
 		flags ...cli.Flag,
@@ -51,28 +50,32 @@ func MemberCommand(sh *shell.Shell) *cli.Command {
 					return shell.PrintRows(sh, c.Mode, st.Nodes, nodeTable(sh, st.Nodes))
 				})),
 			},
-			leaf("add", "ID HOST:PORT", "announce a node before it joins; one with a certificate needs no announcement",
+			subcommand("add", "ID HOST:PORT",
+				"announce a node before it joins; one with a certificate needs no announcement",
 				memberAddress(sh, (*client.Client).AddNode, "node %d may join from %s")),
-			leaf("drain", "ID", "move all replicas off a node; it stays a member, and --undo cancels a drain or a removal",
+			subcommand("drain", "ID",
+				"move all replicas off a node; it stays a member, and --undo cancels a drain or a removal",
 				sh.Bind(memberDrain),
 				cmdline.Toggle("undo", "let the node have replicas again"), cmdline.Toggle("force",
 					"drain even if groups are left with fewer replicas than wanted"), shell.YesFlag(), wait),
-			leaf("remove", "ID", "remove a node permanently; its replicas move first", sh.Bind(memberRemove),
+			subcommand("remove", "ID", "remove a node permanently; its replicas move first", sh.Bind(memberRemove),
 				cmdline.Toggle("unsafe-force",
 					"remove the node immediately: groups that lose their quorum stay unavailable, and data that only this node had is lost. "+
 						"After a disaster, use 'cluster recover'"),
 				cmdline.Toggle("yes", "do not ask; required for --unsafe-force without a terminal"),
 				wait),
-			leaf("replace-address", "ID HOST:PORT", "change the peer address of a node",
+			subcommand("replace-address", "ID HOST:PORT", "change the peer address of a node",
 				memberAddress(
 					sh,
 					(*client.Client).MoveNode,
 					"node %d now has the address %s; start it with --advertise %[2]s, or --listen there",
 				)),
-			leaf("can-stop", "[ID...]", "check that nodes can stop without loss of quorum; exits with 0 only then",
+			subcommand("can-stop", "[ID...]",
+				"check that nodes can stop without loss of quorum; exits with 0 only then",
 				sh.Bind(memberCanStop),
 				cmdline.Text("zone", "", "check all nodes of these zones, `NAME[,NAME]`")),
-			leaf("token", "", "create a join token; it lets one node join without a certificate, once, within ten minutes",
+			subcommand("token", "",
+				"create a join token; it lets one node join without a certificate, once, within ten minutes",
 				sh.Bind(memberToken)),
 		},
 	}
@@ -135,7 +138,7 @@ func memberDrain(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		if err == nil && wait {
 			message = fmt.Sprintf("node %d is drained, and stays a member; 'member drain %d --undo' ends that", id, id)
 			err = waitFor(ctx, c, sh, func(st client.Status) (string, bool) {
-				return drained(st, id)
+				return drainProgress(st, id)
 			})
 		}
 		if err != nil {
@@ -145,10 +148,10 @@ func memberDrain(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	})
 }
 
-// drained returns a line that describes the replicas left on node id, and reports whether there are
-// none. The replica of group 0 does not count, because every member keeps one.
-func drained(st client.Status, id wire.NodeID) (string, bool) {
-	if unknownToNode(st, id) {
+// drainProgress returns a line that describes the replicas left on node id, and reports whether
+// there are none. The replica of group 0 does not count, because every member keeps one.
+func drainProgress(st client.Status, id wire.NodeID) (string, bool) {
+	if notYetInStatus(st, id) {
 		return fmt.Sprintf("node %d has not heard of node %d yet", st.Node, id), false
 	}
 	left, leads := 0, 0
@@ -198,7 +201,7 @@ func memberRemove(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		if err == nil && wait {
 			message = fmt.Sprintf("node %d has left the cluster", id)
 			err = waitFor(ctx, c, sh, func(st client.Status) (string, bool) {
-				return removed(st, id)
+				return removalProgress(st, id)
 			})
 		}
 		if err != nil {
@@ -213,10 +216,10 @@ func memberRemove(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	})
 }
 
-// removed returns a line that describes the progress of the removal of node id, and reports whether
-// the removal is complete.
-func removed(st client.Status, id wire.NodeID) (string, bool) {
-	if unknownToNode(st, id) {
+// removalProgress returns a line that describes the progress of the removal of node id, and reports
+// whether the removal is complete.
+func removalProgress(st client.Status, id wire.NodeID) (string, bool) {
+	if notYetInStatus(st, id) {
 		return fmt.Sprintf("node %d has not heard of node %d yet", st.Node, id), false
 	}
 	for _, n := range st.Nodes {
@@ -227,10 +230,10 @@ func removed(st client.Status, id wire.NodeID) (string, bool) {
 	return fmt.Sprintf("node %d is removed", id), true
 }
 
-// unknownToNode reports whether the node that has supplied st does not know yet that node id has
+// notYetInStatus reports whether the node that has supplied st does not know yet that node id has
 // joined. A removed node stays in st.Nodes until that list is full. So if the list is not full and
 // lacks id, the reason cannot be a removal.
-func unknownToNode(st client.Status, id wire.NodeID) bool {
+func notYetInStatus(st client.Status, id wire.NodeID) bool {
 	return len(st.Nodes) < protocol.MaxNodes &&
 		!slices.ContainsFunc(st.Nodes, func(n client.NodeStatus) bool { return n.ID == id })
 }

@@ -20,18 +20,10 @@ const maxShownGroups = 20
 // recoveryReport is the JSON output of "flotilla cluster recover". The rest of this file makes the
 // command's text output.
 //
-// A recovery lets a cluster go on without nodes that are permanently lost (Gone). The other nodes
-// are the survivors. The lost nodes are shut out, which means that the survivors refuse them if
-// they come back. A disaster.Result is the plan of a recovery, or its outcome if Done is set. It
-// has two parts:
-//   - Group 0 has either kept its quorum (KeptQuorum), or goes on from the most advanced surviving
-//     replica, at the node Source. Changes after the entry KeptUpTo of that replica's log may
-//     be lost.
-//   - Groups lists the other groups that had no quorum. Each comes back from a survivor, from the
-//     backup, or empty (From). One that has a Problem does not come back.
-//
-// A group in that list may be a keyspace that Follows a source, which is another cluster that it
-// copies. It may also be Switching, which means that it was just taking over from that source.
+// Suppose that two of three nodes are lost for good. The recovery lets the third, the survivor, go
+// on, and shuts the two out: it refuses them if they come back. The output tells the operator where
+// each group comes back from, and which writes it may lack. It is made from a disaster.Result,
+// which is the plan of a recovery, or its outcome if Done is set.
 type recoveryReport struct {
 	disaster.Result
 	Groups       []groupReport `json:"groups,omitzero"`
@@ -39,7 +31,9 @@ type recoveryReport struct {
 	Next         []string      `json:"next"`
 }
 
-// groupReport is the JSON output for one group.
+// groupReport is the JSON output for one group, other than group 0, that had no quorum. From says
+// whether it comes back from a survivor, from the backup, or empty. A group that has a Problem does
+// not come back.
 type groupReport struct {
 	ops.GroupRecovery
 	MayBeMissing string `json:"may_be_missing"`
@@ -48,13 +42,13 @@ type groupReport struct {
 func reportOf(r *disaster.Result) recoveryReport {
 	report := recoveryReport{
 		Result:       *r,
-		MayBeMissing: mayBeMissing(r),
-		Next:         append(afterRecovery(r), replaceLost),
+		MayBeMissing: missingInCatalog(r),
+		Next:         append(checksAfterRecovery(r), replaceLost),
 	}
 	for i := range r.Groups {
 		report.Groups = append(report.Groups, groupReport{
 			GroupRecovery: r.Groups[i],
-			MayBeMissing:  missingIn(&r.Groups[i]),
+			MayBeMissing:  missingInGroup(&r.Groups[i]),
 		})
 	}
 	return report
@@ -64,20 +58,20 @@ func reportOf(r *disaster.Result) recoveryReport {
 // the plan otherwise. Unless all is true, a long table of groups is cut down to those that need
 // attention.
 func recoveryText(r *disaster.Result, ran, all bool) string {
-	return recoveryAccount(r, ran, all) + "\nnext: " + replaceLost
+	return recoveryTextForChart(r, ran, all) + "\nnext: " + replaceLost
 }
 
 const replaceLost = "replace the lost nodes: start new ones with new ids and --join, and the replicas spread by themselves"
 
-// recoveryAccount is recoveryText without the advice to replace the lost nodes. It is for the Helm
-// chart, which replaces them automatically.
-func recoveryAccount(r *disaster.Result, ran, all bool) string {
+// recoveryTextForChart is recoveryText without the advice to replace the lost nodes, which the Helm
+// chart does automatically.
+func recoveryTextForChart(r *disaster.Result, ran, all bool) string {
 	lines := []string{catalogLine(r)}
 	if r.Finalizes {
 		lines = append(lines, "this finalizes the upgrade: no node can go back to an earlier version")
 	}
 	if !r.KeptQuorum {
-		lines = append(lines, "may be missing: "+mayBeMissing(r))
+		lines = append(lines, "may be missing: "+missingInCatalog(r))
 	}
 	if r.BackupError != "" {
 		lines = append(
@@ -86,7 +80,7 @@ func recoveryAccount(r *disaster.Result, ran, all bool) string {
 		)
 	}
 
-	lines = append(lines, countGroups(r, ran))
+	lines = append(lines, groupCountsLine(r, ran))
 	shown := r.Groups
 	if !all && len(shown) > maxShownGroups {
 		shown = slices.DeleteFunc(slices.Clone(shown), isOrdinary)
@@ -121,7 +115,7 @@ func recoveryAccount(r *disaster.Result, ran, all bool) string {
 	for _, note := range r.Notes {
 		lines = append(lines, "note: "+escape.Line(note))
 	}
-	for _, step := range afterRecovery(r) {
+	for _, step := range checksAfterRecovery(r) {
 		lines = append(lines, "next: "+step)
 	}
 	return strings.Join(lines, "\n")
@@ -130,6 +124,8 @@ func recoveryAccount(r *disaster.Result, ran, all bool) string {
 const newLifeText = "the backup may have later writes, so it is kept and a new history starts beside it: see 'flotilla backup lives'"
 
 // catalogLine says what becomes of group 0, which replicates the catalog, and of the lost nodes.
+// Group 0 has either kept its quorum, or goes on from the most advanced surviving replica, which is
+// at the node r.Source.
 func catalogLine(r *disaster.Result) string {
 	gone := ops.NodeList(r.Gone)
 	survivors := ops.NodePhrase(r.Survivors)
@@ -149,9 +145,9 @@ func catalogLine(r *disaster.Result) string {
 		r.Source, survivors, ops.NodePhrase(r.Gone))
 }
 
-// countGroups returns a line that counts the groups by the source from which they come back. The
-// line describes an outcome if ran is true, and a plan otherwise.
-func countGroups(r *disaster.Result, ran bool) string {
+// groupCountsLine returns a line that counts the groups by where they come back from. The line
+// describes an outcome if ran is true, and a plan otherwise.
+func groupCountsLine(r *disaster.Result, ran bool) string {
 	if len(r.Groups) == 0 && len(r.Gone) == 0 {
 		return "keyspaces and other groups: all have their quorum"
 	} else if len(r.Groups) == 0 {
@@ -187,8 +183,8 @@ func countGroups(r *disaster.Result, ran bool) string {
 }
 
 // isOrdinary reports whether g is recovered from a survivor, and needs no attention. That is so if
-// it has no problem, the backup has no later writes, and it was not in the middle of a switch from
-// its source.
+// it has no problem, the backup has no later writes, and it was not just taking over from another
+// cluster that it copied (Switching).
 func isOrdinary(g ops.GroupRecovery) bool {
 	return g.From == ops.FromSurvivor && g.Problem == "" && !g.Backup.Ahead && !g.Switching
 }
@@ -203,13 +199,14 @@ func recoveryTable(groups []ops.GroupRecovery) string {
 		} else if from == ops.FromSurvivor {
 			from = fmt.Sprint("node ", g.Source)
 		}
-		t.Row(g.Group, cmp.Or(g.Keyspace, "-"), from, missingIn(g))
+		t.Row(g.Group, cmp.Or(g.Keyspace, "-"), from, missingInGroup(g))
 	}
 	return t.String()
 }
 
-// missingIn says what a group may lack after its recovery.
-func missingIn(g *ops.GroupRecovery) string {
+// missingInGroup says what a group may lack after its recovery. g.KeptUpTo is the last log entry of
+// the surviving replica.
+func missingInGroup(g *ops.GroupRecovery) string {
 	after := fmt.Sprintf("writes after entry %d of its log", g.KeptUpTo)
 	if g.Revision > 0 {
 		after += fmt.Sprintf(" (revision %d or later)", g.Revision)
@@ -230,6 +227,7 @@ func missingIn(g *ops.GroupRecovery) string {
 	case g.Switching:
 		return after + "; its switch stops, and it takes no writes until you decide: see 'keyspace show'"
 	case g.Follows:
+		// The keyspace copies another cluster, its source.
 		return "nothing that its source still has: it goes on following"
 	case g.Backup.Ahead && g.Source != wire.NoNode:
 		// The backup may have later writes than the surviving replica.
@@ -238,8 +236,8 @@ func missingIn(g *ops.GroupRecovery) string {
 	return after
 }
 
-// mayBeMissing says what the catalog, which is the state of group 0, may lack after the recovery.
-func mayBeMissing(r *disaster.Result) string {
+// missingInCatalog says what the catalog, the state of group 0, may lack after the recovery.
+func missingInCatalog(r *disaster.Result) string {
 	if r.KeptQuorum {
 		return "nothing of group 0, which has kept its quorum"
 	}
@@ -254,8 +252,8 @@ func mayBeMissing(r *disaster.Result) string {
 	return text
 }
 
-// afterRecovery returns what the operator has to check afterwards.
-func afterRecovery(r *disaster.Result) (steps []string) {
+// checksAfterRecovery returns what the operator has to check afterwards.
+func checksAfterRecovery(r *disaster.Result) (steps []string) {
 	if !r.KeptQuorum {
 		steps = append(steps, "after the recovery, check 'keyspace list', 'keyspace access NAME', 'cert revoked' and 'cluster get', and repeat the changes that are missing")
 	}

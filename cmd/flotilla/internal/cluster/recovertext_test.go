@@ -50,7 +50,7 @@ func TestARecoveryOfManyTenantsShowsThoseThatNeedAttention(t *testing.T) {
 func TestThePlanSaysThatAReplacedKeyspaceIsDeleted(t *testing.T) {
 	for name, deleted := range map[string]bool{"shop": false, "shop-replaced-7": true} {
 		g := ops.GroupRecovery{Keyspace: name, From: ops.FromBackup, Backup: ops.BackupCopy{Name: "shop"}}
-		if text := missingIn(&g); strings.Contains(text, "deleted") != deleted {
+		if text := missingInGroup(&g); strings.Contains(text, "deleted") != deleted {
 			t.Errorf("%s: %s", name, text)
 		}
 	}

@@ -51,11 +51,12 @@ func screen(st *client.Status) string {
 // keyspace is in use, it counts the groups that have a leader instead.
 func verdictLine(st *client.Status, o causes.Overview) string {
 	n, keyspaces := st.Summary, o.KeyspacesInUse
-	serve := fmt.Sprintf("%s of %s keyspaces available", phrase.Number(o.KeyspacesAvailable), phrase.Number(keyspaces))
+	available := fmt.Sprintf("%s of %s keyspaces available",
+		phrase.Number(o.KeyspacesAvailable), phrase.Number(keyspaces))
 	if keyspaces == 0 {
-		serve = fmt.Sprintf("%s of %s groups led", phrase.Number(n.GroupsLed), phrase.Number(n.Groups))
+		available = fmt.Sprintf("%s of %s groups led", phrase.Number(n.GroupsLed), phrase.Number(n.Groups))
 	}
-	return fmt.Sprintf("%s: %d of %d nodes up, %s", st.Verdict, n.NodesUp, n.Nodes, serve)
+	return fmt.Sprintf("%s: %d of %d nodes up, %s", st.Verdict, n.NodesUp, n.Nodes, available)
 }
 
 // causeLines returns an empty line and the causes, in up to limit lines. The first cause is always
@@ -110,12 +111,12 @@ func fullCause(c causes.Cause) []string {
 // characters and so fits an indented line. It can then be copied in one piece.
 var wordOrCommand = regexp.MustCompile("(?:`[^`]{1,62}`|\\S)+")
 
-// wrap breaks text into at most limit lines. The first line begins with the prefix first, and the
-// others with indent. If the text does not fit, the last line ends in three dots.
-func wrap(text, first, indent string, limit int) (lines []string) {
+// wrap breaks text into at most limit lines. The first line begins with firstPrefix, and the others
+// with indent. If the text does not fit, the last line ends in three dots.
+func wrap(text, firstPrefix, indent string, limit int) (lines []string) {
 	// empty says that line has only its prefix so far. The last allowed line is never broken, and
 	// is clipped at the end.
-	line, empty := first, true
+	line, empty := firstPrefix, true
 	for _, word := range wordOrCommand.FindAllString(escape.Line(text), -1) {
 		if !empty && len(line)+len(" ")+len(word) > screenWidth && len(lines)+1 < limit {
 			lines, line, empty = append(lines, line), indent, true
@@ -162,16 +163,15 @@ func shortNodeTable(nodes []client.NodeStatus, limit int) []string {
 		if rows < 1 {
 			return nil
 		}
-		// ordinary is the sort key. It puts the nodes that are up last, where they are cut
-		// off first.
-		ordinary := func(n client.NodeStatus) int {
+		// upLast is the sort key. The nodes that are up go to the end, which is cut off.
+		upLast := func(n client.NodeStatus) int {
 			if n.State == "up" {
 				return 1
 			}
 			return 0
 		}
 		slices.SortStableFunc(nodes, func(a, b client.NodeStatus) int {
-			return cmp.Compare(ordinary(a), ordinary(b))
+			return cmp.Compare(upLast(a), upLast(b))
 		})
 		more = fmt.Sprintf("and %d more: flotilla member list", len(nodes)-rows)
 		nodes = nodes[:rows]
@@ -247,15 +247,15 @@ func footer(st *client.Status) (lines []string) {
 // backupRemark returns the end of the footer's first line, which says whether there is a backup.
 // Only a keyspace's leader reports on the backup, so it returns "" if no keyspace has a leader.
 func backupRemark(st *client.Status) string {
-	// led counts the keyspaces whose leader has reported. reported counts those that have a backup
-	// configured, and unsaved those among them of which nothing has been uploaded (Shipped) yet.
-	var led, reported, unsaved int
+	// led counts the keyspaces whose leader has reported. configured counts those that have a
+	// backup, and unsaved those among them of which nothing has been uploaded (Shipped) yet.
+	var led, configured, unsaved int
 	for _, k := range st.Keyspaces {
 		if serving.HasLeader(k.State) && k.Measured {
 			led++
 		}
 		if k.Backup != nil {
-			reported++
+			configured++
 			if k.Backup.Shipped.IsZero() {
 				unsaved++
 			}
@@ -265,7 +265,7 @@ func backupRemark(st *client.Status) string {
 	switch {
 	case unsaved > 0:
 		return fmt.Sprintf(", %s not yet backed up", phrase.Number(unsaved))
-	case reported > 0:
+	case configured > 0:
 		return ", backup configured"
 	case led > 0:
 		return ", no backup"

@@ -19,7 +19,7 @@ import (
 // A command that changes the cluster, such as draining a node, returns once the change is
 // committed. The cluster then carries it out in the background. This file has what such commands
 // share: waiting for the end of that work (--wait), and printing the result.
-//
+
 // waitPollInterval is how often --wait polls the status.
 const waitPollInterval = 200 * time.Millisecond
 
@@ -39,7 +39,7 @@ func waitFor(
 	for {
 		st, err := c.Status(ctx)
 		if err != nil {
-			return unfinished(last, err)
+			return unfinishedError(last, err)
 		}
 		message, done := check(st)
 		if message != last {
@@ -50,16 +50,16 @@ func waitFor(
 			return nil
 		}
 		if err := syncutil.Sleep(ctx, waitPollInterval); err != nil {
-			return unfinished(last, err)
+			return unfinishedError(last, err)
 		}
 	}
 }
 
-// unfinished returns the error for a change that is committed, but was not seen to finish. last is
-// the last message of progress, if there was one. The exit code says that the outcome is unknown.
-// That of a timeout would tell a script that nothing was changed. "under_way" is the error's
-// stable name.
-func unfinished(last string, err error) error {
+// unfinishedError returns the error for a change that is committed, but was not seen to finish.
+// last is the last message of progress, if there was one. The exit code says that the outcome is
+// unknown, because the code for a timeout would tell a script that nothing was changed. "under_way"
+// is the error's stable name.
+func unfinishedError(last string, err error) error {
 	if last != "" {
 		err = fmt.Errorf("%s: %w", last, err)
 	}
@@ -71,10 +71,10 @@ func unfinished(last string, err error) error {
 	)
 }
 
-// printNode prints message. In JSON mode it prints instead the node id, as "flotilla member list"
-// shows it.
+// printNode prints message. In JSON mode it prints instead the status of the node, as "flotilla
+// member list" shows it.
 func printNode(ctx context.Context, c connect.Connection, sh *shell.Shell, id wire.NodeID, message string) error {
-	return print(ctx, c, sh, message, func(st client.Status) any {
+	return printChange(ctx, c, sh, message, func(st client.Status) any {
 		i := slices.IndexFunc(st.Nodes, func(n client.NodeStatus) bool { return n.ID == id })
 		if i < 0 {
 			return client.NodeStatus{ID: id} // The node that answered does not know this node yet.
@@ -96,7 +96,7 @@ func printGroup(
 	known client.GroupStatus,
 	message string,
 ) error {
-	return print(ctx, c, sh, message, func(st client.Status) any {
+	return printChange(ctx, c, sh, message, func(st client.Status) any {
 		i := slices.IndexFunc(st.Groups, func(g client.GroupStatus) bool {
 			return g.ID == known.ID
 		})
@@ -109,9 +109,9 @@ func printGroup(
 	})
 }
 
-// print reports a change that has succeeded. It prints message, or in JSON mode the part of a fresh
-// status that pick selects.
-func print(
+// printChange reports a change that has succeeded. It prints message, or in JSON mode the part of a
+// fresh status that pick selects.
+func printChange(
 	ctx context.Context,
 	c connect.Connection,
 	sh *shell.Shell,

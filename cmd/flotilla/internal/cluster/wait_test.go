@@ -10,10 +10,10 @@ import (
 )
 
 func TestTimedOutWaitSaysTheChangeGoesOn(t *testing.T) {
-	if e := exit.Classify(unfinished("", context.DeadlineExceeded)); e.Code != exit.Unknown {
+	if e := exit.Classify(unfinishedError("", context.DeadlineExceeded)); e.Code != exit.Unknown {
 		t.Errorf("timed out: exit code %d", e.Code)
 	}
-	hint := exit.InterruptedHint(unfinished("", context.Canceled))
+	hint := exit.InterruptedHint(unfinishedError("", context.Canceled))
 	if !strings.Contains(hint, "continues in the background") {
 		t.Errorf("interrupted: hint %q", hint)
 	}
@@ -21,10 +21,10 @@ func TestTimedOutWaitSaysTheChangeGoesOn(t *testing.T) {
 
 func TestStaleStatusDoesNotEndAWait(t *testing.T) {
 	old := client.Status{Node: 1, Nodes: []client.NodeStatus{{ID: 1, State: "up"}}}
-	if message, done := removed(old, 4); done {
+	if message, done := removalProgress(old, 4); done {
 		t.Error(message)
 	}
-	if message, done := drained(old, 4); done {
+	if message, done := drainProgress(old, 4); done {
 		t.Error(message)
 	}
 }

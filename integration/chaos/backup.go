@@ -70,10 +70,6 @@ func (p checkpoint) byTime() string     { return "--at=" + p.time.Format(time.RF
 //  2. checkRestores waits until the backup has received (shipped) these changes.
 //  3. It restores the keyspace, under a new name, to the times or revisions of random checkpoints,
 //     and compares each copy with its checkpoint.
-//
-// A judge is a named check of the run, such as judgeBackup. A parameter called by names the judge
-// that rejects the run if a step fails. r.eventually repeats a step until it succeeds or the
-// cluster's time for healing is over.
 type recording struct {
 	started bool
 	// completeFrom is the time from which the backup must be able to restore every checkpoint. It
@@ -280,7 +276,7 @@ func (r *run) awaitShipping(ctx context.Context, by judge.Name, name string, rev
 					return nil
 				}
 			}
-			return errors.New(describe(status))
+			return errors.New(describeStatus(status))
 		},
 	)
 }
@@ -310,7 +306,7 @@ func (r *run) checkRestores(ctx context.Context, restores int) error {
 	for i := 0; i < restores; {
 		want := checkpoints[rng.IntN(len(checkpoints))]
 		moment := want.byRevision()
-		if i%2 == 0 && r.clocksAreTrue() {
+		if i%2 == 0 && r.clocksAreCorrect() {
 			moment = want.byTime()
 			byTime++
 		} else if !want.byPut {
@@ -334,9 +330,9 @@ func (r *run) checkRestores(ctx context.Context, restores int) error {
 	return nil
 }
 
-// clocksAreTrue reports whether the run has no clock faults, so that restores by time can
+// clocksAreCorrect reports whether the run has no clock faults, so that restores by time can
 // be judged.
-func (r *run) clocksAreTrue() bool {
+func (r *run) clocksAreCorrect() bool {
 	return !r.has(schedule.ClockJump) && !r.has(schedule.ClockDrift)
 }
 
@@ -348,7 +344,7 @@ func (r *run) checkLatest(ctx context.Context, by judge.Name) error {
 		return err
 	}
 	// Stop here on an error, or if the run has no large keyspace.
-	if err := errors.Join(r.checkKeys(ctx, name), r.discard(ctx, name)); err != nil || !r.bulk.exists() {
+	if err := errors.Join(r.checkKeys(ctx, name), r.deleteKeyspace(ctx, name)); err != nil || !r.bulk.exists() {
 		return err
 	}
 	if err := r.awaitShippedBulk(ctx, by); err != nil {
@@ -366,7 +362,7 @@ func (r *run) checkLatest(ctx context.Context, by judge.Name) error {
 			r.sizes.observe(baseSize, o.Size())
 		}
 	}
-	return errors.Join(r.checkBulk(ctx, by, name, r.cluster.Members()[0]), r.discard(ctx, name))
+	return errors.Join(r.checkBulk(ctx, by, name, r.cluster.Members()[0]), r.deleteKeyspace(ctx, name))
 }
 
 // restore repeats tryRestore until it succeeds.
@@ -416,10 +412,10 @@ func (r *run) checkCheckpoint(ctx context.Context, name, moment string, want che
 			moment, got.revision, got.sum, want.revision, want.sum)
 		return errRejected
 	}
-	return r.discard(ctx, name)
+	return r.deleteKeyspace(ctx, name)
 }
 
-// discard deletes a keyspace.
-func (r *run) discard(ctx context.Context, name string) error {
+// deleteKeyspace deletes a keyspace of the main cluster, and retries until that succeeds.
+func (r *run) deleteKeyspace(ctx context.Context, name string) error {
 	return r.retryCommand(ctx, "keyspace", "delete", name, "--yes")
 }

@@ -58,9 +58,8 @@ func (r *run) listBucket() (objects []object) {
 //     until the nodes have refilled the bucket.
 //  4. It tries a few checkpoints from before the loss, and sets the retention back.
 //
-// A judge is a named property on the run's scoreboard, r.board, which counts the checks of that
-// property and their failures. judgeRefill is the property that lost objects are replaced, and
-// judgeBackup that a restore gives the right state.
+// judgeRefill fails if the lost objects are not replaced, and judgeBackup if a restore gives a
+// wrong state.
 func (r *run) loseObjects(ctx context.Context, fault *activeFault) error {
 	if err := r.checkRestores(ctx, minRestores); err != nil {
 		return err
@@ -135,7 +134,7 @@ func (r *run) awaitRefill(ctx context.Context) error {
 			if len(checkpoints) == 0 {
 				return errors.New("none is recorded")
 			}
-			momentFlag, want = r.nearLoss(checkpoints[len(checkpoints)-1])
+			momentFlag, want = r.restoreTargetNearLoss(checkpoints[len(checkpoints)-1])
 			if err := r.awaitShipping(ctx, judgeRefill, recordedName, want.revision); err != nil {
 				return err
 			}
@@ -170,7 +169,7 @@ func (r *run) awaitRefill(ctx context.Context) error {
 // loss. A restore may be refused, but one that succeeds must give the recorded state.
 func (r *run) checkLostCheckpoints(ctx context.Context, checkpoints []checkpoint) error {
 	for _, p := range checkpoints {
-		momentFlag, want := r.nearLoss(p)
+		momentFlag, want := r.restoreTargetNearLoss(p)
 		if restoredName, refusal := r.tryRestore(ctx, recordedName, momentFlag); refusal == nil {
 			if err := r.checkCheckpoint(ctx, restoredName, momentFlag, want); err != nil {
 				return err
@@ -181,15 +180,15 @@ func (r *run) checkLostCheckpoints(ctx context.Context, checkpoints []checkpoint
 	return nil
 }
 
-// nearLoss returns the command-line flag that restores checkpoint p, and the state to expect. It is
-// meant for a checkpoint near the time of the loss, when the backup may have started over with a
-// new base, which is a full copy of the keyspace.
+// restoreTargetNearLoss returns the command-line flag that restores checkpoint p, and the state to
+// expect. It is meant for a checkpoint near the time of the loss, when the backup may have started
+// over with a new base, which is a full copy of the keyspace.
 //
 // The flag normally names p's time. If the run has clock faults, it names p's revision instead, and
 // only the keys are to be compared. Changes to leases and users make no revision, so the new base
 // can have p's revision and yet more leases and users than p.
-func (r *run) nearLoss(p checkpoint) (momentFlag string, want checkpoint) {
-	if r.clocksAreTrue() {
+func (r *run) restoreTargetNearLoss(p checkpoint) (momentFlag string, want checkpoint) {
+	if r.clocksAreCorrect() {
 		return p.byTime(), p
 	}
 	p.keysOnly = true

@@ -42,10 +42,6 @@ const (
 // The keyspace is idle between the faults that use it, and a step of the schedule has at most one
 // such fault. So only one writer is active at a time, and written says exactly what a read
 // must return.
-//
-// A judge is a named check in the run's report. In this file, the parameter by names the judge that
-// a failure is charged to. r.eventually retries a call until the time for healing has passed, and
-// r.board.Reject records a failure immediately.
 type bulk struct {
 	// written has for each key the revision of its last acknowledged write.
 	written []int64

@@ -4,7 +4,15 @@
 // A run builds the programs, moves into namespaces of its own, bootstraps a cluster and puts load
 // on it. Then it takes the steps of its schedule one by one: it ranks the nodes, injects the step's
 // faults, ends them, and waits until the cluster has healed. At the end it reads everything back.
-// The first rejection by any judge ends the run, so that the evidence is fresh.
+//
+// A judge is one named property that the run checks, such as judgeHealing. The run's board
+// (r.board) counts each judge's checks, and Reject records a failed one. The first rejection ends
+// the run, so that the evidence is fresh. Most checks use r.eventually, which repeats a function
+// until it succeeds, and rejects if the time for healing (--heal) passes first. A parameter called
+// by names the judge to which a failure is charged.
+//
+// Each fault is a method of run that gets an activeFault (step.go), which has the nodes to strike
+// and takes the fault's description for the report.
 //
 // Package schedule plans, cluster sets up the nodes, disk, clock, nameserver and the rig's network
 // make the faults, load and judge are the clients and their judges, report draws the page, and

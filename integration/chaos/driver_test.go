@@ -147,8 +147,8 @@ func TestAReportMustNameTheNodeAndTheFault(t *testing.T) {
 		{protocol.Healthy, protocol.Finding{Code: "node_down", Text: "no contact with node 3"}, false},
 	} {
 		status := &protocol.Status{Verdict: c.verdict, Findings: []protocol.Finding{c.finding}}
-		if got := reports(status, expectedFindings[schedule.Kill], 3); got != c.want {
-			t.Errorf("%s: %v, want %v", describe(status), got, c.want)
+		if got := hasFindingAbout(status, expectedFindings[schedule.Kill], 3); got != c.want {
+			t.Errorf("%s: %v, want %v", describeStatus(status), got, c.want)
 		}
 	}
 }

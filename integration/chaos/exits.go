@@ -39,16 +39,15 @@ type expectedExit struct {
 // exits tracks which exits of nodes the faults of the current step can explain. Any other exit
 // fails the run.
 //
-// A chaos run proceeds in steps. Each step injects faults, and then lets the cluster heal. A fault
-// that may make a node exit announces that with expect. When a node exits, match looks for such an
-// announcement, and makes its remedy "due". restartIfDown later applies the remedy and starts
-// the node.
+// A fault that may make a node exit announces that with expect. When a node exits, match looks for
+// such an announcement, and puts the node into awaitingRemedy. restartIfDown later applies the
+// remedy and starts the node.
 type exits struct {
 	mu sync.Mutex
 	// expected lists the exits that the faults of this step allow.
 	expected []expectedExit
-	// due has the nodes that have exited as expected, and wait for their remedy.
-	due map[*cluster.Node]expectedExit
+	// awaitingRemedy has the nodes that have exited as expected, each with its exit.
+	awaitingRemedy map[*cluster.Node]expectedExit
 	// damaged lists the nodes whose files a fault has damaged. They may report a loss of data.
 	damaged []*cluster.Node
 }
@@ -78,10 +77,10 @@ func (e *exits) expect(n *cluster.Node, fault *activeFault, then remedy, code in
 func (e *exits) forget() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.expected, e.due, e.damaged = nil, nil, nil
+	e.expected, e.awaitingRemedy, e.damaged = nil, nil, nil
 }
 
-// match looks up an exit of n among the expected ones. If it is there, its remedy becomes due.
+// match looks up an exit of n among the expected ones. If it is there, n now awaits its remedy.
 func (e *exits) match(n *cluster.Node, code int) (expectedExit, bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -91,27 +90,27 @@ func (e *exits) match(n *cluster.Node, code int) (expectedExit, bool) {
 	if i < 0 {
 		return expectedExit{}, false
 	}
-	if e.due == nil {
-		e.due = map[*cluster.Node]expectedExit{}
+	if e.awaitingRemedy == nil {
+		e.awaitingRemedy = map[*cluster.Node]expectedExit{}
 	}
-	e.due[n] = e.expected[i]
-	return e.due[n], true
+	e.awaitingRemedy[n] = e.expected[i]
+	return e.awaitingRemedy[n], true
 }
 
 // isDue reports whether n has exited because of a fault that is over, and waits for its remedy.
 func (e *exits) isDue(n *cluster.Node) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	exit, ok := e.due[n]
+	exit, ok := e.awaitingRemedy[n]
 	return ok && exit.remedy != stayDown && exit.fault.ended.Load()
 }
 
-// takeRemedy returns the remedy that is due for n, or 0, and removes it from e.due.
+// takeRemedy removes n from e.awaitingRemedy and returns its remedy, or 0 if it awaits none.
 func (e *exits) takeRemedy(n *cluster.Node) remedy {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	defer delete(e.due, n)
-	return e.due[n].remedy
+	defer delete(e.awaitingRemedy, n)
+	return e.awaitingRemedy[n].remedy
 }
 
 // exited is called when a node has exited although the test did not stop it. It fails the run
@@ -148,9 +147,9 @@ func (r *run) restartIfDown(n *cluster.Node) error {
 	return n.Start()
 }
 
-// restartDue starts the nodes whose remedy is due, in both clusters if the run has two. A request
-// within a step may need these nodes. They are nodes whose failed disk works again, and nodes that
-// reached a planted crash point just as it was being removed.
+// restartDue starts the nodes that have exited because of a fault that is now over (isDue), in both
+// clusters if the run has two. A request within a step may need these nodes. They are nodes whose
+// failed disk works again, and nodes that reached a crash point just as it was being removed.
 func (r *run) restartDue() error {
 	for _, n := range r.allNodes() {
 		if r.exits.isDue(n) {

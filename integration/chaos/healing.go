@@ -21,22 +21,14 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// A chaos run injects faults into a cluster of real processes under load. This file checks that the
-// cluster reports a fault, and that it heals afterwards. It uses these words:
-//   - A steady writer is a client of the load that writes to one group without a pause. r.observer
-//     tracks these writers.
-//   - A judge, such as judgeStatus, is the name of one property that the cluster must have. r.board
-//     counts the checks of each judge (Count), and records a failed check (Reject).
-//   - r.eventually repeats a check until it succeeds. If the time for healing passes first, it
-//     records a failed check.
-//   - To survey is to ask a node for the status of the whole cluster.
-//
-// The run can also test a real etcd (IsEtcd). The checks that are specific to flotilla are then
-// skipped.
-//
+// This file checks that the cluster reports a fault, and that it heals afterwards. For example,
+// while node 2 is down, another node's status must say so (awaitReport). Once node 2 is back, all
+// groups must take writes and the status must be healthy again (awaitHealing). If the run tests
+// etcd, the checks that are specific to flotilla are skipped.
+
 // awaitHealing starts the members that are down. It then waits until every member is ready, every
-// steady writer has had a write acknowledged, and the status says that all is well. It is called
-// while no fault is in force.
+// steady writer (a client that writes to one group without a pause) has had a write acknowledged,
+// and the status says that all is well. It is called while no fault is in force.
 func (r *run) awaitHealing(ctx context.Context) error {
 	since := time.Now()
 	serves := func(ctx context.Context) error {
@@ -117,7 +109,7 @@ func (r *run) survey(ctx context.Context, nodes []*cluster.Node) (*protocol.Stat
 // the run expects, and has no group whose replicas are being moved.
 func (r *run) settled(status *protocol.Status) error {
 	if status.Verdict != protocol.Healthy && status.Verdict != "" { // Version 0.1 gives no verdict.
-		return errors.New(describe(status))
+		return errors.New(describeStatus(status))
 	}
 	var active []int
 	for _, n := range status.Nodes {
@@ -138,7 +130,8 @@ func (r *run) settled(status *protocol.Status) error {
 	return nil
 }
 
-func describe(status *protocol.Status) string {
+// describeStatus returns the verdict and the findings of status as one line.
+func describeStatus(status *protocol.Status) string {
 	text := fmt.Sprintf("node %d says %s", status.Node, status.Verdict)
 	for _, f := range status.Findings {
 		text += fmt.Sprintf("; %s: %s", f.Code, f.Text)
@@ -181,8 +174,8 @@ func (r *run) awaitReport(ctx context.Context, fault *activeFault) error {
 			}
 		}
 		status, err := r.survey(ctx, fault.others)
-		if err == nil && !reports(status, expectedFindings[fault.Kind], n.ID) {
-			err = errors.New(describe(status))
+		if err == nil && !hasFindingAbout(status, expectedFindings[fault.Kind], n.ID) {
+			err = errors.New(describeStatus(status))
 		}
 		return err
 	})
@@ -197,9 +190,9 @@ func (r *run) awaitReport(ctx context.Context, fault *activeFault) error {
 // namedNodes finds "node 3" and "nodes 1, 3" in the text of a finding.
 var namedNodes = regexp.MustCompile(`\bnodes? (\d+(?:, \d+)*)`)
 
-// reports says whether status is not healthy, and has a finding with one of the codes about the
-// node id. A finding names its nodes either in its field Node or in its text.
-func reports(status *protocol.Status, codes []string, id int) bool {
+// hasFindingAbout reports whether status is not healthy, and has a finding with one of the codes
+// about the node id. A finding names its nodes either in its field Node or in its text.
+func hasFindingAbout(status *protocol.Status, codes []string, id int) bool {
 	return status.Verdict != protocol.Healthy && slices.ContainsFunc(status.Findings, func(f protocol.Finding) bool {
 		named := namedNodes.FindStringSubmatch(f.Text)
 		about := int(f.Node) == id || named != nil && slices.Contains(strings.Split(named[1], ", "), strconv.Itoa(id))
@@ -295,7 +288,7 @@ func (r *run) lastChecks(ctx context.Context) error {
 		return err
 	}
 
-	r.judgeLeaks()
+	r.checkLeaks()
 	if r.cluster.IsEtcd() {
 		return nil
 	}

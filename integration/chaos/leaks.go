@@ -8,12 +8,12 @@ import (
 	"flotilla/integration/chaos/cluster"
 )
 
+// This file looks for leaks. During a run, the observer samples the goroutines, open files and
+// memory of each node's process (recordUsage). At the end, checkLeaks compares early samples of
+// each process with late ones (trend), and fails the run if the usage has grown.
+
 // soakTime is how long a process must have lived before it is checked for leaks. In a younger
 // process, caches that are still filling would look like a leak.
-//
-// During a chaos run, the observer samples the goroutines, open files and memory of each node's
-// process (recordUsage). At the end, judgeLeaks compares early samples of each process with late
-// ones (trend), and fails the run if any of them has grown.
 const soakTime = 10 * time.Minute
 
 // processID identifies one process of a node. A node that is restarted gets a new one.
@@ -48,10 +48,10 @@ func (o *observer) recordUsage(node int, at time.Duration, u cluster.Usage) {
 	o.usage[process] = append(o.usage[process], usageSample{at: at, Usage: u})
 }
 
-// judgeLeaks fails the run if the resource usage of a process has grown. It judges only processes
+// checkLeaks fails the run if the resource usage of a process has grown. It judges only processes
 // that have lived for soakTime. Faults kill most processes sooner, so the flag --spare exempts one
 // node from such faults.
-func (r *run) judgeLeaks() {
+func (r *run) checkLeaks() {
 	r.observer.mu.Lock()
 	defer r.observer.mu.Unlock()
 	judged := false
@@ -64,8 +64,7 @@ func (r *run) judgeLeaks() {
 		judged = true
 		summary, flat := trend(samples)
 		summary = fmt.Sprintf("node %d in %v: %s", process.node, uptime.Round(time.Second), summary)
-		// r.record collects facts for the run's report. r.board collects the verdicts, where the
-		// constant judgeLeaks names this check.
+		// The report shows the summary even if nothing has grown.
 		r.record.addFact("soak", summary)
 		r.board.Count(judgeLeaks, len(samples))
 		if !flat {

@@ -13,10 +13,8 @@ import (
 )
 
 // This file injects faults into the network between nodes. A link here is the path of packets from
-// one node to another. An activeFault is one fault of the run's schedule while it is in force. Its
-// field nodes has the nodes that it hits, and others has the remaining members. The fault records
-// what it has done in detail, and sets noEffect if it should not count.
-//
+// one node to another.
+
 // injectNetworkFault injects a fault between the members of the cluster. Clients can reach every
 // node throughout, so they can also ask a node that is cut off.
 func (r *run) injectNetworkFault(ctx context.Context, active *activeFault) error {
@@ -41,12 +39,12 @@ func (r *run) holdNetworkFault(
 	after := r.network.Counts()
 	active.noEffect = after.Seen == before.Seen
 	active.detail = fmt.Sprintf("%s; meanwhile %d packets were dropped, %d delayed and %d doubled",
-		description(fault), after.Dropped-before.Dropped, after.Delayed-before.Delayed,
+		describeNetworkFault(fault), after.Dropped-before.Dropped, after.Delayed-before.Delayed,
 		after.Duplicated-before.Duplicated)
 	return errors.Join(err, heal())
 }
 
-func description(f network.Fault) string {
+func describeNetworkFault(f network.Fault) string {
 	switch {
 	case f.Flap > 0:
 		return fmt.Sprint("links go down and up every ", f.Flap)
@@ -104,7 +102,7 @@ func (r *run) cutSites(ctx context.Context, active *activeFault) error {
 }
 
 func (r *run) linksToOtherSite(nodes []*cluster.Node) []network.Link {
-	return network.Between(cluster.Hosts(nodes), cluster.Hosts(r.standby.site.Members()))
+	return network.Between(cluster.Hosts(nodes), cluster.Hosts(r.second.cluster.Members()))
 }
 
 // linkFault translates an active fault into a network fault and the links that it applies to. side

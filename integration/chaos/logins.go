@@ -39,27 +39,22 @@ func (c *passwordClient) disconnect() {
 // restartUnderLogins is a fault of the chaos run. It kills and restarts the nodes while many
 // clients are logged in with passwords. Each client must then be able to write again, and its old
 // watch must go on. A keyspace without passwords must work meanwhile.
-//
-// A judge, such as judgeLogins, is a named property that the run checks. r.eventually repeats a
-// check until it succeeds. If r.healTimeout passes first, the judge rejects, which fails the run.
-// r.board.Reject does that immediately. each calls a function for all items concurrently.
 func (r *run) restartUnderLogins(ctx context.Context, fault *activeFault) error {
 	names, err := r.makeCanaries(ctx, fault, 1+loginKeyspaces)
 	if err != nil {
 		return err
 	}
 
-	// The canaries are temporary keyspaces, made for this fault. One stays without passwords, and
-	// the others get Auth.
-	plain, guarded := names[:1], names[1:]
-	if err := each(ctx, guarded, r.enableAuth); err != nil {
+	// makeCanaries has made temporary keyspaces. Switch Auth on in all but the first.
+	withoutAuth, withAuth := names[:1], names[1:]
+	if err := each(ctx, withAuth, r.enableAuth); err != nil {
 		return err
 	}
 
 	var clients []*passwordClient
 	members := r.cluster.Members()
 	for i := range loginKeyspaces * clientsPerKeyspace {
-		c := &passwordClient{keyspace: guarded[i/clientsPerKeyspace], node: members[i%len(members)]}
+		c := &passwordClient{keyspace: withAuth[i/clientsPerKeyspace], node: members[i%len(members)]}
 		c.key = fmt.Sprintf("client %d of %s at node %d", i, c.keyspace, c.node.ID)
 		defer c.disconnect()
 		clients = append(clients, c)
@@ -92,7 +87,7 @@ func (r *run) restartUnderLogins(ctx context.Context, fault *activeFault) error 
 	}
 	started := time.Now()
 	judged := make(chan error, 1)
-	go func() { judged <- r.checkMajorities(ctx, fault, r.cluster.Members(), plain) }()
+	go func() { judged <- r.checkMajorities(ctx, fault, r.cluster.Members(), withoutAuth) }()
 	err = each(ctx, clients, r.checkClient)
 	took := time.Since(started)
 	if err := errors.Join(err, <-judged); err != nil {

@@ -12,17 +12,11 @@ import (
 	"flotilla/integration/chaos/schedule"
 )
 
-// This file has the faults of a node's machine, that is, of its disk and its clock. Each runs
-// within a step of the run's schedule, and follows this pattern:
-//   - If the fault may make the node exit, r.exits.expect allows that exit code, and names the
-//     remedy that brings the node back, such as restart.
-//   - It breaks the disk or the clock. holdFault waits for the fault's duration, and then the fault
-//     is undone.
-//   - fault.detail says what happened, for the report. fault.noEffect is set if the fault found
-//     nothing to act on, so that it is not counted.
-//
-// The load is the clients that run during the faults, and its judges check what those clients see.
-//
+// This file has the faults of a node's machine, that is, of its disk and its clock. Most of them
+// break the disk or the clock, wait for the fault's duration (holdFault), and undo the fault. If
+// the node may exit meanwhile, they first call r.exits.expect with the exit code to allow and the
+// remedy that brings the node back, such as restart.
+
 // slowDisk delays the calls to a node's disk by 10 to 300 ms.
 func (r *run) slowDisk(ctx context.Context, fault *activeFault) error {
 	d := fault.nodes[0].Disk

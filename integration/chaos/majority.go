@@ -19,20 +19,17 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
+// This file checks that a keyspace serves as long as it has a majority, even during a fault that
+// threatens all keyspaces together, such as group 0 being down.
+//
+// Before such a fault, the run creates temporary keyspaces to check, called canaries. They have
+// three voters, whatever the run's replication is, so that they can keep their majority while group
+// 0 loses its own. They are deleted at the end of the step, because the next step may damage two
+// nodes, which three voters do not survive.
+
 const (
-	// A chaos run goes through a schedule of steps, each with one or more faults. Judges give the
-	// verdicts, each on one property. r.eventually retries a check, and makes its judge reject the
-	// run if the check has not passed within the time that the cluster is given to heal.
-	//
-	// This file checks that a keyspace serves as long as it has a majority, even during a fault
-	// that threatens all keyspaces together, such as group 0 being down. Before such a fault, the
-	// run creates temporary keyspaces to check, called canaries. They have three voters, whatever
-	// the run's replication is, so that they can keep their majority while group 0 loses its own.
-	// They are deleted at the end of the step, because the next step may damage two nodes, which
-	// three voters do not survive.
-	//
-	// canaries is the number of such keyspaces.
-	canaries = 3
+	// canaryCount is the number of canaries that a fault in outages.go creates.
+	canaryCount = 3
 	// probeTimeout bounds one call of probe, or of a similar check of a few requests.
 	probeTimeout = 10 * time.Second
 )
@@ -54,7 +51,7 @@ func (r *run) makeCanaries(ctx context.Context, fault *activeFault, count int) (
 	}
 
 	fault.afterStep = func(ctx context.Context) error {
-		return each(ctx, names, r.discard)
+		return each(ctx, names, r.deleteKeyspace)
 	}
 	// Wait until each keyspace has its three voters, and answers at every member.
 	return names, each(ctx, names, func(ctx context.Context, name string) error {
@@ -148,7 +145,7 @@ func (r *run) checkMajority(
 			try,
 		)
 	}
-	var last written
+	var last ackedPut
 	for _, n := range working {
 		err := require(fmt.Sprint("serves at node ", n.ID), func(ctx context.Context) (err error) {
 			last, err = probe(ctx, n, name)
@@ -185,16 +182,16 @@ func (r *run) checkMajority(
 	})
 }
 
-// written is an acknowledged put.
-type written struct {
+// ackedPut is an acknowledged put.
+type ackedPut struct {
 	value    string
 	revision int64
 }
 
 // probe grants a lease, puts a new value, and gets that back from a linearizable read and from a
 // watch, all at one node.
-func probe(ctx context.Context, n *cluster.Node, name string) (written, error) {
-	w := written{value: rand.Text()}
+func probe(ctx context.Context, n *cluster.Node, name string) (ackedPut, error) {
+	w := ackedPut{value: rand.Text()}
 	key := fmt.Append(nil, "probe-", n.ID)
 	err := callNode(ctx, n, name, probeTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
 		if _, err := pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 2}); err != nil {

@@ -11,14 +11,10 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// This file has the faults that change the cluster's members or their disks. A chaos run proceeds
-// in steps, and each step injects one or more faults. The function for a fault gets an activeFault,
-// whose field nodes has the nodes that the fault is to hit.
-//
-// A judge is a named check that can reject the run. r.eventually repeats a function until it
-// succeeds, and has the named judge reject the run if that takes too long. r.exits judges the exits
-// of the nodes' processes, and must be told beforehand of those that a fault causes.
-//
+// This file has the faults that change the cluster's members or their disks: a node joins, is
+// drained, leaves, or loses its data directory. It also has retryCommand, with which all faults run
+// flotilla's commands.
+
 // join adds a new node to the cluster, and starts it.
 func (r *run) join(ctx context.Context, fault *activeFault) error {
 	n, err := r.cluster.Add(ctx)

@@ -51,12 +51,12 @@ type observer struct {
 	// leader, for the report.
 	leaders map[string]int
 	history []report.Leader
-	// written has, for each group with a steady writer, the start time of its latest
+	// lastWrite has, for each group with a steady writer, the start time of its latest
 	// acknowledged write.
-	written map[string]time.Time
-	usage   map[processID][]usageSample
-	// busiest is the highest load average of the machine.
-	busiest float64
+	lastWrite map[string]time.Time
+	usage     map[processID][]usageSample
+	// peakLoadAverage is the highest load average of the machine.
+	peakLoadAverage float64
 }
 
 // observe polls the nodes until ctx ends. It records which groups they lead, the sizes of their
@@ -87,7 +87,7 @@ func (r *run) observe(ctx context.Context) {
 				}
 				if u, err := n.Usage(ctx); err == nil {
 					r.observer.recordUsage(n.ID, time.Since(r.began), u)
-					r.judgeMemory(n, u)
+					r.checkMemory(n, u)
 				}
 			})
 		}
@@ -102,18 +102,18 @@ func (o *observer) recordLoadAverage() {
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		// The kernel gives the load average of the last minute as a fixed-point number.
-		o.busiest = max(o.busiest, float64(info.Loads[0])/(1<<unix.SI_LOAD_SHIFT))
+		o.peakLoadAverage = max(o.peakLoadAverage, float64(info.Loads[0])/(1<<unix.SI_LOAD_SHIFT))
 	}
 }
 
-// machine returns a sentence for the report on how busy this computer was. That matters because
-// nodes that get no processor time miss their timeouts, like nodes that are paused. The sentence
-// warns if there were more than four runnable threads per processor.
-func (o *observer) machine() string {
+// describeMachineLoad returns a sentence for the report on how busy this computer was. That matters
+// because nodes that get no processor time miss their timeouts, like nodes that are paused. The
+// sentence warns if there were more than four runnable threads per processor.
+func (o *observer) describeMachineLoad() string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	text := fmt.Sprintf("%d processors, load average up to %.1f", runtime.NumCPU(), o.busiest)
-	if o.busiest > 4*float64(runtime.NumCPU()) {
+	text := fmt.Sprintf("%d processors, load average up to %.1f", runtime.NumCPU(), o.peakLoadAverage)
+	if o.peakLoadAverage > 4*float64(runtime.NumCPU()) {
 		text += ": that lengthens gaps, and can make healing or the load fail without a fault of the cluster"
 	}
 	return text
@@ -182,7 +182,7 @@ func (o *observer) targetGroups() []string {
 }
 
 func (o *observer) targetGroupsLocked() []string {
-	names := slices.Sorted(maps.Keys(o.written))
+	names := slices.Sorted(maps.Keys(o.lastWrite))
 	if o.names == nil { // The cluster is etcd, which has a single group.
 		return []string{rig.Default}
 	}
@@ -207,7 +207,7 @@ func (o *observer) votes(id int, group string) bool {
 func (o *observer) steadyGroups() []string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return slices.Collect(maps.Keys(o.written))
+	return slices.Collect(maps.Keys(o.lastWrite))
 }
 
 func (o *observer) leadsSteadyGroup(id int) bool {
@@ -227,8 +227,8 @@ func (o *observer) votesInSteadyGroup(id int) bool {
 func (o *observer) recordWrite(s load.Sample) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if _, known := o.written[s.Group]; !known || s.Outcome == history.OK {
-		o.written[s.Group] = s.Begin
+	if _, known := o.lastWrite[s.Group]; !known || s.Outcome == history.OK {
+		o.lastWrite[s.Group] = s.Begin
 	}
 }
 
@@ -236,7 +236,7 @@ func (o *observer) recordWrite(s load.Sample) {
 func (o *observer) forgetWrites() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.written = map[string]time.Time{}
+	o.lastWrite = map[string]time.Time{}
 }
 
 // servedSince returns nil if each steady writer has had a write acknowledged that began after t.
@@ -245,7 +245,7 @@ func (o *observer) servedSince(t time.Time) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	var waiting []string
-	for group, last := range o.written {
+	for group, last := range o.lastWrite {
 		if last.Before(t) {
 			waiting = append(waiting, group)
 		}

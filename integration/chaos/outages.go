@@ -22,16 +22,11 @@ import (
 // the catalog, silent name servers, and a node in a crash loop. Each fault first creates some
 // canaries, which are temporary keyspaces with three voters. checkMajorities then demands that
 // every canary which has a majority among the working nodes still serves.
-//
-// Each function gets an activeFault. fault.nodes are the nodes to strike, fault.others the
-// remaining members, and fault.For the duration. fault.Variant selects one of several forms of the
-// fault. A function sets fault.noEffect if it could not bring about the situation that it tests,
-// and the fault is then not counted.
 
 // takeCatalogDown takes the majority away from group 0, while a canary keeps its own majority and
 // must go on serving. That is impossible with only three nodes.
 func (r *run) takeCatalogDown(ctx context.Context, fault *activeFault) error {
-	names, err := r.makeCanaries(ctx, fault, canaries)
+	names, err := r.makeCanaries(ctx, fault, canaryCount)
 	if err != nil {
 		return err
 	}
@@ -123,7 +118,7 @@ func (r *run) isolate(nodes []*cluster.Node) (heal func() error, err error) {
 // Otherwise all servers are silent, and fault.nodes are killed and restarted. The silence also
 // affects the flotilla commands that this program runs.
 func (r *run) silenceNameServers(ctx context.Context, fault *activeFault) error {
-	names, err := r.makeCanaries(ctx, fault, canaries)
+	names, err := r.makeCanaries(ctx, fault, canaryCount)
 	if err != nil {
 		return err
 	}
@@ -162,17 +157,17 @@ func (r *run) silenceNameServers(ctx context.Context, fault *activeFault) error 
 const (
 	// loopUptime is how long a node in a crash loop lives after it first answers.
 	loopUptime = 4 * time.Second
-	// orphanSeconds is the time to live of a lease that nobody renews. It is longer than one turn
-	// of the crash loop. Each new leader gives a lease its full time again. So if the crashing node
-	// got the leadership back after each restart, the lease would never expire. checkExpiry demands
-	// that it does.
-	orphanSeconds = 10
+	// unrenewedLeaseTTL is the time to live, in seconds, of a lease that nobody renews. It is
+	// longer than one turn of the crash loop. Each new leader gives a lease its full time again. So
+	// if the crashing node got the leadership back after each restart, the lease would never
+	// expire. checkExpiry demands that it does.
+	unrenewedLeaseTTL = 10
 )
 
 // crashInLoop kills and restarts a keyspace's leader again and again. Meanwhile it checks that the
 // other nodes expire leases and serve the canaries. The loop ends when those checks are done.
 func (r *run) crashInLoop(ctx context.Context, fault *activeFault) error {
-	names, err := r.makeCanaries(ctx, fault, canaries)
+	names, err := r.makeCanaries(ctx, fault, canaryCount)
 	if err != nil {
 		return err
 	}
@@ -237,7 +232,7 @@ func (r *run) checkExpiry(ctx context.Context, n *cluster.Node, name string) err
 		return callNode(ctx, n, name, probeTimeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 			leases := pb.NewLeaseClient(conn)
 			if lease == nil {
-				lease, err = leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: orphanSeconds})
+				lease, err = leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: unrenewedLeaseTTL})
 				if err != nil {
 					return err
 				}

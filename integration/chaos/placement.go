@@ -13,11 +13,6 @@ import (
 
 // This file has the two faults that test where the cluster places its replicas: the loss of a zone,
 // and a node that stays dead for long. Their checks are reported under the name judgePlacement.
-//
-// In an activeFault, nodes are the members that the fault strikes, and others are the rest.
-// r.Replication is the number of voters that each data group should have, and r.Nodes the number of
-// nodes that founded the cluster. r.eventually repeats a check until it passes, and records a
-// violation if that takes too long.
 
 // zones is the number of zones in a run that has the fault kill-zone.
 const zones = 3
@@ -33,8 +28,8 @@ func (r *run) killZone(ctx context.Context, fault *activeFault) error {
 		return n.Zone != zone || r.Spare && n.ID == r.Nodes
 	})
 	fault.detail = fmt.Sprintf("zone %s, nodes %v", zone, cluster.IDs(fault.nodes))
-	// safe says that the groups must survive. With three voters in three zones, that is so whatever
-	// the cluster says. Otherwise ask it with `flotilla member can-stop`.
+	// safe says that the groups must survive. With three voters (r.Replication) in three zones,
+	// that is so whatever the cluster says. Otherwise ask it with `flotilla member can-stop`.
 	safe := r.Replication == zones ||
 		r.cluster.Command(ctx, r.cluster.Members(), "member", "can-stop", "--zone", zone) == nil
 	cluster.Kill(fault.nodes...)

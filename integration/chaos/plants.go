@@ -99,7 +99,7 @@ func (r *run) diverge(ctx context.Context) error {
 			return f.Code == "replica_diverged" && f.Node == divergingNode
 		})
 		if !reported {
-			return errors.New(describe(status))
+			return errors.New(describeStatus(status))
 		}
 		return errors.Join(r.settled(status), r.checkReplicaKeys(ctx, name))
 	})

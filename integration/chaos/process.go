@@ -14,11 +14,8 @@ import (
 )
 
 // This file has the faults of a node's process: it is killed, paused, upgraded, crashed at a chosen
-// place, or loses power. Each function carries out one fault on fault.nodes. holdFault waits for
-// the fault's duration. fault.detail says what happened, for the report, and fault.noEffect marks a
-// fault that found nothing to act on. r.exits.expect announces that a node may exit, and how it is
-// to be brought back.
-//
+// place, or loses power.
+
 // kill kills the fault's nodes, and restarts them when the fault ends.
 func (r *run) kill(ctx context.Context, fault *activeFault) error {
 	cluster.Kill(fault.nodes...)

@@ -172,9 +172,8 @@ func (r *run) logf(format string, args ...any) {
 	)
 }
 
-// judges returns the verdict of each judge for the report. A judge checks one guarantee. Both the
-// driver, which is this program's main loop (r.results), and the client loads (r.board) have
-// results, and those of the same judge are added up.
+// judges returns the verdict of each judge for the report. It adds up, by judge, the results of the
+// client loads that have ended (r.results) and those of the checks in this package (r.board).
 func (r *run) judges() (judges []report.Judge) {
 	var joined []judge.Result
 	for _, result := range slices.Concat(r.results, r.board.Results()) {
@@ -217,9 +216,9 @@ func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 	if uninjected := r.record.neverInjected(r.Kinds); len(uninjected) > 0 {
 		r.record.addFact("not met", strings.Join(uninjected, ", "))
 	}
-	// site is set only if the run has a standby cluster.
-	if r.standby.site != nil {
-		r.record.addFact("switches", r.standby.summary())
+	// The cluster is nil unless the run has a second site.
+	if r.second.cluster != nil {
+		r.record.addFact("switches", r.second.summary())
 	}
 
 	for _, line := range r.sizes.lines() {
@@ -235,7 +234,7 @@ func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 
 	unentered, coverErr := r.readCoverage()
 	cause = errors.Join(cause, coverErr)
-	r.record.addFact("machine", r.observer.machine())
+	r.record.addFact("machine", r.observer.describeMachineLoad())
 	page := report.Run{
 		Title:        fmt.Sprintf("%d nodes of %s under faults", r.Nodes, r.subject),
 		Seed:         r.Seed,
@@ -275,7 +274,7 @@ func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 		err = r.keepEvidence()
 	}
 
-	closed := errors.Join(r.cluster.Close(), r.standby.close(), r.nameServers.Close(), r.network.Close())
+	closed := errors.Join(r.cluster.Close(), r.second.close(), r.nameServers.Close(), r.network.Close())
 	if closed != nil {
 		err = errors.Join(err, closed)
 	} else if !keep {

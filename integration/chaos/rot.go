@@ -23,15 +23,11 @@ import (
 // pass of the scrub, the node is stopped and the cache is emptied, and its files must then be
 // intact. The check reads the disk and not a counter of repairs, since the node may have
 // overwritten the damaged bytes without ever seeing them.
-//
-// r.bulk is the large keyspace, whose values are known. r.bulk.written has the revision of each of
-// its keys. r.board collects the verdicts of the judges, the named checks of the run, and a
-// rejection fails the run. A fault that found nothing to damage is marked noEffect.
 func (r *run) rot(ctx context.Context, fault *activeFault) (err error) {
 	n := fault.nodes[0]
 	// The variant says which kind of file is damaged. In a keyspace's file, the bit is flipped
-	// within text, a value of the large keyspace. A damaged catalog may make the node exit.
-	// r.exits.expect allows that exit, after which the node is wiped and joins again.
+	// within a random value of the large keyspace (bulk.go), which text holds. A damaged catalog
+	// may make the node exit, after which it is wiped and joins again.
 	var text []byte
 	switch fault.Variant {
 	case schedule.KeyspaceFile:

@@ -70,7 +70,7 @@ const finishTimeout = 3 * time.Minute
 //   - churn keeps the nodes' storage busy.
 //   - bulk writes one large keyspace.
 //   - recording writes a keyspace against which restores from the backup are compared.
-//   - standby follows a keyspace at a second site, and takes over from it.
+//   - second is a second site, which follows a keyspace and takes over from it.
 //
 // exits tracks which exits of node processes the faults explain. observer holds what the driver
 // knows of the running cluster. sizes and record collect figures for the report.
@@ -109,7 +109,7 @@ type run struct {
 	restartMu sync.Mutex
 	observer  observer
 	tenants   tenants
-	standby   standby
+	second    secondSite
 	churn     churnWriter
 	recording recording
 	bulk      bulk

@@ -116,11 +116,10 @@ func mib(bytes int64) string {
 	return fmt.Sprintf("%.1f MiB", float64(bytes)/(1<<20))
 }
 
-// judgeMemory checks one sample of a node's memory against its limit. It reports to the judge of
-// the same name on r.board, which collects the run's verdicts. Go's memory limit is soft, and is
-// exceeded for a moment if the garbage collector gets no processor. So a node may hold one and a
-// half times its limit.
-func (r *run) judgeMemory(n *cluster.Node, u cluster.Usage) {
+// checkMemory checks one sample of a node's memory against its limit. Go's memory limit is soft,
+// and is exceeded for a moment if the garbage collector gets no processor. So a node may hold one
+// and a half times its limit.
+func (r *run) checkMemory(n *cluster.Node, u cluster.Usage) {
 	// Version is empty for the program under test. A node that still runs an older release is
 	// not judged.
 	if n.Version() != "" {

@@ -28,26 +28,21 @@ import (
 // movingName is the keyspace that moves between the sites for the whole run.
 const movingName = "moving"
 
-// standby is the run's second site, with counts of the switches between the sites.
+// secondSite is a second cluster, with which the run tests standbys and switches. It has one node
+// and a CA of its own. The first site is the run's main cluster.
 //
-// The first site is the run's main cluster. The second is a cluster of one node with a CA of its
-// own. One keyspace, the moving tenant, exists at both. One site, the source, takes its writes. The
-// other site follows: it copies those writes through a link. In a switch the following site takes
-// over, and the roles are swapped. The run injects faults only into the main cluster, but thanks to
-// the switches they hit it both as source and as follower.
+// One keyspace, the moving tenant, exists at both sites. One site, the source, takes its writes.
+// The other, the standby, copies those writes through a link. In a switch the standby takes over
+// and the roles are swapped, so either site can have either role. The run injects faults only into
+// the main cluster, but thanks to the switches they hit it both as source and as standby.
 //
-// The word "standby" has two meanings here. This type and r.standby are always the second site.
-// Everywhere else it means the site that follows at the moment, which can be either.
-//
-// The checks in this file report to judges, each of which is a named property of the run.
-// r.eventually repeats a try until it succeeds, and fails the judge if that takes too long.
-// r.board.Reject fails a judge immediately. Many tries also call r.restartDue, which starts the
-// nodes that a fault has stopped and that may run again.
-type standby struct {
-	// site and tenant are nil until the standby has started.
-	site   *cluster.Cluster
-	tenant *movingTenant
-	began  time.Time
+// Many retried calls in this file also call r.restartDue, because they may need a node that a fault
+// has stopped and that may run again.
+type secondSite struct {
+	// cluster and tenant are nil until startStandby has set them.
+	cluster *cluster.Cluster
+	tenant  *movingTenant
+	began   time.Time
 	// turns counts the calls of callSite, which uses the members of a site in turn.
 	turns atomic.Int64
 
@@ -57,16 +52,16 @@ type standby struct {
 	planned, forced, failed, replaced atomic.Int64
 }
 
-func (s *standby) summary() string {
+func (s *secondSite) summary() string {
 	return fmt.Sprintf("%d planned, %d without the source, %d tries that failed; %d replaced copies",
 		s.planned.Load(), s.forced.Load(), s.failed.Load(), s.replaced.Load())
 }
 
-func (s *standby) close() error {
-	if s.site == nil {
+func (s *secondSite) close() error {
+	if s.cluster == nil {
 		return nil
 	}
-	return s.site.Close()
+	return s.cluster.Close()
 }
 
 // movingTenant is a keyspace that is written at one site, the source, and followed by the other,
@@ -87,10 +82,10 @@ type movingTenant struct {
 
 // allNodes returns the members of both sites.
 func (r *run) allNodes() []*cluster.Node {
-	if r.standby.site == nil {
+	if r.second.cluster == nil {
 		return r.cluster.Members()
 	}
-	return append(r.cluster.Members(), r.standby.site.Members()...)
+	return append(r.cluster.Members(), r.second.cluster.Members()...)
 }
 
 // startStandby starts the other site and the moving tenant. It does nothing if the run has no
@@ -113,7 +108,7 @@ func (r *run) startStandby(ctx context.Context) (err error) {
 		return err
 	}
 
-	r.standby.site, err = cluster.New(ctx, cluster.Config{
+	r.second.cluster, err = cluster.New(ctx, cluster.Config{
 		Dir:            dir,
 		LogDir:         filepath.Join(r.cluster.LogDir, "other-site"),
 		Site:           1,
@@ -131,16 +126,16 @@ func (r *run) startStandby(ctx context.Context) (err error) {
 		return err
 	}
 
-	if err := cluster.Start(r.standby.site.Members()...); err != nil {
+	if err := cluster.Start(r.second.cluster.Members()...); err != nil {
 		return err
 	}
-	r.standby.began = time.Now()
-	r.standby.tenant, err = r.newMovingTenant(ctx, movingName, r.cluster, r.standby.site, r.load.StartSteadyTenant)
+	r.second.began = time.Now()
+	r.second.tenant, err = r.newMovingTenant(ctx, movingName, r.cluster, r.second.cluster, r.load.StartSteadyTenant)
 	if err != nil {
 		return err
 	}
 	// The link begins without forwarding of writes.
-	return r.follow(ctx, r.standby.tenant, false)
+	return r.follow(ctx, r.second.tenant, false)
 }
 
 // newMovingTenant creates a keyspace at source, and calls start to start its clients. Nothing
@@ -217,7 +212,7 @@ func (r *run) callSite(
 	call func(context.Context, pb.KVClient) error,
 ) error {
 	members := site.Members()
-	return callNode(ctx, members[int(r.standby.turns.Add(1))%len(members)], name, 3*time.Second,
+	return callNode(ctx, members[int(r.second.turns.Add(1))%len(members)], name, 3*time.Second,
 		func(ctx context.Context, conn *grpc.ClientConn) error {
 			return call(ctx, pb.NewKVClient(conn))
 		})
@@ -273,7 +268,7 @@ func (r *run) checkRefusal(ctx context.Context, site *cluster.Cluster, name, rol
 // checkStandby does not help the link along: it runs "keyspace follow" again only if the source's
 // members have changed.
 func (r *run) checkStandby(ctx context.Context) error {
-	moving := r.standby.tenant
+	moving := r.second.tenant
 	if moving == nil {
 		return nil
 	}
@@ -370,7 +365,7 @@ func (r *run) linkOf(ctx context.Context, moving *movingTenant) (*protocol.Keysp
 			return k.Link, nil
 		}
 	}
-	return nil, fmt.Errorf("no link of %s is shown: %s", moving.name, describe(status))
+	return nil, fmt.Errorf("no link of %s is shown: %s", moving.name, describeStatus(status))
 }
 
 // discardCopies deletes at both sites the keyspaces whose names begin with prefix. When a standby
@@ -397,7 +392,7 @@ func (r *run) discardCopies(ctx context.Context, moving *movingTenant, prefix st
 						return errors.Join(err, r.restartDue())
 					}
 					if k.Name != moving.name {
-						r.standby.replaced.Add(1)
+						r.second.replaced.Add(1)
 					}
 				}
 				return nil

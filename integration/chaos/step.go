@@ -28,8 +28,8 @@ type activeFault struct {
 	// nodes are the members that the fault strikes, and others are the remaining members.
 	nodes, others []*cluster.Node
 	rand          *rand.Rand
-	// awaitReport makes the fault last until the cluster's status and health checks report it.
-	awaitReport bool
+	// untilReported makes the fault last until the cluster's status and health checks report it.
+	untilReported bool
 	// detail says what the fault did, for the report. noEffect is set if it found nothing to act
 	// on, and then it is not counted.
 	detail   string
@@ -138,10 +138,10 @@ func (r *run) runStep(ctx context.Context, s schedule.Step) error {
 	faults, faultsCtx := errgroup.WithContext(ctx)
 	for _, f := range s.Faults {
 		fault := &activeFault{
-			Fault:       f,
-			rand:        rand.New(rand.NewPCG(f.Seed, 0)),
-			awaitReport: s.AwaitReport,
-			tenants:     moving,
+			Fault:         f,
+			rand:          rand.New(rand.NewPCG(f.Seed, 0)),
+			untilReported: s.AwaitReport,
+			tenants:       moving,
 		}
 		for _, rank := range f.Ranks {
 			fault.nodes = append(fault.nodes, ranked[rank])
@@ -270,13 +270,13 @@ func (r *run) inject(ctx context.Context, fault *activeFault) error {
 	return nil
 }
 
-// holdFault waits for the duration of the fault. If the fault has awaitReport set, it also waits
+// holdFault waits for the duration of the fault. If the fault has untilReported set, it also waits
 // until status and health report the fault.
 func (r *run) holdFault(ctx context.Context, fault *activeFault) error {
 	if !testbed.Sleep(ctx, fault.For) {
 		return ctx.Err()
 	}
-	if fault.awaitReport && !r.cluster.IsEtcd() {
+	if fault.untilReported && !r.cluster.IsEtcd() {
 		return r.awaitReport(ctx, fault)
 	}
 	return nil

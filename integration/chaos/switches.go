@@ -19,10 +19,18 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
+// This file has the faults that move a keyspace from one of the run's two clusters (sites) to the
+// other. The keyspace takes writes at one site, the source, and has a copy that follows it at the
+// other, the standby. A switch makes the standby take the writes, and fences the source, which then
+// refuses them. A planned switch loses no write. A forced switch goes ahead without the source, and
+// may lose the latest writes. After either, swapRoles makes the old source the new standby.
+//
+// The waits in this file call r.restartDue, because a switch may need the nodes that other faults
+// of the step have ended.
+
 const (
-	// plannedMoves is the number of switches of each tenant in one step of the run's schedule (see
-	// prepareSwitch for the terms). It is odd, because the schedule assumes that the step swaps the
-	// roles of the sites.
+	// plannedMoves is the number of switches of each tenant in one step of the run's schedule. It
+	// is odd, because the schedule assumes that the step swaps the roles of the sites.
 	plannedMoves = 3
 	// quietPeriod is how long no client may have written directly to the source before a switch. It
 	// applies if the clients write through the standby, which forwards their writes.
@@ -45,25 +53,14 @@ type switchResult struct {
 // before the faults of the step begin, so that those faults hit the switch itself and not its
 // preparation.
 //
-// The run has two sites, each a cluster. A tenant's keyspace takes writes at one site, the source.
-// It has a copy that follows it at the other site, the standby. A switch makes the standby take the
-// writes, and fences the source, which then refuses them. A planned switch loses no write. A forced
-// switch goes ahead without the source, and may lose the latest writes. After either, turnAround
-// makes the old source the new standby.
-//
-// The first tenant is the steady one, which lasts for the whole run. A planned switch also moves a
-// second tenant, called "round". That is a new keyspace whose clients run only during this step, so
-// that their whole history can be checked for linearizability.
-//
-// A judge is a named check of the run, and r.board.Reject records that one has failed. r.eventually
-// repeats a function until it succeeds, and fails the given judge if that takes too long. The waits
-// in this file call r.restartDue, which restarts the nodes that other faults of the step have
-// ended. A switch may need those nodes.
+// The first tenant, steady, lasts for the whole run. A planned switch also moves a second one,
+// round. That is a new keyspace whose clients run only during this step, so that their whole
+// history can be checked for linearizability.
 func (r *run) prepareSwitch(ctx context.Context, f schedule.Fault, rng *rand.Rand) ([]*movingTenant, error) {
 	if !f.Kind.Switches() {
 		return nil, nil
 	}
-	steady := r.standby.tenant
+	steady := r.second.tenant
 	tenants := []*movingTenant{steady}
 	// With forward, the clients write through the standby. A CrashSwitch chooses that half
 	// the time.
@@ -158,8 +155,8 @@ func (r *run) movePlanned(ctx context.Context, tenant *movingTenant, rng *rand.R
 	if err := r.checkRefusal(ctx, tenant.source, tenant.name, "the fenced source"); err != nil {
 		return err
 	}
-	r.standby.planned.Add(1)
-	return r.turnAround(ctx, tenant, result, rng)
+	r.second.planned.Add(1)
+	return r.swapRoles(ctx, tenant, result, rng)
 }
 
 // trySwitch runs the command keyspace switch once, at the standby.
@@ -180,7 +177,7 @@ func (r *run) trySwitch(ctx context.Context, tenant *movingTenant, flags ...stri
 		}
 	}
 	if err != nil {
-		r.standby.failed.Add(1)
+		r.second.failed.Add(1)
 		r.logf("%v", err)
 		return result, err
 	}
@@ -225,7 +222,7 @@ func (r *run) crashInSwitch(ctx context.Context, fault *activeFault) error {
 	// it names none, the standby is now at the other site, so take the nodes from there.
 	crash := &activeFault{Fault: fault.Fault, nodes: fault.nodes, rand: fault.rand}
 	if len(crash.nodes) == 0 {
-		crash.nodes = r.standby.site.Members()
+		crash.nodes = r.second.cluster.Members()
 	}
 
 	both, ctx := errgroup.WithContext(ctx)
@@ -323,17 +320,17 @@ func (r *run) loseSource(ctx context.Context, fault *activeFault) error {
 		return err
 	}
 
-	r.standby.forced.Add(1)
+	r.second.forced.Add(1)
 	fault.afterStep = func(ctx context.Context) error {
 		return r.discardCopies(ctx, tenant, tenant.name+"-replaced-")
 	}
-	return r.turnAround(ctx, tenant, result, fault.rand, "--force")
+	return r.swapRoles(ctx, tenant, result, fault.rand, "--force")
 }
 
-// turnAround swaps the roles of the sites after a switch. It waits until the clients write at the
+// swapRoles swaps the roles of the sites after a switch. It waits until the clients write at the
 // new source, and makes the fenced old source its standby. Half the time the old keyspace becomes
 // the standby in place. Otherwise the link is finished and the old keyspace is deleted first.
-func (r *run) turnAround(
+func (r *run) swapRoles(
 	ctx context.Context,
 	tenant *movingTenant,
 	result switchResult,
@@ -379,11 +376,11 @@ func (r *run) awaitClientWrite(ctx context.Context, tenant *movingTenant, after 
 
 // checkSwitchCount fails the run if it has made too few switches for its length.
 func (r *run) checkSwitchCount() error {
-	if !r.has(schedule.Switch) || r.standby.site == nil {
+	if !r.has(schedule.Switch) || r.second.cluster == nil {
 		return nil
 	}
-	took := time.Since(r.standby.began)
-	made := r.standby.planned.Load() + r.standby.forced.Load()
+	took := time.Since(r.second.began)
+	made := r.second.planned.Load() + r.second.forced.Load()
 	due := int64(took / switchInterval)
 	if made < due {
 		r.board.Reject(judge.RealLoad, "%d switches were made in %v, and %d were due",

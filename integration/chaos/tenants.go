@@ -22,10 +22,7 @@ import (
 // concurrently with crashes, pauses and the like. From the answer to each command, the test records
 // whether the keyspace must exist. Once the cluster has healed, checkTenants compares those records
 // with the cluster.
-//
-// A fault's function sets fault.detail to a description for the report. A judge, such as
-// judgeTenants, is a named kind of check, and the run fails if any judge rejects it.
-//
+
 // Every tenant has the same tenantKeys keys, whether it was created and filled or imported.
 // originName is the tenant whose export all imports read.
 const (
@@ -36,6 +33,7 @@ const (
 	maxTenants = 4
 )
 
+// tenantPair returns the ith key that every tenant has, and its value.
 func tenantPair(i int) (key, value []byte) {
 	key = fmt.Appendf(nil, "key-%03d", i)
 	return key, bytes.Repeat(key, 100)
@@ -52,31 +50,31 @@ const (
 
 // tenant is a keyspace that this program has created, imported or deleted.
 type tenant struct {
-	name    string
-	is      presence
-	changed bool // is was set since the last check
+	name     string
+	presence presence
+	changed  bool // presence was set since the last check
 }
 
-// tenants records the keyspaces that are created and deleted during the faults. made counts the
-// names that newName has given out.
+// tenants records the keyspaces that are created and deleted during the faults. namesIssued counts
+// the names that newName has given out.
 type tenants struct {
-	mu   sync.Mutex
-	list []*tenant
-	made int
+	mu          sync.Mutex
+	list        []*tenant
+	namesIssued int
 }
 
 func (t *tenants) newName() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.made++
-	return fmt.Sprint("tenant-", t.made)
+	t.namesIssued++
+	return fmt.Sprint("tenant-", t.namesIssued)
 }
 
 func (t *tenants) setPresence(name string, is presence) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.list = slices.DeleteFunc(t.list, func(old *tenant) bool { return old.name == name })
-	t.list = append(t.list, &tenant{name: name, is: is, changed: true})
+	t.list = append(t.list, &tenant{name: name, presence: is, changed: true})
 }
 
 // present returns the names of the tenants that exist, oldest first, without the origin.
@@ -84,7 +82,7 @@ func (t *tenants) present() (names []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, listed := range t.list {
-		if listed.is == present && listed.name != originName {
+		if listed.presence == present && listed.name != originName {
 			names = append(names, listed.name)
 		}
 	}
@@ -101,11 +99,13 @@ func (r *run) prepareTenants(ctx context.Context) error {
 	return r.retryCommand(ctx, "keyspace", "export", originName, r.exportPath(), "--force")
 }
 
+// createTenant is the fault that makes a tenant under a new name.
 func (r *run) createTenant(ctx context.Context, fault *activeFault) error {
 	fault.detail = r.tenants.newName()
 	return r.makeTenant(ctx, fault.detail)
 }
 
+// makeTenant creates the named keyspace and fills it.
 func (r *run) makeTenant(ctx context.Context, name string) error {
 	if err := r.retryCommand(ctx, "keyspace", "create", name); err != nil {
 		return err
@@ -253,14 +253,14 @@ func (r *run) checkTenants(ctx context.Context, chosen func(*tenant) bool) error
 				listed = slices.ContainsFunc(status.Keyspaces, func(k protocol.KeyspaceStatus) bool {
 					return k.Name == t.name
 				})
-				if listed && t.is == absent || !listed && t.is == present {
+				if listed && t.presence == absent || !listed && t.presence == present {
 					return fmt.Errorf("%s is listed: %v", t.name, listed)
 				}
 				return nil
 			},
 		)
 		if err == nil && listed {
-			t.is, err = present, r.checkKeys(ctx, t.name)
+			t.presence, err = present, r.checkKeys(ctx, t.name)
 		}
 		if err != nil {
 			return err

@@ -12,11 +12,11 @@ import (
 )
 
 //go:embed runtime.go.txt
-var addition string
+var runtimeAddition string
 
 // patches are the changes to the source of Go's runtime that let a test shift a program's clocks.
-// They insert calls of functions that are defined in addition, the text of a new file of package
-// runtime:
+// They insert calls of functions that are defined in runtimeAddition, the text of a new file of
+// package runtime:
 //   - chaosAttach runs at the start, and maps the file through which the test controls the clock.
 //   - chaosNanotime and chaosNow take the place of the monotonic clock and the wall clock.
 //   - chaosSleep adjusts how long the runtime sleeps until the next timer.
@@ -56,7 +56,7 @@ func Overlay(ctx context.Context, dir string) (flag string, err error) {
 
 // writeOverlay does the work of Overlay. runtimeDir is the source directory of package runtime.
 func writeOverlay(runtimeDir, dir string) (flag string, err error) {
-	files := map[string]string{"chaosclock.go": addition}
+	files := map[string]string{"chaosclock.go": runtimeAddition}
 	for _, p := range patches {
 		source, err := os.ReadFile(filepath.Join(runtimeDir, p.file))
 		if err != nil {

@@ -38,15 +38,15 @@ func copyOf(p *page) *page {
 // It keeps two versions of the bytes. The current version is what reads see, and consists of size
 // and pages. The durable version is what the last sync has stored. It consists of syncedSize and
 // the same pages, except for those that have changed since that sync, whose old bytes are in
-// synced. So a sync costs only as much as was written. In both versions, all bytes beyond the size
-// are zero. A power cut makes a random mix of the two versions.
+// durablePages. So a sync costs only as much as was written. In both versions, all bytes beyond the
+// size are zero. A power cut makes a random mix of the two versions.
 //
 // minSize records truncations since the last sync. For example, a file that had 100 bytes at the
 // sync, was cut to 40 and has grown to 70 has syncedSize 100, minSize 40 and size 70. minSize is
 // never above size or syncedSize.
 //
 // The nodes use this file through FUSE, so the kernel's page cache lies above it. After a failed
-// sync, that cache may still hold bytes that the disk has lost. cached tracks those pages.
+// sync, that cache may still hold bytes that the disk has lost. onlyInCache tracks those pages.
 //
 // The zero value is an empty file. The lock of the file's volume guards all fields.
 type content struct {
@@ -54,12 +54,13 @@ type content struct {
 	pages map[int64]*page // by number; a missing page is a hole
 
 	// syncedSize is the size of the durable version.
-	syncedSize int64
-	synced     map[int64]*page // the durable version of each page that has changed; nil for a hole
-	minSize    int64           // the smallest size since the last sync
+	syncedSize   int64
+	durablePages map[int64]*page // only for pages that have changed; nil for a hole
+	minSize      int64           // the smallest size since the last sync
 
-	// cached has the pages that a failed sync has lost, but that the kernel's cache may still show.
-	cached map[int64]*page
+	// onlyInCache has the pages that a failed sync has lost, but that the kernel's cache may still
+	// show.
+	onlyInCache map[int64]*page
 }
 
 // ReadAt implements io.ReaderAt.
@@ -80,11 +81,11 @@ func (c *content) ReadAt(b []byte, at int64) (n int, err error) {
 	return n, err
 }
 
-// evicted records that the kernel has read length bytes at the offset at from the disk. The kernel
-// reads only what its cache lacks, so the pages of that range are removed from cached.
-func (c *content) evicted(at int64, length int) {
-	for number := at / pageSize; len(c.cached) > 0 && number*pageSize < at+int64(length); number++ {
-		delete(c.cached, number)
+// noteCacheMiss records that the kernel has read length bytes at the offset at from the disk. The
+// kernel reads only what its cache lacks, so the pages of that range are removed from onlyInCache.
+func (c *content) noteCacheMiss(at int64, length int) {
+	for number := at / pageSize; len(c.onlyInCache) > 0 && number*pageSize < at+int64(length); number++ {
+		delete(c.onlyInCache, number)
 	}
 }
 
@@ -103,15 +104,15 @@ func (c *content) space() int64 { return int64(len(c.pages)) * pageSize }
 
 func (c *content) write(b []byte, at int64) {
 	for len(b) > 0 {
-		n := copy(c.change(at / pageSize)[at%pageSize:], b)
+		n := copy(c.writablePage(at / pageSize)[at%pageSize:], b)
 		b, at = b[n:], at+int64(n)
 		c.size = max(c.size, at)
 	}
 }
 
-// change returns the page with the given number, ready to be modified. It saves the page's durable
-// version first.
-func (c *content) change(number int64) *page {
+// writablePage returns the page with the given number, ready to be modified. It saves the page's
+// durable version first.
+func (c *content) writablePage(number int64) *page {
 	if c.pages == nil {
 		c.pages = map[int64]*page{}
 	}
@@ -123,9 +124,9 @@ func (c *content) change(number int64) *page {
 	}
 	// A failed sync has lost this page, but the kernel's cache still has it. The kernel writes
 	// pages back whole, so this write also brings back the lost bytes.
-	if lost := c.cached[number]; lost != nil {
+	if lost := c.onlyInCache[number]; lost != nil {
 		p = lost
-		delete(c.cached, number)
+		delete(c.onlyInCache, number)
 	}
 	c.pages[number] = p
 	return p
@@ -134,13 +135,13 @@ func (c *content) change(number int64) *page {
 // saveDurable keeps the current page as its durable version, unless one is saved already. It
 // reports whether it saved the page.
 func (c *content) saveDurable(number int64) bool {
-	if _, changed := c.synced[number]; changed {
+	if _, changed := c.durablePages[number]; changed {
 		return false
 	}
-	if c.synced == nil {
-		c.synced = map[int64]*page{}
+	if c.durablePages == nil {
+		c.durablePages = map[int64]*page{}
 	}
-	c.synced[number] = c.pages[number]
+	c.durablePages[number] = c.pages[number]
 	return true
 }
 
@@ -154,10 +155,10 @@ func (c *content) truncate(size int64) {
 		}
 		// clip clears the tail of the last page, so save that page's durable version first.
 		if last := size / pageSize; c.pages[last] != nil {
-			c.change(last)
+			c.writablePage(last)
 		}
 		clip(c.pages, size)
-		clip(c.cached, size)
+		clip(c.onlyInCache, size)
 	}
 	c.size, c.minSize = size, min(c.minSize, size)
 }
@@ -172,33 +173,34 @@ func clip(pages map[int64]*page, size int64) {
 
 // sync makes the current version durable.
 func (c *content) sync() {
-	for _, p := range c.synced {
+	for _, p := range c.durablePages {
 		if p != nil {
 			pagePool.Put(p)
 		}
 	}
-	c.synced, c.syncedSize, c.minSize = nil, c.size, c.size
+	c.durablePages, c.syncedSize, c.minSize = nil, c.size, c.size
 }
 
 // failSync models a failed sync. Each changed page is rolled back with a chance of one half, while
 // the kernel's cache keeps its new bytes. The other pages and the size remain unsynced.
 func (c *content) failSync(rng *rand.Rand) {
-	for _, number := range slices.Sorted(maps.Keys(c.synced)) {
-		if c.pages[number] == nil || c.cached[number] != nil || rng.IntN(2) == 0 {
+	for _, number := range slices.Sorted(maps.Keys(c.durablePages)) {
+		if c.pages[number] == nil || c.onlyInCache[number] != nil || rng.IntN(2) == 0 {
 			continue
 		}
-		if c.cached == nil {
-			c.cached = map[int64]*page{}
+		if c.onlyInCache == nil {
+			c.onlyInCache = map[int64]*page{}
 		}
 		// The disk goes back to the durable page, without any bytes that were truncated since.
-		back := copyOf(c.synced[number])
-		clear(back[below(c.minSize, number):])
-		c.cached[number], c.pages[number] = c.pages[number], back
+		back := copyOf(c.durablePages[number])
+		clear(back[bytesBefore(c.minSize, number):])
+		c.onlyInCache[number], c.pages[number] = c.pages[number], back
 	}
 }
 
-// below returns how many bytes of the page with the given number lie before offset in the file.
-func below(offset, number int64) int64 { return min(max(offset-number*pageSize, 0), pageSize) }
+// bytesBefore returns how many bytes of the page with the given number lie before offset in the
+// file.
+func bytesBefore(offset, number int64) int64 { return min(max(offset-number*pageSize, 0), pageSize) }
 
 // powerCut simulates a loss of power. Each change since the last sync survives with the probability
 // chance, and is forgotten otherwise. The forgotten changes are counted in lost. What survives is
@@ -227,16 +229,16 @@ func (c *content) powerCut(rng *rand.Rand, chance float64, lost *losses) {
 	// Then build each changed page: begin with its durable version, and add the sectors that
 	// survive.
 
-	for _, number := range slices.Sorted(maps.Keys(c.synced)) {
+	for _, number := range slices.Sorted(maps.Keys(c.durablePages)) {
 		current := copyOf(c.pages[number])
-		result := copyOf(c.synced[number])
+		result := copyOf(c.durablePages[number])
 		end := int64(pageSize) // Only the bytes before end may be taken from the current version.
 		// If the truncation is undone, the page keeps its durable bytes from minSize on. Otherwise
 		// those bytes are cleared.
 		if truncationUndone {
-			end = below(c.minSize, number)
+			end = bytesBefore(c.minSize, number)
 		} else {
-			clear(result[below(c.minSize, number):])
+			clear(result[bytesBefore(c.minSize, number):])
 		}
 
 		for from := int64(0); from < pageSize; from += sectorSize {
@@ -251,7 +253,7 @@ func (c *content) powerCut(rng *rand.Rand, chance float64, lost *losses) {
 		c.pages[number] = result
 	}
 	clip(c.pages, size)
-	c.size, c.cached = size, nil
+	c.size, c.onlyInCache = size, nil
 	c.sync()
 }
 
@@ -271,7 +273,7 @@ func (p rawContent) WriteAt(b []byte, at int64) (int, error) {
 			p.pages[number] = copyOf(nil)
 		}
 		p.pages[number][offset%pageSize] = value
-		if durable := p.synced[number]; durable != nil && offset < p.minSize {
+		if durable := p.durablePages[number]; durable != nil && offset < p.minSize {
 			durable[offset%pageSize] = value
 		}
 	}
@@ -281,7 +283,7 @@ func (p rawContent) WriteAt(b []byte, at int64) (int, error) {
 // Truncate shortens the file.
 func (p rawContent) Truncate(size int64) error {
 	clip(p.pages, size)
-	clip(p.synced, size)
+	clip(p.durablePages, size)
 	p.size = size
 	p.syncedSize = min(p.syncedSize, size)
 	p.minSize = min(p.minSize, size)

@@ -55,8 +55,8 @@ func (g *gate) set(change func(*faults)) {
 	g.changed = make(chan struct{})
 }
 
-// now returns the current faults, and a channel that is closed when they change.
-func (g *gate) now() (faults, <-chan struct{}) {
+// currentFaults returns the current faults, and a channel that is closed when they change.
+func (g *gate) currentFaults() (faults, <-chan struct{}) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.faults, g.changed
@@ -87,7 +87,7 @@ func (g *gate) pass(call Calls, thread uint32, signalled <-chan struct{}) syscal
 		g.count(&g.stats.Syncs)
 	}
 
-	f, _ := g.now()
+	f, _ := g.currentFaults()
 	if f.hung || f.delayOf(call) > 0 {
 		if f.hung {
 			g.count(&g.stats.Hung)
@@ -97,7 +97,7 @@ func (g *gate) pass(call Calls, thread uint32, signalled <-chan struct{}) syscal
 		if !g.wait(call, thread, signalled) {
 			return syscall.EINTR
 		}
-		f, _ = g.now()
+		f, _ = g.currentFaults()
 	}
 	if f.failing&call != 0 {
 		g.count(&g.stats.Failed)
@@ -116,7 +116,7 @@ func (g *gate) wait(call Calls, thread uint32, signalled <-chan struct{}) bool {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for {
-		f, changed := g.now()
+		f, changed := g.currentFaults()
 		// While the disk hangs, only a change of the faults or a signal matters, so the timer is
 		// merely long.
 		pause := time.Hour

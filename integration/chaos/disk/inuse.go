@@ -161,7 +161,7 @@ const (
 	treeHeader           = 4096
 	treeCommit, treeRoot = 9, 17 // offsets of those two in a header
 	treeRef              = 16    // size of a ref: offset:8 length:4 CRC:4
-	treeOffsets          = 3     // a node is level:1 count:2, and then a table of offsets
+	treeNodeHeader       = 3     // size of a node's header, level:1 count:2; offsets follow
 )
 
 // inUseOfTree returns the nodes of a keyspace's file that are reachable from the newer of its two
@@ -180,7 +180,8 @@ func inUseOfTree(f io.ReaderAt, size int64) (spans []span) {
 	// the walk.
 	follow := func(ref []byte) {
 		s := span{int64(order.Uint64(ref)), int64(order.Uint32(ref[8:]))}
-		if s.offset >= 2*treeHeader && s.length > treeOffsets && s.length <= size-s.offset && len(spans) < maxVisits {
+		if s.offset >= 2*treeHeader && s.length > treeNodeHeader && s.length <= size-s.offset &&
+			len(spans) < maxVisits {
 			spans = append(spans, s)
 		}
 	}
@@ -193,8 +194,8 @@ func inUseOfTree(f io.ReaderAt, size int64) (spans []span) {
 		branch := bytesAt(f, size, spans[i])
 		// The branch has a table of 4-byte offsets, and offset e is where its e-th entry ends. The
 		// last bytes of an entry are the ref of its child.
-		for e := 1; treeOffsets+4*e+4 <= len(branch) && e <= int(order.Uint16(branch[1:])); e++ {
-			if end := int(order.Uint32(branch[treeOffsets+4*e:])); end >= treeRef && end <= len(branch) {
+		for e := 1; treeNodeHeader+4*e+4 <= len(branch) && e <= int(order.Uint16(branch[1:])); e++ {
+			if end := int(order.Uint32(branch[treeNodeHeader+4*e:])); end >= treeRef && end <= len(branch) {
 				follow(branch[end-treeRef:])
 			}
 		}

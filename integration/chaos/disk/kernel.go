@@ -17,7 +17,7 @@ const cacheTime = time.Hour
 // ungated marks a request that skips the gate, so that no fault holds it up or fails it.
 const ungated Calls = 0
 
-// kernel is the simulated disk's interface to the Linux kernel: it answers the requests of FUSE.
+// fuseHandler answers the FUSE requests that Linux makes to the simulated disk.
 //
 // The files are in a volume, which keeps them in memory and knows what a power cut may lose. A node
 // is a file or directory of the volume, which Linux names by its id. Before a request reaches the
@@ -26,7 +26,7 @@ const ungated Calls = 0
 //
 // Linux caches pages for reading, but passes each write on immediately. So the volume knows all
 // that was written, even by a process that was killed.
-type kernel struct {
+type fuseHandler struct {
 	fuse.RawFileSystem // refuses the requests that have no method here
 	volume             *volume
 	gate               *gate
@@ -37,9 +37,14 @@ type kernel struct {
 	lastHandle uint64
 }
 
-// on serves one request of the class call. It passes the gate, and then runs do on the request's
-// node with the volume locked.
-func (k *kernel) on(cancel <-chan struct{}, h *fuse.InHeader, call Calls, do func(*node) syscall.Errno) fuse.Status {
+// serve answers one request, whose class is call. It passes the gate, and then runs do on the
+// request's node with the volume locked.
+func (k *fuseHandler) serve(
+	cancel <-chan struct{},
+	h *fuse.InHeader,
+	call Calls,
+	do func(*node) syscall.Errno,
+) fuse.Status {
 	if call != ungated {
 		if errno := k.gate.pass(call, h.Pid, cancel); errno != 0 {
 			return fuse.Status(errno)
@@ -70,7 +75,7 @@ func attributes(n *node) fuse.Attr {
 
 // addLookup hands Linux a reference to n. The node stays known by its id until Linux has given back
 // all references, with Forget.
-func (k *kernel) addLookup(n *node, out *fuse.EntryOut) {
+func (k *fuseHandler) addLookup(n *node, out *fuse.EntryOut) {
 	n.lookups++
 	k.volume.nodes[n.id] = n
 	out.NodeId, out.Attr = n.id, attributes(n)
@@ -78,8 +83,8 @@ func (k *kernel) addLookup(n *node, out *fuse.EntryOut) {
 	out.SetAttrTimeout(cacheTime)
 }
 
-func (k *kernel) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
-	return k.on(cancel, h, ungated, func(dir *node) syscall.Errno {
+func (k *fuseHandler) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
+	return k.serve(cancel, h, ungated, func(dir *node) syscall.Errno {
 		n := dir.entries[name]
 		if n == nil {
 			return syscall.ENOENT
@@ -89,8 +94,8 @@ func (k *kernel) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, o
 	})
 }
 
-func (k *kernel) Forget(id, lookups uint64) {
-	k.on(nil, &fuse.InHeader{NodeId: id}, ungated, func(n *node) syscall.Errno {
+func (k *fuseHandler) Forget(id, lookups uint64) {
+	k.serve(nil, &fuse.InHeader{NodeId: id}, ungated, func(n *node) syscall.Errno {
 		n.lookups -= min(lookups, n.lookups)
 		if n.lookups == 0 && id != rootID {
 			delete(k.volume.nodes, id)
@@ -100,16 +105,16 @@ func (k *kernel) Forget(id, lookups uint64) {
 	})
 }
 
-func (k *kernel) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
-	return k.on(cancel, &in.InHeader, ungated, func(n *node) syscall.Errno {
+func (k *fuseHandler) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
+	return k.serve(cancel, &in.InHeader, ungated, func(n *node) syscall.Errno {
 		out.Attr = attributes(n)
 		out.SetTimeout(cacheTime)
 		return 0
 	})
 }
 
-func (k *kernel) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) fuse.Status {
-	return k.on(cancel, &in.InHeader, Writes, func(n *node) syscall.Errno {
+func (k *fuseHandler) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) fuse.Status {
+	return k.serve(cancel, &in.InHeader, Writes, func(n *node) syscall.Errno {
 		if size, ok := in.GetSize(); ok {
 			k.volume.truncate(n, int64(size))
 		}
@@ -132,14 +137,14 @@ func (k *kernel) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.A
 	})
 }
 
-func (k *kernel) create(
+func (k *fuseHandler) create(
 	cancel <-chan struct{},
 	h *fuse.InHeader,
 	name string,
 	mode uint32,
 	out *fuse.EntryOut,
 ) fuse.Status {
-	return k.on(cancel, h, Writes, func(dir *node) syscall.Errno {
+	return k.serve(cancel, h, Writes, func(dir *node) syscall.Errno {
 		n, errno := k.volume.create(dir, name, mode)
 		if errno == 0 {
 			n.uid, n.gid = h.Uid, h.Gid
@@ -149,17 +154,17 @@ func (k *kernel) create(
 	})
 }
 
-func (k *kernel) Create(cancel <-chan struct{}, in *fuse.CreateIn, name string, out *fuse.CreateOut) fuse.Status {
+func (k *fuseHandler) Create(cancel <-chan struct{}, in *fuse.CreateIn, name string, out *fuse.CreateOut) fuse.Status {
 	out.OpenFlags = fuse.FOPEN_KEEP_CACHE
 	return k.create(cancel, &in.InHeader, name, syscall.S_IFREG|in.Mode&0o7777, &out.EntryOut)
 }
 
-func (k *kernel) Mkdir(cancel <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse.EntryOut) fuse.Status {
+func (k *fuseHandler) Mkdir(cancel <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse.EntryOut) fuse.Status {
 	return k.create(cancel, &in.InHeader, name, syscall.S_IFDIR|in.Mode&0o7777, out)
 }
 
-func (k *kernel) Link(cancel <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {
-	return k.on(cancel, &in.InHeader, Writes, func(dir *node) syscall.Errno {
+func (k *fuseHandler) Link(cancel <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {
+	return k.serve(cancel, &in.InHeader, Writes, func(dir *node) syscall.Errno {
 		n := k.volume.nodes[in.Oldnodeid]
 		if n == nil {
 			return syscall.ESTALE
@@ -172,22 +177,22 @@ func (k *kernel) Link(cancel <-chan struct{}, in *fuse.LinkIn, name string, out 
 	})
 }
 
-func (k *kernel) Unlink(cancel <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
-	return k.on(cancel, h, Writes, func(dir *node) syscall.Errno {
+func (k *fuseHandler) Unlink(cancel <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
+	return k.serve(cancel, h, Writes, func(dir *node) syscall.Errno {
 		return k.volume.remove(dir, name)
 	})
 }
 
-func (k *kernel) Rmdir(cancel <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
+func (k *fuseHandler) Rmdir(cancel <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
 	return k.Unlink(cancel, h, name)
 }
 
-func (k *kernel) Rename(cancel <-chan struct{}, in *fuse.RenameIn, name, newName string) fuse.Status {
+func (k *fuseHandler) Rename(cancel <-chan struct{}, in *fuse.RenameIn, name, newName string) fuse.Status {
 	// Refuse all flags but RENAME_NOREPLACE, which Linux has already enforced.
 	if in.Flags&^unix.RENAME_NOREPLACE != 0 {
 		return fuse.EINVAL
 	}
-	return k.on(cancel, &in.InHeader, Writes, func(dir *node) syscall.Errno {
+	return k.serve(cancel, &in.InHeader, Writes, func(dir *node) syscall.Errno {
 		newDir := k.volume.nodes[in.Newdir]
 		if newDir == nil {
 			return syscall.ESTALE
@@ -196,24 +201,24 @@ func (k *kernel) Rename(cancel <-chan struct{}, in *fuse.RenameIn, name, newName
 	})
 }
 
-func (k *kernel) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
+func (k *fuseHandler) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	out.OpenFlags = fuse.FOPEN_KEEP_CACHE
-	return k.on(cancel, &in.InHeader, ungated, func(*node) syscall.Errno { return 0 })
+	return k.serve(cancel, &in.InHeader, ungated, func(*node) syscall.Errno { return 0 })
 }
 
 // Flush does nothing. Linux calls it at each close of a file, but stops after the first ENOSYS.
-func (k *kernel) Flush(<-chan struct{}, *fuse.FlushIn) fuse.Status { return fuse.ENOSYS }
+func (k *fuseHandler) Flush(<-chan struct{}, *fuse.FlushIn) fuse.Status { return fuse.ENOSYS }
 
-func (k *kernel) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
+func (k *fuseHandler) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
 	length := 0
-	status := k.on(cancel, &in.InHeader, Reads, func(n *node) syscall.Errno {
+	status := k.serve(cancel, &in.InHeader, Reads, func(n *node) syscall.Errno {
 		// A short answer marks the end of the file.
 		length, _ = n.ReadAt(buf[:in.Size], int64(in.Offset))
 		// After a failed sync, Linux's cache may show bytes that the volume has lost. A read
 		// without O_DIRECT comes here only if that cache lacks the pages, so record that any such
 		// bytes are gone from it too.
 		if in.Flags&unix.O_DIRECT == 0 {
-			n.evicted(int64(in.Offset), length)
+			n.noteCacheMiss(int64(in.Offset), length)
 		}
 		return 0
 	})
@@ -225,8 +230,8 @@ func (k *kernel) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse
 	return fuse.ReadResultData(buf[:length]), status
 }
 
-func (k *kernel) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
-	status := k.on(cancel, &in.InHeader, Writes, func(n *node) syscall.Errno {
+func (k *fuseHandler) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
+	status := k.serve(cancel, &in.InHeader, Writes, func(n *node) syscall.Errno {
 		return k.volume.write(n, data, int64(in.Offset))
 	})
 	if !status.Ok() {
@@ -235,11 +240,11 @@ func (k *kernel) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (u
 	return uint32(len(data)), status
 }
 
-func (k *kernel) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
-	// Pass the gate here rather than in k.on, which would return without calling the function
+func (k *fuseHandler) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
+	// Pass the gate here rather than in k.serve, which would return without calling the function
 	// below. A sync that fails must still act on the file, because it loses unsynced pages.
 	errno := k.gate.pass(Syncs, in.Pid, cancel)
-	return k.on(cancel, &in.InHeader, ungated, func(n *node) syscall.Errno {
+	return k.serve(cancel, &in.InHeader, ungated, func(n *node) syscall.Errno {
 		switch errno {
 		case 0:
 			k.volume.sync(n)
@@ -250,20 +255,20 @@ func (k *kernel) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	})
 }
 
-func (k *kernel) FsyncDir(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
+func (k *fuseHandler) FsyncDir(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	return k.Fsync(cancel, in)
 }
 
-func (k *kernel) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
-	return k.on(cancel, &in.InHeader, ungated, func(*node) syscall.Errno {
+func (k *fuseHandler) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
+	return k.serve(cancel, &in.InHeader, ungated, func(*node) syscall.Errno {
 		k.lastHandle++
 		out.Fh = k.lastHandle
 		return 0
 	})
 }
 
-func (k *kernel) ReadDir(cancel <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
-	return k.on(cancel, &in.InHeader, ungated, func(dir *node) syscall.Errno {
+func (k *fuseHandler) ReadDir(cancel <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
+	return k.serve(cancel, &in.InHeader, ungated, func(dir *node) syscall.Errno {
 		listing := k.listings[in.Fh]
 		// A read from the start takes a new listing. Each entry's Off is the offset at which
 		// reading goes on after it.
@@ -290,14 +295,14 @@ func (k *kernel) ReadDir(cancel <-chan struct{}, in *fuse.ReadIn, out *fuse.DirE
 	})
 }
 
-func (k *kernel) ReleaseDir(in *fuse.ReleaseIn) {
+func (k *fuseHandler) ReleaseDir(in *fuse.ReleaseIn) {
 	k.volume.mu.Lock()
 	defer k.volume.mu.Unlock()
 	delete(k.listings, in.Fh)
 }
 
-func (k *kernel) StatFs(cancel <-chan struct{}, h *fuse.InHeader, out *fuse.StatfsOut) fuse.Status {
-	return k.on(cancel, h, ungated, func(*node) syscall.Errno {
+func (k *fuseHandler) StatFs(cancel <-chan struct{}, h *fuse.InHeader, out *fuse.StatfsOut) fuse.Status {
+	return k.serve(cancel, h, ungated, func(*node) syscall.Errno {
 		free := uint64(k.volume.free() / pageSize)
 		*out = fuse.StatfsOut{
 			Blocks:  Capacity / pageSize,

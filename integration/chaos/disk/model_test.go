@@ -301,7 +301,7 @@ func TestDeletedFilesLeaveMemoryWithoutASync(t *testing.T) {
 	if len(v.pending) != maxChanges || v.used != 0 {
 		t.Errorf("%d changes wait and %d bytes are used, want %d and 0", len(v.pending), v.used, maxChanges)
 	}
-	v.pending.add(change{at: time.Now().Add(2 * maxChangeAge)})
+	v.pending.add(nameChange{at: time.Now().Add(2 * maxChangeAge)})
 	if len(v.pending) != 1 {
 		t.Errorf("%d changes wait, want only the latest", len(v.pending))
 	}

@@ -58,7 +58,7 @@ func newMount(dir string, seed uint64) (*mount, error) {
 		return nil
 	}
 	m := &mount{volume: newVolume(seed), gate: newGate()}
-	k := &kernel{
+	k := &fuseHandler{
 		RawFileSystem: fuse.NewDefaultRawFileSystem(),
 		volume:        m.volume,
 		gate:          m.gate,
@@ -133,7 +133,7 @@ func (m *mount) dropNames(names []string) error {
 // case the ids are only added to m.stale, and a later call of dropPages deals with them.
 func (m *mount) dropPages(ids ...uint64) error {
 	m.stale = append(m.stale, ids...)
-	if f, _ := m.gate.now(); f.hung {
+	if f, _ := m.gate.currentFaults(); f.hung {
 		return nil
 	}
 	ids, m.stale = m.stale, nil

@@ -43,32 +43,32 @@ func (b binding) overlaps(other binding) bool {
 	return b.dir == other.dir && b.name == other.name || shared(b.before) || shared(b.after)
 }
 
-// change is one call that changed names, such as a create, rename or unlink. It survives a power
-// cut whole or not at all.
-type change struct {
+// nameChange is one call that changed names, such as a create, rename or unlink. It survives a
+// power cut whole or not at all.
+type nameChange struct {
 	bindings []binding
-	// ordered is set for a call that removes or renames a directory, or moves a file to another
-	// directory. If such a call survived while an earlier change was undone, files could become
-	// unreachable. So it survives only together with all earlier changes.
-	ordered bool
-	at      time.Time
+	// needsAllEarlier is set for a call that removes or renames a directory, or moves a file to
+	// another directory. If such a call survived while an earlier change was undone, files could
+	// become unreachable. So it survives only together with all earlier changes.
+	needsAllEarlier bool
+	at              time.Time
 }
 
 // needs reports whether c can be durable only if the earlier change is too.
-func (c change) needs(earlier change) bool {
-	return c.ordered ||
+func (c nameChange) needs(earlier nameChange) bool {
+	return c.needsAllEarlier ||
 		slices.ContainsFunc(c.bindings, func(b binding) bool {
 			return slices.ContainsFunc(earlier.bindings, b.overlaps)
 		})
 }
 
-// changes are the changes of names that are not durable yet, the oldest first. The directories
+// nameChanges are the changes of names that are not durable yet, the oldest first. The directories
 // already show them.
-type changes []change
+type nameChanges []nameChange
 
 // add records the new change c. It drops the changes that exceed maxChanges or maxChangeAge from
 // the list, which makes them durable.
-func (cs *changes) add(c change) {
+func (cs *nameChanges) add(c nameChange) {
 	*cs = append(*cs, c)
 	for len(*cs) > maxChanges || c.at.Sub((*cs)[0].at) > maxChangeAge {
 		*cs = slices.Delete(*cs, 0, 1)
@@ -76,13 +76,13 @@ func (cs *changes) add(c change) {
 }
 
 // sync makes the changes in dir durable, together with the earlier changes that they need.
-func (cs *changes) sync(dir *node) {
+func (cs *nameChanges) sync(dir *node) {
 	// A change becomes durable if it is in dir, or if a later change that becomes durable needs it.
 	// Go from the newest change to the oldest, so that those later changes are already known.
-	var durable, left changes
+	var durable, left nameChanges
 	for _, c := range slices.Backward(*cs) {
 		inDir := slices.ContainsFunc(c.bindings, func(b binding) bool { return b.dir == dir })
-		if inDir || slices.ContainsFunc(durable, func(later change) bool { return later.needs(c) }) {
+		if inDir || slices.ContainsFunc(durable, func(later nameChange) bool { return later.needs(c) }) {
 			durable = append(durable, c)
 		} else {
 			left = append(left, c)
@@ -94,8 +94,8 @@ func (cs *changes) sync(dir *node) {
 
 // powerCut keeps each change with the probability chance, provided that all the changes it needs
 // were kept. It undoes the others, newest first, and counts them in lost.
-func (cs *changes) powerCut(rng *rand.Rand, chance float64, lost *losses) {
-	var undone changes
+func (cs *nameChanges) powerCut(rng *rand.Rand, chance float64, lost *losses) {
+	var undone nameChanges
 	for _, c := range *cs {
 		forget := rng.Float64() >= chance || slices.ContainsFunc(undone, c.needs)
 		if forget {

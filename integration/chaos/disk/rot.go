@@ -5,9 +5,10 @@ import (
 	"path/filepath"
 )
 
-// Rot is FlipIn below the kernel's cache, or Flip if text is nil. Ordinary reads and mappings go on
-// showing the intact bit until the kernel drops the page, and only a read with O_DIRECT shows the
-// wrong one. The disk must not hang. Errors: ErrNoFile, ErrNoFUSE.
+// Rot inverts one bit on the disk, but leaves the kernel's cache intact. It picks the bit as FlipIn
+// does, or as Flip does if text is nil. Ordinary reads and mappings go on showing the intact bit
+// until the kernel drops the page, and only a read with O_DIRECT shows the wrong one. The disk must
+// not hang. The error wraps ErrNoFile if there is no such file, and is ErrNoFUSE for a plain disk.
 func (d *Disk) Rot(kind Kind, text []byte) (string, error) {
 	if d.mount == nil {
 		return "", ErrNoFUSE
@@ -31,7 +32,9 @@ type belowCache struct {
 	dir string
 }
 
-// edit first has another process read the file, so that the cache has all of it.
+// edit lets change modify the file at path, without telling the kernel. It first has another
+// process read the file, so that the kernel's cache has all the intact bytes. This process must not
+// open its own mount; see the package comment.
 func (b belowCache) edit(path string, change func(rawFile, int64) error) error {
 	readErr := exec.Command("cat", filepath.Join(b.dir, path)).Run()
 	if _, err := b.volume.edit(path, change); err != nil {

@@ -56,22 +56,22 @@ func (n *node) isDir() bool { return n.entries != nil }
 //
 // A change of a name or of a file survives only if the earlier changes of the same name or file do.
 // A change that removes or renames a directory, or moves a file between two directories, survives
-// only with all earlier changes of any names. Such a change is marked as ordered. Permissions and
-// times are durable immediately.
+// only with all earlier changes of any names. Such a change has needsAllEarlier set. Permissions
+// and times are durable immediately.
 //
 // A failed sync behaves as on Linux. Some of the file's changed pages are not written, and never
 // will be unless they are written to again. The kernel's cache shows their new bytes until it drops
 // them or the power is cut.
 type volume struct {
-	// mu guards the volume and all its nodes. The methods of the type kernel, which answers the
-	// requests of FUSE, take it before they call the methods here. The methods that a Disk calls
-	// directly, such as powerCut, take it themselves.
+	// mu guards the volume and all its nodes. The methods of the type fuseHandler, which answers
+	// the requests of FUSE, take it before they call the methods here. The methods that a Disk
+	// calls directly, such as powerCut, take it themselves.
 	mu     sync.Mutex
 	root   *node
 	nodes  map[uint64]*node // the nodes that the kernel knows, by id
 	lastID uint64
 	// pending has the changes of names that are not durable yet.
-	pending changes
+	pending nameChanges
 	// rng decides what failed syncs lose. It is separate from the Disk's generator, because the
 	// number of failed syncs depends on timing and must not shift the Disk's choices.
 	rng *rand.Rand
@@ -128,7 +128,7 @@ func (v *volume) link(dir *node, name string, n *node) syscall.Errno {
 	if errno := v.checkSpace(1); errno != 0 {
 		return errno
 	}
-	v.apply(change{bindings: []binding{{dir: dir, name: name, after: n}}})
+	v.apply(nameChange{bindings: []binding{{dir: dir, name: name, after: n}}})
 	return 0
 }
 
@@ -142,7 +142,7 @@ func (v *volume) remove(dir *node, name string) syscall.Errno {
 	case len(n.entries) > 0:
 		return syscall.ENOTEMPTY
 	}
-	v.apply(change{bindings: []binding{{dir: dir, name: name, before: n}}, ordered: n.isDir()})
+	v.apply(nameChange{bindings: []binding{{dir: dir, name: name, before: n}}, needsAllEarlier: n.isDir()})
 	return 0
 }
 
@@ -157,12 +157,12 @@ func (v *volume) rename(dir *node, name string, newDir *node, newName string) sy
 	case replaced != nil && len(replaced.entries) > 0:
 		return syscall.ENOTEMPTY
 	}
-	v.apply(change{
+	v.apply(nameChange{
 		bindings: []binding{
 			{dir: newDir, name: newName, before: replaced, after: n},
 			{dir: dir, name: name, before: n},
 		},
-		ordered: n.isDir() || dir != newDir,
+		needsAllEarlier: n.isDir() || dir != newDir,
 	})
 	return 0
 }
@@ -170,7 +170,7 @@ func (v *volume) rename(dir *node, name string, newDir *node, newName string) sy
 // apply carries out a change of names, and records it as not yet durable. Each binding of the
 // change makes one name refer to the node after in place of the node before, where nil means that
 // the name does not exist.
-func (v *volume) apply(c change) {
+func (v *volume) apply(c nameChange) {
 	c.at = time.Now()
 	for _, b := range c.bindings {
 		b.set(b.after)
@@ -193,9 +193,9 @@ func (v *volume) release(n *node) {
 	}
 }
 
-// resizing calls change, which modifies n's content, and updates v.used by the space that n has
+// trackSpace calls change, which modifies n's content, and updates v.used by the space that n has
 // gained or lost.
-func (v *volume) resizing(n *node, change func()) {
+func (v *volume) trackSpace(n *node, change func()) {
 	before := n.space()
 	change()
 	v.used += n.space() - before
@@ -205,7 +205,7 @@ func (v *volume) write(n *node, b []byte, at int64) syscall.Errno {
 	if errno := v.checkSpace(n.growth(at, len(b))); errno != 0 {
 		return errno
 	}
-	v.resizing(n, func() { n.write(b, at) })
+	v.trackSpace(n, func() { n.write(b, at) })
 	n.modified = time.Now()
 	return 0
 }
@@ -213,7 +213,7 @@ func (v *volume) write(n *node, b []byte, at int64) syscall.Errno {
 // truncate sets the size of n. It needs no free space, because a file that grows this way gets
 // a hole.
 func (v *volume) truncate(n *node, size int64) {
-	v.resizing(n, func() { n.truncate(size) })
+	v.trackSpace(n, func() { n.truncate(size) })
 	n.modified = time.Now()
 }
 
@@ -265,7 +265,7 @@ func (v *volume) powerCut(rng *rand.Rand) (lost losses) {
 	chance := []float64{0, 0.2, 0.5, 0.5, 0.9}[rng.IntN(5)]
 	v.pending.powerCut(rng, chance, &lost)
 	walk(v.root, "", func(_ string, n *node) { n.powerCut(rng, chance, &lost) })
-	v.restart()
+	v.renumber()
 	return lost
 }
 
@@ -274,13 +274,13 @@ func (v *volume) wipe() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.root.entries, v.pending = map[string]*node{}, nil
-	v.restart()
+	v.renumber()
 }
 
-// restart is called after a power cut or a wipe. It recounts links and space, and gives each node a
-// new id. The kernel caches pages by id, so with new ids its cache cannot bring back forgotten
+// renumber is called after a power cut or a wipe. It recounts links and space, and gives each node
+// a new id. The kernel caches pages by id, so with new ids its cache cannot bring back forgotten
 // bytes. Files that are still open keep their old ids, which refer to no node.
-func (v *volume) restart() {
+func (v *volume) renumber() {
 	v.nodes, v.used = map[uint64]*node{rootID: v.root}, 0
 	earlier := v.lastID
 	walk(v.root, "", func(_ string, n *node) {
@@ -346,11 +346,11 @@ func (v *volume) edit(path string, change func(rawFile, int64) error) (id uint64
 			return 0, fs.ErrNotExist
 		}
 	}
-	// n.cached has the pages that a failed sync has lost, but that the kernel's cache may still
-	// show. Forget them, because the file will be dropped from that cache. The caller normally does
-	// that immediately. Disk.Rot leaves it for later.
-	n.cached = nil
-	v.resizing(n, func() { err = change(rawContent{&n.content}, n.size) })
+	// n.onlyInCache has the pages that a failed sync has lost, but that the kernel's cache may
+	// still show. Forget them, because the file will be dropped from that cache. The caller
+	// normally does that immediately. Disk.Rot leaves it for later.
+	n.onlyInCache = nil
+	v.trackSpace(n, func() { err = change(rawContent{&n.content}, n.size) })
 	return n.id, err
 }
 

@@ -75,7 +75,7 @@ func (b *Board) round(r Round, limit time.Duration) {
 		return // The other judges would trust the faulty log.
 	}
 
-	written := r.written()
+	written := r.putRevisions()
 	b.Count(NothingRefused, len(r.Refused))
 	for _, value := range r.Refused {
 		if revision, ok := written[value]; ok {
@@ -83,7 +83,7 @@ func (b *Board) round(r Round, limit time.Duration) {
 		}
 	}
 
-	acknowledged, err := r.acknowledgedIn(written)
+	acknowledged, err := r.checkAcknowledged(written)
 	b.Count(NothingLost, acknowledged)
 	if err != nil {
 		reject(NothingLost, err)
@@ -141,8 +141,8 @@ func visualization(m porcupine.Model, info porcupine.LinearizationInfo) evidence
 	return evidenceFile{".html", func(path string) error { return porcupine.VisualizePath(m, info, path) }}
 }
 
-// written returns the revision at which each value was put.
-func (r Round) written() map[string]int64 {
+// putRevisions returns the revision at which each value was put.
+func (r Round) putRevisions() map[string]int64 {
 	revisions := map[string]int64{}
 	for _, e := range r.Log {
 		if e.Type == mvccpb.Event_PUT {
@@ -152,9 +152,9 @@ func (r Round) written() map[string]int64 {
 	return revisions
 }
 
-// acknowledgedIn checks that each acknowledged put was written at the revision that its response
-// gave. It returns the number of puts that it has checked. written is the result of r.written.
-func (r Round) acknowledgedIn(written map[string]int64) (n int, err error) {
+// checkAcknowledged checks that each acknowledged put was written at the revision that its response
+// gave. It returns the number of puts that it has checked. written is the result of r.putRevisions.
+func (r Round) checkAcknowledged(written map[string]int64) (n int, err error) {
 	for _, op := range slices.Concat(r.Clients...) {
 		request := op.Input.(model.EtcdRequest)
 		response := op.Output.(model.MaybeEtcdResponse)
@@ -185,7 +185,7 @@ func (r Round) acknowledgedIn(written map[string]int64) (n int, err error) {
 
 // reports converts the round into the form that etcd's judges take: one report for each watch and
 // for each client. It leaves out the unanswered transactions that wrote nothing. written is the
-// result of r.written.
+// result of r.putRevisions.
 func (r Round) reports(written map[string]int64) (list []report.ClientReport) {
 	wrote := func(o model.EtcdOperation) bool {
 		return o.Type == model.PutOperation && written[o.Put.Value.Value] != 0

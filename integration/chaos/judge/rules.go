@@ -8,13 +8,10 @@ import (
 	"flotilla/internal/testutil/history"
 )
 
+// This file has the simple judges: those of leases, locks, hashes and the amount of load. Each is a
+// method of Board that takes one observation of the clients, and counts or rejects it.
+
 // Lease describes a lease that has expired without being revoked.
-//
-// This file has the simple judges of a chaos run. A judge checks one guarantee against what the
-// clients have observed. Each judge here is a method of Board, which collects the results, and
-// takes the observation as its argument. It calls Count to record how much it has checked, and
-// Reject to record a violation. The first argument of both, such as Leases or Locks, is the
-// judge's name.
 type Lease struct {
 	ID  int64
 	TTL time.Duration

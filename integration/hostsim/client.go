@@ -26,10 +26,10 @@ const (
 // errDeadline is the error of a request that timed out.
 var errDeadline = errors.New("deadline")
 
-// client is a simulated client of one group. It runs one operation at a time, and retries it until
-// its outcome is known. The client of group 0 is the operator. The other groups, called data
-// groups, are keyspaces, whose clients' requests are in keyclient.go, or run package kv. A host is
-// a simulated node, and its engine runs the Raft groups there.
+// client is a simulated client of one group. It runs one operation at a time, such as a put, and
+// retries it at other nodes until its outcome is known. This file has the clients of the groups
+// that run package kv, and the client of group 0, which acts as the operator. The requests of a
+// keyspace's clients are in keyclient.go.
 //
 // An operation passes through these methods of Sim:
 //
@@ -37,7 +37,7 @@ var errDeadline = errors.New("deadline")
 //  2. send makes one try, and schedules its arrival at a host.
 //  3. request gives the try to the host's engine.
 //  4. served takes the engine's answer, and schedules its arrival at the client.
-//  5. answer receives it there, and either begins another try or calls succeed.
+//  5. endTry receives it there, and either begins another try or calls succeed.
 //
 // On the way, the answers go to the checkers in s.checks, and failIf fails the run if one of them
 // objects.
@@ -50,12 +50,12 @@ var errDeadline = errors.New("deadline")
 // takes a probability in thousandths. s.rate(n) is n while faults happen, and 0 once the
 // cluster heals.
 type client struct {
-	id      int
-	group   wire.GroupID
-	home    wire.NodeID // the node to which it sends requests
-	session *session
-	op      *operation // under way, nil for none
-	final   bool       // its last operation, begun after the faults ended, has succeeded
+	id        int
+	group     wire.GroupID
+	home      wire.NodeID // the node to which it sends requests
+	session   *session
+	op        *operation // under way, nil for none
+	finalDone bool       // its last operation, begun after the faults ended, has succeeded
 }
 
 // session numbers the writes of one client, or of several that write concurrently. By these
@@ -83,9 +83,9 @@ const (
 	opRead
 	opStale
 	opAdmin
-	// opFollow reads the client's own last write back, at any node. It waits until that node has
+	// opReadBack reads the client's own last write back, at any node. It waits until that node has
 	// applied the write's log index, and then makes a stale read, which must see the write.
-	opFollow
+	opReadBack
 )
 
 var opNames = [...]string{"open", "put", "delete", "read", "stale read", "administer", "follow"}
@@ -100,7 +100,7 @@ type operation struct {
 	seq     kv.Sequence
 	require kv.Precondition
 	command []byte     // of opAdmin
-	index   wire.Index // of opFollow
+	index   wire.Index // of opReadBack
 	// floor is the latest revision of key that any client had seen when the operation began. For
 	// linearizability, the answer must not be older than that.
 	floor kv.Revision
@@ -117,14 +117,14 @@ type try struct {
 	h       *host
 	command []byte
 	floor   kv.Revision // as operation.floor, but when the try was sent
-	// reports whether no recovery has discarded history since the try was sent
-	current func() bool
-	caller  *int            // identifies the try to the checker that each request is answered once
-	call    *multiraft.Call // while the engine works on it
-	over    bool            // the client has stopped waiting
-	done    bool            // the host has answered
-	result  multiraft.Result
-	err     error
+	// sameHistory reports whether no recovery has discarded history since the try was sent.
+	sameHistory func() bool
+	caller      *int            // identifies the try to s.checks.callers
+	call        *multiraft.Call // while the engine works on it
+	clientLeft  bool            // the client has stopped waiting
+	hasOutcome  bool            // the host has answered, or the try has timed out
+	result      multiraft.Result
+	err         error
 }
 
 // String names the try.
@@ -176,13 +176,13 @@ func (s *Sim) beginPhase() {
 	mean := s.plan.QuietMean
 	if s.busy {
 		mean = s.plan.BusyMean
-		s.wake()
+		s.wakeClients()
 	}
 	s.after(between(s.rng, mean/2, mean*3/2), s.beginPhase)
 }
 
-// wake starts the idle clients of data groups.
-func (s *Sim) wake() {
+// wakeClients starts the idle clients of data groups.
+func (s *Sim) wakeClients() {
 	for _, c := range s.clients[1:] {
 		if c.op == nil && !s.heal.begun {
 			s.after(between(s.rng, 0, s.plan.ThinkBusy), func() { s.beginOperation(c) })
@@ -251,7 +251,7 @@ func (s *Sim) beginOperation(c *client) {
 	}
 
 	if c.group != wire.MetadataGroup {
-		op.key = s.key()
+		op.key = s.randomKey()
 		op.floor = s.checks.registers[c.group].Floor(op.key)
 	}
 	if op.kind == opPut || op.kind == opDelete {
@@ -260,11 +260,11 @@ func (s *Sim) beginOperation(c *client) {
 			op.require = kv.AtRevision(op.floor)
 		}
 	}
-	s.try(c)
+	s.nextTry(c)
 }
 
-// key returns a random key.
-func (s *Sim) key() []byte { return []byte{'k', byte('0' + s.rng.IntN(s.plan.Keys))} }
+// randomKey returns a random key.
+func (s *Sim) randomKey() []byte { return []byte{'k', byte('0' + s.rng.IntN(s.plan.Keys))} }
 
 // drawAdminCommand returns a random command for group 0.
 func (s *Sim) drawAdminCommand() []byte {
@@ -275,7 +275,7 @@ func (s *Sim) drawAdminCommand() []byte {
 	}
 	if s.plan.Managed {
 		// In a managed run, stewards place the groups' replicas, as they do in a real cluster.
-		return s.administerManaged()
+		return s.drawDrainOrActivate()
 	}
 	id := wire.NodeID(1 + s.rng.IntN(s.plan.Nodes))
 	if chance(s.rng, 500) {
@@ -284,8 +284,8 @@ func (s *Sim) drawAdminCommand() []byte {
 	return catalog.SetNodeState{ID: id, State: catalog.NodeActive}.Append(nil)
 }
 
-// try makes the next try of the client's operation. Sometimes it makes two, at different nodes.
-func (s *Sim) try(c *client) {
+// nextTry makes the next try of the client's operation. Sometimes it makes two, at different nodes.
+func (s *Sim) nextTry(c *client) {
 	s.send(c)
 	// Only writes are duplicated: opOpen, opPut and opDelete are the first three kinds.
 	if chance(s.rng, s.rate(20)) && c.op.kind <= opDelete {
@@ -299,7 +299,7 @@ func (s *Sim) try(c *client) {
 func (s *Sim) send(c *client) {
 	op := c.op
 	op.tries++
-	t := &try{c: c, op: op, number: op.tries, h: s.hosts[c.home-1], current: s.sameHistory(c.group)}
+	t := &try{c: c, op: op, number: op.tries, h: s.hosts[c.home-1], sameHistory: s.sameHistory(c.group)}
 	switch op.kind {
 	case opOpen:
 		t.command = kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})
@@ -316,7 +316,7 @@ func (s *Sim) send(c *client) {
 		if op.kind == opDelete {
 			cmd.Op = kv.OpDelete
 		} else {
-			cmd.Value = s.value(op)
+			cmd.Value = s.putValue(op)
 		}
 		t.command = kv.AppendCommand(nil, &cmd)
 	case opAdmin:
@@ -330,9 +330,9 @@ func (s *Sim) send(c *client) {
 	s.after(callTimeout+5*time.Millisecond, func() { s.timeOut(t) })
 }
 
-// value returns the value for a put: the operation's id and the try's number, as in "17.2". So a
+// putValue returns the value for a put: the operation's id and the try's number, as in "17.2". So a
 // stored value shows which try wrote it. Now and then a space and padding follow.
-func (s *Sim) value(op *operation) []byte {
+func (s *Sim) putValue(op *operation) []byte {
 	v := strconv.AppendInt(make([]byte, 0, 16), int64(op.id), 10)
 	v = strconv.AppendInt(append(v, '.'), int64(op.tries), 10)
 	if chance(s.rng, 20) {
@@ -358,7 +358,7 @@ func (s *Sim) request(h *host, t *try) {
 	// Treat a forked host like one that is down. A host is forked if it was given up as lost in a
 	// disaster, and the survivors have recovered the group without it.
 	if !h.up || t.c.group != wire.MetadataGroup && h.forked(t.c.group) {
-		s.after(s.clientDelay(), func() { s.answer(t) }) // the connection is refused
+		s.after(s.clientDelay(), func() { s.endTry(t) }) // the connection is refused
 		return
 	}
 
@@ -372,7 +372,7 @@ func (s *Sim) request(h *host, t *try) {
 		// The sabotage staleReads is a deliberate bug that the checkers must notice: it answers
 		// linearizable reads as stale ones.
 		call = h.stepper.QueryStale(t.c.group, t.command, query)
-	case kind == opFollow:
+	case kind == opReadBack:
 		call = h.stepper.Wait(t.c.group, t.op.index, func(err error) {
 			if err != nil {
 				query(nil, err)
@@ -383,7 +383,7 @@ func (s *Sim) request(h *host, t *try) {
 					h.id, t.op.index, t.c.group, w))
 			}
 			next := h.stepper.QueryStale(t.c.group, t.command, query)
-			if !t.done {
+			if !t.hasOutcome {
 				t.call = next
 			}
 		})
@@ -395,9 +395,10 @@ func (s *Sim) request(h *host, t *try) {
 		call = h.stepper.Propose(t.c.group, t.command, served)
 	}
 
-	if !t.done {
-		// Keep the call, so that the timeout can abandon it. For opFollow, the wait may have ended
-		// already, and its callback has then put the query into t.call. Do not overwrite that.
+	if !t.hasOutcome {
+		// Keep the call, so that the timeout can abandon it. For opReadBack, the wait may have
+		// ended already, and its callback has then put the query into t.call. Do not overwrite
+		// that.
 		if t.call == nil {
 			t.call = call
 		}
@@ -415,7 +416,7 @@ func (s *Sim) request(h *host, t *try) {
 func (s *Sim) served(h *host, t *try, r multiraft.Result, err error) {
 	s.failIf("callers", s.checks.callers.Answered(t.caller))
 	t.call = nil
-	t.done = true
+	t.hasOutcome = true
 	t.result, t.err = r, err
 	h.tries = without(h.tries, t)
 	code := wire.CodeOf(err)
@@ -424,9 +425,9 @@ func (s *Sim) served(h *host, t *try, r multiraft.Result, err error) {
 	switch {
 	case err != nil && code == 0:
 		s.failIf("outcomes", fmt.Errorf("%v is answered with an error without a code: %w", t, err))
-	case t.op.kind == opRead || t.op.kind == opStale || t.op.kind == opFollow:
+	case t.op.kind == opRead || t.op.kind == opStale || t.op.kind == opReadBack:
 		// Reads are checked when the answer reaches the client.
-	case h.forked(t.c.group), !t.current():
+	case h.forked(t.c.group), !t.sameHistory():
 		// The answer belongs to a history that a recovery has discarded.
 	case err == nil:
 		s.failIf("machines", s.checks.machines.Acknowledged(t.c.group, r.Index, check.Sum(t.command)))
@@ -435,28 +436,28 @@ func (s *Sim) served(h *host, t *try, r multiraft.Result, err error) {
 		// Any other error promises that the put was not applied, and never will be.
 		s.failIf("outcomes", s.checks.outcomes.Refused(check.Attempt{Op: t.op.id, Number: t.number}, code))
 	}
-	s.after(s.clientDelay(), func() { s.answer(t) })
+	s.after(s.clientDelay(), func() { s.endTry(t) })
 }
 
 // timeOut ends a try with an unknown outcome, unless the client has had its answer.
 func (s *Sim) timeOut(t *try) {
-	if !t.over {
+	if !t.clientLeft {
 		t.err = &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "no answer"}
-		t.done = true
-		s.answer(t)
+		t.hasOutcome = true
+		s.endTry(t)
 	}
 }
 
-// answer handles the end of a try at the client. If t.done is false, the connection was refused or
-// lost. After a failure the client tries again at another node, or gives up.
-func (s *Sim) answer(t *try) {
+// endTry handles the end of a try at the client. If t.hasOutcome is false, the connection was
+// refused or lost. After a failure the client tries again at another node, or gives up.
+func (s *Sim) endTry(t *try) {
 	c, op := t.c, t.op
-	if t.over || c.op != op {
+	if t.clientLeft || c.op != op {
 		return
 	}
 
-	t.over = true
-	if t.done && t.err == nil {
+	t.clientLeft = true
+	if t.hasOutcome && t.err == nil {
 		c.op = nil
 		s.succeed(t)
 		// succeed may have begun another operation, which reads the write back.
@@ -465,7 +466,7 @@ func (s *Sim) answer(t *try) {
 		}
 		return
 	}
-	if !t.done || wire.CodeOf(t.err) == wire.CodeUnknownOutcome {
+	if !t.hasOutcome || wire.CodeOf(t.err) == wire.CodeUnknownOutcome {
 		s.stats.Unknown++
 	}
 	if op.tries > 1 {
@@ -482,7 +483,7 @@ func (s *Sim) answer(t *try) {
 	s.switchNode(c)
 	s.after(between(s.rng, 10*time.Millisecond, 800*time.Millisecond), func() {
 		if c.op != nil {
-			s.try(c)
+			s.nextTry(c)
 		}
 	})
 }
@@ -504,12 +505,12 @@ func (s *Sim) abandon(c *client) {
 func (s *Sim) succeed(t *try) {
 	c, op := t.c, t.op
 	switch op.kind {
-	case opRead, opStale, opFollow:
+	case opRead, opStale, opReadBack:
 		s.checkReadAnswer(t)
 		return
 	case opAdmin:
 		s.stats.Metadata++
-		c.final = op.final
+		c.finalDone = op.final
 		return
 	}
 
@@ -529,7 +530,7 @@ func (s *Sim) succeed(t *try) {
 		}
 	case r.Status == kv.StatusOK:
 		s.failIf("registers", registers.Wrote(op.key, op.floor, r.Revision))
-		c.final = op.final
+		c.finalDone = op.final
 		if chance(s.rng, 200) && !op.final {
 			s.readOwnWrite(t, r.Revision)
 		}
@@ -551,13 +552,13 @@ func (s *Sim) readOwnWrite(t *try, revision kv.Revision) {
 	c := t.c
 	c.op = &operation{
 		id:    s.operations,
-		kind:  opFollow,
+		kind:  opReadBack,
 		key:   t.op.key,
 		index: t.result.Index,
 		floor: revision,
 	}
 	s.switchNode(c)
-	s.try(c)
+	s.nextTry(c)
 }
 
 // checkReadAnswer checks the answer to a client's read.
@@ -567,7 +568,7 @@ func (s *Sim) checkReadAnswer(t *try) {
 	case opRead:
 		s.stats.ReadsOK++
 		s.checkRead(g, key, t.floor, t.result.Value)
-	case opFollow:
+	case opReadBack:
 		s.stats.Followed++
 		s.checkRead(g, key, t.op.floor, t.result.Value)
 	case opStale:

@@ -47,10 +47,10 @@ type routine struct {
 	next  func() (struct{}, bool)
 	stop  func()
 	yield func(struct{}) bool
-	// stale is set when the routine has read a frame from an outdated epoch. The courier must
-	// refuse such a frame, and end the transfer. If the routine later calls spawn or await, it has
-	// carried on instead, and those methods report stale as a violation.
-	stale error
+	// staleFrameErr is set when the routine has read a frame from an outdated epoch. The courier
+	// must refuse such a frame, and end the transfer. If the routine later calls spawn or await, it
+	// has carried on instead, and those methods report this error as a violation.
+	staleFrameErr error
 }
 
 // courierOf returns the courier of a running host, and creates it on first use.
@@ -78,8 +78,8 @@ func (h *host) stopCourier() {
 	}
 }
 
-// within runs do after a random time of at most d, if the process still runs then.
-func (c *hostCourier) within(d time.Duration, do func()) {
+// afterAtMost runs do after a random time of at most d, if the process still runs then.
+func (c *hostCourier) afterAtMost(d time.Duration, do func()) {
 	delay := between(c.s.rng, 0, d)
 	if !c.dead {
 		c.h.afterInEngine(delay, do)
@@ -92,7 +92,7 @@ func (c *hostCourier) spawn(f func()) {
 		return
 	}
 	if c.current != nil {
-		c.s.failIf("fence", c.current.stale)
+		c.s.failIf("fence", c.current.staleFrameErr)
 	}
 	r := &routine{}
 	r.next, r.stop = iter.Pull(func(yield func(struct{}) bool) {
@@ -128,8 +128,8 @@ func (c *hostCourier) await(d time.Duration, start func(done func(error))) (err 
 		return errStream
 	}
 	r, answered := c.current, false
-	c.s.failIf("fence", r.stale)
-	c.within(d, func() {
+	c.s.failIf("fence", r.staleFrameErr)
+	c.afterAtMost(d, func() {
 		start(func(answer error) {
 			err, answered = answer, true
 			c.resume(r)
@@ -238,9 +238,9 @@ func (c *hostCourier) received(e *courier.TransferEnded) {
 }
 
 // callEngine makes a request of h's engine by calling ask, and checks that it is answered exactly
-// once. It passes the answer to the callback then, in a later event.
+// once. In a later event, it calls then(answer).
 func (s *Sim) callEngine(h *host, what string, ask func(done func(error)), then func(error)) {
-	answered := s.expect(h, what)
+	answered := s.expectAnswer(h, what)
 	ask(func(err error) {
 		answered()
 		s.later(h, func() { then(err) })

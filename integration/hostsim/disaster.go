@@ -33,7 +33,8 @@ type disaster struct {
 	gone []wire.NodeID
 	// partitioned says that the network separates the lost nodes from the others.
 	partitioned bool
-	// recovered says that all groups work again, and over that endDisaster has run.
+	// The field recovered says that all groups work again. The field over says that endDisaster has
+	// switched the lost nodes off.
 	recovered, over bool
 	groups          []dataHistory // by group
 }
@@ -120,7 +121,7 @@ func (s *Sim) awaitDisaster() {
 
 	slices.Sort(d.gone)
 	s.traceAndHash("nodes %v are lost", d.gone)
-	s.partition(true)
+	s.setPartitioned(true)
 	s.continueInMinority()
 	pause := between(s.rng, 0, 8*s.plan.Election)
 	for range 2 {
@@ -144,7 +145,8 @@ func (s *Sim) disasterFits() bool {
 	return fits
 }
 
-func (s *Sim) partition(partitioned bool) {
+// setPartitioned begins or ends the partition between the lost nodes and the survivors.
+func (s *Sim) setPartitioned(partitioned bool) {
 	s.disaster.partitioned = partitioned
 	for _, h := range s.hosts {
 		s.reviewLinks(h)
@@ -163,7 +165,7 @@ func (s *Sim) continueInMinority() {
 	if h := s.hosts[pick(s.rng, s.disaster.gone...)-1]; h.up && !h.paused() {
 		create := catalog.CreateGroup{ID: s.plan.groups() - 1, Voters: ids(s.survivors())}
 		s.propose(h, create, func(catalog.Result, error) {})
-		s.transfer(h)
+		s.transferLeadership(h)
 	}
 	s.after(s.plan.Election, s.continueInMinority)
 }
@@ -213,10 +215,10 @@ func (s *Sim) operateRecovery() {
 	}
 }
 
-// asSent returns the LogEnd to put into an order. An order names the end of the log for which it
-// was planned. In one case in five, asSent returns the zero value instead, like version 0.5, whose
-// orders have none.
-func (s *Sim) asSent(planned recovery.LogEnd) recovery.LogEnd {
+// logEndOrZero returns the LogEnd to put into an order. An order names the end of the log for which
+// it was planned. In one case in five, logEndOrZero returns the zero value instead, like version
+// 0.5, whose orders have none.
+func (s *Sim) logEndOrZero(planned recovery.LogEnd) recovery.LogEnd {
 	if chance(s.rng, 200) {
 		return recovery.LogEnd{}
 	}
@@ -270,14 +272,14 @@ func (s *Sim) recoverCatalog(answering []*host) bool {
 		if !step.Remove {
 			s.forgetLostHistory()
 		}
-		s.partition(false)
+		s.setPartitioned(false)
 	}
 	if step.Leader != wire.NoNode {
 		if chance(s.rng, 300) { // as if chosen from outdated reports
 			other := pick(s.rng, reports...)
 			step.Leader, step.Order.For = other.Node, other.LogEnd()
 		}
-		step.Order.For = s.asSent(step.Order.For)
+		step.Order.For = s.logEndOrZero(step.Order.For)
 		s.callSurvivor(step.Leader, func(h *host) error { return h.survivor().Lead(step.Order) })
 	}
 
@@ -300,10 +302,10 @@ func (s *Sim) recoverGroup(id wire.GroupID, answering []*host) bool {
 	}
 
 	g, _ := pick(s.rng, answering...).catalog.FindGroup(id)
-	// first is the first command that the recovered group is to commit.
-	first := kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})
+	// firstCommand is the first command that the recovered group is to commit.
+	firstCommand := kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})
 	if s.isKeyspace(id) {
-		g.Name, first = "keyspace", recovery.FirstOfKeyspace(0, s.clock())
+		g.Name, firstCommand = "keyspace", recovery.FirstOfKeyspace(0, s.clock())
 	}
 
 	step, err := recovery.NextGroup(&g, ids(s.survivors()), answers)
@@ -315,24 +317,29 @@ func (s *Sim) recoverGroup(id wire.GroupID, answering []*host) bool {
 		s.callSurvivor(pick(s.rng, answering...).id, func(h *host) error {
 			barrier := func(done func(error)) *multiraft.Call { return h.stepper.Barrier(id, done) }
 			s.requestThen(h, "barrier", barrier, func(err error) {
-				history.back = history.back || err == nil
+				history.recovered = history.recovered || err == nil
 			})
 			return nil
 		})
 	case step.Source != wire.NoNode:
 		// Order the survivor Source to lead the group. Sometimes choose another, as outdated
 		// reports might.
-		if history.back {
+		if history.recovered {
 			s.failIf("recovery", fmt.Errorf("group %d was recovered, and needs that again", id))
 		}
 		if chance(s.rng, 300) {
 			step.Source = pick(s.rng, step.Survivors...)
 		}
 		source := answers[step.Source].Report
-		order := recovery.GroupOrder{Group: id, Survivors: step.Survivors, First: first, For: s.asSent(source.LogEnd())}
+		order := recovery.GroupOrder{
+			Group:     id,
+			Survivors: step.Survivors,
+			First:     firstCommand,
+			For:       s.logEndOrZero(source.LogEnd()),
+		}
 		s.callSurvivor(step.Source, func(h *host) error { return h.survivor().LeadGroup(order) })
 	}
-	return history.back
+	return history.recovered
 }
 
 // forgetLostHistory makes the checkers forget the entries of group 0 that no survivor has applied,

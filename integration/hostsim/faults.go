@@ -17,38 +17,25 @@ import (
 // A run consists of rounds. In the first part of a round, faults are injected at random times, and
 // each fault schedules the next one of its kind. The second part is the healing, in which no faults
 // begin and the cluster must recover. s.heal.begun is true during the healing.
-//
-// This file uses these parts of the simulation:
-//
-//   - A host is one simulated node. Its engine is the loop that runs its Raft groups, and h.stepper
-//     makes requests to that engine.
-//   - chance(rng, n) is true n times in a thousand, between draws a duration from a range, and pick
-//     draws one of its arguments.
-//   - s.after schedules a task in simulated time. h.after does so for the current process of host
-//     h, and h.afterInEngine for a task that calls that host's engine.
-//   - Groups have the ids from 0 to s.plan.groups()-1. Group 0 is the catalog, so a data group is
-//     drawn from 1 on. h.watchers[g] is nil if h has no replica of group g.
-//   - A link is the network between two hosts. After a link or a host has changed, s.review and
-//     s.reviewLinks schedule the moment at which the hosts notice the change.
-//   - s.plan.Election is the election timeout.
-//   - s.traceAndHash writes a line of the trace, and adds it to the hash of the run.
+// The helpers for random choices, such as chance (in thousandths), are in plan.go. Those that
+// schedule a task in simulated time, such as after, are in tasks.go.
 func (s *Sim) beginFaults() {
 	p := &s.plan
-	// anywhere turns a fault of one host into a fault of a random host.
-	anywhere := func(fault func(*host)) func() { return func() { fault(s.randomHost()) } }
+	// onRandomHost turns a fault of one host into a fault of a random host.
+	onRandomHost := func(fault func(*host)) func() { return func() { fault(s.randomHost()) } }
 	s.repeat(p.CrashInterval, s.crashSome)
-	s.repeat(p.StopInterval, anywhere(s.stop))
-	s.repeat(p.PauseInterval, anywhere(s.pause))
-	s.repeat(p.PauseInterval, anywhere(s.falseDeath))
+	s.repeat(p.StopInterval, onRandomHost(s.stop))
+	s.repeat(p.PauseInterval, onRandomHost(s.pause))
+	s.repeat(p.PauseInterval, onRandomHost(s.falseDeath))
 	s.repeat(p.CutInterval, s.cut)
-	s.repeat(p.DiskInterval, anywhere(s.injectDiskFault))
-	s.repeat(p.TransferInterval, anywhere(s.transfer))
+	s.repeat(p.DiskInterval, onRandomHost(s.injectDiskFault))
+	s.repeat(p.TransferInterval, onRandomHost(s.transferLeadership))
 	// In a managed run, stewards change the memberships, and the fault is an operator who moves a
 	// group. Otherwise the members are changed directly.
 	if p.Managed {
 		s.repeat(p.ChangeInterval, s.placeRandomly)
 	} else {
-		s.repeat(p.ChangeInterval, anywhere(s.change))
+		s.repeat(p.ChangeInterval, onRandomHost(s.changeMembers))
 	}
 
 	s.repeat(p.ZoneCrashInterval, s.crashZone)
@@ -57,10 +44,10 @@ func (s *Sim) beginFaults() {
 	s.repeat(p.JoinInterval, s.addNode)
 	s.repeat(p.LeaveInterval, s.removeNode)
 	s.repeat(p.LossInterval, s.planLoss)
-	s.repeat(p.GroupInterval, s.makeOrDelete)
-	s.repeat(p.PowerCutInterval, anywhere(s.cutPower))
-	s.repeat(p.CorruptionInterval, anywhere(s.crashWithCorruption))
-	s.repeat(p.SnapshotInterval, anywhere(s.makeSnapshot))
+	s.repeat(p.GroupInterval, s.createOrDeleteGroup)
+	s.repeat(p.PowerCutInterval, onRandomHost(s.cutPower))
+	s.repeat(p.CorruptionInterval, onRandomHost(s.crashWithCorruption))
+	s.repeat(p.SnapshotInterval, onRandomHost(s.makeSnapshot))
 	s.repeat(p.ImportInterval, s.importGroup)
 }
 
@@ -93,7 +80,7 @@ func (s *Sim) boostLoad() {
 	}
 	window := 3 * s.plan.Election
 	s.busyUntil = max(s.busyUntil, s.now+window)
-	s.wake()
+	s.wakeClients()
 	for range 2 + s.rng.IntN(6) {
 		h := pick(s.rng, s.hosts...)
 		h.afterInEngine(between(s.rng, 0, window), func() { s.probeRead(h) })
@@ -103,6 +90,7 @@ func (s *Sim) boostLoad() {
 // probeRead reads a random key at h, and checks that the answer is not stale. It prefers a group
 // that h believes it leads, since a deposed leader is the likeliest to answer wrongly.
 func (s *Sim) probeRead(h *host) {
+	// Draw a data group, which is any but group 0.
 	g := 1 + wire.GroupID(s.rng.IntN(int(s.plan.groups())-1))
 	for led := range s.plan.groups() - 1 {
 		if h.leads(led+1) && chance(s.rng, 700) {
@@ -119,17 +107,17 @@ func (s *Sim) probeRead(h *host) {
 		return
 	}
 
-	key := s.key()
+	key := s.randomKey()
 	// registers is the checker that records the reads and writes of each key of g.
 	registers := &s.checks.registers[g]
 	// The answer must be at least as new as floor, the latest revision that any client has seen. A
-	// recovery from a lost quorum may discard history while the read is in progress. current then
+	// recovery from a lost quorum may discard history while the read is in progress. notForked then
 	// returns false, and the answer is not checked.
-	floor, current := registers.Floor(key), s.sameHistory(g)
+	floor, notForked := registers.Floor(key), s.sameHistory(g)
 	s.stats.Reads++
 	s.adminRequest(h, "probe read", func(done func(error)) *multiraft.Call {
 		return h.stepper.Query(g, kv.AppendGet(nil, key), func(value []byte, err error) {
-			if err == nil && current() {
+			if err == nil && notForked() {
 				s.stats.ReadsOK++
 				s.checkRead(g, key, floor, value)
 			}
@@ -171,7 +159,7 @@ func (s *Sim) pause(h *host) {
 	d := between(s.rng, time.Millisecond, s.plan.PauseMax)
 	s.stats.Pauses++
 	s.traceAndHash("node %d is paused for %v", h.id, d)
-	h.pausedTo = s.now + d
+	h.pausedUntil = s.now + d
 	// make a read the first request that the process handles when it resumes
 	if chance(s.rng, 700) {
 		h.afterInEngine(d, func() { s.probeRead(h) })
@@ -230,7 +218,8 @@ func (s *Sim) isCut() bool {
 }
 
 // sever cuts the links between two sets of hosts. forward cuts the direction from the first set to
-// the second, and back the opposite one. s.review lets the hosts notice the change after a delay.
+// the second, and back the opposite one. The hosts notice the change after a delay (Sim.review in
+// link.go).
 func (s *Sim) sever(first, second []*host, forward, back bool) {
 	for _, a := range first {
 		for _, b := range second {
@@ -288,8 +277,8 @@ func (s *Sim) injectDiskFault(h *host) {
 			h.disk.full = false
 		})
 	case 2: // the log's next commit hangs
-		h.hung = between(s.rng, s.plan.Election/2, 10*s.plan.Election)
-		s.traceAndHash("node %d: the next commit takes %v", h.id, h.hung)
+		h.nextSyncTime = between(s.rng, s.plan.Election/2, 10*s.plan.Election)
+		s.traceAndHash("node %d: the next commit takes %v", h.id, h.nextSyncTime)
 	case 3: // the catalog's next transaction reports an error, and is either lost or kept
 		h.catalogOutcome = outcomeLost
 		if chance(s.rng, 500) {
@@ -305,13 +294,13 @@ func (s *Sim) injectDiskFault(h *host) {
 	}
 }
 
-// transfer asks a host to hand a group's leadership over.
-func (s *Sim) transfer(h *host) {
+// transferLeadership asks a host to hand a group's leadership over.
+func (s *Sim) transferLeadership(h *host) {
 	if !h.up || h.paused() {
 		return
 	}
 	g := wire.GroupID(s.rng.IntN(int(s.plan.groups())))
-	if h.watchers[g] == nil {
+	if h.watchers[g] == nil { // h has no replica of g
 		return
 	}
 	to := pick(s.rng, s.memberships[g].Members()...)
@@ -322,10 +311,10 @@ func (s *Sim) transfer(h *host) {
 	})
 }
 
-// expect records a request at h that does not come from a client. The checker s.checks.callers then
-// requires exactly one answer to it, unless the process dies. The caller must call answered when
-// that answer comes.
-func (s *Sim) expect(h *host, what string) (answered func()) {
+// expectAnswer records a request at h that does not come from a client. The checker
+// s.checks.callers then requires exactly one answer to it, unless the process dies. The caller must
+// call answered when that answer comes.
+func (s *Sim) expectAnswer(h *host, what string) (answered func()) {
 	caller := s.checks.callers.Requested(func() string {
 		return fmt.Sprintf("%s on node %d", what, h.id)
 	})
@@ -337,7 +326,7 @@ func (s *Sim) expect(h *host, what string) (answered func()) {
 // once. ask starts the request, which must call done with its result. After callTimeout, Leave
 // cancels the request if it is still unanswered.
 func (s *Sim) adminRequest(h *host, what string, ask func(done func(error)) *multiraft.Call) {
-	answered := s.expect(h, what)
+	answered := s.expectAnswer(h, what)
 	call := ask(func(err error) {
 		answered()
 		s.tracef("node %d answers the %s: %v", h.id, what, err)
@@ -346,9 +335,9 @@ func (s *Sim) adminRequest(h *host, what string, ask func(done func(error)) *mul
 	s.scheduleDueWork(h)
 }
 
-// change asks a host to change a data group's membership by one to three random nodes. The change
-// need not be sensible.
-func (s *Sim) change(h *host) {
+// changeMembers asks a host to change a data group's membership by one to three random nodes. The
+// change need not be sensible.
+func (s *Sim) changeMembers(h *host) {
 	if !h.up || h.paused() {
 		return
 	}

@@ -16,15 +16,14 @@ import (
 // election is at least firstRescueTerm, which ordinary elections never reach in a run.
 const firstRescueTerm = 1 << 19
 
-// dataHistory follows one data group through a disaster (see disaster.go). In a disaster, some
-// nodes are declared lost, and the others, the survivors, are recovered without them. The checkers
-// keep models of what each group must hold, which they build from its commands.
+// dataHistory lets the checkers follow one data group through a disaster (disaster.go), in which
+// committed commands may rightly be lost.
 //
-// The lost nodes may still run, and may be the group's majority. They then keep serving clients,
-// and the checkers follow them, until a survivor wins a rescue election. The winner's log may lack
-// commands that the lost nodes have committed. So at that moment the history forks: the models are
-// rebuilt from the commands in the winner's log, and the checkers ignore the lost nodes from
-// then on.
+// Suppose that nodes 1 and 2 of three are declared lost, but still run and commit up to index 90,
+// while node 3, the survivor, has the log only up to 80. The checkers follow nodes 1 and 2 until
+// node 3 wins a rescue election. At that moment the history forks. The checkers' models of what the
+// group must hold are rebuilt from the commands up to 80, and the lost nodes are ignored from then
+// on.
 //
 // The first command of a rescued keyspace must be a bump, which raises its revision above all
 // revisions that the lost nodes may have given to clients.
@@ -33,14 +32,14 @@ type dataHistory struct {
 	// checkers' models are rebuilt from those that the winner has.
 	commands []recorded
 	forked   bool
-	// givenOut is the highest revision that the lost nodes had reached at the fork, and so may have
-	// given to clients. It is used only if the group is a keyspace.
-	givenOut int64
+	// lostRevision is the highest revision that the lost nodes had reached at the fork, and so may
+	// have given to clients. It is used only if the group is a keyspace.
+	lostRevision int64
 	// bumped says that the bump has been applied.
 	bumped bool
-	// back says that the group has committed a barrier (an empty entry) with a majority of
+	// recovered says that the group has committed a barrier (an empty entry) with a majority of
 	// survivors, which ends its recovery.
-	back bool
+	recovered bool
 }
 
 // forked reports whether h is a lost node whose history of group g has parted from the survivors'.
@@ -84,9 +83,9 @@ func (s *Sim) checkBumped(history *dataHistory, c *recorded) error {
 		s.stats.Rebumped++
 	}
 	history.bumped = true
-	if answer, _ := mvccwire.ReadAnswer(c.result); answer.Revision <= history.givenOut {
+	if answer, _ := mvccwire.ReadAnswer(c.result); answer.Revision <= history.lostRevision {
 		return fmt.Errorf("the command at %d leaves revision %d, but the lost nodes have reached %d",
-			c.Index, answer.Revision, history.givenOut)
+			c.Index, answer.Revision, history.lostRevision)
 	}
 	return nil
 }
@@ -130,11 +129,11 @@ func (s *Sim) forkIfRescued(h *host, g wire.GroupID, term wire.Term) {
 	s.checks.machines.Forget(g, kept)
 	s.checks.snapshots.Forget(g, h.holds(g))
 	s.rebuildModels(g, commands)
-	// Start the group's clients afresh. Clearing final makes each prove once more that the
+	// Start the group's clients afresh. Clearing finalDone makes each prove once more that the
 	// group works.
 	for _, c := range s.clients {
 		if c.group == g { // its session and its pending operation may be lost
-			c.op, c.session, c.final = nil, &session{}, false
+			c.op, c.session, c.finalDone = nil, &session{}, false
 			s.scheduleNext(c)
 		}
 	}
@@ -148,7 +147,7 @@ func (s *Sim) rebuildModels(g wire.GroupID, commands []recorded) {
 	k := s.keyspace
 	s.checks.sessions[g], s.checks.registers[g] = check.Sessions{}, check.Registers{}
 	if s.isKeyspace(g) {
-		s.disaster.groups[g].givenOut = k.revisions.Now()
+		s.disaster.groups[g].lostRevision = k.revisions.Now()
 		k.revisions = check.Revisions{}
 		k.leases = check.Leases{}
 	}

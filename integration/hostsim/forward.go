@@ -19,12 +19,12 @@ import (
 // Either host may crash and restart meanwhile. An incarnation counts a host's starts.
 // h.runIn(incarnation, f) runs f only if the host has not restarted since that incarnation.
 type forward struct {
-	s             *Sim
-	id            int
-	from, to      *host
-	incarnation   int                 // the incarnation of the caller, from
-	toIncarnation int                 // the incarnation in which the receiver, to, got the request
-	done          func([]byte, error) // the caller's callback; nil once it has stopped waiting
+	s               *Sim
+	id              int
+	from, to        *host
+	fromIncarnation int                 // the incarnation in which the caller made the request
+	toIncarnation   int                 // the incarnation in which the receiver got it
+	done            func([]byte, error) // the caller's callback; nil once it has stopped waiting
 	// serving is the request's call in the receiver's engine, or nil if the engine is not working
 	// on it. Its method Leave tells the engine that the caller has gone.
 	serving *multiraft.Call
@@ -40,12 +40,12 @@ func (p *port) forward(to wire.NodeID, request []byte, done func([]byte, error))
 
 	s.stats.Forwards++
 	f := &forward{
-		s:           s,
-		id:          s.stats.Forwards,
-		from:        p.h,
-		to:          l.other(p.h),
-		incarnation: p.h.incarnation,
-		done:        done,
+		s:               s,
+		id:              s.stats.Forwards,
+		from:            p.h,
+		to:              l.other(p.h),
+		fromIncarnation: p.h.incarnation,
+		done:            done,
 	}
 	l.forwards = append(l.forwards, f)
 	out := s.newFrame(p.h, to, frameRequest, laneForward)
@@ -56,7 +56,7 @@ func (p *port) forward(to wire.NodeID, request []byte, done func([]byte, error))
 
 // complete gives the reply to the caller, if the caller is still waiting.
 func (f *forward) complete(reply []byte, err error) {
-	f.from.runIn(f.incarnation, func() {
+	f.from.runIn(f.fromIncarnation, func() {
 		if done := f.done; done != nil {
 			f.done = nil
 			done(reply, err)
@@ -147,10 +147,10 @@ func (s *Sim) serve(h *host, in *frame) {
 		return
 	}
 
-	// Have the checker confirm that the request was rightly admitted. h.known is the epoch that h
-	// has applied. The argument true says that the sender must have applied that epoch too, not
-	// merely heard of it.
-	s.failIf("fence", s.checks.fence.Reached(h.id, h.known, in.stamp, true))
+	// Have the checker confirm that the request was rightly admitted. h.confirmedEpoch is the epoch
+	// that h has applied. The argument true says that the sender must have applied that epoch too,
+	// not merely heard of it.
+	s.failIf("fence", s.checks.fence.Reached(h.id, h.confirmedEpoch, in.stamp, true))
 	f.toIncarnation = h.incarnation
 	// The engine may answer before HandleForward returns. There is then no call to record.
 	answered := false

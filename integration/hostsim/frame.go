@@ -108,7 +108,7 @@ func (p *port) Send(to wire.NodeID, lane wire.Lane, msgs []wire.Message) error {
 		if _, ok := msgs[i].Beacon(); ok {
 			continue
 		}
-		s.failIf("sleep", p.h.votesAsleep(&msgs[i]))
+		s.failIf("sleep", p.h.checkNoVoteAsleep(&msgs[i]))
 		s.failIf("tombstones", s.checkSent(p.h, &msgs[i]))
 		s.failIf("durability", s.checks.durability.Sent(&msgs[i]))
 	}
@@ -189,7 +189,7 @@ func (s *Sim) scheduleArrival(f *frame) {
 	}
 	// Keep the frames of a lane in order: none arrives before the one that was sent before it.
 	if p.Ordered || f.kind != frameMessages {
-		last := &f.link.arrived[f.link.side(f.from)][f.lane]
+		last := &f.link.lastArrival[f.link.side(f.from)][f.lane]
 		at = max(at, *last)
 		*last = at
 	}
@@ -237,10 +237,10 @@ func (s *Sim) arrive(h *host, f *frame) {
 
 	switch f.kind {
 	case frameMessages:
-		// Check that the fence has admitted no stamp below h.known, the epoch that h has applied.
-		// false says that the sender need not have applied that epoch itself, since these are only
-		// Raft messages.
-		s.failIf("fence", s.checks.fence.Reached(h.id, h.known, f.stamp, false))
+		// Check that the fence has admitted no stamp below h.confirmedEpoch, the epoch that h has
+		// applied. false says that the sender need not have applied that epoch itself, since these
+		// are only Raft messages.
+		s.failIf("fence", s.checks.fence.Reached(h.id, h.confirmedEpoch, f.stamp, false))
 		s.checkSender(h, f)
 		if f.conn == l.conn {
 			// Remember how far the sender has got, so that a later revert of its disk can be

@@ -29,23 +29,23 @@ const (
 
 // healing is the state of the last phase of a round. A run has one or more rounds, each of which
 // begins with a period of faults. Then the faults stop, and the cluster must heal before the
-// simulated time reaches limit, or the run fails. Sim.probe checks that periodically. The cluster
-// has healed when:
+// simulated time reaches deadline, or the run fails. Sim.probeHealing checks that periodically. The
+// cluster has healed when:
 //
 //   - Every member runs and is ready.
 //   - The replicas of each group agree on their leader, their members and their state.
-//   - Each client has completed an operation since the faults stopped (client.final).
+//   - Each client has completed an operation since the faults stopped (client.finalDone).
 //   - Replicas are where the catalog wants them, if the run moves replicas at all (plan.Managed).
 //   - All this has lasted for a while, and the idle groups have fallen asleep.
 //
 // begun says that the faults of this round have stopped. done says that the whole run is over.
 type healing struct {
 	begun, done bool
-	limit       time.Duration
-	// stableSince is when the cluster was first seen healed, or 0. stable describes the leaders,
-	// terms and members at that time; any change of them restarts the wait.
+	deadline    time.Duration
+	// stableSince is when the cluster was first seen healed, or 0. leadership describes the
+	// leaders, terms and members at that time; any change of them restarts the wait.
 	stableSince time.Duration
-	stable      string
+	leadership  string
 }
 
 // beginHealing stops the faults, repairs the network and the disks, starts all members, and sets
@@ -55,21 +55,21 @@ func (s *Sim) beginHealing() {
 	s.heal.begun = true
 	// A late message (LateMax) or a slow sync (SlowSyncMax) may still be under way, so allow for
 	// those too.
-	s.heal.limit = s.now + healTime + healTimeouts*s.plan.Election + s.plan.LateMax + s.plan.SlowSyncMax
+	s.heal.deadline = s.now + healTime + healTimeouts*s.plan.Election + s.plan.LateMax + s.plan.SlowSyncMax
 	if s.plan.Managed {
-		s.heal.limit += placementTime
+		s.heal.deadline += placementTime
 	}
 	if s.keyspace != nil {
-		// Allow time for all leases to expire. Also reset steady, which is the time since which the
-		// keyspace has had the same leader.
-		s.keyspace.steady = 0
-		s.heal.limit += 2 * longestTTL * time.Second
+		// Allow time for all leases to expire. Also reset steadySince, which is the time since
+		// which the keyspace has had the same leader.
+		s.keyspace.steadySince = 0
+		s.heal.deadline += 2 * longestTTL * time.Second
 	}
 
 	s.restoreLinks()
 	for _, h := range s.hosts {
-		s.heal.limit = max(s.heal.limit, h.pausedTo+healTime+healTimeouts*s.plan.Election)
-		h.disk.full, h.hung = false, 0
+		s.heal.deadline = max(s.heal.deadline, h.pausedUntil+healTime+healTimeouts*s.plan.Election)
+		h.disk.full, h.nextSyncTime = false, 0
 		switch {
 		case h.onStaleDir:
 			// The node had been put back on an outdated data directory.
@@ -84,7 +84,7 @@ func (s *Sim) beginHealing() {
 			s.after(s.clientDelay(), func() { s.beginOperation(c) })
 		}
 	}
-	s.after(probeInterval, s.probe)
+	s.after(probeInterval, s.probeHealing)
 }
 
 // beginRound starts a period of faults.
@@ -94,7 +94,7 @@ func (s *Sim) beginRound() {
 	s.heal = healing{}
 	s.beginFaults()
 	for _, c := range s.clients {
-		c.final = false
+		c.finalDone = false
 		if c.op == nil {
 			s.scheduleNext(c)
 		}
@@ -102,9 +102,9 @@ func (s *Sim) beginRound() {
 	s.after(s.plan.Length, s.beginHealing)
 }
 
-// probe checks whether the cluster has healed. If it has, the next round of faults begins. After
-// the last round, some runs test the replacement of a dead node, and then the run ends.
-func (s *Sim) probe() {
+// probeHealing checks whether the cluster has healed. If it has, the next round of faults begins.
+// After the last round, some runs test the replacement of a dead node, and then the run ends.
+func (s *Sim) probeHealing() {
 	switch why := s.whyNotHealed(); {
 	case why == "" && s.round < s.plan.Rounds:
 		s.beginRound()
@@ -112,11 +112,11 @@ func (s *Sim) probe() {
 		if !s.replaceDeadNode() {
 			s.end()
 		}
-	case s.now > s.heal.limit:
+	case s.now > s.heal.deadline:
 		s.failIf("liveness", fmt.Errorf("not healed: %s\n%s", why, s.report()))
 	default:
 		s.tracef("probe: %s", why)
-		s.after(probeInterval, s.probe)
+		s.after(probeInterval, s.probeHealing)
 	}
 }
 
@@ -128,7 +128,7 @@ func (s *Sim) whyNotHealed() string {
 	}
 	// Every member must be running and ready. A node that was removed and switched off (stageGone)
 	// does not count.
-	var stable strings.Builder
+	var leadership strings.Builder
 	for _, h := range s.hosts {
 		switch {
 		case h.stage == stageGone:
@@ -141,7 +141,7 @@ func (s *Sim) whyNotHealed() string {
 		}
 	}
 
-	// The replicas of each group must agree. stable collects their leaders, terms and members.
+	// The replicas of each group must agree. leadership collects their leaders, terms and members.
 	for g := range s.plan.groups() {
 		if s.groupStates[g] != groupLive {
 			continue
@@ -150,12 +150,12 @@ func (s *Sim) whyNotHealed() string {
 		if why != "" {
 			return why
 		}
-		fmt.Fprintf(&stable, "%d@%d %v %v ", st.Leader, st.Term, st.Voters, st.Learners)
+		fmt.Fprintf(&leadership, "%d@%d %v %v ", st.Leader, st.Term, st.Voters, st.Learners)
 	}
 
 	for _, c := range s.clients {
 		// Each client must complete an operation that began after the faults ended.
-		if !c.final && s.groupStates[c.group] == groupLive {
+		if !c.finalDone && s.groupStates[c.group] == groupLive {
 			if c.op == nil {
 				s.beginOperation(c)
 			}
@@ -163,15 +163,15 @@ func (s *Sim) whyNotHealed() string {
 		}
 	}
 
-	for _, problem := range []func() string{s.placementProblem, s.keyspaceUnhealed, s.stateDifference} {
+	for _, problem := range []func() string{s.placementProblem, s.keyspaceUnhealed, s.checkConvergence} {
 		if why := problem(); why != "" {
 			return why
 		}
 	}
 	// The healed state must last for a while. After that, awakeMember checks that the idle groups
 	// have fallen asleep.
-	if s.heal.stableSince == 0 || s.heal.stable != stable.String() {
-		s.heal.stableSince, s.heal.stable = s.now, stable.String()
+	if s.heal.stableSince == 0 || s.heal.leadership != leadership.String() {
+		s.heal.stableSince, s.heal.leadership = s.now, leadership.String()
 	}
 	if s.now < s.heal.stableSince+stableTimeouts*s.plan.Election {
 		return "waiting for it to last"
@@ -214,15 +214,15 @@ func (s *Sim) placementProblem() string {
 
 // commonStatus returns the status that all members of group g share. If they differ or the group is
 // not settled, why says how.
-func (s *Sim) commonStatus(g wire.GroupID) (all multiraft.GroupStatus, why string) {
+func (s *Sim) commonStatus(g wire.GroupID) (common multiraft.GroupStatus, why string) {
 	leaders := 0
 	if s.memberships[g].Joint() {
-		return all, fmt.Sprintf("group %d is in a joint configuration", g)
+		return common, fmt.Sprintf("group %d is in a joint configuration", g)
 	}
 
 	for i, n := range s.memberships[g].Members() {
 		if !s.hosts[n-1].up {
-			return all, fmt.Sprintf("group %d has node %d, which is gone", g, n)
+			return common, fmt.Sprintf("group %d has node %d, which is gone", g, n)
 		}
 		st := s.hosts[n-1].status(g)
 		if st.Role == raft.Leader {
@@ -231,32 +231,32 @@ func (s *Sim) commonStatus(g wire.GroupID) (all multiraft.GroupStatus, why strin
 
 		switch {
 		case i == 0:
-			all = st
-		case st.Term != all.Term || st.Leader != all.Leader:
-			return all, fmt.Sprintf("group %d is led by %d in term %d and by %d in term %d",
-				g, all.Leader, all.Term, st.Leader, st.Term)
-		case !slices.Equal(st.Voters, all.Voters) || !slices.Equal(st.Learners, all.Learners):
-			return all, fmt.Sprintf("group %d has voters %v or %v, learners %v or %v",
-				g, all.Voters, st.Voters, all.Learners, st.Learners)
-		case st.Commit != all.Commit || st.Applied != all.Applied:
-			return all, fmt.Sprintf("group %d is at %d, %d and at %d, %d",
-				g, all.Commit, all.Applied, st.Commit, st.Applied)
+			common = st
+		case st.Term != common.Term || st.Leader != common.Leader:
+			return common, fmt.Sprintf("group %d is led by %d in term %d and by %d in term %d",
+				g, common.Leader, common.Term, st.Leader, st.Term)
+		case !slices.Equal(st.Voters, common.Voters) || !slices.Equal(st.Learners, common.Learners):
+			return common, fmt.Sprintf("group %d has voters %v or %v, learners %v or %v",
+				g, common.Voters, st.Voters, common.Learners, st.Learners)
+		case st.Commit != common.Commit || st.Applied != common.Applied:
+			return common, fmt.Sprintf("group %d is at %d, %d and at %d, %d",
+				g, common.Commit, common.Applied, st.Commit, st.Applied)
 		}
 	}
 
-	if leaders != 1 || all.Commit != all.Applied {
-		return all, fmt.Sprintf("group %d has %d leaders, has committed %d and applied %d",
-			g, leaders, all.Commit, all.Applied)
+	if leaders != 1 || common.Commit != common.Applied {
+		return common, fmt.Sprintf("group %d has %d leaders, has committed %d and applied %d",
+			g, leaders, common.Commit, common.Applied)
 	}
-	return all, ""
+	return common, ""
 }
 
-// stateDifference compares the state machines of all replicas, once they have applied the same
-// entries. Despite its name, it does not return a difference, but fails the run if it finds one.
+// checkConvergence fails the run if the state machines of two replicas differ. It is called once
+// the replicas have applied the same entries.
 //
 // Its result is a reason to keep waiting, or "". The only such reason concerns the epoch, which
 // each new leader of group 0 raises: a node has yet to apply the epoch of the present leader.
-func (s *Sim) stateDifference() string {
+func (s *Sim) checkConvergence() string {
 	first := s.remainingMembers()[0]
 	meta := first.status(wire.MetadataGroup)
 	for _, h := range s.remainingMembers() {

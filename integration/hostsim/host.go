@@ -45,9 +45,10 @@ type host struct {
 	links []*link // the connections to the other hosts
 
 	directory
-	// known is the epoch that the catalog had after the last transaction that is known to have
-	// succeeded. The catalog itself may be ahead, if a transaction failed but reached the disk.
-	known epoch.Epoch
+	// confirmedEpoch is the epoch that the catalog had after the last transaction that is known to
+	// have succeeded. The catalog itself may be ahead, if a transaction failed but reached the
+	// disk.
+	confirmedEpoch epoch.Epoch
 	// stage says whether the node has yet to join, is a member, or is gone.
 	stage stage
 	// staleDir is a data directory that the node has lost and replaced. While onStaleDir is set,
@@ -60,10 +61,11 @@ type host struct {
 	// incarnation identifies the present process. It rises whenever a process starts or ends, so
 	// the tasks of an earlier process are recognized and dropped.
 	incarnation int
-	// pausedTo is the simulated time at which a pause of the process ends.
-	pausedTo time.Duration
-	// broken is the data group whose snapshots on this disk were all damaged by a fault, or 0.
-	broken wire.GroupID
+	// pausedUntil is the simulated time at which a pause of the process ends.
+	pausedUntil time.Duration
+	// brokenGroup is the data group whose snapshots on this disk were all damaged by breakReplica.
+	// It is 0 if there is none, since group 0 is never damaged in that way.
+	brokenGroup wire.GroupID
 	process
 }
 
@@ -81,8 +83,8 @@ type process struct {
 	// adminRequests are the pending requests that do not come from a client. Each pointer only
 	// identifies its request to the checker s.checks.callers.
 	adminRequests  []*int
-	turning        bool // a turn is scheduled
-	applying       bool
+	turnScheduled  bool // a turn of the engine is in the task queue
+	applyScheduled bool
 	saving         bool // a snapshot is being written
 	starting       bool // groups are being opened
 	dying          bool // the power is cut, and the crash is scheduled
@@ -92,7 +94,7 @@ type process struct {
 	failed         bool // its log has halted, or a group is quarantined
 	// catalogOutcome is the result that the catalog's next transaction will have. A fault sets it.
 	catalogOutcome catalogOutcome
-	hung           time.Duration // if not 0, the duration of the log's next commit
+	nextSyncTime   time.Duration // if not 0, the duration of the log's next commit
 	steward        stewardState
 	// sleep is the state of the check that no replica sleeps without reason.
 	sleep sleepWatch
@@ -119,7 +121,7 @@ func (h *host) status(g wire.GroupID) multiraft.GroupStatus {
 	return st
 }
 
-func (h *host) paused() bool { return h.pausedTo > h.s.now }
+func (h *host) paused() bool { return h.pausedUntil > h.s.now }
 
 // fakesSyncs reports whether the run has a sabotage in which the disk acknowledges writes that are
 // not durable.
@@ -206,7 +208,7 @@ func (s *Sim) initialCatalog(id wire.NodeID) catalog.View {
 func (s *Sim) start(h *host) {
 	h.incarnation++
 	h.process = process{up: true, starting: true}
-	h.pausedTo = 0
+	h.pausedUntil = 0
 	h.steward = stewardState{schedule: steward.NewSchedule(), imports: map[uint64]bool{}}
 	if !s.openSnapDisk(h) {
 		s.crashQuietly(h)
@@ -215,7 +217,7 @@ func (s *Sim) start(h *host) {
 
 	h.catalog.Incarnation++
 	s.openStarts(h)
-	h.known = h.catalog.Epoch
+	h.confirmedEpoch = h.catalog.Epoch
 	h.fence = epoch.NewHolder(h.catalog.Epoch)
 	port := &port{h}
 	// The Seed differs for each run, node and start. The large factor only spreads the bits of the
@@ -232,7 +234,7 @@ func (s *Sim) start(h *host) {
 		EpochBump:       func(t wire.Term) []byte { return catalog.EpochBump{Term: t}.Append(nil) },
 		GroupBytes:      s.plan.GroupBytes,
 		Promote:         s.promote(h),
-		Events:          func(e multiraft.Event) { s.event(h, e) },
+		Events:          func(e multiraft.Event) { s.handleEvent(h, e) },
 		Now:             s.clock,
 	}
 	// A run may have one node that does not support the sleep of idle groups.
@@ -287,7 +289,7 @@ func (h *host) groupConfig(id wire.GroupID) multiraft.GroupConfig {
 	g, _ := h.catalog.FindGroup(id)
 	cfg := multiraft.GroupConfig{
 		ID:      id,
-		Machine: &metadata{h},
+		Machine: &catalogMachine{h},
 		Applied: h.catalog.Applied,
 		Vet:     catalog.VetChange,
 	}
@@ -356,7 +358,7 @@ func (s *Sim) discardProcess(h *host) {
 	for _, t := range h.tries {
 		t.call = nil
 		s.checks.callers.Died(t.caller)
-		s.after(s.clientDelay(), func() { s.answer(t) }) // the client sees the connection end
+		s.after(s.clientDelay(), func() { s.endTry(t) }) // the client sees the connection end
 	}
 
 	for _, caller := range h.adminRequests {
@@ -392,13 +394,13 @@ func (s *Sim) stop(h *host) {
 	s.stats.Stops++
 	s.traceAndHash("node %d is stopped", h.id)
 	h.stepper.Drain()
-	h.after(2*s.plan.Election, func() { s.stopped(h) })
+	h.after(2*s.plan.Election, func() { s.finishStop(h) })
 	s.scheduleDueWork(h)
 }
 
-// stopped ends the process of a node that has had time to stop gracefully. It checks that the node
-// has answered all clients.
-func (s *Sim) stopped(h *host) {
+// finishStop ends the process of a node that has had time to stop gracefully. It checks that the
+// node has answered all clients.
+func (s *Sim) finishStop(h *host) {
 	s.traceAndHash("node %d has stopped, drained %t", h.id, h.stepper.Drained())
 	h.stepper.Kill()
 	for _, t := range h.tries {
@@ -418,8 +420,8 @@ func (s *Sim) crashQuietly(h *host) {
 // scheduleDueWork schedules the work that is due in the engine of h.
 func (s *Sim) scheduleDueWork(h *host) {
 	due := h.stepper.Due()
-	if due&multiraft.TurnDue != 0 && !h.turning {
-		h.turning = true
+	if due&multiraft.TurnDue != 0 && !h.turnScheduled {
+		h.turnScheduled = true
 		h.after(s.delay(s.plan.TurnMax, s.plan.Hiccup, s.plan.HiccupMax), func() { s.runTurn(h) })
 	}
 	// A commit ends after the simulated sync. The sabotage earlyAck reports it as durable
@@ -430,8 +432,8 @@ func (s *Sim) scheduleDueWork(h *host) {
 		}
 		h.after(s.syncTime(h), func() { s.finishCommit(h) })
 	}
-	if due&multiraft.ApplyDue != 0 && !h.applying {
-		h.applying = true
+	if due&multiraft.ApplyDue != 0 && !h.applyScheduled {
+		h.applyScheduled = true
 		h.after(s.delay(s.plan.ApplyMax, s.plan.Slow, s.plan.SlowMax), func() { s.runApply(h) })
 	}
 
@@ -461,8 +463,8 @@ func (s *Sim) syncTime(h *host) time.Duration {
 	if chance(s.rng, s.rate(s.plan.SlowSync)) {
 		d = between(s.rng, 0, s.plan.SlowSyncMax)
 	}
-	if h.hung > 0 {
-		d, h.hung = h.hung, 0
+	if h.nextSyncTime > 0 {
+		d, h.nextSyncTime = h.nextSyncTime, 0
 	}
 	return d
 }
@@ -478,7 +480,7 @@ func (s *Sim) tick(h *host) {
 
 // runTurn, finishCommit and runApply run the tasks that scheduleDueWork has scheduled.
 func (s *Sim) runTurn(h *host) {
-	h.turning = false
+	h.turnScheduled = false
 	s.stats.Turns++
 	h.stepper.Turn()
 	s.scheduleDueWork(h)
@@ -495,18 +497,18 @@ func (s *Sim) finishCommit(h *host) {
 }
 
 func (s *Sim) runApply(h *host) {
-	h.applying = false
+	h.applyScheduled = false
 	h.stepper.Apply()
 	for g := range h.watchers {
 		// Check the applied index that the group's Watcher reports. The 0 means that no entry is
 		// being applied.
-		s.watch(h, wire.GroupID(g), 0)
+		s.checkAppliedIndex(h, wire.GroupID(g), 0)
 	}
 	s.scheduleDueWork(h)
 }
 
-// event handles an event of the engine.
-func (s *Sim) event(h *host, e multiraft.Event) {
+// handleEvent handles an event of the engine.
+func (s *Sim) handleEvent(h *host, e multiraft.Event) {
 	switch e := e.(type) {
 	case multiraft.LeaderChanged:
 		s.traceAndHash("node %d: group %d is led by %d in term %d", h.id, e.Group, e.Leader, e.Term)
@@ -517,18 +519,19 @@ func (s *Sim) event(h *host, e multiraft.Event) {
 		s.failIf("readiness", s.checks.readiness.BecameReady(h.id, h.incarnation, e.Term, s.appliedTerm(h)))
 	case multiraft.GroupQuarantined:
 		// A quarantine takes a replica out of service. It fails the run, unless an injected fault
-		// explains it. The cases below are, in order: a failing machine, a power cut, and a full
-		// disk or a deletion (quarantineExpected). The last case fails the run, except for the
-		// inconsistency that is expected in h.broken, whose snapshots were all damaged.
+		// explains it.
 		s.stats.Quarantined++
 		s.traceAndHash("node %d: group %d is quarantined: %v", h.id, e.Group, e.Err)
 		switch {
 		case errors.Is(e.Err, errMachine):
+			// The failure of the machine was injected.
 			s.fail(h, 20*time.Second)
 		case h.snapDisk.PowerIsCut():
 			// Without power, damaged files cannot be set aside, so any error is possible.
 		case s.quarantineExpected(h, e.Group, e.Err):
-		case h.broken != e.Group || !errors.Is(e.Err, raft.ErrInconsistent):
+			// A full disk or the deletion of the group explains it.
+		case h.brokenGroup != e.Group || !errors.Is(e.Err, raft.ErrInconsistent):
+			// Nothing explains it. Only an inconsistency in h.brokenGroup would be expected.
 			s.failIf("quarantine", fmt.Errorf("node %d, group %d: %w", h.id, e.Group, e.Err))
 		}
 	case multiraft.MembershipChanged:
@@ -577,12 +580,12 @@ func (s *Sim) leaderChanged(h *host, e *multiraft.LeaderChanged) {
 	if e.Leader == wire.NoNode || h.forked(e.Group) {
 		return
 	}
-	known := s.checks.elections.Leader(e.Group, e.Term)
+	knownLeader := s.checks.elections.Leader(e.Group, e.Term)
 	if s.failIf("elections", s.checks.elections.Led(e.Group, e.Term, e.Leader)) {
 		return
 	}
 	// The rest is done once for each term, when the winner itself first reports it.
-	if known != wire.NoNode || e.Leader != h.id {
+	if knownLeader != wire.NoNode || e.Leader != h.id {
 		return
 	}
 
@@ -591,11 +594,11 @@ func (s *Sim) leaderChanged(h *host, e *multiraft.LeaderChanged) {
 	s.forkIfRescued(h, e.Group, e.Term)
 	if s.isKeyspace(e.Group) {
 		// An election restarts the period after which the checker expects leases to have expired.
-		s.keyspace.elected[e.Term], s.keyspace.steady = s.now, 0
+		s.keyspace.elected[e.Term], s.keyspace.steadySince = s.now, 0
 	}
 
-	s.led[e.Group]++
-	if s.plan.FaultFree && s.led[e.Group] > 1 {
+	s.electionCounts[e.Group]++
+	if s.plan.FaultFree && s.electionCounts[e.Group] > 1 {
 		s.failIf("calm", fmt.Errorf("node %d takes over group %d in term %d with nothing wrong", h.id, e.Group, e.Term))
 	}
 

@@ -23,7 +23,7 @@ import (
 //
 //  1. reserve has group 0 reserve a group id (BeginImport).
 //  2. assignSnapshot makes the staged export a snapshot of that group.
-//  3. createLog and create make the group's only replica.
+//  3. createLog and startReplica make the group's only replica.
 //  4. awaitLeadership waits until the replica leads and can commit.
 //  5. announce tells group 0 that the group exists (EndImport).
 //
@@ -48,14 +48,15 @@ type importCall struct {
 	// answer to each request.
 	answered func()
 	id       wire.GroupID // the group's id, or 0 until this process knows it
-	// at is the snapshot at which the new group's log begins.
-	at wire.Snapshot
-	// over is set once the call has returned, whether with a result or because its caller gave up.
-	over bool
+	// snapshot is where the new group's log begins.
+	snapshot wire.Snapshot
+	// returned is set once the call has returned, whether with a result or because its caller gave
+	// up.
+	returned bool
 	// announced is set once EndImport was proposed. It may be applied even after a restart.
 	announced bool
-	// first is the first index of the replica's log when EndImport was proposed, or 0.
-	first wire.Index
+	// firstLogIndex is the first index of the replica's log when EndImport was proposed, or 0.
+	firstLogIndex wire.Index
 	// reservedID is the id that group 0 has really reserved, or 0. Unlike id, it is set even if the
 	// answer has not reached the process.
 	reservedID wire.GroupID
@@ -97,7 +98,7 @@ func (s *Sim) importGroup() {
 		export:      exported,
 		staged:      staged,
 	}
-	im.answered = s.expect(h, "an import")
+	im.answered = s.expectAnswer(h, "an import")
 	h.steward.imports[im.token] = true
 	s.imports = append(s.imports, im)
 	s.traceAndHash("node %d is given an export of %d bytes, import %d", h.id, len(exported.bytes), im.token)
@@ -112,7 +113,7 @@ func (s *Sim) importGroup() {
 // after schedules do, which is skipped once the process or the import has ended.
 func (im *importCall) after(d time.Duration, do func()) {
 	im.h.afterInEngine(d, func() {
-		if !im.over {
+		if !im.returned {
 			do()
 		}
 	})
@@ -130,12 +131,12 @@ func (im *importCall) next(step func()) {
 
 // retry runs the asynchronous step do, which reports its error to the callback that it is given. If
 // steward.ImportRetries says that the error is temporary and the node is not stopping, retry runs
-// do again after a pause. It passes the final result to the callback then, unless the import has
+// do again after a pause. Finally it calls then(result), unless the import has
 // ended meanwhile.
 func (im *importCall) retry(do func(then func(error)), then func(error)) {
 	do(func(err error) {
 		switch {
-		case im.over:
+		case im.returned:
 		case !steward.ImportRetries(err) || im.h.stopping:
 			then(err)
 		default:
@@ -160,7 +161,7 @@ func (im *importCall) proposeUntilDone(c catalog.Change, then func(catalog.Resul
 // the import in group 0 if it is unfinished.
 func (im *importCall) answer(err error) {
 	s, h := im.s, im.h
-	im.over = true
+	im.returned = true
 	im.answered()
 	s.traceAndHash("node %d answers import %d with group %d: %v", h.id, im.token, im.id, err)
 	switch {
@@ -179,6 +180,7 @@ func (im *importCall) answer(err error) {
 	s.later(h, func() { s.pollNow(h) })
 }
 
+// reserve asks group 0 for the id of the new group.
 func (im *importCall) reserve() {
 	im.proposeUntilDone(catalog.BeginImport{Node: im.h.id, Token: im.token}, func(r catalog.Result, err error) {
 		im.id, err = steward.ImportReserved(r, err)
@@ -200,7 +202,7 @@ func (im *importCall) reserve() {
 func (im *importCall) assignSnapshot() {
 	s, h := im.s, im.h
 	var err error
-	im.at, err = im.staged.Adopt(im.id)
+	im.snapshot, err = im.staged.Adopt(im.id)
 	if err != nil {
 		if !h.snapDisk.PowerIsCut() {
 			im.answer(err)
@@ -208,20 +210,21 @@ func (im *importCall) assignSnapshot() {
 		return // after a power cut, the call dies with the process
 	}
 	s.traceAndHash("node %d has named the state of group %d", h.id, im.id)
-	s.failIf("imports", s.checks.imports.CheckMembers(h.id, im.id, &im.at.Membership))
+	s.failIf("imports", s.checks.imports.CheckMembers(h.id, im.id, &im.snapshot.Membership))
 	im.next(im.createLog)
 }
 
 // createLog creates the group's log, which begins after the snapshot. It starts no replica yet.
 func (im *importCall) createLog() {
-	lay := func(done func(error)) { im.h.stepper.LayGroup(im.id, im.at, done) }
-	im.s.callEngine(im.h, "lay a log", lay, im.onSuccess(im.create))
+	lay := func(done func(error)) { im.h.stepper.LayGroup(im.id, im.snapshot, done) }
+	im.s.callEngine(im.h, "lay a log", lay, im.onSuccess(im.startReplica))
 }
 
-// create starts the replica. A replica that starts with an error in its status fails the import.
-func (im *importCall) create() {
+// startReplica starts the replica. A replica that starts with an error in its status fails the
+// import.
+func (im *importCall) startReplica() {
 	s, h := im.s, im.h
-	create := func(done func(error)) { s.createGroup(h, im.id, im.at.Membership, done) }
+	create := func(done func(error)) { s.createGroup(h, im.id, im.snapshot.Membership, done) }
 	s.callEngine(h, "create an imported group", create, func(err error) {
 		made := h.status(im.id)
 		if err == nil {
@@ -235,7 +238,7 @@ func (im *importCall) create() {
 func (im *importCall) onSuccess(step func()) func(error) {
 	return func(err error) {
 		switch {
-		case im.over:
+		case im.returned:
 		case err != nil:
 			im.answer(err)
 		default:
@@ -273,6 +276,7 @@ func (im *importCall) proposeEarly() {
 	})
 }
 
+// announce tells group 0 that the group exists, and ends the call with the answer.
 func (im *importCall) announce() {
 	s, h := im.s, im.h
 	// The simulation may be in the middle of destroying a node on purpose (s.loss). It does so only
@@ -285,7 +289,7 @@ func (im *importCall) announce() {
 		return
 	}
 	im.announced = true
-	im.first, _ = h.disk.Bounds(im.id)
+	im.firstLogIndex, _ = h.disk.Bounds(im.id)
 	im.proposeUntilDone(catalog.EndImport{ID: im.id, Token: im.token, Made: true}, func(r catalog.Result, err error) {
 		im.answer(steward.ImportEnded(&h.catalog, im.id, r, err))
 	})

@@ -19,14 +19,11 @@ import (
 // Imports is the part of a simulation's plan about Admin.ImportGroup (docs/internals/adr/0008).
 //
 // An import makes a new group from the export of another cluster's group. Group 0 first reserves an
-// id (BeginImport), and the simulation records the group's state as groupImported, which means that
-// it is still being imported. The importing node makes the group's only replica, and announces that
-// to group 0 (EndImport). The group is then live. An import that fails or is interrupted is
-// cancelled, and its id counts as deleted.
+// id (BeginImport), and the simulation records the group's state as groupImporting. The importing
+// node makes the group's only replica, and announces that to group 0 (EndImport). The group is then
+// live. An import that fails or is interrupted is cancelled, and its id counts as deleted.
 //
-// An importCall, named im here, performs these steps. im.h is the importing node, and
-// im.incarnation identifies the process of that node in which the call began. im.over is set once
-// the call has returned.
+// An importCall (importing.go) performs these steps.
 //
 // This file makes the exports, and reports each stage to the checkers (s.checks), which verify the
 // run. s.failIf fails the run if its error is not nil.
@@ -87,7 +84,7 @@ func (s *Sim) newExport() *export {
 	}
 	// Fill a machine with a few keys.
 	m := kv.New()
-	for i, key := range slices.Concat([][]byte{constantKey}, [][]byte{s.key(), s.key(), s.key()}) {
+	for i, key := range slices.Concat([][]byte{constantKey}, [][]byte{s.randomKey(), s.randomKey(), s.randomKey()}) {
 		put := kv.Command{
 			Op:    kv.OpPut,
 			Key:   key,
@@ -157,7 +154,7 @@ func (s *Sim) importBegun(im *importCall, g wire.GroupID) {
 	// argument tells it whether the id was in use already, which is a fault.
 	s.failIf("imports", s.checks.imports.Begun(g, im.h.id, exported.at.Index, sum, s.groupStates[g] != groupNotCreated))
 	im.reservedID = g
-	s.groupStates[g] = groupImported
+	s.groupStates[g] = groupImporting
 	// The new group begins where the export ends, with the importing node as its only voter.
 	at := exported.at
 	at.Membership = wire.Membership{Voters: []wire.NodeID{im.h.id}}
@@ -178,7 +175,7 @@ func (s *Sim) importBegun(im *importCall, g wire.GroupID) {
 func (s *Sim) importEnded(im *importCall, made bool) {
 	g := im.reservedID
 	if !made {
-		stillRunning := im.h.up && im.h.incarnation == im.incarnation && !im.over
+		stillRunning := im.h.up && im.h.incarnation == im.incarnation && !im.returned
 		s.importCancelled(im, stillRunning)
 		return
 	}
@@ -186,9 +183,9 @@ func (s *Sim) importEnded(im *importCall, made bool) {
 	s.traceAndHash("group %d is there, imported by node %d", g, im.h.id)
 	s.groupStates[g] = groupLive
 	s.startClients(g)
-	// im.first is the first index of the new replica's log, which must lie after the
+	// im.firstLogIndex is the first index of the new replica's log, which must lie after the
 	// imported state.
-	s.failIf("imports", s.checks.imports.Made(g, im.first))
+	s.failIf("imports", s.checks.imports.Made(g, im.firstLogIndex))
 }
 
 // importCancelled records a cancelled import. stillRunning is true if the import's node was still
@@ -205,7 +202,7 @@ func (s *Sim) importCancelled(im *importCall, stillRunning bool) {
 // its disk.
 func (s *Sim) endImports(n wire.NodeID) {
 	for _, im := range s.imports {
-		if im.h.id == n && im.reservedID != 0 && s.groupStates[im.reservedID] == groupImported {
+		if im.h.id == n && im.reservedID != 0 && s.groupStates[im.reservedID] == groupImporting {
 			s.importCancelled(im, false)
 		}
 	}
@@ -215,7 +212,7 @@ func (s *Sim) endImports(n wire.NodeID) {
 // about to end.
 func (s *Sim) countInterruptedImports(h *host) {
 	for _, im := range s.imports {
-		if im.h == h && im.incarnation == h.incarnation && !im.over {
+		if im.h == h && im.incarnation == h.incarnation && !im.returned {
 			s.stats.ImportsInterrupted++
 		}
 	}
@@ -225,7 +222,7 @@ func (s *Sim) countInterruptedImports(h *host) {
 // become a group at any moment, with its only replica on h.
 func (s *Sim) announcing(h *host) bool {
 	return slices.ContainsFunc(s.imports, func(im *importCall) bool {
-		return im.h == h && im.announced && s.groupStates[im.reservedID] == groupImported
+		return im.h == h && im.announced && s.groupStates[im.reservedID] == groupImporting
 	})
 }
 

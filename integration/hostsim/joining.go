@@ -15,8 +15,6 @@ import (
 	"flotilla/raft/wire"
 )
 
-// stage says whether a simulated node is a member of the cluster, is waiting to join, or has left.
-//
 // This file simulates nodes that join and leave. s is the simulation, and a host, h, is one node in
 // it. A node joins in these steps:
 //
@@ -32,6 +30,8 @@ import (
 // schedules a function in simulated time, and runs it even if the incarnation has changed by then.
 // s.checks has the checkers, which are told of events and return an error for a violation. s.failIf
 // records such an error under the given name, and reports whether there was one.
+
+// stage says whether a simulated node is a member of the cluster, is waiting to join, or has left.
 type stage uint8
 
 const (
@@ -48,7 +48,7 @@ type groupState uint8
 
 const (
 	groupNotCreated groupState = iota
-	groupImported              // its id is reserved for an import
+	groupImporting             // its id is reserved for an import
 	groupLive
 	groupDeleted
 )
@@ -61,7 +61,7 @@ func (s *Sim) addNode() {
 		return
 	}
 	h := &host{s: s, id: wire.NodeID(len(s.hosts) + 1), tick: s.plan.Heartbeat}
-	s.add(h)
+	s.addHost(h)
 	s.stats.Joined++
 	s.wipeAndJoin(h, between(s.rng, 0, 5*time.Second))
 }
@@ -69,17 +69,16 @@ func (s *Sim) addNode() {
 // wipeAndJoin gives a node a new and empty data directory. The node begins to join after the
 // given delay.
 func (s *Sim) wipeAndJoin(h *host, after time.Duration) {
-	s.generations++
+	s.newDirs++
 	h.disk = newDisk(h, logstoretest.NewMemory())
 	h.snapDisk = snapdisk.New()
-	// metaCount is the number of commands that the node has applied to its catalog.
-	h.metaCount = 0
-	h.pausedTo = 0
+	h.catalogCommands = 0
+	h.pausedUntil = 0
 	h.catalog = catalog.View{Identity: catalog.Identity{
 		ClusterID:   wire.ClusterID{1},
 		ClusterName: "simulated",
 		NodeID:      h.id,
-		Generation:  wire.Generation(1000*s.generations) + wire.Generation(h.id),
+		Generation:  wire.Generation(1000*s.newDirs) + wire.Generation(h.id),
 	}}
 	h.stage = stageOutside
 	h.persisted = make([]persistedState, s.plan.groups())
@@ -201,11 +200,11 @@ func (h *host) base(view *catalog.View) (steward.Base, error) {
 	return steward.Base{Index: view.Applied, Term: term, Members: st.Members}, err
 }
 
-// finishJoin starts h, which has been admitted, with the catalog of member m. If m cannot provide
-// that yet, finishJoin does nothing, and the next attempt of join asks again.
-func (s *Sim) finishJoin(h, m *host) {
+// finishJoin starts h, which has been admitted, with the catalog of member. If member cannot
+// provide that yet, finishJoin does nothing, and the next attempt of join asks again.
+func (s *Sim) finishJoin(h, member *host) {
 	own := h.catalog.Identity.Generation
-	start, err := steward.ReadWelcome(steward.Welcome(&m.catalog, h.id, own, m.base), h.id, own)
+	start, err := steward.ReadWelcome(steward.Welcome(&member.catalog, h.id, own, member.base), h.id, own)
 	if err != nil {
 		return
 	}
@@ -223,9 +222,9 @@ func (s *Sim) finishJoin(h, m *host) {
 
 	s.failIf("recreations", s.checks.recreations.Made(h.id, wire.MetadataGroup))
 	h.catalog = shared
-	h.metaCount = m.metaCount
+	h.catalogCommands = member.catalogCommands
 	h.stage = stageMember
-	s.traceAndHash("node %d is admitted by node %d, at %d of term %d", h.id, m.id, base.Index, base.Term)
+	s.traceAndHash("node %d is admitted by node %d, at %d of term %d", h.id, member.id, base.Index, base.Term)
 	s.start(h)
 	// If the directory that the node has lost was kept, let it come back for a while later on.
 	if h.staleDir != nil {

@@ -30,11 +30,11 @@ type journalled struct {
 	// rng is separate from the run's source, so that a change to the journal does not alter the
 	// rest of any run.
 	rng *rand.Rand
-	// backlog holds the records that are in the journal and not checkpointed yet. next is the
+	// backlog holds the records that are in the journal and not checkpointed yet. backlogSeq is the
 	// sequence number of the first of them, and checkpointed is the position in the file at which
 	// that record begins.
 	backlog      []journalRecord
-	next         uint64
+	backlogSeq   uint64
 	checkpointed journal.Cursor
 	freeBuffers  [][]byte // buffers of released records
 	// uncertain is the content of the record whose sync has failed, or nil. kept is true if that
@@ -52,11 +52,12 @@ type journalRecord struct {
 // newJournalled returns an empty journal for a disk that has made the given number of commits. A
 // record's sequence number is the number of its commit.
 func newJournalled(seed, commits uint64) (j *journalled, err error) {
-	j = &journalled{rng: rand.New(rand.NewPCG(seed, commits)), next: commits + 1}
+	j = &journalled{rng: rand.New(rand.NewPCG(seed, commits)), backlogSeq: commits + 1}
 	j.writer, err = journal.Create(&j.file, 1, journalBytes)
 	return j, err
 }
 
+// encode returns the content of a record for batch. It reuses a free buffer if there is one.
 func (j *journalled) encode(batch []wire.LogUpdate) (data []byte) {
 	if n := len(j.freeBuffers) - 1; n >= 0 {
 		data = j.freeBuffers[n][:0]
@@ -80,10 +81,10 @@ func (j *journalled) commit(batch []wire.LogUpdate) error {
 		j.checkpoint(j.rng.IntN(len(j.backlog) + 1))
 	}
 	data := j.encode(batch)
-	after, err := j.writer.Append(j.next+uint64(len(j.backlog)), data)
+	after, err := j.writer.Append(j.backlogSeq+uint64(len(j.backlog)), data)
 	if errors.Is(err, journal.ErrFull) {
 		j.checkpoint(len(j.backlog))
-		j.next++
+		j.backlogSeq++
 		return nil
 	}
 	j.backlog = append(j.backlog, journalRecord{data, after})
@@ -97,8 +98,8 @@ func (j *journalled) checkpoint(n int) {
 		j.freeBuffers = append(j.freeBuffers, r.data)
 	}
 	j.backlog = append(j.backlog[:0], j.backlog[n:]...)
-	j.next = j.next + uint64(n)
-	j.writer.Release(j.next)
+	j.backlogSeq = j.backlogSeq + uint64(n)
+	j.writer.Release(j.backlogSeq)
 }
 
 // interrupt writes a record whose sync fails. kept says whether all of it is to reach the disk at
@@ -106,7 +107,7 @@ func (j *journalled) checkpoint(n int) {
 func (j *journalled) interrupt(data []byte, kept bool) {
 	if j.file.SyncErr == nil {
 		j.file.SyncErr, j.uncertain, j.kept = errIO, data, kept
-		_, _ = j.writer.Append(j.next+uint64(len(j.backlog)), data) // fails as planned
+		_, _ = j.writer.Append(j.backlogSeq+uint64(len(j.backlog)), data) // fails as planned
 	}
 }
 
@@ -128,7 +129,7 @@ func (j *journalled) powerCut() error {
 		// A torn sector keeps nothing, or less than its first half.
 		return j.rng.IntN(2) * j.rng.IntN(journal.SectorBytes/2)
 	})
-	records, err := journal.Image{ID: 1, Bytes: image}.Scan(j.checkpointed, j.next)
+	records, err := journal.Image{ID: 1, Bytes: image}.Scan(j.checkpointed, j.backlogSeq)
 	if err != nil {
 		return fmt.Errorf("a power cut is taken for damage: %w", err)
 	}
@@ -139,7 +140,7 @@ func (j *journalled) powerCut() error {
 		want = append(want, journalRecord{data: j.uncertain})
 	}
 	if len(records) != len(want) {
-		return fmt.Errorf("%d records from %d on survive, want %d", len(records), j.next, len(want))
+		return fmt.Errorf("%d records from %d on survive, want %d", len(records), j.backlogSeq, len(want))
 	}
 
 	for i, r := range records {

@@ -19,16 +19,9 @@ import (
 // A client sends a read (readKeyspace) or a command (drawCommand). The results are checked against
 // two models in s.keyspace, revisions and leases, which recordKeyspaceCommand feeds with each
 // applied command. s.keyspace.acknowledged is the highest revision that any client has seen.
-//
-// The code uses these terms of the simulator:
-//
-//   - s.failIf fails the run, in the name of a checker, if it gets an error.
-//   - chance takes a probability in thousandths, so chance(s.rng, 200) is true one time in five.
-//   - An operation is final if it began after the faults had ended. It is always a write, and its
-//     success proves that the group works again.
-//   - A recovery from a lost quorum may discard writes, and so forks the group's history. A host is
-//     forked if it still has the discarded history, and its answers are not checked. sameHistory
-//     returns a function that reports whether no fork has happened since the call.
+// A recovery from a lost quorum may discard writes (fork.go). So an answer is not checked if its
+// host still has the discarded history (host.forked). A command is also ignored if such a recovery
+// has happened while it was under way (sameHistory).
 
 // longestTTL is the longest TTL that a client asks for, in seconds. A new leader gives every lease
 // a grace period before it may expire, and this TTL is longer than that period.
@@ -47,7 +40,7 @@ func (s *Sim) keyspaceRequest(c *client) {
 			return
 		}
 		c.op = nil
-		c.final = op.final && err == nil
+		c.finalDone = op.final && err == nil
 		if err != nil || chance(s.rng, 50) {
 			s.switchNode(c)
 		}
@@ -88,26 +81,26 @@ func (s *Sim) keyspaceRequest(c *client) {
 // extend the lease in its queue of deadlines, which is only in its memory. If the queue refuses,
 // for example because h's term has changed, the renewal is sent as a command through the log.
 func (s *Sim) extendLease(h *host, message []byte, then func(error)) {
-	asked := s.now
+	askedAt := s.now
 	term := h.leadsKeyspace()
 	notForked := s.sameHistory(keyspaceGroup)
 
-	// answered holds the integer fields of the reply, by field number.
-	var answered [etcdfield.LeaseKeepAliveResponseTTL + 1]int64
+	// replyFields holds the integer fields of the reply, by field number.
+	var replyFields [etcdfield.LeaseKeepAliveResponseTTL + 1]int64
 	askMayRenew := func(done func(error)) *multiraft.Call {
 		query := mvccwire.Request(mvccwire.OpMayRenew, message)
 		return h.stepper.Query(keyspaceGroup, query, func(reply []byte, err error) {
 			if err == nil {
 				answer, refusal := mvccwire.ReadAnswer(reply)
-				s.failIf("machines", errors.Join(refusal, mvccwire.Decode(answer.Message, answered[:], nil)))
+				s.failIf("machines", errors.Join(refusal, mvccwire.Decode(answer.Message, replyFields[:], nil)))
 			}
 			done(err)
 		})
 	}
 
 	s.requestThen(h, "keyspace's keep-alive", askMayRenew, func(err error) {
-		id := answered[etcdfield.LeaseKeepAliveResponseID]
-		ttl := time.Duration(answered[etcdfield.LeaseKeepAliveResponseTTL]) * time.Second
+		id := replyFields[etcdfield.LeaseKeepAliveResponseID]
+		ttl := time.Duration(replyFields[etcdfield.LeaseKeepAliveResponseTTL]) * time.Second
 		// A TTL of 0 means that the lease does not exist.
 		if err != nil || ttl == 0 || !notForked() {
 			then(err)
@@ -123,7 +116,7 @@ func (s *Sim) extendLease(h *host, message []byte, then func(error)) {
 			return
 		}
 		s.stats.Extended++
-		s.failIf("leases", s.keyspace.leases.Extended(id, ttl, asked))
+		s.failIf("leases", s.keyspace.leases.Extended(id, ttl, askedAt))
 		then(nil)
 	})
 }
@@ -134,7 +127,8 @@ func request(op mvccwire.Op, field int, value int64) []byte {
 }
 
 // drawCommand returns a random command. Of 100 commands, 65 are transactions, 8 grant a lease, 22
-// renew one, 2 revoke one, and 3 are compactions.
+// renew one, 2 revoke one, and 3 are compactions. An operation that began after the faults had
+// ended (op.final) is always a transaction, whose success proves that the group takes writes again.
 func (s *Sim) drawCommand(op *operation) []byte {
 	k := s.keyspace
 	switch n := s.rng.IntN(100); {
@@ -169,14 +163,14 @@ func (s *Sim) drawTxn(op *operation) *check.Txn {
 	t := &check.Txn{}
 	if chance(s.rng, 300) {
 		// The transaction writes only if the key Guard still has the revision At.
-		t.Guard = string(s.key())
+		t.Guard = string(s.randomKey())
 		t.At = s.keyspace.revisions.Of(t.Guard)
 	}
 	// There must be three different keys to choose from even if the plan has only one, hence the 2.
 	for _, key := range s.rng.Perm(s.plan.Keys + 2)[:pick(s.rng, 1, 1, 2, 3)] {
 		w := check.Write{Key: "k" + strconv.Itoa(key)}
 		if chance(s.rng, 800) {
-			w.Value = string(s.value(op))
+			w.Value = string(s.putValue(op))
 			if chance(s.rng, 300) {
 				w.Lease = s.recentLease(4)
 			}
@@ -217,47 +211,47 @@ func encodeTxn(t *check.Txn) []byte {
 func (s *Sim) recordKeyspaceCommand(c *recorded) {
 	k := s.keyspace
 	answer, refusal := mvccwire.ReadAnswer(c.result)
-	// asked and answered hold the integer fields of the request and of the reply, by field number.
+	// These hold the integer fields of the request and of the reply, by field number.
 	// Only the fields 1 to 3 are of interest.
-	var asked, answered [4]int64
+	var requestFields, replyFields [4]int64
 	s.failIf("machines", errors.Join(
-		mvccwire.Decode(c.Data[1:], asked[:], nil),
-		mvccwire.Decode(answer.Message, answered[:], nil),
+		mvccwire.Decode(c.Data[1:], requestFields[:], nil),
+		mvccwire.Decode(answer.Message, replyFields[:], nil),
 	))
 	switch mvccwire.Op(c.Data[0]) {
 	case mvccwire.OpTxn:
 		k.revisions.Txn(k.txns[string(c.Data)], &k.leases)
 	case mvccwire.OpCompact:
-		k.revisions.Compact(asked[etcdfield.CompactionRequestRevision])
+		k.revisions.Compact(requestFields[etcdfield.CompactionRequestRevision])
 	case mvccwire.OpRecover:
 		// A recovery from a lost quorum raises the revision by a jump.
 		s.failIf("recovery", k.revisions.Bump(answer.Revision))
 	case mvccwire.OpLeaseGrant:
 		k.leases.Granted(
-			asked[etcdfield.LeaseGrantRequestID],
-			time.Duration(asked[etcdfield.LeaseGrantRequestTTL])*time.Second,
+			requestFields[etcdfield.LeaseGrantRequestID],
+			time.Duration(requestFields[etcdfield.LeaseGrantRequestTTL])*time.Second,
 			c.at,
 		)
 	case mvccwire.OpLeaseRenew:
-		ttl := time.Duration(answered[etcdfield.LeaseKeepAliveResponseTTL]) * time.Second
-		s.failIf("leases", k.leases.Renewed(asked[etcdfield.LeaseKeepAliveRequestID], ttl, c.at))
+		ttl := time.Duration(replyFields[etcdfield.LeaseKeepAliveResponseTTL]) * time.Second
+		s.failIf("leases", k.leases.Renewed(requestFields[etcdfield.LeaseKeepAliveRequestID], ttl, c.at))
 	case mvccwire.OpLeaseRevoke:
-		k.leases.Revoked(asked[etcdfield.LeaseRevokeRequestID])
-		k.revisions.LeaseEnded(asked[etcdfield.LeaseRevokeRequestID])
+		k.leases.Revoked(requestFields[etcdfield.LeaseRevokeRequestID])
+		k.revisions.LeaseEnded(requestFields[etcdfield.LeaseRevokeRequestID])
 	case mvccwire.OpLeaseExpire:
 		// k.elected has the time at which each term's leader was elected. An expiry is refused if
 		// the lease was renewed or has ended since the expiry was proposed.
 		if refusal == nil {
 			s.stats.Expired++
-			s.failIf("leases", k.leases.Expired(asked[ownfield.ExpireLease], k.elected[c.Term], c.at))
-			k.revisions.LeaseEnded(asked[ownfield.ExpireLease])
-		} else if k.leases.IsLive(asked[ownfield.ExpireLease]) {
+			s.failIf("leases", k.leases.Expired(requestFields[ownfield.ExpireLease], k.elected[c.Term], c.at))
+			k.revisions.LeaseEnded(requestFields[ownfield.ExpireLease])
+		} else if k.leases.IsLive(requestFields[ownfield.ExpireLease]) {
 			s.stats.OutlivedExpiry++
 		}
 	}
 
 	s.tracef("keyspace: op %d %v at index %d leaves revision %d: %v",
-		c.Data[0], asked[1:], c.Index, answer.Revision, refusal)
+		c.Data[0], requestFields[1:], c.Index, answer.Revision, refusal)
 	s.failIf("revisions", k.revisions.Answered(answer.Revision))
 	s.stats.Revisions = int(k.revisions.Now())
 }

@@ -48,10 +48,10 @@ type keyspace struct {
 	acknowledged, lastLease int64
 	watchers                [3]keyWatcher
 	elected                 map[wire.Term]time.Duration // when each term's leader was elected
-	// steady is the time since which there have been no faults and no elections. A lease's TTL is
-	// counted from then to decide whether its expiry is overdue. The first call of keyspaceUnhealed
-	// after the latest election sets it, and it is 0 until then.
-	steady time.Duration
+	// steadySince is the time since which there have been no faults and no elections. A lease's TTL
+	// is counted from then to decide whether its expiry is overdue. The first call of
+	// keyspaceUnhealed after the latest election sets it, and it is 0 until then.
+	steadySince time.Duration
 }
 
 // keyspaceNode is one process's part of the keyspace. It imitates package server/keyspaces.
@@ -60,9 +60,9 @@ type keyspaceNode struct {
 	store  *mvcc.Store
 	frozen multiraft.Frozen // the state that was last frozen for a snapshot; it keeps its file open
 	// queue orders the leases by when they expire.
-	queue  *expiry.Queue
-	unread bool       // true if the machine's leases have yet to be loaded into the queue
-	hub    *watch.Hub // serves the watches; nil before the first watch
+	queue          *expiry.Queue
+	mustLoadLeases bool       // the queue lacks the machine's leases
+	hub            *watch.Hub // serves the watches; nil before the first watch
 }
 
 // drawKeyspace decides from the seed whether the run has a keyspace. A run with a keyspace also
@@ -82,6 +82,7 @@ func must(err error) {
 	}
 }
 
+// openKeyspace makes the run's temporary directory, model and watchers, if it has a keyspace.
 func (s *Sim) openKeyspace() {
 	if !s.plan.Keyspace {
 		return
@@ -138,7 +139,7 @@ func (s *Sim) openStore(h *host) {
 	// When a snapshot replaces the state, or the replica ends, the queue's leases are out of date.
 	replaced := func(g wire.GroupID) {
 		node.queue.Forget(g)
-		node.unread = true
+		node.mustLoadLeases = true
 	}
 	node.store.Observe(mvcc.Observer{
 		Leased:     func(g wire.GroupID, l mvcc.Lease) { node.queue.Renew(g, l, s.now) },
@@ -165,6 +166,7 @@ func (s *Sim) abandonStore(h *host) {
 	h.keyspace = nil
 }
 
+// newKeyspaceMachine opens h's replica of the keyspace, in the state that its files hold.
 func (h *host) newKeyspaceMachine() *machine {
 	made, err := h.keyspace.store.Machine(keyspaceGroup)
 	must(err)
@@ -215,13 +217,13 @@ func (h *host) leadsKeyspace() wire.Term {
 // keep-alive for a lease, to race with its expiry.
 func (s *Sim) expireLeases(h *host) {
 	node := h.keyspace
-	if m := h.replica(); node.unread && m != nil {
+	if m := h.replica(); node.mustLoadLeases && m != nil {
 		leases, err := m.Leases()
 		s.failIf("machines", err)
 		for _, lease := range leases {
 			node.queue.Adopt(keyspaceGroup, lease, s.now)
 		}
-		node.unread = false
+		node.mustLoadLeases = false
 	}
 
 	node.queue.Lead(keyspaceGroup, h.leadsKeyspace(), s.now)
@@ -259,10 +261,10 @@ func (s *Sim) keyspaceUnhealed() string {
 	if k == nil {
 		return ""
 	}
-	if k.steady == 0 {
-		k.steady = s.now
+	if k.steadySince == 0 {
+		k.steadySince = s.now
 	}
-	if s.failIf("leases", k.leases.CheckNotOverdue(k.steady, expirySlack, s.now)) || k.leases.Count() > 0 {
+	if s.failIf("leases", k.leases.CheckNotOverdue(k.steadySince, expirySlack, s.now)) || k.leases.Count() > 0 {
 		return fmt.Sprintf("%d leases live", k.leases.Count())
 	}
 

@@ -26,10 +26,10 @@ import (
 // 1,000 calls.
 type keyWatcher struct {
 	check.Watch
-	host        *host
-	incarnation int
-	stream      *watch.Stream
-	stalled     time.Duration // the simulated time until which the client reads nothing
+	host         *host
+	incarnation  int
+	stream       *watch.Stream
+	stalledUntil time.Duration // the simulated time until which the client reads nothing
 }
 
 // serveWatches publishes new events to h's watch hub, and serves the watchers that are connected to
@@ -49,23 +49,23 @@ func (s *Sim) serveWatches(h *host) {
 	}
 
 	summary := source.Summary()
-	now := watch.Position{Revision: summary.Revision, Compacted: summary.Compacted}
+	position := watch.Position{Revision: summary.Revision, Compacted: summary.Compacted}
 	if n.hub == nil {
-		n.hub = watch.NewHub(now.Revision)
+		n.hub = watch.NewHub(position.Revision)
 	}
-	if n.hub.Revision() < now.Revision {
+	if n.hub.Revision() < position.Revision {
 		n.hub.Publish(s.history(source, n.hub.Revision()+1))
 	}
 
 	for i := range s.keyspace.watchers {
 		switch w := &s.keyspace.watchers[i]; {
-		case s.now < w.stalled:
+		case s.now < w.stalledUntil:
 			// The watcher reads nothing for now.
 		case w.host == nil || w.host.forked(keyspaceGroup) || w.host.incarnation != w.incarnation || chance(s.rng, 3):
 			// The watcher has no usable connection, or drops it at random.
-			s.resumeWatch(w, h, now)
+			s.resumeWatch(w, h, position)
 		case w.host == h:
-			s.readWatch(w, source, now)
+			s.readWatch(w, source, position)
 		}
 	}
 }
@@ -87,7 +87,7 @@ func (s *Sim) history(m *mvcc.Machine, from int64) watch.Batch {
 }
 
 // resumeWatch moves w to h. The responses that wait in its old stream are lost.
-func (s *Sim) resumeWatch(w *keyWatcher, h *host, now watch.Position) {
+func (s *Sim) resumeWatch(w *keyWatcher, h *host, position watch.Position) {
 	if w.stream != nil {
 		w.stream.Close()
 	}
@@ -103,26 +103,26 @@ func (s *Sim) resumeWatch(w *keyWatcher, h *host, now watch.Position) {
 		Start:   w.Next,
 		Options: watch.Options{ProgressNotify: true},
 	}
-	w.stream.Create(req, now)
+	w.stream.Create(req, position)
 }
 
 // readWatch checks the responses that wait for w. It then sometimes does one of three things: it
 // asks for a progress notification, lets the timer of periodic notifications fire (Tick), or stalls
 // the watcher. No watcher stalls in the last phase of a run, in which all faults are healed.
 // Finally, readWatch feeds the stream from source if the stream has fallen behind.
-func (s *Sim) readWatch(w *keyWatcher, source *mvcc.Machine, now watch.Position) {
+func (s *Sim) readWatch(w *keyWatcher, source *mvcc.Machine, position watch.Position) {
 	for _, r := range w.stream.Take() {
 		s.failIf("watches", s.deliver(w, &r))
 	}
 	switch n := s.rng.IntN(100); {
 	case n < 10:
-		w.stream.RequestProgress(now)
+		w.stream.RequestProgress(position)
 	case n < 20:
 		w.stream.Tick()
 	case n < 22 && !s.heal.begun:
-		w.stalled = s.now + span(s.rng, 100*time.Millisecond, 10*time.Second)
+		w.stalledUntil = s.now + span(s.rng, 100*time.Millisecond, 10*time.Second)
 	}
-	if from, behind := w.stream.Behind(); behind && from <= now.Revision {
+	if from, behind := w.stream.Behind(); behind && from <= position.Revision {
 		w.stream.CatchUp(s.history(source, from))
 	}
 }

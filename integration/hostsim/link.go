@@ -10,9 +10,9 @@ import (
 // one connection.
 //
 // The connection does not follow a fault immediately, because real hosts take time to notice. So
-// the method usable says whether a connection can be open now, and the field up says whether the
-// hosts believe that it is. After each change, Sim.review schedules Sim.connect. That later sets
-// the field up to match usable, and tells the engines of both hosts.
+// l.usable says whether a connection can be open now, and l.up says whether the hosts believe that
+// it is. After each change, Sim.review schedules Sim.updateConnection. That later makes l.up match
+// l.usable, and tells the engines of both hosts.
 //
 // forwards are the requests that one host has forwarded to the other, and transfers are the
 // snapshots under way. Both end with the connection.
@@ -23,14 +23,15 @@ type link struct {
 	// conn identifies the present connection. It rises at each connect and disconnect. Frames in
 	// flight on an earlier connection are lost.
 	conn int
-	// review numbers the calls of Sim.review. Only the connect that the latest call scheduled runs.
-	review    uint32
-	arrived   [2][lanes]time.Duration // when the last frame arrives, by direction and lane
-	forwards  []*forward              // in progress, oldest first
-	transfers []*transfer             // in progress, oldest first
+	// lastReview numbers the calls of Sim.review. Only the update that the latest call scheduled
+	// runs.
+	lastReview  uint32
+	lastArrival [2][lanes]time.Duration // of a frame, by direction and lane
+	forwards    []*forward              // in progress, oldest first
+	transfers   []*transfer             // in progress, oldest first
 }
 
-// side returns the index, in cut and arrived, of the direction in which h sends.
+// side returns the index, in cut and lastArrival, of the direction in which h sends.
 func (l *link) side(h *host) int {
 	if h == l.a {
 		return 0
@@ -54,15 +55,15 @@ func (l *link) usable(halfOpen bool) bool {
 		cut = l.cut[0] && l.cut[1]
 	}
 	a, b := l.a, l.b
-	// known says that the hosts accept each other's data directory. The sabotage blindGeneration is
-	// a planted bug, with which they accept any.
-	known := a.accepts(b.id, b.catalog.Identity.Generation, b.catalog.Registration(a.id)) &&
+	// accepted says that the hosts accept each other's data directory. The sabotage blindGeneration
+	// is a planted bug, with which they accept any.
+	accepted := a.accepts(b.id, b.catalog.Identity.Generation, b.catalog.Registration(a.id)) &&
 		b.accepts(a.id, a.catalog.Identity.Generation, a.catalog.Registration(b.id))
-	return a.up && b.up && !a.paused() && !b.paused() && !cut && (known || a.s.plan.sabotage == blindGeneration)
+	return a.up && b.up && !a.paused() && !b.paused() && !cut && (accepted || a.s.plan.sabotage == blindGeneration)
 }
 
-// add adds a host, with a link to each earlier one.
-func (s *Sim) add(h *host) {
+// addHost adds a host, with a link to each earlier one.
+func (s *Sim) addHost(h *host) {
 	for _, o := range s.hosts {
 		l := &link{a: o, b: h}
 		s.links[int(o.id)*maxNodes+int(h.id)] = l
@@ -81,11 +82,11 @@ func (s *Sim) reviewLinks(h *host) {
 	}
 }
 
-// review is called when a link or one of its hosts has changed. It schedules connect for the time
-// when the hosts would notice: after an election timeout of silence if they are connected, and
-// otherwise after a redial.
+// review is called when a link or one of its hosts has changed. It schedules updateConnection for
+// the time when the hosts would notice: after an election timeout of silence if they are connected,
+// and otherwise after a redial.
 func (s *Sim) review(l *link) {
-	l.review++
+	l.lastReview++
 	d := between(s.rng, time.Millisecond, 250*time.Millisecond)
 	if l.up {
 		d = s.plan.Election
@@ -93,16 +94,16 @@ func (s *Sim) review(l *link) {
 			return // the connection still works
 		}
 	}
-	review := l.review
+	review := l.lastReview
 	s.after(d, func() {
-		if l.review == review {
-			s.connect(l)
+		if l.lastReview == review {
+			s.updateConnection(l)
 		}
 	})
 }
 
-// connect opens or closes the connection to match the state of the link.
-func (s *Sim) connect(l *link) {
+// updateConnection opens or closes the connection to match the state of the link.
+func (s *Sim) updateConnection(l *link) {
 	usable := l.usable(s.plan.HalfOpen)
 	switch {
 	case usable && !l.up && s.handshake(l):
@@ -110,7 +111,7 @@ func (s *Sim) connect(l *link) {
 		l.conn++
 		s.stats.Connections++
 		s.traceAndHash("nodes %d and %d are connected", l.a.id, l.b.id)
-		s.peer(l, wire.PeerUp)
+		s.notifyEngines(l, wire.PeerUp)
 	case !usable && l.up:
 		s.disconnect(l, wire.PeerDown)
 	}
@@ -130,14 +131,14 @@ func (s *Sim) disconnect(l *link, why wire.PeerEvent) {
 		f.lost()
 	}
 	l.endTransfers()
-	s.peer(l, why)
+	s.notifyEngines(l, why)
 	s.review(l)
 }
 
-// peer tells the engine at each end of a link that the other end is up or down. runIn runs a
-// function in a host's present process. It skips a host that is down, and waits for one that
-// is paused.
-func (s *Sim) peer(l *link, what wire.PeerEvent) {
+// notifyEngines tells the engine at each end of a link that the other end is up or down. runIn runs
+// a function in a host's present process. It skips a host that is down, and waits for one that is
+// paused.
+func (s *Sim) notifyEngines(l *link, what wire.PeerEvent) {
 	for _, h := range [...]*host{l.a, l.b} {
 		h.runIn(h.incarnation, func() { h.engine().HandlePeer(l.other(h).id, what) })
 	}

@@ -45,12 +45,12 @@ type plannedLoss struct {
 
 // directory is a node's data directory: everything that survives its process.
 type directory struct {
-	disk      *disk
-	snapDisk  *snapdisk.Disk
-	catalog   catalog.View
-	persisted []persistedState // by group
-	metaCount int              // number of commands applied to the catalog
-	shutOut   []wire.NodeID    // nodes that a recovery has shut out
+	disk            *disk
+	snapDisk        *snapdisk.Disk
+	catalog         catalog.View
+	persisted       []persistedState // by group
+	catalogCommands int              // number of commands applied to the catalog
+	shutOut         []wire.NodeID    // nodes that a recovery has shut out
 }
 
 // planLoss plans a loss, unless one is planned already. It happens once every group can survive it.
@@ -200,9 +200,9 @@ func (s *Sim) repaired() bool {
 	switch {
 	case s.loss.forced && n.State != catalog.NodeRemoved:
 		return false
-	case h.obsolete(), h.broken != wire.MetadataGroup, !s.settled(v):
+	case h.obsolete(), h.brokenGroup != wire.MetadataGroup, !s.settled(v):
 		// The node still runs from an outdated directory, or still has a replica with damaged
-		// snapshots, or some group still lacks members. h.broken is the group of that replica.
+		// snapshots, or some group still lacks members. h.brokenGroup is the group of that replica.
 		// Group 0 is never damaged, so its id stands for none.
 		return false
 	case n.State == catalog.NodeRemoved:

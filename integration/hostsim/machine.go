@@ -39,7 +39,7 @@ var errMachine = errors.New("state machine out of order")
 // Apply implements multiraft.StateMachine.
 func (m *machine) Apply(batch []multiraft.Command) ([][]byte, error) {
 	s := m.h.s
-	s.watch(m.h, m.group, batch[0].Index)
+	s.checkAppliedIndex(m.h, m.group, batch[0].Index)
 	// A node must not apply commands of a group that it has deleted. A node that runs from a
 	// replaced or reverted data directory (obsolete) is exempt, because that directory may not know
 	// of the deletion.
@@ -71,7 +71,7 @@ func (m *machine) Apply(batch []multiraft.Command) ([][]byte, error) {
 	for i := range batch {
 		// The models must see each command only once. So record it only if this node is the first
 		// to apply it.
-		if s.applied(m.h, m.group, m.count, &batch[i], results[i]) {
+		if s.reportApplied(m.h, m.group, m.count, &batch[i], results[i]) {
 			r := recorded{batch[i], results[i], s.now}
 			s.recordForDisaster(m.group, r)
 			s.recordCommand(m.group, &r)
@@ -99,9 +99,9 @@ func withoutSessions(batch []multiraft.Command) []multiraft.Command {
 	return out
 }
 
-// applied reports to the checkers that h has applied c as command number n of group g, and adds
-// that to the run's trace. fresh says that no node has applied the command before.
-func (s *Sim) applied(h *host, g wire.GroupID, n int, c *multiraft.Command, result []byte) (fresh bool) {
+// reportApplied reports to the checkers that h has applied c as command number n of group g, and
+// adds that to the run's trace. fresh says that no node has applied the command before.
+func (s *Sim) reportApplied(h *host, g wire.GroupID, n int, c *multiraft.Command, result []byte) (fresh bool) {
 	// After a disaster, the history of a lost node may rightly differ from that of the survivors.
 	// It is then not checked.
 	if h.forked(g) {
@@ -173,27 +173,27 @@ func (s *Sim) recordCommand(g wire.GroupID, c *recorded) {
 	}
 }
 
-// watch checks the applied index that the engine's Watcher reports for group g. next is the index
-// that the machine is about to apply, or 0.
-func (s *Sim) watch(h *host, g wire.GroupID, next wire.Index) {
+// checkAppliedIndex checks the applied index that the engine's Watcher reports for group g. next is
+// the index that the machine is about to apply, or 0 if it is not applying anything.
+func (s *Sim) checkAppliedIndex(h *host, g wire.GroupID, next wire.Index) {
 	if w := h.watchers[g]; w != nil {
 		s.failIf("watchers", s.checks.watchers.Saw(h.id, h.incarnation, g, w.Applied(), next))
 	}
 }
 
-// metadata is the simulated machine of group 0. It applies commands to the product's catalog.View,
-// which it keeps in h.catalog and not in a file. Each call of Apply is one transaction, and its
-// changes survive a crash.
+// catalogMachine is the simulated machine of group 0. It applies commands to the product's
+// catalog.View, which it keeps in h.catalog and not in a file. Each call of Apply is one
+// transaction, and its changes survive a crash.
 //
 // The simulation can make a transaction fail, through h.catalogOutcome. With outcomeLost it fails
 // and changes nothing. With outcomeKept it reports a failure although its changes have reached
 // the disk.
-type metadata struct{ h *host }
+type catalogMachine struct{ h *host }
 
 // Apply implements multiraft.StateMachine.
-func (m *metadata) Apply(batch []multiraft.Command) ([][]byte, error) {
+func (m *catalogMachine) Apply(batch []multiraft.Command) ([][]byte, error) {
 	h, s := m.h, m.h.s
-	s.watch(h, wire.MetadataGroup, batch[0].Index)
+	s.checkAppliedIndex(h, wire.MetadataGroup, batch[0].Index)
 	switch {
 	case h.disk.full && h.disk.noReserve: // a disk that is full for the log is full for the catalog
 		return nil, wire.ErrNoSpace
@@ -221,10 +221,10 @@ func (m *metadata) Apply(batch []multiraft.Command) ([][]byte, error) {
 		}
 
 		for j, r := range results {
-			if s.applied(h, wire.MetadataGroup, h.metaCount, &batch[i+j], r) {
+			if s.reportApplied(h, wire.MetadataGroup, h.catalogCommands, &batch[i+j], r) {
 				s.recordMetadataCommand(batch[i+j].Data, r)
 			}
-			h.metaCount++
+			h.catalogCommands++
 		}
 		m.advance(next)
 		all = append(all, results...)
@@ -234,7 +234,7 @@ func (m *metadata) Apply(batch []multiraft.Command) ([][]byte, error) {
 }
 
 // advance makes next the host's catalog.
-func (m *metadata) advance(next catalog.View) {
+func (m *catalogMachine) advance(next catalog.View) {
 	h, s := m.h, m.h.s
 	// Only a recovery of the cluster changes FirstFree, the first group id that may be used after
 	// it. A recovery raises the epoch by more than one, so tell the checker to allow that leap.
@@ -252,16 +252,16 @@ func (m *metadata) advance(next catalog.View) {
 }
 
 // commit ends the catalog's transaction. Only if the transaction is known to have succeeded does
-// the node begin to refuse messages from epochs before the catalog's (h.fence). h.known remembers
-// that epoch for the checkers.
-func (m *metadata) commit() error {
+// the node begin to refuse messages from epochs before the catalog's (h.fence). h.confirmedEpoch
+// remembers that epoch for the checkers.
+func (m *catalogMachine) commit() error {
 	if m.h.catalogOutcome == outcomeKept {
 		return errMachine
 	}
-	m.h.known = m.h.catalog.Epoch
-	m.h.fence.Apply(m.h.known)
+	m.h.confirmedEpoch = m.h.catalog.Epoch
+	m.h.fence.Apply(m.h.confirmedEpoch)
 	return nil
 }
 
 // Query implements multiraft.StateMachine.
-func (m *metadata) Query([]byte) ([]byte, error) { return nil, nil }
+func (m *catalogMachine) Query([]byte) ([]byte, error) { return nil, nil }

@@ -33,12 +33,12 @@ func (p *Plan) drawMembership() {
 		return
 	}
 	p.Managed = true
-	p.JoinInterval = fault(r, 30*time.Second, 4*time.Minute)
-	p.LeaveInterval = fault(r, 40*time.Second, 4*time.Minute)
+	p.JoinInterval = intervalOrNever(r, 30*time.Second, 4*time.Minute)
+	p.LeaveInterval = intervalOrNever(r, 40*time.Second, 4*time.Minute)
 	if chance(r, 700) {
 		p.LossInterval = between(r, 30*time.Second, 4*time.Minute)
 	}
-	p.GroupInterval = fault(r, 20*time.Second, 3*time.Minute)
+	p.GroupInterval = intervalOrNever(r, 20*time.Second, 3*time.Minute)
 	if p.GroupInterval > 0 {
 		p.Spare = 1 + r.IntN(4)
 	}

@@ -18,10 +18,10 @@ import (
 // Each action that may take some away notes its time in s.loss.lastShrink, and no loss happens soon
 // after. Once the faults have ended and the cluster must heal (s.heal.begun), no node is
 // drained either.
-//
-// administerManaged returns an encoded command that drains a random active node, or reactivates one
-// that is draining or leaving. If it chooses neither, the command sets node 1 active.
-func (s *Sim) administerManaged() []byte {
+
+// drawDrainOrActivate returns an encoded command that drains a random active node, or reactivates
+// one that is draining or leaving. If it chooses neither, the command sets node 1 active.
+func (s *Sim) drawDrainOrActivate() []byte {
 	view := s.newestCatalog()
 	active := nodesIn(view, catalog.NodeActive)
 	inactive := nodesIn(view, catalog.NodeDraining, catalog.NodeLeaving)
@@ -63,13 +63,13 @@ func (s *Sim) removeNode() {
 	s.propose(member, leave, func(catalog.Result, error) {})
 }
 
-// makeOrDelete creates or deletes a random spare group, or deletes a group that comes from an
-// import, whether or not that import has finished.
+// createOrDeleteGroup creates or deletes a random spare group, or deletes a group that comes from
+// an import, whether or not that import has finished.
 //
 // The ids up to s.plan.Groups belong to the groups that exist for the whole run. The next
 // s.plan.Spare ids are for the spare groups, which come and go. The s.plan.Imported ids after those
 // are for groups that are created by an import.
-func (s *Sim) makeOrDelete() {
+func (s *Sim) createOrDeleteGroup() {
 	member := s.randomReadyMember()
 	if member == nil {
 		return

@@ -21,12 +21,7 @@ import (
 // (placement.Conditions), from which the leader of group 0 plans where the replicas should be. The
 // cluster's settings are called Wishes in the catalog. One of them, the leader zones, says in which
 // zones leaders should be.
-//
-// Random choices use these functions:
-//   - chance(r, n) is true n times in a thousand.
-//   - pick returns one of its arguments.
-//   - between returns a duration from a range.
-//   - fault is like between, but often returns 0, which means "never".
+// The helpers for random choices, such as chance (in thousandths), are in plan.go.
 type Placement struct {
 	// Zones is the number of zones. Some nodes may be in no zone. If Zones is 0, the cluster
 	// behaves like one of version 0.2, and the other fields are unused.
@@ -49,8 +44,8 @@ func (p *Plan) drawPlacement() {
 	}
 	p.Zones = pick(r, 1, 2, 3, 3, 3)
 	p.ReplaceAfter = time.Duration(5+r.IntN(20)) * time.Second
-	p.ZoneCrashInterval = fault(r, 40*time.Second, 4*time.Minute)
-	p.SettingInterval = fault(r, 30*time.Second, 4*time.Minute)
+	p.ZoneCrashInterval = intervalOrNever(r, 40*time.Second, 4*time.Minute)
+	p.SettingInterval = intervalOrNever(r, 30*time.Second, 4*time.Minute)
 	p.LoadInterval = between(r, 40*time.Second, 3*time.Minute)
 }
 
@@ -186,9 +181,9 @@ func (s *Sim) collectLoad(h *host) {
 		own.Tight = tight
 	}
 	// balanced is the last version of the topology that needed no moves. Reset it, so that the
-	// steward plans again. weighed tells the steward that there is new load to evaluate.
+	// steward plans again. newLoad tells the steward that there is new load to evaluate.
 	h.steward.balanced = 0
-	h.steward.weighed = own.Load != nil
+	h.steward.newLoad = own.Load != nil
 }
 
 // observeConditions adds the absent nodes and the load to o, as the product's steward does. An
@@ -205,7 +200,7 @@ func (s *Sim) observeConditions(h *host, o *steward.Observation) {
 		c.Overdue = absent.Overdue
 		o.Balanced = 0
 	}
-	o.Conditions, o.Weighed = *c, h.steward.weighed
+	o.Conditions, o.Weighed = *c, h.steward.newLoad
 }
 
 // pendingPlacement describes a change of placement that the leader of group 0 has yet to propose.

@@ -216,13 +216,13 @@ func (p *Plan) drawFaults(r *rand.Rand) {
 		p.SlowSyncMax = between(r, 50*time.Millisecond, 3*p.Election)
 	}
 
-	p.CrashInterval = fault(r, 20*time.Second, 4*time.Minute)
-	p.StopInterval = fault(r, 20*time.Second, 4*time.Minute)
-	p.PauseInterval = fault(r, 15*time.Second, 4*time.Minute)
-	p.CutInterval = fault(r, 10*time.Second, 3*time.Minute)
-	p.DiskInterval = fault(r, 20*time.Second, 4*time.Minute)
-	p.TransferInterval = fault(r, 10*time.Second, 2*time.Minute)
-	p.ChangeInterval = fault(r, 5*time.Second, time.Minute)
+	p.CrashInterval = intervalOrNever(r, 20*time.Second, 4*time.Minute)
+	p.StopInterval = intervalOrNever(r, 20*time.Second, 4*time.Minute)
+	p.PauseInterval = intervalOrNever(r, 15*time.Second, 4*time.Minute)
+	p.CutInterval = intervalOrNever(r, 10*time.Second, 3*time.Minute)
+	p.DiskInterval = intervalOrNever(r, 20*time.Second, 4*time.Minute)
+	p.TransferInterval = intervalOrNever(r, 10*time.Second, 2*time.Minute)
+	p.ChangeInterval = intervalOrNever(r, 5*time.Second, time.Minute)
 	p.DownMax = span(r, 20*time.Millisecond, 40*time.Second)
 	p.PauseMax = span(r, 50*time.Millisecond, 20*p.Election)
 	p.CutMax = span(r, 50*time.Millisecond, 40*time.Second)
@@ -264,8 +264,8 @@ func between(r *rand.Rand, lo, hi time.Duration) time.Duration {
 
 func pick[T any](r *rand.Rand, from ...T) T { return from[r.IntN(len(from))] }
 
-// fault draws the mean interval of a fault. In 45 % of the runs it is 0, for never.
-func fault(r *rand.Rand, lo, hi time.Duration) time.Duration {
+// intervalOrNever draws the mean interval of a fault. In 45 % of the runs it is 0, for never.
+func intervalOrNever(r *rand.Rand, lo, hi time.Duration) time.Duration {
 	d := between(r, lo, hi)
 	if chance(r, 450) {
 		return 0

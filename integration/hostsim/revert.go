@@ -108,12 +108,12 @@ func (s *Sim) takeImage(h *host) bool {
 	was := h.disk
 	h.disk = was.crash()
 	image := &directory{
-		disk:      was.crash(),
-		snapDisk:  h.snapDisk.Image(),
-		catalog:   h.catalog,
-		persisted: slices.Clone(h.persisted),
-		metaCount: h.metaCount,
-		shutOut:   h.shutOut,
+		disk:            was.crash(),
+		snapDisk:        h.snapDisk.Image(),
+		catalog:         h.catalog,
+		persisted:       slices.Clone(h.persisted),
+		catalogCommands: h.catalogCommands,
+		shutOut:         h.shutOut,
 	}
 	s.start(h)
 	// In half of the cases, make the image look as if it was taken just after this start.

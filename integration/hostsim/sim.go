@@ -44,8 +44,8 @@ type Sim struct {
 	busyUntil time.Duration // a fault keeps the clients busy until this time
 	round     int           // number of the current round of faults and healing
 	heal      healing
-	// led counts, by group, how often a leader was elected.
-	led []int
+	// electionCounts counts, by group, how often a leader was elected.
+	electionCounts []int
 	// memberships has, by group, the latest membership that has taken effect on any node.
 	memberships []wire.Membership
 	// groupStates says of each group where it is in its life, for example live or being imported.
@@ -57,9 +57,9 @@ type Sim struct {
 	// imports holds all imports of snapshots from outside the cluster. Each is identified by a
 	// token. Tokens count from 1, so the import with the token t is at the index t-1.
 	imports []*importCall
-	// generations counts the data directories that were made during the run, not including those
+	// newDirs counts the data directories that were made during the run, not including those
 	// with which the first nodes began.
-	generations int
+	newDirs int
 	// keyspace is the state of the group that runs a keyspace, or nil if the plan has none.
 	keyspace *keyspace
 	// disaster is the permanent loss of several nodes, if the plan has one, and the recovery
@@ -155,7 +155,7 @@ func (s *Sim) open() {
 	s.openKeyspace()
 	s.disaster.groups = make([]dataHistory, s.plan.groups())
 	s.links = make([]*link, maxNodes*maxNodes)
-	s.led = make([]int, s.plan.groups())
+	s.electionCounts = make([]int, s.plan.groups())
 	s.groupStates = make([]groupState, s.plan.groups())
 	// Group 0 and the plan's data groups exist from the start.
 	for g := range wire.GroupID(s.plan.Groups + 1) {
@@ -167,7 +167,7 @@ func (s *Sim) open() {
 	// Add empty memberships for the groups that may be created (Spare) or imported during the run.
 	s.memberships = append(s.memberships, make([]wire.Membership, s.plan.Spare+s.plan.Imported)...)
 	for n := range wire.NodeID(s.plan.Nodes) {
-		s.add(s.newHost(n + 1))
+		s.addHost(s.newHost(n + 1))
 	}
 
 	for _, h := range s.hosts {
@@ -220,7 +220,7 @@ func (s *Sim) loop() {
 				continue
 			}
 			if h.paused() { // the task waits for the end of the pause, as with SIGSTOP
-				s.queue.Add(h.pausedTo, &t)
+				s.queue.Add(h.pausedUntil, &t)
 				continue
 			}
 			s.trace.Word(uint64(h.id))

@@ -15,13 +15,14 @@ import (
 // follower connected to its leader, or a leader connected to a majority. The simulation checks
 // three rules:
 //   - An unsupported replica wakes up (watchSleepers).
-//   - A sleeping replica grants no vote (votesAsleep).
+//   - A sleeping replica grants no vote (checkNoVoteAsleep).
 //   - The groups fall asleep once the cluster has healed, that is, after the faults have ended
 //     (awakeMember).
-//
-// An unsupported replica may stay asleep for unsupportedTimeouts election timeouts, plus the time
-// for which the simulated network may delay frames. The replica needs one timeout to notice that it
-// is unsupported. The rest allows for a peer's slow clock and for lost beacons.
+
+// unsupportedTimeouts is for how many election timeouts an unsupported replica may stay asleep, in
+// addition to the time for which the simulated network may delay frames. The replica needs one
+// timeout to notice that it is unsupported. The rest allows for a peer's slow clock and for lost
+// beacons.
 const unsupportedTimeouts = 4
 
 // sleepWatch is the state of watchSleepers for one process.
@@ -104,9 +105,9 @@ func (s *Sim) supported(h *host, st *multiraft.GroupStatus) bool {
 	return votes > len(st.Voters)/2
 }
 
-// votesAsleep returns an error if m, a message that h sends, grants a vote or pre-vote although h's
-// replica is asleep.
-func (h *host) votesAsleep(m *wire.Message) error {
+// checkNoVoteAsleep returns an error if m, a message that h sends, grants a vote or pre-vote
+// although h's replica is asleep.
+func (h *host) checkNoVoteAsleep(m *wire.Message) error {
 	if m.Reject || m.Type != wire.MsgPreVoteReply && m.Type != wire.MsgVoteReply {
 		return nil
 	}

@@ -17,8 +17,7 @@ import (
 // logs are never compacted.
 //
 // A rate, here and in calls of chance, is per thousand: 300 means 30 %. An interval of 0 means
-// never. In drawSnapshots, pick chooses one of its arguments, span draws a duration between two
-// bounds, and fault draws an interval that is 0 in many runs.
+// never. The helpers for random choices are in plan.go.
 //
 // Each simulated host has two disks, which fail separately: h.disk holds the Raft logs, and
 // h.snapDisk the snapshot store.
@@ -84,9 +83,9 @@ func (p *Plan) drawSnapshots() {
 	}
 
 	s.CrashBeforeInstall, s.NoSpace = pick(r, 0, 30, 300), pick(r, 0, 0, 50, 300)
-	s.PowerCutInterval = fault(r, 20*time.Second, 3*time.Minute)
-	s.CorruptionInterval = fault(r, 20*time.Second, 3*time.Minute)
-	s.SnapshotInterval = fault(r, 5*time.Second, 2*time.Minute)
+	s.PowerCutInterval = intervalOrNever(r, 20*time.Second, 3*time.Minute)
+	s.CorruptionInterval = intervalOrNever(r, 20*time.Second, 3*time.Minute)
+	s.SnapshotInterval = intervalOrNever(r, 5*time.Second, 2*time.Minute)
 }
 
 // openSnapDisk opens a host's snapshot store. It returns false if the power was cut meanwhile.
@@ -112,7 +111,7 @@ func (s *Sim) openSnapDisk(h *host) bool {
 	h.snapDisk.Written = func(g wire.GroupID, snap wire.Snapshot, state []byte) {
 		sum := check.Sum(state)
 		s.trace.words(uint64(h.id)<<32|uint64(g), uint64(snap.Index), sum)
-		commands, _, err := openState(state)
+		commands, _, err := parseState(state)
 		if err == nil && !h.forked(g) {
 			err = s.checks.snapshots.Made(h.id, g, &snap, sum, commands, s.checks.machines.CountTo(g, snap.Index))
 		}
@@ -202,7 +201,7 @@ func (s *Sim) breakReplica(h *host) bool {
 		// Skip group 0 and a group that is still being imported. Also skip a group whose log is
 		// complete from index 1, since it needs no snapshot, and a group that has no snapshots.
 		if st.Group == wire.MetadataGroup ||
-			s.groupStates[st.Group] == groupImported ||
+			s.groupStates[st.Group] == groupImporting ||
 			st.First == 1 ||
 			len(h.snapDisk.Indexes(st.Group)) == 0 {
 			continue
@@ -212,7 +211,7 @@ func (s *Sim) breakReplica(h *host) bool {
 		// The 9 is how many of the newest snapshots to damage. A store keeps only two, so any
 		// larger number means all of them.
 		s.failIf("snapDisk", h.snapDisk.Corrupt(st.Group, 9, s.rng.IntN))
-		h.broken = st.Group
+		h.brokenGroup = st.Group
 		s.crashAndRestart(h)
 		return true
 	}
@@ -249,8 +248,9 @@ func (s *Sim) makeSnapshot(h *host) {
 
 	applied := h.watchers[g].Applied()
 	s.traceAndHash("node %d is asked for a snapshot of group %d", h.id, g)
-	// expect makes the run fail unless the request is answered exactly once, or the process dies.
-	answered := s.expect(h, fmt.Sprintf("a snapshot of group %d", g))
+	// expectAnswer makes the run fail unless the request is answered exactly once, or the process
+	// dies.
+	answered := s.expectAnswer(h, fmt.Sprintf("a snapshot of group %d", g))
 	h.stepper.MakeSnapshot(g, func(made wire.Snapshot, err error) {
 		answered()
 		s.tracef("node %d answers with a snapshot of group %d at %d: %v", h.id, g, made.Index, err)

@@ -14,25 +14,25 @@ import (
 )
 
 // This file saves and restores the state machines of a simulated node. The simulation wraps each
-// machine of the product: machine wraps kv or a keyspace, and metadata wraps group 0's catalog. The
-// wrappers report to the checkers, which verify the run, and inject the faults that the run's plan
-// (s.plan) asks for. s.failIf ends the run if its error is not nil, and names the checker.
+// machine of the product: machine wraps kv or a keyspace, and catalogMachine wraps group 0's
+// catalog. The wrappers report to the checkers, which verify the run, and inject the faults that
+// the run's plan (s.plan) asks for. s.failIf ends the run if its error is not nil, and names the
+// checker.
 //
 // m.h is a machine's simulated host, and m.h.s the simulation. m.state is the product's machine,
 // m.at the index that it has applied, and m.count its number of commands.
-//
-// A simulated machine's snapshot has four parts:
+
+// stateHeaderBytes is the size of the first two of the four parts of a simulated machine's
+// snapshot:
 //   - the number of applied commands, for the checkers (8 bytes);
 //   - the size of the padding (8 bytes);
 //   - the padding, which makes a transfer take several chunks (Plan.Padding);
 //   - the state of the product's own machine.
-//
-// stateHeaderBytes is the size of the first two.
 const stateHeaderBytes = 16
 
-// openState parses a snapshot. It returns the number of commands, and the state of the product's
+// parseState parses a snapshot. It returns the number of commands, and the state of the product's
 // machine.
-func openState(b []byte) (commands int, body []byte, err error) {
+func parseState(b []byte) (commands int, body []byte, err error) {
 	if len(b) < stateHeaderBytes {
 		return 0, nil, fmt.Errorf("a state of %d bytes", len(b))
 	}
@@ -162,8 +162,8 @@ func (m *machine) Restore(at wire.Index, state io.Reader) error {
 
 	// Check that the applied index which the engine reports for the group is plausible, now that
 	// the machine is about to jump to at.
-	s.watch(h, m.group, at)
-	count, body, err := openState(raw)
+	s.checkAppliedIndex(h, m.group, at)
+	count, body, err := parseState(raw)
 	// idleRestore is a deliberate bug that makes the restore do nothing. Tests use it to see that
 	// the checkers notice.
 	if err == nil && s.plan.sabotage != idleRestore {
@@ -220,13 +220,13 @@ func (s *Sim) restored(h *host, g wire.GroupID, was, at wire.Index, raw []byte) 
 }
 
 // Freeze implements multiraft.Snapshotter.
-func (m *metadata) Freeze() (multiraft.Frozen, error) {
+func (m *catalogMachine) Freeze() (multiraft.Frozen, error) {
 	view := m.h.catalog
-	return m.h.s.freeze(m.h.metaCount, view.WriteState, func() error { return nil }), nil
+	return m.h.s.freeze(m.h.catalogCommands, view.WriteState, func() error { return nil }), nil
 }
 
 // Restore implements multiraft.Snapshotter: the state and its index become durable atomically.
-func (m *metadata) Restore(at wire.Index, state io.Reader) error {
+func (m *catalogMachine) Restore(at wire.Index, state io.Reader) error {
 	h, s := m.h, m.h.s
 	raw, err := io.ReadAll(state)
 	switch {
@@ -240,8 +240,8 @@ func (m *metadata) Restore(at wire.Index, state io.Reader) error {
 		return errMachine
 	}
 
-	s.watch(h, wire.MetadataGroup, at)
-	count, body, err := openState(raw)
+	s.checkAppliedIndex(h, wire.MetadataGroup, at)
+	count, body, err := parseState(raw)
 	if err != nil {
 		return err
 	}
@@ -252,7 +252,7 @@ func (m *metadata) Restore(at wire.Index, state io.Reader) error {
 	}
 
 	s.restored(h, wire.MetadataGroup, h.catalog.Applied, at, raw)
-	h.metaCount = count
+	h.catalogCommands = count
 	m.advance(next)
 	return m.commit()
 }

@@ -32,24 +32,25 @@ const bulkSeeds = 3
 // In this file, h is a simulated node, and h.stepper makes calls to its Raft engine. s.checks holds
 // the checkers, which are told what happens and fail the run if an invariant is broken. s.stats
 // only counts events.
-//
-// schedule tracks the running tasks and their retries. agenda lists the groups that Decide must
-// examine again, and feed reports the groups whose status in the engine has changed. balanced is
-// the latest version of the topology that needed no new placements. It is handed from each Decision
-// to the next Observation, so that this version is not planned again, and 0 forces a new plan.
 type stewardState struct {
+	// schedule tracks the running tasks and their retries.
 	schedule *steward.Schedule
+	// balanced is the latest version of the topology that needed no new placements. It is handed
+	// from each Decision to the next Observation, so that this version is not planned again.
+	// Setting it to 0 forces a new plan.
 	balanced uint64
-	agenda   *steward.Agenda // nil before the first poll
-	feed     *multiraft.Feed
-	imports  map[uint64]bool // the imports of groups that run on this node, by their tokens
+	// agenda lists the groups that Decide must examine again. It is nil before the first poll.
+	agenda *steward.Agenda
+	// feed reports the groups whose status in the engine has changed.
+	feed    *multiraft.Feed
+	imports map[uint64]bool // the imports of groups that run on this node, by their tokens
 
-	// These hold the steward's view of the other nodes and of the load. weighed says that the nodes
+	// These hold the steward's view of the other nodes and of the load. newLoad says that the nodes
 	// have reported a new load, which no Decision has evaluated yet.
 	absences   steward.Absences
 	scales     placement.Scales
 	conditions placement.Conditions
-	weighed    bool
+	newLoad    bool
 }
 
 // poll calls pollNow periodically.
@@ -73,7 +74,7 @@ func (s *Sim) pollNow(h *host) {
 	// Keep puts the groups that d leaves unfinished on the agenda of the next poll.
 	h.steward.agenda.Keep(&d)
 	h.steward.balanced = d.Balanced
-	h.steward.weighed = h.steward.weighed && !d.Weighed
+	h.steward.newLoad = h.steward.newLoad && !d.Weighed
 	for i := range d.Tasks {
 		if t := &d.Tasks[i]; h.steward.schedule.Begin(t, s.clock()) {
 			s.runTask(h, t, 0)
@@ -209,17 +210,17 @@ func (s *Sim) perform(h *host, g wire.GroupID, a steward.Action, then func(catal
 // late. The product does not forward these commands.
 func (s *Sim) placeAll(h *host, a steward.PlaceAll, done func(error)) {
 	var failed error
-	open := 1 // open counts the unanswered commands, plus one until the loop ends
+	unanswered := 1 // the commands, plus one until the loop ends
 	answered := func(_ catalog.Result, err error) {
 		failed = errors.Join(failed, err)
-		open--
-		if open == 0 {
+		unanswered--
+		if unanswered == 0 {
 			done(failed)
 		}
 	}
 	for _, c := range a.Commands {
 		if !a.Outdated(&h.catalog, c.ID) {
-			open++
+			unanswered++
 			s.stats.BulkPlaced++
 			s.perform(h, c.ID, steward.Propose{Command: c}, answered)
 		}
@@ -228,8 +229,8 @@ func (s *Sim) placeAll(h *host, a steward.PlaceAll, done func(error)) {
 }
 
 // requestThen makes a request to the engine of h by calling ask, with a timeout and a check that it
-// is answered only once (adminRequest). It passes the answer to then, in a separate step of the
-// simulation.
+// is answered only once (adminRequest). In a separate step of the simulation, it calls
+// then(answer).
 func (s *Sim) requestThen(h *host, what string, ask func(done func(error)) *multiraft.Call, then func(error)) {
 	s.adminRequest(h, what, func(done func(error)) *multiraft.Call {
 		return ask(func(err error) {
@@ -244,15 +245,15 @@ func (s *Sim) requestThen(h *host, what string, ask func(done func(error)) *mult
 //
 // That check is skipped if a recovery from a lost quorum may have discarded the command. There are
 // two such cases. Either h is one of the lost nodes, whose history has parted from that of the
-// survivors (h.forked). Or a recovery has happened since submit was called, and current
-// returns false.
+// survivors (h.forked). Or a recovery has happened since submit was called, and notForked returns
+// false.
 func (s *Sim) submit(h *host, what string, g wire.GroupID, command []byte, then func(multiraft.Result, error)) {
 	var result multiraft.Result
-	current := s.sameHistory(g)
+	notForked := s.sameHistory(g)
 	s.requestThen(h, what, func(done func(error)) *multiraft.Call {
 		return h.stepper.Propose(g, command, func(r multiraft.Result, err error) {
 			result = r
-			if err == nil && !h.forked(g) && current() {
+			if err == nil && !h.forked(g) && notForked() {
 				s.failIf("machines", s.checks.machines.Acknowledged(g, r.Index, check.Sum(command)))
 			}
 			done(err)
@@ -290,10 +291,10 @@ func (s *Sim) endReplica(h *host, g wire.GroupID, done func(error)) {
 			s.stats.Ended++
 			s.traceAndHash("node %d has ended its replica of group %d", h.id, g)
 			h.watchers[g], h.machines[g] = nil, nil
-			// h.broken is the data group whose snapshots on this disk were all damaged. That
+			// h.brokenGroup is the data group whose snapshots on this disk were all damaged. That
 			// replica is gone, so reset the field. Group 0 stands for no group here.
-			if h.broken == g {
-				h.broken = wire.MetadataGroup
+			if h.brokenGroup == g {
+				h.brokenGroup = wire.MetadataGroup
 			}
 			s.checks.watchers.Ended(h.id, g)
 			if !h.obsolete() {

@@ -35,8 +35,8 @@ var errStream = &wire.Error{Code: wire.CodeUnreachable, Detail: "the connection 
 // Each end is used by a host's courier, c, which is the product's code for sending and receiving
 // snapshots. The simulation runs the courier's goroutines one at a time, as "routines"
 // (courier.go). A Read that has to wait suspends its routine (c.block), and wake resumes it.
-// c.within runs a function after a random delay of at most the given simulated time, and c.await
-// also suspends the routine until then. c.dead says that the host's process has ended.
+// c.afterAtMost runs a function after a random delay of at most the given simulated time, and
+// c.await also suspends the routine until then. c.dead says that the host's process has ended.
 type transfer struct {
 	id               int
 	link             *link
@@ -89,7 +89,7 @@ func (c *hostCourier) open(ctx context.Context, to wire.NodeID) (courier.Stream,
 
 // watch polls ctx in simulated time, and fails the stream when ctx has ended.
 func (e *streamEnd) watch(ctx context.Context) {
-	e.c.within(contextPollInterval, func() {
+	e.c.afterAtMost(contextPollInterval, func() {
 		if ctx.Err() != nil {
 			e.fail()
 		} else if e.err == nil {
@@ -116,7 +116,7 @@ func (l *link) endTransfers() {
 	for _, t := range ended {
 		for _, e := range []*streamEnd{&t.sender, &t.receiver} {
 			if e.c != nil {
-				e.c.within(0, e.fail)
+				e.c.afterAtMost(0, e.fail)
 			}
 		}
 	}
@@ -152,12 +152,12 @@ func (e *streamEnd) Read(b []byte) (int, error) {
 		// outdated epoch, since that is how it learns of the epoch. It must then give up the
 		// transfer, so reading another packet is a violation.
 		//
-		// So first report the error in stale, which the previous packet has left. Then store there
-		// the error for this packet, which Reached returns if the packet is outdated. The last
-		// argument says that the receiver of a snapshot also demands that the sender has applied
-		// the current epoch.
-		c.s.failIf("fence", e.reader.stale)
-		e.reader.stale = c.s.checks.fence.Reached(c.h.id, c.h.known, p.stamp, e == &e.t.receiver)
+		// So first report the error in staleFrameErr, which the previous packet has left. Then
+		// store there the error for this packet, which Reached returns if the packet is outdated.
+		// The last argument says that the receiver of a snapshot also demands that the sender has
+		// applied the current epoch.
+		c.s.failIf("fence", e.reader.staleFrameErr)
+		e.reader.staleFrameErr = c.s.checks.fence.Reached(c.h.id, c.h.confirmedEpoch, p.stamp, e == &e.t.receiver)
 	}
 
 	n := copy(b, p.bytes[p.read:])

@@ -37,7 +37,7 @@ func (h *host) runIn(incarnation int, do func()) {
 	switch {
 	case !h.up || h.incarnation != incarnation:
 	case h.paused():
-		h.afterInEngine(h.pausedTo-h.s.now, do)
+		h.afterInEngine(h.pausedUntil-h.s.now, do)
 	default:
 		do()
 		if h.up { // otherwise do has ended the process

@@ -24,20 +24,20 @@ import (
 type Imports struct {
 	// groups is indexed by group id. at(&c.groups, g) returns a pointer to the element of g, which
 	// is zero for a group that was never imported.
-	groups []imported
+	groups []importProgress
 }
 
-// imported is the progress of one import. node is the importing node, and index is the log index of
-// the imported state.
-type imported struct {
+// importProgress is the progress of one import. node is the importing node, and index is the log
+// index of the imported state.
+type importProgress struct {
 	stage importStage
 	node  wire.NodeID
 	index wire.Index
-	// has lists the nodes that have restored the state. sum is the digest of the value of one key
-	// in that state, which no client overwrites. So that key shows at any later time whether a
-	// replica has got the imported state.
-	has []wire.NodeID
-	sum uint64
+	// restoredOn lists the nodes that have restored the state. sum is the digest of the value of
+	// one key in that state, which no client overwrites. So that key shows at any later time
+	// whether a replica has got the imported state.
+	restoredOn []wire.NodeID
+	sum        uint64
 	// refused says that the caller was told that the import has failed.
 	refused bool
 }
@@ -67,7 +67,7 @@ func (c *Imports) Begun(g wire.GroupID, node wire.NodeID, index wire.Index, sum 
 	if i.stage != importNone || idUsed {
 		return fmt.Errorf("id %d is given out to node %d for an import, and was given out before", g, node)
 	}
-	*i = imported{stage: importBegun, node: node, index: index, sum: sum}
+	*i = importProgress{stage: importBegun, node: node, index: index, sum: sum}
 	return nil
 }
 
@@ -81,8 +81,8 @@ func (c *Imports) CheckMembers(node wire.NodeID, g wire.GroupID, members *wire.M
 
 // Restored records that node's machine of g has taken over a state at index.
 func (c *Imports) Restored(node wire.NodeID, g wire.GroupID, index wire.Index) {
-	if i := at(&c.groups, g); index >= i.index && !slices.Contains(i.has, node) {
-		i.has = append(i.has, node)
+	if i := at(&c.groups, g); index >= i.index && !slices.Contains(i.restoredOn, node) {
+		i.restoredOn = append(i.restoredOn, node)
 	}
 }
 
@@ -106,7 +106,7 @@ func (c *Imports) Made(g wire.GroupID, first wire.Index) error {
 		return fmt.Errorf("group %d is made of an import that is not under way", g)
 	case i.refused:
 		return fmt.Errorf("group %d exists, but its import was reported as failed", g)
-	case first <= i.index || !slices.Contains(i.has, i.node):
+	case first <= i.index || !slices.Contains(i.restoredOn, i.node):
 		return fmt.Errorf("group %d is announced before node %d has its state at %d: its log begins at %d",
 			g, i.node, i.index, first)
 	}

@@ -30,13 +30,13 @@ type Machines struct {
 // history holds the commands of one group, in the order in which they were applied.
 type history struct {
 	applied []Applied
-	// knownIn[n] is a term by which command n and all earlier ones were certainly committed. So a
-	// leader of a later term must have command n.
+	// committedBy[n] is a term by which command n and all earlier ones were certainly committed. So
+	// a leader of a later term must have command n.
 	//
-	// It is the current term of the first node that applied command n, or knownIn[n-1] if that is
-	// higher. The list is therefore sorted. The term of the command's own entry cannot be used,
+	// It is the current term of the first node that applied command n, or committedBy[n-1] if that
+	// is higher. The list is therefore sorted. The term of the command's own entry cannot be used,
 	// because an entry may be committed in a later term than its own.
-	knownIn []wire.Term
+	committedBy []wire.Term
 }
 
 // Apply records that node's machine of group g has applied a as its command number n, counted from
@@ -57,10 +57,10 @@ func (c *Machines) Apply(node wire.NodeID, g wire.GroupID, n int, a Applied, ter
 				return false, fmt.Errorf("node %d applies %d@%d of group %d after %d@%d",
 					node, a.Index, a.Term, g, last.Index, last.Term)
 			}
-			term = max(term, h.knownIn[n-1])
+			term = max(term, h.committedBy[n-1])
 		}
 		h.applied = append(h.applied, a)
-		h.knownIn = append(h.knownIn, term)
+		h.committedBy = append(h.committedBy, term)
 		return true, nil
 	}
 
@@ -98,7 +98,7 @@ func (c *Machines) Acknowledged(g wire.GroupID, index wire.Index, command uint64
 func (c *Machines) Elected(node wire.NodeID, g wire.GroupID, term wire.Term, termAt func(wire.Index) wire.Term) error {
 	h := at(&c.groups, g)
 	// The first n commands are known to have been committed in earlier terms.
-	n, _ := slices.BinarySearch(h.knownIn, term)
+	n, _ := slices.BinarySearch(h.committedBy, term)
 	if n == 0 {
 		return nil
 	}
@@ -113,7 +113,7 @@ func (c *Machines) Elected(node wire.NodeID, g wire.GroupID, term wire.Term, ter
 // and so may have lost those commands.
 func (c *Machines) Forget(g wire.GroupID, index wire.Index) {
 	h, n := at(&c.groups, g), c.CountTo(g, index)
-	h.applied, h.knownIn = h.applied[:n], h.knownIn[:n]
+	h.applied, h.committedBy = h.applied[:n], h.committedBy[:n]
 }
 
 // Holds describes a replica's log. It reports whether the log has the entry with the given index

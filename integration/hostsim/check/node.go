@@ -9,16 +9,16 @@ import (
 // Readiness checks that a process becomes ready once, when group 0 has applied an entry of the
 // current leader's term.
 type Readiness struct {
-	incarnations []int
+	readyIn []int // by node: the incarnation that has last become ready
 }
 
 // BecameReady records that node became ready in term. applied is the term of group 0's last applied
 // entry there.
 func (c *Readiness) BecameReady(node wire.NodeID, incarnation int, term, applied wire.Term) error {
-	if *at(&c.incarnations, node) == incarnation {
+	if *at(&c.readyIn, node) == incarnation {
 		return fmt.Errorf("node %d is ready twice in incarnation %d", node, incarnation)
 	}
-	*at(&c.incarnations, node) = incarnation
+	*at(&c.readyIn, node) = incarnation
 	if applied != term {
 		return fmt.Errorf("node %d is ready in term %d and has applied an entry of term %d", node, term, applied)
 	}
@@ -28,10 +28,11 @@ func (c *Readiness) BecameReady(node wire.NodeID, incarnation int, term, applied
 // Watchers checks the applied index that a multiraft.Watcher reports. It must never fall while the
 // process runs, and never be ahead of the state machine.
 type Watchers struct {
-	nodes [][]seen
+	nodes [][]lastReport
 }
 
-type seen struct {
+// lastReport is the index that a watcher has last reported, and the process in which it did so.
+type lastReport struct {
 	incarnation int
 	applied     wire.Index
 }
@@ -46,11 +47,11 @@ func (c *Watchers) Saw(node wire.NodeID, incarnation int, g wire.GroupID, applie
 		return fmt.Errorf("node %d's watcher of group %d says %d before the machine has been given %d",
 			node, g, applied, next)
 	}
-	*s = seen{incarnation, applied}
+	*s = lastReport{incarnation, applied}
 	return nil
 }
 
 // Ended records that node's replica of g was removed. A new one starts from zero.
 func (c *Watchers) Ended(node wire.NodeID, g wire.GroupID) {
-	*at(at(&c.nodes, node), g) = seen{}
+	*at(at(&c.nodes, node), g) = lastReport{}
 }

@@ -11,13 +11,14 @@ import (
 //
 // A client numbers the commands of its session, and repeats a command with the same number if it
 // got no answer. Each write that takes effect raises the group's revision by one. revision is the
-// latest such revision, and done has the first answer to each command.
+// latest such revision, and firstAnswers has the first answer to each command.
 type Sessions struct {
-	revision kv.Revision
-	done     map[sequence]kv.Result
+	revision     kv.Revision
+	firstAnswers map[commandID]kv.Result
 }
 
-type sequence struct {
+// commandID identifies a command. All its repetitions have the same one.
+type commandID struct {
 	session kv.SessionID
 	number  kv.Sequence
 }
@@ -38,8 +39,8 @@ func (c *Sessions) Applied(cmd *kv.Command, r kv.Result) (effect bool, err error
 		return effect, fmt.Errorf("revision %d follows %d", r.Revision, c.revision)
 	}
 
-	s := sequence{cmd.Session, cmd.Sequence}
-	was, again := c.done[s]
+	s := commandID{cmd.Session, cmd.Sequence}
+	was, again := c.firstAnswers[s]
 	switch {
 	case again && effect:
 		return effect, fmt.Errorf("command %d of session %d takes effect at revision %d, and had at %d",
@@ -57,7 +58,7 @@ func (c *Sessions) Applied(cmd *kv.Command, r kv.Result) (effect bool, err error
 	}
 
 	if !again {
-		set(&c.done, s, r)
+		set(&c.firstAnswers, s, r)
 	}
 	return effect, nil
 }

@@ -18,19 +18,20 @@ import (
 type Snapshots struct {
 	// groups is indexed by group id. The function at returns an element, and grows the slice
 	// if needed.
-	groups []states
+	groups []groupSnapshots
 }
 
-// states holds the memberships and snapshots of one group.
-type states struct {
+// groupSnapshots holds the memberships and snapshots of one group.
+type groupSnapshots struct {
 	// memberships lists the memberships that have taken effect, by rising index.
 	memberships []wire.Membership
 	// made has the first snapshot that was made at each index.
-	made map[wire.Index]*made
+	made map[wire.Index]*madeSnapshot
 }
 
-// made describes a snapshot: the node that made it, its metadata, and a digest of its state.
-type made struct {
+// madeSnapshot describes a snapshot: the node that made it, its metadata, and a digest of its
+// state.
+type madeSnapshot struct {
 	node wire.NodeID
 	s    wire.Snapshot
 	sum  uint64
@@ -55,7 +56,7 @@ func (c *Snapshots) MembershipApplied(g wire.GroupID, m *wire.Membership) {
 // of one survivor. kept reports whether that log has the entry of a given index and term. Forget
 // drops the snapshots that end at any other entry, since new ones may be made at their indexes.
 func (c *Snapshots) Forget(g wire.GroupID, kept Holds) {
-	maps.DeleteFunc(at(&c.groups, g).made, func(i wire.Index, m *made) bool {
+	maps.DeleteFunc(at(&c.groups, g).made, func(i wire.Index, m *madeSnapshot) bool {
 		return !kept(i, m.s.Term)
 	})
 }
@@ -87,7 +88,7 @@ func (c *Snapshots) Made(node wire.NodeID, g wire.GroupID, s *wire.Snapshot, sum
 	earlier := group.made[s.Index]
 	switch {
 	case earlier == nil:
-		set(&group.made, s.Index, &made{node: node, s: *s, sum: sum})
+		set(&group.made, s.Index, &madeSnapshot{node: node, s: *s, sum: sum})
 	case earlier.s.Term != s.Term || earlier.sum != sum:
 		return fmt.Errorf("node %d's snapshot of group %d at %d of term %d is another one than node %d's of term %d",
 			node, g, s.Index, s.Term, earlier.node, earlier.s.Term)

@@ -61,9 +61,9 @@ func (o *options) run(out *bufio.Writer) bool {
 	}
 	found := o.search(out)
 	if found.failed != nil {
-		return failureReport(out, *found.failed)
+		return checkPassed(out, *found.failed)
 	}
-	fmt.Fprintf(out, "%s\n", found.sum)
+	fmt.Fprintf(out, "%s\n", found.stats)
 	if o.recheck > 0 {
 		return o.replayCheck(out, found)
 	}
@@ -86,12 +86,12 @@ func (o *options) replay(out *bufio.Writer) bool {
 	}
 	r := hostsim.Run(plan, lines)
 	fmt.Fprintf(out, "%s\nhash %d %016x\n", r.Stats, r.Seed, r.Hash)
-	return failureReport(out, r)
+	return checkPassed(out, r)
 }
 
-// failureReport reports whether the run r has passed. If it has not, failureReport prints the
+// checkPassed reports whether the run r has passed. If it has not, checkPassed prints the
 // error, and the command that reproduces it.
-func failureReport(out *bufio.Writer, r hostsim.Result) bool {
+func checkPassed(out *bufio.Writer, r hostsim.Result) bool {
 	if r.Err == nil {
 		return true
 	}

@@ -21,18 +21,18 @@ import (
 // into a plan, and hostsim.Run carries that out. The run yields a hash of all that happened in it.
 // So the same seed must always give the same hash, which replayCheck verifies.
 type searchResult struct {
-	ran    uint64
-	sum    hostsim.Stats
-	hashes map[uint64]uint64 // by seed
-	all    uint64            // sum of all hashes, which does not depend on the order of the runs
-	failed *hostsim.Result   // the first failure, nil for none
+	ran     uint64
+	stats   hostsim.Stats
+	hashes  map[uint64]uint64 // by seed
+	hashSum uint64            // sum of all hashes, which does not depend on the order of the runs
+	failed  *hostsim.Result   // the first failure, nil for none
 }
 
 func (f *searchResult) add(r *hostsim.Result) {
 	f.ran++
-	f.sum = f.sum.Plus(r.Stats)
+	f.stats = f.stats.Plus(r.Stats)
 	f.hashes[r.Seed] = r.Hash
-	f.all += r.Hash
+	f.hashSum += r.Hash
 	if r.Err != nil {
 		f.failed = r
 	}
@@ -98,9 +98,9 @@ func (o *options) runs(ctx context.Context) <-chan hostsim.Result {
 func (o *options) progress(out *bufio.Writer, f *searchResult, began time.Time) {
 	elapsed := time.Since(began)
 	fmt.Fprintf(out, "%d of %d seeds, %.1f simulated hours in %v: %.1f hours a minute, %.0f x real time; hash %016x\n",
-		f.ran, o.seeds, f.sum.Simulated.Hours(),
-		elapsed.Round(time.Second), f.sum.Simulated.Hours()/elapsed.Minutes(),
-		f.sum.Simulated.Seconds()/elapsed.Seconds(), f.all)
+		f.ran, o.seeds, f.stats.Simulated.Hours(),
+		elapsed.Round(time.Second), f.stats.Simulated.Hours()/elapsed.Minutes(),
+		f.stats.Simulated.Seconds()/elapsed.Seconds(), f.hashSum)
 	_ = out.Flush()
 }
 

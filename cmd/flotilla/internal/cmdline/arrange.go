@@ -27,11 +27,11 @@ import (
 // timeout set apart.
 type Invocation struct {
 	app *cli.App
-	// args is the line for urfave/cli: the program, the command's path, "--" and the arguments.
-	args []string
-	cmd  *cli.Command
-	// given is the original command line.
-	given []string
+	// cliArgs is the line for urfave/cli: the program, the command's path, "--" and the arguments.
+	cliArgs []string
+	cmd     *cli.Command
+	// original is the command line as the user typed it.
+	original []string
 	// help is set if the line asks for the help of cmd.
 	help bool
 	// flags has the flags that were taken out of the line. They bypass urfave/cli, which would keep
@@ -57,7 +57,7 @@ func Run(ctx context.Context, app *cli.App, args []string) (Invocation, error) {
 		_, err = io.WriteString(app.Writer, helpText(app, inv.path(), inv.cmd, slices.Contains(args, helpAllFlag)))
 		return inv, err
 	}
-	return inv, app.RunContext(context.WithValue(ctx, typedFlagsKey{}, inv.flags), inv.args)
+	return inv, app.RunContext(context.WithValue(ctx, typedFlagsKey{}, inv.flags), inv.cliArgs)
 }
 
 // HasFlag reports whether the line names a command that has this flag.
@@ -70,7 +70,7 @@ func (v Invocation) HasFlag(name string) bool {
 // also found in its short form, -o.
 func (v Invocation) RawValue(name string) string {
 	value := os.Getenv(EnvName(name))
-	for i, arg := range v.given {
+	for i, arg := range v.original {
 		if arg == "--" {
 			break
 		}
@@ -80,8 +80,8 @@ func (v Invocation) RawValue(name string) string {
 		if !isFlag || !matches {
 			continue
 		}
-		if !hasValue && i+1 < len(v.given) {
-			inline = v.given[i+1]
+		if !hasValue && i+1 < len(v.original) {
+			inline = v.original[i+1]
 		}
 		value = inline
 	}
@@ -98,43 +98,43 @@ func arrange(app *cli.App, args []string) (Invocation, error) {
 
 	r := findCommand(app, words)
 	// args[:1:1] is the program's name, without capacity, so that append does not overwrite args.
-	inv := Invocation{app: app, args: append(args[:1:1], r.path...), cmd: r.cmd, given: args}
+	inv := Invocation{app: app, cliArgs: append(args[:1:1], r.path...), cmd: r.cmd, original: args}
 	switch {
 	case r.cmd != nil && r.cmd.Action != nil && !r.help:
 		// The command has an action of its own, even if it also has subcommands. Go on to its flags
 		// and arguments, after the switch.
-	case len(r.below) > 0 && len(r.rest) > 0 && !(r.help && strings.HasPrefix(r.rest[0], "-")):
-		// A subcommand was expected, but the next word names none. The exception is a flag after a
-		// word for help, as in "flotilla help -o json". That is no mistake, and the next case shows
+	case len(r.subcommands) > 0 && len(r.rest) > 0 && !(r.help && strings.HasPrefix(r.rest[0], "-")):
+		// A subcommand was expected, but the next word names none. The exception is a flag after
+		// "help", as in "flotilla help -o json". That is no mistake, and the next case shows
 		// the help.
-		return inv, inv.unknownCommand(r.below, r.rest)
+		return inv, inv.unknownCommand(r.subcommands, r.rest)
 	case r.help || r.cmd == nil:
 		inv.help = true
 		return inv, nil
-	case len(r.below) > 0:
+	case len(r.subcommands) > 0:
 		// Usagef takes the hint, and returns a function that formats the error.
 		return inv, Usagef("see: flotilla %s --help", inv.path())("%s needs a subcommand: one of %s",
-			inv.cmd.Name, names(r.below))
+			inv.cmd.Name, joinedNames(r.subcommands))
 	}
 	// Otherwise urfave/cli would take the arguments "h" and "help" for a subcommand.
 	inv.cmd.HideHelpCommand = true
 	return inv.separate(r.rest)
 }
 
-// route is the result of following the words of a command line down the tree of commands. path has
-// the words that named commands, and rest has the remaining words.
-type route struct {
-	path  []string
-	cmd   *cli.Command   // nil if path is empty
-	below []*cli.Command // the subcommands of cmd, or the top-level commands
-	rest  []string
-	help  bool // a word for help stood in the place of a command
+// commandMatch is the result of following the words of a command line down the tree of commands.
+// path has the words that named commands, and rest has the remaining words.
+type commandMatch struct {
+	path        []string
+	cmd         *cli.Command   // nil if path is empty
+	subcommands []*cli.Command // the subcommands of cmd, or the top-level commands
+	rest        []string
+	help        bool // "help" or a help flag stood in the place of a command
 }
 
 // findCommand follows words as long as they name commands. The word "kv" may be left out.
-func findCommand(app *cli.App, words []string) route {
-	r := route{below: app.Commands, rest: words}
-	for ; len(r.rest) > 0 && len(r.below) > 0; r.rest = r.rest[1:] {
+func findCommand(app *cli.App, words []string) commandMatch {
+	r := commandMatch{subcommands: app.Commands, rest: words}
+	for ; len(r.rest) > 0 && len(r.subcommands) > 0; r.rest = r.rest[1:] {
 		word := r.rest[0]
 		if word == "help" || isHelpFlag(word) {
 			r.help = true
@@ -143,15 +143,15 @@ func findCommand(app *cli.App, words []string) route {
 		// If the first word is no command but a subcommand of kv, as in "flotilla put",
 		// insert "kv".
 		if kv := app.Command("kv"); r.cmd == nil && app.Command(word) == nil && kv.Command(word) != nil {
-			r.path, r.below = []string{kv.Name}, kv.Subcommands
+			r.path, r.subcommands = []string{kv.Name}, kv.Subcommands
 		}
-		i := slices.IndexFunc(r.below, func(c *cli.Command) bool { return c.HasName(word) })
+		i := slices.IndexFunc(r.subcommands, func(c *cli.Command) bool { return c.HasName(word) })
 		if i < 0 {
 			break
 		}
-		r.cmd = r.below[i]
+		r.cmd = r.subcommands[i]
 		r.path = append(r.path, word)
-		r.below = r.cmd.Subcommands
+		r.subcommands = r.cmd.Subcommands
 	}
 	return r
 }
@@ -218,13 +218,13 @@ func (v Invocation) separate(rest []string) (Invocation, error) {
 		}
 		v.flags[f.Names()[0]] = append(v.flags[f.Names()[0]], value)
 	}
-	v.args = append(append(v.args, "--"), positional...)
+	v.cliArgs = append(append(v.cliArgs, "--"), positional...)
 	return v, nil
 }
 
 // path returns the words that name the command, such as "kv put". It is valid only until separate
-// has appended the arguments to v.args.
-func (v Invocation) path() string { return strings.Join(v.args[1:], " ") }
+// has appended the arguments to v.cliArgs.
+func (v Invocation) path() string { return strings.Join(v.cliArgs[1:], " ") }
 
 // cutFlag takes an argument like --name=value apart.
 func cutFlag(arg string) (name, value string, hasValue bool) {
@@ -239,8 +239,8 @@ func isVersionFlag(arg string) bool {
 	return arg == "--version" || arg == "-version" || arg == "-v"
 }
 
-// names lists the visible commands.
-func names(commands []*cli.Command) string {
+// joinedNames returns the names of the visible commands, separated by commas.
+func joinedNames(commands []*cli.Command) string {
 	var list []string
 	for _, c := range visible(commands) {
 		list = append(list, c.Name)

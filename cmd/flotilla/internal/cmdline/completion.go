@@ -76,29 +76,29 @@ func FlagWords(name string) []string { return flagWords[name] }
 // ":files" or ":directories", and the shell completes the path itself. A placeholder, such as FILE
 // or DIR, is the name that the help gives to a value.
 func candidates(app *cli.App, before []string, current string) (lines []string) {
-	// r.cmd is the command so far, and nil before the first word. r.below are the subcommands that
-	// may follow it, and r.rest the words after it.
+	// r.cmd is the command so far, and nil before the first word. r.subcommands may follow it, and
+	// r.rest has the words after it.
 	r := findCommand(app, before)
 	f, prefix := r.awaitedValue(current)
 	if r.cmd != nil && r.cmd.Action != nil && (len(r.rest) > 0 || strings.HasPrefix(current, "-")) {
-		r.below = nil // Flags or arguments have begun, so no subcommand can follow.
+		r.subcommands = nil // Flags or arguments have begun, so no subcommand can follow.
 	}
 
 	switch {
-	case len(r.below) > 0 && len(r.rest) > 0:
+	case len(r.subcommands) > 0 && len(r.rest) > 0:
 		// An earlier word is an unknown command.
 		return nil
-	case len(r.below) > 0:
+	case len(r.subcommands) > 0:
 		// Complete a command. At the top level, those of kv may be typed without "kv".
 		if r.cmd == nil {
-			r.below = slices.Concat(r.below, app.Command("kv").Subcommands)
+			r.subcommands = slices.Concat(r.subcommands, app.Command("kv").Subcommands)
 		}
-		for _, c := range visible(r.below) {
+		for _, c := range visible(r.subcommands) {
 			lines = append(lines, c.Name+"\t"+summary(c))
 		}
 	case f != nil:
 		// Complete the value of the flag f.
-		if kind := pathKind(describeFlag(f).placeholder); kind != nil {
+		if kind := pathCompletion(describeFlag(f).placeholder); kind != nil {
 			return kind
 		}
 		for _, word := range flagWords[f.Names()[0]] {
@@ -115,9 +115,9 @@ func candidates(app *cli.App, before []string, current string) (lines []string) 
 		// Complete an argument, if its placeholder in ArgsUsage names a path. For a usage like
 		// "NAME FILE", NAME counts as given once any word follows the command.
 		if len(r.rest) > 0 {
-			return pathKind(strings.TrimPrefix(r.cmd.ArgsUsage, "NAME "))
+			return pathCompletion(strings.TrimPrefix(r.cmd.ArgsUsage, "NAME "))
 		}
-		return pathKind(r.cmd.ArgsUsage)
+		return pathCompletion(r.cmd.ArgsUsage)
 	}
 	return slices.DeleteFunc(lines, func(line string) bool {
 		return !strings.HasPrefix(line, current)
@@ -126,7 +126,7 @@ func candidates(app *cli.App, before []string, current string) (lines []string) 
 
 // awaitedValue returns the flag whose value is being typed, or nil. There are two forms. If current
 // is "--flag=va", prefix is "--flag=". If current is the word after "--flag", prefix is empty.
-func (r route) awaitedValue(current string) (f cli.Flag, prefix string) {
+func (r commandMatch) awaitedValue(current string) (f cli.Flag, prefix string) {
 	word, _, inline := strings.Cut(current, "=")
 	switch {
 	case inline:
@@ -145,9 +145,9 @@ func (r route) awaitedValue(current string) (f cli.Flag, prefix string) {
 	return f, prefix
 }
 
-// pathKind returns the line that makes the shell complete files or directories, or nil if the
+// pathCompletion returns the line that makes the shell complete files or directories, or nil if the
 // placeholder names neither.
-func pathKind(placeholder string) []string {
+func pathCompletion(placeholder string) []string {
 	switch {
 	case strings.HasPrefix(placeholder, "FILE"):
 		return []string{":files"}
@@ -186,6 +186,7 @@ func describeFlag(f cli.Flag) (t flagText) {
 	return t
 }
 
+// withDefault returns the usage text, followed by the default value if there is one.
 func (t flagText) withDefault() string {
 	if t.defaultValue == "" {
 		return t.usage

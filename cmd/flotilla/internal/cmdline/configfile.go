@@ -98,10 +98,10 @@ func unknownKeyHint(entries []yamlflags.Entry, known []string) string {
 	for _, e := range entries {
 		keys = append(keys, e.Key)
 	}
-	// Only the commands that run a node have nodeFlag. Such a command may have been given etcd's
-	// configuration. A client command may have been given a node's.
-	if slices.Contains(known, nodeFlag) {
-		hint := etcdServerFlags.answerAll(keys, known, func(flag string) string { return flag })
+	// Only the commands that run a node have nodeOnlyFlag. Such a command may have been given
+	// etcd's configuration. A client command may have been given a node's.
+	if slices.Contains(known, nodeOnlyFlag) {
+		hint := etcdServerFlags.adviceForAll(keys, known, func(flag string) string { return flag })
 		if hint != "" {
 			return hint
 		}

@@ -39,10 +39,10 @@ func (s *Settings) Inherited(x Setting) bool {
 // Kubernetes sets for a service, such as FLOTILLA_SERVICE_HOST for a service named flotilla.
 var foreignVariable = regexp.MustCompile(`^FLOTILLA_CLUSTER_DIR=|_SERVICE_(HOST|PORT\w*)=|_PORT_\d+_(TCP|UDP)|_PORT=(tcp|udp)://`)
 
-// etcdVariables returns a warning for each variable that would configure an etcd server, with
-// advice on what to use instead. Such variables are left over when a container's etcd image is
+// etcdVariableWarnings returns a warning for each variable that would configure an etcd server,
+// with advice on what to use instead. Such variables are left over when a container's etcd image is
 // replaced by flotilla's. etcdServerFlags is the table of etcd's flags and their equivalents.
-func etcdVariables(environ []string) (warnings []string) {
+func etcdVariableWarnings(environ []string) (warnings []string) {
 	for _, entry := range environ {
 		name, value, _ := strings.Cut(entry, "=")
 		rest, theirs := strings.CutPrefix(name, "ETCD_")
@@ -56,10 +56,10 @@ func etcdVariables(environ []string) (warnings []string) {
 	return warnings
 }
 
-// strayVariables returns a warning for each FLOTILLA_ variable that no command reads. Unless all is
-// set, it warns only of those that look like a misspelled flag, because users' scripts may have
-// FLOTILLA_ variables of their own.
-func strayVariables(app *cli.App, environ []string, all bool) (warnings []string) {
+// strayVariableWarnings returns a warning for each FLOTILLA_ variable that no command reads. Unless
+// all is set, it warns only of those that look like a misspelled flag, because users' scripts may
+// have FLOTILLA_ variables of their own.
+func strayVariableWarnings(app *cli.App, environ []string, all bool) (warnings []string) {
 	var known []string
 	EachCommand(app.Commands, func(_ string, c *cli.Command) {
 		known = append(known, flagNames(c.Flags)...)

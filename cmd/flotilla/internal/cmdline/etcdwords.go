@@ -8,35 +8,37 @@ import (
 // This file has the advice for users who type etcd's flags or etcdctl's commands at flotilla. The
 // command line is still refused, but the error says what to use instead, as in "etcd's
 // --max-txn-ops: use --etcd-max-txn-ops".
-//
-// nodeFlag identifies the commands that take a node's settings, such as serve. They all have this
-// flag, and no other command has it.
-const nodeFlag = "etcd-listen"
+
+// nodeOnlyFlag identifies the commands that take a node's settings, such as serve. They all have
+// this flag, and no other command has it.
+const nodeOnlyFlag = "etcd-listen"
 
 // equivalent is one row of advice. It says what to use instead of some flags of etcd or etcdctl.
 type equivalent struct {
-	// theirs has etcd's flag names, separated by spaces. A name that ends in * is a prefix.
-	theirs string
-	// ours is flotilla's flag, and text follows its name in the advice. If no flag does the job,
-	// ours is "" and text is the whole advice.
-	ours, text string
+	// etcdNames has etcd's flag names, separated by spaces. A name that ends in * is a prefix.
+	etcdNames string
+	// flotillaFlag is the flag to use instead, and text follows its name in the advice. If no flag
+	// does the job, flotillaFlag is "" and text is the whole advice.
+	flotillaFlag, text string
 }
 
 // advice returns the text for the user. spell returns the name of a flag in the form that the user
 // has used: with dashes for the command line, as a key of the configuration file, or as an
 // environment variable.
 func (e equivalent) advice(spell func(flag string) string) string {
-	if e.ours == "" {
+	if e.flotillaFlag == "" {
 		return e.text
 	}
-	return "use " + spell(e.ours) + e.text
+	return "use " + spell(e.flotillaFlag) + e.text
 }
 
+// equivalents is a table of advice.
 type equivalents []equivalent
 
+// find returns the first row that covers the flag of etcd or etcdctl with this name.
 func (table equivalents) find(name string) (equivalent, bool) {
 	for _, e := range table {
-		for theirs := range strings.FieldsSeq(e.theirs) {
+		for theirs := range strings.FieldsSeq(e.etcdNames) {
 			prefix, isPrefix := strings.CutSuffix(theirs, "*")
 			if theirs == name || isPrefix && strings.HasPrefix(name, prefix) {
 				return e, true
@@ -46,13 +48,13 @@ func (table equivalents) find(name string) (equivalent, bool) {
 	return equivalent{}, false
 }
 
-// answerAll returns a line of advice for each of names that is in the table. It skips the names in
-// known, which are the command's own flags. So a user who has pasted a whole command line of etcd
-// gets all of it translated in one run.
+// adviceForAll returns a line of advice for each of names that is in the table. It skips the names
+// in known, which are the command's own flags. So a user who has pasted a whole command line of
+// etcd gets all of it translated in one run.
 //
-// names[0] is the flag that has caused the error. If there is no advice for that flag, answerAll
+// names[0] is the flag that has caused the error. If there is no advice for that flag, adviceForAll
 // returns "".
-func (table equivalents) answerAll(names, known []string, spell func(flag string) string) string {
+func (table equivalents) adviceForAll(names, known []string, spell func(flag string) string) string {
 	var lines []string
 	for i, name := range names {
 		e, found := table.find(name)
@@ -193,11 +195,11 @@ var etcdctlCommands = map[string]string{
 	"lease timetolive": useEtcdctl,
 }
 
-// etcdctlCommand returns the advice for a command of etcdctl that was typed after "flotilla" or
-// "flotilla etcd", or "". path has the leading words that are commands of flotilla, and rest begins
-// with the first word that is not. For "flotilla member promote 4", path is "member" and rest is
-// "promote 4".
-func etcdctlCommand(path, rest []string) string {
+// etcdctlCommandAdvice returns the advice for a command of etcdctl that was typed after "flotilla"
+// or "flotilla etcd", or "". path has the leading words that are commands of flotilla, and rest
+// begins with the first word that is not. For "flotilla member promote 4", path is "member" and
+// rest is "promote 4".
+func etcdctlCommandAdvice(path, rest []string) string {
 	if len(path) > 0 && path[0] == "etcd" {
 		path = path[1:]
 	}

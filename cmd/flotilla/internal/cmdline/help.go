@@ -8,18 +8,18 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+// This file writes the help of a command: its usage line, examples, lists of its subcommands and
+// flags, and a footer that says where to find more. The lists are divided into titled groups
+// (layout.go). To stay short, --help shows only the names for some groups, and leaves others out.
+// --help-all describes them all.
+
 const (
-	// The help of a command has its usage line, examples, lists of its subcommands and flags, and a
-	// foot that says where to find more. The lists are divided into titled groups. To stay short,
-	// --help shows only the names for some groups, and leaves others out. --help-all describes
-	// them all.
-	//
 	// helpAllFlag is the flag that asks for the full help.
 	helpAllFlag = "--help-all"
 	// helpWidth is the width of a common terminal.
 	helpWidth = 80
-	// maxTermWidth limits the left column of a list, which has the terms (see helpRow). A longer
-	// term gets a line of its own.
+	// maxTermWidth limits the left column of a list, which has the commands or flags
+	// (helpRow.term). A longer entry gets a line of its own.
 	maxTermWidth = 24
 )
 
@@ -60,7 +60,7 @@ func helpText(app *cli.App, path string, c *cli.Command, all bool) string {
 		return helpRow{name: sub.Name, term: sub.Name, text: summary(sub)}
 	})
 	writeGroups(&p, flagGroups(app, path, c), p.flagRow)
-	p.writeFoot(commandLine, c)
+	p.writeFooter(commandLine, c)
 	return p.String()
 }
 
@@ -146,9 +146,9 @@ func (p *helpPage) writeExamples(examples string) {
 	}
 }
 
-// writeFoot writes the last lines, which say where to find more. commandLine is the words that
+// writeFooter writes the last lines, which say where to find more. commandLine is the words that
 // run c.
-func (p *helpPage) writeFoot(commandLine string, c *cli.Command) {
+func (p *helpPage) writeFooter(commandLine string, c *cli.Command) {
 	var rows []helpRow
 	if len(c.Subcommands) > 0 {
 		rows = append(rows, helpRow{term: "Flags and examples:", text: commandLine + " COMMAND --help"})

@@ -13,14 +13,14 @@ import (
 // value may have several items. combine joins the values when the command line is read. The command
 // then gets the list from Settings.Items, or from Settings.Paths if the items are files or
 // directories. Paths need their own rules, because a path may itself contain commas and spaces.
-//
+
 // isList reports whether f takes a list. That is so if its placeholder, the word for its value in
 // the help, has a comma, like HOST[,HOST]. Deciding by the placeholder keeps the help and the
 // parser in agreement.
 func isList(f cli.Flag) bool { return strings.Contains(describeFlag(f).placeholder, ",") }
 
 // isPath reports whether the placeholder of f names files or directories.
-func isPath(f cli.Flag) bool { return pathKind(describeFlag(f).placeholder) != nil }
+func isPath(f cli.Flag) bool { return pathCompletion(describeFlag(f).placeholder) != nil }
 
 // SplitList splits text into items at commas and white space.
 func SplitList(text string) []string {

@@ -48,8 +48,8 @@ type commandsPage struct {
 	// flagNotes maps the path of a command to a text that replaces its list of flags.
 	flagNotes   map[string]string
 	describedAt map[flagItem]string // a link to the section that describes each item
-	// rare has a line for each command that the help shows only on request.
-	rare strings.Builder
+	// rareList has a line for each command that the help shows only on request.
+	rareList strings.Builder
 }
 
 // MarkdownCommands returns the reference page of the commands. It has an index, the flags in
@@ -74,7 +74,7 @@ func MarkdownCommands(app *cli.App, common []cli.Flag, flagNotes map[string]stri
 			// A command gets a section, unless the help shows it only on request. Such a command,
 			// and each of its subcommands, gets only a line in the list of rare commands.
 			if group.Detail != OnRequest {
-				p.writeFamily(top)
+				p.writeTopLevelCommand(top)
 				continue
 			}
 			shared := p.sharedItems(top)
@@ -82,12 +82,12 @@ func MarkdownCommands(app *cli.App, common []cli.Flag, flagNotes map[string]stri
 				p.noteRare(path, c, shared)
 			})
 			if len(shared) > 0 {
-				fmt.Fprintf(&p.rare, "- each command of `%s` also takes %s\n", top.Name, flagList(shared))
+				fmt.Fprintf(&p.rareList, "- each command of `%s` also takes %s\n", top.Name, flagList(shared))
 			}
 		}
 	}
 	return p.String() + "\n## Rare and older commands\n\nThe `--help` of each describes its flags.\n\n" +
-		p.rare.String()
+		p.rareList.String()
 }
 
 // writeIndex writes one line for each group, with links to its commands. path is the path of their
@@ -109,8 +109,8 @@ func (p *commandsPage) writeIndex(path string, groups []filledGroup[*cli.Command
 
 func markdownAnchor(path string) string { return "#flotilla-" + strings.ReplaceAll(path, " ", "-") }
 
-// writeFamily writes the sections of a top-level command and its subcommands.
-func (p *commandsPage) writeFamily(top *cli.Command) {
+// writeTopLevelCommand writes the sections of a top-level command and its subcommands.
+func (p *commandsPage) writeTopLevelCommand(top *cli.Command) {
 	fmt.Fprintf(p, "\n## flotilla %s\n", top.Name)
 	if groups := commandGroups(p.app, top.Name, top.Subcommands); len(groups) > 2 {
 		p.writeIndex(top.Name, groups)
@@ -203,11 +203,12 @@ func (p *commandsPage) writeFlags(path string, items []flagItem) {
 
 // noteRare adds the command to the list of rare commands.
 func (p *commandsPage) noteRare(path string, c *cli.Command, shared []flagItem) {
-	fmt.Fprintf(&p.rare, "- `%s`: %s", strings.TrimSpace(path+" "+c.ArgsUsage), markdownEscaper.Replace(summary(c)))
+	fmt.Fprintf(&p.rareList, "- `%s`: %s",
+		strings.TrimSpace(path+" "+c.ArgsUsage), markdownEscaper.Replace(summary(c)))
 	if own := p.ownItems(c, shared); len(own) > 0 {
-		p.rare.WriteString(" (" + flagList(own) + ")")
+		p.rareList.WriteString(" (" + flagList(own) + ")")
 	}
-	p.rare.WriteString("\n")
+	p.rareList.WriteString("\n")
 }
 
 func flagList(items []flagItem) string {

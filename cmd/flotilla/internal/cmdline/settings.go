@@ -231,9 +231,9 @@ func (s *Settings) Warnings() []string {
 	// Only these two commands read a node's configuration. They also warn if the environment has
 	// variables that would configure an etcd.
 	ofNode := s.Command == "serve" || s.Command == "config print"
-	warnings := strayVariables(s.context.App, os.Environ(), ofNode)
+	warnings := strayVariableWarnings(s.context.App, os.Environ(), ofNode)
 	if ofNode {
-		warnings = append(warnings, etcdVariables(os.Environ())...)
+		warnings = append(warnings, etcdVariableWarnings(os.Environ())...)
 	}
 	for _, x := range s.All {
 		for _, value := range x.overridden {

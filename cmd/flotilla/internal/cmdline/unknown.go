@@ -15,9 +15,9 @@ import (
 // etcd. Usagef(hint)(format, args...) makes such an error in two calls.
 //
 // In the methods, v is the command line as far as it was understood. v.cmd is the last command that
-// was recognized, or nil if there is none. v.path() and v.args[1:] have the words that lead to it,
-// such as "kv get".
-//
+// was recognized, or nil if there is none. v.path() and v.cliArgs[1:] have the words that lead to
+// it, such as "kv get".
+
 // synonyms maps the names that other stores and tools use to the names of our commands.
 var synonyms = map[string]string{
 	"list":      "scan",
@@ -81,21 +81,21 @@ func (v Invocation) flagHint(name string, args []string) string {
 	}
 
 	// Choose the table of advice. A command that runs a node gets the table for etcd's server
-	// flags. Such a command has the flag nodeFlag, or is "dev". A command with --endpoints is a
-	// client, and gets the tables for etcdctl's flags. v.args[1] is the top-level command.
+	// flags. Such a command has the flag nodeOnlyFlag, or is "dev". A command with --endpoints is a
+	// client, and gets the tables for etcdctl's flags. v.cliArgs[1] is the top-level command.
 	//
-	// answerAll then returns a line of advice for each flag on the command line that is in the
+	// adviceForAll then returns a line of advice for each flag on the command line that is in the
 	// table, or "" if the unknown flag is not.
 	var table equivalents
 	switch {
-	case slices.Contains(known, nodeFlag) || v.path() == "dev":
+	case slices.Contains(known, nodeOnlyFlag) || v.path() == "dev":
 		table = etcdServerFlags
 	case slices.Contains(known, "endpoints"):
-		table = slices.Concat(etcdctlCommandFlags[v.args[1]], etcdctlFlags)
+		table = slices.Concat(etcdctlCommandFlags[v.cliArgs[1]], etcdctlFlags)
 	}
-	if hint := table.answerAll(flagsIn(args), known, withDashes); hint != "" {
-		// e.ours is flotilla's flag for the same purpose, which dev may lack.
-		if e, _ := table.find(name); v.path() == "dev" && !slices.Contains(known, e.ours) {
+	if hint := table.adviceForAll(flagsIn(args), known, withDashes); hint != "" {
+		// e.flotillaFlag is flotilla's flag for the same purpose, which dev may lack.
+		if e, _ := table.find(name); v.path() == "dev" && !slices.Contains(known, e.flotillaFlag) {
 			return hint + "\ndev has few settings; these flags are for flotilla serve"
 		}
 		return hint
@@ -132,7 +132,7 @@ func withDashes(flag string) string {
 func (v Invocation) unknownCommand(commands []*cli.Command, words []string) error {
 	// path has the commands before the unknown word. It is clipped, so that appending to it
 	// copies it.
-	name, path := words[0], slices.Clip(v.args[1:])
+	name, path := words[0], slices.Clip(v.cliArgs[1:])
 	switch {
 	case name == "watch" && (v.cmd == nil || v.cmd.Name == "kv"):
 		// Only keyspaces have watches and leases. This case and the next explain that to a user who
@@ -149,7 +149,7 @@ func (v Invocation) unknownCommand(commands []*cli.Command, words []string) erro
 	fail := func(hint string) error {
 		return Usagef("%s", hint)("unknown command %q", strings.Join(append(path, name), " "))
 	}
-	if hint := etcdctlCommand(path, words); hint != "" {
+	if hint := etcdctlCommandAdvice(path, words); hint != "" {
 		return fail(hint)
 	}
 
@@ -161,7 +161,7 @@ func (v Invocation) unknownCommand(commands []*cli.Command, words []string) erro
 		for _, c := range group.items {
 			known = append(known, c.Names()...)
 			if c.Name == "kv" {
-				known = append(known, strings.Split(names(c.Subcommands), ", ")...)
+				known = append(known, strings.Split(joinedNames(c.Subcommands), ", ")...)
 			}
 			if group.Detail != OnRequest {
 				shown = append(shown, c.Name)
@@ -180,13 +180,13 @@ func (v Invocation) flagBeforeCommand(commands []*cli.Command, words []string) e
 	hint := "flags follow the command: flotilla COMMAND " + words[0] + " ..."
 	place := "command"
 	if v.cmd != nil {
-		call := v.path() + " " + strings.ReplaceAll(names(commands), ", ", "|")
+		call := v.path() + " " + strings.ReplaceAll(joinedNames(commands), ", ", "|")
 		hint = "flags follow the subcommand: flotilla " + call + " " + words[0] + " ..."
 		place = "subcommand"
 	}
 	// The user may have started flotilla with the flags of an etcd server.
 	if serve := v.app.Command("serve"); serve != nil && (v.cmd == nil || v.path() == "etcd") {
-		answers := etcdServerFlags.answerAll(flagsIn(words), flagNames(serve.Flags), withDashes)
+		answers := etcdServerFlags.adviceForAll(flagsIn(words), flagNames(serve.Flags), withDashes)
 		if answers != "" {
 			hint = "start a node with: flotilla serve\n" + answers
 		}

@@ -53,10 +53,10 @@ type nodeConn struct {
 	ops.BundleNode
 	client *client.Client
 	status *client.Status
-	// index lists the node's files and the members of its cluster. It is valid only if err is nil.
-	// Otherwise err says why the node has not given it.
-	index ops.BundleFile
-	err   error
+	// index lists the node's files and the members of its cluster. It is valid only if indexErr is
+	// nil. Otherwise indexErr says why the node has not given it.
+	index    ops.BundleFile
+	indexErr error
 }
 
 // collector asks the nodes for their files, and writes them to the archive.
@@ -84,20 +84,20 @@ func Bundle(ctx context.Context, w io.Writer, o Options) (Manifest, error) {
 	}
 
 	// Contact the given endpoints first, and then the other members that they report.
-	first := c.connectAll(ctx, endpoints)
-	defer closeAll(first)
-	if err := refusal(first); err != nil {
+	endpointConns := c.connectAll(ctx, endpoints)
+	defer closeAll(endpointConns)
+	if err := checkEndpoints(endpointConns); err != nil {
 		return Manifest{}, err
 	}
 
-	nodes, remaining := c.identify(first)
+	nodes, remaining := c.identify(endpointConns)
 	others := c.connectAll(ctx, remaining)
 	defer closeAll(others)
 	nodes = append(nodes, others...)
 	var asking sync.WaitGroup
-	asking.Go(func() { c.survey(ctx, nodes) })
+	asking.Go(func() { c.addClusterStatus(ctx, nodes) })
 	for _, n := range nodes {
-		asking.Go(func() { c.node(ctx, n, nodes) })
+		asking.Go(func() { c.addNodeFolder(ctx, n, nodes) })
 	}
 
 	asking.Wait()
@@ -111,14 +111,14 @@ func (c collector) config(addrs ...string) client.Config {
 	return client.Config{Endpoints: addrs, TLS: c.TLS}
 }
 
-// request returns the context for one request, with the timeout extended by extra.
-func (c collector) request(ctx context.Context, extra time.Duration) (context.Context, context.CancelFunc) {
+// requestContext returns the context for one request, with the timeout extended by extra.
+func (c collector) requestContext(ctx context.Context, extra time.Duration) (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(ctx, c.Timeout+extra, protocol.NoAnswer(c.Timeout+extra))
 }
 
 // connectAll asks the nodes, in parallel, for their status and their index.
 func (c collector) connectAll(ctx context.Context, nodes []ops.BundleNode) (all []*nodeConn) {
-	ctx, cancel := c.request(ctx, 0)
+	ctx, cancel := c.requestContext(ctx, 0)
 	defer cancel()
 	var asking sync.WaitGroup
 	for _, node := range nodes {
@@ -133,9 +133,9 @@ func (c collector) connectAll(ctx context.Context, nodes []ops.BundleNode) (all 
 			}
 		})
 		asking.Go(func() {
-			n.client, n.err = client.Direct(c.config(n.Address))
-			if n.err == nil {
-				n.index, n.err = c.ask(ctx, n.client, ops.BundleRequest{Node: n.ID})
+			n.client, n.indexErr = client.Direct(c.config(n.Address))
+			if n.indexErr == nil {
+				n.index, n.indexErr = c.ask(ctx, n.client, ops.BundleRequest{Node: n.ID})
 			}
 		})
 	}
@@ -151,23 +151,23 @@ func closeAll(contacts []*nodeConn) {
 	}
 }
 
-// refusal returns the reason why no bundle can be collected from these endpoints, or nil. One
-// endpoint with an index is enough. So is one with only a status, as from an old node, unless the
-// caller lacks the rights.
-func refusal(endpoints []*nodeConn) error {
-	if slices.ContainsFunc(endpoints, func(n *nodeConn) bool { return n.err == nil }) {
+// checkEndpoints returns an error if no bundle can be collected from these endpoints. One endpoint
+// that has given its index is enough. So is one that has given only its status, as an old node
+// does, unless an endpoint has refused the caller for lack of rights.
+func checkEndpoints(endpoints []*nodeConn) error {
+	if slices.ContainsFunc(endpoints, func(n *nodeConn) bool { return n.indexErr == nil }) {
 		return nil
 	}
 	i := slices.IndexFunc(endpoints, func(n *nodeConn) bool {
-		return errors.Is(n.err, client.ErrAuth)
+		return errors.Is(n.indexErr, client.ErrAuth)
 	})
 	if i >= 0 {
-		return endpoints[i].err
+		return endpoints[i].indexErr
 	}
 	if slices.ContainsFunc(endpoints, func(n *nodeConn) bool { return n.status != nil }) {
 		return nil
 	}
-	return endpoints[0].err
+	return endpoints[0].indexErr
 }
 
 // identify finds out which node answers at each endpoint. It returns one connection for each such
@@ -194,6 +194,7 @@ func (c collector) identify(endpoints []*nodeConn) (nodes []*nodeConn, remaining
 	}
 
 	for _, id := range slices.Sorted(maps.Keys(known)) {
+		// Look for an endpoint at this address that has not answered, and so has no id yet.
 		silent := slices.IndexFunc(endpoints, func(n *nodeConn) bool {
 			return n.ID == wire.NoNode && n.Address == known[id]
 		})
@@ -211,21 +212,21 @@ func (c collector) identify(endpoints []*nodeConn) (nodes []*nodeConn, remaining
 
 	for _, n := range endpoints {
 		if n.ID == wire.NoNode {
-			c.addMissing("endpoint "+n.Address, n.err)
+			c.addMissing("endpoint "+n.Address, n.indexErr)
 		}
 	}
 	return nodes, remaining
 }
 
-// survey adds what `flotilla status` shows.
-func (c collector) survey(ctx context.Context, nodes []*nodeConn) {
+// addClusterStatus adds status.json, which has what `flotilla status` shows.
+func (c collector) addClusterStatus(ctx context.Context, nodes []*nodeConn) {
 	var addrs []string
 	for _, n := range nodes {
 		if n.status != nil {
 			addrs = append(addrs, n.Address)
 		}
 	}
-	ctx, cancel := c.request(ctx, 0)
+	ctx, cancel := c.requestContext(ctx, 0)
 	defer cancel()
 	if len(addrs) == 0 {
 		addrs = c.Endpoints
@@ -237,28 +238,28 @@ func (c collector) survey(ctx context.Context, nodes []*nodeConn) {
 	}
 }
 
-// node adds the folder of n. If n cannot be reached from here, one of its peers is asked to fetch
-// the files.
-func (c collector) node(ctx context.Context, n *nodeConn, peers []*nodeConn) {
+// addNodeFolder adds the folder of n. If n cannot be reached from here, one of its peers is asked
+// to fetch the files.
+func (c collector) addNodeFolder(ctx context.Context, n *nodeConn, peers []*nodeConn) {
 	folder := fmt.Sprintf("node-%d/", n.ID)
 	via := n.client
 	index := n.index
-	err := n.err
+	err := n.indexErr
 	if n.status != nil {
 		c.addJSON(folder+"status.json", n.status)
 	}
 	// The node answers, but is too old to know the request for its index.
 	if errors.Is(err, client.ErrUsage) && n.status != nil {
-		c.oldNode(ctx, folder, n)
+		c.addOldNodeFolder(ctx, folder, n)
 		return
 	}
 
 	// If n has not given its index, go through the first peer that has given its own.
-	if i := slices.IndexFunc(peers, func(p *nodeConn) bool { return p.err == nil }); err != nil && i >= 0 {
+	if i := slices.IndexFunc(peers, func(p *nodeConn) bool { return p.indexErr == nil }); err != nil && i >= 0 {
 		via = peers[i].client
 		index, err = c.ask(ctx, via, ops.BundleRequest{Node: n.ID})
 		if err != nil {
-			err = fmt.Errorf("%w; through node %d: %w", n.err, peers[i].ID, err)
+			err = fmt.Errorf("%w; through node %d: %w", n.indexErr, peers[i].ID, err)
 		}
 	}
 	if err != nil {
@@ -270,21 +271,22 @@ func (c collector) node(ctx context.Context, n *nodeConn, peers []*nodeConn) {
 	files := slices.DeleteFunc(index.Files, func(name string) bool {
 		return name == "status.json" && n.status != nil
 	})
-	c.fetch(ctx, via, folder, files, ops.BundleRequest{Node: n.ID})
+	c.addFiles(ctx, via, folder, files, ops.BundleRequest{Node: n.ID})
 	// Recordings are the files that take time to record: the profiles. Fetch them last, or they
 	// would show the making of the bundle.
 	if c.Profile > 0 {
-		c.fetch(ctx, via, folder, index.Recordings, ops.BundleRequest{
+		c.addFiles(ctx, via, folder, index.Recordings, ops.BundleRequest{
 			Node:      n.ID,
 			ProfileMS: uint32(c.Profile.Milliseconds()),
 		})
 	}
 }
 
-// oldNode adds the little that a node without debug bundles can give: the cluster's settings.
-func (c collector) oldNode(ctx context.Context, folder string, n *nodeConn) {
+// addOldNodeFolder adds the little that a node without debug bundles can give: the cluster's
+// settings.
+func (c collector) addOldNodeFolder(ctx context.Context, folder string, n *nodeConn) {
 	c.addMissing(folder, errors.New("the node is too old to give its flags, log, events, metrics and profiles"))
-	ctx, cancel := c.request(ctx, 0)
+	ctx, cancel := c.requestContext(ctx, 0)
 	defer cancel()
 	if settings, err := n.client.Settings(ctx); err != nil {
 		c.addMissing(folder+"settings.json", err)
@@ -293,8 +295,11 @@ func (c collector) oldNode(ctx context.Context, folder string, n *nodeConn) {
 	}
 }
 
-// fetch downloads files in parallel through via, and adds them to folder.
-func (c collector) fetch(ctx context.Context, via ops.Sender, folder string, files []string, base ops.BundleRequest) {
+// addFiles downloads files in parallel through via, and adds them to folder. Each request is a copy
+// of base with the name of one file.
+func (c collector) addFiles(
+	ctx context.Context, via ops.Sender, folder string, files []string, base ops.BundleRequest,
+) {
 	var asking sync.WaitGroup
 	for i, name := range files {
 		if i >= maxFiles || !fileName.MatchString(name) {
@@ -342,8 +347,10 @@ func (c collector) download(ctx context.Context, via ops.Sender, q ops.BundleReq
 	return packed, problem
 }
 
+// ask sends one request, whose timeout is extended by the time that a profile takes to record. A
+// Problem in the reply is returned as an error, together with the reply.
 func (c collector) ask(ctx context.Context, via ops.Sender, q ops.BundleRequest) (ops.BundleFile, error) {
-	ctx, cancel := c.request(ctx, time.Duration(q.ProfileMS)*time.Millisecond)
+	ctx, cancel := c.requestContext(ctx, time.Duration(q.ProfileMS)*time.Millisecond)
 	defer cancel()
 	f, err := ops.DebugBundle.Call(ctx, via, q)
 	if err == nil && f.Problem != "" {

@@ -20,13 +20,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// Flags returns the given flags, followed by those that all commands have which talk to a cluster.
-//
-// Such a command declares its flags with Flags, and does its work inside WithClient. WithClient
-// finds the cluster through --endpoints and --tls-dir. If either is missing, it takes the value
-// from the file that a running "flotilla dev", the local cluster for development, has written to
-// the working directory. It then loads the client certificate, connects, and calls the command's
-// function with a Connection.
+// Flags returns the given flags, followed by those that every command needs to talk to a cluster.
+// Such a command declares its flags with Flags, and does its work inside WithClient.
 func Flags(more ...cli.Flag) []cli.Flag {
 	return FlagsWithTimeoutHelp("how long to try, a `DURATION`", more...)
 }
@@ -58,8 +53,12 @@ type Connection struct {
 	Mode string
 }
 
-// WithClient connects to the cluster, calls fn, and closes the connection. Connecting and fn share
-// one timeout.
+// WithClient loads the client certificate, connects to the cluster, calls fn, and closes the
+// connection. Connecting and fn share one timeout.
+//
+// It finds the cluster through --endpoints and --tls-dir. If either is missing, it takes the value
+// from the file that a running "flotilla dev", the local cluster for development, has written to
+// the working directory.
 func WithClient(
 	ctx context.Context,
 	sh *shell.Shell,

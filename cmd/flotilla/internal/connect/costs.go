@@ -18,8 +18,8 @@ import (
 // A command that gives something up, such as data or fault tolerance, first tells the user so. A
 // cost is one sentence of that warning. This file finds the costs in a survey, which is the status
 // of the cluster as all reachable nodes report it.
-//
-// CostTimeout limits the time that a command spends on that.
+
+// CostTimeout limits the time that a command spends on finding out its costs.
 const CostTimeout = 5 * time.Second
 
 // UnknownCost returns the cost to show if the real costs could not be measured. The failure does
@@ -90,7 +90,7 @@ func (c Connection) Content(names ...string) (content, costs []string) {
 		var measured, unreported []string
 		for _, k := range st.Keyspaces {
 			if slices.Contains(names, k.Name) {
-				costs = append(costs, linkCosts(k)...)
+				costs = append(costs, sourceCosts(k)...)
 			}
 			switch {
 			case !slices.Contains(names, k.Name):
@@ -117,10 +117,10 @@ func (c Connection) Content(names ...string) (content, costs []string) {
 	return content, costs
 }
 
-// linkCosts returns the costs for the source of k if k is deleted or replaced. The source is the
-// keyspace or etcd that k follows through its Link. To switch is to take over from the source. The
-// fence is the alarm with which a switch stops the source's writes.
-func linkCosts(k protocol.KeyspaceStatus) []string {
+// sourceCosts says what becomes of k's source, the keyspace or etcd that k follows, if k is deleted
+// or replaced. If k has taken over from the source (switched) or is doing so, the alarm that stops
+// the source's writes (its fence) may stay raised.
+func sourceCosts(k protocol.KeyspaceStatus) []string {
 	switch {
 	case k.Link == nil:
 		return nil

@@ -7,12 +7,13 @@ import (
 	"flotilla/internal/admin/ops"
 )
 
-// BackupOf returns the newest state in the backup of a keyspace that has lost its quorum, or whose
-// data was lost in a recovery. found is zero for any other keyspace, and if the nodes are too old
-// to say.
+// BackupOf asks whether the backup of a keyspace has writes that the cluster lacks. That can happen
+// if the keyspace has lost its quorum, or its data was lost in a recovery. For such a keyspace,
+// found is the newest state in the backup. found is zero for any other keyspace, and if the nodes
+// are too old to say.
 //
-// warning is set if the backup has, or may have, later writes than the cluster. Print it before the
-// operator chooses to continue from another state than the backup's.
+// warning is set if the backup has, or may have, such writes. Print it before the operator chooses
+// to continue from another state than the backup's.
 func (c Connection) BackupOf(name string) (found ops.BackupCopy, warning []string) {
 	ctx, cancel := c.OperationContext()
 	defer cancel()

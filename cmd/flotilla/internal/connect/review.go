@@ -44,8 +44,7 @@ func (c Connection) Review(review Reviewer, f declared.File) *declared.Plan {
 }
 
 // LossOf turns a plan into a shell.Loss, which has the warnings to show and the question to ask.
-// Its field Yes skips the question. That is set if yes, the flag --yes, is true, or the plan has
-// only notices.
+// The question is skipped if yes, the value of --yes, is true, or if the plan has only notices.
 func LossOf(plan *declared.Plan, question string, yes bool) shell.Loss {
 	return shell.Loss{
 		Question: question,

@@ -26,9 +26,9 @@ const etcdPageKeys = 100
 // EtcdCommand returns "flotilla etcd". It has a few of etcdctl's commands, so that a keyspace can
 // be tried with nothing else installed.
 //
-// Each subcommand first reads its arguments from the Settings s. s.Refuse and s.Invalid record a
-// mistake in them. etcdclient.WithKeyspace reports such mistakes, or else connects to the keyspace.
-// Its client k retries at other nodes, and k.Mode is the output format.
+// Each subcommand first reads its arguments from the Settings s, and records any mistake in s.
+// etcdclient.WithKeyspace returns those mistakes, or else calls a function with a client of the
+// keyspace. That client retries at other nodes, and its Mode is the output format.
 func EtcdCommand(sh *shell.Shell) *cli.Command {
 	const once = "how long to try, a `DURATION`"
 	prefix := cmdline.Toggle("prefix", "select every key that begins with KEY ('' for all)")
@@ -77,6 +77,7 @@ func readKeyRange(s *cmdline.Settings) etcdclient.KeyRange {
 	return etcdclient.KeyRange{Key: readEtcdKey(s)}
 }
 
+// readEtcdKey returns the argument KEY, which must not be empty.
 func readEtcdKey(s *cmdline.Settings) []byte {
 	if s.Args[0] == "" {
 		s.Refuse("the key is empty")

@@ -20,11 +20,11 @@ import (
 )
 
 const (
-	// firstTimeout is how long a node has to answer before the next is tried. Each time that all
-	// nodes have failed, the timeout grows by another firstTimeout, up to maxTimeout. So the client
-	// still works on a slow network.
-	firstTimeout = time.Second
-	maxTimeout   = 5 * time.Second
+	// baseAttemptTimeout is how long a node has to answer before the next is tried. Each time that
+	// all nodes have failed, the timeout grows by another baseAttemptTimeout, up to
+	// maxAttemptTimeout. So the client still works on a slow network.
+	baseAttemptTimeout = time.Second
+	maxAttemptTimeout  = 5 * time.Second
 	// RetryBackoff is the pause after all nodes have failed. It keeps the client from spinning
 	// while they refuse connections.
 	RetryBackoff = 200 * time.Millisecond
@@ -43,14 +43,14 @@ type Client struct {
 	Name string
 	// Mode is the output format of the command, such as "table" or "json".
 	Mode    string
-	timeout time.Duration
+	timeout time.Duration // the value of --timeout: how long one call may try, over all nodes
 
 	nodes []*Endpoint
 	// conn is the connection to the node in use, or nil.
 	conn *grpc.ClientConn
-	// cursor is the index in nodes of the node in use. failures counts the failed attempts since a
+	// current is the index in nodes of the node in use. failures counts the failed attempts since a
 	// node last answered.
-	cursor, failures int
+	current, failures int
 	// clusterID identifies the keyspace, which etcd's API presents as a cluster. It is 0 until a
 	// node has answered.
 	clusterID uint64
@@ -102,22 +102,22 @@ func (k *Client) Stream(
 	sh *shell.Shell,
 	run func(ctx context.Context, conn *grpc.ClientConn, addr string, begun func()) error,
 ) error {
-	// The context trying ends at the timeout, unless the stream has begun to work by then.
-	trying, cancel := context.WithCancel(ctx)
+	// streamCtx ends at the timeout, unless the stream has begun to work by then.
+	streamCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	timeout := time.AfterFunc(k.timeout, cancel)
 	defer timeout.Stop()
 
-	err := k.atAnyNode(trying, func(n *Endpoint) error {
+	err := k.atAnyNode(streamCtx, func(n *Endpoint) error {
 		worked := false
-		err := run(requireLeader(trying), k.conn, n.Addr, func() {
+		err := run(requireLeader(streamCtx), k.conn, n.Addr, func() {
 			worked, k.failures = true, 0
 			timeout.Stop()
 		})
 		if errors.Is(err, io.EOF) {
 			err = status.Error(codes.Unavailable, "the node ended the stream")
 		}
-		if worked && trying.Err() == nil && IsTransient(err) {
+		if worked && streamCtx.Err() == nil && IsTransient(err) {
 			fmt.Fprintf(sh.Err, "lost %s: looking for a node that answers\n", n.Addr)
 		}
 		return err
@@ -133,7 +133,7 @@ func (k *Client) Stream(
 func (k *Client) atAnyNode(ctx context.Context, call func(*Endpoint) error) error {
 	reasons := make([]error, len(k.nodes)) // the last error of each node
 	for ctx.Err() == nil {
-		n := k.nodes[k.cursor]
+		n := k.nodes[k.current]
 		err := k.probe(ctx, n)
 		if err == nil {
 			err = call(n)
@@ -149,17 +149,17 @@ func (k *Client) atAnyNode(ctx context.Context, call func(*Endpoint) error) erro
 		// If this client has refused the node's certificate, use the error that the TLS check has
 		// stored in n.certErr. The error from gRPC has only its text.
 		if certErr := n.certErr.Load(); certErr != nil {
-			reasons[k.cursor] = certificateError{*certErr}
-		} else if ctx.Err() == nil || reasons[k.cursor] == nil {
+			reasons[k.current] = certificateError{*certErr}
+		} else if ctx.Err() == nil || reasons[k.current] == nil {
 			// An attempt that the timeout has cut short does not replace an earlier error, which
 			// says more.
-			reasons[k.cursor] = err
+			reasons[k.current] = err
 		}
 
 		// Move to the next node. Once all nodes have failed, pause. Give up instead if the cause is
 		// a certificate at every node, since that will not change.
 		k.disconnect()
-		k.cursor = (k.cursor + 1) % len(k.nodes)
+		k.current = (k.current + 1) % len(k.nodes)
 		k.failures++
 		if k.failures%len(k.nodes) == 0 {
 			if allCertificatesRejected(reasons) {
@@ -206,7 +206,7 @@ func (k *Client) probe(ctx context.Context, n *Endpoint) (err error) {
 
 // AttemptTimeout returns how long a node has for a small request before the next is tried.
 func (k *Client) AttemptTimeout() time.Duration {
-	return min(firstTimeout*time.Duration(1+k.failures/len(k.nodes)), maxTimeout)
+	return min(baseAttemptTimeout*time.Duration(1+k.failures/len(k.nodes)), maxAttemptTimeout)
 }
 
 // disconnect closes the connection to the node in use.

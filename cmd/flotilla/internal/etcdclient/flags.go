@@ -114,7 +114,7 @@ func WithKeyspace(
 	// With etcdctl, a URL's host can select a keyspace: shop.etcd.example.com selects shop. This
 	// command does not select by host. So if a URL has such a host, and neither --keyspace nor the
 	// certificate names the keyspace, refuse, rather than use the default keyspace by surprise.
-	if host := nodes.namingHost(); host != "" && k.Name == "" && nodes.OnlyKeyspace == "" {
+	if host := nodes.firstDNSHost(); host != "" && k.Name == "" && nodes.OnlyKeyspace == "" {
 		label, _, _ := strings.Cut(host, ".")
 		return cmdline.Usagef("add --keyspace %s, or --keyspace %s if that is the name of a node",
 			label, etcd.DefaultKeyspace)(

@@ -91,10 +91,10 @@ func (n *Nodes) Endpoints(keyspace string, options ...grpc.DialOption) (all []*E
 // without a scheme, so URLs must be etcd ports.
 func hasURLs(s *cmdline.Settings) bool { return strings.Contains(s.Text("endpoints"), "://") }
 
-// namingHost returns the first host among the URLs in --endpoints that is a name, and neither an IP
-// address nor localhost. It returns "" if there is none. With etcdctl, the first label of such a
+// firstDNSHost returns the first host among the URLs in --endpoints that is a name, and neither an
+// IP address nor localhost. It returns "" if there is none. With etcdctl, the first label of such a
 // name may select a keyspace.
-func (n *Nodes) namingHost() string {
+func (n *Nodes) firstDNSHost() string {
 	for _, p := range n.ports {
 		host, _, _ := net.SplitHostPort(p.addr)
 		if p.etcdctlStyle && host != "localhost" && net.ParseIP(host) == nil {
@@ -110,7 +110,7 @@ func (n *Nodes) namingHost() string {
 //   - the hosts of --endpoints, at --etcd-port.
 //
 // A setting on the command line wins over one from the environment or a file.
-func readPorts(s *cmdline.Settings) (nodes []port) {
+func readPorts(s *cmdline.Settings) (ports []port) {
 	// Choose between the first two sources. Origin says where a setting was given, and FromFlag is
 	// the command line.
 	source := s.Find("etcd-endpoints")
@@ -127,35 +127,35 @@ func readPorts(s *cmdline.Settings) (nodes []port) {
 		}
 		// An address without a scheme uses TLS, unless it is local and there is no certificate.
 		plainByDefault := !secure && s.Text("tls-dir") == "" && shell.IsLoopback(addr)
-		nodes = append(nodes, port{
+		ports = append(ports, port{
 			addr:         addr,
 			plain:        plain || plainByDefault,
 			etcdctlStyle: source.Name == "endpoints",
 		})
 	}
 
-	// Use these nodes, unless they come from a variable or a file while --endpoints is on the
+	// Use these ports, unless they come from a variable or a file while --endpoints is on the
 	// command line. The variable may describe another cluster.
-	if len(nodes) > 0 && (source.Origin == cmdline.FromFlag || s.Find("endpoints").Origin != cmdline.FromFlag) {
-		return nodes
+	if len(ports) > 0 && (source.Origin == cmdline.FromFlag || s.Find("endpoints").Origin != cmdline.FromFlag) {
+		return ports
 	}
 
-	// Derive the nodes from the hosts of --endpoints. The port is a guess, and anything may listen
-	// there, so these nodes are only dialled with TLS, which proves who answers.
-	nodes = nil
+	// Use the third source, the hosts of --endpoints. The port number is a guess, and anything may
+	// listen there, so these ports are only dialled with TLS, which proves who answers.
+	ports = nil
 	etcdPort := strconv.FormatUint(s.Number("etcd-port", 1, math.MaxUint16), 10)
 	for _, endpoint := range s.Addresses("endpoints") {
 		host, _, _ := net.SplitHostPort(endpoint)
 		addr := net.JoinHostPort(host, etcdPort)
-		if !slices.ContainsFunc(nodes, func(p port) bool { return p.addr == addr }) {
-			nodes = append(nodes, port{addr: addr})
+		if !slices.ContainsFunc(ports, func(p port) bool { return p.addr == addr }) {
+			ports = append(ports, port{addr: addr})
 		}
 	}
-	return nodes
+	return ports
 }
 
 // devPorts returns the etcd ports of the "flotilla dev" that runs in the working directory.
-func devPorts() (nodes []port, _ error) {
+func devPorts() (ports []port, _ error) {
 	dev, _, err := connect.ReadDevFile()
 	if err != nil {
 		return nil, err
@@ -165,9 +165,9 @@ func devPorts() (nodes []port, _ error) {
 		return nil, cmdline.Usagef("give --etcd-endpoints h:p and --tls-dir DIR, or run this where flotilla dev runs")("no cluster to talk to")
 	}
 	for _, addr := range dev.Etcd {
-		nodes = append(nodes, port{addr: addr, plain: true})
+		ports = append(ports, port{addr: addr, plain: true})
 	}
-	return nodes, nil
+	return ports, nil
 }
 
 // LoadCertificates reads the client's certificate, key and CA from dir. It also reads caFile, the

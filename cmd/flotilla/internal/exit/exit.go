@@ -160,9 +160,9 @@ func classifyClientError(err error, e *client.Error) *Error {
 	return Named(e.ExitCode(), e.Code, err, hint)
 }
 
-// certificateFlags has hints that name this program's flags. They replace the hints of package pki
+// certificateHints has hints that name this program's flags. They replace the hints of package pki
 // for these faults.
-var certificateFlags = map[pki.Fault]string{
+var certificateHints = map[pki.Fault]string{
 	pki.FaultMissing:      "create it with `flotilla cert` and copy it here, or point --tls-dir at the right directory",
 	pki.FaultWrongCluster: "check --cluster, or issue a certificate for this cluster",
 	pki.FaultWrongNode:    "check --node-id, or issue a certificate with `flotilla cert node --node-id`",
@@ -187,7 +187,7 @@ func classifyCertificateError(err error, e *pki.Error) *Error {
 	if !aboutPeer && errors.As(err, &run) && run.Settings.FromEnvOrFile("tls-dir") {
 		text = fmt.Errorf("%w; %s says this directory", text, run.Settings.Find("tls-dir").Where)
 	}
-	return Named(Auth, "certificate", text, cmp.Or(certificateFlags[e.Fault], e.Next()))
+	return Named(Auth, "certificate", text, cmp.Or(certificateHints[e.Fault], e.Next()))
 }
 
 // OrInterrupted returns err. If err is not nil and ctx has ended, which a signal causes, it returns

@@ -105,6 +105,7 @@ func fingerprintOf(c *x509.Certificate) string {
 	return hex.EncodeToString(sum[:])
 }
 
+// caResults returns certs in both forms of output: for JSON, and as a table.
 func caResults(certs []*x509.Certificate) ([]caResult, *shell.Table) {
 	results := []caResult{}
 	t := shell.NewTable("fingerprint", "expires", "subject")
@@ -205,7 +206,7 @@ func keyspaceTrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 		if err != nil {
 			return err
 		}
-		return doneWithCAs(sh, c.Mode, name, "trusted", all)
+		return printChangedCAs(sh, c.Mode, name, "trusted", all)
 	})
 }
 
@@ -248,8 +249,8 @@ func keyspaceForget(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	})
 }
 
-// doneWithCAs prints the CAs that a command has changed. state is "trusted" or "distrusted".
-func doneWithCAs(sh *shell.Shell, mode, name, state string, certs []*x509.Certificate) error {
+// printChangedCAs prints the CAs that a command has changed. state is "trusted" or "distrusted".
+func printChangedCAs(sh *shell.Shell, mode, name, state string, certs []*x509.Certificate) error {
 	results, t := caResults(certs)
 	message := fmt.Sprintf("%s by keyspace %s: %d", state, name, len(certs))
 	return sh.Done(message, func() error {
@@ -261,14 +262,14 @@ func doneWithCAs(sh *shell.Shell, mode, name, state string, certs []*x509.Certif
 // colons that openssl prints.
 var fingerprintLike = regexp.MustCompile(`^[0-9a-f]{8,64}$`)
 
-// namedCAs returns the CAs that a command-line argument selects. The argument, selector, is a file,
-// a fingerprint or "all".
+// selectCAs returns the CAs that selector, an argument of "keyspace distrust", stands for. It is a
+// file, a fingerprint or "all".
 //
-// It first looks among trusted, the CAs that the keyspace trusts. If none matches, it calls
+// selectCAs first looks among trusted, the CAs that the keyspace trusts. If none matches, it calls
 // issuers, which returns the CAs of other flotilla clusters whose certificates the keyspace
 // accepts. Finding none there either is an error, because a mistyped argument must not look as if
 // access had been taken away.
-func namedCAs(
+func selectCAs(
 	sh *shell.Shell,
 	selector string,
 	trusted []*x509.Certificate,
@@ -327,7 +328,7 @@ func keyspaceDistrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings)
 		var gone []*x509.Certificate
 		var fingerprints [][sha256.Size]byte
 		for _, selector := range s.Args[1:] {
-			named, err := namedCAs(sh, selector, access.Authorities, func() []catalog.Issuer {
+			named, err := selectCAs(sh, selector, access.Authorities, func() []catalog.Issuer {
 				return issuersOf(ctx, c, name)
 			})
 			if err != nil {
@@ -346,12 +347,12 @@ func keyspaceDistrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings)
 			fingerprints = nil
 		}
 		// Get the warnings that "flotilla apply" would give for trusting only the remaining CAs.
-		// review makes that plan, and WarnAfter has its warnings printed after the change, without
-		// a question.
+		// planChange makes that plan, and WarnAfter has its warnings printed after the change,
+		// without a question.
 		kept := slices.DeleteFunc(access.Authorities, func(ca *x509.Certificate) bool {
 			return slices.ContainsFunc(gone, ca.Equal)
 		})
-		loss := connect.WarnAfter(review(c, declared.Keyspace{Trust: declared.CAsOf(kept)}, name))
+		loss := connect.WarnAfter(planChange(c, declared.Keyspace{Trust: declared.CAsOf(kept)}, name))
 		err = c.ConfirmAndRun(sh, loss, func(ctx context.Context) error {
 			return c.DistrustAuthorities(ctx, name, fingerprints...)
 		})
@@ -360,7 +361,7 @@ func keyspaceDistrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings)
 		}
 		// After the result, warn of nodes that have not confirmed the change.
 		defer c.WarnUnconfirmed(sh)
-		return doneWithCAs(sh, c.Mode, name, "distrusted", gone)
+		return printChangedCAs(sh, c.Mode, name, "distrusted", gone)
 	})
 }
 
@@ -410,6 +411,7 @@ func issuersOf(ctx context.Context, c connect.Connection, name string) (issuers 
 	return issuers
 }
 
+// issuingClusters returns the names of the clusters whose CAs issuersOf returns.
 func issuingClusters(ctx context.Context, c connect.Connection, name string) (clusters []string) {
 	for _, issuer := range issuersOf(ctx, c, name) {
 		clusters = append(clusters, issuer.Cluster)

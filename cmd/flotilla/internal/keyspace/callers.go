@@ -14,7 +14,7 @@ import (
 // This file formats three sections of the output of "keyspace show": the busiest clients, the slow
 // requests, and the certificates that expire soon. Their data is a diagnose.Report, which combines
 // what the nodes have recorded about one keyspace.
-//
+
 // manyConnects is how many new connections a client must have made before the table mentions their
 // number. Such a client has used many source ports, and the table shows only a recent one.
 const manyConnects = 10

@@ -16,15 +16,15 @@ import (
 // The commands in this file change one property of keyspaces: the quota, whether they are open to
 // clients without a certificate, or whether they are suspended. "flotilla apply" can make the same
 // changes, and the commands give the same warnings as it does. So each command takes these steps:
-//  1. It writes its change as an input for apply (describe), and has that planned (review).
-//  2. It turns the plan's warnings into a shell.Loss, which describes what the change costs. With
-//     connect.LossOf, the user must confirm that cost first. With connect.WarnAfter, the command
-//     asks nothing, and warns once the change is made.
-//  3. ConfirmAndRun asks or warns, and makes the change by a direct request. The plan is not
-//     carried out.
-//
-// describe returns the input for apply that makes the same change to each named keyspace.
-func describe(change declared.Keyspace, names ...string) (f declared.File) {
+//  1. It has the change planned as if it came from apply (planChange). The plan is never carried
+//     out, and serves only for its warnings.
+//  2. It turns the warnings into a shell.Loss, the content of a confirmation prompt. With
+//     connect.LossOf, the user must confirm first. With connect.WarnAfter, the command asks
+//     nothing, and warns once the change is made.
+//  3. ConfirmAndRun asks or warns, and makes the change by a direct request.
+
+// asApplyFile returns the input for apply that makes the same change to each named keyspace.
+func asApplyFile(change declared.Keyspace, names ...string) (f declared.File) {
 	for _, name := range names {
 		change.Name = name
 		f.Keyspaces = append(f.Keyspaces, change)
@@ -32,9 +32,9 @@ func describe(change declared.Keyspace, names ...string) (f declared.File) {
 	return f
 }
 
-// review returns the plan for making change to the named keyspaces, which exist.
-func review(c connect.Connection, change declared.Keyspace, names ...string) *declared.Plan {
-	return c.Review(declared.Review, describe(change, names...))
+// planChange returns the plan for making change to the named keyspaces, which exist.
+func planChange(c connect.Connection, change declared.Keyspace, names ...string) *declared.Plan {
+	return c.Review(declared.Review, asApplyFile(change, names...))
 }
 
 // keyspaceQuota serves both "keyspace quota NAME SIZE" and "keyspace set NAME quota SIZE", so it
@@ -48,7 +48,7 @@ func keyspaceQuota(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 	}
 
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		loss := connect.WarnAfter(review(c, declared.Keyspace{Quota: size}, name))
+		loss := connect.WarnAfter(planChange(c, declared.Keyspace{Quota: size}, name))
 		err := c.ConfirmAndRun(sh, loss, func(ctx context.Context) error {
 			return c.SetKeyspaceQuota(ctx, name, quota)
 		})
@@ -78,7 +78,7 @@ func keyspaceSetOpen(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, 
 	yes := s.On("yes")
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
 		loss := connect.LossOf(
-			review(c, declared.Keyspace{Open: &open}, names...),
+			planChange(c, declared.Keyspace{Open: &open}, names...),
 			"Open "+shell.FormatList(names)+"?",
 			yes,
 		)
@@ -98,8 +98,8 @@ func keyspaceSetOpen(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, 
 }
 
 // locksOutNow reports whether closing the keyspaces may lock a client out immediately. That happens
-// only in a keyspace that has etcd's authentication (Auth) off. The plan from review does not say
-// whether Auth is on, because finding that out would wake a sleeping keyspace.
+// only in a keyspace that has etcd's authentication (Auth) off. The plan from planChange does not
+// say whether Auth is on, because finding that out would wake a sleeping keyspace.
 func locksOutNow(c connect.Connection, names []string) bool {
 	// Effects calls the function for each keyspace, and collects the results that are not empty.
 	// Here those are the names of the keyspaces with Auth off.
@@ -118,7 +118,7 @@ func suspendCommands(sh *shell.Shell) []*cli.Command {
 		return cmdline.Action(func(ctx context.Context, s *cmdline.Settings) error {
 			names := shell.ReadKeyspaceNames(s, len(s.Args))
 			return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-				loss := connect.WarnAfter(review(c, declared.Keyspace{Suspended: &suspended}, names...))
+				loss := connect.WarnAfter(planChange(c, declared.Keyspace{Suspended: &suspended}, names...))
 				return sh.ConfirmAndRun(c.BaseCtx, loss, func() error {
 					return eachKeyspace(c, sh, names, state, func(ctx context.Context, r *result) error {
 						r.Suspended = &suspended

@@ -21,15 +21,15 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// This file has the commands "keyspace switch --all" and "keyspace finish --all", which act on a
-// whole site. A site is a source cluster together with the keyspaces here that follow it, which
-// means that they copy its writes. Package failover does the work, and calls each of those
-// keyspaces a tenant.
+// This file has the commands "keyspace switch --all" and "keyspace finish --all", which fail over
+// from another cluster, the source, to this one. For example, fifty keyspaces here copy the writes
+// of fifty at the source. "switch --all" makes the source refuse writes, and lets all fifty take
+// the writes here. With --source-lost they take over without the source, which is called a
+// promotion. In both cases, "finish --all" later removes their links to the source.
 //
-// In a planned switch, the source is made to refuse writes, and each keyspace then takes them
-// itself. With --source-lost, the keyspaces take over without the source, which is called a
-// promotion. In both cases, finish later removes each keyspace's link, its record of the source.
-//
+// Package failover does the work. A failover.Site is the source with the keyspaces here that follow
+// it, and a failover.Tenant is one of those keyspaces.
+
 // minLeaderWait is how long these commands wait for a group that has no leader, unless --timeout is
 // longer. It allows for several elections.
 const minLeaderWait = 10 * time.Second
@@ -38,9 +38,9 @@ func followingFlag() cli.Flag {
 	return cmdline.Text("following", "", "with --all, select the keyspaces that follow one of `URL[,URL]` instead of the declared site")
 }
 
-// readNameOrAll returns the argument NAME, or "" for --all. withAll names the flags that are valid
-// only with --all. Mistakes in the command line are recorded in s.
-func readNameOrAll(s *cmdline.Settings, withAll ...string) string {
+// readNameOrAll returns the argument NAME, or "" for --all. flagsNeedingAll names the flags that
+// are valid only with --all. Mistakes in the command line are recorded in s.
+func readNameOrAll(s *cmdline.Settings, flagsNeedingAll ...string) string {
 	all := s.On("all")
 	if len(s.Args) == 0 {
 		if !all {
@@ -51,7 +51,7 @@ func readNameOrAll(s *cmdline.Settings, withAll ...string) string {
 	if all {
 		s.Refuse("--all takes no NAME")
 	}
-	for _, name := range withAll {
+	for _, name := range flagsNeedingAll {
 		if x := s.Find(name); x.Origin == cmdline.FromFlag {
 			s.Invalid(x, "it needs --all")
 		}
@@ -105,8 +105,8 @@ func withSite(
 	})
 }
 
-// siteName returns the endpoints of the site's source as one string.
-func siteName(site *failover.Site) string { return strings.Join(site.Source, ",") }
+// sourceEndpoints returns the endpoints of the site's source as one string.
+func sourceEndpoints(site *failover.Site) string { return strings.Join(site.Source, ",") }
 
 // switchAll is "keyspace switch --all". It fails over to this cluster: every keyspace that follows
 // the site stops following, and takes the writes itself.
@@ -169,14 +169,14 @@ func confirmFailover(
 	// Rights and Costs are both printed before the question. The site's notes go into Rights only
 	// to be shown there. foldedNotes merges the equal notes of several keyspaces.
 	l := shell.Loss{
-		Question: fmt.Sprintf("Switch %s from %s to this cluster?", count, siteName(site)),
+		Question: fmt.Sprintf("Switch %s from %s to this cluster?", count, sourceEndpoints(site)),
 		Rights:   site.Notes,
 		Costs: []string{
 			"the source will refuse all writes to these keyspaces, so their clients fail until they use this cluster",
 		},
 	}
 	if q.SourceLost {
-		l.Question = fmt.Sprintf("Promote %s without %s?", count, siteName(site))
+		l.Question = fmt.Sprintf("Promote %s without %s?", count, sourceEndpoints(site))
 		l.Costs = foldedNotes(ready)
 	} else if q.IgnoreWriters {
 		l.Costs = append(l.Costs, ignoreWritersCost)
@@ -196,6 +196,7 @@ type shownFailover struct {
 	Notes     []string      `json:"notes,omitzero"`
 }
 
+// shownTenant is the JSON form of the outcome for one keyspace.
 type shownTenant struct {
 	Name string `json:"name"`
 	ops.Switchover
@@ -223,7 +224,7 @@ func printFailover(
 		Keyspaces: []shownTenant{},
 		Notes:     site.Notes,
 	}
-	for _, t := range byName(site.Tenants) {
+	for _, t := range sortedByName(site.Tenants) {
 		shown.Keyspaces = append(shown.Keyspaces, shownTenant{t.Name, t.Switchover, t.Skipped, errorText(t)})
 	}
 
@@ -277,11 +278,11 @@ func failoverText(site *failover.Site, o failover.Options, pending []*failover.T
 		}
 	}
 
-	of := fmt.Sprintf("of %s from %s", phrase.Plural(len(pending), "keyspace"), siteName(site))
+	of := fmt.Sprintf("of %s from %s", phrase.Plural(len(pending), "keyspace"), sourceEndpoints(site))
 	text := fmt.Sprintf("switched %d %s", switched, of)
 	switch {
 	case len(pending) == 0:
-		text = "no keyspace is left to switch from " + siteName(site)
+		text = "no keyspace is left to switch from " + sourceEndpoints(site)
 	case o.DryRun:
 		text = fmt.Sprintf("ready to switch %d %s", len(pending)-shown.Failed, of)
 	}
@@ -310,7 +311,7 @@ func finishAll(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error 
 			switched := site.Filter(func(t *failover.Tenant) bool { return t.Switched })
 			if !yes && len(switched) > 0 {
 				question := fmt.Sprintf("End the links of %s to %s?",
-					phrase.Plural(len(switched), "keyspace"), siteName(site))
+					phrase.Plural(len(switched), "keyspace"), sourceEndpoints(site))
 				err := sh.ConfirmLoss(c.BaseCtx, shell.Loss{Question: question, Costs: []string{finishCost}})
 				if err != nil {
 					return err
@@ -322,6 +323,7 @@ func finishAll(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error 
 	)
 }
 
+// printFinishes prints the outcome of finishAll. It returns an error if any of tenants has failed.
 func printFinishes(sh *shell.Shell, mode string, tenants []*failover.Tenant) error {
 	failed := slices.DeleteFunc(slices.Clone(tenants), func(t *failover.Tenant) bool {
 		return !t.Failed()
@@ -331,7 +333,7 @@ func printFinishes(sh *shell.Shell, mode string, tenants []*failover.Tenant) err
 		Failed    int           `json:"failed"`
 		Keyspaces []shownFinish `json:"keyspaces"`
 	}{len(tenants) - len(failed), len(failed), []shownFinish{}}
-	for _, t := range byName(tenants) {
+	for _, t := range sortedByName(tenants) {
 		shown.Keyspaces = append(shown.Keyspaces, shownFinish{
 			t.Name, !t.Failed(), ops.Finished{Notes: t.Notes}, errorText(t),
 		})

@@ -68,9 +68,9 @@ func linkCommands(sh *shell.Shell) []*cli.Command {
 	}
 }
 
-// readLinkSource returns a function that applies the flags of keyspace follow to a link's settings.
-// A flag that is not given changes nothing.
-func readLinkSource(s *cmdline.Settings) func(ops.Source) ops.Source {
+// readSourceFlags returns a function that applies the flags of keyspace follow to a link's
+// settings. A flag that is not given changes nothing.
+func readSourceFlags(s *cmdline.Settings) func(ops.Source) ops.Source {
 	from := s.Items(s.Find("from"))
 	credentials := s.Text("credentials")
 	forward := s.On("forward")
@@ -113,7 +113,7 @@ func readLinkSource(s *cmdline.Settings) func(ops.Source) ops.Source {
 // The command can take long, so most of its calls use c.BaseCtx, the context without --timeout.
 func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	name := shell.ReadKeyspaceNames(s, 1)[0]
-	withFlags := readLinkSource(s)
+	withFlags := readSourceFlags(s)
 	quota := shell.ReadQuota(s)
 	yes := s.On("yes")
 	// Ignore a value that is inherited from the environment. FLOTILLA_ANEW is meant for "backup
@@ -176,7 +176,7 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		}
 
 		err = sh.ConfirmAndRun(c.BaseCtx, loss, func() (err error) {
-			followed, err = callLink(sh, c, ops.Follow, name, request, "the cluster copies the source")
+			followed, err = callWithLinkProgress(sh, c, ops.Follow, name, request, "the cluster copies the source")
 			return err
 		})
 		if err != nil {
@@ -230,7 +230,7 @@ func followedText(q ops.FollowRequest, followed ops.Followed, switched bool) str
 func keyspaceCompare(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	name, hash := shell.ReadKeyspaceNames(s, 1)[0], s.On("hash")
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		r, err := callLink(
+		r, err := callWithLinkProgress(
 			sh,
 			c,
 			ops.Compare,
@@ -267,10 +267,10 @@ func comparisonText(name string, r ops.Comparison) string {
 	return message
 }
 
-// callLink calls the cluster's operation op with the request q, and shows the progress of the link
-// of keyspace name meanwhile. The call has no timeout. work describes the operation in the progress
-// line. callLink also adapts the hint of an error.
-func callLink[Request, Reply any](
+// callWithLinkProgress calls the cluster's operation op with the request q, and meanwhile shows the
+// progress of the named keyspace's link. The call has no timeout. work describes the operation in
+// the progress line. An error from the cluster gets the keyspace's name, and a hint that suits it.
+func callWithLinkProgress[Request, Reply any](
 	sh *shell.Shell,
 	c connect.Connection,
 	op ops.Command[Request, Reply],

@@ -195,7 +195,7 @@ func keyspaceCreate(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		// Ask the cluster what the creation would entail, as "flotilla apply" does. The plan has
 		// costs, which need the user's consent, and notices, which only inform. LossOf turns it
 		// into a shell.Loss, the content of a confirmation prompt.
-		plan := c.Review(declared.ReviewCreation, describe(declared.Keyspace{Quota: s.Text("quota")}, names...))
+		plan := c.Review(declared.ReviewCreation, asApplyFile(declared.Keyspace{Quota: s.Text("quota")}, names...))
 		loss := connect.LossOf(plan, "Create "+shell.FormatList(names)+"?", yes)
 		// With --yes or without a terminal there is no prompt, so print only the notices. The
 		// plan's other warnings are about earlier keyspaces of these names, and createAll prints
@@ -237,16 +237,16 @@ func createAll(c connect.Connection, sh *shell.Shell, names []string, quota int6
 		defer cancel()
 		r.Quota = quota
 		if err := c.SetKeyspaceQuota(ctx, r.Name, quota); err != nil {
-			return quotaUnset(r.Name, err)
+			return quotaNotSetError(r.Name, err)
 		}
 		return nil
 	})
 }
 
-// quotaUnset returns the error for a keyspace that was created, but whose quota could not be set.
-// It has the code for an unknown outcome, because any other code would tell the caller that nothing
-// was changed.
-func quotaUnset(name string, err error) error {
+// quotaNotSetError returns the error for a keyspace that was created, but whose quota could not be
+// set. It has the code for an unknown outcome, because any other code would tell the caller that
+// nothing was changed.
+func quotaNotSetError(name string, err error) error {
 	p := protocol.ProblemOf(&wire.Error{Code: wire.CodeUnknownOutcome})
 	p.Message = "it was created, but may have the default quota: " + err.Error()
 	p.Hint = "set it with: flotilla keyspace quota NAME SIZE"

@@ -23,7 +23,7 @@ import (
 // This file has the command "keyspace compact", and the parts of "keyspace show" that are about
 // space. A keyspace's size has two parts. The history is the old versions of keys, which a
 // compaction would free. The live data is what a compaction would leave.
-//
+
 // compactCommand returns "flotilla keyspace compact".
 func compactCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
@@ -106,17 +106,10 @@ func fetchDiagnosis(c connect.Connection, name string) (d ops.Diagnosis, answere
 	return d, answered
 }
 
-// shownSpace is the part of "keyspace show" that says what a keyspace's size consists of. These
-// fields of ops.Space are used here:
-//   - Node is the node whose replica has measured the size, or 0 if none has.
-//   - Retention is the setting by which the keyspace is compacted automatically. Its Source says
-//     where it was set, and Keeps describes it in words.
-//   - Prefixes breaks the size down by key prefix. It is Estimated if it comes from a sample of the
-//     keys, and Provisional if a later count can improve that estimate.
-//
-// CompactCommand is a command line that frees the history, or "" if there is no history.
+// shownSpace is the part of "keyspace show" that says what a keyspace's size consists of.
 type shownSpace struct {
 	ops.Space
+	// CompactCommand is a command line that frees the history, or "" if there is no history.
 	CompactCommand string `json:"compact_command,omitzero"`
 }
 
@@ -139,7 +132,7 @@ func withCompactCommand(space ops.Space, name string, s *cmdline.Settings) shown
 // addFacts adds the rows about live data, history and automatic compaction to t, the first table of
 // "keyspace show".
 func (s shownSpace) addFacts(t *shell.Table) {
-	// No node has reported on the space.
+	// Node is the node whose replica has measured the size, or 0 if none has.
 	if s.Node == 0 {
 		return
 	}
@@ -150,6 +143,8 @@ func (s shownSpace) addFacts(t *shell.Table) {
 
 	t.Row("live data", progress.Size(s.LiveBytes))
 	t.Row("history", progress.Size(s.HistoryBytes)+", "+since)
+	// Retention is the setting by which the keyspace is compacted automatically. Its Source says
+	// where it was set, and Keeps describes it in words.
 	source := "set for the " + s.Retention.Source
 	fromFlags := s.Retention.Source == string(retention.FromFlags)
 	if fromFlags && s.Retention.Value == "off" {
@@ -188,11 +183,12 @@ func percent(part, whole int64) string {
 }
 
 // prefixSection returns a table of the largest key prefixes, followed by notes on how exact its
-// figures are.
+// figures are. They are Estimated if they come from a sample of the keys, and Provisional if a
+// later count can improve that estimate.
 func (s shownSpace) prefixSection() string {
-	prefixes, about := s.Prefixes, ""
+	prefixes, approxMark := s.Prefixes, ""
 	if prefixes.Estimated {
-		about = "~"
+		approxMark = "~"
 	}
 
 	t := shell.NewTable("largest prefixes", "share", "size", "live", "history", "keys", "old versions")
@@ -200,7 +196,7 @@ func (s shownSpace) prefixSection() string {
 	// part of /a/ at depth 0. So only the rows of depth 0 are subtracted.
 	rest := prefixes.TotalBytes
 	for _, r := range prefixes.Rows {
-		t.Row(strings.Repeat("  ", int(r.Depth))+prefixText(r), about+percent(r.Bytes(), prefixes.TotalBytes),
+		t.Row(strings.Repeat("  ", int(r.Depth))+prefixText(r), approxMark+percent(r.Bytes(), prefixes.TotalBytes),
 			progress.Size(r.Bytes()), progress.Size(r.LiveBytes), progress.Size(r.HistoryBytes), r.Keys, r.Versions)
 		if r.Depth == 0 {
 			rest -= r.Bytes()
@@ -211,7 +207,7 @@ func (s shownSpace) prefixSection() string {
 	if t.HasRows() {
 		// Show the rest if it is at least 1%.
 		if rest*100 >= prefixes.TotalBytes {
-			t.Row("(all others)", about+percent(rest, prefixes.TotalBytes), progress.Size(rest))
+			t.Row("(all others)", approxMark+percent(rest, prefixes.TotalBytes), progress.Size(rest))
 		}
 		lines = append(lines, t.String())
 	} else if prefixes.TotalBytes > 0 && !prefixes.Provisional {

@@ -15,6 +15,12 @@ import (
 	"flotilla/server/survey"
 )
 
+// This file shortens the output of "keyspace switch --all" and "keyspace finish --all". They act on
+// many keyspaces, and a failover.Tenant holds the results of each. Printing them all would be too
+// long, so results of one kind are folded into one line. Two results are of one kind if their texts
+// differ only in the keyspace's name and in variableParts, as "12 revisions behind" and "7
+// revisions behind" do.
+
 const (
 	// maxSummaryRows is the most rows that a summary prints, so that it fits on one screen. The
 	// JSON output is complete.
@@ -23,41 +29,34 @@ const (
 	maxNamesInRow = 3
 )
 
-// particulars matches the parts of a text that may differ between two results of the same kind.
+// variableParts matches the parts of a text that may differ between two results of the same kind.
 // These are quoted keys, and words with a digit, such as numbers, durations and addresses.
-var particulars = regexp.MustCompile(`"[^"]*"|[\w.]*\d[\w.]*`)
+var variableParts = regexp.MustCompile(`"[^"]*"|[\w.]*\d[\w.]*`)
 
-// fold is one kind of result, with the keyspaces that have it.
-//
-// "keyspace switch --all" runs the same checks on many keyspaces. Each keyspace is a
-// failover.Tenant, which holds its results. Printing them all would be too long, so similar results
-// are folded into one line. Two results are of one kind if their texts differ only in particulars
-// and in the keyspace's name. For example, "12 revisions behind" and "7 revisions behind" are of
-// one kind.
-//
-// The embedded Check is the result of the first such keyspace, and names lists all of them.
-type fold struct {
+// resultGroup is one kind of result, with the keyspaces that have it. The embedded Check is the
+// result of the first such keyspace, and names lists all of them.
+type resultGroup struct {
 	ops.Check
 	names []string
 }
 
-// foldResults returns a fold for each kind of result, in the order of first appearance. results
+// foldResults returns a group for each kind of result, in the order of first appearance. results
 // returns the results of one tenant.
-func foldResults(tenants []*failover.Tenant, results func(*failover.Tenant) []ops.Check) (folds []*fold) {
-	byKind := map[ops.Check]*fold{}
+func foldResults(tenants []*failover.Tenant, results func(*failover.Tenant) []ops.Check) (groups []*resultGroup) {
+	byKind := map[ops.Check]*resultGroup{}
 	for _, t := range tenants {
 		for _, c := range results(t) {
-			// The key of a fold is the check without the keyspace's name and the particulars.
+			// A group's key is the check without the keyspace's name and the variable parts.
 			kind := c
-			kind.Detail = particulars.ReplaceAllString(withoutName(c.Detail, t.Name), "")
+			kind.Detail = variableParts.ReplaceAllString(withoutName(c.Detail, t.Name), "")
 			if byKind[kind] == nil {
-				byKind[kind] = &fold{Check: c}
-				folds = append(folds, byKind[kind])
+				byKind[kind] = &resultGroup{Check: c}
+				groups = append(groups, byKind[kind])
 			}
 			byKind[kind].names = append(byKind[kind].names, t.Name)
 		}
 	}
-	return folds
+	return groups
 }
 
 // withoutName replaces the keyspace's name in text by NAME. It does so after the word "keyspace",
@@ -74,7 +73,7 @@ func withoutName(text, name string) string {
 }
 
 // keyspaces lists the keyspaces of f, for a cell of the table.
-func (f *fold) keyspaces() string {
+func (f *resultGroup) keyspaces() string {
 	if len(f.names) <= maxNamesInRow {
 		return strings.Join(f.names, ", ")
 	}
@@ -86,7 +85,7 @@ func (f *fold) keyspaces() string {
 // or were skipped are left out.
 func checksTable(tenants []*failover.Tenant) *shell.Table {
 	verdicts := []string{"error", "failed", "skipped", "warning"}
-	folds := foldResults(tenants, func(t *failover.Tenant) []ops.Check {
+	groups := foldResults(tenants, func(t *failover.Tenant) []ops.Check {
 		switch {
 		case t.Skipped != "":
 			return []ops.Check{{Name: "-", Verdict: "skipped", Detail: t.Skipped}}
@@ -97,15 +96,15 @@ func checksTable(tenants []*failover.Tenant) *shell.Table {
 			return c.Verdict == "ok" || c.Verdict == "skipped"
 		})
 	})
-	slices.SortStableFunc(folds, func(a, b *fold) int {
+	slices.SortStableFunc(groups, func(a, b *resultGroup) int {
 		return cmp.Compare(slices.Index(verdicts, a.Verdict), slices.Index(verdicts, b.Verdict))
 	})
 	table := shell.NewTable("keyspaces", "check", "result", "detail")
-	for _, f := range folds[:min(len(folds), maxSummaryRows)] {
+	for _, f := range groups[:min(len(groups), maxSummaryRows)] {
 		table.Row(f.keyspaces(), f.Name, f.Verdict, f.Detail)
 	}
 
-	if more := len(folds) - maxSummaryRows; more > 0 {
+	if more := len(groups) - maxSummaryRows; more > 0 {
 		table.Row("...", "-", "-", fmt.Sprintf("%d more; -o json has all", more))
 	}
 	return table
@@ -116,13 +115,13 @@ func checksTable(tenants []*failover.Tenant) *shell.Table {
 // counts the others.
 func foldedNotes(tenants []*failover.Tenant) (notes []string) {
 	// Wrap each note in a Check, so that foldResults can group the notes too.
-	folds := foldResults(tenants, func(t *failover.Tenant) (list []ops.Check) {
+	groups := foldResults(tenants, func(t *failover.Tenant) (list []ops.Check) {
 		for _, note := range t.Notes {
 			list = append(list, ops.Check{Detail: note})
 		}
 		return list
 	})
-	for _, f := range folds[:min(len(folds), maxSummaryRows)] {
+	for _, f := range groups[:min(len(groups), maxSummaryRows)] {
 		lacksNote := func(t *failover.Tenant) bool { return !slices.Contains(t.Notes, f.Detail) }
 		switch others := f.names[1:]; {
 		case len(tenants) > 1 && !slices.ContainsFunc(tenants, lacksNote):
@@ -137,6 +136,7 @@ func foldedNotes(tenants []*failover.Tenant) (notes []string) {
 	return notes
 }
 
+// namesOf returns a phrase that names the keyspaces, for an error message.
 func namesOf(tenants []*failover.Tenant) string {
 	var names []string
 	for _, t := range tenants {
@@ -145,7 +145,7 @@ func namesOf(tenants []*failover.Tenant) string {
 	return survey.Names("keyspace", names)
 }
 
-func byName(tenants []*failover.Tenant) []*failover.Tenant {
+func sortedByName(tenants []*failover.Tenant) []*failover.Tenant {
 	return slices.SortedFunc(slices.Values(tenants), func(a, b *failover.Tenant) int {
 		return cmp.Compare(a.Name, b.Name)
 	})

@@ -16,7 +16,10 @@ import (
 )
 
 const (
-	strictYesHelp     = "confirm; required without a terminal"
+	// strictYesHelp describes --yes for the commands that always need a confirmation.
+	strictYesHelp = "confirm; required without a terminal"
+	// finishCost and ignoreWritersCost tell the user, before the confirmation, what "keyspace
+	// finish" and --ignore-writers give up.
 	finishCost        = "nothing will fence the source again, or report that it takes writes"
 	ignoreWritersCost = "a client that stays at an etcd can still renew and read its lock there, while another takes it here"
 )
@@ -107,7 +110,8 @@ func keyspaceSwitch(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 				return err
 			}
 		}
-		r, err := callLink(sh, c, command, q.Keyspace, q, "the cluster checks the source, and watches it for writers")
+		r, err := callWithLinkProgress(sh, c, command, q.Keyspace, q,
+			"the cluster checks the source, and watches it for writers")
 		if err != nil {
 			return err
 		}
@@ -128,7 +132,8 @@ func confirmSwitch(c connect.Connection, sh *shell.Shell, q ops.SwitchRequest) e
 	// A promotion has its own question, and its costs come from a dry run. Without a terminal
 	// nothing can be asked, so the dry run is skipped.
 	if q.SourceLost && sh.Interactive {
-		plan, err := callLink(sh, c, ops.PlanSwitch, q.Keyspace, q, "the cluster tries to reach the source")
+		plan, err := callWithLinkProgress(sh, c, ops.PlanSwitch, q.Keyspace, q,
+			"the cluster tries to reach the source")
 		if err != nil {
 			return err
 		}
@@ -204,7 +209,7 @@ func keyspaceFinish(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			}
 		}
 
-		r, err := callLink(
+		r, err := callWithLinkProgress(
 			sh,
 			c,
 			ops.Finish,

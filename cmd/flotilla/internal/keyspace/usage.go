@@ -64,15 +64,15 @@ func usageCommands(sh *shell.Shell) []*cli.Command {
 // added only if some keyspace has a backup: shell.Columns appends its last argument only if its
 // first is true.
 func withUsage(t *shell.Table, keyspaces []protocol.KeyspaceStatus) *shell.Table {
-	backups := slices.ContainsFunc(keyspaces, func(k protocol.KeyspaceStatus) bool {
+	anyBackup := slices.ContainsFunc(keyspaces, func(k protocol.KeyspaceStatus) bool {
 		return k.Backup != nil
 	})
 	more := shell.NewTable(shell.Columns(
-		backups, []string{"reads/s", "bytes/s", "latency", "leases", "conns", "refused"}, "backup",
+		anyBackup, []string{"reads/s", "bytes/s", "latency", "leases", "conns", "refused"}, "backup",
 	)...)
 	for _, k := range keyspaces {
 		l := k.Usage.Recent
-		more.Row(shell.Columns[any](backups, []any{
+		more.Row(shell.Columns[any](anyBackup, []any{
 			perSecond(l.Reads),
 			bytesPerSecond(l.ReceivedBytes + l.SentBytes),
 			meanTime(l.ReadUS+l.WriteUS, l.Reads+l.Writes),
@@ -245,8 +245,8 @@ func keyspaceShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		if err != nil {
 			return err
 		}
-		// Warn at the end if the revision has more digits than clients written in Lua print
-		// exactly.
+		// Clients written in Lua print a revision with too many digits inexactly. Warn of that
+		// after the rest of the output.
 		if revisions.Long(k.Revision) {
 			defer sh.PrintNotes([]string{revisions.Warning})
 		}

@@ -28,28 +28,30 @@ const (
 // Writer passes each Write on whole and in order, or drops it whole. Its methods are safe for
 // concurrent use. It has a goroutine only while lines wait.
 type Writer struct {
-	to      io.Writer
-	dropped func(lines int)
+	to            io.Writer
+	reportDropped func(lines int)
 
 	mu    sync.Mutex
 	queue [][]byte
-	// queued is the number of bytes in queue.
-	queued int
-	// lost counts the lines that were dropped and have not been reported yet.
-	lost int
-	// drained is closed when the drain goroutine ends, and is nil while none runs. since is when
-	// that goroutine began to write its current line.
-	drained chan struct{}
-	since   time.Time
+	// queuedBytes is the number of bytes in queue.
+	queuedBytes int
+	// dropped counts the lines that were dropped and have not been reported yet.
+	dropped int
+	// drained is closed when the drain goroutine ends, and is nil while none runs. lineStarted is
+	// when that goroutine began to write its current line.
+	drained     chan struct{}
+	lineStarted time.Time
 	// slow is set after a Write has timed out. Writes then do not wait, until a line has been
 	// written quickly again.
 	slow bool
 }
 
 // New returns a Writer that writes its lines to the destination to. If lines were dropped, it calls
-// dropped with their number once the reader has caught up. dropped may be nil, and may write to
-// the Writer.
-func New(to io.Writer, dropped func(lines int)) *Writer { return &Writer{to: to, dropped: dropped} }
+// reportDropped with their number once the reader has caught up. reportDropped may be nil, and may
+// write to the Writer.
+func New(to io.Writer, reportDropped func(lines int)) *Writer {
+	return &Writer{to: to, reportDropped: reportDropped}
+}
 
 // Write implements io.Writer. It never fails, and takes a few milliseconds at most.
 func (w *Writer) Write(line []byte) (int, error) {
@@ -67,18 +69,18 @@ func (w *Writer) Write(line []byte) (int, error) {
 func (w *Writer) add(line []byte) <-chan struct{} {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.queued >= maxQueued {
-		w.lost++
+	if w.queuedBytes >= maxQueued {
+		w.dropped++
 		return nil
 	}
 
 	w.queue = append(w.queue, bytes.Clone(line))
-	w.queued = w.queued + len(line)
+	w.queuedBytes = w.queuedBytes + len(line)
 	if w.drained != nil {
 		return nil
 	}
 
-	w.drained, w.since = make(chan struct{}), time.Now()
+	w.drained, w.lineStarted = make(chan struct{}), time.Now()
 	go w.drain()
 	if w.slow {
 		return nil
@@ -95,13 +97,13 @@ func (w *Writer) drain() {
 			return
 		case lost == 0:
 			_, _ = w.to.Write(line) // There is nowhere to report that the log fails.
-		case w.dropped != nil:
-			w.dropped(lost)
+		case w.reportDropped != nil:
+			w.reportDropped(lost)
 		}
 	}
 }
 
-// next returns the next line or, when the queue is empty, the number of lost lines. If there is
+// next returns the next line or, when the queue is empty, the number of dropped lines. If there is
 // neither, more is false, and the drain goroutine must end.
 func (w *Writer) next() (line []byte, lost int, more bool) {
 	w.mu.Lock()
@@ -109,18 +111,18 @@ func (w *Writer) next() (line []byte, lost int, more bool) {
 	switch {
 	case len(w.queue) > 0:
 		line, w.queue[0] = w.queue[0], nil
-		w.queue, w.queued = w.queue[1:], w.queued-len(line)
-	case w.lost > 0:
-		lost, w.lost = w.lost, 0
+		w.queue, w.queuedBytes = w.queue[1:], w.queuedBytes-len(line)
+	case w.dropped > 0:
+		lost, w.dropped = w.dropped, 0
 	default:
 		close(w.drained)
 		w.drained = nil
 		w.queue = nil
 		// The time that the last line took decides whether the next Write waits.
-		w.slow = time.Since(w.since) >= writeTimeout
+		w.slow = time.Since(w.lineStarted) >= writeTimeout
 		return nil, 0, false
 	}
-	w.since = time.Now()
+	w.lineStarted = time.Now()
 	return line, lost, true
 }
 
@@ -129,7 +131,7 @@ func (w *Writer) next() (line []byte, lost int, more bool) {
 func (w *Writer) Stalled() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.lost > 0 || w.drained != nil && time.Since(w.since) >= stalledAfter
+	return w.dropped > 0 || w.drained != nil && time.Since(w.lineStarted) >= stalledAfter
 }
 
 // Flush waits until the queue is empty, for a second at most.

@@ -27,15 +27,15 @@ var linkInText = regexp.MustCompile(`(docs/[\w/-]+\.md)(?:#([\pL\d_-]+)|, ["']?(
 // Find looks a query up in the manual. Users often paste a whole line of an error or of the status,
 // so Find tries several interpretations of the query.
 //
-// Most of them concern the troubleshooting guide (findings.Page). Its sections are called entries.
-// There is an entry for each finding, which is a problem that the status reports under a code. An
-// entry may quote error texts, which are its messages.
+// Most of them concern the troubleshooting guide (findings.Page), whose sections are called entries
+// here. Each problem that the status reports (a finding) has an entry under its code, such as
+// node_down. An entry may also quote error messages.
 //
 // Find returns the result of the first of these interpretations that finds something:
 //
 //  1. The query ends with a link into the manual.
 //  2. It is the code of a finding, the name of an alert, or the title of an entry.
-//  3. It contains the message of an entry.
+//  3. It contains a message that an entry quotes.
 //  4. It has several words, and is part of an entry's title or message.
 //  5. It has a link into the manual, anywhere.
 //  6. Its words occur anywhere in the manual.
@@ -45,7 +45,7 @@ func (m *Manual) Find(query string) Answer {
 		return Answer{}
 	}
 
-	// Interpretation 1.
+	// Interpretation 1: the query ends with a link.
 	linked, atEnd := m.linkedBy(query)
 	if linked != nil && atEnd {
 		return Answer{Best: []*Section{linked}}
@@ -59,7 +59,7 @@ func (m *Manual) Find(query string) Answer {
 		return Answer{Best: []*Section{s}}
 	}
 
-	// Interpretation 3.
+	// Interpretation 3: the query contains a quoted message.
 	inQuery := func(message string) bool { return containsMessage(text, strings.ToLower(message)) }
 	found := m.entries(func(s *Section) bool { return slices.ContainsFunc(s.messages, inQuery) })
 	if len(found) > 0 {

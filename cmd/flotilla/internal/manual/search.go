@@ -20,24 +20,25 @@ import (
 //  3. The points are multiplied by the word's rarity in the manual, and added up (search).
 //  4. A section that lacks too much of the query is dropped. For the others, the sum is scaled by
 //     how much of the query they match, and by the weight of their page (weightOf).
-//
-// These constants are the points of step 2. Only the best of inTitle, inPhrase and inOuter counts.
-// Occurrences in the text then add a bonus, which approaches inText as they get more frequent.
+
+// These constants are the points of step 2. Only the best of titlePoints, phrasePoints and
+// outerTitlePoints counts. Occurrences in the text then add a bonus, which approaches maxTextPoints
+// as they get more frequent.
 const (
-	inTitle  = 10.0 // in the section's title, or in a link to it in the table of contents
-	inPhrase = 5.0  // in the text, beside the word that precedes or follows it in the query
-	inOuter  = 3.0  // in the title of a section or page around this one
-	inText   = 2.0  // the limit for a word that the text repeats often
-	// forWholeTitle is added to inTitle if the query has all words of the title. If it has half of
-	// them, half as much is added.
-	forWholeTitle = 4.0
-	// otherForm is the factor for a title that has the word only in another form, like "connection"
-	// for "connect".
-	otherForm = 0.8
+	titlePoints      = 10.0 // in the section's title, or in a link to it in the table of contents
+	phrasePoints     = 5.0  // in the text, beside the word that precedes or follows it in the query
+	outerTitlePoints = 3.0  // in the title of a section or page around this one
+	maxTextPoints    = 2.0  // the limit for a word that the text repeats often
+	// wholeTitleBonus is added to titlePoints if the query has all words of the title. If it has
+	// half of them, half as much is added.
+	wholeTitleBonus = 4.0
+	// otherFormFactor is the factor for a title that has the word only in another form, like
+	// "connection" for "connect".
+	otherFormFactor = 0.8
 )
 
-// contents is the path of the table of contents. root is the folder that holds all pages.
-const contents = root + "README.md"
+// contentsPage is the path of the table of contents. root is the folder that holds all pages.
+const contentsPage = root + "README.md"
 
 // weightOf returns the factor for the scores of a page. It ranks the guide above the reference, and
 // the reference above the internals. Pages that are mostly figures rank low, because they have many
@@ -59,8 +60,8 @@ func weightOf(page string) float64 {
 	return 0.35
 }
 
-// indexed is a section of the manual, prepared for searching.
-type indexed struct {
+// indexedSection is a section of the manual, prepared for searching.
+type indexedSection struct {
 	*Section
 	// weight is the result of weightOf for the section's page.
 	weight float64
@@ -135,12 +136,12 @@ func joinStems(words []word) string {
 }
 
 // buildIndex reads all pages, and returns an entry for each section.
-func (m *Manual) buildIndex() (index []*indexed) {
+func (m *Manual) buildIndex() (index []*indexedSection) {
 	// The table of contents links to sections under other words than their titles. Collect the text
 	// of each link (l[1]) for the section that it leads to (page l[2], anchor l[3]).
 	linkTexts := map[*Section][][]word{}
 	// Ignore an error: without a table of contents, the sections still have their own titles.
-	source, _ := fs.ReadFile(m.files, path.Base(contents))
+	source, _ := fs.ReadFile(m.files, path.Base(contentsPage))
 	for _, l := range link.FindAllStringSubmatch(string(source), -1) {
 		s := m.follow(root + l[2] + l[3])
 		linkTexts[s] = append(linkTexts[s], wordsOf(l[1]))
@@ -148,11 +149,11 @@ func (m *Manual) buildIndex() (index []*indexed) {
 
 	// WalkDir fails only if the callback does, and this one never does.
 	_ = fs.WalkDir(m.files, ".", func(name string, _ fs.DirEntry, _ error) error {
-		if path.Ext(name) != ".md" || root+name == contents {
+		if path.Ext(name) != ".md" || root+name == contentsPage {
 			return nil
 		}
 		for _, s := range m.sections(root + name) {
-			x := &indexed{
+			x := &indexedSection{
 				Section: s,
 				weight:  weightOf(root + name),
 				titles:  append(linkTexts[s], wordsOf(s.Title)),
@@ -182,9 +183,9 @@ func (m *Manual) search(query string) []*Section {
 		m.index = m.buildIndex()
 	}
 
-	needed, isQuestion := 2.0/3, question.MatchString(query)
+	minShare, isQuestion := 2.0/3, question.MatchString(query)
 	if isQuestion {
-		needed = 1.0 / 3
+		minShare = 1.0 / 3
 	}
 
 	// Score each word in each section: points[i][j] is for word i in section j. Weigh the word by
@@ -193,30 +194,30 @@ func (m *Manual) search(query string) []*Section {
 	rarity := make([]float64, len(words))
 	allRarity := 0.0
 	for i := range words {
-		// having counts the sections with the word, from 1 to avoid a division by zero.
-		// forOperators is set if one of them is outside the internals.
-		having, forOperators := 1.0, false
+		// sectionsWithWord counts the sections with the word, from 1 to avoid a division by zero.
+		// outsideInternals is set if one of them is outside the internals.
+		sectionsWithWord, outsideInternals := 1.0, false
 		for _, x := range m.index {
 			p := x.points(words, i)
 			points[i] = append(points[i], p)
 			if p > 0 {
-				having++
-				forOperators = forOperators || !x.isInternal()
+				sectionsWithWord++
+				outsideInternals = outsideInternals || !x.isInternal()
 			}
 		}
-		rarity[i] = math.Log(1 + float64(len(m.index))/having)
+		rarity[i] = math.Log(1 + float64(len(m.index))/sectionsWithWord)
 		// Halve the weight of a question's word that occurs only in the internals, or nowhere. It
 		// is probably incidental, like "fourth" in "How do I add a fourth node?"
-		if isQuestion && !forOperators {
+		if isQuestion && !outsideInternals {
 			rarity[i] /= 2
 		}
 		allRarity += rarity[i]
 	}
 
 	// Add up the scores of the sections that match enough of the query. share is the part of the
-	// query's weight that a section matches. The sections in last follow all in first, whatever
-	// their scores.
-	var first, last []*Section
+	// query's weight that a section matches. The demoted sections (comesLast) follow all others,
+	// whatever their scores.
+	var ranked, demoted []*Section
 	scores := map[*Section]float64{}
 	for at, x := range m.index {
 		var sum, share float64
@@ -226,29 +227,29 @@ func (m *Manual) search(query string) []*Section {
 				share += rarity[i] / allRarity
 			}
 		}
-		if share < needed {
+		if share < minShare {
 			continue
 		}
 		// Squaring share favours the sections that match the whole query.
 		scores[x.Section] = sum * share * share * x.weight
 		if x.comesLast(words) {
-			last = append(last, x.Section)
+			demoted = append(demoted, x.Section)
 		} else {
-			first = append(first, x.Section)
+			ranked = append(ranked, x.Section)
 		}
 	}
 
 	byScore := func(a, b *Section) int { return cmp.Compare(scores[b], scores[a]) }
-	slices.SortStableFunc(first, byScore)
-	slices.SortStableFunc(last, byScore)
-	return append(first, last...)
+	slices.SortStableFunc(ranked, byScore)
+	slices.SortStableFunc(demoted, byScore)
+	return append(ranked, demoted...)
 }
 
-func (x *indexed) isInternal() bool { return strings.HasPrefix(x.Link, root+"internals/") }
+func (x *indexedSection) isInternal() bool { return strings.HasPrefix(x.Link, root+"internals/") }
 
 // comesLast reports whether this section is ranked behind all others. That holds for a section of
 // the internals, unless one of its titles has every word of the query.
-func (x *indexed) comesLast(query []word) bool {
+func (x *indexedSection) comesLast(query []word) bool {
 	hasQuery := func(title []word) bool {
 		return !slices.ContainsFunc(query, func(w word) bool { return !hasStem(title, w) })
 	}
@@ -256,20 +257,22 @@ func (x *indexed) comesLast(query []word) bool {
 }
 
 // points returns the points that this section gets for the word query[i].
-func (x *indexed) points(query []word, i int) (best float64) {
+func (x *indexedSection) points(query []word, i int) (best float64) {
 	w := query[i]
+	// Find the best place of the word: in a title, in a phrase of the query, or in the title of an
+	// outer section. The bonus for occurrences in the text is added at the end.
 	for _, title := range x.titles {
 		if !hasStem(title, w) {
 			continue
 		}
-		p := inTitle
+		p := titlePoints
 		for _, t := range title {
 			if hasStem(query, t) {
-				p += forWholeTitle / float64(len(title))
+				p += wholeTitleBonus / float64(len(title))
 			}
 		}
 		if !slices.Contains(title, w) {
-			p *= otherForm
+			p *= otherFormFactor
 		}
 		best = max(best, p)
 	}
@@ -280,15 +283,15 @@ func (x *indexed) points(query []word, i int) (best float64) {
 		return at >= 0 && at+2 <= len(query) && strings.Contains(x.text, joinStems(query[at:at+2]))
 	}
 	if count > 0 && (hasPair(i-1) || hasPair(i)) {
-		best = max(best, inPhrase)
+		best = max(best, phrasePoints)
 	}
 	if hasStem(x.outerTitles, w) {
-		best = max(best, inOuter)
+		best = max(best, outerTitlePoints)
 	}
 	const usualLength = 1000 // bytes; a longer text needs more repetitions for the same points
 	// The fraction grows from 0 towards 1 with count. In a text of 1,000 bytes, one occurrence
 	// gives 1/3, and eight give 8/10.
-	return best + inText*count/(count+1+float64(len(x.text))/usualLength)
+	return best + maxTextPoints*count/(count+1+float64(len(x.text))/usualLength)
 }
 
 func hasStem(words []word, w word) bool {

@@ -64,7 +64,7 @@ func anchor(title string) string {
 type Manual struct {
 	files fs.FS
 	pages map[string][]*Section
-	index []*indexed // the search index, made by the first search
+	index []*indexedSection // the search index, made by the first search
 }
 
 // Embedded returns the manual that is part of this program.

@@ -27,12 +27,12 @@ type Progress struct {
 	now  func() time.Time
 
 	lastPrinted time.Time
-	// The rate is measured for the current item. what names that item, since is the time of its
-	// first report, and from is the number of bytes that were done by then.
-	what  string
-	since time.Time
-	from  int64
-	width int // the width of the line now on the terminal, or 0 if there is none
+	// The rate is measured for the current item. itemStarted is the time of its first report, and
+	// doneAtStart is the number of bytes that were done by then.
+	item        string
+	itemStarted time.Time
+	doneAtStart int64
+	width       int // the width of the line now on the terminal, or 0 if there is none
 }
 
 // New returns a Progress that writes to w and ignores write errors. live says that w is a terminal.
@@ -44,8 +44,8 @@ func New(w io.Writer, live bool) *Progress {
 // what names the current item.
 func (p *Progress) Transferred(what string, done, total int64) {
 	now, interval := p.now(), linesInterval
-	if what != p.what {
-		p.what, p.since, p.from = what, now, done
+	if what != p.item {
+		p.item, p.itemStarted, p.doneAtStart = what, now, done
 	}
 	if p.live {
 		interval = liveInterval
@@ -54,7 +54,7 @@ func (p *Progress) Transferred(what string, done, total int64) {
 		return
 	}
 	p.lastPrinted = now
-	p.print(what + ": " + formatTransfer(done, total, " of about ", done-p.from, now.Sub(p.since)))
+	p.print(what + ": " + formatTransfer(done, total, " of about ", done-p.doneAtStart, now.Sub(p.itemStarted)))
 }
 
 // Waiting shows what the transfer is waiting for, on a terminal only.

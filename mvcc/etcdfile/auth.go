@@ -16,7 +16,7 @@ import (
 // bucket "auth". The latter says whether Auth is enabled, and has the Auth revision, which counts
 // the changes to users and roles. A keyspace keeps those two values in the head of its state, the
 // part that comes before all users, leases and keys.
-//
+
 // These are the keys in the bucket "auth".
 const (
 	enabledKey      = "authEnabled"

@@ -30,8 +30,8 @@ const (
 	sector = 512
 )
 
-// formats lists kinds of files that people mistake for a snapshot of etcd. Such a file has the
-// bytes magic at the offset at, and what describes it in the error.
+// formats lists kinds of files that people mistake for a snapshot of etcd. Each entry has an
+// offset, the magic bytes that such a file has there, and a description for the error.
 var formats = []struct {
 	at          int
 	magic, what string
@@ -109,7 +109,7 @@ func (db *tempDatabase) copy(in *bufio.Reader, dir string) error {
 	if err != nil && err != io.EOF {
 		return err
 	}
-	if err := db.measure(start); err != nil {
+	if err := db.readSizes(start); err != nil {
 		return err
 	}
 
@@ -143,9 +143,9 @@ func (db *tempDatabase) copy(in *bufio.Reader, dir string) error {
 	}
 }
 
-// measure sets db.size and db.pageSize from the two meta pages at the start of a file. Both pages
+// readSizes sets db.size and db.pageSize from the two meta pages at the start of a file. Both pages
 // must be intact, because either may be the newer one.
-func (db *tempDatabase) measure(start []byte) error {
+func (db *tempDatabase) readSizes(start []byte) error {
 	r := bytes.NewReader(start)
 	m, err := boltfile.ReadMeta(r, 0)
 	if err != nil {

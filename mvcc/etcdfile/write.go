@@ -96,7 +96,7 @@ type builder struct {
 	db       *bolt.DB
 	dir      string
 	tx       *bolt.Tx
-	pending  int    // bytes of memory that tx holds
+	txBytes  int    // bytes of memory that tx holds
 	values   []byte // copies of the records' values in tx; bbolt refers to them until the commit
 	revision int64  // the revision of the last record that was stored
 }
@@ -104,7 +104,7 @@ type builder struct {
 // build writes the whole state, and returns the size of the database. It leaves an empty
 // transaction open, which the caller rolls back.
 func (b *builder) build(from *state.Reader) (size int64, err error) {
-	if err := b.next(); err != nil {
+	if err := b.commitAndBegin(); err != nil {
 		return 0, err
 	}
 	for _, name := range buckets {
@@ -123,7 +123,7 @@ func (b *builder) build(from *state.Reader) (size int64, err error) {
 		return 0, err
 	}
 
-	if err := b.next(); err != nil {
+	if err := b.commitAndBegin(); err != nil {
 		return 0, err
 	}
 	return b.tx.Size(), nil
@@ -177,22 +177,22 @@ func (b *builder) put(bucket string, key, value []byte) error {
 	if err := to.Put(key, value); err != nil {
 		return err
 	}
-	b.pending += len(key) + len(value) + entryMemory
-	if b.pending < stepBytes {
+	b.txBytes += len(key) + len(value) + entryMemory
+	if b.txBytes < stepBytes {
 		return nil
 	}
-	return b.next()
+	return b.commitAndBegin()
 }
 
-// next commits the open transaction, if there is one, and begins another. It fails if the export
-// has been cancelled, or the disk is nearly full.
-func (b *builder) next() error {
-	err := errors.Join(b.ctx.Err(), checkFreeSpace(b.dir, int64(b.pending)))
+// commitAndBegin commits the open transaction, if there is one, and begins another. It fails if the
+// export has been cancelled, or the disk is nearly full.
+func (b *builder) commitAndBegin() error {
+	err := errors.Join(b.ctx.Err(), checkFreeSpace(b.dir, int64(b.txBytes)))
 	if err == nil && b.tx != nil {
 		err = b.tx.Commit()
 	}
 	if err == nil {
-		b.pending, b.values = 0, b.values[:0]
+		b.txBytes, b.values = 0, b.values[:0]
 		b.tx, err = b.db.Begin(true)
 	}
 	return err

@@ -45,8 +45,8 @@ type Batch struct {
 	Group  wire.GroupID
 	Term   wire.Term
 	Leases []Lease
-	// from is the group's state when the Batch was made. Done compares it with the present one.
-	from *group
+	// origin is the group's state when the Batch was made. Done compares it with the present one.
+	origin *group
 
 	// These are set in a Batch that searches the machine for due leases that are not in the queue
 	// (overflow.go). searching says that the search must go on, at the lease id searchFrom.
@@ -74,10 +74,9 @@ func (b Batch) Command(l Lease) []byte {
 // If a group's state is replaced, the caller calls Forget, reads the leases from the state machine,
 // and passes each to Adopt.
 //
-// Leases for which the queue has no memory belong to their group's overflow. It does not list them.
-// It only knows by when each range of stamps was applied, which gives a deadline that is never
-// early. When such a deadline has come, Due returns a Batch without leases, and the caller searches
-// the state machine for the due ones.
+// The queue may have no memory for some leases. It then keeps only a summary of them, the group's
+// overflow, which gives deadlines that are never early. When such a deadline has come, Due returns
+// a Batch without leases, and the caller searches the state machine for the due ones (overflow.go).
 type Queue struct {
 	groups map[wire.GroupID]*group    // only groups with leases
 	terms  map[wire.GroupID]wire.Term // only groups that this node leads
@@ -85,9 +84,9 @@ type Queue struct {
 	byDeadline *btree.BTreeG[entry[wire.GroupID]]
 	// tracked is the number of leases in all groups, and capacity is its limit.
 	tracked, capacity int64
-	// searchedUntil limits the rate of searches. Each lease that a search looks at adds searchPace
-	// to this time, and the next search of that group waits until then.
-	searchedUntil time.Duration
+	// nextSearchAt limits the rate of searches. Each lease that a search looks at adds searchPace
+	// to this time, and the next search of the group that was searched waits until then.
+	nextSearchAt time.Duration
 	// abandoned has the groups that Abandon was called for.
 	abandoned map[wire.GroupID]bool
 }
@@ -98,15 +97,16 @@ type Queue struct {
 type group struct {
 	// leases is a B-tree because a built-in map would keep the memory of the leases that
 	// have ended.
-	leases    btree.Map[int64, timedLease]
-	overflow  *overflow // nil while all leases fit in the queue
-	deadlines *btree.BTreeG[entry[int64]]
-	due       time.Duration // the group's key in Queue.byDeadline
+	leases      btree.Map[int64, timedLease]
+	overflow    *overflow // nil while all leases fit in the queue
+	deadlines   *btree.BTreeG[entry[int64]]
+	scheduledAt time.Duration // the group's key in Queue.byDeadline
 	// notBefore is the earliest time for the group's next Batch.
 	notBefore time.Duration
-	busy      bool // a Batch is under way
+	hasBatch  bool // a Batch is under way
 }
 
+// timedLease is a lease in the queue, with the time at which it is due.
 type timedLease struct {
 	Lease
 	deadline time.Duration
@@ -122,6 +122,7 @@ type entry[ID cmp.Ordered] struct {
 	id ID
 }
 
+// newSchedule returns an empty set of entries, ordered by time and then by id.
 func newSchedule[ID cmp.Ordered]() *btree.BTreeG[entry[ID]] {
 	less := func(a, b entry[ID]) bool { return a.at < b.at || a.at == b.at && a.id < b.id }
 	return btree.NewBTreeGOptions(less, btree.Options{NoLocks: true})
@@ -156,13 +157,14 @@ func (q *Queue) Renew(id wire.GroupID, l Lease, now time.Duration) {
 	default:
 		g.addToOverflow(l, now)
 		// The overflow does not record which lease was renewed. So if Adopt is later given a lease,
-		// it cannot tell whether that is out of date. Setting sealed makes Adopt put all leases
-		// into the overflow.
-		g.overflow.sealed = true
+		// it cannot tell whether that is out of date. From now on Adopt must put all leases into
+		// the overflow.
+		g.overflow.takesAdopted = true
 	}
 	q.schedule(id, g)
 }
 
+// groupOf returns the state of a group, which it creates if there is none.
 func (q *Queue) groupOf(id wire.GroupID) *group {
 	g := q.groups[id]
 	if g == nil {
@@ -228,7 +230,7 @@ func (q *Queue) RenewAll(id wire.GroupID, now time.Duration) {
 func (q *Queue) Adopt(id wire.GroupID, l Lease, now time.Duration) {
 	if _, known := q.Remaining(id, l.ID, now); !known {
 		g := q.groupOf(id)
-		if q.hasCapacity(g, l) && (g.overflow == nil || !g.overflow.sealed) {
+		if q.hasCapacity(g, l) && (g.overflow == nil || !g.overflow.takesAdopted) {
 			q.add(g, l, now)
 		} else {
 			g.addToOverflow(l, now)
@@ -249,8 +251,8 @@ func (q *Queue) End(id wire.GroupID, lease int64) {
 func (q *Queue) Forget(id wire.GroupID) {
 	if g := q.groups[id]; g != nil {
 		q.tracked -= int64(g.leases.Len())
-		// Keep only g.due, which schedule needs to find the group's entry in byDeadline.
-		*g = group{due: g.due}
+		// Keep only g.scheduledAt, which schedule needs to find the group's entry in byDeadline.
+		*g = group{scheduledAt: g.scheduledAt}
 		q.schedule(id, g)
 	}
 }
@@ -316,9 +318,9 @@ func (q *Queue) Due(now time.Duration) (Batch, bool) {
 	}
 
 	g := q.groups[id]
-	g.busy = true
+	g.hasBatch = true
 	q.schedule(id, g)
-	b := Batch{Group: id, Term: q.terms[id], from: g}
+	b := Batch{Group: id, Term: q.terms[id], origin: g}
 	// If a search is due first, return a Batch without leases, which the caller fills by searching.
 	if g.overflow.searchAt() < g.firstDeadline() {
 		g.overflow.beginSearch(&b)
@@ -341,12 +343,12 @@ func (q *Queue) Due(now time.Duration) (Batch, bool) {
 func (q *Queue) Done(b Batch, appliedIn wire.Term, now time.Duration) {
 	g := q.groups[b.Group]
 	// The group was dropped while the Batch was under way.
-	if g != b.from {
+	if g != b.origin {
 		return
 	}
 
 	// Assume a failure. If the commands were applied, the backoff is lifted below.
-	g.busy, g.notBefore = false, now+retryBackoff
+	g.hasBatch, g.notBefore = false, now+retryBackoff
 	if b.isSearch {
 		q.endSearch(b, appliedIn, now)
 	}
@@ -367,13 +369,13 @@ func (q *Queue) Done(b Batch, appliedIn wire.Term, now time.Duration) {
 // schedule repositions g in Queue.byDeadline after any change. It leaves g out while this node does
 // not lead it or a Batch is under way, and drops a group without leases altogether.
 func (q *Queue) schedule(id wire.GroupID, g *group) {
-	q.byDeadline.Delete(entry[wire.GroupID]{g.due, id})
+	q.byDeadline.Delete(entry[wire.GroupID]{g.scheduledAt, id})
 	switch {
 	case g.leases.Len() == 0 && g.overflow == nil:
 		delete(q.groups, id)
-	case q.terms[id] != 0 && !g.busy:
-		g.due = max(min(g.firstDeadline(), g.overflow.searchAt()), g.notBefore)
-		q.byDeadline.Set(entry[wire.GroupID]{g.due, id})
+	case q.terms[id] != 0 && !g.hasBatch:
+		g.scheduledAt = max(min(g.firstDeadline(), g.overflow.searchAt()), g.notBefore)
+		q.byDeadline.Set(entry[wire.GroupID]{g.scheduledAt, id})
 	}
 }
 
@@ -440,7 +442,7 @@ func (g *group) grantGrace(now time.Duration) {
 		g.set(l, min(fullTime(l, now), now+Grace))
 	}
 	if o := g.overflow; o != nil {
-		o.elected = now
+		o.electedAt = now
 	}
 }
 

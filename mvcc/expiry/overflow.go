@@ -13,10 +13,11 @@ const (
 	// leaseBytes is the memory that one lease takes in the Queue. Each group keeps its leases in
 	// two B-trees, whose nodes may be half empty.
 	leaseBytes = 192
-	// The last 1/reservePart of the queue's capacity is a reserve for small groups. A group is
-	// small while it holds at most 1/smallGroupPart of the capacity.
-	reservePart    = 8
-	smallGroupPart = 2048
+	// The last 1/reserveDivisor of the queue's capacity is a reserve for small groups. A group is
+	// small while it holds at most 1/smallGroupDivisor of the capacity.
+	reserveDivisor    = 8
+	smallGroupDivisor = 2048
+	// A checkpoint records when a range of grants and renewals was applied (see overflow).
 	// maxCheckpoints bounds the checkpoints of one group, checkpointBytes is the size of one, and
 	// checkpointSpan is the time that a new one covers.
 	maxCheckpoints  = 256
@@ -61,22 +62,23 @@ const (
 //     stamp makes a pending expiry ineffective.
 type overflow struct {
 	checkpoints []checkpoint // by rising stamp; never empty
-	// elected is when this node last became the leader, or zero if that was before the
+	// electedAt is when this node last became the leader, or zero if that was before the
 	// overflow began.
-	elected time.Duration
-	// sealed is set once the first pass has begun, and enforces the second rule: it keeps
-	// Queue.Adopt from putting leases into the queue. Adopt gets leases that were read from the
-	// machine earlier, and they may have been renewed, or found by a search, since then.
-	sealed bool
+	electedAt time.Duration
+	// takesAdopted makes Queue.Adopt put all leases into the overflow, and none into the queue.
+	// Adopt gets leases that were read from the machine earlier, and they may have been renewed, or
+	// found by a search, since then. So it is set once Queue.Renew has put a lease into the
+	// overflow, and, to enforce the second rule, once the first pass has begun.
+	takesAdopted bool
 
-	// next is when the next pass must begin. It is the earliest deadline of the leases in the
+	// nextPassAt is when the next pass must begin. It is the earliest deadline of the leases in the
 	// overflow. During a pass, it covers only the leases that the pass has seen or that were
 	// added since.
-	next time.Duration
-	// While passing is set, a pass over all leases is under way, and from is the lease id at which
-	// it goes on. notBefore is the earliest time for the next search.
-	passing   bool
-	from      int64
+	nextPassAt time.Duration
+	// While inPass is set, a pass over all leases is under way, and resumeID is the lease id at
+	// which it goes on. notBefore is the earliest time for the next search.
+	inPass    bool
+	resumeID  int64
 	notBefore time.Duration
 }
 
@@ -97,9 +99,9 @@ type checkpoint struct {
 //     such a lease suffers most from a late expiry, and needs a log entry for each renewal.
 func (q *Queue) hasCapacity(g *group, l Lease) bool {
 	own := int64(g.leases.Len())
-	free := q.capacity - q.capacity/reservePart - q.tracked
+	free := q.capacity - q.capacity/reserveDivisor - q.tracked
 	switch {
-	case own <= q.capacity/smallGroupPart:
+	case own <= q.capacity/smallGroupDivisor:
 		return q.tracked < q.capacity
 	case InMemory(l.TTL):
 		return own < 2*free
@@ -141,67 +143,67 @@ func (b Batch) Wants() (from int64, wants bool) { return b.searchFrom, b.searchi
 func (q *Queue) Search(b *Batch, page []Lease, now time.Duration) {
 	g := q.groups[b.Group]
 	// If the group's state was replaced or its leadership has changed since b was made, end the
-	// search. b.from is the group as it was then.
-	if g != b.from || q.terms[b.Group] != b.Term {
+	// search. b.origin is the group as it was then.
+	if g != b.origin || q.terms[b.Group] != b.Term {
 		b.searching = false
 		return
 	}
 
 	o := g.overflow
 	// An empty page ends the pass, and so does the highest possible id.
-	o.passing = len(page) > 0
+	o.inPass = len(page) > 0
 	for _, l := range page {
 		switch deadline := o.deadline(l, now); {
-		case deadline > now && deadline >= o.next, g.has(l.ID):
+		case deadline > now && deadline >= o.nextPassAt, g.has(l.ID):
 			// Nothing to do. Either the lease is not due before the next pass, or it is in
 			// the queue.
 		case deadline > now:
-			o.next = deadline
+			o.nextPassAt = deadline
 		default:
 			b.Leases = append(b.Leases, l)
 		}
-		o.from, o.passing = l.ID+1, l.ID < math.MaxInt64
+		o.resumeID, o.inPass = l.ID+1, l.ID < math.MaxInt64
 		b.searched++
 		if len(b.Leases) == MaxBatch {
 			break
 		}
 	}
-	b.searchFrom = o.from
-	b.searching = o.passing && len(b.Leases) < MaxBatch && b.searched < maxSearched
+	b.searchFrom = o.resumeID
+	b.searching = o.inPass && len(b.Leases) < MaxBatch && b.searched < maxSearched
 }
 
 // beginSearch makes b a search. It continues the running pass, or else begins a new one.
 func (o *overflow) beginSearch(b *Batch) {
-	if !o.passing {
-		o.passing = true
-		o.sealed = true
-		o.from = math.MinInt64
-		o.next = never
+	if !o.inPass {
+		o.inPass = true
+		o.takesAdopted = true
+		o.resumeID = math.MinInt64
+		o.nextPassAt = never
 	}
 	b.isSearch = true
 	b.searching = true
-	b.searchFrom = o.from
+	b.searchFrom = o.resumeID
 }
 
 // endSearch is called by Queue.Done when the Batch b of a search is finished. If a whole pass has
 // found no lease that stays in the overflow, the overflow is removed.
 func (q *Queue) endSearch(b Batch, appliedIn wire.Term, now time.Duration) {
-	o := b.from.overflow
-	// Apply the node's rate limit. searchedUntil advances by searchPace for each lease that was
+	o := b.origin.overflow
+	// Apply the node's rate limit. nextSearchAt advances by searchPace for each lease that was
 	// looked at, and the group's next search waits until then.
-	q.searchedUntil = max(q.searchedUntil, now-searchSlack) + time.Duration(b.searched)*searchPace
-	o.notBefore = q.searchedUntil
+	q.nextSearchAt = max(q.nextSearchAt, now-searchSlack) + time.Duration(b.searched)*searchPace
+	o.notBefore = q.nextSearchAt
 	// appliedIn is the term in which the batch's expiries were applied. If it is not the batch's
 	// term, they may have had no effect, so another pass must find those leases again.
 	if appliedIn != b.Term {
-		o.next = min(o.next, now)
+		o.nextPassAt = min(o.nextPassAt, now)
 	}
-	if o.passing {
+	if o.inPass {
 		return
 	}
 	o.notBefore = max(o.notBefore, now+passInterval)
-	if o.next == never {
-		b.from.overflow = nil
+	if o.nextPassAt == never {
+		b.origin.overflow = nil
 	}
 }
 
@@ -210,16 +212,16 @@ func (o *overflow) searchAt() time.Duration {
 	switch {
 	case o == nil:
 		return never
-	case o.passing:
+	case o.inPass:
 		return o.notBefore
 	}
-	return max(o.next, o.notBefore)
+	return max(o.nextPassAt, o.notBefore)
 }
 
 // addToOverflow records a lease that stays outside the queue.
 func (g *group) addToOverflow(l Lease, now time.Duration) {
 	if g.overflow == nil {
-		g.overflow = &overflow{checkpoints: []checkpoint{{l.Stamp, now, now}}, next: never}
+		g.overflow = &overflow{checkpoints: []checkpoint{{l.Stamp, now, now}}, nextPassAt: never}
 	}
 	o := g.overflow
 	switch newest := &o.checkpoints[len(o.checkpoints)-1]; {
@@ -234,7 +236,7 @@ func (g *group) addToOverflow(l Lease, now time.Duration) {
 		}
 		o.checkpoints = append(o.checkpoints, checkpoint{l.Stamp, now, now})
 	}
-	o.next = min(o.next, o.deadline(l, now))
+	o.nextPassAt = min(o.nextPassAt, o.deadline(l, now))
 }
 
 // covers reports whether the stamp of l is covered by a checkpoint. o may be nil.
@@ -274,7 +276,7 @@ func (o *overflow) deadline(l Lease, now time.Duration) time.Duration {
 	}
 	// The lease lasts for its TTL after the renewal. After an election it also lasts at least for
 	// its TTL or for Grace, whichever is shorter, so that its holder can reconnect.
-	deadline := max(fullTime(l, renewed), min(fullTime(l, o.elected), o.elected+Grace))
-	// Stay below never, because overflow.next has that value when no lease is left.
+	deadline := max(fullTime(l, renewed), min(fullTime(l, o.electedAt), o.electedAt+Grace))
+	// Stay below never, because overflow.nextPassAt has that value when no lease is left.
 	return min(deadline, never-1)
 }

@@ -5,13 +5,15 @@ import (
 	"encoding/binary"
 )
 
-// A command is one byte for the operation, followed by an etcd request in protobuf. flotilla adds
-// fields of its own to that message, with numbers that etcd does not use. In order, a command
-// consists of these parts, of which only the first and the fourth are always present:
+// This file has fields that a node adds to a client's command, for example to say which Lock
+// request a transaction serves. A command is one byte for the operation, followed by an etcd
+// request in protobuf. flotilla adds fields of its own to that message, with numbers that etcd does
+// not use. In order, a command consists of these parts, of which only the first and the fourth are
+// always present:
 //
 //  1. the operation
 //  2. the identity of the caller (callerField)
-//  3. a ClaimMark (lockRequestField)
+//  3. a ClaimMark (claimMarkField)
 //  4. the fields of etcd's request
 //  5. the leader's time (timeField)
 //
@@ -19,9 +21,9 @@ import (
 // fields. It skips them when it applies a command, and it does not remove them from a client's
 // request, so a client could forge them. Hence a mark must not change what a command does while
 // such a node may be a member.
-//
-// lockRequestField is the protobuf field number of a ClaimMark.
-const lockRequestField = 1000
+
+// claimMarkField is the protobuf field number of a ClaimMark.
+const claimMarkField = 1000
 
 // ClaimMark tags a transaction with the Lock or Campaign request on whose behalf a node proposes
 // it. It does not change what the transaction does. It is encoded as the 8 bytes of Request,
@@ -34,19 +36,19 @@ type ClaimMark struct {
 	Key []byte
 }
 
-// lockRequestTag is the protobuf tag of a ClaimMark: its field number, and its wire type in the
+// claimMarkTag is the protobuf tag of a ClaimMark: its field number, and its wire type in the
 // lowest three bits.
-var lockRequestTag = binary.AppendUvarint(nil, lockRequestField<<3|typeBytes)
+var claimMarkTag = binary.AppendUvarint(nil, claimMarkField<<3|typeBytes)
 
 // Append appends m to b as a protobuf field. It must become the first field of a TxnRequest. Only
 // the field with the caller's identity, which RequestAs adds, may come before it.
 func (m ClaimMark) Append(b []byte) []byte {
-	return AppendBytes(b, lockRequestField, append(binary.BigEndian.AppendUint64(nil, m.Request), m.Key...))
+	return AppendBytes(b, claimMarkField, append(binary.BigEndian.AppendUint64(nil, m.Request), m.Key...))
 }
 
 // WithoutMarks returns a message without the marks at its start.
 func WithoutMarks(message []byte) []byte {
-	for f := (Fields{Rest: message}); f.Next() && (f.Number == lockRequestField || f.Number == callerField); {
+	for f := (Fields{Rest: message}); f.Next() && (f.Number == claimMarkField || f.Number == callerField); {
 		message = f.Rest
 	}
 	return message
@@ -59,7 +61,7 @@ func ReadClaimMark(command []byte) (_ ClaimMark, found bool) {
 	}
 	_, message, _ := cutCallerField(command[1:])
 	f := Fields{Rest: message}
-	if !bytes.HasPrefix(message, lockRequestTag) || !f.Next() || len(f.Bytes) < 8 {
+	if !bytes.HasPrefix(message, claimMarkTag) || !f.Next() || len(f.Bytes) < 8 {
 		return ClaimMark{}, false
 	}
 	return ClaimMark{Request: binary.BigEndian.Uint64(f.Bytes), Key: f.Bytes[8:]}, true

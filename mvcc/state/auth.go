@@ -198,12 +198,13 @@ func (a Auth) valid() bool {
 	return a.Revision <= maxRevision && a.EnabledAt <= a.Revision && (a.Revision > 0 || !a.Enabled)
 }
 
-// authRules is embedded in rules, the type that validates a stream (a keyspace's saved state) while
-// it is written or read. Each admit method checks the stream's next item. After the head, a stream
-// must have all users, sorted by name, and then all roles, sorted by name. The leases and the
-// records of keys come only after those.
+// authRules is the part of the type rules (state.go) that remembers the users and roles so far.
+// rules validates a stream, which is a keyspace's saved state, while it is written or read. Each
+// admit method checks the stream's next item. After the head, a stream must have all users, sorted
+// by name, and then all roles, sorted by name. The leases and the records of keys come only after
+// those.
 type authRules struct {
-	user, role string // the names of the last user and the last role, or ""
+	lastUser, lastRole string // the names of the last user and the last role, or ""
 	// authSize is the total Size of the users and roles so far.
 	authSize int64
 	// hasRoot says that a user root with the role root was among them.
@@ -213,7 +214,7 @@ type authRules struct {
 // admitUser checks the next user. It must sort after the previous user, come before all roles, have
 // no password from a future Auth revision, and be within the limits.
 func (r *rules) admitUser(u User) error {
-	if u.Name <= r.user || r.role != "" || u.Since > r.head.Auth.Revision || !u.Fits() {
+	if u.Name <= r.lastUser || r.lastRole != "" || u.Since > r.head.Auth.Revision || !u.Fits() {
 		return invalid("user %.40q is out of order or too large", u.Name)
 	}
 	for i := 1; i < len(u.Roles); i++ {
@@ -221,7 +222,7 @@ func (r *rules) admitUser(u User) error {
 			return invalid("the roles of user %.40q are out of order", u.Name)
 		}
 	}
-	r.user = u.Name
+	r.lastUser = u.Name
 	if u.Name == Root && slices.Contains(u.Roles, Root) {
 		r.hasRoot = true
 	}
@@ -229,19 +230,19 @@ func (r *rules) admitUser(u User) error {
 }
 
 func (r *rules) admitRole(role Role) error {
-	if role.Name <= r.role || !role.Fits() {
+	if role.Name <= r.lastRole || !role.Fits() {
 		return invalid("role %.40q is out of order or too large", role.Name)
 	}
-	r.role = role.Name
+	r.lastRole = role.Name
 	return r.admitAuth(role.Size())
 }
 
 // admitAuth adds the size of a user or role to the total. It refuses the user or role if the
-// stream's head has no Auth revision, or if a lease or a record has come before it. r.lease and
-// r.revision are 0 until then.
+// stream's head has no Auth revision, or if a lease or a record has come before it. r.lastLease and
+// r.lastRevision are 0 until then.
 func (r *rules) admitAuth(size int64) error {
 	r.authSize += size
-	if r.head.Auth.Revision == 0 || r.lease != 0 || r.revision != 0 || r.authSize > MaxAuth {
+	if r.head.Auth.Revision == 0 || r.lastLease != 0 || r.lastRevision != 0 || r.authSize > MaxAuth {
 		return invalid("users and roles are out of place or too large")
 	}
 	return nil

@@ -28,8 +28,8 @@ type Reader struct {
 	rules rules
 	// body is the body of the current frame.
 	body []byte
-	// part is the function that was passed to OnPart, or nil.
-	part func(index int64, body []byte) error
+	// onPart is the function that was passed to OnPart, or nil.
+	onPart func(index int64, body []byte) error
 }
 
 // NewReader reads the magic bytes and the head of a stream, and returns a Reader for the rest.
@@ -44,7 +44,7 @@ func NewReader(from io.Reader) (*Reader, error) {
 		return nil, invalid("it begins with %q, and this program reads %q to %q", format, magic, magicLink)
 	}
 
-	kind, err := r.frame()
+	kind, err := r.readFrame()
 	if err != nil {
 		return nil, err
 	}
@@ -79,7 +79,7 @@ type Visitor struct {
 //
 // A keyspace that follows a source receives a large revision in several parts. It stages them,
 // which means that it keeps them until the revision is complete.
-func (r *Reader) OnPart(use func(index int64, body []byte) error) { r.part = use }
+func (r *Reader) OnPart(use func(index int64, body []byte) error) { r.onPart = use }
 
 // Each is like Visit, but passes on only leases and records.
 func (r *Reader) Each(lease func(Lease) error, record func(Record) error) error {
@@ -90,7 +90,7 @@ func (r *Reader) Each(lease func(Lease) error, record func(Record) error) error 
 // first error.
 func (r *Reader) Visit(v Visitor) error {
 	for {
-		kind, err := r.frame()
+		kind, err := r.readFrame()
 		if err != nil {
 			return err
 		}
@@ -109,17 +109,17 @@ func (r *Reader) Visit(v Visitor) error {
 			var u User
 			u, err = ReadUser(r.body)
 			if err == nil {
-				err = pass(u, r.rules.admitUser(u), v.User)
+				err = useIfValid(u, r.rules.admitUser(u), v.User)
 			}
 		case frameRole:
 			var role Role
 			role, err = ReadRole(r.body)
 			if err == nil {
-				err = pass(role, r.rules.admitRole(role), v.Role)
+				err = useIfValid(role, r.rules.admitRole(role), v.Role)
 			}
 		case frameLease:
 			l := Lease{ID: ints[leaseID], TTL: ints[leaseTTL], Stamp: uint64(ints[leaseStamp])}
-			err = pass(l, r.rules.admitLease(l), v.Lease)
+			err = useIfValid(l, r.rules.admitLease(l), v.Lease)
 		case frameRecord:
 			rec := Record{
 				Revision: ints[recordRevision],
@@ -127,11 +127,11 @@ func (r *Reader) Visit(v Visitor) error {
 				Deleted:  ints[recordDeleted] != 0,
 				KV:       blobs[recordKV],
 			}
-			err = pass(rec, r.rules.admitRecord(rec), v.Record)
+			err = useIfValid(rec, r.rules.admitRecord(rec), v.Record)
 		case framePart:
 			err = r.rules.admitPart(ints[partIndex], blobs[partBody])
-			if err == nil && r.part != nil {
-				err = r.part(ints[partIndex], blobs[partBody])
+			if err == nil && r.onPart != nil {
+				err = r.onPart(ints[partIndex], blobs[partBody])
 			}
 		case frameEnd:
 			// Nothing may follow the end mark.
@@ -150,17 +150,17 @@ func (r *Reader) Visit(v Visitor) error {
 	}
 }
 
-// pass returns invalidErr, the result of checking item, if it is not nil. Otherwise it calls use
-// with item, unless use is nil.
-func pass[T any](item T, invalidErr error, use func(T) error) error {
+// useIfValid returns invalidErr, the result of checking item, if it is not nil. Otherwise it calls
+// use with item, unless use is nil.
+func useIfValid[T any](item T, invalidErr error, use func(T) error) error {
 	if invalidErr != nil || use == nil {
 		return invalidErr
 	}
 	return use(item)
 }
 
-// frame reads the next frame, which is a type byte, a varint length and a body, into r.body.
-func (r *Reader) frame() (kind byte, err error) {
+// readFrame reads the next frame, which is a type byte, a varint length and a body, into r.body.
+func (r *Reader) readFrame() (kind byte, err error) {
 	kind, err = r.r.ReadByte()
 	if err != nil {
 		return 0, truncatedError(err)

@@ -239,38 +239,39 @@ func (h Head) check() error {
 // item against the head and against the item before it, and then remembers it as the last one. The
 // embedded authRules does that for users and roles.
 type rules struct {
-	head                 Head
-	lease, revision, sub int64 // the last lease's id, the last record's position; 0 at first
-	parts                int64 // the lowest index that the next part may have
+	head                             Head
+	lastLease, lastRevision, lastSub int64 // an id and a record's position; 0 before the first
+	nextPart                         int64 // the lowest index that the next part may have
 	authRules
 }
 
 // admitPart checks a part, which is a piece of a message from the source that is too large for one
 // command.
 func (r *rules) admitPart(index int64, body []byte) error {
-	if r.head.Link == "" || index < r.parts || index > maxRevision || len(body) == 0 || len(body) > MaxRecord {
+	if r.head.Link == "" || index < r.nextPart || index > maxRevision || len(body) == 0 || len(body) > MaxRecord {
 		return invalid("part %d is out of place or too large", index)
 	}
 	// Parts come last. An impossibly high revision makes any later lease or record out of order.
-	r.parts, r.revision = index+1, maxRevision+1
+	r.nextPart, r.lastRevision = index+1, maxRevision+1
 	return nil
 }
 
 func (r *rules) admitLease(l Lease) error {
 	switch {
-	case r.revision != 0 || r.lease != 0 && l.ID <= r.lease:
-		// Leases come before all records, and by rising id. r.revision is nonzero after a record.
+	case r.lastRevision != 0 || r.lastLease != 0 && l.ID <= r.lastLease:
+		// Leases come before all records, and by rising id. r.lastRevision is nonzero after a
+		// record.
 		return invalid("lease %d is out of order", l.ID)
 	case l.ID == 0 || l.TTL > MaxTTL || l.Stamp > r.head.Stamp:
 		return invalid("lease %d with TTL %d and stamp %d", l.ID, l.TTL, l.Stamp)
 	}
-	r.lease = l.ID
+	r.lastLease = l.ID
 	return nil
 }
 
 func (r *rules) admitRecord(rec Record) error {
 	inRange := rec.Revision >= 1 && rec.Revision <= r.head.Revision && rec.Sub >= 0
-	follows := rec.Revision > r.revision || rec.Revision == r.revision && rec.Sub > r.sub
+	follows := rec.Revision > r.lastRevision || rec.Revision == r.lastRevision && rec.Sub > r.lastSub
 	if !inRange || !follows {
 		return invalid("record %d.%d is out of order", rec.Revision, rec.Sub)
 	}
@@ -280,6 +281,6 @@ func (r *rules) admitRecord(rec Record) error {
 	if !wellFormed || !rec.Deleted && !validPut {
 		return invalid("record %d.%d is malformed or too large", rec.Revision, rec.Sub)
 	}
-	r.revision, r.sub = rec.Revision, rec.Sub
+	r.lastRevision, r.lastSub = rec.Revision, rec.Sub
 	return nil
 }

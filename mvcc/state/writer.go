@@ -16,9 +16,9 @@ const bufferBytes = 64 << 10
 // first frame is the head, with the values that exist once per keyspace. The last frame marks the
 // end. In between is one frame for each item: a user, a role, a lease, a record or a staged part.
 //
-// Each method encodes its item into the buffer body, has rules check the item against the head and
-// the item before it, and passes the result of that check to frame. So the Writer fails rather than
-// write an item out of order.
+// Each method encodes its item into the buffer body, checks the item against the head and the item
+// before it (w.rules), and passes the result of that check to writeFrame. So the Writer fails
+// rather than write an item out of order.
 type Writer struct {
 	w     *bufio.Writer
 	rules rules
@@ -37,7 +37,7 @@ func NewWriter(to io.Writer, h Head) *Writer {
 		body:  h.Append(nil),
 	}
 	w.write([]byte(h.magic()))
-	w.err = w.frame(frameHead, nil, h.check())
+	w.err = w.writeFrame(frameHead, nil, h.check())
 	return w
 }
 
@@ -50,20 +50,20 @@ func ContinueWriter(to io.Writer, h Head) *Writer {
 // User writes the next user. Users must come in the order of their names.
 func (w *Writer) User(u User) error {
 	w.body = u.Append(w.body)
-	return w.frame(frameUser, nil, w.rules.admitUser(u))
+	return w.writeFrame(frameUser, nil, w.rules.admitUser(u))
 }
 
 // Role writes the next role. Roles must come in the order of their names.
 func (w *Writer) Role(r Role) error {
 	w.body = r.Append(w.body)
-	return w.frame(frameRole, nil, w.rules.admitRole(r))
+	return w.writeFrame(frameRole, nil, w.rules.admitRole(r))
 }
 
 // Lease writes the next lease. Leases must come in the order of their ids, as signed numbers.
 func (w *Writer) Lease(l Lease) error {
 	w.body = mvccwire.AppendInt(mvccwire.AppendInt(w.body, leaseID, l.ID), leaseTTL, l.TTL)
 	w.body = mvccwire.AppendInt(w.body, leaseStamp, int64(l.Stamp))
-	return w.frame(frameLease, nil, w.rules.admitLease(l))
+	return w.writeFrame(frameLease, nil, w.rules.admitLease(l))
 }
 
 // Record writes the next record, which is one change of a key. It accepts a record that a
@@ -72,7 +72,7 @@ func (w *Writer) Record(r Record) error {
 	w.body = mvccwire.AppendInt(mvccwire.AppendInt(w.body, recordRevision, r.Revision), recordSub, r.Sub)
 	w.body = mvccwire.AppendBool(w.body, recordDeleted, r.Deleted)
 	w.body = mvccwire.AppendLength(w.body, recordKV, len(r.KV))
-	return w.frame(frameRecord, r.KV, w.rules.admitRecord(r))
+	return w.writeFrame(frameRecord, r.KV, w.rules.admitRecord(r))
 }
 
 // Part writes the next staged part. A keyspace that follows another cluster receives a large
@@ -80,7 +80,7 @@ func (w *Writer) Record(r Record) error {
 // of their indexes.
 func (w *Writer) Part(index int64, body []byte) error {
 	w.body = mvccwire.AppendLength(mvccwire.AppendInt(w.body, partIndex, index), partBody, len(body))
-	return w.frame(framePart, body, w.rules.admitPart(index, body))
+	return w.writeFrame(framePart, body, w.rules.admitPart(index, body))
 }
 
 // Close ends the stream. It leaves the underlying writer open.
@@ -89,7 +89,7 @@ func (w *Writer) Close() error {
 	if !w.continued {
 		invalidErr = w.rules.admitEnd()
 	}
-	w.err = w.frame(frameEnd, nil, invalidErr)
+	w.err = w.writeFrame(frameEnd, nil, invalidErr)
 	return w.Pause()
 }
 
@@ -102,10 +102,10 @@ func (w *Writer) Pause() error {
 	return w.err
 }
 
-// frame writes one frame, whose body is w.body followed by tail. A large value is passed as tail,
-// which saves copying it into w.body. invalidErr is the result of checking the item. If it is not
-// nil, nothing is written, and it becomes the Writer's error.
-func (w *Writer) frame(kind byte, tail []byte, invalidErr error) error {
+// writeFrame writes one frame, whose body is w.body followed by tail. A large value is passed as
+// tail, which saves copying it into w.body. invalidErr is the result of checking the item. If it is
+// not nil, nothing is written, and it becomes the Writer's error.
+func (w *Writer) writeFrame(kind byte, tail []byte, invalidErr error) error {
 	if w.err == nil {
 		w.err = invalidErr
 	}

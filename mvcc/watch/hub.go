@@ -78,7 +78,7 @@ func (h *Hub) Publish(b Batch) {
 
 	// The hub has advanced, so pending progress requests may be answerable.
 	for _, s := range h.waiting {
-		s.waits = false
+		s.waitsForHub = false
 		s.wake()
 	}
 	h.waiting = nil

@@ -8,20 +8,20 @@ import (
 // This file handles a revision whose events are too many to hold in memory, such as a delete of a
 // million keys.
 //
-// Normally the hub gets each revision whole, and feeds its events to the "live" watches (Hub.live),
-// which have seen all earlier revisions. Any other watch is "behind" (Stream.behind), and reads its
-// events from the history. w.next is the next revision that a watch needs. A large revision is
-// handled in two steps:
+// Normally Hub.Publish gets each revision whole, and queues its events for the live watches, which
+// have seen all earlier revisions. A large revision is instead handled in two steps:
 //
 //  1. The hub moves past the revision without its events. The watches that may want some of them
-//     fall behind. Skip does that to all live watches, and a Sieve only to those that need it.
+//     fall behind, which means that their streams must read the history for them. Skip does that to
+//     all live watches, and a Sieve only to those that need it.
 //  2. Each stream with such watches reads the revision itself, and picks their events with a
 //     Selection. Stream.Pass then moves the watches past the revision.
-//
+
 // Skip moves the hub past a large revision, and lets all live watches that need it fall behind. It
 // does nothing unless the revision comes right after the hub's Revision.
 func (h *Hub) Skip(revision int64) { h.skip(revision, func(*watch) bool { return true }) }
 
+// skip is like Skip, but a watch stays live if mayWant returns false for it.
 func (h *Hub) skip(revision int64, mayWant func(*watch) bool) {
 	if revision != h.revision+1 {
 		return
@@ -100,8 +100,8 @@ func (x *Sieve) Add(events []Event) (more bool) {
 	return h.live.root != nil
 }
 
-// Finish passes over the revision, once Add has had all parts that matter. A watch that has become
-// live meanwhile has missed some parts, so it falls behind too.
+// Finish moves the hub past the revision. Call it once Add has had all parts, or has returned
+// false. A watch that has become live meanwhile has missed some parts, so it falls behind too.
 func (x *Sieve) Finish() {
 	x.hub.skip(x.revision, func(w *watch) bool { return w.sieve != x.serial })
 }
@@ -206,14 +206,13 @@ func (s *Stream) Pass(sel *Selection, events []Event) {
 	}
 
 	// Count the memory of the events that were just queued.
-	s.reserveExisting()
+	s.reserveQueued()
 	for _, w := range s.selected(sel) {
-		// A watch that has had an event is marked busy, so that it gets no progress notification at
-		// the next tick. deliver has done that for queued events, and it is done here for events
-		// that the caller has sent. Clearing walks allows the watch to catch up through the
-		// replica's index again (see Leap), instead of reading all events.
-		w.busy = w.busy || events == nil
-		w.walks = false
+		// If events is nil, the caller has sent them itself. Record that as deliver does for queued
+		// events, so that the watch gets no progress notification at the next Tick.
+		w.hadEvent = w.hadEvent || events == nil
+		// The watch may again catch up through the replica's index (see Leap).
+		w.mustWalk = false
 		w.next++
 		if w.next > s.hub.revision {
 			w.moveTo(&s.hub.live)

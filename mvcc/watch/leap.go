@@ -42,7 +42,7 @@ func (s *Stream) PlanLeap() *Leap {
 	l, keyBytes := Leap{serial: s.hub.serial}, 0
 	for _, w := range s.behind.all() {
 		size := len(w.key) + len(w.end)
-		if w.walks || len(l.Ranges) == MaxLeapRanges || keyBytes+size > maxLeapKeyBytes {
+		if w.mustWalk || len(l.Ranges) == MaxLeapRanges || keyBytes+size > maxLeapKeyBytes {
 			continue
 		}
 		if len(l.Ranges) == 0 || w.next < l.From {
@@ -65,6 +65,6 @@ func (s *Stream) Leap(l *Leap, b Batch) { s.catchUp(b, l) }
 // caught up, or have passed a revision that is too large for one batch (see large.go).
 func (s *Stream) Walk(l *Leap) {
 	for _, w := range s.behind.all() {
-		w.walks = w.walks || l.has(w)
+		w.mustWalk = w.mustWalk || l.has(w)
 	}
 }

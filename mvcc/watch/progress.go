@@ -10,7 +10,7 @@ import (
 const maxPendingProgress = 16
 
 // RequestProgress handles a client's progress request, which asks up to which revision the client
-// has received all events. A stream is one client's connection with its watches, and now is the
+// has received all events. The argument now is the
 // keyspace's present position.
 //
 // The answer is a progress notification: a response with a revision and no events. It carries the
@@ -18,36 +18,32 @@ const maxPendingProgress = 16
 // watch has had its events up to now.Revision. As in etcd, there is no answer if the stream has no
 // watch, or has a watch that starts after the current revision.
 //
-// The hub distributes the keyspace's events to the watches of all streams, and hub.revision is the
-// last revision that it has handed out. It hands them only to the "live" watches, those in the
-// index hub.live. A watch that is behind reads the history instead, and gets no notification until
-// it is live again. w.in is the index that holds the watch w.
-//
-// s.pendingProgress counts the unanswered requests, and s.wanted is the lowest revision with which
-// they may be answered.
+// A watch that is behind, and still reads the history, thus delays the answer until it has
+// caught up.
 func (s *Stream) RequestProgress(now Position) {
 	s.pendingProgress = min(s.pendingProgress+1, maxPendingProgress)
-	s.wanted = max(s.wanted, now.Revision)
+	s.minProgress = max(s.minProgress, now.Revision)
 	s.answerProgress()
 }
 
 // Tick is called periodically. It sends a progress notification to each watch that has asked for
-// periodic notifications (ProgressNotify) and has had no event since the last Tick. w.busy records
-// whether it has had one.
+// periodic notifications (ProgressNotify) and has had no event since the last Tick. Each Tick
+// clears w.hadEvent for the next period.
 func (s *Stream) Tick() {
 	for _, id := range slices.Sorted(maps.Keys(s.watches)) {
 		w := s.watches[id]
 		// Skip a watch whose own id equals NoID. The client would apply its notification to all
 		// watches of the stream.
-		if w.ProgressNotify && !w.busy && w.isCurrent() && id != NoID {
+		if w.ProgressNotify && !w.hadEvent && w.isCurrent() && id != NoID {
 			s.pushProgress(id, s.hub.revision)
 		}
-		w.busy = false
+		w.hadEvent = false
 	}
 }
 
 // isCurrent reports whether w stands exactly at the hub's revision, so that a progress notification
-// may name that revision. w must be live, must have had no event after that revision, and must not
+// may name that revision. The hub's revision is the last one that it has published. w must be live
+// (in hub.live, so that the hub feeds it), must have had no event after that revision, and must not
 // start after it. w.next is the lowest revision that w has yet to receive.
 //
 // The revision must be exact because a client that reconnects resumes after the revision of its
@@ -67,13 +63,13 @@ func (s *Stream) answerProgress() {
 	}
 	hasWatch := false
 	startsInFuture := false
-	allCurrent := s.hub.revision >= s.wanted
+	allCurrent := s.hub.revision >= s.minProgress
 	for _, w := range s.watches {
 		// A watch that is in no index has been canceled.
 		if w.in != nil {
 			hasWatch = true
 			allCurrent = allCurrent && w.isCurrent()
-			startsInFuture = startsInFuture || w.start > max(s.wanted, s.hub.revision)
+			startsInFuture = startsInFuture || w.start > max(s.minProgress, s.hub.revision)
 		}
 	}
 
@@ -84,16 +80,16 @@ func (s *Stream) answerProgress() {
 		for ; s.pendingProgress > 0; s.pendingProgress-- {
 			s.pushProgress(NoID, s.hub.revision)
 		}
-	case !s.waits:
-		s.waits = true
+	case !s.waitsForHub:
+		s.waitsForHub = true
 		s.hub.waiting = append(s.hub.waiting, s)
 	}
 }
 
-// stopWaiting removes s from hub.waiting. s.waits says whether it is in that list.
+// stopWaiting removes s from hub.waiting. s.waitsForHub says whether it is in that list.
 func (s *Stream) stopWaiting() {
-	if s.waits {
-		s.waits = false
+	if s.waitsForHub {
+		s.waitsForHub = false
 		s.hub.waiting = slices.DeleteFunc(s.hub.waiting, func(o *Stream) bool {
 			return o == s
 		})

@@ -4,9 +4,8 @@ const (
 	// responseBytes is the size at which a response is full. The events of one revision are never
 	// split, so a response may exceed it.
 	responseBytes = 256 << 10
-	// maxReserved limits the capacity of a newly allocated list of responses. In spite of its name,
-	// it is unrelated to the function reserve and the field reserved.
-	maxReserved = 1024
+	// maxPreallocated limits the capacity of a newly allocated list of responses.
+	maxPreallocated = 1024
 
 	// minMeteredBytes is the size from which a queue asks for a reservation of its memory. A
 	// smaller queue is not worth reserving, because its stream takes more memory than that.
@@ -27,9 +26,9 @@ const (
 // has the runs [0, 2) and [4, 5).
 //
 // Responses are numbered from 1 over the life of the stream, so responses[i] has the number
-// taken+i+1. A watch remembers the number of its last response in watch.open, and adds further
-// events to that response until it is full or sealed. A response is sealed once the caller has
-// taken it, or a progress notification has been queued behind it.
+// taken+i+1. A watch remembers the number of its last response in watch.lastResponse, and adds
+// further events to that response until it is full or sealed. A response is sealed once the caller
+// has taken it, or a progress notification has been queued behind it.
 //
 // The memory of the queue has two bounds. From maxBytes on, the queue is full. Besides, the caller
 // may supply the function reserve, which the queue asks before it grows, and which may refuse.
@@ -37,18 +36,18 @@ type queue struct {
 	maxBytes int
 	// wake tells the caller that the queue has become non-empty.
 	wake func()
-	// bytes is the memory that the queued responses and events take.
-	reserve func(bytes int, exist bool) bool // nil if memory is not metered; see Stream.Meter
+	// reserve asks the caller for memory (see Stream.Meter). It is nil if memory is not metered.
+	reserve func(bytes int, inUse bool) bool
 	// reserved is how many bytes reserve has counted since the queue was last empty.
-	reserved  int
-	responses []Response
-	events    []*Event
-	firstRuns []run // preallocated space for the first run of each coming response
-	bytes     int
-	taken     int64 // how many responses were taken so far
-	lastCount int   // how many responses the last take returned, up to maxReserved
-	sealed    int64 // no more events may be added to the responses up to this number
-	admitted  int64 // the last revision that Publish began to queue
+	reserved         int
+	responses        []Response
+	events           []*Event
+	spareRuns        []run // preallocated space for the first run of each coming response
+	bytes            int   // the memory that the queued responses and events take
+	taken            int64 // how many responses were taken so far
+	lastTakeCount    int   // the responses of the last take, at most maxPreallocated
+	sealedThrough    int64 // the responses up to this number take no more events
+	admittedRevision int64 // the last revision that Publish began to queue
 }
 
 // admit reports whether Publish, which hands new events to the watches, may queue an event of the
@@ -56,10 +55,10 @@ type queue struct {
 // first event: the queue must not be full, and the bytes must be reserved. It then admits the other
 // events without a check, so that a revision is queued whole or not at all.
 func (q *queue) admit(revision int64, bytes int) bool {
-	if q.admitted != revision && q.bytes < q.maxBytes && q.tryReserve(q.bytes+bytes, false) {
-		q.admitted = revision
+	if q.admittedRevision != revision && q.bytes < q.maxBytes && q.tryReserve(q.bytes+bytes, false) {
+		q.admittedRevision = revision
 	}
-	return q.admitted == revision
+	return q.admittedRevision == revision
 }
 
 // tryReserve raises the queue's reservation to a total of bytes, and reports whether it could. If
@@ -76,8 +75,8 @@ func (q *queue) tryReserve(bytes int, inUse bool) bool {
 	return true
 }
 
-// reserveExisting makes the reservation cover all that is already queued. It cannot fail.
-func (q *queue) reserveExisting() { q.tryReserve(q.bytes, true) }
+// reserveQueued makes the reservation cover all that is already queued. It cannot fail.
+func (q *queue) reserveQueued() { q.tryReserve(q.bytes, true) }
 
 // queuedSize returns an upper bound on the bytes that events take in a queue, not counting the
 // responses that refer to them.
@@ -91,7 +90,7 @@ func queuedSize(events []Event) (bytes int) {
 // push queues r and returns its number.
 func (q *queue) push(r Response) int64 {
 	if q.responses == nil {
-		q.responses = make([]Response, 0, q.lastCount)
+		q.responses = make([]Response, 0, q.lastTakeCount)
 	}
 	q.responses = append(q.responses, r)
 	q.bytes += responseCost
@@ -105,16 +104,16 @@ func (q *queue) push(r Response) int64 {
 // to revision. It seals the earlier responses, so that no later event is added to them and sent
 // ahead of the notification.
 func (q *queue) pushProgress(id, revision int64) {
-	q.sealed = q.push(Response{ID: id, Revision: revision})
+	q.sealedThrough = q.push(Response{ID: id, Revision: revision})
 }
 
 // openResponse returns the last response of w if events may still be added to it, and
 // otherwise nil.
 func (q *queue) openResponse(w *watch) *Response {
-	if w.open <= q.sealed {
+	if w.lastResponse <= q.sealedThrough {
 		return nil
 	}
-	return &q.responses[w.open-q.taken-1]
+	return &q.responses[w.lastResponse-q.taken-1]
 }
 
 // deliver queues e for w. It adds e to the watch's open response, and begins a new one if there is
@@ -128,7 +127,7 @@ func (q *queue) deliver(w *watch, e *Event) {
 
 	r := q.openResponse(w)
 	if r == nil || r.Revision != e.Revision && r.bytes+e.size() > responseBytes {
-		w.open = q.push(Response{
+		w.lastResponse = q.push(Response{
 			ID:       w.id,
 			prevKV:   w.PrevKV,
 			fragment: w.Fragment,
@@ -137,9 +136,9 @@ func (q *queue) deliver(w *watch, e *Event) {
 		r = q.openResponse(w)
 	}
 
-	// The periodic Stream.Tick sends progress notifications to idle watches. busy tells it that
+	// The periodic Stream.Tick sends progress notifications to idle watches. hadEvent tells it that
 	// this watch has had an event.
-	r.Revision, w.busy = e.Revision, true
+	r.Revision, w.hadEvent = e.Revision, true
 	r.bytes += e.size()
 	// Extend the response's last run if it ends just before e, or else begin a new run.
 	if at, n := len(q.events)-1, len(r.runs); n > 0 && r.runs[n-1].end == at {
@@ -152,13 +151,13 @@ func (q *queue) deliver(w *watch, e *Event) {
 
 // allocRun returns an empty list with space for one run. Most responses need no more, so this saves
 // them an allocation each.
-func (q *queue) allocRun() (capacity []run) {
-	if len(q.firstRuns) == 0 {
-		q.firstRuns = make([]run, max(q.lastCount, 1))
+func (q *queue) allocRun() (empty []run) {
+	if len(q.spareRuns) == 0 {
+		q.spareRuns = make([]run, max(q.lastTakeCount, 1))
 	}
-	capacity = q.firstRuns[:0:1]
-	q.firstRuns = q.firstRuns[1:]
-	return capacity
+	empty = q.spareRuns[:0:1]
+	q.spareRuns = q.spareRuns[1:]
+	return empty
 }
 
 // take empties the queue, and returns its responses.
@@ -172,15 +171,15 @@ func (q *queue) take() []Response {
 		// The runs of each response are ranges of this shared list.
 		responses[i].events = q.events
 	}
-	q.reserveExisting()
+	q.reserveQueued()
 	// A reservation lasts until the responses are taken, so the empty queue begins without one.
 	q.reserved = 0
 	q.taken += int64(len(responses))
-	q.lastCount = min(len(responses), maxReserved)
+	q.lastTakeCount = min(len(responses), maxPreallocated)
 	q.responses = nil
 	q.events = nil
-	q.firstRuns = nil
+	q.spareRuns = nil
 	q.bytes = 0
-	q.sealed = q.taken
+	q.sealedThrough = q.taken
 	return responses
 }

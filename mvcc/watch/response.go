@@ -29,7 +29,7 @@ type Response struct {
 	prevKV, fragment bool
 	events           []*Event // the events of the whole queue
 	runs             []run    // the parts of events that belong to this response
-	bytes            int
+	bytes            int      // the size of the keys and values of those events
 }
 
 // run is the range events[begin:end] of a Response.
@@ -56,17 +56,17 @@ func (r *Response) Events() iter.Seq[Event] {
 	}
 }
 
-// sharedBytes is the size from which a message refers to a record instead of copying it, so that
+// minSharedBytes is the size from which a message refers to a record instead of copying it, so that
 // all watches send the same memory. A record is an encoded key and value: the KV or Prev of
 // an Event.
-const sharedBytes = 256
+const minSharedBytes = 256
 
 // flagBytes is the encoded size of a bool field that is true: a tag and a value.
 const flagBytes = 2
 
-// blockBytes bounds how much an Encoder allocates in advance, for the later responses of one call
-// of Encode.
-const blockBytes = 16 << 10
+// maxSpareBytes bounds how much an Encoder allocates in advance, for the later responses of one
+// call of Encode.
+const maxSpareBytes = 16 << 10
 
 // Encoder turns responses into protobuf messages.
 //
@@ -99,13 +99,13 @@ func (enc *Encoder) Encode(responses []Response) error {
 
 		// Estimate the bytes that are copied for r, with 16 for the small fields of the response
 		// and of each event. If the buffer lacks that room, allocate one for as many of the
-		// remaining responses as fit in blockBytes, assuming that they have the same size.
+		// remaining responses as fit in maxSpareBytes, assuming that they have the same size.
 		capacity := len(enc.header) + 16
 		for e := range r.Events() {
 			capacity += 16 + copiedSize(e.KV) + copiedSize(e.Prev)
 		}
 		if cap(m.tail) < capacity {
-			m.tail = make([]byte, 0, capacity*min(len(responses)-i, max(blockBytes/capacity, 1)))
+			m.tail = make([]byte, 0, capacity*min(len(responses)-i, max(maxSpareBytes/capacity, 1)))
 		}
 		if err := enc.encode(&m, r); err != nil {
 			return err
@@ -165,7 +165,7 @@ type message struct {
 // add appends a record as a field. A large record becomes a part of its own, and is not copied.
 func (m *message) add(field int, record []byte) {
 	switch {
-	case len(record) >= sharedBytes:
+	case len(record) >= minSharedBytes:
 		m.tail = mvccwire.AppendLength(m.tail, field, len(record))
 		m.parts = append(m.cut(), record)
 	case len(record) > 0:
@@ -185,12 +185,14 @@ func (m *message) cut() [][]byte {
 
 // copiedSize returns how many bytes of a record message.add copies.
 func copiedSize(record []byte) int {
-	if len(record) >= sharedBytes {
+	if len(record) >= minSharedBytes {
 		return 0
 	}
 	return len(record)
 }
 
+// messageSize returns the encoded size of e as an mvccpb.Event, without the tag and the length that
+// precede it in a response.
 func (e *Event) messageSize() int {
 	size := fieldSize(len(e.KV)) + fieldSize(len(e.Prev))
 	if e.Deleted {

@@ -36,17 +36,17 @@ type Position struct{ Revision, Compacted int64 }
 // the queue with Take, and sends the responses.
 type Stream struct {
 	queue
-	hub     *Hub
-	watches map[int64]*watch
-	peak    int // the most entries that the map watches has had
-	behind  index
-	nextID  int64
+	hub         *Hub
+	watches     map[int64]*watch
+	peakWatches int // the most entries that the map watches has had
+	behind      index
+	nextID      int64 // where the search for a free id begins, if the client gives none
 	// weight and memory are the sums that Weight and Memory return.
 	weight          int
 	memory          int64
 	pendingProgress int   // the number of progress requests without an answer
-	wanted          int64 // the lowest revision with which those requests may be answered
-	waits           bool  // the stream waits for the hub's next revision, in hub.waiting
+	minProgress     int64 // the lowest revision with which those requests may be answered
+	waitsForHub     bool  // the stream is in hub.waiting, until the hub's next revision
 }
 
 // Open returns a new stream. While its queue holds maxBytes or more, Publish adds no further
@@ -62,12 +62,12 @@ func (h *Hub) Open(maxBytes int, wake func()) *Stream {
 // Meter sets the function through which the stream reserves memory for its queue. The bytes stay
 // reserved until the next Take. reserve must not call the hub. It is called in two ways:
 //
-//   - With exist false, the stream asks before it queues a revision. If reserve returns false, the
+//   - With inUse false, the stream asks before it queues a revision. If reserve returns false, the
 //     queue counts as full.
-//   - With exist true, the bytes are queued already, so reserve must count them and return true.
+//   - With inUse true, the bytes are queued already, so reserve must count them and return true.
 //     That happens for the first revision of a CatchUp, and for the events given to Stream.Pass.
 //     The caller has read those events, so it must have had the memory for them.
-func (s *Stream) Meter(reserve func(bytes int, exist bool) (counted bool)) { s.reserve = reserve }
+func (s *Stream) Meter(reserve func(bytes int, inUse bool) (counted bool)) { s.reserve = reserve }
 
 // Close ends all watches without a response.
 func (s *Stream) Close() {
@@ -127,7 +127,7 @@ func (s *Stream) Create(r Request, now Position) {
 	}
 
 	s.watches[w.id] = w
-	s.peak = max(s.peak, len(s.watches))
+	s.peakWatches = max(s.peakWatches, len(s.watches))
 	s.weight += w.weight
 	s.memory += w.memory
 	s.push(Response{ID: w.id, Revision: s.current(now), Created: true})
@@ -163,8 +163,8 @@ func (s *Stream) Cancel(id int64, now Position) {
 
 		// A map keeps the memory of deleted entries, and no limit counts that memory. So rebuild
 		// the map when it has shrunk to an eighth of its peak.
-		if len(s.watches) < s.peak/8 {
-			s.watches, s.peak = maps.Collect(maps.All(s.watches)), len(s.watches)
+		if len(s.watches) < s.peakWatches/8 {
+			s.watches, s.peakWatches = maps.Collect(maps.All(s.watches)), len(s.watches)
 		}
 		s.weight -= w.weight
 		s.memory -= w.memory
@@ -233,7 +233,7 @@ func (s *Stream) catchUp(b Batch, l *Leap) {
 		}
 	}
 
-	s.reserveExisting()
+	s.reserveQueued()
 
 	// Advance the watches that were served. Those are the watches of l whose next revision lies
 	// between b.From and through, the last revision that was queued. If such a watch has a queued

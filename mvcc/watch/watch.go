@@ -53,49 +53,44 @@ func (r Request) keys() (key string, end bound) {
 // has received all its events up to the hub's revision, and the hub then feeds it. Otherwise it is
 // "behind", because it began in the past or its client was slow. Its stream then reads the
 // keyspace's history for it.
-//
-// A watch that is behind catches up in one of two ways. A walk reads all events of the history and
-// filters them. A Leap reads only the events of the watched keys.
-//
-// The hub does not hand out a very large revision itself. It uses a Sieve to find the watches that
-// want a part of that revision. Those fall behind and read it from the history, and the others
-// stay live.
-//
-// id is the client's name for the watch, which the client may reuse. serial is unique in the hub.
-// weight, memory, key and end come from the Request's methods.
 type watch struct {
 	Options
 	stream *Stream
-	id     int64
-	serial uint64
-	weight int
-	memory int64
-	key    string
-	end    bound
-	start  int64
+	id     int64  // the client's name for the watch, which the client may reuse
+	serial uint64 // unique in the hub
+	weight int    // from Request.Weight
+	memory int64  // from Request.Memory
+	key    string // the first key of the watched range
+	end    bound  // the exclusive end of that range
+	start  int64  // Request.Start, which is 0 for a watch that starts at the present
 	// next is the lowest revision whose events the watch may still need. It is not kept up to date
 	// while the watch is live.
 	next int64
 	// in is the index, a search tree of watches by key, that holds this watch: Hub.live or
 	// Stream.behind. It is nil once the watch is canceled.
 	in *index
-	// open identifies the watch's last response with events. It is the number of that response
-	// among all responses of the stream, counted from 1. While that response still waits in the
-	// stream's queue, further events are added to it.
-	open int64
-	// busy is set if the watch has had an event since the last Stream.Tick. It then needs no
+	// lastResponse identifies the watch's last response with events. It is the number of that
+	// response among all responses of the stream, counted from 1, or 0 if there is none. While that
+	// response still waits in the stream's queue, further events are added to it.
+	lastResponse int64
+	// hadEvent is set if the watch has had an event since the last Stream.Tick. It then needs no
 	// progress notification.
-	busy bool
+	hadEvent bool
 	// wasLive is set once the watch has fallen behind after being live. A compaction does not
 	// cancel such a watch as long as some replica still has its events.
 	wasLive bool
-	// walks is set while the watch must catch up by a walk, and is left out of leaps.
-	walks bool
+	// mustWalk is set while the watch is left out of leaps. It then catches up by a "walk", which
+	// reads all events of the history and filters them. A Leap reads only the events of the watched
+	// keys.
+	mustWalk bool
 	// leap and sieve identify the last Leap and the last Sieve that included the watch, by their
-	// serial numbers.
+	// serial numbers. A Sieve finds the watches that want a part of a very large revision, which
+	// the hub does not hand out itself. Those fall behind, and the others stay live (large.go).
 	leap, sieve uint64
 }
 
+// wants reports whether w still needs e's revision, and does not filter out its kind of event. It
+// does not look at the key.
 func (w *watch) wants(e *Event) bool {
 	filtered := w.NoPut
 	if e.Deleted {
@@ -111,7 +106,7 @@ func (w *watch) moveTo(to *index) {
 		w.in.remove(w)
 		w.stream.hub.count(w, -1)
 	}
-	w.in, w.walks = to, false
+	w.in, w.mustWalk = to, false
 	if to != nil {
 		to.add(w)
 		w.stream.hub.count(w, 1)

@@ -91,7 +91,7 @@ func (a *arena) chunkBytes() int { return int(min(max(a.bytes/chunkShare, minChu
 // addChunk adds a chunk of at least minBytes, and makes it the current one. The rest of the
 // previous chunk stays unused.
 func (a *arena) addChunk(minBytes int) {
-	lists := a.listed()
+	lists := a.copyAllocations()
 	if len(lists.chunks) == maxChunks { // package mvcc flushes long before: see its maxFlushBytes
 		panic("tree: a layer has outgrown its addresses")
 	}
@@ -99,7 +99,7 @@ func (a *arena) addChunk(minBytes int) {
 	// The runtime rounds an allocation up to a size class. Unlike make, append shows that in the
 	// capacity, so the extra bytes can be used and counted too.
 	chunk := append([]byte(nil), make([]byte, max(minBytes, a.chunkBytes()))...)
-	lists.chunks = a.list(lists.chunks, chunk[:cap(chunk)])
+	lists.chunks = a.appendCounted(lists.chunks, chunk[:cap(chunk)])
 	a.next = address(len(lists.chunks)) << offsetBits
 	a.freeWords = min(cap(chunk), maxChunk) / wordBytes
 	a.allocations.Store(lists)
@@ -112,8 +112,8 @@ func (a *arena) wantsBlob(value []byte) bool { return len(value) > max(a.chunkBy
 
 // addBlob stores a copy of value as a blob, and returns the blob's number.
 func (a *arena) addBlob(value []byte) int {
-	lists := a.listed()
-	lists.blobs = a.list(lists.blobs, bytes.Clone(value))
+	lists := a.copyAllocations()
+	lists.blobs = a.appendCounted(lists.blobs, bytes.Clone(value))
 	a.allocations.Store(lists)
 	return len(lists.blobs) - 1
 }
@@ -123,9 +123,9 @@ func (a *arena) blob(number int) []byte {
 	return b[:len(b):len(b)]
 }
 
-// listed returns a copy of the arena's allocations, which the writer can append to and then
-// publish.
-func (a *arena) listed() *allocations {
+// copyAllocations returns a copy of the arena's allocations, which the writer can append to and
+// then publish.
+func (a *arena) copyAllocations() *allocations {
 	if p := a.allocations.Load(); p != nil {
 		return new(*p)
 	}
@@ -134,9 +134,9 @@ func (a *arena) listed() *allocations {
 	return new(allocations)
 }
 
-// list appends a chunk or a blob to its list, and returns the longer list. It adds the allocation's
-// size to a.bytes, and also the bytes by which the list itself has grown.
-func (a *arena) list(allocations [][]byte, allocation []byte) [][]byte {
+// appendCounted appends a chunk or a blob to its list, and returns the longer list. It adds the
+// allocation's size to a.bytes, and also the bytes by which the list itself has grown.
+func (a *arena) appendCounted(allocations [][]byte, allocation []byte) [][]byte {
 	longer := append(allocations, allocation)
 	a.bytes += int64(cap(allocation)) + int64(cap(longer)-cap(allocations))*sliceBytes
 	return longer

@@ -68,21 +68,21 @@ type File struct {
 	// It is set before the file is shared.
 	Advanced func()
 
-	pool     *Pool
-	cache    cache
-	end      int64 // where the next node goes
-	kept     int64 // the end of the committed part: no header refers to anything from here on
-	verified int64 // the nodes before this offset have been read back, to check the disk
-	// commits is the number of the last commit.
-	commits  uint64
-	readOnly bool // Inspect has opened it, so nothing may write to it
+	pool         *Pool
+	cache        cache
+	end          int64 // where the next node goes
+	committedEnd int64 // no header refers to anything from this offset on
+	verifiedEnd  int64 // the nodes before this offset were read back from the disk
+	// lastCommit is the number of the last commit.
+	lastCommit uint64
+	readOnly   bool // Inspect has opened it, so nothing may write to it
 
 	refreshed atomic.Bool // a check for damage has rewritten the disk's copy from the page cache
 
 	mu      sync.Mutex
 	path    string
 	fd      *os.File // constant while holders > 0
-	holders int
+	holders int      // the calls of Hold that no Release has ended yet
 	// retired is set by Retire.
 	retired bool
 }
@@ -111,7 +111,7 @@ func (p *Pool) Create(path string) (Version, error) {
 		return Version{}, err
 	}
 	p.open.Add(1)
-	return Version{File: &File{pool: p, path: path, fd: fd, holders: 1, end: firstNode, kept: firstNode}}, nil
+	return Version{File: &File{pool: p, path: path, fd: fd, holders: 1, end: firstNode, committedEnd: firstNode}}, nil
 }
 
 // Load reads the two headers of a file. It returns the Version and the metadata of the newest
@@ -129,7 +129,7 @@ func (p *Pool) Load(path string) (v Version, metadata []byte, err error) {
 		return v, nil, err
 	}
 
-	f.kept = f.end
+	f.committedEnd = f.end
 	var headers [firstNode]byte
 	if _, err := fd.ReadAt(headers[:], 0); err != nil {
 		return v, nil, f.readError(ref{}, err)
@@ -147,9 +147,9 @@ func (p *Pool) Load(path string) (v Version, metadata []byte, err error) {
 			return v, nil, fmt.Errorf("%s has format %q, and this program reads up to %q: start a newer one",
 				path, string(h[4:4+len(magic)]), magicNewer)
 		}
-		if n, found, itsMetadata := decodeHeader(body); n > f.commits {
+		if n, found, itsMetadata := decodeHeader(body); n > f.lastCommit {
 			found.File = f
-			f.commits, v, metadata = n, found, itsMetadata
+			f.lastCommit, v, metadata = n, found, itsMetadata
 		}
 	}
 
@@ -175,15 +175,17 @@ func (v Version) Commit(metadata []byte) error { return v.commit(magic, metadata
 // as format 2. That format is the same as format 1, but version 0.2 refuses to open it.
 func (v Version) CommitNewer(metadata []byte) error { return v.commit(magicNewer, metadata) }
 
+// commit syncs the nodes of v, then writes a header with this magic over the older of the two, and
+// syncs again.
 func (v Version) commit(magic string, metadata []byte) error {
 	f := v.File
 	if err := v.SyncAndVerify(); err != nil {
 		return err
 	}
 
-	// Revert must keep these nodes, since the header may reach the disk even if its write fails
-	f.kept = f.end
-	number := f.commits + 1
+	// Revert must keep these nodes, since the header may reach the disk even if its write fails.
+	f.committedEnd = f.end
+	number := f.lastCommit + 1
 	header := order.AppendUint64(append(make([]byte, 4, headerBytes), magic...), number)
 	header = v.root.append(header)
 	header = order.AppendUint64(header, uint64(v.Live))
@@ -198,7 +200,7 @@ func (v Version) commit(magic string, metadata []byte) error {
 	if err := f.Sync(); err != nil {
 		return err
 	}
-	f.commits = number
+	f.lastCommit = number
 	return nil
 }
 
@@ -219,15 +221,16 @@ func (f *File) Evict(n int64) { pagecache.Evict(f.fd, max(f.end-n, 0), 0) }
 // Revert discards the nodes that merges have written since the last Commit. The Versions that those
 // merges have returned must not be used afterwards.
 func (f *File) Revert() {
-	f.end, f.verified = f.kept, f.kept
+	f.end, f.verifiedEnd = f.committedEnd, f.committedEnd
 	_ = f.fd.Truncate(f.end) // only to free the disk space
 	f.pool.forgetAll(&f.cache)
 }
 
-// next returns the offset at which a merge writes its first node. For the first merge after a
-// commit, that is the start of a new page, so that a torn write cannot damage the committed nodes.
-func (f *File) next() int64 {
-	if f.end > f.kept {
+// mergeOffset returns the offset at which a merge writes its first node. For the first merge after
+// a commit, that is the start of a new page, so that a torn write cannot damage the committed
+// nodes.
+func (f *File) mergeOffset() int64 {
+	if f.end > f.committedEnd {
 		return f.end
 	}
 	return (f.end + pageBytes - 1) / pageBytes * pageBytes
@@ -330,6 +333,7 @@ func (f *File) read(r ref, buffer *window) (node, error) {
 	return n, err
 }
 
+// beginRead calls f.BeginRead, if that is set. The result is never nil.
 func (f *File) beginRead() (end func()) {
 	if f.BeginRead == nil {
 		return func() {}
@@ -354,8 +358,9 @@ func (f *File) fetch(r ref, buffer *window) (n node, err error) {
 	return nil, f.readError(r, cmp.Or(err, errChecksum))
 }
 
-// readError turns an error from reading the node at into an ErrDamaged, if it shows that the file
-// is damaged. It returns other errors as they are.
+// readError turns an error from reading a node into an ErrDamaged, if it shows that the file
+// is damaged. It returns other errors as they are. The argument at locates the node, and is zero
+// for the headers.
 func (f *File) readError(at ref, err error) error {
 	if err == io.EOF || err == errChecksum || errors.Is(err, syscall.EIO) {
 		return f.damage(at, err)

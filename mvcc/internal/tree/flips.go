@@ -19,9 +19,9 @@ import (
 // evidence for it.
 
 const (
-	// maxFlipped is the size in bytes of the largest tree node that is searched for flipped bits.
-	// The search needs about 200 times the node's size in memory.
-	maxFlipped = 16 << 10
+	// maxFlipSearchBytes is the size in bytes of the largest tree node that is searched for flipped
+	// bits. The search needs about 200 times the node's size in memory.
+	maxFlipSearchBytes = 16 << 10
 	// metadataAt is where a header's metadata begins. Before it come the checksum (4 bytes), the
 	// magic, and 34 bytes of fixed fields, of which the last 2 are the metadata's length.
 	metadataAt = 4 + len(magic) + 34
@@ -79,7 +79,7 @@ func flipped(b []byte, bits []int) []byte {
 // two bits, together with those bits.
 func (n node) corrections(sum uint32) iter.Seq2[node, []int] {
 	return func(yield func(node, []int) bool) {
-		if len(n) > maxFlipped {
+		if len(n) > maxFlipSearchBytes {
 			return
 		}
 		for bits := range matchingFlips(bitSyndromes(len(n), len(n)), checksum(n)^sum) {

@@ -5,11 +5,11 @@ import (
 	"sync/atomic"
 )
 
-// A Layer holds recent changes of keys in memory. It keeps them in an arena: chunks of bytes in
-// which nothing is ever moved or freed. An address names one 32-bit word of the arena, and
-// addresses rise in the order of allocation. The address 0 stands for none. m.from(a) returns the
-// arena's bytes from address a on, and m.word(a) a pointer to that word. Type memory explains how
-// the parts below work together.
+// A Layer holds recent changes of keys in memory. It keeps them in an arena (arena.go), in which
+// nothing is ever moved or freed. This file lays out the changes there. A key that was set to "a"
+// and then to "b" has an item, with the key and "a", and an update, with "b". Both refer to each
+// other by addresses. An address names one 32-bit word of the arena, and 0 stands for none.
+// Addresses rise in the order of allocation.
 //
 // The first change of a key creates an item in the arena. An item consists of itemWords words, the
 // key's bytes, and the bytes of its first value. These constants are the positions of the words.
@@ -65,6 +65,7 @@ type memory struct {
 	tables atomic.Pointer[[]*table]
 }
 
+// wordOf returns word number i of b, which begins with an item or an update.
 func wordOf(b []byte, i int) uint32 { return binary.NativeEndian.Uint32(b[i*wordBytes:]) }
 
 func (m *memory) key(item address) []byte {
@@ -115,7 +116,7 @@ func (m *memory) valueAt(item, watermark address) (value []byte, found bool) {
 
 // pack returns the word that describes a value, and the bytes that must be stored in the item or
 // update. Those are none for a deletion or a blob.
-func (m *memory) pack(value []byte) (word uint32, rest []byte) {
+func (m *memory) pack(value []byte) (word uint32, inline []byte) {
 	if value == nil {
 		return valueDeleted, nil
 	} else if m.wantsBlob(value) {
@@ -134,12 +135,14 @@ func (m *memory) fill(at address, words ...uint32) []byte {
 	return b[len(words)*wordBytes:]
 }
 
+// newItem allocates the item for the first change of key. No reader can reach it until the caller
+// adds it to a table.
 func (m *memory) newItem(key, value []byte) address {
-	word, rest := m.pack(value)
-	item := m.allocate(itemWords + wordsFor(len(key)+len(rest)))
+	word, inline := m.pack(value)
+	item := m.allocate(itemWords + wordsFor(len(key)+len(inline)))
 	// The words are itemValue, itemNewest and itemKeyLength. The key and the value follow.
 	b := m.fill(item, word, uint32(item), uint32(len(key)))
-	copy(b[copy(b, key):], rest)
+	copy(b[copy(b, key):], inline)
 	return item
 }
 

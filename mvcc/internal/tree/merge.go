@@ -60,7 +60,7 @@ func (v Version) Append(entries iter.Seq2[[]byte, []byte]) (Version, error) {
 			// merge may have lowered the leaf size (see leafBytes), so restore it: the entries that
 			// follow should fill whole leaves.
 			b.mergeRoot(v.root, []Entry{{key, value}})
-			b.leaf = nodeBytes
+			b.leafLimit = nodeBytes
 		}
 		begun = true
 		if b.err != nil {
@@ -76,7 +76,7 @@ func (v Version) Append(entries iter.Seq2[[]byte, []byte]) (Version, error) {
 
 func (v Version) newBuilder() *builder {
 	b := builders.Get().(*builder)
-	b.file, b.at, b.live, b.leaf = v.File, v.File.next(), v.Live, nodeBytes
+	b.file, b.outOffset, b.live, b.leafLimit = v.File, v.File.mergeOffset(), v.Live, nodeBytes
 	return b
 }
 
@@ -101,7 +101,7 @@ func (b *builder) result(v Version) (Version, error) {
 		v.File.pool.forgetAll(&v.File.cache)
 		return v, b.err
 	}
-	v.File.end = b.at
+	v.File.end = b.outOffset
 	return Version{File: v.File, Live: b.live, root: root}, nil
 }
 
@@ -115,15 +115,15 @@ func (b *builder) result(v Version) (Version, error) {
 // subtree without changes is not rewritten: its ref is copied into the pending entries of its
 // parent's level.
 //
-// The file's pool has the cache of nodes that all files share. Its functions Hot and Scattered let
-// the owner of the tree say, by key, which leaves are worth caching and which may be cut small.
+// The owner of the tree says by key which new leaves are worth caching (Pool.Hot), and which may be
+// split into small ones (Pool.Scattered).
 type builder struct {
-	file   *File
-	levels []*level
-	height int    // the number of levels to which an entry has been added
-	out    []byte // nodes that are not written yet
-	at     int64  // the offset in the file at which out goes
-	leaf   int    // the size at which leaves are currently cut
+	file      *File
+	levels    []*level
+	height    int    // the number of levels to which an entry has been added
+	out       []byte // nodes that are not written yet
+	outOffset int64  // the offset in the file at which out goes
+	leafLimit int    // the size at which leaves are currently cut
 	// live is the bytes of the nodes that belong to the new version. The rest of the file is
 	// garbage.
 	live int64
@@ -132,13 +132,14 @@ type builder struct {
 
 // level is a builder's work on one level of the tree.
 type level struct {
-	pending run // the entries that are in no node yet, already encoded
-	// old is the read-ahead buffer for the old nodes of this level. They mostly follow each other
-	// in the file, so one read fetches several.
-	old    window
-	cached bool // whether the node that was replaced last was in the cache
+	pending entryList // the entries that are in no node yet, already encoded
+	// readAhead is the buffer for reading the old nodes of this level. They mostly follow each
+	// other in the file, so one read fetches several.
+	readAhead    window
+	oldWasCached bool // whether the old node that was replaced last was in the cache
 }
 
+// level returns the builder's state for level n, which it creates if need be.
 func (b *builder) level(n int) *level {
 	for len(b.levels) <= n {
 		b.levels = append(b.levels, new(level))
@@ -151,9 +152,9 @@ func (b *builder) level(n int) *level {
 func (b *builder) release() {
 	size := cap(b.out)
 	for _, l := range b.levels {
-		size += cap(l.pending.data) + cap(l.old.data)
-		*l = level{pending: run{l.pending.data[:0], l.pending.ends[:0]}, old: l.old}
-		l.old.empty()
+		size += cap(l.pending.data) + cap(l.readAhead.data)
+		*l = level{pending: entryList{l.pending.data[:0], l.pending.ends[:0]}, readAhead: l.readAhead}
+		l.readAhead.empty()
 	}
 	if size <= 4*writeBytes {
 		*b = builder{levels: b.levels, out: b.out[:0]}
@@ -176,7 +177,7 @@ func (b *builder) merge(r ref, buffer *window, changes []Entry) {
 	// The old node is replaced: it becomes garbage, and leaves the cache.
 	b.live -= int64(r.size)
 	l := b.level(n.level())
-	l.cached = b.file.pool.forget(&b.file.cache, r)
+	l.oldWasCached = b.file.pool.forget(&b.file.cache, r)
 	if n.level() == 0 {
 		b.mergeLeaf(n, changes)
 		return
@@ -205,7 +206,7 @@ func (b *builder) merge(r ref, buffer *window, changes []Entry) {
 		if i+1 < n.count() {
 			forChild = Below(changes, n.key(i+1))
 		}
-		b.merge(n.child(i), &b.levels[n.level()-1].old, changes[:forChild])
+		b.merge(n.child(i), &b.levels[n.level()-1].readAhead, changes[:forChild])
 		changes, i = changes[forChild:], i+1
 	}
 }
@@ -225,7 +226,7 @@ func Below(entries []Entry, key []byte) int {
 
 // mergeLeaf adds the entries of the leaf n, with changes applied to them.
 func (b *builder) mergeLeaf(n node, changes []Entry) {
-	b.leaf = b.leafBytes(n, len(changes))
+	b.leafLimit = b.leafBytes(n, len(changes))
 	i := 0
 	for _, e := range changes {
 		at, replaces := n.searchFrom(i, e.Key)
@@ -296,7 +297,7 @@ func (b *builder) cut(level int) {
 	minEntries := min(level+1, 2)
 	size := nodeBytes
 	if level == 0 {
-		size = b.leaf
+		size = b.leafLimit
 	}
 	// While one and a half nodes are pending, fill one node, and leave at least minEntries for
 	// the next.
@@ -322,7 +323,7 @@ func (b *builder) emit(level, n int) {
 // its ref to the level above.
 func (b *builder) addToParent(start int) {
 	n := node(b.out[start:])
-	r := ref{offset: b.at + int64(start), size: uint32(len(n)), sum: checksum(n)}
+	r := ref{offset: b.outOffset + int64(start), size: uint32(len(n)), sum: checksum(n)}
 	b.live += int64(r.size)
 	b.cacheIfHot(r, n)
 	// Tell the owner of the file that the merge is making progress.
@@ -350,16 +351,17 @@ func (b *builder) cacheIfHot(r ref, n node) {
 		return
 	}
 	smallFile := b.live <= p.MaxCached/4
-	if (smallFile || b.levels[n.level()].cached) && b.file.CacheHasSpace() {
+	if (smallFile || b.levels[n.level()].oldWasCached) && b.file.CacheHasSpace() {
 		p.addToCache(&b.file.cache, r, slices.Clone(n))
 	}
 }
 
+// write writes the nodes in b.out to the file, unless b has failed, and empties b.out.
 func (b *builder) write() {
 	if b.err == nil {
-		_, b.err = pagecache.WriteAt(b.file.fd, b.out, b.at)
+		_, b.err = pagecache.WriteAt(b.file.fd, b.out, b.outOffset)
 	}
-	b.at, b.out = b.at+int64(len(b.out)), b.out[:0]
+	b.outOffset, b.out = b.outOffset+int64(len(b.out)), b.out[:0]
 }
 
 // finish makes nodes of all pending entries, from the leaves upwards. It returns the root, or the
@@ -403,6 +405,8 @@ func (b *Batch) Add(key, value []byte) {
 	b.Entries = append(b.Entries, Entry{(*chunk)[start:][:len(key)], (*chunk)[start+len(key):]})
 }
 
+// nextChunk begins an empty chunk of at least need bytes. It reuses one from before a Reset if that
+// is large enough.
 func (b *Batch) nextChunk(need int) {
 	if b.used == len(b.chunks) {
 		b.chunks = append(b.chunks, nil)

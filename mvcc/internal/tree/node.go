@@ -108,27 +108,27 @@ func appendEntry(b []byte, e Entry) []byte {
 	return append(append(binary.AppendUvarint(b, uint64(len(e.Key))), e.Key...), e.Value...)
 }
 
-// run is a list of entries that are to go into new nodes. They are encoded as in a node, so a
+// entryList holds entries that are to go into new nodes. They are encoded as in a node, so a
 // merge, which writes a new version of the tree, can move the entries of an old node into a new one
 // without decoding them.
-type run struct {
+type entryList struct {
 	data []byte
 	ends []int // the end of each entry in data
 }
 
-func (r *run) count() int { return len(r.ends) }
+func (r *entryList) count() int { return len(r.ends) }
 
 // size returns about how many bytes the first n entries take in a node: their own bytes, and a
 // 4-byte offset for each.
-func (r *run) size(n int) int { return r.ends[n-1] + 4*n }
+func (r *entryList) size(n int) int { return r.ends[n-1] + 4*n }
 
-func (r *run) add(e Entry) {
+func (r *entryList) add(e Entry) {
 	r.data = appendEntry(r.data, e)
 	r.ends = append(r.ends, len(r.data))
 }
 
 // addFrom adds the entries of the node n from i up to but not including end.
-func (r *run) addFrom(n node, i, end int) {
+func (r *entryList) addFrom(n node, i, end int) {
 	shift := len(r.data) - n.offset(i)
 	r.data = append(r.data, n[n.offset(i):n.offset(end)]...)
 	for ; i < end; i++ {
@@ -138,7 +138,7 @@ func (r *run) addFrom(n node, i, end int) {
 
 // moveToNode removes the first n entries from r, and appends to b an encoded node of the given
 // level that has them.
-func (r *run) moveToNode(b []byte, level, n int) []byte {
+func (r *entryList) moveToNode(b []byte, level, n int) []byte {
 	// Write the level, the count, the n+1 offsets and the entries. first is the first
 	// entry's offset.
 	first, length := nodeHead+4*(n+1), r.ends[n-1]
@@ -147,7 +147,7 @@ func (r *run) moveToNode(b []byte, level, n int) []byte {
 		b = order.AppendUint32(b, uint32(first+end))
 	}
 	b = append(b, r.data[:length]...)
-	// Move the remaining entries to the front of the run.
+	// Move the remaining entries to the front of the list.
 	for i, end := range r.ends[n:] {
 		r.ends[i] = end - length
 	}

@@ -7,19 +7,18 @@ import (
 	"slices"
 )
 
-// runs holds a table's items in the order of their keys, as far as scans have sorted them.
+// runs holds a table's items in the order of their keys, as far as scans have sorted them. A run is
+// a sorted list of items.
 //
-// A Layer keeps changes in a memory, which has one table for each first byte of the keys
-// (table.go). An item is a key with its changes, and is identified by its address in the memory.
-// Addresses rise in the order of allocation. Each Layer has a watermark, which is the next free
-// address at the time when it was taken. A reader ignores everything from the watermark on, and so
-// sees a snapshot.
+// A table lists the keys in memory that have the same first byte (table.go). Each key is an item,
+// which is identified by its address. Addresses rise in the order of allocation, so a reader sees a
+// snapshot by ignoring all from a certain address on, its watermark (see Layer).
 //
-// The writer only appends items to a table, and leaves the sorting to the scans. A runs covers the
-// table's first len(long)+len(short) items, in two sorted lists that never change. A scan that
-// finds newer items sorts those, and stores a new runs for the next scan. It takes no lock: two
-// scans may do the same work, and then one result is kept. New items go to the short run, so that a
-// scan after each write does not copy the long run each time.
+// The writer only appends items to a table, and leaves the sorting to the scans. A value of this
+// type covers the table's first len(long)+len(short) items, in two sorted lists that never change.
+// A scan that finds newer items sorts those, and stores the result in table.order for the next
+// scan. It takes no lock: two scans may do the same work, and then one result is kept. New items go
+// to the short run, so that a scan after each write does not copy the long run each time.
 type runs struct{ long, short []address }
 
 // ordered returns the sorted runs of t. They have all items below watermark, and may have newer
@@ -188,9 +187,9 @@ func (c *cursor) nextTable() bool {
 		return false
 	}
 	t := c.tables[0]
-	// t.name is the first byte of all keys of t, and so a lower bound for them. Table 0 is never
-	// skipped, because it also holds the empty key, for which that is not true.
-	if c.to != nil && t.name > 0 && bytes.Compare([]byte{t.name}, c.to) >= 0 {
+	// t.firstByte is the first byte of all keys of t, and so a lower bound for them. Table 0 is
+	// never skipped, because it also holds the empty key, for which that is not true.
+	if c.to != nil && t.firstByte > 0 && bytes.Compare([]byte{t.firstByte}, c.to) >= 0 {
 		return false
 	}
 	c.rest = c.layer.memory.ordered(t, c.layer.watermark)

@@ -57,21 +57,21 @@ func (r *Salvager) Patch(donors Donors, sync func(*os.File) error) (repaired, le
 		err = p.visit(nodeRange{ref: r.root, level: unknownLevel, end: []byte{0xff}})
 	}
 	err = errors.Join(err, p.store())
-	return p.repaired, p.left, err
+	return p.repaired, p.unrepaired, err
 }
 
 // patcher is the state of one Patch. A patch is the original bytes of a damaged node, and is kept
-// in Salvager.patches until store writes it. left counts the nodes that could not be repaired, and
-// bytes is the size of the patches that are not stored yet.
+// in Salvager.patches until store writes it. repaired and unrepaired count damaged nodes, and
+// unstoredBytes is the size of the patches that are not written yet.
 type patcher struct {
 	*Salvager
-	donors                Donors
-	sync                  func(*os.File) error
-	check                 check
-	repaired, left, bytes int
+	donors                              Donors
+	sync                                func(*os.File) error
+	check                               check
+	repaired, unrepaired, unstoredBytes int
 }
 
-// visit repairs the node at, if it is damaged, and then all nodes below it.
+// visit repairs the given node, if it is damaged, and then all nodes below it.
 func (p *patcher) visit(at nodeRange) error {
 	if err := p.donors.Wait(int(at.size)); err != nil {
 		return err
@@ -82,7 +82,7 @@ func (p *patcher) visit(at nodeRange) error {
 	// children, and its level is 0 or unknown (negative). A size of 0 stands for children of a
 	// damaged branch that could not be located, and those cannot be repaired.
 	mayBeLeaf := children == nil && at.size > 0 && at.level <= 0
-	withinLimits := p.left < maxUnrepairedLeaves && p.bytes < maxPatchBytes
+	withinLimits := p.unrepaired < maxUnrepairedLeaves && p.unstoredBytes < maxPatchBytes
 	if !intact && mayBeLeaf && withinLimits {
 		if leaf := reconstructLeaf(at, bytes.Clone(n), p.donors); leaf != nil {
 			p.patches[at.ref] = leaf
@@ -91,14 +91,14 @@ func (p *patcher) visit(at nodeRange) error {
 
 	if patch := p.patches[at.ref]; patch != nil {
 		p.repaired++
-		p.bytes += len(patch)
-		if p.bytes >= maxPatchBytes {
+		p.unstoredBytes += len(patch)
+		if p.unstoredBytes >= maxPatchBytes {
 			if err := p.store(); err != nil {
 				return err
 			}
 		}
 	} else if !intact {
-		p.left++
+		p.unrepaired++
 	}
 
 	for _, child := range children {
@@ -109,7 +109,7 @@ func (p *patcher) visit(at nodeRange) error {
 	return nil
 }
 
-// fetch returns the bytes of the node at, and whether they are intact, as Salvager.read does. If
+// fetch returns the bytes of a node, and whether they are intact, as Salvager.read does. If
 // the patches go to the file, it first reads the node from the disk itself, bypassing the page
 // cache (p.check). A node that is damaged on the disk but intact in the page cache becomes a patch,
 // and so is written again.
@@ -152,6 +152,6 @@ func (p *patcher) store() error {
 	}
 	clear(p.patches)
 	// Also drop the read-ahead buffer, which may still hold the damaged bytes.
-	p.bytes, p.leaves = 0, window{}
+	p.unstoredBytes, p.leaves = 0, window{}
 	return nil
 }

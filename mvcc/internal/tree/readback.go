@@ -19,10 +19,9 @@ import (
 // committed.
 //
 // The file is only appended to, so a node is new if it lies beyond both the committed part
-// (File.kept) and the part that was read back before (File.verified). readBack walks the new nodes
-// from the root down. It bypasses the page cache, so each read waits for the disk. To need few
-// reads, it reads ahead into windows. A window is a buffer that holds one segment, which is a range
-// of the file's bytes.
+// (File.committedEnd) and the part that was read back before (File.verifiedEnd). readBack walks the
+// new nodes from the root down. It bypasses the page cache, so each read waits for the disk. To
+// need few reads, it reads ahead into buffers of the type window.
 func (v Version) SyncAndVerify() error {
 	f := v.File
 	if err := f.Sync(); err != nil || !f.pool.ReadBack {
@@ -39,7 +38,7 @@ func (v Version) SyncAndVerify() error {
 		// although all that was committed is still intact.
 		return fmt.Errorf("read back what was written: %v: %w", err, syscall.EIO)
 	}
-	f.verified = f.end
+	f.verifiedEnd = f.end
 	return nil
 }
 
@@ -75,41 +74,41 @@ func (c *check) readBack(at ref, buffer *window) error {
 
 	for i := 0; i < n.count() && err == nil; i++ {
 		if n.level() == 1 {
-			c.readRun(n, i)
+			c.prefetchLeaves(n, i)
 		}
 		err = c.readBack(n.child(i), below)
 	}
 	return err
 }
 
-// readRun reads ahead into c.leaves. With a single read, it fetches child i of branch and the new
-// leaves that closely follow it in the file, up to about maxRun bytes.
-func (c *check) readRun(branch node, i int) {
-	const maxRun = 1 << 20
-	run, w := branch.child(i), &c.leaves
-	if !c.file.isNew(run) || w.has(run) {
+// prefetchLeaves reads ahead into c.leaves. With a single read, it fetches child i of branch and
+// the new leaves that closely follow it in the file, up to about maxSpan bytes.
+func (c *check) prefetchLeaves(branch node, i int) {
+	const maxSpan = 1 << 20
+	span, w := branch.child(i), &c.leaves
+	if !c.file.isNew(span) || w.has(span) {
 		return
 	}
 
-	// run is the range of the file to read. Extend it over each further new leaf, until one lies
+	// span is the range of the file to read. Extend it over each further new leaf, until one lies
 	// before its end or too far after it.
-	for i++; i < branch.count() && run.size < maxRun; i++ {
+	for i++; i < branch.count() && span.size < maxSpan; i++ {
 		next := branch.child(i)
 		if !c.file.isNew(next) {
 			continue
 		}
-		if skip := next.offset - run.offset - int64(run.size); skip < 0 || skip > maxReadAhead {
+		if skip := next.offset - span.offset - int64(span.size); skip < 0 || skip > maxReadAhead {
 			break
 		}
-		run.size = uint32(next.offset-run.offset) + next.size
+		span.size = uint32(next.offset-span.offset) + next.size
 	}
 	if i == branch.count() { // The leaves of the next branches probably follow, so read further.
-		run.size = max(run.size, uint32(min(maxRun/2, c.file.end-run.offset)))
+		span.size = max(span.size, uint32(min(maxSpan/2, c.file.end-span.offset)))
 	}
 	// Tell the file's owner that a read of the disk is in progress, until this function returns.
 	defer c.file.beginRead()()
-	_, _ = w.read(c.disk, run) // if this fails, fetch repeats the read and reports the error
+	_, _ = w.read(c.disk, span) // if this fails, fetch repeats the read and reports the error
 }
 
 // isNew reports whether a node is neither committed nor read back yet.
-func (f *File) isNew(r ref) bool { return r.offset >= max(f.verified, f.kept) }
+func (f *File) isNew(r ref) bool { return r.offset >= max(f.verifiedEnd, f.committedEnd) }

@@ -31,18 +31,20 @@ type Reader struct {
 	Once bool // if set, scans bypass the cache, and an entry is valid only during its yield
 	Err  error
 
-	// Neighbouring keys are often asked for in a row, so the Reader keeps three nodes. got is the
-	// leaf of the last Get, and uncached the leaf of the last GetUncached or GetSparingly. parent
-	// is the last branch that a lookup has passed on its way to a leaf.
-	got, uncached, parent node
-	buffer                window // for a leaf that is not cached
+	// Neighbouring keys are often asked for in a row, so the Reader keeps three nodes. cachedLeaf
+	// is the leaf of the last Get, and uncachedLeaf the leaf of the last GetUncached or
+	// GetSparingly. parent is the last branch that a lookup has passed on its way to a leaf.
+	cachedLeaf, uncachedLeaf, parent node
+	buffer                           window // for a leaf that is not cached
 }
 
+// visit is called for each entry of a scan, and returns false to stop it.
 type visit = func(key, value []byte) bool
 
 // largeBuffers is a pool of the buffers into which Readers have read large values. Allocating such
-// a buffer costs more than the read. Emptied puts it here instead of passing it to the next Reader,
-// which might serve only small reads and would keep it from being garbage collected.
+// a buffer costs more than the read. Reader.Emptied puts a large buffer here instead of passing it
+// to the next Reader, which might serve only small reads and would keep it from being garbage
+// collected.
 var largeBuffers sync.Pool
 
 // Emptied returns an empty Reader to use in place of r. The new Reader takes over r's buffer if
@@ -88,9 +90,9 @@ func (r *Reader) find(key []byte, how caching) []byte {
 
 	// Choose the field in which the leaf is remembered, and the buffer to read it into. With a nil
 	// buffer the leaf goes to the cache.
-	leaf, buffer := &r.uncached, &r.buffer
+	leaf, buffer := &r.uncachedLeaf, &r.buffer
 	if how == cacheAlways {
-		leaf, buffer = &r.got, nil
+		leaf, buffer = &r.cachedLeaf, nil
 	}
 	// Unless the last leaf covers key, descend from the last branch, or else from the root.
 	if !leaf.covers(key) {

@@ -207,9 +207,9 @@ func majority(a []byte, others [][]byte) []byte {
 }
 
 // blends returns all values that take each byte from either a or b. It returns none unless the two
-// have the same length, of at most maxFlipped bytes, and differ in at most three bytes.
+// have the same length, of at most maxFlipSearchBytes, and differ in at most three bytes.
 func blends(a, b []byte) (all [][]byte) {
-	if len(a) != len(b) || len(a) > maxFlipped {
+	if len(a) != len(b) || len(a) > maxFlipSearchBytes {
 		return nil
 	}
 	// Each differing byte doubles the list, so three of them give 8 values.
@@ -238,10 +238,12 @@ type search struct {
 	size  int // the size of the leaf with the chosen candidates
 	// steps counts the calls of vary, and trials the checksums.
 	steps, trials int
-	entries       run
+	entries       entryList
 	leaf          node
 }
 
+// newSearch returns a search with one slot for each key of the damaged leaf (own) or of a donor
+// (donated), in the order of the keys. Each slot begins with its likeliest candidate.
 func newSearch(
 	want ref,
 	own map[string][]byte,
@@ -293,6 +295,7 @@ func (s *search) vary(slots []*slot, n int) bool {
 	return false
 }
 
+// choose switches a slot to the candidate with the given index, and updates s.size.
 func (s *search) choose(in *slot, candidate int) {
 	s.size -= in.size()
 	in.chosen = candidate

@@ -278,7 +278,7 @@ func (r *Salvager) children(parent nodeRange, n node, intact bool) (all []nodeRa
 // provenChildren returns the children of a damaged branch, and how many of them are proven. An
 // entry is proven if the node that it points to has the entry's checksum and key. Each other entry
 // gives a nodeRange without a ref.
-func (r *Salvager) provenChildren(parent nodeRange, n node) (all []nodeRange, found int) {
+func (r *Salvager) provenChildren(parent nodeRange, n node) (all []nodeRange, proven int) {
 	var buffer window
 	var last []byte
 	for _, e := range n.guessEntries() {
@@ -294,17 +294,17 @@ func (r *Salvager) provenChildren(parent nodeRange, n node) (all []nodeRange, fo
 		child, intact := r.read(at, &buffer)
 		if intact && child.wellFormed() && bytes.Equal(child.key(0), e.Key) {
 			all[len(all)-1], last = nodeRange{ref: at, level: child.level(), first: e.Key}, e.Key
-			found++
+			proven++
 		}
 	}
 
 	// If the last decoded entry does not end where the node ends, the node's count of entries is
 	// damaged and too low. One more nodeRange without a ref stands for the children that
 	// may follow.
-	if found > 0 && n.offset(len(all)) != len(n) {
+	if proven > 0 && n.offset(len(all)) != len(n) {
 		all = append(all, nodeRange{})
 	}
-	return all, found
+	return all, proven
 }
 
 // mayHave reports whether child can be a child of p. A child is written before its parent, so it
@@ -339,15 +339,16 @@ func (r *Salvager) correctEntries(parent nodeRange, n node) {
 	}
 }
 
-// correctBranch returns the damaged branch n with its flipped bits restored, or nil. found is the
-// number of proven children of the uncorrected n.
+// correctBranch returns the damaged branch n with its flipped bits restored, or nil. provenBefore
+// is the number of proven children of the uncorrected n.
 //
 // A wrong correction can match the checksum by chance, but it then breaks an entry. So a correction
 // of one bit is accepted only if it keeps the number of proven children, and a correction of two
 // bits only if it raises that number.
-func (r *Salvager) correctBranch(parent nodeRange, n node, found int) node {
+func (r *Salvager) correctBranch(parent nodeRange, n node, provenBefore int) node {
 	for corrected, bits := range n.corrections(parent.sum) {
-		if _, proven := r.provenChildren(parent, corrected); corrected.level() > 0 && proven >= found+len(bits)-1 {
+		if _, proven := r.provenChildren(parent, corrected); corrected.level() > 0 &&
+			proven >= provenBefore+len(bits)-1 {
 			return corrected
 		}
 	}

@@ -12,7 +12,7 @@ import (
 // flushed to the file. An item is one key with its changes. It is identified by its address in the
 // memory, which is never 0 (items.go).
 //
-// A memory has one table for each first byte of its keys, and that byte is the table's name. The
+// A memory has one table for each first byte of its keys. The
 // table lists the items in the order in which they were added. One goroutine writes it while any
 // number read it, without a lock.
 //
@@ -25,9 +25,9 @@ import (
 // A table that is full or needs an index is replaced by a copy. A reader may go on using the old
 // one, which has all items that existed when the reader began.
 type table struct {
-	name  byte
-	count atomic.Int32
-	items []address // only the first count are set; the length is a power of two
+	firstByte byte
+	count     atomic.Int32 // the number of items
+	items     []address    // only the first count are set; the length is a power of two
 
 	// index is a hash table with open addressing, or nil while items is sorted. It has twice as
 	// many slots as items has. A free slot is 0.
@@ -49,16 +49,17 @@ var hashSeed = maphash.MakeSeed()
 
 func hash(key []byte) uint32 { return uint32(maphash.Bytes(hashSeed, key)) }
 
-func tableName(key []byte) byte {
+// firstByteOf returns the byte that selects the table of key. The empty key belongs to table 0.
+func firstByteOf(key []byte) byte {
 	if len(key) == 0 {
 		return 0
 	}
 	return key[0]
 }
 
-// memory returns the bytes that t takes. For a table with an index it includes the sorted order,
-// which a reader may add at any time.
-func (t *table) memory() int64 {
+// memoryBytes returns the bytes that t takes. For a table with an index it includes the sorted
+// order, which a reader may add at any time.
+func (t *table) memoryBytes() int64 {
 	size := int64(unsafe.Sizeof(*t)) + int64(len(t.items)+len(t.index))*wordBytes
 	if t.index != nil {
 		size += int64(unsafe.Sizeof(runs{})) + int64(len(t.items))*wordBytes
@@ -68,8 +69,8 @@ func (t *table) memory() int64 {
 
 // tablesFrom returns the table of key, if there is one, and those after it.
 func (m *memory) tablesFrom(key []byte) []*table {
-	tables, name := *m.tables.Load(), tableName(key)
-	for len(tables) > 0 && tables[0].name < name {
+	tables, firstByte := *m.tables.Load(), firstByteOf(key)
+	for len(tables) > 0 && tables[0].firstByte < firstByte {
 		tables = tables[1:]
 	}
 	return tables
@@ -79,7 +80,7 @@ func (m *memory) tablesFrom(key []byte) []*table {
 // is none.
 func (m *memory) find(key []byte) (*table, address) {
 	tables := m.tablesFrom(key)
-	if len(tables) == 0 || tables[0].name != tableName(key) {
+	if len(tables) == 0 || tables[0].firstByte != firstByteOf(key) {
 		return nil, 0
 	}
 
@@ -152,16 +153,16 @@ func (m *memory) set(key, value []byte) address {
 		return item
 	}
 	if t == nil {
-		t = &table{name: tableName(key), items: make([]address, minTable)}
-		m.enter(t)
+		t = &table{firstByte: firstByteOf(key), items: make([]address, minTable)}
+		m.publishTable(t)
 	}
 
 	n := int(t.count.Load())
 	// The table needs an index once any key has come out of order.
 	indexed := t.index != nil || n > 0 && bytes.Compare(key, m.key(t.items[n-1])) < 0
 	if n == len(t.items) || indexed && t.index == nil {
-		t = m.successor(t, indexed)
-		m.enter(t)
+		t = m.copyWithRoom(t, indexed)
+		m.publishTable(t)
 	}
 
 	// Store the item before the count and the index slot, through which readers find it.
@@ -174,15 +175,15 @@ func (m *memory) set(key, value []byte) address {
 	return item
 }
 
-// successor returns a copy of old that has space for another item. If indexed is set, the copy has
-// a hash index.
-func (m *memory) successor(old *table, indexed bool) *table {
+// copyWithRoom returns a copy of old that has space for another item. If indexed is set, the copy
+// has a hash index.
+func (m *memory) copyWithRoom(old *table, indexed bool) *table {
 	items := old.items[:old.count.Load()]
 	size := len(old.items)
 	if len(items) == size {
 		size *= 2
 	}
-	t := &table{name: old.name, items: make([]address, size)}
+	t := &table{firstByte: old.firstByte, items: make([]address, size)}
 	t.count.Store(int32(copy(t.items, items)))
 	t.order.Store(old.order.Load())
 	if indexed {
@@ -195,15 +196,15 @@ func (m *memory) successor(old *table, indexed bool) *table {
 	return t
 }
 
-// enter publishes t as the table of its name, in place of any earlier one, and updates m.bytes. It
-// replaces the whole sorted list of tables, because readers use that without a lock.
-func (m *memory) enter(t *table) {
+// publishTable makes t the table for its first byte, in place of any earlier one, and updates
+// m.bytes. It replaces the whole sorted list of tables, because readers use that without a lock.
+func (m *memory) publishTable(t *table) {
 	tables := *m.tables.Load()
-	rest := m.tablesFrom([]byte{t.name})
+	rest := m.tablesFrom([]byte{t.firstByte})
 	before := tables[:len(tables)-len(rest)]
-	m.bytes += t.memory() + int64(unsafe.Sizeof(t))
-	if len(rest) > 0 && rest[0].name == t.name {
-		m.bytes -= rest[0].memory() + int64(unsafe.Sizeof(t))
+	m.bytes += t.memoryBytes() + int64(unsafe.Sizeof(t))
+	if len(rest) > 0 && rest[0].firstByte == t.firstByte {
+		m.bytes -= rest[0].memoryBytes() + int64(unsafe.Sizeof(t))
 		rest = rest[1:]
 	}
 	m.tables.Store(new(slices.Concat(before, []*table{t}, rest)))

@@ -19,7 +19,7 @@ import (
 // An ordinary read may be served from the operating system's page cache, which hides damage on the
 // disk until the next reboot. So the checks here read the disk itself. If data is corrupt on the
 // disk but intact in the page cache, they write it again from there, which is called refreshing it.
-//
+
 // Inspect opens a file that nobody writes, for reading only, and returns its newest commit with
 // that commit's metadata. The File counts its users, and the caller is the first. To close it, the
 // caller must call both Retire and Release.
@@ -66,27 +66,28 @@ func (v Version) Check(from []byte, limit int64) (next []byte, bytes int64, err 
 		v.File.mu.Lock()
 		c.disk = pagecache.NewUncachedReader(v.File.fd, v.File.path)
 		v.File.mu.Unlock()
-		err = c.node(v.root, from, new(window))
+		err = c.verifySubtree(v.root, from, new(window))
 	}
 	return c.next, c.bytes, err
 }
 
-// check is the state of one call of Check. bytes counts what it has read, and next is the key at
-// which it has stopped. leaves is the buffer for reading leaves.
+// check is the state of one walk that reads nodes from the disk itself, as Check does. bytes counts
+// what it has read, up to about limit. next is the key at which it has stopped, or nil while it
+// goes on. leaves is the buffer for reading leaves.
 type check struct {
 	file         *File
 	disk         *pagecache.UncachedReader
 	limit, bytes int64
 	leaves       window
-	// leaf says that a leaf has been read. The limit applies only from then on, because a Check
-	// that ended earlier would make no progress.
-	leaf bool
-	next []byte
+	// hasReadLeaf says that a leaf has been read. The limit applies only from then on, because a
+	// Check that ended earlier would make no progress.
+	hasReadLeaf bool
+	next        []byte
 }
 
-// node verifies the subtree with the ref at, skipping the children before the key from. When it
-// reaches the limit, it sets c.next to the key at which to go on.
-func (c *check) node(at ref, from []byte, buffer *window) error {
+// verifySubtree verifies the subtree whose root is at the given ref, skipping the children before
+// the key from. When it reaches the limit, it sets c.next to the key at which to go on.
+func (c *check) verifySubtree(at ref, from []byte, buffer *window) error {
 	n, err := c.fetch(at, buffer)
 	if err != nil {
 		return err
@@ -94,7 +95,7 @@ func (c *check) node(at ref, from []byte, buffer *window) error {
 
 	c.bytes += int64(len(n))
 	if n.level() == 0 {
-		c.leaf = true
+		c.hasReadLeaf = true
 		return nil
 	}
 
@@ -109,16 +110,16 @@ func (c *check) node(at ref, from []byte, buffer *window) error {
 	}
 
 	for ; i < n.count() && c.next == nil; i, from = i+1, nil {
-		if c.leaf && c.bytes >= c.limit {
+		if c.hasReadLeaf && c.bytes >= c.limit {
 			c.next = append([]byte{}, n.key(i)...)
-		} else if err := c.node(n.child(i), from, below); err != nil {
+		} else if err := c.verifySubtree(n.child(i), from, below); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// fetch reads the node at from the disk itself, and verifies its checksum. If the node is bad,
+// fetch reads a node from the disk itself, and verifies its checksum. If the node is bad,
 // fetch refreshes it from the page cache, unless the file is read-only.
 func (c *check) fetch(at ref, buffer *window) (node, error) {
 	end := c.file.beginRead()
@@ -148,6 +149,8 @@ func (c *check) fetch(at ref, buffer *window) (node, error) {
 	return n, c.file.readError(at, c.file.recordRefresh(c.disk.Refresh(at.offset, len(n))))
 }
 
+// recordRefresh takes the results of a refresh. It notes for Refreshed whether anything was
+// rewritten, and returns err.
 func (f *File) recordRefresh(rewritten bool, err error) error {
 	if rewritten {
 		f.refreshed.Store(true)
@@ -170,7 +173,7 @@ func (v Version) CheckHeader() error {
 		return gone(f.path)
 	case err != nil:
 		return err
-	case found.File.commits < f.commits || found.File.commits == f.commits && found.root != v.root:
+	case found.File.lastCommit < f.lastCommit || found.File.lastCommit == f.lastCommit && found.root != v.root:
 		// The file on the disk has an older commit than v, or another one of the same number.
 		return f.damage(ref{}, errors.New("the newest header is lost"))
 	}

@@ -30,7 +30,7 @@ func (c *Core) advanceCommit() {
 		c.setCommit(i)
 		// Have the next call of Ready, which collects the outgoing messages, send the new commit
 		// index to the followers.
-		c.lead.dirty = true
+		c.lead.sendPending = true
 	}
 }
 

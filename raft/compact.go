@@ -69,9 +69,9 @@ func (c *Core) Compact(i, floor wire.Index) wire.Index {
 		return compacted
 	}
 
-	c.persist.compact = max(c.persist.compact, upTo)
+	c.persist.compactTo = max(c.persist.compactTo, upTo)
 	// Store the membership with the same write. The entries that define it are about to be
 	// discarded, and its only other copy may be in a snapshot.
 	c.persist.membership = true
-	return c.persist.compact
+	return c.persist.compactTo
 }

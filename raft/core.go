@@ -52,13 +52,13 @@ type Core struct {
 	// which this replica joined (rebuilt.go).
 	leaderKnowsSince bool
 	leader           wire.NodeID
-	// incarnation counts how often the last leader has removed this node from the group during that
-	// leader's term. It is not the count of the node's starts. The leader puts the number into its
-	// appends (progress.Follower.Life), and this replica repeats it in its replies. So the leader
-	// can ignore the replies of an earlier replica on this node.
-	incarnation uint64
-	membership  wire.Membership
-	commit      wire.Index
+	// removalCount counts how often the last leader has removed this node from the group during
+	// that leader's term. The leader puts the number into
+	// its appends (progress.Follower.Life), and this replica repeats it in its replies. So the
+	// leader can ignore the replies of an earlier replica on this node.
+	removalCount uint64
+	membership   wire.Membership
+	commit       wire.Index
 	// verified is the index up to which our log is known to equal that of the present
 	// term's leader.
 	verified wire.Index

@@ -53,6 +53,7 @@ func diverged(m *wire.Message, reason error, what string) error {
 	return &MessageError{Type: m.Type, From: m.From, Reason: reason, What: what, diverged: true}
 }
 
+// refuse returns the error with which Step rejects m. reason is one of the sentinels above.
 func refuse(m *wire.Message, reason error, what string) error {
 	return &MessageError{Type: m.Type, From: m.From, Reason: reason, What: what}
 }

@@ -49,7 +49,7 @@ func (c *Core) handleAppend(m wire.Message) error {
 	// The Context of an append says how often the leader has removed this node in its term. The
 	// replies repeat that number, so that the leader can ignore those of an earlier replica on
 	// this node.
-	c.incarnation = m.Context
+	c.removalCount = m.Context
 	if err := c.skipCommitted(&m); err != nil {
 		return err
 	}
@@ -172,7 +172,7 @@ func (c *Core) acknowledge(leader wire.NodeID, i wire.Index) {
 	// that stores entry i. That is the next write, issued+1, if no write has the entry yet.
 	need := max(c.persist.hardStateToken(), c.log.tokenFor(i, c.persist.issued+1))
 	m := newMessage(leader, wire.MsgAppendReply)
-	m.Term, m.Index, m.Context = c.term, i, c.incarnation
+	m.Term, m.Index, m.Context = c.term, i, c.removalCount
 	c.sendAfter(m, need)
 }
 
@@ -181,7 +181,7 @@ func (c *Core) acknowledge(leader wire.NodeID, i wire.Index) {
 // The leader searches its log the same way, so each round trip skips whole terms (thesis section
 // 3.5, end).
 func (c *Core) rejectAppend(m wire.Message) {
-	hint, term, err := c.log.lastNotAfter(c.commit, min(m.Index, c.log.last()), m.LogTerm)
+	hint, term, err := c.log.lastWithTermAtMost(c.commit, min(m.Index, c.log.last()), m.LogTerm)
 	if err != nil {
 		c.fail(err)
 		return
@@ -191,7 +191,7 @@ func (c *Core) rejectAppend(m wire.Message) {
 	reply.Index = m.Index
 	reply.Hint = hint
 	reply.HintTerm = term
-	reply.Context = c.incarnation
+	reply.Context = c.removalCount
 	c.send(reply)
 }
 

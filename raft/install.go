@@ -62,7 +62,7 @@ func (c *Core) handleSnapshot(m wire.Message) error {
 	// m.Context counts how often the leader has removed this node from the group. Our replies
 	// repeat that number, so that the leader can ignore the replies of an earlier replica on
 	// this node.
-	c.incarnation = m.Context
+	c.removalCount = m.Context
 	if m.Index <= c.commit {
 		if c.contradicts(m.Index, m.LogTerm) {
 			return diverged(&m, ErrMalformed, differsFromCommitted)
@@ -190,7 +190,7 @@ func (c *Core) AbandonInstall() { c.install.active, c.install.snap = false, nil 
 func (c *Core) Installed() {
 	assert.That(c.install.active, "I18: a snapshot is installed that was never begun")
 	s := *c.install.snap
-	// Despite its name, this only clears the record of the install in progress.
+	// Clear the record of the install in progress, which is all that AbandonInstall does.
 	c.AbandonInstall()
 	if c.err != nil {
 		return
@@ -234,7 +234,7 @@ func (c *Core) resetLog(s *wire.Snapshot) {
 	c.setCommit(s.Index)
 	c.verified = s.Index
 	c.persist.membership = true // a reset always stores the membership, changed or not
-	c.persist.compact = 0
+	c.persist.compactTo = 0
 }
 
 // skipTo records that the state machine has loaded the state at index i, so that no entry up to i

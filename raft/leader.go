@@ -30,7 +30,7 @@ type leadership struct {
 	// followers are all other members, sorted by node id.
 	followers []progress.Follower
 	// removed lists the followers removed in this term, once per removal. The number of times that
-	// a node is in the list is called its incarnation in the group, and is stored in Follower.Life.
+	// a node is in the list is stored in Follower.Life.
 	// Appends and their replies carry that number. So if a node is removed and added again, a late
 	// reply of its old replica is not credited to the new one.
 	removed []wire.NodeID
@@ -38,11 +38,11 @@ type leadership struct {
 	uncommitted int
 	// sinceHeartbeat counts the ticks since the last heartbeats were sent.
 	sinceHeartbeat int32
-	// dirty is set if something may have to be sent to the followers. Nothing is sent until the
-	// host calls Ready, so all proposals since the last Ready share one append.
-	dirty bool
-	// snapshots lists the followers that need a snapshot, for the next Ready.NeedSnapshot.
-	snapshots []SnapshotNeed
+	// sendPending is set if something may have to be sent to the followers. Nothing is sent until
+	// the host calls Ready, so all proposals since the last Ready share one append.
+	sendPending bool
+	// snapshotNeeds lists the followers that need a snapshot, for the next Ready.NeedSnapshot.
+	snapshotNeeds []SnapshotNeed
 	// transfer is the leadership transfer in progress. Its target, to, is NoNode if there is none.
 	transfer transfer
 
@@ -96,10 +96,10 @@ func (c *Core) becomeLeader() {
 	c.lead.termStart = c.log.last() + 1
 	c.syncFollowers()
 	// A rescue forces an election in a group that has lost its quorum (rescue.go). Whoever starts
-	// the rescue supplies an entry, rescue.first. That entry is appended before any other, so that
-	// nothing can be committed without it.
+	// the rescue supplies an entry, rescue.firstEntryData. That entry is appended before any other,
+	// so that nothing can be committed without it.
 	if c.rescue != nil {
-		c.appendAsLeader(wire.EntryData, c.rescue.first)
+		c.appendAsLeader(wire.EntryData, c.rescue.firstEntryData)
 	}
 	c.appendAsLeader(wire.EntryEmpty, nil)
 }
@@ -124,7 +124,7 @@ func (c *Core) syncFollowers() {
 			f.SetKind(kind)
 		} else if n != c.self {
 			f := progress.New(n, kind, max(c.log.last()+1, c.lead.termStart), limits)
-			f.SetLife(c.lead.removals(n)) // its incarnation in the group
+			f.SetLife(c.lead.removals(n)) // Life is the count of its removals
 			c.lead.followers = append(c.lead.followers, f)
 		}
 	}
@@ -132,7 +132,7 @@ func (c *Core) syncFollowers() {
 	slices.SortFunc(c.lead.followers, func(a, b progress.Follower) int {
 		return cmp.Compare(a.Node(), b.Node())
 	})
-	c.lead.dirty = true
+	c.lead.sendPending = true
 }
 
 // appendAsLeader appends an entry of this term to the leader's log (I3).
@@ -141,7 +141,7 @@ func (c *Core) appendAsLeader(kind wire.EntryKind, data []byte) wire.Index {
 	e := wire.Entry{Term: c.term, Index: c.log.last() + 1, Kind: kind, Data: data}
 	c.log.appendOne(e)
 	c.lead.uncommitted += e.Size()
-	c.lead.dirty = true
+	c.lead.sendPending = true
 	return e.Index
 }
 
@@ -313,6 +313,6 @@ func (c *Core) handleHeartbeatReply(m wire.Message) error {
 	if stalled || behind {
 		c.sendEmpty(f)
 	}
-	c.lead.dirty = true
+	c.lead.sendPending = true
 	return nil
 }

@@ -41,7 +41,7 @@ type raftLog struct {
 	// releasedBytes is the size of the entries that release has dropped, but that tail's array
 	// still keeps alive.
 	releasedBytes int
-	arraySize     int // the spare capacity, in entries, that grow has chosen last
+	spareCapacity int // the spare capacity, in entries, that grow has chosen last
 
 	// snapshotIndex is the index of the last snapshot that has replaced the log since it was
 	// opened, or 0. Entries up to it that reader still has are obsolete.
@@ -126,11 +126,11 @@ func (l *raftLog) upToDate(i wire.Index, t wire.Term) bool {
 	return t > l.lastTerm() || (t == l.lastTerm() && i >= l.last())
 }
 
-// lastNotAfter returns the highest index in [lo, hi] whose entry's term is at most t, and that
-// entry's term. If there is no such index, it returns lo and its term. Terms never fall along a
-// log, so it uses a binary search. That takes only a few reads, even if a follower's log differs
+// lastWithTermAtMost returns the highest index in [lo, hi] whose entry's term is at most t, and
+// that entry's term. If there is no such index, it returns lo and its term. Terms never fall along
+// a log, so it uses a binary search. That takes only a few reads, even if a follower's log differs
 // from the leader's in many entries.
-func (l *raftLog) lastNotAfter(lo, hi wire.Index, t wire.Term) (wire.Index, wire.Term, error) {
+func (l *raftLog) lastWithTermAtMost(lo, hi wire.Index, t wire.Term) (wire.Index, wire.Term, error) {
 	var failed error
 	// n is the number of entries after lo whose term is at most t.
 	n := sort.Search(int(hi-lo), func(k int) bool {
@@ -204,12 +204,12 @@ func (l *raftLog) appendOne(e wire.Entry) {
 // more than maxReleasedBytes.
 func (l *raftLog) grow(n int) {
 	if l.releasedBytes+l.bytes > maxReleasedBytes {
-		l.arraySize /= 2
+		l.spareCapacity /= 2
 	} else {
-		l.arraySize *= 2
+		l.spareCapacity *= 2
 	}
-	l.arraySize = min(max(l.arraySize, minTailEntries), maxTailEntries)
-	array := make([]wire.Entry, len(l.tail), len(l.tail)+max(l.arraySize, n))
+	l.spareCapacity = min(max(l.spareCapacity, minTailEntries), maxTailEntries)
+	array := make([]wire.Entry, len(l.tail), len(l.tail)+max(l.spareCapacity, n))
 	copy(array, l.tail)
 	l.tail, l.releasedBytes = array, 0
 }
@@ -219,7 +219,7 @@ func (l *raftLog) grow(n int) {
 // frames, so those stay alive too.
 func (l *raftLog) shrink() {
 	if len(l.tail) == 0 {
-		l.tail, l.releasedBytes, l.arraySize = nil, 0, 0
+		l.tail, l.releasedBytes, l.spareCapacity = nil, 0, 0
 	}
 }
 

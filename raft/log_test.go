@@ -256,7 +256,7 @@ func TestLogAgainstSlice(t *testing.T) {
 		lo := wire.Index(r.Uint64N(uint64(i)))
 		for want = i; want > lo && model[want-1].Term > term-1; want-- {
 		}
-		if got, _, err := l.lastNotAfter(lo, i, term-1); err != nil || got != want {
+		if got, _, err := l.lastWithTermAtMost(lo, i, term-1); err != nil || got != want {
 			t.Fatalf("last in (%d, %d] not after term %d: %d, %v, want %d", lo, i, term-1, got, err, want)
 		}
 	}

@@ -22,19 +22,19 @@ type persistence struct {
 	// issued is the token of the last write that was handed out, and done that of the last write
 	// that is durable.
 	issued, done Token
-	// lastHardToken is the token of the last write that carried a change of term or vote.
-	lastHardToken Token
-	// dirty is true if the term or the vote has changed since the write lastHardToken.
-	dirty bool
+	// termOrVoteToken is the token of the last write that carried a change of term or vote.
+	termOrVoteToken Token
+	// termOrVoteDirty is true if the term or the vote has changed since that write.
+	termOrVoteDirty bool
 	// membership is true if the current membership has yet to be written. It causes no write of its
 	// own, but goes with the next one.
 	membership bool
-	// commit is true if the commit index is to be written even if there is nothing else to write
-	// (see StoreCommit).
-	commit bool
-	// compact, if not 0, is the index up to which the next write is to drop the stored log
+	// commitRequested is true if the commit index is to be written even if there is nothing else to
+	// write (see StoreCommit).
+	commitRequested bool
+	// compactTo, if not 0, is the index up to which the next write is to drop the stored log
 	// (CompactTo).
-	compact wire.Index
+	compactTo wire.Index
 	// held are the messages that may leave only after a write, oldest first.
 	held []heldMessage
 	// stalledTicks counts the ticks for which writes have been in flight without one completing.
@@ -50,10 +50,10 @@ type heldMessage struct {
 // hardStateToken returns the token of the write that makes the present term and vote durable. That
 // write may be durable already, or not be handed out yet.
 func (p *persistence) hardStateToken() Token {
-	if p.dirty {
+	if p.termOrVoteDirty {
 		return p.issued + 1
 	}
-	return p.lastHardToken
+	return p.termOrVoteToken
 }
 
 // hold keeps m back until the write with the token need is durable. If maxHeld messages are held
@@ -101,7 +101,7 @@ func (c *Core) setTermAndVote(term wire.Term, vote wire.NodeID) {
 		c.install.announced = 0
 	}
 	c.term, c.vote = term, vote
-	c.persist.dirty = true
+	c.persist.termOrVoteDirty = true
 }
 
 func (c *Core) hardState() wire.HardState {
@@ -110,7 +110,7 @@ func (c *Core) hardState() wire.HardState {
 
 // StoreCommit makes the next Ready store the commit index, which otherwise is stored only along
 // with another write. It does not wake a sleeping replica.
-func (c *Core) StoreCommit() { c.persist.commit = true }
+func (c *Core) StoreCommit() { c.persist.commitRequested = true }
 
 // diskHangs reports whether writes have been in flight for an election timeout without any becoming
 // durable. Such a node gives up the leadership, and does not campaign.
@@ -122,13 +122,13 @@ func (c *Core) diskHangs() bool { return c.persist.stalledTicks >= c.cfg.Electio
 // (change.go).
 func (c *Core) takeUpdate(rd *Ready) {
 	entries := c.log.unsaved()
-	hardStateChanged := c.persist.dirty || c.persist.commit
-	logChanged := len(entries) > 0 || c.log.resetPending || c.persist.compact != 0
+	hardStateChanged := c.persist.termOrVoteDirty || c.persist.commitRequested
+	logChanged := len(entries) > 0 || c.log.resetPending || c.persist.compactTo != 0
 	if !hardStateChanged && !logChanged {
 		return
 	}
 
-	c.persist.commit = false
+	c.persist.commitRequested = false
 	c.persist.issued++
 	t := c.persist.issued
 	rd.Token = t
@@ -144,16 +144,16 @@ func (c *Core) takeUpdate(rd *Ready) {
 		rd.Update.ResetTerm = c.log.tailOffsetTerm
 	}
 
-	rd.Update.CompactTo = c.persist.compact
-	c.persist.compact = 0
+	rd.Update.CompactTo = c.persist.compactTo
+	c.persist.compactTo = 0
 	if c.persist.membership {
 		rd.Update.SetMembership = true
 		rd.Update.Membership = c.membership
 		c.persist.membership = false
 	}
-	if c.persist.dirty {
-		c.persist.dirty = false
-		c.persist.lastHardToken = t
+	if c.persist.termOrVoteDirty {
+		c.persist.termOrVoteDirty = false
+		c.persist.termOrVoteToken = t
 	}
 	c.log.issue(t)
 }

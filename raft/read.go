@@ -46,8 +46,8 @@ type readRequest struct {
 	context uint64      // the asker's number for the read
 	round   uint64      // if started, the round that confirms it; if forwarded, the nonce sent
 	// index is the read index: the leader's commit index when the read was started.
-	index wire.Index
-	since uint64 // the tick at which it arrived
+	index     wire.Index
+	arrivedAt uint64 // the tick at which it arrived
 }
 
 func (r *reads) waitingCount() int { return len(r.waiting) + len(r.started) + len(r.forwarded) }
@@ -61,7 +61,7 @@ func (r *reads) waitingCount() int { return len(r.waiting) + len(r.started) + le
 // timeout), CodeOverloaded.
 func (c *Core) ReadIndex(context uint64) {
 	c.Wake()
-	req := readRequest{from: c.self, context: context, since: c.ticks}
+	req := readRequest{from: c.self, context: context, arrivedAt: c.ticks}
 	switch {
 	case c.err != nil:
 		c.finishRead(req, 0, &wire.Error{Code: wire.CodeQuarantined, Group: c.group, Cause: c.err})
@@ -91,10 +91,10 @@ func (c *Core) handleReadIndex(m wire.Message) error {
 		return c.refuseReadIndex(m)
 	}
 	c.reads.waiting = append(c.reads.waiting, readRequest{
-		from:    m.From,
-		counts:  m.SenderCounts(),
-		context: m.Context,
-		since:   c.ticks,
+		from:      m.From,
+		counts:    m.SenderCounts(),
+		context:   m.Context,
+		arrivedAt: c.ticks,
 	})
 	return nil
 }
@@ -105,6 +105,8 @@ func (c *Core) refuseReadIndex(m wire.Message) error {
 	return nil
 }
 
+// handleReadIndexReply finishes the forwarded read that the leader's reply m answers. m.Context is
+// the nonce that was sent, which a forwarded read keeps in its field round.
 func (c *Core) handleReadIndexReply(m wire.Message) error {
 	i := slices.IndexFunc(c.reads.forwarded, func(req readRequest) bool {
 		return req.round == m.Context
@@ -246,7 +248,7 @@ func (c *Core) expireReads() {
 	for _, list := range [...]*[]readRequest{&r.started, &r.waiting, &r.forwarded} {
 		n := 0
 		// Each list is in the order of arrival, so the expired reads are at its front.
-		for n < len(*list) && c.ticks-(*list)[n].since >= uint64(c.cfg.ElectionTicks) {
+		for n < len(*list) && c.ticks-(*list)[n].arrivedAt >= uint64(c.cfg.ElectionTicks) {
 			c.finishRead((*list)[n], 0, c.deny(wire.CodeNoLeader, "no answer within an election timeout"))
 			n++
 		}

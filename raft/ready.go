@@ -92,19 +92,19 @@ func (c *Core) HasReady() bool {
 	if len(c.out) > 0 || c.hasUpdate() || c.hasCommitted() {
 		return true
 	}
-	// A leader may also have work of its own: entries to send (dirty), followers that need a
+	// A leader may also have work of its own: entries to send, followers that need a
 	// snapshot, reads to confirm, or a joint configuration to leave.
-	return c.lead.dirty || len(c.lead.snapshots) > 0 || c.shouldStartReadRound() || c.shouldLeaveJoint()
+	return c.lead.sendPending || len(c.lead.snapshotNeeds) > 0 || c.shouldStartReadRound() || c.shouldLeaveJoint()
 }
 
-// hasUpdate reports whether there is something to write to disk that has not been handed out. Its
-// five conditions stand for a new term or vote, a commit index that is to be stored, a reset of the
-// log to a snapshot, a compaction, and new entries.
+// hasUpdate reports whether there is something to write to disk that has not been handed out. That
+// is a new term or vote, a commit index that is to be stored, a reset of the log to a snapshot, a
+// compaction, or new entries.
 func (c *Core) hasUpdate() bool {
-	return c.persist.dirty ||
-		c.persist.commit ||
+	return c.persist.termOrVoteDirty ||
+		c.persist.commitRequested ||
 		c.log.resetPending ||
-		c.persist.compact > 0 ||
+		c.persist.compactTo > 0 ||
 		c.log.submitted < c.log.last()
 }
 
@@ -147,8 +147,8 @@ func (c *Core) soft() softState { return softState{role: c.role, term: c.term, l
 // takeFollowerNeeds hands out the followers that need a snapshot and the learners that may be
 // promoted.
 func (c *Core) takeFollowerNeeds(rd *Ready) {
-	rd.NeedSnapshot = append(rd.NeedSnapshot, c.lead.snapshots...)
-	c.lead.snapshots = c.lead.snapshots[:0]
+	rd.NeedSnapshot = append(rd.NeedSnapshot, c.lead.snapshotNeeds...)
+	c.lead.snapshotNeeds = c.lead.snapshotNeeds[:0]
 	// List no learner as promotable while a change of the membership would be refused.
 	// whyChangeMustWait returns "" if a change may be proposed.
 	if len(c.membership.Learners) == 0 || c.membership.Joint() || c.whyChangeMustWait() != "" {

@@ -229,7 +229,7 @@ func (w *exploredCluster) key() []byte {
 
 		c := b.core
 		add(uint64(c.term), uint64(c.vote), uint64(c.role), uint64(c.leader), uint64(c.commit), uint64(c.verified),
-			bit[c.leaderKnowsSince], c.incarnation, uint64(c.membership.Index))
+			bit[c.leaderKnowsSince], c.removalCount, uint64(c.membership.Index))
 		if c.role == PreCandidate || c.role == Candidate {
 			k = fmt.Appendf(k, "%v", c.votes.tally)
 		}

@@ -8,7 +8,7 @@ import (
 )
 
 // replicate sends every follower the entries that it lacks. It runs each time that the core's
-// caller collects the pending work (a Ready), and only if something may have to be sent (dirty). So
+// caller collects the pending work (a Ready), and only if something may have to be sent. So
 // all proposals since the last Ready travel in one append, and nothing is sent twice.
 //
 // What a follower is sent depends on its state (progress.Follower):
@@ -22,10 +22,10 @@ import (
 // A follower's Match is the last index that its log is known to share with the leader's, and its
 // Next is the next index to send.
 func (c *Core) replicate() {
-	if !c.lead.dirty {
+	if !c.lead.sendPending {
 		return
 	}
-	c.lead.dirty = false
+	c.lead.sendPending = false
 	for i := range c.lead.followers {
 		c.replicateTo(&c.lead.followers[i])
 		if c.err != nil {
@@ -161,7 +161,7 @@ func (c *Core) handleAppendReply(m wire.Message) error {
 	}
 
 	f.Heard()
-	c.lead.dirty = true
+	c.lead.sendPending = true
 	if m.Refused() {
 		return c.nextProbe(f, &m)
 	}
@@ -196,7 +196,7 @@ func (c *Core) nextProbe(f *progress.Follower, m *wire.Message) error {
 	hi := min(m.Hint, m.Index-1, c.log.last())
 	candidate := lo
 	if hi > lo {
-		at, _, err := c.log.lastNotAfter(lo, hi, m.HintTerm)
+		at, _, err := c.log.lastWithTermAtMost(lo, hi, m.HintTerm)
 		switch {
 		case err == nil:
 			candidate = at

@@ -29,8 +29,8 @@ import (
 // any other role.
 type rescue struct {
 	survivors []wire.NodeID
-	// first is the data of the entry that begins the term.
-	first []byte
+	// firstEntryData is the data of the entry that begins the term.
+	firstEntryData []byte
 }
 
 // Rescue makes this replica campaign once, with all survivors as its quorum. The survivors must
@@ -48,14 +48,14 @@ func (c *Core) Rescue(survivors []wire.NodeID, first []byte) {
 	case c.rescue != nil && slices.Equal(c.rescue.survivors, survivors):
 		// The same rescue is in progress.
 	case c.role != Leader && c.leaderAlive(), !c.mayRescue():
-		// Another leader is alive, or this replica is not fit to campaign at the moment. The caller
+		// Another leader is alive, or this replica cannot campaign at the moment. The caller
 		// tries again.
 	default:
 		// Raise the term by a lot. The lost nodes may have written entries in the next terms, and
 		// one index and term must never name two different entries.
 		c.setTermAndVote(c.term+rescueTermLeap, c.self)
 		c.setRole(Candidate, wire.NoNode)
-		c.rescue = &rescue{survivors: survivors, first: first}
+		c.rescue = &rescue{survivors: survivors, firstEntryData: first}
 		// This replica's own vote counts only once it is durable. Writes to the disk are numbered
 		// by tokens, and the next one will store the vote.
 		c.votes.ownVoteToken = c.persist.issued + 1
@@ -72,7 +72,7 @@ func (c *Core) Rescue(survivors []wire.NodeID, first []byte) {
 	}
 }
 
-// mayRescue reports whether this replica is fit to lead a rescue: its disk works, it has applied
+// mayRescue reports whether this replica is able to lead a rescue: its disk works, it has applied
 // every committed change of the membership, and it is not installing a snapshot. Unlike the
 // candidate of an ordinary election (electable), it need not be a voter.
 func (c *Core) mayRescue() bool {

@@ -60,16 +60,16 @@ func (c *Core) allCommitted() bool {
 }
 
 // allDurable reports whether the last write that was issued is done, and no change of term or vote
-// (dirty) and no compaction waits to be written.
+// and no compaction waits to be written.
 func (c *Core) allDurable() bool {
 	p := &c.persist
-	return p.done == p.issued && !p.dirty && p.compact == 0
+	return p.done == p.issued && !p.termOrVoteDirty && p.compactTo == 0
 }
 
 // allHandedOut reports whether the host has been given every committed entry and every outgoing
-// message, and nothing waits to be sent to the followers (lead.dirty).
+// message, and nothing waits to be sent to the followers.
 func (c *Core) allHandedOut() bool {
-	return c.apply.handedOut == c.commit && len(c.out) == 0 && !c.lead.dirty
+	return c.apply.handedOut == c.commit && len(c.out) == 0 && !c.lead.sendPending
 }
 
 // nothingInProgress reports whether no membership change, read or leadership transfer is
@@ -252,7 +252,7 @@ func (c *Core) handleSleep(m wire.Message) error {
 	// verified is the index up to which our log is known to equal the leader's.
 	caughtUp := m.Commit == c.commit && c.verified >= c.commit
 	// A write to the disk, a read or a snapshot install is unfinished.
-	pending := p.done != p.issued || p.dirty || len(c.reads.forwarded) > 0 || c.install.active
+	pending := p.done != p.issued || p.termOrVoteDirty || len(c.reads.forwarded) > 0 || c.install.active
 	misjudged := m.ReceiverDeclined() && !c.unfit
 	if caughtUp && !pending && !misjudged {
 		c.asleep = true

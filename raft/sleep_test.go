@@ -44,7 +44,7 @@ func TestCanSleep(t *testing.T) {
 		"a new member":             func(b *testCore) { b.changeMembership(wire.OneChange(wire.ChangeAddLearner, 4)) },
 		"a compaction": func(b *testCore) {
 			b.core.Compact(1, 1)
-			b.core.persist.compact = 1
+			b.core.persist.compactTo = 1
 		},
 		"following": func(b *testCore) { b.follow(2, 5) },
 	} {

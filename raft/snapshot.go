@@ -138,13 +138,13 @@ func (c *Core) AwaitsSnapshot(n wire.NodeID, term wire.Term) bool {
 func (c *Core) needSnapshot(n wire.NodeID) {
 	c.abortTransferTo(n)
 	need := SnapshotNeed{Node: n, Term: c.term, Index: c.log.first() - 1}
-	for i := range c.lead.snapshots {
-		if c.lead.snapshots[i].Node == n {
-			c.lead.snapshots[i] = need
+	for i := range c.lead.snapshotNeeds {
+		if c.lead.snapshotNeeds[i].Node == n {
+			c.lead.snapshotNeeds[i] = need
 			return
 		}
 	}
-	c.lead.snapshots = append(c.lead.snapshots, need)
+	c.lead.snapshotNeeds = append(c.lead.snapshotNeeds, need)
 }
 
 // repeatSnapshotNeeds lists again the responsive followers that need a snapshot and have no
@@ -171,7 +171,7 @@ func (c *Core) isSendingSnapshot(f *progress.Follower) bool {
 func (c *Core) leaveSnapshot(f *progress.Follower, i wire.Index) {
 	if i+1 >= c.log.first() {
 		f.Restored(i)
-		c.lead.dirty = true
+		c.lead.sendPending = true
 	} else if f.Sending() != 0 && i >= f.Sending() {
 		// The snapshot has arrived, but our log has been compacted beyond it. Stop waiting for it.
 		f.SnapshotEnds()

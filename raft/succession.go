@@ -131,7 +131,7 @@ func (c *Core) resendVoteRequest(n wire.NodeID) {
 //
 // It returns true if this replica goes first, in which case m gets no reply. If the sender goes
 // first, this replica becomes a follower.
-func (c *Core) outranks(m *wire.Message) (first bool) {
+func (c *Core) outranks(m *wire.Message) (goesFirst bool) {
 	if c.expediteTicks == 0 || c.role != PreCandidate || m.Term != c.term+1 || !c.membership.IsVoter(m.From) {
 		return false
 	}

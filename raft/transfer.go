@@ -49,8 +49,8 @@ func (c *Core) TransferTo(to wire.NodeID) error {
 	}
 
 	c.lead.transfer = transfer{to: to}
-	// dirty makes the next Ready send the followers the entries that they lack.
-	c.lead.dirty = true
+	// Have the next Ready send the followers the entries that they lack.
+	c.lead.sendPending = true
 	c.continueTransfer(f)
 	return nil
 }

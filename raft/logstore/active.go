@@ -41,7 +41,7 @@ import (
 //
 //   - The journal keeps each blob of the backlog, so the journal's size bounds the
 //     backlog's memory.
-//   - Only the holder of txToken writes to bbolt.
+//   - Only the holder of txLock writes to bbolt.
 type activeSegment struct {
 	num           uint32
 	path          string
@@ -49,13 +49,13 @@ type activeSegment struct {
 	stats         *counters
 	db            *bolt.DB
 	boltFile      *os.File        // the file of db, for reading it directly
-	file          *os.File        // the file of the journal
+	journalFile   *os.File        // the file of the journal
 	journalWriter *journal.Writer // only the committing goroutine uses it
 
-	// txToken is the lock for write transactions. Sending to it locks, and receiving unlocks.
-	// queued is set while a background flush is running or about to start.
-	txToken chan struct{}
-	queued  atomic.Bool
+	// txLock is the lock for write transactions. Sending to it locks, and receiving unlocks.
+	// flushQueued is set while a background flush is running or about to start.
+	txLock      chan struct{}
+	flushQueued atomic.Bool
 
 	mu struct {
 		sync.Mutex
@@ -98,7 +98,7 @@ func (a *activeSegment) size() int64 {
 }
 
 func (a *activeSegment) close() error {
-	return errors.Join(a.db.Close(), a.boltFile.Close(), a.file.Close())
+	return errors.Join(a.db.Close(), a.boltFile.Close(), a.journalFile.Close())
 }
 
 // checkMeta fails if neither of bbolt's two meta pages, which hold the root of its tree, is
@@ -140,13 +140,13 @@ func (f journalFile) Sync() error {
 	return f.files.syncData(f.File)
 }
 
-// begin writes the segment's first blob straight to bbolt. In the same transaction it calls the
-// function state, which writes the present state of all groups.
-func (a *activeSegment) begin(seq uint64, blob []byte, state func(*bolt.Tx) error) error {
+// begin writes the segment's first blob straight to bbolt. In the same transaction it calls
+// writeState, which writes the present state of all groups.
+func (a *activeSegment) begin(seq uint64, blob []byte, writeState func(*bolt.Tx) error) error {
 	a.mu.Lock()
 	a.mu.next = seq
 	a.mu.Unlock()
-	return a.flush(txExtras{state: state, blob: blob})
+	return a.flush(txExtras{writeState: writeState, blob: blob})
 }
 
 // append makes blob durable, as a rule in the journal. If the blob is large or the journal is full,
@@ -217,8 +217,9 @@ func (a *activeSegment) toJournal(seq uint64, blob []byte) error {
 
 // txExtras is what a transaction writes besides the backlog.
 type txExtras struct {
-	// state, if set, writes the state of all groups. Only a segment's first transaction has it.
-	state func(*bolt.Tx) error
+	// writeState, if set, writes the state of all groups. Only a segment's first transaction has
+	// it.
+	writeState func(*bolt.Tx) error
 	// blob, if set, is one more blob, which follows those of the backlog and is not in the journal.
 	// Only the committing goroutine may set it.
 	blob []byte
@@ -230,8 +231,8 @@ type txExtras struct {
 // excludeTransactions waits for the transaction in progress, and lets no other goroutine begin one
 // until release.
 func (a *activeSegment) excludeTransactions() (release func()) {
-	a.txToken <- struct{}{}
-	return func() { <-a.txToken }
+	a.txLock <- struct{}{}
+	return func() { <-a.txLock }
 }
 
 // flush writes the backlog and extras to bbolt in one transaction, together with a new end record.
@@ -256,8 +257,8 @@ func (a *activeSegment) flush(extras txExtras) error {
 	// ones begin.
 	end := endRecord{next: pending.next + uint64(len(blobs)), cursor: pending.cursor, final: extras.final}
 	size, err := a.transact(func(tx *bolt.Tx) error {
-		if extras.state != nil {
-			if err := extras.state(tx); err != nil {
+		if extras.writeState != nil {
+			if err := extras.writeState(tx); err != nil {
 				return err
 			}
 		}
@@ -266,7 +267,7 @@ func (a *activeSegment) flush(extras txExtras) error {
 				return err
 			}
 		}
-		return tx.Bucket(bucketEnd).Put(endRecordKey, appendEndRecord(a.num, uint64(tx.ID()), end))
+		return tx.Bucket(bucketEnd).Put(endRecordKey, encodeEndRecord(a.num, uint64(tx.ID()), end))
 	})
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -371,7 +372,7 @@ func (a *activeSegment) withBlobs(minSeq uint64, use func(get func(seq uint64) (
 func (a *activeSegment) view(key string, fn func(*bolt.Tx) error) (err error) {
 	var mapped uintptr
 	defer onPanic(func(v any) {
-		err = a.failedRead(v, mapped)
+		err = a.faultAsIOError(v, mapped)
 		if err == nil {
 			err = &CorruptionError{
 				File:   a.path,
@@ -385,8 +386,8 @@ func (a *activeSegment) view(key string, fn func(*bolt.Tx) error) (err error) {
 		return err
 	}
 	err = a.db.View(func(tx *bolt.Tx) error {
-		// Note where the file is mapped, for failedRead. The address is stable while a transaction
-		// is open.
+		// Note where the file is mapped, for faultAsIOError. The address is stable while a
+		// transaction is open.
 		mapped = a.db.Info().Data
 		return fn(tx)
 	})
@@ -396,11 +397,11 @@ func (a *activeSegment) view(key string, fn func(*bolt.Tx) error) (err error) {
 	return err
 }
 
-// failedRead returns an I/O error if the panic value v is a memory fault within the file, which
+// faultAsIOError returns an I/O error if the panic value v is a memory fault within the file, which
 // bbolt has mapped at the address mapped. That is how the kernel reports a failed read of a
 // mapping. For a fault beyond the file's end it returns nil, because the cause is a damaged pointer
 // or a truncated file.
-func (a *activeSegment) failedRead(v any, mapped uintptr) error {
+func (a *activeSegment) faultAsIOError(v any, mapped uintptr) error {
 	fault, ok := v.(interface{ Addr() uintptr })
 	if !ok || mapped == 0 || fault.Addr() < mapped {
 		return nil

@@ -91,8 +91,8 @@ func TestFileBytesCountTheJournal(t *testing.T) {
 	s, _ := openHooked(t, (*bolt.Tx).Commit)
 	_, err := appendUpTo(s, 40)
 	must(t, err)
-	a := s.writer.segment.source.active
-	journal, err := a.file.Stat()
+	a := s.writer.active.source.active
+	journal, err := a.journalFile.Stat()
 	must(t, err)
 	if got, want := s.Stats().FileBytes, a.size()+journal.Size(); got != want {
 		t.Errorf("the files take %d bytes, want %d", got, want)

@@ -111,8 +111,8 @@ func (s *Store) check(batch []wire.LogUpdate) error {
 		// updates.
 		shape, known := w.shapes[u.Group]
 		if g := s.mu.groups[u.Group]; !known && g != nil {
-			// g.err is set if the group's log is damaged, which quarantines the group.
-			if g.err != nil && !u.Drop {
+			// A group whose log was found damaged by Open is quarantined.
+			if g.openErr != nil && !u.Drop {
 				return &UpdateError{Group: u.Group, What: "group is quarantined; only a drop is taken"}
 			}
 			shape = ShapeOf(g.state())
@@ -176,10 +176,10 @@ func (s *Store) checkSpace(need int64) (SpaceLow, error) {
 //     meanwhile, so its remaining space is kept for commits without entries, such as votes and
 //     compactions.
 func (s *Store) checkFlush(size int64) (err error) {
-	if s.writer.segment == nil {
+	if s.writer.active == nil {
 		return nil
 	}
-	a := s.writer.segment.source.active
+	a := s.writer.active.source.active
 	// b.err is the error of the last flush. If that flush lacked space and this commit has entries,
 	// flush again. After a permanent failure (broken), flush writes nothing and just returns the
 	// earlier error.
@@ -223,14 +223,14 @@ func (s *Store) commit(batch []wire.LogUpdate) error {
 	}
 	// Write to the current segment if no rotation is due, or if the new file lacked space. The
 	// current journal may still have some.
-	if next == nil && w.segment != nil && (err == nil || errors.Is(err, wire.ErrNoSpace)) {
-		err = s.write(w.segment)
+	if next == nil && w.active != nil && (err == nil || errors.Is(err, wire.ErrNoSpace)) {
+		err = s.write(w.active)
 	}
 	if err != nil {
 		return err
 	}
 
-	s.apply(w.segment)
+	s.apply(w.active)
 	s.flushIfDue()
 	if slices.ContainsFunc(batch, func(u wire.LogUpdate) bool { return u.Drop }) {
 		// A group whose log is damaged is quarantined, and the damaged files are kept while any
@@ -253,26 +253,26 @@ func (s *Store) halt(cause error) error {
 	return err
 }
 
-// write encodes the records in s.writer.recs as a blob with the number s.writer.next, and makes it
-// durable in seg. Any failure to write, other than a lack of space, halts the store.
+// write encodes the records in s.writer.recs as a blob with the number s.writer.nextSeq, and makes
+// it durable in seg. Any failure to write, other than a lack of space, halts the store.
 func (s *Store) write(seg *segment) (err error) {
 	w, a := &s.writer, seg.source.active
-	w.buf = appendBlob(w.buf[:0], seg.num, w.next, w.recs)
+	w.buf = appendBlob(w.buf[:0], seg.num, w.nextSeq, w.recs)
 	if len(w.buf) > maxBlobBytes {
 		w.buf = nil
 		return &UpdateError{What: fmt.Sprintf("batch of more than %d bytes", maxBlobBytes)}
 	}
-	if seg == w.segment {
+	if seg == w.active {
 		// The last argument tells append to avoid bbolt. It is true while a rotation is requested
 		// before the segment is full, because the reason for that request may be damage in
 		// bbolt's tree.
-		err = a.append(w.next, w.buf, s.housekeeper.rotateEarly)
+		err = a.append(w.nextSeq, w.buf, s.housekeeper.rotateEarly)
 	} else {
 		// The first blob of a new segment is written together with the state of all groups.
-		err = a.begin(w.next, w.buf, func(tx *bolt.Tx) error { return s.writeState(tx, seg) })
+		err = a.begin(w.nextSeq, w.buf, func(tx *bolt.Tx) error { return s.writeState(tx, seg) })
 	}
 	if err != nil && !errors.Is(err, wire.ErrNoSpace) {
-		return s.halt(fmt.Errorf("commit blob %d to %s: %w", w.next, seg.path, err))
+		return s.halt(fmt.Errorf("commit blob %d to %s: %w", w.nextSeq, seg.path, err))
 	}
 	return err
 }
@@ -281,20 +281,20 @@ func (s *Store) write(seg *segment) (err error) {
 // fill 1/flushesPerJournal of it. It starts none if the last flush has failed, or if one is already
 // queued or running.
 func (s *Store) flushIfDue() {
-	src := s.writer.segment.source
+	src := s.writer.active.source
 	active := src.active
 	pending := active.backlog()
 	if pending.err != nil || pending.journalSpace < s.opts.journalBytes()/flushesPerJournal {
 		return
 	}
-	if !active.queued.CompareAndSwap(false, true) {
+	if !active.flushQueued.CompareAndSwap(false, true) {
 		return
 	}
 	// Keep the file open until the flush has ended.
 	src.acquire()
 	s.housekeeper.work.Go(func() {
 		defer src.release()
-		defer active.queued.Store(false)
+		defer active.flushQueued.Store(false)
 		_ = active.flush(txExtras{}) // the error is kept, and checkFlush sees it at the next commit
 	})
 }
@@ -307,7 +307,7 @@ func (s *Store) writeState(tx *bolt.Tx, seg *segment) error {
 	// The bucket is written only once, so its pages can be filled completely.
 	bucket.FillPercent = 1
 	ids := slices.Sorted(maps.Keys(s.mu.groups))
-	seg.base = s.writer.next
+	seg.base = s.writer.nextSeq
 	m := marker{
 		version: formatVersion,
 		segment: seg.num,
@@ -316,23 +316,23 @@ func (s *Store) writeState(tx *bolt.Tx, seg *segment) error {
 		groups:  ids,
 	}
 	for _, id := range ids {
-		rec := s.mu.groups[id].record()
-		if err := bucket.Put(groupKey(id), appendGroupRecord(seg.num, &rec)); err != nil {
+		rec := s.mu.groups[id].stateRecord()
+		if err := bucket.Put(groupKey(id), encodeGroupRecord(seg.num, &rec)); err != nil {
 			return err
 		}
 	}
-	return bucket.Put(markerKey, appendMarker(&m))
+	return bucket.Put(markerKey, encodeMarker(&m))
 }
 
-// record returns the state record of g. For a quarantined group it holds only the reason.
-func (g *group) record() groupRecord {
+// stateRecord returns the state record of g. For a quarantined group it holds only the reason.
+func (g *group) stateRecord() groupRecord {
 	if fault := g.quarantineErr(); fault != nil {
 		reason := fault.Error()
 		if q, ok := errors.AsType[*QuarantineError](fault); ok {
 			reason = q.Reason
 		}
 		reason = reason[:min(len(reason), maxReasonBytes)]
-		return groupRecord{state: wire.GroupState{Group: g.id, First: 1}, reason: reason}
+		return groupRecord{state: wire.GroupState{Group: g.id, First: 1}, quarantineReason: reason}
 	}
 	runs := slices.Clone(g.runs)
 	return groupRecord{state: g.state(), runs: runs}
@@ -350,8 +350,8 @@ func (s *Store) apply(seg *segment) {
 	seg.blobBytes += int64(len(w.buf))
 	s.stats.commits.Add(1)
 	s.stats.blobBytes.Add(uint64(len(w.buf)))
-	s.commits.Store(w.next)
-	w.next++
+	s.commits.Store(w.nextSeq)
+	w.nextSeq++
 }
 
 // applyRecord applies one record of the blob to the index. It also updates w.counts, which tracks
@@ -363,7 +363,7 @@ func (s *Store) applyRecord(rec *record, seg *segment) {
 	switch {
 	case rec.moved:
 		// The entries were copied from an old segment. Only their place changes.
-		g.relocate(rec.span(seg.num, w.next), w.counts)
+		g.relocate(rec.span(seg.num, w.nextSeq), w.counts)
 		return
 	case u.Drop:
 		g.drop(w.counts)
@@ -373,5 +373,5 @@ func (s *Store) applyRecord(rec *record, seg *segment) {
 		g = newGroup(u.Group, u.Membership)
 		s.mu.groups[u.Group] = g
 	}
-	g.apply(rec, seg.num, w.next, w.counts)
+	g.apply(rec, seg.num, w.nextSeq, w.counts)
 }

@@ -39,7 +39,7 @@ type drainState struct {
 func (s *Store) chooseDrain() {
 	w := &s.writer
 	w.drain = nil
-	if len(w.oldestFirst) == 0 || w.oldestFirst[0] == w.segment {
+	if len(w.oldestFirst) == 0 || w.oldestFirst[0] == w.active {
 		return
 	}
 	oldest := w.oldestFirst[0]

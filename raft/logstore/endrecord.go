@@ -37,9 +37,9 @@ type endRecord struct {
 // earlier transaction has left in the file fails the checksum.
 func endRecordScope(tx uint64) []byte { return binary.BigEndian.AppendUint64([]byte{'e'}, tx) }
 
-// appendEndRecord returns the encoding of e in a new slice. seg is the number of the segment, and
+// encodeEndRecord returns the encoding of e in a new slice. seg is the number of the segment, and
 // tx the id of the bbolt transaction that will store the record.
-func appendEndRecord(seg uint32, tx uint64, e endRecord) []byte {
+func encodeEndRecord(seg uint32, tx uint64, e endRecord) []byte {
 	var final uint64
 	if e.final {
 		final = 1

@@ -197,21 +197,21 @@ func (s *Store) Flush(t testing.TB) {
 }
 
 // TryFlush moves the backlog to bbolt.
-func (s *Store) TryFlush() error { return s.writer.segment.source.active.flush(txExtras{}) }
+func (s *Store) TryFlush() error { return s.writer.active.source.active.flush(txExtras{}) }
 
 // JournalPath is the journal that commits go to.
 func (s *Store) JournalPath() string { return journalPath(s.ActivePath()) }
 
 // ActivePath is the file that commits go to.
 func (s *Store) ActivePath() string {
-	if s.writer.segment == nil {
+	if s.writer.active == nil {
 		return ""
 	}
-	return s.writer.segment.path
+	return s.writer.active.path
 }
 
 // ActiveDB is the bbolt file that commits go to.
-func ActiveDB(s *Store) *bolt.DB { return s.writer.segment.source.active.db }
+func ActiveDB(s *Store) *bolt.DB { return s.writer.active.source.active.db }
 
 // RewriteMarker gives the file at path a marker of another version.
 func RewriteMarker(t *testing.T, path string, version uint64) {
@@ -221,7 +221,7 @@ func RewriteMarker(t *testing.T, path string, version uint64) {
 	defer db.Close()
 	err = db.Update(func(tx *bolt.Tx) error {
 		num, _ := segmentNumber(filepath.Base(path))
-		return tx.Bucket(bucketState).Put(markerKey, appendMarker(&marker{version: version, segment: num, base: 1}))
+		return tx.Bucket(bucketState).Put(markerKey, encodeMarker(&marker{version: version, segment: num, base: 1}))
 	})
 	must(t, err)
 }
@@ -242,7 +242,7 @@ func BlobsRoot(t *testing.T, path string) (root, meta int64) {
 
 // SwapMetaFile has the meta pages of the active file checked through f, until restore is called.
 func (s *Store) SwapMetaFile(f *os.File) (restore func()) {
-	a := s.writer.segment.source.active
+	a := s.writer.active.source.active
 	was := a.boltFile
 	a.boltFile = f
 	return func() { a.boltFile = was }

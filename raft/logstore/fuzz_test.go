@@ -80,9 +80,9 @@ func FuzzState(f *testing.F) {
 		First:      4,
 		Last:       9,
 		PrevTerm:   1,
-	}, runs: []termRun{{3, 1}, {6, 3}}, reason: ""}
-	f.Add(appendGroupRecord(3, &rec)[4:])
-	f.Add(appendMarker(&marker{version: stateVersion, segment: 3, base: 5, tx: 3, groups: []wire.GroupID{1, 7}})[4:])
+	}, runs: []termRun{{3, 1}, {6, 3}}, quarantineReason: ""}
+	f.Add(encodeGroupRecord(3, &rec)[4:])
+	f.Add(encodeMarker(&marker{version: stateVersion, segment: 3, base: 5, tx: 3, groups: []wire.GroupID{1, 7}})[4:])
 	f.Fuzz(func(t *testing.T, payload []byte) {
 		value := append(make([]byte, 4), payload...)
 		if rec, bad := decodeGroupRecord(addChecksum(value, 3, groupKey(7)), 3, 7); bad == nil {
@@ -91,7 +91,7 @@ func FuzzState(f *testing.F) {
 			for i := g.first - 1; i <= min(g.last, g.first+100); i++ {
 				g.term(i) // I2 holds for whatever decodes
 			}
-			again := appendGroupRecord(3, &rec)
+			again := encodeGroupRecord(3, &rec)
 			if _, bad := decodeGroupRecord(again, 3, 7); bad != nil {
 				t.Fatalf("state does not survive: %+v", bad)
 			}
@@ -99,7 +99,7 @@ func FuzzState(f *testing.F) {
 
 		m, bad := decodeMarker(addChecksum(value, 3, markerKey), 3)
 		if bad == nil && m.version == stateVersion {
-			if _, bad := decodeMarker(appendMarker(&m), 3); bad != nil {
+			if _, bad := decodeMarker(encodeMarker(&m), 3); bad != nil {
 				t.Fatalf("marker does not survive: %+v", bad)
 			}
 		}

@@ -81,13 +81,13 @@ type group struct {
 	prevTerm   wire.Term
 	runs       []termRun
 	spans      []span
-	// err is set if the group was found damaged when the log was opened. The other fields are then
-	// meaningless.
-	err error
-	// damage is set if Scrub, which verifies the segments while the log is open, has found that
+	// openErr is set if the group was found damaged when the log was opened. The other fields are
+	// then meaningless.
+	openErr error
+	// scrubErr is set if Scrub, which verifies the segments while the log is open, has found that
 	// entries are lost. The group then refuses reads, but still accepts updates. As an exception to
 	// I3, it has no spans for the entries that it held when the damage was found.
-	damage error
+	scrubErr error
 }
 
 func newGroup(id wire.GroupID, m wire.Membership) *group {
@@ -103,7 +103,7 @@ func (g *group) state() wire.GroupState {
 
 // quarantineErr returns why g is quarantined (out of service because of damage), or nil if it
 // is not.
-func (g *group) quarantineErr() error { return cmp.Or(g.err, g.damage) }
+func (g *group) quarantineErr() error { return cmp.Or(g.openErr, g.scrubErr) }
 
 // term returns the term of the entry at i, which must be in [first-1, last].
 func (g *group) term(i wire.Index) wire.Term {

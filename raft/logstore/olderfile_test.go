@@ -82,7 +82,7 @@ func TestRemovalsOutOfOrder(t *testing.T) {
 			SetHardState: true, HardState: wire.HardState{Term: wire.Term(n)},
 		}})
 		must(t, err)
-		path := s.writer.segment.path
+		path := s.writer.active.path
 		err = s.Close()
 		if err == nil && n%2 == 1 {
 			left[path], err = os.ReadFile(path)

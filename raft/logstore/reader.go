@@ -47,7 +47,7 @@ func (r *Reader) load(found func(Corrupted)) error {
 		return err
 	}
 
-	replayed.finish()
+	replayed.quarantineUntrusted()
 	// Commits are numbered from 1. replayed.next is the number of the next one, or 0 for an empty
 	// log. So the number of commits is one less, but not below 0.
 	s.commits.Store(max(replayed.next, 1) - 1)

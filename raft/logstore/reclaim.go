@@ -13,11 +13,10 @@ const reclaimShare = 32
 // Reclaim takes one step to free the space of dead entries, those that were compacted or dropped.
 // It is for a caller whose disk is short of space, and reports whether another step should follow.
 //
-// The log is a series of files, also called segments. Only the newest, the active one, is written.
-// A commit goes to that file's journal first, and is later flushed to its bbolt database. To rotate
-// is to begin a new active file. Files are removed oldest first. Before that, the oldest file is
-// drained: its live entries are copied to the active file, a few with each commit. Normally that
-// happens only as commits fill new files. Reclaim makes empty commits to drive it.
+// Space is freed only by removing the log's oldest file. First that file must be drained: the
+// entries in it that are still needed, the live ones, are copied to the active (newest) file, a few
+// with each commit. Normally that happens only as commits fill new files, so an idle log would keep
+// its dead entries. Reclaim makes empty commits to drive the copying.
 //
 // Reclaiming begins when at least a third of the log is dead, and the disk has space to copy the
 // live entries of the oldest file. Reclaim may be called at any time. A step delays a Commit no
@@ -52,11 +51,12 @@ func (s *Store) reclaim(livePerDead int64) (more bool) {
 		s.chooseDrain()
 		// chooseDrain has started nothing, so the oldest file is the active one, which cannot be
 		// drained. Have the housekeeper, which does the file work in the background, prepare the
-		// next file, and wait for that (collect). The commit below then rotates to it.
+		// next file, and wait for that. The commit below then makes it the active one, which is
+		// called a rotation.
 		if w.drain == nil {
 			s.housekeeper.prepare(s)
 			s.housekeeper.rotateEarly = true
-			if s.housekeeper.collect(s) != nil {
+			if s.housekeeper.awaitPrepared(s) != nil {
 				w.reclaiming = false
 				return false
 			}
@@ -72,13 +72,13 @@ func (s *Store) reclaim(livePerDead int64) (more bool) {
 		err = s.checkFlush(moveBytesPerCommit)
 	}
 
-	oldest, active := w.oldestFirst[0], w.segment
+	oldest, active := w.oldestFirst[0], w.active
 	if err == nil {
 		err = s.commit(nil)
 	}
 	// The step has made progress if it copied entries (w.recs has the commit's records), removed
 	// the oldest file, or rotated.
-	more = err == nil && (len(w.recs) > 0 || w.oldestFirst[0] != oldest || w.segment != active)
+	more = err == nil && (len(w.recs) > 0 || w.oldestFirst[0] != oldest || w.active != active)
 	// Once the oldest file is gone, the next step decides anew whether the following file is worth
 	// draining.
 	w.reclaiming = more && w.oldestFirst[0] == oldest

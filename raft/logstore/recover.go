@@ -17,12 +17,8 @@ import (
 // This file finds the segments in a directory, and replays their journals. To replay is to read the
 // log when the store is opened, and to rebuild the index of each group's entries.
 //
-// The log is a series of segments, each of which is a bbolt file with a journal beside it. Each
-// commit writes one blob, and blobs have sequence numbers that continue across segments. A blob
-// normally goes to the journal first, and reaches the bbolt file later. A replay reads the segments
-// oldest first, and r.next is the sequence number that it expects next. Files that hold nothing of
-// use are listed in r.leftovers, to be removed. If damage may have cost any group some data,
-// r.suspectAll marks all groups as suspect.
+// A segment is a bbolt file with a journal beside it. Each commit writes one numbered blob, which
+// normally goes to the journal first, and reaches the bbolt file later.
 //
 // After a crash, a segment's journal may hold blobs that never reached its bbolt file. They are not
 // copied anywhere: the journal stays a read-only part of its segment and is removed with it. So
@@ -36,7 +32,7 @@ func (r *replay) replayDir(dir string) (last uint32, err error) {
 	}
 
 	// Collect the segment numbers of the bbolt files in nums, and those of the journals in
-	// journals. Temporary files are leftovers.
+	// journals. Temporary files are leftovers, which hold nothing of use and which Open removes.
 	var nums, journals []uint32
 	for _, name := range names {
 		stem, isJournal := strings.CutSuffix(name, journalSuffix)
@@ -75,8 +71,8 @@ func (r *replay) replayDir(dir string) (last uint32, err error) {
 
 // checkOrphanJournal checks a journal whose bbolt file, at path, is missing or empty. If the
 // journal has a blob that is newer than all that were replayed, the bbolt file was in use and is
-// lost, so all groups become suspect. Otherwise a crash interrupted the creation or removal of the
-// segment, and the journal is a leftover.
+// lost, so any group may have lost data (suspectAll). Otherwise a crash interrupted the creation or
+// removal of the segment, and the journal is a leftover.
 func (r *replay) checkOrphanJournal(num uint32, path string) error {
 	f, err := r.fs.open(journalPath(path), os.O_RDONLY)
 	if err != nil {
@@ -84,7 +80,8 @@ func (r *replay) checkOrphanJournal(num uint32, path string) error {
 	}
 
 	// image is the journal's content. image.Newest is its highest sequence number, or 0 if it has
-	// no blob. r.next is 0 too if no segment was replayed, so compare with at least 1.
+	// no blob. r.next, the sequence number that the replay expects next, is 0 too if no segment was
+	// replayed, so compare with at least 1.
 	image, err := readJournal(f, num)
 	err = errors.Join(err, f.Close())
 	if err != nil {
@@ -107,11 +104,11 @@ func readJournal(f *os.File, num uint32) (journal.Image, error) {
 	return journal.Image{ID: num, Bytes: b}, err
 }
 
-// journal replays the blobs in seg's journal that never reached bbolt. file has the segment's open
-// files, and file.journal is nil if there is no journal. end is a record from the bbolt file that
-// gives the sequence number of the first of those blobs (next), and its position in the journal
-// (cursor).
-func (r *replay) journal(seg *segment, file *sealed, end endRecord) error {
+// replayJournal replays the blobs in seg's journal that never reached bbolt. file has the segment's
+// open files, and file.journal is nil if there is no journal. end is a record from the bbolt file
+// that gives the sequence number of the first of those blobs (next), and its position in the
+// journal (cursor).
+func (r *replay) replayJournal(seg *segment, file *sealed, end endRecord) error {
 	// end.final says that all blobs have reached bbolt, so that the journal is not needed.
 	path := journalPath(seg.path)
 	switch {
@@ -137,22 +134,22 @@ func (r *replay) journal(seg *segment, file *sealed, end endRecord) error {
 	// Scan returns the positions of the blobs, up to any damage. file keeps them for later reads.
 	var damage error
 	file.journalled, damage = image.Scan(end.cursor, end.next)
-	// stands in for seg, so that errors name the journal's file
-	part := &segment{num: seg.num, path: path}
+	// journalSeg stands in for seg, so that errors name the journal's file
+	journalSeg := &segment{num: seg.num, path: path}
 	content := bytes.NewReader(image.Bytes)
 	for _, rec := range file.journalled {
 		blob, err := rec.Read(content, 0, int64(rec.Len))
 		if err == nil {
-			// r.blob expects a blob with the key under which bbolt would store it. Its second
+			// replayBlob expects a blob with the key under which bbolt would store it. Its second
 			// argument is an exclusive upper bound for the sequence number.
-			err = r.blob(part, rec.Seq+1, sequenceKey(rec.Seq), blob)
+			err = r.replayBlob(journalSeg, rec.Seq+1, sequenceKey(rec.Seq), blob)
 		}
 		if err != nil {
 			return err
 		}
 	}
 
-	seg.blobBytes += part.blobBytes
+	seg.blobBytes += journalSeg.blobBytes
 	seg.bytes += int64(len(image.Bytes))
 	if damage != nil {
 		r.suspectAll(&CorruptionError{File: path, Key: blobName(r.next), Detail: damage.Error()})

@@ -12,13 +12,14 @@ import (
 // page cache, so it would miss damage on the disk below an intact cached page. refresh compares the
 // disk with the cache, rewrites the blocks that differ, and returns the paths of the rewritten
 // files. Evicting the pages before the replay would not work, because bbolt maps the active file.
+// pace is the function that limits the speed of Scrub.
 //
 // The log consists of segments. Each is a bbolt file, and may have a journal with the records that
 // are not in that file yet. The active segment is still being written, and the others are sealed.
 //
 // A file in which the replay found damage is left alone, because its cached pages are no better
 // than the disk's. So is the active journal, because the replay has flushed its records to bbolt.
-func (f *frozenLog) refresh(found []Corrupted, wait func(bytes int) error) (paths []string, _ error) {
+func (f *frozenLog) refresh(found []Corrupted, pace func(bytes int) error) (paths []string, _ error) {
 	damaged := map[string]bool{}
 	for _, c := range found {
 		damaged[c.Err.File] = true
@@ -37,16 +38,16 @@ func (f *frozenLog) refresh(found []Corrupted, wait func(bytes int) error) (path
 			files = []string{seg.path}
 			size = a.backlog().fileBytes
 			exclude = a.excludeTransactions
-		} else if seg.source.file.journal == nil {
+		} else if seg.source.sealed.journal == nil {
 			files = []string{seg.path}
-			size = seg.source.file.Bytes()
+			size = seg.source.sealed.Bytes()
 		}
 
 		for _, path := range files {
 			if damaged[path] {
 				continue
 			}
-			rewritten, err := pagecache.RefreshFile(path, size, exclude, wait)
+			rewritten, err := pagecache.RefreshFile(path, size, exclude, pace)
 			if rewritten {
 				paths = append(paths, path)
 			}

@@ -13,9 +13,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// replay builds the index by reading the segments, the files of the log, oldest first. A start, a
-// scrub and the offline Reader all use it. The index has, for each group, the terms of its entries
-// (runs) and their places in the files (spans). counts says how many spans point into each segment.
+// replay finds out what the log holds, and which groups have lost data. It reads the segments, the
+// files of the log, oldest first, and builds the index (index.go). Open, Scrub and the offline
+// Reader all use it. The index has, for each group, the terms of its entries (runs) and their
+// places in the files (spans). counts says how many spans point into each segment.
 //
 // A segment is a bbolt file. It begins with state records, which hold the state of every group at
 // that point, and a marker, which lists the groups. Blobs follow, one for each commit, with a
@@ -24,7 +25,9 @@ import (
 // of in bbolt. The replay compares the state records with its result so far, which detects a blob
 // that vanished with its page.
 //
-// Damage does not end a replay:
+// Damage does not end a replay, because the damaged data may not be needed any more. If the record
+// with entry 5 of group 7 is unreadable, but the group has since compacted its log up to 9, nothing
+// is lost. So damage is handled in these steps:
 //
 //   - It makes the affected groups suspect, or all groups if it is unclear which are affected.
 //   - The next segment's state records clear the suspicion, and say which entries each log
@@ -52,10 +55,10 @@ type replay struct {
 	causes   map[wire.GroupID]*CorruptionError
 	anyCause *CorruptionError
 
-	// leftovers lists the files that hold nothing of use. broken is the damage that makes the last
-	// file so far unreadable, or nil if that file is readable.
+	// leftovers lists the files that hold nothing of use. lastFileDamage is the damage that makes
+	// the last file so far unreadable, or nil if that file is readable.
 	leftovers        []string
-	broken           *CorruptionError
+	lastFileDamage   *CorruptionError
 	newlyQuarantined bool // this replay has quarantined a group
 	report           func(Corrupted)
 	// pace, if set, is called with the size of each blob and may sleep. Its error ends the replay.
@@ -74,7 +77,7 @@ func newReplay(fs fileSystem, report func(Corrupted)) *replay {
 func (r *replay) replayFile(num uint32, path string) error {
 	file, err := openSealed(r.fs, path)
 	if damage, ok := errors.AsType[*CorruptionError](err); ok {
-		r.broken = damage
+		r.lastFileDamage = damage
 		r.suspectAll(damage)
 		return nil
 	}
@@ -103,7 +106,7 @@ func (r *replay) replaySegment(seg *segment, file *sealed) (hasMarker bool, err 
 	if err != nil {
 		return false, err
 	}
-	m, err := r.begin(seg, records)
+	m, err := r.beginSegment(seg, records)
 	if m == nil || err != nil {
 		return false, err
 	}
@@ -131,8 +134,8 @@ func (r *replay) replayBlobs(seg *segment, file *sealed, m *marker) error {
 			Own: blobKey,
 			Bad: r.handleDamage,
 			Use: func(k, v []byte, at boltfile.Place) error {
-				file.recordBlob(k, at)
-				return r.blob(seg, end.next, k, v)
+				file.notePlace(k, at)
+				return r.replayBlob(seg, end.next, k, v)
 			},
 		}
 		if err := w.Walk(root); err != nil {
@@ -146,13 +149,13 @@ func (r *replay) replayBlobs(seg *segment, file *sealed, m *marker) error {
 	if endErr != nil {
 		return r.tolerateDamage(endErr)
 	}
-	r.end(seg, end.next)
-	return r.journal(seg, file, end)
+	r.checkEnd(seg, end.next)
+	return r.replayJournal(seg, file, end)
 }
 
-// end checks that the replay has reached sequence want, the end of seg's blobs. If not, all groups
-// become suspect.
-func (r *replay) end(seg *segment, want uint64) {
+// checkEnd checks that the replay has reached sequence want, the end of seg's blobs. If not, all
+// groups become suspect.
+func (r *replay) checkEnd(seg *segment, want uint64) {
 	if r.next != want {
 		r.suspectAll(&CorruptionError{
 			File:   seg.path,
@@ -214,9 +217,9 @@ func (r *replay) readStateRecords(seg *segment, file *sealed) (stateValues, erro
 	return records, w.Walk(root)
 }
 
-// begin aligns the index with the state records of seg and returns the decoded marker. If the
-// marker is unreadable it returns nil, and seg cannot be replayed.
-func (r *replay) begin(seg *segment, records stateValues) (*marker, error) {
+// beginSegment aligns the index with the state records of seg and returns the decoded marker. If
+// the marker is unreadable it returns nil, and seg cannot be replayed.
+func (r *replay) beginSegment(seg *segment, records stateValues) (*marker, error) {
 	m, bad := decodeMarker(records[string(markerKey)], seg.num)
 	switch {
 	case bad != nil:
@@ -227,7 +230,7 @@ func (r *replay) begin(seg *segment, records stateValues) (*marker, error) {
 			Got:    bad.got,
 			Detail: bad.what,
 		})
-		r.broken = r.allSuspect
+		r.lastFileDamage = r.allSuspect
 		return nil, nil
 	case !m.known():
 		return nil, &FormatError{
@@ -250,7 +253,7 @@ func (r *replay) begin(seg *segment, records stateValues) (*marker, error) {
 	}
 
 	r.align(seg, &m, records)
-	r.next, r.broken = m.base, nil
+	r.next, r.lastFileDamage = m.base, nil
 	r.segments = append(r.segments, seg)
 	return &m, nil
 }
@@ -311,11 +314,10 @@ func (r *replay) trusted(id wire.GroupID) bool {
 	return r.allSuspect == nil && r.suspects[id] == nil
 }
 
-// agrees reports whether the replayed group matches its state record. A record with a reason says
-// that the group was quarantined. Such a record always matches, because a scrub may have found
-// damage that this replay did not see.
+// agrees reports whether the replayed group matches its state record. The record of a quarantined
+// group always matches, because a scrub may have found damage that this replay did not see.
 func agrees(g *group, rec *groupRecord) bool {
-	if rec.reason != "" {
+	if rec.quarantineReason != "" {
 		return true
 	}
 	replayed, stored := g.state(), rec.state
@@ -343,9 +345,9 @@ func (g *group) reconcile(rec *groupRecord, counts spanCounts) {
 	g.last = s.Last
 	g.prevTerm = s.PrevTerm
 	g.runs = rec.runs
-	g.err = nil
-	if rec.reason != "" {
-		g.err = &QuarantineError{Group: g.id, Reason: rec.reason}
+	g.openErr = nil
+	if rec.quarantineReason != "" {
+		g.openErr = &QuarantineError{Group: g.id, Reason: rec.quarantineReason}
 	}
 }
 
@@ -361,10 +363,10 @@ func (g *group) dropConflicting(next *group, counts spanCounts) {
 	}
 }
 
-// blob replays the blob value, which is stored under key. Valid keys are sequences from r.next up
-// to, but not including, end. Any other key is damaged, and its blob is skipped. Later blobs are
-// still read, because they may hold the only trace of a group.
-func (r *replay) blob(seg *segment, end uint64, key, value []byte) error {
+// replayBlob replays the blob value, which is stored under key. Valid keys are sequences from
+// r.next up to, but not including, end. Any other key is damaged, and its blob is skipped. Later
+// blobs are still read, because they may hold the only trace of a group.
+func (r *replay) replayBlob(seg *segment, end uint64, key, value []byte) error {
 	if r.pace != nil {
 		if err := r.pace(len(value)); err != nil {
 			return err
@@ -388,7 +390,7 @@ func (r *replay) blob(seg *segment, end uint64, key, value []byte) error {
 	r.next = seq + 1
 	r.blobs++
 	seg.blobBytes += int64(len(value))
-	faults := readBlob(value, seg.num, seq, func(rec record) { r.record(seg, seq, &rec) })
+	faults := readBlob(value, seg.num, seq, func(rec record) { r.replayRecord(seg, seq, &rec) })
 	for _, d := range faults {
 		// A fault has a version only if the blob is in a format that this program does not know.
 		if d.version != 0 {
@@ -420,14 +422,14 @@ func (r *replay) blob(seg *segment, end uint64, key, value []byte) error {
 	return nil
 }
 
-// record applies one record, whose checksum is verified, to the index. A record that breaks the
-// rules of wire.LogUpdate is skipped, and makes its group suspect.
-func (r *replay) record(seg *segment, seq uint64, rec *record) {
+// replayRecord applies one record, whose checksum is verified, to the index. A record that breaks
+// the rules of wire.LogUpdate is skipped, and makes its group suspect.
+func (r *replay) replayRecord(seg *segment, seq uint64, rec *record) {
 	u := &rec.update
 	g := r.groups[u.Group]
 	// A moved record holds copies of entries from an older segment. Only their place changes.
 	if rec.moved {
-		if g != nil && g.err == nil {
+		if g != nil && g.openErr == nil {
 			g.relocate(rec.span(seg.num, seq), r.counts)
 		}
 		return
@@ -458,7 +460,7 @@ func (r *replay) record(seg *segment, seq uint64, rec *record) {
 	if err := shape.Apply(u); err != nil {
 		// Do not report this for a group with known damage. Records may have been skipped, so its
 		// later ones need not fit.
-		if g == nil || r.trusted(u.Group) && g.err == nil {
+		if g == nil || r.trusted(u.Group) && g.openErr == nil {
 			r.suspect(u.Group, &CorruptionError{
 				File:   seg.path,
 				Key:    blobName(seq),
@@ -484,16 +486,16 @@ func (r *replay) close() {
 	}
 }
 
-// finish quarantines the groups that are still suspect or have a hole. A quarantined group has err
-// set, and the places of its entries are dropped.
-func (r *replay) finish() {
+// quarantineUntrusted quarantines the groups that are still suspect or have a hole. A quarantined
+// group has openErr set, and the places of its entries are dropped.
+func (r *replay) quarantineUntrusted() {
 	for _, id := range slices.Sorted(maps.Keys(r.groups)) {
 		g := r.groups[id]
-		if g.err == nil {
-			g.err = r.whyUntrusted(g)
-			r.newlyQuarantined = r.newlyQuarantined || g.err != nil
+		if g.openErr == nil {
+			g.openErr = r.whyUntrusted(g)
+			r.newlyQuarantined = r.newlyQuarantined || g.openErr != nil
 		}
-		if g.err != nil {
+		if g.openErr != nil {
 			g.drop(r.counts)
 		}
 	}

@@ -41,8 +41,8 @@ type housekeeper struct {
 	// to ready.
 	work  sync.WaitGroup
 	ready chan prepareResult
-	// pending is set while a preparation runs, or its result waits in ready.
-	pending bool
+	// preparing is set while a preparation runs, or its result waits in ready.
+	preparing bool
 	// prepared is the spare segment that the next rotation will use, or nil.
 	prepared *segment
 	// rotateEarly requests a rotation before the active segment is full.
@@ -50,14 +50,14 @@ type housekeeper struct {
 }
 
 // prepare starts to prepare the next segment, unless one is prepared or being prepared. The new
-// segment's number follows s.writer.last, the highest number used so far.
+// segment's number follows the highest one used so far.
 func (h *housekeeper) prepare(s *Store) {
-	if h.prepared != nil || h.pending {
+	if h.prepared != nil || h.preparing {
 		return
 	}
-	h.pending = true
-	s.writer.last++
-	num := s.writer.last
+	h.preparing = true
+	s.writer.lastSegmentNum++
+	num := s.writer.lastSegmentNum
 	h.work.Go(func() {
 		next, err := prepareSegment(&s.opts, &s.stats, num)
 		h.ready <- prepareResult{next: next, err: err}
@@ -69,18 +69,18 @@ func (h *housekeeper) prepare(s *Store) {
 func prepareSegment(opts *Options, stats *counters, num uint32) (_ *segment, err error) {
 	path := filepath.Join(opts.Dir, segmentName(num))
 	a := &activeSegment{
-		num:     num,
-		path:    path,
-		files:   opts.files,
-		stats:   stats,
-		txToken: make(chan struct{}, 1),
+		num:    num,
+		path:   path,
+		files:  opts.files,
+		stats:  stats,
+		txLock: make(chan struct{}, 1),
 	}
-	a.file, err = opts.files.open(journalPath(path), os.O_RDWR|os.O_CREATE|os.O_EXCL)
+	a.journalFile, err = opts.files.open(journalPath(path), os.O_RDWR|os.O_CREATE|os.O_EXCL)
 	if err != nil {
 		return nil, err
 	}
 
-	file := journalFile{File: a.file, files: opts.files, stats: stats}
+	file := journalFile{File: a.journalFile, files: opts.files, stats: stats}
 	a.journalWriter, err = journal.Create(file, num, opts.journalBytes())
 	if err == nil {
 		boltOpts := boltOptions(opts.files, opts.RotateBytes, opts.LockTimeout)
@@ -102,7 +102,7 @@ func prepareSegment(opts *Options, stats *counters, num uint32) (_ *segment, err
 	if err != nil {
 		return nil, errors.Join(
 			err,
-			a.file.Close(),
+			a.journalFile.Close(),
 			removeIfExists(opts.files, path),
 			removeIfExists(opts.files, path+tmpSuffix),
 			removeIfExists(opts.files, journalPath(path)),
@@ -120,13 +120,13 @@ func resize(fs fileSystem, path string, size int64) error {
 	return errors.Join(f.Truncate(size), f.Sync(), f.Close())
 }
 
-// collect waits for the preparation in progress, if there is one, and records its result.
-func (h *housekeeper) collect(s *Store) error {
-	if !h.pending {
+// awaitPrepared waits for the preparation in progress, if there is one, and records its result.
+func (h *housekeeper) awaitPrepared(s *Store) error {
+	if !h.preparing {
 		return nil
 	}
 	result := <-h.ready
-	h.pending = false
+	h.preparing = false
 	h.prepared = result.next
 	if result.err != nil {
 		s.opts.Events(HousekeepingFailed{What: "prepare the next log segment", Err: result.err})
@@ -139,13 +139,13 @@ func (h *housekeeper) collect(s *Store) error {
 // be refused.
 func (h *housekeeper) rotationTarget(s *Store) (*segment, error) {
 	w := &s.writer
-	// w.segment is the active segment. There is none before the first commit.
-	if w.segment == nil {
-		return h.first(s)
+	// There is no active segment before the first commit.
+	if w.active == nil {
+		return h.firstSegment(s)
 	}
 
 	rotateBytes := s.opts.RotateBytes
-	size := w.segment.source.active.size()
+	size := w.active.source.active.size()
 	due := size >= rotateBytes || h.rotateEarly
 	// The preparation of the next segment begins only when the active one is half full.
 	if !due && size < rotateBytes/2 {
@@ -156,7 +156,7 @@ func (h *housekeeper) rotationTarget(s *Store) (*segment, error) {
 	// active segment grow. But wait for the preparation once the active segment has twice the
 	// intended size, because its file must not outgrow bbolt's memory map.
 	if due && (len(h.ready) > 0 || size >= 2*rotateBytes) {
-		_ = h.collect(s) // on failure keep the active segment; collect has emitted an event
+		_ = h.awaitPrepared(s) // on failure keep the active segment; an event was emitted
 	}
 
 	h.prepare(s)
@@ -166,14 +166,14 @@ func (h *housekeeper) rotationTarget(s *Store) (*segment, error) {
 	return h.prepared, nil
 }
 
-// first returns the segment for the first commit after Open. It waits for the preparation that is
-// under way, and makes a new attempt if that has failed or there was none. A full disk only fails
-// the commit, because nothing was written yet. Any other error halts the store permanently.
-func (h *housekeeper) first(s *Store) (*segment, error) {
-	err := h.collect(s)
+// firstSegment returns the segment for the first commit after Open. It waits for the preparation
+// that is under way, and makes a new attempt if that has failed or there was none. A full disk only
+// fails the commit, because nothing was written yet. Any other error halts the store permanently.
+func (h *housekeeper) firstSegment(s *Store) (*segment, error) {
+	err := h.awaitPrepared(s)
 	if err != nil || h.prepared == nil {
 		h.prepare(s)
-		err = h.collect(s)
+		err = h.awaitPrepared(s)
 	}
 	switch {
 	case fileutil.IsDiskFull(err):
@@ -187,7 +187,7 @@ func (h *housekeeper) first(s *Store) (*segment, error) {
 // stop waits for the background work, and removes the files of a prepared segment that was
 // never used.
 func (h *housekeeper) stop(s *Store) error {
-	_ = h.collect(s)
+	_ = h.awaitPrepared(s)
 	h.work.Wait()
 	if h.prepared == nil {
 		return nil
@@ -211,7 +211,7 @@ func (h *housekeeper) stop(s *Store) error {
 // called after the first commit to next has succeeded.
 func (s *Store) switchTo(next *segment) {
 	w := &s.writer
-	previous := w.segment
+	previous := w.active
 	s.mu.Lock()
 	if previous != nil {
 		previous.bytes = previous.source.active.size()
@@ -220,7 +220,7 @@ func (s *Store) switchTo(next *segment) {
 	s.mu.segments[next.num] = next
 	s.mu.Unlock()
 	w.oldestFirst = append(w.oldestFirst, next)
-	w.segment = next
+	w.active = next
 	s.housekeeper.prepared = nil
 	s.housekeeper.rotateEarly = false
 	s.opts.Events(Rotated{Generation: next.num})
@@ -248,7 +248,7 @@ func (s *Store) seal(seg *segment, a *activeSegment) {
 	if err == nil {
 		// The records of one commit are stored as one blob. Build the table that gives the position
 		// of each blob in the file. seg.base is the number of the segment's first blob.
-		err = file.locate(seg.base)
+		err = file.locateBlobs(seg.base)
 		if err != nil {
 			err = errors.Join(err, file.Close())
 		}

@@ -34,14 +34,12 @@ type Scrubbed struct {
 // Such a group refuses reads until it is dropped, also after a restart. Its commits are still
 // accepted, since some may be in flight. The caller must take the replica out of service.
 //
-// The log is a sequence of bbolt files, the segments. Each begins with state records, which
-// describe all groups at that point. It goes on with blobs, one for each commit, which have
-// consecutive sequence numbers. A segment's base is the number of its first blob. Its source is the
-// open file, with a count of its users. To replay is to read the segments and rebuild each group's
-// state from them. A scrub has these steps:
+// Without a scrub, a flipped bit in an old entry would show only when that entry is read, or at the
+// next start. So a scrub reads the log's files, the segments, as a start would, and checks that it
+// arrives at the state that is in memory:
 //
-//  1. It freezes the log: it notes the segments, the last blob and the state of each group.
-//  2. It replays the segments up to that blob, with the code that opens the log at a start.
+//  1. It freezes the log: it notes the segments, the last commit and the state of each group.
+//  2. It replays the segments up to that commit, with the code that opens the log at a start.
 //  3. It compares the result with the frozen state, to find the entries that are lost.
 //  4. If the newest segment is damaged, it requests a rotation, which is the move to a new segment.
 //  5. If all is well, it compares the disk with the page cache. If a page is damaged on the disk
@@ -62,7 +60,7 @@ func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int)
 	// An I/O error in two scrubs in a row may be a bad sector. Move on to a new file, because a
 	// commit that touches such a sector halts the store.
 	failed := errors.Is(err, syscall.EIO)
-	failedBefore := s.unreadable.Swap(failed)
+	failedBefore := s.lastScrubHitEIO.Swap(failed)
 	if failed && failedBefore {
 		s.rotateEarly()
 	}
@@ -147,7 +145,7 @@ func (s *Store) freeze() (*frozenLog, error) {
 	}
 
 	f := &frozenLog{
-		next:    s.writer.next,
+		next:    s.writer.nextSeq,
 		groups:  map[wire.GroupID]*group{},
 		records: map[wire.GroupID]groupRecord{},
 	}
@@ -161,7 +159,7 @@ func (s *Store) freeze() (*frozenLog, error) {
 
 	slices.SortFunc(f.segments, func(a, b segment) int { return cmp.Compare(a.num, b.num) })
 	for id, g := range s.mu.groups {
-		f.groups[id], f.records[id] = g, g.record()
+		f.groups[id], f.records[id] = g, g.stateRecord()
 	}
 	return f, nil
 }
@@ -184,7 +182,8 @@ func (f *frozenLog) replay(r *replay, i int) error {
 			// Read from the files that are still open. Wrap them in a new value of type sealed,
 			// because the replay fills in that value's table of blobs, and readers are using the
 			// existing table.
-			_, err = r.replaySegment(replayed, &sealed{File: seg.source.file.File, journal: seg.source.file.journal})
+			_, err = r.replaySegment(replayed,
+				&sealed{File: seg.source.sealed.File, journal: seg.source.sealed.journal})
 		}
 		return err
 	}
@@ -193,16 +192,17 @@ func (f *frozenLog) replay(r *replay, i int) error {
 	if i+1 < len(f.segments) {
 		end = f.segments[i+1].base
 	}
-	return f.active(r, replayed, seg.source.active, seg.base, end)
+	return f.replayActive(r, replayed, seg.source.active, seg.base, end)
 }
 
-// active replays the blobs [base, end) of a segment that bbolt still has open. It reads each blob
-// in a transaction of its own, because a long transaction would keep bbolt from reusing pages.
-func (f *frozenLog) active(r *replay, seg *segment, a *activeSegment, base, end uint64) error {
+// replayActive replays a segment that bbolt still has open. Each commit is one numbered blob in it,
+// and the blobs [base, end) are replayed. It reads each blob in a transaction of its own, because a
+// long transaction would keep bbolt from reusing pages.
+func (f *frozenLog) replayActive(r *replay, seg *segment, a *activeSegment, base, end uint64) error {
 	records := stateValues{}
-	// Read the state records, with which the segment begins. tolerateDamage notes damage in the
-	// replay, and returns only other errors. "s" here and "e" below only name the place in
-	// an error.
+	// Read the state records, which describe all groups as of the segment's beginning.
+	// tolerateDamage notes damage in the replay, and returns only other errors. "s" here and "e"
+	// below only name the place in an error.
 	err := r.tolerateDamage(a.view("s", func(tx *bolt.Tx) error {
 		return tx.Bucket(bucketState).ForEach(records.put)
 	}))
@@ -210,7 +210,7 @@ func (f *frozenLog) active(r *replay, seg *segment, a *activeSegment, base, end 
 		return err
 	}
 
-	m, err := r.begin(seg, records)
+	m, err := r.beginSegment(seg, records)
 	if m == nil || err != nil {
 		return err
 	}
@@ -226,14 +226,14 @@ func (f *frozenLog) active(r *replay, seg *segment, a *activeSegment, base, end 
 			return err
 		}
 		if len(blob) == 0 || err != nil {
-			continue // the next r.blob or r.end reports the gap
+			continue // the next replayBlob or checkEnd reports the gap
 		}
-		if err := r.blob(seg, end, sequenceKey(seq), blob); err != nil {
+		if err := r.replayBlob(seg, end, sequenceKey(seq), blob); err != nil {
 			return err
 		}
 	}
 
-	r.end(seg, end)
+	r.checkEnd(seg, end)
 	// A commit first goes to the segment's journal file, and stays in memory until it is flushed to
 	// bbolt. Flush now. The journal is then not needed, so any corruption in it is harmless. If the
 	// flush fails, the next commit reports that.
@@ -261,8 +261,8 @@ func (f *frozenLog) active(r *replay, seg *segment, a *activeSegment, base, end 
 // would repair.
 func (f *frozenLog) findLosses(r *replay) (lost []loss, rotateEarly bool) {
 	// The replay has ended with damage that may concern some groups (suspects) or all of them
-	// (allSuspect), or with an unreadable last file (broken).
-	rotateEarly = len(r.suspects) > 0 || r.allSuspect != nil || r.broken != nil
+	// (allSuspect), or with an unreadable last file.
+	rotateEarly = len(r.suspects) > 0 || r.allSuspect != nil || r.lastFileDamage != nil
 	// Make up the beginning of a next segment: its marker, which lists the groups, and their state
 	// records.
 	virtual := &segment{num: math.MaxUint32}
@@ -270,7 +270,7 @@ func (f *frozenLog) findLosses(r *replay) (lost []loss, rotateEarly bool) {
 	records := stateValues{}
 	for id, rec := range f.records {
 		m.groups = append(m.groups, id)
-		records[string(groupKey(id))] = appendGroupRecord(virtual.num, &rec)
+		records[string(groupKey(id))] = encodeGroupRecord(virtual.num, &rec)
 	}
 
 	slices.Sort(m.groups)
@@ -278,8 +278,7 @@ func (f *frozenLog) findLosses(r *replay) (lost []loss, rotateEarly bool) {
 	for id, g := range r.groups {
 		at, hasHole := g.hole()
 		// Report a hole only for a group that existed at the freeze, and was not quarantined then.
-		// The record of a quarantined group has a reason.
-		if live := f.groups[id]; hasHole && live != nil && f.records[id].reason == "" {
+		if live := f.groups[id]; hasHole && live != nil && f.records[id].quarantineReason == "" {
 			lost = append(lost, loss{group: live, at: at, err: r.whyUntrusted(g)})
 		}
 	}
@@ -311,10 +310,10 @@ func (s *Store) quarantineLost(lost []loss) map[wire.GroupID]error {
 	s.mu.Lock()
 	for _, l := range lost {
 		g := l.group
-		if s.mu.groups[g.id] != g || g.err != nil || g.damage != nil || l.at < g.first {
+		if s.mu.groups[g.id] != g || g.openErr != nil || g.scrubErr != nil || l.at < g.first {
 			continue
 		}
-		g.damage, out[g.id] = l.err, l.err
+		g.scrubErr, out[g.id] = l.err, l.err
 		// Forget where the group's entries are (spans). A file is removed only when no entry is
 		// counted in it, and these entries must not keep their files for ever.
 		for i := range g.spans {

@@ -24,8 +24,8 @@ const preparedTx = 2
 // only there.
 //
 // sealed parses the file itself (package boltfile) instead of using bbolt, so that damage gives
-// errors and not crashes. openSealed opens the file, locate finds the position of each blob, and
-// record then reads one record out of a blob.
+// errors and not crashes. openSealed opens the file, locateBlobs finds the position of each blob,
+// and readRecord then reads one record out of a blob.
 type sealed struct {
 	*boltfile.File
 	// blobs[i] is the location of the blob with the sequence number base+i. A zero location means
@@ -84,9 +84,9 @@ func (s *sealed) damage(key, detail string) *CorruptionError {
 	return &CorruptionError{File: s.Path(), Key: key, Detail: detail}
 }
 
-// recordBlob adds the location of the blob with the given key to s.blobs. If damage has made two
+// notePlace adds the location of the blob with the given key to s.blobs. If damage has made two
 // keys equal, the first blob is used, just as when the log is read at a start.
-func (s *sealed) recordBlob(key []byte, at boltfile.Place) {
+func (s *sealed) notePlace(key []byte, at boltfile.Place) {
 	// A valid key is a sequence number of eight bytes.
 	if len(key) != 8 {
 		return
@@ -105,9 +105,9 @@ func (s *sealed) recordBlob(key []byte, at boltfile.Place) {
 	}
 }
 
-// locate fills the table s.blobs, without reading the blobs. base is the sequence number of the
-// segment's first blob.
-func (s *sealed) locate(base uint64) error {
+// locateBlobs fills the table s.blobs, without reading the blobs. base is the sequence number of
+// the segment's first blob.
+func (s *sealed) locateBlobs(base uint64) error {
 	s.base = base
 	root, ok, err := s.Bucket(bucketBlobs)
 	if err != nil || !ok {
@@ -118,16 +118,16 @@ func (s *sealed) locate(base uint64) error {
 	// returns any damage as an error, which ends the walk.
 	w := boltfile.Walker{
 		Own:  blobKey,
-		Note: s.recordBlob,
+		Note: s.notePlace,
 		Bad:  func(d *boltfile.Damage) error { return d },
 	}
 	return corruption(w.Walk(root))
 }
 
-// record reads the record at offset off of the blob seq, verifies it, and returns its payload. It
-// reads from the journal if the blob is there, and otherwise from the bbolt file. seg describes
+// readRecord reads the record at offset off of the blob seq, verifies it, and returns its payload.
+// It reads from the journal if the blob is there, and otherwise from the bbolt file. seg describes
 // this segment.
-func (s *sealed) record(seg *segment, seq uint64, off uint32) ([]byte, error) {
+func (s *sealed) readRecord(seg *segment, seq uint64, off uint32) ([]byte, error) {
 	if j := s.journalled; len(j) > 0 && j[0].Seq <= seq && seq <= j[len(j)-1].Seq {
 		rec := j[seq-j[0].Seq]
 		part := &segment{num: seg.num, path: s.journal.Name()} // so that errors name the journal

@@ -18,8 +18,8 @@ func TestCorruptKeyHidesNoEarlierBlob(t *testing.T) {
 	must(t, err)
 	defer p.Close()
 	intactLocation := boltfile.Place{Off: 100, N: 50}
-	p.recordBlob(sequenceKey(2), intactLocation)
-	p.recordBlob(sequenceKey(2), boltfile.Place{Off: 200, N: 60})
+	p.notePlace(sequenceKey(2), intactLocation)
+	p.notePlace(sequenceKey(2), boltfile.Place{Off: 200, N: 60})
 	if p.blobs[2] != intactLocation {
 		t.Errorf("blob 2 is read at %v, want %v", p.blobs[2], intactLocation)
 	}

@@ -43,12 +43,12 @@ type segment struct {
 }
 
 // source is the open file of a segment, from which records are read. While the segment is active,
-// the field active is set, and reads go through bbolt. Once it is sealed, the field file is set
+// the field active is set, and reads go through bbolt. Once it is sealed, the field sealed is set
 // instead, and reads go directly to the file (package boltfile). A source is closed when the store
 // has given it up (retire) and the last reader has released it.
 type source struct {
 	active *activeSegment
-	file   *sealed
+	sealed *sealed
 	closed chan struct{}
 
 	// refs counts the readers, plus one for the store until it retires the source.
@@ -58,7 +58,7 @@ type source struct {
 }
 
 func newSource(a *activeSegment, file *sealed) *source {
-	s := &source{active: a, file: file, closed: make(chan struct{})}
+	s := &source{active: a, sealed: file, closed: make(chan struct{})}
 	s.acquire()
 	return s
 }
@@ -77,7 +77,7 @@ func (s *source) release() {
 	if s.active != nil {
 		s.err = s.active.close()
 	} else {
-		s.err = s.file.Close()
+		s.err = s.sealed.Close()
 	}
 	close(s.closed)
 }
@@ -90,7 +90,7 @@ type recordReader func(seg *segment, seq uint64, off uint32) ([]byte, error)
 // least minSeq.
 func (s *source) withRecords(minSeq uint64, use func(recordReader) error) error {
 	if s.active == nil {
-		return use(s.file.record)
+		return use(s.sealed.readRecord)
 	}
 	// get returns a whole blob, whose memory is valid only until withBlobs returns. So the record's
 	// payload is copied.

@@ -37,7 +37,8 @@ var (
 	bucketState = []byte("s")
 	bucketBlobs = []byte("j")
 	markerKey   = []byte("marker")
-	// Each blob has a bucket of its own inside bucketBlobs. blobKey is the only key in it.
+	// A large blob has a bucket of its own inside bucketBlobs (putBlob). blobKey is the only key in
+	// it.
 	blobKey = []byte("b")
 )
 
@@ -69,8 +70,8 @@ func (m *marker) known() bool {
 type groupRecord struct {
 	state wire.GroupState
 	runs  []termRun
-	// reason says why the group was taken out of service (quarantined). It is empty if it was not.
-	reason string
+	// quarantineReason says why the group was taken out of service. It is empty if it was not.
+	quarantineReason string
 }
 
 func groupKey(g wire.GroupID) []byte {
@@ -113,7 +114,8 @@ func verifyChecksum(value []byte, seg uint32, key []byte) ([]byte, *blobDamage) 
 	return value[4:], nil
 }
 
-func appendMarker(m *marker) []byte {
+// encodeMarker returns the value that is stored under markerKey.
+func encodeMarker(m *marker) []byte {
 	// The first four bytes are left for the checksum. An id takes nine bytes at most.
 	dst := make([]byte, 4, 64+9*len(m.groups))
 	dst = wire.AppendUint(dst, m.version)
@@ -127,6 +129,7 @@ func appendMarker(m *marker) []byte {
 	return addChecksum(dst, m.segment, markerKey)
 }
 
+// decodeMarker decodes the marker of segment seg. If its format is unknown, only version is set.
 func decodeMarker(value []byte, seg uint32) (marker, *blobDamage) {
 	payload, bad := verifyChecksum(value, seg, markerKey)
 	if bad != nil {
@@ -154,7 +157,8 @@ func decodeMarker(value []byte, seg uint32) (marker, *blobDamage) {
 	return m, nil
 }
 
-func appendGroupRecord(seg uint32, rec *groupRecord) []byte {
+// encodeGroupRecord returns the value that segment seg stores under the group's key.
+func encodeGroupRecord(seg uint32, rec *groupRecord) []byte {
 	s := &rec.state
 	// The first four bytes are left for the checksum.
 	dst := make([]byte, 4, 128)
@@ -171,10 +175,11 @@ func appendGroupRecord(seg uint32, rec *groupRecord) []byte {
 		dst = wire.AppendUint(dst, uint64(run.first))
 		dst = wire.AppendUint(dst, uint64(run.term))
 	}
-	dst = wire.AppendString(dst, rec.reason)
+	dst = wire.AppendString(dst, rec.quarantineReason)
 	return addChecksum(dst, seg, groupKey(s.Group))
 }
 
+// decodeGroupRecord decodes the state record of group in segment seg, and checks it for sense.
 func decodeGroupRecord(value []byte, seg uint32, group wire.GroupID) (groupRecord, *blobDamage) {
 	payload, bad := verifyChecksum(value, seg, groupKey(group))
 	if bad != nil {
@@ -206,7 +211,7 @@ func decodeGroupRecord(value []byte, seg uint32, group wire.GroupID) (groupRecor
 		rec.runs = append(rec.runs, termRun{first: first, term: term})
 	}
 
-	rec.reason = r.String(maxReasonBytes)
+	rec.quarantineReason = r.String(maxReasonBytes)
 	if r.Err() == nil && !rec.plausible(group) {
 		r.Fail("group state", wire.ErrInvalid)
 	}

@@ -19,8 +19,8 @@ func TestEveryBitOfAStateCounts(t *testing.T) {
 		Last:       9,
 		PrevTerm:   1,
 	}, runs: []termRun{{3, 1}, {6, 3}}}
-	group := appendGroupRecord(3, &rec)
-	begin := appendMarker(&marker{version: stateVersion, segment: 3, base: 8, tx: 3, groups: []wire.GroupID{1, 7}})
+	group := encodeGroupRecord(3, &rec)
+	begin := encodeMarker(&marker{version: stateVersion, segment: 3, base: 8, tx: 3, groups: []wire.GroupID{1, 7}})
 	if _, bad := decodeGroupRecord(group, 3, 7); bad != nil {
 		t.Fatalf("an unharmed record: %+v", bad)
 	}

@@ -9,35 +9,38 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Stats counts since Open.
+// Stats says what the store has written since Open, and how large its files are now.
 type Stats struct {
-	// Commits that succeeded. Journalled of them went to the journal, the others straight to bbolt.
+	// Commits counts the successful commits. Journalled of them went to the journal, the others
+	// straight to bbolt.
 	Commits    uint64
 	Journalled uint64
-	// Transactions of bbolt that succeeded.
+	// Transactions counts bbolt's successful write transactions.
 	Transactions uint64
 	// Fdatasyncs is one for each journalled commit, one each time a journal grows, and two for each
 	// transaction.
 	Fdatasyncs uint64
-	// BlobBytes is what the blobs of those commits hold.
+	// BlobBytes is the total size of the successful commits, each of which is encoded as one blob.
 	BlobBytes uint64
-	// PageWrites is the number of bbolt's writes, PageBytes what they wrote, meta pages included.
+	// PageWrites is the number of bbolt's writes, and PageBytes the bytes that they wrote, meta
+	// pages included.
 	PageWrites uint64
 	PageBytes  uint64
-	// Generations is the number of log files (segments) in use now, FileBytes what they occupy.
+	// Generations is the number of log files (segments) in use now, and FileBytes their size.
 	Generations int
 	FileBytes   int64
 }
 
-// counters are the rising part of Stats.
+// counters holds the running totals from which Stats is made.
 type counters struct {
 	commits, blobBytes, journalled, journalSyncs atomic.Uint64
 	transactions, pageWrites, pageBytes          atomic.Uint64
 }
 
-// syncsPerTransaction: bbolt syncs the pages, then the meta page.
+// syncsPerTransaction is 2, because bbolt syncs the pages, then the meta page.
 const syncsPerTransaction = 2
 
+// transacted counts one successful bbolt transaction, and the pages that it has written.
 func (c *counters) transacted(tx *bolt.TxStats) {
 	c.transactions.Add(1)
 	c.pageWrites.Add(uint64(tx.GetWrite()))
@@ -67,7 +70,7 @@ func (s *Store) Stats() Stats {
 	return st
 }
 
-// LiveBytes returns what the entries of a group take in the log.
+// LiveBytes returns the approximate size of the entries that the log of group id holds now.
 func (s *Store) LiveBytes(id wire.GroupID) (sum int64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

@@ -127,16 +127,16 @@ type Store struct {
 	halted  atomic.Pointer[error] // set once; every later Commit returns it
 	commits atomic.Uint64         // the sequence of the last durable blob
 	stats   counters
-	// unreadable says that the last scrub, which rereads the files to find damage, has ended
+	// lastScrubHitEIO says that the last scrub, which rereads the files to find damage, has ended
 	// with EIO.
-	unreadable atomic.Bool
+	lastScrubHitEIO atomic.Bool
 }
 
 // writer is the state of the write path. Store.writing guards it.
 type writer struct {
-	segment *segment // the active one; nil before the first commit
-	next    uint64   // the sequence of the next blob
-	last    uint32   // highest segment number given out
+	active         *segment // takes the commits; nil before the first commit
+	nextSeq        uint64   // the sequence of the next blob
+	lastSegmentNum uint32   // highest segment number given out
 	// counts says how many spans, which are runs of live entries, lie in each segment. oldestFirst
 	// has the segments from oldest to active.
 	counts      spanCounts
@@ -202,9 +202,9 @@ func (s *Store) load() error {
 	switch {
 	case err != nil:
 		return err
-	case r.broken != nil:
+	case r.lastFileDamage != nil:
 		// The newest file is unreadable, so any group may have lost its last writes.
-		return r.broken
+		return r.lastFileDamage
 	case r.allSuspect != nil:
 		// A record is lost, and it is not known to which group it belonged.
 		return r.allSuspect
@@ -214,25 +214,25 @@ func (s *Store) load() error {
 		return err
 	}
 	// Quarantine the groups that have lost data.
-	r.finish()
+	r.quarantineUntrusted()
 	if err := s.removeAll(r.leftovers); err != nil {
 		return err
 	}
 
 	for _, seg := range r.segments { // the segment that was active may have unused space at its end
-		if err := cutToLength(seg.path, seg.source.file.Bytes()); err != nil {
+		if err := cutToLength(seg.path, seg.source.sealed.Bytes()); err != nil {
 			return fmt.Errorf("cut to length: %w", err)
 		}
 	}
 
 	s.writer = writer{
-		next:        max(r.next, 1),
-		last:        last,
-		counts:      r.counts,
-		oldestFirst: r.segments,
-		shapes:      map[wire.GroupID]Shape{},
+		nextSeq:        max(r.next, 1),
+		lastSegmentNum: last,
+		counts:         r.counts,
+		oldestFirst:    r.segments,
+		shapes:         map[wire.GroupID]Shape{},
 	}
-	s.commits.Store(s.writer.next - 1)
+	s.commits.Store(s.writer.nextSeq - 1)
 	// When damage quarantines a group, hard links preserve the log's files until no group is
 	// quarantined any more. An earlier process may have made such links, so removeDamagedLinks must
 	// look for them.
@@ -257,7 +257,7 @@ func (s *Store) load() error {
 // journal.
 func (s *Store) resync(segments []*segment) (err error) {
 	for i, seg := range segments {
-		file := seg.source.file
+		file := seg.source.sealed
 		newest := i == len(segments)-1
 		// The last process may have been writing the newest file, and any file that still has its
 		// journal.
@@ -336,10 +336,10 @@ func (s *Store) Close() error {
 // the unused end of that file. On a full disk the journal stays. It writes nothing if the store has
 // halted, which Fenced reports.
 func (s *Store) finishActive() error {
-	if s.writer.segment == nil || s.Fenced() != nil {
+	if s.writer.active == nil || s.Fenced() != nil {
 		return nil
 	}
-	a := s.writer.segment.source.active
+	a := s.writer.active.source.active
 	switch err := a.finish(); {
 	case errors.Is(err, wire.ErrNoSpace):
 		return nil

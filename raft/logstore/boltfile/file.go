@@ -41,8 +41,8 @@ type File struct {
 	path string
 	size int64
 	meta Meta
-	// maxPage bounds the bytes of one page, including the overflow pages that continue it.
-	pageSize, maxPage int64
+	// maxPageBytes bounds the bytes of one page, including the overflow pages that continue it.
+	pageSize, maxPageBytes int64
 	// lostMeta says that one meta page is invalid.
 	lostMeta bool
 }
@@ -68,12 +68,12 @@ func Open(f *os.File, path string) (*File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("stat log file: %w", err)
 	}
-	return loaded(&File{
-		file:     f,
-		path:     path,
-		size:     info.Size(),
-		pageSize: PageSize,
-		maxPage:  math.MaxInt64,
+	return loadFile(&File{
+		file:         f,
+		path:         path,
+		size:         info.Size(),
+		pageSize:     PageSize,
+		maxPageBytes: math.MaxInt64,
 	})
 }
 
@@ -87,16 +87,17 @@ type Source interface {
 // from 1 KiB to 1 MiB. A large page continues in overflow pages. If it is longer than maxPage with
 // those, it counts as damage.
 func OpenForeign(f Source, size, pageSize, maxPage int64) (*File, error) {
-	return loaded(&File{
-		file:     f,
-		path:     "the file",
-		size:     size,
-		pageSize: pageSize,
-		maxPage:  maxPage,
+	return loadFile(&File{
+		file:         f,
+		path:         "the file",
+		size:         size,
+		pageSize:     pageSize,
+		maxPageBytes: maxPage,
 	})
 }
 
-func loaded(f *File) (*File, error) {
+// loadFile returns f once its meta pages are read and checked.
+func loadFile(f *File) (*File, error) {
 	if err := f.load(); err != nil {
 		return nil, err
 	}

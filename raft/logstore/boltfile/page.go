@@ -22,7 +22,7 @@ import (
 // The header is followed by count elements. pos is the distance from an element to its key, and in
 // a leaf the value follows the key.
 type Page struct {
-	p      *File
+	file   *File
 	id     uint64
 	start  int64 // the page's offset in the file
 	length int64
@@ -40,7 +40,7 @@ func (f *File) page(id uint64, buf []byte) (Page, error) {
 	if id < 2 || id >= f.meta.Pages {
 		return Page{}, f.corrupt(pageKey(id), "page number out of bounds")
 	}
-	pg := Page{p: f, id: id, start: int64(id) * f.pageSize, length: f.pageSize}
+	pg := Page{file: f, id: id, start: int64(id) * f.pageSize, length: f.pageSize}
 	if int64(cap(buf)) < f.pageSize {
 		buf = make([]byte, f.pageSize)
 	}
@@ -58,21 +58,21 @@ func (f *File) page(id uint64, buf []byte) (Page, error) {
 	}
 
 	pg.length += int64(overflow) * f.pageSize
-	if pg.length > f.maxPage {
+	if pg.length > f.maxPageBytes {
 		return Page{}, f.corrupt(pageKey(id), "page is too long")
 	}
-	return pg, pg.header()
+	return pg, pg.parseHeader()
 }
 
-// header reads the kind and the number of elements from the page's header. It fails if the page is
-// neither a branch nor a leaf, or if that many elements do not fit into it.
-func (pg *Page) header() error {
+// parseHeader reads the kind and the number of elements from the page's header. It fails if the
+// page is neither a branch nor a leaf, or if that many elements do not fit into it.
+func (pg *Page) parseHeader() error {
 	order := binary.NativeEndian
 	flags := order.Uint16(pg.buf[8:])
 	pg.count = int(order.Uint16(pg.buf[10:]))
 	pg.branch = flags == branchPage
 	if !pg.branch && flags != leafPage || pageHeader+int64(pg.count)*elementBytes > pg.length {
-		return pg.p.corrupt(pageKey(pg.id), "page kind or count is wrong")
+		return pg.file.corrupt(pageKey(pg.id), "page kind or count is wrong")
 	}
 	return nil
 }
@@ -92,8 +92,8 @@ func (pg *Page) fill(buf []byte) ([]byte, error) {
 		buf = make([]byte, pg.length)
 	}
 	buf = buf[:pg.length]
-	if _, err := pg.p.file.ReadAt(buf, pg.start); err != nil {
-		return buf, fmt.Errorf("read page %d of %s: %w", pg.id, pg.p.path, err)
+	if _, err := pg.file.file.ReadAt(buf, pg.start); err != nil {
+		return buf, fmt.Errorf("read page %d of %s: %w", pg.id, pg.file.path, err)
 	}
 	pg.buf = buf
 	return buf, nil
@@ -104,13 +104,13 @@ func (pg *Page) fill(buf []byte) ([]byte, error) {
 func (pg *Page) bytes(off, n int64) ([]byte, error) {
 	switch {
 	case off < 0 || n < 0 || off > pg.length || n > pg.length-off:
-		return nil, pg.p.corrupt(pageKey(pg.id), "element out of bounds")
+		return nil, pg.file.corrupt(pageKey(pg.id), "element out of bounds")
 	case off+n <= int64(len(pg.buf)):
 		return pg.buf[off : off+n : off+n], nil
 	}
 	b := make([]byte, n)
-	if _, err := pg.p.file.ReadAt(b, pg.start+off); err != nil {
-		return nil, fmt.Errorf("read page %d of %s: %w", pg.id, pg.p.path, err)
+	if _, err := pg.file.file.ReadAt(b, pg.start+off); err != nil {
+		return nil, fmt.Errorf("read page %d of %s: %w", pg.id, pg.file.path, err)
 	}
 	return b, nil
 }
@@ -121,10 +121,11 @@ type element struct {
 	key    []byte
 	child  uint64
 	bucket bool
-	// off and n are the offset in the page and the length of a leaf's value.
-	off, n int64
+	// valueOff and valueLen are the offset in the page and the length of a leaf's value.
+	valueOff, valueLen int64
 }
 
+// element decodes element i of pg, and checks that its key and value lie within the page.
 func (pg *Page) element(i int) (element, error) {
 	at := pageHeader + int64(i)*elementBytes
 	b, err := pg.bytes(at, elementBytes)
@@ -143,16 +144,16 @@ func (pg *Page) element(i int) (element, error) {
 		e.bucket = order.Uint32(b)&bucketFlag != 0
 		pos = int64(order.Uint32(b[4:]))
 		keyLen = int64(order.Uint32(b[8:]))
-		e.n = int64(order.Uint32(b[12:]))
-		e.off = at + pos + keyLen
+		e.valueLen = int64(order.Uint32(b[12:]))
+		e.valueOff = at + pos + keyLen
 	}
 
 	e.key, err = pg.bytes(at+pos, keyLen)
 	if err != nil {
 		return element{}, err
 	}
-	if e.off > pg.length || e.n > pg.length-e.off {
-		return element{}, pg.p.corrupt(pageKey(pg.id), "value out of bounds")
+	if e.valueOff > pg.length || e.valueLen > pg.length-e.valueOff {
+		return element{}, pg.file.corrupt(pageKey(pg.id), "value out of bounds")
 	}
 	return e, nil
 }
@@ -190,12 +191,12 @@ func (pg Page) lookup(key []byte) (Page, element, bool, error) {
 		case !pg.branch:
 			return pg, e, bytes.Equal(e.key, key), nil
 		}
-		pg, err = pg.p.page(e.child, nil)
+		pg, err = pg.file.page(e.child, nil)
 		if err != nil {
 			return Page{}, element{}, false, err
 		}
 	}
-	return Page{}, element{}, false, pg.p.corrupt(pageKey(pg.id), "tree is too deep")
+	return Page{}, element{}, false, pg.file.corrupt(pageKey(pg.id), "tree is too deep")
 }
 
 // Bucket returns the root page of the bucket called name, and whether there is one.
@@ -214,39 +215,39 @@ func (f *File) Bucket(name []byte) (Page, bool, error) {
 
 // bucketRoot returns the root page of the bucket in element e of pg.
 func (pg *Page) bucketRoot(e element) (Page, error) {
-	value, err := pg.bytes(e.off, e.n)
+	value, err := pg.bytes(e.valueOff, e.valueLen)
 	if err != nil {
 		return Page{}, err
 	}
 	if !e.bucket || len(value) < bucketHeader {
-		return Page{}, pg.p.corrupt(pageKey(pg.id), "no bucket")
+		return Page{}, pg.file.corrupt(pageKey(pg.id), "no bucket")
 	}
 	// A bucket's header begins with its root page. 0 means that the page follows inline.
 	if id := binary.NativeEndian.Uint64(value); id != 0 {
-		return pg.p.page(id, nil)
+		return pg.file.page(id, nil)
 	}
 
 	inline := Page{
-		p:      pg.p,
+		file:   pg.file,
 		id:     pg.id,
-		start:  pg.start + e.off + bucketHeader,
+		start:  pg.start + e.valueOff + bucketHeader,
 		inline: true,
 		buf:    value[bucketHeader:],
 	}
 	inline.length = int64(len(inline.buf))
 	if inline.length < pageHeader {
-		return Page{}, pg.p.corrupt(pageKey(pg.id), "inline bucket is too short")
+		return Page{}, pg.file.corrupt(pageKey(pg.id), "inline bucket is too short")
 	}
-	return inline, inline.header()
+	return inline, inline.parseHeader()
 }
 
-// blob locates the value of element e of the leaf pg, and returns the page and element that
+// locateValue locates the value of element e of the leaf pg, and returns the page and element that
 // hold it.
 //
 // The Raft log calls its values blobs. It stores a small blob directly in its element. It stores a
 // large blob in a nested bucket, as that bucket's only entry, under the key innerKey. So if e is a
-// bucket, blob looks up innerKey in it.
-func (pg Page) blob(e element, innerKey []byte) (Page, element, error) {
+// bucket, locateValue looks up innerKey in it.
+func (pg Page) locateValue(e element, innerKey []byte) (Page, element, error) {
 	if !e.bucket {
 		return pg, e, nil
 	}
@@ -256,7 +257,7 @@ func (pg Page) blob(e element, innerKey []byte) (Page, element, error) {
 	}
 	leaf, inner, found, err := root.lookup(innerKey)
 	if err == nil && (!found || inner.bucket) {
-		err = pg.p.corrupt(pageKey(root.id), "bucket without a blob")
+		err = pg.file.corrupt(pageKey(root.id), "bucket without a blob")
 	}
 	return leaf, inner, err
 }
@@ -271,10 +272,10 @@ func (pg Page) LastKey() ([]byte, error) {
 		if err != nil || !pg.branch {
 			return e.key, err
 		}
-		pg, err = pg.p.page(e.child, nil)
+		pg, err = pg.file.page(e.child, nil)
 		if err != nil {
 			return nil, err
 		}
 	}
-	return nil, pg.p.corrupt(pageKey(pg.id), "tree is too deep")
+	return nil, pg.file.corrupt(pageKey(pg.id), "tree is too deep")
 }

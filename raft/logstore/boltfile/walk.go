@@ -17,8 +17,8 @@ type Place struct {
 type Walker struct {
 	// Own is the key under which a large value is stored in its nested bucket.
 	Own []byte
-	// buf holds the leaf that is being visited. inner holds the leaf of a nested bucket.
-	buf, inner []byte
+	// leafBuf holds the leaf that is being visited. nestedBuf holds the leaf of a nested bucket.
+	leafBuf, nestedBuf []byte
 	// Use is called with each key, its value and the value's location. key and value are valid only
 	// during the call. If Use returns an error, the walk ends.
 	Use func(key, value []byte, at Place) error
@@ -44,7 +44,7 @@ func (w *Walker) walk(pg Page, depth int) error {
 	// lies within another page and has no id, so it is not tracked.
 	if !pg.inline {
 		if _, again := w.seen[pg.id]; again || depth > maxDepth {
-			return w.Bad(pg.p.corrupt(pageKey(pg.id), "page is reached twice"))
+			return w.Bad(pg.file.corrupt(pageKey(pg.id), "page is reached twice"))
 		}
 		w.seen[pg.id] = struct{}{}
 	}
@@ -57,7 +57,7 @@ func (w *Walker) walk(pg Page, depth int) error {
 		e, err := pg.element(i)
 		var child Page
 		if err == nil {
-			child, err = pg.p.page(e.child, reuse)
+			child, err = pg.file.page(e.child, reuse)
 		}
 		if err == nil {
 			reuse = child.buf
@@ -72,11 +72,12 @@ func (w *Walker) walk(pg Page, depth int) error {
 	return nil
 }
 
+// leaf visits each element of the leaf page pg, and passes damage to Bad.
 func (w *Walker) leaf(pg Page) error {
 	// Use needs the values, so read the whole page.
 	if w.Use != nil {
 		var err error
-		w.buf, err = pg.fill(w.buf)
+		w.leafBuf, err = pg.fill(w.leafBuf)
 		if err != nil {
 			return err
 		}
@@ -97,24 +98,24 @@ func (w *Walker) visit(pg Page, i int) error {
 	}
 
 	// The value is in this leaf, or in the leaf of a nested bucket.
-	leaf, blob, err := pg.blob(e, w.Own)
+	leaf, valueElem, err := pg.locateValue(e, w.Own)
 	if err != nil {
 		return err
 	}
 
-	at := Place{Off: leaf.start + blob.off, N: blob.n}
+	at := Place{Off: leaf.start + valueElem.valueOff, N: valueElem.valueLen}
 	if w.Use == nil {
 		w.Note(e.key, at)
 		return nil
 	}
 	if e.bucket {
-		w.inner, err = leaf.fill(w.inner)
+		w.nestedBuf, err = leaf.fill(w.nestedBuf)
 		if err != nil {
 			return err
 		}
 	}
 
-	value, err := leaf.bytes(blob.off, blob.n)
+	value, err := leaf.bytes(valueElem.valueOff, valueElem.valueLen)
 	if err != nil {
 		return err
 	}

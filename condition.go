@@ -84,7 +84,7 @@ func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, 
 	// A replica that does not even know of that commit may be partitioned from the leader, so the
 	// leader is not asked then. The argument true lets the leader answer from its own state,
 	// without a majority.
-	if s, _ := g.host.engine.GroupStatus(g.id); !c.Serves() || !caughtUp && s.Commit >= floor {
+	if s, _ := g.host.engine.GroupStatus(g.id); !c.Serves() || (!caughtUp && s.Commit >= floor) {
 		if s.Leader != wire.NoNode && s.Leader != g.host.identity.NodeID {
 			if response, err := g.queryAt(ctx, s.Leader, request, true); !retryableElsewhere(err) {
 				return response, err

@@ -266,7 +266,7 @@ func (c Config) Validate() error {
 		"with CADir the node issues its own certificate: leave out TLS, TLSDir and JoinToken",
 	)
 	for name, k := range c.Kinds {
-		errs.If(name == "" || k.New == nil && c.OpenKind == nil, "kind %q of state machines: it needs a name and New",
+		errs.If(name == "" || (k.New == nil && c.OpenKind == nil), "kind %q of state machines: it needs a name and New",
 			name)
 	}
 

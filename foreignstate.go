@@ -59,7 +59,7 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 	isOwner := ownership.Has(id)
 	// neverWroteHere says that this node cannot have written any of the state. Either it has
 	// neither a log nor a record of ownership, or its log shows that nothing was ever applied.
-	neverWroteHere := !hasLog && !isOwner || hasLog && h.neverApplied(&log)
+	neverWroteHere := (!hasLog && !isOwner) || (hasLog && h.neverApplied(&log))
 	snapshot, _, _ := h.snapshotStore.Newest(id)
 	// ahead says that the state goes beyond both the log and the snapshot.
 	ahead := hasLog && log.Err == nil && applied > max(log.Last, snapshot.Index)
@@ -93,7 +93,7 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 		// beyond SinceOf, the index at which the present one was added to the group. So a later
 		// state is foreign. The state of a StateReporter also counts as foreign if the record of
 		// ownership is gone. In the remaining cases it is enough to keep a copy.
-		if applied > h.catalogGroup(id).SinceOf(h.NodeID()) || isReporter && !isOwner {
+		if applied > h.catalogGroup(id).SinceOf(h.NodeID()) || (isReporter && !isOwner) {
 			return h.refuseState(id, m, applied)
 		}
 		return h.copyState(id, m, applied, true /* required */)

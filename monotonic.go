@@ -67,7 +67,7 @@ func (g *Group) hasApplied(ctx context.Context, floor Index) bool {
 	}
 	// Waiting is useless if the replica is out of service, or if it lacks commits and has no leader
 	// that could send them.
-	if !s.Condition.Serves() || s.Leader == wire.NoNode && s.Commit < floor {
+	if !s.Condition.Serves() || (s.Leader == wire.NoNode && s.Commit < floor) {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, g.host.cfg.Heartbeat)

@@ -223,7 +223,7 @@ func (h *Host) detectSplitBrain(e quictransport.Event) bool {
 	// After a restore from a backup, the nodes of the old cluster may dial the restored node too,
 	// and must not stop it.
 	foreign := closeErrorOf(e.Err).Reason == quictransport.ReasonWrongCluster && h.bootstrapped && !h.hasServed()
-	if !h.alone() || !foreign && e.Said() != quictransport.ReasonGeneration {
+	if !h.alone() || (!foreign && e.Said() != quictransport.ReasonGeneration) {
 		return false
 	}
 	select {

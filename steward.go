@@ -230,7 +230,7 @@ func (h stewardHost) Remove(ctx context.Context, g GroupID) error {
 	// machine, which removes that state. If there was no replica, or it had failed, there may have
 	// been no machine to close, and the state may still be there. ErrGroupClosed is not such a
 	// failure: it marks a group that was shut down in order to be deleted.
-	if !here || s.Err != nil && !errors.Is(s.Err, multiraft.ErrGroupClosed) {
+	if !here || (s.Err != nil && !errors.Is(s.Err, multiraft.ErrGroupClosed)) {
 		return nil
 	}
 	return machinestate.OwnershipIn(h.cfg.Dir).Release(g)

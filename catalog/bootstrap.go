@@ -211,7 +211,7 @@ func validGroup(g *Group) error {
 
 	// Lost has the members whose replica is lost.
 	for i, n := range g.Lost {
-		if i > 0 && n <= g.Lost[i-1] || !g.Members.Contains(n) {
+		if (i > 0 && n <= g.Lost[i-1]) || !g.Members.Contains(n) {
 			return fmt.Errorf("group %d: node %d is lost and no member", g.ID, n)
 		}
 	}

@@ -110,7 +110,7 @@ func (c SetNodeState) apply(s *pendingView, _ wire.Term) Result {
 		return Result{Unchanged, s.Topology.Version}
 	case n.State == NodeRemoved:
 		return Result{RefusedRemoved, uint64(c.ID)}
-	case !c.State.Valid() || c.State == NodeListed || n.State == NodeListed && c.State != NodeRemoved:
+	case !c.State.Valid() || c.State == NodeListed || (n.State == NodeListed && c.State != NodeRemoved):
 		// No node goes back to being listed, and a node that is only listed can only be removed.
 		return Result{RefusedInvalid, uint64(n.State)}
 	}

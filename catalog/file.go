@@ -199,7 +199,7 @@ func checkMetaPagesAndLength(f *os.File) error {
 		case m.PageSize < minPageSize || m.PageSize > maxPageSize || m.Pages > maxFileBytes/minPageSize:
 			err = fmt.Errorf("%d pages of %d bytes", m.Pages, m.PageSize)
 		}
-		if err != nil || i > 0 && m.PageSize != pageSize {
+		if err != nil || (i > 0 && m.PageSize != pageSize) {
 			return &CorruptionError{Reason: fmt.Sprintf("meta page %d is damaged", i), Cause: err}
 		}
 		pageSize = m.PageSize

@@ -150,7 +150,7 @@ func indexOf(list []Since, n wire.NodeID) wire.Index {
 // wants and none of them is lost.
 func (g *Group) Settled() bool {
 	return g.Deleted ||
-		len(g.Lost) == 0 && slices.Equal(g.Members.Voters, g.Voters) && slices.Equal(g.Members.Learners, g.Learners)
+		(len(g.Lost) == 0 && slices.Equal(g.Members.Voters, g.Voters) && slices.Equal(g.Members.Learners, g.Learners))
 }
 
 // withMembers returns g with a newly reported membership, and with Since, Lost and Left brought up

@@ -219,7 +219,7 @@ func (s *View) validGroupSettings(g *Group) error {
 	switch {
 	case w.IsZero():
 		return nil
-	case !s.Upgraded || !clusterWide && g.Name == "":
+	case !s.Upgraded || (!clusterWide && g.Name == ""):
 		return fmt.Errorf("group %d has settings, but is neither group 0 nor a keyspace of an upgraded cluster", g.ID)
 	case clusterWide && (w.ReadReplicas > 0 || w.AuditWrites),
 		!clusterWide && (w.ReplaceAfter > 0 || len(w.Maintenance) > 0 || w.CountOnly):

@@ -48,7 +48,7 @@ func ReadShared(b []byte) (View, error) {
 	// Find out whether there is a record of keyspaces. Below level 3 the format says so. From level
 	// 3 on, only the length of the array does. UsesKeyspaces is still false here, so sharedKeys
 	// omits that record, and a longer array must contain it.
-	s.UsesKeyspaces = format == formatWithKeyspaces || s.Upgraded && fields > 1+len(s.sharedKeys())
+	s.UsesKeyspaces = format == formatWithKeyspaces || (s.Upgraded && fields > 1+len(s.sharedKeys()))
 	if r.Err() == nil && (format < sharedFormat || format > newestFormat()) {
 		return s, &FormatError{Found: format, Known: newestFormat()}
 	}

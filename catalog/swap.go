@@ -116,7 +116,7 @@ func (c Swap) apply(s *pendingView, _ wire.Term) Result {
 		return Result{Unchanged, s.Topology.Version}
 	case holder != c.Old:
 		return Result{RefusedVersion, s.Topology.Version}
-	case oldNameTaken || holder != 0 && old.Name == "":
+	case oldNameTaken || (holder != 0 && old.Name == ""):
 		// Either the temporary name is taken, or an unfinished import holds the real name. Such an
 		// import is not among the groups yet, so old.Name is empty.
 		return Result{RefusedName, uint64(holder)}

@@ -100,7 +100,7 @@ func (s *View) VersionToRegister(suffixed string) string {
 	var n Node
 	n.parseVersion(suffixed)
 	// Add no suffix for an old program, or in a cluster whose first node has registered without it.
-	if !n.Upgraded || s.AnyRegistered() && !s.bootstrappedUpgraded() {
+	if !n.Upgraded || (s.AnyRegistered() && !s.bootstrappedUpgraded()) {
 		return suffixed
 	}
 	n.BornUpgraded = true

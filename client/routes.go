@@ -126,7 +126,7 @@ func (c *Client) anyPeer() *peer {
 		if rank == rankIdle && firstIdle == nil {
 			firstIdle = p
 		}
-		if rank < bestRank || rank == bestRank && since.Before(bestSince) {
+		if rank < bestRank || (rank == bestRank && since.Before(bestSince)) {
 			best, bestRank, bestSince = p, rank, since
 		}
 	}

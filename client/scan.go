@@ -111,7 +111,7 @@ func (cur *cursor) fetch(ctx context.Context) error {
 	}
 	// The reply must be a page. A page that announces more must have an item, because the next
 	// request continues after its last key.
-	if r.Kind != protocol.ReplyPage || r.More && len(r.Items) == 0 {
+	if r.Kind != protocol.ReplyPage || (r.More && len(r.Items) == 0) {
 		return errUnexpected
 	}
 	cur.items, cur.more = r.Items, r.More

@@ -75,7 +75,7 @@ func (c *Client) view(ctx context.Context, p *peer, kind protocol.Kind) (protoco
 		return protocol.Reply{}, err
 	}
 	// The reply must hold what was asked for.
-	if kind == protocol.KindRoutes && r.Routes == nil || kind != protocol.KindRoutes && r.Status == nil {
+	if (kind == protocol.KindRoutes && r.Routes == nil) || (kind != protocol.KindRoutes && r.Status == nil) {
 		return protocol.Reply{}, errUnexpected
 	}
 	// p may be cut off from its cluster. avoid makes the client prefer other nodes for a while.
@@ -108,7 +108,7 @@ func (c *Client) firstView(ctx context.Context, kind protocol.Kind) (protocol.Re
 		if err == nil {
 			return c.bestView(ctx, kind, r), nil
 		}
-		if isAuth(err) && c.refusedByAll() || wire.CodeOf(err) == wire.CodeForbidden {
+		if (isAuth(err) && c.refusedByAll()) || wire.CodeOf(err) == wire.CodeForbidden {
 			return r, err
 		}
 

@@ -126,7 +126,7 @@ func (m *Machine) scan(s Scan) []byte {
 		}
 		// Stop if the page has reached its number of items, or if this item would make it too
 		// large. The first item is always included, however large it is.
-		if count == limit || count > 0 && len(body)+len(key)+len(it.value)+itemOverhead > MaxPageBytes {
+		if count == limit || (count > 0 && len(body)+len(key)+len(it.value)+itemOverhead > MaxPageBytes) {
 			more = true
 			return false
 		}

@@ -90,7 +90,7 @@ func (m *Machine) readSession(r *wire.Reader) *session {
 	// all pairs.
 	validLength := n%2 != 0 && kept >= 0 && kept <= size
 	// The size is either 0, for no ring, or a power of two that is at least firstResults.
-	validSize := size == 0 || size >= firstResults && size&(size-1) == 0
+	validSize := size == 0 || (size >= firstResults && size&(size-1) == 0)
 	isNew := s.id != NoSession && m.sessions.byID[s.id] == nil
 	if !validLength || !validSize || !isNew || s.acked == 0 {
 		r.Fail("session", wire.ErrInvalid)

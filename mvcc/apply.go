@@ -151,7 +151,7 @@ func (d *draft) applyAll(batch []flotilla.Command, maxResponses int) [][]byte {
 // the batch's earlier responses (d.earlierResponses).
 func (d *draft) dropsResponse(maxResponses int) bool {
 	overLimit := d.earlierResponses+int64(len(d.out)) > int64(maxResponses)
-	return d.skipped > 0 || overLimit && len(d.out) > smallResponse
+	return d.skipped > 0 || (overLimit && len(d.out) > smallResponse)
 }
 
 // apply carries out a command completely, or not at all. If the command has changed keys, the

@@ -95,7 +95,7 @@ func parseAuth(message []byte) (r authRequest, err error) {
 	// A password in plain text must stay out of the log, so only its hash is accepted. A name that
 	// is not UTF-8 would make the list of names unreadable for clients.
 	addsName := r.call == mvccwire.UserAdd || r.call == mvccwire.RoleAdd
-	if len(password) > 0 || addsName && !utf8.ValidString(r.name) {
+	if len(password) > 0 || (addsName && !utf8.ValidString(r.name)) {
 		err = mvccwire.ErrMalformed
 	}
 	return r, err
@@ -124,8 +124,8 @@ func (d *draft) serveAuth(message []byte) error {
 
 	// Only an administrator, a user with the role root, may make these calls, with two exceptions.
 	// Everybody may ask whether Auth is on, and users may read their own entry and their own roles.
-	own := r.call == mvccwire.UserGet && r.name != "" && r.name == d.caller.name ||
-		r.call == mvccwire.RoleGet && d.caller.hasRole(r.name)
+	own := (r.call == mvccwire.UserGet && r.name != "" && r.name == d.caller.name) ||
+		(r.call == mvccwire.RoleGet && d.caller.hasRole(r.name))
 	if err := d.permitAdmin(); err != nil && !own && r.call != mvccwire.AuthStatus {
 		return err
 	}
@@ -202,7 +202,7 @@ func (d *draft) changeUser(r *authRequest) error {
 		return mvccwire.ErrUserExists
 	case r.call == mvccwire.UserAdd:
 		return d.setPassword(&state.User{Name: r.name, NoPassword: r.noPassword}, r.hash)
-	case keepsRoot && (r.call == mvccwire.UserDelete || r.call == mvccwire.UserRevokeRole && r.role == state.Root):
+	case keepsRoot && (r.call == mvccwire.UserDelete || (r.call == mvccwire.UserRevokeRole && r.role == state.Root)):
 		return mvccwire.ErrInvalidAuthManagement
 	case !found:
 		return mvccwire.ErrUserNotFound

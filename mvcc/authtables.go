@@ -92,7 +92,7 @@ func intervalsOf(permissions []state.Permission, a access) (merged []interval) {
 	for _, next := range all {
 		last := len(merged) - 1
 		switch {
-		case last < 0 || !merged[last].has(next.begin) && !bytes.Equal(merged[last].end, next.begin):
+		case last < 0 || (!merged[last].has(next.begin) && !bytes.Equal(merged[last].end, next.begin)):
 			// There is a gap before next, so it begins a new interval.
 			merged = append(merged, next)
 		case merged[last].end != nil && (next.end == nil || bytes.Compare(next.end, merged[last].end) > 0):

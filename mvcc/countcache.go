@@ -116,7 +116,7 @@ func (snap *countSnapshot) keep(count rangeCount, unchanged *cachedCount) {
 	// (servedOldRead is false). Without the second rule, a client that counts after each write
 	// would fill the list, and push out the counts of paged lists that are under way.
 	others := slices.DeleteFunc(slices.Clone(list.entries()), func(old *cachedCount) bool {
-		return old.end == entry.end && (old.revision == entry.revision || !old.servedOldRead && !entry.servedOldRead)
+		return old.end == entry.end && (old.revision == entry.revision || (!old.servedOldRead && !entry.servedOldRead))
 	})
 	c.setLocked(list, append(others, entry))
 	if len(list.entries()) > maxCachedCounts {

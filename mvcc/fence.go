@@ -56,7 +56,7 @@ func (d *draft) checkFencedQuery(op mvccwire.Op, message []byte) error {
 // lease. v is the key's version, and revision is the one that the request names, or 0 for the
 // present.
 func (d *draft) noteLease(v version, revision int64) {
-	d.readLeasedKey = d.readLeasedKey || v.lease != 0 && revision <= 0
+	d.readLeasedKey = d.readLeasedKey || (v.lease != 0 && revision <= 0)
 }
 
 // refusesRenewal reports whether command is a client's renewal of a lease in a fenced keyspace.

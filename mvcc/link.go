@@ -126,7 +126,7 @@ func (h *head) checkLinkedQuery(op mvccwire.Op, message []byte) error {
 	case inspects:
 		// The query was marked by linkwire.Inspect, which asks for an answer in any state of
 		// the link.
-	case !h.link.Replays() || barrier == 0 && !allowsStale:
+	case !h.link.Replays() || (barrier == 0 && !allowsStale):
 		// The link is not replaying the source, or the query needs a current answer and has no
 		// barrier.
 		return h.linkRefusal()

@@ -72,7 +72,7 @@ func (m *Machine) load() error {
 	// although the store knows its cluster. The view then differs from m.stored, so the next flush
 	// writes the owner. Attach triggers that flush.
 	m.stored = v.head
-	if v.owner == nil || *v.owner != *own && own.cluster != (fileOwner{}).cluster {
+	if v.owner == nil || (*v.owner != *own && own.cluster != (fileOwner{}).cluster) {
 		v.owner, m.ownerMissing = own, true
 	}
 

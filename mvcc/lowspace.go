@@ -85,7 +85,7 @@ func (m *Machine) sweepByCopy(now int64) (goal int64) {
 // rewriteSweeps reports whether a rewrite that takes the place of the sweep is running, or is about
 // to start. An ordinary rewrite has the goal 0.
 func (m *Machine) rewriteSweeps(now int64) bool {
-	return m.rewrite != nil && m.rewrite.goal != 0 || m.sweepByCopy(now) != 0
+	return (m.rewrite != nil && m.rewrite.goal != 0) || m.sweepByCopy(now) != 0
 }
 
 // fileBytes returns the size of the machine's file, including its garbage.

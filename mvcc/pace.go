@@ -110,7 +110,7 @@ func (m *Machine) Pace() {
 // fileIsBusy reports whether a chore is in progress. If none is and the machine's flush is long
 // overdue, it tries to start the flush, and reports whether the file is being worked on then.
 func (m *Machine) fileIsBusy() bool {
-	return chore(m.chore.Load()) != choreNone || m.flushOverdue() && m.startMaintenance()
+	return chore(m.chore.Load()) != choreNone || (m.flushOverdue() && m.startMaintenance())
 }
 
 // endRound records the length of the current round, if there is one. p may be nil.

@@ -60,7 +60,7 @@ func (m *Machine) largestPrefixes(
 		finder := diagnose.NewPrefixFinder(listing.TotalBytes)
 		// An empty keyspace has nothing to count. Otherwise try the exact count if the keys are few
 		// enough. It gives up if their history is too long, and then the estimate is used.
-		if listing.TotalBytes == 0 || d.keys <= maxSteps && d.countPrefixes(finder, maxSteps) {
+		if listing.TotalBytes == 0 || (d.keys <= maxSteps && d.countPrefixes(finder, maxSteps)) {
 			listing.Rows = finder.Rows()
 		} else {
 			listing.Rows, listing.Estimated = d.estimatePrefixes(samples), true
@@ -155,7 +155,7 @@ func (d *draft) sampleRecords(samples int) (sample []sampledRecord) {
 		latest := readVersion(d.peek(latestKey(d.key[:0], key)))
 		// A record counts if it is newer than the compaction, or was its key's value at the compact
 		// revision.
-		if r.revision > d.Compacted || !r.deleted && d.versionAt(key, latest, d.Compacted).position == r.position {
+		if r.revision > d.Compacted || (!r.deleted && d.versionAt(key, latest, d.Compacted).position == r.position) {
 			sample = append(sample, sampledRecord{
 				key:   bytes.Clone(key[:min(len(key), diagnose.MaxLength)]),
 				live:  !r.deleted && latest.position == r.position,

@@ -132,7 +132,7 @@ func (d *draft) alarm(action int64, a state.Alarm) error {
 		// A client names a member when it clears an alarm. ownAlarm applies to every member. So if
 		// the client clears NOSPACE, and the named member has no such alarm, clear ownAlarm
 		// instead.
-		if d.disarm(a) || a.Type == alarmNoSpace && d.disarm(ownAlarm) {
+		if d.disarm(a) || (a.Type == alarmNoSpace && d.disarm(ownAlarm)) {
 			answer(a)
 		}
 	default:

@@ -62,7 +62,7 @@ func (r *rangeRequest) filtered() bool { return r.minMod|r.maxMod|r.minCreate|r.
 // It differs from needsSort for a request with a sort target other than the key and no sort order:
 // that response is sorted, but namesOtherOrder is false.
 func (r *rangeRequest) namesOtherOrder() bool {
-	return r.order == orderDescend || r.order == orderAscend && r.target != byKey
+	return r.order == orderDescend || (r.order == orderAscend && r.target != byKey)
 }
 
 // admits reports whether v passes the request's filters on revisions.
@@ -140,11 +140,11 @@ func (d *draft) firstPass(r *rangeRequest, revision int64, count counter) rangeS
 	// needsAll says that any key of the range may be in the response, so all must be looked at.
 	// Otherwise, once there are enough candidates, the rest of the range is only counted. r.end is
 	// empty for a single key, which has no rest.
-	needsAll := r.limit <= 0 || r.namesOtherOrder() || r.filtered() && r.target != byKey
+	needsAll := r.limit <= 0 || r.namesOtherOrder() || (r.filtered() && r.target != byKey)
 	d.eachKey(r.span, revision, func(key []byte, v version) bool {
 		// Record whether the request has read a key that has a lease.
 		d.noteLease(v, r.revision)
-		enough := r.countOnly || !needsAll && stats.more(r)
+		enough := r.countOnly || (!needsAll && stats.more(r))
 		if enough && len(r.end) > 0 {
 			stats.count += count(span{key, r.end}, revision)
 			return false

@@ -49,7 +49,7 @@ func Check(request []byte, maxTxnOps int) (Traits, error) {
 	// alarms, and otherwise a command.
 	n, err := parseNumbers(message)
 	return Traits{
-		ReadOnly: !isCommand(op) || op == mvccwire.OpAlarm && n[etcdfield.AlarmRequestAction] == alarmGet,
+		ReadOnly: !isCommand(op) || (op == mvccwire.OpAlarm && n[etcdfield.AlarmRequestAction] == alarmGet),
 	}, err
 }
 
@@ -97,7 +97,7 @@ func isExact(command []byte) bool {
 // command and a query. The ops from OpPut to OpLeaseExpire are the writes of keys and leases, and
 // OpCompact.
 func isCommand(op mvccwire.Op) bool {
-	return op >= mvccwire.OpPut && op <= mvccwire.OpLeaseExpire ||
+	return (op >= mvccwire.OpPut && op <= mvccwire.OpLeaseExpire) ||
 		op == mvccwire.OpAlarm ||
 		op == mvccwire.OpSetQuota ||
 		op == mvccwire.OpAuth ||
@@ -114,11 +114,11 @@ func isCommand(op mvccwire.Op) bool {
 func isQuery(op mvccwire.Op) bool {
 	return op == mvccwire.OpTxn ||
 		op == mvccwire.OpAlarm ||
-		op >= mvccwire.OpAuth && op <= mvccwire.OpPermit ||
+		(op >= mvccwire.OpAuth && op <= mvccwire.OpPermit) ||
 		op == mvccwire.OpMayRenew ||
 		op == mvccwire.OpLinkInfo ||
 		op == mvccwire.OpMayWrite ||
-		op >= mvccwire.OpRange && op <= mvccwire.OpRangeChunk && !isCommand(op)
+		(op >= mvccwire.OpRange && op <= mvccwire.OpRangeChunk && !isCommand(op))
 }
 
 // numberFields has the fields of a request that consists of up to three numbers, such as a

@@ -260,5 +260,5 @@ func inGap(gaps []span, key []byte) bool {
 	i, found := slices.BinarySearchFunc(gaps, key, func(gap span, key []byte) int {
 		return bytes.Compare(gap.key, key)
 	})
-	return found || i > 0 && bytes.Compare(key, gaps[i-1].end) < 0
+	return found || (i > 0 && bytes.Compare(key, gaps[i-1].end) < 0)
 }

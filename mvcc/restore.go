@@ -162,7 +162,7 @@ func (l *loader) addRecord(rec state.Record) error {
 		// no deletion below it. If the key has an earlier record (old.revision is not 0), or this
 		// is such a deletion, the snapshot comes from an etcd that had not finished its compaction.
 		// Sweep the file from its start.
-		if old.revision != 0 || rec.Deleted && rec.Revision < l.Compacted {
+		if old.revision != 0 || (rec.Deleted && rec.Revision < l.Compacted) {
 			l.sweep.next, l.sweep.running = position{}, true
 		}
 	}
@@ -202,7 +202,7 @@ func (l *loader) spill(limit int64) (err error) {
 // both recordsStep and minStepRecords.
 func (l *loader) writeRecords(limit int64) (err error) {
 	size := l.records.Bytes()
-	if size > limit || size > recordsStep && len(l.records.Entries) >= minStepRecords {
+	if size > limit || (size > recordsStep && len(l.records.Entries) >= minStepRecords) {
 		l.file, err = l.store.merge(l.file, l.records.Entries, size)
 		if err != nil {
 			return err

@@ -109,7 +109,7 @@ func (d *draft) identify(op mvccwire.Op, message []byte) error {
 	isRoot := false
 	since := d.Auth.EnabledAt
 	for f := (mvccwire.Fields{Rest: user}); f.Next(); {
-		isRoot = isRoot || f.Number == state.UserRoleField && string(f.Bytes) == state.Root
+		isRoot = isRoot || (f.Number == state.UserRoleField && string(f.Bytes) == state.Root)
 		if f.Number == state.UserSinceField {
 			since = max(since, uint64(f.Int))
 		}
@@ -207,7 +207,7 @@ func (d *draft) permit(a access, s span) error {
 		// Stop at a refusal, or once s is covered. An unbounded interval (end is empty) covers the
 		// rest. If s.end is "\x00", s is unbounded itself, and only an unbounded interval can cover
 		// it. If s is a single key, s.end is empty, and the first interval covers it.
-		if err != nil || len(end) == 0 || string(s.end) != "\x00" && bytes.Compare(end, s.end) >= 0 {
+		if err != nil || len(end) == 0 || (string(s.end) != "\x00" && bytes.Compare(end, s.end) >= 0) {
 			return err
 		}
 		key = end

@@ -128,7 +128,7 @@ func (s *Store) DropLeftovers(g flotilla.GroupID, replacement *Machine) error {
 
 	s.createMu.Lock()
 	defer s.createMu.Unlock()
-	if s.closed || s.Lookup(g) != replacement || replacement != nil && replacement.failure() != nil {
+	if s.closed || s.Lookup(g) != replacement || (replacement != nil && replacement.failure() != nil) {
 		return ErrClosed
 	}
 

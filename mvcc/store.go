@@ -297,7 +297,7 @@ func (s *Store) prune() {
 		g, suffix, ours := parseName(f.Name())
 		// Only a keyspace's file or a half-built one is removed, and only if its group has no
 		// machine and is not a leftover. Files with other names stay.
-		if !ours || suffix != "" && suffix != newSuffix || s.Lookup(g) != nil || s.leftovers[g] {
+		if !ours || (suffix != "" && suffix != newSuffix) || s.Lookup(g) != nil || s.leftovers[g] {
 			continue
 		}
 		if err := removeFile(filepath.Join(s.dir, f.Name())); err != nil {

@@ -93,10 +93,10 @@ func (s *Store) Tick() {
 			memoryIsShort := s.dirty.Load() > s.options.MaxDirtyBytes/2
 			// A flush is urgent if enough changes have gathered. When memory is short, it is also
 			// urgent for the machines that hold more than the average.
-			urgent := m.readyToFlush() || memoryIsShort && dirty >= averageDirty
+			urgent := m.readyToFlush() || (memoryIsShort && dirty >= averageDirty)
 			if m.schedule(now, urgent) {
 				tickHasRoom := len(served) < maxMaintainedPerTick
-				getsTurn := urgent || tickHasRoom && !m.isSuspended()
+				getsTurn := urgent || (tickHasRoom && !m.isSuspended())
 				needsMaintenance = getsTurn && m.failure() == nil
 			}
 			leaves = needsMaintenance || m.deactivate(now)
@@ -194,7 +194,7 @@ func (m *Machine) rewriteDue(now int64) bool {
 		return false
 	}
 	waitsForSweep := m.plan.sweep != 0 && stored.Garbage() <= 2*stored.Live
-	return m.hasMuchGarbage() && !waitsForSweep || m.rewriteSweeps(now)
+	return (m.hasMuchGarbage() && !waitsForSweep) || m.rewriteSweeps(now)
 }
 
 // doMaintenance runs the tasks that are due: the flush, then the sweep, then the rewrite. A task

@@ -131,7 +131,7 @@ func bannedText(sorted []wire.NodeID) string {
 // banned for that same reason, and may be incomplete. For any other event, Banned returns nil.
 func (e Event) Banned() (ids []wire.NodeID) {
 	closed, ok := errors.AsType[*CloseError](e.Err)
-	if !ok || e.Said() != ReasonShutOut && e.Said() != ReasonRemoved {
+	if !ok || (e.Said() != ReasonShutOut && e.Said() != ReasonRemoved) {
 		return nil
 	}
 	_, list, _ := strings.Cut(closed.Text, bannedLabel)

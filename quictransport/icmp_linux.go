@@ -100,7 +100,7 @@ func withICMPErrors(conn net.PacketConn, closed func(netip.AddrPort)) net.Packet
 	})
 	// Give up only if both options have failed, since a socket for only IPv4 or only IPv6 may
 	// refuse the other one.
-	if err != nil || v4 != nil && v6 != nil {
+	if err != nil || (v4 != nil && v6 != nil) {
 		return conn
 	}
 	return &icmpSocket{udpSocket: udp, raw: raw, batches: batches, closed: closed}
@@ -207,8 +207,8 @@ func icmpError(oob []byte) (syscall.Errno, bool) {
 	msgs, _ := unix.ParseSocketControlMessage(oob)
 	for _, m := range msgs {
 		h := m.Header
-		extended := h.Level == unix.IPPROTO_IP && h.Type == unix.IP_RECVERR ||
-			h.Level == unix.IPPROTO_IPV6 && h.Type == unix.IPV6_RECVERR
+		extended := (h.Level == unix.IPPROTO_IP && h.Type == unix.IP_RECVERR) ||
+			(h.Level == unix.IPPROTO_IPV6 && h.Type == unix.IPV6_RECVERR)
 		// struct sock_extended_err begins with four bytes of errno and one of origin.
 		if !extended || len(m.Data) <= 4 {
 			continue

@@ -117,7 +117,7 @@ func (r Reason) String() string {
 
 // sendable reports whether r may be sent to a peer.
 func (r Reason) sendable() bool {
-	return r >= ReasonShutdown && r <= ReasonRefused || r == ReasonReverted || r == ReasonClone || r == ReasonShutOut
+	return (r >= ReasonShutdown && r <= ReasonRefused) || r == ReasonReverted || r == ReasonClone || r == ReasonShutOut
 }
 
 // reasonOf converts a QUIC application error code to a Reason. It returns fallback if the code is

@@ -109,9 +109,9 @@ func (c *conn) acceptPreface(p *framing.Preface) error {
 	if err := c.checkPeer(p); err != nil {
 		return err
 	}
-	known := p.Lane == framing.LaneControl && p.Index == 0 ||
-		p.Lane == framing.LaneForward && p.Index == 0 ||
-		p.Lane == framing.LaneAppend && p.Index < appendLanes
+	known := (p.Lane == framing.LaneControl && p.Index == 0) ||
+		(p.Lane == framing.LaneForward && p.Index == 0) ||
+		(p.Lane == framing.LaneAppend && p.Index < appendLanes)
 	if !known {
 		return fmt.Errorf("lane %d.%d is unknown: %w", p.Lane, p.Index, framing.ErrBadFrame)
 	}

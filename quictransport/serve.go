@@ -110,7 +110,7 @@ func (c *conn) serve(item framing.Item) error {
 	_, duplicate := lane.serving[item.ID]
 	// A single request may exceed the byte limit if no other is being served.
 	full := len(lane.serving) >= limits.Forwards ||
-		lane.servingBytes > 0 && lane.servingBytes+req.bytes > limits.ForwardBytes
+		(lane.servingBytes > 0 && lane.servingBytes+req.bytes > limits.ForwardBytes)
 	if !duplicate && !full {
 		lane.serving[item.ID] = req
 		lane.servingBytes += req.bytes

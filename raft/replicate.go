@@ -223,7 +223,7 @@ func (c *Core) caughtUp(f *progress.Follower) bool {
 // that was committed a moment ago (recentCommit, which is 0 if unknown). The second rule lets a
 // learner catch up with a busy group, whose log grows by more than that distance during one sync.
 func (c *Core) isNearlyCaughtUp(f *progress.Follower) bool {
-	return f.Match()+promotableDistance >= c.log.last() || c.lead.recentCommit != 0 && f.Match() >= c.lead.recentCommit
+	return f.Match()+promotableDistance >= c.log.last() || (c.lead.recentCommit != 0 && f.Match() >= c.lead.recentCommit)
 }
 
 // Unreachable tells the core that messages to peer could not be sent. A leader then sends that peer

@@ -109,7 +109,7 @@ func (c *Core) handleTimeoutNow(m wire.Message) error {
 	if m.From != c.leader {
 		return nil
 	}
-	if !c.electable() || c.unfit && m.Context != byUnfitLeader {
+	if !c.electable() || (c.unfit && m.Context != byUnfitLeader) {
 		reply := newMessage(m.From, wire.MsgHeartbeatReply)
 		reply.Index = c.commit
 		reply.SetDeclinesLeadership(true)

@@ -258,7 +258,7 @@ func (h *history) bestTail() (best *replica) {
 			continue
 		}
 		// As in an election, the higher last term wins, and with equal terms the longer log.
-		if term, _ := r.term(r.Last); term > bestTerm || term == bestTerm && r.Last > bestLast {
+		if term, _ := r.term(r.Last); term > bestTerm || (term == bestTerm && r.Last > bestLast) {
 			best, bestTerm, bestLast = r, term, r.Last
 		}
 	}

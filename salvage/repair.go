@@ -93,7 +93,7 @@ func (j *job) startAtRepaired(ctx context.Context, h *history) bool {
 			j.addNote("group %d: the damage in %s is repaired, and nothing is lost", h.group, state.Path)
 			j.startAt(h, state)
 			return true
-		case h.partial == nil || state.Index == h.partial.Index && state.loss.Share < h.partial.loss.Share:
+		case h.partial == nil || (state.Index == h.partial.Index && state.loss.Share < h.partial.loss.Share):
 			// The states are sorted newest first. Among those at the same index, keep the one that
 			// lacks least.
 			h.partial = &state
@@ -110,7 +110,7 @@ func (j *job) startAtPartial(h *history) bool {
 		return false
 	}
 	hasOlderState := h.index > 0
-	if state.loss.Share >= 1 || hasOlderState && state.loss.Share > maxLostShare {
+	if state.loss.Share >= 1 || (hasOlderState && state.loss.Share > maxLostShare) {
 		return false
 	}
 	if tail := h.bestTail(); tail != nil && !j.cfg.CommittedOnly {

@@ -116,7 +116,7 @@ func (t *task) audit(reply *protocol.Reply, err *wire.Error) {
 	op := auditedAs(t.kind, t.op)
 	// Write no line for a quiet request, nor for an export that this node redirects to the leader,
 	// which logs it.
-	if op.Audit == ops.Quiet || op.Audit == ops.LogExport && err != nil && err.Code == wire.CodeNotLeader {
+	if op.Audit == ops.Quiet || (op.Audit == ops.LogExport && err != nil && err.Code == wire.CodeNotLeader) {
 		return
 	}
 

@@ -129,7 +129,7 @@ var missingNodeCodes = []string{
 func whyNotWhole(st *protocol.Status, stopping wire.NodeID) error {
 	for _, f := range st.Findings {
 		// A node that is down counts as missing only while it is still a voter somewhere.
-		if slices.Contains(missingNodeCodes, f.Code) || f.Code == findings.NodeDown.Code && voterDown(st) {
+		if slices.Contains(missingNodeCodes, f.Code) || (f.Code == findings.NodeDown.Code && voterDown(st)) {
 			return errors.New(f.Text)
 		}
 	}

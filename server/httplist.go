@@ -168,7 +168,7 @@ func (m *keyMerger) add(page kv.Page) {
 	size := 0
 	for i, k := range m.keys {
 		size += len(k.raw)
-		if i == m.limit || size > maxListedBytes || m.last != "" && k.raw > m.last {
+		if i == m.limit || size > maxListedBytes || (m.last != "" && k.raw > m.last) {
 			m.keys, m.last = m.keys[:i], m.keys[i-1].raw
 			return
 		}

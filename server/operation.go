@@ -75,7 +75,7 @@ func (s *Server) checkTakesRequests() error {
 // That holds for the two kinds of request for status, and for operations with the flag Anytime.
 func servedWhenNotReady(q *protocol.Request) bool {
 	op := requestop.Of(q)
-	return q.Kind == protocol.KindReport || q.Kind == protocol.KindSurvey || op != nil && op.Has(ops.Anytime)
+	return q.Kind == protocol.KindReport || q.Kind == protocol.KindSurvey || (op != nil && op.Has(ops.Anytime))
 }
 
 // operate carries out the administrative operation t.op. Every such operation goes through it.

@@ -186,7 +186,7 @@ func transientFindings(st *protocol.Status) (codes []string) {
 func unsettled(g protocol.GroupStatus) bool {
 	empty := func(r protocol.ReplicaStatus) bool { return r.State == protocol.ReplicaEmpty }
 	// g.Short is how many working voters the group lacks.
-	return g.State == protocol.GroupElecting || g.Short > 0 && slices.ContainsFunc(g.Replicas, empty)
+	return g.State == protocol.GroupElecting || (g.Short > 0 && slices.ContainsFunc(g.Replicas, empty))
 }
 
 // collect collects and merges the reports once.

@@ -60,5 +60,5 @@ func Elsewhere(listen, registered string) bool {
 	here, errHere := netip.ParseAddr(host)
 	there, errThere := netip.ParseAddr(dialled)
 	known := errHere == nil && errThere == nil && !here.IsUnspecified()
-	return port != dialledPort || known && here.Unmap() != there.Unmap()
+	return port != dialledPort || (known && here.Unmap() != there.Unmap())
 }

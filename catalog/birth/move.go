@@ -69,7 +69,7 @@ func (g *Given) Move(view *catalog.View, ca *x509.Certificate, logs Logs, dir, l
 	// was applied in the meantime, and this node listens on or advertises its address from that
 	// list again.
 	backAtFirstAddr := len(lastApplied) > 0 && (listedAddr == listen || listedAddr == g.Advertise)
-	if string(lastApplied) == ListText(g.Nodes) || plan.ClusterID() == view.Identity.ClusterID && !backAtFirstAddr {
+	if string(lastApplied) == ListText(g.Nodes) || (plan.ClusterID() == view.Identity.ClusterID && !backAtFirstAddr) {
 		// There is no move, so an advertised address must be the one that the catalog has.
 		return nil, (&Given{Advertise: g.Advertise}).Check(view)
 	}

@@ -64,7 +64,7 @@ func (p *planner) planLeaders() {
 			// The candidate has the lowest penalty of all voters. So if the current leader's
 			// penalty differs, the candidate's is lower.
 			better := p.leaderPenalty(g, current) != p.leaderPenalty(g, candidate) ||
-				current.leadsMore(candidate) && p.keepsBalance(leaderWork, g, current, candidate)
+				(current.leadsMore(candidate) && p.keepsBalance(leaderWork, g, current, candidate))
 			if !better || moved == p.limits.leaders {
 				continue
 			}

@@ -147,12 +147,12 @@ func (p *planner) findReplacement(g *plannedGroup, voters []wire.NodeID) (from w
 			continue
 		}
 		candidate := p.bestCandidate(g, voters, n)
-		if candidate == nil || candidate.down || candidate.full && !g.isGroup0 {
+		if candidate == nil || candidate.down || (candidate.full && !g.isGroup0) {
 			continue
 		}
 		// A living voter is replaced only for a better spread and, in a data group, only by a
 		// stable node.
-		if !voter.deadFor(g) && (candidate.unstable && !g.isGroup0 || p.zoneCost(g, voters, n, candidate) >= zoneCost) {
+		if !voter.deadFor(g) && ((candidate.unstable && !g.isGroup0) || p.zoneCost(g, voters, n, candidate) >= zoneCost) {
 			continue
 		}
 		if r := p.removalRank(g, voters, n); to == nil || !r.below(highest) {

@@ -76,7 +76,7 @@ func (p *planner) metaSize(voters []wire.NodeID) int {
 	// node that is down and has no vote is left out even if it is not absent. Such a node may have
 	// been down for long without being marked absent, if the planning leader has only just started.
 	living := slices.DeleteFunc(slices.Clone(p.nodeTable), func(node plannedNode) bool {
-		return !node.eligible || node.absent || node.down && !slices.Contains(voters, node.id)
+		return !node.eligible || node.absent || (node.down && !slices.Contains(voters, node.id))
 	})
 	// In a cluster without zones, more than metaVoters voters can only have been placed by an
 	// operator. The number that the operator chose is stored nowhere else, so once lowered it would

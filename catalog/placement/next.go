@@ -326,7 +326,7 @@ func (d *stepInput) alive(n wire.NodeID) bool { return n == d.w.Self || d.w.Aliv
 
 // caughtUp reports whether n is alive and has caught up. The leader has the whole log.
 func (d *stepInput) caughtUp(n wire.NodeID) bool {
-	return n == d.w.Self || d.alive(n) && !slices.Contains(d.w.Behind, n)
+	return n == d.w.Self || (d.alive(n) && !slices.Contains(d.w.Behind, n))
 }
 
 func (d *stepInput) removed(n wire.NodeID) bool {

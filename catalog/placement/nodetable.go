@@ -86,7 +86,9 @@ func (node *plannedNode) acceptsOptionalMove() bool {
 
 // deadFor reports whether a voter of g on node is to be replaced. A voter of group 0 is
 // replaced earlier than others, as soon as the node is absent.
-func (node *plannedNode) deadFor(g *plannedGroup) bool { return node.dead || g.isGroup0 && node.absent }
+func (node *plannedNode) deadFor(g *plannedGroup) bool {
+	return node.dead || (g.isGroup0 && node.absent)
+}
 
 // sharesZone reports whether node and other may fail together. A node without a zone fails
 // alone.

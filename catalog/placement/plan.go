@@ -61,11 +61,11 @@ func PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup {
 
 // PlanBulk is like the function PlanBulk, but also takes the conditions c into account.
 func (c Conditions) PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup {
-	if when == BulkNever || when == BulkIfLarge && !Large(v) {
+	if when == BulkNever || (when == BulkIfLarge && !Large(v)) {
 		return nil
 	}
 	p := newPlanner(v, c)
-	if p.numEligible == 0 || when == BulkIfLarge && len(p.data) < bulkGroups {
+	if p.numEligible == 0 || (when == BulkIfLarge && len(p.data) < bulkGroups) {
 		return nil
 	}
 

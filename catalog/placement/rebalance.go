@@ -105,7 +105,7 @@ func (c Conditions) Relieve(v *catalog.View) Relief {
 		r.shifts = c.Shifts
 	}
 	// There is nothing to do unless a node is low on disk space (Tight) or a group is busy.
-	if c.Load == nil || len(c.Tight) == 0 && !c.Load.anyBusy() {
+	if c.Load == nil || (len(c.Tight) == 0 && !c.Load.anyBusy()) {
 		return r
 	}
 
@@ -207,12 +207,12 @@ func (p *planner) chooseGroupToShed(from *plannedNode, neededBytes int64) (g *pl
 		// here says that from has a movable replica of the candidate. A learner is movable only if
 		// the setting ReadReplicas has placed it.
 		here := slices.Contains(candidate.voters, from.id) ||
-			candidate.Wishes.ReadReplicas > 0 && slices.Contains(candidate.learners, from.id)
+			(candidate.Wishes.ReadReplicas > 0 && slices.Contains(candidate.learners, from.id))
 			// While the choice so far is too small, any larger group is better. A group that is
 			// large enough is also better if it is smaller than the choice so far.
 		better := g == nil ||
-			g.Bytes < enough && candidate.Bytes > g.Bytes ||
-			candidate.Bytes >= enough && candidate.Bytes < g.Bytes
+			(g.Bytes < enough && candidate.Bytes > g.Bytes) ||
+			(candidate.Bytes >= enough && candidate.Bytes < g.Bytes)
 		if !here || candidate.Bytes == 0 || !better {
 			continue
 		}
@@ -297,7 +297,7 @@ func (p *planner) nextLoadMove(m measure, exhausted map[move]bool) (g *plannedGr
 // by measure m. Moving the node's other groups would then gain little.
 func (p *planner) dominatedByOneGroup(m measure, node *plannedNode) bool {
 	return slices.ContainsFunc(p.votingOn(node.id), func(g *plannedGroup) bool {
-		counts := g.leader == node.id || m != leaderWork && slices.Contains(g.voters, node.id)
+		counts := g.leader == node.id || (m != leaderWork && slices.Contains(g.voters, node.id))
 		return counts && 10*m.of(g.Weight) >= 9*node.load[m]
 	})
 }

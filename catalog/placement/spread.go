@@ -59,7 +59,7 @@ func (p *planner) repair() {
 		for _, g := range queues[level] {
 			// Stop once the plan has its maximum number of changes. Also stop at the limit on
 			// moving groups, unless g is moving already or is imported.
-			if !p.mayChangeMore() || !g.moving && level != imported && !p.mayMove() {
+			if !p.mayChangeMore() || (!g.moving && level != imported && !p.mayMove()) {
 				break
 			}
 			p.setVoters(g, p.chooseVoters(g))
@@ -166,7 +166,7 @@ func (p *planner) nextMove() (g *plannedGroup, from, to *plannedNode) {
 			// Rebalancing for load may give a node fewer replicas on purpose, and hasMoreReplicas
 			// ignores such a difference. Also skip a target that is low on disk space, unless the
 			// source is too.
-			if !source.hasMoreReplicas(target) || target.lowOnSpace && !source.lowOnSpace {
+			if !source.hasMoreReplicas(target) || (target.lowOnSpace && !source.lowOnSpace) {
 				continue
 			}
 			if g := p.movable(source, target); g != nil {
@@ -234,7 +234,7 @@ type move struct {
 func (p *planner) mayMoveForCount(m move, g *plannedGroup) bool {
 	return (g.leader == m.from.id) == m.sourceLeads && p.canMove(g, m.from, m.to) &&
 		(m.to.hasSpaceFor(g) ||
-			m.from.lowOnSpace && m.to.disk().with(g.Bytes).headroom() >= m.from.disk().headroom()) &&
+			(m.from.lowOnSpace && m.to.disk().with(g.Bytes).headroom() >= m.from.disk().headroom())) &&
 		p.keepsBalance(replicaWork, g, m.from, m.to) && p.keepsBalance(replicaBytes, g, m.from, m.to)
 }
 

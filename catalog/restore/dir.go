@@ -149,7 +149,7 @@ func isEmptyNodeFolder(path, name string) bool {
 		return false
 	}
 	entries, err := os.ReadDir(filepath.Join(path, name))
-	return err == nil && (len(entries) == 0 || len(entries) == 1 && entries[0].Name() == lostFound)
+	return err == nil && (len(entries) == 0 || (len(entries) == 1 && entries[0].Name() == lostFound))
 }
 
 // clearFolder durably removes the content of path, which is one of restoredFolders. It removes the
@@ -169,7 +169,7 @@ func clearFolder(path string) error {
 	}
 	// Try to remove the folder itself. If that succeeds, the caller syncs its parent. It fails for
 	// a mount point, and is not tried for a link. The emptied folder is then synced below.
-	if err != nil || info.IsDir() && os.Remove(path) == nil {
+	if err != nil || (info.IsDir() && os.Remove(path) == nil) {
 		return err
 	}
 	return fileutil.SyncDir(path)

@@ -135,7 +135,7 @@ func (r *Record) Note(peer wire.NodeID, s wire.Start) (isNewProcess bool) {
 	was := r.peers[peer]
 	isNewProcess = s.Generation != was.Generation || s.Incarnation > was.Incarnation
 	sameProcess := s.Incarnation == was.Incarnation && s.Boot == was.Boot
-	if isNewProcess || sameProcess && s.Commits > was.Commits {
+	if isNewProcess || (sameProcess && s.Commits > was.Commits) {
 		if r.peers == nil {
 			r.peers = map[wire.NodeID]wire.Start{}
 		}

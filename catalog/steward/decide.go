@@ -144,7 +144,7 @@ func (o *Observation) addPlanTasks(d *Decision) {
 // node that is alive.
 func (o *Observation) isConverging(r *Replica) bool {
 	g, _ := o.View.FindGroup(r.Group)
-	return !g.Settled() || g.Leader != wire.NoNode && g.Leader != o.Self && o.Alive(g.Leader)
+	return !g.Settled() || (g.Leader != wire.NoNode && g.Leader != o.Self && o.Alive(g.Leader))
 }
 
 // replicaTasks returns the tasks that create and remove this node's replicas, so that they match

@@ -152,7 +152,7 @@ func (a *Admin) deleteKeyspace(ctx context.Context, name string, how Removal) er
 func (a *Admin) correctErrorIfClosed(id wire.GroupID, err error) error {
 	// Keep a success, and an error that already says that the outcome for this group is unknown
 	// (Ambiguous).
-	if e, ok := errors.AsType[*wire.Error](err); err == nil || ok && e.Ambiguous() && e.Group == id {
+	if e, ok := errors.AsType[*wire.Error](err); err == nil || (ok && e.Ambiguous() && e.Group == id) {
 		return err
 	}
 	if g, found := a.s.cfg.Meta.View().FindGroup(id); !found || g.Deleted || a.s.cfg.Close == nil {

@@ -264,7 +264,7 @@ func (s *Steward) awaitVoters(ctx context.Context, id wire.GroupID) error {
 	return s.retry(ctx, func() error {
 		v := s.cfg.Meta.View()
 		g, _ := v.FindGroup(id)
-		if g.Deleted || v.Topology.Version != checkedVersion && placement.Placed(v, &g) {
+		if g.Deleted || (v.Topology.Version != checkedVersion && placement.Placed(v, &g)) {
 			return nil
 		}
 		checkedVersion = v.Topology.Version

@@ -65,7 +65,7 @@ func (p *probation) observe(
 		case !up:
 			peer.up = false
 			peer.mayBeLocal = peer.mayBeLocal || len(connected) == 0
-		case incarnation != peer.incarnation || !peer.up && !peer.mayBeLocal:
+		case incarnation != peer.incarnation || (!peer.up && !peer.mayBeLocal):
 			// The peer has restarted, or is back from an outage of its own.
 			*peer = peerHistory{
 				incarnation: incarnation,

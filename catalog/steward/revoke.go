@@ -153,7 +153,7 @@ func (a *Admin) checkNotNodeCertificate(ctx context.Context, r catalog.Revocatio
 
 	v := a.s.cfg.Meta.View()
 	n, known := v.Topology.Find(id)
-	if n.State == catalog.NodeRemoved || !known && v.Level() >= level.Version06 {
+	if n.State == catalog.NodeRemoved || (!known && v.Level() >= level.Version06) {
 		return nil
 	}
 	return &wire.Error{

@@ -164,7 +164,7 @@ func (a *Admin) set(ctx context.Context, id wire.GroupID, table map[string]setti
 		// Propose nothing if the stored settings stay the same. While nodes of version 0.2 may
 		// still take part (Upgraded is false), also skip a value that only spells out the default.
 		// Storing it would shut those nodes out.
-		if g.Wishes.Equal(was) || !v.Upgraded && s.show(v, &g) == shown {
+		if g.Wishes.Equal(was) || (!v.Upgraded && s.show(v, &g) == shown) {
 			return nil, nil
 		}
 		if err := checkLength(v, &g, table); err != nil {

@@ -169,7 +169,7 @@ func DecodeRequest(body []byte, q *Request) error {
 	q.Timeout = time.Duration(min(r.Uint(), uint64(MaxTimeout.Milliseconds()))) * time.Millisecond
 	// The kind must be known, and have its fixed length. The length of a keyspace request depends
 	// on its operation, and is checked below.
-	if r.Err() == nil && (requestLengths[q.Kind] == 0 || n != requestLengths[q.Kind] && q.Kind != KindKeyspace) {
+	if r.Err() == nil && (requestLengths[q.Kind] == 0 || (n != requestLengths[q.Kind] && q.Kind != KindKeyspace)) {
 		r.Fail("request", wire.ErrInvalid)
 	}
 

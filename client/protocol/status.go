@@ -217,7 +217,7 @@ func appendStatus(dst []byte, s *Status) []byte {
 			}
 			encoded = appendKeyspaceStats(encoded, s, keyspaces, end)
 		}
-		if len(encoded)-start+replyHead <= MaxFrameBytes || !withReplicas && keyspaces == 0 {
+		if len(encoded)-start+replyHead <= MaxFrameBytes || (!withReplicas && keyspaces == 0) {
 			return encoded
 		}
 		if !withReplicas {

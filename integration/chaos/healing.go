@@ -195,7 +195,7 @@ var namedNodes = regexp.MustCompile(`\bnodes? (\d+(?:, \d+)*)`)
 func hasFindingAbout(status *protocol.Status, codes []string, id int) bool {
 	return status.Verdict != protocol.Healthy && slices.ContainsFunc(status.Findings, func(f protocol.Finding) bool {
 		named := namedNodes.FindStringSubmatch(f.Text)
-		about := int(f.Node) == id || named != nil && slices.Contains(strings.Split(named[1], ", "), strconv.Itoa(id))
+		about := int(f.Node) == id || (named != nil && slices.Contains(strings.Split(named[1], ", "), strconv.Itoa(id)))
 		return about && slices.Contains(codes, f.Code)
 	})
 }

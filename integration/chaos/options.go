@@ -169,7 +169,7 @@ func (o *options) fillDefaults() {
 	o.sizeMiB = cmp.Or(o.sizeMiB, o.defaultSize())
 	if o.subject == cluster.Etcd {
 		o.leaveOut("etcd gets only kills, pauses and faults of the network", func(k schedule.Kind) bool {
-			return k == schedule.Upgrade || k.Family() != "process" && k.Family() != "network"
+			return k == schedule.Upgrade || (k.Family() != "process" && k.Family() != "network")
 		})
 	}
 	if o.program != "" {

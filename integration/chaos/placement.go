@@ -25,7 +25,7 @@ func (r *run) killZone(ctx context.Context, fault *activeFault) error {
 	// Take all nodes of the zone. With the flag --spare, leave out the founding node with the
 	// highest id, which must run without a break so that leaks can show.
 	fault.nodes = slices.DeleteFunc(r.cluster.Members(), func(n *cluster.Node) bool {
-		return n.Zone != zone || r.Spare && n.ID == r.Nodes
+		return n.Zone != zone || (r.Spare && n.ID == r.Nodes)
 	})
 	fault.detail = fmt.Sprintf("zone %s, nodes %v", zone, cluster.IDs(fault.nodes))
 	// safe says that the groups must survive. With three voters (r.Replication) in three zones,

@@ -47,7 +47,7 @@ var plants = map[string]struct {
 // plantedEnv returns the environment variables that switch the planted fault on at a node, or nil.
 // It is used as cluster.Config.Env.
 func (r *run) plantedEnv(node int) []string {
-	if r.plant == "" || r.plant == divergingApply && node != divergingNode {
+	if r.plant == "" || (r.plant == divergingApply && node != divergingNode) {
 		return nil
 	}
 	return []string{active.Variable + "=" + string(plants[r.plant].row)}

@@ -423,7 +423,7 @@ func (r *run) sample(s load.Sample) {
 	if s.Write && (s.Workload == load.Steady || s.Workload == load.SteadyKV) {
 		op.Group = s.Group
 	}
-	if op.Group != "" || s.Write && s.Workload == load.Moving {
+	if op.Group != "" || (s.Write && s.Workload == load.Moving) {
 		r.observer.recordWrite(s)
 	}
 	r.samples.Add(op)

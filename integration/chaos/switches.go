@@ -64,7 +64,7 @@ func (r *run) prepareSwitch(ctx context.Context, f schedule.Fault, rng *rand.Ran
 	tenants := []*movingTenant{steady}
 	// With forward, the clients write through the standby. A CrashSwitch chooses that half
 	// the time.
-	forward := f.Variant == schedule.Forwarded || f.Kind == schedule.CrashSwitch && rng.IntN(2) == 0
+	forward := f.Variant == schedule.Forwarded || (f.Kind == schedule.CrashSwitch && rng.IntN(2) == 0)
 	if f.Kind == schedule.Switch || f.Kind == schedule.CrashSwitch {
 		// The suffix keeps the name from being a prefix of another tenant's name, because
 		// discardCopies deletes keyspaces by prefix.

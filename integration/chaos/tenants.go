@@ -253,7 +253,7 @@ func (r *run) checkTenants(ctx context.Context, chosen func(*tenant) bool) error
 				listed = slices.ContainsFunc(status.Keyspaces, func(k protocol.KeyspaceStatus) bool {
 					return k.Name == t.name
 				})
-				if listed && t.presence == absent || !listed && t.presence == present {
+				if (listed && t.presence == absent) || (!listed && t.presence == present) {
 					return fmt.Errorf("%s is listed: %v", t.name, listed)
 				}
 				return nil

@@ -164,7 +164,7 @@ func (s *Sim) openClients() {
 func (s *Sim) switchNode(c *client) {
 	members := s.memberships[c.group].Members()
 	membersChange := s.plan.ChangeInterval > 0 || s.plan.Managed
-	if len(members) == 0 || membersChange && chance(s.rng, s.rate(50)) {
+	if len(members) == 0 || (membersChange && chance(s.rng, s.rate(50))) {
 		members = ids(s.hosts)
 	}
 	c.home = pick(s.rng, members...)
@@ -357,7 +357,7 @@ func attemptOf(v []byte) (check.Attempt, error) {
 func (s *Sim) request(h *host, t *try) {
 	// Treat a forked host like one that is down. A host is forked if it was given up as lost in a
 	// disaster, and the survivors have recovered the group without it.
-	if !h.up || t.c.group != wire.MetadataGroup && h.forked(t.c.group) {
+	if !h.up || (t.c.group != wire.MetadataGroup && h.forked(t.c.group)) {
 		s.after(s.clientDelay(), func() { s.endTry(t) }) // the connection is refused
 		return
 	}
@@ -368,7 +368,7 @@ func (s *Sim) request(h *host, t *try) {
 	query := func(value []byte, err error) { s.served(h, t, multiraft.Result{Value: value}, err) }
 	var call *multiraft.Call
 	switch kind := t.op.kind; {
-	case kind == opStale || kind == opRead && s.plan.sabotage == staleReads:
+	case kind == opStale || (kind == opRead && s.plan.sabotage == staleReads):
 		// The sabotage staleReads is a deliberate bug that the checkers must notice: it answers
 		// linearizable reads as stale ones.
 		call = h.stepper.QueryStale(t.c.group, t.command, query)

@@ -56,7 +56,7 @@ func (d *disk) Commit(batch []wire.LogUpdate) error {
 	if d.full {
 		for i := range batch {
 			u := &batch[i]
-			if d.noReserve || len(u.Entries) > 0 && u.Group != wire.MetadataGroup && !u.Closing {
+			if d.noReserve || (len(u.Entries) > 0 && u.Group != wire.MetadataGroup && !u.Closing) {
 				return wire.ErrNoSpace
 			}
 		}

@@ -95,7 +95,7 @@ func (s *Sim) checkBumped(history *dataHistory, c *recorded) error {
 func (h *host) holds(g wire.GroupID) check.Holds {
 	return func(i wire.Index, want wire.Term) bool {
 		term, err := h.disk.Term(g, i)
-		return errors.Is(err, wire.ErrCompacted) || err == nil && term == want
+		return errors.Is(err, wire.ErrCompacted) || (err == nil && term == want)
 	}
 }
 

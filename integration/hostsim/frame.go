@@ -204,7 +204,7 @@ func (s *Sim) arrive(h *host, f *frame) {
 	// not Ordered, which may arrive even then.
 	connEnded := f.conn != l.conn && (s.plan.Ordered || f.kind != frameMessages)
 	switch {
-	case !h.up || connEnded || cut && f.kind == frameMessages:
+	case !h.up || connEnded || (cut && f.kind == frameMessages):
 		// The receiver is down, the connection has ended, or Raft messages meet a cut.
 		s.stats.Lost++
 		s.tracef("lost %v", f)

@@ -278,7 +278,7 @@ func (s *Sim) checkConvergence() string {
 			want := s.checks.machines.Count(wire.GroupID(g))
 			// Hashing is slow, so do it only when the cluster first looks healed.
 			compareHashes := m != other && s.heal.stableSince == 0
-			if m.count != want || compareHashes && m.hash() != other.hash() {
+			if m.count != want || (compareHashes && m.hash() != other.hash()) {
 				s.failIf("convergence", fmt.Errorf("nodes %d and %d differ in group %d: %d and %d commands of %d",
 					h.id, other.h.id, g, m.count, other.count, want))
 			}

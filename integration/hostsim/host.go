@@ -144,7 +144,7 @@ func (s *Sim) newHost(id wire.NodeID) *host {
 	// node may become a member of any.
 	for g := range wire.GroupID(s.plan.Groups + 1) {
 		voters := s.plan.voters(g)
-		if s.plan.ChangeInterval > 0 && !s.plan.Managed || slices.Contains(voters, id) {
+		if (s.plan.ChangeInterval > 0 && !s.plan.Managed) || slices.Contains(voters, id) {
 			initialLogs = append(initialLogs, wire.LogUpdate{
 				Group:      g,
 				Create:     true,

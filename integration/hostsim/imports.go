@@ -233,8 +233,8 @@ func (s *Sim) announcing(h *host) bool {
 //     snapshot no longer fit together (ErrInconsistent).
 func (s *Sim) quarantineExpected(h *host, g wire.GroupID, err error) bool {
 	known, _ := h.catalog.FindGroup(g)
-	return s.groupStates[g] != groupLive && errors.Is(err, wire.ErrNoSpace) ||
-		known.Deleted && errors.Is(err, raft.ErrInconsistent)
+	return (s.groupStates[g] != groupLive && errors.Is(err, wire.ErrNoSpace)) ||
+		(known.Deleted && errors.Is(err, raft.ErrInconsistent))
 }
 
 // orphanedSnapshots returns the groups that have snapshots on h but no replica.

@@ -123,7 +123,7 @@ func (j *journalled) powerCut() error {
 	// the record is to be kept. Otherwise the chosen sector is torn, and each other one with a
 	// chance of one in four.
 	image := j.file.Cut(func(sector int) int {
-		if j.kept || sector != torn && j.rng.IntN(4) > 0 {
+		if j.kept || (sector != torn && j.rng.IntN(4) > 0) {
 			return journal.SectorBytes
 		}
 		// A torn sector keeps nothing, or less than its first half.

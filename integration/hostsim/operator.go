@@ -47,7 +47,7 @@ func (s *Sim) removeNode() {
 
 	view := member.catalog
 	active := nodesIn(&view, catalog.NodeActive)
-	if len(active) < 3 || len(active) == 3 && chance(s.rng, 700) {
+	if len(active) < 3 || (len(active) == 3 && chance(s.rng, 700)) {
 		return
 	}
 
@@ -86,7 +86,7 @@ func (s *Sim) createOrDeleteGroup() {
 	_, importing := member.catalog.FindImport(g)
 	var c catalog.Change
 	switch voters := placement.NewChooser(&member.catalog).Next("").Voters; {
-	case found && !known.Deleted || importing && chance(s.rng, 500):
+	case (found && !known.Deleted) || (importing && chance(s.rng, 500)):
 		c = catalog.DeleteGroup{ID: g}
 	case int(g) > s.plan.Groups+s.plan.Spare && !importing: // only imports get these ids
 		return

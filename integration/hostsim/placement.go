@@ -163,7 +163,7 @@ func (s *Sim) collectLoad(h *host) {
 	complete := h.leads(wire.MetadataGroup)
 	for _, other := range s.hosts {
 		switch {
-		case !h.leads(wire.MetadataGroup) || !other.up || other != h && !s.link(h.id, other.id).up:
+		case !h.leads(wire.MetadataGroup) || !other.up || (other != h && !s.link(h.id, other.id).up):
 		// Only the leader asks, and only the nodes that it is connected to.
 		case other.paused() || chance(s.rng, s.rate(s.plan.Loss)/4):
 			// The node does not answer in time.

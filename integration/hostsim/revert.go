@@ -30,7 +30,7 @@ func (h *host) obsolete() bool { return h.onStaleDir || h.reverted }
 // reverting reports whether an image is about to be put back, or a node runs from one. No node may
 // join meanwhile, because a new node has no record by which to detect the revert.
 func (s *Sim) reverting() bool {
-	return s.loss.image != nil || s.loss.victim != nil && s.loss.victim.reverted
+	return s.loss.image != nil || (s.loss.victim != nil && s.loss.victim.reverted)
 }
 
 // savedStarts returns the record of starts that is saved on d, or an empty one.

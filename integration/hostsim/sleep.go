@@ -86,7 +86,7 @@ func (s *Sim) supported(h *host, st *multiraft.GroupStatus) bool {
 	// agrees reports whether node n is up, is h itself or is connected to h, and has the same term
 	// and leader as st.
 	agrees := func(n wire.NodeID) bool {
-		if n == wire.NoNode || !s.hosts[n-1].up || n != h.id && !s.link(h.id, n).up {
+		if n == wire.NoNode || !s.hosts[n-1].up || (n != h.id && !s.link(h.id, n).up) {
 			return false
 		}
 		other := s.hosts[n-1].status(st.ID)
@@ -108,7 +108,7 @@ func (s *Sim) supported(h *host, st *multiraft.GroupStatus) bool {
 // checkNoVoteAsleep returns an error if m, a message that h sends, grants a vote or pre-vote
 // although h's replica is asleep.
 func (h *host) checkNoVoteAsleep(m *wire.Message) error {
-	if m.Reject || m.Type != wire.MsgPreVoteReply && m.Type != wire.MsgVoteReply {
+	if m.Reject || (m.Type != wire.MsgPreVoteReply && m.Type != wire.MsgVoteReply) {
 		return nil
 	}
 	if st := h.status(m.Group); st.Asleep {

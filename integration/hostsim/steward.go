@@ -93,7 +93,7 @@ func (s *Sim) observe(h *host) *steward.Observation {
 		Planning: h.steward.schedule.Running(steward.PlanKey()),
 		Balanced: h.steward.balanced,
 		Alive: func(n wire.NodeID) bool {
-			return n == h.id || int(n) <= len(s.hosts) && s.link(h.id, n).up
+			return n == h.id || (int(n) <= len(s.hosts) && s.link(h.id, n).up)
 		},
 	}
 	if s.plan.Seed%bulkSeeds == 0 {

@@ -138,7 +138,7 @@ func (s *Sim) arrivePacket(h *host, f *frame) {
 func (e *streamEnd) Read(b []byte) (int, error) {
 	c := e.c
 	e.reader = c.current
-	readable := func() bool { return e.err != nil || len(e.inbox) > 0 && e.inbox[0].arrived }
+	readable := func() bool { return e.err != nil || (len(e.inbox) > 0 && e.inbox[0].arrived) }
 	if !c.block(readable) || e.err != nil {
 		return 0, errStream
 	}

@@ -39,7 +39,7 @@ func (r *Release) RenewDue(ctx context.Context) error {
 	var failures error
 	for _, c := range r.allCertificates(podRoster) {
 		data, err := r.readSecret(ctx, c.secret)
-		if errors.Is(err, ErrNotFound) || err == nil && certIssuer.isDue(data) {
+		if errors.Is(err, ErrNotFound) || (err == nil && certIssuer.isDue(data)) {
 			err = certIssuer.issue(ctx, c)
 		}
 		failures = errors.Join(failures, err)

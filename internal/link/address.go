@@ -39,7 +39,7 @@ func (m *Manager) correctAddress(
 	)
 	// Three cases are left to Follow: the keyspace does not exist yet, the operator asks for a new
 	// copy (Anew), or the attempt has failed for another reason than a source that is down.
-	if !exists || o.Anew || identifyErr != nil && !sourceDown {
+	if !exists || o.Anew || (identifyErr != nil && !sourceDown) {
 		return none, false, nil
 	}
 

@@ -222,7 +222,7 @@ func (b *backlogReplay) add(ctx context.Context, head state.Head, record state.R
 
 	// Flush between two revisions if possible, and inside one only if it is very large.
 	startsRevision := record.Revision > b.lastBuffered
-	if startsRevision && b.bytes >= maxQueuedBytes/2 || b.bytes >= maxQueuedBytes {
+	if (startsRevision && b.bytes >= maxQueuedBytes/2) || b.bytes >= maxQueuedBytes {
 		if err := b.flush(ctx); err != nil {
 			return err
 		}

@@ -282,7 +282,7 @@ func (c *comparer) confirmedWithRetry(ctx context.Context, what string, step com
 
 // raced reports whether a step failed only because the source changed, so that it can be repeated.
 func (c *comparer) raced(err error) bool {
-	return errors.Is(err, errRaced) || c.following && isCompacted(err)
+	return errors.Is(err, errRaced) || (c.following && isCompacted(err))
 }
 
 func isCompacted(err error) bool {

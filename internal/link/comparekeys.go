@@ -151,7 +151,7 @@ func firstDifference(ours, theirs []*mvccpb.KeyValue) *Difference {
 	// there, it lacks the other list's key.
 	for i := range max(len(ours), len(theirs)) {
 		switch {
-		case i == len(ours) || i < len(theirs) && bytes.Compare(theirs[i].Key, ours[i].Key) < 0:
+		case i == len(ours) || (i < len(theirs) && bytes.Compare(theirs[i].Key, ours[i].Key) < 0):
 			return keyDiffers("missing", theirs[i].Key, "exists at the source, but is missing in the keyspace")
 		case i == len(theirs) || !bytes.Equal(ours[i].Key, theirs[i].Key):
 			return keyDiffers("extra", ours[i].Key, "exists in the keyspace, but not at the source")

@@ -67,7 +67,7 @@ func (c *comparer) compareAccess(ctx context.Context, member *source.Client) (*D
 	// revision that is not known cannot differ.
 	sameRevision := !auth.Known || max(auth.Revision, 1) == max(c.r.link().AuthRevision, 1)
 	// Stop on an error, or if both the users and the revisions are equal.
-	if d, err := c.r.accessDifference(ctx, auth, theirs); err != nil || d == nil && sameRevision {
+	if d, err := c.r.accessDifference(ctx, auth, theirs); err != nil || (d == nil && sameRevision) {
 		return nil, err
 	}
 	// Copy the users, and compare again. A difference that remains is real only if the source's

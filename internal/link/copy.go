@@ -74,7 +74,7 @@ func (f *followLoop) copyOrWait(ctx context.Context, cause error) error {
 		return err
 	case err != nil && restoreUnrecorded && problemFromError(err).Kind == Restored:
 		return err
-	case longBacklog && (err == nil || errors.Is(err, mvccwire.ErrNoSpace) && f.machine.Summary().NoSpace):
+	case longBacklog && (err == nil || (errors.Is(err, mvccwire.ErrNoSpace) && f.machine.Summary().NoSpace)):
 		// The replay has succeeded, or has stopped because the keyspace's quota is full. No backoff
 		// is needed.
 		f.recopyDelay = 0
@@ -94,7 +94,7 @@ func (f *followLoop) copyOrWait(ctx context.Context, cause error) error {
 	for time.Now().Before(end) && syncutil.Sleep(ctx, idleProbeInterval) == nil {
 		// Stop waiting if the quota has changed, or if an administrator has asked for another try,
 		// which clears the problem.
-		if f.machine.Summary().Quota != quota || err != nil && f.problemSet.all()[copyingSnapshot].Kind == "" {
+		if f.machine.Summary().Quota != quota || (err != nil && f.problemSet.all()[copyingSnapshot].Kind == "") {
 			break
 		}
 		_, _ = f.probe(ctx, f.source) // keeps the reported lag current

@@ -117,7 +117,7 @@ func (m *Manager) Settle(ctx context.Context, id flotilla.GroupID) error {
 	}
 	// Only a keyspace that still follows can have left an unwanted fence: by an attempt under way
 	// (Switching), or by an aborted one whose alarm is not known to be lifted (Unlifted).
-	if !l.Follows() || l.State != linkwire.Switching && len(l.Unlifted) == 0 {
+	if !l.Follows() || (l.State != linkwire.Switching && len(l.Unlifted) == 0) {
 		return nil
 	}
 	if _, err := settleService.call(ctx, m, id, struct{}{}); err != nil {

@@ -27,7 +27,7 @@ var errNeedsSnapshot = errors.New("the source has compacted revisions that the c
 // from the source and an administrator has agreed to discard it. That consent is stored in the link
 // as Discard, the id of the group that may be replaced. r.id is this keyspace's group.
 func (r *runner) wantsCopy(l linkwire.Link) bool {
-	return l.State == linkwire.Copying || l.State == linkwire.Diverged && leaderStateOf(l).Discard == r.id
+	return l.State == linkwire.Copying || (l.State == linkwire.Diverged && leaderStateOf(l).Discard == r.id)
 }
 
 // followLoop is the loop that keeps a copy up to date. The copy is the keyspace here, and the

@@ -167,7 +167,7 @@ func (f *Forwarder) check(ctx context.Context, q clientRequest) error {
 	//     copy would then need a new snapshot.
 	//   - A user's request that names a lease. The user's right to the lease depends on the keys
 	//     that are attached to it now.
-	if q.op == mvccwire.OpCompact || q.hasUser && q.namesLease {
+	if q.op == mvccwire.OpCompact || (q.hasUser && q.namesLease) {
 		if _, err := f.Barrier(ctx); err != nil {
 			return err
 		}
@@ -321,7 +321,7 @@ func retryWhileBlocked(ctx context.Context, try func() error) error {
 func retryUntilDone(ctx context.Context, try func() error) error {
 	return repeatWhile(ctx, func(err error) bool {
 		e, ok := errors.AsType[*flotilla.Error](err)
-		return ok && e.Retryable() || isBlocked(err)
+		return (ok && e.Retryable()) || isBlocked(err)
 	}, try)
 }
 

@@ -119,7 +119,7 @@ func (s leaderService[Q, R]) callOnce(
 		}
 		// Return if a handler has run, or may have. Only CodeUnreachable proves that a failed call
 		// has not arrived.
-		if reply.Served || err != nil && flotilla.CodeOf(err) != flotilla.CodeUnreachable {
+		if reply.Served || (err != nil && flotilla.CodeOf(err) != flotilla.CodeUnreachable) {
 			return reply.Reply, err
 		}
 		// No runner has got the request. Find out whether waiting for one can help.

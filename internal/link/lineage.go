@@ -55,8 +55,8 @@ type lineage struct {
 // returns an error if the two cannot have the same past.
 func (l *lineage) addSourceKey(ours, theirs *mvccpb.KeyValue) error {
 	for _, revision := range []int64{theirs.CreateRevision, theirs.ModRevision} {
-		l.hasGapWrite = l.hasGapWrite || l.copyRevision < revision && revision <= l.compacted
-		l.wroteBeforeBump = l.wroteBeforeBump || l.copyRevision < revision && revision < l.copyRevision+minBump
+		l.hasGapWrite = l.hasGapWrite || (l.copyRevision < revision && revision <= l.compacted)
+		l.wroteBeforeBump = l.wroteBeforeBump || (l.copyRevision < revision && revision < l.copyRevision+minBump)
 	}
 	switch {
 	case theirs.CreateRevision > l.copyRevision: // created after the copy
@@ -97,7 +97,7 @@ func (l *lineage) addMissingKey(ours *mvccpb.KeyValue) {
 // Without a bump, a later write proves nothing, because it may have been made after the loss.
 func (l *lineage) hasLastWrite() bool {
 	bumped := l.compacted-l.copyRevision >= minBump
-	return l.newestUnchanged.GetModRevision() == l.lastPut || bumped && l.wroteBeforeBump
+	return l.newestUnchanged.GetModRevision() == l.lastPut || (bumped && l.wroteBeforeBump)
 }
 
 // result returns an error if the source seems to have been restored, by the second rule, or if
@@ -108,7 +108,7 @@ func (l *lineage) result() error {
 	switch {
 	case l.exact && l.newestMissing > 0:
 		return restoredf("it lacks a key that was created at revision %d", l.newestMissing)
-	case !l.hasGapWrite && (unexplained >= minBump || unexplained >= minLossyBump && l.newestMissing > l.lastCommon):
+	case !l.hasGapWrite && (unexplained >= minBump || (unexplained >= minLossyBump && l.newestMissing > l.lastCommon)):
 		return restoredf("it seems to have skipped the revisions from %d to %d, since none of its keys was written in them",
 			l.copyRevision+1, l.compacted)
 	}

@@ -112,7 +112,7 @@ func (s *session) relay(ctx context.Context, watch *source.Watch, last int64, ev
 		//     the compact revision.
 		through, gap := consecutive(last, events)
 		behind := through > last+1
-		if gap != 0 || (behind || wasBehind) && !leaderStateOf(s.r.link()).Flotilla {
+		if gap != 0 || ((behind || wasBehind) && !leaderStateOf(s.r.link()).Flotilla) {
 			if err := s.checkUncompacted(ctx, last+1); err != nil {
 				return err
 			}

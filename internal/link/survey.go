@@ -156,7 +156,7 @@ func (r *runner) survey(ctx context.Context, nodes []flotilla.NodeID, q source.Q
 	for a := range probeService.Each(ctx, r.m.host, nodes, probeRequest{r.id, l.Append(nil), q}) {
 		// A valid reply has one answer for each endpoint, or none if the voter could not ask
 		// the source.
-		if n := len(a.Reply.Answers); a.Err != nil || n != 0 && n != len(l.Endpoints) {
+		if n := len(a.Reply.Answers); a.Err != nil || (n != 0 && n != len(l.Endpoints)) {
 			s.silent = append(s.silent, a.Node)
 			continue
 		}

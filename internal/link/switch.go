@@ -113,7 +113,7 @@ var switchService = newLeaderService[switchRequest, SwitchResult]("link.switch")
 // A failed check is not an error: see SwitchResult.Refusal. An error says which side takes writes,
 // if that is known.
 func (m *Manager) Switch(ctx context.Context, id flotilla.GroupID, o SwitchOptions) (SwitchResult, error) {
-	if o.Bump < 0 || o.Bump > maxBump || o.Bump > 0 && !o.SourceLost {
+	if o.Bump < 0 || o.Bump > maxBump || (o.Bump > 0 && !o.SourceLost) {
 		return SwitchResult{}, &wire.Error{
 			Code:  wire.CodeBadRequest,
 			Group: id,

@@ -108,7 +108,7 @@ func (r *runner) refreshUsers(ctx context.Context, member *source.Client, listAg
 	// Copy if the users are stale, or if they differ. The exception is a list that has not changed
 	// since it differed last time. A snapshot has already failed to remove that difference, so
 	// another would not help.
-	if stale || difference != nil && !reflect.DeepEqual(access, u.differing) {
+	if stale || (difference != nil && !reflect.DeepEqual(access, u.differing)) {
 		if err := r.copyUsers(ctx, member, auth); err != nil {
 			return err
 		}

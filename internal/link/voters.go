@@ -136,7 +136,7 @@ func (l *surveyLog) steadyFor(members []source.Member, troubled bool) time.Durat
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	sameID := func(a, b source.Member) bool { return a.ID == b.ID }
-	if troubled != l.troubled || members != nil && l.members != nil && !slices.EqualFunc(members, l.members, sameID) {
+	if troubled != l.troubled || (members != nil && l.members != nil && !slices.EqualFunc(members, l.members, sameID)) {
 		l.changed = time.Now()
 	}
 	l.troubled = troubled

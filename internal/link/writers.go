@@ -210,7 +210,7 @@ func (r *runner) mayBeExpiry(ctx context.Context, s unmatchedWrite, live []int64
 
 	// pair is the encoded key-value pair, or nil if the copy did not have the key.
 	pair := fields[etcdfield.RangeResponseKvs]
-	if errors.Is(err, mvccwire.ErrCompacted) || err == nil && pair == nil {
+	if errors.Is(err, mvccwire.ErrCompacted) || (err == nil && pair == nil) {
 		return true, nil
 	}
 	lease := numberIn(pair, etcdfield.KeyValueLease)

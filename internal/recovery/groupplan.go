@@ -265,7 +265,7 @@ func reachableLevel(answers map[wire.NodeID]ReplicaReport) level.Level {
 func lastCommand(survivors []wire.NodeID, answers map[wire.NodeID]ReplicaReport) (last wire.Index) {
 	for _, n := range survivors {
 		a := answers[n]
-		if a.Top < keyspaceLevel || a.LastCommand == 0 && a.Report.Fault != "" {
+		if a.Top < keyspaceLevel || (a.LastCommand == 0 && a.Report.Fault != "") {
 			return 0
 		}
 		last = max(last, a.LastCommand)

@@ -231,7 +231,7 @@ func (gs Groups) takeStep(ctx context.Context, r *rescue) {
 		// The group has its quorum. Wait for a leader.
 	case initial.From != ops.FromSurvivor ||
 		latest.Source == wire.NoNode ||
-		latest.KeptUpTo < initial.KeptUpTo && latest.remains.LastTerm <= initial.remains.LastTerm:
+		(latest.KeptUpTo < initial.KeptUpTo && latest.remains.LastTerm <= initial.remains.LastTerm):
 		// The group needs a new leader, but the plan from the start of the call does not fit any
 		// more. The three conditions are: that plan did not recover the group from a survivor, or
 		// no replica is left, or the best log is now shorter than planned and has no later term.

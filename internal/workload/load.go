@@ -87,7 +87,7 @@ func New(cfg Config, tenants []Tenant) (*Load, error) {
 	if err := cfg.Mix.Validate(); err != nil {
 		return nil, err
 	}
-	if len(tenants) == 0 || cfg.Prefix == "" || cfg.Clients < 0 || !cfg.Paced && len(cfg.Mix.Requests) == 0 {
+	if len(tenants) == 0 || cfg.Prefix == "" || cfg.Clients < 0 || (!cfg.Paced && len(cfg.Mix.Requests) == 0) {
 		return nil, errors.New("a load needs tenants, a prefix, clients, and at full speed a request")
 	}
 

@@ -94,7 +94,7 @@ func (r *round) paced(ctx context.Context) Result {
 	for ; len(r.schedule) > 0 && r.schedule[0].next < r.length; due++ {
 		first := &r.schedule[0]
 		at := r.began.Add(first.next)
-		if wait := time.Until(at); ctx.Err() != nil || wait > 0 && syncutil.Sleep(ctx, wait) != nil {
+		if wait := time.Until(at); ctx.Err() != nil || (wait > 0 && syncutil.Sleep(ctx, wait) != nil) {
 			break
 		}
 		r.counts.lateness.add(time.Since(at))

@@ -50,7 +50,7 @@ func appendCommand(b []byte, op byte, from, to Account, amount Amount) []byte {
 
 // Vet is for Config.Vet. It refuses commands that no replica could apply.
 func Vet(command []byte) error {
-	if len(command) != commandSize || command[0] != version || command[1] != opDeposit && command[1] != opTransfer {
+	if len(command) != commandSize || command[0] != version || (command[1] != opDeposit && command[1] != opTransfer) {
 		return fmt.Errorf("%d bytes that are no command of a ledger of version %d", len(command), version)
 	}
 	return nil

@@ -102,7 +102,7 @@ func (s *txAccounts) execute(c []byte) []byte {
 	case op == opTransfer && fromBalance < amount:
 		// The source's balance is too low.
 		status = Short
-	case !toItself && (toBalance > math.MaxUint64-amount || toBalance == 0 && amount > 0 && s.nonEmpty >= MaxAccounts):
+	case !toItself && (toBalance > math.MaxUint64-amount || (toBalance == 0 && amount > 0 && s.nonEmpty >= MaxAccounts)):
 		// The target's balance would overflow, or it would be one account too many.
 		status = Full
 	case toItself:

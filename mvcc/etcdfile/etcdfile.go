@@ -82,7 +82,7 @@ func position(r state.Record) []byte {
 // readPosition is the inverse of position. It sets only Revision, Sub and Deleted in the record.
 func readPosition(b []byte) (state.Record, error) {
 	deleted := len(b) == positionBytes+1 && b[positionBytes] == 't'
-	if len(b) != positionBytes && !deleted || b[8] != '_' {
+	if (len(b) != positionBytes && !deleted) || b[8] != '_' {
 		return state.Record{}, faultf("the file is damaged: %.20x is not a revision", b)
 	}
 	return state.Record{

@@ -124,7 +124,7 @@ type entry[ID cmp.Ordered] struct {
 
 // newSchedule returns an empty set of entries, ordered by time and then by id.
 func newSchedule[ID cmp.Ordered]() *btree.BTreeG[entry[ID]] {
-	less := func(a, b entry[ID]) bool { return a.at < b.at || a.at == b.at && a.id < b.id }
+	less := func(a, b entry[ID]) bool { return a.at < b.at || (a.at == b.at && a.id < b.id) }
 	return btree.NewBTreeGOptions(less, btree.Options{NoLocks: true})
 }
 

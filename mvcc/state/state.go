@@ -258,7 +258,7 @@ func (r *rules) admitPart(index int64, body []byte) error {
 
 func (r *rules) admitLease(l Lease) error {
 	switch {
-	case r.lastRevision != 0 || r.lastLease != 0 && l.ID <= r.lastLease:
+	case r.lastRevision != 0 || (r.lastLease != 0 && l.ID <= r.lastLease):
 		// Leases come before all records, and by rising id. r.lastRevision is nonzero after a
 		// record.
 		return invalid("lease %d is out of order", l.ID)
@@ -271,14 +271,14 @@ func (r *rules) admitLease(l Lease) error {
 
 func (r *rules) admitRecord(rec Record) error {
 	inRange := rec.Revision >= 1 && rec.Revision <= r.head.Revision && rec.Sub >= 0
-	follows := rec.Revision > r.lastRevision || rec.Revision == r.lastRevision && rec.Sub > r.lastSub
+	follows := rec.Revision > r.lastRevision || (rec.Revision == r.lastRevision && rec.Sub > r.lastSub)
 	if !inRange || !follows {
 		return invalid("record %d.%d is out of order", rec.Revision, rec.Sub)
 	}
 	kv, err := mvccwire.ReadKeyValue(rec.KV)
 	wellFormed := err == nil && len(rec.KV) <= MaxRecord && len(kv.Key) > 0
 	validPut := kv.ModRevision == rec.Revision && kv.Version >= 1 && kv.Version <= maxRevision
-	if !wellFormed || !rec.Deleted && !validPut {
+	if !wellFormed || (!rec.Deleted && !validPut) {
 		return invalid("record %d.%d is malformed or too large", rec.Revision, rec.Sub)
 	}
 	r.lastRevision, r.lastSub = rec.Revision, rec.Sub

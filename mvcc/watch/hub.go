@@ -52,7 +52,7 @@ func (h *Hub) count(w *watch, change int) {
 // It ignores a batch that does not begin right after Revision, one that is empty, and one without
 // previous records (NoPrev) while some watch needs those.
 func (h *Hub) Publish(b Batch) {
-	if b.From != h.revision+1 || b.Empty() || b.NoPrev && h.WantsPrev() {
+	if b.From != h.revision+1 || b.Empty() || (b.NoPrev && h.WantsPrev()) {
 		return
 	}
 	// b.gone says that a compaction has removed revision b.From. Cancel the watches whose next

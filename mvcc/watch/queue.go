@@ -126,7 +126,7 @@ func (q *queue) deliver(w *watch, e *Event) {
 	}
 
 	r := q.openResponse(w)
-	if r == nil || r.Revision != e.Revision && r.bytes+e.size() > responseBytes {
+	if r == nil || (r.Revision != e.Revision && r.bytes+e.size() > responseBytes) {
 		w.lastResponse = q.push(Response{
 			ID:       w.id,
 			prevKV:   w.PrevKV,

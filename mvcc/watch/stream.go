@@ -209,7 +209,7 @@ func (s *Stream) catchUp(b Batch, l *Leap) {
 		// fallen behind is spared for as long as the replica still has its events. It is canceled
 		// only if the batch shows that revision b.From is gone, and the watch needs that revision
 		// or an earlier one.
-		if w.next < b.Compacted && (!w.wasLive || b.gone() && w.next <= b.From) {
+		if w.next < b.Compacted && (!w.wasLive || (b.gone() && w.next <= b.From)) {
 			w.cancelCompacted(b.Compacted)
 		}
 	}
@@ -221,7 +221,7 @@ func (s *Stream) catchUp(b Batch, l *Leap) {
 		var events []Event
 		events, rest = firstRevision(rest)
 		addedBytes := s.bytes - bytesBefore
-		if addedBytes >= s.maxBytes || addedBytes > 0 && !s.tryReserve(s.bytes+queuedSize(events), false) {
+		if addedBytes >= s.maxBytes || (addedBytes > 0 && !s.tryReserve(s.bytes+queuedSize(events), false)) {
 			through = events[0].Revision - 1
 			break
 		}

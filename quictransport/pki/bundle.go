@@ -127,7 +127,7 @@ func (b *Bundle) chain() []*x509.Certificate {
 // trustedBy reports whether ca is the signing CA, or has issued the signing CA.
 func (b *Bundle) trustedBy(ca *x509.Certificate) bool {
 	signer := b.CAs[0]
-	return signer.Equal(ca) || bytes.Equal(signer.RawIssuer, ca.RawSubject) && signer.CheckSignatureFrom(ca) == nil
+	return signer.Equal(ca) || (bytes.Equal(signer.RawIssuer, ca.RawSubject) && signer.CheckSignatureFrom(ca) == nil)
 }
 
 func fileNames(r Role) (cert, key string) {

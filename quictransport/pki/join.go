@@ -303,9 +303,9 @@ func plausibleHost(h string) bool {
 		return false
 	}
 	return !strings.ContainsFunc(h, func(r rune) bool {
-		return !(r >= 'a' && r <= 'z' ||
-			r >= 'A' && r <= 'Z' ||
-			r >= '0' && r <= '9' ||
+		return !((r >= 'a' && r <= 'z') ||
+			(r >= 'A' && r <= 'Z') ||
+			(r >= '0' && r <= '9') ||
 			r == '.' ||
 			r == '-' ||
 			r == '_')

@@ -88,8 +88,8 @@ func ValidateCluster(name string) error {
 	}
 	for i := range len(name) {
 		c := name[i]
-		alphanumeric := c >= 'a' && c <= 'z' || c >= '0' && c <= '9'
-		innerSeparator := i > 0 && i < len(name)-1 && (c == '-' || c == '.' && name[i-1] != '.')
+		alphanumeric := (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9')
+		innerSeparator := i > 0 && i < len(name)-1 && (c == '-' || (c == '.' && name[i-1] != '.'))
 		if !alphanumeric && !innerSeparator {
 			return fmt.Errorf("cluster name %q: only a-z, 0-9 and inner '-' and '.' are allowed", name)
 		}

@@ -69,7 +69,7 @@ func (r Rights) All() bool { return r == AllRights() }
 
 // MayRead reports whether r allows reading and watching the keyspace of this name.
 func (r Rights) MayRead(keyspace string) bool {
-	return r.Scope == ScopeCluster || r.Scope == ScopeKeyspace && r.Keyspace == keyspace
+	return r.Scope == ScopeCluster || (r.Scope == ScopeKeyspace && r.Keyspace == keyspace)
 }
 
 // MayWrite reports whether r allows changing the keyspace of this name.

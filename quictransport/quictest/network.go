@@ -180,5 +180,5 @@ func (r *router) drops(p simnet.Packet) bool {
 	if r.maxPayload > 0 && len(p.Data) > r.maxPayload {
 		return true
 	}
-	return r.cut[directedLink{p.From.String(), p.To.String()}] || r.loss > 0 && r.rng.Float64() < r.loss
+	return r.cut[directedLink{p.From.String(), p.To.String()}] || (r.loss > 0 && r.rng.Float64() < r.loss)
 }

@@ -183,7 +183,7 @@ func (s *Store) checkFlush(size int64) (err error) {
 	// b.err is the error of the last flush. If that flush lacked space and this commit has entries,
 	// flush again. After a permanent failure (broken), flush writes nothing and just returns the
 	// earlier error.
-	if b := a.backlog(); b.broken() || b.err != nil && size > 0 {
+	if b := a.backlog(); b.broken() || (b.err != nil && size > 0) {
 		err = a.flush(txExtras{})
 	}
 	if err != nil && !errors.Is(err, wire.ErrNoSpace) {

@@ -88,7 +88,7 @@ func (s *Store) appendDrained(recs []record) []record {
 	drain := s.writer.drain
 	// The copies need more space before the old file can be removed. So draining pauses while the
 	// disk is nearly full (lowSpace), unless Reclaim has asked for it.
-	if drain == nil || s.writer.lowSpace && !s.writer.reclaiming {
+	if drain == nil || (s.writer.lowSpace && !s.writer.reclaiming) {
 		return recs
 	}
 

@@ -460,7 +460,7 @@ func (r *replay) replayRecord(seg *segment, seq uint64, rec *record) {
 	if err := shape.Apply(u); err != nil {
 		// Do not report this for a group with known damage. Records may have been skipped, so its
 		// later ones need not fit.
-		if g == nil || r.trusted(u.Group) && g.openErr == nil {
+		if g == nil || (r.trusted(u.Group) && g.openErr == nil) {
 			r.suspect(u.Group, &CorruptionError{
 				File:   seg.path,
 				Key:    blobName(seq),

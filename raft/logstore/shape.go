@@ -135,7 +135,7 @@ func (s *Shape) reset(u *wire.LogUpdate, settled wire.Index) string {
 		return ""
 	case uint64(u.ResetTo) >= wire.MaxNumber:
 		return "index over the limit"
-	case !u.SetHardState || !u.Create && !u.SetMembership:
+	case !u.SetHardState || (!u.Create && !u.SetMembership):
 		// A reset needs a hard state and a membership. Create brings a membership too, so either
 		// flag will do.
 		return "reset without hard state or membership"
@@ -176,7 +176,7 @@ func (s *Shape) entries(u *wire.LogUpdate) string {
 			return fmt.Sprintf("entry %d of term %d in term %d", e.Index, e.Term, s.Hard.Term)
 		case i > 0 && e.Term < u.Entries[i-1].Term:
 			return fmt.Sprintf("term goes back at entry %d", e.Index)
-		case !e.Kind.Valid() || e.Kind == wire.EntryEmpty && len(e.Data) != 0:
+		case !e.Kind.Valid() || (e.Kind == wire.EntryEmpty && len(e.Data) != 0):
 			return fmt.Sprintf("entry %d of kind %d with %d bytes", e.Index, e.Kind, len(e.Data))
 		case len(e.Data) > wire.MaxEntryData:
 			return fmt.Sprintf("entry %d has %d bytes, %d at most", e.Index, len(e.Data), wire.MaxEntryData)

@@ -140,7 +140,7 @@ func (w *worker) unfit(g *group) bool {
 	return w.draining ||
 		g.isBehind() ||
 		!g.localCondition().CanLead() ||
-		g.condition() == Replaying && g.snaps.applied < g.handedOut
+		(g.condition() == Replaying && g.snaps.applied < g.handedOut)
 }
 
 // newlyStuck reports whether g has only just become Stuck. If its followers are stuck on the same

@@ -416,7 +416,7 @@ const maxQuickValidateBytes = 16 << 10
 // That is so if the group has no validator. Otherwise the validator must be declared quick and
 // never call runtime.Goexit, and the command must be small.
 func (g *group) validateIsQuick(command []byte) bool {
-	return g.validate == nil || g.quickValidate && g.e.cfg.NoGoexit && len(command) <= maxQuickValidateBytes
+	return g.validate == nil || (g.quickValidate && g.e.cfg.NoGoexit && len(command) <= maxQuickValidateBytes)
 }
 
 func (f *forwardedProposal) handleResponse(out outcome) {

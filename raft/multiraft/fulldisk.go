@@ -48,7 +48,7 @@ func (l *logWriter) markClosing(id wire.GroupID) {
 // mayUseReserve reports whether the entries of group id may use the reserve.
 func (l *logWriter) mayUseReserve(id wire.GroupID) bool {
 	until, closing := l.closing.Load(id)
-	return id == wire.MetadataGroup || closing && l.e.ticks.Load() < until.(int64)
+	return id == wire.MetadataGroup || (closing && l.e.ticks.Load() < until.(int64))
 }
 
 // logFull reports whether the log refuses the entries of g for lack of space. For group 0 that is
@@ -107,7 +107,7 @@ func (l *logWriter) commitFromReserve() error {
 		if err != nil {
 			return err
 		}
-		exhausted = exhausted || refused && group == wire.MetadataGroup
+		exhausted = exhausted || (refused && group == wire.MetadataGroup)
 	}
 	l.reserveExhausted.Store(exhausted)
 

@@ -210,7 +210,7 @@ func supersedes(next, m *wire.Message) bool {
 	// their entries follow, and the same Context.
 	return next.Type == m.Type &&
 		next.Term == m.Term &&
-		(m.Type == wire.MsgHeartbeat || next.Index == m.Index && next.Context == m.Context)
+		(m.Type == wire.MsgHeartbeat || (next.Index == m.Index && next.Context == m.Context))
 }
 
 // endLingering queues all lingering messages if their time is up or the engine is closing. If the

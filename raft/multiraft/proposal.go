@@ -226,7 +226,7 @@ func (q *pendingQueue) len() int { return len(q.entries) - q.head }
 func (q *pendingQueue) add(p pendingEntry) {
 	if n := q.len(); n > 0 {
 		last := &q.entries[len(q.entries)-1]
-		assert.That(p.term > last.term || p.term == last.term && p.index > last.index,
+		assert.That(p.term > last.term || (p.term == last.term && p.index > last.index),
 			"proposals in order: %d/%d after %d/%d", p.index, p.term, last.index, last.term)
 	}
 	// Reclaim the space of the finished entries once they are at least half of the slice. A busy

@@ -334,7 +334,7 @@ func (e *Engine) queryWithFallback(ctx context.Context, id wire.GroupID, request
 			answer, err := e.QueryAt(ctx, refusal.Leader, id, request)
 			// The leader's answer is final, unless the error is temporary or that node has no
 			// replica.
-			if err == nil || !g.toWireError(err).Retryable() && wire.CodeOf(err) != wire.CodeUnknownGroup {
+			if err == nil || (!g.toWireError(err).Retryable() && wire.CodeOf(err) != wire.CodeUnknownGroup) {
 				return answer, err
 			}
 			if tries >= 2*e.cfg.electionTicks() {

@@ -134,7 +134,7 @@ func (e *Engine) RestartGroup(ctx context.Context, id wire.GroupID, r Restart) e
 
 	cfg := r.Config(intact)
 	// The configuration must be for this group. It may lack a machine only if Fault says why.
-	if cfg.ID != id || cfg.Machine == nil && cfg.Fault == nil {
+	if cfg.ID != id || (cfg.Machine == nil && cfg.Fault == nil) {
 		return fmt.Errorf("restart group %d: state machine is missing", id)
 	}
 

@@ -291,7 +291,7 @@ func (g *group) isStaleHeartbeatReply(m *wire.Message) bool {
 // n is one of its other members.
 func (g *group) reliesOn(n wire.NodeID) bool {
 	v := g.view.Load()
-	return g.core != nil && (v.leader == n || v.role == raft.Leader && slices.Contains(g.sleep.members, n))
+	return g.core != nil && (v.leader == n || (v.role == raft.Leader && slices.Contains(g.sleep.members, n)))
 }
 
 // wakeIfReliesOn wakes g if it relies on node n. If all is well, the group sleeps again after one
@@ -317,7 +317,7 @@ func (e *Engine) wakeGroup(id wire.GroupID) {
 // peerLost tells g's core that node n is gone, if it relies on that node or is campaigning.
 func (w *worker) peerLost(g *group, n wire.NodeID) {
 	role := g.view.Load().role
-	if g.core == nil || !g.reliesOn(n) && role != raft.PreCandidate && role != raft.Candidate {
+	if g.core == nil || (!g.reliesOn(n) && role != raft.PreCandidate && role != raft.Candidate) {
 		return
 	}
 	defer w.quarantineOnPanic(g)

@@ -224,7 +224,7 @@ func (w *worker) requestNewerSnapshot(g *group, core *raft.Core) {
 // damaged twice.
 func isSnapshotUnusable(err error) bool {
 	refused, ok := errors.AsType[*snapshotstream.RefusedError](err)
-	return errors.Is(err, snapshotstream.ErrCorrupt) || ok && refused.Reason == snapshotstream.ReasonQuarantined
+	return errors.Is(err, snapshotstream.ErrCorrupt) || (ok && refused.Reason == snapshotstream.ReasonQuarantined)
 }
 
 // takeSendSlot takes one of the node's SnapshotSends slots. It returns false if all are taken.

@@ -113,7 +113,7 @@ func checkHasCommitted(m *Model, n wire.NodeID, after, upTo wire.Index) error {
 // onlyVotersCampaign checks that a node never asks for a vote while it knows that it is not
 // a voter.
 func onlyVotersCampaign(m *Model, e *Event) error {
-	if e.Kind != EventSend || e.Message.Type != wire.MsgVote && e.Message.Type != wire.MsgPreVote {
+	if e.Kind != EventSend || (e.Message.Type != wire.MsgVote && e.Message.Type != wire.MsgPreVote) {
 		return nil
 	}
 	if r := m.Replica(e.Node); !r.Membership.IsVoter(e.Node) {

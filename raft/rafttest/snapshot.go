@@ -73,7 +73,7 @@ func (c *Cluster) TakeSnapshot(id wire.NodeID) (s wire.Snapshot, err error) {
 	n := c.nodes[id]
 	c.callCore(n, func() {
 		s, err = n.core.SnapshotAt(c.model.Replica(id).Applied)
-		if err != nil || len(n.snaps) > 0 && n.newest().Index >= s.Index {
+		if err != nil || (len(n.snaps) > 0 && n.newest().Index >= s.Index) {
 			return
 		}
 		n.store(&Snapshot{Snapshot: s, machine: slices.Clip(n.machine)})

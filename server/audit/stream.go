@@ -98,7 +98,7 @@ func (s *stream) add(e Event) {
 		clear(s.used)
 	}
 	// Drop the event if the queue is full, or if its source has used up its bytes for this second.
-	if len(s.queue) >= queueBytes || rateLimit > 0 && s.used[counterKey(s.used, from)] >= rateLimit {
+	if len(s.queue) >= queueBytes || (rateLimit > 0 && s.used[counterKey(s.used, from)] >= rateLimit) {
 		s.lost[counterKey(s.lost, from)]++
 		s.lostEver.Add(1)
 		return

@@ -231,7 +231,7 @@ func (history *keyspaceHistory) compareWith(at position, t *target) auditResult 
 	// Any base is enough, because the changes after it lead to the newest state. But an encrypted
 	// backup, which has recipients, needs the latest base, since an older base may be encrypted to
 	// another key.
-	result.Baseless = len(bases) == 0 || len(t.recipients) > 0 && !slices.ContainsFunc(bases, isLatest)
+	result.Baseless = len(bases) == 0 || (len(t.recipients) > 0 && !slices.ContainsFunc(bases, isLatest))
 	if len(bases) == 0 {
 		return result
 	}

@@ -89,7 +89,7 @@ func (s *Shipper) beginJob(g flotilla.GroupID, work string, timeout time.Duratio
 		j.running = map[flotilla.GroupID]bool{}
 		j.failed = map[flotilla.GroupID]time.Time{}
 	}
-	if j.running[g] || g != wire.MetadataGroup && (len(j.running) >= maxJobs || time.Since(j.failed[g]) < jobBackoff) {
+	if j.running[g] || (g != wire.MetadataGroup && (len(j.running) >= maxJobs || time.Since(j.failed[g]) < jobBackoff)) {
 		return
 	}
 
@@ -184,7 +184,7 @@ func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 		// The group was never saved, or an audit of the bucket has not found its snapshot.
 		missing := !known || s.audits.of(g.ID).Baseless
 		interval := time.Duration(t.settings.EverySeconds) * time.Second
-		if missing || r.Applied > at.Index && at.snapshotOlderThan(interval) {
+		if missing || (r.Applied > at.Index && at.snapshotOlderThan(interval)) {
 			s.beginJob(g.ID, workSnapshots, snapshotTimeout, func(ctx context.Context) error {
 				return s.saveGroup(ctx, t, g.ID)
 			})

@@ -107,7 +107,7 @@ func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times
 		return err
 	})
 	// Ignore damaged or missing data. Return any other error, and any that a retry might avoid.
-	if isPieceError(err) || IsUnsound(err) && !isTransient(err) {
+	if isPieceError(err) || (IsUnsound(err) && !isTransient(err)) {
 		return nil
 	}
 	return err
@@ -132,7 +132,7 @@ func (r *Reader) choicesAt(
 	bases := history.ofKind(kindBase)
 	c := history.chainFrom(bases[0])
 	for _, base := range bases {
-		if base.To <= f.doubtAfterIndex || base.To > c.end.To && base.To <= f.afterIndex {
+		if base.To <= f.doubtAfterIndex || (base.To > c.end.To && base.To <= f.afterIndex) {
 			c = history.chainFrom(base)
 		}
 	}
@@ -150,7 +150,7 @@ func (r *Reader) choicesAt(
 	err = r.advance(ctx, s, c.changes, func(next change) (bool, error) {
 		afterTime := next.leaderTime() > at.UnixMilli()
 		afterFall := next.Index > f.afterIndex
-		if afterTime && !passedTime || afterFall && !passedFall {
+		if (afterTime && !passedTime) || (afterFall && !passedFall) {
 			if err := s.flush(); err != nil {
 				return false, err
 			}
@@ -167,7 +167,7 @@ func (r *Reader) choicesAt(
 	// The choices are complete if the replay began before the doubtful commands or at the oldest
 	// base, reached the fall, and was not cut short by a gap in the backup.
 	beganEarlyEnough := c.base.To <= max(f.doubtAfterIndex, bases[0].To)
-	sawEnough := passedTime && passedFall || c.afterGap == nil
+	sawEnough := (passedTime && passedFall) || c.afterGap == nil
 	return choices, s.index >= f.afterIndex && beganEarlyEnough && sawEnough
 }
 
@@ -227,7 +227,7 @@ func explainTimes(histories []*keyspaceHistory, m Moment, err error) error {
 func (p *plan) checkSnapshotTimes(snapshots map[wire.GroupID][]piece) {
 	for _, id := range slices.Sorted(maps.Keys(snapshots)) {
 		_, used := p.snapshots[id]
-		if p.moment.Time.IsZero() || !used && id != wire.MetadataGroup {
+		if p.moment.Time.IsZero() || (!used && id != wire.MetadataGroup) {
 			continue
 		}
 		if f, found := newTimeline(&keyspaceHistory{snapshots[id]}).fallAt(p.moment.Time); found {

@@ -110,7 +110,7 @@ func (f *fallback) next() (chain, bool) {
 		// There are two proofs that a base is not later than the moment. Either the keyspace had
 		// already reached the base's index by the moment. Or the base's own time or revision is not
 		// after the moment, and the base lies within the target chain.
-		if base.To <= reachedIndex || base.To <= f.target.end.To && !f.moment.precedes(base) {
+		if base.To <= reachedIndex || (base.To <= f.target.end.To && !f.moment.precedes(base)) {
 			return f.usable.chainFrom(base), true
 		}
 	}

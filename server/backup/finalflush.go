@@ -120,7 +120,7 @@ func (o keyspaceObserver) Commands(g flotilla.GroupID, batch []flotilla.Command)
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	f := fs.of[g]
-	if f == nil || f.stopped || len(batch) > 0 && batch[len(batch)-1].Index <= f.extent.To {
+	if f == nil || f.stopped || (len(batch) > 0 && batch[len(batch)-1].Index <= f.extent.To) {
 		return
 	}
 

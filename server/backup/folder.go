@@ -72,7 +72,7 @@ func (s *Shipper) chooseFolder(ctx context.Context, t *target) error {
 	idInUse := false
 	var own foundLife
 	for id, life := range lives {
-		idInUse = idInUse || life.cluster == s.cluster() && id != life.cluster
+		idInUse = idInUse || (life.cluster == s.cluster() && id != life.cluster)
 		for _, peer := range peers {
 			followed := func(series uint64) bool { return slices.Contains(peer.Followed, series) }
 			if life.began > own.began && slices.ContainsFunc(life.series, followed) {
@@ -88,7 +88,7 @@ func (s *Shipper) chooseFolder(ctx context.Context, t *target) error {
 
 	has, err := hasHistory(ctx, t.bucket, s.cluster())
 	switch {
-	case err != nil || !has && !idInUse:
+	case err != nil || (!has && !idInUse):
 		// Unless the listing has failed, no life has used the cluster's id. t keeps pointing at the
 		// folder of that id.
 		return err

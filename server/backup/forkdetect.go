@@ -337,7 +337,7 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 func isForeign(view *catalog.View, e extent) bool {
 	g, found := view.FindGroup(e.Group)
 	temporary := g.Until != 0 || strings.Contains(e.Name, "-restoring-")
-	return !isDeleted(view, e.Group) && (!found || e.Kind == kindEnded || g.Name != e.Name && !temporary)
+	return !isDeleted(view, e.Group) && (!found || e.Kind == kindEnded || (g.Name != e.Name && !temporary))
 }
 
 // subject names the group or keyspace of e, for messages.

@@ -175,7 +175,7 @@ type positionsFileState struct {
 // the series has changed or if last is true. The caller sets last in its final call.
 func (s *Shipper) storePositions(was positionsFileState, last bool) positionsFileState {
 	now := positionsFileState{series: s.series.Load(), version: s.tracker.version(), at: time.Now()}
-	if now.version == was.version || !last && now.series == was.series && time.Since(was.at) < storeInterval {
+	if now.version == was.version || (!last && now.series == was.series && time.Since(was.at) < storeInterval) {
 		return was
 	}
 	series, positions := s.tracker.all()

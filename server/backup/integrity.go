@@ -58,7 +58,7 @@ func (p *plan) checkEnds() {
 		// until is the time up to which the chain is known to have every write. err says that the
 		// keyspace is truncated.
 		switch until, err := p.watermarks.completeUntil(c); {
-		case c.afterGap != nil || !at.IsZero() && !at.After(until):
+		case c.afterGap != nil || (!at.IsZero() && !at.After(until)):
 			// There is nothing to report in two cases. If the chain ends at a hole, it is not the
 			// end of the keyspace, so the watermark says nothing about it. If at is no later than
 			// until, the chain has every write up to at.

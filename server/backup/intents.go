@@ -117,7 +117,7 @@ func (v *inventory) deleteFulfilled(ctx context.Context, t *target, intents []ex
 	for _, e := range intents {
 		covers := func(x inventoryEntry) bool {
 			same := x.Kind == e.Kind && x.From == e.From && x.To == e.To && x.Last == e.Last
-			return same || x.Kind == kindBase && e.Kind != kindEnded && x.To > e.To
+			return same || (x.Kind == kindBase && e.Kind != kindEnded && x.To > e.To)
 		}
 		givenUp := time.Since(timeAt(e.Last)) > intentLifetime
 		if givenUp || slices.ContainsFunc(v.entries[historyID{e.Name, e.Group}], covers) {

@@ -48,7 +48,7 @@ func (s *Shipper) Review(ctx context.Context, name string) (review ops.BackupRev
 	id, exists := view.Keyspace(name)
 	if g, _ := view.FindGroup(id); exists && !hasMajority(g.Members.Voters, reached) {
 		groups = []survivors{{group: id, name: name, nodes: s.reachedMembers(&g)}}
-	} else if exists || view.Recovery().Index == 0 && hadLeader {
+	} else if exists || (view.Recovery().Index == 0 && hadLeader) {
 		// Nothing is lost. Either the keyspace has its quorum, or group 0 has a leader and was
 		// never recovered (the Index of the last recovery is 0).
 		return review, nil
@@ -156,7 +156,7 @@ func (s *Shipper) watchLeftBehind(view *catalog.View) {
 	// Stop if the review is current and has found nothing. Otherwise look at the bucket once per
 	// interval, or sooner if an audit was asked for.
 	current := b.reviewedFor == reconciliationOf(view)
-	if current && len(previous.Lives()) == 0 || time.Since(b.checked) < leftBehindInterval && !s.audits.wanted.Load() {
+	if (current && len(previous.Lives()) == 0) || (time.Since(b.checked) < leftBehindInterval && !s.audits.wanted.Load()) {
 		return
 	}
 

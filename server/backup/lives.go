@@ -248,7 +248,7 @@ func chooseLife(ctx context.Context, b bucket.Bucket, s Source) (foundLife, erro
 	// id, unless it is LatestLife.
 	fitting := maps.Clone(all)
 	maps.DeleteFunc(fitting, func(id wire.ClusterID, l foundLife) bool {
-		return !fits(l.cluster, s.Cluster) && !fits(id, s.Cluster) || s.Life != LatestLife && !fits(id, s.Life)
+		return (!fits(l.cluster, s.Cluster) && !fits(id, s.Cluster)) || (s.Life != LatestLife && !fits(id, s.Life))
 	})
 	if len(fitting) == 1 {
 		return slices.Collect(maps.Values(fitting))[0], nil

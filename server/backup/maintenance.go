@@ -357,7 +357,7 @@ func (b *batch) sort(
 
 // hasRoomFor reports whether a pack fits into the batch. The first pack always fits.
 func (b *batch) hasRoomFor(o bucket.Object) bool {
-	return b.size == 0 || b.size+o.Size <= b.limit && b.count < maxSpoolSections
+	return b.size == 0 || (b.size+o.Size <= b.limit && b.count < maxSpoolSections)
 }
 
 // addPack downloads a pack into the batch. A pack that cannot be decoded is skipped. It stays in
@@ -486,7 +486,7 @@ func extentOf(sections []locatedSection) extent {
 // verifies the upload, because the packs are deleted afterwards.
 func (b *batch) put(ctx context.Context, t *target, run []locatedSection) error {
 	e := run[0].Extent
-	if e.Kind != kindBase && e.Kind != kindChanges || catalog.CheckKeyspaceName(e.Name) != nil {
+	if (e.Kind != kindBase && e.Kind != kindChanges) || catalog.CheckKeyspaceName(e.Name) != nil {
 		// Check the name, because it becomes part of a path.
 		return fmt.Errorf("a pack has a section of kind %d for %.64q", e.Kind, e.Name)
 	}

@@ -131,7 +131,7 @@ func (r *Reader) checkRevisions(ctx context.Context, history *keyspaceHistory) e
 			(next.From < jumpedTo.To || next.Revision == laggingRevision):
 			laggingRevision = next.Revision
 			continue
-		case rise < 0 && next.Kind == kindBase || -rise > minBump:
+		case (rise < 0 && next.Kind == kindBase) || -rise > minBump:
 			// A real fall. The revision of a base is exact, whereas that of changes may lag by up
 			// to minBump.
 			return mixedError(next, prev)
@@ -164,7 +164,7 @@ func (r *Reader) mayHaveBumped(ctx context.Context, history *keyspaceHistory, pr
 		var found bool
 		err := r.readPieces(ctx, []piece{c}, func(_ extent, content io.Reader) error {
 			return readChanges(content, func(command change) error {
-				found = found || command.Index <= next.To && linkwire.MayBump(command.Data)
+				found = found || (command.Index <= next.To && linkwire.MayBump(command.Data))
 				return nil
 			})
 		})

@@ -167,7 +167,7 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 		//   - The keyspace was made by a restore that has not finished, and was never shipped. Such
 		//     a keyspace has only ever had a temporary name, and has Until set, the time of its
 		//     deletion.
-		if machine == nil || g.Name == "" || !known && g.Until != 0 && !s.hadRealName(&g) {
+		if machine == nil || g.Name == "" || (!known && g.Until != 0 && !s.hadRealName(&g)) {
 			s.tracker.markIdle(id, wire.MaxNumber)
 			return
 		}
@@ -194,7 +194,7 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 		ships := r.Err == nil &&
 			!g.Spreading &&
 			!s.isUnverified(id) &&
-			(leads || overdue && r.Leader == wire.NoNode || s.tracker.hasTakenOver(id, time.Now().UnixMilli()))
+			(leads || (overdue && r.Leader == wire.NoNode) || s.tracker.hasTakenOver(id, time.Now().UnixMilli()))
 		// A life is one history of the cluster in the bucket. Life is set if the bucket has an
 		// earlier life of this cluster. That life may have later writes than this replica. A
 		// restore would nevertheless take a first base in the new life for the newest state. So

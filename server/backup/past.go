@@ -398,7 +398,7 @@ func (w Written) describe(name string, present wire.ClusterID, view *catalog.Vie
 	life, moment := w.Flags(present.String())
 	// The keyspace was deleted, and not lost, if the backup has recorded that. For the present life
 	// (life == ""), the catalog may know it too.
-	k := ops.PastKeyspace{Name: name, Deleted: w.ended || life == "" && isDeleted(view, w.Group)}
+	k := ops.PastKeyspace{Name: name, Deleted: w.ended || (life == "" && isDeleted(view, w.Group))}
 	k.Known = fmt.Sprintf("the backup has its revision %d of %s", w.Revision, formatTime(w.Time.UnixMilli()))
 	// If no later keyspace has this name, the restore finds w without --at, so the flag is left out
 	// of the command. It goes into k.Moment instead, because it will be needed once an empty

@@ -201,7 +201,7 @@ func (p *plan) findCatalog(ctx context.Context, catalogs []piece) error {
 	// rules at the moment, its last saved rules, and those of the keyspace that has its name now.
 	for i := range p.catalog.Groups {
 		g := &p.catalog.Groups[i]
-		if now, _ := newest.FindGroup(g.ID); g.ID == wire.MetadataGroup || now.Name == g.Name && !g.Deleted {
+		if now, _ := newest.FindGroup(g.ID); g.ID == wire.MetadataGroup || (now.Name == g.Name && !g.Deleted) {
 			g.Access = now.Access
 		} else if g.Name != "" && g.Until == 0 {
 			last, err := p.lastPolicy(ctx, catalogs, newest, g.Name, g.ID)
@@ -284,7 +284,7 @@ func isNamedAfterCatalog(e extent, view *catalog.View) bool {
 	}
 	_, known := view.FindGroup(e.Group)
 	owner, exists := view.Keyspace(e.Name)
-	return !known || exists && owner < e.Group
+	return !known || (exists && owner < e.Group)
 }
 
 // existedByMoment reports whether history has a piece from the moment or before.

@@ -117,7 +117,7 @@ func (r *Reader) lastPolicy(
 	isGone := func(c savedCatalog) bool {
 		g, _ := c.FindGroup(id)
 		_, exists := c.Keyspace(name)
-		return isDeleted(c.View, id) || g.FormerName == name && !exists
+		return isDeleted(c.View, id) || (g.FormerName == name && !exists)
 	}
 	if isGone(c) {
 		var readErr error // The error from reading c.

@@ -210,7 +210,7 @@ func (s *Shipper) PrepareRecovery(
 	// be uploaded. The life can continue if the copy belongs to an earlier life. It can also
 	// continue if the copy has no more than the survivors (it is not Ahead), and neither index
 	// exceeds keptUpTo.
-	if err == nil && (found.Earlier || !found.Ahead && max(found.Index, shipped.Index) <= keptUpTo) {
+	if err == nil && (found.Earlier || (!found.Ahead && max(found.Index, shipped.Index) <= keptUpTo)) {
 		return false, nil
 	}
 

@@ -248,7 +248,7 @@ func (r *Reader) replay(
 		return nil, false, errors.Join(err, s.Close())
 	}
 	// The replay has also stopped early if the last command was cut off at the wanted revision.
-	return s, stopped || s.lastCutOff && s.Revision == s.stopRevision, nil
+	return s, stopped || (s.lastCutOff && s.Revision == s.stopRevision), nil
 }
 
 // mayReach reports whether applying the batch may reach a revision. An ordinary command creates at

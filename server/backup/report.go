@@ -43,7 +43,7 @@ func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	// time in Unix milliseconds from which this replica has had something unshipped, or 0.
 	p, known, since := s.tracker.position(g)
 	r, here := s.host.Replica(g)
-	reports := r.Leader == s.host.NodeID() || here && known && r.Leader == wire.NoNode
+	reports := r.Leader == s.host.NodeID() || (here && known && r.Leader == wire.NoNode)
 	// Until is set for a keyspace that has been replaced and awaits deletion. Such a keyspace is
 	// not reported.
 	if !reports || group.Until != 0 {

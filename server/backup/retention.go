@@ -200,7 +200,7 @@ func (history *keyspaceHistory) expired(deleted bool, now, keep int64) (expired 
 		if p.Revision != later.Revision && later.Last+keep+markDelay > now {
 			// p precedes a deletion, and the deleted keyspace may still be in the backup.
 			dueAt(later.Last + keep + markDelay)
-		} else if p.Last+keep <= now || !lastOfDay && !followsDeletion {
+		} else if p.Last+keep <= now || (!lastOfDay && !followsDeletion) {
 			// p is older than the retention period, or no rule asks for it within that period.
 			expired = append(expired, p)
 		} else {

@@ -179,7 +179,7 @@ func (r *Reader) measure(ctx context.Context, c chain, m Moment) (footprint, err
 			// A compaction may discard all changes so far, so assume that the archive shrinks to
 			// the size of the base. The command is either a client's compaction, or one that the
 			// keyspace has replayed from a source that it follows.
-			if len(c.Data) > 0 && mvccwire.Op(c.Data[0]) == mvccwire.OpCompact || linkwire.Compacts(c.Data) {
+			if (len(c.Data) > 0 && mvccwire.Op(c.Data[0]) == mvccwire.OpCompact) || linkwire.Compacts(c.Data) {
 				f.archive = baseBytes
 			}
 			return nil

@@ -63,7 +63,7 @@ func (s *Shipper) verifyPieces(ctx context.Context, t *target, unverified []unve
 		// case that continues leaves the piece for a later try. The other cases accept the piece,
 		// and it is removed below.
 		switch r, here := s.host.Replica(last.Group); {
-		case known && at.Index >= last.To || isDeleted(s.host.View(), last.Group):
+		case (known && at.Index >= last.To) || isDeleted(s.host.View(), last.Group):
 			// A node remembers shipping the piece, or the group is gone.
 		case !here || r.Err != nil:
 			continue
@@ -77,7 +77,7 @@ func (s *Shipper) verifyPieces(ctx context.Context, t *target, unverified []unve
 			continue
 		case last.Name == "":
 			// The group is no keyspace, so the backup has no commands of it to compare.
-		case s.wasOverwritten(pending) || known && s.hasFewerCommands(last, at):
+		case s.wasOverwritten(pending) || (known && s.hasFewerCommands(last, at)):
 			return fmt.Sprintf("its %s had other commands at %s", last.subject(), formatTime(last.Last))
 		case (!known || s.hasCompacted(at)) && t.settings.Series == s.seriesAtStart:
 			// The piece matches, but the position is lost, or the log does not reach back to it.

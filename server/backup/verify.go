@@ -291,7 +291,7 @@ func (x *verification) reportHistory(ctx context.Context, history *keyspaceHisto
 		for _, v := range results {
 			if isTransient(v.Err) {
 				return cmp.Or(x.relist(ctx, history), v.Err)
-			} else if errors.Is(v.Err, ErrScratch) || errors.Is(v.Err, errUndelivered) && !isPieceError(v.Err) {
+			} else if errors.Is(v.Err, ErrScratch) || (errors.Is(v.Err, errUndelivered) && !isPieceError(v.Err)) {
 				// The scratch space has failed, or the bucket delivers nothing at all. Neither says
 				// anything about this history.
 				return v.Err
@@ -299,7 +299,7 @@ func (x *verification) reportHistory(ctx context.Context, history *keyspaceHisto
 		}
 		return nil
 	})
-	if ctx.Err() != nil || err != nil && !isTransient(err) {
+	if ctx.Err() != nil || (err != nil && !isTransient(err)) {
 		return cmp.Or(ctx.Err(), err)
 	}
 
@@ -513,7 +513,7 @@ func (history *keyspaceHistory) stages() (stages []chain) {
 		c, reached := chain{base: base}, base.To
 		for _, p := range changes {
 			// Stop at a gap, or once the next base is reached.
-			if p.From > reached || i+1 < len(bases) && reached >= bases[i+1].To {
+			if p.From > reached || (i+1 < len(bases) && reached >= bases[i+1].To) {
 				break
 			} else if p.To > reached {
 				// Pieces may overlap, so p.after notes the index after which p is needed.

@@ -118,7 +118,7 @@ func (c *call) clientURLs(node flotilla.NodeID) []string {
 		u.Host = net.JoinHostPort(dialled, cmp.Or(port, u.Port(), "443"))
 	case c.hostKeyspace == "" ||
 		c.pathKeyspace != "" ||
-		c.hostKeyspace == DefaultKeyspace && c.conn.credential.kind != foreignCertificate:
+		(c.hostKeyspace == DefaultKeyspace && c.conn.credential.kind != foreignCertificate):
 		// The client does not rely on the host name, so u stays as advertised. That is so in
 		// three cases:
 		//   - The host name has selected no keyspace.

@@ -133,9 +133,9 @@ func (s *Server) probe(r *http.Request, stale bool) (alarms []string, err error)
 	scope := c.conn.rights.Scope
 	anonymous := c.conn.isAnonymous() && asksForLogin(err)
 	noDefault := errors.Is(err, noSuchKeyspace(DefaultKeyspace)) || errors.Is(err, errSuspended(DefaultKeyspace))
-	if anonymous || scope == pki.ScopeMetrics || scope == pki.ScopeCluster && noDefault {
+	if anonymous || scope == pki.ScopeMetrics || (scope == pki.ScopeCluster && noDefault) {
 		err = nil
-		if !s.host.Serving() || anonymous && !stale && !s.reachesMajority(r.Context()) {
+		if !s.host.Serving() || (anonymous && !stale && !s.reachesMajority(r.Context())) {
 			err = rpctypes.ErrGRPCNoLeader
 		}
 	}
@@ -166,7 +166,7 @@ func (s *Server) reachesMajority(ctx context.Context) bool {
 // long as the disk reports no error.
 func (s *Server) logWorks() bool {
 	c := s.host.Group(wire.MetadataGroup).Condition()
-	return c.Serves() || c == multiraft.Replaying && s.host.Health().Disk == nil
+	return c.Serves() || (c == multiraft.Replaying && s.host.Health().Disk == nil)
 }
 
 // health serves /health. As in etcd, the parameter serializable=true makes the check stale, and

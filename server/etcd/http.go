@@ -146,5 +146,5 @@ func refuseRequest(w http.ResponseWriter, r *http.Request, err error) {
 // from another server, whose host name was then pointed at this address (DNS rebinding).
 func fromWebPage(r *http.Request) bool {
 	site := r.Header.Get("Sec-Fetch-Site")
-	return r.Header.Get("Origin") != "" || site != "" && site != "none"
+	return r.Header.Get("Origin") != "" || (site != "" && site != "none")
 }

@@ -67,7 +67,7 @@ func isOverload(err error) bool {
 // call. That holds for streams and for methods that do not write. Two flags mark a method that may
 // write: m.writes, and m.needsSlot, which says that the method's writes are throttled. Both are
 // tested because Txn has only the second.
-func (m *method) repeatable() bool { return m.stream != nil || !m.writes && !m.needsSlot }
+func (m *method) repeatable() bool { return m.stream != nil || (!m.writes && !m.needsSlot) }
 
 // withoutEtcdPrefix returns the message of s in a form that etcd's client does not take for one of
 // etcd's own texts.

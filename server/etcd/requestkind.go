@@ -108,7 +108,7 @@ func (f *footprint) addRange(message []byte, keyField, endField int) {
 		}
 	}
 	// Keep the first key, but let the first range replace a single key.
-	if len(f.key) == 0 || len(f.end) == 0 && len(end) > 0 {
+	if len(f.key) == 0 || (len(f.end) == 0 && len(end) > 0) {
 		f.key, f.end = key, end
 	}
 }

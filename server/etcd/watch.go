@@ -277,7 +277,7 @@ func (w *watchCall) afterOwnWrites(p watch.Position) watch.Position {
 func (w *watchCall) mayWatch(r watch.Request) error {
 	// Skip the check for a negative start, which Stream.Create refuses anyway. Also skip it for a
 	// resumed watch if Auth was off a moment ago.
-	if r.Start < 0 || r.Start > 0 && time.Since(w.authOffAt) < positionTTL {
+	if r.Start < 0 || (r.Start > 0 && time.Since(w.authOffAt) < positionTTL) {
 		return nil
 	}
 	if len(r.Key) == 0 {

@@ -149,7 +149,7 @@ func (c *compactor) shortestStep() time.Duration {
 	// shorter returns the smaller of step and the step of p. A step of 0 means that there is
 	// none yet.
 	shorter := func(step time.Duration, p retention.Policy) time.Duration {
-		if p.IsOff() || step != 0 && step < stepOf(p) {
+		if p.IsOff() || (step != 0 && step < stepOf(p)) {
 			return step
 		}
 		return stepOf(p)

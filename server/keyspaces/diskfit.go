@@ -108,7 +108,7 @@ func (n *Node) AdmitEntry(ctx context.Context, g flotilla.GroupID) error {
 // admitDeletes checks commands that may delete many keys. For each command it returns the reason
 // why it must not be proposed, or nil.
 func (disk *diskSpace) admitDeletes(ctx context.Context, g flotilla.GroupID, commands [][]byte) []error {
-	if len(commands) == 0 || !disk.logLow.Load() && disk.fitsAnyDelete(g) {
+	if len(commands) == 0 || (!disk.logLow.Load() && disk.fitsAnyDelete(g)) {
 		return make([]error, len(commands))
 	}
 	return disk.askVoters(ctx, g, commands)

@@ -154,7 +154,7 @@ func (disk *diskSpace) admit(ctx context.Context, g flotilla.GroupID, voterIDs [
 		// Wait for the survey in progress and try again, unless there is none or a fresh survey has
 		// confirmed the shortage.
 		surveyDone := disk.surveyDone
-		if surveyDone == nil || short && waited {
+		if surveyDone == nil || (short && waited) {
 			// Refuse, unless no survey has ever finished.
 			return disk.reports == nil
 		}

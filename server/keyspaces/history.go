@@ -104,7 +104,7 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 		// later slice of a large revision (q.skip > 0) with previous values. A later slice without
 		// previous values does not wait, because every watch that is up to date needs it in order
 		// to go on.
-		if q.skip > 0 && !q.noPrev || q.from < summary.Revision-liveLag {
+		if (q.skip > 0 && !q.noPrev) || q.from < summary.Revision-liveLag {
 			slot := n.Tenant(q.group).Share.Slot()
 			if err := slot.Yield(ctx); err != nil {
 				return mvcc.Slice{}, err

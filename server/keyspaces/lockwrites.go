@@ -160,7 +160,7 @@ func (l *writeLog) reject(request uint64) {
 		return
 	}
 	n := len(l.cancelledEarly)
-	if n == maxRejected || n >= unmeteredRejected && l.cancelledEarlyMemory.TryTake(rejectedBytes) != nil {
+	if n == maxRejected || (n >= unmeteredRejected && l.cancelledEarlyMemory.TryTake(rejectedBytes) != nil) {
 		l.cancelledEarly = slices.Delete(l.cancelledEarly, 0, 1)
 	}
 	l.cancelledEarly = append(l.cancelledEarly, request)

@@ -40,7 +40,7 @@ func (n *Node) guardFindings() (list []protocol.Finding) {
 	for _, r := range n.guard.Records() {
 		// Skip the panic if there are enough findings, or if its keyspace has no name because it is
 		// deleted.
-		if len(list) == maxPanicFindings || r.Fault.Group != guard.NoGroup && n.nameOf(r.Fault.Group) == "" {
+		if len(list) == maxPanicFindings || (r.Fault.Group != guard.NoGroup && n.nameOf(r.Fault.Group) == "") {
 			continue
 		}
 		list = append(list, emit.OnNode(self, findings.Panic.FaultIf(time.Since(r.Last) < panicIsFault),

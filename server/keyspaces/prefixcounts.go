@@ -88,7 +88,7 @@ func (c *prefixCount) reusableFor(s mvccwire.Summary, now time.Time) bool {
 	// estimate that a later count can improve. Any other listing is reused only until reuseUntil.
 	unchanged := !c.listing.Provisional && s.Revision == c.listing.Revision
 	similar := near(s.Size, c.summary.Size) && near(s.SizeInUse, c.summary.SizeInUse)
-	return unchanged || now.Before(c.reuseUntil) && similar
+	return unchanged || (now.Before(c.reuseUntil) && similar)
 }
 
 // find returns the count to use for keyspace g, whose summary is s: the one in progress, a finished

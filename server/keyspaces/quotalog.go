@@ -49,7 +49,7 @@ type quotaLogger struct {
 // and a fall only after freedLogInterval.
 func (q *quotaLogger) update(log *slog.Logger, g flotilla.GroupID, s mvccwire.Summary) {
 	now := fullnessOf(s)
-	if now == q.logged || now < q.logged && time.Since(q.loggedAt) < freedLogInterval {
+	if now == q.logged || (now < q.logged && time.Since(q.loggedAt) < freedLogInterval) {
 		return
 	}
 	args := []any{"group", g, "size_bytes", s.Size, "quota_bytes", s.Quota}

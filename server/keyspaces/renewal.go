@@ -291,7 +291,7 @@ func (l *leases) extend(ctx context.Context, g flotilla.GroupID, commands [][]by
 			// The log is also needed if a restore has replaced the keyspace (ErrRetired). An
 			// operator may have allowed such a keyspace to be used again, and only the node that
 			// proposes a command can mark it accordingly.
-			if refusal == mvccwire.ErrRetired || ttl > 0 && !l.queue.Extend(g, leaseOf(command), term, l.now()) {
+			if refusal == mvccwire.ErrRetired || (ttl > 0 && !l.queue.Extend(g, leaseOf(command), term, l.now())) {
 				answers[i] = nil
 			}
 		})

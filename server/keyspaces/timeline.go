@@ -88,7 +88,7 @@ func (t *timeline) record(p retention.Policy, revision int64, now time.Time) {
 	}
 	last := t.newest()
 	stepPassed := p.Age <= 0 || now.Sub(last.at) >= stepOf(p)
-	if len(t.samples) == 0 || last.revision < revision && stepPassed {
+	if len(t.samples) == 0 || (last.revision < revision && stepPassed) {
 		t.samples = append(t.samples, revisionSample{now, revision})
 	}
 	// Of the samples that are as old as the retention, only the newest is needed.
@@ -112,7 +112,7 @@ func (t *timeline) due(s mvccwire.Summary, now time.Time) int64 {
 	case recently && revision == t.proposed.revision:
 		// This compaction was just proposed and has had no effect, so the keyspace has refused it.
 		return 0
-	case p.Age <= 0 && (now.Sub(t.policySince) < revisionGrace || recently && fullnessOf(s) == belowThreshold):
+	case p.Age <= 0 && (now.Sub(t.policySince) < revisionGrace || (recently && fullnessOf(s) == belowThreshold)):
 		// With a retention by revisions alone, wait for revisionGrace at first. After that compact
 		// once in a step, or sooner if the keyspace is nearly full.
 		return 0

@@ -138,7 +138,7 @@ func (c *compactor) save() {
 	// timeline has a sample that was younger than its retention then, or that was taken later.
 	needed := false
 	for _, timeline := range c.timelines {
-		needed = needed || timeline.policy.Age > 0 && c.file.savedAt.Sub(timeline.newest().at) < timeline.policy.Age
+		needed = needed || (timeline.policy.Age > 0 && c.file.savedAt.Sub(timeline.newest().at) < timeline.policy.Age)
 	}
 	// The file is written only once the cluster has reached level.Numbered, which is upgrade
 	// level 4.

@@ -44,7 +44,7 @@ func (m *merger) collectReports(id wire.GroupID) (combined replicaReports) {
 		}
 		// Take the leader from the highest term, and from the first replica in that term that
 		// knows one.
-		if g.Term > combined.term || g.Term == combined.term && combined.leader == wire.NoNode {
+		if g.Term > combined.term || (g.Term == combined.term && combined.leader == wire.NoNode) {
 			combined.term, combined.leader = g.Term, g.Leader
 		}
 		combined.commit = max(combined.commit, g.Commit)

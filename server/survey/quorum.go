@@ -56,7 +56,7 @@ func (m *merger) recoverCommand() string {
 			continue
 		}
 		votes := func(g protocol.GroupStatus) bool { return slices.Contains(g.Voters, n.ID) }
-		if n.State != "removed" && n.State != "listed" || slices.ContainsFunc(m.view.Groups, votes) {
+		if (n.State != "removed" && n.State != "listed") || slices.ContainsFunc(m.view.Groups, votes) {
 			gone = append(gone, fmt.Sprint(n.ID))
 		}
 	}

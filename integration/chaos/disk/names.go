@@ -40,7 +40,7 @@ func (b binding) set(n *node) {
 // overlaps reports whether two bindings concern the same name, or the same file or directory.
 func (b binding) overlaps(other binding) bool {
 	shared := func(n *node) bool { return n != nil && (n == other.before || n == other.after) }
-	return b.dir == other.dir && b.name == other.name || shared(b.before) || shared(b.after)
+	return (b.dir == other.dir && b.name == other.name) || shared(b.before) || shared(b.after)
 }
 
 // nameChange is one call that changed names, such as a create, rename or unlink. It survives a

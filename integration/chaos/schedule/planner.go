@@ -90,7 +90,7 @@ func (p *planner) step() (Step, bool) {
 	// a node reaches its crash point only under load. So is a switch, which is judged by what
 	// happens to the load.
 	s.Asleep = slices.Contains(p.Kinds, Sleep) && first.Family() != "crash" && !first.Switches() && p.chance(1, 8)
-	s.SlowSyncs = first == SlowSyncs || !p.Alone && slices.Contains(p.Kinds, SlowSyncs) && p.chance(1, 4)
+	s.SlowSyncs = first == SlowSyncs || (!p.Alone && slices.Contains(p.Kinds, SlowSyncs) && p.chance(1, 4))
 	// Status must report a fault only if it is the step's only one, strikes one node and meets a
 	// running load.
 	s.AwaitReport = !p.Alone && !s.Asleep && len(s.Faults) == 1 && len(s.Faults[0].Ranks) == 1 &&
@@ -151,7 +151,7 @@ func (p *planner) add(s *Step, k Kind) bool {
 	// Every fault but the step's first begins after a delay. A Switch is always first, but is
 	// delayed too, because it takes so little time that it would otherwise end before the other
 	// faults begin.
-	if len(s.Faults) > 0 || k == Switch && !p.Alone {
+	if len(s.Faults) > 0 || (k == Switch && !p.Alone) {
 		f.After = p.between(0, stagger.Seconds())
 	}
 
@@ -214,7 +214,7 @@ func clash(a, b Kind) bool {
 	case classA == mild || classB == mild:
 		// A mild fault goes with anything but itself, and a step has at most one fault of clocks
 		// and one of keyspaces.
-		return a == b || a.Family() == b.Family() && (a.Family() == "clock" || a.Family() == "keyspaces")
+		return a == b || (a.Family() == b.Family() && (a.Family() == "clock" || a.Family() == "keyspaces"))
 	case classA == cutsLinks || classB == cutsLinks:
 		// A step has at most one fault that cuts links.
 		return classA == classB

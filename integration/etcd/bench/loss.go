@@ -89,7 +89,7 @@ func loss(ctx context.Context) error {
 			counts.Seen, 100*float64(counts.Dropped)/float64(counts.Seen), counts.Delayed, fault.Delay)
 		// The figures mean nothing unless the requested loss and delay have really hit some
 		// packets.
-		if counts.Seen == 0 || fault.Loss > 0 && counts.Dropped == 0 || fault.Delay > 0 && counts.Delayed == 0 {
+		if counts.Seen == 0 || (fault.Loss > 0 && counts.Dropped == 0) || (fault.Delay > 0 && counts.Delayed == 0) {
 			return errors.New("the fault met no packet")
 		}
 		return nil

@@ -118,7 +118,7 @@ func (comp *comparison) run(ctx context.Context, loads []tableLoad, pattern stri
 	}
 
 	loads = slices.DeleteFunc(loads, func(l tableLoad) bool {
-		return !chosen.MatchString(l.name) || l.long && *saturateFor == 0
+		return !chosen.MatchString(l.name) || (l.long && *saturateFor == 0)
 	})
 	if len(loads) == 0 {
 		return fmt.Errorf("-only: no load matches %q; the load saturated also needs -saturate", pattern)

@@ -21,7 +21,7 @@ type onDisk struct {
 
 // hasVote reports whether the disk has the vote for candidate in term, or is past that term.
 func (d *onDisk) hasVote(term wire.Term, candidate wire.NodeID) bool {
-	return d.hard.Term > term || d.hard.Term == term && d.hard.Vote == candidate
+	return d.hard.Term > term || (d.hard.Term == term && d.hard.Vote == candidate)
 }
 
 // of returns the record of group g at node. The table, indexed by node and then by group, grows

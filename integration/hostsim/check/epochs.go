@@ -78,7 +78,7 @@ type Fence struct{}
 // Reached checks a frame's stamp when its messages are handed to groups, or its request to a
 // handler. applied is the receiver's applied epoch.
 func (Fence) Reached(node wire.NodeID, applied epoch.Epoch, s epoch.Stamp, needsAuthority bool) error {
-	if s.Observed < applied || needsAuthority && s.Applied < applied {
+	if s.Observed < applied || (needsAuthority && s.Applied < applied) {
 		return fmt.Errorf("a frame of epoch %d, authority %d, reaches a group on node %d, which has applied epoch %d",
 			s.Observed, s.Applied, node, applied)
 	}

@@ -25,7 +25,7 @@ type groupMembers struct {
 // is the one with which the group was created.
 func (c *Recreations) MembershipApplied(g wire.GroupID, m *wire.Membership) {
 	group := at(&c.groups, g)
-	if m.Index < group.latest.Index || len(group.latest.Voters) > 0 && m.Index == group.latest.Index {
+	if m.Index < group.latest.Index || (len(group.latest.Voters) > 0 && m.Index == group.latest.Index) {
 		return
 	}
 	group.latest = *m

@@ -83,7 +83,7 @@ func (c *Registers) Found(key []byte, floor, revision kv.Revision, value []byte)
 	r := c.key(key)
 	i := r.find(revision)
 	switch {
-	case i < 0 || r.versions[i].absent || value != nil && r.versions[i].value != Sum(value):
+	case i < 0 || r.versions[i].absent || (value != nil && r.versions[i].value != Sum(value)):
 		return fmt.Errorf("a read of %q finds revision %d with a value that was never written there", key, revision)
 	case revision < floor:
 		return fmt.Errorf("a stale read: %q was found at revision %d after revision %d was known", key, revision, floor)

@@ -19,7 +19,7 @@ type due[Time ~int64] struct {
 }
 
 func (d *due[Time]) before(o *due[Time]) bool {
-	return d.at < o.at || d.at == o.at && d.serial < o.serial
+	return d.at < o.at || (d.at == o.at && d.serial < o.serial)
 }
 
 // Add schedules *t for time at.

@@ -190,7 +190,7 @@ func (r *run) skips(ctx context.Context, s step) bool {
 	//     that the run returns an error.
 	//   - A step of the same keyspace has failed.
 	return len(r.failed) >= maxFailures ||
-		len(r.failed) > 0 && ctx.Err() != nil ||
+		(len(r.failed) > 0 && ctx.Err() != nil) ||
 		slices.Contains(r.failed, s.Keyspace)
 }
 

@@ -333,7 +333,7 @@ func (p *planner) changeSettings(keyspace string, written, current map[string]st
 func (p *planner) changeQuota(when phase, want *Keyspace, current, size int64) {
 	// There is nothing to do if the file declares no quota, or the present one. Check this before
 	// ParseQuota, since a program may have set a quota that ParseQuota refuses.
-	if n, _ := textutil.ParseSize(want.Quota); want.Quota == "" || n == current && current > 0 {
+	if n, _ := textutil.ParseSize(want.Quota); want.Quota == "" || (n == current && current > 0) {
 		return
 	}
 

@@ -86,7 +86,7 @@ func describe(ctx context.Context, c ops.Sender, q ops.Declaration) (all ops.Des
 		// Reject a reply that describes no keyspace although some are left, or more keyspaces than
 		// were asked for.
 		n := len(d.Keyspaces)
-		if n == 0 && (d.More || len(rest) > 0) || !q.All && n > len(q.Keyspaces) {
+		if (n == 0 && (d.More || len(rest) > 0)) || (!q.All && n > len(q.Keyspaces)) {
 			return all, errors.New("the node has described other keyspaces than it was asked for")
 		}
 

@@ -101,7 +101,7 @@ func (k *Keeper) shouldListenOnAll(ctx context.Context, addr string, ip netip.Ad
 	namesMachine := ip == debianAlias || strings.EqualFold(firstLabel(host), firstLabel(machine))
 	namesNode := elsewhere &&
 		slices.ContainsFunc(k.self.Own, func(own string) bool { return strings.EqualFold(hostOf(own), host) })
-	if addr == k.self.Unguarded || !namesMachine && !namesNode {
+	if addr == k.self.Unguarded || (!namesMachine && !namesNode) {
 		k.self.Log.Warn("a name leads to loopback, so only this machine reaches the port",
 			"listen", addr, "address", ip.String(), "next", "if others are to reach it, listen at the machine's IP address")
 		return false

@@ -98,7 +98,7 @@ func (s *shape) countFields(r *wire.Reader, head int) int {
 func (s *shape) checkFields(dst []byte, r *wire.Reader, n int) (_ []byte, zero bool) {
 	// Refuse a struct that lacks a required field, or that has unknown fields without
 	// s.skipUnknown.
-	if n < s.required || n > len(s.fields) && !s.skipUnknown {
+	if n < s.required || (n > len(s.fields) && !s.skipUnknown) {
 		r.Fail(s.name, wire.ErrInvalid)
 		return dst, true
 	}

@@ -138,7 +138,7 @@ func (c *Codec) describeType(t reflect.Type) *shape {
 func (c *Codec) addFields(s *shape, t reflect.Type) *shape {
 	for f := range t.Fields() {
 		switch option := f.Tag.Get(tagKey); {
-		case option == "-" || !f.IsExported() && !f.Anonymous:
+		case option == "-" || (!f.IsExported() && !f.Anonymous):
 			// The field is not encoded.
 		case f.Anonymous && f.Type.Kind() == reflect.Struct:
 			c.addFields(s, f.Type)

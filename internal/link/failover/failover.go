@@ -148,7 +148,7 @@ func (o Options) decide(checked []*Tenant) (ready []*Tenant, _ error) {
 		// A keyspace is ready if its dry run has passed. For a promotion, it is also ready if the
 		// dry run has ended with an error, such as a timeout, because the promotion makes its
 		// own checks.
-		if !t.Failed() || lost && t.Err != nil {
+		if !t.Failed() || (lost && t.Err != nil) {
 			ready = append(ready, t)
 		}
 	}

@@ -120,7 +120,7 @@ func ReadChange(message []byte) (Change, error) {
 	}
 	// The steps up to Promote (Begin, Abort, Commit and Promote) need an attempt, and Configure
 	// needs a valid source.
-	if err != nil || c.Step <= Promote && c.Attempt == 0 || c.Step == Configure && source.Check() != nil {
+	if err != nil || (c.Step <= Promote && c.Attempt == 0) || (c.Step == Configure && source.Check() != nil) {
 		return Change{}, mvccwire.ErrMalformed
 	}
 	return c, nil

@@ -51,7 +51,7 @@ func (r *authReader) auth(ctx context.Context) (a Auth, _ error) {
 
 	// At 3.5, assume that Auth is still on if this connection saw it on less than authStaysOn ago.
 	// Otherwise find out with harmless calls.
-	safe := minor > 5 || minor == 5 && time.Since(r.conn.authCache.lastSeenOn) < authStaysOn
+	safe := minor > 5 || (minor == 5 && time.Since(r.conn.authCache.lastSeenOn) < authStaysOn)
 	if !safe {
 		a.Enabled, err = r.isEnabled(ctx)
 		if err != nil {

@@ -187,7 +187,7 @@ func doValue[T any](
 // deadline before the context's own timer has fired.
 func ended(ctx context.Context) bool {
 	deadline, ok := ctx.Deadline()
-	return ctx.Err() != nil || ok && time.Until(deadline) <= 0
+	return ctx.Err() != nil || (ok && time.Until(deadline) <= 0)
 }
 
 // maxMessage is the size of the largest answer that the account can hold. An answer is in memory

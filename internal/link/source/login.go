@@ -39,7 +39,7 @@ func (s *session) logIn(ctx context.Context) error {
 	if c.secrets.user == "" {
 		return nil
 	}
-	if l := c.login; l == nil || l == s.login || l.err != nil && time.Since(l.at) >= loginBackoff {
+	if l := c.login; l == nil || l == s.login || (l.err != nil && time.Since(l.at) >= loginBackoff) {
 		var response pb.AuthenticateResponse
 		request := &pb.AuthenticateRequest{Name: c.secrets.user, Password: c.secrets.password}
 		err := s.anonymous().withTimeout(lastTimeout).call(
@@ -75,5 +75,5 @@ func (s *session) needsNewLogin(err error) bool {
 	}
 	text := statusIn(err).Message()
 	return slices.Contains(loginTexts, text) ||
-		slices.Contains(deniedTexts, text) && (s.login.token == "" || time.Since(s.login.at) >= loginBackoff)
+		(slices.Contains(deniedTexts, text) && (s.login.token == "" || time.Since(s.login.at) >= loginBackoff))
 }

@@ -46,7 +46,7 @@ func CutKeyspace(urls []string) (ports []string, keyspace string) {
 func pathOf(u *url.URL) (path string, valid bool) {
 	path = strings.TrimRight(u.Path, "/")
 	keyspace, named := strings.CutPrefix(path, KeyspacePath)
-	return path, path == "" || named && catalog.CheckKeyspaceName(keyspace) == nil
+	return path, path == "" || (named && catalog.CheckKeyspaceName(keyspace) == nil)
 }
 
 // prefixUnary and prefixStream are gRPC interceptors. They put the path of the member's URL before

@@ -122,7 +122,7 @@ func compare(d catalog.Standby, here, there *ops.Site, hadName func(string) bool
 		switch p := (pair{name, c.keyspacesHere[name], c.keyspacesThere[name]}); {
 		case !d.Covers(name):
 			// The declaration leaves this name alone.
-		case p.there != nil && (!p.there.Known || p.here != nil && !p.here.Known):
+		case p.there != nil && (!p.there.Known || (p.here != nil && !p.here.Known)):
 			c.compareUnanswered(p)
 		case p.here == nil:
 			c.compareAbsent(p, hadName(name))

@@ -161,7 +161,7 @@ func (l *loop) pass(ctx context.Context) (busy bool) {
 	if err == nil && orphansErr == nil && len(changed) == 0 && len(c.needLink) == 0 {
 		l.settledAt = time.Now()
 	}
-	return err == nil && len(changed) > 0 || l.queue.busy()
+	return (err == nil && len(changed) > 0) || l.queue.busy()
 }
 
 // passWithoutSource takes the place of a pass while the source cannot be read. The copies in
@@ -173,7 +173,7 @@ func (l *loop) passWithoutSource(ctx context.Context, cause error) {
 	kind := source.KindOf(cause)
 	// Report a silent or leaderless source only after unreadableAfter, and any other failure
 	// immediately.
-	if time.Since(l.sourceAnsweredAt) >= unreadableAfter || kind != source.Unreachable && kind != source.NoLeader {
+	if time.Since(l.sourceAnsweredAt) >= unreadableAfter || (kind != source.Unreachable && kind != source.NoLeader) {
 		l.publishUnlessEnded(ctx, unreadable(l.declared, cause))
 	}
 	if l.there == nil || len(l.awaitingPolicy) == 0 {

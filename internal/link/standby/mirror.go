@@ -57,7 +57,7 @@ func (c *comparison) rulesToMirror(pairs []pair) certauth.Mirror {
 	// keyspace is a copy. It also does if no keyspace here has the name yet and the declaration
 	// covers it, because a copy is then going to be made.
 	m.Copies = func(name string) bool {
-		return c.isCopy(name) || c.keyspacesHere[name] == nil && c.declared.Covers(name)
+		return c.isCopy(name) || (c.keyspacesHere[name] == nil && c.declared.Covers(name))
 	}
 
 	// trusted has the CAs that the originals in pairs trust. relevant has the CAs whose bindings

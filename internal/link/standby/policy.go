@@ -113,7 +113,7 @@ func (c *comparison) planPolicy(ctx context.Context, local localCluster, pairs [
 		k := original.Declare(name)
 		k.Suspended = &original.Suspended
 		// Declare no quota if the original's is not valid in a file, or the copy cannot take it.
-		if _, err := declared.ParseQuota(k.Quota); err != nil || p.here != nil && !canTakeQuota(p) {
+		if _, err := declared.ParseQuota(k.Quota); err != nil || (p.here != nil && !canTakeQuota(p)) {
 			k.Quota = ""
 		}
 		if p.here != nil {
@@ -153,7 +153,7 @@ func (pp *policyPlan) canTrust(local localCluster, p pair, ca *x509.Certificate)
 // following. The size is not known while the first copy of the data is still being made (Copying).
 func canTakeQuota(p pair) bool {
 	return p.there.Quota > p.here.Quota ||
-		p.here.link.State != linkwire.Copying && max(p.there.Size, p.here.Size) <= p.there.Quota
+		(p.here.link.State != linkwire.Copying && max(p.there.Size, p.here.Size) <= p.there.Quota)
 }
 
 // keepPlacement keeps the copy's own settings of replicas and zones if the source is too small to
@@ -272,7 +272,7 @@ func (pp *policyPlan) apply(ctx context.Context, local localCluster) error {
 		// Refuse if the keyspace is gone, or if this node's replica has a link that has stopped
 		// following. If there is no replica here, or it has no link yet, ReadLink decides below.
 		if l, hasReplica := local.node.LocalLink(id); id == 0 ||
-			hasReplica && !l.Follows() && l.State != linkwire.None {
+			(hasReplica && !l.Follows() && l.State != linkwire.None) {
 			return errSwitched
 		} else if hasReplica && l.Follows() {
 			// Reading the local replica needs no quorum, so a copy without one can still be
@@ -297,7 +297,7 @@ func (pp *policyPlan) apply(ctx context.Context, local localCluster) error {
 				err := stillFollows(ctx, name)
 				// Also leave the issuers alone if the plan has failed to suspend the copy. The
 				// error of the plan is returned below.
-				if err != nil || planErr != nil && pp.awaitsSuspension(local, name) {
+				if err != nil || (planErr != nil && pp.awaitsSuspension(local, name)) {
 					return err
 				}
 				return local.SetIssuers(ctx, name, issuers)

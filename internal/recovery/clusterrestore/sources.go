@@ -195,8 +195,8 @@ func (s *sources) withBestCatalog() *saved.Cluster {
 		at := c.Groups[wire.MetadataGroup].Position
 		bestAt := best.Groups[wire.MetadataGroup].Position
 		// c also wins if best is an archive and neither of the two is newer.
-		isNewer := at.Newer(bestAt) || best.Archive && !bestAt.Newer(at)
-		if best.Partial && !c.Partial || best.Partial == c.Partial && isNewer {
+		isNewer := at.Newer(bestAt) || (best.Archive && !bestAt.Newer(at))
+		if (best.Partial && !c.Partial) || (best.Partial == c.Partial && isNewer) {
 			best = c
 		}
 	}

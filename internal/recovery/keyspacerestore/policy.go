@@ -316,7 +316,7 @@ func (a *applier) recordAllMissing(ctx context.Context) {
 		// Keyspace resource is recorded even then, except if the keyspace's certificates were
 		// revoked. Without the record, the controller would conclude that an operator has
 		// distrusted its CA, and would end the resource's certificates permanently.
-		if !it.widens || a.denied == nil || it.isControllerCA && a.denied != errRevokedSince {
+		if !it.widens || a.denied == nil || (it.isControllerCA && a.denied != errRevokedSince) {
 			missing = catalog.WithMissing(missing, catalog.Missing{Name: it.property, Value: it.value})
 		}
 	}

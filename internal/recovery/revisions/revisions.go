@@ -67,7 +67,7 @@ func FromClock(revision int64) bool { return revision >= 1e11 && !Long(revision)
 // A restore by version 0.3 is not recognized, because it leads to a long revision at any distance.
 func Bumped(from, to int64) bool {
 	const writesBetween = safetyMargin / 100
-	return FromClock(to) || Long(from) && (to-from)%safetyMargin < writesBetween
+	return FromClock(to) || (Long(from) && (to-from)%safetyMargin < writesBetween)
 }
 
 // Skipped reports whether a keyspace seems to have been bumped after it had the revision from. to

@@ -50,7 +50,7 @@ func (p Position) Newer(o Position) bool {
 		//   - p is longer than o, and is known to be committed at least up to the end of o.
 		//   - All of p is known to be committed, and it reaches beyond what o knows to be
 		//     committed.
-		return p.Index > o.Index && p.Committed >= o.Index || o.Committed < p.Index && p.Index <= p.Committed
+		return (p.Index > o.Index && p.Committed >= o.Index) || (o.Committed < p.Index && p.Index <= p.Committed)
 	case p.Term != o.Term:
 		return p.Term > o.Term
 	}

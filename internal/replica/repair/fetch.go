@@ -117,7 +117,7 @@ func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt fai
 		r.stateTransfers.recordRefusal(id)
 		// CodeConflict means that the peer withholds its state, because that state was found to
 		// differ from another replica's. Such a peer does not count as having the state.
-		attempt.peerHadState = attempt.peerHadState || peerHasState && wire.CodeOf(err) != wire.CodeConflict
+		attempt.peerHadState = attempt.peerHadState || (peerHasState && wire.CodeOf(err) != wire.CodeConflict)
 		failures = append(failures, fmt.Errorf("node %d: %w", peer, err))
 	}
 

@@ -129,9 +129,9 @@ func (r *reopener) trackFailed(changed []wire.GroupID) {
 //     may be readable later.
 func (r *reopener) isRetryable(id wire.GroupID, why error) bool {
 	return multiraft.Passing(why) ||
-		errors.Is(why, raft.ErrInconsistent) &&
+		(errors.Is(why, raft.ErrInconsistent) &&
 			r.cfg.Catalog.IsKeyspace(id) &&
-			len(r.cfg.Catalog.Entry(id).Members.Members()) == 1
+			len(r.cfg.Catalog.Entry(id).Members.Members()) == 1)
 }
 
 func (r *reopener) maxBackoff() time.Duration { return reopenElections * r.cfg.ElectionTimeout }

@@ -156,7 +156,7 @@ func isNumeric(v reflect.Value) bool {
 		v.CanUint() ||
 		v.CanFloat() ||
 		v.Kind() == reflect.Bool ||
-		v.Kind() == reflect.Slice && v.Type().Elem().Kind() == reflect.Uint64
+		(v.Kind() == reflect.Slice && v.Type().Elem().Kind() == reflect.Uint64)
 }
 
 func cut(text string, limit int) string {

@@ -186,7 +186,7 @@ func (c *client) report(now time.Time, window time.Duration) Client {
 		// Report a range or key that was read repeatedly. After a single read, report it only if it
 		// is a range, or the client's only get. A key that was read once among many gets tells
 		// nothing, since it has its place only because it came last.
-		if times, keys := r.totals(); times > 1 || times == 1 && (r.end.size > 0 || out.Gets == 1) {
+		if times, keys := r.totals(); times > 1 || (times == 1 && (r.end.size > 0 || out.Gets == 1)) {
 			out.Reads = append(out.Reads, Read{
 				Range: rangeText(r.key.bytes(), r.end.bytes()),
 				Times: times,

@@ -169,7 +169,7 @@ func (l *logLimit) allow(node *rate.Limiter, now time.Time, took time.Duration) 
 	// below zero.
 	mayBorrow := took > 4*l.lastTook && tokens > -keyspaceLogBurst
 	withinOwn := tokens >= 1 || mayBorrow
-	if !withinOwn || !quiet && node.Tokens() < nodeLogBurst/2 || !node.Allow() {
+	if !withinOwn || (!quiet && node.Tokens() < nodeLogBurst/2) || !node.Allow() {
 		l.skipped++
 		return 0, false
 	}

@@ -203,7 +203,7 @@ func checkLink(l *protocol.KeyspaceLink) Obstacle {
 // store, or else empty. IsFull also compares the size with the quota, because after the quota was
 // lowered, the alarm is raised only by the next put.
 func IsFull(k protocol.KeyspaceStatus) bool {
-	return k.Alarm != "" || k.QuotaBytes > 0 && k.SizeBytes >= k.QuotaBytes
+	return k.Alarm != "" || (k.QuotaBytes > 0 && k.SizeBytes >= k.QuotaBytes)
 }
 
 // HasLeader reports whether a keyspace in this state has a leader that commits.

@@ -228,7 +228,7 @@ func (cache *Cache) resolveName(ctx context.Context, q *query, local net.Addr, n
 		rec.query = nil
 		q.err = err
 		dns, ok := errors.AsType[*net.DNSError](err)
-		if err == nil || ok && dns.IsNotFound && !cache.keepsAnswers {
+		if err == nil || (ok && dns.IsNotFound && !cache.keepsAnswers) {
 			rec.Answer = nil
 		}
 		for _, a := range addrs[:min(len(addrs), maxAnswer)] {

@@ -66,7 +66,7 @@ func Dial[C any](ctx context.Context, cache *Cache, local net.Addr, addr string,
 	watching.Wait()
 	// Return if the dial has succeeded. Also return if the peer itself has answered with an error,
 	// such as a refusal, unless the name has moved and another host may accept.
-	if err == nil || answered(err) && !hasMoved() {
+	if err == nil || (answered(err) && !hasMoved()) {
 		return c, err
 	}
 

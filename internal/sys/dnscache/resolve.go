@@ -91,7 +91,7 @@ func Race[C any](
 	// Each turn starts the next attempt, if one is needed, and then waits until an attempt ends or
 	// gap has passed. The loop goes on while an attempt is running, or while none has won and
 	// addresses remain. begun and done count attempts.
-	for done := 0; done < begun || winner < 0 && begun < len(addrs); {
+	for done := 0; done < begun || (winner < 0 && begun < len(addrs)); {
 		var next <-chan time.Time
 		if i := begun; winner < 0 && i < len(addrs) {
 			go func() {
@@ -127,6 +127,6 @@ func Race[C any](
 // than those.
 func answered(err error) bool {
 	var failure net.Error
-	silent := errors.Is(err, context.DeadlineExceeded) || errors.As(err, &failure) && failure.Timeout()
+	silent := errors.Is(err, context.DeadlineExceeded) || (errors.As(err, &failure) && failure.Timeout())
 	return !silent && !errors.As(err, new(*net.OpError))
 }

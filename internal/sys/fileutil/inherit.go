@@ -203,7 +203,7 @@ func hasPrivateEntries(path string, links *int) bool {
 	for parent := filepath.Dir(path); parent != path; path, parent = parent, filepath.Dir(parent) {
 		entry, errEntry := os.Lstat(path)
 		above, errAbove := os.Stat(parent)
-		if errEntry != nil || errAbove != nil || isPublic(above) && ownerOf(entry).user != 0 {
+		if errEntry != nil || errAbove != nil || (isPublic(above) && ownerOf(entry).user != 0) {
 			return false
 		}
 		if entry.Mode().Type() != fs.ModeSymlink {

@@ -131,7 +131,7 @@ func CompareRevocations(from Revocations, to []catalog.Revocation) iter.Seq[Acce
 			if found {
 				kept[i] = true
 			}
-			if found && covers(from[i], r) || r.Until < now || IsRecord(r) {
+			if (found && covers(from[i], r)) || r.Until < now || IsRecord(r) {
 				continue
 			}
 			if !yield(AccessChange{Subject: Revoked, Effect: Restricts, Revocation: r}) {

@@ -98,7 +98,7 @@ func date(seconds uint64) string { return time.Unix(int64(seconds), 0).UTC().For
 // has expired already is ignored, because the handshake cannot have relied on it.
 func Expiry(chain []*x509.Certificate) (end time.Time) {
 	for i, c := range chain {
-		if i == 0 || c.NotAfter.Before(end) && c.NotAfter.After(time.Now()) {
+		if i == 0 || (c.NotAfter.Before(end) && c.NotAfter.After(time.Now())) {
 			end = c.NotAfter
 		}
 	}

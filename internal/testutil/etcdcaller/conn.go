@@ -33,7 +33,7 @@ type Access struct {
 // keyspace and has no right that limit lacks.
 func (r Access) Within(limit Access) bool {
 	return r == Access{} ||
-		r.Keyspace == limit.Keyspace && (!r.Writes || limit.Writes) && (!r.ReadsAll || limit.ReadsAll)
+		(r.Keyspace == limit.Keyspace && (!r.Writes || limit.Writes) && (!r.ReadsAll || limit.ReadsAll))
 }
 
 // Conn is a client's connection over one protocol, with the token of its last login.

@@ -136,7 +136,7 @@ func resolve(ops []Op) (resolved []porcupine.Operation, _ error) {
 	known := map[int64]bool{0: true} // the revisions in successful answers
 	uncertain := false               // whether some write may or may not have happened
 	for _, op := range ops {
-		uncertain = uncertain || op.Outcome == Unknown && op.Revision == 0
+		uncertain = uncertain || (op.Outcome == Unknown && op.Revision == 0)
 		if op.Outcome != OK || op.Conflict {
 			continue
 		}
@@ -195,7 +195,7 @@ type register struct {
 func (r register) step(op Op) (bool, register) {
 	writes := r.writtenBy(op)
 	// Reads return the value, and so do answered writes of etcd's API.
-	returnsValue := op.Kind == Get || op.Etcd && op.Outcome != Unknown
+	returnsValue := op.Kind == Get || (op.Etcd && op.Outcome != Unknown)
 	foundRight := !returnsValue || op.Found == r.value
 	// A write reports a conflict exactly if it does not take effect.
 	conflictRight := op.Kind == Get || writes != op.Conflict

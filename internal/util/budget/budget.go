@@ -156,7 +156,7 @@ func (r *Reservation) fits(n int64) bool {
 		own = a.usedFor[p] + n
 		mayUseReserve := p == Operator || own <= b.smallAccountLimit()
 		return a.fitsLongLived(p, n) &&
-			(own <= smallFactor*free || mayUseReserve && b.used+n <= b.parts(nonCallParts))
+			(own <= smallFactor*free || (mayUseReserve && b.used+n <= b.parts(nonCallParts)))
 	case p == Call && a.usedFor[Call]+n <= b.smallAccountLimit():
 		// An account's first few calls may use the very last bytes.
 		return b.used+n <= b.limit

@@ -88,7 +88,7 @@ func (a *Account) fitsLongLived(p Purpose, n int64) bool {
 	// to fit:
 	//   - The operators hold at most two thirds of the budget without its reserve.
 	//   - The account's sessions take at most guaranteedSessionBytes.
-	if p == Operator && own <= b.limitWithoutReserve()/3*2 || p == Session && own <= guaranteedSessionBytes {
+	if (p == Operator && own <= b.limitWithoutReserve()/3*2) || (p == Session && own <= guaranteedSessionBytes) {
 		return free >= 0
 	}
 	// Otherwise the account's share shrinks as the budget fills. It may hold smallFactor (2) times

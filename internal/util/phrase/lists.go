@@ -131,5 +131,5 @@ func fitsShortList(names []string, count int) bool {
 	if count == 0 || len(names) != count {
 		return false
 	}
-	return count == 1 || count <= maxShortNames && len(strings.Join(names, ", ")) <= maxShortBytes
+	return count == 1 || (count <= maxShortNames && len(strings.Join(names, ", ")) <= maxShortBytes)
 }

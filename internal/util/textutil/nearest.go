@@ -46,7 +46,7 @@ func closest(given string, known []string, limit int) string {
 
 // partOf reports whether part is one of the words of whole, or its beginning.
 func partOf(part, whole string) bool {
-	return slices.Contains(strings.Split(whole, "-"), part) || len(part) >= 3 && strings.HasPrefix(whole, part)
+	return slices.Contains(strings.Split(whole, "-"), part) || (len(part) >= 3 && strings.HasPrefix(whole, part))
 }
 
 // distance is the number of letters to add, drop or change to get from a to b (Levenshtein).

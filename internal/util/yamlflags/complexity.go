@@ -38,7 +38,7 @@ func checkComplexity(text string) error {
 			// A dash counts only at the end of a word, so not the one in "team-a". Of a run such as
 			// "-----" or "#####", only the last character counts.
 			endsWord := i+1 == len(text) || text[i+1] <= ' ' || text[i+1] > '~'
-			if endsWord || text[i] == '#' && text[i+1] != '#' {
+			if endsWord || (text[i] == '#' && text[i+1] != '#') {
 				indicators++
 			}
 		}

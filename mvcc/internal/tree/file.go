@@ -388,7 +388,7 @@ func (d *damage) Error() string {
 // Is matches ErrDamaged, and syscall.EIO if that is the cause. It hides io.EOF, which callers would
 // take for a regular end.
 func (d *damage) Is(target error) bool {
-	return target == ErrDamaged || target == syscall.EIO && errors.Is(d.cause, target)
+	return target == ErrDamaged || (target == syscall.EIO && errors.Is(d.cause, target))
 }
 
 var errGone = errors.New("is gone")

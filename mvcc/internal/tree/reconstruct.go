@@ -97,7 +97,7 @@ func (n node) plausible(bits []int, donated map[string][][]byte, payload func(En
 			// in a payload. In an entry without a payload, it is accepted only as the sole flip.
 			if !slices.ContainsFunc(donated[string(key)], func(v []byte) bool { return bytes.HasSuffix(v, value) }) {
 				guessed++
-				if inPayload || len(bits) > 1 && payloadBytes == 0 {
+				if inPayload || (len(bits) > 1 && payloadBytes == 0) {
 					return false
 				}
 			}

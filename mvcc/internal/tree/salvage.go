@@ -229,7 +229,7 @@ func (r *Salvager) read(at ref, buffer *window) (n node, intact bool) {
 // for a leaf, and for a damaged branch none of whose children can be found. If it can repair a
 // damaged branch, it adds the repaired branch to r.patches.
 func (r *Salvager) children(parent nodeRange, n node, intact bool) (all []nodeRange) {
-	if parent.level == 0 || n == nil || intact && n.level() == 0 {
+	if parent.level == 0 || n == nil || (intact && n.level() == 0) {
 		return nil
 	}
 	n = slices.Clone(n)
@@ -400,7 +400,7 @@ func (n node) wellFormed() bool {
 	entries := n.guessEntries()
 	var last []byte
 	for _, e := range entries {
-		if bytes.Compare(e.Key, last) <= 0 || n.level() > 0 && len(e.Value) != refBytes {
+		if bytes.Compare(e.Key, last) <= 0 || (n.level() > 0 && len(e.Value) != refBytes) {
 			return false
 		}
 		last = e.Key

@@ -159,8 +159,8 @@ func (m *memory) set(key, value []byte) address {
 
 	n := int(t.count.Load())
 	// The table needs an index once any key has come out of order.
-	indexed := t.index != nil || n > 0 && bytes.Compare(key, m.key(t.items[n-1])) < 0
-	if n == len(t.items) || indexed && t.index == nil {
+	indexed := t.index != nil || (n > 0 && bytes.Compare(key, m.key(t.items[n-1])) < 0)
+	if n == len(t.items) || (indexed && t.index == nil) {
 		t = m.copyWithRoom(t, indexed)
 		m.publishTable(t)
 	}

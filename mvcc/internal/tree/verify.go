@@ -173,7 +173,7 @@ func (v Version) CheckHeader() error {
 		return gone(f.path)
 	case err != nil:
 		return err
-	case found.File.lastCommit < f.lastCommit || found.File.lastCommit == f.lastCommit && found.root != v.root:
+	case found.File.lastCommit < f.lastCommit || (found.File.lastCommit == f.lastCommit && found.root != v.root):
 		// The file on the disk has an older commit than v, or another one of the same number.
 		return f.damage(ref{}, errors.New("the newest header is lost"))
 	}

@@ -134,7 +134,7 @@ func (f *File) load() (err error) {
 	}
 
 	newest := 0
-	if !valid[0] || valid[1] && metas[1].Tx > metas[0].Tx {
+	if !valid[0] || (valid[1] && metas[1].Tx > metas[0].Tx) {
 		newest = 1
 	}
 	if !valid[newest] {

@@ -71,7 +71,7 @@ func (pg *Page) parseHeader() error {
 	flags := order.Uint16(pg.buf[8:])
 	pg.count = int(order.Uint16(pg.buf[10:]))
 	pg.branch = flags == branchPage
-	if !pg.branch && flags != leafPage || pageHeader+int64(pg.count)*elementBytes > pg.length {
+	if (!pg.branch && flags != leafPage) || pageHeader+int64(pg.count)*elementBytes > pg.length {
 		return pg.file.corrupt(pageKey(pg.id), "page kind or count is wrong")
 	}
 	return nil

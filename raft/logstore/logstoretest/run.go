@@ -354,7 +354,7 @@ func readTable(t *testing.T, s Store, es []wire.Entry) {
 	}
 
 	for i, want := range map[wire.Index]error{0: wire.ErrCompacted, 1: nil, 2: nil, 5: nil, 6: wire.ErrUnavailable} {
-		if term, err := s.Term(1, i); !errors.Is(err, want) || err == nil && term != 3 {
+		if term, err := s.Term(1, i); !errors.Is(err, want) || (err == nil && term != 3) {
 			t.Errorf("term of %d: %d, %v; want %v", i, term, err, want)
 		}
 	}

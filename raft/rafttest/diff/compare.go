@@ -57,7 +57,7 @@ func (w *simulation) compareLogs(p *pair) {
 	// firstChanged is the lowest index that a side has written, or 0 if it has written nothing. low
 	// is the lowest of both sides.
 	low := p.ours.firstChanged
-	if low == 0 || p.theirs.firstChanged != 0 && p.theirs.firstChanged < low {
+	if low == 0 || (p.theirs.firstChanged != 0 && p.theirs.firstChanged < low) {
 		low = p.theirs.firstChanged
 	}
 	if low == 0 {

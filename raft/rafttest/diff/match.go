@@ -240,7 +240,7 @@ func (w *simulation) explainAppend(p *pair, stim *stimulus, side int, m *message
 		return depAppendCommit, true
 	case len(m.entries) == 0:
 		return depEmptyAppend, true
-	case p.sameNext[m.to] && (stim.kind != doDeliver || stim.m.typ == wire.MsgAppendReply && !stim.m.reject):
+	case p.sameNext[m.to] && (stim.kind != doDeliver || (stim.m.typ == wire.MsgAppendReply && !stim.m.reject)):
 		// Both sides had the same next index for this follower (sameNext), and the input was either
 		// no message or a successful acknowledgement. So nothing gave them a reason to differ, and
 		// both must send these entries.

@@ -86,7 +86,7 @@ func (f *safety) observe(id wire.NodeID, incarnation int, s *state, l *replicaLo
 		return fmt.Errorf("commit index of node %d falls from %d to %d", id, was.commit, s.commit)
 	case int(s.commit) > len(l.log):
 		return fmt.Errorf("node %d commits %d and its log ends at %d", id, s.commit, len(l.log))
-	case s.applied > s.commit || int(s.applied) > len(l.durable) && l.pendingResets == 0:
+	case s.applied > s.commit || (int(s.applied) > len(l.durable) && l.pendingResets == 0):
 		// An applied entry must be committed and durable. It need not be durable while a snapshot
 		// that has replaced the log is still being written (pendingResets).
 		return fmt.Errorf("node %d applied %d, commit %d, durable %d", id, s.applied, s.commit, len(l.durable))
@@ -191,7 +191,7 @@ func (f *safety) checkMessage(m *message, l *replicaLog) error {
 // counts as the candidate's vote for itself. The vote must be durable in hard, unless a later term
 // is. It must also be the sender's only vote in the term.
 func (f *safety) checkVote(m *message, hard wire.HardState, whom wire.NodeID) error {
-	if hard.Term < m.term || hard.Term == m.term && hard.Vote != whom {
+	if hard.Term < m.term || (hard.Term == m.term && hard.Vote != whom) {
 		return fmt.Errorf("vote durability: %s, durable term %d and vote %d", m, hard.Term, hard.Vote)
 	}
 	b := ballot{m.from, m.term}

@@ -454,7 +454,7 @@ func (w *simulation) alignLeave(p *pair) {
 // transferCannotSucceed reports whether a transfer to n cannot succeed: n declines, cannot be
 // reached, or needs a snapshot.
 func transferCannotSucceed(p *pair, stim *stimulus, n wire.NodeID) bool {
-	if stim.kind == doUnreachable || stim.kind == doDeliver && stim.m.reject {
+	if stim.kind == doUnreachable || (stim.kind == doDeliver && stim.m.reject) {
 		return true
 	}
 	for _, f := range p.ours.core.Status().Followers {

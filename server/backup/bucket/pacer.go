@@ -144,7 +144,7 @@ func asksToSlowDown(resp *http.Response) bool {
 func isThrottled(err error) bool {
 	r := minio.ToErrorResponse(err)
 	return r.StatusCode == http.StatusTooManyRequests ||
-		r.StatusCode == http.StatusServiceUnavailable && throttleCode.MatchString(r.Code)
+		(r.StatusCode == http.StatusServiceUnavailable && throttleCode.MatchString(r.Code))
 }
 
 // do runs call, which uses the S3 client, and repeats it while the server throttles it. The pacer

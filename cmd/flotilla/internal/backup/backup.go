@@ -318,14 +318,14 @@ func backupList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 			switch k := runningKeyspaces[span.Group]; {
 			case span.Gap:
 				note = "a gap follows"
-			case span.Lost || k.Name == span.Name && missingObjects(k, span.ToRevision) != nil:
+			case span.Lost || (k.Name == span.Name && missingObjects(k, span.ToRevision) != nil):
 				// The backup's own records show the loss, or the cluster has shipped more than the
 				// span has.
 				line.Lost = true
 				note = "later objects were uploaded, but are missing"
 			case i+1 < len(spans) && spans[i+1].Name == span.Name:
 				note = "replaced"
-			case span.Deleted || len(runningKeyspaces) > 0 && k.Name == "":
+			case span.Deleted || (len(runningKeyspaces) > 0 && k.Name == ""):
 				// The backup records the deletion, or the cluster has answered and lacks the group.
 				note = "deleted"
 			case LagUnknown(k):
@@ -377,7 +377,7 @@ func liveHashes(c connect.Connection, name string, cluster wire.ClusterID) map[w
 	}
 
 	for _, k := range runningKeyspaces(c) {
-		if !canBeCompared(k) || name != "" && k.Name != name {
+		if !canBeCompared(k) || (name != "" && k.Name != name) {
 			continue
 		}
 		if h, err := c.HashKeyspace(c.BaseCtx, k.Name); err == nil && len(h.Sum) == 32 {
@@ -406,7 +406,7 @@ func awaitShipping(c connect.Connection, name string, at time.Time) map[wire.Gro
 	for began := time.Now(); ; {
 		runningKeyspaces, pending := runningKeyspaces(c), false
 		for _, k := range runningKeyspaces {
-			pending = pending || (name == "" || k.Name == name) && willShip(k, at)
+			pending = pending || ((name == "" || k.Name == name) && willShip(k, at))
 		}
 		if !pending || time.Since(began) > shippingTimeout || syncutil.Sleep(c.BaseCtx, 500*time.Millisecond) != nil {
 			return runningKeyspaces

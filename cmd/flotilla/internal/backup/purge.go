@@ -75,7 +75,7 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 				name,
 				fmt.Errorf("%w: it has no keyspace %s", backup.ErrNoMoment, name),
 			)
-		case len(toPurge) == 0 || len(toPurge) < len(all) && !earlier:
+		case len(toPurge) == 0 || (len(toPurge) < len(all) && !earlier):
 			// No group is deleted, or only some are and --earlier was not given.
 			return notDeleted(name, liveNames, all, toPurge)
 		case !yes:

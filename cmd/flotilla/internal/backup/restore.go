@@ -363,7 +363,7 @@ func (x *restorer) checkEarlierKeyspace(state *backup.State, live protocol.Keysp
 	//   - The user wants a time that the live keyspace's backup has not reached, and nothing of
 	//     that keyspace has been shipped at all.
 	wantsLatest := m == (backup.Moment{})
-	if wantsLatest || !m.Time.IsZero() && lagsBehind(live.Backup, m.Time) && live.Backup.Shipped.IsZero() {
+	if wantsLatest || (!m.Time.IsZero() && lagsBehind(live.Backup, m.Time) && live.Backup.Shipped.IsZero()) {
 		return exit.New(
 			exit.Precondition,
 			fmt.Errorf("the backup has no base snapshot of the keyspace that is called %s now, only of an earlier one",

@@ -38,7 +38,7 @@ func readMetricsURLs(s *cmdline.Settings) (urls []string) {
 			item = "http://" + item
 		}
 		u, err := url.Parse(item)
-		if err != nil || u.Host == "" || u.User != nil || u.Scheme != "http" && u.Scheme != "https" {
+		if err != nil || u.Host == "" || u.User != nil || (u.Scheme != "http" && u.Scheme != "https") {
 			// Do not quote the item, which may contain a password.
 			s.Invalid(x, "item %d is not a URL like http://HOST:PORT/metrics", i+1)
 			continue

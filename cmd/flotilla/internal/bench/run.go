@@ -266,7 +266,7 @@ func (b *loadRun) cleanUp(ctx context.Context, step string, remove func(context.
 		// Skip a tenant that has nothing to remove. If the tenants are keyspaces, also give up
 		// after many failures in a row. Keyspaces are all in one cluster, which is then probably
 		// gone, and waiting for a timeout for each of a thousand would take a quarter of an hour.
-		if !t.needsCleanup || b.tenantKind == "keyspace" && consecutiveFailures.Load() >= connect.MaxParallel {
+		if !t.needsCleanup || (b.tenantKind == "keyspace" && consecutiveFailures.Load() >= connect.MaxParallel) {
 			return nil
 		}
 		if err := remove(ctx, t); err != nil {

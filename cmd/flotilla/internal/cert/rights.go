@@ -35,7 +35,7 @@ func readReplaced(s *cmdline.Settings, certFile, keyFile string) (*oldCertificat
 		_, err := os.Lstat(filepath.Join(s.Text("out"), file))
 		return errors.Is(err, fs.ErrNotExist)
 	}
-	if !s.On("force") || missing(certFile) && missing(keyFile) {
+	if !s.On("force") || (missing(certFile) && missing(keyFile)) {
 		return nil, nil
 	}
 	path := filepath.Join(s.Text("out"), certFile)
@@ -98,12 +98,12 @@ func applyRightsFlags(s *cmdline.Settings, was pki.Rights) pki.Rights {
 	// a proxy.
 	if role == "proxy" {
 		rights.Scope = pki.ScopeProxy
-	} else if role == "keyspace" || s.Given("keyspace") && rights.Scope != pki.ScopeProxy {
+	} else if role == "keyspace" || (s.Given("keyspace") && rights.Scope != pki.ScopeProxy) {
 		rights.Scope = pki.ScopeKeyspace
 	}
 	// Take the keyspace from the flag. The flag is required if the role needs a keyspace and the
 	// old certificate has none.
-	if s.Given("keyspace") || needsKeyspace && rights.Keyspace == "" {
+	if s.Given("keyspace") || (needsKeyspace && rights.Keyspace == "") {
 		rights.Keyspace = shell.ReadRequired(s, "keyspace")
 		if err := rights.Validate(); err != nil && rights.Keyspace != "" {
 			s.Invalid(s.Find("keyspace"), "%v", err)

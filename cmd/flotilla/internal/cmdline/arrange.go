@@ -76,7 +76,7 @@ func (v Invocation) RawValue(name string) string {
 		}
 		flag, inline, hasValue := cutFlag(arg)
 		isFlag := len(arg) >= 2 && arg[0] == '-'
-		matches := flag == name || name == "output" && flag == "o"
+		matches := flag == name || (name == "output" && flag == "o")
 		if !isFlag || !matches {
 			continue
 		}
@@ -187,7 +187,7 @@ func (v Invocation) separate(rest []string) (Invocation, error) {
 		}
 		// The bare words "help" and "h" ask for help only if the command takes no arguments, which
 		// an empty ArgsUsage says.
-		if isHelpFlag(arg) || v.cmd.ArgsUsage == "" && (arg == "help" || arg == "h") {
+		if isHelpFlag(arg) || (v.cmd.ArgsUsage == "" && (arg == "help" || arg == "h")) {
 			v.help = true
 			return v, nil
 		}

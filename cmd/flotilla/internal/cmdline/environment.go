@@ -31,7 +31,7 @@ var dangerous = []string{
 // Inherited reports whether the setting x comes from the environment, or from a configuration file
 // that the environment names. Such a value was not chosen for this particular command.
 func (s *Settings) Inherited(x Setting) bool {
-	return x.Origin == FromEnv || x.Origin == FromFile && s.Find("config").Origin == FromEnv
+	return x.Origin == FromEnv || (x.Origin == FromFile && s.Find("config").Origin == FromEnv)
 }
 
 // foreignVariable matches the entries NAME=VALUE that only look like settings, and so deserve no

@@ -40,7 +40,7 @@ func (table equivalents) find(name string) (equivalent, bool) {
 	for _, e := range table {
 		for theirs := range strings.FieldsSeq(e.etcdNames) {
 			prefix, isPrefix := strings.CutSuffix(theirs, "*")
-			if theirs == name || isPrefix && strings.HasPrefix(name, prefix) {
+			if theirs == name || (isPrefix && strings.HasPrefix(name, prefix)) {
 				return e, true
 			}
 		}

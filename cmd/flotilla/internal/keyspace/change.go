@@ -86,7 +86,7 @@ func keyspaceSetOpen(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, 
 			loss.Question = "Close " + shell.FormatList(names) + "?"
 			// loss.Yes skips the question. Do not ask a person at a terminal to confirm a change
 			// that locks nobody out now.
-			loss.Yes = loss.Yes || sh.Interactive && !locksOutNow(c, names)
+			loss.Yes = loss.Yes || (sh.Interactive && !locksOutNow(c, names))
 		}
 		return sh.ConfirmAndRun(c.BaseCtx, loss, func() error {
 			return eachKeyspace(c, sh, names, openOrClosed(open), func(ctx context.Context, r *result) error {

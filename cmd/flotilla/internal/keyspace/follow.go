@@ -136,7 +136,7 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		// command refuses such a keyspace unless --from is given. The exception is --credentials
 		// for a switched keyspace, which still needs credentials to keep its old source fenced.
 		exists := err == nil
-		notFollower := oldLink.State == "" || switched && !s.Given("credentials")
+		notFollower := oldLink.State == "" || (switched && !s.Given("credentials"))
 		switch {
 		case err != nil && !errors.Is(err, client.ErrNotFound):
 			return err

@@ -256,7 +256,7 @@ func quotaNotSetError(name string, err error) error {
 // takesAccessAway reports whether the command has deleted or suspended the keyspace, or has closed
 // it to callers without a certificate.
 func (r *result) takesAccessAway() bool {
-	return r.Deleted || r.Suspended != nil && *r.Suspended || r.Open != nil && !*r.Open
+	return r.Deleted || (r.Suspended != nil && *r.Suspended) || (r.Open != nil && !*r.Open)
 }
 
 func keyspaceList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {

@@ -131,7 +131,7 @@ func (w *Writer) next() (line []byte, lost int, more bool) {
 func (w *Writer) Stalled() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.dropped > 0 || w.drained != nil && time.Since(w.lineStarted) >= stalledAfter
+	return w.dropped > 0 || (w.drained != nil && time.Since(w.lineStarted) >= stalledAfter)
 }
 
 // Flush waits until the queue is empty, for a second at most.

@@ -71,7 +71,7 @@ func (d *devCluster) refuseForeign() error {
 		// directory that is laid out like dev's is accepted only if dev really made it.
 		isNodeDir := shell.Exists(d.dir, "catalog.db")
 		hasDevLayout := shell.Exists(d.dir, "ca", pki.CAFile) || shell.Exists(d.dir, "node-1", "catalog.db")
-		if isNodeDir || hasDevLayout && !madeByDev(d.dir) {
+		if isNodeDir || (hasDevLayout && !madeByDev(d.dir)) {
 			return refuse("data", d.dir, "a node or a CA")
 		}
 	}

@@ -138,7 +138,7 @@ func readEtcdSecurity(s *cmdline.Settings, addr string, o *etcdOptions) {
 	needsTLS := asksTLS || c.Passwords || o.certFile != "" || c.CertificateDir != ""
 	// The port runs without TLS if the operator insists, or if it is on loopback and no flag
 	// needs TLS.
-	c.Plain = c.UnsafePlain || shell.IsLoopback(addr) && !needsTLS
+	c.Plain = c.UnsafePlain || (shell.IsLoopback(addr) && !needsTLS)
 	switch {
 	case c.CertificateDir != "" && (addr == "" || c.UnsafePlain):
 		s.Invalid(s.Find("etcd-cert-dir"), "it needs --etcd-listen with TLS")

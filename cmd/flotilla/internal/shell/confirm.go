@@ -51,7 +51,7 @@ func YesFlag() cli.Flag {
 // and only after do has succeeded. If do fails, a script therefore finds no report of a loss on
 // stderr. Pass a ctx that only a signal ends, as for Confirm.
 func (sh *Shell) ConfirmAndRun(ctx context.Context, l Loss, do func() error) error {
-	asks := !l.Yes && (l.Strict || sh.Interactive && !l.isEmpty())
+	asks := !l.Yes && (l.Strict || (sh.Interactive && !l.isEmpty()))
 	if asks {
 		if err := sh.ConfirmLoss(ctx, l); err != nil {
 			return err

@@ -37,7 +37,7 @@ type verdict struct {
 // worse returns the verdict that matters more. Any obstacle matters more than none, and a lasting
 // one more than a brief one. Between equals, v wins.
 func (v verdict) worse(next verdict) verdict {
-	if next.Obstacle != serving.None && (v.Obstacle == serving.None || v.Brief && !next.Brief) {
+	if next.Obstacle != serving.None && (v.Obstacle == serving.None || (v.Brief && !next.Brief)) {
 		return next
 	}
 	return v
@@ -138,7 +138,7 @@ func (p *reconciliation) survey(ctx context.Context) (verdict, error) {
 		// A keyspace is about to serve if its obstacle is a brief one that would be reported, or if
 		// it is new and has no leader yet.
 		starting := p.ignoreBrief(v).Brief ||
-			p.hasNewKeyspace() && (v.Obstacle == serving.Unreported || v.Obstacle == serving.NoQuorum)
+			(p.hasNewKeyspace() && (v.Obstacle == serving.Unreported || v.Obstacle == serving.NoQuorum))
 		if err != nil || !starting || time.Since(began) > startTimeout || syncutil.Sleep(ctx, firstRetry) != nil {
 			return v, err
 		}

@@ -327,7 +327,7 @@ func (p *reconciliation) declare(w wantedKeyspace, c *claim) (k declared.Keyspac
 	if exists && actual.Quota == 0 { // no replica has answered
 		// The present quota is unknown. Go on only for an active keyspace whose quota is not to
 		// change, and leave the quota out of the declaration.
-		if c.Phase != active || quota != 0 && quota != c.Bytes {
+		if c.Phase != active || (quota != 0 && quota != c.Bytes) {
 			return k, fmt.Errorf("no replica of keyspace %s has reported its quota", w.keyspace)
 		}
 		k.Quota = ""

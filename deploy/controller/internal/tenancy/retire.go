@@ -145,7 +145,7 @@ func (p *reconciliation) ownsKeyspace(c *claim) bool {
 // backup, and the keyspace may be a later one of the same name.
 func (p *reconciliation) deleteData(ctx context.Context) error {
 	toDelete := slices.DeleteFunc(slices.Clone(p.record.Claims), func(c *claim) bool {
-		return !p.ownsKeyspace(c) || c.Group != 0 && c.Group != p.state.Keyspaces[c.Keyspace].Group
+		return !p.ownsKeyspace(c) || (c.Group != 0 && c.Group != p.state.Keyspaces[c.Keyspace].Group)
 	})
 	for _, c := range toDelete {
 		if err := p.revokeAccess(ctx, c); err != nil {
@@ -278,7 +278,7 @@ func (p *reconciliation) lockOutPasswords(ctx context.Context, c *claim) error {
 	entry, err := ops.ShowAccess.Call(ctx, p.observed.client, ops.KeyspaceRequest{Keyspace: c.Keyspace})
 	// If logins with a password are off (AuthOff) and the keyspace is not open to all, only a
 	// certificate gives access, and no suspension is needed.
-	if err != nil || entry.AuthOff && !entry.Open {
+	if err != nil || (entry.AuthOff && !entry.Open) {
 		return err
 	}
 	// Record the suspension before making it, so that it is known to be the controller's.

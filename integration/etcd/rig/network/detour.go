@@ -159,7 +159,7 @@ func (d *detour) receive(packet []byte, now time.Time) {
 	link := Link{From: int(binary.BigEndian.Uint16(packet[14:])), To: int(binary.BigEndian.Uint16(packet[18:]))}
 	copies, delay := d.drawDelivery(link, len(packet), now)
 	switch {
-	case copies == 0 || delay > 0 && len(d.held) >= maxHeld:
+	case copies == 0 || (delay > 0 && len(d.held) >= maxHeld):
 		d.dropped.Add(1)
 		return
 	case copies > 1:
@@ -188,7 +188,7 @@ func (d *detour) drawDelivery(link Link, size int, now time.Time) (copies int, d
 		if !i.actsOn(link, now) {
 			continue
 		}
-		if i.Cut || i.MTU > 0 && size > i.MTU || d.random.Float64() < i.Loss {
+		if i.Cut || (i.MTU > 0 && size > i.MTU) || d.random.Float64() < i.Loss {
 			return 0, 0
 		}
 		if d.random.Float64() < i.Duplicate {

@@ -88,7 +88,7 @@ func Isolate() Isolation {
 // started. Call it before Isolate, which clears the variable that it reads.
 func Restarted() bool {
 	role := os.Getenv(roleVariable)
-	return role == "worker" && os.Getppid() == 1 || role == "keeper" && os.Getpid() == 1
+	return (role == "worker" && os.Getppid() == 1) || (role == "keeper" && os.Getpid() == 1)
 }
 
 // runKeeper runs in the outer process. It starts the keeper, waits for it, and returns its exit

@@ -275,7 +275,7 @@ func (l *Lifecycle) applyToNoncurrent(rule *lifecycle.Rule, key string) {
 
 	l.versions[key] = all
 	onlyMarker := len(all) == 1 && all[0].isMarker
-	if len(all) == 0 || onlyMarker && rule.Expiration.DeleteMarker.IsEnabled() && matches(rule, key, 0) {
+	if len(all) == 0 || (onlyMarker && rule.Expiration.DeleteMarker.IsEnabled() && matches(rule, key, 0)) {
 		delete(l.versions, key)
 	}
 }

@@ -28,6 +28,8 @@ func (d *draft) hash() error {
 // no key at all exists at revision, it takes those that were current at the compact revision
 // instead, as etcd does.
 func (d *draft) hashKV(revision int64) error {
+	// readAt turns 0 into the current revision, and refuses a revision that cannot be read. A
+	// negative revision is used as it is.
 	if revision >= 0 {
 		var err error
 		revision, err = d.readAt(revision)
@@ -36,9 +38,11 @@ func (d *draft) hashKV(revision int64) error {
 		}
 	}
 
-	// Scan without filling the cache. liveAt is the revision at which an older record must be
-	// current. It becomes revision if the scan of all keys finds any.
+	// Once keeps the scans below from filling the cache.
 	d.data.Once = true
+	// A record up to the compact revision counts only if it is the current value of its key at
+	// liveAt. That is revision if any key exists there, and otherwise the compact revision. The
+	// span covers all keys, and the scan stops at the first.
 	liveAt := d.Compacted
 	d.eachKey(span{end: []byte{0}}, revision, func([]byte, version) bool {
 		liveAt = revision
@@ -46,6 +50,7 @@ func (d *draft) hashKV(revision int64) error {
 	})
 	key := []byte("key")
 	sum := crc32.Checksum(key, castagnoli)
+	// Visit the records from the first one up to revision. Returning true goes on to the next.
 	d.eachRecord(position{}, revision, func(r record) bool {
 		if r.revision <= d.Compacted && (r.deleted || !d.isLatestAt(r, liveAt)) {
 			return true

@@ -28,7 +28,8 @@ type scratchIndex struct {
 	path string
 	// version is the tree in the current temporary file. Its File is nil before the first layer.
 	version tree.Version
-	// set once a merge has left much garbage; each further layer then gets a new file
+	// scattered is set once the merges have left much garbage, as they do if the keys come in no
+	// order. Each further layer then gets a new file.
 	scattered bool
 }
 
@@ -91,6 +92,8 @@ func (x *scratchIndex) copyTo(to tree.Version, layer tree.Layer) (_ tree.Version
 
 // close closes the current temporary file, if there is one, and so frees its disk space.
 func (x *scratchIndex) close() {
+	// Retire marks the file as not needed any more, and it is closed when Release has ended the
+	// last hold on it.
 	x.version.File.Retire()
 	x.version.File.Release()
 	x.version = tree.Version{}

@@ -59,7 +59,8 @@ type host struct {
 	reverted bool
 
 	// incarnation identifies the present process. It rises whenever a process starts or ends, so
-	// the tasks of an earlier process are recognized and dropped.
+	// the tasks of an earlier process are recognized and dropped. It is the simulation's own
+	// counter, unlike catalog.Incarnation, which counts the starts from one data directory.
 	incarnation int
 	// pausedUntil is the simulated time at which a pause of the process ends.
 	pausedUntil time.Duration
@@ -69,7 +70,10 @@ type host struct {
 	process
 }
 
-// process is the part of a host that is reset at each start.
+// process is the part of a host that is reset at each start. Among its fields, fence holds the
+// node's epoch, by which outdated frames are refused, and starts is the node's record of the starts
+// of processes. ready says that the engine has reported NodeReady, and stopping that a graceful
+// stop has begun.
 type process struct {
 	up       bool
 	courier  *hostCourier // sends and receives snapshots; nil before its first use
@@ -124,7 +128,7 @@ func (h *host) status(g wire.GroupID) multiraft.GroupStatus {
 func (h *host) paused() bool { return h.pausedUntil > h.s.now }
 
 // fakesSyncs reports whether the run has a sabotage in which the disk acknowledges writes that are
-// not durable.
+// not durable. HoldSyncs puts the simulated disk into that mode.
 func (h *host) fakesSyncs() bool {
 	return h.s.plan.sabotage == forgetfulDisk || h.s.plan.sabotage == earlyAck
 }
@@ -448,8 +452,9 @@ func (s *Sim) scheduleDueWork(h *host) {
 	s.endIfPowerCut(h)
 }
 
-// delay returns a random duration. Normally it is between 0 and usual. In perMille of a thousand
-// calls, it is between 0 and slow.
+// delay returns a random duration. Normally it is between 0 and usual. With a probability of
+// perMille thousandths, it is between 0 and slow instead. That never happens once the run has
+// stopped injecting faults, since s.rate then returns 0.
 func (s *Sim) delay(usual time.Duration, perMille int, slow time.Duration) time.Duration {
 	if chance(s.rng, s.rate(perMille)) {
 		return between(s.rng, 0, slow)
@@ -478,7 +483,7 @@ func (s *Sim) tick(h *host) {
 	s.tickKeyspace(h)
 }
 
-// runTurn, finishCommit and runApply run the tasks that scheduleDueWork has scheduled.
+// runTurn runs one turn of the engine.
 func (s *Sim) runTurn(h *host) {
 	h.turnScheduled = false
 	s.stats.Turns++
@@ -486,6 +491,8 @@ func (s *Sim) runTurn(h *host) {
 	s.scheduleDueWork(h)
 }
 
+// finishCommit ends the log's commit when the simulated sync is over. With the sabotage earlyAck,
+// the commit was reported as durable when it began, and only now really reaches the disk.
 func (s *Sim) finishCommit(h *host) {
 	if s.plan.sabotage == earlyAck {
 		h.disk.Sync()
@@ -496,6 +503,7 @@ func (s *Sim) finishCommit(h *host) {
 	s.scheduleDueWork(h)
 }
 
+// runApply lets the engine apply committed entries.
 func (s *Sim) runApply(h *host) {
 	h.applyScheduled = false
 	h.stepper.Apply()

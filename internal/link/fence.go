@@ -176,6 +176,7 @@ func (r *runner) raiseFence(ctx context.Context, l linkwire.Link) error {
 		return err
 	}
 
+	// Test the fence, because the source may list the alarm and still take writes.
 	if holds, err := r.fenceHolds(ctx, l, watchGrace); err != nil {
 		return err
 	} else if !holds {
@@ -247,9 +248,13 @@ func (r *runner) renewAlarm(ctx context.Context, member *source.Client, l linkwi
 }
 
 // fenceHolds reports whether the source refuses writes. With etcd, it tries a write at each member.
+// Once one member has refused, the others have the time grace to answer.
+//
 // With a flotilla source, it only lists the alarms, which costs no log entry and is just as good:
 // every replica there lists its alarms from the same state by which it refuses a write.
 func (r *runner) fenceHolds(ctx context.Context, l linkwire.Link, grace time.Duration) (bool, error) {
+	// The link also stores what the keyspace's leaders have learned about the source, such as
+	// whether that is a flotilla keyspace.
 	if !leaderStateOf(l).Flotilla {
 		return r.source.RefusesWrites(ctx, grace)
 	}
@@ -283,8 +288,9 @@ func (r *runner) findBreach(ctx context.Context, l linkwire.Link) (Problem, erro
 		revision, err = r.source.Revision(ctx)
 	}
 	if err == nil {
-		// A restore of the source raises its revision without any write, which is no breach.
-		// lastWritten returns l.Final in that case.
+		// A restore of the source can raise its revision without any write, which is no breach.
+		// lastWritten returns l.Final if such a restore explains the higher revision, and otherwise
+		// returns the revision unchanged.
 		revision, err = r.lastWritten(ctx, l, revision)
 	}
 	if err != nil {

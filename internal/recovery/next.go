@@ -114,6 +114,8 @@ func nextRescue(gone []wire.NodeID, reports []Report) (step Step, _ error) {
 		return step, err
 	}
 
+	// Find the survivors that have yet to shut out a lost node. Done stays true unless a report
+	// shows that the recovery is unfinished.
 	step.Done = true
 	for i := range reports {
 		r := &reports[i]
@@ -129,6 +131,8 @@ func nextRescue(gone []wire.NodeID, reports []Report) (step Step, _ error) {
 			step.Done = false
 		}
 	}
+	// If the merged reports show that group 0 has recovered, there is nothing more to order. Done
+	// is still false while some member has not heard of it, and the caller then waits.
 	if merged.isRecovered(gone, survivors) {
 		return Step{Done: step.Done}, nil
 	}
@@ -248,6 +252,8 @@ func mostUpToDate(reports []Report) Report {
 	if i := slices.IndexFunc(reports, func(r Report) bool { return r.Leads }); i >= 0 {
 		return reports[i]
 	}
+	// Compare the ends of the logs as Raft does, by term and then by index. In a tie, the lower id
+	// wins.
 	return slices.MaxFunc(reports, func(a, b Report) int {
 		return cmp.Or(cmp.Compare(a.LastTerm, b.LastTerm), cmp.Compare(a.Last, b.Last), cmp.Compare(b.Node, a.Node))
 	})

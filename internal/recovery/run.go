@@ -96,9 +96,13 @@ func Run(ctx context.Context, director Node, q ops.LostNodes) (ops.Recovery, err
 		step, reports, err := decide(ctx, director, q)
 		removedByCommit = removedByCommit || step.Remove
 		switch {
+		// The first two cases end the run: with a refusal before anything was changed, or with
+		// success. The third carries out the step. Its error, and an error of decide after the
+		// first step, are returned below the switch.
 		case err != nil && !begun:
 			return ops.Recovery{}, err
 		case step.Done:
+			// Tests can crash the process at this point.
 			crashpoint.Here(crashpoint.RecoveryCatalogBack)
 			sum, err := summarize(ctx, director, q, reports, true)
 			sum.KeptQuorum = sum.KeptQuorum || removedByCommit
@@ -121,6 +125,7 @@ func Run(ctx context.Context, director Node, q ops.LostNodes) (ops.Recovery, err
 func runStep(ctx context.Context, director Node, gone []wire.NodeID, step *Step) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
+	// Tell the survivors in ShutOutAt, if there are any, to refuse the lost nodes' connections.
 	for a := range shutOutService.Each(ctx, director, step.ShutOutAt, step.NodesOrder(gone)) {
 		if wire.CodeOf(a.Err) == wire.CodeUnsafe {
 			return a.Err
@@ -132,6 +137,7 @@ func runStep(ctx context.Context, director Node, gone []wire.NodeID, step *Step)
 			return err
 		}
 	}
+	// Order the chosen survivor to take the leadership of group 0.
 	if step.Leader != wire.NoNode {
 		if _, err := leadService.Call(ctx, director, step.Leader, step.Order); wire.CodeOf(err) == wire.CodeUnsafe {
 			return err

@@ -6,8 +6,9 @@ import "strconv"
 // key and no lease; ErrAnswerDropped is the only exception. Where etcd has the same error, the text
 // and the gRPC code are etcd's.
 //
-// The refusals from ErrFollowing on concern a keyspace that has a link: it follows a source, which
-// is an etcd or another keyspace, by replaying the source's changes.
+// ErrRetired comes from a keyspace that a restore has replaced by another. The refusals from
+// ErrFollowing on concern a keyspace that has a link: it follows a source, which is an etcd or
+// another keyspace, by replaying the source's changes.
 type Refusal byte
 
 // These are the refusals. Nodes send them to each other as numbers, so their order must not change.

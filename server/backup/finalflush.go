@@ -19,8 +19,8 @@ import (
 )
 
 var (
-	// finalFlushService tells a member that a keyspace is about to be deleted. The member answers
-	// CodeConflict to refuse the deletion.
+	// finalFlushService tells a member that a keyspace is about to be deleted, so that it starts a
+	// finalFlush. The member answers CodeConflict to refuse the deletion.
 	finalFlushService = peerrpc.NewService("backup.farewell", peerrpc.GroupID, peerrpc.Empty)
 	// shipNowService asks a node to do a round of uploads immediately.
 	shipNowService = peerrpc.NewService("backup.hurry", peerrpc.Empty, peerrpc.Empty)
@@ -120,6 +120,7 @@ func (o keyspaceObserver) Commands(g flotilla.GroupID, batch []flotilla.Command)
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	f := fs.of[g]
+	// Skip the batch if no commands are being collected, or if f covers all of it already.
 	if f == nil || f.stopped || (len(batch) > 0 && batch[len(batch)-1].Index <= f.extent.To) {
 		return
 	}
@@ -141,7 +142,8 @@ func (o keyspaceObserver) Commands(g flotilla.GroupID, batch []flotilla.Command)
 // prevent the deletion.
 func (o keyspaceObserver) BeforeDelete(ctx context.Context, id flotilla.GroupID) (refusal error) {
 	g, _ := o.host.View().FindGroup(id)
-	// There is no backup, or the group is not a keyspace.
+	// There is nothing to save if the cluster has no backup, which syncSeries reports as 0, or if
+	// the group has no name and so is not a keyspace.
 	if o.syncSeries() == 0 || g.Name == "" {
 		return nil
 	}
@@ -155,6 +157,7 @@ func (o keyspaceObserver) BeforeDelete(ctx context.Context, id flotilla.GroupID)
 	return refusal
 }
 
+// reachedMembers returns the members of g that this node can reach.
 func (s *Shipper) reachedMembers(g *catalog.Group) []flotilla.NodeID {
 	return slices.DeleteFunc(s.host.Reached(), func(node flotilla.NodeID) bool {
 		return !g.Hosted(node)
@@ -187,6 +190,7 @@ func (s *Shipper) serveFinalFlush(
 		if err == nil && g.Until == 0 {
 			f.completeUntil = f.began.UnixMilli()
 		}
+		// Upload now, unless the backup is known to reach the last index that was applied here.
 		latest, _ := m.Latest()
 		if at, known, _ := s.tracker.position(id); !known || at.Index < latest {
 			s.shipNow(ctx)
@@ -194,23 +198,29 @@ func (s *Shipper) serveFinalFlush(
 	}
 
 	at, known, _ := s.tracker.position(id)
-	// Keep nothing if the position is unknown, or if the backup may have another history of the
-	// group (see forkDetector).
+	// Keep nothing if it is unknown how far the backup has come. Also keep nothing if the backup
+	// may hold another history of the group, which these commands would not continue (see
+	// forkDetector).
 	if !known || s.isUnverified(id) {
 		return none, nil
 	}
 
 	f.parentHash = s.parentHashAt(id, at.Index)
-	// Register f before calling Latest, so that no command falls between the two.
+	// Once f is registered, keyspaceObserver.Commands adds each applied batch to it. The backlog is
+	// read from the log, up to the index latest. Register f first, or a command that is applied
+	// between the two steps would be in neither.
 	s.finalFlushes.set(id, f)
 	latest, revision := m.Latest()
-	// Commands reads only up to the commit index that the engine reports.
+	// Group.Commands reads the log only up to the commit index that the engine reports, which may
+	// lag behind the machine. So wait until the engine has reached latest.
 	_ = s.host.Group(id).Wait(ctx, latest)
 	backlog, last, err := s.host.Group(id).Commands(at.Index, latest, maxFinalFlushBytes)
 	if err == nil && last >= latest && s.finalFlushes.addBacklog(f, at, backlog, last, revision) {
 		return none, nil
 	}
 
+	// The backlog cannot be read, or does not fit in memory. A follower just gives up its final
+	// flush, and the leader also refuses the deletion.
 	s.finalFlushes.set(id, nil)
 	if !s.leads(id) {
 		return none, nil
@@ -224,8 +234,10 @@ func (s *Shipper) serveFinalFlush(
 	}
 }
 
-// addBacklog prepends the backlog, which has the commands after the position at up to last, to the
-// commands that f has collected meanwhile. It reports whether the backlog fits.
+// addBacklog puts the backlog in front of the commands that f has collected meanwhile, and reports
+// whether it fits in memory. The backlog has the commands after at.Index, up to the index last.
+// Commands that are in both lists are kept once: a backlog of 11 to 15 and the collected commands
+// 15 to 17 give 11 to 17.
 func (fs *finalFlushes) addBacklog(
 	f *finalFlush,
 	at position,
@@ -267,11 +279,13 @@ func (s *Shipper) dueFinalFlushes(view *catalog.View) (list []finalFlush) {
 	s.finalFlushes.mu.Unlock()
 	for g, f := range all {
 		switch r, _ := s.host.Replica(g); {
-		// The backup has moved to another location, or the expected deletion has not come.
+		// Drop the flush if the backup has moved to another location, or if the keyspace still
+		// serves after finalFlushTTL, so that its deletion must have failed.
 		case f.location != backupLocationOf(view.Backup()),
 			!isDeleted(view, g) && r.Err == nil && time.Since(f.began) > finalFlushTTL:
 			s.finalFlushes.set(g, nil)
 		case isDeleted(view, g) && f.extent.Kind != 0:
+			// The keyspace is deleted, and f has its backlog (Kind is set), so f can be uploaded.
 			list = append(list, f)
 		}
 	}
@@ -294,6 +308,7 @@ func (s *Shipper) shipFinalFlushes(ctx context.Context, t *target, list []finalF
 					return w.addSmall(e, f.parentHash, content)
 				})
 			})
+			// A panic concerns only this keyspace. Go on with the others, and report it at the end.
 			if guard.Aborted(err) {
 				panicked = err
 				continue

@@ -20,8 +20,9 @@ const (
 	// length of its key.
 	maxWriteLogBytes = 256 << 10
 	writeBytes       = 64
-	// maxRejected bounds the length of writeLog.cancelledEarly. The first unmeteredRejected entries
-	// are free. Each further one is charged rejectedBytes in the keyspace's memory budget.
+	// maxRejected bounds the length of writeLog.cancelledEarly, the list of requests whose writes
+	// are to be rejected. Its first unmeteredRejected entries are free. Each further one is charged
+	// rejectedBytes in the keyspace's memory budget.
 	maxRejected       = 4096
 	unmeteredRejected = 128
 	rejectedBytes     = 16
@@ -96,6 +97,8 @@ func (t *lockWriteTracker) recordBatch(m machine, batch []flotilla.Command, resu
 
 		l := known.(*writeLog)
 		if len(tag.Key) == 0 {
+			// The request was cancelled. If its write is not in the write log, the write may still
+			// be on its way, so remember to refuse it.
 			if !l.cancel(tag.Request) {
 				l.reject(tag.Request)
 			}
@@ -140,6 +143,8 @@ func (m machine) Vet(command []byte) error {
 	return nil
 }
 
+// isRejected reports whether the replica of g has applied the cancellation of the request without
+// having seen its write.
 func (t *lockWriteTracker) isRejected(g flotilla.GroupID, request uint64) bool {
 	known, found := t.writeLogs.Load(g)
 	if !found {
@@ -233,7 +238,9 @@ func keyExists(m *mvcc.Machine, w lockWrite) bool {
 }
 
 // abandoned reports whether all writes to the key kv since its creation were cancelled. kv.Version
-// is the number of those writes, so the write log must have that many cancelled ones.
+// is the number of those writes, so the write log must have that many cancelled ones. For example,
+// a key that was created at revision 7 and written again at 9 has version 2. It is abandoned only
+// if the log shows both writes as cancelled.
 func (l *writeLog) abandoned(kv mvccwire.KeyValue) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

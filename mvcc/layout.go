@@ -155,7 +155,8 @@ func readVersion(b numbers) version {
 func existsSince(b []byte, revision int64) bool {
 	changed, revisionLen := binary.Uvarint(b)
 	_, subLen := binary.Uvarint(b[revisionLen:])
-	// the third number, version.count, is not 0
+	// The third number is version.count. The key exists if that is not 0, and a varint is 0 only if
+	// its first byte is.
 	return int64(changed) <= revision && b[revisionLen+subLen] != 0
 }
 
@@ -185,7 +186,7 @@ type head struct {
 	state.Head
 	// applied is the index of the last log entry that was applied.
 	applied int64
-	// the term of the entry at applied; 0 if that is not known, as after a Restore
+	// term is the Raft term of that entry, or 0 if it is not known, as after a Restore.
 	term         int64
 	keys, leases int64
 	authBytes    int64          // the size of all users and roles
@@ -193,9 +194,12 @@ type head struct {
 	link         *linkwire.Link // Head.Link, decoded; nil if the keyspace follows no source
 
 	// The next three fields are running totals of the bytes of records, since the last Restore.
-	// written counts all records. Replicas restore at different times, so the totals differ between
-	// replicas. Only the differences between the three, such as written minus reclaimed, are equal
-	// on all.
+	// written counts all records. For example, three puts of one key, of 100 bytes each with the
+	// overhead, make written 300 and obsolete 200. A compaction at the latest revision then sets
+	// reclaimed to 200, and the records that remain have written - reclaimed = 100 bytes.
+	//
+	// Replicas restore at different times, so the totals differ between replicas. Only the
+	// differences between the three are equal on all.
 	written   int64
 	obsolete  int64 // counts the records that were replaced, and those of deletions
 	reclaimed int64 // the value that obsolete had at the revision of the last compaction

@@ -37,9 +37,12 @@ func (e *QuorumError) Error() string {
 		e.Node, strings.Join(names, ", "), more)
 }
 
-// CanRemove returns nil if node n may leave now. It returns a *QuorumError if some group would have
-// no quorum afterwards (see catalog.Departed), and ErrLastNode if no other node is eligible. alive
-// reports whether a node was heard lately.
+// CanRemove returns nil if node n may leave the cluster now. alive reports whether a node was heard
+// lately.
+//
+// It returns a *QuorumError if, in some group in which n votes, the other voters that are able to
+// vote would be no majority once n is removed (catalog.Departed). It returns ErrLastNode if no
+// other node may hold replicas.
 func CanRemove(v *catalog.View, n wire.NodeID, alive func(wire.NodeID) bool) error {
 	var endangered []wire.GroupID
 	for g := range v.Live() {

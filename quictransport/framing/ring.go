@@ -1,8 +1,9 @@
 package framing
 
-// Ring keeps the elements of the latest frames of a forward lane, the stream that carries forwarded
-// requests and their replies. The peer refuses a frame whose epoch is outdated, and names it by its
-// number. The frame can then be taken from the ring and written again.
+// Ring keeps the latest frames that were sent on a forward lane, the stream that carries forwarded
+// requests and their replies. Of each frame it keeps the elements, which are those requests and
+// replies in encoded form. The peer refuses a frame whose epoch is outdated, and names it by its
+// number. The elements can then be taken from the ring and written again.
 //
 // The ring holds at most resendFrames frames and resendBytes bytes, and drops the oldest frames
 // first. It is not safe for concurrent use; its lane's mutex guards it.
@@ -21,7 +22,8 @@ type resendSlot struct {
 // resendKeep is the size of the largest buffer that an emptied slot keeps for reuse.
 const resendKeep = 4 << 10
 
-// Keep remembers frame seq, which must be one more than the last.
+// Keep stores a copy of the frame with the number seq, which must be one more than in the last
+// call. count is how many elements the frame has, and elements is their encoding.
 func (r *Ring) Keep(seq uint64, count int, elements []byte) {
 	// Frames are numbered from 1, so next is 0 only before the first frame.
 	if r.next == 0 {
@@ -43,7 +45,8 @@ func (r *Ring) Keep(seq uint64, count int, elements []byte) {
 	r.next = seq + 1
 }
 
-// Take returns frame seq and forgets it. The elements are valid until the next call of Keep.
+// Take returns the frame with the number seq, and forgets it. ok is false if the ring does not have
+// that frame. The elements are valid until the next call of Keep.
 func (r *Ring) Take(seq uint64) (count int, elements []byte, ok bool) {
 	if seq < r.oldest || seq >= r.next {
 		return 0, nil, false

@@ -8,43 +8,50 @@ import (
 // EventKind says what happened.
 type EventKind uint8
 
-// The events of a run. The comment of each says which fields of Event it fills, besides Node.
+// These are the kinds of events. The comment of each names the fields of Event that it fills,
+// besides Node. A core is the Raft state of one replica (raft.Core).
 const (
-	// EventStart: a core was made. HardState, Membership, Index (applied), Sum (of the
-	// machine's state).
+	// EventStart says that a core was created. It fills HardState and Membership. Index is the
+	// applied index, and Sum is the checksum of the state machine's state.
 	EventStart EventKind = iota + 1
-	// EventCrash: a core and its queued writes are gone. Count (writes lost).
+	// EventCrash says that a core is gone, together with its writes that were not yet durable.
+	// Count is the number of those writes.
 	EventCrash
-	// EventState: the core's state changed. Role, Term, Leader, Index (commit), Membership.
+	// EventState says that the core's state has changed. It fills Role, Term, Leader and
+	// Membership, and Index is the commit index.
 	EventState
-	// EventWrite: the core handed out an update. Token, Update.
+	// EventWrite says that the core has handed out Update to be written to its log. Token is the
+	// number by which the core knows that write.
 	EventWrite
-	// EventDurable: an update became durable. Token, Update.
+	// EventDurable says that such a write has become durable. It fills Token and Update too.
 	EventDurable
-	// EventSend, EventDeliver, EventDrop, EventDuplicate: a message. Message; Node is the sender
-	// for the first and the receiver otherwise.
+	// EventSend, EventDeliver, EventDrop and EventDuplicate say what has happened to Message. Node
+	// is the sender for EventSend, and the receiver for the other three.
 	EventSend
 	EventDeliver
 	EventDrop
 	EventDuplicate
-	// EventApply: an entry was given to the state machine. Entry.
+	// EventApply says that Entry was given to the state machine.
 	EventApply
-	// EventMembership: a change entry was applied. Membership, Err.
+	// EventMembership says that an entry with a change of the membership was applied. If Err is
+	// nil, Membership is the result.
 	EventMembership
-	// EventRead: a read index was asked for. Context.
+	// EventRead says that a read index was asked for. Context is a number that identifies the read.
 	EventRead
-	// EventReadDone: it was answered. Context, Index, Err.
+	// EventReadDone says that the read with the same Context was answered, with Index or Err.
 	EventReadDone
-	// EventNeed: the core named a follower that needs a snapshot. Peer, Term, Index.
+	// EventNeed says that the core has reported that the follower Peer needs a snapshot. It also
+	// fills Term and Index.
 	EventNeed
-	// EventSnapshot: a snapshot was made. Snapshot, Sum.
+	// EventSnapshot says that Snapshot was made. Sum is the checksum of the state in it.
 	EventSnapshot
-	// EventInstall, EventInstalled, EventAbandoned: a snapshot is being installed, was installed,
-	// or was abandoned. Snapshot; Sum for the second.
+	// EventInstall, EventInstalled and EventAbandoned say that the install of Snapshot has begun,
+	// has finished, or was given up. EventInstalled also fills Sum.
 	EventInstall
 	EventInstalled
 	EventAbandoned
-	// EventAsleep, EventAwake: a core fell asleep, or woke up. Index (commit).
+	// EventAsleep and EventAwake say that a core has fallen asleep or woken up. Index is its commit
+	// index.
 	EventAsleep
 	EventAwake
 )

@@ -37,9 +37,11 @@ type savedCatalog struct {
 // retention cannot decrypt snapshots, and uses the count to find the last catalog that still has a
 // deleted keyspace.
 func deletionCount(v *catalog.View) int64 {
-	// The catalog forgets deleted groups whose ids are below v.Spent. So begin by counting every id
-	// below v.Spent as deleted. Then add the deleted groups from v.Spent on, and take off the ids
-	// below it that are still in use, by a live group or by an import.
+	// The catalog forgets deleted groups whose ids are below the bound v.Spent, so those cannot be
+	// counted one by one. Begin by counting every id below v.Spent as deleted. Then add the deleted
+	// groups from v.Spent on, and take off the lower ids that are still in use, by a live group or
+	// by an import. For example, if v.Spent is 10, groups 0 and 7 are live and group 12 is deleted,
+	// the count is 10 + 1 - 2 = 9.
 	n := int64(v.Spent)
 	for i := range v.Groups {
 		if g := &v.Groups[i]; g.Deleted && g.ID >= v.Spent {
@@ -114,18 +116,24 @@ func (r *Reader) lastCatalog(ctx context.Context, snapshots []piece) (c savedCat
 // catalogAt returns a catalog that has every keyspace that existed at the given time, and perhaps
 // later ones. Like lastCatalog, it also returns the errors of the snapshots that it had to skip.
 //
-// It chooses between the two snapshots around that time. The later one is preferred, because the
-// earlier one may lack keyspaces that were created in between. But if a group was deleted in
-// between, the later one may lack a keyspace too, and the earlier one is used. The retention keeps
-// the snapshots on both sides of a deletion, so the earlier one was then the newest at that time.
+// It chooses between the last snapshot before that time and the first one after it. Say that they
+// are from 10:00 and 10:10, and the time is 10:05. The one from 10:10 is preferred, because the one
+// from 10:00 lacks a keyspace that was created at 10:02.
+//
+// But if a group was deleted between the two, the one from 10:10 may lack a keyspace that still
+// existed at 10:05, so the one from 10:00 is used. The retention keeps the snapshots on both sides
+// of a deletion. So it has removed none between these two, and the one from 10:00 really was the
+// newest at 10:05.
 func (r *Reader) catalogAt(ctx context.Context, snapshots []piece, at time.Time) (savedCatalog, []error, error) {
-	// snapshots[i], if it exists, is the first one after the time. If lastCatalog falls back to a
-	// snapshot from before the time, there is nothing to choose, and that one is returned.
+	// snapshots[i], if it exists, is the first one after the time. If it is missing or unusable,
+	// lastCatalog falls back to one from before the time. There is then nothing to choose between,
+	// and neither is there if no snapshot precedes the time (i is 0).
 	i := countSavedBy(snapshots, at)
 	after, faults, err := r.lastCatalog(ctx, snapshots[:min(i+1, len(snapshots))])
 	if err != nil || i == 0 || after.savedAt <= at.UnixMilli() {
 		return after, faults, err
 	}
+	// Keep the later catalog if no earlier one is usable, or if no group was deleted between them.
 	before, faults, err := r.lastCatalog(ctx, snapshots[:i])
 	if isPieceError(err) {
 		return after, []error{err}, nil

@@ -37,7 +37,7 @@ import (
 //   - Otherwise the life continues. The coordinator stores a marker object, which tells later
 //     coordinators that the catalogs after the recovery are the cluster's own.
 //
-// The keyspaces are shipped throughout.
+// The uploads of the keyspaces do not wait for this comparison.
 
 // reconciliation records that the folder at location has been checked against a recovery and agrees
 // with it. index identifies the recovery by its place in the log of group 0.
@@ -57,8 +57,9 @@ func (s *Shipper) isReconciled(view *catalog.View) bool {
 }
 
 // reconcile compares the folder with each recovery in view for which the folder has no marker yet.
-// If it finds the effect of a lost change, it only records that. The shipper's next round of work
-// then acts on it.
+// If they agree, it stores the marker. If it finds the effect of a lost change, it only records a
+// description of that evidence, in historyState.Fork. The shipper's next round of work then acts on
+// it.
 func (s *Shipper) reconcile(ctx context.Context, t *target, view *catalog.View) error {
 	r := view.Recovery()
 	unchecked, _, err := uncheckedForks(ctx, t.bucket, t.lifeID, r.Forks)
@@ -157,12 +158,7 @@ func (t *target) findLostChanges(
 }
 
 // lostAt describes the stored piece e if it may stem from a catalog change that was lost at the
-// fork f, and otherwise returns "". There are two cases:
-//   - e is a catalog from after f.Shared, the last index that both histories are sure to have.
-//   - e contradicts view, for example because view does not know its group (isForeign), and the
-//     group may date from before the recovery. Such groups have ids below f.FirstFree. The recovery
-//     has skipped some ids just below f.FirstFree, because the lost nodes may have used them. view
-//     knows none of those groups, so any piece of them counts.
+// fork f, and otherwise returns "". view is the recovered catalog.
 func lostAt(f catalog.Fork, view *catalog.View, e extent) string {
 	g, _ := view.FindGroup(e.Group)
 	// A restore creates a keyspace under a temporary name, and then swaps it for the real name. If
@@ -172,8 +168,14 @@ func lostAt(f catalog.Fork, view *catalog.View, e extent) string {
 	lostSwap := g.Until != 0 && g.FormerName == "" && !g.Deleted && g.Name != e.Name
 	switch {
 	case e.Group == wire.MetadataGroup && e.To > f.Shared:
+		// e is a catalog from after f.Shared, the last index that both histories are sure to have.
 		return "its catalog is later than the one from which group 0 was recovered"
 	case e.Group < f.FirstFree && (isForeign(view, e) || lostSwap):
+		// e contradicts view, for example because view does not know its group (isForeign), and the
+		// group may date from before the recovery, as its id is below f.FirstFree. Say that the
+		// survivors knew the ids up to 20, and the recovery has skipped 21 to 29 because the lost
+		// nodes may have used them. f.FirstFree is then 30, and any piece of a group 21 that view
+		// does not know is evidence.
 		return fmt.Sprintf("its %s is not that of the recovered catalog", e.subject())
 	}
 	return ""
@@ -183,9 +185,10 @@ func lostAt(f catalog.Fork, view *catalog.View, e extent) string {
 // whose log reaches up to the index keptUpTo. If the folder has a later state of the group, or
 // cannot be listed, the backup begins another life, and PrepareRecovery reports true.
 //
-// The old folder must not be continued in that case. The state that the recovery loses would count
-// as the newest there until the group's log had passed its index. It would then expire, although it
-// is the last copy of some writes.
+// The old folder must not be continued in that case. Say that it has the group up to index 120, and
+// the survivors only up to 100. The state at 120 would count as the newest there until the
+// recovered group's log had passed 120. It would then expire, although it is the last copy of the
+// writes from 101 to 120.
 func (s *Shipper) PrepareRecovery(
 	ctx context.Context,
 	id wire.GroupID,
@@ -208,8 +211,8 @@ func (s *Shipper) PrepareRecovery(
 	found := copies[id]
 	// found is the backup's copy of the group, and shipped is how far this node knows the group to
 	// be uploaded. The life can continue if the copy belongs to an earlier life. It can also
-	// continue if the copy has no more than the survivors (it is not Ahead), and neither index
-	// exceeds keptUpTo.
+	// continue if the copy has no more than the survivors (it is not Ahead), and neither
+	// found.Index nor shipped.Index exceeds keptUpTo.
 	if err == nil && (found.Earlier || (!found.Ahead && max(found.Index, shipped.Index) <= keptUpTo)) {
 		return false, nil
 	}

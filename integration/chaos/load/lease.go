@@ -32,7 +32,7 @@ const (
 // The clients run until the context l.running ends. l.pace sleeps between their steps, and returns
 // false once they are to stop. k.read and k.write send one request to a node, and record it in the
 // statistics of a workload, here Leases.
-// CUT
+
 // clocks remembers when the monotonic clock of some node ran fast.
 type clocks struct {
 	mu    sync.Mutex

@@ -32,7 +32,8 @@ import (
 )
 
 const (
-	// Small is the size up to which a reservation counts as small.
+	// Small is the size up to which a reservation counts as small. Whether an account is small is a
+	// separate matter, with its own limit (Budget.smallAccountLimit).
 	Small = 256 << 10
 	// After a small reservation has grown, its account may hold smallFactor times the bytes that
 	// remain free.
@@ -169,10 +170,14 @@ func (r *Reservation) fits(n int64) bool {
 	return own <= free
 }
 
-// mayOverdraw reports whether a may take n bytes beyond its share. The rules of the package comment
-// are applied to the overdrawn bytes (the debt) alone, as if they were an account of their own. In
-// addition, the account's requests may never hold more than three quarters of the shared budget,
-// and the debt may not exceed 1/overdraftPart of MaxReservation. The caller holds the lock.
+// mayOverdraw reports whether the account may take n bytes beyond its share. All that it would then
+// hold beyond its share is its debt. The rules of the package comment are applied to the debt
+// alone, as if it were an account of its own: a small debt may use the reserve, and a larger one
+// may not exceed what remains free.
+//
+// In addition, the account's requests may never hold more than three quarters of the budget outside
+// the reserve, and the debt may not exceed 1/overdraftPart of MaxReservation. The caller holds the
+// lock.
 func (a *Account) mayOverdraw(n int64) bool {
 	b, debt := a.budget, a.overdrawn+n
 	switch {
@@ -182,7 +187,7 @@ func (a *Account) mayOverdraw(n int64) bool {
 		return b.used+n <= b.parts(nonCallParts)
 	}
 	free := b.limitWithoutReserve() - b.used - n
-	// The limit on the debt does not apply to an account's first overdraft.
+	// The limit of 1/overdraftPart does not apply if the account has no debt yet.
 	withinLimit := a.overdrawn == 0 || debt <= a.MaxReservation()/overdraftPart
 	return debt <= free && withinLimit
 }
@@ -221,8 +226,9 @@ type waiter struct {
 	granted     bool          // the bytes were granted
 }
 
-// grant serves the waiters that fit now, and removes those whose reservation was closed. The caller
-// holds the lock.
+// grant serves the waiters that fit now. It also wakes and removes, without giving them anything,
+// those whose reservation was closed, for which markUsedIfOpen reports false. The caller holds the
+// lock.
 func (b *Budget) grant() {
 	if len(b.waiting) == 0 {
 		return

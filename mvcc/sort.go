@@ -40,9 +40,9 @@ func (r *rangeRequest) needsSort() bool { return r.target != byKey || r.order ==
 // Without a limit, all hits are gathered and sorted together. With a limit, the list is sorted and
 // cut to the limit whenever it is full, so its memory is bounded.
 //
-// That memory is reserved as scratch, which counts until d.scratch is reset. reserveScratch may
-// deny it. The response is then only measured: its length is added to d.skipped, and nothing is
-// built. requireScratch may fail a query, but never a command.
+// The list's memory is reserved as scratch, which is working memory that counts until d.scratch is
+// reset. The reservation may be denied. What happens then depends on whether the limit cuts
+// candidates off, as the two branches below explain.
 func (d *draft) sortedRange(r *rangeRequest, stats *rangeStats) error {
 	defer func() { d.scratch = 0 }()
 	bytesPerHit, capacity := int64(hitBytes), stats.candidates
@@ -52,9 +52,10 @@ func (d *draft) sortedRange(r *rangeRequest, stats *rangeStats) error {
 		bytesPerHit += stats.keyBytes/stats.candidates + recordOverhead
 	}
 
-	// The limit cuts nothing off. All candidates are in the response, so its length is known
-	// without a sort. If the response is already only being measured, or the sort gets no memory,
-	// just add that length.
+	// If the limit cuts nothing off, all candidates are in the response, so its length is known
+	// without a sort. The sort can then be left out for lack of memory: the response is not built,
+	// and its length is only added to d.skipped. That also happens if an earlier part of the
+	// response was left out (d.skipped > 0).
 	if !stats.more(r) {
 		if err := d.checkLimit(stats.responseSize); err != nil {
 			return err
@@ -63,9 +64,12 @@ func (d *draft) sortedRange(r *rangeRequest, stats *rangeStats) error {
 			return nil
 		}
 	} else {
-		// Only the r.limit candidates that sort first are in the response. Refuse early if the
-		// response would be too large even with the smallest pairs. The list must hold at least a
-		// quarter more than the limit, so that each cut makes room.
+		// Only the r.limit candidates that sort first are in the response, so even its length needs
+		// the sort. If memory is short, requireScratch fails a query. A command always gets the
+		// memory, because its outcome must be the same at all replicas.
+		//
+		// Refuse early if the response would be too large even with the smallest pairs. The list
+		// must hold at least a quarter more than the limit, so that each cut makes room.
 		if err := d.checkLimit(encodedSize{counted: r.limit * stats.smallest}); err != nil {
 			return err
 		}

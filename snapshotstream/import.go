@@ -8,12 +8,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Staged is an imported snapshot whose group has no id yet. Until Adopt, it is a temporary file
-// that the next start removes. It buffers one chunk and is not safe for concurrent use.
+// Staged is a snapshot that is being imported as the state of a new group, which has no id yet. The
+// caller gets it from Store.Stage, writes the body with Write, and calls Seal. Once the id is
+// known, Adopt makes it that group's snapshot.
+//
+// Until Adopt, it is a temporary file, which Discard or the node's next start removes. It buffers
+// one chunk and is not safe for concurrent use.
 type Staged struct{ draft }
 
-// Stage begins a snapshot of state, whose Group is not known yet, with a body of length bytes.
-// Errors: ErrHeader; *fileutil.LowSpaceError; the file system's.
+// Stage creates the temporary file for an import whose body has length bytes. The argument state
+// goes into the snapshot's header, and its Group is ignored. Stage returns ErrHeader if the header
+// is invalid, a *fileutil.LowSpaceError, or an error of the file system.
 func (s *Store) Stage(state State, length uint64) (*Staged, error) {
 	st := &Staged{draft{
 		s:           s,
@@ -23,9 +28,9 @@ func (s *Store) Stage(state State, length uint64) (*Staged, error) {
 	st.header.Group = 0
 	err := st.header.Validate()
 	if err == nil {
-		// checkSpace lets small snapshots use part of the disk's reserve, because they allow a log
-		// to be removed. An import frees no space. Passing MaxBody as its length makes it leave the
-		// whole reserve.
+		// The disk must keep a reserve of free space. checkSpace lowers that reserve for a small
+		// snapshot, because a snapshot normally allows a log to be removed. An import frees no
+		// space, so pass the largest possible length, MaxBody, to keep the whole reserve.
 		err = s.checkSpace(st.header.FileSize(), MaxBody)
 	}
 	if err == nil {
@@ -46,8 +51,8 @@ func (st *Staged) Seal() error {
 	return st.file.Sync()
 }
 
-// Adopt durably publishes the sealed snapshot as that of group id. Errors: ErrHeld, ErrOvertaken,
-// file system errors.
+// Adopt durably publishes the sealed snapshot as that of group id. It returns ErrHeld if the store
+// has this snapshot already, ErrOvertaken if it has a newer one, or an error of the file system.
 func (st *Staged) Adopt(id wire.GroupID) (wire.Snapshot, error) {
 	h := &st.header
 	h.Group = id // the header still fits before the body: a group id has a fixed size

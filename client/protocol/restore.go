@@ -2,17 +2,26 @@ package protocol
 
 import "flotilla/raft/wire"
 
-// Restoring holds the further arguments of KeyspaceRestore and KeyspaceCopy.
+// Restoring holds those arguments of the operations KeyspaceRestore and KeyspaceCopy that the type
+// Keyspace has no field for. A copy uses From and Revision. A restore uses the other fields, which
+// flotilla.RestoreOptions describes in full.
+//
+// The struct tags are those of package record: cut shortens a text to the limit that it names, and
+// an optional field is not sent if it and all later fields are zero.
 type Restoring struct {
-	// State, Replace and Bump are as in flotilla.RestoreOptions.
+	// State says that the input is a keyspace's state in flotilla's own format, and not a snapshot
+	// of etcd. Replace lets the result take the place of an existing keyspace of the same name.
+	// Bump is added to the saved revision.
 	State, Replace bool
 	Bump           int64
-	// From is the keyspace that is copied, and Revision its revision, 0 for the present one.
+	// From names the keyspace to copy. Revision is the revision to copy, or 0 for the present one.
 	From     string `cut:"text"`
 	Revision int64
-	// Renumber is as in flotilla.RestoreOptions. A node before version 0.4 refuses it.
+	// Renumber replaces revisions of more than 14 digits with shorter ones in the same order. A
+	// node before version 0.4 refuses it.
 	Renumber bool `record:",optional"`
-	// Recover is as in flotilla.RestoreOptions. A node before version 0.5 refuses it.
+	// Recover says that the input is the latest state of a keyspace that has lost its quorum, or is
+	// missing from the catalog. A node before version 0.5 refuses it.
 	Recover bool `record:",optional"`
 }
 

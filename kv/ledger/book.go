@@ -10,9 +10,9 @@ import (
 	"flotilla"
 )
 
-// Book is the file that holds the ledgers of all groups of a node. Each group has a bucket with its
-// head and its accounts. Machines of different groups run concurrently; bbolt serializes
-// their writes.
+// Book is the bbolt file that holds the ledgers of all groups of a node. A Ledger is one group's
+// state machine. Each group has a bucket with its metadata (the type head) and its accounts.
+// Machines of different groups run concurrently; bbolt serializes their writes.
 type Book struct {
 	db *bbolt.DB
 	// committed is called after each transaction. Tests only.
@@ -33,9 +33,11 @@ func Open(path string) (*Book, error) {
 // Close closes the file. Close the node first.
 func (b *Book) Close() error { return b.db.Close() }
 
-// Machine returns the machine of a group; it is made for Config.NewMachine.
+// Machine returns the state machine of group g. Pass this method as flotilla.Config.NewMachine.
 func (b *Book) Machine(g flotilla.GroupID) flotilla.StateMachine { return b.ledger(g) }
 
+// ledger opens the ledger of group g, whose bucket is named by the group's id. If the head cannot
+// be read, the error is kept in the field fault, and the ledger refuses all writes.
 func (b *Book) ledger(g flotilla.GroupID) *Ledger {
 	l := &Ledger{book: b, name: binary.BigEndian.AppendUint64(nil, uint64(g))}
 	l.fault = b.db.View(func(tx *bbolt.Tx) (err error) {
@@ -57,7 +59,11 @@ func (b *Book) update(change func(*bbolt.Tx) error) error {
 	return err
 }
 
-// head is a ledger's metadata. It is written in the same transaction as the changes it describes.
+// head is a ledger's metadata: the applied index, the number of accounts, and which bucket holds
+// them. It is written in the same transaction as the changes it describes.
+//
+// There are two names for that bucket, so that Restore can fill a spare bucket beside the one in
+// use, and then switch to it in one transaction.
 type head struct {
 	applied  flotilla.Index
 	accounts uint64
@@ -69,6 +75,7 @@ var headKey = []byte("head")
 // bucket returns the name of the account bucket in use.
 func (h head) bucket() []byte { return []byte{'0' + h.live} }
 
+// bytes encodes h in 18 bytes: the format's version (1), live (1), applied (8) and accounts (8).
 func (h head) bytes() []byte {
 	b := binary.BigEndian.AppendUint64([]byte{version, h.live}, uint64(h.applied))
 	return binary.BigEndian.AppendUint64(b, h.accounts)

@@ -8,7 +8,8 @@ import (
 
 // Finding is one fault that Verify found.
 type Finding struct {
-	// Group is quarantined because of Err; NoGroup when the finding is about a file.
+	// Group is the group that Err takes out of service (quarantines) on this node. It is NoGroup if
+	// the finding is about a damaged place in a file, and not about one group.
 	Group wire.GroupID
 	// Err is a *CorruptionError, *QuarantineError or *FormatError.
 	Err error
@@ -31,9 +32,9 @@ func (f Finding) String() string {
 	return s
 }
 
-// Verify reads every record of the log in dir and reports the faults. It writes nothing, so it
-// works on a read-only mount, and takes as long as a start. The node must be stopped. Errors are
-// those of OpenReader.
+// Verify reads every record of the log in dir, and passes each fault to report. It writes nothing,
+// so it works on a read-only mount. It takes as long as opening the log at a node's start. The node
+// must be stopped. Damage is not returned as an error; the errors are those of OpenReader.
 func Verify(dir string, report func(Finding)) error {
 	r, err := OpenReader(dir, func(c Corrupted) {
 		report(Finding{Group: NoGroup, Err: c.Err, Harmless: c.Harmless})

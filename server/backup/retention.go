@@ -162,6 +162,7 @@ func (history *keyspaceHistory) safelyExpired(
 //   - The catalog's snapshots just before and just after the deletion of a group stay too. The
 //     earlier one has the last trusted CAs and settings of the deleted keyspace.
 func (history *keyspaceHistory) expired(deleted bool, now, keep int64) (expired []piece, due int64) {
+	// dueAt lowers due to the given time, if that lies in the future.
 	dueAt := func(at int64) {
 		if at > now && (due == 0 || at < due) {
 			due = at
@@ -190,10 +191,11 @@ func (history *keyspaceHistory) expired(deleted bool, now, keep int64) (expired 
 	markDelay := min(keep, dayMillis)
 	for i := 0; i+1 < len(snapshots); i++ {
 		p, next := snapshots[i], snapshots[i+1]
-		// For a snapshot of the catalog, Revision counts the deletions so far, so a deletion lies
-		// between two snapshots whose Revisions differ. Revision is part of the object's name,
-		// which is chosen before the snapshot is made. It may thus miss a deletion that the
-		// snapshot has, so look two snapshots ahead.
+		// For a snapshot of the catalog, Revision counts the deletions of groups so far, so a
+		// deletion lies between two snapshots whose Revisions differ. But Revision is part of the
+		// object's name, which is chosen before the snapshot is made, and so may be too low. With
+		// the Revisions 4, 4, 5, the second snapshot may already reflect the fifth deletion. Only
+		// the first then has the deleted keyspace. So compare p with the snapshot two ahead.
 		later := snapshots[min(i+2, len(snapshots)-1)]
 		lastOfDay := p.Last/dayMillis != next.Last/dayMillis
 		followsDeletion := p.Revision != snapshots[max(i-1, 0)].Revision
@@ -209,7 +211,9 @@ func (history *keyspaceHistory) expired(deleted bool, now, keep int64) (expired 
 	}
 
 	// Find the last base from before the retention period. The older bases expire, and so do the
-	// changes that it already contains.
+	// changes that this base already contains. For example, with keep at 7 days and bases that are
+	// 12, 9 and 3 days old, only the first expires. The second is needed to restore the moments
+	// from 7 to 3 days ago.
 	bases, firstKept := history.ofKind(kindBase), 0
 	for i := 1; i < len(bases); i++ {
 		dueAt(bases[i].Last + keep)

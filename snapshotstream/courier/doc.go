@@ -3,14 +3,20 @@
 // that moves it (sessionframe.go). The sender's side is in send.go and the receiver's in serve.go.
 // ../DESIGN.md shows the exchange.
 //
-// A snapshot is accepted only if its sender has applied the current epoch and the group's core has
-// accepted the announcement. A snapshot that the receiver has in part is preferred. Nothing runs
-// after Close.
+// The receiver accepts a snapshot only if two checks pass. The sender must have applied the current
+// epoch, which counts the leaderships of group 0. And the receiver's Raft core for the group must
+// accept the message that announces the snapshot.
+//
+// The sender may offer several snapshots. The receiver prefers one of which it already has a part,
+// so that a broken transfer resumes. Otherwise it picks the newest.
+//
+// A node sets up its Courier as follows. Nothing runs after Close.
 //
 //	c := courier.New(courier.Config{
 //		Store: store, Open: open, Fence: fence, Events: events,
 //		Offer: engine.OfferSnapshot, Install: engine.InstallSnapshot,
 //	})
-//	engine's Config.Courier = c; the transport's Config.Snapshot calls c.Serve
+//	// Set multiraft.Config.Courier to c, so that the engine can send snapshots.
+//	// Have quictransport.Config.Snapshot call c.Serve, to receive them.
 //	c.Close()
 package courier

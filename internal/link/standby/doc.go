@@ -1,15 +1,20 @@
-// Package standby keeps a cluster the standby of another, its source, as catalog.Standby declares
-// (ADR 0048).
+// Package standby keeps in this cluster a copy of the keyspaces of another cluster, the source.
+// This cluster is then the source's standby. An operator asks for that with a declaration, which is
+// stored as catalog.Standby (ADR 0048).
 //
 // The leader of group 0 reads a description of both clusters every few seconds, and compares them.
-// It has package link follow the keyspaces that lack a copy, and gives each copy the quota,
-// settings and access of its original. It stores nothing about its progress, so the next leader
-// goes on from the state of the two clusters.
+// For each keyspace of the source that lacks a copy, it has package link make one and keep it up to
+// date. It also gives each copy the quota, settings and access of its original. It stores nothing
+// about its progress, so the next leader goes on from the state of the two clusters.
 //
-// The descriptions may be a moment old, so they only say what to try. Package link verifies that a
-// source is no follower, and that a keyspace with data of its own is replaced only if that very
-// source has fenced it. That is why both clusters can hold a declaration. Nothing here deletes a
-// keyspace, takes over from a source, or changes a keyspace that takes its own writes.
+// The descriptions may be a moment old, so they only say what to try. Package link makes the two
+// checks that protect data. First, the original must not itself be following a source. Second, a
+// keyspace with data of its own is replaced by a copy only if the original has fenced it, that is,
+// has made it refuse writes in order to take over from it. So two clusters can each be declared the
+// standby of the other, without overwriting the side that takes the writes.
+//
+// Nothing here deletes a keyspace, takes over from a source, or changes a keyspace that takes its
+// own writes.
 //
 // # Files
 //
@@ -18,9 +23,9 @@
 //	leadership.go  handing group 0 to a voter that can read the source
 //	reader.go      reading the descriptions of both clusters
 //	compare.go     what each keyspace needs, as a pure function of the two descriptions
-//	problems.go    the reasons why the declaration is not true, and their findings
+//	problems.go    why the standby falls short of the declaration, as findings for the status
 //	copies.go      the queue of links to make
-//	orphans.go     storing with a copy that its original was deleted
+//	orphans.go     marking the copies whose originals were deleted
 //	policy.go      quota, settings and access, by way of package declared
 //	mirror.go      the revocations and bindings that go with them
 //	clients.go     what clients would notice after a failover

@@ -8,13 +8,16 @@ import (
 	"strings"
 )
 
-// switchWord stands in a faulty text for "this fault is active".
+// switchWord is the placeholder in Edit.Faulty for the condition "this fault is active". For a
+// fault named x, the text `FAULT || ok` becomes `mutant.Is("x") || ok`.
 const switchWord = "FAULT"
 
 var packageClause = regexp.MustCompile(`(?m)^package \w+`)
 
-// Plant returns the patched text of each file of module that the faults edit, by path. The error
-// names every edit that does not fit.
+// Plant puts deliberate bugs (faults) into copies of the module's source files, for mutation
+// testing. It returns the text of each edited file, by path, and writes nothing. Each fault is
+// behind a run-time switch, so one build can hold them all. The error names every edit that could
+// not be made.
 func Plant(module fs.FS, faults []Mutant) (map[string]string, error) {
 	patched := map[string]string{}
 	var errs []error
@@ -28,7 +31,9 @@ func Plant(module fs.FS, faults []Mutant) (map[string]string, error) {
 	return patched, errors.Join(errs...)
 }
 
-// apply makes the edit in the patched copy of its file.
+// apply replaces e.Clean, the original code, by e.Faulty in patched[e.File]. name is the fault that
+// the edit belongs to. e.Clean must occur exactly once, both in the original file and after the
+// edits that were made before this one.
 func (e Edit) apply(module fs.FS, patched map[string]string, name Name) error {
 	source, err := fs.ReadFile(module, e.File)
 	if err != nil {
@@ -39,6 +44,8 @@ func (e Edit) apply(module fs.FS, patched map[string]string, name Name) error {
 	}
 
 	text, begun := patched[e.File]
+	// The first edit of a file also imports the package with the switch. The import goes on the
+	// line of the package clause ($0), so it shifts no line numbers.
 	if !begun {
 		text = packageClause.ReplaceAllString(
 			string(source), `$0; import mutant "flotilla/internal/testutil/mutant/active"`,

@@ -1,6 +1,9 @@
-// Package active is the run-time switch of planted faults. Patched copies of the product import it
-// under the name mutant. It is apart from the table so that a changed row recompiles only the code
-// that the row patches.
+// Package active switches on one of the deliberate bugs (faults) that mutation testing plants in
+// copies of flotilla's source. The patched files import it under the name mutant.
+//
+// The tables that list the faults are in the parent package. If the patched files imported that
+// one, a change to any fault would recompile them all. This way it recompiles only the code that
+// the fault patches.
 package active
 
 import "os"
@@ -13,7 +16,8 @@ var current = os.Getenv(Variable)
 // Is reports whether the fault with this name is active.
 func Is(name string) bool { return name == current }
 
-// If chooses between two values inside an expression.
+// If returns the value faulty if fault is true, and otherwise the value clean. It lets a patch
+// choose between the two inside an expression.
 func If[T any](fault bool, faulty, clean T) T {
 	if fault {
 		return faulty
@@ -21,5 +25,6 @@ func If[T any](fault bool, faulty, clean T) T {
 	return clean
 }
 
-// Fixed returns a function that only returns v.
+// Fixed returns a function that only returns v. A patch uses it to replace a real function, such as
+// the Sync of a file, by one that does nothing.
 func Fixed[T any](v T) func() T { return func() T { return v } }

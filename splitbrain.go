@@ -211,11 +211,11 @@ func (h *Host) closeTransport(ctx context.Context) error {
 // it. It then stops. This applies only while the new cluster has a single node. Later, such a
 // caller is taken to be outdated, and stops nothing.
 
-// neverHadPeers reports whether the cluster has never had another node.
+// alone reports whether the cluster has never had another node.
 func (h *Host) alone() bool { return len(h.catalog.View().Topology.Nodes) == 1 }
 
 // detectSplitBrain reports whether the transport's event e is a sign of an earlier cluster. If so,
-// it also passes e to serveUnlessSplitBrain.
+// it also passes e to watchSplitBrain.
 func (h *Host) detectSplitBrain(e quictransport.Event) bool {
 	// There are two signs of an earlier cluster. One is a caller that has another data directory on
 	// record for this node (ReasonGeneration). The other is a caller with another cluster id
@@ -226,6 +226,7 @@ func (h *Host) detectSplitBrain(e quictransport.Event) bool {
 	if !h.alone() || (!foreign && e.Said() != quictransport.ReasonGeneration) {
 		return false
 	}
+	// Do not block if the channel cannot take e. One sign is enough to stop the node.
 	select {
 	case h.earlierClusterSigns <- e:
 	default:
@@ -233,9 +234,9 @@ func (h *Host) detectSplitBrain(e quictransport.Event) bool {
 	return true
 }
 
-// serveUnlessSplitBrain starts registerAndServe, which lets the node serve. A node that has just
+// watchSplitBrain starts registerAndServe, which lets the node serve. A node that has just
 // bootstrapped alone first waits for Config.FoundingWait. If an earlier cluster shows up, then or
-// later, serveUnlessSplitBrain records that in the data directory and fails the node.
+// later, watchSplitBrain records that in the data directory and fails the node.
 func (h *Host) watchSplitBrain() {
 	var waited <-chan time.Time
 	// If the node has bootstrapped alone, and the catalog does not have its data directory (its
@@ -268,6 +269,7 @@ func (h *Host) foreignAndReverted() (foreign, reverted []NodeID) {
 	for _, p := range h.transport.Peers() {
 		switch end := closeErrorOf(p.LastError); {
 		case p.Connected || p.Addr == "":
+			// A peer that is connected, or has no known address, belongs in neither list.
 		case end.Reason == quictransport.ReasonWrongCluster:
 			foreign = append(foreign, p.ID)
 		case end.Reason == quictransport.ReasonReverted && end.Remote:

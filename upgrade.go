@@ -25,8 +25,10 @@ func (c *Config) profile(top level.Level) framing.Profile {
 	}
 }
 
-// profileOf returns what n advertised about its program when it last connected from its registered
-// data directory.
+// profileOf returns what node n said about its program when it last connected. It returns the zero
+// Profile if that connection came from another data directory than the one that the catalog has
+// registered for n. A generation identifies a data directory. If n.Generation is 0, any directory
+// is accepted.
 func (h *Host) profileOf(n catalog.Node) framing.Profile {
 	if profile, generation := h.transport.Profile(n.ID); n.Generation == 0 || n.Generation == generation {
 		return profile
@@ -34,8 +36,10 @@ func (h *Host) profileOf(n catalog.Node) framing.Profile {
 	return framing.Profile{}
 }
 
-// validateMetadata is the command validator of group 0. It turns a transient refusal into
-// multiraft.NotYet, by which the engine recognizes one.
+// validateMetadata checks a command before it is queued for the log of group 0, the metadata group.
+// The steward may refuse a command only for now, with CodeNotApplied. validateMetadata returns that
+// refusal as multiraft.NotYet, the type by which the Raft engine tells it from the refusal of an
+// invalid command.
 func (h *Host) validateMetadata(command []byte) error {
 	err := h.steward.Vet(command)
 	if e, ok := errors.AsType[*Error](err); ok && e.Code == CodeNotApplied {

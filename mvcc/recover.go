@@ -52,9 +52,11 @@ func (d *draft) recover(message []byte) error {
 	// A keyspace that follows a source (another cluster) does not jump. Its revisions are the
 	// source's, and it copies the lost ones again.
 	//
-	// But if it was in the middle of taking over from the source, InPlace marks the link as
-	// diverged, and the keyspace no longer replays the source's changes. It then drops the parts
-	// that it holds of a revision which has only partly arrived.
+	// But if it was in the middle of taking over from the source, the lost replicas may have
+	// completed the takeover and accepted writes. InPlace, which returns the link as it is after a
+	// recovery, then marks it as diverged, and the keyspace no longer replays the source's changes.
+	// A large revision arrives from the source in several parts. The rest of such a revision will
+	// now never come, so the parts received so far are dropped.
 	if l := d.currentLink(); l.Follows() {
 		d.setLink(l.InPlace(n[ownfield.RecoverTime]))
 		if !d.link.Replays() {

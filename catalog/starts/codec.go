@@ -20,10 +20,15 @@ var ErrDamaged = errors.New("the record of starts is damaged")
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// stored is a Record as its file has it. The file consists of a CRC32C of the rest, and an array of
-// the format's version and these fields. A Record is a data directory's history of process starts,
-// which shows if the directory has gone back in time. Reverted is the evidence of that, if any. Own
-// are the directory's own starts, and Peers the latest known start of each other node.
+// stored is a Record in the form in which it is written to its file. A Record lists the starts of
+// the process on one data directory. It serves to detect that the directory was replaced by an
+// older copy of itself.
+//
+// Reverted is a text with the evidence of such a replacement, or is empty. Own has the directory's
+// own starts, and Peers the latest known start of each other node.
+//
+// The file begins with a CRC32C of the rest. An array follows, with the format's version and then
+// these fields.
 type stored struct {
 	Reverted string
 	Own      []wire.Start `max:"own"`

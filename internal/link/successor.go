@@ -157,6 +157,8 @@ func (w *sourceWatch) seekSuccessor(ctx context.Context) {
 			n.Restored = successorBehind
 		}))
 	default:
+		// No successor serves, or it is already recorded as behind the copy. There is nothing to
+		// do, so clear any earlier failure.
 		w.setProblem(copyingSuccessor, nil)
 	}
 	w.nextSearch = time.Now().Add(delay)
@@ -241,10 +243,12 @@ func (r *runner) copySuccessor(ctx context.Context, a urlAnswer) error {
 // lastWritten returns the revision of the last real write at a fenced source. revision is the
 // source's present revision, and l.Final is the last that the keyspace has copied from it.
 //
-// A restore raises the revision without any write. lastWritten returns l.Final if a restore
-// explains the difference between the two, and otherwise revision. A difference below minBump
-// always counts as writes. The caller holds r.fencing, which guards the cached result in
-// r.lastWrittenCache.
+// A restore raises the revision by at least minBump without any write. lastWritten returns l.Final
+// if a restore explains the difference between the two, and otherwise revision. For example, with
+// l.Final at 100, a revision of 103 is too close for a restore, and so means writes. A revision of
+// 1,000,100 may come from a restore, so writtenAfter examines the source to decide.
+//
+// The caller holds r.fencing, which guards the cached result in r.lastWrittenCache.
 func (r *runner) lastWritten(ctx context.Context, l linkwire.Link, revision int64) (int64, error) {
 	if revision-l.Final < minBump || !leaderStateOf(l).Flotilla {
 		return revision, nil

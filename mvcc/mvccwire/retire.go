@@ -16,14 +16,15 @@ const despiteField = 1003
 // marked with DespiteRetirement still pass.
 func Retire(on bool) []byte { return AppendBool([]byte{byte(OpRetire)}, ownfield.RetireOn, on) }
 
-// DespiteRetirement returns a copy of command with a mark, which says that the proposing node knows
-// that the keyspace is retired.
+// DespiteRetirement returns a copy of command with a mark that lets it write to a retired keyspace.
+// A node adds the mark if an operator has resumed the old keyspace, so that the write is intended.
 func DespiteRetirement(command []byte) []byte {
 	return AppendBool(slices.Clip(command), despiteField, true)
 }
 
-// CutDespiteRetirement returns the part of a command's message before that mark, and whether there
-// is one. Without a mark it returns the whole message.
+// CutDespiteRetirement looks for the mark of DespiteRetirement in message, which is a command
+// without its first byte, the operation. It returns the part before the mark, and whether there is
+// a mark. Without one it returns the whole message.
 func CutDespiteRetirement(message []byte) (before []byte, found bool) {
 	for f, rest := (Fields{Rest: message}), message; f.Next(); rest = f.Rest {
 		if f.Number == despiteField {

@@ -5,17 +5,19 @@ import (
 	"sync/atomic"
 )
 
-// These are the number of clients and the requests per second in a Tenant's round. Such a round
-// lasts only for a few switches, in which the keyspace moves to the other cluster. It has few
-// clients with many requests each, so that some requests meet the pause of a switch.
+// These are the number of clients for each role, and the requests per second, in the round of a
+// Tenant (see StartRoundTenant). That round lasts only for a few switches, each of which moves the
+// keyspace to the other cluster. It has few clients with many requests each, so that some requests
+// arrive during the short pause that a switch causes.
 const (
 	tenantClientsPerRole = 2
 	tenantRate           = 40
 )
 
-// Tenant is the clients of a keyspace that moves between two clusters. The caller creates the
-// keyspace, switches it, and tells the clients where to go. They are judged as if it were one
-// keyspace in one place. Its methods are safe for concurrent use.
+// Tenant is the set of clients of a keyspace that moves between two clusters, the sites. The caller
+// creates the keyspace, switches it from one site to the other, and tells the clients where to go
+// (MoveTo). The answers that the clients get are checked as if the keyspace had never moved. A
+// Tenant's methods are safe for concurrent use.
 type Tenant struct {
 	keyspace *keyspace
 	// site holds the function that lists the nodes to which the clients now connect.
@@ -35,8 +37,10 @@ func (l *Load) newTenant(name string, site func() []Node) *Tenant {
 	return t
 }
 
-// StartSteadyTenant starts a steady writer that lasts until Finish. It must not be called at the
-// same time as Finish or Close.
+// StartSteadyTenant starts a steady writer in the named keyspace. That is a client that keeps
+// writing until Load.Finish, and reads its keys back to find lost writes and stale reads. site
+// lists the nodes to connect to. StartSteadyTenant must not be called at the same time as Finish or
+// Close.
 func (l *Load) StartSteadyTenant(name string, site func() []Node) *Tenant {
 	t := l.newTenant(name, site)
 	l.keyspaces = append(l.keyspaces, t.keyspace)
@@ -47,8 +51,10 @@ func (l *Load) StartSteadyTenant(name string, site func() []Node) *Tenant {
 	return t
 }
 
-// StartRoundTenant starts a round in an empty keyspace. The round lasts until EndRound. Etcd's
-// model allows no lost writes, so all switches of the keyspace must be planned ones.
+// StartRoundTenant starts a round in an empty keyspace. In a round, several clients record their
+// requests and answers until EndRound, and that history is then checked against the model of etcd's
+// robustness tests. The model allows no lost writes, and a forced switch may lose some. So all
+// switches of the keyspace must be planned ones.
 func (l *Load) StartRoundTenant(name string, site func() []Node) *Tenant {
 	t := l.newTenant(name, site)
 	r := l.newRound(t.keyspace)
@@ -62,16 +68,18 @@ func (l *Load) StartRoundTenant(name string, site func() []Node) *Tenant {
 	return t
 }
 
-// MoveTo sends the clients to the nodes of another cluster. Once it returns, they get no more
-// answers from the old ones. That matters because a fenced source still serves reads, which are
-// stale as soon as its successor has taken a write.
+// MoveTo sends the clients to the nodes of another cluster. It closes their connections to the old
+// nodes, so once it returns, they get no more answers from those. That matters because after a
+// switch the old keyspace refuses writes but still serves reads, which are stale as soon as the new
+// keyspace has taken a write.
 func (t *Tenant) MoveTo(site func() []Node) {
 	t.site.Store(&site)
 	t.keyspace.conns.prune()
 }
 
-// Lose tells the checks of a tenant from StartSteadyTenant that a forced switch has given up the
-// revisions after final. The keyspace goes on at the revision next.
+// Lose tells the checks that a forced switch has lost some writes. final is the last revision that
+// was kept, and next is the revision at which the keyspace goes on. Lose is only for a tenant from
+// StartSteadyTenant.
 func (t *Tenant) Lose(final, next int64) { t.writer.writeLog.Lose(final, next) }
 
 // EndRound stops the clients of a round. The channel is closed when the round has been read back

@@ -11,8 +11,12 @@ import (
 	"flotilla/integration/etcd/rig"
 )
 
-// fleetChart draws cores and memory by tenants, with a pair of panels for each of -loads in each
-// setting.
+// fleetChart draws the results of the scenario "fleets" as an SVG image. That scenario compares a
+// number of keyspaces with as many etcd clusters. Each row has the measurements of one system with
+// one number of tenants, and becomes a bar in two panels: one for CPU cores, and one for memory.
+//
+// There is such a pair of panels for each load that the flag -loads names, and for each setting. A
+// setting (row.Setting) is a label that says how a run differed from the defaults.
 func fleetChart(rows []row) ([]byte, error) {
 	loads := strings.Split(*fleetLoads, ",")
 	rows = slices.DeleteFunc(slices.Clone(rows), func(r row) bool {
@@ -49,8 +53,9 @@ func fleetChart(rows []row) ([]byte, error) {
 	), nil
 }
 
-// fleetBar returns the bar for one figure of r. It shows the mean, because a median would miss the
-// flushes, which fall into only a few of the rounds.
+// fleetBar returns the bar for one measurement of r, whose name is figure. It shows the mean of the
+// benchmark's rounds. A median would miss the cost of flushing changes to the files, which happens
+// in only a few of the rounds.
 func (r row) fleetBar(figure string) bars.Bar {
 	bar := bars.Bar{
 		Label: fmt.Sprint(r.Tenants, " etcd"),
@@ -64,10 +69,12 @@ func (r row) fleetBar(figure string) bars.Bar {
 	if r.Tenants > 1 {
 		bar.Label += "s"
 	}
+	// Active is how many of the tenants got the load, while the others rested.
 	if r.Active > 0 && r.Active < r.Tenants {
 		bar.Text += fmt.Sprintf(" (%d active)", r.Active)
 	}
 
+	// The system could not keep up with the requests in at least one round.
 	if r.Mean[saturatedName] > 0 {
 		bar.Text += " (saturated)"
 	}

@@ -8,8 +8,9 @@ import (
 	"sync"
 )
 
-// Table is the state that the Raft libraries replicate: the last command of each key. The zero
-// value is empty.
+// Table is the key-value state that the compared Raft libraries replicate. A command has
+// CommandBytes bytes: a key of KeyBytes, followed by its value. The table keeps the last command of
+// each key. The zero value is empty.
 type Table struct {
 	mu   sync.RWMutex
 	last map[uint64][CommandBytes]byte

@@ -2,10 +2,14 @@
 // whether it is still valid.
 //
 // A client that names no keyspace stays with the keyspace that it has always reached (ADR 0033). A
-// certificate of a tenant's CA does not say which keyspace it is for. So each trusted CA is bound
-// to one keyspace name, its home. The binding stays when other keyspaces trust the CA too, and when
-// the home is deleted or distrusts the CA. The package only reads views of the catalog and returns
-// changes. The steward proposes those, and the etcd port follows the result.
+// certificate from a tenant's CA does not say which keyspace it is for, and several keyspaces may
+// trust the same CA. So each trusted CA is bound to one keyspace name, its home, to which its
+// clients go if they name none. The binding stays when other keyspaces trust the CA too, and when
+// the home is deleted or stops trusting the CA.
+//
+// The bindings are stored in the catalog, but this package does not write there. It only reads
+// views of the catalog, and returns the changes to make. The steward proposes those changes to
+// group 0, and the server of etcd's API routes clients by the resulting catalog.
 //
 // Every port of a node asks here whether a client that was let in may still be served: whether its
 // certificate has been revoked or has expired, and whether the node knows enough to decide

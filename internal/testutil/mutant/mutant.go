@@ -8,27 +8,30 @@ import (
 // Name names a mutant.
 type Name string
 
-// Mutant is one planted fault.
+// Mutant is one deliberate bug, a fault, that is planted in a copy of the source to show that the
+// tests find it.
 type Mutant struct {
 	Name Name
-	// Breaks says what is wrong when it is active.
+	// Breaks says what goes wrong while the fault is switched on.
 	Breaks string
-	// Edits plant it. Most faults need one.
+	// Edits are the changes of the source that plant the fault. Most faults need only one.
 	Edits []Edit
 	// Killer is the cheapest test that finds the fault: its package and its name, with a space
 	// between them.
 	Killer string
-	// Also holds the broad proofs that are known to find the fault too.
+	// Also is the set of general checks (see Proof) that are known to find the fault too, besides
+	// Killer.
 	Also Proof
 }
 
-// Edit replaces one piece of the product's text.
+// Edit replaces one piece of flotilla's source code.
 type Edit struct {
 	// File is relative to the module's root.
 	File string
-	// Clean must occur exactly once in File, and must hold no comment.
+	// Clean is the original code. It must occur exactly once in File, and must hold no comment.
 	Clean string
-	// Faulty replaces Clean. It differs in behaviour only if FAULT is true.
+	// Faulty replaces Clean. It contains the placeholder FAULT, a condition that is true only in a
+	// process that runs with this fault. While FAULT is false, Faulty must behave like Clean.
 	Faulty string
 }
 
@@ -52,11 +55,12 @@ func All() []Mutant {
 // Package returns the package of the first edit, relative to the module's root.
 func (m *Mutant) Package() string { return path.Dir(m.Edits[0].File) }
 
-// Proof is a set of broad proofs, the general searches that know nothing of single faults.
+// Proof is a bit set of "broad proofs". A broad proof is a general check that looks for any
+// misbehaviour, unlike a test that was written for one fault.
 type Proof uint8
 
-// The broad proofs are all transcripts of the core, the comparison of the core with
-// go.etcd.io/raft, and the simulation of whole hosts.
+// These are the broad proofs. ByTranscripts runs all transcripts, the scripted tests of the Raft
+// core. ByComparison compares the core with go.etcd.io/raft. ByHosts simulates whole hosts.
 const (
 	ByTranscripts Proof = 1 << iota
 	ByComparison

@@ -1,5 +1,9 @@
-// Package emit makes the findings of a status from their kinds, and compares them by their facts.
-// It is apart from package findings, which client/protocol imports.
+// Package emit builds findings, the problems that a cluster's status reports. A finding has a text
+// for people, a next step that advises the operator, and facts (findings.Facts). The facts are its
+// machine-readable part, by which programs compare findings without parsing the text.
+//
+// This code is kept out of package findings because it imports client/protocol, which itself
+// imports findings.
 package emit
 
 import (
@@ -38,7 +42,7 @@ func OnNode(node wire.NodeID, kind *findings.Kind, text phrase.Phrase, next phra
 	return f
 }
 
-// About returns a finding about a node that another node has made.
+// About returns a finding about the given node, for a problem that another node has noticed.
 func About(node wire.NodeID, kind *findings.Kind, text phrase.Phrase, next phrase.Step) protocol.Finding {
 	f := Finding(kind, text, next)
 	f.Facts.Subject = node
@@ -53,8 +57,9 @@ func SetNext(f *protocol.Finding, next phrase.Step) {
 	f.Facts.Wording = wordingOf(f)
 }
 
-// DropStaleFacts takes the facts from each finding whose text or next step has been edited. An
-// embedder may have hidden something there that the facts would still show.
+// DropStaleFacts clears the facts of each finding whose text or next step has been edited since the
+// facts were made. A program that embeds flotilla may have edited a finding to hide something,
+// which the facts would still show.
 func DropStaleFacts(found []protocol.Finding) {
 	for i := range found {
 		if f := &found[i]; f.Facts.Wording != wordingOf(f) {
@@ -63,6 +68,8 @@ func DropStaleFacts(found []protocol.Finding) {
 	}
 }
 
+// wordingOf returns a checksum of the text and the next step of f. SetNext stores it in the facts,
+// so that DropStaleFacts can detect a later edit.
 func wordingOf(f *protocol.Finding) uint32 {
 	return crc32.ChecksumIEEE([]byte(f.Text + "\x00" + f.Next))
 }

@@ -246,7 +246,9 @@ func (c *salvagedCommit) coverage(from, to []byte, requester *head) (end, resume
 		// Records may be missing. The requester notices that, because its rebuilt state is then
 		// smaller than its header says. But the records of deletions at its compact revision do not
 		// count towards that size, so their loss would go unnoticed. Therefore stop before that
-		// revision, and resume after it.
+		// revision, and resume after it. For example, if the requester is compacted at 100, and
+		// this commit has swept up to 150, it offers what it has left below 100 and from 101 on,
+		// but nothing of revision 100.
 		after := revisionKey(requester.Compacted + 1)
 		if requester.Compacted > 0 && bytes.Compare(from, after) < 0 {
 			return minKey(end, revisionKey(requester.Compacted)), minKey(to, after), false
@@ -274,10 +276,13 @@ func (c *salvagedCommit) survives(rec record, compacted int64) (survives, known 
 		return false, false
 	}
 	key := rec.decode().Key
-	// The record survives if it is the version that the key had at the compact revision. Look up
-	// the key's latest version first. If that version was written after the compact revision, take
-	// the newest earlier version at or below that revision instead. The earlier versions are sorted
-	// newest first.
+	// The record survives if it is the version that the key had at the compact revision. For
+	// example, if the key was written at revisions 3, 5 and 9, a compaction at 7 removes the record
+	// of 3, and keeps that of 5.
+	//
+	// Look up the key's latest version first (9). If that version was written after the compact
+	// revision, take the newest earlier version at or below that revision instead (5). The earlier
+	// versions are sorted newest first.
 	v, known := c.firstVersion(latestKey(nil, key), append(latestKey(nil, key), 0))
 	if known && v.revision > compacted {
 		v, known = c.firstVersion(historyKey(nil, key, endOf(compacted)), historyKey(nil, key, position{}))

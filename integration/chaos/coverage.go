@@ -14,8 +14,9 @@ import (
 
 func (r *run) countersPath() string { return filepath.Join(r.dir, "counters") }
 
-// prepareCoverage tells all nodes and commands where to write their counters. They inherit the
-// driver's environment.
+// prepareCoverage makes the directory for Go's coverage counters, if the run measures coverage. It
+// sets GOCOVERDIR in this process, so that all nodes and commands that the run starts inherit the
+// variable, and write their counters there.
 func (r *run) prepareCoverage() error {
 	if !r.cover {
 		return nil
@@ -23,7 +24,9 @@ func (r *run) prepareCoverage() error {
 	return errors.Join(os.Mkdir(r.countersPath(), 0o755), os.Setenv("GOCOVERDIR", r.countersPath()))
 }
 
-// readCoverage returns the functions that no process has entered, and writes them to a file.
+// readCoverage returns the functions that no process has entered, and writes them to a file. It
+// looks only at the functions below the folders in cover.Roots, and adds a count for each folder to
+// the run's record.
 func (r *run) readCoverage() (never []string, _ error) {
 	if !r.cover {
 		return nil, nil

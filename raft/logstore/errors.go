@@ -20,20 +20,25 @@ var (
 // CorruptionError means that the bytes on disk differ from those written. A crash or power cut
 // never causes it.
 type CorruptionError struct {
-	// File is the path of the segment.
+	// File is the path of the damaged segment. A segment is one bbolt file of the log, together
+	// with its journal.
 	File string
-	// Key names the record: "meta", "page 17", "j/42", "j/42 group 7", "s/marker", "s/7".
+	// Key names the damaged place in the file. Examples are "meta" and "page 17" for bbolt's own
+	// pages, "j/42" for the blob of log records with sequence number 42, "j/42 group 7" for one
+	// group's record in it, "s/7" for the stored state of group 7, and "s/marker" for the marker of
+	// the stored states.
 	Key string
 	// Want and Got are the checksums. Both are 0 if the fault was found by other means, which
 	// Detail names.
 	Want, Got uint32
-	// Groups are those concerned, sorted; empty when every group may be.
+	// Groups lists the affected groups, sorted. It is empty if any group may be affected.
 	Groups []wire.GroupID
 	// Detail says what is wrong, in a few words.
 	Detail string
 }
 
-// Error names file, key, fault and groups, and the next step.
+// Error returns a text that says where the damage is, what is wrong, which groups are affected, and
+// what the operator should do.
 func (e *CorruptionError) Error() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "corrupt log file %s at %s", e.File, e.Key)
@@ -62,8 +67,8 @@ type FormatError struct {
 // Error names the file and what was found.
 func (e *FormatError) Error() string { return fmt.Sprintf("log file %s: %s", e.File, e.Detail) }
 
-// UpdateError says that a batch breaks the contract of wire.LogUpdate. Nothing was attempted and
-// the store is not halted; the caller has a bug.
+// UpdateError says that a batch breaks the contract of wire.LogUpdate, so the caller has a bug. The
+// store has not tried to write the batch, and stays usable.
 type UpdateError struct {
 	Group wire.GroupID
 	What  string
@@ -74,8 +79,8 @@ func (e *UpdateError) Error() string {
 	return fmt.Sprintf("log update of group %d: %s", e.Group, e.What)
 }
 
-// QuarantineError is GroupState.Err of a group that a previous start found corrupt: it stays so
-// until dropped.
+// QuarantineError says that a group's log was found corrupt at an earlier start. It appears in
+// GroupState.Err, and stays there until the group is dropped from the store.
 type QuarantineError struct {
 	Group  wire.GroupID
 	Reason string

@@ -21,8 +21,8 @@ const (
 	// system call holds a thread, and this many threads are harmless.
 	defaultMaxApplyWorkers = 256
 	// applierTimeout is how long a group waits for an applier before a further one is started. That
-	// is about the time of one commit. If a timer of that length takes longer than lateTimer to
-	// fire, the node is short of processors, and more appliers would not help.
+	// is about the time of one commit. If a timer that is set to applierTimeout takes longer than
+	// lateTimer to fire, the node is short of processors, and more appliers would not help.
 	applierTimeout = time.Millisecond
 	lateTimer      = 5 * time.Millisecond
 	// stuckElections is how long a call of a state machine may go without progress before it counts
@@ -156,11 +156,14 @@ const (
 	// A new leader can resume a transfer only until its next snapshot. And the shorter the log is,
 	// the sooner a follower that is down needs a transfer.
 	referredShare = 8
-	// checkpointsPerTail is the number of checkpoints that logSizes keeps per TailBytes of log, and
-	// so the precision of compaction.
+	// checkpointsPerTail sets the precision with which the log is compacted. Each time the log has
+	// grown by 1/checkpointsPerTail of the tail's size, logSizes notes the index and the log's size
+	// there, which is called a checkpoint.
 	checkpointsPerTail = 8
-	// tailsForFollowers times TailBytes of log may be kept for responsive followers, however small
-	// the state is.
+	// tailsForFollowers sets how much log may be kept for responsive followers that still need it.
+	// The bound is normally the size of the state, because beyond that a snapshot is cheaper to
+	// send. But however small the state is, the bound is at least tailsForFollowers times
+	// TailBytes.
 	tailsForFollowers = 4
 	// snapshotRetryElections is how many election timeouts pass between two tries to write a
 	// snapshot.
@@ -170,7 +173,9 @@ const (
 	// maxSnapshotRequests bounds the waiting calls of MakeSnapshot per group, including
 	// abandoned ones.
 	maxSnapshotRequests = 64
-	// uncountedEntryBytes is the assumed size of an entry that was applied before this start.
+	// uncountedEntryBytes is the assumed size of an entry that was applied before the node started.
+	// The sizes of those entries were not counted, so their share of the log is estimated from
+	// their number.
 	uncountedEntryBytes = 256
 
 	// maxForwardBytes bounds a request that is forwarded to another node. It allows for the largest

@@ -50,9 +50,10 @@ func unchangedSince(key []byte, revision int64) []*pb.Compare {
 func (c *call) withdraw(lock lockKey, written *mvccpb.KeyValue) {
 	op := deleteOp(lock.key)
 	// A version above 1 means that an earlier request has written the key too. So delete the key
-	// only if it does not hold the lock. The comparison covers all keys of the lock, and is true if
-	// none was created before this key (lock.createRevision), which means that this key holds the
-	// lock. So the delete goes in the transaction's Failure branch.
+	// only if it does not hold the lock. The comparison covers all keys of the lock. For example,
+	// if this key was created at revision 10 (lock.createRevision), it asks whether all were
+	// created after revision 9. If so, this key is the oldest, and holds the lock. So the delete
+	// goes in the transaction's Failure branch.
 	if written.Version > 1 {
 		all := oldestLockKey(lock.name)
 		oldest := &pb.Compare{

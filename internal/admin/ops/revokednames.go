@@ -5,8 +5,9 @@ import (
 	"flotilla/internal/format/level"
 )
 
-// ListRevokedNames returns a part of catalog.Access.RevokedNames. A client needs it if the reply of
-// Revocations is full.
+// ListRevokedNames is the operation that lists the revoked names (catalog.Access.RevokedNames), as
+// many at a time as one reply holds. The catalog keeps them apart from the revocations of single
+// certificates. A client needs this operation if the reply of the operation Revocations is full.
 var ListRevokedNames = NewCommand[RevokedNamesRequest, RevokedNames](Op{
 	Name:   "cert revoked names",
 	Action: "list revocations",
@@ -24,10 +25,12 @@ type RevokedNamesRequest struct {
 
 // RevokedNames is the result of ListRevokedNames.
 type RevokedNames struct {
-	// Pages has the names, and may begin with some that sort before After. More says that further
-	// names follow.
+	// Pages has the revocations, sorted by name, in the encoded pages in which the catalog stores
+	// them. The first page may begin with names that sort before the request's After. More says
+	// that further names follow, for which the client must ask again.
 	Pages catalog.RevokedNames `binary:"page"`
 	More  bool
-	// Now is the node's time in Unix seconds, by which some of the revocations may have expired.
+	// Now is the node's time in Unix seconds. Pages may include revocations that have expired by
+	// that time.
 	Now uint64
 }

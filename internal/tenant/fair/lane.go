@@ -2,32 +2,38 @@ package fair
 
 import "context"
 
-// unitBytes of a request cost the processors about as much as the request itself.
+// unitBytes is the number of a request's bytes that take about as much CPU time as handling one
+// small request.
 const unitBytes = 16 << 10
 
-// Weight returns the work of a request of that size, in small requests.
+// Weight estimates the work of a request from its size in bytes. The unit is one small request: a
+// request of 100 bytes weighs 1, and one of 32 KiB weighs 3.
 func Weight(bytes int) int64 { return 1 + int64(bytes/unitBytes) }
 
-// Lane admits the requests of one keyspace and one kind, such as writes. It keeps their total
-// weight within the Scheduler's window, but always admits at least one request. Waiting requests
-// are admitted in the same order as by a Gate.
+// Lane limits how much work one keyspace has under way in requests of one kind, such as writes. The
+// limit on their total weight is called the window. The node's Scheduler narrows it while keyspaces
+// compete for saturated processors. A lane always admits at least one request, however heavy.
+//
+// Waiting requests are normally admitted in order. While the oldest callers are giving up, the
+// newest go first (see waitQueue).
 type Lane struct {
 	waitQueue
 	share *Share
 }
 
-// Enter waits until a request of that weight may begin. Leave must follow, unless it returns the
-// error of ctx.
+// Enter waits until a request of the given weight may begin. If it returns nil, the caller must
+// call Leave afterwards. Otherwise it returns the error of ctx.
 func (l *Lane) Enter(ctx context.Context, weight int64) error {
 	l.share.Touch()
 	return l.enter(ctx, l, weight)
 }
 
-// Leave ends a request.
+// Leave ends a request. weight must be the one that was passed to Enter.
 func (l *Lane) Leave(weight int64) { l.leave(l, weight) }
 
-// allows reports whether the window has room for a total weight. It looks at the window only if the
-// weight exceeds the narrowest one, so quiet keyspaces never poll the processors.
+// allows reports whether requests with the given total weight fit in the window. Asking for the
+// current window may poll the processors' load. The window is never below minWindow, so a weight up
+// to that is allowed without asking, and quiet keyspaces never cause a poll.
 func (l *Lane) allows(weight int64) bool {
 	s := l.share.scheduler
 	return weight <= s.minWindow || weight <= s.currentWindow()

@@ -93,8 +93,10 @@ func (n node) plausible(bits []int, donated map[string][][]byte, payload func(En
 			if inPayload {
 				value = value[len(value)-payloadBytes:]
 			}
-			// If no donor has the corrected value, the flip is a guess. A guess is never accepted
-			// in a payload. In an entry without a payload, it is accepted only as the sole flip.
+			// If no donor has the corrected value, the flip is a guess. A guess in a payload is
+			// never accepted. In an entry that has no payload, a guess is accepted only if the
+			// correction flips no other bit. In the bytes before a payload, a guess is accepted
+			// even beside a second flip, as long as that one is no guess too.
 			if !slices.ContainsFunc(donated[string(key)], func(v []byte) bool { return bytes.HasSuffix(v, value) }) {
 				guessed++
 				if inPayload || (len(bits) > 1 && payloadBytes == 0) {

@@ -1,18 +1,23 @@
-// Package catalog is a node's durable metadata, the bbolt file catalog.db: the node's identity, its
-// count of starts, and what group 0 has agreed on: settings, topology, group table, routing, epoch,
-// applied index.
+// Package catalog keeps a node's durable metadata in the bbolt file catalog.db. Two things in it
+// belong to the node alone: its identity, and its incarnation, which counts its starts. The rest is
+// what group 0 has agreed on: the settings, the topology (the cluster's nodes), the table of
+// groups, the routing of keys to groups, and the epoch. The file also has the index up to which
+// group 0's log is applied.
 //
-// It hides bbolt and the file's records. Every change is one transaction. Versions, epoch,
+// The package hides bbolt and the file's records. Every change is one transaction. Versions, epoch,
 // incarnation and applied index only rise. bbolt has no checksums on data pages, so each record has
-// a CRC32C over its key and body, and a seal record lists all others.
+// a CRC32C over its key and body. One more record, the seal, lists all the others.
 //
 // A Catalog is also the deterministic state machine of group 0: Apply takes committed commands, and
 // nodes that applied the same commands hold the same state (View.Digest).
 //
-// Any goroutine may call any method. Reads (View) come from memory and never block. Changes come
-// one at a time; after a commit that returned an error the catalog is halted, as the outcome on
-// disk is unknown. So free space is checked first: without it a change is refused with
-// wire.ErrNoSpace and may be repeated.
+// Any goroutine may call any method. Reads (View) come from memory and never block. Changes are
+// made one at a time. If a commit returns an error, nobody knows whether it is on disk, so the
+// catalog is halted. To keep a full disk from causing that, free space is checked before a commit.
+// If there is too little, the change is refused with wire.ErrNoSpace and may be repeated.
+//
+// In this example, Born says that the catalog already belongs to a cluster, and birth is the
+// initial state of a new one:
 //
 //	c, err := catalog.Open(filepath.Join(dir, "catalog.db"), catalog.Options{})
 //	if !c.View().Born { err = c.Bootstrap(birth) }
@@ -59,5 +64,5 @@
 //	record.go, table.go            checksummed records, and the table of groups
 //	pages.go                       the table of revoked names
 //	state.go, format.go            the records of a state, and their versions
-//	shared.go, snapshotstate.go    the state as a joiner and a snapshot get it
+//	shared.go, snapshotstate.go    the state that is sent to a joining node or put in a snapshot
 package catalog

@@ -6,9 +6,10 @@ import (
 	"hash"
 )
 
-// Hash returns a digest of the whole state: items, revision, sessions in order of use, kept
-// results. Two machines that applied the same commands have the same one. Costs a walk over
-// everything.
+// Hash returns a digest of the machine's whole state. It covers the revision, the keys with their
+// values, and the clients' sessions in the order of their last use. For each session it includes
+// the results that are kept to answer a repeated write. Two machines that have applied the same
+// commands have the same digest. Hash is costly, because it reads all of the state.
 func (m *Machine) Hash() [sha256.Size]byte {
 	h := sha256.New()
 	putNumbers(h, uint64(m.revision), uint64(m.tree.Len()), m.bytes)

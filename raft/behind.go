@@ -22,7 +22,9 @@ func (c *Core) Matches() iter.Seq2[wire.NodeID, wire.Index] {
 	}
 }
 
-// SetRecent tells a leader what its commit index was a moment ago. A learner that holds that index
-// may be promoted, however many entries have come since. Otherwise a learner whose syncs are slower
-// than the voters' would stay a learner while the group is busy.
+// SetRecent tells a leader what its commit index was a moment ago. A learner that has the log up to
+// that index may be promoted, however many entries have come since. For example, after
+// SetRecent(1000) a learner at index 1000 qualifies even if the commit index is now 1500. Without
+// this rule, a learner whose syncs are slower than the voters' would stay a learner while the group
+// is busy.
 func (c *Core) SetRecent(i wire.Index) { c.lead.recentCommit = i }

@@ -14,7 +14,8 @@ import (
 type Groups interface {
 	// GroupOf returns the group that a shard is routed to. It does not block.
 	GroupOf(shard wire.Shard) wire.GroupID
-	// Propose has a command applied by group g's machine and returns its result. It keeps command.
+	// Propose has a command applied by group g's machine and returns its result. It keeps the slice
+	// command, so the caller must not reuse it.
 	Propose(ctx context.Context, g wire.GroupID, command []byte) ([]byte, error)
 	// Query asks group g's machine.
 	Query(ctx context.Context, g wire.GroupID, request []byte, c protocol.Consistency) ([]byte, error)
@@ -24,7 +25,8 @@ type Groups interface {
 type Cluster interface {
 	// Serving returns nil when the node serves clients, else a *wire.Error that says why not.
 	Serving() error
-	// Epoch is the applied epoch.
+	// Epoch returns the cluster's epoch, which counts the leaderships of group 0, as far as this
+	// node has applied that group's log.
 	Epoch() uint64
 	// Status and Routes return values the Server may keep.
 	Status() *protocol.Status
@@ -35,9 +37,9 @@ type Cluster interface {
 
 // Administration carries out administrative operations. It may block until ctx ends.
 type Administration interface {
-	// Administer carries out a and returns the Group and Text of the reply. Errors are *wire.Error
-	// or *epoch.BehindError. It must refuse an operation that it does not know: a client may be
-	// newer than the node.
+	// Administer carries out the operation a. Its results g and text become the fields Group and
+	// Text of the reply to the client. Errors are *wire.Error or *epoch.BehindError. It must refuse
+	// an operation that it does not know: a client may be newer than the node.
 	Administer(ctx context.Context, a protocol.Admin) (g wire.GroupID, text string, err error)
 }
 
@@ -59,7 +61,8 @@ type Host interface {
 
 // Health is what /livez and /readyz report.
 type Health struct {
-	// Alive is nil while the loop and the disk writer respond; it never depends on peers.
+	// Alive is nil while the loop that runs the Raft groups and the writer of their log respond.
+	// Otherwise it says what is wrong. It never depends on peers.
 	Alive error
 	// Checks are the parts of readiness beyond Serving, in the order to be shown.
 	Checks []Check

@@ -13,7 +13,9 @@ import (
 // maxNodes is the largest tested cluster.
 const maxNodes = 64
 
-// CheckNodes returns a *ConfigError for each problem that shows in the list of nodes alone.
+// CheckNodes validates the ids and addresses of a cluster's first nodes. It returns a list with a
+// *ConfigError for each problem that shows in those alone. Each call of errs.If adds an error to
+// that list if its condition is true.
 func CheckNodes(nodes map[wire.NodeID]string) (errs Faults) {
 	errs.If(len(nodes) > maxNodes, "%d nodes, %d at most", len(nodes), maxNodes)
 	seen := map[string]wire.NodeID{}
@@ -49,8 +51,10 @@ func (p *Plan) CheckSelf(self wire.NodeID, advertise string) error {
 	return nil
 }
 
-// Elsewhere reports whether registered clearly differs from listen: the ports differ, or the hosts
-// are different IP addresses. It resolves no names and knows nothing of port forwarding.
+// Elsewhere reports whether a node clearly listens at another address (listen) than the one at
+// which its peers dial it (registered). That is so if the ports differ, or if the hosts are
+// different IP addresses. A wildcard such as 0.0.0.0 in listen matches any host. Elsewhere resolves
+// no names and knows nothing of port forwarding.
 func Elsewhere(listen, registered string) bool {
 	host, port, errListen := net.SplitHostPort(listen)
 	dialled, dialledPort, errDialled := net.SplitHostPort(registered)

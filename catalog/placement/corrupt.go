@@ -7,10 +7,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Broken returns the commands with which node self reports its replicas of the groups in corrupt.
-// The catalog then lists such a replica as lost, and the group replaces it. So Broken skips a
-// replica that is not hosted any more, which includes one that was reported already. It also skips
-// group 0, which is repaired by replacing the whole disk (CanReplace).
+// Broken returns the commands with which the node self reports its damaged replicas to the catalog.
+// corrupt lists the groups of those replicas. The catalog lists a reported replica as lost, and the
+// group then replaces it.
+//
+// Broken reports a replica only if self is a member of the group and the replica is not listed as
+// lost yet (Hosted). So none is reported twice. It also skips group 0, which is repaired by
+// replacing the whole disk (see CanReplace).
 func Broken(v *catalog.View, self wire.NodeID, corrupt []wire.GroupID) []catalog.ReplicaBroken {
 	var out []catalog.ReplicaBroken
 	n, _ := v.Topology.Find(self)
@@ -28,10 +31,14 @@ func Broken(v *catalog.View, self wire.NodeID, corrupt []wire.GroupID) []catalog
 	return out
 }
 
-// CanReplace returns a *QuorumError if some group would have no quorum after node n has emptied its
-// disk. n stays a voter then, so the other living voters must be a majority of all (catalog.Wiped).
-// A group in which n's replica is lost already has nothing more to lose. alive reports whether a
-// node was heard lately.
+// CanReplace checks whether node n may replace its disk with an empty one. It returns a
+// *QuorumError if some group would then have no quorum. alive reports whether a node was heard
+// lately.
+//
+// The node loses its replicas but still counts as a voter, which is the case that catalog.Wiped
+// stands for. So the other living voters must be a majority of all voters: of three voters, both
+// others must be alive. A group in which n's replica is lost already is not checked, since it has
+// nothing more to lose.
 func CanReplace(v *catalog.View, n wire.NodeID, alive func(wire.NodeID) bool) error {
 	var endangered []wire.GroupID
 	for g := range v.Live() {

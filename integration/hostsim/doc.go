@@ -25,14 +25,21 @@
 // Certificates, join tokens, the wait for an old directory to disconnect, and steward.ReplaceDisk
 // are not simulated.
 //
-// Nodes crash, pause, join, leave and lose their disks. Groups are created, imported and deleted.
-// Snapshots are corrupted on disk, are damaged in transit and meet full disks. Zones crash and
-// change, dead nodes are replaced, and a synthetic load moves replicas (placement.go). Peers learn
-// of most crashes quickly, and now and then wrongly consider a live node dead (link.go). Only one
-// disk is lost at a time, and only when every group can survive that. With DrawDisaster, group 0
-// loses its majority and package recovery brings it back. With DrawDataDisaster it does the same
-// for a keyspace and a group of kv. Its decisions and the survivors' parts are the product's, and
-// its loops, calls and file are imitated (disaster.go). There is no backup.
+// These things happen in a run:
+//   - Nodes crash, pause, join, leave and lose their disks. Only one disk is lost at a time, and
+//     only when every group can survive that.
+//   - Groups are created, imported and deleted.
+//   - Snapshots are corrupted on disk, are damaged in transit and meet full disks.
+//   - Whole zones crash, and the zones of nodes change. Dead nodes are replaced, and a synthetic
+//     load makes replicas move (placement.go).
+//   - Peers learn of most crashes quickly, and now and then wrongly consider a live node dead
+//     (link.go).
+//
+// Two functions make plans for runs with greater losses. With DrawDisaster, group 0 loses its
+// majority, and package recovery brings it back. With DrawDataDisaster, the same happens to a
+// keyspace, a group of kv or both. The decisions of package recovery, and its code for the
+// surviving nodes, are the product's. Its loops, its calls between nodes and its file are imitated
+// (disaster.go). There is no backup.
 //
 // A seed determines the cluster, the mix of faults, the load and the schedule. The same seed and
 // code give the same run and the same Result.Hash. One to three times per run the faults stop and
@@ -45,7 +52,7 @@
 // # Files
 //
 //	sim.go, tasks.go, trace.go               a run, its scheduled tasks, and its trace and counts
-//	plan.go, membership.go                   what a seed draws
+//	plan.go, membership.go                   the plan of a run, chosen at random from its seed
 //	faults.go, healing.go                    injecting faults; checking that the cluster heals
 //	host.go, steward.go, sleep.go            a process, its steward, and its sleeping groups
 //	disk.go, journal.go                      the log store

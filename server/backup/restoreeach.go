@@ -92,10 +92,13 @@ func (r *Reader) planRestores(
 		planned.chain, planned.err = chooseChain(planned.histories, Moment{})
 		switch {
 		case planned.err != nil:
+			// There is no chain to check. The plan keeps the error of chooseChain.
 		case planned.chain.base.Group != k.Group:
 			planned.err = fmt.Errorf("%w: the objects of group %d were uploaded, but are missing", ErrNoMoment, k.Group)
 		default:
-			// Fail if the chain ends before the index that the copy should reach.
+			// Fail if the chain ends before k.Index, the index that the copy should reach. A
+			// watermark says how far the backup of a group once reached, and completeUntil fails
+			// for a chain that falls short of it. So make up a watermark at k.Index.
 			_, planned.err = watermarks{k.Group: {To: k.Index}}.completeUntil(planned.chain)
 		}
 	}
@@ -151,9 +154,11 @@ func (r *Reader) RestoreCopies(
 	copies []ops.BackupCopy,
 	use func(i int, s *State, bump int64) error,
 ) []error {
-	// restorePending works on the copies whose problem is a transient error. ErrMissing is such an
-	// error, so it serves as the mark for "to do". All copies begin with that mark. The second pass
-	// puts it back on those that have met damaged or missing data, which is called unsound.
+	// problems holds the result of each copy, and also serves as the list of what is left to do:
+	// restorePending works on the copies whose entry is a transient error. ErrMissing is such an
+	// error, so every entry begins as ErrMissing. If the first pass meets damaged or missing data
+	// for a copy (an "unsound" error), the second pass sets that entry to ErrMissing again, so that
+	// the copy is retried.
 	problems := slices.Repeat([]error{bucket.ErrMissing}, len(copies))
 	unsound := func(err error) bool { return IsUnsound(err) || isPieceError(err) }
 	_ = r.tryInventoryFirst(ctx, func(need scope) error { // The errors are in problems.
@@ -187,8 +192,8 @@ func (r *Reader) restorePending(
 		for _, planned := range plans {
 			chains = append(chains, planned.chain)
 		}
-		// The spool keeps the packs that several chains share in temporary disk space. It leaves 0
-		// bytes of that space reserved for other uses.
+		// Keep the packs that several chains share in temporary disk space (the spool) until this
+		// function returns. The argument 0 reserves none of that space for other uses.
 		defer r.beginSpool(chains, 0)()
 
 		slots := semaphore.NewWeighted(restoresAtOnce)

@@ -6,7 +6,7 @@ import "flotilla/mvcc/mvccwire"
 // that number.
 const identityField = 1006
 
-// The fields of an Identity.
+// These are the protobuf field numbers of an encoded Identity.
 const (
 	identityTenant = iota + 1
 	identitySource
@@ -16,14 +16,22 @@ const (
 	identityRetired
 )
 
-// Identity is what a source keyspace tells a link about itself, in an extra field of its status.
-// etcd, and a keyspace of version 0.4, send none, which reads as the zero Identity.
+// Identity is what a keyspace says about itself to another keyspace that follows it, that is,
+// copies its changes through a link. It travels in an extra field of the answer to etcd's call
+// Status. etcd, and a keyspace of version 0.4, send none, which reads as the zero Identity.
+//
+// All fields describe the keyspace that answers. That keyspace may have a link to a source of its
+// own.
 type Identity struct {
-	// Tenant is its tenant id, which a restore does not change.
+	// Tenant is the keyspace's tenant id, which a restore does not change.
 	Tenant uint64
-	// Source is the tenant id of the source that it follows, or 0 if it takes writes of its own.
+	// Source is the tenant id of the source that the keyspace follows, or that source's cluster id
+	// if no tenant id is known. It is 0 if the keyspace takes writes of its own.
 	Source uint64
-	// Attempt, Final and AuthRevision are those of its Link, from the switch until the link ends.
+	// Attempt, Final and AuthRevision describe the switch by which the keyspace has taken over from
+	// its own source. They are copied from its Link, and are 0 before the switch and after the link
+	// has ended. Attempt is the id of the attempt to switch. Final is the last revision taken from
+	// the source. AuthRevision is the revision at which the source's users and roles were copied.
 	Attempt      uint64
 	Final        int64
 	AuthRevision uint64

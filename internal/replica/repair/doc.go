@@ -9,7 +9,7 @@
 //     replica is restarted with a new machine.
 //   - Patch. The snapshots of a large keyspace only refer to its file, so a replica whose file is
 //     damaged has no snapshot to rebuild it from. Its log and its votes are intact, though. It
-//     reads the file again, and repairs the damaged nodes with data from its peers.
+//     reads the file again, and repairs the damaged parts of its tree with data from its peers.
 //   - Fetch. The replica fetches a snapshot from a healthy peer, and restarts as it would from
 //     its own.
 //   - Rebuild (the method Stitch). No peer can serve a whole state. The replica builds a new file
@@ -27,8 +27,8 @@
 //  1. The first four remedies keep the replica's log and vote. A snapshot holds only committed
 //     entries, so any replica may serve one, and the group needs neither a leader nor a quorum
 //     for that.
-//  2. A fetched snapshot comes from the peer that was asked, and reaches at least the entry before
-//     the first one in the log here.
+//  2. A fetched snapshot comes from the peer that was asked, and the log here can continue from it.
+//     For example, if the log begins at index 101, the snapshot reaches at least index 100.
 //  3. A replica that was found to differ from another serves no state, because a copy would give
 //     its state a second vote when the replicas compare their hashes.
 //  4. A Repairer gives up on a replica only if the connected voters are a quorum without it.
@@ -46,7 +46,7 @@
 //
 // # Files
 //
-//	repairer.go   Repairer, and the ports through which it acts on a node
+//	repairer.go   Repairer, and the interfaces through which it acts on a node
 //	damage.go     which errors mean that a replica must be replaced
 //	reopen.go     when a replica is restarted, and when it is given up
 //	patch.go      repairing a file with chunks from peers, and giving them chunks

@@ -8,7 +8,11 @@ package crashpoint
 // Point names a step. The comment of each constant describes the state that a crash there leaves.
 type Point string
 
-// The steps of receiving and installing a snapshot; see snapshotstream/DESIGN.md.
+// The steps of receiving and installing a snapshot; see snapshotstream/DESIGN.md. The snapshot
+// arrives in chunks, which are written to a partial file. After each window of several chunks, the
+// receiver saves a checkpoint, the "mark", which says how much has arrived. Once the whole file is
+// verified, a last checkpoint "seals" it, and the file gets its final name. To install the snapshot
+// is to restore the state machine from it, and to restart the log at its index.
 const (
 	// the partial file and its mark exist, with no chunk yet
 	ReceiveBegun    Point = "receive-begun"
@@ -24,7 +28,9 @@ const (
 	InstallMoved    Point = "install-moved"    // the log is reset, but that is not reported yet
 )
 
-// The steps of a commit to the log; see raft/logstore/DESIGN.md.
+// The steps of a commit to the log; see raft/logstore/DESIGN.md. A commit is first a record in a
+// journal file. The backlog is the commits that have yet to be copied to bbolt. Once bbolt has
+// them, the journal releases their records.
 const (
 	JournalWritten Point = "journal-written" // a record is written, but not synced
 	JournalSynced  Point = "journal-synced"  // the record is durable, and nobody has been told
@@ -32,8 +38,11 @@ const (
 	JournalFed Point = "journal-fed"
 )
 
-// The steps of writing a keyspace's file; see package mvcc. A sweep also passes the points of a
-// flush, and the first flush also passes those of a rewrite.
+// The steps of writing a keyspace's file; see package mvcc. A flush writes the changes in memory to
+// the file, as new nodes of its tree and then a header. A sweep removes compacted versions from the
+// tree, and a rewrite copies what is left to a new file. Those two work on one slice of the tree at
+// a time. A sweep also passes the points of a flush, and the first flush also passes those of a
+// rewrite.
 const (
 	FlushMerged Point = "flush-merged" // the new nodes are written, but not synced
 	FlushHeader Point = "flush-header" // the header is written, but not synced
@@ -47,17 +56,20 @@ const (
 	RewriteRenamed   Point = "rewrite-renamed"   // it is renamed, but the directory is not synced
 )
 
-// The steps of an import; see docs/internals/adr/0008-import-of-one-group.md.
+// The steps of an import, which makes a new group from a saved state; see
+// docs/internals/adr/0008-import-of-one-group.md.
 const (
 	ImportStaged   Point = "import-staged"   // the state is on the disk, and belongs to no group
 	ImportReserved Point = "import-reserved" // the catalog has given it an id
-	// its first replica leads, but the group is not announced
+	// its first replica leads, but the catalog does not know that the import has ended
 	ImportMade  Point = "import-made"
 	ImportEnded Point = "import-ended" // the group exists, on this disk alone
 )
 
-// The steps of switching a keyspace from its source; see
-// docs/internals/adr/0040-following-a-source.md.
+// The steps of a switch, in which a keyspace stops following another cluster, its source, and takes
+// over from it; see docs/internals/adr/0040-following-a-source.md. The keyspace commits an attempt
+// to its log, and "fences" the source with an alarm that stops writes there. It replays the
+// source's last changes, and commits the takeover. If the attempt is aborted, the fence is lifted.
 const (
 	// the source's leases are renewed, and nothing is committed
 	SwitchRenewed Point = "switch-renewed"
@@ -67,7 +79,7 @@ const (
 	SwitchFenced     Point = "switch-fenced"
 	SwitchDrained    Point = "switch-drained"    // the keyspace has that revision
 	SwitchReconciled Point = "switch-reconciled" // it has the source's leases too
-	// the fence was seen again, and the commit is not proposed
+	// the source was found to be still fenced, and the takeover is not proposed
 	SwitchRechecked Point = "switch-rechecked"
 	// the keyspace takes writes, and nobody has been told
 	SwitchCommitted Point = "switch-committed"
@@ -77,7 +89,9 @@ const (
 	SwitchLifted Point = "switch-lifted"
 )
 
-// The steps of a recovery from the loss of nodes, at a survivor; see package recovery.
+// The steps of a recovery from the loss of nodes, at a node that survives; see package recovery.
+// The names with Recovery concern the lost nodes and group 0. Those with Rescue concern the data
+// groups.
 const (
 	// the lost nodes are stored as gone, and nobody has been told
 	RecoveryShutOut Point = "recovery-shut-out"
@@ -87,11 +101,13 @@ const (
 	// group 0 works, and the command has not been told
 	RecoveryCatalogBack Point = "recovery-catalog-back"
 	RescueOrdered       Point = "rescue-ordered" // the election of a data group has begun
-	// a keyspace's bump is committed, and the lost nodes still are its voters
+	// the command that raises a keyspace's revision past any that clients may have seen is
+	// committed, and the lost nodes still are its voters
 	RescueBumped Point = "rescue-bumped"
 	// the survivors are a group's majority, and may not have stored that
 	RescueLed Point = "rescue-led"
-	// a keyspace from the backup has its name, and the old group is not deleted
+	// a keyspace from the backup has taken over the name of the lost one, whose group is not
+	// deleted
 	RescueSucceeded Point = "rescue-succeeded"
 	// one group is back, and the command has not been told
 	RescueEnded Point = "rescue-ended"

@@ -23,7 +23,10 @@ func main() {
 	}
 }
 
-// play plays schedules one after the other and stops at the first difference.
+// play runs the given number of schedules, with the seeds first, first+1 and so on. A schedule is a
+// random series of events that both our Raft core and etcd's are put through. play stops at the
+// first unexpected difference between the two. It prints statistics to out, and every step to trace
+// unless that is nil.
 func play(out io.Writer, first uint64, schedules int, trace io.Writer) error {
 	total := total{counts: tally{}}
 	began := time.Now()
@@ -52,7 +55,9 @@ type total struct {
 	joints int
 	// installs counts snapshots that replaced a log.
 	installs int
-	counts   tally
+	// counts says how often each departure has occurred. A departure is an intended difference
+	// between the two cores (departures.go).
+	counts tally
 }
 
 // playSchedule plays the schedule of one seed, adds its statistics to t, and returns its failure,

@@ -29,17 +29,20 @@ type Shell struct {
 	Interactive bool
 	// Version describes this build.
 	Version server.Version
-	// queues are those that a long-running command has put in front of Out and Err.
+	// queues are the writers that Queue has returned. A long-running command puts them in front of
+	// Out and Err, so that its output never blocks.
 	queues []*logpipe.Writer
 }
 
-// Progress returns a reporter on stderr, because stdout has the result.
+// Progress returns a reporter of progress. It writes to stderr, because stdout has the result.
+// Control characters are escaped, except carriage returns and newlines.
 func (sh *Shell) Progress() *progress.Progress {
 	return progress.New(escape.Writer{To: escape.Bypass(sh.Err), Keep: "\r\n"}, sh.ErrTerminal)
 }
 
-// Binary returns stdout for bytes that must arrive unchanged. That includes a terminal, which
-// scripts get from ssh -t and docker -t.
+// Binary returns stdout without the escaping of control characters, for bytes that must arrive
+// unchanged. It does not escape even if stdout is a terminal, because a script that runs under ssh
+// -t or docker -t has a terminal too.
 func (sh *Shell) Binary() io.Writer { return escape.Bypass(sh.Out) }
 
 // UntilSignal returns a context that SIGINT and SIGTERM end.
@@ -52,7 +55,8 @@ func (sh *Shell) Action(run func(context.Context, *Shell, *cmdline.Settings) err
 	return cmdline.Action(sh.Bind(run))
 }
 
-// Bind returns run with sh as its shell, for a command that wraps it before it becomes an action.
+// Bind returns a function that calls run with sh as its Shell. A command uses it in place of Action
+// if it wants to wrap that function before passing it to cmdline.Action.
 func (sh *Shell) Bind(
 	run func(context.Context, *Shell, *cmdline.Settings) error,
 ) func(context.Context, *cmdline.Settings) error {

@@ -13,7 +13,7 @@ import (
 // Ids of groups are never reused. A deleted group keeps its row in the table as a tombstone, until
 // that is garbage-collected. An import reserves an id and a name for a group whose first replica is
 // still being built from an exported state.
-//
+
 // CreateGroup creates a group with the given members. ID 0 stands for the lowest id that no group
 // has ever had. An id that another group has or had is refused. Result.Value is the group's id.
 type CreateGroup struct {

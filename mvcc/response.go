@@ -122,7 +122,9 @@ func (d *draft) checkLimit(e encodedSize) error {
 }
 
 // reserveResponse makes room for items of the given size, and reports whether the caller is to
-// append them. If it reports false without an error, the items were counted in d.skipped instead.
+// append them. If it reports false without an error, the items were only counted, in d.skipped.
+// That happens if earlier items were left out, if a query's response is too large to be copied to a
+// bigger buffer (maxRegrown), or if the meter denies the memory.
 func (d *draft) reserveResponse(e encodedSize) (build bool, err error) {
 	if err := d.checkLimit(e); err != nil {
 		return false, err
@@ -213,8 +215,9 @@ const slotBytes = 24
 // each record by calling read. If there is memory to track all slots, it reads no part of the file
 // twice.
 func (d *draft) appendManyPairs(field, count int, hits func(yield func(hit) bool), read func(position) record) {
-	// Find how many slots there is memory to track, by trying ever smaller numbers. From here on,
-	// count is that number.
+	// Each pairSlot takes memory. Ask for enough for all pairs, and while that is denied, for a
+	// quarter as many. From here on, count is the number of slots in one batch: whenever that many
+	// are waiting, fill copies their pairs into the response.
 	for count > minSlots && !d.reserve(int64(count)*slotBytes+maxLeaf) {
 		count /= 4
 	}

@@ -5,18 +5,19 @@ import "time"
 // anyIncarnation marks a task that survives restarts of its host.
 const anyIncarnation = -1
 
-// task is one thing to do. If it has a host, it waits while the host is paused, and is dropped when
-// that incarnation has ended.
+// task is a function that the simulator runs at a simulated time. If it has a host, it waits while
+// the host is paused. An incarnation is one run of the host's process, from a start to its end, and
+// the task is dropped if the incarnation for which it was scheduled has ended.
 type task struct {
 	host        *host
 	incarnation int
 	do          func()
 }
 
-// after schedules do for d from now, on no host.
+// after schedules a call of do once the time d has passed. The task belongs to no host.
 func (s *Sim) after(d time.Duration, do func()) { s.queue.Add(s.now+d, &task{do: do}) }
 
-// after schedules do for d from now, in the current incarnation of h.
+// after schedules a call of do once the time d has passed, in the current incarnation of h.
 func (h *host) after(d time.Duration, do func()) {
 	h.s.queue.Add(h.s.now+d, &task{h, h.incarnation, do})
 }
@@ -26,7 +27,8 @@ func (h *host) afterInAnyIncarnation(d time.Duration, do func()) {
 	h.s.queue.Add(h.s.now+d, &task{h, anyIncarnation, do})
 }
 
-// afterInEngine is like after, for a task that calls the engine.
+// afterInEngine is like after, for a task that calls the host's Raft engine. Such a call may give
+// the engine more work, which runIn then schedules.
 func (h *host) afterInEngine(d time.Duration, do func()) {
 	h.after(d, func() { h.runIn(h.incarnation, do) })
 }
@@ -36,6 +38,7 @@ func (h *host) afterInEngine(d time.Duration, do func()) {
 func (h *host) runIn(incarnation int, do func()) {
 	switch {
 	case !h.up || h.incarnation != incarnation:
+		// The process for which the task was meant has ended, so drop the task.
 	case h.paused():
 		h.afterInEngine(h.pausedUntil-h.s.now, do)
 	default:

@@ -34,7 +34,9 @@ type lineage struct {
 
 	// newestUnchanged is the most recently written key that is the same on both sides.
 	newestUnchanged *mvccpb.KeyValue
-	// lastCommon is the last revision that both sides are known to have in common.
+	// lastCommon is the last revision that both sides are known to have in common. It is the
+	// highest mod revision of an unchanged key, or create revision of a key that the source has
+	// updated.
 	lastCommon int64
 	// newestMissing is the highest create revision among the copy's keys that the source lacks. A
 	// key with a lease may have expired, so it counts only if exact is set.
@@ -44,7 +46,8 @@ type lineage struct {
 	// puts counts the source's puts since the copy's revision, as far as the keys' versions
 	// show them.
 	puts int64
-	// lastPut is the highest mod revision among the copy's keys. The caller sets it.
+	// lastPut is the highest mod revision among the copy's keys. The caller sets it, and only
+	// hasLastWrite needs it.
 	lastPut int64
 	// wroteBeforeBump is set if the source has written a key after the copy's revision, but fewer
 	// than minBump revisions after it. That write must have come before any bump.
@@ -103,7 +106,11 @@ func (l *lineage) hasLastWrite() bool {
 // result returns an error if the source seems to have been restored, by the second rule, or if
 // exact is set and a key is missing. Call it after the last key.
 func (l *lineage) result() error {
-	// unexplained counts the compacted revisions that no known put accounts for.
+	// unexplained counts the compacted revisions that no known put accounts for. For example, if
+	// the copy is at revision 100, the source has compacted at 1,000, and its keys show 50 puts
+	// since revision 100, then 850 revisions are unexplained. That is below minBump and above
+	// minLossyBump. So the source is refused only if none of its keys was written in the gap, and
+	// it lacks a key that the copy got after lastCommon.
 	unexplained := l.compacted - l.copyRevision - l.puts
 	switch {
 	case l.exact && l.newestMissing > 0:

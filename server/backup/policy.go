@@ -29,12 +29,15 @@ type Terms struct {
 	Saved time.Time
 	// Revoked are the revocations of the whole cluster, from the newest saved catalog.
 	Revoked []catalog.Revocation
-	// Shared lists those of the keyspace's trusted CAs that other keyspaces also used.
+	// Shared lists those of the keyspace's trusted CAs that another keyspace trusted too, or whose
+	// clients were routed to another keyspace.
 	Shared []catalog.Authority
-	// Routes has records for each CA in Shared. A cluster must store them before it trusts that CA
-	// for the first time. Otherwise it would route the clients of the other keyspaces to this one,
-	// as the only keyspace that trusts their CA. The records are stored in the form of revocations,
-	// but revoke nothing. A CA that hundreds of keyspaces shared has no entry.
+	// Routes says, for each CA in Shared, to which keyspace the CA's clients were routed, and which
+	// other keyspaces trusted it. A cluster must store these records before it trusts that CA for
+	// the first time. Otherwise this keyspace would be the only one there that trusts the CA, and
+	// would get the clients of the other keyspaces too. The records have the type Revocation only
+	// because they are stored in that form; they revoke nothing. A CA that hundreds of keyspaces
+	// shared has no entry.
 	Routes map[catalog.Authority][]catalog.Revocation
 	// Tenant is the keyspace's tenant id, by which the keyspaces that follow it recognize it after
 	// a restore.
@@ -70,7 +73,8 @@ func (r *Reader) Terms(ctx context.Context, name string, id wire.GroupID) (polic
 }
 
 // findPolicy does the work of Terms. catalogs are the saved catalogs, oldest first. histories has
-// the stored data of each group that has had the name, oldest first.
+// the stored data of each group that has had the name, oldest first. A piece is one stored part of
+// a group's data, and its field Group says whose it is.
 func (r *Reader) findPolicy(
 	ctx context.Context,
 	catalogs []piece,
@@ -121,9 +125,10 @@ func (r *Reader) lastPolicy(
 	}
 	if isGone(c) {
 		var readErr error // The error from reading c.
-		// The search leaves its result in c: the last catalog in which the keyspace is not gone. An
-		// unreadable catalog is treated as one that still has the keyspace. So it causes an error
-		// only if no later catalog turns out to have it.
+		// Only the side effect of the search is used: each catalog that still has the keyspace is
+		// stored in c, and the search then goes on among the later ones. So c ends as the last such
+		// catalog. An unreadable catalog is treated as one that still has the keyspace, and causes
+		// an error only if no later catalog turns out to have it.
 		sort.Search(len(catalogs)-1, func(i int) bool {
 			older, err := r.readCatalog(ctx, catalogs[i])
 			if err == nil && isGone(older) {
@@ -137,6 +142,8 @@ func (r *Reader) lastPolicy(
 		}
 	}
 
+	// owner is the group that has the name in c: either id, or a group that has replaced id. The
+	// policy is the owner's, provided that id has the name too, or had it before it was replaced.
 	owner, exists := c.Keyspace(name)
 	if g, _ := c.FindGroup(id); !exists || cmp.Or(g.FormerName, g.Name) != name {
 		return Terms{}, fmt.Errorf("%w: no saved catalog has keyspace %s as group %d", ErrNoMoment, name, id)

@@ -5,7 +5,8 @@ import (
 	"flotilla/internal/format/level"
 )
 
-// NoteMissing records what a restore has not brought back, so that status reports it.
+// NoteMissing records which properties a restore has not brought back, so that `flotilla status`
+// reports them. A property is something that an operator has configured, such as the backup.
 var NoteMissing = NewCommand[MissingRequest, None](Op{
 	Name:   "keyspace missing",
 	Action: "record what is missing of keyspace",
@@ -15,14 +16,17 @@ var NoteMissing = NewCommand[MissingRequest, None](Op{
 	Audit:  LogChange,
 })
 
-// MissingRequest has the arguments of steward.Admin.NoteMissing.
+// MissingRequest has the arguments of steward.Admin.NoteMissing. Keyspace is empty for the
+// properties of the cluster. Missing lists the properties to record as missing, and Back names
+// those that are not missing any more.
 type MissingRequest struct {
 	Keyspace string            `max:"text"`
 	Missing  []catalog.Missing `max:"properties"`
 	Back     []string          `max:"properties"`
 }
 
-// SetTenant gives a keyspace that was restored under a free name the tenant id that it had.
+// SetTenant sets a keyspace's tenant id, which identifies the keyspace across restores. It gives
+// the old id back to a keyspace that was restored under a name that no keyspace had at the time.
 var SetTenant = NewCommand[TenantRequest, None](Op{
 	Name:   "keyspace tenant",
 	Action: "set the tenant id of keyspace",
@@ -38,8 +42,9 @@ type TenantRequest struct {
 	Tenant   uint64
 }
 
-// RepeatRevocation repeats a saved revocation of a keyspace's certificates, with its original time.
-// Revoke would also revoke the certificates that were issued since.
+// RepeatRevocation revokes a keyspace's certificates again, as a revocation in a backup did. It
+// keeps the time of that revocation, so certificates that were issued since stay valid. Revoke uses
+// the present time, and would revoke those too.
 var RepeatRevocation = NewCommand[RevocationRequest, None](Op{
 	Name:   "cert revoke saved",
 	Action: "repeat the revocation of keyspace",
@@ -49,7 +54,8 @@ var RepeatRevocation = NewCommand[RevocationRequest, None](Op{
 	Audit:  LogChange,
 })
 
-// RevocationRequest has the fields of a catalog.Revocation of the kind keyspace.
+// RevocationRequest has the fields of a catalog.Revocation of a keyspace's certificates. At is when
+// they were revoked, and Until is when they expire, both in Unix seconds.
 type RevocationRequest struct {
 	Keyspace  string `max:"text"`
 	At, Until uint64

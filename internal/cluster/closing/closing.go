@@ -26,8 +26,8 @@ const closeElections = 4
 var service = peerrpc.NewService("flotilla.close", peerrpc.GroupID, peerrpc.Empty)
 
 // Engine is the part of multiraft.Engine that a Closer uses. CloseGroup closes a group that this
-// node leads. LeadsAt returns nil if the node at leads the group. TransferLeaderAt asks the node at
-// to hand its leadership over.
+// node leads. The other two methods ask the node whose id is in the parameter at: LeadsAt returns
+// nil if that node leads the group, and TransferLeaderAt has it hand its leadership over.
 type Engine interface {
 	CloseGroup(context.Context, wire.GroupID) error
 	LeadsAt(ctx context.Context, at wire.NodeID, id wire.GroupID) error
@@ -61,8 +61,8 @@ func (c *Closer) closeHere(ctx context.Context, _ wire.NodeID, id wire.GroupID) 
 			Detail: "the replica waits for the state of a peer",
 		}
 	}
-	// Passing says that the replica's fault is transient. CodeQuarantined would tell the caller
-	// that it is permanent, so use another code.
+	// The replica is out of service, but only for a while (multiraft.Passing). askToClose would
+	// take CodeQuarantined for a permanent fault, so use another code.
 	if multiraft.Passing(err) && wire.CodeOf(err) == wire.CodeQuarantined {
 		return none, &wire.Error{
 			Code:   wire.CodeStorage,
@@ -109,13 +109,15 @@ func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 		stateless = stateless || round.stateless
 		switch entry, _ := c.View().FindGroup(id); {
 		case round.closed || round.neverWritable || entry.Deleted || c.View().Swept(id):
-			// Swept means that the group was deleted so long ago that the catalog has dropped
-			// its entry.
+			// The group is closed, needs no closing, or is deleted already. Swept means that it was
+			// deleted so long ago that the catalog has dropped its entry.
 			return nil
 		case round.oldLeader == wire.NoNode:
+			// No old leader has answered, so the wait for one to prove its majority starts again.
 			noOldLeaderAt = time.Now()
 		case round.capableVoter != wire.NoNode:
-			// Ignore an error: the next round shows who leads.
+			// Have the old leader hand over to a voter that can close the group. Ignore an error:
+			// the next round shows who leads.
 			_ = c.Engine.TransferLeaderAt(ctx, round.oldLeader, id, round.capableVoter)
 		case time.Since(noOldLeaderAt) > c.ElectionTimeout:
 			// The old leader has kept its majority, and no voter can take over. Delete the group

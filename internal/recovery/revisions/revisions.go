@@ -71,16 +71,16 @@ func Bumped(from, to int64) bool {
 }
 
 // Skipped reports whether a keyspace seems to have been bumped after it had the revision from. to
-// is the revision of its last compaction. Skipped is like Bumped, but takes a small distance to
-// come from ordinary writes.
+// is the revision of its last compaction, because a bump compacts the history at the new revision.
+// Skipped is like Bumped, but takes a distance below 500,000 to come from ordinary writes.
 func Skipped(from, to int64) bool {
 	const shortest = 500_000
 	return to-from >= shortest && Bumped(from, to)
 }
 
 // Floor returns the lowest revision at which a keyspace may continue, if it had the given revision
-// at the time seen. It returns 0 if that revision was behind the clock, because Fresh is then high
-// enough anyway.
+// at the time seen. That is the revision plus safetyMargin, if the keyspace was ahead of the clock
+// then. Otherwise Floor returns 0, because the clock's revision (Fresh) is high enough anyway.
 func Floor(revision int64, seen time.Time) int64 {
 	if revision < Fresh(0, seen) {
 		return 0
@@ -95,8 +95,10 @@ type Seen struct {
 }
 
 // BumpAbove returns how much must be added to saved, the revision of a saved state, to bring it up
-// to the Floor of the revisions in history. history has the revisions that a backup has recorded
-// for the keyspace's name, oldest first.
+// to the highest Floor of the revisions in history. history has the revisions that a backup has
+// recorded for the keyspace's name, oldest first. For example, if the keyspace was ahead of the
+// clock and got 500 revisions beyond saved, the result is 500 + safetyMargin. If it was always
+// behind the clock, the result is 0.
 func BumpAbove(history []Seen, saved int64) (bump int64) {
 	for _, s := range slices.Backward(history) {
 		bump = max(bump, Floor(s.Revision, s.At)-saved)

@@ -2,15 +2,16 @@ package saved
 
 import "context"
 
-// The listings of a backup happen deep inside its readers, whose signatures are released. So the
-// context says who watches them, and how thorough they are.
+// These context keys carry two options for listing the objects in a backup's bucket: a callback for
+// the progress, and whether to list all objects. The options are not parameters, because the
+// listing happens deep inside the backup's readers, whose signatures are public and cannot change.
 type (
 	progressKey struct{}
 	thoroughKey struct{}
 )
 
-// WithProgress returns a context whose listings call report with the number of objects that they
-// have found since the last call. The calls may be concurrent.
+// WithProgress returns a context that makes a listing of a backup call report as it goes, with the
+// number of objects found since the last call. The calls may be concurrent.
 func WithProgress(ctx context.Context, report func(objects uint64)) context.Context {
 	return context.WithValue(ctx, progressKey{}, report)
 }
@@ -23,8 +24,9 @@ func Progress(ctx context.Context) func(objects uint64) {
 	return func(uint64) {}
 }
 
-// Thorough returns a context in which the description of a backup lists all its objects. That takes
-// long, but shows which are missing without reading any.
+// Thorough returns a context that makes a reader list all objects of a backup when it describes
+// that backup. Otherwise it may rely on a stored list of the objects that the newest states need. A
+// full listing takes long, but shows which objects are missing, without reading any.
 func Thorough(ctx context.Context) context.Context {
 	return context.WithValue(ctx, thoroughKey{}, true)
 }

@@ -5,7 +5,8 @@ import (
 	"io"
 )
 
-// FrameHeaderBytes is the size of the length prefix.
+// FrameHeaderBytes is the size of a frame's prefix. A frame consists of that prefix, which is the
+// length of the body as a big-endian number, and the body.
 const FrameHeaderBytes = 4
 
 // AppendFrame appends body as one frame.
@@ -21,10 +22,10 @@ func SetFrameLength(frame []byte) {
 // FrameLength decodes the prefix at the start of frame.
 func FrameLength(frame []byte) uint32 { return binary.BigEndian.Uint32(frame) }
 
-// ReadFrameBody reads n bytes, reusing the memory of buf. Before any bytes have arrived it
-// allocates at most step bytes, which must be positive, and then it doubles the buffer. So a false
-// length costs little memory. On failure it returns the bytes read so far and the error of
-// io.ReadFull.
+// ReadFrameBody reads a body of n bytes, reusing the memory of buf. If it needs more memory, it
+// allocates step bytes at first, and doubles the buffer each time that it is full. So a prefix that
+// claims a huge body which never arrives costs little memory. step must be positive. On failure it
+// returns the bytes read so far and the error of io.ReadFull.
 func ReadFrameBody(r io.Reader, buf []byte, n, step int) ([]byte, error) {
 	buf = buf[:0]
 	for len(buf) < n {

@@ -6,17 +6,21 @@ import (
 	"flotilla/catalog/placement"
 )
 
-// loadService reports a node's load to the leader of group 0. Its handler is
-// steward.Steward.ServeWeighing.
+// loadService names the call with which the leader of group 0 asks a node for its load. Its handler
+// is steward.Steward.ServeWeighing.
 const loadService = "flotilla.weigh"
 
-// hostGauge implements steward.Gauge: it measures this node's load, for rebalancing.
+// hostGauge implements steward.Gauge. It measures this node's load, which consists of requests and
+// of disk space. The leader of group 0 collects the loads of all nodes, and moves replicas and
+// leaderships if they are uneven.
 type hostGauge struct{ *Host }
 
+// TakeWork returns how many requests each group has had at this node since the last call.
 func (h hostGauge) TakeWork() map[GroupID]int64 { return h.engine.TakeWork() }
 
-// Room returns the free space and the replicas' sizes: a keyspace's from its machine, and any
-// other's from its newest snapshot.
+// Room returns by how many bytes this node's files may still grow, and the size of each replica. A
+// keyspace's machine reports its own size. For any other group except group 0, the size is that of
+// its newest snapshot.
 func (h hostGauge) Room() (freeBytes int64, sizes map[GroupID]int64, err error) {
 	freeBytes, sizes, err = h.keyspaces.Room()
 	if err != nil {
@@ -30,10 +34,13 @@ func (h hostGauge) Room() (freeBytes int64, sizes map[GroupID]int64, err error) 
 	return freeBytes, sizes, nil
 }
 
+// Ask sends an encoded request for the load to the given node, and returns that node's reply.
 func (h hostGauge) Ask(ctx context.Context, node NodeID, request []byte) ([]byte, error) {
 	return h.Call(ctx, node, loadService, request)
 }
 
+// Relieved logs the moves that this node has proposed in order to balance the load. r counts them
+// by their reason.
 func (h hostGauge) Relieved(r placement.Relief) {
 	h.log.Info("moving replicas and leaders to balance the load",
 		"replicas_for_room", r.ForRoom, "replicas_for_work", r.ForWork,

@@ -7,15 +7,15 @@ import (
 	"flotilla/internal/format/record"
 )
 
-// Position is the progress of one replica. Leader is 0 if it knows none.
+// Position is the progress of one replica. Leader is 0 if the replica knows of no leader.
 type Position struct {
 	Leader          NodeID
 	Term            Term
 	Commit, Applied Index
 }
 
-// positionReply is a Position as it travels between nodes. Unlike Position, it must never get
-// another field.
+// positionReply is a Position as it travels between nodes. Its fields are the wire format, which
+// nodes of other versions read. So unlike Position, it must never get another field.
 type positionReply struct {
 	Leader          NodeID
 	Term            Term
@@ -27,24 +27,28 @@ var positionService = peerrpc.NewService(
 	"flotilla.position", peerrpc.GroupID, peerrpc.Record[positionReply](new(record.Codec)),
 )
 
-// Position returns the position of this node's replica. If none serves here, it asks a member. It
-// wakes no sleeping group.
+// Position returns the position of this node's replica of the group. If this node has no replica in
+// service, it asks a node that is a member of the group. It wakes no sleeping group.
 func (g *Group) Position(ctx context.Context) (Position, error) {
 	if s, here := g.host.engine.GroupStatus(g.id); here && s.Err == nil {
 		return Position{s.Leader, s.Term, s.Commit, s.Applied}, nil
 	}
+	// A handle made by Monotonic remembers the highest index and term that it has observed, in
+	// g.seen. Record the term of the reply there. The 0 leaves the index as it is.
 	p, err := positionService.CallMember(ctx, g, g.id)
 	g.seen.raise(0, p.Term)
 	return Position(p), err
 }
 
-// positionAt returns the position of the replica at node.
+// positionAt returns the position of the replica at the given node. Like Position, it records the
+// term of the reply in g.seen.
 func (g *Group) positionAt(ctx context.Context, node NodeID) (Position, error) {
 	p, err := positionService.Call(ctx, g.host, node, g.id)
 	g.seen.raise(0, p.Term)
 	return Position(p), err
 }
 
+// servePosition answers positionService with the position of the local replica of group id.
 func (h *Host) servePosition(_ context.Context, _ NodeID, id GroupID) (positionReply, error) {
 	s, here := h.engine.GroupStatus(id)
 	if !here {

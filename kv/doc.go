@@ -9,12 +9,20 @@
 // revision of its last write. A precondition names the revision that a key must have, 0 for "must
 // not exist".
 //
-// Sessions: OpOpen returns an id that is unique in the group. Each command of a session carries a
-// rising sequence number, and a mark below which the client will never retry. The result of a
-// sequence is kept until the mark passes it. A repeated sequence gets the kept result and changes
-// nothing. A state restored from a backup reissues later ids, so clients start at a random
-// sequence. When a bound of limits.go is reached, the least recently used session (in log order) is
-// evicted; its commands get StatusSessionExpired from then on.
+// Sessions make it safe to send a write again. OpOpen opens one, and returns an id that is unique
+// in the group. The client gives the writes of a session rising sequence numbers. The machine keeps
+// the result of each write. If the same number arrives again, the machine returns the kept result
+// and changes nothing.
+//
+// Each write also carries a mark (Command.Acked), below which the client will never retry. For
+// example, the mark 8 lets the machine drop the results of the writes up to number 7.
+//
+// After a restore from a backup, the machine gives out again the session ids that were issued after
+// the backup. Two clients may then have the same id. Clients start at a random sequence number, so
+// that neither gets the other's results.
+//
+// When a limit on sessions (limits.go) is reached, the machine evicts the session whose last use
+// lies furthest back in the log. That session's commands get StatusSessionExpired from then on.
 //
 // Snapshots: Freeze is cheap, and Restore is all or nothing. Equal states encode to equal bytes.
 //

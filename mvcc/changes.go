@@ -86,7 +86,9 @@ func (d *draft) eachChange(s *Slice, from position, oldest, through int64, yield
 		return keepGoing
 	})
 	// If a jump has ended the scan, end the slice before it. If the reader stands right at the
-	// jump, tell it that the history is compacted.
+	// jump, tell it that the history is compacted. For example, the revision has jumped from 10 to
+	// 1000. A read from 8 gets the revisions 8 to 10, and Through is 10. The next read, from 11,
+	// gets no events, and Compacted is 1000.
 	if keepGoing && gapless < through && gapless+1 < d.Compacted {
 		s.Through = gapless
 		if gapless < from.revision {

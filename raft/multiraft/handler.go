@@ -177,6 +177,8 @@ func (e *Engine) HandlePeer(id wire.NodeID, event wire.PeerEvent) {
 	if event == wire.PeerUp {
 		return // nothing to do, since the next heartbeat will reach the peer
 	}
+	// Elections may follow. Shift this node's ticks by a random amount, so that they do not
+	// coincide with those of the other nodes.
 	e.expectElection()
 	for _, w := range e.workers {
 		w.inbox.enqueueTask(func(w *worker) { w.peerLeft(id, event) })

@@ -102,6 +102,8 @@ func (s *saver) close() {
 
 // freezeRequest is a request to make a snapshot of the machine's current state.
 type freezeRequest struct {
+	// state describes the snapshot to make, and does not hold the machine's data. mayRefer says
+	// that the snapshot may be a reference to the machine's own file, instead of a copy.
 	state    wire.Snapshot
 	mayRefer bool
 

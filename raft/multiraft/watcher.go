@@ -6,7 +6,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Watcher reports how far one group's machine has applied here. Safe for concurrent use.
+// Watcher reports how far this node's state machine of one group has applied the log. It is safe
+// for concurrent use.
 type Watcher struct{ g *group }
 
 // Watch returns the watcher of group id.
@@ -22,14 +23,16 @@ func (e *Engine) Watch(id wire.GroupID) (*Watcher, error) {
 // only after the data is visible.
 func (w *Watcher) Applied() wire.Index { return wire.Index(w.g.applied.Load()) }
 
-// Wait returns nil once Applied has reached index. Otherwise a *wire.Error: CodeTimeout or
-// CodeNoLeader when ctx ended first, CodeQuarantined or CodeStopped when the group is gone.
+// Wait blocks until Applied has reached index, and then returns nil. Any error is a *wire.Error.
+// Its code is CodeTimeout or CodeNoLeader if ctx has ended first, and CodeQuarantined or
+// CodeStopped if the replica is out of service or has stopped.
 func (w *Watcher) Wait(ctx context.Context, index wire.Index) error {
 	_, err := w.g.e.do(ctx, &request{group: w.g.id, g: w.g, op: opWait, index: index})
 	return err
 }
 
-// beginWait parks a read without a query at the machine, unless the index is applied already.
+// beginWait starts the request of Watcher.Wait. If r.index is not applied yet, it queues r as a
+// read that has no query. Such a read only waits until the machine has applied r.index.
 func (r *request) beginWait() error {
 	if wire.Index(r.g.applied.Load()) >= r.index {
 		return nil

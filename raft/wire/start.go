@@ -1,13 +1,18 @@
 package wire
 
-// Start is a point in the history of a data directory: one process, and how far its log had come.
+// Start is a point in the history of a node's data directory. It identifies one process that ran on
+// the directory, and says how far the log had come in that process. Nodes remember these points for
+// themselves and for their peers, to detect a data directory that is an older copy or a clone
+// (package catalog/starts).
 type Start struct {
+	// Generation identifies the data directory, and Incarnation counts the starts from it.
 	Generation  Generation
 	Incarnation Incarnation
 	// Boot is drawn at random by the process. It tells apart two copies of a directory that have
 	// started equally often.
 	Boot uint64
-	// Commits counts the durable commits of the directory's log since the log was made.
+	// Commits counts the durable writes to the directory's log store since the store was made. It
+	// is not Raft's commit index.
 	Commits uint64
 }
 

@@ -50,8 +50,8 @@ func (s *Server) serveJSON(m *method, w http.ResponseWriter, r *http.Request) {
 	// any more; see limitUnread.
 	flushes := m.stream != nil || r.ProtoMajor == 2
 	t := &jsonTransport{method: m, httpReply: newHTTPReply(w, flushes), limit: s.cfg.messageBytes()}
-	// The request's body is read through two readers: t.limitedBodyReader reserves memory, and
-	// t.limitedBody limits the size.
+	// The request's body is read through two readers. t.limitedBody limits the size, and reads from
+	// t.bodyReader, which reserves memory.
 	t.bodyReader.from, t.limitedBody.R = r.Body, &t.bodyReader
 	if m.stream != nil {
 		_ = t.control.EnableFullDuplex() // only HTTP/1 needs it
@@ -126,9 +126,9 @@ type jsonTransport struct {
 func (t *jsonTransport) recv(admit admitFunc) ([]byte, error) {
 	t.reading.Lock()
 	defer t.reading.Unlock()
-	// Assume the longest JSON that is allowed, unless the body's length is declared.
-	// t.limitedBodyReader asks for that memory only if the message turns out to be longer than
-	// minCountedBytes.
+	// size is the expected length of the JSON text: the longest that is allowed, or the body's
+	// declared length if that is less. t.bodyReader reserves memory for that length only if the
+	// message turns out to be longer than minCountedBytes.
 	size := 2 * int64(t.limit)
 	if t.contentLength >= 0 {
 		size = min(size, t.contentLength)

@@ -39,9 +39,10 @@ const (
 	slowReaderTimeout = 30 * time.Second
 )
 
-// fixedCost returns what a call of m counts in the budget besides its messages, and for which
-// purpose. The purpose decides how far the call may fill the budget. Watches,
-// locks and elections count as Waiting, and keep-alives and downloads as Session.
+// fixedCost returns the bytes that a call of m reserves in the memory budget besides its messages,
+// and the purpose under which they count. Each long-lived purpose may fill only a part of the
+// budget, so that memory is left for requests. Watches, locks and elections count as Waiting, which
+// has the lowest limit. Keep-alives and downloads count as Session.
 func (m *method) fixedCost() (budget.Purpose, int64) {
 	switch {
 	case !m.isLongLived():
@@ -64,6 +65,8 @@ func (c *call) awaitMemory(memory int64) error {
 	if memory < minCountedBytes*requestCopies || c.memory.TryTake(memory) == nil {
 		return nil
 	}
+	// The stopwatch divides the call's time into phases, for diagnosis. Count this wait as the
+	// phase Admission, and then go back to the previous phase.
 	was := c.stopwatch.Enter(diagnose.Admission)
 	defer c.stopwatch.Enter(was)
 	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.requestTimeout()/2)
@@ -71,7 +74,9 @@ func (c *call) awaitMemory(memory int64) error {
 	return c.memory.Take(ctx, memory)
 }
 
-// admitRequest is the admitFunc of a client's only message.
+// admitRequest is the admitFunc for a call in which the client sends only one message. It counts
+// the message against the limits on the bytes of requests, which the connection and the keyspace
+// each have. It then reserves the memory.
 func (c *call) admitRequest(size int, memory int64) error {
 	if !c.requestBytes().take(size) {
 		return c.tooMany(activity.Bytes)
@@ -96,12 +101,14 @@ func countParts(txn []byte, depth int) (n int64) {
 	return n
 }
 
-// withResponseMemory calls fetch with a context in which the response's memory is taken before it
-// is built or fetched. The call keeps that memory until it sends the response, gets another,
-// or ends.
+// withResponseMemory calls fetch, which builds a response or gets it from another node. The context
+// of fetch carries a reservation, to which fetch adds the response's memory before allocating it.
+// If the response is large, the call keeps that reservation in c.responseMemory until it sends the
+// response, gets another, or ends.
 func (c *call) withResponseMemory(ctx context.Context, fetch func(context.Context) ([]byte, error)) ([]byte, error) {
 	reservation := c.keyspace.tenant.Memory.Reservation()
 	defer func() { reservation.Close() }()
+	// For diagnosis, count the time from here on as a wait for the group's quorum.
 	c.stopwatch.AwaitQuorum(&c.keyspace.tenant.Meter.Applying)
 	answer, err := fetch(budget.With(ctx, reservation))
 	if len(answer) >= minCountedBytes {
@@ -111,9 +118,9 @@ func (c *call) withResponseMemory(ctx context.Context, fetch func(context.Contex
 	return answer, err
 }
 
-// sendResponse sends a response. Until it is written, the response counts in the memory budget and
-// in unread, the counts of bytes that the clients of the connection and of the keyspace have yet to
-// read.
+// sendResponse sends a response. Until it is written, a large response counts in the memory budget,
+// and in the two counters of the argument unread. They hold the bytes that clients have yet to
+// read, one for this connection and one for the whole keyspace.
 func (c *call) sendResponse(message encoded, unread gaugePair) error {
 	size := message.size()
 	reservation := c.responseMemory.Swap(nil)
@@ -146,7 +153,8 @@ func (c *call) sendResponse(message encoded, unread gaugePair) error {
 // memory that its caller holds covers the message.
 func (c *call) send(message encoded) error {
 	c.untrackedBytes += message.size() + queuedMemory
-	// A call over HTTP/1 has no window. Its messages are not queued, so they need no tracking.
+	// c.window, which accounts for HTTP/2's buffers, is nil for a call over HTTP/1. The messages of
+	// such a call are not queued, so they need no tracking.
 	if c.untrackedBytes < maxUntrackedBytes || c.window == nil {
 		return c.transport.send(message, nil)
 	}

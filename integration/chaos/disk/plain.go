@@ -7,7 +7,9 @@ import (
 	"path/filepath"
 )
 
-// plain is the store of an ordinary directory.
+// plain is the path of an ordinary directory in which a Disk keeps its files. It implements the
+// interface store, through which the Disk lists, edits, wipes and copies them. The paths of files
+// are relative to that directory.
 type plain string
 
 func gone(err error) bool { return errors.Is(err, fs.ErrNotExist) }
@@ -30,6 +32,7 @@ func (p plain) each(visit func(path string, info fs.FileInfo) error) error {
 	})
 }
 
+// list returns the paths of the regular files that are not empty.
 func (p plain) list() (paths []string, err error) {
 	err = p.each(func(path string, info fs.FileInfo) error {
 		if info.Mode().IsRegular() && info.Size() > 0 {
@@ -40,6 +43,7 @@ func (p plain) list() (paths []string, err error) {
 	return paths, err
 }
 
+// edit opens the file at path, and calls change with the file and its size.
 func (p plain) edit(path string, change func(rawFile, int64) error) error {
 	f, err := os.OpenFile(filepath.Join(string(p), path), os.O_RDWR, 0)
 	if err != nil {
@@ -60,7 +64,8 @@ func (p plain) wipe() error {
 	return err
 }
 
-// copyTo keeps permissions, which os.CopyFS does not. flotilla refuses keys that others can read.
+// copyTo copies all files and directories below p into dir. It does not use os.CopyFS, which would
+// lose their permissions. Those matter, because flotilla refuses private keys that others can read.
 func (p plain) copyTo(dir string) error {
 	return p.each(func(path string, info fs.FileInfo) error {
 		target := filepath.Join(dir, path)

@@ -60,7 +60,8 @@ func (b *s3) deleteSome(ctx context.Context, keys []string) error {
 // answers with status 200 even if it has deleted none.
 func (b *s3) deleteTogether(ctx context.Context, keys []string) error {
 	objects := make([]minio.ObjectInfo, len(keys))
-	// the keys without a result so far; the client drops some errors silently
+	// left has the keys for which no result has arrived yet. The S3 client drops some errors
+	// silently, so a key that stays in left counts as not deleted.
 	left := map[string]bool{}
 	for i, key := range keys {
 		objects[i].Key = b.prefix + key

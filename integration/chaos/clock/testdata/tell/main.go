@@ -1,5 +1,7 @@
-// Command tell reads one request from each line of its input, carries it out, and prints the
-// nanoseconds on its wall clock and its monotonic clock.
+// Command tell lets the tests of package clock see the time as another process sees it. It reads
+// one request from each line of its input, and carries it out. It then prints its wall clock and
+// the monotonic time since it began, both in nanoseconds. For a line that is no known request, it
+// only prints the times.
 package main
 
 import (

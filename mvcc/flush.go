@@ -67,8 +67,11 @@ func (m *Machine) flushNext() (flushedAll bool, err error) {
 
 	// The changes that came after a frozen view must stay in the recent layer. They are copied to a
 	// new layer, afterFreeze, which replaces it. They can be many, so most are copied here, before
-	// updateView makes Apply wait. copied is the recent layer as it was at this point, so only the
-	// changes after copied are left to copy then.
+	// updateView makes Apply wait. copied is the recent layer as it was at this point.
+	//
+	// For example, the view was frozen at index 100, and Apply is now at 150. The changes of 101 to
+	// 150 are copied here. If Apply reaches 152 before updateView stops it, AddSince below adds
+	// only those of 151 and 152.
 	var copied, afterFreeze tree.Layer
 	earlyFreeze := m.pendingFreeze.Load()
 	if earlyFreeze != nil {
@@ -86,8 +89,9 @@ func (m *Machine) flushNext() (flushedAll bool, err error) {
 			// in the file by now, can be freed.
 			target, freeze.at = *freeze.at, nil
 		}
-		// Nothing was copied above, so all changes after target are left to copy. If target is the
-		// current view, there are none, and the new recent layer is empty.
+		// If no request was waiting above, nothing was copied there, so all changes after target
+		// are left to copy. If target is the current view, there are none, and the new recent layer
+		// is empty.
 		if earlyFreeze == nil {
 			copied = target.data.Recent
 		}
@@ -123,6 +127,7 @@ func (m *Machine) unflushed() bool {
 // Until then the file may be another keyspace's, put here by mistake. If it got this owner, it
 // would be refused when it is put back where it belongs.
 func (m *Machine) needsOwner() bool {
+	// Attach sets announceRead, so a value that is not nil shows that Attach was called.
 	return m.view.Load().owner != m.stored.owner && m.announceRead.Load() != nil
 }
 

@@ -6,29 +6,36 @@ import (
 	"flotilla/internal/admin/ops"
 )
 
-// The handlers take the interface and not a *Shipper, because a program may put a type of its own
-// around its Shipper in server.Config.
+// init registers the handlers of the administrative commands that use the backup after a lost
+// quorum. They take the interface ops.BackupRecovery and not a *Shipper, which implements it,
+// because a program may put a wrapper around its Shipper into server.Config.
 func init() {
 	ops.Register(ops.ReviewBackup, handleReview)
 	ops.Register(ops.SettleBackup, handleSettle)
 	ops.Register(ops.RestoreGroup, handleRestoreGroup)
 }
 
-// handleReview puts a failure to read the backup into its reply, because another try would meet the
-// same bucket.
+// handleReview reports what the backup has that the cluster lacks. If the backup cannot be read, it
+// says so in the reply and does not fail the command, because a retry would read the same bucket.
 func handleReview(b ops.BackupRecovery, ctx context.Context, q ops.KeyspaceRequest) (ops.BackupReview, error) {
 	review, err := b.Review(ctx, q.Keyspace)
 	if err != nil {
+		// If listing the bucket has only taken too long, Listed is the number of objects that were
+		// listed so far. After any other error it is 0.
 		review.Error, review.Listed = err.Error(), ops.ListedSoFar(err)
 	}
 	review.Keyspaces = review.Keyspaces[:min(len(review.Keyspaces), ops.MaxGroupsPerRequest)]
 	return review, nil
 }
 
+// handleSettle records that the operator has dealt with the data that recoveries have lost from the
+// given lives. A life is one history of the cluster in the bucket.
 func handleSettle(b ops.BackupRecovery, ctx context.Context, q ops.Lives) (ops.None, error) {
 	return ops.None{}, b.Settle(ctx, q.IDs)
 }
 
+// handleRestoreGroup replaces a group of package kv that has lost its quorum. The new group, the
+// successor, starts from the last snapshot in the backup.
 func handleRestoreGroup(b ops.BackupRecovery, ctx context.Context, q ops.SavedGroup) (ops.GroupRecovery, error) {
 	successor, err := b.RestoreGroup(ctx, q)
 	return ops.GroupRecovery{

@@ -9,8 +9,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// These are the only commands that a node itself writes to a keyspace's log. They are not methods
-// of Keyspaces, because they must work whatever a program has put into Config.EtcdFiles.
+// This file has the only commands that a node itself writes to a keyspace's log. Otherwise the node
+// reaches keyspaces through the interface Keyspaces, whose methods it calls on the value in
+// Config.EtcdFiles. But a program may put a value there that lacks some of those methods. These
+// commands must work even then, so they are plain functions.
 
 // Group is the flotilla.Group of a keyspace.
 type Group interface {

@@ -2,13 +2,15 @@ package diagnose
 
 import "time"
 
-// These constants limit what a node keeps of one keyspace.
+// These constants limit what a node records about one keyspace's clients and slow requests. The
+// records of a keyspace are kept in a Table.
 const (
 	// windowMinutes is the length of the window in which clients are counted, including the minute
 	// under way.
 	windowMinutes = 5
-	// maxClients limits the tracked clients. A client with more than 1/maxClients of the total
-	// weight (see Table) is always among them.
+	// maxClients limits the tracked clients. A client's weight, which is the estimated CPU time of
+	// its requests plus listWeight for each list, decides whether it stays tracked. A client with
+	// more than 1/maxClients of the total weight always does.
 	maxClients = 64
 	// listWeight is added to a client's weight for each list, which is a read of a range of keys,
 	// so that a client with cheap lists is not displaced by many writers.
@@ -19,20 +21,22 @@ const (
 	// displaced by newer ones, so an expensive request is not hidden by the requests that
 	// it delays.
 	maxSlow, keptSlowest = 16, 4
-	// slowRetention is long enough for an operator to react to an alert.
+	// slowRetention is how long the record of a slow request is kept. That is long enough for an
+	// operator to react to an alert.
 	slowRetention = time.Hour
 	// maxKeyBytes and maxNameBytes are where keys and names are cut off.
 	maxKeyBytes, maxNameBytes = 127, 96
 )
 
-// These constants limit a Report.
+// These constants limit a Report, which merges the nodes' records for the operator.
 const (
-	// shownClients bounds the clients. The shownListers with the most lists are among them, however
-	// cheap those lists are.
+	// shownClients bounds the clients in a Report. The shownListers clients with the most lists are
+	// among them, however cheap those lists are. shownReads bounds the keys and ranges that are
+	// shown for one client, and shownCertificates bounds the certificates.
 	shownClients, shownListers = 10, 3
 	shownReads                 = 3
 	shownCertificates          = 10
-	// gatherTimeout is how long a hung node delays a Report.
+	// gatherTimeout is how long a Report waits for a node that does not answer.
 	gatherTimeout = 2 * time.Second
 )
 

@@ -10,7 +10,12 @@ import (
 	"flotilla/server/etcd"
 )
 
-// BrowserResponse has the fields of all answers of the browser of keys.
+// BrowserResponse is a decoded JSON answer of etcd.Server.Browse, the HTTP handler for looking
+// through a keyspace's keys. It combines fields of several kinds of answer, so only some are set.
+//
+// Next is the value of the parameter "from" that gives the next page of keys. Older is the value of
+// the parameter "revision" that gives the page of earlier versions, or 0 if there is none.
+// Compacted says that a compaction has removed the earlier versions.
 type BrowserResponse struct {
 	Keys []struct {
 		Key, Value []byte
@@ -23,8 +28,9 @@ type BrowserResponse struct {
 	Space          ops.Space
 }
 
-// Browse asks as a local caller of the HTTP port, unless an edit changes that. A body makes the
-// request a POST.
+// Browse calls s.Browse without a network, and decodes its answer. path has the form KEYSPACE/WHAT.
+// The request is a GET, or a POST if body is not empty. It appears to come from 127.0.0.1. Each
+// function in edits may change the request, including that address, before it is served.
 func Browse(s *etcd.Server, path, body string, edits ...func(*http.Request)) (response BrowserResponse) {
 	method := http.MethodGet
 	if body != "" {

@@ -10,14 +10,13 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// Restore implements flotilla.Durable. It replaces the keyspace's state with the snapshot in from,
-// which is the state at the log index at. It builds a new file in bounded memory (see loader), and
-// renames that over the machine's file.
+// Restore implements flotilla.Durable. It replaces the keyspace's state with a snapshot. The reader
+// from supplies the snapshot, and the argument at is its index in the Raft log. Restore builds a
+// new file in bounded memory (see loader), and renames it over the machine's file.
 //
 // The file is one sorted map, divided into tables. A record is one change of a client's key, stored
-// under its revision. All that is needed to find records, together with the leases, users and
-// roles, is called the index here. The head holds the keyspace's revisions and counters. The sweep
-// is the background job that removes the records which a compaction has made obsolete.
+// under its revision. Below, "the index" is no log index: it is the tables that are needed to find
+// records, together with the leases, users and roles.
 func (m *Machine) Restore(at flotilla.Index, from io.Reader) error {
 	r, err := state.NewReader(from)
 	if err != nil {
@@ -54,16 +53,18 @@ func (m *Machine) restore(at flotilla.Index, r *state.Reader) error {
 	}
 	defer l.scratch.close()
 
+	// The head holds the keyspace's revisions and counters. If the keyspace follows a source, the
+	// head also has the link to that source, in encoded form.
 	l.head = head{Head: r.Head(), applied: int64(at), owner: m.view.Load().owner}
 	if err := l.decodeLink(); err != nil {
 		return err
 	}
 
 	r.OnPart(l.loadPart)
-	// A snapshot normally contains no records that a compaction has made obsolete. So the sweep
-	// starts out as finished, with its goal and its next position both at the last compaction.
-	// addRecord restarts it if it finds such a record. Compacted is the revision of the last
-	// compaction, or -1 if there was none.
+	// The sweep is the background job that removes the records which a compaction has made
+	// obsolete. A snapshot normally contains none. So the sweep starts out as finished, with its
+	// goal and its next position both at the last compaction. addRecord restarts it if it finds an
+	// obsolete record. l.Compacted is the revision of the last compaction, or -1 if there was none.
 	l.sweep = sweep{goal: max(l.Compacted, 0), next: position{max(l.Compacted, 0), 0}}
 	err = r.Visit(state.Visitor{
 		User:   l.addUser,
@@ -135,6 +136,7 @@ func (l *loader) addLease(lease Lease) error {
 	return l.spill(l.store.options.FlushBytes)
 }
 
+// addRecord adds one record of the snapshot to the new file, and enters it in the index.
 func (l *loader) addRecord(rec state.Record) error {
 	kv, err := mvccwire.ReadKeyValue(rec.KV)
 	if err != nil {
@@ -144,6 +146,7 @@ func (l *loader) addRecord(rec state.Record) error {
 	old := l.latest(kv.Key)
 	v := version{position: position{rec.Revision, rec.Sub}}
 	if !rec.Deleted {
+		// count is etcd's Version, the number of puts since the key was created. A deletion has 0.
 		v.count = kv.Version
 		v.created = kv.CreateRevision
 		v.lease = kv.Lease
@@ -151,10 +154,11 @@ func (l *loader) addRecord(rec state.Record) error {
 
 	// Make v the key's latest version in the index. r is the record to store.
 	r := l.indexVersion(kv.Key, old, v, rec.KV)
-	// The keyspace's size depends on two counters. obsolete counts the bytes of all replaced and
-	// deleted pairs so far. reclaimed is the part of those that has been compacted, and does not
-	// count towards the size. While the records are not beyond the last compaction, all obsolete
-	// bytes are reclaimed.
+	// The keyspace's size depends on two counters. obsolete counts the bytes of all keys and values
+	// that have been replaced or deleted so far. reclaimed is the part of those bytes that has been
+	// compacted, and does not count towards the size. For example, if the last compaction was at
+	// revision 100, a value that was replaced at 90 is reclaimed, and one that was replaced at 110
+	// is only obsolete. So up to revision 100, reclaimed follows obsolete.
 	if rec.Revision <= l.Compacted {
 		l.reclaimed = l.obsolete
 

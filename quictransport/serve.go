@@ -208,8 +208,8 @@ func (c *conn) respond(id uint64, reply []byte, err error) {
 		return
 	}
 	defer lane.mu.Unlock()
-	// lane.bytes is what is queued for sending. A reply that would take it over the limit is
-	// replaced by a short error, unless the queue is empty.
+	// A reply that would take the queue over the lane's limit is replaced by a short error, unless
+	// the queue is empty.
 	if err == nil && lane.queuedBytes > 0 && lane.queuedBytes+item.Size() > c.t.limits.LaneBytes {
 		c.t.counters.lanes[framing.LaneForward].dropped.Add(1)
 		err = &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "done, but there is no room for the reply"}

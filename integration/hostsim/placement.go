@@ -12,16 +12,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Placement is the part of a plan about zones, dead nodes and skewed load. A plan is the set of
-// parameters of one run. These apply only if the plan is Managed, which means that stewards place
-// the groups as in the product.
+// Placement holds the parameters of a simulated run (its Plan) that concern zones, dead nodes and
+// skewed load. They apply only if the Plan is Managed, which means that stewards place the groups
+// as in the product.
 //
-// This file gives the simulated stewards the inputs for that: the nodes' zones, which nodes are
-// down, and the load that each node reports. A steward keeps the last two in its conditions
-// (placement.Conditions), from which the leader of group 0 plans where the replicas should be. The
-// cluster's settings are called Wishes in the catalog. One of them, the leader zones, says in which
-// zones leaders should be.
-// The helpers for random choices, such as chance (in thousandths), are in plan.go.
+// This file gives the simulated stewards their inputs: the nodes' zones, which nodes are down, and
+// the load that each node reports. A steward keeps the last two in its conditions
+// (placement.Conditions), from which the leader of group 0 decides where the replicas should be.
 type Placement struct {
 	// Zones is the number of zones. Some nodes may be in no zone. If Zones is 0, the cluster
 	// behaves like one of version 0.2, and the other fields are unused.
@@ -39,6 +36,7 @@ type Placement struct {
 // this function does not change the rest of a seed's plan.
 func (p *Plan) drawPlacement() {
 	r := rand.New(rand.NewPCG(p.Seed, 0x8ebc6af09c88c6e3))
+	// chance counts in thousandths, so 40 % of the managed runs get no zones.
 	if !p.Managed || chance(r, 400) {
 		return
 	}
@@ -66,6 +64,7 @@ func (p *Plan) setInitialZones(c *catalog.View) {
 		return
 	}
 	c.Upgraded = true
+	// Wishes is the catalog's name for the cluster's settings.
 	c.Groups[0].Wishes.ReplaceAfter = uint64(p.ReplaceAfter / time.Second)
 	for i := range c.Topology.Nodes {
 		c.Topology.Nodes[i].Zone = zoneName(i % p.Zones)
@@ -84,7 +83,7 @@ func (s *Sim) crashZone() {
 }
 
 // changeSetting proposes a random change. It either puts a node into another zone or into none, or
-// changes the leader zones.
+// changes the leader zones, the cluster's setting for the zones in which leaders should be.
 func (s *Sim) changeSetting() {
 	m := s.randomReadyMember()
 	if m == nil {
@@ -164,7 +163,8 @@ func (s *Sim) collectLoad(h *host) {
 	for _, other := range s.hosts {
 		switch {
 		case !h.leads(wire.MetadataGroup) || !other.up || (other != h && !s.link(h.id, other.id).up):
-		// Only the leader asks, and only the nodes that it is connected to.
+			// This node is not asked. Only the leader asks, and only the nodes that it is connected
+			// to.
 		case other.paused() || chance(s.rng, s.rate(s.plan.Loss)/4):
 			// The node does not answer in time.
 			complete = false
@@ -215,6 +215,7 @@ func (s *Sim) pendingPlacement(v *catalog.View) string {
 	if changes := c.Plan(v); len(changes) > 0 {
 		return fmt.Sprintf("something is to be planned: %+v", changes[0])
 	}
+	// Relieve returns the moves that take load off nodes which are busy or low on disk space.
 	if relief := c.Relieve(v); len(relief.Commands) > 0 {
 		return fmt.Sprintf("a node is to be relieved: %+v", relief.Commands)
 	}
@@ -240,6 +241,8 @@ func (s *Sim) replaceDeadNode() bool {
 	await = func() {
 		for g := range s.newestCatalog().Live() {
 			switch {
+			// The first data group in which the node still votes ends this poll. The run then fails
+			// if the time is up, and otherwise polls again later.
 			case g.ID == wire.MetadataGroup || !g.Members.IsVoter(h.id):
 				continue
 			case s.now > limit:
@@ -249,6 +252,7 @@ func (s *Sim) replaceDeadNode() bool {
 			}
 			return
 		}
+		// Forget since when the cluster has been healed, so that it has to become stable again.
 		s.heal.stableSince = 0
 		s.beginHealing()
 	}

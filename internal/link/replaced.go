@@ -102,8 +102,10 @@ func (r *runner) retireReplaced(ctx context.Context, kept map[flotilla.GroupID]b
 // the source has kept all of old.
 func (r *runner) mayLackWritesOf(ctx context.Context, old replacedCopy) (bool, error) {
 	l, now := r.link(), r.machine.Summary()
-	// There are three signs of a recovery or restore: a leader of old has recorded one (Restored),
-	// the source's cluster id has changed, or its revision has jumped (Skipped).
+	// There are three signs that the source was recovered or restored: a leader of the old copy has
+	// recorded that in its link (Restored), the source's cluster id has changed, or its revision
+	// has jumped (Skipped). A jump compacts the history at the new revision, so it shows in
+	// now.Compacted.
 	sameHistory := leaderStateOf(old.link).Restored == "" &&
 		old.link.ClusterID == l.ClusterID &&
 		!revisions.Skipped(old.revision, now.Compacted)
@@ -111,7 +113,8 @@ func (r *runner) mayLackWritesOf(ctx context.Context, old replacedCopy) (bool, e
 		return false, nil
 	}
 	// The remainders count the real changes to users and roles, without the jumps that recoveries
-	// have added. If the present copy has fewer, some were lost.
+	// have added. If the present copy has fewer, some were lost. For example, if the old copy has
+	// the Auth revision 7 and the present one 1,000,005, a recovery has lost two changes.
 	if l.AuthRevision%authBump < old.link.AuthRevision%authBump {
 		return true, nil
 	}
@@ -122,8 +125,9 @@ func (r *runner) mayLackWritesOf(ctx context.Context, old replacedCopy) (bool, e
 	// the histories contradict each other.
 	//
 	// Read the present copy at the earliest revision that it still has, from old's revision on. A
-	// recovery compacts at the state that it has kept, so at that revision no later write hides
-	// a loss.
+	// recovery compacts at the state that it has kept, so at that revision no later write hides a
+	// loss. For example, if old stopped at 100, and the present copy is compacted at 5,000 and has
+	// reached 5,020, it is read at 5,000.
 	readAt := min(max(now.Compacted, old.revision), now.Revision)
 	descent := lineage{copyRevision: old.revision, compacted: now.Compacted}
 	oldKeys := keysOfGroup(r.m.host.Group(old.id))
@@ -132,6 +136,8 @@ func (r *runner) mayLackWritesOf(ctx context.Context, old replacedCopy) (bool, e
 		err = checkValue(ctx, oldKeys, r.rangeOfCopy, descent.newestUnchanged)
 	}
 	if err == nil {
+		// Nothing contradicts the old copy, but the source may still have lost its newest writes.
+		// hasLastWrite says whether the keys prove that the last of them has survived.
 		return !descent.hasLastWrite(), nil
 	} else if problemFromError(err).Kind == Restored {
 		return true, nil

@@ -61,8 +61,8 @@ func (gs Groups) RecoverOne(ctx context.Context, id wire.GroupID) (ops.GroupReco
 // recover does the work of Recover and RecoverOne. It plans, protects the backup, and then runs
 // rounds until each group is done or has failed, or the time is up.
 func (gs Groups) recover(ctx context.Context, q ops.LostGroups) ([]*groupPlan, ops.GroupPlans, error) {
-	// Sort the groups and drop duplicates. Gone is only for plans, which pretend that those nodes
-	// are removed already.
+	// union sorts the groups and drops duplicates. q.Gone lists nodes that a mere preview treats as
+	// removed. A real recovery must not pretend that, so the list is cleared.
 	q.Groups, q.Gone = union(q.Groups), nil
 	if len(q.Groups) > ops.MaxGroupsPerRequest {
 		return nil, ops.GroupPlans{}, &wire.Error{
@@ -118,6 +118,8 @@ func (gs Groups) protectBackup(ctx context.Context, plans []*groupPlan, withoutB
 	var prepareErr error
 	for _, p := range plans {
 		switch {
+		// p.From says where the group's state would come from. Only a surviving replica allows a
+		// recovery in place.
 		case p.From == ops.FromBackup:
 			p.err = refusal("the backup has more than the survivors, or they cannot go on: repeat the command")
 		case p.From == ops.FromEmpty:
@@ -134,6 +136,7 @@ func (gs Groups) protectBackup(ctx context.Context, plans []*groupPlan, withoutB
 			// survivors, or it belongs to an earlier life, which the recovered group does not
 			// write to.
 		default:
+			// The backup may have writes that the survivors lack, so keep it from being superseded.
 			if !prepared { // One new life serves all groups, and so does one failure.
 				newLife, prepareErr = gs.PrepareBackup(ctx, p.Group, p.KeptUpTo)
 				prepared = newLife || prepareErr != nil
@@ -183,11 +186,12 @@ func (gs Groups) runRound(ctx context.Context, rescues []*rescue) {
 			if a.Report.Leads {
 				r.leader = n
 			}
-			// A closed group is being deleted, and needs no recovery.
+			// A group is closed by a last entry in its log before it is deleted, so a closed group
+			// needs no recovery.
 			r.initial.Done = r.initial.Done || a.Closed
 		}
-		// A group that needs no recovery is finished without a barrier if it is deleted, or has no
-		// replica that could commit one.
+		// latest.Done says that the group needs no new quorum. Normally the barrier is still to
+		// come. Skip it if the group is deleted, or has no replica that could commit one.
 		if _, live := v.FindGroup(ids[i]); r.latest.Done && (!live || len(r.latest.Survivors) == 0) {
 			r.initial.Done = true
 		}
@@ -212,11 +216,13 @@ func (gs Groups) takeStep(ctx context.Context, r *rescue) {
 
 	switch {
 	case initial.Done:
+		// runRound has just found that the group is closed, or needs no barrier.
 	case latest.err != nil && r.refusedSince.IsZero():
-		// Report the error only if it lasts. A node that has just died still looks connected for
-		// a moment.
+		// The new plan has begun to fail. Only note the time, because the error may pass: a node
+		// that has just died still looks connected for a moment.
 		r.refusedSince = time.Now()
 	case latest.err != nil:
+		// The new plan still fails. Give the group up once that has lasted for refusalTimeout.
 		if time.Since(r.refusedSince) >= refusalTimeout {
 			initial.err = latest.err
 		}

@@ -100,9 +100,10 @@ func (s *continuityCheck) check() error {
 	return nil
 }
 
-// basesAndChanges returns the bases and the changes, ordered by the index at which they end.
-func (basesAndChanges *keyspaceHistory) history() []piece {
-	pieces := append(basesAndChanges.ofKind(kindChanges), basesAndChanges.ofKind(kindBase)...)
+// history returns the bases and the sections of changes in one list, ordered by the index at which
+// they end.
+func (h *keyspaceHistory) history() []piece {
+	pieces := append(h.ofKind(kindChanges), h.ofKind(kindBase)...)
 	slices.SortStableFunc(pieces, func(a, b piece) int { return cmp.Compare(a.To, b.To) })
 	return pieces
 }
@@ -112,9 +113,13 @@ func (basesAndChanges *keyspaceHistory) history() []piece {
 // its quorum, or was promoted, which means that it took over from a source that it could not reach.
 func (r *Reader) checkRevisions(ctx context.Context, history *keyspaceHistory) error {
 	pieces := history.history()
-	// The revision in the name of a piece of changes can lag behind the piece's last command. So a
-	// piece that overlaps a jump may be named with a revision from before the jump, and that is no
-	// fall. jumpedFrom is the revision before the last jump, and jumpedTo the first piece after it.
+	// The revision in the name of a section of changes can lag behind its last command. So a
+	// section that overlaps a jump may be named with a revision from before the jump, and that is
+	// no fall. For example, a base at index 100 has revision 2,000,000,000 after a jump from 70. A
+	// section from index 90 to 110 comes after that base, but may still be named with 70.
+	//
+	// prev is the piece with which the next one is compared. jumpedFrom is the revision before the
+	// last jump, and jumpedTo the first piece after it: 70 and the base in the example.
 	// laggingRevision is the last lagging revision that was accepted, because later pieces may be
 	// named with it too.
 	var prev, jumpedTo piece
@@ -123,12 +128,12 @@ func (r *Reader) checkRevisions(ctx context.Context, history *keyspaceHistory) e
 		switch rise := next.Revision - prev.Revision; {
 		case i == 0:
 			// The first piece has no predecessor to compare with.
-		// The revision seems to fall, but only lags behind the last jump. Accept next, and
-		// keep prev.
 		case -rise > minBump &&
 			next.Kind == kindChanges &&
 			next.Revision >= jumpedFrom &&
 			(next.From < jumpedTo.To || next.Revision == laggingRevision):
+			// The revision seems to fall, but only lags behind the last jump: next begins before
+			// the end of jumpedTo, or repeats a lagging revision. Accept next, and keep prev.
 			laggingRevision = next.Revision
 			continue
 		case (rise < 0 && next.Kind == kindBase) || -rise > minBump:
@@ -137,8 +142,9 @@ func (r *Reader) checkRevisions(ctx context.Context, history *keyspaceHistory) e
 			return mixedError(next, prev)
 		case rise/minBump <= int64(next.To-prev.To)>>10:
 			// The rise is no jump, because ordinary writes may explain it. The allowance is minBump
-			// for each 1,024 log entries in between, plus a remainder below minBump. So a long gap
-			// between two pieces permits a larger rise.
+			// for each 1,024 log entries in between (the shift by 10), plus a remainder below
+			// minBump. For example, the rise must be below minBump across 1,000 entries, and below
+			// three times minBump across 2,048.
 		case revisions.Bumped(prev.Revision, next.Revision) || r.mayHaveBumped(ctx, history, prev, next):
 			// A jump, which a recovery in place or a promotion explains.
 			jumpedFrom, jumpedTo = prev.Revision, next
@@ -158,6 +164,7 @@ func (r *Reader) mayHaveBumped(ctx context.Context, history *keyspaceHistory, pr
 	// down to which they have been searched.
 	reached := next.To
 	for _, c := range slices.Backward(history.ofKind(kindChanges)) {
+		// Take only a section that contains the index reached, so that the search crosses no gap.
 		if c.From >= reached || c.To < reached {
 			continue
 		}
@@ -240,8 +247,11 @@ func (r *Reader) checkUnmixed(ctx context.Context, histories ...*keyspaceHistory
 		// belong to different clusters.
 		//
 		// The time at which p's group began is known only if version 0.3 has restored it, because
-		// its revision is then the time of that restore in microseconds. The revision is taken to
-		// be such a time if p was written within a day after that time.
+		// its revision is then the time of that restore in microseconds. restoredAt is p's revision
+		// read as a time, in milliseconds. It counts as a real time if p was written within a day
+		// after it. The histories are then mixed if this group's last piece is older than that
+		// restore, and has a lower revision. For example, group 5 was restored on Friday, but the
+		// pieces of group 9 end on the Monday before.
 		for _, p := range before {
 			const longestRestore = dayMillis
 			restoredAt, last := p.Revision/1000, pieces[len(pieces)-1]

@@ -105,6 +105,7 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 		// previous values does not wait, because every watch that is up to date needs it in order
 		// to go on.
 		if (q.skip > 0 && !q.noPrev) || q.from < summary.Revision-liveLag {
+			// Yield does the waiting, and End ends this read's use of the share.
 			slot := n.Tenant(q.group).Share.Slot()
 			if err := slot.Yield(ctx); err != nil {
 				return mvcc.Slice{}, err
@@ -122,6 +123,9 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 			Ranges:   ranges,
 		})
 	})
+	// Rest is nonzero if the read has stopped within a revision, and counts the changes of that
+	// revision covered so far. Need is the size of a first event that did not fit. Leapt says that
+	// the read has left out the changes outside of the given ranges.
 	result.nextSkip = changes.Rest
 	result.neededBytes = changes.Need
 	result.onlyRanges = changes.Leapt
@@ -195,6 +199,7 @@ func (n *Node) readForPeer(
 	defer cancel()
 	for {
 		h, err = n.readHistory(ctx, q)
+		// Stop after an error, if the first revision has fitted, or if the batch cannot grow.
 		if err != nil || !h.large() || q.maxBytes == maxBytes {
 			return h, reservation, err
 		}

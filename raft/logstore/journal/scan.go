@@ -16,7 +16,7 @@ import (
 // The trailers tell a crash from corruption. A crash may keep any subset of the sectors being
 // written. The record is then "torn": its other sectors still have the intact trailers of older
 // records. Corruption, in contrast, leaves trailers that are not intact.
-//
+
 // Record locates one record. Seq is its sequence number, Off is where it begins in the file, and
 // Len is the number of its data bytes.
 type Record struct {
@@ -69,9 +69,9 @@ func (m Image) newest() (seq, record uint64) {
 // that was torn by a crash. An error means that acknowledged records may be missing after those
 // returned. A crash never causes an error.
 //
-// The argument after is the last record of the journal that the caller has already: after.Seq is
-// its sequence number, and after.End is where it ends. Record number next begins there, or at the
-// start of the file if the ring has wrapped.
+// The cursor after describes the last record of the journal that the caller has already: after.Seq
+// is its sequence number, and after.End is where it ends. Record number next begins there, or at
+// the start of the file if the ring has wrapped.
 func (m Image) Scan(after Cursor, next uint64) ([]Record, error) {
 	var records []Record
 	for end := after.End; ; next++ {
@@ -86,9 +86,11 @@ func (m Image) Scan(after Cursor, next uint64) ([]Record, error) {
 		end = r.Off + Room(r.Len)
 	}
 
-	// Make sure that the scan has stopped at the true end. A torn write may have left trailers of
-	// record number next, but none of a later record. And the journal's newest record cannot be
-	// older than after.Seq, which the caller has already read from it.
+	// Make sure that the scan has stopped at the true end. next is now the first record that was
+	// not found complete, for example 8. A torn write may have left trailers of record 8. But a
+	// trailer of record 9 shows that the writer had got past record 8, which is therefore lost.
+	// Also, the journal's newest record cannot be older than after.Seq, which the caller has
+	// already read from it.
 	switch newest, lastRecord := m.newest(); {
 	case newest > next:
 		return records, fmt.Errorf("record %d is missing, and %d was written after it", next, newest)

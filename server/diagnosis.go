@@ -18,8 +18,8 @@ type keyspaceNode interface {
 	CompactNow(ctx context.Context, g *flotilla.Group, revision int64) (ops.Compaction, error)
 }
 
-// findKeyspace returns the node's keyspaces, and the group of the keyspace name. If this node knows
-// the name, it needs no quorum of group 0.
+// findKeyspace returns the part of this node that runs the keyspaces, and the group of the keyspace
+// with the given name. If this node knows the name, it needs no quorum of group 0.
 func (t *task) findKeyspace(ctx context.Context, name string) (keyspaceNode, *flotilla.Group, error) {
 	keyspaces := t.conn.server.cfg.keyspaces
 	if keyspaces == nil {
@@ -29,6 +29,8 @@ func (t *task) findKeyspace(ctx context.Context, name string) (keyspaceNode, *fl
 	return keyspaces, g, err
 }
 
+// diagnoseKeyspace carries out the command ops.Diagnose, which says why a keyspace is full or slow.
+// The result names keys only if the caller may read the keyspace.
 func diagnoseKeyspace(ctx context.Context, t *task, q ops.KeyspaceRequest) (ops.Diagnosis, error) {
 	keyspaces, g, err := t.findKeyspace(ctx, q.Keyspace)
 	if err != nil {
@@ -45,6 +47,7 @@ func compactKeyspace(ctx context.Context, t *task, q ops.CompactRequest) (ops.Co
 	return keyspaces.CompactNow(ctx, g, q.Revision)
 }
 
+// compactText describes a request to compact for the audit log.
 func compactText(q ops.CompactRequest) (keyspace, target string) {
 	if q.Revision == 0 {
 		return q.Keyspace, "the current revision"

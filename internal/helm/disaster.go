@@ -20,6 +20,9 @@ import (
 // Recover is for the loss of some volumes, and Restore for the loss of all. A Kubernetes job runs
 // the step during a Helm upgrade, between the chart's jobs Prepare and Finish.
 //
+// The roster (type roster) is a ConfigMap that gives each pod its node id. A pod is identified by
+// its ordinal, which counts from 0.
+//
 // A pod that is merely down may still have data, which these steps would give up. So they need
 // evidence that the data is gone: a pod without data waits, and says so when asked (askEmpty in
 // volume.go). Such a pod then gets a new node id in the roster, because an id is never used again.
@@ -125,8 +128,8 @@ func (r *Release) Recover(ctx context.Context, confirmed time.Time, run func(con
 	return cmp.Or(failed, r.applyNodeIDs(ctx, podRoster, before))
 }
 
-// findGone returns the nodes to recover without. It fails while some pod neither serves nor says
-// that it has no data.
+// findGone returns the lost nodes, which the recovery is to remove. It fails while some pod neither
+// serves nor says that it has no data.
 func (r *Release) findGone(ctx context.Context, podRoster *roster) (gone []wire.NodeID, _ error) {
 	empty, err := r.askEmpty(ctx, podRoster.Replicas)
 	if err != nil {
@@ -162,6 +165,7 @@ func (r *Release) findGone(ctx context.Context, podRoster *roster) (gone []wire.
 			// The node answers, or is not one of this release's pods. If a node of the second kind
 			// is silent, the recovery itself refuses to go on.
 		case empty[ordinal] == n.ID:
+			// The node is silent, and its pod says that it has no data, so the node is lost.
 			gone = append(gone, n.ID)
 		default:
 			return nil, r.refuseUnproven(ordinal, fmt.Sprintf("node %d does not answer, and", n.ID))
@@ -313,6 +317,7 @@ func (r *Release) shouldRunStep(ctx context.Context, podRoster *roster, confirme
 	last, age := podRoster.Disaster, time.Since(confirmed)
 	switch {
 	case confirmed.IsZero():
+		// There is no confirmation, so the step runs as a dry run.
 		return true, nil
 	case age < -clockSlack:
 		return false, &RefusalError{
@@ -324,6 +329,7 @@ func (r *Release) shouldRunStep(ctx context.Context, podRoster *roster, confirme
 		// The step was carried out, but its job may have ended before all pods had their ids.
 		return false, r.applyNodeIDs(ctx, podRoster, podRoster.IDs)
 	case confirmed.After(last.Confirmed) && age < confirmationLife:
+		// The confirmation is unused and recent, so the step is carried out.
 		return true, nil
 	}
 
@@ -343,10 +349,11 @@ func (r *Release) shouldRunStep(ctx context.Context, podRoster *roster, confirme
 	return false, nil
 }
 
-// renumber gives the pods the ids in podRoster: it stores the roster and issues their certificates.
-// It then restarts each pod whose id differs from the one in before, or that still waits to join
-// under an old id. Without a restart, Kubernetes would update the pod's mounted roster and
-// certificate only after a minute or more, and a waiting node does not read them again.
+// applyNodeIDs gives the pods the ids in podRoster: it stores the roster and issues their
+// certificates. It then restarts each pod whose id differs from its earlier one, before[ordinal],
+// or that still waits to join under an old id. Without a restart, Kubernetes would update the pod's
+// mounted roster and certificate only after a minute or more, and a waiting node does not read them
+// again.
 func (r *Release) applyNodeIDs(ctx context.Context, podRoster *roster, before []wire.NodeID) error {
 	if err := r.writeRoster(ctx, podRoster); err != nil {
 		return err

@@ -15,6 +15,8 @@ const (
 	backdate = time.Hour
 	// maxFile bounds what is read of one PEM file: a bundle of a hundred CAs fits.
 	maxFile = 256 << 10
-	// maxClusterName keeps the URI a legal host label chain for every x509 parser.
+	// maxClusterName is the greatest length of a cluster's name. A certificate carries that name as
+	// the host of a URI. With at most 63 characters, the limit of one DNS label, every x509 parser
+	// accepts it as a host.
 	maxClusterName = 63
 )

@@ -7,21 +7,22 @@ import "flotilla/raft/wire"
 // the Store.
 type Event interface{ event() }
 
-// Opened says what a start found.
+// Opened says that the store has been opened, and what it has found on the disk.
 type Opened struct {
-	Groups      int
-	Quarantined int
-	Generations int
-	Blobs       uint64
-	Bytes       int64
+	Groups      int    // the number of groups that have a log
+	Quarantined int    // how many groups are out of service because of damage
+	Generations int    // the number of log files (segments)
+	Blobs       uint64 // the number of blobs, each of which holds the updates of one commit
+	Bytes       int64  // the total size of the log files
 }
 
-// Rotated says that a new log file has become the active one. Here and in the other events,
-// Generation is the number of that file (the segment). It is not the wire.Generation of the data
-// directory.
+// Rotated says that a new log file has become the active one, to which commits are written. Here
+// and in the other events, Generation is the number of a log file (a segment). It is not the
+// wire.Generation of the data directory.
 type Rotated struct{ Generation uint32 }
 
-// Unlinked says that a log file was removed, because it held no live entry.
+// Unlinked says that a log file was removed, because it held no live entry. An entry is live while
+// it is still part of the log of its group.
 type Unlinked struct {
 	Generation uint32
 	Bytes      int64
@@ -47,7 +48,7 @@ type Quarantined struct {
 }
 
 // Fenced says that a write has failed with an unknown outcome. The Store has halted and takes no
-// more commits.
+// more commits. Despite its name, this has nothing to do with the fence of epochs.
 type Fenced struct{ Err error }
 
 // SpaceLow says that entries are being refused for lack of space.
@@ -56,8 +57,9 @@ type SpaceLow struct{ FreeBytes, NeedBytes int64 }
 // SpaceBack says that entries are accepted again.
 type SpaceBack struct{ FreeBytes int64 }
 
-// HousekeepingFailed says that preparing, sealing or removing a file failed. No data is lost
-// by that.
+// HousekeepingFailed says that the upkeep of the log files has failed, which loses no data. What
+// names the task, such as preparing the next file, removing an old one, or sealing a finished one,
+// after which it is read without bbolt.
 type HousekeepingFailed struct {
 	What string
 	Err  error

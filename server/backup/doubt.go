@@ -37,8 +37,9 @@ const lookAhead = 10 * 60 * 1000
 // the commands that follow it without a gap.
 var errClock = fmt.Errorf("%w with certainty", ErrNoMoment)
 
-// checkTimes returns errClock if s may not be the state at the time at. s is the result of
-// replaying the chain c up to that time, and times has recorded the commands of that replay.
+// checkTimes returns errClock if a wrong clock leaves it in doubt whether s is the state at the
+// requested time (at). s is the result of replaying the chain c up to that time, and the timeline
+// (times) has recorded the commands of that replay.
 func (r *Reader) checkTimes(
 	ctx context.Context,
 	history *keyspaceHistory,
@@ -73,10 +74,10 @@ func (r *Reader) checkTimes(
 // more than lookAhead after the first of them. The restore itself does not need those commands, so
 // an unusable piece is no error.
 func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times *timeline) error {
+	// Tell the timeline that the replay has reached index. The argument true says that the timeline
+	// was given every command up to there, so it need not rely on the extents of those pieces.
 	times.consumePieces(index, true)
-	// The call above tells times that the replay has reached index. true says that times was given
-	// every command up to there, so it need not rely on the extents of those pieces. rest has the
-	// pieces that go beyond index.
+	// rest has the pieces that go beyond index.
 	rest := slices.DeleteFunc(slices.Clone(c.changes), func(p piece) bool { return p.To <= index })
 	if len(rest) == 0 {
 		return nil
@@ -113,11 +114,15 @@ func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times
 	return err
 }
 
-// choicesAt returns the revisions that a keyspace may have had at the time at, which the fall f
-// puts in doubt. The map's keys are log indexes. There are up to three choices:
-//   - the revision just before the first command that is dated after at;
+// choicesAt returns the revisions that a keyspace may have had at the requested time (at), which
+// the fall f puts in doubt. The map's keys are log indexes. There are up to three choices:
+//   - the revision just before the first command that is dated after the requested time;
 //   - the revision just before the fall;
-//   - the revision just before the first command past the fall that is dated after at.
+//   - the revision just before the first command that is both past the fall and dated after the
+//     requested time.
+//
+// For example, if the commands 7 to 10 are dated 10:00, 11:05, 10:10 and 10:40, then the choices
+// for 10:30 are the revisions after the commands 7, 8 and 9.
 //
 // It finds them by replaying the commands. complete says that the replay has reached all of them.
 func (r *Reader) choicesAt(
@@ -194,12 +199,13 @@ func checkSuccessors(histories []*keyspaceHistory, c chain, at time.Time) error 
 				f.low, f.toNow = p.First, false
 			}
 		}
-		// A wrong clock is assumed to be noticed within noticedWithin times its error, so within a
-		// day if it is an hour off. The successor may have begun that long before f.low, but not
-		// before the old keyspace's last change. isFuture ignores a fall that is small enough to be
-		// normal skew.
+		// Estimate how early the successor may really have begun. The clock's error is
+		// f.high-f.low, and a wrong clock is assumed to be noticed within noticedWithin times its
+		// error. So a clock that is an hour off may have been wrong for a day before f.low. But the
+		// successor cannot have begun before the old keyspace's last change.
 		doubtBegins := max(c.end.Last, f.low-noticedWithin*(f.high-f.low))
 		inDoubt := doubtBegins <= at.UnixMilli() && at.UnixMilli() <= now
+		// isFuture is false for a fall that is small enough to be normal skew between clocks.
 		if isFuture(f.high, f.low) && inDoubt {
 			return fmt.Errorf("%w: keyspace %s was replaced at an unknown time: %v; --revision %d gives the end of the old one, and --revision %d the beginning of the new one",
 				errClock, began.Name, f, c.end.Revision, began.Revision)

@@ -9,13 +9,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Fault is the error of work that has panicked. It may reach a tenant, so its text has no stack. It
-// does not wrap the panic's value, so nobody mistakes a bug for damage or for a full disk.
+// Fault is the error that a recovered panic is turned into. Its text may be sent to a keyspace's
+// clients, so it leaves out the stack. A Fault does not wrap the panic's value, even if that is an
+// error. Otherwise a caller of errors.Is could mistake a bug for damaged data or a full disk.
 type Fault struct {
 	Group wire.GroupID
-	// Keyspace and Work are set when a Guard reports the fault.
+	// Keyspace is the keyspace's name, and Work says what was being done, such as "reading a
+	// snapshot". Both are empty until a Guard, which catches the panics in a keyspace's work,
+	// reports the fault.
 	Keyspace, Work string
 
+	// abort has the panic's value as text, and the stack.
 	abort *Abort
 }
 
@@ -31,8 +35,9 @@ func (f *Fault) Error() string {
 // Unwrap returns the *Abort, which has the stack.
 func (f *Fault) Unwrap() error { return f.abort }
 
-// faultOf must be called while the goroutine panics. If the value is a Fault, an inner guard has
-// passed its panic on.
+// faultOf turns the value of a recovered panic into a Fault. It must be called from the deferred
+// function that has recovered, while the stack still shows where the panic began. A value that is a
+// Fault already is returned unchanged: an inner guard has caught the first panic, and passed it on.
 func faultOf(value any) *Fault {
 	if f, ok := value.(*Fault); ok {
 		return f
@@ -40,8 +45,9 @@ func faultOf(value any) *Fault {
 	return &Fault{abort: &Abort{How: fmt.Sprint("panicked: ", value), Stack: debug.Stack()}}
 }
 
-// Catch returns the error of f, or a *Fault if f panics. It is for a helper goroutine that hands
-// its error to guarded work, whose Guard then reports it.
+// Catch calls f and returns its error, or a *Fault if f panics. It reports nothing itself. It is
+// for a helper goroutine whose error is returned to a function that runs under a Guard. That Guard
+// then reports the Fault.
 func Catch(f func() error) (err error) {
 	defer func() {
 		if r := recover(); r != nil {

@@ -17,12 +17,18 @@ var redactions = []struct {
 	pattern *regexp.Regexp
 	with    string
 }{
+	// Remove the value of a panic. The words of a runtime error, such as "index out of range", are
+	// kept.
 	{"panic", regexp.MustCompile(`(?s)(\bpanic(?:ked)?(?: [^\n"]*?)??: (?:runtime error: [a-z ]+)?).*`), "${1}" + Redacted},
 	{"damaged at", regexp.MustCompile(`(?s)(the file is damaged at ).*`), "${1}" + Redacted},
+	// Remove a private key of the encryption tool age, and everything from the start of a PEM block
+	// on.
 	{"-KEY-", regexp.MustCompile(`AGE-SECRET-KEY-\S*`), Redacted},
 	{"-----BEGIN", regexp.MustCompile(`(?s)-----BEGIN.*`), Redacted},
-	// Keep a quoted heading of the manual, by changing its quotes.
+	// Keep a quoted heading of the manual, as in (docs/backup.md, "Heading"). It gets single
+	// quotes, so that the next rule does not remove it.
 	{`.md, "`, regexp.MustCompile(`(\(docs/[\w/-]+\.md, )"([\w ,'-]+)"\)`), "$1'$2')"},
+	// Remove text in double quotes, up to the end of the message if the closing quote is missing.
 	{`"`, regexp.MustCompile(`(?s)"(?:[^"\\]|\\.?)*(?:"|$)`), Redacted},
 	// A user and password, with or without a URL's scheme.
 	{"@", regexp.MustCompile(`(\w+://)\S*@|[^\s/:]+:\S*@`), "${1}" + Redacted + "@"},

@@ -6,28 +6,42 @@ import (
 	"sync/atomic"
 )
 
-// Pool is what the files of one node share: bounds on descriptors and on cached nodes.
+// Pool has the settings and limits that the tree files of one process share. It limits how many
+// files are open, and how much memory their caches take. Each file has a cache of its own for the
+// nodes of its tree, which are leaves and branches.
 type Pool struct {
-	// Beyond MaxOpen open files, a file is closed as soon as nobody holds it.
-	MaxOpen   int
-	MaxCached int64 // bytes in the caches of all files
-	// Hot picks the leaves that Merge caches, by their first key. It may be nil.
-	Hot      func(key []byte) bool
-	Sync     func(*os.File) error // (*os.File).Sync, except in tests
-	ReadBack bool                 // see Version.SyncAndVerify
+	// MaxOpen is a soft limit on the number of open files. While more are open, a file is closed as
+	// soon as its last user releases it (File.Release).
+	MaxOpen int
+	// MaxCached limits the bytes in the caches of all files together.
+	MaxCached int64
+	// Hot reports whether a leaf that Version.Merge has just built is worth caching, because the
+	// next writes are likely to read it. It is given the first key of the leaf. If Hot is nil,
+	// Merge caches nothing.
+	Hot func(key []byte) bool
+	// Sync makes a file durable. It is (*os.File).Sync, except in tests.
+	Sync func(*os.File) error
+	// ReadBack makes Version.SyncAndVerify read newly written nodes back from the disk, and verify
+	// their checksums.
+	ReadBack bool
 
-	// In a file with more than LargeFile live bytes, Merge may split a leaf into small ones if
-	// Scattered is true of its first key.
+	// LargeFile and Scattered say when Merge may split a leaf into small ones, so that later merges
+	// copy fewer unchanged entries. The tree must take more than LargeFile bytes, not counting the
+	// garbage in its file. And Scattered, given the first key of the leaf, must report that the
+	// writes to such keys are spread widely. If Scattered is nil, no small leaves are made.
 	LargeFile int64
-	Scattered func(key []byte) bool // may be nil
+	Scattered func(key []byte) bool
 
-	open   atomic.Int64
-	cached atomic.Int64
+	open   atomic.Int64 // the number of open files
+	cached atomic.Int64 // the bytes in all caches
 
-	misses, missesWhenFull recentMisses // see Version.admits
+	// These sets remember recent lookups that have missed the cache. A repeated miss is a sign that
+	// a leaf is worth caching (Version.admits). misses is used while the cache has space, and the
+	// smaller missesWhenFull once it is full.
+	misses, missesWhenFull recentMisses
 
 	mu     sync.Mutex // held while any cache changes, and taken before that cache's lock
-	caches []*cache   // those that are not empty
+	caches []*cache   // the files' caches that are not empty
 }
 
 // OpenFiles returns the number of descriptors in use.

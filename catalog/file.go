@@ -67,7 +67,8 @@ func createFile(path string, format uint64) error {
 // removeTempFiles removes the temporary files of interrupted createFile calls. The caller holds the
 // lock on the file at path.
 func removeTempFiles(path string) error {
-	// not part of the pattern, because it may contain characters such as *
+	// Keep the directory out of the glob pattern, because its name may contain characters such as
+	// *.
 	dir := filepath.Dir(path)
 	found, err := fs.Glob(os.DirFS(dir), filepath.Base(path)+tmpInfix+"*")
 	for _, name := range found {
@@ -79,7 +80,7 @@ func removeTempFiles(path string) error {
 	return err
 }
 
-// access says whether a file is opened for writing or only for reading.
+// openMode says whether a file is opened for writing or only for reading.
 type openMode int
 
 const (

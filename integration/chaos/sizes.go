@@ -18,12 +18,17 @@ import (
 type measure int
 
 const (
+	// keyspaceSize is the size that the status reports for a keyspace, and fileSize the size of a
+	// keyspace's file on disk.
 	keyspaceSize measure = iota
 	fileSize
+	// revisionSize is the size of the values that one revision writes.
 	revisionSize
+	// manyKeysSize is the total length of a large set of keys that is read and deleted.
 	manyKeysSize
 	snapshotSize
 	logSize
+	// baseSize is the size of a base, which is a full copy of a keyspace in the backup.
 	baseSize
 	memorySize
 	measures // the number of measures
@@ -41,7 +46,9 @@ type threshold struct {
 }
 
 // thresholds has the name and the thresholds of each measure. The numbers are copies of constants
-// in the packages that the comments name.
+// in the packages that the comments name. In the labels, "in slices" means that the work is done in
+// several steps. A reference snapshot refers to the keyspace's file instead of copying it. A pack
+// is an object of the backup that holds data of many keyspaces.
 var thresholds = [measures]struct {
 	name string
 	list []threshold

@@ -5,12 +5,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// firstRing is the size of a window's first ring: most followers acknowledge within a few messages.
+// firstRing is the number of slots with which a window's ring buffer begins. It is small, because
+// most followers acknowledge within a few messages.
 const firstRing = 4
 
-// Window holds the appends that were sent to one follower and are not acknowledged, bounded in
-// messages and bytes. It is a ring buffer of count elements from head on. The ring grows to the
-// most that was ever in flight, which MaxMessages bounds.
+// Window tracks the append messages that are in flight to one follower: sent, but not yet
+// acknowledged. It limits their number (maxMessages) and their total size (maxBytes).
+//
+// The appends are in a ring buffer. The oldest is at ring[head], and there are count of them. The
+// ring doubles when it is full, and never shrinks.
 type Window struct {
 	maxMessages, maxBytes int
 	ring                  []inflight // len is a power of two
@@ -18,7 +21,8 @@ type Window struct {
 	bytes                 int // sum over the ring, 0 whenever count is 0
 }
 
-// inflight is one append on its way.
+// inflight is one append in flight. last is the index of its last entry, and bytes is the size of
+// its entries.
 type inflight struct {
 	last  wire.Index
 	bytes int
@@ -30,8 +34,9 @@ func (w *Window) Messages() int { return w.count }
 // Bytes returns the bytes of the entries in flight.
 func (w *Window) Bytes() int { return w.bytes }
 
-// Room returns how many bytes the next append may have; 0 when the window is full. An empty window
-// admits one append of any size, or a large entry could never be sent.
+// Room returns how many bytes the next append may have, or 0 if the window is full. For an empty
+// window the result is never 0. Such a window admits one append of any size, because an entry
+// larger than maxBytes could otherwise never be sent.
 func (w *Window) Room() int {
 	if w.count == 0 {
 		return max(w.maxBytes, 1)
@@ -54,7 +59,7 @@ func (w *Window) add(last wire.Index, bytes int) {
 	w.bytes += bytes
 }
 
-// free takes out everything up to and including index i.
+// free removes the appends whose last entry is at index i or before it.
 func (w *Window) free(i wire.Index) {
 	for w.count > 0 && w.at(0).last <= i {
 		w.bytes -= w.at(0).bytes

@@ -10,8 +10,11 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// The programs. Those of etcd are built in the module of the current directory, which must have
-// them as tools.
+// These are the executables that tests run. Each is built or looked up when it is first needed.
+// Crashpoints is a build of flotilla that a test can make kill itself at chosen places in the code.
+//
+// Etcd, Etcdctl and Etcdutl are built in the Go module of the current directory, whose go.mod must
+// list them as tools.
 var (
 	Flotilla, Crashpoints = testbed.Flotilla, testbed.Crashpoints
 
@@ -26,6 +29,8 @@ var (
 	Etcd35, Etcd36 = release("etcd35", "3.5"), release("etcd36", "3.6")
 )
 
+// release returns the etcd server of the given version, which is built in the module
+// integration/etcd/releases/VERSION.
 func release(name, version string) *Program {
 	return testbed.NewProgram(name, func() (string, error) {
 		module, err := testbed.Output(exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "flotilla/integration/etcd"))

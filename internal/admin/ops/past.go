@@ -2,7 +2,8 @@ package ops
 
 import "flotilla/internal/format/level"
 
-// MaxPastNames bounds the names of one PastRequest, each of which costs a listing of the bucket.
+// MaxPastNames is the most keyspace names in one PastRequest. It is limited because each name costs
+// a listing of the backup's bucket.
 const MaxPastNames = 256
 
 // ShowPast reports which of the given unused names once belonged to a keyspace with data, so that
@@ -17,40 +18,45 @@ var ShowPast = NewCommand[PastRequest, Pasts](Op{
 	Traits: LongTimeout,
 })
 
-// PastRequest names keyspaces. Those that exist are ignored.
+// PastRequest has the keyspace names that ShowPast is to look up. A name that is in use is ignored.
 type PastRequest struct {
 	Keyspaces []string `max:"groups"`
-	// Unread repeats Pasts.Unread of an earlier reply. If it is set, the node does not wait for the
-	// bucket again.
+	// Unread is for a caller that asks for many names in several requests. If an earlier reply has
+	// said why the backup cannot be read (Pasts.Unread), the caller repeats that reason here. The
+	// node then does not wait for the bucket again.
 	Unread string `cut:"text"`
 }
 
-// Pasts is the result of ShowPast.
+// Pasts is the result of ShowPast. It lists the earlier keyspaces that had the requested names.
 type Pasts struct {
 	Keyspaces []PastKeyspace `max:"groups"`
-	// Unread says why the backup was not read. It is empty if it was, or if there is none.
+	// Unread is the reason why the backup could not be read. It is empty if the backup was read, or
+	// if the cluster has no backup.
 	Unread string `cut:"text"`
 }
 
 // PastKeyspace is a keyspace that had data and no longer exists.
 type PastKeyspace struct {
 	Name string `max:"text"`
-	// Known is a clause that says what is left of the keyspace. Restore is the command that brings
-	// it back.
+	// Known says what is left of the keyspace, as a part of the sentence that String builds, such
+	// as "the backup has its revision 42 of TIME". Restore is the command line that brings the
+	// keyspace back.
 	Known, Restore string `cut:"text"`
-	// Moment is the flag that the restore command also needs once an empty keyspace has taken the
-	// name. It is empty if no flag is needed.
+	// Moment is the flag "--at TIME" that must be added to Restore once a new, empty keyspace has
+	// taken the name. Without the flag, the restore would find that empty keyspace. Moment is empty
+	// if nothing has to be added.
 	Moment string `cut:"text"`
 	// Deleted says that the keyspace was deleted. Otherwise it was lost, with its cluster or in a
 	// recovery.
 	Deleted bool
 	// Uncertain says that the backup may have the keyspace, but cannot be read.
 	Uncertain bool
-	// InUse says that a Keyspace resource still used it when it was deleted.
+	// InUse says that a Keyspace resource of Kubernetes still used the keyspace when the keyspace
+	// was deleted.
 	InUse bool `record:",optional"`
 }
 
-// String says what is known, and names the restore.
+// String tells the operator what is left of the keyspace, and which command brings it back.
 func (k PastKeyspace) String() string {
 	had := " had data"
 	if k.Uncertain {
@@ -59,7 +65,8 @@ func (k PastKeyspace) String() string {
 	return "an earlier keyspace " + k.Name + had + ", and " + k.Known + ": bring it back with `" + k.Restore + "`"
 }
 
-// Warning is String for an operator who creates the empty keyspace all the same.
+// Warning is like String, for an operator who creates an empty keyspace under the name all the
+// same. It adds Moment to the restore command.
 func (k PastKeyspace) Warning() string {
 	if k.Moment != "" {
 		k.Restore += " " + k.Moment

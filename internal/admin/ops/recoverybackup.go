@@ -11,27 +11,30 @@ import (
 	"flotilla/raft/wire"
 )
 
-// CompareBackup says what the backup has of groups that have lost their quorum. It changes nothing,
-// and works while group 0 has no leader. An error means that the backup cannot be read.
+// CompareBackup is a function that compares the backup with the surviving replicas of groups that
+// have lost their quorum. A recovery learns from it whether the backup has newer data. It changes
+// nothing, and works while group 0 has no leader. An error means that the backup cannot be read.
 type CompareBackup func(context.Context, []Remains) (BackupComparison, error)
 
 // Remains describes the surviving data of a group without a quorum.
 type Remains struct {
 	Group    wire.GroupID
 	Keyspace string
-	// Source is the node with the most up-to-date replica, which the other fields describe. It is
-	// NoNode if no replica is left.
+	// Source is the node with the most up-to-date replica, or NoNode if no replica is left.
+	// LastTerm and Last are the term and index of that replica's last log entry, and Applied is its
+	// applied index.
 	Source        wire.NodeID
 	LastTerm      wire.Term
 	Last, Applied wire.Index
 }
 
-// StillListing says that a node needs more time than one request has to compare the backup. It goes
-// on listing for some seconds, so the same request gets further when it is sent again.
+// StillListing is the error of a node that could not list the backup's objects within the time of
+// one request. The node goes on listing for some seconds, so the same request gets further when it
+// is sent again. Place is the backup's location.
 type StillListing struct {
 	Node  wire.NodeID
 	Place string
-	// Objects counts what the node has listed so far. It is not 0.
+	// Objects counts the objects that the node has listed so far. It is never 0.
 	Objects uint64
 }
 
@@ -51,31 +54,33 @@ func ListedSoFar(err error) uint64 {
 // BackupComparison is the result of CompareBackup.
 type BackupComparison struct {
 	Copies map[wire.GroupID]BackupCopy
-	// OnlyInBackup are the keyspaces that the catalog has lost.
+	// OnlyInBackup lists the keyspaces that the backup has, but the catalog has lost.
 	OnlyInBackup []GroupRecovery
 }
 
-// BackupCopy is what the backup has of a group.
+// BackupCopy describes the copy of one group that the backup holds.
 type BackupCopy struct {
-	// Ahead says that the copy has more than the surviving replicas.
+	// Ahead says that the copy has changes which the surviving replicas lack. Index is the last log
+	// entry that the copy includes.
 	Ahead bool       `json:"ahead"`
 	Index wire.Index `json:"up_to"`
-	// Revision is the highest that the backup knows the keyspace to have had.
+	// Revision is the highest revision that the keyspace has had, as far as the backup knows.
 	Revision int64 `json:"revision,omitzero"`
 	// Life identifies the life, one history of the cluster in the bucket, that has the copy.
 	// Earlier says that the cluster has since begun another life.
 	Life    string `json:"life" cut:"text"`
 	Earlier bool   `json:"earlier_life,omitzero"`
-	// Name and Group identify the keyspace in the backup. Group is newer than the cluster's group
-	// of that name if the cluster has lost a restore of the keyspace.
+	// Name and Group identify the keyspace in the backup. Group may differ from the cluster's group
+	// of that name: restoring a keyspace gives it a new group, and the cluster may have lost the
+	// record of that restore. Group is then the newer of the two.
 	Name  string       `json:"keyspace,omitzero" cut:"text"`
 	Group wire.GroupID `json:"group"`
-	// Only says that the cluster has no keyspace of that name.
+	// Only says that the keyspace exists only in the backup: the cluster has none of that name.
 	Only bool `json:"only_in_backup,omitzero"`
-	// Time is that of the last change, in Unix milliseconds.
+	// Time is when the copy's last change was made, in Unix milliseconds.
 	Time int64 `json:"time_ms,omitzero"`
-	// Doubt names an object that cannot be read and may have later changes. The copy then counts
-	// as Ahead.
+	// Doubt is empty, or names an object of the backup that cannot be read and may have later
+	// changes. The copy then counts as Ahead.
 	Doubt string `json:"doubt,omitzero" cut:"text"`
 }
 
@@ -103,8 +108,9 @@ func (c BackupCopy) Describe() string {
 // behind in an earlier life. ReviewBackup finds such changes, and SettleBackup marks them as
 // dealt with.
 var (
-	// ReviewBackup says what the backup has of one keyspace that has no quorum or does not exist.
-	// Without a name it lists what recoveries of group 0 have lost. It needs no leader of group 0.
+	// ReviewBackup describes the backup's copy of one keyspace that has no quorum or does not
+	// exist. If the request names no keyspace, it lists what recoveries of group 0 have lost. It
+	// needs no leader of group 0.
 	ReviewBackup = NewCommand[KeyspaceRequest, BackupReview](Op{
 		Name:   "backup review",
 		Action: "compare the backup",
@@ -125,8 +131,9 @@ var (
 		Audit:  LogChange,
 		Traits: LongTimeout,
 	}).inPart(partRow[Lives, None]{part: backupPart, subject: livesText})
-	// RestoreGroup replaces a group of kv that has lost its quorum by its last snapshot in the
-	// backup, which the node reads.
+	// RestoreGroup replaces a group of the plain key-value store (package kv) that has lost its
+	// quorum. The node reads the group's last snapshot from the backup, and makes the replacement
+	// from it.
 	RestoreGroup = NewCommand[SavedGroup, GroupRecovery](Op{
 		Name:   "group restore",
 		Action: "restore group",
@@ -160,9 +167,10 @@ func admitRestoreGroup(at Node, _ SavedGroup) error {
 	return at.CheckTakesReplicas()
 }
 
-// BackupRecovery is a node's part of the backup, as recoveries and ShowPast use it. *backup.Shipper
-// implements it. Its methods are fixed, because it is the type of an exported field of
-// server.Config. The handler of a new command must therefore take a *backup.Shipper instead.
+// BackupRecovery is what recoveries and ShowPast need from the backup that runs on a node.
+// *backup.Shipper implements it. No method may be added, because an exported field of server.Config
+// has this type, and other implementations would break. The handler of a new command must therefore
+// take a *backup.Shipper instead.
 type BackupRecovery interface {
 	Compare(context.Context, []Remains) (BackupComparison, error)
 	Review(ctx context.Context, keyspace string) (BackupReview, error)
@@ -178,7 +186,7 @@ type SavedGroup struct {
 	FileKey []byte
 }
 
-// Lives names lives of the backup.
+// Lives is the request of SettleBackup. It has the ids of the lives that need no more attention.
 type Lives struct{ IDs []string }
 
 // BackupReview is the result of ReviewBackup.
@@ -189,8 +197,8 @@ type BackupReview struct {
 	LaterCatalogs []string
 	// Error says why the backup cannot be read.
 	Error string `cut:"text"`
-	// Listed, unless 0, says that Error is the text of a StillListing. It is then the number of
-	// objects that the node has listed.
+	// Listed is 0 unless the node has run out of time while listing the backup. Error is then the
+	// text of a StillListing, and Listed is the number of objects listed so far.
 	Listed uint64 `record:",optional"`
 }
 

@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// account is the owner of a file, or the user of a process.
+// account is a user id and a group id: those that own a file, or those as which a process runs.
 type account struct{ user, group int }
 
 // CheckSecret fails if others than this service and root have access to the file. A group may read
@@ -26,9 +26,11 @@ func CheckSecret(info fs.FileInfo) error {
 // check is CheckSecret for a file of the given mode and owner. self and groups describe this
 // process.
 func check(mode fs.FileMode, file, self account, groups []int) error {
+	// member says that this process belongs to the file's group.
 	member := file.group == self.group || slices.Contains(groups, file.group)
 	groupReads := mode&0o040 != 0
 	othersHaveAccess := mode&0o007 != 0
+	// In a Kubernetes pod, which has this variable, a group of this process may read and write.
 	if groupReads && !othersHaveAccess && member && os.Getenv("KUBERNETES_SERVICE_HOST") != "" {
 		return nil
 	}
@@ -36,6 +38,8 @@ func check(mode fs.FileMode, file, self account, groups []int) error {
 	if groupWrites || othersHaveAccess {
 		return fmt.Errorf("mode %04o", mode)
 	}
+	// These are the two cases in which a group may read: root has granted the access, or the group
+	// is the private one of this process's user.
 	granted := file.user == 0 && (file.group == 0 || member)
 	private := file.group == self.group && self.group == self.user
 	if groupReads && !granted && !private {

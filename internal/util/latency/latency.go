@@ -20,10 +20,11 @@ const Buckets = 18
 
 const firstBound = 125 * time.Microsecond
 
-// Bound returns the longest duration that bucket i takes.
+// Bound returns the upper bound of bucket i, which is the longest duration that is counted there.
 func Bound(i int) time.Duration { return firstBound << i }
 
-// Histogram counts durations by size.
+// Histogram counts durations in buckets by their length. One extra bucket counts those above the
+// last bound. micros is the sum of all durations, in microseconds.
 type Histogram struct {
 	buckets [Buckets + 1]atomic.Uint64
 	micros  atomic.Uint64
@@ -43,11 +44,12 @@ type Counts struct {
 	// UpTo[i] counts the durations up to Bound(i), and Total all of them.
 	UpTo  [Buckets]uint64
 	Total uint64
-	// Seconds is their sum.
+	// Seconds is the sum of all durations.
 	Seconds float64
 }
 
-// BySeconds returns UpTo by the bounds in seconds, as a histogram of Prometheus wants it.
+// BySeconds returns UpTo as a map from each bucket's bound, in seconds, to its count. That is the
+// form that a histogram of Prometheus needs.
 func (c *Counts) BySeconds() map[float64]uint64 {
 	buckets := make(map[float64]uint64, Buckets)
 	for i, n := range c.UpTo {
@@ -102,7 +104,8 @@ func (r *Recent) Observe(now time.Time, d time.Duration) {
 	syncutil.StoreMax(&s.longest, int64(d))
 }
 
-// Before returns the whole seconds before now, oldest first.
+// Before returns the figures for each of the last Window complete seconds, oldest first. The second
+// that contains now is left out. A second without observations has zero figures.
 func (r *Recent) Before(now time.Time) (seconds [Window]Second) {
 	for i := range seconds {
 		second := now.Unix() - Window + int64(i)

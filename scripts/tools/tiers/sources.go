@@ -11,7 +11,9 @@ import (
 	"strings"
 )
 
-// test is a test or a fuzz target in the sources.
+// test is a test or a fuzz target in the sources. root is the repository's root, dir the test's
+// folder below it, and name the function's name. mainModule says that the test belongs to the
+// module at the root, and not to a nested one.
 type test struct {
 	root, dir, file, name string
 	mainModule            bool
@@ -28,8 +30,9 @@ func (t test) builtWith(tags ...string) bool {
 	return match && err == nil
 }
 
-// inTiers reports whether a run of these tiers compiles the test, with the race detector or
-// without.
+// inTiers reports whether the test is compiled in a run of the given tiers. A tier is the set of
+// tests that one build tag selects. It is enough if the test is compiled either in a plain run, or
+// in one with the race detector, which adds the tags race and invariants.
 func (t test) inTiers(tags ...string) bool {
 	return t.builtWith(tags...) || t.builtWith(slices.Concat(tags, []string{"race", "invariants"})...)
 }

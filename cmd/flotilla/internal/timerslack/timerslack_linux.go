@@ -11,17 +11,21 @@ import (
 )
 
 const (
-	// usual is Linux's default. Any other value is the operator's choice.
+	// usual is Linux's default timer slack. If the process has another, the operator has chosen it,
+	// and Widen leaves it alone.
 	usual = 50 * time.Microsecond
-	// wide is half of the timer granularity that QUIC's pacing allows for.
+	// wide is the slack that Widen sets. It is half of the imprecision of timers that QUIC allows
+	// for when it paces its packets.
 	wide = 500 * time.Microsecond
 )
 
-// Widen raises the timer slack of all threads, if it can. A program built with cgo needs
-// CAP_SYS_NICE for that.
+// Widen raises the timer slack of all threads, if it can. The slack is how much later than
+// requested Linux may end a thread's sleep. With more slack, the Go runtime's monitoring thread
+// wakes less often, which saves processor time. A program built with cgo needs CAP_SYS_NICE to
+// raise the slack.
 //
-// With one processor it does nothing. There, all goroutines wait until the runtime notices that a
-// system call blocks, and more slack would prolong that wait.
+// Widen does nothing if GOMAXPROCS is 1. A system call that blocks then holds up all goroutines
+// until the monitoring thread wakes and notices it, and more slack would prolong that wait.
 func Widen() {
 	if current() != usual || runtime.GOMAXPROCS(0) == 1 {
 		return

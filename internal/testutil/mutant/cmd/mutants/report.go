@@ -11,8 +11,10 @@ import (
 	"time"
 )
 
-// report prints one line for each mutant. It returns an error unless every mutant was found by the
-// checks that its row in the table names.
+// report prints one line for each mutant, which is a fault that was planted on purpose. A check
+// that fails with the fault has found ("killed") the mutant, and a mutant that no check finds
+// survives. The table in package mutant says which checks must find each one. report returns an
+// error if a mutant survives, or if one of those checks has missed it.
 func report(out io.Writer, rows []row, took time.Duration) error {
 	var bad []string
 	fmt.Fprintf(out, "%-26s %8s  %-58s %s\n", "mutant", "seconds", "found by", "broad proofs")
@@ -35,10 +37,13 @@ func report(out io.Writer, rows []row, took time.Duration) error {
 	return nil
 }
 
-// by names the check that found the mutant.
+// by returns the name of the first check that found the mutant, or "SURVIVES".
 func (r *row) by() string { return cmp.Or(r.Killed, "SURVIVES") }
 
-// proofs renders the outcomes of the broad proofs.
+// proofs returns the column "broad proofs" for r. A broad proof is a general check that looks for
+// any misbehaviour, such as a simulation, unlike a test that was written for one fault. A proof
+// that found the mutant is shown with its duration, and one that did not with a dash. A proof that
+// was not run is left out.
 func proofs(r *row) string {
 	var parts []string
 	for _, p := range r.mutant.Proofs() {

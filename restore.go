@@ -23,8 +23,9 @@ type (
 var ErrUnfinished = restore.ErrUnfinished
 
 // Restore creates the data directory of one node of a new cluster from an archive, atomically. Run
-// it at each node with the same archive, list, certificate authority and epoch. The new cluster has
-// the saved contents, its own id and a higher epoch. Then Open each node without InitialCluster.
+// it at each node with the same Archive, Nodes, Epoch and certificate authority in cfg. The new
+// cluster has the saved contents, its own id and a higher epoch than the saved one. Then Open each
+// node without InitialCluster.
 func Restore(ctx context.Context, cfg RestoreConfig) (Restored, error) {
 	if err := fileutil.MakeAbs(&cfg.Archive, &cfg.Dir, &cfg.TLSDir, &cfg.CADir); err != nil {
 		return Restored{}, err

@@ -26,10 +26,11 @@ const (
 	hitBytes = 72
 )
 
-// hit is a key that a request has matched, with its version. A version comes from the index, and
-// has all that is known of one change of the key except its value. Its field count is what etcd
-// calls the key's version. The value is in the change's record, which is read only when the
-// response is built.
+// hit is a key that a request has matched. The embedded type version is an entry of the keyspace's
+// index. It describes one change of the key, with everything but the value. The value is in the
+// change's record, which is read only when the response is built.
+//
+// The number that etcd calls a key's version is only one field of that type, named count.
 type hit struct {
 	key []byte
 	version
@@ -58,9 +59,9 @@ func (d *draft) readAt(revision int64) (int64, error) {
 // filtered reports whether r sets any of the four filters on revisions. 0 means not set.
 func (r *rangeRequest) filtered() bool { return r.minMod|r.maxMod|r.minCreate|r.maxCreate != 0 }
 
-// namesOtherOrder reports whether r explicitly names a sort order that differs from ascending keys.
-// It differs from needsSort for a request with a sort target other than the key and no sort order:
-// that response is sorted, but namesOtherOrder is false.
+// namesOtherOrder reports whether r explicitly names a sort order, and the result is not that of
+// ascending keys. needsSort is true in one more case: a request that names a field to sort by other
+// than the key (r.target), such as the value, but neither ascending nor descending order.
 func (r *rangeRequest) namesOtherOrder() bool {
 	return r.order == orderDescend || (r.order == orderAscend && r.target != byKey)
 }
@@ -71,9 +72,9 @@ func (r *rangeRequest) admits(v version) bool {
 		(r.maxMod == 0 || v.revision <= r.maxMod) && (r.maxCreate == 0 || v.created <= r.maxCreate)
 }
 
-// counter counts the keys of a span at a revision. A Range on its own passes countCached, which
-// uses counts that this replica has cached. A transaction passes countKeys, because its work must
-// be the same on all replicas.
+// counter counts the keys of a span at a revision. A Range outside a transaction uses countCached,
+// which takes counts that this replica has cached. A transaction uses countKeys instead. Its work
+// (d.work) must be the same on all replicas, so it must not depend on one replica's cache.
 type counter func(s span, revision int64) int64
 
 // rangeKeys answers a Range. As in etcd, the count in the response ignores the limit and the
@@ -112,9 +113,9 @@ func appendMoreAndCount(b []byte, more bool, count int64) []byte {
 // range, and candidates the number of candidates that the pass has gathered.
 //
 // If the response is in the order of the keys, the pass stops gathering after limit+1 candidates.
-// The last of them only shows that there are more. The pass also stops there for a request that has
-// a sort target, but neither a sort order nor a filter. In that case etcd, too, sorts only those
-// first keys.
+// The last of them only shows that there are more. The pass also stops there for a request that
+// names a field to sort by, but neither a sort order nor a filter. With a limit of 10, only the
+// first 11 keys are then sorted, and not the whole range. etcd does the same.
 type rangeStats struct {
 	revision          int64
 	count, candidates int64
@@ -128,8 +129,9 @@ type rangeStats struct {
 func (stats *rangeStats) more(r *rangeRequest) bool { return r.limit > 0 && stats.candidates > r.limit }
 
 // firstPass counts and measures a range. It adds all of the range's cost to d.work, and later
-// passes add nothing. A command with too much work is refused, so d.work must be the same on all
-// replicas. What the later passes do depends on how much memory a replica has.
+// passes add nothing. The reason is that a command with too much work is refused, and all replicas
+// must agree on that. What the later passes do depends on how much memory a replica has, so their
+// work could differ between the replicas.
 func (d *draft) firstPass(r *rangeRequest, revision int64, count counter) rangeStats {
 	stats := rangeStats{revision: revision, hits: d.hits[:0], smallest: math.MaxInt64}
 	if !r.keysOnly {
@@ -207,8 +209,8 @@ func (d *draft) candidatesAgain(r *rangeRequest, stats *rangeStats) iter.Seq[hit
 // the second pass, without gathering the hits first.
 func (d *draft) longRange(r *rangeRequest, stats *rangeStats) error {
 	build, err := d.reserveResponse(stats.responseSize)
-	// The response is too large, which is an error, or there is no memory for it, and only its
-	// length was counted.
+	// There are two reasons not to build the response. If it exceeds its limit, err says so. If it
+	// gets no memory, err is nil, and reserveResponse has only counted its length, in d.skipped.
 	if !build {
 		return err
 	}

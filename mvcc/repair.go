@@ -114,9 +114,9 @@ func peerDonor(ask func([]byte) ([]byte, error)) donor {
 // succeeds. The repairer that it passes has that commit as its base, and all other commits and the
 // peers as its donors.
 //
-// It tries only commits from which the replica could continue. Such a commit must be at the Raft
-// index job.Least or later, so that the log has all entries after it. It must also be ahead of the
-// current machine.
+// It tries only commits from which the replica could continue. job.Least is the lowest Raft index
+// after which the log still has all entries. If the log begins at 101, a commit at 100 will do, but
+// one at 99 would leave a gap. The commit must also be ahead of the current machine.
 func (s storeRepairer) tryCommits(job repairapi.Job, mode int, repair func(*Machine, *repairer) error) error {
 	machine := s.Lookup(job.Group)
 	if machine == nil {
@@ -145,12 +145,12 @@ func (s storeRepairer) tryCommits(job repairapi.Job, mode int, repair func(*Mach
 }
 
 // Patch implements repairapi.FileRepairer. It repairs the damaged tree nodes of a file in place,
-// and makes that file the group's again.
+// and puts the file back into use.
 func (s storeRepairer) Patch(job repairapi.Job) error {
 	return s.tryCommits(job, os.O_RDWR, func(machine *Machine, r *repairer) error {
-		// A file is always opened at the newer of its commits, so only that one is worth patching.
-		// And patching finds damage by checksums, so it cannot help if the checksums are all
-		// correct.
+		// A file is always opened at the newer of its two commits, so only that one is worth
+		// patching. Patching also finds damage only by checksums. So it cannot help a file that is
+		// wrong although all its checksums are correct (isIncoherent).
 		if !r.base.newerInFile || s.isIncoherent(job.Group) {
 			return repairapi.ErrNoUsableFile
 		}

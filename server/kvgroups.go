@@ -10,13 +10,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// kvGroups keeps the commands of package kv away from other machines. A program may mount a Server
-// for its status alone, and a command that its machine cannot read would take the group out of
-// service on every node.
+// kvGroups makes sure that the commands of package kv go only to groups that run kv's state
+// machine. A program with a machine of its own may run a Server only to show its status. If a
+// client's command of kv reached that machine, the machine could not read it, and that would take
+// the group out of service on every node.
 //
-// The type of a machine says nothing: it may wrap kv's, or live on other nodes. So each group is
-// first asked for a key, which changes nothing. Only an answer in kv's format lets commands
-// through.
+// The Go type of a machine cannot decide this: it may wrap kv's machine, and the group may have no
+// replica on this node. So check first sends the group a query for a key, which changes nothing.
+// Only an answer in kv's format lets commands through.
 type kvGroups struct {
 	known sync.Map // wire.GroupID -> nil: the groups that have given such an answer
 }

@@ -222,8 +222,9 @@ func (s *Steward) startDueTasks(ctx context.Context) {
 		o := s.observe()
 		d := Decide(o)
 		s.balancedVersion = d.Balanced
-		// A large cluster is planned at most once for each tick. If o.Planning was false, Decide
-		// was allowed to plan just now, which counts as this tick's plan.
+		// A large cluster is planned at most once for each tick. o.Planning tells Decide not to
+		// make a new plan. So if it was false, Decide was allowed to plan just now, which counts as
+		// this tick's plan.
 		s.plannedThisTick = placement.Large(o.View) && (s.plannedThisTick || !o.Planning)
 		// Look at the unfinished groups again after the next tick.
 		s.queue.Keep(&d)
@@ -257,10 +258,11 @@ func (s *Steward) observe() *Observation {
 	// Read the catalog only after asking whether a plan is running. If the plan has ended, the
 	// catalog then shows its effects.
 	o.View = s.cfg.Meta.View()
-	// A deleted group stays in the catalog for a while, as a tombstone. View.Spent changes when
-	// tombstones are dropped ("swept"). The queue may never have seen those tombstones, so look
-	// directly for local files of deleted groups (Leftovers). Also have the schedule forget the
-	// failed tasks of those groups.
+	// A deleted group stays in the catalog for a while, as a tombstone, from which the steward
+	// learns of the deletion. If View.Spent has changed, tombstones were dropped, possibly before
+	// the queue has seen them. So queue the deleted groups that still have files on this node
+	// (Leftovers). Also have the schedule forget the failed tasks of the groups whose tombstones
+	// are gone (View.Swept).
 	if o.View.Spent != s.queue.view.Spent {
 		for _, id := range placement.Leftovers(o.View, s.cfg.Engine.Held()) {
 			s.queue.Touch(id)
@@ -270,8 +272,9 @@ func (s *Steward) observe() *Observation {
 		s.mu.Unlock()
 	}
 
-	// Gather the conditions of the nodes. If they have changed, reset o.Balanced to 0, which makes
-	// Decide plan again.
+	// Gather the conditions of the nodes. Unsteady lists those that are on probation because they
+	// keep restarting. o.Balanced is the version of the topology that is known to need no plan.
+	// That holds only for the old conditions, so a change resets it to 0, and Decide plans again.
 	o.Conditions = s.absences.Observe(o.View, o.Alive, time.Now())
 	if s.cfg.Incarnations != nil {
 		o.Conditions.Unsteady = s.probation.observe(s.cfg.Incarnations(), s.cfg.Silence, time.Now())

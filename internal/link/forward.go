@@ -171,9 +171,13 @@ func (r *runner) whyNotForward() blockedError {
 	return ""
 }
 
-// awaitStream waits briefly for a live session. It returns "" if the source's revisions are
-// reaching the copy, and otherwise the reason to block a write. A write that was sent regardless
-// would take effect at the source, but could not be acknowledged.
+// awaitStream checks that the source's revisions are reaching the copy. It returns "" if they are,
+// and otherwise the reason to block a write. A write that was sent regardless would take effect at
+// the source, but could not be acknowledged.
+//
+// There are two conditions. The session must be live, and awaitStream waits briefly for that. And
+// the copy must have reached r.overdue, the highest revision for which an earlier write has waited
+// in vain.
 func (r *runner) awaitStream(ctx context.Context) blockedError {
 	ctx, cancel := context.WithTimeout(ctx, maxRetryDelay)
 	defer cancel()
@@ -208,8 +212,8 @@ func (r *runner) sendWrite(ctx context.Context, q forwardRequest) (forwardReply,
 	switch {
 	case result.Outcome == source.Unknown, hasNewRevision && result.Revision <= before:
 		// Either the source has not answered, or it has given the write a revision that the copy
-		// already had. The latter means that the source has just been restored to an earlier state,
-		// so that outcome counts as unknown too.
+		// already had, such as 90 while the copy was at 100. The latter means that the source has
+		// just been restored to an earlier state, so that outcome counts as unknown too.
 		r.writers.recordUnknown(time.Now())
 		return forwardReply{}, &flotilla.Error{
 			Code:   flotilla.CodeUnknownOutcome,
@@ -279,9 +283,13 @@ func (r *runner) replyOf(result source.Result) forwardReply {
 }
 
 // blockedBy translates an error of the source or of the session into the reason that a client is
-// given. If the kind of the error does not identify the reason, the session decides: the reason is
-// lag of the copy if the session is live, and trouble at the source if it is not. A full quota of
-// the copy always counts as lag.
+// given. The first of these rules that applies decides:
+//   - The source has the alarm CORRUPT: errBlockedByFence.
+//   - The source was restored or replaced: errBlockedByRestore.
+//   - The source is unreachable or suspended, or refuses the credentials: errBlockedBySource.
+//   - The copy's quota is full: errBlockedByLag.
+//   - After any other error, it is errBlockedByLag if the session is live, and errBlockedBySource
+//     if it is not.
 func (r *runner) blockedBy(err error) blockedError {
 	// s is the latest session, or nil if there has been none.
 	s := r.verified.Load()

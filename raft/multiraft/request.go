@@ -164,8 +164,8 @@ func (r *request) wait(ctx context.Context) (Result, error) {
 			return r.out.result, r.out.err
 		}
 
-		// The context tenure ends some time after the node r.forwardTo has been replaced as the
-		// leader. That ends the forwarded call too, so that it does not wait for a dead node.
+		// Forward r. The call must not wait for a dead node, so it also ends with tenure. That is a
+		// context that is cancelled some time after r.forwardTo has been replaced as the leader.
 		tenure := r.g.tenureContext(r.forwardTo)
 		result, err := r.g.e.forward(ctx, tenure, r.forwardTo, r.forwardRequest())
 		if r.op == opPropose && wire.CodeOf(err) == wire.CodeStopped {
@@ -177,9 +177,9 @@ func (r *request) wait(ctx context.Context) (Result, error) {
 	}
 }
 
-// redirected decides what follows when a forwarded request has failed with err. If it is a proposal
-// that certainly had no effect, and the leadership has moved meanwhile, r is retried at the new
-// leader and the result is true.
+// redirected starts r again at the new leader, after the node to which r was forwarded has failed
+// it with err. It does so only for a proposal that certainly had no effect, and only if the
+// leadership has moved meanwhile. It reports whether it has started r again.
 func (r *request) redirected(err error) bool {
 	refusal, ok := errors.AsType[*wire.Error](err)
 	if !ok || r.op != opPropose || r.redirects == maxRedirects {
@@ -214,8 +214,8 @@ func (r *request) redirected(err error) bool {
 	return true
 }
 
-// awaitSuccessor is called when the node leader has refused a proposal because it is stopping. It
-// waits until that node is not the known leader any more, but at most for an election timeout.
+// awaitSuccessor waits until the given node is not the known leader any more, but at most for an
+// election timeout. It is called when that node has refused a proposal because it is stopping.
 func (g *group) awaitSuccessor(ctx context.Context, leader wire.NodeID) {
 	for n := 0; n < g.e.cfg.electionTicks() && g.view.Load().leader == leader && !g.e.closing.Load(); n++ {
 		select {
@@ -232,8 +232,8 @@ func (g *group) awaitSuccessor(ctx context.Context, leader wire.NodeID) {
 // goroutine, so a Stepper lacks them:
 //   - A linearizable read may be given up here, to be asked at the leader (waitOrFallBack).
 //   - A proposal stops waiting for a leader that was replaced (waitInTenure).
-//   - If the machine is a ConcurrentQuerier, the query runs on this goroutine, while commands go on
-//     being applied (queryConcurrently).
+//   - If the machine is a ConcurrentQuerier, the local answer only says that the read's index is
+//     applied. queryConcurrently then runs the query, while commands go on being applied.
 func (r *request) waitHere(ctx context.Context) (out outcome, cancelErr *wire.Error) {
 	switch {
 	case r.op == opQuery:

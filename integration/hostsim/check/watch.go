@@ -21,6 +21,12 @@ func (w *Watch) Events(r *Revisions, got []Write) error {
 // that revision, so the claim must not go backwards either.
 func (w *Watch) Progress(r *Revisions, revision int64) error { return w.advance(r, revision, nil) }
 
+// advance checks that got has exactly the writes that r, the record of the keyspace's writes, has
+// for the watched keys from revision w.Next up to and including the revision to. It then moves
+// w.Next past that revision.
+//
+// If w.Next is 8, a response may end at 7, which repeats what the client knows. It must not end at
+// 6, or beyond the keyspace's latest revision (r.Now).
 func (w *Watch) advance(r *Revisions, to int64, got []Write) error {
 	var want []Write
 	for _, write := range r.writesIn(w.Next, to) {

@@ -142,9 +142,9 @@ func ReadChunk(item []byte) (Chunk, error) {
 	}, err
 }
 
-// Leases returns the commands that drop and grant leases. They create no new revision. Granting a
-// lease that the keyspace has already corrects its TTL. A lease that still has keys is not dropped,
-// since the deletions of those keys have yet to arrive from the source.
+// Leases returns the commands that drop and grant leases. They create no new revision. If the
+// keyspace already has a lease, a grant only corrects the TTL. A lease that still has keys is not
+// dropped, since the deletions of those keys have yet to arrive from the source.
 func Leases(grant []Lease, drop []int64) [][]byte {
 	var e Encoder
 	for _, id := range drop {
@@ -229,14 +229,17 @@ func Compacts(command []byte) bool {
 	return f.Next() && f.Number == ItemCompact
 }
 
-// MayJumpRevision reports whether a command may raise the revision by more than one.
+// MayJumpRevision reports whether a command may raise the revision by more than one. A replay
+// command may hold several of the source's revisions. The commands of the link and a recovery count
+// too, because they may skip revisions (see MayBump).
 func MayJumpRevision(command []byte) bool {
 	return len(command) > 0 &&
 		slices.Contains([]mvccwire.Op{mvccwire.OpReplay, mvccwire.OpLink, mvccwire.OpRecover}, mvccwire.Op(command[0]))
 }
 
 // MayBump reports whether a command may raise the revision without writing a key. Two commands do
-// that: the link's step Promote, and a recovery of the keyspace.
+// that: a recovery of the keyspace, and the step Promote of the link, which is the keyspace's tie
+// to its source.
 func MayBump(command []byte) bool {
 	if len(command) > 0 && mvccwire.Op(command[0]) == mvccwire.OpLink {
 		c, _ := ReadChange(command[1:])
@@ -245,8 +248,8 @@ func MayBump(command []byte) bool {
 	return len(command) > 0 && mvccwire.Op(command[0]) == mvccwire.OpRecover
 }
 
-// TruncateAfter removes the revisions after last from a replay command. It returns the resulting
-// command, and reports whether it has removed anything.
+// TruncateAfter removes from a replay command the revisions that are higher than the parameter
+// last. It returns the resulting command, and reports whether it has removed anything.
 func TruncateAfter(command []byte, last int64) (_ []byte, shortened bool) {
 	f := items(command)
 	// rest is the end of the command, from the current item on.

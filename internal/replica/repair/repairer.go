@@ -109,7 +109,9 @@ type Config struct {
 	// Staged returns the header of a snapshot that is being received, and how many of its bytes
 	// have arrived. It is snapshotstream.Store.Staged.
 	Staged func(wire.GroupID) (part snapshotstream.Header, bytes uint64, found bool)
-	// Send transfers a snapshot to a peer. It is courier.Courier.Send.
+	// Send transfers the snapshot that m announces to a peer, in the background. The peer may
+	// choose an older one, whose index is at least minIndex. Send calls moved while the transfer
+	// advances, and done when it has ended. It is courier.Courier.Send.
 	Send func(ctx context.Context, m wire.Message, minIndex wire.Index, moved func(), done func(error))
 }
 

@@ -61,15 +61,20 @@ func (t *Ticker) Advance() {
 	t.timer.Reset(time.Until(t.aligned) - t.early)
 }
 
-// Jitter moves the next ticks, at least one, off the aligned instants. They come early by share
-// times the period, where share is a random number from [0, 1) that the caller draws. If an earlier
-// Jitter is still in effect, the shift stays as it is, and is only extended.
+// Jitter moves the next ticks off the aligned instants. The parameter ticks says how many, and
+// counts as at least 1. They come early by a fraction of the period. That fraction is share, a
+// random number from [0, 1) that the caller draws. If an earlier Jitter is still in effect, the
+// shift stays as it is, and is only extended.
+//
+// For example, with a period of 100 ms and a share of 0.5, the ticks come 50 ms early. Afterwards
+// the shift shrinks by 6.25 ms with each tick (see returnTicks), and so is gone after 8 ticks.
 func (t *Ticker) Jitter(ticks int, share float64) {
 	if t.jitterTicks == 0 {
 		t.early = max(t.early, time.Duration(share*float64(t.period)))
-		// Set the timer again. Simply subtracting early could put the next tick in the past, and
+		// Set the timer again. Simply subtracting t.early could put the next tick in the past, and
 		// all nodes that call Jitter for the same event would then tick at the same moment. So
-		// shorten the remaining wait by the fraction early/period instead.
+		// shorten the remaining wait by the fraction t.early/t.period instead. In the example
+		// above, a wait of 40 ms becomes one of 20 ms.
 		left := float64(time.Until(t.aligned))
 		t.timer.Reset(time.Duration(left - left*float64(t.early)/float64(t.period)))
 	}

@@ -3,19 +3,22 @@ package mvcc
 import "flotilla/internal/tenant/filesize"
 
 const (
-	// maxKeyCopies is how many copies of a key the index may hold. The key is in the table of
-	// latest versions and under its lease, and each of those is in a leaf and in up to two
-	// branches.
+	// maxKeyCopies is how many copies of a key the index may hold. The index is the part of a
+	// keyspace's file that leads from keys to their records. It lists a key in two tables: that of
+	// the latest versions, and that of the keys of each lease. In each table, the key is in a leaf
+	// of the file's tree and in up to two branches.
 	maxKeyCopies = 6
 )
 
-// Footprint estimates the space that a keyspace takes on a disk, in bytes. The quota counts a key
-// once, but the file has it up to seven times, and a delete writes it again. So disk space must be
-// calculated from these figures. They differ between replicas.
+// Footprint estimates the space that a keyspace takes on a disk, in bytes. Each change of a key is
+// stored as a record. The quota counts the key once, but the file has it up to seven times: in the
+// record, and maxKeyCopies times in the index. A delete writes the key again. So disk space must be
+// calculated from these figures, and not from the quota. They differ between replicas.
 type Footprint struct {
 	// Size is the size that counts towards the quota. A snapshot is no larger.
 	Size int64
-	// File is the content of the file once all changes are in it, and so the size of a copy.
+	// File is the size of the file without its garbage, once the changes that are only in memory
+	// have been written. A fresh copy of the file has that size.
 	File int64
 	// Index is the part of File that leads from keys to their records.
 	Index int64
@@ -23,20 +26,26 @@ type Footprint struct {
 	Delete int64
 }
 
-// Footprint returns the present footprint. It leaves the file closed.
+// Footprint returns the present footprint. It uses only counters in memory, so it does not open the
+// file.
 func (m *Machine) Footprint() Footprint { return m.view.Load().footprint() }
 
+// footprint estimates the footprint of v, the keyspace's state after some batch of commands.
 func (v *view) footprint() Footprint {
 	f := Footprint{Size: v.size(), File: v.data.Stored.Live + v.dirty()}
-	// The index is what remains of the file without the records that have not been swept. The quota
-	// charges recordOverhead for a record, but in the file it takes only filesize.Entry.
+	// The index is the file minus its records. The records in the file are all that were ever
+	// written, minus those that the sweep has removed after compactions. Both counters include
+	// recordOverhead for each record, as the quota does, but the overhead in the file is only
+	// filesize.Entry. The last term takes off that difference once for each existing key.
 	records := v.written - v.sweep.removed - v.keys*(recordOverhead-filesize.Entry)
 	f.Index = min(max(f.File-records, 0), maxKeyCopies*f.Size)
-	// A delete writes three things, which are the three terms of f.Delete below. The first is the
-	// index again. The second is a record for each key, which holds the key and so is no larger
-	// than the key's share of the index or of the data. The third is an entry of the history for
-	// each key, which holds at most maxHistoryKey bytes of the key. inUse is the size without the
-	// history that a compaction could free.
+	// A delete of all keys affects only the keys that exist now. So inUse is the size without the
+	// history that a compaction could free, and indexInUse bounds the index of those keys. The
+	// delete writes three things, which are the three terms of f.Delete:
+	//   - The index, once more.
+	//   - A record of each key's deletion. It holds the key, and so is no larger than the key's
+	//     share of the index or of the data.
+	//   - An entry in the history table for each key, with at most maxHistoryKey bytes of the key.
 	inUse := v.summary().SizeInUse
 	indexInUse := min(f.Index, maxKeyCopies*inUse)
 	f.Delete = indexInUse + min(indexInUse, inUse) + min(indexInUse, v.keys*(maxHistoryKey+filesize.Entry))

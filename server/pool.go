@@ -8,16 +8,21 @@ import (
 // pool runs tasks on reused goroutines, whose stacks have already grown. A new goroutine per
 // request costs about 20 % more CPU time and two to three more allocations in BenchmarkPut1024.
 type pool struct {
-	work    chan task
-	done    <-chan struct{}
+	// work hands a task to an idle worker. done is closed when the server stops, which ends the
+	// idle workers.
+	work chan task
+	done <-chan struct{}
+	// max is the limit for workers, which counts the pool's goroutines. idle counts those that wait
+	// for a task.
 	max     int64
 	workers atomic.Int64
 	idle    atomic.Int64
 	wg      sync.WaitGroup
 }
 
-// run starts t at once, or returns false if all workers are busy. The server must join the calling
-// goroutine before it waits for wg.
+// run starts t at once, on an idle worker or a new one. It returns false if there are p.max workers
+// already, and all are busy. run may add a goroutine to p.wg, so the server must wait for all
+// callers of run to end before it calls p.wg.Wait.
 func (p *pool) run(t task) bool {
 	select {
 	case p.work <- t:

@@ -92,8 +92,9 @@ func (s *Sim) wipeAndJoin(h *host, after time.Duration) {
 // generation. It imitates the check in quictransport. The generation must be the one in h's
 // catalog, unless the catalog has none yet.
 //
-// registration is what n's catalog says about h, and how far that catalog has got. If it shows that
-// n's catalog is newer than h's, then h accepts another generation too (see
+// But h's catalog may be too old to know that n has a new directory. So n also sends registration,
+// which is what n's catalog says about h, and how far that catalog has got. If it shows that n's
+// catalog is newer than h's, then h accepts another generation too (see
 // wire.Registration.Overrules).
 func (h *host) accepts(n wire.NodeID, generation wire.Generation, registration wire.Registration) bool {
 	known, _ := h.catalog.Topology.Find(n)
@@ -204,6 +205,8 @@ func (h *host) base(view *catalog.View) (steward.Base, error) {
 // provide that yet, finishJoin does nothing, and the next attempt of join asks again.
 func (s *Sim) finishJoin(h, member *host) {
 	own := h.catalog.Identity.Generation
+	// Welcome encodes the member's reply to an admitted node, and ReadWelcome decodes it as that
+	// node would.
 	start, err := steward.ReadWelcome(steward.Welcome(&member.catalog, h.id, own, member.base), h.id, own)
 	if err != nil {
 		return
@@ -216,10 +219,12 @@ func (s *Sim) finishJoin(h, member *host) {
 	if s.failIf("disk", birth.CreateBase(h.disk, base.Index, base.Term, base.Members)) {
 		return
 	}
+	// Some runs sabotage the disk, so that it acknowledges writes that a crash then loses.
 	if h.fakesSyncs() {
 		h.disk.HoldSyncs()
 	}
 
+	// Tell the checker that h has created a replica of group 0.
 	s.failIf("recreations", s.checks.recreations.Made(h.id, wire.MetadataGroup))
 	h.catalog = shared
 	h.catalogCommands = member.catalogCommands
@@ -241,6 +246,8 @@ func (s *Sim) finishJoin(h, member *host) {
 func (s *Sim) learnTopology(h *host) {
 	self, _ := h.catalog.Topology.Find(h.id)
 	s.later(h, func() {
+		// The new list may change which nodes h accepts, so have its simulated connections checked
+		// again.
 		s.reviewLinks(h)
 		switch {
 		case self.State == catalog.NodeRemoved:
@@ -254,7 +261,10 @@ func (s *Sim) learnTopology(h *host) {
 }
 
 // recordMetadataCommand updates the simulation's own records after a command of group 0. It is
-// called when the first node applies the command.
+// called when the first node applies the command. Commands whose outcome is not Done are ignored.
+//
+// An import creates a group from a snapshot from outside the cluster. It is cancelled if its node
+// is removed, or is admitted again with a new disk (endImports).
 func (s *Sim) recordMetadataCommand(data []byte, result []byte) {
 	change, err := catalog.ParseChange(data)
 	r, malformed := catalog.ParseResult(result)
@@ -290,8 +300,11 @@ func (s *Sim) recordMetadataCommand(data []byte, result []byte) {
 		s.groupStates[c.ID] = groupDeleted
 		s.failIf("imports", s.checks.imports.Ended(c.ID, false))
 	case catalog.BeginImport:
+		// An import is identified by a token, which counts from 1. r.Value is the group id that is
+		// reserved for it.
 		s.importBegun(s.imports[c.Token-1], wire.GroupID(r.Value))
 	case catalog.EndImport:
+		// c.Made says whether the import has become a group.
 		s.importEnded(s.imports[c.Token-1], c.Made)
 	}
 }

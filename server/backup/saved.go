@@ -16,9 +16,9 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// A pack is an object of the backup that holds changes of several keyspaces. During a restore,
-// packs are cached in a temporary file, the spool. spoolReserve is the scratch space that the spool
-// must leave free, as a multiple of the stored size of the largest keyspace.
+// spoolReserve is the temporary disk space that a restore keeps free of its cache, as a multiple of
+// the stored size of the largest keyspace. That cache is a temporary file, the spool. It holds
+// packs, which are objects of the backup with changes of several keyspaces.
 const spoolReserve = 4
 
 // Saved returns the cluster as the backup has it at a time, group by group. The zero time stands
@@ -45,6 +45,8 @@ func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error
 			return err
 		})
 	}
+	// need says which objects to list. The latest state needs only the newest ones. But a caller
+	// that has used saved.Thorough gets a full listing, which shows which objects are missing.
 	need := wholeHistory
 	if at.IsZero() && !saved.IsThorough(ctx) {
 		need = newestState
@@ -78,6 +80,9 @@ func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error
 	// latest state, add them, unless they have been deleted again, which a piece of kindEnded
 	// shows.
 	for _, history := range p.laterKeyspaces {
+		// history has all pieces of one group, and its first piece gives the group's id and name.
+		// findKeyspace adds the keyspace's chain to the plan. A watermark is a separate record of
+		// the log index (To) up to which a keyspace was once uploaded.
 		e := history.pieces[0]
 		if at.IsZero() && len(history.ofKind(kindEnded)) == 0 {
 			p.findKeyspace(e.Group, e.Name, []*keyspaceHistory{history}, p.watermarks[e.Group].To)
@@ -100,6 +105,8 @@ func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error
 	}
 
 	p.distributeRemarks(cluster)
+	// The restore calls Begin before it opens the first group, with a directory for temporary
+	// files.
 	cluster.Begin = func(scratch string) {
 		r.tempDir = scratch
 		endSpool = r.beginSpool(chains, scratchReserve+spoolReserve*largest)
@@ -149,6 +156,7 @@ func (p *plan) distributeRemarks(c *saved.Cluster) {
 			// existed then.
 			c.Notes = append(c.Notes, remark.text)
 		case remark.fault != nil || g.Open == nil:
+			// Data of the group is missing, or the remark explains why the group has no state.
 			g.Fault = remark.text
 		}
 	}
@@ -158,11 +166,12 @@ func (p *plan) distributeRemarks(c *saved.Cluster) {
 // its state.
 func (p *plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 	c := p.keyspaces[id].chain
-	// The chain has all writes up to the time until.
+	// The chain has all writes up to the time until, and ends at the log index c.end.To.
 	until, _ := p.watermarks.completeUntil(c) // The plan already has a remark about this error.
 	g.Index = c.end.To
 	// The log has gone beyond the chain if the watermark (the record of how far the backup once
-	// reached) says so, or if a piece follows after a gap.
+	// reached) says so, or if a piece follows after a gap. For example, if the chain ends at 100
+	// and a later piece holds 121 to 150, then Index is 100 and Committed is 150.
 	g.Committed = max(c.end.To, p.watermarks[id].To)
 	if c.afterGap != nil {
 		g.Committed = max(g.Committed, c.afterGap.To)
@@ -189,6 +198,8 @@ func (p *plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 		return term
 	}
 	g.Open = func(ctx context.Context) (saved.State, error) {
+		// stateOf replays the keyspace's chain. The assembly, which otherwise writes an archive,
+		// here only collects the problems of that replay in a.truncated.
 		a := &assembly{plan: p}
 		s, err := a.stateOf(ctx, id)
 		// The keyspace has proved unrecoverable, and the plan's last remark has the reason.
@@ -212,14 +223,17 @@ func (p *plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 // lastTerm returns the term of the last command in the chain that ends at the index end. It returns
 // 0 if that command is stored only as part of a base, or if it cannot be read.
 func (r *Reader) lastTerm(ctx context.Context, history *keyspaceHistory, end wire.Index) (term wire.Term) {
-	// history.chains returns each chain in its longest form, which begins at its oldest base. So it
-	// also has the changes that precede a later base.
+	// A base does not supply the term, so the term must come from a stored command. history.chains
+	// returns each chain in its longest form, which begins at its oldest base. So it also has the
+	// changes that precede a later base.
 	chains := history.chains()
 	i := slices.IndexFunc(chains, func(c chain) bool { return c.end.To == end })
 	if i < 0 {
 		return 0
 	}
 
+	// Read the pieces from the newest back, until one has a command. term is then that of its last
+	// command.
 	for _, p := range slices.Backward(chains[i].changes) {
 		err := r.readPieces(ctx, []piece{p}, func(_ extent, content io.Reader) error {
 			return readChanges(content, func(c change) error {

@@ -1,5 +1,5 @@
-// Package peek reads the catalog on the hot path of a request, where the copies of a catalog.Group
-// would take 2 KiB of stack.
+// Package peek looks up a group in the catalog without copying its entry. It is for the hot path of
+// a request, where the copies of a catalog.Group would take 2 KiB of stack.
 package peek
 
 import (
@@ -9,10 +9,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Group is View.FindGroup without a copy. The result is never nil, and must not be changed.
+// Group returns the entry of the group id, and reports whether the catalog knows that group. It is
+// like View.FindGroup, but returns a pointer instead of a copy. The pointer is never nil, and the
+// entry must not be changed.
 func Group(v *catalog.View, id wire.GroupID) (*catalog.Group, bool) {
 	all := v.Groups
-	if id < wire.GroupID(len(all)) && all[id].ID == id { // ids have no gaps before the first sweep
+	// The entries are sorted by id. Until those of deleted groups are first garbage-collected, the
+	// ids normally have no gaps, so try the id as an index before searching.
+	if id < wire.GroupID(len(all)) && all[id].ID == id {
 		return &all[id], true
 	}
 	i := sort.Search(len(all), func(i int) bool { return all[i].ID >= id })

@@ -19,7 +19,8 @@ const maxErrorBytes = 120
 // sentence is a pair of format strings, in the singular and the plural. Each has one %s.
 type sentence struct{ one, many string }
 
-// about fills in things, a phrase that refers to count things, such as "nodes 1 and 2".
+// about returns the sentence with the phrase things in place of its %s. count is how many things
+// the phrase names, and selects the singular or the plural. For "nodes 1 and 2" it is 2.
 func (s sentence) about(things string, count int) string {
 	if count == 1 {
 		return fmt.Sprintf(s.one, things)
@@ -27,13 +28,17 @@ func (s sentence) about(things string, count int) string {
 	return fmt.Sprintf(s.many, things)
 }
 
-// describe writes the texts of the cause d, once it has all its nodes, groups and findings. d.Text
-// gets two parts: what is wrong, and its worst effect on groups, as in "Node 3 is down, so 2
+// describe writes the texts of d, once it has all its nodes, groups and findings. A finding is one
+// problem in the cluster's status. d is the draft of a cause, which gathers the findings that
+// report one problem (the direct findings) and those that report its consequences.
+//
+// d.Text gets two parts: what is wrong, and its worst effect on groups, as in "Node 3 is down, so 2
 // keyspaces take no writes". d.Detail adds a reason, and d.Next tells the operator what to do.
 func (f *grouper) describe(d *draft) {
 	slices.Sort(d.nodes)
-	// Say what is wrong. If the fault has a sentence that names all its nodes, use that. Otherwise
-	// keep the present text, and mention how many more findings report the same cause.
+	// Say what is wrong. d.fault is set if the cause is a fault of nodes, such as being down. If
+	// that fault has a sentence (says), fill in all its nodes. Otherwise keep the present text, and
+	// mention how many more findings report the same cause.
 	if d.fault != nil && d.fault.says.one != "" && len(d.nodes) > 0 {
 		d.Detail = d.detail()
 		d.Text = d.fault.says.about(nodeList(d.nodes), len(d.nodes))
@@ -52,7 +57,9 @@ func (f *grouper) describe(d *draft) {
 			d.Detail = "group 0 has no leader, so the cluster cannot be changed"
 		}
 	}
-	// If no group suffers from the nodes that are down, they may as well be removed.
+	// d.groups lists the groups in trouble by their state. Under the special key affectedKey, it
+	// lists all groups in trouble that have a replica with this fault. If there is none, the nodes
+	// that are down may as well be removed.
 	if d.Code == findings.NodeDown.Code && len(d.nodes) > 0 && len(d.groups[affectedKey]) == 0 {
 		d.Next = sentence{"start %s, or remove it", "start %s, or remove them"}.about(nodeList(d.nodes), len(d.nodes)) +
 			" with `flotilla member remove`"
@@ -82,6 +89,8 @@ func (f *grouper) effectClause(d *draft) string {
 			return e.afterCause.about(f.phraseFor(groups))
 		}
 	}
+	// No group is in one of those states because of d. Name the groups that are in trouble for
+	// another cause, and also have a replica with d's fault.
 	if len(d.groups[affectedKey]) == 0 {
 		return ""
 	}

@@ -23,7 +23,8 @@ const (
 	// MaxTransfers bounds the snapshot transfers listed in a status. A node runs only a few at
 	// a time.
 	MaxTransfers = 1024
-	// MaxFindings bounds the findings of a status, and maxSeconds its traffic.
+	// MaxFindings bounds the findings of a status, which are the problems that it reports.
+	// maxSeconds bounds its record of recent traffic, which has one element for each second.
 	MaxFindings = 128
 	maxSeconds  = 600
 	// MaxReplicas bounds voters or learners of one group.
@@ -43,7 +44,9 @@ const (
 	maxReusedBytes = 1 << 20
 )
 
-// codec encodes the structs of this package that are records. Their tags name these limits.
+// codec encodes structs of this package with package record. A field's tag names one of these
+// limits: for example, `max:"one"` allows a slice at most one element. "hosted" bounds the counts
+// of a node's replicas and leaderships.
 var codec = record.Codec{Limits: record.Limits{
 	"text":      MaxTextBytes,
 	"nodes":     MaxNodes,

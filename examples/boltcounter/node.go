@@ -13,7 +13,8 @@ import (
 	"flotilla"
 )
 
-// kind names the one group that has the counters.
+// kind is the kind of the group that has the counters. A kind names a type of state machine. Only
+// one group has this kind, so FoundGroup can find the group by it.
 const kind = "counters"
 
 // Config returns the part of a node's configuration that concerns the machines.
@@ -28,9 +29,12 @@ func (s *Store) Config() flotilla.Config {
 	}
 }
 
-// Group returns the group of the counters. Every node calls it at every start. oldFile is the
-// earlier program's file at the node that brings the data in, and empty at the others. It is read
-// only if the group does not exist yet.
+// Group returns the group of the counters, and creates it if it does not exist yet. Every node
+// calls it at every start.
+//
+// A new group can begin with the counters of an earlier program that kept them in a bbolt file. One
+// node passes that file's path as oldFile, and the others pass "". The file is read only if the
+// group does not exist yet.
 func Group(ctx context.Context, node *flotilla.Host, oldFile string) (*flotilla.Group, error) {
 	if err := node.WaitReady(ctx); err != nil {
 		return nil, err
@@ -39,6 +43,7 @@ func Group(ctx context.Context, node *flotilla.Host, oldFile string) (*flotilla.
 	if oldFile != "" {
 		existing = func(w io.Writer) error { return writeOld(w, oldFile) }
 	}
+	// FoundGroup comes from "to found": it creates the group unless there is one of this kind.
 	id, err := node.Admin().FoundGroup(ctx, kind, existing)
 	if err != nil {
 		return nil, err
@@ -63,8 +68,8 @@ func writeOld(w io.Writer, path string) error {
 	})
 }
 
-// Send has c applied once, and returns the counter's new value. After an error, send the same c
-// again, at any node.
+// Send proposes the increment c, and returns the counter's new value. After an error, send the same
+// c again, at any node. It is applied only once, however often it is sent.
 func Send(ctx context.Context, group *flotilla.Group, c Increment) (uint64, error) {
 	command, err := json.Marshal(c)
 	if err != nil {

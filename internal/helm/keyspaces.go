@@ -24,6 +24,7 @@ import (
 // that outlives them. roster.Keyspaces maps each listed name to false while the keyspace is new,
 // and to true once it has existed. noteKeyspaces adds the names, and provideKeyspaces creates the
 // keyspaces and sets their names to true.
+
 // keyspaceCert describes the client certificate for the named keyspace.
 func (r *Release) keyspaceCert(name string) certificate {
 	return r.clientCert("keyspace-"+name, pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: name})
@@ -40,8 +41,8 @@ func (r *Release) keyspaceCertificates() (certs []certificate) {
 //
 // If such a name has a Secret already, its keyspace counts as having existed: the Secret was made
 // under a roster that was lost, or by version 0.4. So the caller must store the roster before it
-// creates the Secret of a new name. Otherwise a job that is repeated would take the new keyspace
-// for a lost one.
+// creates the Secret of a new name. Otherwise a job that fails between the two and is repeated
+// would find a Secret without an entry in the roster, and would report the new keyspace as lost.
 func (r *Release) noteKeyspaces(ctx context.Context, current *roster) error {
 	for _, name := range r.Keyspaces {
 		if _, noted := current.Keyspaces[name]; noted {

@@ -34,8 +34,8 @@ type copyProgress struct {
 }
 
 // copyOrWait brings the copy up to date from a snapshot of the source. cause is the error that has
-// ended the watch. It is nil if the link has asked for a snapshot, and the keyspace has no good
-// copy to lose.
+// ended the watch. cause is nil if the link itself has asked for a snapshot, in which case the
+// keyspace has no good copy to lose.
 //
 // It returns these errors for followLoop.step to handle:
 //   - any error that came before the first byte of the snapshot;
@@ -49,8 +49,8 @@ func (f *followLoop) copyOrWait(ctx context.Context, cause error) error {
 	quota := f.machine.Summary().Quota
 	longBacklog := errors.Is(cause, errLongBacklog)
 	_, _, caughtUp := f.lag.read(time.Now(), f.revision())
-	// Warn if the copy has to be replaced although it was made only recently (at Since), and has
-	// never caught up with the source.
+	// Warn if the copy has to be replaced although it has never caught up with the source, and was
+	// made less than maxRecopy ago. The link's Since is the time at which the copy was made.
 	if cause != nil && !longBacklog && !caughtUp && time.Since(time.UnixMilli(f.link().Since)) < maxRecopy {
 		f.setProblem(replaying, fmt.Errorf(
 			"a new copy is out of date already, so the source may keep less history than a copy takes: %w",
@@ -69,10 +69,13 @@ func (f *followLoop) copyOrWait(ctx context.Context, cause error) error {
 	restoreUnrecorded := leaderStateOf(f.link()).Restored == ""
 	switch {
 	case ctx.Err() != nil:
+		// The work was canceled.
 		return err
 	case err != nil && fetched == 0:
+		// No byte of a snapshot has arrived, so the long wait below is not needed.
 		return err
 	case err != nil && restoreUnrecorded && problemFromError(err).Kind == Restored:
+		// The source has gone back to an earlier state, and the link has yet to record that.
 		return err
 	case longBacklog && (err == nil || (errors.Is(err, mvccwire.ErrNoSpace) && f.machine.Summary().NoSpace)):
 		// The replay has succeeded, or has stopped because the keyspace's quota is full. No backoff
@@ -84,8 +87,8 @@ func (f *followLoop) copyOrWait(ctx context.Context, cause error) error {
 	// Report the outcome, and back off.
 	f.setProblem(copyingSnapshot, quotaProblem(err))
 	f.recopyDelay = min(max(2*f.recopyDelay, minRecopy), maxRecopy)
-	// A new group has replaced this one, so this runner is about to be stopped. Wait as long as
-	// possible, so as not to start another try before that.
+	// Success here means that a new group has replaced this one, so this runner is about to be
+	// stopped. Wait as long as possible, so as not to start another try before that.
 	if err == nil {
 		f.recopyDelay = maxRecopy
 	}
@@ -119,6 +122,7 @@ func quotaProblem(err error) error {
 // old copy could have produced them. The check reads the successor, because reading the keys at the
 // source would cost several times as much as the snapshot.
 func (r *runner) copySnapshot(ctx context.Context, cause error) error {
+	// Refuse to copy a source that is known to have gone back to an earlier state.
 	if reason := leaderStateOf(r.link()).Restored; reason != "" {
 		return &Problem{Restored, reason}
 	}
@@ -145,8 +149,8 @@ func (r *runner) copySnapshot(ctx context.Context, cause error) error {
 	})
 }
 
-// withSnapshot calls use with a snapshot of the source. The snapshot is at the revision that is
-// passed with it, or at a later one.
+// withSnapshot fetches a snapshot of the source, and passes it to the function use. It also passes
+// the revision that the source had just before, so the snapshot is at that revision or a later one.
 func (r *runner) withSnapshot(ctx context.Context, use func(snapshot io.Reader, revision int64) error) error {
 	return r.withSnapshotOf(ctx, r.pinMember, func(snapshot io.Reader, revision int64) error {
 		r.setProblem(connecting, nil)

@@ -168,9 +168,9 @@ func abbreviateNames(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// refill ships again what an audit has found missing of the keyspace due. It adds the missing
-// commands to p if the log still has them, and otherwise adds a base. p is the pack, the next
-// object that this node uploads.
+// refill ships again what an audit has found missing of one keyspace, which the parameter due
+// describes. It adds the missing commands to p if the log still has them, and otherwise adds a
+// base. p is the pack, the next object that this node uploads.
 func (s *Shipper) refill(p *pack, t *target, due dueKeyspace) error {
 	result := s.audits.of(due.group.ID)
 	at, known, _ := s.tracker.position(due.group.ID)
@@ -190,9 +190,9 @@ func (s *Shipper) refill(p *pack, t *target, due dueKeyspace) error {
 
 		h := &result.Holes[0]
 		commands, last, err := s.host.Group(at.Group).Commands(h.From, h.To, p.bytesLeft-floor)
-		// The log cannot fill this hole if it lacks the commands, or if they lack the times that a
-		// restore goes by. Drop the hole. If no base follows it (Needed), the newest state cannot
-		// be restored, so ship a base instead.
+		// The log cannot fill this hole if it lacks the commands, or if they lack the timestamps by
+		// which a restore finds a point in time. Drop the hole. h.Needed says that no base follows
+		// the hole. The newest state then cannot be restored, so ship a base instead.
 		if err != nil || last == h.From || !allTimed(commands) {
 			result.Baseless = result.Baseless || h.Needed
 			result.Holes = result.Holes[1:]
@@ -237,10 +237,10 @@ func (s *Shipper) refill(p *pack, t *target, due dueKeyspace) error {
 	return nil
 }
 
-// findTakeOver asks the other replicas to ship the commands after the position at, and reports
-// whether one has agreed. It is for a leader that lacks those commands, for example because it was
-// just rebuilt from a snapshot. The leader could start again from a new base, but that would leave
-// a gap in the backup's history.
+// findTakeOver asks the other replicas to ship the commands that follow the given position, and
+// reports whether one has agreed. It is for a leader that lacks those commands, for example because
+// it was just rebuilt from a snapshot. The leader could start again from a new base, but that would
+// leave a gap in the backup's history.
 func (s *Shipper) findTakeOver(t *target, due dueKeyspace, at position) bool {
 	ctx, cancel := context.WithTimeout(s.ctx, gossipTimeout)
 	defer cancel()

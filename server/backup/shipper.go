@@ -78,9 +78,9 @@ type Shipper struct {
 	// counts this node's own requests to the bucket.
 	shipments atomic.Uint64
 	requests  atomic.Int64
-	// reconciled holds a value of type reconciliation. A recovery of group 0 may lose changes that
-	// the backup has. The value names the last such recovery with which the backup's folder is
-	// known to agree.
+	// reconciled holds a value of type reconciliation. Group 0 may be recovered by force after it
+	// has lost its quorum, and may then lack changes that the backup has. The value names the last
+	// such recovery with which the backup's folder is known to agree.
 	reconciled atomic.Value
 
 	// The goroutine of the rounds owns the following fields. target is where the rounds ship to.
@@ -243,10 +243,13 @@ func (s *Shipper) syncSeries() uint64 {
 	return now.Series
 }
 
-// correctReplacedEarlier corrects replacedEarlier after a restart. syncSeries mistakes a restart
-// for the beginning of the series, and so lists every replaced keyspace there. A keyspace is taken
-// off the list if it, or an earlier keyspace of its former name, has a position. That shows that it
-// still had the name during the series.
+// correctReplacedEarlier takes those keyspaces off replacedEarlier that were in fact replaced
+// during the series. It is needed after a restart, which syncSeries mistakes for the beginning of
+// the series, so that it lists every replaced keyspace.
+//
+// The stored positions tell the truth. For example, group 7 was called "shop" until it was
+// replaced. If there is a position with the name "shop" for group 7, or for an older group, then
+// group 7 still had that name during the series.
 func (s *Shipper) correctReplacedEarlier() {
 	_, positions := s.tracker.all()
 	maps.DeleteFunc(s.replacedEarlier, func(id flotilla.GroupID, _ bool) bool {
@@ -268,6 +271,7 @@ func (s *Shipper) watchCatalog() {
 			if g.Deleted {
 				delete(s.namingTimes, g.ID)
 			} else if old.Until != 0 && g.Until == 0 && s.host.Serving() {
+				// The keyspace has exchanged its temporary name for the real one.
 				s.namingTimes[g.ID] = time.Now().UnixMilli()
 			}
 			s.seriesMu.Unlock()

@@ -20,9 +20,6 @@ import (
 	"flotilla/raft/wire"
 )
 
-// healthOf returns the answer to gRPC's health check. It knows only the service "", which stands
-// for the whole server.
-//
 // This file has two kinds of health checks. gRPC's standard health service (checkHealth, listHealth
 // and watchHealth) describes the node. etcd's HTTP endpoints, such as /health, describe the
 // caller's keyspace, because to its clients a keyspace is a whole etcd (probe).
@@ -30,6 +27,9 @@ import (
 // A call is one client's request, and c.choose finds its keyspace from the client's credentials and
 // host name. A "stale" check is a serializable one: the local replica answers it, and it needs no
 // leader. Group 0 holds the cluster's catalog, and has a replica on every node.
+
+// healthOf returns the answer to gRPC's health check. It knows only the service "", which stands
+// for the whole server.
 func (s *Server) healthOf(service string) *healthpb.HealthCheckResponse {
 	switch {
 	case service != "":
@@ -104,8 +104,8 @@ func (c *call) alarms(stale bool) (names []string, _ error) {
 }
 
 // probe is the check behind /health and /readyz. It reads and returns the alarms of the client's
-// keyspace. If the client can reach no keyspace, probe checks the node instead for certain kinds of
-// clients, and fails for the others.
+// keyspace. If the client can reach no keyspace, probe fails, except for three kinds of callers
+// that are listed below, for which it checks the node instead.
 func (s *Server) probe(r *http.Request, stale bool) (alarms []string, err error) {
 	c := s.httpCall(r)
 	// A diagnostic call is answered even by a replica that is cut off from the cluster, and whose
@@ -124,7 +124,7 @@ func (s *Server) probe(r *http.Request, stale bool) (alarms []string, err error)
 	}
 
 	// The caller reaches no keyspace. Check the node instead for three kinds of callers:
-	//   - An anonymous caller, which has no certificate and was just asked to log in.
+	//   - An anonymous caller, which has no certificate, if c.choose has failed for lack of a login.
 	//   - A caller with a certificate for metrics.
 	//   - An operator (ScopeCluster) in a cluster whose default keyspace is missing or suspended.
 	//
@@ -154,9 +154,10 @@ func (s *Server) reachesMajority(ctx context.Context) bool {
 			return true
 		}
 	}
-	// Group 0 does not answer. The node is still of use if two things hold. Its only trouble is
-	// that group 0 has no leader, while some other group has one in reach (awaitsGroup0). And its
-	// catalog has not gone unconfirmed for so long that it refuses clients (contact).
+	// Group 0 does not answer. The node is still of use if two things hold. First, its only trouble
+	// is that group 0 has no leader, while some other group has one in reach (awaitsGroup0).
+	// Second, it still admits clients: s.contact reports an error once the node has been unable for
+	// too long to confirm that its catalog is current.
 	return s.awaitsGroup0() && s.contact.Err() == nil
 }
 

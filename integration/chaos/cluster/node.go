@@ -11,8 +11,9 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// Node is a testbed.Node with a disk and a clock that faults can change. Only other processes may
-// open its Data; see package disk.
+// Node is a testbed.Node with a disk and a clock that faults can change. Its data directory, Data,
+// may be on a file system that this process serves, so only other processes may open it; see
+// package disk.
 type Node struct {
 	*testbed.Node
 	Zone  string // Not passed to a node of a released version.
@@ -23,7 +24,8 @@ type Node struct {
 	program atomic.Pointer[Program]
 }
 
-// Host returns the node's number in the network, which no node of another site has.
+// Host returns the node's number in the test's network. A run can have two clusters, called sites,
+// whose node ids overlap. This number is unique across both.
 func (n *Node) Host() int { return n.cluster.host(n.ID) }
 
 // String names the node in messages.
@@ -48,8 +50,8 @@ func (n *Node) Start() error {
 		Flags: n.flags(program.Version),
 		Env:   []string{n.Clock.Env()},
 	}
-	// The interval is passed as a variable, because the released versions have no such flag and
-	// ignore the variable.
+	// Have the replicas compare their states every five seconds. This is set in the environment,
+	// because the released versions have no such flag, and ignore the variable.
 	launch.Env = append(launch.Env, "FLOTILLA_CHECK_INTERVAL=5s")
 	if c.Env != nil {
 		launch.Env = append(launch.Env, c.Env(n.ID)...)
@@ -76,6 +78,7 @@ func (n *Node) flags(version string) []string {
 		args = append(args, "--zone", n.Zone)
 	}
 
+	// Only a node that founds the cluster, rather than joins it, is given the cluster's settings.
 	if n.Origin() == testbed.Found {
 		args = append(args, "--groups", strconv.Itoa(Groups), "--replication", strconv.Itoa(c.Replication))
 	}
@@ -85,7 +88,7 @@ func (n *Node) flags(version string) []string {
 // Start starts those of the nodes that do not run.
 func Start(nodes ...*Node) error { return errors.Join(testbed.Map(nodes, (*Node).Start)...) }
 
-// Kill is testbed.Kill.
+// Kill ends those of the nodes that run with SIGKILL, as testbed.Kill does.
 func Kill(nodes ...*Node) {
 	testbed.Kill(testbed.Map(nodes, func(n *Node) *testbed.Node { return n.Node })...)
 }

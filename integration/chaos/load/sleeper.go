@@ -14,9 +14,10 @@ const (
 	sleeperInterval = 6 * time.Second
 )
 
-// startSleepers starts writers that write so rarely that their groups sleep in between. So every
-// fault meets some sleeping groups, even while the load is not quiet. The write that wakes a group
-// may reach a leader that was replaced in its sleep, and so may the reads that follow the write.
+// startSleepers starts writers that write so rarely that their groups sleep in between, that is,
+// stop sending heartbeats. So every fault meets some sleeping groups, even while the other clients
+// are busy. The write that wakes a group may reach a leader that was replaced in its sleep, and so
+// may the reads that follow the write.
 func (l *Load) startSleepers(ctx context.Context) error {
 	for i := range sleepers {
 		k, err := l.longLivedKeyspace(ctx, fmt.Sprintf("sleeper-%d", i+1))
@@ -33,9 +34,11 @@ func (l *Load) startSleepers(ctx context.Context) error {
 func (s *steady) writeRarely() {
 	l := s.load
 	r := l.random("sleeper", s.group)
+	// l.pace sleeps for the given time, and then waits while the run has paused its clients. It
+	// returns false if its context has ended. l.running ends when the clients are to stop.
 	for i, pause := 0, time.Duration(0); l.pace(l.running, pause); pause = jitter(r, sleeperInterval) {
-		// waking ends at the first acknowledged write. Until then, a further node is asked after
-		// each short wait, while the earlier writes stay under way.
+		// The context waking ends at the first acknowledged write. Until then, a further node is
+		// asked after each short wait, while the earlier writes stay under way.
 		waking, done := context.WithCancel(l.running)
 		for node := l.anyNode(r); l.pace(waking, 0); node = nodeAfter(s.nodes(), node) {
 			i++
@@ -44,7 +47,7 @@ func (s *steady) writeRarely() {
 			l.tasks.Go(func() {
 				if key, ok := s.write(n, i); ok {
 					done()
-					s.probeIfDue(key)
+					s.probeIfDue(key) // This may read the key back at every node.
 				}
 			})
 			l.pace(waking, 2*nextNodeAfter)

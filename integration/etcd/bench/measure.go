@@ -19,18 +19,18 @@ func describeLatencies(ms []float64) string {
 		latency.Quantile(ms, 0.5), latency.Quantile(ms, 0.99), latency.Quantile(ms, 1), len(ms))
 }
 
-// The figures of a result.
+// These constants are the indexes of the figures in a result.
 const (
-	perSecond = iota
-	p50
+	perSecond = iota // requests per second
+	p50              // the median latency, in milliseconds like the next two
 	p99
 	p999
-	cpuPerOp // in microseconds
-	clientCPUPerOp
-	cores
-	rss
-	anonymous
-	written // MiB
+	cpuPerOp       // the nodes' CPU time per request, in microseconds
+	clientCPUPerOp // the benchmark's own CPU time per request, in microseconds
+	cores          // the mean number of cores that the nodes have used
+	rss            // the nodes' resident memory at the end, in MiB
+	anonymous      // the part of rss that is not mapped files
+	written        // the MiB that the nodes have written to files
 	figureCount
 )
 
@@ -57,8 +57,9 @@ func median(results []result) (m result) {
 	return m
 }
 
-// measure plays the load l while the task meanwhile runs, and returns its speed and what it cost
-// the nodes. name names the profiles, if -profile asks for any.
+// measure runs the load l for as long as the function meanwhile runs. It returns the load's speed,
+// and what the nodes have used in that time. If -profile asks for profiles, their files are named
+// after name.
 func (c *cluster) measure(
 	ctx context.Context,
 	name string,

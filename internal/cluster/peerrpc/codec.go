@@ -5,15 +5,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Codec is the encoding of a request or a reply. New services use Record. Decode gets bytes from a
-// peer, so it must check them. Its result may alias them, but it must not change them.
+// Codec is the encoding of a request or a reply. New services get theirs from the function Record.
+// Decode gets bytes from a peer, so it must check them. Decode must not change those bytes, but its
+// result may point into them.
 type Codec[T any] struct {
 	Encode func(T) []byte
 	Decode func([]byte) (T, error)
 }
 
-// Record encodes a T with package record. The numbers of head, such as a version, come before the
-// fields of a struct.
+// Record returns a Codec that encodes a T with c, a codec of package record. head is an optional
+// list of fixed numbers, such as a version. Encode writes them before the fields of a struct, and
+// Decode refuses a message that does not begin with them.
 func Record[T any](c *record.Codec, head ...uint64) Codec[T] {
 	return Codec[T]{
 		Encode: func(v T) []byte { return c.Marshal(&v, head...) },
@@ -24,7 +26,8 @@ func Record[T any](c *record.Codec, head ...uint64) Codec[T] {
 	}
 }
 
-// Optional encodes nil as no bytes, and any other value with c, whose encodings must not be empty.
+// Optional returns a Codec that encodes nil as no bytes, and any other value with c. c must never
+// encode a value as no bytes, because that would be decoded as nil.
 func Optional[T any](c Codec[T]) Codec[*T] {
 	return Codec[*T]{
 		Encode: func(v *T) []byte {

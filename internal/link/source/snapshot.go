@@ -13,6 +13,7 @@ import (
 // fails if the member stops sending.
 func (c *Client) Snapshot(ctx context.Context) (io.ReadCloser, error) {
 	return doValue(ctx, c, func(s *session, ctx context.Context) (io.ReadCloser, error) {
+		// Make a linearizable read first, so that the member has applied all acknowledged writes.
 		if _, err := s.revision(ctx); err != nil {
 			return nil, err
 		}
@@ -26,8 +27,8 @@ func (c *Client) Snapshot(ctx context.Context) (io.ReadCloser, error) {
 			return nil, err
 		}
 
-		// flotilla builds the whole file before it sends the first chunk, and needs more time
-		// for that.
+		// A source that is a flotilla cluster builds the whole file before it sends the first
+		// chunk, so wait longer for that chunk.
 		timeout := transferTimeout
 		if s.conn.isFlotilla {
 			timeout = scanTimeout

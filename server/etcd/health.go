@@ -124,7 +124,7 @@ func (s *Server) probe(r *http.Request, stale bool) (alarms []string, err error)
 	}
 
 	// The caller reaches no keyspace. Check the node instead for three kinds of callers:
-	//   - An anonymous caller, which has no certificate, if c.choose has failed for lack of a login.
+	//   - An anonymous caller, which has no certificate, if c.choose has asked for a login.
 	//   - A caller with a certificate for metrics.
 	//   - An operator (ScopeCluster) in a cluster whose default keyspace is missing or suspended.
 	//

@@ -36,6 +36,8 @@ const rejoinTimeout = time.Minute
 // data as lost, and then marks the directory and stops the node. Nothing changes before the cluster
 // has agreed.
 func (h *Host) requestRejoin(ctx context.Context) error {
+	// j makes this node's requests to join. Replace, below, asks the cluster to admit the
+	// generation h.nextGeneration in place of the present one.
 	j := h.joiner()
 	j.Generation = h.nextGeneration
 	// A running transport owns the node's socket, so the request must go through it.
@@ -71,8 +73,10 @@ func (h *Host) rejoinIfLogCorrupt(ctx context.Context, why error) error {
 // rejoin automatically.
 var ErrReverted = starts.ErrReverted
 
-// openStarts adds this start to the directory's history of process starts. That must be stored
-// before any peer can hear of the start, or a crash would make the directory look reverted.
+// openStarts adds this start to the directory's history of process starts, and sets up
+// h.revertHandler. The start must be stored before any peer can hear of it. Otherwise, after a
+// crash, the peer would know of a start that the history lacks, and the directory would look like
+// an older copy of itself (reverted).
 func (h *Host) openStarts(context.Context) (err error) {
 	h.starts, err = starts.Open(starts.Config{
 		Dir:         h.cfg.Dir,
@@ -129,15 +133,19 @@ func (h *Host) quarantineAll(why error) {
 // handleRefusal handles a peer's refusal of this node that concerns its identity: the node was
 // removed, replaced or cloned.
 func (h *Host) handleRefusal(e quictransport.Event) {
+	// If this node is alone in its cluster, the event may show that an earlier cluster still runs.
+	// splitbrain.go deals with that.
 	if h.detectSplitBrain(e) {
 		return
 	}
-	// A single peer may be wrong. So abandon the directory for a wrong generation only if the local
-	// catalog also has another generation for this node.
+	// e.Said() is the reason that the peer has given for closing the connection.
 	switch self := h.identity.NodeID; {
 	case e.Said() == quictransport.ReasonGeneration && h.meta.generation(self) != h.identity.Generation:
+		// The peer has another generation on record for this node. A single peer may be wrong, so
+		// the directory is abandoned only if the local catalog (h.meta) has another one too.
 		h.abandonDirectory(birth.RefusedGeneration(self))
 	case e.Said() == quictransport.ReasonShutOut, e.Said() == quictransport.ReasonRemoved:
+		// The peer says that a recovery has declared this node lost, or that it was removed.
 		h.handleBan(e)
 	default:
 		// The refusal may still be evidence that the directory is reverted or cloned.
@@ -169,7 +177,9 @@ func (h *Host) openRecovery(ctx context.Context) error {
 	}
 
 	h.transport.ShutOut(gone)
-	// probe.From returns hooks that only tests set.
+	// A Survivor is this node's part in a recovery. probe.From returns hooks that only tests set.
+	// Top, the highest upgrade level that the node claims to support, is therefore normally 0,
+	// which stands for the highest level of this program.
 	survivor := &recovery.Survivor{
 		Engine:    h.engine,
 		Log:       h.store,

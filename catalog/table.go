@@ -51,7 +51,7 @@ type update struct {
 	stored
 	changedGroups records  // the records of the groups that changed
 	swept         []string // the keys of the groups that were garbage-collected
-	replaceAll    bool     // groups has all groups, and replaces the table
+	replaceAll    bool     // changedGroups has all groups, and replaces the table
 	// pages is the change to pagesBucket.
 	pages pageUpdate
 }
@@ -64,8 +64,9 @@ func (s stored) updateTo(was, now *View) update {
 	if was.Format < currentFormat {
 		was, u.sum, u.replaceAll = &View{}, 0, true
 	}
-	// All group ids below Spent have been used, so such an id needs no tombstone to count as
-	// deleted. Spent therefore changes whenever tombstones are swept.
+	// Spent is a bound on group ids: all ids below it have been used, so such an id needs no
+	// tombstone to count as deleted. Sweeping tombstones always changes Spent. So if Spent is
+	// unchanged, there is no swept group to look for.
 	if was.Spent != now.Spent {
 		u.removeSwept(was, now)
 	}
@@ -92,6 +93,7 @@ func (s stored) updateTo(was, now *View) update {
 	if count != len(now.Groups) {
 		return s.updateTo(&View{}, now)
 	}
+	// The main bucket gets the other parts of the catalog, and the new seal.
 	u.records = recordsWith(now, tableSeal(count, u.sum))
 	return u
 }

@@ -7,8 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Lease is a lease's id, granted TTL and stamp, which is the sequence number of its last grant or
-// renewal.
+// Lease describes a lease by its id, its granted TTL and its stamp. The stamp is the sequence
+// number of the lease's last grant or renewal.
 type Lease = state.Lease
 
 // Observer is notified of changes in a Store's machines, once readers can see them. Calls for one
@@ -18,12 +18,16 @@ type Lease = state.Lease
 // It is how a write reaches watches and the expiry of leases: package server/keyspaces observes the
 // Store in changesignals.go and leases.go.
 type Observer struct {
-	// a batch of commands has raised the revision to this
-	Advanced   func(g wire.GroupID, revision int64)
-	Leased     func(g wire.GroupID, l Lease) // granted or renewed
+	// Advanced is called when a batch of commands has raised the revision. It gets the new one.
+	Advanced func(g wire.GroupID, revision int64)
+	// Leased is called when a lease has been granted or renewed.
+	Leased func(g wire.GroupID, l Lease)
+	// LeaseEnded is called when the lease with this id has ceased to exist.
 	LeaseEnded func(g wire.GroupID, id int64)
-	Replaced   func(g wire.GroupID) // the machine was created, or has restored a snapshot
-	Ended      func(g wire.GroupID) // the replica has left this node
+	// Replaced is called when the group's machine has been created, or has restored a snapshot.
+	Replaced func(g wire.GroupID)
+	// Ended is called when the group's replica has left this node.
+	Ended func(g wire.GroupID)
 }
 
 // leaseEvent is a change of a lease that observers have not been notified of yet.

@@ -7,7 +7,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Sentinels of Step and New, found with errors.Is.
+// These are the errors of Step and New. Test for them with errors.Is.
 var (
 	// ErrMisdirected says that a message is for another group or another node.
 	ErrMisdirected = errors.New("message for somebody else")
@@ -17,12 +17,12 @@ var (
 	// broken, or the sender lies. It is an error and no assertion, because a peer must not be able
 	// to cause a panic.
 	ErrTwoLeaders = errors.New("two leaders in one term")
-	// ErrDiverged comes with ErrTwoLeaders or ErrMalformed if the message proves that the group's
-	// replicas have different histories: some disk has lost what it acknowledged. The host takes
-	// the replica out of service.
+	// ErrDiverged says that the message proves that the group's replicas have different histories:
+	// some disk has lost what it acknowledged. Such an error also matches ErrTwoLeaders or
+	// ErrMalformed. The core's caller takes the replica out of service.
 	ErrDiverged = errors.New("replicas have diverged")
-	// ErrInconsistent says that what was restored from disk contradicts itself; the group is to be
-	// quarantined.
+	// ErrInconsistent says that what was restored from disk contradicts itself. The core's caller
+	// must take the replica out of service (quarantine it).
 	ErrInconsistent = errors.New("restored state inconsistent")
 )
 

@@ -10,10 +10,13 @@ import "flotilla/raft/wire"
 // The empty C would acknowledge A's entries instead, and A would commit them in place of the
 // real ones.
 //
-// So until the replica knows that the change which added it (Config.Since) is committed, it
-// acknowledges, confirms reads and votes only for nodes whose commit index has reached that change.
-// Such a node no longer counts the former member, and every leader of a later term holds the change
-// too. docs/internals/adr/0006 has the full argument.
+// Config.Since is the index of the change of membership that added the rebuilt replica. Until the
+// replica knows that this change is committed, it helps only nodes whose commit index has reached
+// Since. To help a node is to acknowledge its entries, confirm its reads or vote for it. Such a
+// node no longer counts the former member, and every leader of a later term holds the change too.
+//
+// In the example, if C was added again at index 20 and A's commit index is still 10, C does not
+// acknowledge A's entries. docs/internals/adr/0006 has the full argument.
 
 // mayPassForFormerMember reports whether another node might mistake this replica for the former
 // member with its id.
@@ -24,8 +27,9 @@ func (c *Core) mayVoteFor(m *wire.Message) bool {
 	return !c.mayPassForFormerMember() || m.Commit >= c.cfg.Since
 }
 
-// mayFollow reports whether this replica may help the current leader, which sent m. Once one leader
-// has shown that the change at Config.Since is committed, every later leader holds it.
+// mayFollow reports whether this replica may help the current leader, which sent m. If m shows that
+// the change at Config.Since is committed, mayFollow remembers that in leaderKnowsSince. Every
+// later leader holds that change too, and so need not show it again.
 func (c *Core) mayFollow(m *wire.Message) bool {
 	if c.mayPassForFormerMember() && m.Commit >= c.cfg.Since {
 		c.leaderKnowsSince = true

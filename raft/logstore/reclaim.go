@@ -6,8 +6,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Reclaim begins only if the dead entries take at least 1/reclaimShare of the size of a full file
-// (RotateBytes). Reclaiming may have to start a new file, and less space is not worth that.
+// reclaimShare sets the least space that is worth reclaiming: the entries that are no longer needed
+// must take at least 1/reclaimShare of the size of a full file (RotateBytes). Reclaiming may have
+// to start a new file, and less space is not worth that.
 const reclaimShare = 32
 
 // Reclaim takes one step to free the space of dead entries, those that were compacted or dropped.
@@ -69,6 +70,7 @@ func (s *Store) reclaim(livePerDead int64) (more bool) {
 	// reserve.
 	_, err := s.checkSpace(s.opts.ReserveBytes/2 + copiesPerBlob*moveBytesPerCommit)
 	if err == nil {
+		// If the last flush from the journal to bbolt has failed, no entries may be written.
 		err = s.checkFlush(moveBytesPerCommit)
 	}
 
@@ -89,6 +91,8 @@ func (s *Store) reclaim(livePerDead int64) (more bool) {
 // live entries of the oldest file. Even a file with only live entries may be worth copying: files
 // are removed oldest first, so it may keep later files with dead entries from being removed.
 func (s *Store) worthReclaiming(livePerDead int64) bool {
+	// These are the bytes of all live entries, of those in the oldest file, and of the whole log.
+	// So total-live is what is dead.
 	live, inOldest, total, _ := s.measureUsage()
 	if total-live < max(s.opts.RotateBytes/reclaimShare, live/livePerDead) {
 		return false

@@ -77,6 +77,7 @@ func (w *worker) tick() {
 	if w.inboxItems.ticks == 0 || w.halted {
 		return
 	}
+	// If the log has begun to hang, hand over the leadership of this worker's groups.
 	w.watchDisk()
 	// An overloaded worker withholds some ticks, so that its groups' timeouts grow.
 	if w.overload.withholdsTick(&w.e.cfg, len(w.ticking)) {
@@ -85,6 +86,8 @@ func (w *worker) tick() {
 		return
 	}
 
+	// A tenure is one leader's time in office. Count this tick for the tenures whose leader is
+	// gone, so that the proposals which still wait for that leader's answer time out.
 	w.ageTenures()
 	w.e.stats.visits.Add(uint64(len(w.ticking)))
 	for _, g := range w.ticking {
@@ -115,6 +118,8 @@ func (w *worker) tickGroup(g *group) {
 	w.tickSleep(g)
 	g.expectElectionIfLeaderless()
 	g.core.Tick()
+	// A replica that was created with GroupConfig.Campaign stands for election without waiting for
+	// its election timeout.
 	g.campaignEarly(g.core)
 	if g.pending.len() > 0 && g.view.Load().role != raft.Leader {
 		// This node has lost the leadership with proposals pending. They time out after a while.
@@ -126,6 +131,7 @@ func (w *worker) tickGroup(g *group) {
 		w.e.appliers.put(g, nil)
 	}
 
+	// Count the ticks in which a leader has entries to apply and its state machine does nothing.
 	g.watchProgress()
 	g.snaps.tick(w, g)
 	if len(g.transfer) > 0 {
@@ -174,12 +180,15 @@ func (w *worker) step() {
 		if applied.index > applied.g.snaps.applied {
 			applied.g.appliedTerm, applied.g.snaps.applied = applied.term, applied.index
 		}
+		// The engine becomes ready when group 0 has applied an entry of the current leader's term.
 		w.e.checkReady(applied.g)
 	}
 
 	for i := range w.inboxItems.messages {
 		w.stepMessage(&w.inboxItems.messages[i])
 	}
+	// Tell the cores which peers have died. This comes after the messages, or a dead leader's last
+	// messages would make its followers follow it again.
 	w.handleDeaths()
 }
 
@@ -250,12 +259,15 @@ func (w *worker) stepMessage(in *inboundMessage) {
 		// behind (behind.go).
 		g.receiveRequiredIndex(&in.m)
 	case in.m.Type == wire.MsgReadIndex:
+		// A follower asks on behalf of a client's read. Record that as a client's request, to which
+		// snapshot transfers give way, and keep the group from falling asleep.
 		w.e.foreground.recordRequest(g)
 		g.keepAwake()
 	case in.m.Type == wire.MsgSleep && g.core.Asleep():
 		// Wake the group again if its leader's node was lost or has restarted meanwhile.
 		w.checkSleep(g, &in.m)
 	}
+	// If the message has woken the core, show that in the state that other goroutines read.
 	g.publishWake()
 }
 
@@ -430,6 +442,8 @@ func (w *worker) collectGroup(g *group) {
 func (w *worker) annotateMessage(g *group, m *wire.Message) {
 	switch {
 	case m.Type == wire.MsgSleep:
+		// Identify this run of the process, and say how many wake-ups it has announced. The
+		// follower can then recognize a MsgSleep that a restart or a wake-up has overtaken.
 		w.attachBeaconState(m)
 	case carriesRequiredIndex(m):
 		g.attachRequiredIndex(m)
@@ -489,6 +503,8 @@ func (w *worker) finish() (again bool) {
 		}
 		return !g.active
 	})
+	// The engine is closing, and waits until the leaderships are handed over and the requests are
+	// finished.
 	if w.draining {
 		w.checkDrained()
 	}

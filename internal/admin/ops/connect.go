@@ -6,8 +6,9 @@ import (
 	"flotilla/internal/format/record"
 )
 
-// HowToConnect returns the lines with which a client reaches a keyspace. A node with an etcd port
-// writes them, because the rules that choose a keyspace are those of its version and its flags.
+// HowToConnect is the operation that returns the commands and code with which a client reaches a
+// keyspace. A node that has an etcd port composes them, because the rules by which that port
+// chooses a keyspace depend on the node's version and flags.
 var HowToConnect = NewCommand[ConnectRequest, Instructions](Op{
 	Name:   "keyspace connect",
 	Action: "ask how to connect to keyspace",
@@ -17,8 +18,8 @@ var HowToConnect = NewCommand[ConnectRequest, Instructions](Op{
 	Audit:  Quiet,
 })
 
-// ConnectService is how the node that gets HowToConnect asks one with an etcd port, which may
-// be itself.
+// ConnectService is the call between nodes behind HowToConnect. The node that gets the client's
+// request uses it to ask a node that has an etcd port, which may be the same node.
 var ConnectService = peerrpc.NewService(
 	"etcd.connect",
 	peerrpc.Record[ConnectRequest](&connectCodec),
@@ -27,8 +28,8 @@ var ConnectService = peerrpc.NewService(
 
 var connectCodec = record.Codec{Limits: limits, SkipUnknown: true}
 
-// ConnectRequest names a keyspace. New says that it was just created, so that the example for
-// etcdctl may write a key.
+// ConnectRequest names a keyspace. New says that the keyspace was just created. The example for
+// etcdctl may then be one that writes a key.
 type ConnectRequest struct {
 	Keyspace string `max:"text"`
 	New      bool
@@ -39,7 +40,8 @@ type Instructions struct {
 	Snippets []Snippet `json:"snippets"`
 }
 
-// Snippet is a command or a piece of code to paste. Text is empty if Note says why there is none.
+// Snippet is a command or a piece of code to paste. If there is nothing to paste, Text is empty and
+// Note says why.
 type Snippet struct {
 	Title string `json:"title"`
 	Text  string `json:"text,omitzero"`

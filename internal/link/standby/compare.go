@@ -123,6 +123,7 @@ func compare(d catalog.Standby, here, there *ops.Site, hadName func(string) bool
 		case !d.Covers(name):
 			// The declaration leaves this name alone.
 		case p.there != nil && (!p.there.Known || (p.here != nil && !p.here.Known)):
+			// The keyspace exists there, but no replica has answered at one of the two clusters.
 			c.compareUnanswered(p)
 		case p.here == nil:
 			c.compareAbsent(p, hadName(name))
@@ -131,6 +132,8 @@ func compare(d catalog.Standby, here, there *ops.Site, hadName func(string) bool
 		case p.here.Fenced:
 			c.compareFenced(p)
 		case p.here.Known:
+			// The keyspace here neither follows nor is fenced, so it takes writes. One that exists
+			// only here and has not answered matches no case, and is left alone.
 			c.compareWritable(p)
 		}
 	}
@@ -207,6 +210,7 @@ func (c *comparison) compareFollower(p pair) {
 	case p.there.link.Follows():
 		c.problems.add(bothFollow, p.name)
 	default:
+		// The source has a keyspace of this name, but it is not the one that the link follows.
 		c.outdated = append(c.outdated, p)
 		c.problems.add(replaced, p.name)
 	}
@@ -277,6 +281,8 @@ func (c *comparison) plan(changed []string) ops.StandbyPlan {
 		Problems: c.problems.sentences(),
 		Warnings: c.warnings(),
 	}
+	// Record the number that identifies the source's present history. A different number later
+	// shows that the source was rebuilt or restored.
 	p.Declared.Life = c.there.Life
 	// A keyspace that is missing here needs a copy, even if its original has not answered.
 	for _, name := range c.problems.names[unanswered] {

@@ -46,7 +46,9 @@ func (a caCache) trustedBy(k *side) (cas []*x509.Certificate) {
 // If a binding cannot be copied because of one of this cluster's own keyspaces, rulesToMirror adds
 // a problem to c.problems, for the operator.
 func (c *comparison) rulesToMirror(pairs []pair) certauth.Mirror {
-	// Life identifies a cluster. A copied revocation records from which cluster it comes.
+	// Life is a number that identifies a cluster's history, and changes if the cluster is rebuilt
+	// or restored. A copied revocation records from which cluster it comes. c.there describes the
+	// source, and c.here this cluster.
 	m := certauth.Mirror{
 		Source:      c.there.Life,
 		Self:        c.here.Life,
@@ -61,7 +63,8 @@ func (c *comparison) rulesToMirror(pairs []pair) certauth.Mirror {
 	}
 
 	// trusted has the CAs that the originals in pairs trust. relevant has the CAs whose bindings
-	// must be copied.
+	// must be copied: the trusted CAs and their issuers, to which the second loop below adds the
+	// CAs that a trusted CA has issued and some keyspace of the source trusts.
 	parsed := caCache{}
 	trusted := map[certauth.ID]bool{}
 	relevant := map[certauth.ID]bool{}

@@ -28,11 +28,11 @@ func Word(s string) string {
 // Writer escapes what is written to To. A Write must not end inside a character.
 type Writer struct {
 	To io.Writer
-	// Keep lists the control characters that pass.
+	// Keep lists the control characters that are not escaped.
 	Keep string
 }
 
-// Write writes p with one call of To.
+// Write escapes p, and writes the result with a single call of w.To.Write.
 func (w Writer) Write(p []byte) (int, error) {
 	if _, err := w.To.Write(escaped(p, w.Keep)); err != nil {
 		return 0, err
@@ -40,7 +40,8 @@ func (w Writer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Bypass returns the writer under w if w is a Writer, and else w.
+// Bypass returns a writer to the same destination as w that does not escape, for the program's own
+// control sequences. That is w.To if w is a Writer, and otherwise w itself.
 func Bypass(w io.Writer) io.Writer {
 	if e, ok := w.(Writer); ok {
 		return e.To

@@ -268,10 +268,10 @@ func (h *Host) undoBootstrap(ctx context.Context) error {
 	return errors.Join(old.Close(), os.RemoveAll(filepath.Join(h.cfg.Dir, starts.FileName)))
 }
 
-// abandonDirectory stops a node that cannot go on with its data directory, for the reason why. The
-// reason may be an UnsafeError, and the cluster may not have this directory's generation on record
-// for this node. The directory is then marked as superseded, and the next Open empties it
-// and joins.
+// abandonDirectory stops a node that cannot go on with its data directory. The argument why is the
+// reason. If that is an UnsafeError, and the cluster has not registered this directory's generation
+// for the node, the directory is also marked as superseded. The next Open then empties it and joins
+// the cluster.
 //
 // It also stops the steward, which adjusts the local replicas to the catalog. No update reaches the
 // local catalog any more, so the steward would never see a task done, and would repeat it without

@@ -20,11 +20,12 @@ import (
 // accepts that it has two fewer than the others.
 //
 // Under a constant load the moves come to an end, because:
-//   - Plan makes a move to even out the numbers only if that also evens out the numbers minus the
-//     shifts. A move for load changes number and shift alike, so it gives Plan no reason to move.
-//   - A move for one measure brings two nodes closer together. So it lowers the sum of the squares
-//     of the nodes' loads, which cannot fall forever.
-//   - A move for bytes, or for numbers, never causes a move for work.
+//   - Plan makes a move to even out the nodes' counts of replicas or leaders only if that also
+//     evens out the counts minus the shifts. A move for load changes a node's count and its shift
+//     by the same amount, so it gives Plan no reason to move.
+//   - A move for work or for bytes brings the loads of two nodes closer together. So it lowers the
+//     sum of the squares of the nodes' loads, which cannot fall forever.
+//   - A move for bytes, or for counts, never causes a move for work.
 //   - An optional move never takes a replica to a node whose disk would then be close to filling,
 //     unless it comes from a node with even less space.
 
@@ -208,8 +209,9 @@ func (p *planner) chooseGroupToShed(from *plannedNode, neededBytes int64) (g *pl
 		// the setting ReadReplicas has placed it.
 		here := slices.Contains(candidate.voters, from.id) ||
 			(candidate.Wishes.ReadReplicas > 0 && slices.Contains(candidate.learners, from.id))
-			// While the choice so far is too small, any larger group is better. A group that is
-			// large enough is also better if it is smaller than the choice so far.
+
+		// While the choice so far is too small, any larger group is better. A group that is large
+		// enough is also better if it is smaller than the choice so far.
 		better := g == nil ||
 			(g.Bytes < enough && candidate.Bytes > g.Bytes) ||
 			(candidate.Bytes >= enough && candidate.Bytes < g.Bytes)

@@ -34,18 +34,18 @@ type Batch struct {
 	// the replica has not reached revision From yet, or has lost it to a compaction.
 	From, Through int64
 	Events        []Event
-	// Compacted is the replica's compact revision. It may be above From although the events
-	// are there.
+	// Compacted is the revision of the replica's last compaction. It may be above From even in a
+	// batch that has the events, so it does not by itself mean that they are lost (see gone).
 	Compacted int64
-	// NoPrev says that the events lack Prev. The hub ignores such a batch while any of its watches
-	// needs Prev (Hub.WantsPrev).
+	// NoPrev says that the events lack Prev. The Hub, which hands the events to the watches,
+	// ignores such a batch while any watch needs Prev (Hub.WantsPrev).
 	NoPrev bool
 }
 
 // Empty reports whether the replica has not reached revision From.
 func (b Batch) Empty() bool { return b.Through < b.From && !b.gone() }
 
-// gone reports whether a compaction has taken revision From.
+// gone reports whether the batch has no events because a compaction has removed revision From.
 func (b Batch) gone() bool { return b.Through < b.From && b.From < b.Compacted }
 
 // firstRevision splits events, which must not be empty, after the last event of their first

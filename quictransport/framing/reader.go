@@ -7,7 +7,8 @@ import (
 	"flotilla/internal/util/byteio"
 )
 
-// Reader takes frames off one stream. One goroutine owns it.
+// Reader reads frames from one stream. A frame is a length prefix, followed by that many bytes.
+// Only one goroutine may use a Reader.
 type Reader struct {
 	src  io.Reader
 	head [LengthBytes]byte
@@ -16,8 +17,9 @@ type Reader struct {
 	buf  []byte
 }
 
-// NewReader returns a reader of the frames after a preface. If keep is set, the caller may keep
-// each frame. Otherwise a frame is valid until the next call of Next.
+// NewReader returns a reader of the frames in src. The stream's preface, which precedes the frames
+// and identifies the sender, must have been read already. If keep is set, the caller may keep each
+// frame. Otherwise a frame is valid until the next call of Next.
 func NewReader(src io.Reader, keep bool) Reader { return Reader{src: src, keep: keep} }
 
 // Next returns the next frame without its length prefix. Errors are ErrBadFrame or the
@@ -34,6 +36,7 @@ func (f *Reader) Next() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	// Reuse the buffer for the next frame, unless the caller keeps it or it is very large.
 	if !f.keep && cap(buf) <= keepBuffer {
 		f.buf = buf
 	}

@@ -25,15 +25,17 @@ type Entry struct {
 	Data  []byte
 }
 
-// entryOverhead is what an entry costs beyond its data, for byte windows: the largest
-// encoded header.
+// entryOverhead is the size of the largest encoded header of an entry. Size adds it to the length
+// of the entry's data.
 const entryOverhead = 32
 
-// Size is the number of bytes e counts for in windows and limits; an upper bound of its encoding.
+// Size returns an upper bound of the bytes that e takes when it is encoded. Limits on the bytes of
+// entries, such as on those in flight to a follower, count e with this size.
 func (e *Entry) Size() int { return len(e.Data) + entryOverhead }
 
 // HardState is what a replica must have on disk before it answers in a term (thesis figure 3.1).
-// Commit rides along for faster restarts: its change alone forces no disk commit.
+// Raft does not need Commit on disk. It is stored too because that makes restarts faster, but a
+// change of Commit alone forces no write to the disk.
 type HardState struct {
 	Term   Term
 	Vote   NodeID

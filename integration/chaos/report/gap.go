@@ -13,7 +13,7 @@ import (
 // Say that it acknowledged none from second 10 to second 20 (a silence), and that writes were
 // failing or slow from second 15 on (their waits). The gap is then from 15 to 20. It is the part of
 // the silence that is covered by waits, and by the short pauses between a client's tries.
-// CUT
+
 // MinGap is the shortest outage that is reported as a gap. A shorter one shows only as latency.
 const MinGap = 200 * time.Millisecond
 

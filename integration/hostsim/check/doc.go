@@ -1,9 +1,11 @@
-// Package check holds the invariants of whole hosts, one type each. The simulator reports events to
-// a checker's methods, which return an error if the invariant is broken. Where possible, events
-// come from the disk, the wire and the machines, not from the engine's own status.
+// Package check holds the checkers of package hostsim, which simulates a cluster of whole nodes
+// (hosts). Each checker is a type that watches one invariant. The simulator reports events to a
+// checker's methods, which return an error if the invariant is broken. Where possible, the events
+// come from the disk, the network and the state machines, and not from what the Raft engine under
+// test says about itself.
 //
-// The zero value of every checker is ready. After an error a checker is of no further use. Not safe
-// for concurrent use.
+// The zero value of every checker is ready to use. After an error a checker is of no further use.
+// Checkers are not safe for concurrent use.
 //
 //	var elections check.Elections
 //	err := elections.Led(group, term, leader) // an error if another node has led that term
@@ -15,7 +17,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Sum digests bytes, to compare them later. It is the same in every process.
+// Sum returns a hash of b, which a checker keeps in place of the bytes to compare them later. The
+// hash is the same in every process.
 func Sum(b []byte) uint64 {
 	h := uint64(14695981039346656037)
 	for ; len(b) >= 8; b = b[8:] {
@@ -28,8 +31,8 @@ func Sum(b []byte) uint64 {
 	return h ^ h>>31
 }
 
-// at returns element i of *s, which grows if need be. Groups, nodes and entries of a simulation
-// have small numbers.
+// at returns a pointer to element i of *s, and first extends the slice if it is too short. A slice
+// can stand in for a map, because the ids and log indexes of a simulation are small numbers.
 func at[T any, I wire.GroupID | wire.NodeID | wire.Index](s *[]T, i I) *T {
 	if more := int(i) + 1 - len(*s); more > 0 {
 		*s = append(*s, make([]T, more)...)

@@ -29,6 +29,8 @@ func (s *Syncer) awaitApplied(ctx context.Context, _ wire.NodeID, index wire.Ind
 func Unconfirmed(ctx context.Context, via peerrpc.Caller, view *catalog.View) []wire.NodeID {
 	var nodes []wire.NodeID
 	for _, node := range view.Topology.Nodes {
+		// Leave out removed nodes, and those that are only listed: they have not registered their
+		// data directory with the cluster yet.
 		if node.State != catalog.NodeRemoved && node.State != catalog.NodeListed {
 			nodes = append(nodes, node.ID)
 		}

@@ -35,6 +35,7 @@ func fields(v reflect.Value) []slog.Attr {
 		}
 		switch kind := f.Kind(); {
 		case kind == reflect.Interface && f.IsNil(), kind == reflect.Slice && f.Len() == 0:
+			// A nil error or other interface, and an empty slice, get no attribute.
 		case kind == reflect.Struct && isPlain(f.Type()):
 			attrs = append(attrs, slog.GroupAttrs(name, fields(f)...))
 		default:

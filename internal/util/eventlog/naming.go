@@ -5,9 +5,12 @@ import (
 	"log/slog"
 )
 
-// Naming returns a logger that adds the attribute "keyspace" to each line whose attribute "group"
-// is of type ID and has a name. Lines from code that knows only groups can then be found by the
-// keyspace's name. name returns "" for a group that is no keyspace.
+// Naming returns a logger that adds a keyspace's name to the lines about its Raft group. Lines from
+// code that knows only groups can then be found by that name.
+//
+// If a line has an attribute "group" of type ID, the logger passes its value to the function name,
+// and adds the result as the attribute "keyspace". That function returns "" for a group that is no
+// keyspace, and nothing is added then.
 func Naming[ID any](log *slog.Logger, name func(ID) string) *slog.Logger {
 	return slog.New(naming[ID]{log.Handler(), name})
 }
@@ -21,6 +24,7 @@ type naming[ID any] struct {
 func (h naming[ID]) Handle(ctx context.Context, r slog.Record) error {
 	name := ""
 	r.Attrs(func(a slog.Attr) bool {
+		// The line names its keyspace already, so add nothing.
 		if a.Key == "keyspace" {
 			name = ""
 			return false

@@ -32,8 +32,8 @@ type Core struct {
 	vote wire.NodeID
 	log  raftLog
 
-	// Time, counted in ticks. The four one-byte fields are here too, next to each other, so that
-	// the struct has no padding.
+	// Time, counted in ticks. Three flags that are not times lie here too, next to the one-byte
+	// expediteTicks, to save padding in the struct.
 	ticks           uint64 // since New
 	elapsed         int    // since a leader was heard or the last election began
 	electionTimeout int    // random; chosen anew at each change of role
@@ -52,10 +52,11 @@ type Core struct {
 	// which this replica joined (rebuilt.go).
 	leaderKnowsSince bool
 	leader           wire.NodeID
-	// removalCount counts how often the last leader has removed this node from the group during
-	// that leader's term. The leader puts the number into
-	// its appends (progress.Follower.Life), and this replica repeats it in its replies. So the
-	// leader can ignore the replies of an earlier replica on this node.
+	// removalCount is how often the last leader has removed this node from the group during that
+	// leader's term. A node that is removed and added again gets a new replica, while replies of
+	// the old one may still be under way. To tell them apart, the leader puts the count into the
+	// Context of its appends (progress.Follower.Life). This replica repeats it in its replies, and
+	// the leader ignores replies with another count.
 	removalCount uint64
 	membership   wire.Membership
 	commit       wire.Index
@@ -66,7 +67,8 @@ type Core struct {
 	// persist tracks the writes to the disk, and holds the messages that wait for them. apply
 	// tracks which committed entries were handed out and applied. votes is used only by a
 	// candidate, and lead only by a leader. install is for receiving a snapshot, and reads for
-	// linearizable reads.
+	// linearizable reads. rescue is for an election among the surviving replicas of a group that
+	// has permanently lost its majority.
 	persist persistence
 	apply   applyTracker
 	votes   election

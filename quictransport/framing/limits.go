@@ -5,12 +5,14 @@ const (
 	// MaxFrame bounds one frame, in bytes without its length prefix. A reader's memory grows with
 	// the bytes that have arrived, never with the declared length.
 	MaxFrame = 16 << 20
-	// MaxElement bounds one element, so that it fits into a frame.
+	// MaxElement bounds one element of a frame, such as a Raft message or a forwarded request. It
+	// leaves room for the frame's header (headBytes), so that any element fits into a frame.
 	MaxElement = MaxFrame - headBytes
 	// MaxBody bounds one forwarded request or reply; a batch of commands at the hard entry
 	// limit fits.
 	MaxBody = 8<<20 + 4<<10
-	// maxPreface bounds a preface: some 70 bytes today, with space for later fields.
+	// maxPreface bounds the Preface, which begins a stream and identifies its sender and its kind
+	// of traffic (its lane). A preface has some 70 bytes, so there is space for more fields.
 	maxPreface = 1 << 10
 	// readStep is how much is allocated for a frame before any of it has arrived. The buffer then
 	// doubles as it fills.
@@ -20,9 +22,10 @@ const (
 	frameTarget = 1 << 20
 	// keepBuffer is the largest lane buffer kept for reuse once a burst is over.
 	keepBuffer = 2 << 20
-	// resendBytes and resendFrames bound the forward frames that are kept after writing, in case
-	// the peer's epoch fence refuses them. They cover a round trip's worth, and two frames with the
-	// largest command or value in them.
+	// resendBytes and resendFrames bound the frames with forwarded requests and replies that are
+	// kept after they were written. The peer refuses a frame whose epoch is out of date, and a kept
+	// frame can then be sent again. The bounds cover what is written during one round trip, and two
+	// frames with the largest command or value in them.
 	resendBytes  = 4 << 20
 	resendFrames = 256
 )

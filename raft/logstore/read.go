@@ -17,7 +17,7 @@ import (
 //
 // A group is quarantined if the store cannot serve it any more, for example after damage. Term and
 // Entries then return the cause.
-//
+
 // State returns the state of group id, and whether the store holds that group.
 func (s *Store) State(id wire.GroupID) (wire.GroupState, bool) {
 	s.mu.RLock()

@@ -139,8 +139,9 @@ type lingerClock struct {
 	tick                int64 // Engine.ticks when the two counts were last reset
 	seen                int   // empty appends in this tick
 	redundantHeartbeats int   // redundant heartbeats in this tick
-	// busyWithReads makes redundant heartbeats linger. It is
-	// set if the last tick had more than one of them per lingerTime: more than 100, by default.
+	// busyWithReads makes redundant heartbeats linger. It is set if, in the last tick, they came
+	// more often than once per lingerTime. With the default tick of 100 ms, that takes more than
+	// 100 of them.
 	busyWithReads bool
 }
 
@@ -206,8 +207,9 @@ func supersedes(next, m *wire.Message) bool {
 		// for one.
 		return false
 	}
-	// Both must have the same type and term. Two appends must also have the same Index, after which
-	// their entries follow, and the same Context.
+	// Both must have the same type and term. Two appends must also begin at the same place in the
+	// log (Index). And they must be meant for the same replica: an append's Context counts how
+	// often the leader has removed the follower's node from the group.
 	return next.Type == m.Type &&
 		next.Term == m.Term &&
 		(m.Type == wire.MsgHeartbeat || (next.Index == m.Index && next.Context == m.Context))

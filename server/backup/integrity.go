@@ -21,7 +21,7 @@ import (
 // changes that follow it without a hole. If there are further pieces beyond a hole, chain.afterGap
 // is the first of them. A Moment is the point to restore to, and its zero value means the
 // latest state.
-//
+
 // dropMixedNames finds the names that are mixed at or before the moment m. It returns an error for
 // each of those names, and the histories of all other names.
 func (r *Reader) dropMixedNames(

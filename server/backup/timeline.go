@@ -150,8 +150,8 @@ func (t *timeline) consumePieces(index wire.Index, commandsRecorded bool) {
 
 // addChanges records the first and last time of a piece of changes whose commands are not read.
 func (t *timeline) addChanges(e extent) {
-	// If the piece overlaps what is recorded, its first time belongs to an earlier index and would
-	// look like a fall, so it is left out.
+	// If the piece begins before t.reached, its first time belongs to an index that is recorded
+	// already. Adding that time would look like a fall, so it is left out.
 	if e.From >= t.reached || len(t.stretches) == 0 {
 		t.add(e.First)
 	}
@@ -201,10 +201,11 @@ func (t *timeline) falls() (falls []fall) {
 // fallBetween returns the fall between two lists of stretches, with the times that it puts in
 // doubt. These include the times from low to high, which occur on both sides of the fall.
 //
-// They also reach back to where a clock may have jumped ahead, and forward to where a clock may
-// have caught up. Such a jump looks like a pause that is at least as long as the fall. For example,
-// the times fall by an hour, and there was a pause of an hour or more shortly before. A clock may
-// have jumped ahead in that pause, so all times from its start on are in doubt.
+// The times in doubt also reach back to where a clock may have jumped ahead, and forward to where a
+// clock may have caught up. Such a jump looks like a pause that is at least as long as the fall.
+// For example, take the times 10:00, 10:01, 11:02, 10:03. They fall by 59 minutes, from high 11:02
+// to low 10:03. The pause of 61 minutes after 10:01 is long enough to hide a jump ahead, so the
+// times from 10:01 on are in doubt.
 func fallBetween(before, after []stretch) fall {
 	high, low := before[len(before)-1].last, after[0].first
 	size := high - low

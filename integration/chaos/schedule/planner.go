@@ -86,9 +86,9 @@ func (p *planner) step() (Step, bool) {
 	}
 
 	s.AtLeader = s.AtLeader || p.Alone || first == PauseCut || first == CrashSwitch
-	// Sometimes stop the load, so that the faults meet sleeping groups. A crash is exempt, because
-	// a node reaches its crash point only under load. So is a switch, which is judged by what
-	// happens to the load.
+	// Sometimes stop the load, so that the faults meet sleeping groups. A crash is exempt: it makes
+	// a node die at a chosen place in the code, its crash point, which the node reaches only under
+	// load. A switch is exempt too, because it is judged by what happens to the load.
 	s.Asleep = slices.Contains(p.Kinds, Sleep) && first.Family() != "crash" && !first.Switches() && p.chance(1, 8)
 	s.SlowSyncs = first == SlowSyncs || (!p.Alone && slices.Contains(p.Kinds, SlowSyncs) && p.chance(1, 4))
 	// Status must report a fault only if it is the step's only one, strikes one node and meets a
@@ -199,7 +199,8 @@ func clash(a, b Kind) bool {
 		// of those members, so they must not change in the same step.
 		return true
 	case a == PauseCut, b == PauseCut:
-		// PauseCut tests something only if the other nodes can replace the leader meanwhile.
+		// PauseCut pauses a leader and cuts it off. That tests something only if the other nodes
+		// can replace the leader meanwhile, so no other fault may disturb them.
 		return true
 	case a.Family() == "placement", b.Family() == "placement":
 		// A fault of placement is judged by whether the other nodes go on serving, so no other
@@ -246,12 +247,16 @@ func (p *planner) chooseRanks(s *Step, f Fault) ([]int, bool) {
 		return nil, true
 	case f.Kind == Switch, f.Kind == SourceCutOff, f.Kind == SourceKilled && p.atSecondSite,
 		f.Kind == CrashSwitch && !p.atSecondSite:
-		// if these stop a node, it is at the second site, whose nodes have no ranks
+		// Only the nodes of the first site have ranks, and these faults stop none of them.
+		// SourceKilled stops the nodes of the site that has the tenant, and CrashSwitch stops the
+		// leader of the standby, at the other site. Under the conditions above, that is the second
+		// site in both cases.
 		return nil, true
 	case f.Kind == CutSites && f.Variant != SomeNodes:
 		return all, true
 	case f.Kind == Bridge:
-		// The largest minority, and one more node as the bridge.
+		// Cut off the largest possible minority, such as 2 nodes of 5. The one further node is the
+		// bridge, which still reaches both sides.
 		return all[:1+(s.Members-1)/2], true
 	case class == cutsLinks, f.Kind == CutSites:
 		// A minority of random size.

@@ -9,13 +9,14 @@
 // lost (SourceLost). Both have a dry run, which only makes the checks. A site is "split" while some
 // of its keyspaces have switched and others have not.
 //
-// site, err := failover.Find(ctx, cluster, failover.Choice{SourceLost: true}) ... err =
-// site.Switch(ctx, failover.Options{Request: ops.SwitchRequest{SourceLost: true}})
+//	site, err := failover.Find(ctx, cluster, failover.Choice{SourceLost: true})
+//	...
+//	err = site.Switch(ctx, failover.Options{Request: ops.SwitchRequest{SourceLost: true}})
 //
 // # Files
 //
-// site.go      which keyspaces belong to the site, and calling each of them failover.go  checking
-// all, deciding, switching, and ending the links
+//	site.go      which keyspaces belong to the site, and calling each of them
+//	failover.go  checking all, deciding, switching, and ending the links
 package failover
 
 import (
@@ -117,8 +118,8 @@ func (s *Site) Switch(ctx context.Context, o Options) error {
 			break
 		}
 	}
-	// If the cluster's declaration has chosen the keyspaces, report those that were created at the
-	// source since Find. They would otherwise stay behind unnoticed.
+	// If this cluster is declared to be the standby of the whole source, report the keyspaces that
+	// were created at the source since Find. They would otherwise stay behind unnoticed.
 	if s.declared && ctx.Err() == nil {
 		s.addLatecomers(ctx)
 	}

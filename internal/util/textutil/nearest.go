@@ -5,11 +5,14 @@ import (
 	"strings"
 )
 
-// Nearest returns the known word that given was probably meant to be, or "": one that differs by a
-// typo, else one that shares a part with it, like --port and --base-port.
+// Nearest returns the word in known that the user probably meant when typing the word given, or ""
+// if there is none. It first looks for a word that differs only by a typo. If there is none, it
+// looks for a word that is a part of the typed one or has it as a part, like --port and
+// --base-port.
 func Nearest(given string, known []string) string {
-	// A typo may have up to two changes, or one for every three letters, but must leave at least
-	// one letter of given unchanged. limit is exclusive.
+	// A typo may have up to two changes, or one for every three letters if that is more. But it
+	// must have fewer changes than the typed word has letters. limit is exclusive: for a word of 9
+	// letters it is 4, which allows 3 changes.
 	limit := min(max(2, len(given)/3)+1, len(given))
 	likely := slices.DeleteFunc(slices.Clone(known), func(k string) bool {
 		return tooDistant(given, k)
@@ -23,8 +26,9 @@ func Nearest(given string, known []string) string {
 	return closest(given, related, len(given)+maxWord)
 }
 
-// tooDistant reports whether given, if it has at most three letters, differs too much from word to
-// be a typo of it. Such a short word may have one change, or the same letters in another order.
+// tooDistant is a stricter test for typed words (given) of at most three letters. It reports
+// whether such a word differs too much from word to be a typo of it: it may have only one change,
+// or the same letters in another order. For a longer typed word, the result is always false.
 func tooDistant(given, word string) bool {
 	sorted := func(s string) []byte { return slices.Sorted(slices.Values([]byte(s))) }
 	return len(given) <= 3 && distance(given, word) > 1 && !slices.Equal(sorted(given), sorted(word))
@@ -33,7 +37,8 @@ func tooDistant(given, word string) bool {
 // maxWord is longer than any command or flag.
 const maxWord = 64
 
-// closest returns the known word nearest to given, within less than limit changes.
+// closest returns the word in known with the least distance from the word given. It returns "" if
+// no distance is below limit.
 func closest(given string, known []string, limit int) string {
 	best, word := limit, ""
 	for _, k := range known {
@@ -44,7 +49,8 @@ func closest(given string, known []string, limit int) string {
 	return word
 }
 
-// partOf reports whether part is one of the words of whole, or its beginning.
+// partOf reports whether part is one of the words that hyphens separate in whole, or is a prefix of
+// whole with at least three letters.
 func partOf(part, whole string) bool {
 	return slices.Contains(strings.Split(whole, "-"), part) || (len(part) >= 3 && strings.HasPrefix(whole, part))
 }

@@ -229,8 +229,8 @@ func (w *simulation) drawChanges(leader *pair, n wire.NodeID) wire.ChangeSet {
 		}
 	}
 	if w.rng.IntN(4) == 0 {
-		// Make the set conditional on the index of the current membership. IntN(4)/3 adds 1 in one
-		// draw of four, so that the condition fails.
+		// Make the set valid only if the current membership has the index Base. IntN(4)/3 is 1 in
+		// one draw of four, and 0 otherwise. So one in four of these sets gets a wrong index.
 		set.SetBase = true
 		set.Base = leader.ours.core.Status().Membership.Index + wire.Index(w.rng.IntN(4)/3)
 	}
@@ -242,6 +242,7 @@ func (w *simulation) drawKind(s *state, n wire.NodeID) wire.ChangeKind {
 	kinds := []wire.ChangeKind{wire.ChangeAddLearner, wire.ChangePromote, wire.ChangeRemove, wire.ChangeDemote}
 	switch {
 	case w.rng.IntN(8) == 0:
+		// Keep all kinds, including those that make no sense for n.
 	case s.voting().has(n):
 		kinds = kinds[2:] // remove or demote
 	case s.learners.has(n):
@@ -269,8 +270,8 @@ func (w *simulation) tickAll() {
 	}
 }
 
-// cut cuts p off in both directions, or blocks one direction of one link. blocked[a] is a bit set
-// of the nodes that get nothing from a.
+// cut either blocks the messages from p to one random node, or cuts p off from all nodes in both
+// directions. w.blocked[a] is a bit set of the nodes that get nothing from node a.
 func (w *simulation) cut(p *pair) {
 	if w.rng.IntN(2) == 0 {
 		w.blocked[p.id] |= 1 << w.anyPair().id
@@ -348,9 +349,10 @@ func (w *simulation) converge() {
 	if w.convergesInTime() || w.failure != nil {
 		return
 	}
-	// The reference can get stuck permanently if only nodes that cannot lead know that a membership
-	// change is committed. Our core's election messages carry the commit index, which resolves
-	// that. So count it as an intended difference (a departure), and try again with our messages.
+	// The reference, etcd's raft, can get stuck permanently if only nodes that cannot lead know
+	// that a membership change is committed. Our core does not, because its election messages tell
+	// the other nodes the commit index. So if the network has carried the reference's messages,
+	// count an intended difference (a departure), and try again with our messages.
 	if w.plan.carrier == sideTheirs && w.changeNotHeardOf() {
 		w.countDeparture(depStuckWithoutAdvice)
 		w.plan.carrier = sideOurs

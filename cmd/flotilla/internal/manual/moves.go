@@ -6,8 +6,9 @@ import "strings"
 // to docs/.
 type moveTable map[string]string
 
-// moves keeps the links working that released programs, alerts and charts print.
-// testdata/released.txt lists those links.
+// moves lists the pages and headings that have moved. Released programs, alerts and charts still
+// print links to the old places, and those links must keep working. testdata/released.txt lists
+// them.
 var moves = moveTable{
 	"ARCHITECTURE.md": "internals/architecture.md",
 	"INTERFACES.md":   "reference/interfaces.md",
@@ -35,8 +36,10 @@ var moves = moveTable{
 	"reference/recovery.md#a-majority-is-gone": "disasters.md",
 }
 
-// follow returns the section that a link like Section.Link leads to, or nil. Without an anchor,
-// that is the page.
+// follow returns the section that a link leads to, or nil if there is none. A link has the form of
+// Section.Link, such as "docs/troubleshooting.md#node_down", and root is its prefix "docs/". A link
+// without an anchor leads to the first section of its page. A link to a place that has moved leads
+// to the new place.
 func (m *Manual) follow(link string) *Section {
 	if to, moved := moves[strings.TrimPrefix(link, root)]; moved {
 		return m.follow(root + to)

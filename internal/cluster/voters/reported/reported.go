@@ -64,10 +64,10 @@ func (r Running) Count(g *protocol.GroupStatus) voters.Tally {
 		return t
 	}
 	// The group is not healthy, but the survey was too large to list its replicas. So the tally
-	// above knows only which nodes run, and not which replicas have failed. g.Short still says how
-	// many working voters the group lacks, but not which. For SureMargin assume the worst, which is
-	// that they are others than those that the tally has counted. If the group lacks none, assume
-	// that one voter is uncertain.
+	// above has counted only the voters whose nodes do not run, and misses failed replicas on
+	// running nodes. g.Short says how many working voters the group lacks, but not which ones. For
+	// SureMargin assume the worst: that all g.Short failures come on top of those in the tally. If
+	// g.Short is 0, the group is unhealthy for another reason, so count one voter as uncertain.
 	t.SureMargin -= max(g.Short, 1)
 	if g.Short > 0 {
 		// g.Short counts from the number of voters that the group should have (VotersDue). For

@@ -14,15 +14,20 @@ type Report struct {
 	Err    error
 }
 
-// Reports connects to all endpoints in parallel, asks each for what it knows without asking its
-// peers, and disconnects. It tries once and needs no quorum. The reports follow the order of the
-// endpoints. Nodes merge them into a survey of their cluster; programs want StatusOf.
+// Reports returns each endpoint's report: the status that the node knows without asking its peers.
+// It connects to all endpoints in parallel, asks each once, and disconnects. It needs no quorum.
+// The reports are in the order of the endpoints.
+//
+// Nodes use Reports to make a survey, which is the status of the whole cluster, merged from the
+// reports of all nodes. Other programs should call StatusOf, which returns such a survey.
 func Reports(ctx context.Context, cfg Config) ([]Report, error) {
 	c, err := newClient(cfg)
 	if err != nil {
 		return nil, err
 	}
+	// Accept a node of any cluster. It is left to the caller to compare the cluster ids.
 	c.anyCluster = true
+	// Take over the resolved host names that the caller may have put into ctx.
 	c.dnsCache.Add(dnscache.EntriesOf(ctx))
 	reports := make([]Report, len(cfg.Endpoints))
 	var asking sync.WaitGroup
@@ -36,9 +41,9 @@ func Reports(ctx context.Context, cfg Config) ([]Report, error) {
 	return reports, nil
 }
 
-// trySurvey turns own, the status of one node, into a survey, which merges the reports of all
-// nodes. It asks the node that gave own, which need not be an endpoint. If that fails, it
-// returns own.
+// trySurvey returns a survey of the cluster if it can get one, and otherwise own, which is the
+// status of a single node. It asks the node that own came from. That node need not be one of the
+// configured endpoints, so it is searched among all addresses that the client knows.
 func (c *Client) trySurvey(ctx context.Context, own *Status) Status {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()

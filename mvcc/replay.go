@@ -86,6 +86,7 @@ func (d *draft) replay(message []byte) (err error) {
 		default:
 			err = mvccwire.ErrMalformed
 		}
+		// If the draft's changes take too much memory, move them to the file, without a commit.
 		d.spillIfFull()
 	}
 	return err
@@ -117,10 +118,13 @@ func (d *draft) replayChunk(item mvccwire.Fields) error {
 	case err != nil || chunk.Revision < 0:
 		return mvccwire.ErrMalformed
 	case chunk.Revision == 0:
+		// The chunk has the users and roles.
 		apply = d.replaceUsers
 	case chunk.Revision <= d.Revision:
+		// The keyspace has this revision already.
 		return nil
 	case chunk.Revision > d.Revision+1:
+		// A revision before this one is missing.
 		return mvccwire.ErrOutOfOrder
 	}
 	if item.Number == linkwire.ItemWhole {
@@ -217,8 +221,10 @@ func (d *draft) replayGrant(id, ttl int64) error {
 	case !found && d.head.freeBytes() < leaseOverhead:
 		return mvccwire.ErrNoSpace
 	case !found:
+		// The lease is new. It is counted here, and stored below.
 		d.leases++
 	case l.TTL == ttl:
+		// The lease exists, and needs no correction.
 		return nil
 	}
 	d.restampLease(Lease{ID: id, TTL: ttl})

@@ -2,10 +2,11 @@ package multiraft
 
 import "sync"
 
-// A read of a machine's file can hang in a concurrent query, or in a call that the engine knows
-// nothing of, such as that of a watch. The duration of the whole call proves nothing, because its
-// caller chose how much to read. So the machine marks each single read, and the engine watches
-// those reads as it watches its own calls.
+// The engine reports a state machine as stuck if a call into it hangs. That does not reveal every
+// hanging read of the machine's file. Such a read may be part of a concurrent query, which may
+// rightly take long if its caller has asked for much. Or it may be part of a call that bypasses the
+// engine, as when a watch reads events. So the machine marks the beginning and the end of each
+// single read, and the engine times those reads as it times its own calls.
 
 // FileMachine is a state machine that reads a file of its own.
 type FileMachine interface {
@@ -17,12 +18,15 @@ type FileMachine interface {
 	Attach(beginRead func() (end func()))
 }
 
-// methodRead stands for such a read among the names of methods.
+// methodRead is the value of machineCall.method for one read of a FileMachine's file. Reports of a
+// stuck machine show it in place of a method's name.
 const methodRead = "a read of its file"
 
-// fileRead is a read in progress. They are pooled, because a scan makes thousands.
+// fileRead is a read in progress. fileReads keeps them for reuse, because a scan of many keys makes
+// thousands of reads.
 type fileRead struct {
 	machineCall
+	// end is the method value of finish. It is made only once, so that a read allocates nothing.
 	end func()
 }
 

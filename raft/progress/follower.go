@@ -50,7 +50,8 @@ type Follower struct {
 	// Late says that the follower answered its last read round only after a majority had. A read
 	// round is a round of heartbeats by which the leader confirms linearizable reads.
 	Late bool
-	// Unfit says that the follower's last heartbeat reply declined the leadership.
+	// Unfit says that the follower does not want to become leader, according to its last heartbeat
+	// reply. It still votes and replicates as any other.
 	Unfit bool
 	// QuietNotices says that the follower accepts commit notices, which are empty appends that it
 	// does not acknowledge. It is false for releases up to 0.3, which do not know them.
@@ -124,7 +125,7 @@ func (f *Follower) Window() *Window { return &f.window }
 // Quiet returns how many ticks ago the follower was last heard.
 func (f *Follower) Quiet() int { return f.quietTicks }
 
-// Told returns the commit index last sent to the follower in an append.
+// Told returns the commit index that the leader has last sent to the follower in an append.
 func (f *Follower) Told() wire.Index { return f.sentCommit }
 
 // Commit returns the commit index that the follower reported last.
@@ -140,7 +141,8 @@ func (f *Follower) Round() uint64 { return f.round }
 // Sending returns the index of the snapshot that is being sent to the follower, 0 for none.
 func (f *Follower) Sending() wire.Index { return f.pendingSnapshot }
 
-// Silent returns the ticks since the last report on the snapshot being sent.
+// Silent returns how many ticks ago the sending of the current snapshot began or last reported
+// progress. Unlike Quiet, it says nothing about messages from the follower.
 func (f *Follower) Silent() int { return f.snapshotIdleTicks }
 
 // Tick advances the counters that Quiet and Silent return.
@@ -164,7 +166,8 @@ func (f *Follower) AnsweredRound(r uint64) { f.round = max(f.round, r) }
 // awaits its answer.
 func (f *Follower) Probing() bool { return f.state == Probe && !f.probeSent }
 
-// Again reports whether an earlier probe of the same index has had no answer.
+// Again reports whether the next probe is a repetition, because an earlier probe of the same index
+// has had no answer.
 func (f *Follower) Again() bool { return f.probeRetried }
 
 // Room returns the free space in the window: how many bytes of entries may be sent to the follower

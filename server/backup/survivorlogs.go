@@ -103,8 +103,9 @@ type backupEnd struct {
 	held bool
 }
 
-// findInSurvivorLogs sets the field held in each of the ends that some survivor's log holds. It
-// asks each node about many groups in one call, up to perGossip of them.
+// findInSurvivorLogs checks, for each of the ends, whether some survivor's log has every write that
+// the backup has. It stores the result in the end's field held. It asks each node about many groups
+// in one call, at most perGossip of them.
 func (s *Shipper) findInSurvivorLogs(ctx context.Context, ends []*backupEnd) error {
 	asked := map[flotilla.NodeID][]logEntry{}
 	byGroup := map[flotilla.GroupID]*backupEnd{}
@@ -118,13 +119,16 @@ func (s *Shipper) findInSurvivorLogs(ctx context.Context, ends []*backupEnd) err
 	for node, entries := range asked {
 		for some := range slices.Chunk(entries, perGossip) {
 			reply, err := entriesService.Call(ctx, s.host, node, logEntries{some})
-			// A stale epoch means that group 0 has just got a leader, so try again.
+			// The error CodeStaleEpoch means that group 0 has just got a new leader, which has
+			// raised the cluster's epoch. Try again until this node has caught up with that.
 			for flotilla.CodeOf(err) == wire.CodeStaleEpoch && syncutil.Sleep(ctx, pollInterval) == nil {
 				reply, err = entriesService.Call(ctx, s.host, node, logEntries{some})
 			}
 			// A node may be unable to describe its log, for example if it runs a version before
-			// 0.5. If the caller has set keptUpTo, assume that the log is committed up to that
-			// index. Give the log the highest possible term, which passes any comparison of terms.
+			// 0.5. keptUpTo, unless it is 0, is the index that the survivors' log is known to
+			// reach. Only the recovery of a single group sets it, so it is enough to look at the
+			// first group. Make up an answer with a log that is committed up to that index. Give
+			// the log the highest possible term, which passes any comparison of terms.
 			if c := byGroup[some[0].Group]; err != nil && c.keptUpTo != 0 {
 				reply.Of = []logEntry{{Group: c.group, Commit: c.keptUpTo, Last: c.keptUpTo, LastTerm: wire.MaxNumber}}
 			} else if err != nil {

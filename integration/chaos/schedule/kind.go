@@ -197,7 +197,8 @@ type traits struct {
 	family string
 	class  class
 	// weight is the kind's relative frequency. The planner deals kinds from a shuffled deck, which
-	// has this many cards of the kind.
+	// has this many cards of the kind. Upgrade and Sleep have the weight 0, because they are not
+	// dealt but planned separately.
 	weight int
 	// shortest and longest bound how long the fault lasts (Fault.For), in seconds.
 	shortest, longest float64

@@ -18,6 +18,11 @@ import (
 // survivor with the most up-to-date replica, called the source. A data group is any group but
 // group 0.
 //
+// The tags max, cut and record on the fields are for package record, which encodes the messages.
+// max and cut name a limit on a field's size. A reader refuses a field above its limit. With cut,
+// the writer shortens the field to fit. An optional field is left out if it and all later ones are
+// zero.
+//
 // PlanRecovery and Recover are for group 0. They work at any upgrade level, because the level
 // cannot be raised without that group.
 var (

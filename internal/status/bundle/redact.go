@@ -7,8 +7,9 @@ import (
 	"flotilla/internal/util/textutil"
 )
 
-// RedactedJSON encodes v with every string redacted, so that a field which is added to the status
-// later is covered too.
+// RedactedJSON encodes v as JSON, and removes from every string the parts that may be keys, values
+// or credentials (textutil.Redact). It works on the encoded text and not on chosen fields of v, so
+// a field that is added to the cluster's status later is covered too.
 func RedactedJSON(v any) ([]byte, error) {
 	rest, err := json.Marshal(v)
 	out := make([]byte, 0, len(rest)+1)

@@ -9,8 +9,8 @@ import (
 	"flotilla/internal/util/textutil"
 )
 
-// Peer is the client's end of one connection. It is made once, so that a request formats and
-// allocates nothing.
+// Peer describes the client at the other end of one connection. It is made once for the connection,
+// so that recording a request need not format or allocate anything.
 type Peer struct {
 	identity Identity
 	port     uint16
@@ -20,7 +20,8 @@ type Peer struct {
 	counted atomic.Bool
 }
 
-// NewPeer returns the Peer of a connection. The User of id is the name of its certificate.
+// NewPeer returns the Peer of a connection from the client's given port. id.User must be the name
+// in the client's certificate, if it has one.
 func (r *Recorder) NewPeer(id Identity, port uint16) *Peer {
 	id = Identity{
 		User:   printable(id.User),
@@ -41,28 +42,29 @@ func printable(text string) string {
 	return string(escaped)
 }
 
-// Request is a request that has ended, or the latest part of a stream. A Table keeps none of
-// its slices.
+// Request describes a request that has ended, or the latest part of a stream. It is given to a
+// Table, which holds the records of one keyspace's clients. The Table keeps none of its slices.
 type Request struct {
 	Peer *Peer
 	// Login is the user who has logged in, if any.
 	Login  string
 	Method string
-	// Key and End are the range as etcd gives it.
+	// Key and End are the range of keys that the request names, like key and range_end in etcd's
+	// API.
 	Key, End []byte
 	Counts
 	Ended time.Time
 }
 
-// Detach copies the range as far as it is recorded, so that r no longer keeps the client's message
-// in memory.
+// Detach replaces Key and End by copies, so that r no longer keeps the client's whole message in
+// memory. Of a long key, it copies only the beginning that a record needs.
 func (r *Request) Detach() {
 	r.Key = append([]byte(nil), clipped(r.Key)...)
 	r.End = append([]byte(nil), clipped(r.End)...)
 }
 
-// clipped cuts a key to one byte more than is shown. The extra byte tells keyText that the key
-// goes on.
+// clipped cuts a key to maxKeyBytes, the length that is shown to operators, plus one byte. By that
+// extra byte keyText, which formats the key, can tell that the key goes on.
 func clipped(key []byte) []byte { return key[:min(len(key), maxKeyBytes+1)] }
 
 // clientHash returns a hash of the client's identity. The seed is random, so no client can choose a

@@ -36,7 +36,8 @@ func addDeparture(id, what, why string) departure {
 //   - A "change" is a change of the membership, and a "set" is several of them in one entry.
 //   - A "round" is the exchange of heartbeats that confirms the leadership for reads.
 //
-// The byte limits of appends and windows are not compared; they are unlimited on both sides.
+// The limits on the bytes of one append, and of all unacknowledged appends to a follower, are not
+// compared. Both sides run without them.
 var (
 	depCommitAdvice = addDeparture(
 		"commit-advice",
@@ -58,11 +59,15 @@ var (
 		"a candidate that learns that it is no voter any more becomes follower; the reference keeps campaigning (here: it loses)",
 		"not campaigning is always safe",
 	)
+	// "electable" below is Core.electable, which says whether a node may campaign. A candidate that
+	// has enough votes checks it once more before it goes on.
 	depCountAtChange = addDeparture(
 		"count-at-change",
 		"a change of the voters counts a candidate's votes again at once; the reference at the next answer (here: counts again)",
 		"the votes are counted by the membership in effect, and electable is asked again",
 	)
+	// Both sides send the same promise, but at different steps, because they wait for different
+	// writes to become durable. "To say" means to send a message, here and below.
 	depHeldLonger = addDeparture(
 		"held-longer", "one side says at an earlier step what the other holds until a later write is durable",
 		"each promise waits for what it vouches for; the reference waits for its newest write, ours for the one that matters",
@@ -89,6 +94,8 @@ var (
 		"the reference tells a promise of an earlier term after the term rose; ours is dropped",
 		"its receiver ignores it, or it is lost",
 	)
+	// A "notice", here and in the next departure, is a reply whose only purpose is to tell a node
+	// with an outdated term the current one.
 	depNoticeShape = addDeparture(
 		"notice-shape",
 		"an old leader is told the new term by an empty heartbeat reply; by an acknowledgement of 0 in the reference",
@@ -153,6 +160,9 @@ var (
 		"a joint configuration is left as soon as a transfer of leadership is over; the reference waits for the next entry to be applied (here: asked to leave)",
 		"any moment is right once the joint configuration is in effect and an entry of the term is committed",
 	)
+	// A group can be unable to elect a leader if the only nodes that know of a committed membership
+	// change may not campaign. Our election messages spread that commit index, and the reference's
+	// do not.
 	depStuckWithoutAdvice = addDeparture(
 		"stuck-without-advice",
 		"if only nodes that may not lead know that a change is committed, nobody is elected by the reference's messages any more; by ours somebody is (here: ours carry the rest)",
@@ -168,6 +178,8 @@ var (
 		"a heartbeat's commit index counts only as far as the log has been compared with this leader's since it became ours (here: cut for the reference)",
 		"a lower commit index is always safe; the leader tells it again with an append",
 	)
+	// This departure and the next two concern only when appends are sent, which Raft leaves to the
+	// implementation ("taste"). What the appends contain is still checked.
 	depEmptyAppend = addDeparture(
 		"empty-append",
 		"one side sends an append without entries that the other does not, for the commit index or to probe",

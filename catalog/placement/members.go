@@ -62,7 +62,7 @@ func (p *planner) mayLead(g *plannedGroup, node *plannedNode) bool {
 }
 
 // rank is a list of criteria by which nodes are compared, the most important first. The first
-// element that differs decides.
+// element that differs decides. Its length is that of the longest list, the one in bestCandidate.
 type rank [7]int
 
 func (a rank) below(b rank) bool { return slices.Compare(a[:], b[:]) < 0 }
@@ -80,10 +80,12 @@ func (g *plannedGroup) replicasOn(node *plannedNode) int {
 	return node.replicas * boolToInt(!g.isGroup0)
 }
 
-// bestCandidate returns the best node to add to members in g: an eligible node that is not among
-// them, or nil if there is none. If the argument without is not NoNode, the new node replaces that
-// member. The lowest id wins a tie. A node that has a read replica (a permanent learner) of g is
-// taken only if it is better in some other way than by its number of replicas.
+// bestCandidate returns the best node to add to the given members of g, or nil if there is none. It
+// considers the nodes that may be given replicas (eligible) and are not in members. If the argument
+// without is not NoNode, the new node replaces that member. The lowest id wins a tie.
+//
+// A node that has a read replica (a permanent learner) of g loses against an otherwise equal node,
+// even if that node has more replicas.
 func (p *planner) bestCandidate(g *plannedGroup, members []wire.NodeID, without wire.NodeID) (best *plannedNode) {
 	var lowest rank
 	for i := range p.nodeTable {
@@ -93,8 +95,9 @@ func (p *planner) bestCandidate(g *plannedGroup, members []wire.NodeID, without 
 		}
 		// Read replicas exist only in data groups, and from upgrade level 3 on (Upgraded).
 		isReadReplica := !g.isGroup0 && p.v.Upgraded && slices.Contains(g.learners, s.id)
-		// The lowest rank wins. Disk space does not count for group 0, which is on every
-		// node anyway.
+		// The lowest rank wins. A node is full if it has no disk space for another replica. It is
+		// unstable if it keeps failing, or is back from an outage while other nodes of that outage
+		// are still down. Disk space does not count for group 0, which is on every node anyway.
 		r := rank{
 			boolToInt(s.down), boolToInt(s.full && !g.isGroup0),
 			p.zoneCost(g, members, without, s),
@@ -111,9 +114,11 @@ func (p *planner) bestCandidate(g *plannedGroup, members []wire.NodeID, without 
 }
 
 // removalRank ranks the voter n of g for removal; the voter with the highest rank is removed first.
-// A voter that is down goes first even if the spread suffers. The spread is corrected when the node
-// is back, and meanwhile the group needs voters that work. Among equals in these respects, a node
-// that is only planned as a voter goes before one that really votes. In a tie, the leader stays.
+// The criteria are, in order: the node is dead, it is down, it has a high zone cost, it is only
+// planned as a voter and does not vote yet, it has many replicas, and it is not the leader.
+//
+// So a voter that is down goes first even if that leaves the others badly spread over the zones.
+// That is corrected when the node is back, and meanwhile the group needs voters that work.
 func (p *planner) removalRank(g *plannedGroup, voters []wire.NodeID, n wire.NodeID) rank {
 	voter := p.nodeTable.find(n)
 	return rank{
@@ -133,8 +138,9 @@ func (p *planner) removalRank(g *plannedGroup, voters []wire.NodeID, n wire.Node
 // A group without a majority (its quorumMargin is not positive) is skipped. It could not change its
 // members, and would only hold up the move of another group.
 func (p *planner) findReplacement(g *plannedGroup, voters []wire.NodeID) (from wire.NodeID, to *plannedNode) {
-	// Without zones and dead nodes, only group 0 can need a replacement, because it also replaces
-	// voters that are down and not yet dead.
+	// A node is dead once it has been down for so long that its voters are to be replaced. Without
+	// zones and dead nodes, only group 0 can need a replacement, because it does not wait that
+	// long: deadFor is true for it once a node is down for longer than a restart takes.
 	nothingToGain := !p.zoned && !p.anyDead && !g.isGroup0
 	if nothingToGain || p.nodeTable.quorumMargin(g.Members.Voters) <= 0 {
 		return wire.NoNode, nil
@@ -155,6 +161,7 @@ func (p *planner) findReplacement(g *plannedGroup, voters []wire.NodeID) (from w
 		if !voter.deadFor(g) && ((candidate.unstable && !g.isGroup0) || p.zoneCost(g, voters, n, candidate) >= zoneCost) {
 			continue
 		}
+		// Of the voters that can be replaced, choose the one that should be removed first.
 		if r := p.removalRank(g, voters, n); to == nil || !r.below(highest) {
 			from, to, highest = n, candidate, r
 		}

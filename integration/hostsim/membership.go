@@ -7,26 +7,30 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Membership is the part of a plan about nodes and groups that come and go. If Managed is set,
-// stewards place the groups as in the product, and Plan.ChangeInterval is how often an operator
-// moves one. Otherwise members change at random, bypassing the catalog.
+// Membership is the part of a Plan, the settings of one simulated run, that says how nodes and
+// groups come and go.
 type Membership struct {
+	// Managed says that stewards place the replicas, as in the product. Plan.ChangeInterval is then
+	// how often the simulated operator moves a group. Otherwise the members of groups change at
+	// random, bypassing the catalog.
 	Managed bool
 	// Spare counts the data groups that may be made, and deleted, while the cluster runs.
 	Spare int
-	// These are mean times between faults. JoinInterval is for nodes that join, LeaveInterval for
-	// nodes that are removed, LossInterval for nodes that lose their disk or are removed by force,
-	// and GroupInterval for groups that are created or deleted.
+	// These are mean times between faults, and 0 means never. JoinInterval is for nodes that join,
+	// LeaveInterval for nodes that are removed, LossInterval for nodes that lose their disk or are
+	// removed by force, and GroupInterval for groups that are created or deleted.
 	JoinInterval, LeaveInterval, LossInterval, GroupInterval time.Duration
-	// StaleDirs is the rate of lost data directories that run once more after their node was
-	// admitted with another one.
+	// StaleDirs says how many of a thousand lost data directories the simulation keeps. A node may
+	// run from such an old directory once more, after the cluster has admitted it with a new one.
 	StaleDirs int
-	// Reverts is the rate of losses in which the disk goes back in time instead.
+	// Reverts says in how many of a thousand losses the simulation tries to put the disk back to an
+	// earlier state, instead of wiping it.
 	Reverts int
 }
 
-// drawMembership uses its own random source, so that changing it does not change the rest of a
-// seed's plan.
+// drawMembership fills p.Membership with random values. It leaves a run unmanaged if the run has no
+// faults or fewer than three replicas, and in 350 of a thousand other cases. It has its own random
+// source, so that a change here does not alter the rest of a seed's plan.
 func (p *Plan) drawMembership() {
 	r := rand.New(rand.NewPCG(p.Seed, 0xa0761d6478bd642f))
 	if p.FaultFree || p.Replicas < 3 || chance(r, 350) {
@@ -46,5 +50,6 @@ func (p *Plan) drawMembership() {
 	p.Reverts = pick(r, 0, 300, 700)
 }
 
-// groups is one more than the highest id of a group in this run.
+// groups returns the number of group ids in this run, including that of group 0. That is one more
+// than the highest id.
 func (p *Plan) groups() wire.GroupID { return wire.GroupID(p.Groups + p.Spare + p.Imported + 1) }

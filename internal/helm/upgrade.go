@@ -28,10 +28,10 @@ func refuseOlderImage(ctx context.Context, nodes Nodes) error {
 // finalize raises the cluster to r.UpgradeLevel, the chart's value "upgradeLevel", once all pods
 // run a version that knows that level. The value 0 asks for nothing.
 //
-// A finalized upgrade cannot be rolled back. So finalize never goes beyond the value: one that is
-// left over from an earlier upgrade must not finalize the next upgrade too. FinalizeUpgrade always
-// goes to the highest level that the nodes know (Top), so finalize calls it only if that is the
-// level in the value.
+// A finalized upgrade cannot be rolled back, so finalize never goes beyond r.UpgradeLevel. For
+// example, a 4 that is left in the chart's values must not finalize a later upgrade to level 5. But
+// FinalizeUpgrade takes no level, and always goes to the highest that the nodes know, u.Top. So
+// finalize calls it only if r.UpgradeLevel, u.Top and this program's level.Top are all equal.
 func (r *Release) finalize(ctx context.Context, pods int) error {
 	if r.UpgradeLevel == 0 {
 		return nil

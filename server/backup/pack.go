@@ -21,12 +21,12 @@ const (
 	maxPackBytes   = 16 << 20
 	maxShareBytes  = 4 << 20
 	retryPackBytes = 64 << 10
-	// maxPackedBase is the size of the largest keyspace whose base goes into a pack.
+	// maxPackedBase is the size of the largest keyspace whose base (full copy) goes into a pack.
 	maxPackedBase = 256 << 10
-	// A keyspace gets a new base (full copy) when the commands since the last base are as large as
-	// the keyspace, and at least minRenewal bytes. This bounds the time of a restore. It also gets
-	// one when the last base is older than a quarter of the retention period or than maxBaseAge, so
-	// that the old base can be deleted in time.
+	// minRenewal and maxBaseAge decide when a keyspace gets a new base. It gets one when the
+	// commands since the last base are larger than both the keyspace and minRenewal bytes. This
+	// bounds the time of a restore. It also gets one when the last base is older than a quarter of
+	// the retention period or than maxBaseAge, so that the old base can be deleted in time.
 	minRenewal = 4 << 20
 	maxBaseAge = 7 * 24 * time.Hour
 	// putTimeout bounds the upload of a pack.
@@ -158,6 +158,7 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 		at, known, since := s.tracker.position(id)
 		beingCreated := machine == nil && g.Hosted(s.host.NodeID())
 		beingImported := g.Name == "" && machine != nil && !isDeleted(view, id)
+		// Skip the group without marking it idle, so that a later round considers it again.
 		if beingCreated || beingImported {
 			return
 		}
@@ -196,15 +197,18 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 			!s.isUnverified(id) &&
 			(leads || (overdue && r.Leader == wire.NoNode) || s.tracker.hasTakenOver(id, time.Now().UnixMilli()))
 		// A life is one history of the cluster in the bucket. Life is set if the bucket has an
-		// earlier life of this cluster. That life may have later writes than this replica. A
-		// restore would nevertheless take a first base in the new life for the newest state. So
-		// only a leader that reaches a majority may ship that base.
+		// earlier life of this cluster. A restore takes a keyspace's first base in the new life for
+		// its newest state, even if the earlier life has later writes. A lagging replica could hide
+		// those writes in that way. So only a leader that reaches a majority may ship the first
+		// base.
 		if ships && !known && t.settings.Life != "" {
 			ships = leads && hasMajority(r.Voters, s.host.Reached())
 		}
 		if ships {
 			list = append(list, dueKeyspace{group: g, machine: machine})
 		} else if !leads {
+			// The Shipper polls this list, and starts a round if this node becomes the leader of
+			// one of these keyspaces.
 			s.ledElsewhere = append(s.ledElsewhere, id)
 		}
 		// Another node may have shipped the overdue commands, or the first base, without this node
@@ -265,6 +269,8 @@ func (s *Shipper) addKeyspace(p *pack, t *target, due dueKeyspace) error {
 	}
 
 	now := time.Now().UnixMilli()
+	// The section has the commands after the log index From, up to To. First and Last are times in
+	// Unix milliseconds.
 	e := extent{
 		Kind:     kindChanges,
 		Group:    at.Group,
@@ -354,10 +360,10 @@ func (s *Shipper) baseOf(c mvcc.Capture, at position, restart bool) (extent, pos
 		first = min(cmp.Or(s.namedAt(at.Group), since), now)
 	}
 
-	// The new BaseAt must be later than that of any earlier base, even if this node's clock says
-	// otherwise. An earlier base may have been dated by a clock that was ahead, and the audit may
-	// have found one missing. If the new base were not later, it would not count as their
-	// replacement, and each round would ship another.
+	// BaseAt is the time of the keyspace's last base. A base replaces an earlier one only if its
+	// BaseAt is later, or else each round would ship another. But the earlier base may have been
+	// dated by a clock that was ahead. For example, if it has 1000 and now is 900, the new base
+	// gets 1001. The same holds for a base that the audit has found missing.
 	if at.BaseAt > now {
 		at.BaseAt++
 	}

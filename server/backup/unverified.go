@@ -59,9 +59,9 @@ func (s *Shipper) verifyPieces(ctx context.Context, t *target, unverified []unve
 		}
 
 		at, known, _ := s.tracker.position(last.Group)
-		// at is the group's position, if that is known. A case that returns has found a fork. A
-		// case that continues leaves the piece for a later try. The other cases accept the piece,
-		// and it is removed below.
+		// at is the group's position, if that is known. here says that this node has a replica, r.
+		// A case that returns has found a fork. A case that continues leaves the piece for a later
+		// try. The other cases accept the piece, and it is removed below.
 		switch r, here := s.host.Replica(last.Group); {
 		case (known && at.Index >= last.To) || isDeleted(s.host.View(), last.Group):
 			// A node remembers shipping the piece, or the group is gone.
@@ -80,9 +80,10 @@ func (s *Shipper) verifyPieces(ctx context.Context, t *target, unverified []unve
 		case s.wasOverwritten(pending) || (known && s.hasFewerCommands(last, at)):
 			return fmt.Sprintf("its %s had other commands at %s", last.subject(), formatTime(last.Last))
 		case (!known || s.hasCompacted(at)) && t.settings.Series == s.seriesAtStart:
-			// The piece matches, but the position is lost, or the log does not reach back to it.
-			// Continue shipping from the end of the piece. The exception is a backup that has been
-			// begun anew since this node started, which shows as another Series.
+			// The piece matches, but shipping cannot go on from the position: it is lost, or the
+			// log does not reach back to it. So go on from the end of the piece. Do not do that if
+			// the backup has been begun anew since this node started, which gives it another
+			// Series. Every keyspace must then upload a new full copy.
 			s.resume(t, last)
 		}
 		s.forkDetector.mu.Lock()
@@ -161,8 +162,12 @@ func (w *abortingWriter) Write([]byte) (int, error) {
 //
 // It finds the log's last command at or before the piece's end. Without a fork, that is the piece's
 // last command, and was proposed no later than the piece's time. It is taken for another command if
-// it was proposed after the node started, or more than maxClockSkew after the piece's time. A piece
+// it was proposed after the node started, or at least maxClockSkew after the piece's time. A piece
 // from after the node's start is never judged to be overwritten.
+//
+// For example, a piece ends at index 50 at 10:00, and the node started at 10:20. If the log's
+// command at index 50 was proposed at 10:25, it cannot be the one in the piece. If the node started
+// only at 14:00, any time from 11:00 on shows that.
 func (s *Shipper) wasOverwritten(pending unverifiedPiece) bool {
 	// Elections add entries without commands, so search back through up to this many entries.
 	// Commands(index-1, index, 1) reads just the entry at index.

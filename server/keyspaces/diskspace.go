@@ -133,7 +133,8 @@ func (disk *diskSpace) admit(ctx context.Context, g flotilla.GroupID, voterIDs [
 		//     may give it another.
 		//
 		// The first command after a survey (spent is 0) may exceed the share by up to MaxCommand,
-		// so that large and small commands are refused from the same point on.
+		// the size of the largest command. Otherwise a small share would refuse large commands
+		// while small ones still pass. This way, all are refused once the headroom is gone.
 		short := !quorumHasSpace(disk.reports, g, voterIDs, func(headroom int64) bool {
 			return headroom > 0 && size <= share(headroom)+MaxCommand
 		})
@@ -155,7 +156,8 @@ func (disk *diskSpace) admit(ctx context.Context, g flotilla.GroupID, voterIDs [
 		// confirmed the shortage.
 		surveyDone := disk.surveyDone
 		if surveyDone == nil || (short && waited) {
-			// Refuse, unless no survey has ever finished.
+			// Refuse the bytes. The exception is that no survey has ever finished: nothing is known
+			// of the disks then, and the write is admitted.
 			return disk.reports == nil
 		}
 
@@ -193,8 +195,9 @@ func (disk *diskSpace) beginSurvey() {
 }
 
 // survey asks all nodes for their headroom, and stores their reports. before has the previous
-// reports. spent is the growth that was admitted before the survey began. The new reports include
-// that growth, so it is taken off disk.spent at the end.
+// reports. spent is the value of disk.spent when the survey began. The new reports include that
+// growth, so it is taken off disk.spent at the end. For example, if disk.spent was 8 MiB and has
+// risen to 9 MiB during the survey, 1 MiB counts against the new reports.
 func (disk *diskSpace) survey(before map[flotilla.NodeID]diskReport, spent int64) {
 	ctx, cancel := context.WithTimeout(disk.node.ctx, surveyTimeout)
 	defer cancel()
@@ -391,6 +394,8 @@ func volumesOf(dir string, freeSpace func(string) (int64, error)) (volumes []vol
 // Each maintenance operation frees what it replaces, and an operation that finds no space is
 // refused or tried again. So space for the costliest operation of one keyspace is enough for all.
 func (v volume) headroomLeft(keyspaces []mvcc.Footprint, used flotilla.DiskUsage) int64 {
+	// keep is the free space that growth must not use. files is the size of all keyspaces' files
+	// once they are written in full, and largest is that of the largest file.
 	keep := int64(logReserve)
 	var files, largest int64
 	for _, f := range keyspaces {

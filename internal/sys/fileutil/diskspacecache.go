@@ -5,16 +5,17 @@ import (
 	"time"
 )
 
-// An answer may be reused for cacheTime if it is at least plentyBytes above the reserve. No disk
-// can write that much in that time.
+// CachedFreeSpace reuses a measurement for cacheTime if it has found at least plentyBytes more free
+// space than the reserve. That is safe, because no disk can write plentyBytes within cacheTime.
 const (
 	plentyBytes = 1 << 30
 	cacheTime   = 10 * time.Millisecond
 )
 
-// CachedFreeSpace wraps ask for a caller that checks before every commit. While a directory has far
-// more than reserve bytes free, the answer is reused for a moment. Nearer to the reserve, and after
-// an error, every call asks.
+// CachedFreeSpace adds a cache to the function ask, which measures the free bytes on a directory's
+// disk. It is meant for a caller that checks before every commit that reserve bytes are still free.
+// While far more than that is free, the last result is reused for a moment. Otherwise every call
+// measures anew. Errors are not cached.
 func CachedFreeSpace(ask func(dir string) (int64, error), reserve int64) func(dir string) (int64, error) {
 	var last struct {
 		sync.Mutex

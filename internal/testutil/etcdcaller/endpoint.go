@@ -14,7 +14,8 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// Endpoint is a port of a node, with the TLS configuration of its client, or nil.
+// Endpoint says how a test's client reaches one port of a node in a test cluster. TLS is the
+// client's configuration, or nil for a connection without TLS.
 type Endpoint struct {
 	Cluster *etcdtest.Cluster
 	Addr    string
@@ -26,7 +27,8 @@ func At(c *etcdtest.Cluster, addr string, conf *tls.Config) Endpoint {
 	return Endpoint{Cluster: c, Addr: addr, TLS: conf}
 }
 
-// Dial connects under a host name, or by address if host is empty.
+// Dial returns a gRPC connection to d.Addr, which is closed when the test ends. If host is not
+// empty, the client presents it as the server's name (gRPC's authority), in place of the address.
 func (d Endpoint) Dial(t *testing.T, host string) *grpc.ClientConn {
 	security := insecure.NewCredentials()
 	if d.TLS != nil {
@@ -41,7 +43,9 @@ func (d Endpoint) Dial(t *testing.T, host string) *grpc.ClientConn {
 	return conn
 }
 
-// DialHTTP1 returns a dialer that does the TLS itself, if the endpoint has any.
+// DialHTTP1 returns a dial function for an http.Transport. The function ignores the address that it
+// is given, and connects to d.Addr. If d.TLS is set, it also does the TLS handshake, with host as
+// the server's name, or with the host of d.Addr if host is empty.
 func (d Endpoint) DialHTTP1(host string) func(context.Context, string, string) (net.Conn, error) {
 	return func(ctx context.Context, _, _ string) (net.Conn, error) {
 		conn, err := d.Cluster.DialTCP(ctx, d.Addr)

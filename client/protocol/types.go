@@ -11,26 +11,31 @@ const ALPN = "flotilla-client/1"
 const (
 	VersionMin Version = 1
 	VersionMax Version = 7
-	// VersionTransfers is the first one in which a status may have transfers.
+	// VersionTransfers is the first version in which a status may list the snapshots that a node is
+	// sending or receiving.
 	VersionTransfers Version = 2
 	// VersionOpenAdmin is the first version in which a server answers an unknown AdminOp with an
 	// error. An older server closes the connection, which would leave the outcome of every request
 	// on it unknown.
 	VersionOpenAdmin Version = 3
-	// VersionSurvey is the first version with KindReport and KindSurvey.
+	// VersionSurvey is the first version with the requests for one node's report on the cluster
+	// (KindReport) and for the merged reports of all nodes (KindSurvey).
 	VersionSurvey Version = 3
 	// VersionKeyspaces is the first version with keyspaces.
 	VersionKeyspaces Version = 4
 	// VersionAccess is the first version that can read and change who may access a keyspace. It
 	// also has settings and zones.
 	VersionAccess Version = 5
-	// VersionCommands is the first version with KindCommand.
+	// VersionCommands is the first version with KindCommand, the request for an administrative
+	// command that is identified by its name.
 	VersionCommands Version = ops.CommandsSince
-	// VersionFacts is the first version in which a finding may have Facts.
+	// VersionFacts is the first version in which a finding, a problem that a status reports, may
+	// have the field Facts. That field lets flotilla merge findings without reading their text.
 	VersionFacts Version = 7
 )
 
-// Version is a version of the protocol, agreed on in the hellos.
+// Version is a version of the protocol. Client and server agree on one in the first frames of a
+// connection, Hello and Welcome.
 type Version uint16
 
 // Consistency says how fresh a read must be.

@@ -18,8 +18,9 @@ type pair struct {
 	End        bool `json:",omitempty"`
 }
 
-// Freeze begins a read transaction, which later commands do not change. All earlier transactions
-// are on disk already.
+// Freeze returns the current state for a snapshot. It begins a read transaction, whose view later
+// commands do not change. The state must be durable when Freeze returns, and it is, because all
+// earlier transactions are on disk already.
 func (m *Machine) Freeze() (flotilla.Frozen, error) {
 	tx, err := m.db.Begin(false)
 	if err != nil {
@@ -74,6 +75,7 @@ func (m *Machine) Restore(at flotilla.Index, state io.Reader) error {
 		if err != nil {
 			return err
 		}
+		// The bucket's sequence number stores the index of the last applied entry.
 		return errors.Join(readPairs(state, b), b.SetSequence(uint64(at)))
 	})
 }
@@ -96,6 +98,7 @@ func readPairs(state io.Reader, b *bbolt.Bucket) error {
 		}
 	}
 
+	// Read on to the end, because the reader confirms the snapshot's checksums only there.
 	if _, err := lines.Token(); err != io.EOF { // only io.EOF says that the checksums were right
 		return errors.Join(errors.New("the snapshot does not end after its last line"), err)
 	}

@@ -25,8 +25,11 @@ import (
 // refuses them. A planned switch loses no write. A forced switch goes ahead without the source, and
 // may lose the latest writes. After either, swapRoles makes the old source the new standby.
 //
-// The waits in this file call r.restartDue, because a switch may need the nodes that other faults
-// of the step have ended.
+// A run proceeds in steps, each with several faults at once. r.second holds the second site, and
+// counts the switches. A judge is a named check whose rejection fails the run. r.eventually repeats
+// a call until it succeeds, and has the given judge reject if that takes too long. The repeated
+// calls include r.restartDue, which restarts the nodes that exited because of a fault that is now
+// over. A switch may need those nodes.
 
 const (
 	// plannedMoves is the number of switches of each tenant in one step of the run's schedule. It

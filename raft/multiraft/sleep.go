@@ -72,7 +72,10 @@ type sleepState struct {
 	// leader learns when it is fit again.
 	unfit bool
 
-	requiredTicks int32 // ticks since time last advanced the required index; see finishSleep
+	// requiredTicks belongs to behind.go. A replica counts as behind if it lacks the required
+	// index, and tickRequiredIndex raises that index at the end of each period of ticks.
+	// requiredTicks counts the ticks of the current period.
+	requiredTicks int32
 	awakeFor      int32 // how many more ticks the group stays awake after its last request
 	// observedTicks counts the ticks since the group woke, or since wakeIfReliesOn was told of a
 	// change at a member's node. Answers from before then prove nothing, so a follower counts as
@@ -149,8 +152,8 @@ func (g *group) awaitsPromotion(n wire.NodeID) bool {
 	return (g.e.cfg.Promote == nil || g.e.cfg.Promote(g.id, n)) && g.e.beacons.peerState(n).alive
 }
 
-// presence tells the leader's core how to count follower n, from which it last heard quiet
-// ticks ago:
+// presence tells the leader's core how to count follower n when it decides whether to sleep. The
+// parameter quiet is the number of ticks since the core last heard from n. The results are:
 //   - Present: beacons pass both ways (alive), the node does not refuse the group, and its replica
 //     has answered within observedTicks.
 //   - Absent: its node is gone, and the group will be woken when the node is back.

@@ -54,6 +54,7 @@ func (s *Shipper) Review(ctx context.Context, name string) (review ops.BackupRev
 		return review, nil
 	}
 
+	// c is the listing of the backup's lives. copies has the backup's copy of each group in groups.
 	c, copies, err := s.compare(ctx, groups)
 	if err != nil {
 		return review, err

@@ -8,9 +8,9 @@ import (
 type leaderWaitKey struct{}
 
 // WithLeaderWait limits how long the client's requests under the returned context wait for a group
-// without a leader. Once the nodes have answered for the duration limit that the group has none, a
-// request fails with that answer. It is for work that needs a long deadline, but has nothing to
-// gain from waiting for a lost quorum.
+// without a leader. With a limit of 5 s, for example, a request fails once the nodes have kept
+// answering for 5 s that the group has no leader. That answer is then its error. The limit is for
+// work that needs a long deadline, but has nothing to gain from waiting for a lost quorum.
 func WithLeaderWait(ctx context.Context, limit time.Duration) context.Context {
 	return context.WithValue(ctx, leaderWaitKey{}, limit)
 }

@@ -85,6 +85,7 @@ var Tenant = Table{
 		Rules: Rules{Adjusted, Adjusted, Adjusted, Adjusted, Adjusted, Adjusted},
 	},
 	{
+		// Head.Stamp is the last sequence number that a grant or renewal of a lease has got.
 		Name:        "sequence of leases",
 		Fields:      []string{"Head.Stamp"},
 		Rules:       withTheData,
@@ -122,6 +123,7 @@ var Tenant = Table{
 		Remark:  "See [standbys](#standbys)",
 	},
 	{
+		// A keyspace is retired once a restore has replaced it.
 		Name:        "retirement",
 		Fields:      []string{"Head.Retired"},
 		Rules:       Rules{Live, Dropped, Dropped, Dropped, Dropped, Saved},

@@ -316,6 +316,7 @@ func (b *Bucket) restoreKeyspace(
 	})
 	// Tests can make the process crash here.
 	crashpoint.Here(crashpoint.RecoverRestored)
+	// Record the new group that has taken the old one's place.
 	g.Successor = result.Imported.Group
 	return slices.Concat(s.Avoided, result.Imported.Notes, result.Notes), err
 }
@@ -333,12 +334,13 @@ func (clientWithoutSurvey) Survey(context.Context) (client.Status, error) {
 // a backup.Reader of its own, because the Bucket's reader is busy restoring.
 type policyReader struct {
 	open func() (*backup.Reader, error)
-	// lock is held during a read. It is a channel so that a caller can give up while a read waits
-	// for the network.
+	// turn is a lock that is held during a read. It is a channel so that a caller can give up while
+	// another caller's read waits for the network.
 	turn   chan struct{}
 	reader *backup.Reader
 }
 
+// Terms returns the saved policy of a keyspace. The name has nothing to do with Raft's terms.
 func (p *policyReader) Terms(ctx context.Context, name string, id wire.GroupID) (_ backup.Terms, err error) {
 	select {
 	case p.turn <- struct{}{}:

@@ -1,15 +1,17 @@
-// Package disaster carries out `flotilla cluster recover`: it brings back every group that has lost
-// its quorum with some nodes (ADR 0046).
+// Package disaster carries out `flotilla cluster recover`. After some nodes are permanently lost,
+// it brings back every group that has lost its quorum as a result (ADR 0046). The remaining nodes
+// are called the survivors.
 //
-// It runs in the client, because only that has the private key of the backup. It keeps no state, so
-// after any interruption the same call goes on. The nodes check each step themselves (package
-// recovery).
+// The package runs in the client, because only the client has the private key of the backup. It
+// keeps no state, so an interrupted recovery is continued by repeating the same call. The nodes
+// check each step themselves (package recovery). The steps are:
 //
-//  1. It plans everything. A refusal comes before any change.
+//  1. The whole recovery is planned. If it has to be refused, nothing has been changed yet.
 //  2. The survivors shut the lost nodes out, and group 0 removes them.
-//  3. If a keyspace needs it, the upgrade is finalized.
-//  4. All groups come back side by side: in place from a survivor, or from the backup if that
-//     has more.
+//  3. The cluster's upgrade level is raised, if the recovery of a keyspace needs that.
+//  4. Revocations and other limits on access are repeated, if only the backup still has them.
+//  5. The other groups are recovered concurrently: each from a surviving replica ("in place"), or
+//     from the backup if that has a later state.
 //
 // The files:
 //
@@ -18,5 +20,5 @@
 //	recover.go  the steps
 //	removed.go  `flotilla group recover`: only the groups of kv whose majority was removed
 //	backup.go   restoring the groups whose backup is newer than their survivors
-//	backupcatalog.go  repeating what restricts access in the backup's later catalog
+//	backupcatalog.go  step 4: comparing the recovered catalog with a later one in the backup
 package disaster

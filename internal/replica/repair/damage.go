@@ -9,7 +9,8 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// ErrDamaged is public as flotilla.ErrDamaged, which describes it.
+// ErrDamaged may be returned by a state machine's Apply that finds its stored state corrupt. It is
+// public as flotilla.ErrDamaged, whose comment says what then becomes of the replica.
 var ErrDamaged = errors.New("the state machine's stored state is damaged")
 
 // Damaged reports whether err, the fault of a replica, means that it has lost data which peers can
@@ -20,9 +21,12 @@ var ErrDamaged = errors.New("the state machine's stored state is damaged")
 // again on the same log. Neither does a transient fault, after which the node may restart the
 // replica automatically.
 func Damaged(err error) bool {
+	// Passing reports whether the fault is transient.
 	if multiraft.Passing(err) {
 		return false
 	}
+	// A CorruptionError says that the log's bytes on disk differ from those written, and a
+	// QuarantineError that an earlier start has found the log corrupt.
 	var record *logstore.CorruptionError
 	var known *logstore.QuarantineError
 	return errors.As(err, &record) ||

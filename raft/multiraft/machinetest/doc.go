@@ -4,10 +4,17 @@
 // after it may have given wrong answers.
 //
 // The checks compare snapshot bytes and the results of later commands, and inject read errors,
-// write errors and crashes. They call the machine as the engine does, from one goroutine at a time.
-// The commands of an entry share its index and come in one batch, indexes have gaps, the batch is
-// cleared after the call, and the commands' data must not change. A frozen state is written once,
-// by another goroutine, and closed once.
+// write errors and crashes. They call the machine as the engine of package multiraft does, from one
+// goroutine at a time. So the machine must expect the following:
+//
+//   - A log entry may hold several commands. They have the same index, and come in one batch.
+//   - Indexes have gaps: a command with index 7 may follow one with index 4.
+//   - The batch is cleared after Apply returns, so the machine must not keep that slice.
+//   - The machine must not change the data of a command.
+//   - The view of the state that Freeze returns is written once, by another goroutine, and is
+//     closed once.
+//
+// A test supplies a function that makes a machine, and one that makes a random command:
 //
 //	machinetest.Run(t, machinetest.Harness{
 //		New:     func(testing.TB) multiraft.Snapshotter { return newInventory() },

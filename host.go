@@ -350,6 +350,7 @@ func steps() []step {
 	type ctx = context.Context
 	return []step{
 		{
+			// Load the cache of host names and their addresses.
 			name: "names", open: func(h *Host, c ctx) error {
 				h.addrCache = peeraddr.Load(c, h.cfg.Dir)
 				return nil
@@ -361,6 +362,7 @@ func steps() []step {
 		},
 		{name: "first start", open: (*Host).checkFirstStart},
 		{name: "data directory", open: func(h *Host, _ ctx) error { return logstore.MakeDir(h.cfg.Dir) }},
+		// Refuse a directory that was marked because its cluster may have split in two.
 		{name: "membership", open: func(h *Host, _ ctx) error { return birth.CheckSplit(h.cfg.Dir) }},
 		{name: "empty a superseded directory", open: (*Host).startOver},
 		{
@@ -377,6 +379,7 @@ func steps() []step {
 		},
 		{name: "snapshots", open: (*Host).openSnapshots},
 		{name: "discard an unused first start", open: (*Host).undoBootstrap},
+		// At a first start, found a new cluster or join an existing one.
 		{name: "birth", open: (*Host).bootstrapOrJoin},
 		{name: "incarnation", open: (*Host).nextIncarnation},
 		{
@@ -393,7 +396,9 @@ func steps() []step {
 				return nil
 			},
 		},
+		// Set up the remote calls between nodes.
 		{name: "calls", open: (*Host).openCalls},
+		// Set up the comparison of the replicas' hashes.
 		{name: "checks", open: (*Host).openChecker},
 		{name: "courier", open: (*Host).openCourier, close: func(h *Host, _ ctx) error {
 			h.courier.Close()
@@ -407,7 +412,9 @@ func steps() []step {
 				return nil
 			},
 		},
+		// Prepare for recoveries, in which an operator declares other nodes permanently lost.
 		{name: "recovery", open: (*Host).openRecovery},
+		// Start the transport, the replicas and the background work.
 		{name: "traffic", open: (*Host).startUp, close: func(h *Host, _ ctx) error {
 			h.tasks.Wait()
 			h.repairer.Close()

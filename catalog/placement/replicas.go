@@ -43,8 +43,8 @@ func Ended(v *catalog.View, self wire.NodeID, here []wire.GroupID) []catalog.Rep
 // that change proves that the group has a majority without it.
 //
 // Group 0 is left alone, since its replica is created by the bootstrap or the join. A group that v
-// has never heard of is left alone too. It cannot have been deleted, because a deleted group stays
-// in v as a tombstone, a row that marks it as deleted.
+// has never heard of is left alone too. It cannot have been deleted, because v recognizes every
+// deleted group: first by a tombstone, a row that marks it as deleted, and later by View.Swept.
 func Replicas(v *catalog.View, self wire.NodeID, here []wire.GroupID) (create, destroy []wire.GroupID) {
 	has := slices.Clone(here)
 	slices.Sort(has)

@@ -40,7 +40,10 @@ func (s *Sim) keyspaceRequest(c *client) {
 			return
 		}
 		c.op = nil
+		// A final operation is one that began after the faults had ended.
 		c.finalDone = op.final && err == nil
+		// Go to another node after a failure, and otherwise in 5% of the cases. The argument of
+		// chance is in thousandths.
 		if err != nil || chance(s.rng, 50) {
 			s.switchNode(c)
 		}

@@ -2,24 +2,30 @@ package framing
 
 import "flotilla/raft/wire"
 
-// NoticeKind is what a notice on the control lane says.
+// NoticeKind is the kind of a Notice.
 type NoticeKind uint8
 
 // The notices.
 const (
-	// NoticeRefused: the sender's epoch fence has refused frame Seq of Lane as stale. The stamp of
-	// the frame with the notice carries the current epoch.
+	// NoticeRefused says that the sender of the notice has refused a frame, because the frame had
+	// an outdated epoch. Lane, Index and Seq identify that frame. The notice does not name the
+	// current epoch, because the frame that carries the notice is stamped with it.
 	NoticeRefused NoticeKind = 1
-	// NoticeGoodbye: the sender is closing down on purpose and waits for this side to close the
-	// connection.
+	// NoticeGoodbye says that the sender is shutting down on purpose, and waits for the receiver to
+	// close the connection.
 	NoticeGoodbye NoticeKind = 2
-	// NoticeCommits: the sender's log has made Seq commits durable.
+	// NoticeCommits tells, in Seq, how many disk commits the sender's log store has made. The
+	// receiver keeps the count, to notice if the sender's data directory is later replaced by an
+	// older copy.
 	NoticeCommits NoticeKind = 3
 )
 
-// Notice is a message between two nodes that belongs to no group.
+// Notice is a message between two nodes that belongs to no group. A connection has several streams,
+// called lanes, and notices travel on the control lane.
 type Notice struct {
-	Kind  NoticeKind
+	Kind NoticeKind
+	// Lane and Index are set for NoticeRefused. Lane is the kind of lane on which the refused frame
+	// came, and Index tells the lanes of that kind apart.
 	Lane  Lane
 	Index uint8
 	// Seq is a count of commits for NoticeCommits. For NoticeRefused it is the number of a frame in
@@ -27,11 +33,14 @@ type Notice struct {
 	Seq uint64
 }
 
-// appendNotice appends a whole frame without elements that carries n.
+// appendNotice appends a whole frame that carries only n.
+//
+// A frame is a MessagePack array of two epochs and a list of messages. A notice is an optional
+// fourth item of that array. Here the list is empty.
 func appendNotice(dst []byte, n Notice) []byte {
 	at := len(dst)
 	dst = appendHead(dst)
-	// The notice is a fourth element of the frame's array, after the two epochs and the empty list.
+	// appendHead has begun an array of three items, after the frame's length. Make it four.
 	dst[at+LengthBytes] = codeArray4
 	dst = wire.AppendArray(dst, 4)
 	dst = wire.AppendUint(dst, uint64(n.Kind))
@@ -40,8 +49,8 @@ func appendNotice(dst []byte, n Notice) []byte {
 	return wire.AppendUint(dst, n.Seq)
 }
 
-// ReadNotice reads what appendNotice appends after the elements. Kinds of a later version are
-// returned as they are.
+// ReadNotice reads the notice that follows a frame's list of messages. It does not check the kind,
+// so one that only a later version knows is returned as it is.
 func ReadNotice(r *wire.Reader) Notice {
 	r.Array(4)
 	return Notice{

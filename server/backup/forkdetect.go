@@ -245,6 +245,8 @@ func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
 		) == nil
 	}
 	switch {
+	// No new life can begin now, because the upgrade level is too low or group 0 has no leader.
+	// Report the fork.
 	case !s.mayBeginLife() || !s.catalogHasLeader():
 		return err
 	case !s.leads(wire.MetadataGroup):
@@ -300,10 +302,13 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 		last := slices.MaxFunc(history.pieces, func(a, b piece) int {
 			return cmp.Or(cmp.Compare(a.To, b.To), cmp.Compare(a.Last, b.Last))
 		})
+		// The folder says that the group was deleted, and the catalog does not. That piece is then
+		// the one to verify.
 		if ends := history.ofKind(kindEnded); len(ends) > 0 && isForeign(s.host.View(), ends[0].extent) {
 			last = ends[0]
 		}
 		state.Unverified = append(state.Unverified, unverifiedPiece{last.extent, startedAt})
+		// Revisions that fall or jump without a reason show that the folder mixes two histories.
 		if r.checkRevisions(ctx, history) != nil {
 			state.Fork = "it is mixed in keyspace " + last.Name
 		}
@@ -369,8 +374,9 @@ func (r *Reader) eachGroup(ctx context.Context, need scope, visit func(*keyspace
 	return eachHistory(ctx, r.bucket, r.lifeID, groupsFolder(r.lifeID), visit)
 }
 
-// whileFollowed returns a context for long work, which ends when the backup's settings change. This
-// lets an operator leave a hanging bucket for another.
+// whileFollowed returns a context for long work under the backup settings b. It ends when the
+// catalog has other settings, or after maintenanceTimeout. This lets an operator leave a hanging
+// bucket for another.
 func (s *Shipper) whileFollowed(ctx context.Context, b catalog.Backup) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(ctx, maintenanceTimeout)
 	s.tasks.Go(func() {

@@ -10,10 +10,11 @@ import (
 	"flotilla/integration/etcd/check"
 )
 
-// This file has the watches of a round, which check that a watch gets exactly the events that it
-// should. One long watch of all keys (keepLog) records every event of the round's keyspace in
-// round.seen.Log. Meanwhile the round's clients run short watches (listAndWatch). At the end of the
-// round, their events are compared with that log.
+// This file has the watches of a round. In a round, simulated clients (actors) work on a new
+// keyspace, and what they have seen is checked afterwards. The watches check that a watch gets
+// exactly the events that it should. One long watch of all keys (keepLog) records every event of
+// the keyspace in round.seen.Log. Meanwhile the clients run short watches (listAndWatch). At the
+// end of the round, the events of the short watches are compared with that log.
 
 const (
 	// maxProgressRequests bounds the number of progress requests on a short watch, after which the

@@ -7,9 +7,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Recreations checks that a node that lost a replica gets a new one only after the group has
-// removed it. Otherwise the group would still count on its forgotten votes and entries (ADR 0006).
-// Memberships come from the logs, not from the catalog.
+// Recreations checks that a node that has lost its replica of a group gets a new one only after the
+// group has removed the node from its members. Otherwise the group would still count on the votes
+// and entries that the node has forgotten (ADR 0006). The memberships come from the groups' logs,
+// not from the catalog.
 type Recreations struct {
 	groups []groupMembers
 }
@@ -24,11 +25,15 @@ type groupMembers struct {
 // MembershipApplied records a membership that took effect on some node. The membership of index 0
 // is the one with which the group was created.
 func (c *Recreations) MembershipApplied(g wire.GroupID, m *wire.Membership) {
+	// at returns the element for g, and extends the slice if needed.
 	group := at(&c.groups, g)
+	// Every replica reports each membership, so ignore one that is not newer than the latest. The
+	// index 0 is new as long as nothing is recorded, which shows as a latest without voters.
 	if m.Index < group.latest.Index || (len(group.latest.Voters) > 0 && m.Index == group.latest.Index) {
 		return
 	}
 	group.latest = *m
+	// A node that the group has removed may get a replica again.
 	group.lost = slices.DeleteFunc(group.lost, func(n wire.NodeID) bool { return !m.Contains(n) })
 }
 
@@ -39,7 +44,8 @@ func (c *Recreations) Lost(node wire.NodeID, g wire.GroupID) {
 	}
 }
 
-// Made records that node makes a replica of g.
+// Made checks a new replica of g at node. It returns an error if the node has lost an earlier
+// replica, and the group has not removed the node since.
 func (c *Recreations) Made(node wire.NodeID, g wire.GroupID) error {
 	if at(&c.groups, g).hasLost(node) {
 		return fmt.Errorf("node %d makes a replica of group %d, of which it has lost one since it became a member",

@@ -14,7 +14,8 @@ import (
 // isArchived reports whether the server refuses to deliver an object because it is archived.
 func isArchived(err error) bool { return minio.ToErrorResponse(err).Code == "InvalidObjectState" }
 
-// HarmfulRules implements storage.RuleReader.
+// HarmfulRules implements storage.RuleReader. It returns the S3 bucket's lifecycle rules that would
+// delete objects below folder, or move them to an archive from which they cannot be read directly.
 func (b *s3) HarmfulRules(ctx context.Context, folder string) (harmful []storage.Rule, _ error) {
 	var config *lifecycle.Configuration
 	err := b.do(ctx, func() (err error) {
@@ -39,7 +40,8 @@ func (b *s3) HarmfulRules(ctx context.Context, folder string) (harmful []storage
 }
 
 // appliesBelow reports whether a rule applies to any objects that Put may store below a folder.
-// These have all sizes, and no tags.
+// Those objects have no tags, so a rule that asks for a tag does not apply. They can have any size,
+// so a rule's conditions on the size are ignored.
 func appliesBelow(r *lifecycle.Rule, folder string) bool {
 	filter := &r.RuleFilter
 	prefix := cmp.Or(filter.And.Prefix, filter.Prefix, r.Prefix)

@@ -13,11 +13,15 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+// keyspaceCopy runs "flotilla keyspace copy NAME NEW". names[0] is the existing keyspace, and
+// names[1] the copy to create.
 func keyspaceCopy(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	names := shell.ReadKeyspaceNames(s, 2)
 	revision := int64(s.Number("revision", 1, math.MaxInt64))
 	yes := s.On("yes")
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		// Collect warnings about who could get into the copy: users with a password of the
+		// original, and holders of certificates for an earlier keyspace that had the new name.
 		rights := append(c.Effects(effectOfCopy, names[0]), c.ReusedNames(sh, yes, names[1])...)
 		if err := sh.ConfirmRights(c.BaseCtx, "Copy it?", rights, yes); err != nil {
 			return err
@@ -25,6 +29,7 @@ func keyspaceCopy(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 
 		p := sh.Progress()
 		p.Waiting("the cluster copies it")
+		// c.BaseCtx is the command's context without the limit of --timeout.
 		copied, err := c.CopyKeyspace(c.BaseCtx, names[0], names[1], revision)
 		p.End()
 		if err != nil {
@@ -45,7 +50,9 @@ func keyspaceCopy(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	})
 }
 
-// effectOfCopy warns that a copy takes the users and passwords of the keyspace name with it.
+// effectOfCopy returns the warning that a copy gets the users and passwords of the original
+// keyspace. name and current describe the original. The result is empty if its authentication is
+// off.
 func effectOfCopy(name string, current ops.AccessSummary) string {
 	if !current.AuthOn {
 		return ""

@@ -8,23 +8,28 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Token is a join token that has not been used yet. The catalog stores only the hash of its secret.
+// Token is a join token that has not been used yet. A join token is a secret that lets one node
+// join the cluster. The catalog stores only the hash of the secret.
 type Token struct {
 	Hash [32]byte
 	// Expires is in seconds since 1970.
 	Expires int64
 }
 
-// PutToken adds a token that is valid until Expires, and drops tokens that have expired at Now. Do
-// not repeat it after the token was handed out: a spent token would become valid again.
-// Result.Value is the number of tokens.
+// PutToken is the command that adds a token, which is valid until Expires. It also drops the tokens
+// that have expired at Now. Both times are in seconds since 1970. Now is part of the command so
+// that all replicas decide by the same time. Result.Value is the number of tokens.
+//
+// Do not propose the command again after the token was handed out. The catalog keeps no record of
+// spent tokens, so a spent one would become valid again.
 type PutToken struct {
 	Hash         [32]byte
 	Expires, Now int64
 }
 
-// SpendToken uses a token up, once, for Node. A token that is unknown, spent or out of date at Now
-// is refused as unknown.
+// SpendToken is the command that removes a token because the node Node uses it to join. So each
+// token works only once. A token that never existed, is spent, or has expired at the time Now gets
+// the outcome RefusedUnknown. Result.Value is Node in either case.
 type SpendToken struct {
 	Hash [32]byte
 	Now  int64
@@ -51,9 +56,11 @@ func validTokens(tokens []Token) error {
 }
 
 func (c PutToken) apply(s *pendingView, _ wire.Term) Result {
+	// A repeated command changes nothing while its token is still stored and valid.
 	if slices.Contains(s.Tokens, Token{Hash: c.Hash, Expires: c.Expires}) && c.Expires > c.Now {
 		return Result{Unchanged, uint64(len(s.Tokens))}
 	}
+	// Drop the expired tokens, and any token with the same hash, which the new one replaces.
 	kept := slices.DeleteFunc(slices.Clone(s.Tokens), func(t Token) bool {
 		return t.Expires <= c.Now || t.Hash == c.Hash
 	})

@@ -8,27 +8,29 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Chooser spreads the voters and preferred leaders of new data groups over the eligible nodes. It
-// is not safe for concurrent use.
+// Chooser spreads the voters and preferred leaders of new data groups (all but group 0) over the
+// nodes that may be given replicas. It is not safe for concurrent use.
 type Chooser struct {
 	p          *planner
 	conditions Conditions
 }
 
-// NewChooser returns a Chooser that starts from the replicas and leaders which the nodes of v
-// already have.
+// NewChooser returns a Chooser that starts from the replicas and leaders which the nodes in the
+// catalog v already have. It assumes that no node is down or full.
 func NewChooser(v *catalog.View) *Chooser { return Conditions{}.NewChooser(v) }
 
 // NewChooser returns a Chooser that avoids the nodes which are down or full, as long as there are
 // enough others.
 func (c Conditions) NewChooser(v *catalog.View) *Chooser {
 	p := newPlanner(v, c)
+	// The planner has counted the existing groups for each node. A Chooser needs only those counts,
+	// so drop the list of the groups.
 	p.data = nil
 	return &Chooser{p, c}
 }
 
-// Fits reports whether c can still be used with v: the nodes and the cluster's settings are
-// unchanged.
+// Fits reports whether c can still be used with the catalog v: the nodes and the cluster's settings
+// (Wishes) are the same as when c was made.
 func (c *Chooser) Fits(v *catalog.View) bool {
 	return slices.Equal(v.Topology.Nodes, c.p.v.Topology.Nodes) && v.Wishes().Equal(c.p.v.Wishes())
 }
@@ -36,7 +38,9 @@ func (c *Chooser) Fits(v *catalog.View) bool {
 // Conditions returns the conditions under which c chooses.
 func (c *Chooser) Conditions() Conditions { return c.conditions }
 
-// Next returns the command that creates one more group, and counts that group.
+// Next returns the command that creates one more group, whose state machine is of the given kind.
+// It adds the group's voters and leader to the counts of their nodes, so that later calls take them
+// into account.
 func (c *Chooser) Next(kind string) catalog.CreateGroup {
 	g := c.p.newPlannedGroup(&catalog.Group{})
 	g.voters = c.p.chooseVoters(&g)
@@ -47,14 +51,17 @@ func (c *Chooser) Next(kind string) catalog.CreateGroup {
 	return catalog.CreateGroup{Kind: kind, Voters: g.voters, Leader: g.leader}
 }
 
-// Decides reports whether the voters ids have a quorum, that is, whether a majority of them is up.
+// Decides reports whether a group whose voters are the nodes in ids has a quorum, that is, whether
+// a majority of them is up.
 func (c Conditions) Decides(ids []wire.NodeID) bool {
 	return voters.Count(ids, func(n wire.NodeID) voters.Facts {
 		return voters.Facts{Down: slices.Contains(c.Down, n)}
 	}).HasQuorum()
 }
 
-// Placed reports whether a data group has exactly its wanted members, and enough voters.
+// Placed reports whether the data group g has exactly the members that were planned for it, and
+// enough voters. Enough is its configured number, or one on each node that may be given replicas if
+// there are fewer such nodes.
 func Placed(v *catalog.View, g *catalog.Group) bool {
 	return g.Settled() && len(g.Voters) >= wantedVoters(v, g, newNodeTable(v, Conditions{}).countEligible())
 }

@@ -18,8 +18,9 @@ import (
 // connections this node refuses ("shuts out").
 const goneFile = "gone"
 
-// goneFormat returns the format of the file. It is always that of upgrade level 4, because a
-// recovery raises the cluster to that level.
+// goneFormat returns the version number of the file's format. A cluster's upgrade level says which
+// formats its nodes may write. This file always has the format of level 4 (level.Numbered), because
+// a recovery raises the cluster to that level.
 func goneFormat() uint64 { return level.Numbered.Format(goneFile) }
 
 // goneRecord is the content of goneFile, after a 4-byte checksum. Generation identifies the data
@@ -32,7 +33,8 @@ type goneRecord struct {
 
 func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
 
-// LoadGone returns the nodes that the data directory has shut out.
+// LoadGone returns the nodes that this node has shut out, from the file in its data directory dir.
+// It returns none if the file is missing, or was written for another generation.
 func LoadGone(dir string, generation wire.Generation) ([]wire.NodeID, error) {
 	path := filepath.Join(dir, goneFile)
 	b, err := os.ReadFile(path)

@@ -113,6 +113,8 @@ func (l *leases) start() {
 	l.node.runPeriodically(expireInterval, l.loadAll)
 	// Assume that disk space is low until it has been measured.
 	l.diskSpace.low.Store(true)
+	// These three services answer other nodes' questions about disk space: how much this node has
+	// for keyspaces, whether certain commands fit, and how large a replica's index of keys is.
 	headroomService.Serve(l.node.host, l.diskSpace.serve)
 	fitService.Serve(l.node.host, l.diskSpace.serveFit)
 	indexService.Serve(l.node.host, l.node.serveIndex)
@@ -275,6 +277,8 @@ func (l *leases) usage(g flotilla.GroupID) (bytes, overflow int64) {
 	m := l.node.store.Lookup(g)
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	// timed is the number of leases that have a deadline in the queue, and overflows says that
+	// others did not fit.
 	bytes, timed, overflows := l.queue.Usage(g)
 	if overflows && m != nil {
 		overflow = max(m.Summary().Leases-timed, 0)
@@ -323,6 +327,8 @@ func (l *leases) updateLink(g flotilla.GroupID, link linkwire.Link) {
 	}
 }
 
+// justSwitched returns the groups that have stopped following a source, and whose leases
+// updateLeader has yet to give their full time again.
 func (l *leases) justSwitched() []flotilla.GroupID {
 	l.mu.Lock()
 	defer l.mu.Unlock()

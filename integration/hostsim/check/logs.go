@@ -6,8 +6,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Logs checks that two logs that agree on the term at an index agree on everything up to it (log
-// matching, thesis section 3.6.3).
+// Logs checks Raft's log matching property (thesis section 3.6.3): two logs that have the same term
+// at an index are equal up to that index.
+//
+// It does not compare whole logs. It checks that all entries with the same index and term have the
+// same content, and follow an entry of the same term. The preceding entries then have the same
+// index and term too, so the property follows by induction.
 type Logs struct {
 	groups [][][]storedEntry // by group and index
 }
@@ -20,9 +24,11 @@ type storedEntry struct {
 
 // Stored checks entries written to a node's disk. before is the term of the preceding entry.
 func (c *Logs) Stored(node wire.NodeID, g wire.GroupID, before wire.Term, entries []wire.Entry) error {
+	// at returns a pointer to an element, and grows the slice as needed.
 	byIndex := at(&c.groups, g)
 	for i := range entries {
 		e := &entries[i]
+		// The entry's kind and data are kept only as one checksum.
 		m := storedEntry{e.Term, before, Sum(e.Data) ^ uint64(e.Kind)}
 		if e.Term < before {
 			return fmt.Errorf("node %d, group %d: entry %d of term %d follows one of term %d",
@@ -36,7 +42,8 @@ func (c *Logs) Stored(node wire.NodeID, g wire.GroupID, before wire.Term, entrie
 	return nil
 }
 
-// add adds m to what is known of its index, and compares it with an entry of the same term.
+// add compares m with known, the entries seen so far at the same index. If one has the same term,
+// add returns an error unless it equals m. If none has, add appends m to known.
 func (m storedEntry) add(known *[]storedEntry) error {
 	for _, k := range *known {
 		if k.term == m.term {

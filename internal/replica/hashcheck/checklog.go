@@ -122,12 +122,12 @@ func (l *checkLog) forget(g wire.GroupID) {
 	}
 }
 
-// groups returns, sorted, the groups for whose last check has returns true.
-func (l *checkLog) groups(has func(lastCheck) bool) (groups []wire.GroupID) {
+// groups returns the sorted ids of the groups whose last check satisfies the predicate matches.
+func (l *checkLog) groups(matches func(lastCheck) bool) (groups []wire.GroupID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for g, entry := range l.byGroup {
-		if has(entry) {
+		if matches(entry) {
 			groups = append(groups, g)
 		}
 	}

@@ -22,12 +22,17 @@ var (
 
 // Faults make the overall health "degraded".
 var (
-	NodeDown            = fault("node_down", "FlotillaNodeDown")
-	NodeForeign         = fault("node_foreign")
-	NodeReverted        = fault("node_reverted")
-	NodeSilent          = fault("node_silent")
-	NodeFailed          = fault(NodeFailedCode)
-	NodeCutOff          = fault("node_cut_off")
+	NodeDown = fault("node_down", "FlotillaNodeDown")
+	// NodeForeign means that a node of another cluster answers at a member's address.
+	NodeForeign = fault("node_foreign")
+	// NodeReverted means that a node's data contradicts what it stored before.
+	NodeReverted = fault("node_reverted")
+	// NodeSilent means that a connected node has not reported in time.
+	NodeSilent = fault("node_silent")
+	NodeFailed = fault(NodeFailedCode)
+	NodeCutOff = fault("node_cut_off")
+	// LinkDown means that two running nodes have no connection. In all other names here, a link is
+	// a keyspace's link to its source, the etcd or keyspace that it follows.
 	LinkDown            = fault("link_down")
 	Rebuilding          = fault("rebuilding")
 	Disk                = fault("disk")
@@ -42,8 +47,9 @@ var (
 	ReplicaOutvoted     = fault("replica_outvoted", "FlotillaReplicaOutvoted")
 	ReplicasDisagree    = fault("replicas_disagree", "FlotillaReplicasDisagree")
 	GroupElecting       = fault("group_electing")
-	GroupShort          = fault("group_short", "FlotillaReplicasShort")
-	GroupUnknown        = fault("group_unknown")
+	// GroupShort means that a group serves, but has too few replicas.
+	GroupShort   = fault("group_short", "FlotillaReplicasShort")
+	GroupUnknown = fault("group_unknown")
 )
 
 // These kinds are warnings, but count as faults in serious cases. The code that reports one
@@ -55,8 +61,10 @@ var (
 
 // Warnings leave the overall health "healthy".
 var (
-	KeyspaceFull        = warning("keyspace_full", "FlotillaKeyspaceFull")
-	LinkDiverged        = warning("link_diverged", "FlotillaLinkDiverged")
+	KeyspaceFull = warning("keyspace_full", "FlotillaKeyspaceFull")
+	LinkDiverged = warning("link_diverged", "FlotillaLinkDiverged")
+	// SourceDisarmed means that a source's fence was lifted. The fence is the alarm that stops the
+	// source's writes after a keyspace has taken over from it.
 	SourceDisarmed      = warning("source_disarmed", "FlotillaSourceDisarmed")
 	SourceStillFenced   = warning("source_still_fenced", "FlotillaSourceStillFenced")
 	BackupFailing       = warning("backup_failing", "FlotillaBackupFailing")
@@ -67,14 +75,16 @@ var (
 	CertificateExpiring = warning(
 		"certificate_expiring", "FlotillaCertificateEnding", "FlotillaCertificateEndingNow",
 	)
-	KeyspaceSuspended      = warning("keyspace_suspended")
-	KeyspaceFenced         = warning("keyspace_fenced")
-	KeyspaceFilling        = warning("keyspace_filling", "FlotillaKeyspaceFilling")
-	LimitNear              = warning("limit_near", "FlotillaLimitNear")
-	CompactionDiffers      = warning("compaction_differs")
-	KeyspaceMismatch       = warning("keyspace_mismatch")
-	PasswordsLockedOut     = warning("passwords_locked_out")
-	UnsafeForProxy         = warning("unsafe_for_proxy")
+	KeyspaceSuspended  = warning("keyspace_suspended")
+	KeyspaceFenced     = warning("keyspace_fenced")
+	KeyspaceFilling    = warning("keyspace_filling", "FlotillaKeyspaceFilling")
+	LimitNear          = warning("limit_near", "FlotillaLimitNear")
+	CompactionDiffers  = warning("compaction_differs")
+	KeyspaceMismatch   = warning("keyspace_mismatch")
+	PasswordsLockedOut = warning("passwords_locked_out")
+	UnsafeForProxy     = warning("unsafe_for_proxy")
+	// ReplacedKept means that a replaced keyspace is kept, and may have acknowledged writes that
+	// its replacement lacks.
 	ReplacedKept           = warning("replaced_kept")
 	ProtectionMissing      = warning("protection_missing")
 	MemoryShare            = warning("memory_share")
@@ -90,32 +100,40 @@ var (
 	DiskFilling            = warning("disk_filling")
 	Versions               = warning("versions")
 	UpgradePending         = warning("upgrade_pending", "FlotillaUpgradePending")
-	NodeListed             = warning("node_listed")
-	NoReport               = warning("no_report")
-	NodeFlapping           = warning("node_flapping")
-	ReplicaDiverged        = warning("replica_diverged", "FlotillaReplicaDiverged")
-	ZoneAtRisk             = warning("zone_at_risk")
-	WishUnmet              = warning("wish_unmet")
-	ReplacementHeld        = warning("replacement_held")
-	Maintenance            = warning("maintenance")
-	LowRedundancy          = warning("low_redundancy")
-	ReplacementOff         = warning("replacement_off")
-	ChecksOff              = warning("checks_off")
-	BackupLeftBehind       = warning("backup_left_behind")
-	LinkBehind             = warning("link_behind", "FlotillaLinkBehind")
-	LinkQuota              = warning("link_quota")
-	LinkStalled            = warning("link_stalled")
-	LinkVoters             = warning("link_voters")
-	SourceMembers          = warning("source_members")
-	SourceSuspended        = warning("source_suspended")
-	SourceUnreachable      = warning("source_unreachable")
-	SourceCredentials      = warning("source_credentials")
-	SourceRestored         = warning("source_restored")
-	SourceMoved            = warning("source_moved")
-	SourceReplaced         = warning("source_replaced")
-	SourceUnfenced         = warning("source_unfenced")
-	StandbyIncomplete      = warning("standby_incomplete", "FlotillaStandbyUnmet")
-	StandbyConflict        = warning("standby_conflict")
-	StandbyOrphan          = warning("standby_orphan")
-	SourceWritten          = warning("source_written")
+	// NodeListed means that a node was added, but has never started.
+	NodeListed      = warning("node_listed")
+	NoReport        = warning("no_report")
+	NodeFlapping    = warning("node_flapping")
+	ReplicaDiverged = warning("replica_diverged", "FlotillaReplicaDiverged")
+	ZoneAtRisk      = warning("zone_at_risk")
+	// WishUnmet means that too few nodes are available for the settings replication, read-replicas
+	// or leader-zones.
+	WishUnmet = warning("wish_unmet")
+	// ReplacementHeld means that several nodes are down together, so their replicas are not being
+	// replaced.
+	ReplacementHeld  = warning("replacement_held")
+	Maintenance      = warning("maintenance")
+	LowRedundancy    = warning("low_redundancy")
+	ReplacementOff   = warning("replacement_off")
+	ChecksOff        = warning("checks_off")
+	BackupLeftBehind = warning("backup_left_behind")
+	LinkBehind       = warning("link_behind", "FlotillaLinkBehind")
+	LinkQuota        = warning("link_quota")
+	LinkStalled      = warning("link_stalled")
+	// LinkVoters means that a node lacks the credentials for a source, or cannot reach it.
+	LinkVoters        = warning("link_voters")
+	SourceMembers     = warning("source_members")
+	SourceSuspended   = warning("source_suspended")
+	SourceUnreachable = warning("source_unreachable")
+	SourceCredentials = warning("source_credentials")
+	SourceRestored    = warning("source_restored")
+	SourceMoved       = warning("source_moved")
+	SourceReplaced    = warning("source_replaced")
+	SourceUnfenced    = warning("source_unfenced")
+	StandbyIncomplete = warning("standby_incomplete", "FlotillaStandbyUnmet")
+	StandbyConflict   = warning("standby_conflict")
+	// StandbyOrphan means that a standby still has the copy of a keyspace that its source no longer
+	// has.
+	StandbyOrphan = warning("standby_orphan")
+	SourceWritten = warning("source_written")
 )

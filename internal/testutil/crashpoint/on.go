@@ -9,10 +9,13 @@ import (
 	"syscall"
 )
 
+// crashAt holds the Point at which a test wants this process to crash or pause. A Point is the name
+// of a place in the code that calls Here.
 var crashAt = follow()
 
-// follow returns the point to crash at, which a goroutine keeps up to date for as long as the
-// process lives.
+// follow returns the value for crashAt. It begins as the point that the environment variable named
+// by Variable gives. If the one named by FileVariable gives a path, a goroutine replaces the point
+// with the content of that file at each SIGUSR1, for as long as the process lives.
 func follow() *atomic.Value {
 	point := new(atomic.Value)
 	point.Store(Point(os.Getenv(Variable)))
@@ -29,12 +32,15 @@ func follow() *atomic.Value {
 	return point
 }
 
-// Here kills or stops the process if Variable, or the file of FileVariable, names p.
+// Here marks the place p in the code. It kills the process if a test has chosen p, through Variable
+// or the file of FileVariable. If the test has chosen p with the suffix Stop, Here instead pauses
+// the process until it gets SIGCONT.
 func Here(p Point) {
 	if p == crashAt.Load() {
 		_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
 		select {} // nothing runs after it
 	}
+	// The swap clears the chosen point, so that the process pauses here only once.
 	if crashAt.CompareAndSwap(p+Stop, Point("")) {
 		continued := make(chan os.Signal, 1)
 		signal.Notify(continued, syscall.SIGCONT)

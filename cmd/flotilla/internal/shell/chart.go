@@ -6,11 +6,13 @@ import (
 	"strings"
 )
 
-// Release names a release of the Helm chart as NAMESPACE/NAME. In its pods, some things are done
-// through Helm, and advice must say so.
+// Release names a release of the Helm chart as NAMESPACE/NAME. Under the chart, an operator does
+// some tasks, such as a recovery, with helm. The methods return the helm commands that flotilla
+// suggests for those when it runs in one of the release's pods.
 type Release string
 
-// ChartRelease returns the release in whose pod this process runs, or "".
+// ChartRelease returns the release in whose pod this process runs, or "" outside such a pod. The
+// chart sets the environment variable.
 func ChartRelease() Release { return Release(os.Getenv("CHART_RELEASE")) }
 
 // Upgrade returns the command that upgrades the release with its present values.
@@ -22,7 +24,8 @@ func (r Release) Upgrade() string {
 // RecoverCommand returns the command that shows the plan of a recovery, in backquotes.
 func (r Release) RecoverCommand() string { return "`" + r.Upgrade() + " --set disaster=recover`" }
 
-// DisasterAdvice names the steps after the loss of most or all volumes.
+// DisasterAdvice returns a sentence that tells the operator what to do after the loss of most or
+// all volumes.
 func (r Release) DisasterAdvice() string {
 	return "if most volumes are lost, " + r.RecoverCommand() +
 		" shows a plan; if all are, set disaster='restore --from=PLACE' instead " +

@@ -47,8 +47,11 @@ func (t *Transport) requirementsFor(peer wire.NodeID) peerRequirements {
 // refuse returns why the sender of p is not accepted, or nil. p is the preface, the first message
 // on a stream, in which the peer describes itself.
 //
-// A peer with another generation than the registered one is accepted only if its catalog is newer
-// than this node's, which may have missed the replacement of the peer's directory.
+// A peer with another generation than the registered one is normally refused. But this node's
+// catalog may have missed the replacement of the peer's directory. So the peer is accepted if its
+// catalog is newer, and also has the right generation for this node (Overrules). For example, this
+// node has applied group 0's log up to index 90, and the peer's new directory was registered at 95.
+// The peer reports that it has applied 100, and is accepted.
 func (req peerRequirements) refuse(p *framing.Preface) *CloseError {
 	if p.Profile.Level < req.level {
 		return &CloseError{Reason: ReasonVersion, Text: fmt.Sprintf(

@@ -15,12 +15,15 @@ import (
 // nothing but a round of messages.
 //
 // No random timeout keeps these candidates apart, so they give way to each other by rank. The
-// better log ranks higher, and between equal logs a pseudo-random number decides, which all
-// replicas compute alike (tieBreaker). If two ask each other, the lower one grants its pre-vote and
-// stops asking. The higher one does not grant its own. It repeats its request, which the lower one
-// may have ignored while it still believed in the leader. With five voters, two can still get their
-// pre-votes from the others before they hear of each other. If they then split the vote, they start
-// again at their next tick.
+// better log ranks higher. Between equal logs a pseudo-random number decides, which all replicas
+// compute alike (tieBreaker).
+//
+// Suppose that A and B ask each other for a pre-vote, and A ranks higher. B grants A's request and
+// stops asking. A does not answer B's request. It sends its own request to B again, because B may
+// have ignored the first one while it still believed in the leader.
+//
+// With five voters, A and B can both get enough pre-votes from the others before they hear of each
+// other. If they then split the vote, they start again at their next tick.
 //
 // The expedited election ends with the next leader, or after half an election timeout
 // (c.expediteTicks counts that down). The ordinary timeouts are longer. So even if the replica that
@@ -40,15 +43,17 @@ func (c *Core) LeaderDied(peer wire.NodeID) { c.expedite(peer) }
 func (c *Core) expedite(peer wire.NodeID) (restarted bool) {
 	switch {
 	case c.err != nil, c.role == Leader, c.rescue != nil, peer == wire.NoNode:
-		// A stopped core and a leader do nothing, nor does a replica in a rescue, which has an
-		// election of its own (rescue.go).
+		// A stopped core and a leader do nothing. Nor does a replica in a rescue, the recovery of a
+		// group that has lost its majority, which has an election of its own (rescue.go).
 		return false
 	case c.role == Follower && c.leader == peer:
+		// The leader is lost. Forget it, which restarts the election timer, and go on below.
 		c.becomeFollower(c.term, wire.NoNode)
 		restarted = true
 	case c.role == Follower, !c.membership.IsVoter(peer):
-		// peer was not the leader. Either this replica is a follower that does not follow peer, or
-		// peer is no voter.
+		// peer was not the leader: either this replica is a follower that does not follow peer, or
+		// peer is no voter. A candidate or pre-candidate that has lost a voter matches no case, and
+		// goes on below.
 		return false
 	}
 	// A replica that may not lead, or that avoids the leadership (unfit), does not campaign. Having

@@ -104,11 +104,14 @@ func (a *Absences) Observe(v *catalog.View, alive func(wire.NodeID) bool, now ti
 // The downtime is not simply reset, because a node that keeps crashing would then put off the
 // replacement of a dead node forever.
 func (a *Absences) handleReturnedNodes(v *catalog.View, alive func(wire.NodeID) bool, now time.Time) {
+	// a.down still has the nodes that were down at the previous call of Observe. Do nothing unless
+	// one of them is back.
 	before := placement.Conditions{Down: slices.Sorted(maps.Keys(a.down))}
 	if !slices.ContainsFunc(before.Down, alive) {
 		return
 	}
 
+	// Held returns the nodes that were exempt from replacement, because their outage was shared.
 	exempt := before.Held(v)
 	stillDown := slices.DeleteFunc(slices.Clone(exempt), alive)
 	// sharedFor is the longest time that one of the returning nodes has spent in a shared outage.
@@ -132,6 +135,7 @@ func (a *Absences) handleReturnedNodes(v *catalog.View, alive func(wire.NodeID) 
 	}
 
 	for _, n := range stillDown {
+		// Subtract the shared time from n's downtime, by moving the start of that downtime forward.
 		was := a.down[n]
 		credit := min(sharedFor, now.Sub(was.countedFrom)) // countedFrom must not move into the future
 		a.down[n] = absence{since: was.since, countedFrom: was.countedFrom.Add(credit)}

@@ -19,9 +19,10 @@ const sourceAnswers = "switch without --source-lost, which loses nothing, or sto
 // keyspace is promoted, which means that it takes over without the source's help. A wrong promotion
 // would leave both sides taking writes.
 //
-// So the keyspace's leader runs a survey, in which every voter tries a read at each of the source's
-// URLs. The survey has a view for each voter, with one answer for each URL. The kind of an answer
-// is "" if the read was served, and otherwise names the failure.
+// So the keyspace's leader runs a survey, in which every voter of the keyspace tries a read at each
+// of the source's URLs (endpoints). In this file a voter is always one of the keyspace, and a
+// member is a server of the source. The survey has a view for each voter, with one answer for each
+// URL. The kind of an answer is "" if the read was served, and otherwise names the failure.
 //
 // A Check is one line of the report for the operator. It has passed, warned, failed or been
 // skipped, and only a failure prevents the promotion. checkLost returns two:
@@ -39,9 +40,9 @@ func (r *runner) checkLost(ctx context.Context, o switchRequest) (lost, voters C
 		}
 	}
 
-	// If the runner's watch at the source (r.verified) is still open, try its connection first. On
-	// a busy node, new connections for a thousand keyspaces could all time out, and a running
-	// source would seem lost.
+	// The runner, which does the link's work at the leader, watches the source. If that watch
+	// (r.verified) is still open, try its connection first. On a busy node, new connections for a
+	// thousand keyspaces could all time out, and a running source would seem lost.
 	if s := r.verified.Load(); s != nil && s.ctx.Err() == nil {
 		limited, cancel := context.WithTimeout(ctx, probeTimeout)
 		defer cancel()
@@ -52,9 +53,12 @@ func (r *runner) checkLost(ctx context.Context, o switchRequest) (lost, voters C
 
 	began := time.Now()
 	s := r.survey(ctx, r.voters(), lostQuestion)
-	// o.Quiet is 0 if the operator has given --ignore-writers.
+	// o.Quiet is how long the source must have had no writes from its clients. Here it only tells
+	// whether the operator has given --ignore-writers, which makes it 0. knownCoverage says how
+	// many of the source's members the URLs lead to, as far as that is remembered.
 	lost = s.judgeLoss(r.knownCoverage(s), o.Quiet == 0)
-	// The runner's own connection may have heard from the source during the survey.
+	// The source is not lost if the runner's own connection has heard from it during the survey,
+	// that is, if the last contact is more recent than began.
 	if lost.Verdict != Failed && r.lag.sinceContact(time.Now()) < time.Since(began) {
 		lost = failed("the source answers again: %s", sourceAnswers)
 	}
@@ -138,7 +142,8 @@ func (s surveyResult) doubtOfLoss(c coverage) string {
 	case c.Members == 0 && len(s.endpoints) == 1:
 		return "the source may have more members than the one that is named, and they may be running: " + nameThem
 	case !c.meetsEveryQuorum():
-		// The members to which no URL leads could form a majority, and take writes unseen.
+		// The members to which no URL leads could form a majority, and take writes unseen. That is
+		// so, for example, if the URLs name only one of three members.
 		return fmt.Sprintf("%v, and the others may be running: %s", c, nameThem)
 	}
 	return ""

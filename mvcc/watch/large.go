@@ -8,8 +8,9 @@ import (
 // This file handles a revision whose events are too many to hold in memory, such as a delete of a
 // million keys.
 //
-// Normally Hub.Publish gets each revision whole, and queues its events for the live watches, which
-// have seen all earlier revisions. A large revision is instead handled in two steps:
+// The Hub distributes a keyspace's events to the watches, and a Stream holds the watches of one
+// client stream. Normally Hub.Publish gets each revision whole, and queues its events for the live
+// watches, which have seen all earlier revisions. A large revision is instead handled in two steps:
 //
 //  1. The hub moves past the revision without its events. The watches that may want some of them
 //     fall behind, which means that their streams must read the history for them. Skip does that to
@@ -179,8 +180,9 @@ func (e *Event) AppendEncoded(b []byte) []byte {
 	return b
 }
 
-// selected returns the stream's watches of which sel has copies, if they still need its revision. A
-// client may reuse an id, so the serial number tells whether it is the same watch.
+// selected returns the stream's watches of which sel has copies, if they are still behind (w.in is
+// s.behind) and still need sel's revision. A client may reuse an id, so the serial number, which is
+// unique in the hub, tells whether it is the same watch.
 func (s *Stream) selected(sel *Selection) (watches []*watch) {
 	for _, copied := range sel.copies.all() {
 		w := s.watches[copied.id]
@@ -211,9 +213,11 @@ func (s *Stream) Pass(sel *Selection, events []Event) {
 		// If events is nil, the caller has sent them itself. Record that as deliver does for queued
 		// events, so that the watch gets no progress notification at the next Tick.
 		w.hadEvent = w.hadEvent || events == nil
-		// The watch may again catch up through the replica's index (see Leap).
+		// The watch is past the large revision. So it may again catch up by reading only the events
+		// of its own keys (a Leap), and need not walk through all events of the history.
 		w.mustWalk = false
 		w.next++
+		// A watch that has had every revision of the hub is live again.
 		if w.next > s.hub.revision {
 			w.moveTo(&s.hub.live)
 		}

@@ -86,10 +86,11 @@ func (sizes *logSizes) forget(index wire.Index) {
 	})
 }
 
-// bytesPerGroup returns how many bytes of log one group may keep. If the node has at most fullLogs
-// groups, the result is the argument full. With more groups it shrinks in proportion, down to
-// minBytes. With 16 as fullLogs, each of 64 groups gets a quarter of full. The number of groups is
-// estimated from those of this worker.
+// bytesPerGroup returns how many bytes of log one group may keep. On a node with at most fullLogs
+// (16) groups, each gets the whole allowance, which is the argument full. More groups share 16 such
+// allowances, so each of 64 groups gets a quarter of full. The result does not shrink below
+// minBytes, and never exceeds full. The node's number of groups is estimated as this worker's times
+// the number of workers.
 func (w *worker) bytesPerGroup(full, minBytes int64) int64 {
 	if groups := int64(len(w.groups) * len(w.e.workers)); groups > fullLogs {
 		return max(full*fullLogs/groups, min(full, minBytes))
@@ -98,9 +99,9 @@ func (w *worker) bytesPerGroup(full, minBytes int64) int64 {
 }
 
 // tailBytes returns the size in bytes of the tail, which is the newest part of the log and survives
-// a compaction. It is Config.TailBytes, and shrinks on a node with many groups. It shrinks less for
-// a large state, because a follower that falls behind the tail needs a snapshot, which is then
-// costly to send. s.bytes is the size of the state.
+// a compaction. It is Config.TailBytes, and shrinks on a node with many groups. But it does not
+// shrink below a quarter (stateShare) of the state's size, s.bytes. A follower that falls behind
+// the tail needs a snapshot, and that of a large state is costly to send.
 func (w *worker) tailBytes(s *snapshots) int64 {
 	return w.bytesPerGroup(w.e.cfg.TailBytes, max(minTailBytes, s.bytes/stateShare))
 }
@@ -165,11 +166,14 @@ func (w *worker) compact(g *group, core *raft.Core, lowSpace bool) {
 
 	// floor is the last index before the newest followerBytes of the log. The entries up to floor
 	// are not kept for any follower. Above floor, keep the entries that the receiver of each
-	// snapshot transfer will need, which follow its minIndex.
+	// snapshot transfer will need, which follow its minIndex. For example, suppose that the log
+	// could be dropped up to 100, and floor is 40. With a minIndex of 70 it is dropped up to 70,
+	// and with one of 10 up to 40.
 	floor := s.log.before(followerBytes)
 	for _, send := range s.sends {
 		to = min(to, max(send.minIndex, floor))
 	}
+	// There is nothing to drop if the log already begins after that index.
 	if first, _ := w.e.cfg.Log.Bounds(g.id); to < first {
 		return
 	}

@@ -13,14 +13,15 @@ type Policy uint8
 
 // The policies.
 const (
-	// Fresh leaves it alone: Create and Commit fail with fs.ErrExist.
+	// Fresh keeps the existing file. Create and Commit then fail with fs.ErrExist.
 	Fresh Policy = iota
-	// Replace replaces it, when the new one is complete.
+	// Replace replaces the existing file once the new archive is complete.
 	Replace
 )
 
-// File writes an archive to a file. Until Commit, the data is in PATH.flotilla-partial, which the
-// next Create removes.
+// File writes an archive, the saved snapshots of a cluster's groups, to a file. Until Commit, the
+// data is in a temporary file, whose name is the target's path followed by ".flotilla-partial". If
+// such a file is left behind, the next Create for that path removes it.
 type File struct {
 	*Writer
 	path   string
@@ -28,8 +29,9 @@ type File struct {
 	buffer *bufio.Writer
 }
 
-// Create begins an archive that is to be at path, mode 0600. Errors: fs.ErrExist, ErrManifest, the
-// file system's.
+// Create begins an archive that Commit will put at path, with mode 0600. The manifest m says which
+// cluster is saved, when and by which program. Create fails with fs.ErrExist if path exists and
+// policy is Fresh, with ErrManifest if m is invalid, or with an error of the file system.
 func Create(path string, m Manifest, policy Policy) (*File, error) {
 	file, err := fileutil.CreatePending(path, policy == Replace)
 	if err != nil {

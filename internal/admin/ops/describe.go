@@ -12,9 +12,13 @@ import (
 // The operator declares the wanted settings and keyspaces in a file. The command sends them to a
 // node as a Declaration. The node answers with a Description, which has the current values. For
 // each declared value that differs, it also has a Trial, which says whether the cluster would
-// accept that value. Nothing is changed.
+// accept that value. Nothing is changed. So a client may repeat the call (Retry: Read), and a
+// read-only certificate for the whole cluster suffices (Rights: DataReaders).
 //
-// The tags max, cut and record control the encoding; see package record.
+// The struct tags in this file control the encoding (see package record). The tags max and cut name
+// a limit on a field's length: a reader refuses a longer field, and with cut a writer shortens it
+// to fit. The name only selects a number, so max:"nodes" on a list of settings allows as many
+// settings as a list of nodes may have nodes.
 var Describe = NewCommand[Declaration, Description](Op{
 	Name:   "apply --dry-run",
 	Action: "read settings and keyspaces",
@@ -90,6 +94,9 @@ type Trial struct {
 
 // DescribedKeyspace is the current state of a keyspace, with the checks of its declared values. If
 // the keyspace does not exist, Group is 0 and the settings are the defaults.
+//
+// Open says that the keyspace admits callers without a certificate, as long as etcd's
+// authentication is off in it. Suspended says that it admits no client at all.
 type DescribedKeyspace struct {
 	Name  string `max:"text"`
 	Group wire.GroupID

@@ -25,9 +25,10 @@ type Donors struct {
 	// Fetch yields one list for each donor in turn, with that donor's entries for from <= key < to.
 	// size is roughly how many bytes the caller expects.
 	Fetch func(from, to []byte, size int) iter.Seq[[]Entry]
-	// Payload returns how many bytes at the end of a value are equal in all files that have the
-	// key. The bytes before them may differ between files, so the repair of a leaf may have to
-	// guess those. It never guesses the payload.
+	// Payload returns how many bytes at the end of an entry's value are equal in all files that
+	// have the key. The bytes before them may differ between files, so a donor's may not be those
+	// that the damaged leaf had. The repair may have to guess them, and test each guess against the
+	// leaf's checksum. It never guesses the payload.
 	Payload func(Entry) int
 	// Wait is called with the size of each node before the node is read, and may block to slow the
 	// work down. If it returns an error, Patch ends with that error.
@@ -52,7 +53,8 @@ func (r *Salvager) Patch(donors Donors, sync func(*os.File) error) (repaired, le
 		sync:     sync,
 		check:    check{file: r.file, disk: pagecache.NewUncachedReader(r.file.fd, r.file.path)},
 	}
-	// A root of size 0 is the empty tree.
+	// A root of size 0 is the empty tree. Otherwise begin at the root, whose height in the tree
+	// (level) is not known yet.
 	if r.root.size > 0 {
 		err = p.visit(nodeRange{ref: r.root, level: unknownLevel, end: []byte{0xff}})
 	}
@@ -78,9 +80,11 @@ func (p *patcher) visit(at nodeRange) error {
 	}
 	n, intact := p.fetch(at.ref)
 	children := p.children(at, n, intact) // this repairs a damaged branch, if it can
-	// A damaged leaf is put together from the donors' entries. A node may be a leaf if it has no
-	// children, and its level is 0 or unknown (negative). A size of 0 stands for children of a
-	// damaged branch that could not be located, and those cannot be repaired.
+	// A damaged leaf is put together from the donors' entries. The damaged bytes do not tell for
+	// sure whether the node is a leaf. It may be one if no children were found, and its level, the
+	// height above the leaves, is 0 or unknown (negative). If at.size is 0, at is no real node. It
+	// is a placeholder for those children of a damaged branch that could not be located, and they
+	// cannot be repaired.
 	mayBeLeaf := children == nil && at.size > 0 && at.level <= 0
 	withinLimits := p.unrepaired < maxUnrepairedLeaves && p.unstoredBytes < maxPatchBytes
 	if !intact && mayBeLeaf && withinLimits {

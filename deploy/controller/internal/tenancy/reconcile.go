@@ -56,7 +56,7 @@ type reconciliation struct {
 	*Controller
 	// observed is the result of the last background poll of the flotilla cluster.
 	observed *observation
-	// resource is nil if it is absent or belongs to another release.
+	// resource is nil if it is absent, or belongs to another Helm release of flotilla (see serves).
 	resource *v1alpha1.Keyspace
 	record   *record
 	// state has the keyspaces of the record and of the spec. It is read again after each change.
@@ -139,8 +139,9 @@ func (c *Controller) Reconcile(ctx context.Context, q reconcile.Request) (reconc
 	return p.schedule(err)
 }
 
-// serves reports whether a resource belongs to this controller's release. Normally the spec names
-// the cluster. If it does not, the resource belongs to a release that is marked as the default
+// serves reports whether a resource belongs to this controller. Each Helm release of flotilla is
+// one flotilla cluster with a controller of its own. Normally the spec names the release, in its
+// field Cluster. If it does not, the resource belongs to a release that is marked as the default
 // (DefaultCluster). If several are, it belongs to the first that adds its finalizer.
 func (c *Controller) serves(k *v1alpha1.Keyspace) bool {
 	if k.Spec.Cluster != "" {
@@ -171,8 +172,9 @@ func (p *reconciliation) ensureDeclared(ctx context.Context) error {
 		return err
 	}
 	if !p.record.Deleted && p.record.revokeRequested && p.isStranger() {
-		// The operator has asked, with an annotation on the record, to end the access of an earlier
-		// resource of this name, which may have been another tenant's (isStranger). Treat that
+		// The record belongs to an earlier resource of this name, which may have been another
+		// tenant's. The present resource is then called a stranger. The operator has asked, with an
+		// annotation on the record, to end the earlier resource's access. So treat the earlier
 		// resource as deleted.
 		p.record.Deleted = true
 	}
@@ -225,9 +227,10 @@ func (p *reconciliation) ensureDeclared(ctx context.Context) error {
 // the main keyspace, it makes the shards distrust that CA too.
 func (p *reconciliation) maintainUnserved(ctx context.Context) (firstErr error) {
 	for _, c := range p.record.Claims {
-		// obsolete selects the CAs to distrust. Those are the CAs that the record has replaced, but
-		// never the resource's present CA. For a keyspace whose access has ended (retained), they
-		// are all that were trusted for the resource.
+		// obsolete selects the CAs to distrust. Normally those are the CAs that the controller has
+		// made and the record no longer lists, but never the resource's present CA. A claim is
+		// retained if the keyspace is kept although the access to it has ended. There obsolete
+		// selects every CA that the controller has added.
 		obsolete := func(ca *x509.Certificate) bool {
 			return p.record.supersedes(ca) && (p.ca == nil || !p.ca.hasKeyOf(ca))
 		}
@@ -276,10 +279,10 @@ func (p *reconciliation) logWrite(ctx context.Context, s step, what string) {
 // schedule returns when to reconcile again after a reconcile that ended with err.
 func (p *reconciliation) schedule(err error) (reconcile.Result, error) {
 	known, refused := errors.AsType[*refusal](err)
-	// A refusal is a known reason why the resource is not ready, such as an exceeded limit. It
-	// normally waits for retryInterval. Returning the error instead makes the work queue retry
-	// soon, with a backoff. That suits unexpected errors, refusals that a failed write has caused
-	// (cause), and an unreachable cluster.
+	// A refusal is a known reason why the resource is not ready, such as an exceeded limit. The
+	// next reconcile then normally waits for retryInterval. In three cases, return the error
+	// instead, so that the work queue retries soon, with a backoff: the error is no refusal, a
+	// failed write has caused the refusal (known.cause), or the cluster is unreachable.
 	if err != nil && (!refused || known.cause != nil || errors.Is(err, errUnreachable)) {
 		return reconcile.Result{}, err
 	}

@@ -1,6 +1,11 @@
-// Command mutants plants every fault of internal/testutil/mutant, one at a time, and shows which
-// check finds it and how fast. It exits with 1 if a mutant survives, or if a check fails without
-// any mutant.
+// Command mutants shows whether the tests find deliberate bugs. Such a bug is called a mutant, and
+// package internal/testutil/mutant lists them all. The command switches on one mutant at a time,
+// and shows which check finds it and how fast. It exits with 1 if a mutant survives, which means
+// that no check finds it, or if a check fails without any mutant.
+//
+// There are three kinds of checks. A mutant's named test is the one that its row of the list names
+// (Mutant.Killer). The second kind is all tests of its package. A broad proof is a general search
+// for misbehaviour, such as a simulation (mutant.Proof).
 //
 //	scripts/mutants.sh                        # named tests, packages and broad proofs
 //	scripts/mutants.sh -quick                 # only each mutant's named test
@@ -67,7 +72,7 @@ func run(names []string, o options) error {
 	return report(os.Stdout, rows, time.Since(began))
 }
 
-// choose returns the mutants with these names, all of them without names.
+// choose returns the mutants with the given names. If names is empty, it returns all mutants.
 func choose(names []string) ([]mutant.Mutant, error) {
 	if len(names) == 0 {
 		return mutant.All(), nil

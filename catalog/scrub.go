@@ -96,7 +96,8 @@ func (c *Catalog) replaceFile() error {
 	}
 
 	// Close the old file without going through bbolt.
-	_ = closeWithoutBolt(c.mu.file) // bbolt may have panicked in that file, and its Close would then hang
+	// bbolt may have panicked in that file, and its Close would then hang.
+	_ = closeWithoutBolt(c.mu.file)
 	c.mu.db = fresh.mu.db
 	c.mu.file = fresh.mu.file
 	c.mu.stored = fresh.mu.stored

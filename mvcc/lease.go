@@ -91,12 +91,11 @@ func (d *draft) restampLease(l Lease) {
 	d.leaseEvents = append(d.leaseEvents, leaseEvent{Lease: l})
 }
 
-// expire revokes a lease, unless it has been renewed since the expiry was proposed. The parameter
-// restampLease is the stamp that the lease had at that time, and has nothing to do with the method
-// of that name. For example, an expiry with stamp 7 is refused if a renewal has meanwhile given the
-// lease stamp 9.
-func (d *draft) expire(id int64, restampLease uint64) error {
-	if l, _ := d.lease(id); l.Stamp != restampLease {
+// expire revokes a lease, unless it has been renewed since the expiry was proposed. The expiry
+// names the stamp that the lease had at that time. For example, an expiry with stamp 7 is refused
+// if a renewal has meanwhile given the lease stamp 9.
+func (d *draft) expire(id int64, stamp uint64) error {
+	if l, _ := d.lease(id); l.Stamp != stamp {
 		return mvccwire.ErrLeaseNotFound
 	}
 	return d.revoke(id)

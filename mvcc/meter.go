@@ -46,7 +46,8 @@ type metering struct {
 	earlierResponses int64 // bytes of the responses to earlier commands of the batch
 	scratch          int64 // bytes that the current operation has gathered
 	steps            int
-	yieldErr         error // the error of Meter.Yield, if any; it is also stored in the draft's data.Err
+	// yieldErr is the error of Meter.Yield, if any. It is also stored in the draft's data.Err.
+	yieldErr error
 }
 
 // memoryWith returns how many bytes the draft will hold after a further allocation of the given

@@ -60,7 +60,8 @@ func (m *Machine) busyWith(c chore) (done func()) {
 // The pacer makes the room last until the end of the round. For example, with 10 MB of room and a
 // horizon of one second, a batch of 1 MB delays the next batch by 100 ms.
 type pacer struct {
-	began, seen  time.Time     // when the current round was first and last seen; zero between rounds
+	// began and seen are when the current round was first and last seen, or zero between rounds.
+	began, seen  time.Time
 	recentLength time.Duration // the longest of the last rounds, halved for each round after it
 	dirtyBefore  int64         // the bytes of the machine's changes before the last batch
 	due          time.Time     // when the next batch may begin

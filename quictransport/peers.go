@@ -313,7 +313,8 @@ func (t *Transport) drop(c *conn, end *CloseError) {
 			delete(t.errorThrottles, c.peer)
 		}
 	} else {
-		if c.dialedByUs && !end.Reason.sendable() { // the peer did not refuse: it is starting or gone
+		if c.dialedByUs && !end.Reason.sendable() {
+			// The peer did not refuse: it is starting or gone.
 			kind = EventDialFailed
 		}
 		report = t.shouldReportLocked(c.peer, end)

@@ -54,11 +54,12 @@ type Transport struct {
 	handshakes atomic.Int64
 
 	// ctx ends when the transport closes, with the cause errClosing.
-	ctx                 context.Context
-	cancel              context.CancelCauseFunc
-	wg                  sync.WaitGroup
-	done                chan struct{} // closed when Close or Kill has finished
-	notify              chan struct{} // wakes the goroutine that delivers peer events to the handler
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+	wg     sync.WaitGroup
+	done   chan struct{} // closed when Close or Kill has finished
+	// notify wakes the goroutine that delivers peer events to the handler.
+	notify              chan struct{}
 	dialedAfterWithdraw chan struct{} // signalled when a peer dials this node after Withdraw
 
 	mu       sync.Mutex // guards what follows

@@ -70,7 +70,8 @@ func (b *builder) checkSpace(dir string) error {
 	}
 
 	keyspaceDir := filepath.Join(dir, "keyspaces")
-	if _, err := os.Stat(keyspaceDir); err == nil { // the operator has given the keyspaces their own volume
+	if _, err := os.Stat(keyspaceDir); err == nil {
+		// The operator has given the keyspaces their own volume.
 		dir = keyspaceDir
 	} else {
 		// Snapshots and files share a volume, so each snapshot that is dropped makes space for the

@@ -137,7 +137,8 @@ func (a *Absences) handleReturnedNodes(v *catalog.View, alive func(wire.NodeID) 
 	for _, n := range stillDown {
 		// Subtract the shared time from n's downtime, by moving the start of that downtime forward.
 		was := a.down[n]
-		credit := min(sharedFor, now.Sub(was.countedFrom)) // countedFrom must not move into the future
+		// The credit is limited so that countedFrom does not move into the future.
+		credit := min(sharedFor, now.Sub(was.countedFrom))
 		a.down[n] = absence{since: was.since, countedFrom: was.countedFrom.Add(credit)}
 	}
 }

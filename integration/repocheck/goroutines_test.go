@@ -22,7 +22,7 @@ var mayStartUnguarded = []string{
 	"etcd.grpcReceiver.recvFrom", "etcd.conn.disconnectIfStarving", "etcd.conn.scheduleRecheck",
 	"etcd.passwordChecks.finish", "etcd.Server.callWhileAlive", "etcd.Server.Close", "etcd.workQueue.run",
 	"etcd.issuedTokens.keep",
-	"etcd.tokensInUse.set", "etcd.tokensInUse.sweep", "etcd.watchCall.timed", "etcd.webSocket.Read",
+	"etcd.tokensInUse.set", "etcd.tokensInUse.sweep", "etcd.watchCall.detectStall", "etcd.webSocket.Read",
 	"etcd.call.refuseWatches",
 	// These serve connections or the node, before any keyspace is known.
 	"etcd.listener.run", "repair.Directory.Run",

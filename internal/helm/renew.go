@@ -20,7 +20,8 @@ func (r *Release) Renew(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, c := range r.allCertificates(podRoster) { // one bad Secret must not let the others expire
+	for _, c := range r.allCertificates(podRoster) {
+		// One bad Secret must not let the others expire.
 		err = errors.Join(err, certIssuer.issue(ctx, c))
 	}
 	return err

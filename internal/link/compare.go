@@ -263,7 +263,8 @@ func (c *comparer) confirmed(ctx context.Context, step compareStep) (*Difference
 	if second == nil || !second.sameAs(first) {
 		return nil, errRaced
 	}
-	if c.following && (s == nil || s.ctx.Err() != nil) { // the session has not lasted through both runs
+	if c.following && (s == nil || s.ctx.Err() != nil) {
+		// The session has not lasted through both runs.
 		return nil, errRaced
 	}
 	return second, nil

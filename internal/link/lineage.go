@@ -68,7 +68,8 @@ func (l *lineage) addSourceKey(ours, theirs *mvccpb.KeyValue) error {
 		// The key existed at the copy's revision, so the copy should have it.
 		return restoredf("it has a key from revision %d that did not exist at revision %d of the copy",
 			theirs.CreateRevision, l.copyRevision)
-	case theirs.ModRevision > l.copyRevision && theirs.Version > ours.Version: // updated after the copy
+	case theirs.ModRevision > l.copyRevision && theirs.Version > ours.Version:
+		// The key was updated after the copy.
 		l.puts += theirs.Version - ours.Version
 		l.lastCommon = max(l.lastCommon, ours.CreateRevision)
 	case theirs.ModRevision != ours.ModRevision || theirs.Version != ours.Version:

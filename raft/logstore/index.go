@@ -268,7 +268,7 @@ func (g *group) cutSpans(lo, hi wire.Index, counts spanCounts) int {
 // release subtracts one span from the count of segment seg.
 func release(counts spanCounts, seg uint32) {
 	counts[seg]--
-	assert.That(counts[seg] >= 0, "edition %d has fewer than no spans", seg)
+	assert.That(counts[seg] >= 0, "segment %d has fewer than no spans", seg)
 	if counts[seg] == 0 {
 		delete(counts, seg)
 	}

@@ -112,7 +112,8 @@ func (r *Reader) CheckCopies(ctx context.Context, copies []ops.BackupCopy) ([]er
 	// Each pass plans the copies that have an error, so every copy begins with a placeholder error.
 	plans := slices.Repeat([]plannedRestore{{err: ErrNoMoment}}, len(copies))
 	var err error
-	_ = r.tryInventoryFirst(ctx, func(need scope) (unplanned error) { // The errors are in plans and err.
+	_ = r.tryInventoryFirst(ctx, func(need scope) (unplanned error) {
+		// The errors are in plans and err.
 		var found []plannedRestore
 		found, err = r.planRestores(ctx, copies, func(i int) bool { return plans[i].err != nil }, need)
 		for i := range plans {

@@ -33,27 +33,34 @@ func TestSnippetsFitThePort(t *testing.T) {
 		},
 		"closed in plain text": {
 			connectFacts{keyspace: "a", endpoints: container, admitsAnonymous: true},
-			[]string{"flotilla keyspace open a\n", "http://a.etcd:2379"}, nil,
+			[]string{"flotilla keyspace open a\n", "http://a.etcd:2379"},
+			nil,
 		},
 		"open in plain text": {
 			connectFacts{keyspace: "a", endpoints: container, admitsAnonymous: true, open: true},
-			[]string{"any@a"}, []string{"First"},
+			[]string{"any@a"},
+			[]string{"First"},
 		},
 		"named like the node": {
 			connectFacts{keyspace: "etcd", endpoints: container, admitsAnonymous: true},
-			[]string{"any@etcd:any", "=http://etcd.etcd:2379\n"}, nil,
+			[]string{"any@etcd:any", "=http://etcd.etcd:2379\n"},
+			nil,
 		},
 		"Auth on in plain text": {
 			connectFacts{keyspace: "a", endpoints: container, admitsAnonymous: true, auth: true},
-			[]string{"--user USER@a "}, []string{"First", "any@", "--etcd-servers"},
+			[]string{"--user USER@a "},
+			[]string{"First", "any@", "--etcd-servers"},
 		},
 		"Auth may be on": {
 			connectFacts{keyspace: "a", endpoints: container, admitsAnonymous: true, authUnknown: true},
-			[]string{"USER@a"}, []string{"keyspace open"},
+			[]string{"USER@a"},
+			[]string{"keyspace open"},
 		},
 		"addresses in plain text": {
-			connectFacts{keyspace: "a", endpoints: at("http://10.0.0.1:2379", "http://10.0.0.2:2379"),
-				admitsAnonymous: true, open: true},
+			connectFacts{
+				keyspace: "a", endpoints: at("http://10.0.0.1:2379", "http://10.0.0.2:2379"),
+				admitsAnonymous: true, open: true,
+			},
 			[]string{"--etcd-servers=http://a.etcd.internal:2379\n", "resolves to 10.0.0.1"},
 			nil,
 		},
@@ -64,19 +71,23 @@ func TestSnippetsFitThePort(t *testing.T) {
 		},
 		"TLS with passwords": {
 			connectFacts{keyspace: "a", endpoints: secure, tls: true, admitsAnonymous: true, auth: true},
-			[]string{"USER@a"}, nil,
+			[]string{"USER@a"},
+			nil,
 		},
 		"another CA": {
 			connectFacts{keyspace: "a", endpoints: secure, tls: true, otherCA: true},
-			[]string{"--cacert etcd-ca.crt"}, []string{"a/ca.crt"},
+			[]string{"--cacert etcd-ca.crt"},
+			[]string{"a/ca.crt"},
 		},
 		"named like the CA": {
 			connectFacts{keyspace: "ca", endpoints: secure, tls: true},
-			[]string{"--out ca-client\n"}, []string{" ca/"},
+			[]string{"--out ca-client\n"},
+			[]string{" ca/"},
 		},
 		"suspended": {
 			connectFacts{keyspace: "a", endpoints: local, suspended: true},
-			[]string{"flotilla keyspace resume a\n"}, nil,
+			[]string{"flotilla keyspace resume a\n"},
+			nil,
 		},
 	} {
 		var all strings.Builder

@@ -343,7 +343,8 @@ func (a *applier) replaceRecords(ctx context.Context, missing []catalog.Missing)
 // refused the data.
 func (a *applier) removeRecords(ctx context.Context) {
 	if len(a.recorded) > 0 && a.recordErr == nil {
-		_ = a.replaceRecords(ctx, nil) // Harmless: status hides the records while no keyspace has the name.
+		// A failure is harmless: status hides the records while no keyspace has the name.
+		_ = a.replaceRecords(ctx, nil)
 	}
 }
 

@@ -133,8 +133,8 @@ var keyspaceFaults = []Mutant{
 		Killer: "integration/hostsim TestKeyspaces",
 		Edits: []Edit{{
 			"mvcc/lease.go",
-			"l.Stamp != restampLease {",
-			"l.Stamp != restampLease && !FAULT {",
+			"l.Stamp != stamp {",
+			"l.Stamp != stamp && !FAULT {",
 		}},
 	},
 	{

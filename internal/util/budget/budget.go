@@ -144,7 +144,8 @@ func (a *Account) StarvesOthers() bool {
 // b.parts(nonCallParts) is 31/32 of the budget. The last 1/32 is only for the purpose Call.
 func (r *Reservation) fits(n int64) bool {
 	a, b := r.account, r.account.budget
-	own := a.requestBytes() + n                  // what the account's requests (Work and Call) would hold
+	// own is what the account's requests (Work and Call) would hold.
+	own := a.requestBytes() + n
 	free := b.limitWithoutReserve() - b.used - n // what would remain free outside the reserve
 	switch p := r.purpose; {
 	case p.isLongLived():

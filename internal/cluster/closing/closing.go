@@ -97,20 +97,19 @@ func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	// uncertain and stateless say whether any round has set the closeRound field of that name. They
-	// select the error that is returned at the end. noOldLeaderAt is the last time at which a round
-	// has found no old leader.
-	uncertain := false
-	stateless := false
+	var failure closeFailure
+	// noOldLeaderAt is the last time at which a round has found no old leader.
 	noOldLeaderAt := time.Now()
 	for delay := time.Millisecond; ; delay = min(2*delay, c.Heartbeat) {
 		round := c.askToClose(ctx, id)
-		uncertain = uncertain || round.uncertain
-		stateless = stateless || round.stateless
+		failure.uncertain = failure.uncertain || round.uncertain
+		failure.stateless = failure.stateless || round.stateless
 		switch entry, _ := c.View().FindGroup(id); {
-		case round.closed || round.neverWritable || entry.Deleted || c.View().Swept(id):
-			// The group is closed, needs no closing, or is deleted already. Swept means that it was
-			// deleted so long ago that the catalog has dropped its entry.
+		case round.closed || round.neverWritable:
+			return nil
+		case entry.Deleted || c.View().Swept(id):
+			// The group is deleted already. Swept means that it was deleted so long ago that the
+			// catalog has dropped its entry.
 			return nil
 		case round.oldLeader == wire.NoNode:
 			// No old leader has answered, so the wait for one to prove its majority starts again.
@@ -124,19 +123,38 @@ func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 			// unclosed.
 			return nil
 		}
-		// Pause before the next round, or give up if the deadline is near. A round that the
-		// deadline cuts short would leave its outcome unknown.
-		if end, _ := ctx.Deadline(); time.Until(end) < 2*delay || syncutil.Sleep(ctx, delay) != nil {
-			break
+		if !pauseBeforeRound(ctx, delay) {
+			return failure.asError(id)
 		}
 	}
+}
 
+// pauseBeforeRound sleeps for delay, and reports whether there is time for another round. It gives
+// up if ctx's deadline is near, because a round that is cut short would leave its outcome unknown.
+func pauseBeforeRound(ctx context.Context, delay time.Duration) bool {
+	deadline, _ := ctx.Deadline()
+	if time.Until(deadline) < 2*delay {
+		return false
+	}
+	return syncutil.Sleep(ctx, delay) == nil
+}
+
+// closeFailure collects what the rounds of one Close have found out about why it fails.
+type closeFailure struct {
+	// uncertain says that some member may have closed the group without confirming it.
+	uncertain bool
+	// stateless says that some member was waiting for a peer to send it the group's state.
+	stateless bool
+}
+
+// asError returns the error that tells the operator why group id is not closed, and what to do.
+func (f closeFailure) asError(id wire.GroupID) error {
 	next := "bring its nodes back, or delete it by force (--unsafe-force) if they are stopped for good"
-	if stateless {
+	if f.stateless {
 		next = "a replica has lost its state: make all nodes reachable and let transfers finish; use --unsafe-force only if that " +
 			"does not help, or if the missing nodes are stopped for good"
 	}
-	if uncertain {
+	if f.uncertain {
 		return &wire.Error{
 			Code:   wire.CodeUnknownOutcome,
 			Group:  id,
@@ -177,7 +195,9 @@ func (c *Closer) askToClose(ctx context.Context, id wire.GroupID) (round closeRo
 	// entry.Members is the membership that the group has reported to the catalog, and entry.Voters
 	// are the voters that the catalog wants it to have. Ask both, because the report may lag behind
 	// a move.
-	members := slices.Compact(slices.Sorted(slices.Values(slices.Concat(entry.Members.Members(), entry.Voters))))
+	members := slices.Concat(entry.Members.Members(), entry.Voters)
+	slices.Sort(members)
+	members = slices.Compact(members)
 	voting := entry.Members.Voters
 	outOfService := map[wire.NodeID]bool{}
 	stateless := 0
@@ -211,16 +231,27 @@ func (c *Closer) askToClose(ctx context.Context, id wire.GroupID) (round closeRo
 	probes.Wait()
 	round.oldLeader = wire.NodeID(oldLeader.Load())
 	round.stateless = stateless > 0
-	// The catalog learns late of a change of the voters. So trust its list only if no change is
-	// under way: the membership is not joint, and the actual voters are the wanted ones.
-	settled := !entry.Members.Joint() &&
-		slices.Equal(slices.Sorted(slices.Values(voting)), slices.Sorted(slices.Values(entry.Voters)))
 	noneServes := len(members) > 0 && len(outOfService)+stateless == len(members)
-	// A silent voter is not assumed to be down: it may be serving behind a partition.
-	tally := voters.Count(voting, func(n wire.NodeID) voters.Facts {
+	round.neverWritable = noneServes || hasLostMajority(&entry, outOfService)
+	return round
+}
+
+// hasLostMajority reports whether the voters that are out of service leave the group no majority.
+// A silent voter is not assumed to be down, because it may be serving behind a partition.
+func hasLostMajority(entry *catalog.Group, outOfService map[wire.NodeID]bool) bool {
+	if len(outOfService) == 0 || votersAreChanging(entry) {
+		return false
+	}
+	tally := voters.Count(entry.Members.Voters, func(n wire.NodeID) voters.Facts {
 		return voters.Facts{OutOfService: outOfService[n]}
 	})
-	noMajority := len(outOfService) > 0 && settled && !tally.HasQuorum()
-	round.neverWritable = noneServes || noMajority
-	return round
+	return !tally.HasQuorum()
+}
+
+// votersAreChanging reports whether a change of the group's voters is under way. The catalog learns
+// of such a change late, so its list of the voters cannot be trusted then.
+func votersAreChanging(entry *catalog.Group) bool {
+	actual := slices.Sorted(slices.Values(entry.Members.Voters))
+	wanted := slices.Sorted(slices.Values(entry.Voters))
+	return entry.Members.Joint() || !slices.Equal(actual, wanted)
 }

@@ -88,20 +88,17 @@ func (k *Keeper) shouldListenOnAll(ctx context.Context, addr string, ip netip.Ad
 	if !dnscache.IsName(addr) || namesLoopback || k.self.Log == nil {
 		return false
 	}
-	here, elsewhere := k.locatePeers(ctx)
+	peers := k.locatePeers(ctx)
 	// All nodes are on this machine. They may use the same port number at different loopback
 	// addresses, so none of them may take that port on all addresses.
-	if here && !elsewhere {
+	if peers.someHere && !peers.someElsewhere {
 		return false
 	}
 
-	// Widen the port if its host name is the machine's own (namesMachine), or is the name by which
-	// peers on other machines reach this node (namesNode). Never widen the Unguarded port.
-	machine, _ := os.Hostname()
-	namesMachine := ip == debianAlias || strings.EqualFold(firstLabel(host), firstLabel(machine))
-	namesNode := elsewhere &&
-		slices.ContainsFunc(k.self.Own, func(own string) bool { return strings.EqualFold(hostOf(own), host) })
-	if addr == k.self.Unguarded || (!namesMachine && !namesNode) {
+	isMachineName := namesThisMachine(host, ip)
+	isDialledFromElsewhere := peers.someElsewhere && k.isOwnHost(host)
+	isMeantForOthers := isMachineName || isDialledFromElsewhere
+	if !isMeantForOthers || addr == k.self.Unguarded {
 		k.self.Log.Warn("a name leads to loopback, so only this machine reaches the port",
 			"listen", addr, "address", ip.String(), "next", "if others are to reach it, listen at the machine's IP address")
 		return false
@@ -111,10 +108,28 @@ func (k *Keeper) shouldListenOnAll(ctx context.Context, addr string, ip netip.Ad
 	return true
 }
 
-// locatePeers looks up the addresses of the other nodes. here is true if at least one resolves to
-// loopback, and elsewhere if at least one resolves to another address. A node whose name is not
-// resolved in time counts for neither.
-func (k *Keeper) locatePeers(ctx context.Context) (here, elsewhere bool) {
+// namesThisMachine reports whether host, which resolves to ip, is the machine's own host name.
+func namesThisMachine(host string, ip netip.Addr) bool {
+	machine, _ := os.Hostname()
+	return ip == debianAlias || strings.EqualFold(firstLabel(host), firstLabel(machine))
+}
+
+// isOwnHost reports whether host is a name by which peers reach this node.
+func (k *Keeper) isOwnHost(host string) bool {
+	return slices.ContainsFunc(k.self.Own, func(own string) bool {
+		return strings.EqualFold(hostOf(own), host)
+	})
+}
+
+// peerLocations says on which machines the other nodes run.
+type peerLocations struct {
+	someHere      bool // at least one node's name resolves to loopback
+	someElsewhere bool // at least one node's name resolves to another address
+}
+
+// locatePeers looks up the addresses of the other nodes. It ignores a node whose name is not
+// resolved in time.
+func (k *Keeper) locatePeers(ctx context.Context) peerLocations {
 	ctx, cancel := context.WithTimeout(ctx, peerLookUpTimeout)
 	defer cancel()
 	resolve := k.Book.Resolve
@@ -139,7 +154,7 @@ func (k *Keeper) locatePeers(ctx context.Context) (here, elsewhere bool) {
 		})
 	}
 	asking.Wait()
-	return onLoopback.Load(), offLoopback.Load()
+	return peerLocations{someHere: onLoopback.Load(), someElsewhere: offLoopback.Load()}
 }
 
 func hostOf(addr string) string {

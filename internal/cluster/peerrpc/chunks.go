@@ -136,43 +136,68 @@ func (x *Exchange) Fetch(ctx context.Context, at wire.NodeID, ticket []byte) ([]
 		return nil, &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "the reply cannot be read"}
 	}
 	number, size, err := readPair(ticket[1:])
-	// Without a budget, the buffer grows with the bytes that arrive, not with the size that the
-	// ticket declares.
-	var reply []byte
-	if reservation := memory.From(ctx); reservation != nil && err == nil {
-		// Stop waiting for memory well before the peer drops the reply.
-		waiting, cancel := context.WithTimeout(ctx, parkedTTL/2)
-		defer cancel()
-		if err := reservation.Take(waiting, int64(size)); err != nil {
-			// Fetch the last byte, which makes the peer drop the reply before its timer does.
-			_, _ = x.fetchChunk(ctx, at, encode(chunkService, appendPair(nil, number, size-1)))
-			return nil, &wire.Error{
-				Code:   wire.CodeUnknownOutcome,
-				Detail: "done, but there is no memory for the reply",
-				Cause:  err,
-			}
-		}
-		reply = make([]byte, 0, size)
+	if err != nil {
+		return nil, replyLost(ctx, err)
+	}
+	reply, err := x.reserveReply(ctx, at, number, size)
+	if err != nil {
+		return nil, err
 	}
 
-	for err == nil && len(reply) < size {
-		var chunk []byte
-		chunk, err = x.fetchChunk(ctx, at, encode(chunkService, appendPair(nil, number, len(reply))))
-		if err == nil && (len(chunk) == 0 || len(chunk) > size-len(reply)) {
-			err = errors.New("a piece has the wrong size")
+	for len(reply) < size {
+		chunk, err := x.fetchChunk(ctx, at, chunkRequest(number, len(reply)))
+		if err != nil {
+			return nil, replyLost(ctx, err)
+		}
+		if len(chunk) == 0 || len(chunk) > size-len(reply) {
+			return nil, replyLost(ctx, errors.New("a piece has the wrong size"))
 		}
 		reply = append(reply, chunk...)
-	}
-	if err != nil {
-		return nil, &wire.Error{
-			Code:   wire.CodeUnknownOutcome,
-			Detail: "done, but the reply was lost: " + err.Error(),
-			Cause:  context.Cause(ctx),
-		}
 	}
 	return reply, nil
 }
 
+// reserveReply reserves size bytes in the memory budget of ctx, and returns an empty buffer of that
+// capacity. The memory is for the reply that the node at has parked under the ticket number.
+//
+// If ctx has no budget, the buffer is nil. It then grows with the bytes that really arrive, and not
+// with the size that the ticket declares.
+func (x *Exchange) reserveReply(ctx context.Context, at wire.NodeID, number uint64, size int) ([]byte, error) {
+	reservation := memory.From(ctx)
+	if reservation == nil {
+		return nil, nil
+	}
+	// Stop waiting for memory well before the peer drops the reply.
+	waiting, cancel := context.WithTimeout(ctx, parkedTTL/2)
+	defer cancel()
+	if err := reservation.Take(waiting, int64(size)); err != nil {
+		// Fetch the last byte, which makes the peer drop the reply before its timer does.
+		_, _ = x.fetchChunk(ctx, at, chunkRequest(number, size-1))
+		return nil, &wire.Error{
+			Code:   wire.CodeUnknownOutcome,
+			Detail: "done, but there is no memory for the reply",
+			Cause:  err,
+		}
+	}
+	return make([]byte, 0, size), nil
+}
+
+// replyLost returns the error for a request that was carried out, but whose reply could not be
+// fetched because of err.
+func replyLost(ctx context.Context, err error) error {
+	return &wire.Error{
+		Code:   wire.CodeUnknownOutcome,
+		Detail: "done, but the reply was lost: " + err.Error(),
+		Cause:  context.Cause(ctx),
+	}
+}
+
+// chunkRequest encodes the call that fetches the chunk at offset of a parked reply.
+func chunkRequest(number uint64, offset int) []byte {
+	return encode(chunkService, appendPair(nil, number, offset))
+}
+
+// fetchChunk sends a chunkRequest to the node at, and repeats it after a temporary refusal.
 func (x *Exchange) fetchChunk(ctx context.Context, at wire.NodeID, request []byte) ([]byte, error) {
 	// Wait until fewer than chunksPerPeer chunks are being fetched from this peer.
 	slots := x.budgetOf(at).chunks

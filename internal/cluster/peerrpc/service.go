@@ -191,12 +191,17 @@ func (s Service[Request, Reply]) decodeReply(encoded []byte, err error) (zero Re
 // groupOf returns the first group that a request names, so that a panic can be reported with its
 // keyspace. It searches the fields of structs, also nested ones. Without a group it returns 0,
 // which is guard.NoGroup.
-func groupOf(request reflect.Value) (id wire.GroupID) {
+func groupOf(request reflect.Value) wire.GroupID {
 	if request.Type() == reflect.TypeFor[wire.GroupID]() {
 		return wire.GroupID(request.Uint())
 	}
-	for i := 0; request.Kind() == reflect.Struct && i < request.NumField() && id == guard.NoGroup; i++ {
-		id = groupOf(request.Field(i))
+	if request.Kind() != reflect.Struct {
+		return guard.NoGroup
 	}
-	return id
+	for i := range request.NumField() {
+		if id := groupOf(request.Field(i)); id != guard.NoGroup {
+			return id
+		}
+	}
+	return guard.NoGroup
 }

@@ -60,25 +60,36 @@ func RunningIn(st *protocol.Status) Running {
 // voters whose condition is uncertain.
 func (r Running) Count(g *protocol.GroupStatus) voters.Tally {
 	t := voters.Count(g.Voters, func(id wire.NodeID) voters.Facts { return r.about(g, id) })
-	if len(g.Replicas) > 0 || g.State == "" || g.State == protocol.GroupOK {
+	isHealthy := g.State == "" || g.State == protocol.GroupOK
+	listsReplicas := len(g.Replicas) > 0
+	if isHealthy || listsReplicas {
 		return t
 	}
-	// The group is not healthy, but the survey was too large to list its replicas. So the tally
-	// above has counted only the voters whose nodes do not run, and misses failed replicas on
-	// running nodes. g.Short says how many working voters the group lacks, but not which ones. For
-	// SureMargin assume the worst: that all g.Short failures come on top of those in the tally. If
-	// g.Short is 0, the group is unhealthy for another reason, so count one voter as uncertain.
-	t.SureMargin -= max(g.Short, 1)
-	if g.Short > 0 {
-		// g.Short counts from the number of voters that the group should have (VotersDue). For
-		// example, if 5 are due and it is 2 short, then 3 work. If the tally has found 4 working,
-		// it has missed 1 failure.
-		working := cmp.Or(g.VotersDue, len(g.Voters)) - g.Short
-		unnamed := max(t.Working-working, 0) // failures that the tally has not counted
-		t.Working -= unnamed
-		t.Margin -= unnamed
+	return withUnlistedFailures(t, g)
+}
+
+// withUnlistedFailures corrects the tally t of an unhealthy group whose replicas the survey does
+// not list, as happens in a large survey.
+//
+// Such a tally knows only which nodes do not run. It misses the failed replicas on running nodes.
+// g.Short says how many working voters the group lacks, but not which ones.
+func withUnlistedFailures(t voters.Tally, g *protocol.GroupStatus) voters.Tally {
+	if g.Short <= 0 {
+		// The group is unhealthy for another reason, so count one voter as uncertain.
+		t.SureMargin = min(t.SureMargin-1, t.Margin)
+		return t
 	}
-	t.SureMargin = min(t.SureMargin, t.Margin)
+
+	// g.Short counts from the number of voters that the group should have. For example, if 5 are
+	// due and it is 2 short, then 3 work. If the tally has found 4 working, it has missed
+	// 1 failure.
+	due := cmp.Or(g.VotersDue, len(g.Voters))
+	working := due - g.Short
+	missed := max(t.Working-working, 0)
+	t.Working -= missed
+	t.Margin -= missed
+	// For SureMargin assume the worst: all g.Short failures come on top of those in the tally.
+	t.SureMargin = min(t.SureMargin-g.Short, t.Margin)
 	return t
 }
 

@@ -113,23 +113,31 @@ func (t Table) Carry(path Path, to, saved, live any) {
 			if !target.IsValid() {
 				continue
 			}
-			// from is the value to copy. It starts as the live value, which is right for Live, and
-			// for Newest if there is a live struct. It is the invalid reflect.Value if live is nil.
-			from, rule := field(live, name), p.Rules[path]
-			switch {
-			case rule == Dropped:
-				from = reflect.Zero(target.Type())
-			case rule == Saved, rule == Newest && !from.IsValid():
-				from = field(saved, name)
-			case rule != Live && rule != Newest:
-				// The rule is Adjusted or Own, so the caller sets the field.
-				continue
-			}
-			if from.IsValid() {
+			if from := valueByRule(p.Rules[path], name, target.Type(), saved, live); from.IsValid() {
 				target.Set(from)
 			}
 		}
 	}
+}
+
+// valueByRule returns the value that rule gives to the named field, whose type is typ. It returns
+// the invalid reflect.Value if the field is to stay as it is.
+func valueByRule(rule Rule, name string, typ reflect.Type, saved, live any) reflect.Value {
+	switch rule {
+	case Live:
+		return field(live, name)
+	case Saved:
+		return field(saved, name)
+	case Newest:
+		if value := field(live, name); value.IsValid() {
+			return value
+		}
+		return field(saved, name)
+	case Dropped:
+		return reflect.Zero(typ)
+	}
+	// The rule is Adjusted or Own, so the caller of Carry sets the field.
+	return reflect.Value{}
 }
 
 // Dropped returns the properties that an operator has set in the given structs, and that a path
@@ -158,12 +166,20 @@ func (p *Property) Value(structs ...any) string {
 	var set []string
 	for _, s := range structs {
 		for _, name := range p.Fields {
-			if f := field(s, name); f.IsValid() && !f.IsZero() && (f.Kind() != reflect.Slice || f.Len() > 0) {
+			if f := field(s, name); isSet(f) {
 				set = append(set, fmt.Sprintf("%s=%v", name[strings.LastIndex(name, ".")+1:], f))
 			}
 		}
 	}
 	return strings.Join(set, " ")
+}
+
+// isSet reports whether the field f exists, and holds neither its zero value nor an empty slice.
+func isSet(f reflect.Value) bool {
+	if !f.IsValid() || f.IsZero() {
+		return false
+	}
+	return f.Kind() != reflect.Slice || f.Len() > 0
 }
 
 // field returns the named field of the struct that pointer points to. It returns the invalid

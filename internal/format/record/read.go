@@ -29,15 +29,7 @@ func (s *shape) check(dst []byte, r *wire.Reader) (_ []byte, zero bool) {
 		v := r.String(int(s.limit))
 		return wire.AppendString(dst, v), v == ""
 	case kindBytes, kindFixedBytes, kindBinaryText:
-		v := r.Bytes()
-		n := uint64(len(v))
-		// Fixed bytes must have their exact length. Binary text, a string that is encoded as bytes,
-		// must not be empty.
-		tooShort := (s.kind == kindFixedBytes && n < s.limit) || (s.kind == kindBinaryText && n == 0)
-		if n > s.limit || tooShort {
-			r.Fail(s.name, wire.ErrInvalid)
-		}
-		return wire.AppendBytes(dst, v), len(v) == 0
+		return s.checkBytes(dst, r)
 	case kindList:
 		return s.checkElements(dst, r, r.ArrayLen(int(s.limit)))
 	case kindFixedList:
@@ -47,19 +39,40 @@ func (s *shape) check(dst []byte, r *wire.Reader) (_ []byte, zero bool) {
 		v := wire.ReadNodes(r)
 		return appendNodeSet(dst, v), v == nil
 	case kindMembership:
-		// A Raft membership has a reader of its own in package wire. The library needs it as a
-		// struct: its log index, followed by its four sets of nodes.
-		m := wire.ReadMembership(r)
-		dst = wire.AppendUint(wire.AppendArray(dst, len(s.fields)), uint64(m.Index))
-		zero = m.Index == 0
-		for _, set := range [][]wire.NodeID{m.Voters, m.Learners, m.Outgoing, m.Demoted} {
-			dst = appendNodeSet(dst, set)
-			zero = zero && set == nil
-		}
-		return dst, zero
+		return s.checkMembership(dst, r)
 	}
 	// The remaining kind is a struct.
 	return s.checkFields(dst, r, s.countFields(r, 0))
+}
+
+// checkBytes is check for the kinds that are encoded as bytes.
+func (s *shape) checkBytes(dst []byte, r *wire.Reader) (_ []byte, zero bool) {
+	v := r.Bytes()
+	var shortest uint64
+	switch s.kind {
+	case kindFixedBytes:
+		shortest = s.limit
+	case kindBinaryText: // a string that is encoded as bytes must not be empty
+		shortest = 1
+	}
+	if n := uint64(len(v)); n < shortest || n > s.limit {
+		r.Fail(s.name, wire.ErrInvalid)
+	}
+	return wire.AppendBytes(dst, v), len(v) == 0
+}
+
+// checkMembership is check for a Raft membership, which has a reader of its own in package wire.
+// The library needs it as a struct: its log index, followed by its four sets of nodes.
+func (s *shape) checkMembership(dst []byte, r *wire.Reader) (_ []byte, zero bool) {
+	m := wire.ReadMembership(r)
+	dst = wire.AppendArray(dst, len(s.fields))
+	dst = wire.AppendUint(dst, uint64(m.Index))
+	zero = m.Index == 0
+	for _, set := range [][]wire.NodeID{m.Voters, m.Learners, m.Outgoing, m.Demoted} {
+		dst = appendNodeSet(dst, set)
+		zero = zero && set == nil
+	}
+	return dst, zero
 }
 
 // checkElements checks the next n values of r as the elements of the list s. Its results are those
@@ -128,30 +141,44 @@ func (s *shape) checkFields(dst []byte, r *wire.Reader, n int) (_ []byte, zero b
 // skip reads and discards n values of any kind. It adds the elements of a nested array to n instead
 // of calling itself, so deep nesting costs no stack.
 func skip(r *wire.Reader, n int) {
-	// A Reader cannot tell the kind of the next value without reading it. So skip tries each kind
-	// in turn. consumes runs read on try, a copy of r, and moves r forward only if the read
-	// succeeds.
-	var try wire.Reader
-	consumes := func(read func()) bool {
-		try = *r
-		read()
-		if try.Err() != nil {
-			return false
-		}
-		*r = try
-		return true
-	}
 	for ; n > 0 && r.Err() == nil; n-- {
-		scalar := consumes(func() { try.Uint() }) ||
-			consumes(func() { try.Bool() }) ||
-			consumes(func() { try.Bytes() }) ||
-			consumes(func() { _ = try.String(try.Len()) })
-		if !scalar {
+		if !skipScalar(r) {
 			// The value must be an array. Add its elements to the values that are left to skip.
 			// Each of those takes at least a byte, which bounds the length.
 			n += r.ArrayLen(max(r.Len()-n, 0))
 		}
 	}
+}
+
+// skipScalar discards the next value of r unless it is an array, and reports whether it did.
+//
+// A Reader cannot tell the kind of the next value without reading it. So skipScalar tries each kind
+// on a copy of r, and moves r forward only if the read succeeds.
+func skipScalar(r *wire.Reader) bool {
+	asNumber, asBool, asBytes, asText := *r, *r, *r, *r
+	asNumber.Uint()
+	if adoptIfRead(r, &asNumber) {
+		return true
+	}
+	asBool.Bool()
+	if adoptIfRead(r, &asBool) {
+		return true
+	}
+	asBytes.Bytes()
+	if adoptIfRead(r, &asBytes) {
+		return true
+	}
+	_ = asText.String(asText.Len())
+	return adoptIfRead(r, &asText)
+}
+
+// adoptIfRead moves r to the position of its copy trial, unless the read from trial has failed.
+func adoptIfRead(r, trial *wire.Reader) bool {
+	if trial.Err() != nil {
+		return false
+	}
+	*r = *trial
+	return true
 }
 
 func appendNodeSet(dst []byte, ids []wire.NodeID) []byte {

@@ -62,18 +62,25 @@ func (e *encoded) write(dst []byte, s *shape) (_ []byte, zero bool) {
 		v := e.content()
 		return wire.AppendBytes(dst, v), len(v) == 0
 	case kindList, kindFixedList, kindNodeSet:
-		n := e.arrayLen()
-		dst = wire.AppendArray(dst, s.lengthToWrite(n))
-		for range s.lengthToWrite(n) {
-			dst, _ = e.write(dst, s.element)
-		}
-		for range n - s.lengthToWrite(n) {
-			must(e.decoder.Skip())
-		}
-		return dst, n == 0
+		return e.writeList(dst, s)
 	}
 	// The value is a struct.
 	return e.writeStruct(dst, s, nil)
+}
+
+// writeList consumes a list and appends it to dst, like write. It drops the elements beyond the
+// limit of the tag "cut".
+func (e *encoded) writeList(dst []byte, s *shape) (_ []byte, zero bool) {
+	n := e.arrayLen()
+	kept := s.lengthToWrite(n)
+	dst = wire.AppendArray(dst, kept)
+	for range kept {
+		dst, _ = e.write(dst, s.element)
+	}
+	for range n - kept {
+		must(e.decoder.Skip())
+	}
+	return dst, n == 0
 }
 
 // writeStruct consumes a struct and appends it to dst, like write. The numbers in head, such as a

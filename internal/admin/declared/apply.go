@@ -112,23 +112,32 @@ type run struct {
 func (p *Plan) Apply(ctx context.Context, c Target, o Options) error {
 	r := run{Options: o, client: c}
 	for current := range phases {
-		steps := p.steps[current]
-		// In most phases the keyspaces are independent of each other. The phases defaulting and
-		// bindingCAs run one step at a time, and a failure in them ends the run.
-		if current != defaulting && current != bindingCAs {
-			r.concurrently(ctx, steps)
-			continue
-		}
-		// Do not change the cluster's settings after a failure in the phase protecting. A keyspace
-		// that has not got its own values there would inherit the new ones.
-		if current == defaulting && len(steps) > 0 && len(r.failed) > 0 {
-			break
-		}
-		if !r.inOrder(ctx, steps) {
+		if !r.runPhase(ctx, current, p.steps[current]) {
 			break
 		}
 	}
 	return errors.Join(r.failures...)
+}
+
+// runPhase runs the steps of one phase, and reports whether the run may go on with the next phase.
+//
+// In most phases the keyspaces are independent of each other. The phases defaulting and bindingCAs
+// run one step at a time, and a failure in them ends the run.
+func (r *run) runPhase(ctx context.Context, current phase, steps []step) bool {
+	switch current {
+	case defaulting:
+		// Do not change the cluster's settings after a failure in the phase protecting. A keyspace
+		// that has not got its own values there would inherit the new ones.
+		if len(steps) > 0 && len(r.failed) > 0 {
+			return false
+		}
+		return r.inOrder(ctx, steps)
+	case bindingCAs:
+		return r.inOrder(ctx, steps)
+	default:
+		r.concurrently(ctx, steps)
+		return true
+	}
 }
 
 // concurrently runs the steps of different keyspaces concurrently, and those of one keyspace in
@@ -184,14 +193,13 @@ func (r *run) carryOut(ctx context.Context, s step) error {
 func (r *run) skips(ctx context.Context, s step) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	// Skip in three cases:
-	//   - There have been too many failures.
-	//   - ctx has ended, and some step has failed already. Until then steps are still tried, so
-	//     that the run returns an error.
-	//   - A step of the same keyspace has failed.
-	return len(r.failed) >= maxFailures ||
-		(len(r.failed) > 0 && ctx.Err() != nil) ||
-		slices.Contains(r.failed, s.Keyspace)
+	if len(r.failed) == 0 {
+		// Try the step even if ctx has ended, so that the run then returns an error.
+		return false
+	}
+	tooManyFailures := len(r.failed) >= maxFailures
+	keyspaceHasFailed := slices.Contains(r.failed, s.Keyspace)
+	return tooManyFailures || ctx.Err() != nil || keyspaceHasFailed
 }
 
 func (r *run) recordResult(s step, err error) {

@@ -69,7 +69,13 @@ func review(ctx context.Context, c ops.Sender, f *File) (*Plan, error) {
 // file applies to any keyspace, a change only to an existing one, and a creation only to a missing
 // one. In the other cases the cluster will refuse the command, so there is nothing to warn of.
 func (f *File) appliesToKeyspace(exists bool) bool {
-	return f.origin == fromFile || exists == (f.origin == fromChange)
+	switch f.origin {
+	case fromChange:
+		return exists
+	case fromCreation:
+		return !exists
+	}
+	return true
 }
 
 // Warnings returns all sentences that p has for the operator: its costs, rights and notices.

@@ -282,12 +282,12 @@ func (c *checker) trust(k Keyspace) (list []ops.TrustedCA) {
 		for _, cert := range certs {
 			if i := indexOf(list, cert.Raw); i >= 0 {
 				list[i].Home = list[i].Home || entry.Home
-			} else {
-				list = append(list, ops.TrustedCA{DER: cert.Raw, Home: entry.Home})
-				if len(list) > catalog.MaxAuthorities {
-					c.refuse(at, "trust: a keyspace trusts %d CAs at most", catalog.MaxAuthorities)
-					return nil
-				}
+				continue
+			}
+			list = append(list, ops.TrustedCA{DER: cert.Raw, Home: entry.Home})
+			if len(list) > catalog.MaxAuthorities {
+				c.refuse(at, "trust: a keyspace trusts %d CAs at most", catalog.MaxAuthorities)
+				return nil
 			}
 		}
 	}

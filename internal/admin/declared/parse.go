@@ -158,8 +158,7 @@ func (p *parser) refuse(n *yaml.Node, format string, args ...any) {
 }
 
 func (p *parser) document(n *yaml.Node) {
-	// Here and in the other calls of fields, 0 says that no merge (<<) has led to the mapping.
-	for _, f := range p.fields(n, "the file", 0) {
+	for _, f := range p.fields(n, "the file") {
 		switch name := f.key.Value; {
 		case name == "cluster":
 			p.cluster(f.value)
@@ -179,7 +178,7 @@ func (p *parser) document(n *yaml.Node) {
 }
 
 func (p *parser) cluster(n *yaml.Node) {
-	for _, f := range p.fields(n, "cluster", 0) {
+	for _, f := range p.fields(n, "cluster") {
 		if f.key.Value == "settings" {
 			p.settings(f.value, "", &p.file.Cluster.Settings)
 		} else {
@@ -204,7 +203,7 @@ func (p *parser) standby(entry field) {
 		return
 	}
 
-	for _, f := range p.fields(entry.value, "standby", 0) {
+	for _, f := range p.fields(entry.value, "standby") {
 		switch f.key.Value {
 		case "of":
 			s.Of = p.texts(f)
@@ -246,22 +245,13 @@ func (p *parser) texts(f field) (list []string) {
 func (p *parser) keyspace(n *yaml.Node) {
 	// Read the name first, because the places and mistakes of the other fields are recorded
 	// under it.
-	var k Keyspace
-	fields := p.fields(n, "a keyspace", 0)
-	if i := slices.IndexFunc(fields, func(f field) bool { return f.key.Value == "name" }); i < 0 {
-		p.refuse(n, "this keyspace has no name: begin it with `- name: NAME`")
-	} else {
-		k.Name = p.text(fields[i])
-		if k.Name != "" {
-			if err := catalog.CheckKeyspaceName(k.Name); err != nil {
-				p.refuse(fields[i].key, "%v", err)
-			} else if first := p.earlierPlace(fieldRef{k.Name, "name"}); first != "" {
-				p.refuse(n, "keyspace %s is already declared in %s", k.Name, first)
-				return
-			}
-		}
+	fields := p.fields(n, "a keyspace")
+	name, isDuplicate := p.keyspaceName(n, fields)
+	if isDuplicate {
+		return
 	}
 
+	k := Keyspace{Name: name}
 	for _, f := range fields {
 		p.file.places[fieldRef{k.Name, f.key.Value}] = p.placeOf(f.key)
 		switch f.key.Value {
@@ -284,11 +274,34 @@ func (p *parser) keyspace(n *yaml.Node) {
 	p.file.Keyspaces = append(p.file.Keyspaces, k)
 }
 
+// keyspaceName returns the name among the fields of the keyspace n. It refuses a name that is
+// missing, invalid or a duplicate.
+func (p *parser) keyspaceName(n *yaml.Node, fields []field) (name string, isDuplicate bool) {
+	i := slices.IndexFunc(fields, func(f field) bool { return f.key.Value == "name" })
+	if i < 0 {
+		p.refuse(n, "this keyspace has no name: begin it with `- name: NAME`")
+		return "", false
+	}
+	name = p.text(fields[i])
+	if name == "" { // p.text has recorded the mistake.
+		return "", false
+	}
+	if err := catalog.CheckKeyspaceName(name); err != nil {
+		p.refuse(fields[i].key, "%v", err)
+		return name, false
+	}
+	if first := p.earlierPlace(fieldRef{name, "name"}); first != "" {
+		p.refuse(n, "keyspace %s is already declared in %s", name, first)
+		return name, true
+	}
+	return name, false
+}
+
 // settings adds the settings in n to *values, and makes that map if it is nil. keyspace is empty
 // for the settings of the cluster. The names of the settings are not checked here, because the
 // cluster may be newer than this program, and know more of them.
 func (p *parser) settings(n *yaml.Node, keyspace string, values *map[string]string) {
-	for _, f := range p.fields(n, "settings", 0) {
+	for _, f := range p.fields(n, "settings") {
 		at := fieldRef{keyspace, f.key.Value}
 		if _, twice := (*values)[at.field]; twice {
 			p.refuse(f.key, "%.40q is already set in %s", at.field, p.earlierPlace(at))
@@ -312,33 +325,44 @@ func (p *parser) trust(list field) CAs {
 	}
 	all := CAs{}
 	for item := range p.items(list) {
-		var ca CA
-		mistakesBefore := len(p.mistakes)
-		for _, f := range p.fields(item, "an entry of trust, like `- file: ca.crt`,", 0) {
-			switch f.key.Value {
-			case "pem":
-				ca.PEM = p.text(f)
-			case "file":
-				ca.File = p.text(f)
-			case "home":
-				ca.Home = p.boolean(f)
-			default:
-				p.refuseUnknown(f, nil, "file", "pem", "home")
-			}
-		}
-
-		if len(p.mistakes) > mistakesBefore {
-			continue
-		}
-		if (ca.PEM == "") == (ca.File == "") {
-			p.refuse(item, "an entry of trust needs either file or pem")
-		} else if certs, err := p.certificatesOf(ca); err != nil {
-			p.refuse(item, "%.200s: %v", cmp.Or(ca.File, "pem"), err)
-		} else {
-			all = append(all, CA{PEM: encodePEM(certs...), Home: ca.Home})
+		if ca, ok := p.trustEntry(item); ok {
+			all = append(all, ca)
 		}
 	}
 	return all
+}
+
+// trustEntry parses one entry of the list "trust". It reports false if the entry has a mistake.
+func (p *parser) trustEntry(item *yaml.Node) (_ CA, ok bool) {
+	var ca CA
+	mistakesBefore := len(p.mistakes)
+	for _, f := range p.fields(item, "an entry of trust, like `- file: ca.crt`,") {
+		switch f.key.Value {
+		case "pem":
+			ca.PEM = p.text(f)
+		case "file":
+			ca.File = p.text(f)
+		case "home":
+			ca.Home = p.boolean(f)
+		default:
+			p.refuseUnknown(f, nil, "file", "pem", "home")
+		}
+	}
+	if len(p.mistakes) > mistakesBefore {
+		return CA{}, false
+	}
+
+	hasPEM, hasFile := ca.PEM != "", ca.File != ""
+	if hasPEM == hasFile {
+		p.refuse(item, "an entry of trust needs either file or pem")
+		return CA{}, false
+	}
+	certs, err := p.certificatesOf(ca)
+	if err != nil {
+		p.refuse(item, "%.200s: %v", cmp.Or(ca.File, "pem"), err)
+		return CA{}, false
+	}
+	return CA{PEM: encodePEM(certs...), Home: ca.Home}, true
 }
 
 // certificatesOf returns the certificates of one entry of the list "trust". A file may be in PEM
@@ -403,8 +427,11 @@ func (p *parser) resolve(n *yaml.Node) *yaml.Node {
 }
 
 // fields returns the entries of a mapping, followed by the merged ones (<<) that it does not
-// override. what names the mapping in messages, and depth counts the merges that have led to it.
-func (p *parser) fields(n *yaml.Node, what string, depth int) (all []field) {
+// override. what names the mapping in messages.
+func (p *parser) fields(n *yaml.Node, what string) []field { return p.fieldsAtDepth(n, what, 0) }
+
+// fieldsAtDepth is like fields. depth counts the merges that have led to the mapping.
+func (p *parser) fieldsAtDepth(n *yaml.Node, what string, depth int) (all []field) {
 	n = p.resolve(n)
 	switch {
 	case isNull(n) || p.overLimit():
@@ -445,7 +472,7 @@ func (p *parser) fields(n *yaml.Node, what string, depth int) (all []field) {
 	}
 
 	for _, source := range merged {
-		for _, f := range p.fields(source, "what << merges", depth+1) {
+		for _, f := range p.fieldsAtDepth(source, "what << merges", depth+1) {
 			if lines[f.key.Value] == 0 {
 				all = append(all, f)
 				lines[f.key.Value] = f.key.Line

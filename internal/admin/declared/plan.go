@@ -285,37 +285,11 @@ func wantedAccess(want *Keyspace, trust []ops.TrustedCA, current *ops.DescribedK
 // node's verdict on each value that differs.
 func (p *planner) changeSettings(keyspace string, written, current map[string]string, trials []ops.Trial) {
 	for _, t := range trials {
+		if !p.passesTrial(keyspace, t, current) {
+			continue
+		}
 		change := Change{Keyspace: keyspace, Field: t.Name, From: current[t.Name], To: t.Value}
-		// A keyspace's setting is normally changed in the phase creating, after the cluster's
-		// settings. t.Early says that the value does not depend on those, so it is set before them.
-		when := creating
-		if t.Early {
-			when = protecting
-		}
-
-		switch _, known := current[t.Name]; {
-		case !known:
-			// This case and the next record their problem in two forms. Prepare reports the mistake
-			// that refuse records, and PrepareWhatFits reports the sentence in unmet.
-			p.refuse(fieldRef{keyspace, t.Name}, "%s",
-				unknownWordMessage("setting", t.Name, slices.Sorted(maps.Keys(current))))
-			p.unmet.add(keyspace, fmt.Sprintf("the setting %.40s is not copied, because this version does not know it",
-				t.Name))
-			continue
-		case t.Refusal != "":
-			p.refuse(fieldRef{keyspace, t.Name}, "%s", t.Refusal)
-			p.unmet.add(keyspace, fmt.Sprintf("%s %s is not copied: %s", t.Name, t.Value, t.Refusal))
-			continue
-		case keyspace == "":
-			p.plannedSettings[t.Name] = t.Value
-			p.add(defaulting, change, func(ctx context.Context, c Target) error {
-				return c.Set(ctx, t.Name, t.Value)
-			})
-		default:
-			p.add(when, change, func(ctx context.Context, c Target) error {
-				return c.SetKeyspace(ctx, keyspace, t.Name, t.Value)
-			})
-		}
+		p.addSetting(change, t)
 
 		if p.exists(keyspace) {
 			p.costs.add(keyspace, settingCost(change, p.plan.State.Settings, p.plannedSettings))
@@ -326,6 +300,47 @@ func (p *planner) changeSettings(keyspace string, written, current map[string]st
 			p.notices.add(keyspace, retention.Ambiguity(strings.TrimSpace(written[t.Name])))
 		}
 	}
+}
+
+// passesTrial reports whether the cluster knows the setting of t, and would accept its value.
+//
+// If not, it records the problem in two forms: as a mistake, which Prepare reports, and as a
+// sentence in p.unmet, which PrepareWhatFits reports.
+func (p *planner) passesTrial(keyspace string, t ops.Trial, current map[string]string) bool {
+	at := fieldRef{keyspace, t.Name}
+	if _, known := current[t.Name]; !known {
+		p.refuse(at, "%s", unknownWordMessage("setting", t.Name, slices.Sorted(maps.Keys(current))))
+		p.unmet.add(keyspace, fmt.Sprintf("the setting %.40s is not copied, because this version does not know it",
+			t.Name))
+		return false
+	}
+	if t.Refusal != "" {
+		p.refuse(at, "%s", t.Refusal)
+		p.unmet.add(keyspace, fmt.Sprintf("%s %s is not copied: %s", t.Name, t.Value, t.Refusal))
+		return false
+	}
+	return true
+}
+
+// addSetting adds the change of a setting, which has passed the trial t, to the phase that fits it.
+func (p *planner) addSetting(change Change, t ops.Trial) {
+	if change.Keyspace == "" {
+		p.plannedSettings[t.Name] = t.Value
+		p.add(defaulting, change, func(ctx context.Context, c Target) error {
+			return c.Set(ctx, t.Name, t.Value)
+		})
+		return
+	}
+
+	// A keyspace's setting is normally changed in the phase creating, after the cluster's
+	// settings. t.Early says that the value does not depend on those, so it is set before them.
+	when := creating
+	if t.Early {
+		when = protecting
+	}
+	p.add(when, change, func(ctx context.Context, c Target) error {
+		return c.SetKeyspace(ctx, change.Keyspace, t.Name, t.Value)
+	})
 }
 
 // changeQuota plans the change to the quota that want declares. current is the present quota, or 0
@@ -382,7 +397,9 @@ func (p *planner) toggle(
 	// Warn of the effect, except in two cases. A restriction of a new keyspace takes nobody's
 	// access away. And the commands suspend and resume need no warning, because their names say
 	// what they do.
-	if (p.exists(name) || when == admitting) && (field != "suspended" || p.file.origin == fromFile) {
+	restrictsNewKeyspace := change.TakesAccessAway() && !p.exists(name)
+	isSuspendOrResume := field == "suspended" && p.file.origin != fromFile
+	if !restrictsNewKeyspace && !isSuspendOrResume {
 		p.rights.add(name, toggleEffects[field+" "+change.To])
 	}
 	p.add(when, change, func(ctx context.Context, c Target) error { return set(c, ctx, name, to) })

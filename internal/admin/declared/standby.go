@@ -128,8 +128,8 @@ func (p *Plan) removeStandby(d *ops.Description) {
 func (p *Plan) declareStandby(check *checker, comparison ops.StandbyPlan, d *ops.Description) {
 	was := d.Standby
 	p.Standby = &comparison
-	if comparison.Failure != "" &&
-		(!slices.Equal(comparison.Declared.Of, was.Of) || comparison.Declared.Credentials != was.Credentials) {
+	keepsSource := slices.Equal(comparison.Declared.Of, was.Of) && comparison.Declared.Credentials == was.Credentials
+	if comparison.Failure != "" && !keepsSource {
 		check.refuse(standbyField, "standby: %s", comparison.Failure)
 	}
 	if comparison.Declared.Equal(was) {
@@ -142,10 +142,11 @@ func (p *Plan) declareStandby(check *checker, comparison ops.StandbyPlan, d *ops
 	if change.From == change.To {
 		change.To = "the same source, which was rebuilt or restored"
 	}
-	// A changed Life means that the plan accepts a rebuilt or restored source. comparison.Update
-	// lists the copies whose settings or access differ from that source's. They will take over its
-	// access rules, so tell the operator.
-	if was.Life != 0 && was.Life != comparison.Declared.Life && len(comparison.Update) > 0 {
+	// comparison.Update lists the copies whose settings or access differ from the source's. If the
+	// plan accepts a rebuilt or restored source, they take over its access rules, so tell the
+	// operator.
+	acceptsRebuiltSource := was.Life != 0 && was.Life != comparison.Declared.Life
+	if acceptsRebuiltSource && len(comparison.Update) > 0 {
 		p.Rights = append(
 			p.Rights,
 			survey.Names("keyspace", comparison.Update)+
@@ -184,15 +185,20 @@ func (p *Plan) checkCopies(check *checker, comparison ops.StandbyPlan) {
 	// is refused. Any other change to an existing copy would be undone by the standby.
 	var undone, inTheWay []string
 	for _, c := range p.Changes {
-		if isCopy[c.Keyspace] && c.Creates() && check.file.origin != fromFile {
-			inTheWay = append(inTheWay, c.Keyspace)
-		} else if isCopy[c.Keyspace] && c.Creates() {
+		if !isCopy[c.Keyspace] {
+			continue
+		}
+		_, exists := p.State.Keyspaces[c.Keyspace]
+		switch {
+		case c.Creates() && check.file.origin == fromFile:
 			check.refuse(
 				fieldRef{c.Keyspace, "name"},
 				"the standby is to copy the source's keyspace of this name, and an empty one would be in "+
 					"the way: take it out of the file, or list it under standby.except",
 			)
-		} else if _, exists := p.State.Keyspaces[c.Keyspace]; exists && isCopy[c.Keyspace] {
+		case c.Creates():
+			inTheWay = append(inTheWay, c.Keyspace)
+		case exists:
 			undone = append(undone, c.Keyspace)
 		}
 	}

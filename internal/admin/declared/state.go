@@ -76,32 +76,38 @@ func describe(ctx context.Context, c ops.Sender, q ops.Declaration) (all ops.Des
 	// A reply may describe fewer keyspaces than were asked for. If q names keyspaces, rest has
 	// those that are not described yet. If q asks for all (q.All), the node sets More while it has
 	// further keyspaces, and the next request continues after the name q.After.
-	for rest := q.Keyspaces; ; {
+	rest := q.Keyspaces
+	for {
 		q.Keyspaces = nextBatch(rest)
 		d, err := ops.Describe.Call(ctx, c, q)
 		if err != nil {
 			return all, err
 		}
 
-		// Reject a reply that describes no keyspace although some are left, or more keyspaces than
-		// were asked for.
-		n := len(d.Keyspaces)
-		if (n == 0 && (d.More || len(rest) > 0)) || (!q.All && n > len(q.Keyspaces)) {
+		described := len(d.Keyspaces)
+		makesNoProgress := described == 0 && (d.More || len(rest) > 0)
+		exceedsRequest := !q.All && described > len(q.Keyspaces)
+		if makesNoProgress || exceedsRequest {
 			return all, errors.New("the node has described other keyspaces than it was asked for")
 		}
 
-		// The latest reply becomes the result, with the keyspaces of all replies. A reply reports
-		// the cluster's free capacity only if its own keyspaces need some, and 0 otherwise. So take
-		// the maximum.
-		d.FreeGroups = max(d.FreeGroups, all.FreeGroups)
-		d.FreeTrustBytes = max(d.FreeTrustBytes, all.FreeTrustBytes)
-		d.Keyspaces = append(all.Keyspaces, d.Keyspaces...)
-		all, rest = d, rest[min(n, len(rest)):]
+		all = joinDescriptions(all, d)
+		rest = rest[min(described, len(rest)):]
 		if !d.More && len(rest) == 0 {
 			return all, nil
 		}
 		q.After = all.Keyspaces[len(all.Keyspaces)-1].Name
 	}
+}
+
+// joinDescriptions returns the reply latest, extended by the keyspaces of the earlier replies.
+func joinDescriptions(earlier, latest ops.Description) ops.Description {
+	// A reply reports the cluster's free capacity only if its own keyspaces need some, and 0
+	// otherwise. So take the maximum.
+	latest.FreeGroups = max(latest.FreeGroups, earlier.FreeGroups)
+	latest.FreeTrustBytes = max(latest.FreeTrustBytes, earlier.FreeTrustBytes)
+	latest.Keyspaces = append(earlier.Keyspaces, latest.Keyspaces...)
+	return latest
 }
 
 // nextBatch returns the first keyspaces of list, until they fill a quarter of a request. The

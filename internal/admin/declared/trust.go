@@ -56,13 +56,19 @@ func (p *planner) findCAUses(q *ops.Declaration) {
 				p.caUses[id], parents[id] = &caUse{home: k.Name}, certauth.IssuerOf(cert)
 			}
 			use := p.caUses[id]
-			use.shared = use.shared || use.home != k.Name
-			if ca.Home && use.homeDeclared && use.home != k.Name {
+			homeIsElsewhere := use.home != k.Name
+			if homeIsElsewhere {
+				use.shared = true
+			}
+			if !ca.Home {
+				continue
+			}
+			if homeIsElsewhere && use.homeDeclared {
 				p.refuse(fieldRef{k.Name, "trust"}, "keyspace %s is already the home of %s, and a CA has only one",
 					use.home, nameOf(cert))
-			} else if ca.Home {
-				use.home, use.homeDeclared = k.Name, true
+				continue
 			}
+			use.home, use.homeDeclared = k.Name, true
 		}
 	}
 
@@ -103,22 +109,35 @@ func (p *planner) changeTrust(want []ops.TrustedCA, current *ops.DescribedKeyspa
 		if isNew {
 			p.addTrust(current.Name, parsed(ca))
 		}
-		// The file declares this keyspace the CA's home, and it is not that yet.
-		if ca.Home && (isNew || !current.Trust[indexOf(current.Trust, ca.DER)].Home) {
-			p.add(
-				bindingCAs,
-				Change{Keyspace: current.Name, Field: "home", To: nameOf(parsed(ca))},
-				func(ctx context.Context, c Target) error {
-					_, err := ops.MoveClients.Call(ctx, c, ops.TrustRequest{Keyspace: current.Name, Authority: ca.DER})
-					return err
-				},
-			)
+		if !ca.Home {
+			continue
+		}
+		isHomeAlready := !isNew && current.Trust[indexOf(current.Trust, ca.DER)].Home
+		if !isHomeAlready {
+			p.makeHome(current.Name, ca)
 		}
 	}
+	p.removeUnwantedTrust(want, current, changes)
+}
 
-	// Remove the CAs that are not wanted, which are the changes that restrict access. peakLength is
-	// the length of the list just before the late removals: the wanted CAs, and those still to be
-	// removed. A CA that would take it over the limit is removed early.
+// makeHome plans to send the clients of ca to the keyspace name.
+func (p *planner) makeHome(name string, ca ops.TrustedCA) {
+	change := Change{Keyspace: name, Field: "home", To: nameOf(parsed(ca))}
+	p.add(bindingCAs, change, func(ctx context.Context, c Target) error {
+		_, err := ops.MoveClients.Call(ctx, c, ops.TrustRequest{Keyspace: name, Authority: ca.DER})
+		return err
+	})
+}
+
+// removeUnwantedTrust plans to remove the CAs that are not in want. Those are the changes that
+// restrict access.
+func (p *planner) removeUnwantedTrust(
+	want []ops.TrustedCA,
+	current *ops.DescribedKeyspace,
+	changes certauth.Difference,
+) {
+	// peakLength is the length of the list just before the late removals: the wanted CAs, and those
+	// still to be removed. A CA that would take it over the limit is removed early.
 	peakLength := len(want)
 	for _, c := range changes.That(certauth.Restricts) {
 		cert := parsed(ops.TrustedCA{DER: []byte(c.CA)})

@@ -57,22 +57,33 @@ type Parts struct {
 	Starting bool
 }
 
-// find returns the part named by which, or nil if it does not run. It also returns the error with
-// which to refuse a command if the part cannot be used. That error is never nil, so a caller that
-// can use the part ignores it.
-func (p Parts) find(which part) (running any, refusal *wire.Error) {
+// find returns the part named by which, or nil if it does not run.
+func (p Parts) find(which part) any {
 	switch which {
 	case backupPart:
-		running, refusal = p.Backup, ErrNoBackup
+		return p.Backup
 	case linkPart:
-		running, refusal = p.Links, errNoLinks
+		return p.Links
 	case standbyPart:
-		running, refusal = p.Standby, errNoStandby
+		return p.Standby
 	}
-	if running == nil && p.Starting {
-		return nil, ErrStarting
+	return nil
+}
+
+// refusal returns the error with which a node refuses a command whose part it cannot use.
+func (p Parts) refusal(which part) *wire.Error {
+	if p.Starting && p.find(which) == nil {
+		return ErrStarting
 	}
-	return running, refusal
+	switch which {
+	case backupPart:
+		return ErrNoBackup
+	case linkPart:
+		return errNoLinks
+	case standbyPart:
+		return errNoStandby
+	}
+	return nil
 }
 
 type partsKey struct{}
@@ -160,7 +171,7 @@ func Register[Part, Request, Reply any](
 
 	bound := partCommands[i].(*partCommand[Request, Reply])
 	bound.handler = func(ctx context.Context, parts Parts, q Request) (Reply, error) {
-		running, _ := parts.find(bound.part)
+		running := parts.find(bound.part)
 		// The assertion fails if the part does not run, or is not of the type that the
 		// handler takes.
 		if p, ok := running.(Part); ok {
@@ -221,6 +232,5 @@ func (p *partCommand[Request, Reply]) unavailable(parts Parts) (none Reply, _ er
 	if p.replyWithoutPart != nil {
 		return p.replyWithoutPart(parts), nil
 	}
-	_, refusal := parts.find(p.part)
-	return none, refusal
+	return none, parts.refusal(p.part)
 }

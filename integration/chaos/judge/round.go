@@ -66,30 +66,42 @@ var validating sync.Mutex
 // linearizability and its watches.
 func (b *Board) Round(r Round) { b.round(r, timeout) }
 
+// round is Round with a time limit for the search for a linear order.
 func (b *Board) round(r Round, limit time.Duration) {
-	reject := func(judge Name, err error, more ...evidenceFile) {
-		b.reject(judge, fmt.Sprintf("keyspace %s: %v", r.Keyspace, err), append(more, asJSON(r))...)
-	}
 	if err := r.Log.CheckComplete(r.Final); err != nil {
-		reject(Watches, fmt.Errorf("the watch of all keys is not the history of the store: %w", err))
+		b.rejectRound(r, Watches, fmt.Errorf("the watch of all keys is not the history of the store: %w", err))
 		return // The other judges would trust the faulty log.
 	}
-
 	written := r.putRevisions()
+	b.judgeWrites(r, written)
+	b.runEtcdJudges(r, written, limit)
+	b.compareWatchesWithLog(r)
+}
+
+// rejectRound records a violation in r. The round itself is saved as evidence, after more.
+func (b *Board) rejectRound(r Round, judge Name, err error, more ...evidenceFile) {
+	b.reject(judge, fmt.Sprintf("keyspace %s: %v", r.Keyspace, err), append(more, asJSON(r))...)
+}
+
+// judgeWrites checks that no refused write was applied, and that every acknowledged one was.
+// written is the result of r.putRevisions.
+func (b *Board) judgeWrites(r Round, written map[string]int64) {
 	b.Count(NothingRefused, len(r.Refused))
 	for _, value := range r.Refused {
 		if revision, ok := written[value]; ok {
-			reject(NothingRefused, fmt.Errorf("the refused value %q was written at revision %d", value, revision))
+			b.rejectRound(r, NothingRefused, fmt.Errorf("the refused value %q was written at revision %d", value, revision))
 		}
 	}
 
 	acknowledged, err := r.checkAcknowledged(written)
 	b.Count(NothingLost, acknowledged)
 	if err != nil {
-		reject(NothingLost, err)
+		b.rejectRound(r, NothingLost, err)
 	}
+}
 
-	// Hand the round to etcd's judges.
+// runEtcdJudges hands r to the validators of etcd's robustness tests, and records their verdict.
+func (b *Board) runEtcdJudges(r Round, written map[string]int64, limit time.Duration) {
 	reports := r.reports(written)
 	for _, c := range reports {
 		b.Count(Linearizable, len(c.KeyValue))
@@ -100,21 +112,24 @@ func (b *Board) round(r Round, limit time.Duration) {
 	switch {
 	case err != nil:
 		// The judges have panicked. A round that could not be judged is rejected too.
-		reject(Linearizable, fmt.Errorf("undecided: %w", err))
+		b.rejectRound(r, Linearizable, fmt.Errorf("undecided: %w", err))
 	case result.Linearization.Status == validate.Failure:
-		reject(Linearizable, result.Error(), visualization(result.Linearization.Model, result.Linearization.Info))
+		picture := visualization(result.Linearization.Model, result.Linearization.Info)
+		b.rejectRound(r, Linearizable, result.Error(), picture)
 	case result.Watch.Error() != nil:
-		reject(Watches, fmt.Errorf("%w: %s", result.Error(), logged))
+		b.rejectRound(r, Watches, fmt.Errorf("%w: %s", result.Error(), logged))
 	case result.Serializable.Error() != nil:
-		reject(Linearizable, fmt.Errorf("a read at a past revision: %w: %s", result.Error(), logged))
+		b.rejectRound(r, Linearizable, fmt.Errorf("a read at a past revision: %w: %s", result.Error(), logged))
 	case result.Error() != nil:
-		reject(Linearizable, fmt.Errorf("undecided: %w", result.Error()))
+		b.rejectRound(r, Linearizable, fmt.Errorf("undecided: %w", result.Error()))
 	}
+}
 
-	// Also compare each watch with the reference log directly.
+// compareWatchesWithLog checks each watch of r against the reference log.
+func (b *Board) compareWatchesWithLog(r Round) {
 	for i, w := range r.Watches {
 		if err := r.Log.Watch(w); err != nil {
-			reject(Watches, fmt.Errorf("watch %d, of %q from revision %d: %w", i, w.Prefix, w.Start, err))
+			b.rejectRound(r, Watches, fmt.Errorf("watch %d, of %q from revision %d: %w", i, w.Prefix, w.Start, err))
 		}
 	}
 }

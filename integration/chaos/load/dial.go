@@ -85,21 +85,29 @@ func (p *pool[C]) to(ctx context.Context, n Node) (C, error) {
 		return conn, fmt.Errorf("%w: dial node %d: %w", errNotSent, n.ID, err)
 	}
 
-	p.mu.Lock()
-	conn, exists = p.conns[n]
-	if !exists {
-		conn, p.conns[n] = dialed, dialed
-	}
-
-	p.mu.Unlock()
-	if exists {
-		_ = dialed.Close() // Another caller has dialed the same node meanwhile.
-	}
+	conn = p.keep(n, dialed)
 	// The node may have left during the dial. prune then closes the new connection too.
 	if !slices.Contains(p.prune(), n) {
 		return conn, errLeft
 	}
 	return conn, nil
+}
+
+// keep stores dialed as the connection to n, and returns it. If another caller has dialed the same
+// node meanwhile, keep closes dialed and returns that caller's connection.
+func (p *pool[C]) keep(n Node, dialed C) C {
+	p.mu.Lock()
+	earlier, exists := p.conns[n]
+	if !exists {
+		p.conns[n] = dialed
+	}
+	p.mu.Unlock()
+
+	if exists {
+		_ = dialed.Close()
+		return earlier
+	}
+	return dialed
 }
 
 // prune closes the connections to the nodes that have left, and returns the current nodes.

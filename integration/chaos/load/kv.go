@@ -158,15 +158,7 @@ func (r *kvRound) send(ctx context.Context, n Node, op *history.Op) (err error) 
 func (r *kvRound) verify() {
 	l := r.load
 	for _, key := range r.keys {
-		err := l.ctx.Err()
-		// Retry the read until it succeeds or the load is abandoned.
-		for pause := time.Duration(0); l.pace(l.ctx, pause); pause = retryDelay {
-			err = r.call(Node{}, history.Op{Kind: history.Get, Key: key})
-			if err == nil {
-				break
-			}
-		}
-		if err != nil {
+		if err := r.readLast(key); err != nil {
 			l.board.Reject(judge.KVLinearizable, "undecided: read %s back: %v", key, err)
 			return
 		}
@@ -177,4 +169,17 @@ func (r *kvRound) verify() {
 		_, _ = l.native.Delete(ctx, []byte(key)) // A leftover key does no harm.
 		cancel()
 	}
+}
+
+// readLast reads key at any node. It retries until the read succeeds or the load is abandoned.
+func (r *kvRound) readLast(key string) error {
+	l := r.load
+	err := l.ctx.Err()
+	for pause := time.Duration(0); l.pace(l.ctx, pause); pause = retryDelay {
+		err = r.call(Node{}, history.Op{Kind: history.Get, Key: key})
+		if err == nil {
+			break
+		}
+	}
+	return err
 }

@@ -111,30 +111,47 @@ func (k *keyspace) measureLease(r *rand.Rand) {
 		_, err := kvOf(conn).Put(ctx, key, "", clientv3.WithLease(clientv3.LeaseID(lease.ID)))
 		return err
 	})
-	gone := rpctypes.Error(err) == rpctypes.ErrLeaseNotFound
-	if err != nil && !gone {
+	endedBeforePut := rpctypes.Error(err) == rpctypes.ErrLeaseNotFound
+	if !endedBeforePut && err != nil {
 		return
 	}
 
-	// Poll the key until it is gone. Up to three times, renew the lease once half its TTL
-	// has passed.
-	for renewals := r.IntN(4); !gone; {
-		if !l.pace(l.running, jitter(r, leasePoll)) {
-			return
-		}
+	renewals := r.IntN(4)
+	if !endedBeforePut && !k.awaitLeaseEnd(r, &lease, key, renewals) {
+		return
+	}
+	lease.Gone = time.Now()
+	lease.ClockRate = l.clocks.fastestSince(lease.Renewed)
+	l.board.Lease(lease)
+}
+
+// awaitLeaseEnd polls the lease's key until it is gone. Up to renewals times, it renews the lease
+// once half its TTL has passed. It returns false if the clients are told to stop first.
+func (k *keyspace) awaitLeaseEnd(r *rand.Rand, lease *judge.Lease, key string, renewals int) bool {
+	l := k.load
+	for l.pace(l.running, jitter(r, leasePoll)) {
+		var gone bool
 		if renewals > 0 && time.Since(lease.Renewed) > lease.TTL/2 {
 			renewals--
-			gone = k.renew(l.anyNode(r), &lease)
-			continue
+			gone = k.renew(l.anyNode(r), lease)
+		} else {
+			gone = k.leaseKeyIsGone(l.anyNode(r), key)
 		}
-		_ = k.read(Leases, l.anyNode(r), func(ctx context.Context, conn *grpc.ClientConn) error {
-			got, err := kvOf(conn).Get(ctx, key)
-			gone = err == nil && got.Count == 0
-			return err
-		})
+		if gone {
+			return true
+		}
 	}
-	lease.Gone, lease.ClockRate = time.Now(), l.clocks.fastestSince(lease.Renewed)
-	l.board.Lease(lease)
+	return false
+}
+
+// leaseKeyIsGone reads key at n, and reports whether the read has succeeded and found nothing.
+func (k *keyspace) leaseKeyIsGone(n Node, key string) (gone bool) {
+	_ = k.read(Leases, n, func(ctx context.Context, conn *grpc.ClientConn) error {
+		got, err := kvOf(conn).Get(ctx, key)
+		gone = err == nil && got.Count == 0
+		return err
+	})
+	return gone
 }
 
 func (k *keyspace) grant(w Workload, n Node, seconds int64) (granted *pb.LeaseGrantResponse, err error) {

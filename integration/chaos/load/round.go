@@ -165,15 +165,7 @@ func (r *round) run(await, played func()) {
 	logger.Go(func() { r.keepLog(logging) })
 	r.play(await)
 	played()
-	// Read the final state, and wait until the event log has caught up with it.
-	final, err := r.readAll(l.ctx)
-	for err == nil && r.loggedRevision.Load() < final.Header.Revision {
-		if !testbed.Sleep(l.ctx, 20*time.Millisecond) {
-			err = fmt.Errorf("the watch of all keys stays at revision %d of %d",
-				r.loggedRevision.Load(), final.Header.Revision)
-		}
-	}
-
+	final, err := r.readFinalState()
 	stopLogging()
 	logger.Wait()
 	if err != nil {
@@ -188,6 +180,21 @@ func (r *round) run(await, played func()) {
 	})
 	r.seen.Final = final
 	l.board.Round(r.seen)
+}
+
+// readFinalState reads all keys, and waits until the event log has caught up with that read.
+func (r *round) readFinalState() (*pb.RangeResponse, error) {
+	final, err := r.readAll(r.load.ctx)
+	if err != nil {
+		return nil, err
+	}
+	for r.loggedRevision.Load() < final.Header.Revision {
+		if !testbed.Sleep(r.load.ctx, 20*time.Millisecond) {
+			return nil, fmt.Errorf("the watch of all keys stays at revision %d of %d",
+				r.loggedRevision.Load(), final.Header.Revision)
+		}
+	}
+	return final, nil
 }
 
 // play runs the writers, readers and watchers, and one compactor, until await returns.
@@ -226,7 +233,7 @@ func (r *round) readAll(ctx context.Context) (*pb.RangeResponse, error) {
 	for pause := time.Duration(0); r.load.pace(ctx, pause); pause = retryDelay {
 		a.node = nodeAfter(r.nodes(), a.node)
 		var all *pb.RangeResponse
-		all, err = a.list(roundPrefix, 0, 0)
+		all, err = a.list(roundPrefix, currentRevision, noLimit)
 		if err == nil {
 			return all, nil
 		}

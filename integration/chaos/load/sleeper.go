@@ -36,22 +36,32 @@ func (s *steady) writeRarely() {
 	r := l.random("sleeper", s.group)
 	// l.pace sleeps for the given time, and then waits while the run has paused its clients. It
 	// returns false if its context has ended. l.running ends when the clients are to stop.
-	for i, pause := 0, time.Duration(0); l.pace(l.running, pause); pause = jitter(r, sleeperInterval) {
-		// The context waking ends at the first acknowledged write. Until then, a further node is
-		// asked after each short wait, while the earlier writes stay under way.
-		waking, done := context.WithCancel(l.running)
-		for node := l.anyNode(r); l.pace(waking, 0); node = nodeAfter(s.nodes(), node) {
-			i++
-			// The goroutine needs its own copy of the write's number.
-			n, i := node, i
-			l.tasks.Go(func() {
-				if key, ok := s.write(n, i); ok {
-					done()
-					s.probeIfDue(key) // This may read the key back at every node.
-				}
-			})
-			l.pace(waking, 2*nextNodeAfter)
-		}
-		done()
+	var pause time.Duration
+	writes := 0
+	for l.pace(l.running, pause) {
+		writes = s.wakeGroup(l.anyNode(r), writes)
+		pause = jitter(r, sleeperInterval)
 	}
+}
+
+// wakeGroup writes at one node after the other, beginning with node, until a write is acknowledged.
+// It asks a further node after each short wait, while the earlier writes stay under way. writes is
+// the number of writes that s has made so far, and wakeGroup returns the new number.
+func (s *steady) wakeGroup(node Node, writes int) int {
+	l := s.load
+	waking, woken := context.WithCancel(l.running)
+	defer woken()
+	for l.pace(waking, 0) {
+		writes++
+		target, number := node, writes // The goroutine needs its own copies.
+		l.tasks.Go(func() {
+			if key, ok := s.write(target, number); ok {
+				woken()
+				s.probeIfDue(key) // This may read the key back at every node.
+			}
+		})
+		l.pace(waking, 2*nextNodeAfter)
+		node = nodeAfter(s.nodes(), node)
+	}
+	return writes
 }

@@ -138,7 +138,8 @@ func (s *steady) write(n Node, i int) (key string, ok bool) {
 	if i%coldWriteEvery == 0 {
 		slot = hotKeys + i/coldWriteEvery%coldKeys
 	}
-	if i%requireLeaderEvery == 0 {
+	requiresLeader := i%requireLeaderEvery == 0
+	if requiresLeader {
 		timeout = refusalTimeout
 	}
 
@@ -150,7 +151,7 @@ func (s *steady) write(n Node, i int) (key string, ok bool) {
 	var revision int64
 	sample := Sample{Workload: s.workload, Group: s.group, Node: n.ID, Write: true}
 	outcome, _ := s.load.request(sample, timeout, func(ctx context.Context) (err error) {
-		if timeout == refusalTimeout {
+		if requiresLeader {
 			ctx = clientv3.WithRequireLeader(ctx)
 		}
 		revision, err = s.store.put(ctx, n, key, value)
@@ -168,7 +169,16 @@ func (s *steady) write(n Node, i int) (key string, ok bool) {
 // key at every node.
 func (s *steady) probeIfDue(key string) {
 	now := time.Now()
+	if s.noteAcknowledgement(now) {
+		s.probe(key, now)
+	}
+}
+
+// noteAcknowledgement records that a write was acknowledged at now, and reports whether a probe
+// must follow it.
+func (s *steady) noteAcknowledgement(now time.Time) (probeIsDue bool) {
 	s.mu.Lock()
+	defer s.mu.Unlock()
 	waited := now.Sub(s.mu.acknowledged)
 	// Three intervals without an acknowledgement count as a gap.
 	if waited > 3*steadyInterval {
@@ -184,12 +194,12 @@ func (s *steady) probeIfDue(key string) {
 		s.mu.probed = now
 		s.mu.probesDue = max(0, s.mu.probesDue-1)
 	}
+	return due
+}
 
-	s.mu.Unlock()
-	if !due {
-		return
-	}
-
+// probe reads key at all nodes concurrently. The answers must include every write that was
+// acknowledged before began.
+func (s *steady) probe(key string, began time.Time) {
 	for _, n := range s.nodes() {
 		s.load.tasks.Go(func() {
 			var found history.Item
@@ -199,7 +209,7 @@ func (s *steady) probeIfDue(key string) {
 				return err
 			})
 			if err == nil {
-				s.writeLog.Read(n.ID, now, key, found)
+				s.writeLog.Read(n.ID, began, key, found)
 			}
 		})
 	}

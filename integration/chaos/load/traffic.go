@@ -89,14 +89,14 @@ func (a *actor) read() {
 	prefix := pick(a.random, roundPrefixes)
 	switch a.random.IntN(6) {
 	case 0, 1:
-		_, _ = a.rangeOf(pick(a.random, roundKeys), "", 0, 0)
+		_, _ = a.rangeOf(pick(a.random, roundKeys), "", currentRevision, noLimit)
 	case 2:
-		_, _ = a.list(prefix, 0, 0)
+		_, _ = a.list(prefix, currentRevision, noLimit)
 	case 3:
-		_, _ = a.list(prefix, 0, 2)
+		_, _ = a.list(prefix, currentRevision, 2)
 	case 4:
 		// Read at one of the last 50 revisions that the round's log has.
-		_, _ = a.list(prefix, max(1, a.round.loggedRevision.Load()-a.random.Int64N(50)), 0)
+		_, _ = a.list(prefix, max(1, a.round.loggedRevision.Load()-a.random.Int64N(50)), noLimit)
 	case 5:
 		a.txn(
 			nil,
@@ -133,13 +133,18 @@ func (a *actor) write() {
 	}
 }
 
+// These are special values for the revision and the limit of a read.
+const (
+	currentRevision = 0
+	noLimit         = 0
+)
+
 // list is like rangeOf, for all keys with a prefix.
 func (a *actor) list(prefix string, revision, limit int64) (*pb.RangeResponse, error) {
 	return a.rangeOf(prefix, clientv3.GetPrefixRangeEnd(prefix), revision, limit)
 }
 
-// rangeOf reads a range and records the answer. A revision of 0 means the current one, and a limit
-// of 0 means none. A failed read is not recorded.
+// rangeOf reads a range and records the answer. A failed read is not recorded.
 func (a *actor) rangeOf(key, end string, revision, limit int64) (*pb.RangeResponse, error) {
 	var got *clientv3.GetResponse
 	begin := a.now()

@@ -36,12 +36,12 @@ const (
 func (a *actor) listAndWatch(ctx context.Context) {
 	r := a.round
 	// Prepare an early start, at one of the last 100 revisions. If the list succeeds, start after
-	// it instead, two times in three. The list's zeros ask for the current revision and no limit.
+	// it instead, two times in three.
 	w := check.Watch{
 		Prefix: pick(a.random, roundPrefixes),
 		Start:  max(1, r.loggedRevision.Load()-a.random.Int64N(100)),
 	}
-	if list, err := a.list(w.Prefix, 0, 0); err == nil && a.random.IntN(3) > 0 {
+	if list, err := a.list(w.Prefix, currentRevision, noLimit); err == nil && a.random.IntN(3) > 0 {
 		w.Start = list.Header.Revision + 1
 	}
 
@@ -58,31 +58,44 @@ func (a *actor) listAndWatch(ctx context.Context) {
 	go func() {
 		defer close(asked)
 		defer cancel()
-		progress := &pb.WatchRequest{
-			RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}},
-		}
-		for left := a.random.IntN(maxProgressRequests); r.load.pace(ctx, jitter(a.random, progressInterval)); left-- {
-			if left == 0 || stream.Send(progress) != nil {
-				return
-			}
-		}
+		a.requestProgress(ctx, stream)
 	}()
-	for {
-		m, err := stream.Recv()
-		if err != nil {
-			break
-		}
-		w.Messages = append(w.Messages, m)
-		if m.Canceled {
-			break
-		}
-	}
+	w.Messages = receiveUntilEnd(stream)
 
 	cancel()
 	<-asked
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.seen.Watches = append(r.seen.Watches, w)
+}
+
+// requestProgress sends a random number of progress requests on stream, with a pause before each
+// and one after the last.
+func (a *actor) requestProgress(ctx context.Context, stream pb.Watch_WatchClient) {
+	progress := &pb.WatchRequest{
+		RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}},
+	}
+	left := a.random.IntN(maxProgressRequests)
+	for a.round.load.pace(ctx, jitter(a.random, progressInterval)) {
+		if left == 0 || stream.Send(progress) != nil {
+			return
+		}
+		left--
+	}
+}
+
+// receiveUntilEnd returns the messages that stream delivers until it fails or is canceled.
+func receiveUntilEnd(stream pb.Watch_WatchClient) (messages []*pb.WatchResponse) {
+	for {
+		m, err := stream.Recv()
+		if err != nil {
+			return messages
+		}
+		messages = append(messages, m)
+		if m.Canceled {
+			return messages
+		}
+	}
 }
 
 // watch starts the watch w at node n. It uses a bare gRPC stream, because etcd's client reconnects

@@ -79,24 +79,30 @@ func (s *Samples) gaps() (gaps []Gap) {
 	defer s.mu.Unlock()
 
 	for group, w := range s.groups {
-		// underLoad needs the waits sorted by their start.
-		slices.SortFunc(w.waits, func(a, b span) int { return cmp.Compare(a.from, b.from) })
-		waits := w.waits
-		for _, silence := range w.silences() {
-			// The silences come in order, so a wait that has ended before this silence is no
-			// longer needed.
-			for len(waits) > 0 && waits[0].to <= silence.from {
-				waits = waits[1:]
-			}
-			for _, s := range underLoad(silence, waits) {
-				if s.to-s.from >= MinGap {
-					gaps = append(gaps, Gap{
-						Group: group,
-						Start: s.from,
-						End:   s.to,
-						Open:  s.to != silence.to,
-					})
-				}
+		gaps = append(gaps, w.gaps(group)...)
+	}
+	return gaps
+}
+
+// gaps returns the gaps in the writes of one group, which has the given name.
+func (w *groupWrites) gaps(group string) (gaps []Gap) {
+	// underLoad needs the waits sorted by their start.
+	slices.SortFunc(w.waits, func(a, b span) int { return cmp.Compare(a.from, b.from) })
+	waits := w.waits
+	for _, silence := range w.silences() {
+		// The silences come in order, so a wait that has ended before this silence is no
+		// longer needed.
+		for len(waits) > 0 && waits[0].to <= silence.from {
+			waits = waits[1:]
+		}
+		for _, s := range underLoad(silence, waits) {
+			if s.to-s.from >= MinGap {
+				gaps = append(gaps, Gap{
+					Group: group,
+					Start: s.from,
+					End:   s.to,
+					Open:  s.to != silence.to,
+				})
 			}
 		}
 	}

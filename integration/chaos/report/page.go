@@ -108,6 +108,24 @@ func (r Run) page() page {
 		}
 	}
 
+	p.addKinds(kinds)
+
+	all := p.Outages
+	longest := slices.Clone(all)
+	slices.SortStableFunc(longest, func(a, b outage) int {
+		return cmp.Compare(b.Length(), a.Length())
+	})
+	p.selectOutages(longest)
+
+	p.Timelines = []*timeline{r.timeline(whole, p.Outages)}
+	if whole.to > closeUpAbove {
+		p.Timelines = append(p.Timelines, r.closeUpsOf(longest, all, whole)...)
+	}
+	return p
+}
+
+// addKinds fills the table of kinds, and the legend.
+func (p *page) addKinds(kinds []Kind) {
 	for _, k := range kinds {
 		// The kinds are sorted by family, and the legend gets one entry for each family.
 		color := k.Family.rank()
@@ -120,33 +138,32 @@ func (r Run) page() page {
 		}
 		p.Legend[len(p.Legend)-1].Count += k.Count
 	}
+}
 
-	// List the outages. If there are too many, keep the longest.
-	longest := slices.Clone(p.Outages)
-	slices.SortStableFunc(longest, func(a, b outage) int {
-		return cmp.Compare(b.Length(), a.Length())
-	})
+// selectOutages fills the short list of the longest outages, and cuts the full list down to
+// maxOutages. longest has all outages, the longest first.
+func (p *page) selectOutages(longest []outage) {
 	// A separate list of the longest is worthwhile only if it is much shorter than the full one.
 	if len(longest) > 2*longestShown {
 		p.Longest = longest[:longestShown]
 	}
-
-	all := p.Outages
-	if len(all) > maxOutages {
-		p.Omitted = len(all) - maxOutages
+	if len(longest) > maxOutages {
+		p.Omitted = len(longest) - maxOutages
 		p.Outages = slices.SortedFunc(slices.Values(longest[:maxOutages]), func(a, b outage) int {
 			return cmp.Compare(a.Start, b.Start)
 		})
 	}
+}
 
-	// Draw the whole run, and for a long run close-ups of its longest outages.
-	p.Timelines = []*timeline{r.timeline(whole, p.Outages)}
+// closeUpsOf draws a timeline around each of the first few outages in longest. all has the same
+// outages sorted by start, and whole is the time of the whole run.
+func (r Run) closeUpsOf(longest, all []outage, whole span) (drawn []*timeline) {
 	for _, o := range longest {
-		if whole.to <= closeUpAbove || len(p.Timelines) > closeUps {
+		if len(drawn) == closeUps {
 			break
 		}
 		// Skip an outage that an earlier close-up shows.
-		if slices.ContainsFunc(p.Timelines[1:], func(t *timeline) bool { return t.window.overlaps(o.during) }) {
+		if slices.ContainsFunc(drawn, func(t *timeline) bool { return t.window.overlaps(o.during) }) {
 			continue
 		}
 		// The outage begins a third into the close-up, unless the start or the end of the run is
@@ -154,9 +171,9 @@ func (r Run) page() page {
 		from := min(max(o.Start-closeUpLength/3, 0), whole.to-closeUpLength).Truncate(binWidth)
 		t := r.timeline(span{from, from + closeUpLength}, all)
 		t.Caption = fmt.Sprintf("Close-up of the gap of %s at %s: %s", o.Lasted, o.At, o.Cause)
-		p.Timelines = append(p.Timelines, t)
+		drawn = append(drawn, t)
 	}
-	return p
+	return drawn
 }
 
 // length returns the end of the time axis. It lies after everything that is shown, and is rounded

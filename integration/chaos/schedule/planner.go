@@ -55,22 +55,7 @@ func (p *planner) step() (Step, bool) {
 		return s, false
 	}
 
-	// want is how many faults the step should have. Most steps get from three to maxFaults.
-	want := 1
-	switch {
-	case p.Alone:
-		// Each fault gets a step of its own.
-	case p.deck[0].Switches(): // a switch is a useful test only together with other faults
-		want = maxFaults
-	case p.chance(3, 4):
-		want = 3 + p.rand.IntN(maxFaults-2)
-	case p.chance(1, 2):
-		// This step gets a single fault. Only such a step can check that status reports its fault,
-		// so move a kind from mustBeReported to the top of the deck.
-		i := max(0, slices.Index(p.deck, mustBeReported[p.rand.IntN(len(mustBeReported))]))
-		p.deck[0], p.deck[i] = p.deck[i], p.deck[0]
-	}
-
+	want := p.drawFaultCount()
 	// Deal from the top of the deck, and skip the kinds that do not fit.
 	for i := 0; i < len(p.deck) && len(s.Faults) < want; {
 		if p.add(&s, p.deck[i]) {
@@ -85,17 +70,50 @@ func (p *planner) step() (Step, bool) {
 		p.add(&s, CutSites) // The deck alone would seldom combine the two.
 	}
 
-	s.AtLeader = s.AtLeader || p.Alone || first == PauseCut || first == CrashSwitch
+	p.setConditions(&s)
+	return s, true
+}
+
+// drawFaultCount returns how many faults the next step should have. Most steps get from three to
+// maxFaults. For a step with a single fault, it may also change the top card of the deck.
+func (p *planner) drawFaultCount() int {
+	want := 1
+	switch {
+	case p.Alone:
+		// Each fault gets a step of its own.
+	case p.deck[0].Switches(): // a switch is a useful test only together with other faults
+		want = maxFaults
+	case p.chance(3, 4):
+		want = 3 + p.rand.IntN(maxFaults-2)
+	case p.chance(1, 2):
+		// This step gets a single fault. Only such a step can check that status reports its fault,
+		// so move a kind from mustBeReported to the top of the deck.
+		i := max(0, slices.Index(p.deck, mustBeReported[p.rand.IntN(len(mustBeReported))]))
+		p.deck[0], p.deck[i] = p.deck[i], p.deck[0]
+	}
+	return want
+}
+
+// setConditions decides under which conditions the faults of s strike.
+func (p *planner) setConditions(s *Step) {
+	first := s.Faults[0]
+	if p.Alone || first.Kind == PauseCut || first.Kind == CrashSwitch {
+		s.AtLeader = true
+	}
+
 	// Sometimes stop the load, so that the faults meet sleeping groups. A crash is exempt: it makes
 	// a node die at a chosen place in the code, its crash point, which the node reaches only under
 	// load. A switch is exempt too, because it is judged by what happens to the load.
-	s.Asleep = slices.Contains(p.Kinds, Sleep) && first.Family() != "crash" && !first.Switches() && p.chance(1, 8)
-	s.SlowSyncs = first == SlowSyncs || (!p.Alone && slices.Contains(p.Kinds, SlowSyncs) && p.chance(1, 4))
+	needsLoad := first.Kind.Family() == "crash" || first.Kind.Switches()
+	s.Asleep = slices.Contains(p.Kinds, Sleep) && !needsLoad && p.chance(1, 8)
+
+	mayAddSlowSyncs := !p.Alone && slices.Contains(p.Kinds, SlowSyncs)
+	s.SlowSyncs = first.Kind == SlowSyncs || (mayAddSlowSyncs && p.chance(1, 4))
+
 	// Status must report a fault only if it is the step's only one, strikes one node and meets a
 	// running load.
-	s.AwaitReport = !p.Alone && !s.Asleep && len(s.Faults) == 1 && len(s.Faults[0].Ranks) == 1 &&
-		slices.Contains(mustBeReported, first)
-	return s, true
+	oneFaultAtOneNode := len(s.Faults) == 1 && len(first.Ranks) == 1
+	s.AwaitReport = !p.Alone && !s.Asleep && oneFaultAtOneNode && slices.Contains(mustBeReported, first.Kind)
 }
 
 // upgrade makes s replace the program of one more node. The run begins with these steps. It
@@ -186,6 +204,11 @@ func (p *planner) kindOrPrerequisite(k Kind) Kind {
 
 // clash reports whether a step that has a fault of kind a cannot take one of kind b.
 func clash(a, b Kind) bool {
+	return kindsClash(a, b) || classesClash(a, b)
+}
+
+// kindsClash applies the rules of clash that concern particular kinds and families.
+func kindsClash(a, b Kind) bool {
 	classA, classB := a.traits().class, b.traits().class
 	switch {
 	case b.Family() == "crash":
@@ -212,10 +235,19 @@ func clash(a, b Kind) bool {
 		// An imported keyspace or a new standby has only one copy for a moment, and a fault that
 		// destroys data could hit that copy.
 		return true
+	}
+	return false
+}
+
+// classesClash applies the rules of clash that follow from the classes of the kinds.
+func classesClash(a, b Kind) bool {
+	classA, classB := a.traits().class, b.traits().class
+	switch {
 	case classA == mild || classB == mild:
 		// A mild fault goes with anything but itself, and a step has at most one fault of clocks
 		// and one of keyspaces.
-		return a == b || (a.Family() == b.Family() && (a.Family() == "clock" || a.Family() == "keyspaces"))
+		oncePerStep := a.Family() == "clock" || a.Family() == "keyspaces"
+		return a == b || (a.Family() == b.Family() && oncePerStep)
 	case classA == cutsLinks || classB == cutsLinks:
 		// A step has at most one fault that cuts links.
 		return classA == classB
@@ -241,16 +273,7 @@ func (p *planner) chooseRanks(s *Step, f Fault) ([]int, bool) {
 	}
 
 	switch class := f.Kind.traits().class; {
-	case f.Kind == Join, f.Kind == DamageAll, f.Kind == CatalogDown, f.Kind == CrashLoop,
-		f.Kind.Family() == "keyspaces":
-		// These need no node, or the driver chooses their nodes.
-		return nil, true
-	case f.Kind == Switch, f.Kind == SourceCutOff, f.Kind == SourceKilled && p.atSecondSite,
-		f.Kind == CrashSwitch && !p.atSecondSite:
-		// Only the nodes of the first site have ranks, and these faults stop none of them.
-		// SourceKilled stops the nodes of the site that has the tenant, and CrashSwitch stops the
-		// leader of the standby, at the other site. Under the conditions above, that is the second
-		// site in both cases.
+	case !p.strikesRankedNodes(f.Kind):
 		return nil, true
 	case f.Kind == CutSites && f.Variant != SomeNodes:
 		return all, true
@@ -266,9 +289,29 @@ func (p *planner) chooseRanks(s *Step, f Fault) ([]int, bool) {
 	case class == mild:
 		return all[:1], true
 	}
+	return p.chooseFreeRanks(s, f, all)
+}
 
-	// The remaining kinds need nodes that no other fault of the step stops. With p.Spare, the last
-	// rank is never stopped.
+// strikesRankedNodes reports whether the schedule chooses nodes for a fault of kind k.
+func (p *planner) strikesRankedNodes(k Kind) bool {
+	// Only the nodes of the first site have ranks.
+	switch k {
+	case Join, DamageAll, CatalogDown, CrashLoop:
+		return false // These need no node, or the driver chooses their nodes.
+	case Switch, SourceCutOff:
+		return false // These stop no node.
+	case SourceKilled:
+		return !p.atSecondSite // It stops the nodes of the site that has the tenant.
+	case CrashSwitch:
+		return p.atSecondSite // It stops the standby's leader, at the site without the tenant.
+	}
+	return k.Family() != "keyspaces"
+}
+
+// chooseFreeRanks is chooseRanks for a fault that needs nodes which no other fault of s stops. It
+// takes them from the front of all.
+func (p *planner) chooseFreeRanks(s *Step, f Fault, all []int) ([]int, bool) {
+	// With p.Spare, the last rank is never stopped.
 	killable := s.Members
 	if p.Spare {
 		killable--
@@ -292,11 +335,12 @@ func (p *planner) chooseRanks(s *Step, f Fault) ([]int, bool) {
 	return free[:min(n, len(free))], n <= len(free)
 }
 
-// taken reports whether a fault of s has exclusive use of the node with that rank. That holds for
-// the classes stopsNode, losesData and changesMembers, which are the last three.
+// taken reports whether a fault of s has exclusive use of the node with that rank.
 func (s *Step) taken(rank int) bool {
 	return slices.ContainsFunc(s.Faults, func(f Fault) bool {
-		return f.Kind.traits().class >= stopsNode && slices.Contains(f.Ranks, rank)
+		class := f.Kind.traits().class
+		isExclusive := class == stopsNode || class == losesData || class == changesMembers
+		return isExclusive && slices.Contains(f.Ranks, rank)
 	})
 }
 

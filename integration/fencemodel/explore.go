@@ -136,14 +136,23 @@ func (x *walk) exploreLog() {
 		s.term++
 		x.addSuccessor(s, "a leader of term %d", s.term)
 	}
-	for bumpTerm := wire.Term(0); x.current.logLen < x.Entries && x.current.term > 0 &&
-		bumpTerm <= x.current.term; bumpTerm++ {
+	hasLeader := x.current.term > 0
+	if !hasLeader || x.current.logLen >= x.Entries {
+		return
+	}
+	for bumpTerm := wire.Term(0); bumpTerm <= x.current.term; bumpTerm++ {
 		s := x.current
 		s.log[s.logLen] = entry{term: s.term, bumpTerm: bumpTerm}
 		s.logLen++
 		x.addSuccessor(s, "entry %d of term %d with the bump of term %d", s.logLen, s.term, bumpTerm)
 	}
 }
+
+// These are the values of the argument torn of Code.Save.
+const (
+	saveCompletes = false
+	saveIsTorn    = true // the node crashes at the worst moment of the save
+)
 
 // exploreApply lets node n apply its next entry. The node first saves the entry's effect on its
 // disk, in a transaction of the catalog, and then raises its fence. It may crash in the
@@ -164,22 +173,12 @@ func (x *walk) exploreApply(n int) {
 		s.nodes[n].fence = fence.Stamp()
 	}
 
-	after := x.code.Save(before, command, false)
-	x.require("RisesByOne", after.Epoch == s.expectedEpoch(after.Applied), "epoch %d after entry %d, want %d",
-		after.Epoch, after.Applied, s.expectedEpoch(after.Applied))
-	if after.Epoch > before.Epoch {
-		i := wire.Index(1) // find the entry that raised the epoch
-		for s.expectedEpoch(i) < after.Epoch && i < after.Applied {
-			i++
-		}
-		x.require("OneHolder", s.log[i-1].term == command.Term, "epoch %d belongs to the leaders of terms %d and %d",
-			after.Epoch, s.log[i-1].term, command.Term)
-	}
+	after := x.code.Save(before, command, saveCompletes)
+	x.checkSavedEpoch(&s, before, after, command.Term)
 
-	// There are three successors: a crash in the transaction, a crash after it, and no crash. With
-	// true as its last argument, Save returns what a crash at the worst moment leaves on disk.
+	// There are three successors: a crash in the transaction, a crash after it, and no crash.
 	torn := s
-	torn.nodes[n].disk = x.code.Save(before, command, true)
+	torn.nodes[n].disk = x.code.Save(before, command, saveIsTorn)
 	x.crash(torn, n, "node %v crashes while it saves entry %d", before, command.Index)
 	s.nodes[n].disk = after
 	x.crash(s, n, "node %v crashes once it has saved entry %d", before, command.Index)
@@ -187,6 +186,24 @@ func (x *walk) exploreApply(n int) {
 	fence.Apply(after.Epoch)
 	s.nodes[n].fence = fence.Stamp()
 	x.addSuccessor(s, "node %v applies entry %d", before, command.Index)
+}
+
+// checkSavedEpoch checks the epoch on a disk that has changed from before to after, by applying an
+// entry of the given term from the log of s.
+func (x *walk) checkSavedEpoch(s *state, before, after Disk, term wire.Term) {
+	want := s.expectedEpoch(after.Applied)
+	x.require("RisesByOne", after.Epoch == want, "epoch %d after entry %d, want %d", after.Epoch, after.Applied, want)
+	if after.Epoch <= before.Epoch {
+		return
+	}
+
+	// Find the entry that should have raised the epoch. Its leader is the holder of that epoch.
+	raisedAt := wire.Index(1)
+	for s.expectedEpoch(raisedAt) < after.Epoch && raisedAt < after.Applied {
+		raisedAt++
+	}
+	holder := s.log[raisedAt-1].term
+	x.require("OneHolder", holder == term, "epoch %d belongs to the leaders of terms %d and %d", after.Epoch, holder, term)
 }
 
 func (x *walk) exploreRestart(n int) {
@@ -308,7 +325,7 @@ func (x *walk) checkCatchUpWith(s state, leader int) {
 			nodeAdmits := f.Admit(fences[leader].Stamp()) == nil
 			// An entry is replicated only if frames pass in both directions.
 			if leaderAdmits && nodeAdmits && s.nodes[n].disk.Applied < wire.Index(s.logLen) {
-				s.nodes[n].disk = x.code.Save(s.nodes[n].disk, s.nextCommand(n), false)
+				s.nodes[n].disk = x.code.Save(s.nodes[n].disk, s.nextCommand(n), saveCompletes)
 			}
 			f.Apply(s.nodes[n].disk.Epoch)
 		}

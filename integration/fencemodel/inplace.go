@@ -120,65 +120,107 @@ func ExploreInPlace(code InPlaceCode) (states int, violation *Violation) {
 
 // successors returns the states that one step can lead to.
 func (s inPlaceState) successors(code *InPlaceCode) (all []inPlaceState) {
-	// step adds a successor if possible is true. The successor is a copy of s, modified by change.
-	step := func(possible bool, change func(*inPlaceState)) {
-		next := s
-		if possible {
-			change(&next)
-			all = append(all, next)
-		}
-	}
-	plan, err := code.Next(
-		&catalog.Group{ID: 1, Name: "keyspace", Members: keyspaceMembers(false)},
-		survivingNodes,
-		s.reports(),
-	)
-	step(true, func(s *inPlaceState) { s.leader = wire.NoNode }) // the leader crashes
+	group := &catalog.Group{ID: 1, Name: "keyspace", Members: membersBeforeRecovery()}
+	plan, err := code.Next(group, survivingNodes, s.reports())
+
+	crashed := s
+	crashed.leader = wire.NoNode
+	all = append(all, crashed)
+
 	for n, id := range survivingNodes {
-		log, leads := s.logs[n], s.leader == id
-		// The survivor shuts the lost nodes out, or still receives one of their writes.
-		step(true, func(s *inPlaceState) { s.shutOut[n] = true })
-		step(!s.shutOut[n] && log.term == 0 && log.size < lostWrites, func(s *inPlaceState) {
-			s.logs[n].add(LostWrite, 0)
-			s.lostWritesReceived = max(s.lostWritesReceived, log.size+1)
-		})
-		// The survivor that the plan chooses becomes the leader.
-		chosen := err == nil && plan.Source == id
-		step(chosen && s.leader == wire.NoNode && s.term < elections, func(s *inPlaceState) {
-			s.term, s.leader = s.term+1, id
-			if !code.BumpProposed {
-				s.logs[n].add(Bump, s.term)
-			}
-		})
-		// The leader appends its bump, if its log has no entry of its term yet. That happens only
-		// with BumpProposed, because the election has otherwise appended the bump already.
-		step(leads && log.term < s.term, func(s *inPlaceState) { s.logs[n].add(Bump, s.term) })
-		// The leader appends a client's write.
-		step(leads && s.newWritesMade < newWrites, func(s *inPlaceState) {
-			s.newWritesMade++
-			s.logs[n].add(NewWrite, s.term)
-		})
-		// The leader appends the change of voters, once its whole log is committed in its term.
-		step(leads && log == s.committed && log.term == s.term && log.count(NewVoters) == 0, func(s *inPlaceState) {
-			s.logs[n].add(NewVoters, s.term)
-		})
-		// Two steps: the leader copies its log to the other survivor, which is s.logs[1-n], and it
-		// commits the log that both have.
-		step(leads && log.term == s.term, func(s *inPlaceState) { s.logs[1-n] = log })
-		step(leads && s.logs[1-n].term == s.term, func(s *inPlaceState) {
-			s.committed = s.logs[1-n]
-		})
+		all = append(all, s.stepsWithLostNodes(n)...)
+		isChosen := err == nil && plan.Source == id
+		if isChosen && s.leader == wire.NoNode && s.term < elections {
+			all = append(all, s.afterElection(code, n))
+		}
+		if s.leader == id {
+			all = append(all, s.leaderSteps(n)...)
+		}
 	}
 	return all
 }
 
-// keyspaceMembers returns the keyspace's voters: all five nodes, or only the survivors once the
-// recovery has changed the voters.
-func keyspaceMembers(changed bool) wire.Membership {
-	if changed {
+// stepsWithLostNodes returns the states in which survivor n has shut the lost nodes out, or has
+// received one more of their writes.
+func (s inPlaceState) stepsWithLostNodes(n int) (all []inPlaceState) {
+	shut := s
+	shut.shutOut[n] = true
+	all = append(all, shut)
+
+	log := s.logs[n]
+	followsLostNodes := !s.shutOut[n] && log.term == 0
+	if followsLostNodes && log.size < lostWrites {
+		next := s
+		next.logs[n].add(LostWrite, 0)
+		next.lostWritesReceived = max(s.lostWritesReceived, log.size+1)
+		all = append(all, next)
+	}
+	return all
+}
+
+// afterElection returns the state in which survivor n has become the leader.
+func (s inPlaceState) afterElection(code *InPlaceCode, n int) inPlaceState {
+	s.term++
+	s.leader = survivingNodes[n]
+	if !code.BumpProposed {
+		s.logs[n].add(Bump, s.term)
+	}
+	return s
+}
+
+// leaderSteps returns the states that one step of survivor n, which is the leader, can lead to.
+func (s inPlaceState) leaderSteps(n int) (all []inPlaceState) {
+	follower := 1 - n // the other of the two survivors
+	log := s.logs[n]
+
+	// The leader appends its bump, if its log has no entry of its term yet. That happens only with
+	// BumpProposed, because the election has otherwise appended the bump already.
+	if log.term < s.term {
+		all = append(all, s.afterAppend(n, Bump))
+	}
+	// The leader appends a client's write.
+	if s.newWritesMade < newWrites {
+		next := s.afterAppend(n, NewWrite)
+		next.newWritesMade++
+		all = append(all, next)
+	}
+	// The leader appends the change of voters, once its whole log is committed in its term.
+	if log == s.committed && log.term == s.term && log.count(NewVoters) == 0 {
+		all = append(all, s.afterAppend(n, NewVoters))
+	}
+	// The leader copies its log to the follower.
+	if log.term == s.term {
+		next := s
+		next.logs[follower] = log
+		all = append(all, next)
+	}
+	// The leader commits the log that both survivors have.
+	if s.logs[follower].term == s.term {
+		next := s
+		next.committed = s.logs[follower]
+		all = append(all, next)
+	}
+	return all
+}
+
+// afterAppend returns the state in which survivor n has appended e in the present term.
+func (s inPlaceState) afterAppend(n int, e LogEntry) inPlaceState {
+	s.logs[n].add(e, s.term)
+	return s
+}
+
+// membersBeforeRecovery returns the keyspace's first membership, in which all five nodes vote.
+func membersBeforeRecovery() wire.Membership {
+	return wire.Membership{Voters: slices.Concat(survivingNodes, lostNodes)}
+}
+
+// members returns the keyspace's committed membership. Once the recovery has changed the voters,
+// only the survivors vote.
+func (s inPlaceState) members() wire.Membership {
+	if s.committed.count(NewVoters) > 0 {
 		return wire.Membership{Index: 1, Voters: survivingNodes}
 	}
-	return wire.Membership{Voters: slices.Concat(survivingNodes, lostNodes)}
+	return membersBeforeRecovery()
 }
 
 // reports returns what each survivor would tell the recovery about its replica.
@@ -188,7 +230,7 @@ func (s inPlaceState) reports() map[wire.NodeID]recovery.ReplicaReport {
 		r := recovery.Report{
 			Node:     id,
 			Leads:    s.leader == id,
-			Members:  keyspaceMembers(s.committed.count(NewVoters) > 0),
+			Members:  s.members(),
 			Level:    level.Top,
 			LastTerm: s.logs[n].term,
 			Last:     wire.Index(s.logs[n].size),

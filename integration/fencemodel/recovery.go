@@ -72,43 +72,58 @@ func ExploreRecovery(code RecoveryCode) (states int, violation *Violation) {
 
 // successors returns the states that one step can lead to.
 func (s recoveryState) successors(code *RecoveryCode) (all []recoveryState) {
-	// addWith adds the successor in which survivor n is replaced by member.
-	addWith := func(n int, member survivor) {
-		next := s
-		next.survivors[n] = member
-		all = append(all, next)
-	}
 	// The lost node goes on, and raises its epoch.
-	next := s
 	if s.lostEpoch < maxLostEpoch {
+		next := s
 		next.lostEpoch++
 		all = append(all, next)
 	}
+	for n := range s.survivors {
+		all = append(all, s.survivorSteps(code, n)...)
+	}
+	return append(all, s.recoverySteps(code)...)
+}
 
-	for n, member := range s.survivors {
-		// The survivor restarts. It keeps its applied epoch, and forgets what it has only observed.
-		restarted := epoch.NewHolder(member.fence.Applied)
-		addWith(n, survivor{fence: restarted.Stamp(), shutOut: member.shutOut && !code.Forgetful})
-		// The survivor admits a frame of the lost node, unless it has shut that node out.
-		if f := member.holder(); !member.shutOut &&
-			f.Admit(epoch.Stamp{Observed: s.lostEpoch, Applied: s.lostEpoch}) == nil {
-			addWith(n, survivor{fence: f.Stamp()})
-			// The frame may also bring the lost node's next entry, which the survivor applies.
-			f.Apply(min(member.fence.Applied+1, s.lostEpoch))
-			addWith(n, survivor{fence: f.Stamp()})
-		}
-		// The survivor applies the recovery. Before the recovery, s.recoveredEpoch is 0 and this
-		// changes nothing.
-		f := member.holder()
-		f.Apply(s.recoveredEpoch)
-		addWith(n, survivor{fence: f.Stamp(), shutOut: member.shutOut})
+// with returns a copy of s in which survivor n is replaced by member.
+func (s recoveryState) with(n int, member survivor) recoveryState {
+	s.survivors[n] = member
+	return s
+}
+
+// survivorSteps returns the states that one step of survivor n can lead to.
+func (s recoveryState) survivorSteps(code *RecoveryCode, n int) (all []recoveryState) {
+	member := s.survivors[n]
+
+	// The survivor restarts. It keeps its applied epoch, and forgets what it has only observed.
+	restarted := epoch.NewHolder(member.fence.Applied)
+	staysShut := member.shutOut && !code.Forgetful
+	all = append(all, s.with(n, survivor{fence: restarted.Stamp(), shutOut: staysShut}))
+
+	// The survivor admits a frame of the lost node, unless it has shut that node out.
+	receiver := member.holder()
+	lostStamp := epoch.Stamp{Observed: s.lostEpoch, Applied: s.lostEpoch}
+	if !member.shutOut && receiver.Admit(lostStamp) == nil {
+		all = append(all, s.with(n, survivor{fence: receiver.Stamp()}))
+		// The frame may also bring the lost node's next entry, which the survivor applies.
+		receiver.Apply(min(member.fence.Applied+1, s.lostEpoch))
+		all = append(all, s.with(n, survivor{fence: receiver.Stamp()}))
 	}
 
+	// The survivor applies the recovery. Before the recovery, s.recoveredEpoch is 0 and this
+	// changes nothing.
+	recovered := member.holder()
+	recovered.Apply(s.recoveredEpoch)
+	return append(all, s.with(n, survivor{fence: recovered.Stamp(), shutOut: member.shutOut}))
+}
+
+// recoverySteps returns the states that one step of the recovery can lead to.
+func (s recoveryState) recoverySteps(code *RecoveryCode) (all []recoveryState) {
 	// The recovery takes its next step. If the plan is refused, step is empty and nothing happens.
 	step, _ := code.Next([]wire.NodeID{lostNode}, s.reports())
 	// One of the survivors that the plan names shuts the lost node out.
 	for _, id := range step.ShutOutAt {
-		addWith(int(id-1), survivor{fence: s.survivors[id-1].fence, shutOut: true})
+		n := int(id - 1)
+		all = append(all, s.with(n, survivor{fence: s.survivors[n].fence, shutOut: true}))
 	}
 	// Once the plan names a leader, that survivor's log is kept, and the recovery's command is
 	// applied on top of it.

@@ -88,6 +88,12 @@ const (
 	opReadBack
 )
 
+// writesToKV reports whether the operation is a command of package kv.
+func (k opKind) writesToKV() bool { return k == opOpen || k == opPut || k == opDelete }
+
+// reads reports whether the operation is one of the three kinds of read.
+func (k opKind) reads() bool { return k == opRead || k == opStale || k == opReadBack }
+
 var opNames = [...]string{"open", "put", "delete", "read", "stale read", "administer", "follow"}
 
 // operation is one read or write of a client. It may take several tries, but must take effect at
@@ -233,8 +239,13 @@ func (s *Sim) beginOperation(c *client) {
 		return
 	}
 
-	// Choose the kind of operation. A final one is always a put, since it must prove that the group
-	// takes writes.
+	s.drawKVOperation(c, op)
+	s.nextTry(c)
+}
+
+// drawKVOperation fills in op at random, for a client of kv or for the operator. A final operation
+// of kv is always a put, since it must prove that the group takes writes.
+func (s *Sim) drawKVOperation(c *client, op *operation) {
 	switch n := s.rng.IntN(100); {
 	case c.group == wire.MetadataGroup:
 		op.kind, op.command = opAdmin, s.drawAdminCommand()
@@ -260,7 +271,6 @@ func (s *Sim) beginOperation(c *client) {
 			op.require = kv.AtRevision(op.floor)
 		}
 	}
-	s.nextTry(c)
 }
 
 // randomKey returns a random key.
@@ -287,8 +297,7 @@ func (s *Sim) drawAdminCommand() []byte {
 // nextTry makes the next try of the client's operation. Sometimes it makes two, at different nodes.
 func (s *Sim) nextTry(c *client) {
 	s.send(c)
-	// Only writes are duplicated: opOpen, opPut and opDelete are the first three kinds.
-	if chance(s.rng, s.rate(20)) && c.op.kind <= opDelete {
+	if chance(s.rng, s.rate(20)) && c.op.kind.writesToKV() {
 		s.switchNode(c)
 		s.send(c)
 	}
@@ -364,52 +373,69 @@ func (s *Sim) request(h *host, t *try) {
 
 	t.caller = s.checks.callers.Requested(t.String)
 	h.tries = append(h.tries, t)
-	served := func(r multiraft.Result, err error) { s.served(h, t, r, err) }
-	query := func(value []byte, err error) { s.served(h, t, multiraft.Result{Value: value}, err) }
-	var call *multiraft.Call
-	switch kind := t.op.kind; {
-	case kind == opStale || (kind == opRead && s.plan.sabotage == staleReads):
-		// The sabotage staleReads is a deliberate bug that the checkers must notice: it answers
-		// linearizable reads as stale ones.
-		call = h.stepper.QueryStale(t.c.group, t.command, query)
-	case kind == opReadBack:
-		call = h.stepper.Wait(t.c.group, t.op.index, func(err error) {
-			if err != nil {
-				query(nil, err)
-				return
-			}
-			if w := h.watchers[t.c.group].Applied(); w < t.op.index {
-				s.failIf("watchers", fmt.Errorf("node %d: a wait for %d of group %d ends at %d",
-					h.id, t.op.index, t.c.group, w))
-			}
-			next := h.stepper.QueryStale(t.c.group, t.command, query)
-			if !t.hasOutcome {
-				t.call = next
-			}
-		})
-	case kind == opRead:
-		s.stats.Reads++
-		call = h.stepper.Query(t.c.group, t.command, query)
-	default:
-		s.stats.Writes++
-		call = h.stepper.Propose(t.c.group, t.command, served)
-	}
-
+	call := s.submitTry(h, t)
 	if !t.hasOutcome {
 		// Keep the call, so that the timeout can abandon it. For opReadBack, the wait may have
-		// ended already, and its callback has then put the query into t.call. Do not overwrite
+		// ended already, and queryAfterWait has then put the query into t.call. Do not overwrite
 		// that.
 		if t.call == nil {
 			t.call = call
 		}
-		h.after(callTimeout, func() {
-			if t.call != nil {
-				t.call.Leave(errDeadline)
-				s.scheduleDueWork(h)
-			}
-		})
+		h.after(callTimeout, func() { s.leaveTry(h, t) })
 	}
 	s.scheduleDueWork(h)
+}
+
+// submitTry calls the method of h's engine that fits the try's operation. The engine may answer
+// before submitTry returns.
+func (s *Sim) submitTry(h *host, t *try) *multiraft.Call {
+	g, kind := t.c.group, t.op.kind
+	// The sabotage staleReads is a deliberate bug that the checkers must notice: it answers
+	// linearizable reads as stale ones.
+	if kind == opRead && s.plan.sabotage == staleReads {
+		kind = opStale
+	}
+
+	onValue := func(value []byte, err error) { s.served(h, t, multiraft.Result{Value: value}, err) }
+	switch kind {
+	case opStale:
+		return h.stepper.QueryStale(g, t.command, onValue)
+	case opReadBack:
+		return h.stepper.Wait(g, t.op.index, func(err error) {
+			if err != nil {
+				onValue(nil, err)
+				return
+			}
+			s.queryAfterWait(h, t, onValue)
+		})
+	case opRead:
+		s.stats.Reads++
+		return h.stepper.Query(g, t.command, onValue)
+	default:
+		s.stats.Writes++
+		return h.stepper.Propose(g, t.command, func(r multiraft.Result, err error) { s.served(h, t, r, err) })
+	}
+}
+
+// queryAfterWait is the second half of opReadBack. The wait for the write's index has ended, so it
+// checks that h has really applied that index, and makes the stale read.
+func (s *Sim) queryAfterWait(h *host, t *try, onValue func([]byte, error)) {
+	g := t.c.group
+	if applied := h.watchers[g].Applied(); applied < t.op.index {
+		s.failIf("watchers", fmt.Errorf("node %d: a wait for %d of group %d ends at %d", h.id, t.op.index, g, applied))
+	}
+	query := h.stepper.QueryStale(g, t.command, onValue)
+	if !t.hasOutcome {
+		t.call = query
+	}
+}
+
+// leaveTry tells h's engine that the try has timed out, if the engine is still working on it.
+func (s *Sim) leaveTry(h *host, t *try) {
+	if t.call != nil {
+		t.call.Leave(errDeadline)
+		s.scheduleDueWork(h)
+	}
 }
 
 // served checks the engine's answer and sends it to the client.
@@ -425,7 +451,7 @@ func (s *Sim) served(h *host, t *try, r multiraft.Result, err error) {
 	switch {
 	case err != nil && code == 0:
 		s.failIf("outcomes", fmt.Errorf("%v is answered with an error without a code: %w", t, err))
-	case t.op.kind == opRead || t.op.kind == opStale || t.op.kind == opReadBack:
+	case t.op.kind.reads():
 		// Reads are checked when the answer reaches the client.
 	case h.forked(t.c.group), !t.sameHistory():
 		// The answer belongs to a history that a recovery has discarded.

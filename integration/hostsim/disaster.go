@@ -112,14 +112,7 @@ func (s *Sim) awaitDisaster() {
 	}
 
 	d := &s.disaster
-	for d.gone == nil || !s.disasterFits() {
-		d.gone = nil
-		for _, i := range s.rng.Perm(len(members.Voters))[:s.plan.Lost] {
-			d.gone = append(d.gone, members.Voters[i])
-		}
-	}
-
-	slices.Sort(d.gone)
+	s.drawLostNodes(members.Voters)
 	s.traceAndHash("nodes %v are lost", d.gone)
 	s.setPartitioned(true)
 	s.continueInMinority()
@@ -129,10 +122,22 @@ func (s *Sim) awaitDisaster() {
 	}
 }
 
+// drawLostNodes sets disaster.gone to Plan.Lost random voters. It draws again until they fit.
+func (s *Sim) drawLostNodes(voters []wire.NodeID) {
+	d := &s.disaster
+	for d.gone == nil || !s.disasterFits() {
+		d.gone = nil
+		for _, i := range s.rng.Perm(len(voters))[:s.plan.Lost] {
+			d.gone = append(d.gone, voters[i])
+		}
+	}
+	slices.Sort(d.gone)
+}
+
 // disasterFits reports whether the drawn nodes leave each data group a replica. If the plan has a
 // keyspace, some data group must also lose its majority.
 func (s *Sim) disasterFits() bool {
-	fits := !s.plan.Keyspace
+	someMajorityLost := false
 	for _, m := range s.memberships[1 : s.plan.Groups+1] {
 		left := len(slices.DeleteFunc(slices.Clone(m.Voters), func(n wire.NodeID) bool {
 			return s.hosts[n-1].lost()
@@ -140,9 +145,11 @@ func (s *Sim) disasterFits() bool {
 		if left == 0 {
 			return false
 		}
-		fits = fits || 2*left <= len(m.Voters)
+		if 2*left <= len(m.Voters) {
+			someMajorityLost = true
+		}
 	}
-	return fits
+	return someMajorityLost || !s.plan.Keyspace
 }
 
 // setPartitioned begins or ends the partition between the lost nodes and the survivors.
@@ -313,20 +320,13 @@ func (s *Sim) recoverGroup(id wire.GroupID, answering []*host) bool {
 	switch {
 	case err != nil:
 	case step.Done:
-		// Check that the group works, by committing a barrier, which is an empty entry.
-		s.callSurvivor(pick(s.rng, answering...).id, func(h *host) error {
-			barrier := func(done func(error)) *multiraft.Call { return h.stepper.Barrier(id, done) }
-			s.requestThen(h, "barrier", barrier, func(err error) {
-				history.recovered = history.recovered || err == nil
-			})
-			return nil
-		})
+		s.confirmRecovered(id, answering)
 	case step.Source != wire.NoNode:
-		// Order the survivor Source to lead the group. Sometimes choose another, as outdated
-		// reports might.
 		if history.recovered {
 			s.failIf("recovery", fmt.Errorf("group %d was recovered, and needs that again", id))
 		}
+		// Order the survivor Source to lead the group. Sometimes choose another, as outdated
+		// reports might.
 		if chance(s.rng, 300) {
 			step.Source = pick(s.rng, step.Survivors...)
 		}
@@ -340,6 +340,22 @@ func (s *Sim) recoverGroup(id wire.GroupID, answering []*host) bool {
 		s.callSurvivor(step.Source, func(h *host) error { return h.survivor().LeadGroup(order) })
 	}
 	return history.recovered
+}
+
+// confirmRecovered has a random survivor commit a barrier, which is an empty entry, in group id. If
+// that succeeds, the group counts as recovered.
+func (s *Sim) confirmRecovered(id wire.GroupID, answering []*host) {
+	history := &s.disaster.groups[id]
+	onAnswer := func(err error) {
+		if err == nil {
+			history.recovered = true
+		}
+	}
+	s.callSurvivor(pick(s.rng, answering...).id, func(h *host) error {
+		barrier := func(done func(error)) *multiraft.Call { return h.stepper.Barrier(id, done) }
+		s.requestThen(h, "barrier", barrier, onAnswer)
+		return nil
+	})
 }
 
 // forgetLostHistory makes the checkers forget the entries of group 0 that no survivor has applied,

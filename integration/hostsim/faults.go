@@ -181,28 +181,27 @@ func (s *Sim) cut() {
 	hosts := slices.Clone(s.hosts)
 	rest := slices.DeleteFunc(slices.Clone(s.hosts), func(h *host) bool { return h == one })
 	length := between(s.rng, 10*time.Millisecond, s.plan.CutMax)
-	// The last two arguments of sever say which directions are cut: from the first set of hosts to
-	// the second, and back.
 	switch s.rng.IntN(6) {
 	case 0: // one node alone
-		s.sever([]*host{one}, rest, true, true)
+		s.sever([]*host{one}, rest, cutBothWays)
 	case 1: // two sides
 		s.rng.Shuffle(len(hosts), func(i, j int) { hosts[i], hosts[j] = hosts[j], hosts[i] })
 		k := s.rng.IntN(len(hosts))
-		s.sever(hosts[:k], hosts[k:], true, true)
+		s.sever(hosts[:k], hosts[k:], cutBothWays)
 	case 2: // one node can send but not receive, or the other way round
 		out := chance(s.rng, 500)
-		s.sever([]*host{one}, rest, out, !out)
+		s.sever([]*host{one}, rest, cutDirections{forward: out, back: !out})
 	case 3: // two sides that are cut from each other, and one node that reaches both
-		s.sever(rest[:len(rest)/2], rest[len(rest)/2:], true, true)
+		s.sever(rest[:len(rest)/2], rest[len(rest)/2:], cutBothWays)
 	case 4: // random links, each in random directions
 		for _, l := range s.links {
 			if l != nil && chance(s.rng, 400) {
-				s.sever([]*host{l.a}, []*host{l.b}, chance(s.rng, 700), chance(s.rng, 700))
+				directions := cutDirections{forward: chance(s.rng, 700), back: chance(s.rng, 700)}
+				s.sever([]*host{l.a}, []*host{l.b}, directions)
 			}
 		}
 	case 5: // one node is cut off briefly, and more cuts follow soon
-		s.sever([]*host{one}, rest, true, true)
+		s.sever([]*host{one}, rest, cutBothWays)
 		length = between(s.rng, 10*time.Millisecond, s.plan.Election/2)
 		for range s.rng.IntN(8) {
 			s.injectAfter(between(s.rng, 0, 8*s.plan.Election), s.plan.CutInterval, s.cut)
@@ -217,20 +216,27 @@ func (s *Sim) isCut() bool {
 	})
 }
 
-// sever cuts the links between two sets of hosts. forward cuts the direction from the first set to
-// the second, and back the opposite one. The hosts notice the change after a delay (Sim.review in
-// link.go).
-func (s *Sim) sever(first, second []*host, forward, back bool) {
+// cutDirections says which directions between two sets of hosts are cut.
+type cutDirections struct {
+	forward bool // from the first set to the second
+	back    bool // from the second set to the first
+}
+
+var cutBothWays = cutDirections{forward: true, back: true}
+
+// sever cuts the links between two sets of hosts. The hosts notice the change after a delay
+// (Sim.review in link.go).
+func (s *Sim) sever(first, second []*host, cut cutDirections) {
 	for _, a := range first {
 		for _, b := range second {
 			l := s.link(a.id, b.id)
 			side := l.side(a)
-			l.cut[side] = l.cut[side] || forward
-			l.cut[1-side] = l.cut[1-side] || back
+			l.cut[side] = l.cut[side] || cut.forward
+			l.cut[1-side] = l.cut[1-side] || cut.back
 			s.review(l)
 		}
 	}
-	s.traceAndHash("cut: %v to %v %t, back %t", ids(first), ids(second), forward, back)
+	s.traceAndHash("cut: %v to %v %t, back %t", ids(first), ids(second), cut.forward, cut.back)
 }
 
 func ids(hosts []*host) (out []wire.NodeID) {

@@ -198,23 +198,10 @@ func (s *Sim) scheduleArrival(f *frame) {
 
 // arrive delivers a frame. The fence checks it before its content is used.
 func (s *Sim) arrive(h *host, f *frame) {
-	l := f.link
-	cut := l.cut[l.side(f.from)]
-	// A frame is lost if its connection has ended. The exception is Raft messages in a run that is
-	// not Ordered, which may arrive even then.
-	connEnded := f.conn != l.conn && (s.plan.Ordered || f.kind != frameMessages)
-	switch {
-	case !h.up || connEnded || (cut && f.kind == frameMessages):
-		// The receiver is down, the connection has ended, or Raft messages meet a cut.
-		s.stats.Lost++
-		s.tracef("lost %v", f)
+	if !s.passesNetwork(h, f) {
 		return
-	case cut: // any other frame is retransmitted for as long as its connection is open
-		h.afterInAnyIncarnation(between(s.rng, 10*time.Millisecond, 200*time.Millisecond), func() {
-			s.arrive(h, f)
-		})
-		return
-	case !h.accepts(f.from.id, f.generation, f.registration) && s.plan.sabotage != blindGeneration:
+	}
+	if !h.accepts(f.from.id, f.generation, f.registration) && s.plan.sabotage != blindGeneration {
 		// The sender runs from a data directory that h knows to be replaced or removed, so the
 		// connection is about to be closed. The sabotage blindGeneration skips this check on
 		// purpose, to prove that the checkers notice.
@@ -234,7 +221,39 @@ func (s *Sim) arrive(h *host, f *frame) {
 		s.refuse(h, f, err)
 		return
 	}
+	s.dispatchFrame(h, f)
+	s.scheduleDueWork(h)
+}
 
+// passesNetwork reports whether f reaches h now. If it does not, it is either counted as lost, or
+// scheduled to arrive again.
+func (s *Sim) passesNetwork(h *host, f *frame) bool {
+	l := f.link
+	isCut := l.cut[l.side(f.from)]
+	isRaft := f.kind == frameMessages
+	// In a run that is not Ordered, Raft messages may arrive even after their connection has ended.
+	outlivesConn := isRaft && !s.plan.Ordered
+	lostWithConn := f.conn != l.conn && !outlivesConn
+	lostInCut := isCut && isRaft
+
+	if !h.up || lostWithConn || lostInCut {
+		s.stats.Lost++
+		s.tracef("lost %v", f)
+		return false
+	}
+	if isCut {
+		// Any other frame is retransmitted for as long as its connection is open.
+		h.afterInAnyIncarnation(between(s.rng, 10*time.Millisecond, 200*time.Millisecond), func() {
+			s.arrive(h, f)
+		})
+		return false
+	}
+	return true
+}
+
+// dispatchFrame acts on the content of a frame that h's fence has admitted.
+func (s *Sim) dispatchFrame(h *host, f *frame) {
+	l := f.link
 	switch f.kind {
 	case frameMessages:
 		// Check that the fence has admitted no stamp below h.confirmedEpoch, the epoch that h has
@@ -260,7 +279,6 @@ func (s *Sim) arrive(h *host, f *frame) {
 		// The frame is a forwarded request, or its reply or cancellation.
 		s.arriveForward(h, f)
 	}
-	s.scheduleDueWork(h)
 }
 
 // refuse handles a frame that h's fence has refused with err. It answers with a notice, whose stamp

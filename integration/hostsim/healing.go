@@ -126,22 +126,12 @@ func (s *Sim) whyNotHealed() string {
 		// This run has a disaster, in which plan.Lost voters are lost permanently.
 		return "the recovery has not ended"
 	}
-	// Every member must be running and ready. A node that was removed and switched off (stageGone)
-	// does not count.
-	var leadership strings.Builder
-	for _, h := range s.hosts {
-		switch {
-		case h.stage == stageGone:
-		case h.stage == stageOutside:
-			return fmt.Sprintf("node %d has not joined", h.id)
-		case !h.up || h.failed || h.stopping || h.paused():
-			return fmt.Sprintf("node %d does not run", h.id)
-		case !h.ready:
-			return fmt.Sprintf("node %d is not ready", h.id)
-		}
+	if why := s.unreadyMember(); why != "" {
+		return why
 	}
 
 	// The replicas of each group must agree. leadership collects their leaders, terms and members.
+	var leadership strings.Builder
 	for g := range s.plan.groups() {
 		if s.groupStates[g] != groupLive {
 			continue
@@ -153,17 +143,8 @@ func (s *Sim) whyNotHealed() string {
 		fmt.Fprintf(&leadership, "%d@%d %v %v ", st.Leader, st.Term, st.Voters, st.Learners)
 	}
 
-	for _, c := range s.clients {
-		// Each client must complete an operation that began after the faults ended.
-		if !c.finalDone && s.groupStates[c.group] == groupLive {
-			if c.op == nil {
-				s.beginOperation(c)
-			}
-			return fmt.Sprintf("client %d has not succeeded", c.id)
-		}
-	}
-
-	for _, problem := range []func() string{s.placementProblem, s.keyspaceUnhealed, s.checkConvergence} {
+	problems := []func() string{s.driveFinalOperations, s.placementProblem, s.keyspaceUnhealed, s.checkConvergence}
+	for _, problem := range problems {
 		if why := problem(); why != "" {
 			return why
 		}
@@ -177,6 +158,38 @@ func (s *Sim) whyNotHealed() string {
 		return "waiting for it to last"
 	}
 	return s.awakeMember()
+}
+
+// unreadyMember describes a node that does not run or is not ready, or returns "".
+func (s *Sim) unreadyMember() string {
+	for _, h := range s.hosts {
+		switch {
+		case h.stage == stageGone:
+			// The node was removed and switched off, so it does not count.
+		case h.stage == stageOutside:
+			return fmt.Sprintf("node %d has not joined", h.id)
+		case !h.up || h.failed || h.stopping || h.paused():
+			return fmt.Sprintf("node %d does not run", h.id)
+		case !h.ready:
+			return fmt.Sprintf("node %d is not ready", h.id)
+		}
+	}
+	return ""
+}
+
+// driveFinalOperations finds a client that has completed no operation since the faults ended. It
+// starts that client if it is idle, and describes it. It returns "" if there is no such client.
+func (s *Sim) driveFinalOperations() string {
+	for _, c := range s.clients {
+		if c.finalDone || s.groupStates[c.group] != groupLive {
+			continue
+		}
+		if c.op == nil {
+			s.beginOperation(c)
+		}
+		return fmt.Sprintf("client %d has not succeeded", c.id)
+	}
+	return ""
 }
 
 // placementProblem describes a replica or snapshot that is not where the catalog wants it, or
@@ -268,23 +281,29 @@ func (s *Sim) checkConvergence() string {
 				h.id, h.fence.Applied(),
 				h.catalog.EpochTerm, s.checks.epochs.Allocated(), meta.Term)
 		}
-		for g, m := range h.machines {
-			members := s.memberships[g].Members()
-			if m == nil || s.groupStates[g] != groupLive || !slices.Contains(members, h.id) {
-				continue
-			}
-			s.checkImportedValue(m)
-			other := s.hosts[members[0]-1].machines[g]
-			want := s.checks.machines.Count(wire.GroupID(g))
-			// Hashing is slow, so do it only when the cluster first looks healed.
-			compareHashes := m != other && s.heal.stableSince == 0
-			if m.count != want || (compareHashes && m.hash() != other.hash()) {
-				s.failIf("convergence", fmt.Errorf("nodes %d and %d differ in group %d: %d and %d commands of %d",
-					h.id, other.h.id, g, m.count, other.count, want))
-			}
-		}
+		s.compareMachines(h)
 	}
 	return ""
+}
+
+// compareMachines fails the run if a machine of h lacks commands, or differs from the machine of
+// its group's first member.
+func (s *Sim) compareMachines(h *host) {
+	for g, m := range h.machines {
+		members := s.memberships[g].Members()
+		if m == nil || s.groupStates[g] != groupLive || !slices.Contains(members, h.id) {
+			continue
+		}
+		s.checkImportedValue(m)
+		other := s.hosts[members[0]-1].machines[g]
+		want := s.checks.machines.Count(wire.GroupID(g))
+		// Hashing is slow, so do it only when the cluster first looks healed.
+		compareHashes := m != other && s.heal.stableSince == 0
+		if m.count != want || (compareHashes && m.hash() != other.hash()) {
+			s.failIf("convergence", fmt.Errorf("nodes %d and %d differ in group %d: %d and %d commands of %d",
+				h.id, other.h.id, g, m.count, other.count, want))
+		}
+	}
 }
 
 // end stops all nodes and checks that every caller was answered.

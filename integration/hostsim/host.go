@@ -65,10 +65,14 @@ type host struct {
 	// pausedUntil is the simulated time at which a pause of the process ends.
 	pausedUntil time.Duration
 	// brokenGroup is the data group whose snapshots on this disk were all damaged by breakReplica.
-	// It is 0 if there is none, since group 0 is never damaged in that way.
+	// It is noBrokenGroup if there is none.
 	brokenGroup wire.GroupID
 	process
 }
+
+// noBrokenGroup is the value of host.brokenGroup while no replica is damaged. The id of group 0 is
+// free for that, because breakReplica never damages that group.
+const noBrokenGroup = wire.MetadataGroup
 
 // process is the part of a host that is reset at each start. Among its fields, fence holds the
 // node's epoch, by which outdated frames are refused, and starts is the node's record of the starts
@@ -224,6 +228,26 @@ func (s *Sim) start(h *host) {
 	h.confirmedEpoch = h.catalog.Epoch
 	h.fence = epoch.NewHolder(h.catalog.Epoch)
 	port := &port{h}
+	h.sleep = sleepWatch{unsupported: make([]int, s.plan.groups())}
+	stepper, err := multiraft.NewStepper(s.engineConfig(h, port), port.forward)
+	if s.failIf("engine", err) {
+		return
+	}
+
+	h.stepper = stepper
+	s.openReplicas(h)
+
+	h.starting = false
+	s.stats.Restarts++
+	s.traceAndHash("node %d starts: incarnation %d, epoch %d, metadata applied to %d",
+		h.id, h.catalog.Incarnation, h.catalog.Epoch, h.catalog.Applied)
+	s.startTimers(h)
+	s.resetConnections(h)
+	s.scheduleDueWork(h)
+}
+
+// engineConfig returns the configuration of the engine of h, which is starting.
+func (s *Sim) engineConfig(h *host, port *port) multiraft.Config {
 	// The Seed differs for each run, node and start. The large factor only spreads the bits of the
 	// incarnation.
 	cfg := multiraft.Config{
@@ -243,15 +267,13 @@ func (s *Sim) start(h *host) {
 	}
 	// A run may have one node that does not support the sleep of idle groups.
 	cfg.NoSleep = h.id == s.plan.NoBeacons
-	h.sleep = sleepWatch{unsupported: make([]int, s.plan.groups())}
 	s.configure(h, &cfg, port)
-	stepper, err := multiraft.NewStepper(cfg, port.forward)
-	if s.failIf("engine", err) {
-		return
-	}
+	return cfg
+}
 
-	// Open the state machines and the groups.
-	h.stepper = stepper
+// openReplicas opens the state machine of each group that has a log on h, and adds the group to
+// the engine.
+func (s *Sim) openReplicas(h *host) {
 	h.machines = make([]*machine, s.plan.groups())
 	s.openStore(h)
 	h.watchers = make([]*multiraft.Watcher, s.plan.groups())
@@ -263,12 +285,10 @@ func (s *Sim) start(h *host) {
 		s.failIf("engine", err)
 		s.watchGroup(h, st.Group)
 	}
+}
 
-	// Start the timers and the connections.
-	h.starting = false
-	s.stats.Restarts++
-	s.traceAndHash("node %d starts: incarnation %d, epoch %d, metadata applied to %d",
-		h.id, h.catalog.Incarnation, h.catalog.Epoch, h.catalog.Applied)
+// startTimers schedules the periodic work of a new process.
+func (s *Sim) startTimers(h *host) {
 	h.after(between(s.rng, 0, h.tick), func() { s.tick(h) })
 	if s.plan.Managed {
 		h.after(between(s.rng, 0, steward.LookEvery), func() { s.poll(h) })
@@ -276,7 +296,10 @@ func (s *Sim) start(h *host) {
 	if s.plan.Zones > 0 {
 		h.after(steward.WeighEvery, func() { s.collectLoad(h) })
 	}
+}
 
+// resetConnections makes a new process connect to its peers.
+func (s *Sim) resetConnections(h *host) {
 	for _, l := range h.links {
 		if l.up {
 			s.disconnect(l, wire.PeerDown) // the previous process's connection is reset
@@ -285,7 +308,6 @@ func (s *Sim) start(h *host) {
 			s.review(l)
 		}
 	}
-	s.scheduleDueWork(h)
 }
 
 // groupConfig returns the engine's configuration for a group.
@@ -526,22 +548,7 @@ func (s *Sim) handleEvent(h *host, e multiraft.Event) {
 		h.ready = true
 		s.failIf("readiness", s.checks.readiness.BecameReady(h.id, h.incarnation, e.Term, s.appliedTerm(h)))
 	case multiraft.GroupQuarantined:
-		// A quarantine takes a replica out of service. It fails the run, unless an injected fault
-		// explains it.
-		s.stats.Quarantined++
-		s.traceAndHash("node %d: group %d is quarantined: %v", h.id, e.Group, e.Err)
-		switch {
-		case errors.Is(e.Err, errMachine):
-			// The failure of the machine was injected.
-			s.fail(h, 20*time.Second)
-		case h.snapDisk.PowerIsCut():
-			// Without power, damaged files cannot be set aside, so any error is possible.
-		case s.quarantineExpected(h, e.Group, e.Err):
-			// A full disk or the deletion of the group explains it.
-		case h.brokenGroup != e.Group || !errors.Is(e.Err, raft.ErrInconsistent):
-			// Nothing explains it. Only an inconsistency in h.brokenGroup would be expected.
-			s.failIf("quarantine", fmt.Errorf("node %d, group %d: %w", h.id, e.Group, e.Err))
-		}
+		s.groupQuarantined(h, e)
 	case multiraft.MembershipChanged:
 		s.traceAndHash("node %d: group %d has %s", h.id, e.Group, rafttest.FormatMembership(&e.Membership))
 		if h.forked(e.Group) {
@@ -562,6 +569,26 @@ func (s *Sim) handleEvent(h *host, e multiraft.Event) {
 		s.fail(h, 5*time.Second)
 	default:
 		s.snapshotEvent(h, e)
+	}
+}
+
+// groupQuarantined handles a replica that the engine has taken out of service. That fails the run,
+// unless an injected fault explains it.
+func (s *Sim) groupQuarantined(h *host, e multiraft.GroupQuarantined) {
+	s.stats.Quarantined++
+	s.traceAndHash("node %d: group %d is quarantined: %v", h.id, e.Group, e.Err)
+	switch {
+	case errors.Is(e.Err, errMachine):
+		// The failure of the machine was injected.
+		s.fail(h, 20*time.Second)
+	case h.snapDisk.PowerIsCut():
+		// Without power, damaged files cannot be set aside, so any error is possible.
+	case s.quarantineExpected(h, e.Group, e.Err):
+		// A full disk or the deletion of the group explains it.
+	case h.brokenGroup == e.Group && errors.Is(e.Err, raft.ErrInconsistent):
+		// The simulation has damaged all snapshots of this replica.
+	default:
+		s.failIf("quarantine", fmt.Errorf("node %d, group %d: %w", h.id, e.Group, e.Err))
 	}
 }
 

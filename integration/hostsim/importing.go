@@ -73,18 +73,19 @@ func (s *Sim) importGroup() {
 	exported := s.newExport()
 	members := wire.Membership{Voters: []wire.NodeID{h.id}}
 	staged, err := h.snapDisk.Stage(context.Background(), bytes.NewReader(exported.bytes), members)
+	// Staging must fail if the export is damaged, and may fail if the disk is full.
+	refusedAsDamaged := exported.damaged && errors.Is(err, snapshotstream.ErrCorrupt)
+	refusedForSpace := h.disk.full && errors.Is(err, wire.ErrNoSpace)
 	switch {
 	case h.snapDisk.PowerIsCut():
 		s.endIfPowerCut(h)
 		return
-	case exported.damaged && errors.Is(err, snapshotstream.ErrCorrupt), h.disk.full && errors.Is(err, wire.ErrNoSpace):
-		// These failures are expected. Staging must fail if the export is damaged, and may fail if
-		// the disk is full. The next case catches any other failure, and a damaged export that was
-		// accepted.
+	case refusedAsDamaged || refusedForSpace:
 		s.stats.Damaged++
 		s.traceAndHash("node %d does not import: %v", h.id, err)
 		return
 	case err != nil || exported.damaged:
+		// Staging has failed for no reason, or has accepted a damaged export.
 		s.failIf("imports", fmt.Errorf("node %d stages an export that is damaged: %t, disk full: %t, with %w",
 			h.id, exported.damaged, h.disk.full, err))
 		return

@@ -82,7 +82,17 @@ func (s *Sim) newExport() *export {
 			Membership: wire.Membership{Voters: []wire.NodeID{97, 98, 99}},
 		},
 	}
-	// Fill a machine with a few keys.
+	m := s.fillExport(exported)
+	s.encodeExport(exported, m)
+	exported.damaged = chance(s.rng, s.plan.Damaged)
+	if exported.damaged {
+		s.damageExport(exported)
+	}
+	return exported
+}
+
+// fillExport returns a machine with a few keys, and records them in exported.
+func (s *Sim) fillExport(exported *export) *kv.Machine {
 	m := kv.New()
 	for i, key := range slices.Concat([][]byte{constantKey}, [][]byte{s.randomKey(), s.randomKey(), s.randomKey()}) {
 		put := kv.Command{
@@ -104,8 +114,11 @@ func (s *Sim) newExport() *export {
 		exported.items = append(exported.items, kv.Item{Key: key, Value: put.Value, Revision: r.Revision})
 		exported.last = r.Revision
 	}
+	return m
+}
 
-	// Encode its state as an export.
+// encodeExport sets the state and the bytes of exported from the machine m.
+func (s *Sim) encodeExport(exported *export, m *kv.Machine) {
 	f, err := m.Freeze()
 	s.failIf("imports", err)
 	var state, out bytes.Buffer
@@ -127,17 +140,16 @@ func (s *Sim) newExport() *export {
 	_, err = enc.Write(exported.state)
 	s.failIf("imports", errors.Join(err, enc.Close()))
 	exported.bytes = out.Bytes()
-	// Sometimes truncate the export, or flip one of its bits.
-	exported.damaged = chance(s.rng, s.plan.Damaged)
-	if exported.damaged {
-		at := s.rng.IntN(len(exported.bytes))
-		if chance(s.rng, 500) {
-			exported.bytes = exported.bytes[:at]
-		} else {
-			exported.bytes[at] ^= 1 << s.rng.IntN(8)
-		}
+}
+
+// damageExport truncates the export, or flips one of its bits.
+func (s *Sim) damageExport(exported *export) {
+	at := s.rng.IntN(len(exported.bytes))
+	if chance(s.rng, 500) {
+		exported.bytes = exported.bytes[:at]
+	} else {
+		exported.bytes[at] ^= 1 << s.rng.IntN(8)
 	}
-	return exported
 }
 
 // importBegun gives the checkers the initial state of an import whose id was just reserved.

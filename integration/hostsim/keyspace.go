@@ -217,15 +217,7 @@ func (h *host) leadsKeyspace() wire.Term {
 // keep-alive for a lease, to race with its expiry.
 func (s *Sim) expireLeases(h *host) {
 	node := h.keyspace
-	if m := h.replica(); node.mustLoadLeases && m != nil {
-		leases, err := m.Leases()
-		s.failIf("machines", err)
-		for _, lease := range leases {
-			node.queue.Adopt(keyspaceGroup, lease, s.now)
-		}
-		node.mustLoadLeases = false
-	}
-
+	s.loadLeases(h)
 	node.queue.Lead(keyspaceGroup, h.leadsKeyspace(), s.now)
 	batch, _ := node.queue.Due(s.now)
 	unanswered := len(batch.Leases) // expiries without an answer
@@ -233,14 +225,7 @@ func (s *Sim) expireLeases(h *host) {
 	// any of them fails, or is applied in another term.
 	appliedIn := batch.Term
 	for _, lease := range batch.Leases {
-		if chance(s.rng, s.rate(50)) { // race with a keep-alive that goes through the log
-			renew := request(mvccwire.OpLeaseRenew, etcdfield.LeaseKeepAliveRequestID, lease.ID)
-			s.submit(h, "keyspace's command", keyspaceGroup, renew, func(multiraft.Result, error) {})
-		} else if chance(s.rng, s.rate(100)) {
-			// Race with a keep-alive that the leader handles in memory, without the log. It comes
-			// too late there.
-			s.extendLease(h, mvccwire.AppendInt(nil, etcdfield.LeaseKeepAliveRequestID, lease.ID), func(error) {})
-		}
+		s.maybeRaceWithExpiry(h, lease.ID)
 		s.submit(h, "keyspace's command", keyspaceGroup, batch.Command(lease), func(r multiraft.Result, err error) {
 			if err != nil || r.Term != batch.Term {
 				appliedIn = 0
@@ -250,6 +235,33 @@ func (s *Sim) expireLeases(h *host) {
 				node.queue.Done(batch, appliedIn, s.now)
 			}
 		})
+	}
+}
+
+// loadLeases puts the leases of h's machine into h's queue, if the queue lacks them.
+func (s *Sim) loadLeases(h *host) {
+	node, m := h.keyspace, h.replica()
+	if !node.mustLoadLeases || m == nil {
+		return
+	}
+	leases, err := m.Leases()
+	s.failIf("machines", err)
+	for _, lease := range leases {
+		node.queue.Adopt(keyspaceGroup, lease, s.now)
+	}
+	node.mustLoadLeases = false
+}
+
+// maybeRaceWithExpiry sometimes sends a keep-alive for a lease whose expiry h is about to propose.
+func (s *Sim) maybeRaceWithExpiry(h *host, lease int64) {
+	switch {
+	case chance(s.rng, s.rate(50)):
+		// This keep-alive goes through the log.
+		renew := request(mvccwire.OpLeaseRenew, etcdfield.LeaseKeepAliveRequestID, lease)
+		s.submit(h, "keyspace's command", keyspaceGroup, renew, func(multiraft.Result, error) {})
+	case chance(s.rng, s.rate(100)):
+		// The leader handles this keep-alive in memory, where it comes too late.
+		s.extendLease(h, mvccwire.AppendInt(nil, etcdfield.LeaseKeepAliveRequestID, lease), func(error) {})
 	}
 }
 

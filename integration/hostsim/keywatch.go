@@ -32,6 +32,12 @@ type keyWatcher struct {
 	stalledUntil time.Duration // the simulated time until which the client reads nothing
 }
 
+// isConnected reports whether the watcher has a usable connection: the process to which it has
+// connected still runs, and shares the cluster's history.
+func (w *keyWatcher) isConnected() bool {
+	return w.host != nil && !w.host.forked(keyspaceGroup) && w.host.incarnation == w.incarnation
+}
+
 // serveWatches publishes new events to h's watch hub, and serves the watchers that are connected to
 // h. It also connects to h the watchers that need a new connection.
 //
@@ -61,7 +67,7 @@ func (s *Sim) serveWatches(h *host) {
 		switch w := &s.keyspace.watchers[i]; {
 		case s.now < w.stalledUntil:
 			// The watcher reads nothing for now.
-		case w.host == nil || w.host.forked(keyspaceGroup) || w.host.incarnation != w.incarnation || chance(s.rng, 3):
+		case !w.isConnected() || chance(s.rng, 3):
 			// The watcher has no usable connection, or drops it at random.
 			s.resumeWatch(w, h, position)
 		case w.host == h:

@@ -55,11 +55,15 @@ func (l *link) usable(halfOpen bool) bool {
 		cut = l.cut[0] && l.cut[1]
 	}
 	a, b := l.a, l.b
-	// accepted says that the hosts accept each other's data directory. The sabotage blindGeneration
-	// is a planted bug, with which they accept any.
-	accepted := a.accepts(b.id, b.catalog.Identity.Generation, b.catalog.Registration(a.id)) &&
-		b.accepts(a.id, a.catalog.Identity.Generation, a.catalog.Registration(b.id))
-	return a.up && b.up && !a.paused() && !b.paused() && !cut && (accepted || a.s.plan.sabotage == blindGeneration)
+	bothRun := a.up && b.up && !a.paused() && !b.paused()
+	// The sabotage blindGeneration is a planted bug, with which hosts accept any data directory.
+	accepted := (a.acceptsHost(b) && b.acceptsHost(a)) || a.s.plan.sabotage == blindGeneration
+	return bothRun && accepted && !cut
+}
+
+// acceptsHost reports whether h accepts the data directory from which peer runs.
+func (h *host) acceptsHost(peer *host) bool {
+	return h.accepts(peer.id, peer.catalog.Identity.Generation, peer.catalog.Registration(h.id))
 }
 
 // addHost adds a host, with a link to each earlier one.

@@ -65,24 +65,37 @@ func (s *Sim) planLoss() {
 // advanceLoss advances the current loss. It runs once a second: it waits for a safe moment,
 // inflicts the loss on a victim, and then waits until the cluster has repaired it.
 func (s *Sim) advanceLoss() {
-	loss := &s.loss
-	switch victim := loss.victim; {
+	if s.lossIsOver() {
+		s.traceAndHash("the planned loss is over")
+		s.loss = plannedLoss{lastShrink: s.loss.lastShrink}
+		return
+	}
+
+	switch loss := &s.loss; {
 	case loss.image != nil:
 		// A revert is under way. The image is put back once the peers know enough about the victim
 		// to notice that its directory has gone back in time.
-		s.revertOnceDetectable(victim)
-	case victim == nil && (s.heal.begun || s.now > loss.until), victim != nil && s.repaired():
-		// Either no safe moment has come in time, or the loss is repaired.
-		s.traceAndHash("the planned loss is over")
-		s.loss = plannedLoss{lastShrink: loss.lastShrink}
-		return
-	case victim == nil && s.lossIsSurvivable():
-		s.lose()
-	case victim != nil && loss.forced:
+		s.revertOnceDetectable(loss.victim)
+	case loss.victim == nil:
+		if s.lossIsSurvivable() {
+			s.lose()
+		}
+	case loss.forced:
 		// The earlier proposal may have been lost, so repeat it.
-		s.removeByForce(victim)
+		s.removeByForce(loss.victim)
 	}
 	s.after(time.Second, s.advanceLoss)
+}
+
+// lossIsOver reports whether the planned loss is repaired, or has found no safe moment in time.
+func (s *Sim) lossIsOver() bool {
+	switch {
+	case s.loss.image != nil: // a revert has yet to happen
+		return false
+	case s.loss.victim == nil:
+		return s.heal.begun || s.now > s.loss.until
+	}
+	return s.repaired()
 }
 
 // lossIsSurvivable reports whether every group would survive the loss of any one disk until it is
@@ -200,10 +213,9 @@ func (s *Sim) repaired() bool {
 	switch {
 	case s.loss.forced && n.State != catalog.NodeRemoved:
 		return false
-	case h.obsolete(), h.brokenGroup != wire.MetadataGroup, !s.settled(v):
+	case h.obsolete(), h.brokenGroup != noBrokenGroup, !s.settled(v):
 		// The node still runs from an outdated directory, or still has a replica with damaged
-		// snapshots, or some group still lacks members. h.brokenGroup is the group of that replica.
-		// Group 0 is never damaged, so its id stands for none.
+		// snapshots, or some group still lacks members.
 		return false
 	case n.State == catalog.NodeRemoved:
 		return true

@@ -208,29 +208,39 @@ func (m *catalogMachine) Apply(batch []multiraft.Command) ([][]byte, error) {
 	}
 
 	var all [][]byte
-	for i := 0; i < len(cmds); { // one entry at a time, so the checker sees every epoch
-		// An entry may hold several commands: cmds[i:n].
-		n := i
-		for n < len(cmds) && cmds[n].Index == cmds[i].Index {
-			n++
+	// Apply one log entry at a time, so that the checker sees every epoch. An entry may hold
+	// several commands, which are those from first up to end.
+	for first := 0; first < len(cmds); {
+		end := first + 1
+		for end < len(cmds) && cmds[end].Index == cmds[first].Index {
+			end++
 		}
-
-		next, results, err := h.catalog.After(cmds[i].Index, cmds[i:n])
+		results, err := m.applyEntry(batch[first:end], cmds[first:end])
 		if err != nil {
 			return nil, err
 		}
-
-		for j, r := range results {
-			if s.reportApplied(h, wire.MetadataGroup, h.catalogCommands, &batch[i+j], r) {
-				s.recordMetadataCommand(batch[i+j].Data, r)
-			}
-			h.catalogCommands++
-		}
-		m.advance(next)
 		all = append(all, results...)
-		i = n
+		first = end
 	}
 	return all, m.commit()
+}
+
+// applyEntry applies the commands of one log entry, and reports them to the checkers. entry and
+// cmds are the same commands, in the engine's form and in the catalog's.
+func (m *catalogMachine) applyEntry(entry []multiraft.Command, cmds []catalog.Command) ([][]byte, error) {
+	h, s := m.h, m.h.s
+	next, results, err := h.catalog.After(cmds[0].Index, cmds)
+	if err != nil {
+		return nil, err
+	}
+	for i, r := range results {
+		if s.reportApplied(h, wire.MetadataGroup, h.catalogCommands, &entry[i], r) {
+			s.recordMetadataCommand(entry[i].Data, r)
+		}
+		h.catalogCommands++
+	}
+	m.advance(next)
+	return results, nil
 }
 
 // advance makes next the host's catalog.

@@ -236,26 +236,32 @@ func (s *Sim) replaceDeadNode() bool {
 	s.stats.DeadReplaced++
 	s.traceAndHash("node %d stays down until it is replaced", h.id)
 	s.crash(h)
-	// await polls until the dead node votes in no data group, and then begins the healing.
-	var await func()
-	await = func() {
-		for g := range s.newestCatalog().Live() {
-			switch {
-			// The first data group in which the node still votes ends this poll. The run then fails
-			// if the time is up, and otherwise polls again later.
-			case g.ID == wire.MetadataGroup || !g.Members.IsVoter(h.id):
-				continue
-			case s.now > limit:
-				s.failIf("liveness", fmt.Errorf("the dead node %d still votes in group %d\n%s", h.id, g.ID, s.report()))
-			default:
-				s.after(probeInterval, await)
-			}
-			return
-		}
+	s.awaitReplacement(h, limit)
+	return true
+}
+
+// awaitReplacement polls until the dead node h votes in no data group, and then begins the healing.
+// It fails the run if h still votes after the time limit.
+func (s *Sim) awaitReplacement(h *host, limit time.Duration) {
+	g, stillVotes := s.dataGroupWithVoter(h.id)
+	switch {
+	case !stillVotes:
 		// Forget since when the cluster has been healed, so that it has to become stable again.
 		s.heal.stableSince = 0
 		s.beginHealing()
+	case s.now > limit:
+		s.failIf("liveness", fmt.Errorf("the dead node %d still votes in group %d\n%s", h.id, g, s.report()))
+	default:
+		s.after(probeInterval, func() { s.awaitReplacement(h, limit) })
 	}
-	await()
-	return true
+}
+
+// dataGroupWithVoter returns the first data group in which node n votes.
+func (s *Sim) dataGroupWithVoter(n wire.NodeID) (_ wire.GroupID, found bool) {
+	for g := range s.newestCatalog().Live() {
+		if g.ID != wire.MetadataGroup && g.Members.IsVoter(n) {
+			return g.ID, true
+		}
+	}
+	return 0, false
 }

@@ -136,17 +136,8 @@ func (s *Sim) revertOnceDetectable(h *host) {
 		return
 	}
 
-	// Return unless every other member has seen this directory of h get further than the image.
-	for _, peer := range s.remainingMembers() {
-		if peer.up {
-			peer.disk.starts = peer.starts.Encode() // a real node saves its record every second
-		}
-		saved := s.savedStarts(peer.disk)
-		seen := saved.Seen(h.id)
-		further := seen.Incarnation > image.catalog.Incarnation || seen.Commits > image.disk.commits
-		if peer != h && (seen.Generation != h.catalog.Identity.Generation || !further) {
-			return
-		}
+	if !s.peersWouldDetect(h, image) {
+		return
 	}
 	// A revert amounts to the loss of the disk, so wait until every group would survive that loss.
 	// Also wait while h is announcing the end of an import, because the imported group would have
@@ -162,6 +153,27 @@ func (s *Sim) revertOnceDetectable(h *host) {
 	}
 	s.loss.image, h.reverted = nil, true
 	s.startFrom(h, image)
+}
+
+// peersWouldDetect reports whether every other member has saved that it has seen h's directory get
+// further than image. It lets each running member that it asks save its record first.
+func (s *Sim) peersWouldDetect(h *host, image *directory) bool {
+	for _, peer := range s.remainingMembers() {
+		if peer.up {
+			peer.disk.starts = peer.starts.Encode() // a real node saves its record every second
+		}
+		saved := s.savedStarts(peer.disk)
+		if peer == h {
+			continue
+		}
+		seen := saved.Seen(h.id)
+		sameDirectory := seen.Generation == h.catalog.Identity.Generation
+		further := seen.Incarnation > image.catalog.Incarnation || seen.Commits > image.disk.commits
+		if !sameDirectory || !further {
+			return false
+		}
+	}
+	return true
 }
 
 // rejoin wipes the directory of h, which has found out that it is reverted. The node then joins

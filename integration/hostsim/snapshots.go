@@ -164,31 +164,35 @@ func (s *Sim) corruptSnapshot(h *host) {
 		return
 	}
 
-	// fallback is the index of the state from which the replica would start instead. indexes has
-	// the newest snapshot first.
-	fallback := wire.Index(0)
-	if len(indexes) > 1 {
-		fallback = indexes[1]
-	}
-	// The catalog is the state of group 0 and is stored in a file of its own, so the replica can
-	// also start from there. But a catalog that is ahead of the log means that the replica is in
-	// the middle of installing the snapshot. It needs the snapshot to finish, so give up.
-	if g == wire.MetadataGroup {
-		fallback = max(fallback, min(h.catalog.Applied, st.Last))
-		if h.catalog.Applied > st.Last {
-			return
-		}
-	}
-
-	// Give up if the log does not reach back to the fallback. Give up too if the state that the
-	// machine has persisted is ahead of the log. The replica is then in the middle of an install,
-	// and needs the snapshot to finish it.
-	if fallback+1 < st.First || h.persisted[g].at > st.Last {
+	if !h.survivesLossOfNewest(g, indexes, st.First, st.Last) {
 		return
 	}
 	s.stats.CorruptOnDisk++
 	s.traceAndHash("node %d: the snapshot of group %d at %d is corrupted", h.id, g, indexes[0])
 	s.failIf("snapDisk", h.snapDisk.Corrupt(g, 1, s.rng.IntN))
+}
+
+// survivesLossOfNewest reports whether h's replica of g could start without its newest snapshot.
+// snapshots has the indexes of its snapshots, the newest first. Its log reaches from first to last.
+func (h *host) survivesLossOfNewest(g wire.GroupID, snapshots []wire.Index, first, last wire.Index) bool {
+	// A stored state that is ahead of the log means that the replica is in the middle of installing
+	// the snapshot. It needs the snapshot to finish.
+	isCatalog := g == wire.MetadataGroup
+	if h.persisted[g].at > last || (isCatalog && h.catalog.Applied > last) {
+		return false
+	}
+
+	// fallback is the index of the state from which the replica would start instead.
+	var fallback wire.Index
+	if len(snapshots) > 1 {
+		fallback = snapshots[1]
+	}
+	// The catalog is stored in a file of its own, so group 0 can also start from there.
+	if isCatalog {
+		fallback = max(fallback, h.catalog.Applied)
+	}
+	// The log must reach back to the entry after that state.
+	return first <= fallback+1
 }
 
 // breakReplica damages all snapshots of a data group with a compacted log, so that its peers must

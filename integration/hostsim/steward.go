@@ -281,31 +281,35 @@ func (s *Sim) propose(h *host, c catalog.Change, then func(catalog.Result, error
 	})
 }
 
-// endReplica removes h's replica of a group, if it has one, and tells the checkers. Some checkers
-// are not told if h is obsolete, which means that it runs from a data directory that was replaced
-// or reverted.
+// endReplica removes h's replica of a group, if it has one.
 func (s *Sim) endReplica(h *host, g wire.GroupID, done func(error)) {
 	h.stepper.RemoveGroup(g, func(err error) {
 		// h.watchers has an entry for each replica that h holds.
 		if err == nil && h.watchers[g] != nil {
-			s.stats.Ended++
-			s.traceAndHash("node %d has ended its replica of group %d", h.id, g)
-			h.watchers[g], h.machines[g] = nil, nil
-			// h.brokenGroup is the data group whose snapshots on this disk were all damaged. That
-			// replica is gone, so reset the field. Group 0 stands for no group here.
-			if h.brokenGroup == g {
-				h.brokenGroup = wire.MetadataGroup
-			}
-			s.checks.watchers.Ended(h.id, g)
-			if !h.obsolete() {
-				s.checks.recreations.Lost(h.id, g)
-			}
-			if found, _ := h.catalog.FindGroup(g); found.Deleted && !h.obsolete() {
-				s.checks.tombstones.Ended(h.id, g)
-			}
+			s.replicaEnded(h, g)
 		}
 		done(err)
 	})
+}
+
+// replicaEnded forgets h's replica of g, which the engine has removed, and tells the checkers.
+func (s *Sim) replicaEnded(h *host, g wire.GroupID) {
+	s.stats.Ended++
+	s.traceAndHash("node %d has ended its replica of group %d", h.id, g)
+	h.watchers[g], h.machines[g] = nil, nil
+	if h.brokenGroup == g {
+		h.brokenGroup = noBrokenGroup
+	}
+	s.checks.watchers.Ended(h.id, g)
+
+	// The other checkers ignore a node that runs from a replaced or reverted data directory.
+	if h.obsolete() {
+		return
+	}
+	s.checks.recreations.Lost(h.id, g)
+	if found, _ := h.catalog.FindGroup(g); found.Deleted {
+		s.checks.tombstones.Ended(h.id, g)
+	}
 }
 
 // createGroup creates a replica, or opens one whose log exists.

@@ -50,18 +50,8 @@ func (c *Machines) Apply(node wire.NodeID, g wire.GroupID, n int, a Applied, ter
 		return false, fmt.Errorf("node %d applies command %d of group %d, of which only %d are known",
 			node, n, g, len(h.applied))
 	case n == len(h.applied):
-		// This machine is the first to get this far. Indexes and terms must not fall.
-		if n > 0 {
-			last := h.applied[n-1]
-			if a.Index < last.Index || a.Term < last.Term {
-				return false, fmt.Errorf("node %d applies %d@%d of group %d after %d@%d",
-					node, a.Index, a.Term, g, last.Index, last.Term)
-			}
-			term = max(term, h.committedBy[n-1])
-		}
-		h.applied = append(h.applied, a)
-		h.committedBy = append(h.committedBy, term)
-		return true, nil
+		err := h.extend(node, g, a, term)
+		return err == nil, err
 	}
 
 	was := h.applied[n]
@@ -76,13 +66,35 @@ func (c *Machines) Apply(node wire.NodeID, g wire.GroupID, n int, a Applied, ter
 	return false, nil
 }
 
+// extend appends a command that node's machine is the first to apply. The command's index and term
+// must not be below those of the command before it. term is the node's current term.
+func (h *history) extend(node wire.NodeID, g wire.GroupID, a Applied, term wire.Term) error {
+	if n := len(h.applied); n > 0 {
+		last := h.applied[n-1]
+		if a.Index < last.Index || a.Term < last.Term {
+			return fmt.Errorf("node %d applies %d@%d of group %d after %d@%d",
+				node, a.Index, a.Term, g, last.Index, last.Term)
+		}
+		term = max(term, h.committedBy[n-1])
+	}
+	h.applied = append(h.applied, a)
+	h.committedBy = append(h.committedBy, term)
+	return nil
+}
+
+// search returns the position of the first command at or after the log index, and reports whether
+// that command is at index itself.
+func (h *history) search(index wire.Index) (position int, found bool) {
+	return slices.BinarySearchFunc(h.applied, index, func(a Applied, i wire.Index) int {
+		return int(a.Index) - int(i)
+	})
+}
+
 // Acknowledged checks a command that was acknowledged to a client with the log index index. Some
 // machine must have applied it at that index. command is its digest.
 func (c *Machines) Acknowledged(g wire.GroupID, index wire.Index, command uint64) error {
 	h := at(&c.groups, g)
-	i, _ := slices.BinarySearchFunc(h.applied, index, func(a Applied, i wire.Index) int {
-		return int(a.Index) - int(i)
-	})
+	i, _ := h.search(index)
 	// One log entry can hold several commands, which then share its index.
 	for ; i < len(h.applied) && h.applied[i].Index == index; i++ {
 		if h.applied[i].Command == command {
@@ -136,18 +148,14 @@ func (c *Machines) Count(g wire.GroupID) int { return len(at(&c.groups, g).appli
 
 // CountTo returns how many applied commands of group g are at or before index.
 func (c *Machines) CountTo(g wire.GroupID, index wire.Index) int {
-	n, _ := slices.BinarySearchFunc(at(&c.groups, g).applied, index+1, func(a Applied, i wire.Index) int {
-		return int(a.Index) - int(i)
-	})
+	n, _ := at(&c.groups, g).search(index + 1)
 	return n
 }
 
 // Term returns the term of the command of group g that was applied at index, or 0 if there is none.
 func (c *Machines) Term(g wire.GroupID, index wire.Index) wire.Term {
 	h := at(&c.groups, g)
-	i, found := slices.BinarySearchFunc(h.applied, index, func(a Applied, i wire.Index) int {
-		return int(a.Index) - int(i)
-	})
+	i, found := h.search(index)
 	if !found {
 		return 0
 	}

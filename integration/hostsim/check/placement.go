@@ -37,15 +37,27 @@ func (Placement) Healed(v *catalog.View, replicas map[wire.NodeID][]wire.GroupID
 		if err := checkGroup(v, g, active); err != nil {
 			return err
 		}
-		for _, n := range v.Topology.Nodes {
-			groups, running := replicas[n.ID]
-			has := slices.Contains(groups, g.ID)
-			member := !g.Deleted && g.Members.Contains(n.ID)
-			// A running node must have a replica exactly if it is a member. The exception is group
-			// 0, whose replicas are never deleted, so a former member may still have one.
-			if running && has != member && (g.ID != wire.MetadataGroup || member) {
-				return fmt.Errorf("node %d has a replica of group %d: %t, is a member: %t", n.ID, g.ID, has, member)
-			}
+		if err := checkReplicas(v, g, replicas); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkReplicas checks that each running node has a replica of g exactly if it is a member.
+func checkReplicas(v *catalog.View, g *catalog.Group, replicas map[wire.NodeID][]wire.GroupID) error {
+	for _, n := range v.Topology.Nodes {
+		groups, running := replicas[n.ID]
+		if !running {
+			continue
+		}
+		has := slices.Contains(groups, g.ID)
+		member := !g.Deleted && g.Members.Contains(n.ID)
+		if g.ID == wire.MetadataGroup && !member {
+			continue // Replicas of group 0 are never deleted, so a former member may still have one.
+		}
+		if has != member {
+			return fmt.Errorf("node %d has a replica of group %d: %t, is a member: %t", n.ID, g.ID, has, member)
 		}
 	}
 	return nil

@@ -27,9 +27,11 @@ type groupMembers struct {
 func (c *Recreations) MembershipApplied(g wire.GroupID, m *wire.Membership) {
 	// at returns the element for g, and extends the slice if needed.
 	group := at(&c.groups, g)
-	// Every replica reports each membership, so ignore one that is not newer than the latest. The
-	// index 0 is new as long as nothing is recorded, which shows as a latest without voters.
-	if m.Index < group.latest.Index || (len(group.latest.Voters) > 0 && m.Index == group.latest.Index) {
+	// Every replica reports each membership, so ignore one that is not newer than the latest.
+	isFirstReport := len(group.latest.Voters) == 0
+	isOlder := m.Index < group.latest.Index
+	isRepeated := !isFirstReport && m.Index == group.latest.Index
+	if isOlder || isRepeated {
 		return
 	}
 	group.latest = *m

@@ -94,14 +94,18 @@ func (c *Snapshots) Made(node wire.NodeID, g wire.GroupID, s *wire.Snapshot, sum
 			node, g, s.Index, s.Term, earlier.node, earlier.s.Term)
 	}
 
-	// The snapshot must have the last membership that took effect up to its index.
+	if m := group.membershipAt(s.Index); m != nil && !m.Equal(&s.Membership) {
+		return fmt.Errorf("node %d's snapshot of group %d at %d has membership %+v, in effect there was %+v",
+			node, g, s.Index, s.Membership, *m)
+	}
+	return nil
+}
+
+// membershipAt returns the last membership that took effect up to index, or nil if none is known.
+func (group *groupSnapshots) membershipAt(index wire.Index) *wire.Membership {
 	for i := len(group.memberships) - 1; i >= 0; i-- {
-		if m := &group.memberships[i]; m.Index <= s.Index {
-			if !m.Equal(&s.Membership) {
-				return fmt.Errorf("node %d's snapshot of group %d at %d has membership %+v, in effect there was %+v",
-					node, g, s.Index, s.Membership, *m)
-			}
-			break
+		if m := &group.memberships[i]; m.Index <= index {
+			return m
 		}
 	}
 	return nil

@@ -32,9 +32,12 @@ func (q *EventQueue[Time, Task]) Add(at Time, t *Task) {
 		q.slab = append(q.slab, *t)
 	}
 
-	// Sift the new element up.
 	q.serial++
-	d := due[Time]{at, q.serial, slot}
+	q.push(due[Time]{at: at, serial: q.serial, slot: slot})
+}
+
+// push adds d to the heap. It starts at the end, and moves up past all parents that are due later.
+func (q *EventQueue[Time, Task]) push(d due[Time]) {
 	q.heap = append(q.heap, d)
 	i := len(q.heap) - 1
 	for i > 0 {
@@ -53,7 +56,17 @@ func (q *EventQueue[Time, Task]) Next(t *Task) (at Time, ok bool) {
 	if len(q.heap) == 0 {
 		return 0, false
 	}
-	// Take the top, and sift the last element down from there.
+	top := q.pop()
+	var none Task
+	*t = q.slab[top.slot]
+	q.slab[top.slot] = none
+	q.free = append(q.free, top.slot)
+	return top.at, true
+}
+
+// pop removes the earliest element from the heap, which must not be empty. The last element takes
+// its place at the top, and moves down past all children that are due earlier.
+func (q *EventQueue[Time, Task]) pop() due[Time] {
 	top, last := q.heap[0], len(q.heap)-1
 	d := q.heap[last]
 	q.heap = q.heap[:last]
@@ -76,9 +89,5 @@ func (q *EventQueue[Time, Task]) Next(t *Task) (at Time, ok bool) {
 	if last > 0 {
 		q.heap[i] = d
 	}
-	var none Task
-	*t = q.slab[top.slot]
-	q.slab[top.slot] = none
-	q.free = append(q.free, top.slot)
-	return top.at, true
+	return top
 }

@@ -22,10 +22,10 @@ var compactInterval = flag.Duration(
 func (c *cluster) compacting(d time.Duration) func(context.Context) error {
 	return func(ctx context.Context) error {
 		began := time.Now()
-		var compacted, previous int64
+		var progress compactProgress
 		// Take turns while another whole interval fits into d. Then sleep for the rest of d.
 		for *compactInterval > 0 && time.Since(began) < d-*compactInterval && testbed.Sleep(ctx, *compactInterval) {
-			if err := c.compactTurn(ctx, &compacted, &previous); err != nil {
+			if err := c.compactTurn(ctx, &progress); err != nil {
 				return fmt.Errorf("compact: %w", err)
 			}
 		}
@@ -33,9 +33,14 @@ func (c *cluster) compacting(d time.Duration) func(context.Context) error {
 	}
 }
 
-// compactTurn makes one turn of compacting. *compacted is the revision of the last compaction, and
-// *previous is the revision at the previous turn. It updates both.
-func (c *cluster) compactTurn(ctx context.Context, compacted, previous *int64) error {
+// compactProgress is what one turn of compacting passes on to the next.
+type compactProgress struct {
+	compacted int64 // the revision of the last compaction
+	previous  int64 // the keyspace's revision at the previous turn
+}
+
+// compactTurn makes one turn of compacting, and updates p.
+func (c *cluster) compactTurn(ctx context.Context, p *compactProgress) error {
 	ctx, cancel := context.WithTimeout(ctx, rig.Timeout)
 	defer cancel()
 	// The read only serves to learn the current revision.
@@ -43,11 +48,11 @@ func (c *cluster) compactTurn(ctx context.Context, compacted, previous *int64) e
 	if err != nil {
 		return err
 	}
-	if *previous > *compacted && *previous < now.Header.Revision {
-		_, err = c.root.Compact(ctx, *previous)
-		*compacted = *previous
+	if p.compacted < p.previous && p.previous < now.Header.Revision {
+		_, err = c.root.Compact(ctx, p.previous)
+		p.compacted = p.previous
 	}
-	*previous = now.Header.Revision
+	p.previous = now.Header.Revision
 	return err
 }
 

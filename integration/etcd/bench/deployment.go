@@ -217,21 +217,31 @@ func (dep *deployment) finish(ctx context.Context) error {
 		}
 	}
 
+	return dep.timeFirstRequests(ctx)
+}
+
+// timeFirstRequests connects to inactive tenants in a random order, and sends each one request.
+// Reads and writes alternate. It prints how long they took, including the connection.
+func (dep *deployment) timeFirstRequests(ctx context.Context) error {
+	const read, write = 0, 1
 	inactive := rand.Perm(dep.cell.Tenants - dep.cell.Active)
-	// Index 0 is for reads and index 1 for writes, which alternate.
-	var ms [2][]float64
-	ops := [2]clientv3.Op{clientv3.OpGet(key(0)), clientv3.OpPut(key(0), randomValue(*valueBytes))}
+	ops := [...]clientv3.Op{
+		read:  clientv3.OpGet(key(0)),
+		write: clientv3.OpPut(key(0), randomValue(*valueBytes)),
+	}
+	var ms [len(ops)][]float64
 	requests := min(len(inactive), *timedRequests*len(ops))
 	for i, k := range inactive[:requests] {
+		kind := i % len(ops)
 		tenant, began := dep.cell.Active+k, time.Now()
-		if err := dep.clusterOf(tenant).connectAndSend(ctx, tenantName(tenant), ops[i%2]); err != nil {
+		if err := dep.clusterOf(tenant).connectAndSend(ctx, tenantName(tenant), ops[kind]); err != nil {
 			return err
 		}
-		ms[i%2] = append(ms[i%2], msSince(began))
+		ms[kind] = append(ms[kind], msSince(began))
 	}
-	if len(ms[1]) > 0 {
+	if len(ms[write]) > 0 {
 		fmt.Printf("  connecting and a first read: %s\n  connecting and a first write: %s\n",
-			describeLatencies(ms[0]), describeLatencies(ms[1]))
+			describeLatencies(ms[read]), describeLatencies(ms[write]))
 	}
 	return nil
 }

@@ -205,20 +205,25 @@ func folderMiB(path string) (mib float64, err error) {
 
 // peakDuring runs work, and calls gauge at each interval and once more when work has ended. It
 // returns the highest value that gauge has returned.
+//
+// After an error of gauge, it makes no further calls of gauge, but still waits for work.
 func peakDuring(interval time.Duration, gauge func() (float64, error), work func() error) (peak float64, err error) {
 	done := make(chan error, 1)
 	go func() { done <- work() }()
-	for ended := false; !ended; {
+	for {
 		select {
-		case workErr := <-done:
-			err, ended = errors.Join(workErr, err), true
 		case <-time.After(interval):
-		}
-		if err == nil {
-			var now float64
-			now, err = gauge()
+			now, gaugeErr := gauge()
 			peak = max(peak, now)
+			if gaugeErr != nil {
+				return peak, errors.Join(<-done, gaugeErr)
+			}
+		case workErr := <-done:
+			if workErr != nil {
+				return peak, workErr
+			}
+			now, gaugeErr := gauge()
+			return max(peak, now), gaugeErr
 		}
 	}
-	return peak, err
 }

@@ -19,13 +19,15 @@ import (
 // whole cycles, each from the end of one flush to the end of the next.
 //
 // The caller polls with observe, which recognizes the end of a flush by a change of the file's
-// headers. ends counts those ends, and first and last are the earliest and the latest of them. If
-// the server is etcd, every poll counts as the end of a flush.
-type flushCycles []struct {
-	headers     []byte // the headers of the keyspace's file; nil before the first poll
-	first, last flushEnd
-	ends        int
-	mostPuts    int64 // the highest number of puts in one cycle
+// headers. If the server is etcd, every poll counts as the end of a flush.
+type flushCycles []nodeCycles
+
+// nodeCycles is what flushCycles knows of one node.
+type nodeCycles struct {
+	headers     []byte   // the headers of the keyspace's file; nil before the first poll
+	ends        int      // the number of flushes that have ended
+	first, last flushEnd // the earliest and the latest of those ends
+	mostPuts    int64    // the highest number of puts in one cycle
 }
 
 // minCycles is the minimum number of whole cycles to measure. The puts that arrive during a flush
@@ -47,10 +49,7 @@ func (cycles flushCycles) observe(g *growingCluster) error {
 			if err != nil {
 				return err
 			}
-			before := c.headers
-			c.headers = now
-			// A flush has ended only if the headers differ from those of the previous poll.
-			if before == nil || bytes.Equal(before, now) {
+			if !c.headersChanged(now) {
 				continue
 			}
 		}
@@ -66,15 +65,27 @@ func (cycles flushCycles) observe(g *growingCluster) error {
 		}
 
 		// Cancelled writes are those to files that were deleted before they reached the disk.
-		end := flushEnd{keys: g.keys.Load(), bytes: int64(io.WriteBytes) - io.CancelledWriteBytes}
-		c.ends++
-		if c.ends == 1 {
-			c.first, c.last = end, end
-		}
-		c.mostPuts = max(c.mostPuts, end.keys-c.last.keys)
-		c.last = end
+		c.add(flushEnd{keys: g.keys.Load(), bytes: int64(io.WriteBytes) - io.CancelledWriteBytes})
 	}
 	return nil
+}
+
+// headersChanged remembers the file's present headers, and reports whether they differ from those
+// of the previous poll. They do if a flush has ended since then.
+func (c *nodeCycles) headersChanged(now []byte) bool {
+	before := c.headers
+	c.headers = now
+	return before != nil && !bytes.Equal(before, now)
+}
+
+// add records the end of a flush.
+func (c *nodeCycles) add(end flushEnd) {
+	c.ends++
+	if c.ends == 1 {
+		c.first, c.last = end, end
+	}
+	c.mostPuts = max(c.mostPuts, end.keys-c.last.keys)
+	c.last = end
 }
 
 // treeHeaders returns the headers of the file of a node's only keyspace, which each flush changes.

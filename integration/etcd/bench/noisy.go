@@ -58,36 +58,53 @@ func noisy(ctx context.Context, c *cluster) (err error) {
 	fmt.Println("alone:", alone.speed())
 	targets := [2]*cluster{c, separateEtcd}
 	for kind := range strings.SplitSeq(*noisyLoads, ",") {
-		noise, err := prepareNoise(ctx, kind, targets)
-		if err != nil {
+		if err := c.measureBesideNoise(ctx, quiet, kind, targets); err != nil {
 			return err
 		}
+	}
+	return nil
+}
 
-		var results [2][]result // the figures of the quiet keyspaces, for each round
-		var rates [2][]float64
-		// In each round the busy tenant runs at both targets in turn. i indexes targets, results
-		// and rates.
-		for turn := range 2 * *rounds {
-			i := turn % 2
-			r, err := c.measure(ctx, "noisy-"+kind+"-"+targets[i].Server.Name, quiet, func(ctx context.Context) error {
-				rate, err := noise(ctx, targets[i])
-				rates[i] = append(rates[i], rate)
+// noiseRounds holds the figures of one kind of busy tenant at one target, with an element for each
+// round.
+type noiseRounds struct {
+	quiet []result  // the figures of the quiet keyspaces
+	rates []float64 // the rate of the busy tenant
+}
+
+func (n *noiseRounds) medianRate() float64 { return latency.Quantile(n.rates, 0.5) }
+
+// measureBesideNoise measures the load quiet beside one kind of busy tenant, and prints the result.
+// In each round the busy tenant runs at both targets in turn.
+func (c *cluster) measureBesideNoise(ctx context.Context, quiet *load, kind string, targets [2]*cluster) error {
+	noise, err := prepareNoise(ctx, kind, targets)
+	if err != nil {
+		return err
+	}
+
+	var measured [2]noiseRounds // by target
+	for range *rounds {
+		for i, at := range targets {
+			r, err := c.measure(ctx, "noisy-"+kind+"-"+at.Server.Name, quiet, func(ctx context.Context) error {
+				rate, err := noise(ctx, at)
+				measured[i].rates = append(measured[i].rates, rate)
 				return err
 			})
-			if err := errors.Join(err, targets[i].awaitCPUIdle()); err != nil {
+			if err := errors.Join(err, at.awaitCPUIdle()); err != nil {
 				return err
 			}
-			results[i] = append(results[i], r)
+			measured[i].quiet = append(measured[i].quiet, r)
 		}
-
-		for i, at := range targets {
-			fmt.Printf("beside a %s at %s, %.0f a second: %s\n",
-				kind, at.Server.Name, latency.Quantile(rates[i], 0.5), median(results[i]).speed())
-		}
-		fmt.Printf("%s: %.2f times the p99 beside etcd, at %.2f times its rate\n", kind,
-			median(results[0])[p99]/median(results[1])[p99],
-			latency.Quantile(rates[0], 0.5)/latency.Quantile(rates[1], 0.5))
 	}
+
+	for i, at := range targets {
+		fmt.Printf("beside a %s at %s, %.0f a second: %s\n",
+			kind, at.Server.Name, measured[i].medianRate(), median(measured[i].quiet).speed())
+	}
+	atFlotilla, atEtcd := &measured[0], &measured[1]
+	fmt.Printf("%s: %.2f times the p99 beside etcd, at %.2f times its rate\n", kind,
+		median(atFlotilla.quiet)[p99]/median(atEtcd.quiet)[p99],
+		atFlotilla.medianRate()/atEtcd.medianRate())
 	return nil
 }
 

@@ -156,17 +156,7 @@ func (comp *comparison) subject(l tableLoad, system string) subject {
 // present ones hold the data that the load asks for.
 func (comp *comparison) measure(ctx context.Context, l tableLoad) error {
 	if l.data == nil || l.data != comp.data {
-		if err := comp.close(); err != nil {
-			return err
-		}
-		comp.clusters = make([]*cluster, len(comp.systems))
-		comp.data = l.data
-		err := comp.each(func(i int) (err error) {
-			// A load without data gets empty clusters.
-			comp.clusters[i], err = cmp.Or(l.data, new(dataset)).open(ctx, comp.systems[i])
-			return err
-		})
-		if err != nil {
+		if err := comp.replaceClusters(ctx, l.data); err != nil {
 			return err
 		}
 	}
@@ -187,6 +177,20 @@ func (comp *comparison) measure(ctx context.Context, l tableLoad) error {
 	return comp.alternate(ctx, l, prepared)
 }
 
+// replaceClusters closes the present clusters, and starts one for each system that holds data. If
+// data is nil, the new clusters are empty.
+func (comp *comparison) replaceClusters(ctx context.Context, data *dataset) error {
+	if err := comp.close(); err != nil {
+		return err
+	}
+	comp.clusters = make([]*cluster, len(comp.systems))
+	comp.data = data
+	return comp.each(func(i int) (err error) {
+		comp.clusters[i], err = cmp.Or(data, new(dataset)).open(ctx, comp.systems[i])
+		return err
+	})
+}
+
 // each calls f for all systems concurrently.
 func (comp *comparison) each(f func(i int) error) error {
 	return inParallel(len(comp.systems), len(comp.systems), func(i int) error {
@@ -205,21 +209,22 @@ func (comp *comparison) alternate(ctx context.Context, l tableLoad, prepared []r
 		n = 1
 	}
 
-	for turn := range n * len(comp.systems) {
-		// index is the number of the round, and i is the system whose turn it is. With two systems,
-		// the order is 0 1, 1 0, 0 1, and so on.
-		index := turn / len(comp.systems)
-		i := (turn + index) % len(comp.systems)
-		m := &meter{
-			cluster:     comp.clusters[i],
-			roundIndex:  index,
-			isLastRound: index == n-1,
-			name:        fmt.Sprint(l.name, ".", comp.systems[i].name, index+1),
+	for index := range n {
+		for turn := range comp.systems {
+			// i is the system whose turn it is. With two systems, the order is 0 1, 1 0, 0 1,
+			// and so on.
+			i := (index + turn) % len(comp.systems)
+			m := &meter{
+				cluster:     comp.clusters[i],
+				roundIndex:  index,
+				isLastRound: index == n-1,
+				name:        fmt.Sprint(l.name, ".", comp.systems[i].name, index+1),
+			}
+			if err := m.run(ctx, prepared[i]); err != nil {
+				return fmt.Errorf("%s: %w", comp.systems[i].name, err)
+			}
+			samples[i] = append(samples[i], m.figures)
 		}
-		if err := m.run(ctx, prepared[i]); err != nil {
-			return fmt.Errorf("%s: %w", comp.systems[i].name, err)
-		}
-		samples[i] = append(samples[i], m.figures)
 	}
 
 	for i, s := range comp.systems {

@@ -109,7 +109,11 @@ func (m *meter) repeat(clients, n int, op func(client, i int) error) error {
 		var taken, done atomic.Int64
 		began := time.Now()
 		err := inParallel(clients, clients, func(client int) error {
-			for i := int(taken.Add(1)) - 1; i < n && time.Since(began) < *duration; i = int(taken.Add(1)) - 1 {
+			for {
+				i := int(taken.Add(1)) - 1
+				if i >= n || time.Since(began) >= *duration {
+					return nil
+				}
 				sent := time.Now()
 				if err := op(client, i); err != nil {
 					taken.Store(int64(n)) // This stops the other clients.
@@ -118,7 +122,6 @@ func (m *meter) repeat(clients, n int, op func(client, i int) error) error {
 				m.observe(time.Since(sent))
 				done.Add(1)
 			}
-			return nil
 		})
 		return int(done.Load()), err
 	})

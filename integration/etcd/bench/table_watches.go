@@ -175,44 +175,64 @@ func pacedEvents(_ context.Context, p pool) (*load, error) {
 func getsBesideCatchUp(ctx context.Context, c *cluster) (round, error) {
 	const streams = 10
 	revisions := make([]int64, 10)
-	err := errors.Join(fill(ctx, c.root, 1, *valueBytes), inParallel(len(revisions), 1, func(i int) (err error) {
+	fillErr := fill(ctx, c.root, 1, *valueBytes)
+	touchErr := inParallel(len(revisions), 1, func(i int) (err error) {
 		revisions[i], err = touch(ctx, c.root, quietKey)
 		return err
-	}))
-	// catchUp creates one stream's watches, and waits until each has the events from its start
-	// revision to the last.
-	catchUp := func(ctx context.Context, stream int) (err error) {
-		w := clientv3.NewWatcher(c.pool.of(stream))
-		watches := make([]clientv3.WatchChan, scaled(200))
-		for i := 0; i < len(watches) && err == nil; i++ {
-			watches[i], err = watch(ctx, w, quietKey, clientv3.WithRev(revisions[i%len(revisions)]))
-		}
-		for i := 0; i < len(watches) && err == nil; i++ {
-			err = awaitEvents(ctx, watches[i], len(revisions)-i%len(revisions), revisions[len(revisions)-1])
-		}
-		return err
-	}
+	})
+
 	return func(ctx context.Context, m *meter) error {
 		return m.timed(func() (int, error) {
-			gets, stop := context.WithCancel(ctx)
+			catchingUp, caughtUp := context.WithCancel(ctx)
 			var g errgroup.Group
 			g.Go(func() error {
-				defer stop()
-				return inParallel(streams, streams, func(i int) error { return catchUp(ctx, i) })
+				defer caughtUp()
+				return inParallel(streams, streams, func(i int) error {
+					return catchUpOnStream(ctx, c.pool.of(i), revisions)
+				})
 			})
-			g.Go(func() (err error) {
-				// The pause keeps the number of gets small, because the nodes' CPU time for them
-				// would distort that of the catching up.
-				for more := true; more && err == nil; more = testbed.Sleep(gets, 5*time.Millisecond) {
-					began := time.Now()
-					err = list(ctx, m.pool[0], 0, 1, clientv3.WithSerializable())
-					m.observe(time.Since(began))
-				}
-				return err
-			})
+			g.Go(func() error { return timeGetsDuring(ctx, catchingUp, m) })
 			return streams * scaled(200), g.Wait()
 		})
-	}, err
+	}, errors.Join(fillErr, touchErr)
+}
+
+// catchUpOnStream creates watches of quietKey on a new stream. They start at the given revisions of
+// that key in turn. It waits until each has the events from its start revision to the last.
+func catchUpOnStream(ctx context.Context, client *clientv3.Client, revisions []int64) error {
+	stream := clientv3.NewWatcher(client)
+	watches := make([]clientv3.WatchChan, scaled(200))
+	for i := range watches {
+		events, err := watch(ctx, stream, quietKey, clientv3.WithRev(revisions[i%len(revisions)]))
+		if err != nil {
+			return err
+		}
+		watches[i] = events
+	}
+
+	last := revisions[len(revisions)-1]
+	for i, events := range watches {
+		skipped := i % len(revisions) // the revisions before the start of this watch
+		if err := awaitEvents(ctx, events, len(revisions)-skipped, last); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// timeGetsDuring measures one get after another, until the context during ends.
+func timeGetsDuring(ctx, during context.Context, m *meter) error {
+	for {
+		began := time.Now()
+		err := list(ctx, m.pool[0], 0, 1, clientv3.WithSerializable())
+		m.observe(time.Since(began))
+		// The pause keeps the number of gets small, because the nodes' CPU time for them would
+		// distort that of the catching up.
+		goOn := testbed.Sleep(during, 5*time.Millisecond)
+		if err != nil || !goOn {
+			return err
+		}
+	}
 }
 
 // busyChanges returns how many keys other than quietKey are written to make a long history.

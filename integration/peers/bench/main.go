@@ -130,10 +130,7 @@ func (o *options) plan(known []system.System) (jobs []job, err error) {
 		for _, groups := range distinct(shapes, func(s shape) int { return s.Groups }) {
 			for n := range systems {
 				sys := systems[(round+n)%len(systems)]
-				// Keep the shapes with this number of groups that sys is able to run.
-				jobShapes := slices.DeleteFunc(slices.Clone(shapes), func(s shape) bool {
-					return s.Groups != groups || !s.suits(sys)
-				})
+				jobShapes := shapesFor(sys, groups, shapes)
 				if len(jobShapes) > 0 {
 					jobs = append(jobs, job{settings: o.settings, System: sys.Name, Shapes: jobShapes})
 				}
@@ -144,6 +141,16 @@ func (o *options) plan(known []system.System) (jobs []job, err error) {
 		return nil, errors.New("nothing to run: there is no round, or no shape suits these systems")
 	}
 	return jobs, nil
+}
+
+// shapesFor returns those of the shapes that have this number of groups, and that sys can run.
+func shapesFor(sys system.System, groups int, shapes []shape) (suited []shape) {
+	for _, s := range shapes {
+		if s.Groups == groups && s.suits(sys) {
+			suited = append(suited, s)
+		}
+	}
+	return suited
 }
 
 // choose returns the systems that the comma-separated list names, or all if list is empty.

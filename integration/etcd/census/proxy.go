@@ -147,30 +147,12 @@ func requestOf(method string) proto.Message {
 func describe(method string, request proto.Message) (kind string, valueBytes int) {
 	switch r := request.(type) {
 	case *pb.RangeRequest:
-		switch {
-		case len(r.RangeEnd) == 0:
-			return "get", 0
-		case r.CountOnly:
-			return "count", 0
-		case r.KeysOnly:
-			return "list of keys", 0
-		}
-		return fmt.Sprintf("list by %s, limit %d", method, r.Limit), 0
+		return describeRange(method, r), 0
 	case *pb.TxnRequest:
-		// Each write of the API server is a transaction with one comparison and one operation, on a
-		// key like /registry/pods/NAME. An update also reads the key if the comparison fails, and a
-		// create does not. Any other transaction counts as "txn".
-		if len(r.Compare) != 1 || len(r.Success) != 1 {
-			break
-		}
-		resource, _, _ := strings.Cut(strings.TrimPrefix(string(r.Compare[0].Key), "/registry/"), "/")
-		switch put := r.Success[0].GetRequestPut(); {
-		case put == nil:
-			return "delete " + resource, 0
-		case len(r.Failure) == 0:
-			return "create " + resource, len(put.Value)
-		default:
-			return "update " + resource, len(put.Value)
+		// Each write of the API server is a transaction with one comparison and one operation. Any
+		// other transaction counts as "txn".
+		if len(r.Compare) == 1 && len(r.Success) == 1 {
+			return describeWrite(r)
 		}
 	case *pb.WatchRequest:
 		if r.GetProgressRequest() != nil {
@@ -180,6 +162,33 @@ func describe(method string, request proto.Message) (kind string, valueBytes int
 		return fmt.Sprintf("grant of %d s", r.TTL), 0
 	}
 	return strings.ToLower(method), 0
+}
+
+// describeRange returns the kind of a read.
+func describeRange(method string, r *pb.RangeRequest) string {
+	switch {
+	case len(r.RangeEnd) == 0:
+		return "get"
+	case r.CountOnly:
+		return "count"
+	case r.KeysOnly:
+		return "list of keys"
+	}
+	return fmt.Sprintf("list by %s, limit %d", method, r.Limit)
+}
+
+// describeWrite is describe for a write of the API server, whose key is like /registry/pods/NAME.
+// An update also reads the key if the comparison fails, and a create does not.
+func describeWrite(r *pb.TxnRequest) (kind string, valueBytes int) {
+	resource, _, _ := strings.Cut(strings.TrimPrefix(string(r.Compare[0].Key), "/registry/"), "/")
+	switch put := r.Success[0].GetRequestPut(); {
+	case put == nil:
+		return "delete " + resource, 0
+	case len(r.Failure) == 0:
+		return "create " + resource, len(put.Value)
+	default:
+		return "update " + resource, len(put.Value)
+	}
 }
 
 func (p *proxy) count(kind string, valueBytes int) {

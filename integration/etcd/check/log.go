@@ -77,45 +77,75 @@ type Watch struct {
 // Watch checks that w got its events in order, once and without a gap, that no revision was split
 // between messages, and that its progress notifications were true.
 func (l Log) Watch(w Watch) error {
-	// due has the events that the watch has yet to receive.
-	var due Log
+	replay := watchReplay{start: w.Start}
 	for _, e := range l {
 		if e.Kv.ModRevision >= w.Start && strings.HasPrefix(string(e.Kv.Key), w.Prefix) {
-			due = append(due, e)
+			replay.due = append(replay.due, e)
 		}
 	}
-
-	var through int64 // the revision up to which the client may assume that it has all events
 	for _, m := range w.Messages {
-		// A watch may be canceled only because revisions that it still needs were compacted. A
-		// cancellation for any other reason has a CompactRevision of 0, and so fails this test too.
-		if m.Canceled && m.CompactRevision <= max(w.Start, through) {
-			return fmt.Errorf("canceled without need after revision %d: %v", through, m)
-		}
-		if m.Created || m.Canceled {
-			continue
-		}
-
-		for _, e := range m.Events {
-			if len(due) == 0 || e.Type != due[0].Type || !proto.Equal(e.Kv, due[0].Kv) {
-				return fmt.Errorf("event %v in place of %v", e, due[:min(1, len(due))])
-			}
-			due, through = due[1:], e.Kv.ModRevision
-		}
-		if len(m.Events) == 0 {
-			// A message without events is a progress notification. A client that reconnects resumes
-			// after its revision. If that revision were lower than an earlier one, the client would
-			// get events twice.
-			if m.Header.Revision < max(through, w.Start-1) {
-				return fmt.Errorf("progress falls from revision %d to %d", max(through, w.Start-1), m.Header.Revision)
-			}
-			through = m.Header.Revision
-		}
-		// After each message, the watch must have every event up to through. This catches both a
-		// split revision and a false progress notification.
-		if len(due) > 0 && due[0].Kv.ModRevision <= through {
-			return fmt.Errorf("a message ends at revision %d without %v", through, due[0])
+		if err := replay.check(m); err != nil {
+			return err
 		}
 	}
+	return nil
+}
+
+// watchReplay follows one watch through its messages.
+type watchReplay struct {
+	start   int64 // the revision from which the watch has asked for events
+	due     Log   // the events that the watch has yet to receive
+	through int64 // the revision up to which the client may assume that it has all events
+}
+
+// check checks the watch's next message.
+func (r *watchReplay) check(m *pb.WatchResponse) error {
+	// A watch may be canceled only because revisions that it still needs were compacted. A
+	// cancellation for any other reason has a CompactRevision of 0, and so fails this test too.
+	if m.Canceled && m.CompactRevision <= max(r.start, r.through) {
+		return fmt.Errorf("canceled without need after revision %d: %v", r.through, m)
+	}
+	if m.Created || m.Canceled {
+		return nil
+	}
+
+	var err error
+	if len(m.Events) > 0 {
+		err = r.takeEvents(m.Events)
+	} else {
+		err = r.takeProgress(m.Header.Revision)
+	}
+	if err != nil {
+		return err
+	}
+
+	// After each message, the watch must have every event up to r.through. This catches both a
+	// split revision and a false progress notification.
+	if len(r.due) > 0 && r.due[0].Kv.ModRevision <= r.through {
+		return fmt.Errorf("a message ends at revision %d without %v", r.through, r.due[0])
+	}
+	return nil
+}
+
+// takeEvents checks that events are the next ones that are due.
+func (r *watchReplay) takeEvents(events []*mvccpb.Event) error {
+	for _, e := range events {
+		if len(r.due) == 0 || e.Type != r.due[0].Type || !proto.Equal(e.Kv, r.due[0].Kv) {
+			return fmt.Errorf("event %v in place of %v", e, r.due[:min(1, len(r.due))])
+		}
+		r.due = r.due[1:]
+		r.through = e.Kv.ModRevision
+	}
+	return nil
+}
+
+// takeProgress checks a progress notification, which is a message without events. A client that
+// reconnects resumes after its revision. If that revision were lower than an earlier one, the
+// client would get events twice.
+func (r *watchReplay) takeProgress(revision int64) error {
+	if reached := max(r.through, r.start-1); revision < reached {
+		return fmt.Errorf("progress falls from revision %d to %d", reached, revision)
+	}
+	r.through = revision
 	return nil
 }

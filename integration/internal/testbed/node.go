@@ -191,9 +191,9 @@ func (n *Node) Stop(ctx context.Context) error {
 		return fmt.Errorf("node %d after SIGTERM: %w", n.ID, err)
 	}
 	n.noteEnded(p)
-	// After SIGTERM, etcd cleans up and then raises the signal again. So for etcd, the exit code
-	// for "ended by SIGTERM" (terminated) is a clean exit too.
-	if exit.Code != 0 && (exit.Code != terminated || !n.cluster.IsEtcd()) {
+	// After SIGTERM, etcd cleans up and then raises the signal again, so that is a clean exit too.
+	isClean := exit.Code == 0 || (n.cluster.IsEtcd() && exit.Code == terminated)
+	if !isClean {
 		return fmt.Errorf("node %d ended with code %d after SIGTERM: %s", n.ID, exit.Code, exit.LastLines)
 	}
 	return nil

@@ -54,7 +54,8 @@ func checkReplicas(v *catalog.View, g *catalog.Group, replicas map[wire.NodeID][
 		has := slices.Contains(groups, g.ID)
 		member := !g.Deleted && g.Members.Contains(n.ID)
 		if g.ID == wire.MetadataGroup && !member {
-			continue // Replicas of group 0 are never deleted, so a former member may still have one.
+			// Replicas of group 0 are never deleted, so a former member may still have one.
+			continue
 		}
 		if has != member {
 			return fmt.Errorf("node %d has a replica of group %d: %t, is a member: %t", n.ID, g.ID, has, member)

@@ -79,27 +79,9 @@ func (w *worker) applyGroup(job *applyJob) {
 				return
 			}
 
-			// handedOut is the last entry that has been put into a job. g.pending has this node's
-			// proposals that are in the log. Its method commit removes and returns those that went
-			// into e.
-			g.handedOut = e.Index
-			if props := g.pending.commit(g, e.Index, e.Term); props != nil {
-				job.waiters = append(job.waiters, waiter{index: e.Index, props: props})
-			}
-			if e.Kind == wire.EntryChange {
-				w.applyChange(g, e)
-			} else if e.Kind == wire.EntryData {
-				w.e.foreground.recordRequest(g)
-			}
-
-			// If a snapshot is due at e, submit the entries up to e now and keep the rest in job,
-			// so that the state is frozen at exactly this entry.
+			w.handOutEntry(job, e)
 			if w.snapshotDue(g, e) {
-				rest := entries[i+1:]
-				job.entries = job.entries[:len(job.entries)-len(rest)]
-				w.submit(job)
-				*job = applyJob{g: g, entries: rest}
-				w.takeSnapshot(g)
+				w.splitForSnapshot(job, entries[i+1:])
 			}
 		}
 	})
@@ -111,6 +93,32 @@ func (w *worker) applyGroup(job *applyJob) {
 	if len(job.entries) > 0 {
 		w.submit(job)
 	}
+}
+
+// handOutEntry does the worker's bookkeeping for e, the next entry of job. It moves the proposals
+// that went into e from g.pending to the job, and puts a change of the membership into effect.
+func (w *worker) handOutEntry(job *applyJob, e *wire.Entry) {
+	g := job.g
+	g.handedOut = e.Index
+	if props := g.pending.commit(g, e.Index, e.Term); props != nil {
+		job.waiters = append(job.waiters, waiter{index: e.Index, props: props})
+	}
+	switch e.Kind {
+	case wire.EntryChange:
+		w.applyChange(g, e)
+	case wire.EntryData:
+		w.e.foreground.recordRequest(g)
+	}
+}
+
+// splitForSnapshot submits the entries of job that come before rest, and then asks for a snapshot.
+// So the state is frozen exactly between the two parts. job is left with the entries rest.
+func (w *worker) splitForSnapshot(job *applyJob, rest []wire.Entry) {
+	g := job.g
+	job.entries = job.entries[:len(job.entries)-len(rest)]
+	w.submit(job)
+	*job = applyJob{g: g, entries: rest}
+	w.takeSnapshot(g)
 }
 
 // submit hands a job's entries to the machine.

@@ -64,11 +64,16 @@ func (g *group) tickRequiredIndex() {
 		g.core.SetRecent(g.handedOut)
 	}
 	g.publishBehind()
-	// followerCatchingUp says that the compaction of the log is held back, so that a follower finds
-	// the entries after the snapshot that it receives. Ask for the compaction once no snapshot is
-	// being sent (s.sends) and no member is behind.
-	if s := &g.snaps; s.followerCatchingUp && len(s.sends)+len(g.unhealthyPeers().behind) == 0 {
-		s.followerCatchingUp, s.compact = false, true
+	g.releaseCompaction()
+}
+
+// releaseCompaction asks for a compaction of the log that was held back so that a follower finds
+// the entries after its snapshot. It does so once no snapshot is being sent and nobody is behind.
+func (g *group) releaseCompaction() {
+	s := &g.snaps
+	if s.followerCatchingUp && len(s.sends) == 0 && len(g.unhealthyPeers().behind) == 0 {
+		s.followerCatchingUp = false
+		s.compact = true
 	}
 }
 
@@ -102,7 +107,8 @@ func (g *group) membersBehind() (nodes []wire.NodeID) {
 	// its first election timeout, such a follower does not count as behind.
 	newLeader := g.e.ticks.Load()-g.leaderSince.Load() < int64(g.e.cfg.electionTicks())
 	for node, match := range g.core.Matches() {
-		if match < g.required.index && (match != 0 || !newLeader) {
+		yetToAnswer := newLeader && match == 0
+		if match < g.required.index && !yetToAnswer {
 			nodes = append(nodes, node)
 		}
 	}

@@ -131,14 +131,6 @@ func (w *worker) maxFollowerBytes(s *snapshots) int64 {
 //     would otherwise have to be restored from a snapshot at each start.
 //   - Those that Config.NeededAfter names, up to neededBytes.
 //
-// The bytes that are kept for followers have a bound, which is the greatest of these:
-//
-//   - The size of the state. Beyond that, sending a snapshot is cheaper.
-//   - tailsForFollowers times Config.TailBytes.
-//   - This group's share of neededBytes, from the start of a snapshot transfer until its follower
-//     has caught up. Otherwise the log of a small, busy state would be compacted past each snapshot
-//     before it has arrived.
-//
 // If lowSpace is set, the disk is low on space: no tail stays, and no more than the size of the
 // state is kept for followers.
 func (w *worker) compact(g *group, core *raft.Core, lowSpace bool) {
@@ -152,24 +144,18 @@ func (w *worker) compact(g *group, core *raft.Core, lowSpace bool) {
 	}
 
 	// to is the last index to drop. It must be covered by the snapshot, known to the core as
-	// applied, and durable in the state machine. followerBytes is the most that is kept for
-	// followers.
+	// applied, and durable in the state machine.
 	to := min(s.newest, s.applied, wire.Index(g.durableApplied.Load()))
-	followerBytes := max(s.bytes, minTailBytes)
 	if !lowSpace {
 		to = min(to, w.beforeTail(s), w.limitForReader(g))
-		followerBytes = w.maxFollowerBytes(s)
-	}
-	if !lowSpace && s.followerCatchingUp {
-		followerBytes = max(followerBytes, w.bytesPerGroup(neededBytes, minNeededBytes))
 	}
 
-	// floor is the last index before the newest followerBytes of the log. The entries up to floor
+	// floor is the last index before the part that may be kept for followers. Entries up to floor
 	// are not kept for any follower. Above floor, keep the entries that the receiver of each
 	// snapshot transfer will need, which follow its minIndex. For example, suppose that the log
 	// could be dropped up to 100, and floor is 40. With a minIndex of 70 it is dropped up to 70,
 	// and with one of 10 up to 40.
-	floor := s.log.before(followerBytes)
+	floor := s.log.before(w.followerAllowance(s, lowSpace))
 	for _, send := range s.sends {
 		to = min(to, max(send.minIndex, floor))
 	}
@@ -188,6 +174,24 @@ func (w *worker) compact(g *group, core *raft.Core, lowSpace bool) {
 	}
 	// Have the worker process the core's output, which carries out the compaction.
 	w.activate(g)
+}
+
+// followerAllowance returns the most bytes of log that a compaction keeps for followers. Unless the
+// disk is low on space, that is the greatest of these:
+//
+//   - The size of the state. Beyond that, sending a snapshot is cheaper.
+//   - tailsForFollowers times Config.TailBytes.
+//   - This group's share of neededBytes, from the start of a snapshot transfer until its follower
+//     has caught up. Otherwise the log of a small, busy state would be compacted past each snapshot
+//     before it has arrived.
+func (w *worker) followerAllowance(s *snapshots, lowSpace bool) int64 {
+	switch {
+	case lowSpace:
+		return max(s.bytes, minTailBytes)
+	case s.followerCatchingUp:
+		return max(w.maxFollowerBytes(s), w.bytesPerGroup(neededBytes, minNeededBytes))
+	}
+	return w.maxFollowerBytes(s)
 }
 
 // limitForReader returns the last index that may be dropped as far as the outside reader

@@ -171,10 +171,14 @@ func (w *worker) handleCondition(g *group) {
 	// unfit replica must go on being ticked.
 	g.sleep.unfit = w.unfit(g)
 	g.core.SetUnfit(g.sleep.unfit)
-	if !g.sleep.unfit || g.view.Load().role != raft.Leader {
-		return
+	if g.sleep.unfit && g.view.Load().role == raft.Leader {
+		w.handOverToFitFollower(g)
 	}
+}
 
+// handOverToFitFollower starts a transfer of g's leadership, whose replica here is unfit, if there
+// is a follower that would do better.
+func (w *worker) handOverToFitFollower(g *group) {
 	// Do not hand over in the first election timeout of a leadership. A new leader has yet to learn
 	// which followers are fit, and its own replay may be about to end.
 	if w.e.ticks.Load()-g.leaderSince.Load() < int64(w.e.cfg.electionTicks()) {

@@ -294,24 +294,8 @@ func (e *Engine) decodeForwarded(from wire.NodeID, encoded []byte) (request, err
 	if err != nil {
 		return request{}, err
 	}
-	// Refuse commands and queries while requests pile up behind a stuck machine, one whose call
-	// does not return. They would use up the transport's capacity, which all groups share.
-	if req.op != opTransfer && req.op != opChange && g.isBackedUp() {
-		return request{}, e.countFailure(g.errorf(
-			wire.CodeOverloaded, "the state machine on node %d is stuck: try later", e.cfg.Self,
-		))
-	}
-	// Refuse a stale read while the replica is still replaying its log, because its state may be
-	// older than one that clients have seen. Also refuse it if it would wait for a stuck machine.
-	// It would not wait if the machine answers queries concurrently with Apply, in which case
-	// g.readers is not nil.
-	if req.op == opQueryStale {
-		condition := g.condition()
-		waitsForApplier := condition == Stuck && g.readers == nil
-		if condition == Replaying || waitsForApplier {
-			return request{}, e.countFailure(g.errorf(wire.CodeUnreachable, "the replica on node %d is %v",
-				e.cfg.Self, condition))
-		}
+	if refusal := g.refuseForwarded(req.op); refusal != nil {
+		return request{}, e.countFailure(refusal)
 	}
 
 	r := request{
@@ -323,6 +307,29 @@ func (e *Engine) decodeForwarded(from wire.NodeID, encoded []byte) (request, err
 	}
 	err = r.readData(req.data)
 	return r, err
+}
+
+// refuseForwarded returns why g cannot serve another node's request for op now, or nil if it can.
+func (g *group) refuseForwarded(op operation) *wire.Error {
+	self := g.e.cfg.Self
+	// Refuse commands and queries while requests pile up behind a stuck machine, one whose call
+	// does not return. They would use up the transport's capacity, which all groups share.
+	needsMachine := op != opTransfer && op != opChange
+	if needsMachine && g.isBackedUp() {
+		return g.errorf(wire.CodeOverloaded, "the state machine on node %d is stuck: try later", self)
+	}
+	if op != opQueryStale {
+		return nil
+	}
+
+	// Refuse a stale read while the replica is still replaying its log, because its state may be
+	// older than one that clients have seen. Also refuse it if it would wait for a stuck machine.
+	condition := g.condition()
+	queriesConcurrently := g.readers != nil
+	if condition == Replaying || (condition == Stuck && !queriesConcurrently) {
+		return g.errorf(wire.CodeUnreachable, "the replica on node %d is %v", self, condition)
+	}
+	return nil
 }
 
 // reply returns the outcome of r in the form that travels back to the node that forwarded it.

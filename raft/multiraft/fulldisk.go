@@ -61,48 +61,23 @@ func (g *group) logFull() bool {
 // reserve, from the batch and from the queue behind it, and puts the rest back into the queue.
 func (l *logWriter) commitFromReserve() error {
 	// Add the whole queue to the refused batch, so that all waiting updates are in one place.
-	waiting := &l.writing
 	l.mu.Lock()
-	waiting.move(&l.mu.queue, len(l.mu.queue.turns))
+	l.writing.moveAll(&l.mu.queue)
 	l.mu.Unlock()
-	defer func() {
-		// Put the rest back, in front of the turns that were submitted meanwhile. b.move(other, n)
-		// takes n turns from other and appends them to b. So first append the new turns to the
-		// rest, and then move everything to the queue.
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		waiting.move(&l.mu.queue, len(l.mu.queue.turns))
-		l.mu.queue.move(waiting, len(waiting.turns))
-	}()
+	defer l.requeueWriting()
 
 	l.discardUpdatesOfDropped()
-	// Classify the groups: which have entries waiting, and which have an entry that is not empty.
-	// privileged lists the groups with entries that may use the reserve.
-	hasEntries := map[wire.GroupID]bool{}
-	hasData := map[wire.GroupID]bool{}
-	var privileged []wire.GroupID
-	for i := range waiting.updates {
-		u := &waiting.updates[i]
-		hasData[u.Group] = hasData[u.Group] ||
-			slices.ContainsFunc(u.Entries, func(e wire.Entry) bool { return len(e.Data) > 0 })
-		if len(u.Entries) > 0 && !hasEntries[u.Group] {
-			hasEntries[u.Group] = true
-			if l.mayUseReserve(u.Group) {
-				privileged = append(privileged, u.Group)
-			}
-		}
-	}
+	waiting := l.classifyWaiting()
 
 	// First commit the groups without entries.
-	if _, err := l.commitPart(func(id wire.GroupID) bool { return !hasEntries[id] }); err != nil {
+	if _, err := l.commitPart(func(id wire.GroupID) bool { return !waiting.hasEntries[id] }); err != nil {
 		return err
 	}
 
 	// Then commit group 0 and the groups that are being closed.
-	slices.Sort(privileged)
 	exhausted := false
 	// Commit each alone, so that a large one does not keep the others out.
-	for _, group := range privileged {
+	for _, group := range waiting.privileged {
 		refused, err := l.commitPart(func(id wire.GroupID) bool { return id == group })
 		if err != nil {
 			return err
@@ -112,8 +87,47 @@ func (l *logWriter) commitFromReserve() error {
 	l.reserveExhausted.Store(exhausted)
 
 	// Last, commit the groups whose entries are all empty.
-	_, err := l.commitPart(func(id wire.GroupID) bool { return !hasData[id] })
+	_, err := l.commitPart(func(id wire.GroupID) bool { return !waiting.hasData[id] })
 	return err
+}
+
+// requeueWriting puts the turns of l.writing back into the queue, in front of the turns that were
+// submitted meanwhile.
+func (l *logWriter) requeueWriting() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.writing.moveAll(&l.mu.queue)
+	l.mu.queue.moveAll(&l.writing)
+}
+
+// moveAll empties from, and appends its turns to b.
+func (b *logBatch) moveAll(from *logBatch) { b.move(from, len(from.turns)) }
+
+// waitingGroups classifies the groups whose updates wait for disk space.
+type waitingGroups struct {
+	hasEntries map[wire.GroupID]bool // some update of the group has entries
+	hasData    map[wire.GroupID]bool // one of those entries is not empty
+	privileged []wire.GroupID        // the groups with entries that may use the reserve, sorted
+}
+
+// classifyWaiting classifies the groups that have updates in l.writing.
+func (l *logWriter) classifyWaiting() waitingGroups {
+	groups := waitingGroups{hasEntries: map[wire.GroupID]bool{}, hasData: map[wire.GroupID]bool{}}
+	for i := range l.writing.updates {
+		u := &l.writing.updates[i]
+		if slices.ContainsFunc(u.Entries, func(e wire.Entry) bool { return len(e.Data) > 0 }) {
+			groups.hasData[u.Group] = true
+		}
+		if len(u.Entries) == 0 || groups.hasEntries[u.Group] {
+			continue
+		}
+		groups.hasEntries[u.Group] = true
+		if l.mayUseReserve(u.Group) {
+			groups.privileged = append(groups.privileged, u.Group)
+		}
+	}
+	slices.Sort(groups.privileged)
+	return groups
 }
 
 // discardUpdatesOfDropped looks for replicas whose log is waiting to be dropped, and discards the
@@ -151,9 +165,11 @@ func (l *logWriter) commitPart(include func(wire.GroupID) bool) (refused bool, e
 		}
 	}
 
-	if err := l.write(part.updates); errors.Is(err, wire.ErrNoSpace) {
+	err = l.write(part.updates)
+	if errors.Is(err, wire.ErrNoSpace) {
 		return true, nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return false, err
 	}
 	l.deliver(part.notices)
@@ -174,20 +190,24 @@ func (l *logWriter) remove(gone func(i int) bool) {
 				to++
 				continue
 			}
-			// Subtract the removed update from the totals of its turn and of the writer.
-			entries, size := b.updates[from].Entries, 0
-			for i := range entries {
-				size += entries[i].Size()
-			}
-			t.updates--
-			t.entries -= len(entries)
-			t.bytes -= size
-			l.bytes.Add(int64(-size))
+			l.uncount(t, &b.updates[from])
 		}
 	}
 	b.updates = slices.Delete(b.updates, to, from)
 	b.notices = slices.Delete(b.notices, to, from)
 	b.mergeEmptyTurns()
+}
+
+// uncount subtracts the removed update u from the totals of its turn t and of the writer.
+func (l *logWriter) uncount(t *logTurn, u *wire.LogUpdate) {
+	size := 0
+	for i := range u.Entries {
+		size += u.Entries[i].Size()
+	}
+	t.updates--
+	t.entries -= len(u.Entries)
+	t.bytes -= size
+	l.bytes.Add(int64(-size))
 }
 
 // mergeEmptyTurns leaves at most one turn without updates for each worker. Otherwise such turns

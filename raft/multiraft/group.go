@@ -230,28 +230,7 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 		}
 	}
 
-	g := &group{
-		id:            cfg.ID,
-		e:             e,
-		w:             e.workerOf(cfg.ID),
-		machine:       cfg.Machine,
-		validate:      cfg.Vet,
-		quickValidate: cfg.QuickVet,
-	}
-	g.usesStamp = cfg.Stamped && e.cfg.Stamp != nil
-	g.maxCommand = int32(min(cmp.Or(cfg.MaxCommand, MaxCommandBytes), LargestCommand))
-	if e.cfg.Snapshots != nil {
-		g.snaps.machine, _ = cfg.Machine.(Snapshotter)
-		g.snaps.referable = cfg.Referable && g.snaps.machine != nil
-	}
-
-	if _, ok := cfg.Machine.(ConcurrentQuerier); ok {
-		g.readers = make(chan struct{}, maxConcurrentQueries)
-	}
-	if p, ok := cfg.Machine.(Progressor); ok {
-		g.progress = p.Progress()
-	}
-
+	g := e.configuredGroup(&cfg)
 	seed := mix(e.cfg.Seed, uint64(cfg.ID), uint64(e.cfg.Self)) + cfg.salt
 	// A linearizable read is confirmed in a numbered round, and the numbers begin at a random
 	// value. After RestartGroup, cfg.salt makes that value differ from the one of the replaced
@@ -280,59 +259,111 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 		g.appliedTerm, _ = e.cfg.Log.Term(cfg.ID, cfg.Applied) // 0 if the entry is gone
 	}
 
-	// All positions start at the index that the machine has applied.
-	g.handedOut, g.required.next = cfg.Applied, cfg.Applied
-	g.applied.Store(uint64(cfg.Applied))
-	g.durableApplied.Store(uint64(cfg.Applied))
-	g.apply.lastCommand.Store(uint64(cfg.Applied))
-	g.commit.Store(uint64(cfg.Applied))
+	g.setStartIndex(cfg.Applied)
 	g.view.Store(&view{term: state.HardState.Term, members: state.Membership})
 	if err == nil {
-		g.core, err = raft.New(raft.Config{
-			Group:          cfg.ID,
-			Self:           e.cfg.Self,
-			ElectionTicks:  e.cfg.electionTicks(),
-			HeartbeatTicks: 1,
-			Seed:           seed,
-			Log: logReader{
-				store:       e.cfg.Log,
-				id:          cfg.ID,
-				onReadError: afterFailedRead(cfg.Machine),
-			},
-			HardState:  state.HardState,
-			Membership: state.Membership,
-			Since:      cfg.Since,
-			Applied:    cfg.Applied,
-		})
+		g.core, err = e.newCore(&cfg, &state, seed)
 	}
 	if err == nil {
-		g.snaps.begin(e, g, cfg.Applied)
-		committed := max(cfg.Applied, state.HardState.Commit)
-		// The commit index is stored lazily, so clients may have seen commands beyond the stored
-		// one. The replica must therefore apply all commands in its log again before it serves. If
-		// there are commands beyond that index, commitUnstored makes the replica store its commit
-		// index when it next falls asleep.
-		g.replayTo.Store(uint64(e.replayTarget(cfg.ID, committed, state.Last)))
-		g.sleep.commitUnstored = g.replayTo.Load() > uint64(committed)
-		// Take the membership from the core, because the machine may have applied changes that the
-		// store has not recorded.
-		g.view.Store(&view{term: state.HardState.Term, members: g.core.Status().Membership})
-		// Ask for a snapshot if the replica needs a snapshot file from which to rebuild its
-		// machine, and has none.
-		g.snaps.wanted = g.lacksOwnCopy(&g.view.Load().members)
-		if m, ok := cfg.Machine.(FileMachine); ok {
-			// A panic in Attach ends up in err.
-			guard.Run(func() error {
-				m.Attach(g.beginRead)
-				return nil
-			}, &err)
-		}
+		g.prepareToServe(cfg.Applied, &state)
+		err = g.attachMachine()
 	}
 	if err != nil {
 		// Only this replica fails. The node starts with its other groups.
 		g.quarantine(fmt.Errorf("restore group %d: %w", cfg.ID, err))
 	}
 	return g, nil
+}
+
+// configuredGroup returns a group with the fields that follow from cfg, and from the optional
+// interfaces that its machine implements.
+func (e *Engine) configuredGroup(cfg *GroupConfig) *group {
+	g := &group{
+		id:            cfg.ID,
+		e:             e,
+		w:             e.workerOf(cfg.ID),
+		machine:       cfg.Machine,
+		validate:      cfg.Vet,
+		quickValidate: cfg.QuickVet,
+	}
+	g.usesStamp = cfg.Stamped && e.cfg.Stamp != nil
+	g.maxCommand = int32(min(cmp.Or(cfg.MaxCommand, MaxCommandBytes), LargestCommand))
+	if e.cfg.Snapshots != nil {
+		g.snaps.machine, _ = cfg.Machine.(Snapshotter)
+		g.snaps.referable = cfg.Referable && g.snaps.machine != nil
+	}
+
+	if _, ok := cfg.Machine.(ConcurrentQuerier); ok {
+		g.readers = make(chan struct{}, maxConcurrentQueries)
+	}
+	if p, ok := cfg.Machine.(Progressor); ok {
+		g.progress = p.Progress()
+	}
+	return g
+}
+
+// setStartIndex sets all of a new group's positions in the log to the machine's applied index.
+func (g *group) setStartIndex(applied wire.Index) {
+	g.handedOut, g.required.next = applied, applied
+	g.applied.Store(uint64(applied))
+	g.durableApplied.Store(uint64(applied))
+	g.apply.lastCommand.Store(uint64(applied))
+	g.commit.Store(uint64(applied))
+}
+
+// newCore returns the Raft core for a replica whose stored log is described by state.
+func (e *Engine) newCore(cfg *GroupConfig, state *wire.GroupState, seed uint64) (*raft.Core, error) {
+	return raft.New(raft.Config{
+		Group:          cfg.ID,
+		Self:           e.cfg.Self,
+		ElectionTicks:  e.cfg.electionTicks(),
+		HeartbeatTicks: 1,
+		Seed:           seed,
+		Log: logReader{
+			store:       e.cfg.Log,
+			id:          cfg.ID,
+			onReadError: afterFailedRead(cfg.Machine),
+		},
+		HardState:  state.HardState,
+		Membership: state.Membership,
+		Since:      cfg.Since,
+		Applied:    cfg.Applied,
+	})
+}
+
+// prepareToServe completes a new group that has its core. It works out how far the replica must
+// replay its log, which members it has, and whether it needs a snapshot.
+func (g *group) prepareToServe(applied wire.Index, state *wire.GroupState) {
+	g.snaps.begin(g.e, g, applied)
+
+	// The commit index is stored lazily, so clients may have seen commands beyond the stored one.
+	// The replica must therefore apply all commands in its log again before it serves. If there are
+	// commands beyond that index, commitUnstored makes the replica store its commit index when it
+	// next falls asleep.
+	committed := max(applied, state.HardState.Commit)
+	g.replayTo.Store(uint64(g.e.replayTarget(g.id, committed, state.Last)))
+	g.sleep.commitUnstored = g.replayTo.Load() > uint64(committed)
+
+	// Take the membership from the core, because the machine may have applied changes that the
+	// store has not recorded.
+	g.view.Store(&view{term: state.HardState.Term, members: g.core.Status().Membership})
+
+	// Ask for a snapshot if the replica needs a snapshot file from which to rebuild its machine,
+	// and has none.
+	g.snaps.wanted = g.lacksOwnCopy(&g.view.Load().members)
+}
+
+// attachMachine calls Attach if the machine is a FileMachine. It returns a panic as an error.
+func (g *group) attachMachine() (err error) {
+	m, ok := g.machine.(FileMachine)
+	if !ok {
+		return nil
+	}
+	guard.Run(func() error {
+		m.Attach(g.beginRead)
+		return nil
+	}, &err)
+	return err
 }
 
 // leaderElsewhere returns the leader if it is another node, and NoNode if it is this node or
@@ -383,10 +414,12 @@ func (g *group) release(n int) {
 // stats.pending, the number of groups with waiting requests.
 func (g *group) addBytes(n int) int64 {
 	sum := g.bytes.Add(int64(n))
-	// d is +1 if the group had no waiting bytes before and has some now, and -1 in the opposite
-	// case. The sum before was sum-n.
-	if d := oneIf(sum > 0) - oneIf(sum > int64(n)); d != 0 {
-		g.e.stats.pending.Add(d)
+	before := sum - int64(n)
+	switch {
+	case before <= 0 && sum > 0:
+		g.e.stats.pending.Add(1)
+	case before > 0 && sum <= 0:
+		g.e.stats.pending.Add(-1)
 	}
 	return sum
 }

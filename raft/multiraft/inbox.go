@@ -148,16 +148,18 @@ func (b *inbox) requests() int {
 func (b *inbox) mayStartBurst() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	in, last := &b.mu.in, b.mu.lastLoneGroup
-	switch {
-	case len(in.proposals)+len(in.reads) != 1:
-		// No request waits, or several do. lastLoneGroup stays as it is, so the result is false.
-	case len(in.proposals) == 1:
+	in := &b.mu.in
+	if len(in.proposals)+len(in.reads) != 1 {
+		return false
+	}
+
+	previous := b.mu.lastLoneGroup
+	if len(in.proposals) == 1 {
 		b.mu.lastLoneGroup = in.proposals[0].g.id
-	default:
+	} else {
 		b.mu.lastLoneGroup = in.reads[0].g.id
 	}
-	return b.mu.lastLoneGroup != last
+	return b.mu.lastLoneGroup != previous
 }
 
 // read queues r. It returns false after close.

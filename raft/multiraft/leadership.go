@@ -165,39 +165,47 @@ func (t *tenure) ended() bool { return t.age > 2*t.g.e.cfg.electionTicks() }
 // its leader may come back.
 func (g *group) tenureAfter(old, v *view) *tenure {
 	t := old.tenure
-	if t != nil && !t.expired && (v.leader == wire.NoNode || v.term != t.term) {
+	hasLeader := v.leader != wire.NoNode
+	sameLeader := t != nil && hasLeader && v.term == t.term
+	if t != nil && !t.expired && !sameLeader {
 		t.expired = true
 		g.w.expiredTenures = append(g.w.expiredTenures, t)
 	}
-	if v.leader != wire.NoNode && (t == nil || t.term != v.term || t.ended()) {
-		return &tenure{g: g, term: v.term}
+	if !hasLeader || (sameLeader && !t.ended()) {
+		return t
 	}
-	return t
+	return &tenure{g: g, term: v.term}
 }
 
 // ageTenures counts a tick for the tenures that have expired. A tenure leaves the list when its
 // leader is back, or when it ends.
 func (w *worker) ageTenures() {
-	w.expiredTenures = slices.DeleteFunc(w.expiredTenures, func(t *tenure) bool {
-		switch v := t.g.view.Load(); {
-		case v.leader != wire.NoNode && v.tenure == t: // the same leader is back
-			t.expired, t.age = false, 0
-			return true
-		case v.leader == wire.NoNode || t.g.appliedTerm > t.term || !t.g.localCondition().Serves():
-			// The tenure ages if there is no leader, if this replica has applied all entries of the
-			// tenure's term, or if it cannot apply anything. Otherwise it is still applying those
-			// entries.
-			t.age++
-		}
-		if t.ended() {
-			t.context() // makes t.cancel, if nobody has needed it yet
-			t.cancel(errLeaderGone)
-		}
-		return t.ended()
-	})
+	w.expiredTenures = slices.DeleteFunc(w.expiredTenures, (*tenure).tick)
 	if len(w.expiredTenures) == 0 {
 		w.expiredTenures = nil
 	}
+}
+
+// tick counts a tick for the expired tenure t. It reports whether t has left that stage, by
+// becoming current again or by ending.
+func (t *tenure) tick() (left bool) {
+	v := t.g.view.Load()
+	hasLeader := v.leader != wire.NoNode
+	if hasLeader && v.tenure == t { // the same leader is back
+		t.expired, t.age = false, 0
+		return true
+	}
+
+	stillApplying := hasLeader && t.g.appliedTerm <= t.term && t.g.localCondition().Serves()
+	if !stillApplying {
+		t.age++
+	}
+	if !t.ended() {
+		return false
+	}
+	t.context() // makes t.cancel, if nobody has needed it yet
+	t.cancel(errLeaderGone)
+	return true
 }
 
 // tenureContext returns a context that ends with the tenure of node n. If n is not the known

@@ -206,24 +206,29 @@ func (l *logWriter) finish() {
 		l.e.markDiskFull(err)
 		err = l.commitFromReserve()
 	} else if err == nil {
-		// The batch is durable. Record how long it took, for the statistics and for the estimate of
-		// the usual time of a commit. Then tell the workers.
-		l.e.clearDiskFull()
-		took := l.e.cfg.Now().Sub(l.began)
-		l.e.stats.commit(l.writing.turns, took)
-		l.e.foreground.recordCommitTime(took)
-		for _, t := range l.writing.turns {
-			l.deliveries[t.w.number].turns += 1 + t.merged
-			l.bytes.Add(int64(-t.bytes))
-		}
-		l.deliver(l.writing.notices)
-		l.writing.reset()
-		if l.more {
-			l.notify()
-		}
+		l.reportDurable()
 	}
 	if err != nil {
 		l.e.halt(fmt.Errorf("commit %d log updates: %w", len(l.writing.updates), err))
+	}
+}
+
+// reportDurable tells the workers that l.writing is durable, and empties it. It also records how
+// long the commit took, for the statistics and for the estimate of the usual time of a commit.
+func (l *logWriter) reportDurable() {
+	l.e.clearDiskFull()
+	took := l.e.cfg.Now().Sub(l.began)
+	l.e.stats.commit(l.writing.turns, took)
+	l.e.foreground.recordCommitTime(took)
+
+	for _, t := range l.writing.turns {
+		l.deliveries[t.w.number].turns += 1 + t.merged
+		l.bytes.Add(int64(-t.bytes))
+	}
+	l.deliver(l.writing.notices)
+	l.writing.reset()
+	if l.more {
+		l.notify()
 	}
 }
 

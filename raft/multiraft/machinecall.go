@@ -229,12 +229,7 @@ func (w *callWatch) tick(e *Engine) (stuck map[wire.GroupID]MachineStuck, savers
 			savers++
 		}
 
-		if done := c.progressCount(g); done != c.seen {
-			c.seen = done
-			c.age.Store(0)
-		}
-
-		age := time.Duration(c.age.Add(1)) * e.cfg.Heartbeat
+		age := time.Duration(c.countTick(g)) * e.cfg.Heartbeat
 		if age <= stuckElections*e.cfg.ElectionTimeout {
 			return
 		}
@@ -248,6 +243,16 @@ func (w *callWatch) tick(e *Engine) (stuck map[wire.GroupID]MachineStuck, savers
 		}
 	})
 	return stuck, savers
+}
+
+// countTick ages c by one tick, and returns for how many ticks it has shown no progress. g is c's
+// group.
+func (c *machineCall) countTick(g *group) (age int64) {
+	if done := c.progressCount(g); done != c.seen {
+		c.seen = done
+		c.age.Store(0)
+	}
+	return c.age.Add(1)
 }
 
 // watchMachines reports the machines that are stuck and keeps them from delaying others. The ticker

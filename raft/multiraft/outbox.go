@@ -27,10 +27,11 @@ type outbox struct {
 type peerBuffer struct {
 	id    wire.NodeID
 	lanes [wire.LaneAppend + 1][]wire.Message
-	// busy says that the buffer is in outbox.touched. During a flush it has a second use: a failed
-	// send clears it, so that flush can count the peers that were unreachable.
-	busy      bool
-	lingering lingering
+	// busy says that the buffer is in outbox.touched.
+	busy bool
+	// sendFailed says that a send to the peer has failed in the flush that is in progress.
+	sendFailed bool
+	lingering  lingering
 }
 
 // add queues m until flush.
@@ -72,10 +73,10 @@ func (o *outbox) flush(w *worker) {
 		}
 	}
 	for _, b := range o.touched {
-		if !b.busy {
+		if b.sendFailed {
 			w.e.stats.sendFailures.Add(1)
 		}
-		b.busy = false
+		b.busy, b.sendFailed = false, false
 	}
 	o.touched = o.touched[:0]
 }
@@ -90,16 +91,24 @@ func (o *outbox) send(w *worker, b *peerBuffer, lane wire.Lane) {
 	e.stats.sends.Add(1)
 	e.stats.messagesOut.Add(uint64(len(msgs)))
 	if err := e.cfg.Transport.Send(b.id, lane, msgs); err != nil {
-		b.busy = false
-		for i := range msgs {
-			// Tell a group only once for several of its messages in a row.
-			if g := e.lookup(msgs[i].Group); g != nil && (i == 0 || msgs[i].Group != msgs[i-1].Group) {
-				w.withActiveCore(g, func(core *raft.Core) { core.Unreachable(b.id) })
-			}
-		}
+		b.sendFailed = true
+		w.reportUnreachable(b.id, msgs)
 	}
 	clear(msgs) // entries must not stay reachable from here
 	b.lanes[lane] = msgs[:0]
+}
+
+// reportUnreachable tells the groups of the unsent messages that peer is unreachable. A group is
+// told only once for several of its messages in a row.
+func (w *worker) reportUnreachable(peer wire.NodeID, unsent []wire.Message) {
+	for i := range unsent {
+		if i > 0 && unsent[i].Group == unsent[i-1].Group {
+			continue
+		}
+		if g := w.e.lookup(unsent[i].Group); g != nil {
+			w.withActiveCore(g, func(core *raft.Core) { core.Unreachable(peer) })
+		}
+	}
 }
 
 // After a commit, a leader sends each follower an empty append with the new commit index. In a busy
@@ -207,12 +216,16 @@ func supersedes(next, m *wire.Message) bool {
 		// for one.
 		return false
 	}
-	// Both must have the same type and term. Two appends must also begin at the same place in the
-	// log (Index). And they must be meant for the same replica: an append's Context counts how
-	// often the leader has removed the follower's node from the group.
-	return next.Type == m.Type &&
-		next.Term == m.Term &&
-		(m.Type == wire.MsgHeartbeat || (next.Index == m.Index && next.Context == m.Context))
+	if next.Type != m.Type || next.Term != m.Term {
+		return false
+	}
+	if m.Type == wire.MsgHeartbeat {
+		return true
+	}
+	// Two appends must begin at the same place in the log (Index). They must also be meant for the
+	// same replica: an append's Context counts how often the leader has removed the follower's node
+	// from the group.
+	return next.Index == m.Index && next.Context == m.Context
 }
 
 // endLingering queues all lingering messages if their time is up or the engine is closing. If the

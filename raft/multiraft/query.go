@@ -42,47 +42,67 @@ func (a *applier) serveReads(g *group) {
 // the reads. If a query fails or panics, that loop ends. serve then gives the error to that read,
 // and begins another callMachine for the remaining ones.
 func (a *applier) serve(g *group, n int) {
-	served := 0
-	// inQuery is set while the machine's Query runs. The assertion below uses it to check that an
-	// error or a panic came from the machine, and not from this code.
-	inQuery := false
+	batch := readBatch{a: a, g: g, size: n}
 	// This is deferred so that it also runs if the machine calls runtime.Goexit.
-	defer func() { g.apply.parked = slices.Delete(g.apply.parked, 0, served) }()
-	// ask answers reads until all n are served or a query fails.
-	ask := func() error {
-		for ; served < n; served++ {
-			inQuery = false
-			switch r, fault := g.apply.parked[served], g.fault.Load(); {
-			case fault != nil:
-				r.finish(nil, fault)
-			case r.cancelled():
-				r.release()
-			case r.op == opWait || r.concurrent:
-				// The applier has no query to run. Either the caller only waits for the index
-				// (opWait), or it goes on to queryConcurrently.
-				r.finish(nil, nil)
-			default:
-				inQuery = true
-				value, err := g.machine.Query(r.request)
-				if err != nil {
-					return err
-				}
-				inQuery = false
-				a.call.age.Store(0) // report progress, so that the loop does not look stuck
-				r.finish(bytes.Clone(value), nil)
-			}
-		}
-		return nil
+	defer batch.removeServed()
+	for batch.served < batch.size {
+		a.callMachine(g, "Query", batch.answerRemaining, batch.failCurrent)
 	}
-	for served < n {
-		a.callMachine(g, "Query", ask, func(err error) {
+}
+
+// readBatch is the progress of serve through the first size reads in g.apply.parked.
+type readBatch struct {
+	a            *applier
+	g            *group
+	size, served int
+	// inQuery is set while the machine's Query runs. It shows that an error or a panic came from
+	// the machine, and not from this code.
+	inQuery bool
+}
+
+// answerRemaining answers reads until all are served or a query fails.
+func (b *readBatch) answerRemaining() error {
+	g := b.g
+	for ; b.served < b.size; b.served++ {
+		b.inQuery = false
+		r := g.apply.parked[b.served]
+		fault := g.fault.Load()
+		switch {
+		case fault != nil:
+			r.finish(nil, fault)
+		case r.cancelled():
+			r.release()
+		case r.op == opWait || r.concurrent:
+			// The applier has no query to run. Either the caller only waits for the index
+			// (opWait), or it goes on to queryConcurrently.
+			r.finish(nil, nil)
+		default:
+			b.inQuery = true
+			value, err := g.machine.Query(r.request)
 			if err != nil {
-				assert.That(inQuery, "answer a read of group %d: %v", g.id, err)
-				g.apply.parked[served].finish(nil, g.queryError("Query", err))
-				served++
+				return err
 			}
-		})
+			b.inQuery = false
+			b.a.call.age.Store(0) // report progress, so that the loop does not look stuck
+			r.finish(bytes.Clone(value), nil)
+		}
 	}
+	return nil
+}
+
+// failCurrent gives err to the read at which answerRemaining has stopped, unless err is nil.
+func (b *readBatch) failCurrent(err error) {
+	if err == nil {
+		return
+	}
+	g := b.g
+	assert.That(b.inQuery, "answer a read of group %d: %v", g.id, err)
+	g.apply.parked[b.served].finish(nil, g.queryError("Query", err))
+	b.served++
+}
+
+func (b *readBatch) removeServed() {
+	b.g.apply.parked = slices.Delete(b.g.apply.parked, 0, b.served)
 }
 
 // queryError returns the error for the caller of a query that has failed with err. A panic of the

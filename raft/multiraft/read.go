@@ -184,31 +184,38 @@ func dropAbandoned(reads []*read) []*read {
 // handleReadIndex takes the core's answer to a round. The reads of a confirmed round go to the
 // machine, and those of a refused round wait for the next.
 func (t *readTracker) handleReadIndex(g *group, answer raft.Read) {
-	for i, round := range t.rounds {
-		if round.context != answer.Context {
-			continue
-		}
-		t.rounds = append(t.rounds[:i], t.rounds[i+1:]...)
-		if answer.Err != nil {
-			t.waiting = append(t.waiting, round.reads...)
-			t.refused = true
-			g.e.stats.readRetries.Add(1)
-			return
-		}
-
-		for _, r := range round.reads {
-			r.index = answer.Index
-			if !g.e.appliers.read(r) {
-				r.finish(nil, g.stoppedError())
-			}
-		}
-		if len(t.waiting) > 0 {
-			// Have the worker visit the group again, to start a round for the reads that
-			// still wait.
-			g.w.activate(g)
-		}
+	round, found := t.takeRound(answer.Context)
+	if !found {
 		return
 	}
+	if answer.Err != nil {
+		t.waiting = append(t.waiting, round.reads...)
+		t.refused = true
+		g.e.stats.readRetries.Add(1)
+		return
+	}
+
+	for _, r := range round.reads {
+		r.index = answer.Index
+		if !g.e.appliers.read(r) {
+			r.finish(nil, g.stoppedError())
+		}
+	}
+	if len(t.waiting) > 0 {
+		// Have the worker visit the group again, to start a round for the reads that still wait.
+		g.w.activate(g)
+	}
+}
+
+// takeRound removes and returns the round with the given number, if that is still under way.
+func (t *readTracker) takeRound(number uint64) (_ readRound, found bool) {
+	for i, round := range t.rounds {
+		if round.context == number {
+			t.rounds = append(t.rounds[:i], t.rounds[i+1:]...)
+			return round, true
+		}
+	}
+	return readRound{}, false
 }
 
 // tick is called at each tick. It reports whether there are reads that wait for a new round. limit
@@ -292,27 +299,30 @@ func (g *group) leaderFallback() *wire.Error {
 // timeouts. It must not wait for ever, because some operations that have no deadline begin with
 // such a read.
 func (r *read) waitOrFallBack(ctx context.Context) (out outcome, cancelErr *wire.Error) {
-	for stalledTicks := 0; ; {
+	g := r.g
+	stalledTicks := 0
+	for {
 		select {
 		case out = <-r.done:
 			return out, nil
 		case <-ctx.Done():
-			return r.wait(ctx, r.g.id)
-		case <-*r.g.e.nextTick.Load():
+			return r.wait(ctx, g.id)
+		case <-*g.e.nextTick.Load():
 			// A tick has passed: the engine closes nextTick at each one.
-			refusal := r.g.leaderFallback()
-			if why := r.g.diskErr(); why != nil && r.g.id == wire.MetadataGroup {
-				stalledTicks++
-				if stalledTicks > 2*r.g.e.cfg.electionTicks() {
-					refusal = r.g.errorf(wire.CodeStorage, "on node %d %v: ask another node", r.g.e.cfg.Self, why)
-				}
+		}
+
+		refusal := g.leaderFallback()
+		if why := g.diskErr(); why != nil && g.id == wire.MetadataGroup {
+			stalledTicks++
+			if stalledTicks > 2*g.e.cfg.electionTicks() {
+				refusal = g.errorf(wire.CodeStorage, "on node %d %v: ask another node", g.e.cfg.Self, why)
 			}
-			if refusal != nil {
-				// Cancel the queued read. The result says whether a request may still take effect,
-				// which does not matter for a read.
-				_ = r.cancel(r.g.id, refusal)
-				return outcome{err: refusal}, nil
-			}
+		}
+		if refusal != nil {
+			// Cancel the queued read. The result says whether a request may still take effect,
+			// which does not matter for a read.
+			_ = r.cancel(g.id, refusal)
+			return outcome{err: refusal}, nil
 		}
 	}
 }
@@ -332,9 +342,7 @@ func (e *Engine) queryWithFallback(ctx context.Context, id wire.GroupID, request
 	for tries := 0; ; tries++ {
 		if refusal := g.leaderFallback(); refusal != nil {
 			answer, err := e.QueryAt(ctx, refusal.Leader, id, request)
-			// The leader's answer is final, unless the error is temporary or that node has no
-			// replica.
-			if err == nil || (!g.toWireError(err).Retryable() && wire.CodeOf(err) != wire.CodeUnknownGroup) {
+			if err == nil || !g.mayRetryQuery(err) {
 				return answer, err
 			}
 			if tries >= 2*e.cfg.electionTicks() {
@@ -350,4 +358,10 @@ func (e *Engine) queryWithFallback(ctx context.Context, id wire.GroupID, request
 			return answer, err
 		}
 	}
+}
+
+// mayRetryQuery reports whether a query that the leader has failed with err is worth another try.
+// It is if the error is temporary, or if that node has no replica.
+func (g *group) mayRetryQuery(err error) bool {
+	return g.toWireError(err).Retryable() || wire.CodeOf(err) == wire.CodeUnknownGroup
 }

@@ -125,17 +125,25 @@ func (r *request) handleResponse(out outcome) {
 	}
 
 	r.fail(out.err)
-	if r.read != nil {
-		if out.err == nil && r.op != opWait {
-			e.stats.reads.Add(1)
-		}
-		// Placement balances the nodes by the work that their groups count. Only a linearizable
-		// read (opQuery) counts as work, since a stale read involves no other replica and does not
-		// wake a sleeping group.
-		if out.err == nil && r.op == opQuery {
-			r.g.countWork(1, len(out.result.Value))
-		}
-		r.read.recycle()
+	if r.read == nil {
+		return
+	}
+	if out.err == nil {
+		r.countRead(len(out.result.Value))
+	}
+	r.read.recycle()
+}
+
+// countRead counts a read that has succeeded with an answer of the given size.
+func (r *request) countRead(bytes int) {
+	if r.op != opWait {
+		r.g.e.stats.reads.Add(1)
+	}
+	// Placement balances the nodes by the work that their groups count. Only a linearizable read
+	// counts as work, since a stale read involves no other replica and does not wake a sleeping
+	// group.
+	if r.op == opQuery {
+		r.g.countWork(1, bytes)
 	}
 }
 
@@ -217,7 +225,10 @@ func (r *request) redirected(err error) bool {
 // awaitSuccessor waits until the given node is not the known leader any more, but at most for an
 // election timeout. It is called when that node has refused a proposal because it is stopping.
 func (g *group) awaitSuccessor(ctx context.Context, leader wire.NodeID) {
-	for n := 0; n < g.e.cfg.electionTicks() && g.view.Load().leader == leader && !g.e.closing.Load(); n++ {
+	for range g.e.cfg.electionTicks() {
+		if g.view.Load().leader != leader || g.e.closing.Load() {
+			return
+		}
 		select {
 		case <-*g.e.nextTick.Load():
 			// This channel is closed at the next tick.

@@ -125,14 +125,7 @@ func (e *Engine) RestartGroup(ctx context.Context, id wire.GroupID, r Restart) e
 		return err
 	}
 
-	// The old machine can serve again if the old replica failed to start for a transient reason,
-	// unless that reason (ErrReopen) itself asks for a new machine.
-	var intact *GroupConfig
-	if start, ok := errors.AsType[*startError](fault); ok && Passing(fault) && !errors.Is(fault, ErrReopen) {
-		intact = new(start.cfg)
-	}
-
-	cfg := r.Config(intact)
+	cfg := r.Config(intactConfig(fault))
 	// The configuration must be for this group. It may lack a machine only if Fault says why.
 	if cfg.ID != id || (cfg.Machine == nil && cfg.Fault == nil) {
 		return fmt.Errorf("restart group %d: state machine is missing", id)
@@ -146,13 +139,7 @@ func (e *Engine) RestartGroup(ctx context.Context, id wire.GroupID, r Restart) e
 	cfg.pace = r.Pace
 	// In a running engine, the start of the replica must write to the log through the group's
 	// worker and the log writer.
-	cfg.commit = func(u wire.LogUpdate) error {
-		return e.await(ctx, id, func(onDone func(error)) {
-			e.enqueueTask(id, onDone, func(w *worker) {
-				w.commitUpdates(func() { onDone(nil) }, u)
-			})
-		})
-	}
+	cfg.commit = func(u wire.LogUpdate) error { return e.commitThroughWorker(ctx, id, u) }
 	g, err := e.newGroup(cfg)
 	if err != nil {
 		return fmt.Errorf("restart group %d: %w", id, err)
@@ -164,6 +151,26 @@ func (e *Engine) RestartGroup(ctx context.Context, id wire.GroupID, r Restart) e
 		e.enqueueTask(id, onDone, func(w *worker) {
 			w.replace(old, g)
 			onDone(nil)
+		})
+	})
+}
+
+// intactConfig returns a configuration with the machine of the replica that has this fault, or nil
+// if that machine cannot serve again. It can if the replica failed to start for a transient reason,
+// unless that reason (ErrReopen) itself asks for a new machine.
+func intactConfig(fault error) *GroupConfig {
+	start, failedToStart := errors.AsType[*startError](fault)
+	if !failedToStart || !Passing(fault) || errors.Is(fault, ErrReopen) {
+		return nil
+	}
+	return new(start.cfg)
+}
+
+// commitThroughWorker has the worker of group id write u to the log, and waits until it is durable.
+func (e *Engine) commitThroughWorker(ctx context.Context, id wire.GroupID, u wire.LogUpdate) error {
+	return e.await(ctx, id, func(onDone func(error)) {
+		e.enqueueTask(id, onDone, func(w *worker) {
+			w.commitUpdates(func() { onDone(nil) }, u)
 		})
 	})
 }

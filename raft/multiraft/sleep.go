@@ -110,22 +110,15 @@ func (w *worker) tickSleep(g *group) {
 	case !g.maySleep():
 		// The group always stays awake.
 	case v.role != raft.Leader:
-		// This replica is not the leader. If beacons arrive from the leader's node but the leader's
-		// heartbeats do not, the leader probably sleeps, and its MsgSleep was lost. Waking the
-		// leader is cheaper than an election.
-		if g.core.MissesLeader() {
-			if p := w.e.beacons.peerState(v.leader); p.alive && p.silentTicks <= freshBeaconTicks {
-				g.core.Rouse() // wakes the leader too
-			}
-		}
-	case w.draining || g.localCondition() == Stuck || slices.ContainsFunc(v.members.Learners, g.awaitsPromotion):
-		// The leader stays awake to hand its leadership over, because its node is closing
-		// (draining) or its machine is stuck. It also stays awake to promote a learner.
+		g.rouseSilentLeader(v.leader)
+	case w.leaderMustStayAwake(g, v):
 		g.core.Wake()
-	case sleep.awakeFor == 0 && !w.stalled && g.hasNoWork() && g.core.SleepAmong(g.presence):
-		// No request has come for a while, the disk does not hang, and no work is left. The
-		// followers allow sleep too, so SleepAmong has put the core to sleep.
-		sleep.slept = true
+	case sleep.awakeFor == 0 && !w.stalled && g.hasNoWork():
+		// No request has come for a while, the disk does not hang, and no work is left. SleepAmong
+		// puts the core to sleep if the followers allow that too.
+		if g.core.SleepAmong(g.presence) {
+			sleep.slept = true
+		}
 	}
 
 	g.publishWake()
@@ -134,6 +127,27 @@ func (w *worker) tickSleep(g *group) {
 	if g.core.Asleep() {
 		sleep.observedTicks = 0
 	}
+}
+
+// rouseSilentLeader wakes the leader if beacons arrive from its node but its heartbeats do not. The
+// leader then probably sleeps, and its MsgSleep was lost. Waking it is cheaper than an election.
+func (g *group) rouseSilentLeader(leader wire.NodeID) {
+	if !g.core.MissesLeader() {
+		return
+	}
+	p := g.e.beacons.peerState(leader)
+	if p.alive && p.silentTicks <= freshBeaconTicks {
+		g.core.Rouse()
+	}
+}
+
+// leaderMustStayAwake reports whether g's leader has yet to hand its leadership over, because its
+// node is closing or its machine is stuck, or has yet to promote a learner.
+func (w *worker) leaderMustStayAwake(g *group, v *view) bool {
+	if w.draining || g.localCondition() == Stuck {
+		return true
+	}
+	return slices.ContainsFunc(v.members.Learners, g.awaitsPromotion)
 }
 
 // storeCommit has a replica that falls asleep write its commit index to the log, if a command may
@@ -198,7 +212,8 @@ func (g *group) finishSleep() (stopTicking bool) {
 	// A leader with learners is still ticked, because Config.Promote may allow a promotion at any
 	// time, and must be polled for that.
 	v := g.view.Load()
-	return g.snaps.needsNoTicks() && !g.sleep.unfit && (v.role != raft.Leader || len(v.members.Learners) == 0)
+	leadsLearners := v.role == raft.Leader && len(v.members.Learners) > 0
+	return g.snaps.needsNoTicks() && !g.sleep.unfit && !leadsLearners
 }
 
 // publishWake updates g's published state to awake, if its core has woken.
@@ -278,7 +293,9 @@ func (w *worker) attachBeaconState(m *wire.Message) {
 //   - It has sent a wake-up after m, so that the count received here (wakeUpsIn) exceeds m.Hint.
 func (w *worker) checkSleep(g *group, m *wire.Message) {
 	g.sleep.slept = true
-	if p := w.e.beacons.peerState(m.From); !p.alive || m.Context != p.bootID || uint64(m.Hint) < p.wakeUpsIn {
+	p := w.e.beacons.peerState(m.From)
+	restarted := m.Context != p.bootID
+	if !p.alive || restarted || uint64(m.Hint) < p.wakeUpsIn {
 		g.core.Rouse()
 	}
 }
@@ -320,7 +337,9 @@ func (e *Engine) wakeGroup(id wire.GroupID) {
 // peerLost tells g's core that node n is gone, if it relies on that node or is campaigning.
 func (w *worker) peerLost(g *group, n wire.NodeID) {
 	role := g.view.Load().role
-	if g.core == nil || (!g.reliesOn(n) && role != raft.PreCandidate && role != raft.Candidate) {
+	campaigning := role == raft.PreCandidate || role == raft.Candidate
+	concerned := g.reliesOn(n) || campaigning
+	if g.core == nil || !concerned {
 		return
 	}
 	defer w.quarantineOnPanic(g)

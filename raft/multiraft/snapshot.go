@@ -98,10 +98,6 @@ type snapshotRequest struct {
 // grown by a threshold of bytes. This rule uses no clock, so all replicas take their snapshots at
 // the same indexes. A new leader therefore has the snapshot that the old leader was sending, and
 // can resume the transfer. Only a small state also gets snapshots by the clock (dueByAge).
-//
-// On a node with many groups the threshold shrinks (bytesPerGroup), to bound the sum of their logs.
-// For a large state it grows. It grows only by doubling, so that replicas which know slightly
-// different sizes of the state still arrive at the same threshold.
 func (w *worker) snapshotDue(g *group, e *wire.Entry) bool {
 	s := &g.snaps
 	size := int64(e.Size())
@@ -117,19 +113,7 @@ func (w *worker) snapshotDue(g *group, e *wire.Entry) bool {
 
 	s.bytesSinceLast += size
 	s.quietTicks = 0
-	threshold := w.bytesPerGroup(w.e.cfg.SnapshotBytes, minSnapshotBytes)
-	// Raise the threshold to at least 1/share of the size of the state, so that the cost of
-	// snapshots stays in proportion to the writes. With a share of 4, a state of 4 GiB is saved
-	// again after 1 GiB of log.
-	share := int64(stateShare)
-	if s.isReference {
-		share = referredShare
-	}
-
-	for threshold < s.bytes/share {
-		threshold *= 2
-	}
-	if s.bytesSinceLast < threshold {
+	if s.bytesSinceLast < w.snapshotThreshold(s) {
 		return w.dueByAge(s, e.Index)
 	}
 
@@ -140,6 +124,25 @@ func (w *worker) snapshotDue(g *group, e *wire.Entry) bool {
 	// entries.
 	s.missed = !s.canStart()
 	return !s.missed
+}
+
+// snapshotThreshold returns by how many bytes the log must grow before the next snapshot is due.
+//
+// On a node with many groups the threshold shrinks (bytesPerGroup), to bound the sum of their logs.
+// For a large state it grows to at least 1/share of the state's size, so that the cost of snapshots
+// stays in proportion to the writes. With a share of 4, a state of 4 GiB is saved again after 1 GiB
+// of log. It grows only by doubling, so that replicas which know slightly different sizes of the
+// state still arrive at the same threshold.
+func (w *worker) snapshotThreshold(s *snapshots) int64 {
+	threshold := w.bytesPerGroup(w.e.cfg.SnapshotBytes, minSnapshotBytes)
+	share := int64(stateShare)
+	if s.isReference {
+		share = referredShare
+	}
+	for threshold < s.bytes/share {
+		threshold *= 2
+	}
+	return threshold
 }
 
 // dueByAge reports whether a snapshot is due after the entry at index, because the log is old and
@@ -435,9 +438,8 @@ func (w *worker) maintainSnapshots() {
 		}
 		if g.snaps.compact && g.core != nil {
 			g.snaps.compact = false
-			// false asks for an ordinary compaction, and not the deeper one for a disk that is low
-			// on space.
-			w.withCore(g, func(core *raft.Core) { w.compact(g, core, false) })
+			const lowSpace = false
+			w.withCore(g, func(core *raft.Core) { w.compact(g, core, lowSpace) })
 		}
 	}
 }

@@ -81,15 +81,7 @@ func (w *worker) handleSnapshotOffer(g *group, m wire.Message, onDone func(error
 	}
 
 	wanted := false
-	w.withActiveCore(g, func(core *raft.Core) {
-		// A relayed snapshot comes from a node that does not lead, and only passes on committed
-		// state. Only group 0 accepts one.
-		if m.Relayed() {
-			wanted = g.id == wire.MetadataGroup && core.AnnounceCommitted(m) == nil && core.WantsSnapshot(m.Index)
-			return
-		}
-		wanted = w.stepCore(g, &m) && core.WantsSnapshot(m.Index)
-	})
+	w.withActiveCore(g, func(*raft.Core) { wanted = w.announceSnapshot(g, &m) })
 	if g.snaps.machine == nil {
 		// The machine cannot restore snapshots. If the replica needs one, it can never catch up, so
 		// take it out of service.
@@ -117,6 +109,21 @@ func (w *worker) handleSnapshotOffer(g *group, m wire.Message, onDone func(error
 	// only get through the snapshot.
 	g.required.index = max(g.required.index, g.handedOut+1)
 	onDone(nil)
+}
+
+// announceSnapshot gives the announcement m to g's core, and reports whether the core wants the
+// snapshot.
+func (w *worker) announceSnapshot(g *group, m *wire.Message) (wanted bool) {
+	core := g.core
+	if !m.Relayed() {
+		return w.stepCore(g, m) && core.WantsSnapshot(m.Index)
+	}
+	// A relayed snapshot comes from a node that does not lead, and only passes on committed state.
+	// Only group 0 accepts one.
+	if g.id != wire.MetadataGroup {
+		return false
+	}
+	return core.AnnounceCommitted(*m) == nil && core.WantsSnapshot(m.Index)
 }
 
 // outOfServiceError returns the replica's fault, or else the error for a halted log.
@@ -191,16 +198,7 @@ func (a *applier) install(g *group, inst *installation) error {
 	// Record durably that a restore begins, so that the start after a crash knows of it.
 	err := a.e.recordRestore(g.snaps.machine, g.id, RestoreNote{Index: inst.state.Index, Term: inst.state.Term})
 	if err == nil {
-		// duty throttles the restore while clients keep the node busy: Record may sleep after a
-		// chunk. With a nil duty it never does.
-		var duty *throttle.Duty
-		if a.e.cfg.YieldInstalls && g.id != wire.MetadataGroup {
-			duty = throttle.NewDuty(a.e.Yielding)
-		}
-		err = a.e.load(g.snaps.machine, g.id, &inst.state, func(bytes int) error {
-			duty.Record(a.e.ctx, bytes)
-			return a.e.stopReason(g)
-		})
+		err = a.e.loadYielding(g, &inst.state)
 	}
 
 	// A *restoreError says that the machine has failed in the middle of the restore, so that its
@@ -218,6 +216,19 @@ func (a *applier) install(g *group, inst *installation) error {
 	}
 	g.w.inbox.enqueueTask(func(w *worker) { w.finishInstall(g, inst, err) })
 	return nil
+}
+
+// loadYielding restores g's machine from the snapshot s. If Config.YieldInstalls is set, the
+// restore of a data group pauses between chunks while clients keep the node busy.
+func (e *Engine) loadYielding(g *group, s *wire.Snapshot) error {
+	var duty *throttle.Duty // a nil duty never pauses
+	if e.cfg.YieldInstalls && g.id != wire.MetadataGroup {
+		duty = throttle.NewDuty(e.Yielding)
+	}
+	return e.load(g.snaps.machine, g.id, s, func(bytes int) error {
+		duty.Record(e.ctx, bytes)
+		return e.stopReason(g)
+	})
 }
 
 // finishInstall is the worker's part after the restore. If err is not nil, the machine is

@@ -73,49 +73,73 @@ func (e *restoreError) Unwrap() error { return e.cause }
 // Other errors leave the machine unchanged: those of the store and of onChunk, wire.ErrNoSpace, and
 // a stop of the engine.
 func (e *Engine) load(m Snapshotter, id wire.GroupID, s *wire.Snapshot, onChunk func(bytes int) error) error {
-	var broken error   // a *restoreError, if the machine is to blame
-	undefined := false // the machine's state is undefined, even if a damaged snapshot was the cause
-	err := e.cfg.Snapshots.Load(id, s.Index, func(r io.Reader) error {
-		reader := &restoreReader{from: r, e: e, onChunk: onChunk}
-		err := e.callIsolated(id, "Restore", func(c *machineCall) error {
-			reader.call = c
-			// If a read fails, reader.err records that. This tells a failure of the stream from one
-			// of the machine.
-			return m.Restore(s.Index, reader)
-		})
-		reader.close()
-		// callIsolated turns a panic or a runtime.Goexit into an error that Aborted recognizes.
-		// Either may have interrupted Restore anywhere.
-		undefined = guard.Aborted(err)
-		if err == nil {
-			// If Restore has returned nil without reading the whole state, the machine holds only a
-			// part of it. Record that, so that a later start does not trust the machine's state.
-			err = reader.checkEnd()
-			if err != nil {
-				undefined = true
-				err = errors.Join(err, e.recordRestore(m, id, RestoreNote{
-					Index:   s.Index,
-					Term:    s.Term,
-					Partial: true,
-				}))
-			}
-		}
-		machineFailed := err != nil && reader.err == nil && !errors.Is(err, wire.ErrNoSpace)
-		if undefined || machineFailed {
-			broken = &restoreError{cause: err}
-		} else if reader.err != nil && !errors.Is(err, reader.err) {
-			// The stream has failed, and the machine has returned another error in its place. Add
-			// the stream's error, because the store must learn of damage.
-			err = fmt.Errorf("%w: %w", err, reader.err)
-		}
+	attempt := restoreAttempt{e: e, machine: m, id: id, snapshot: s, onChunk: onChunk}
+	err := e.cfg.Snapshots.Load(id, s.Index, attempt.run)
+	if attempt.blame == nil {
 		return err
+	}
+	// A machine that has returned an ordinary error was right to do so if the store has then found
+	// the snapshot damaged.
+	if !attempt.interrupted && errors.Is(err, snapshotstream.ErrCorrupt) {
+		return err
+	}
+	return attempt.blame
+}
+
+// restoreAttempt is one call of a machine's Restore, with what load must know of its outcome.
+type restoreAttempt struct {
+	e        *Engine
+	machine  Snapshotter
+	id       wire.GroupID
+	snapshot *wire.Snapshot
+	onChunk  func(bytes int) error
+
+	// blame is a *restoreError if the machine seems to be at fault, and otherwise nil.
+	blame error
+	// interrupted says that Restore has panicked or has kept only a part of the state. The
+	// machine's state is then undefined, even if a damaged snapshot was the cause.
+	interrupted bool
+}
+
+// run has the machine restore the state in r, and records the outcome. Its error is for the store.
+func (a *restoreAttempt) run(r io.Reader) error {
+	reader := &restoreReader{from: r, e: a.e, onChunk: a.onChunk}
+	err := a.e.callIsolated(a.id, "Restore", func(c *machineCall) error {
+		reader.call = c
+		return a.machine.Restore(a.snapshot.Index, reader)
 	})
-	// Blame the machine, unless it has returned an ordinary error and the store has then found the
-	// snapshot damaged. The machine was right to refuse such a snapshot.
-	if broken != nil && (undefined || !errors.Is(err, snapshotstream.ErrCorrupt)) {
-		return broken
+	reader.close()
+
+	// callIsolated turns a panic or a runtime.Goexit into an error that Aborted recognizes.
+	a.interrupted = guard.Aborted(err)
+	if err == nil {
+		err = a.checkComplete(reader)
+	}
+
+	// reader.err tells a failure of the stream from one of the machine.
+	streamFailed := reader.err != nil
+	machineFailed := err != nil && !streamFailed && !errors.Is(err, wire.ErrNoSpace)
+	switch {
+	case a.interrupted || machineFailed:
+		a.blame = &restoreError{cause: err}
+	case streamFailed && !errors.Is(err, reader.err):
+		// The machine has returned another error in place of the stream's. Add the stream's error,
+		// because the store must learn of damage.
+		err = fmt.Errorf("%w: %w", err, reader.err)
 	}
 	return err
+}
+
+// checkComplete fails if Restore has returned nil without reading the whole state. It records that
+// durably, so that a later start does not trust the machine's state.
+func (a *restoreAttempt) checkComplete(reader *restoreReader) error {
+	err := reader.checkEnd()
+	if err == nil {
+		return nil
+	}
+	a.interrupted = true
+	note := RestoreNote{Index: a.snapshot.Index, Term: a.snapshot.Term, Partial: true}
+	return errors.Join(err, a.e.recordRestore(a.machine, a.id, note))
 }
 
 // errUsedAfterReturn is the error of a read or write that comes after the machine's call has
@@ -259,13 +283,20 @@ func (w *snapshotWriter) finish(reported int64, err error) error {
 	case failed != nil:
 		return fmt.Errorf("the state machine's Frozen.WriteTo returned nil although a write had failed: it must return that error: %w",
 			failed)
-	case reported > w.bytes && w.bytes%bufioBytes == 0 && (w.bytes == 0 || reported-w.bytes <= bufioBytes):
-		// WriteTo counted more than arrived here, and the numbers look like a bufio.Writer that was
-		// not flushed: only whole buffers arrived, and either nothing arrived or at most one buffer
-		// is missing. Any other wrong count is tolerated, because a machine that compresses often
-		// counts the bytes that went into the compressor.
+	case looksUnflushed(reported, w.bytes):
 		return fmt.Errorf("the state machine's Frozen.WriteTo counted %d bytes and wrote %d: it must flush its buffer before it returns",
 			reported, w.bytes)
 	}
 	return nil
+}
+
+// looksUnflushed reports whether the bytes that WriteTo has counted and those that have arrived
+// point to a bufio.Writer that was not flushed. Any other wrong count is tolerated, because a
+// machine that compresses often counts the bytes that went into the compressor.
+func looksUnflushed(counted, arrived int64) bool {
+	onlyWholeBuffers := arrived%bufioBytes == 0
+	if counted <= arrived || !onlyWholeBuffers {
+		return false
+	}
+	return arrived == 0 || counted-arrived <= bufioBytes
 }

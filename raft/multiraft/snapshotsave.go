@@ -187,17 +187,24 @@ func (e *Engine) freezeAndSave(g *group, req *freezeRequest, freeze func(*machin
 		// Freezing has made the state of a machine on disk durable, so the log may be compacted up
 		// to here.
 		g.durableApplied.Store(req.lastCommand)
-		// For a large state on disk, a reference to the machine's file may take the place of
-		// a copy.
-		if req.mayRefer && e.saveReference(g, req.state, frozen) {
-			break
-		}
-		e.saverOf(g).put(saverJob{
-			do:     func() { e.endSave(g, req.state, frozen, e.write(g, req.state, frozen)) },
-			refuse: func() { e.discard(g, frozen) },
-		})
+		e.queueSave(g, req, frozen)
 	}
 	return nil
+}
+
+// queueSave has a saver make a snapshot of frozen. For a large state on disk, a reference to the
+// machine's file may take the place of a copy.
+func (e *Engine) queueSave(g *group, req *freezeRequest, frozen Frozen) {
+	if req.mayRefer && e.saveReference(g, req.state, frozen) {
+		return
+	}
+	e.saverOf(g).put(saverJob{
+		do: func() {
+			err := e.write(g, req.state, frozen)
+			e.endSave(g, req.state, frozen, err)
+		},
+		refuse: func() { e.discard(g, frozen) },
+	})
 }
 
 // endSave closes a frozen state, and tells the worker whether a snapshot was made of it.

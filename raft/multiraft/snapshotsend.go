@@ -69,35 +69,41 @@ func (w *worker) startTransfers(g *group) {
 			continue
 		}
 
-		// The group's status reports a replica as behind if it lacks the entry at g.required.index.
-		// Raise that index, so that this follower is reported.
-		g.required.index = max(g.required.index, min(need.Index, g.snaps.applied))
-		// The argument false means that references are accepted as well as files.
-		snapshot := w.e.newestReadable(g.id, false)
-		// If no readable snapshot is recent enough, make one. This happens if the newest snapshot
-		// was damaged, or is a reference to a file that the machine has replaced since.
-		if snapshot.Index == 0 || snapshot.Index < need.Index {
-			if !g.snaps.saving {
-				w.takeSnapshot(g)
-			}
-			g.snaps.postpone(need)
-			continue
-		}
+		w.meetNeed(g, need)
+	}
+}
 
-		for _, transfer := range g.snaps.sends {
-			// The core asks again, so an earlier transfer to this follower has failed or makes no
-			// progress. Cancel it, but keep it listed, so that it holds back compaction until it is
-			// replaced.
-			if transfer.to == need.Node {
-				transfer.cancel(errStalled)
-			}
-		}
+// meetNeed starts a transfer to the follower that need names, if a snapshot and a slot are
+// available.
+func (w *worker) meetNeed(g *group, need raft.SnapshotNeed) {
+	// The group's status reports a replica as behind if it lacks the entry at g.required.index.
+	// Raise that index, so that this follower is reported.
+	g.required.index = max(g.required.index, min(need.Index, g.snaps.applied))
 
-		// Transfers of group 0 and transfers to voters have priority for a slot (see takeSendSlot).
-		hasPriority := g.id == wire.MetadataGroup || !slices.Contains(g.view.Load().members.Learners, need.Node)
-		if w.e.takeSendSlot(hasPriority) {
-			w.send(g, need, snapshot)
+	const fileOnly = false
+	snapshot := w.e.newestReadable(g.id, fileOnly)
+	// If no readable snapshot is recent enough, make one. This happens if the newest snapshot was
+	// damaged, or is a reference to a file that the machine has replaced since.
+	if snapshot.Index == 0 || snapshot.Index < need.Index {
+		if !g.snaps.saving {
+			w.takeSnapshot(g)
 		}
+		g.snaps.postpone(need)
+		return
+	}
+
+	// The core asks again, so an earlier transfer to this follower has failed or makes no progress.
+	// Cancel it, but keep it listed, so that it holds back compaction until it is replaced.
+	for _, transfer := range g.snaps.sends {
+		if transfer.to == need.Node {
+			transfer.cancel(errStalled)
+		}
+	}
+
+	toLearner := slices.Contains(g.view.Load().members.Learners, need.Node)
+	hasPriority := g.id == wire.MetadataGroup || !toLearner
+	if w.e.takeSendSlot(hasPriority) {
+		w.send(g, need, snapshot)
 	}
 }
 

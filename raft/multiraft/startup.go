@@ -79,59 +79,86 @@ func (e *Engine) restore(cfg *GroupConfig, state wire.GroupState) (restored, err
 // has interrupted the install, and useSnapshot finishes it. If the snapshot is damaged, the store
 // sets it aside, and the previous snapshot is used, provided that the log reaches back to it.
 func (e *Engine) useSnapshot(cfg *GroupConfig, r *restored) error {
-	machine, _ := cfg.Machine.(Snapshotter)
-	// The loop repeats only after a damaged snapshot, to try the one before.
-	for machine != nil && e.cfg.Snapshots != nil {
+	if _, canRestore := cfg.Machine.(Snapshotter); !canRestore || e.cfg.Snapshots == nil {
+		return nil
+	}
+	for {
 		s, _, ok := e.cfg.Snapshots.Newest(cfg.ID)
 		if !ok || s.Index+1 < r.state.First {
 			return nil // There is no snapshot, or it ends before the log begins and is of no use.
 		}
-
-		logLacks, err := e.logLacks(cfg.ID, &r.state, &s)
-		if err != nil {
+		err := e.startFromSnapshot(cfg, r, &s)
+		if err != errTryOlderSnapshot {
 			return err
 		}
+	}
+}
 
-		// A machine on disk replays the log if that reaches back far enough, which is cheaper than
-		// a restore.
-		canReplay := !r.partial && r.applied+1 >= r.state.First
-		installCutOff := logLacks && r.applied < s.Index
-		// Load the snapshot if the machine is empty, if the log cannot bring it up to date, or if a
-		// crash came between storing the snapshot and loading it.
-		if r.applied == 0 || !canReplay || installCutOff {
-			switch err := e.loadAtStart(cfg, r, &s, logLacks); {
-			case errors.As(err, new(*restoreError)):
-				// The machine itself has failed in Restore. Its state is undefined, so no other
-				// snapshot can be tried.
-				return fmt.Errorf("snapshot at %d: %w", s.Index, err)
-			case errors.Is(err, snapshotstream.ErrCorrupt):
-				e.emit(SnapshotDamaged{Group: cfg.ID, Index: s.Index, Err: err})
-				r.damaged = fmt.Errorf("snapshot at %d: %w", s.Index, err)
-				if e.newestReadable(cfg.ID, true).Index == s.Index {
-					// The store could not set the damaged snapshot aside, since it is still the
-					// newest one, so this loop would never end. The argument true leaves out
-					// snapshots that only refer to the machine's file.
-					return r.damaged
-				}
-				continue
-			case errors.Is(err, wire.ErrNoSpace) && canReplay:
-				e.emit(SnapshotFailed{Group: cfg.ID, Err: err})
-				return nil // start from the old state; the log or a leader supplies the rest
-			case err != nil:
-				return fmt.Errorf("snapshot at %d: %w", s.Index, err)
-			}
-		}
+// errTryOlderSnapshot tells useSnapshot that a snapshot was damaged and has been set aside.
+var errTryOlderSnapshot = errors.New("the snapshot was set aside")
 
-		if logLacks {
-			return e.resetLog(cfg, r, &s)
+// startFromSnapshot brings the machine and the log in line with the stored snapshot s.
+func (e *Engine) startFromSnapshot(cfg *GroupConfig, r *restored, s *wire.Snapshot) error {
+	logLacks, err := e.logLacks(cfg.ID, &r.state, s)
+	if err != nil {
+		return err
+	}
+
+	// A machine on disk replays the log if that reaches back far enough, which is cheaper than
+	// a restore.
+	canReplay := !r.partial && r.applied+1 >= r.state.First
+	machineIsEmpty := r.applied == 0
+	crashedBeforeLoad := logLacks && r.applied < s.Index
+	if machineIsEmpty || !canReplay || crashedBeforeLoad {
+		err := e.loadAtStart(cfg, r, s, logLacks)
+		if err != nil {
+			return e.handleFailedLoad(cfg.ID, r, s, err, canReplay)
 		}
-		// The snapshot may know of a later membership than the log store has recorded.
-		if r.applied >= s.Index && s.Membership.Index > r.state.Membership.Index {
-			r.state.Membership = s.Membership
-		}
-		return nil
+	}
+
+	if logLacks {
+		return e.resetLog(cfg, r, s)
+	}
+	// The snapshot may know of a later membership than the log store has recorded.
+	if r.applied >= s.Index && s.Membership.Index > r.state.Membership.Index {
+		r.state.Membership = s.Membership
 	}
 	return nil
+}
+
+// handleFailedLoad decides how a start goes on after loading s has failed with err. It returns nil
+// to start without a snapshot, errTryOlderSnapshot to try another, or the error that ends the
+// start. canReplay says that the log alone can bring the machine up to date.
+func (e *Engine) handleFailedLoad(
+	id wire.GroupID,
+	r *restored,
+	s *wire.Snapshot,
+	err error,
+	canReplay bool,
+) error {
+	failure := fmt.Errorf("snapshot at %d: %w", s.Index, err)
+	switch {
+	case errors.As(err, new(*restoreError)):
+		// The machine itself has failed in Restore. Its state is undefined, so no other snapshot
+		// can be tried.
+		return failure
+
+	case errors.Is(err, snapshotstream.ErrCorrupt):
+		e.emit(SnapshotDamaged{Group: id, Index: s.Index, Err: err})
+		r.damaged = failure
+		const fileOnly = true
+		if e.newestReadable(id, fileOnly).Index == s.Index {
+			// The store could not set the damaged snapshot aside. Another try would get it again.
+			return failure
+		}
+		return errTryOlderSnapshot
+
+	case errors.Is(err, wire.ErrNoSpace) && canReplay:
+		// Start from the old state. The log or a leader supplies the rest.
+		e.emit(SnapshotFailed{Group: id, Err: err})
+		return nil
+	}
+	return failure
 }
 
 // loadAtStart restores the snapshot s into a machine that is not in use yet. logLacks says that the
@@ -176,10 +203,13 @@ func (e *Engine) checkLogContinues(cfg *GroupConfig, r *restored) error {
 	var why string
 	kind := raft.ErrInconsistent
 	_, canRestore := cfg.Machine.(Snapshotter)
-	switch term, err := e.cfg.Log.Term(cfg.ID, r.applied); {
-	case r.applied+1 < r.state.First && !canRestore:
+	term, err := e.cfg.Log.Term(cfg.ID, r.applied)
+	hasGap := r.applied+1 < r.state.First
+	termsDiffer := err == nil && r.term != 0 && term != r.term
+	switch {
+	case hasGap && !canRestore:
 		return errNoRestore
-	case r.applied+1 < r.state.First:
+	case hasGap:
 		why = fmt.Sprintf("the log begins after %d, the state machine has applied %d, and no local snapshot covers the gap",
 			r.state.First-1, r.applied)
 		if cfg.Referable && len(r.state.Membership.Members()) > 1 {
@@ -190,7 +220,7 @@ func (e *Engine) checkLogContinues(cfg *GroupConfig, r *restored) error {
 	case r.partial:
 		why = fmt.Sprintf("the state machine has kept only a part of the snapshot at %d, and no snapshot is here to replace it",
 			r.applied)
-	case err == nil && r.term != 0 && term != r.term:
+	case termsDiffer:
 		why = fmt.Sprintf("the state machine has restored a snapshot that ends with entry %d of term %d, the log has term %d there, and the snapshot is gone",
 			r.applied, r.term, term)
 	default:
@@ -227,7 +257,8 @@ func (e *Engine) resetLog(cfg *GroupConfig, r *restored, s *wire.Snapshot) error
 	//     engine's workers, which must not wait for the log writer.
 	if commit == nil && e.started.Load() {
 		return fmt.Errorf("a crash cut off the install of the snapshot at %d: %w", s.Index, errLogNotReset)
-	} else if commit == nil {
+	}
+	if commit == nil {
 		commit = func(u wire.LogUpdate) error { return e.cfg.Log.Commit([]wire.LogUpdate{u}) }
 	}
 	if err := commit(raft.MoveTo(id, r.state.HardState, *s, s.Term)); err != nil {

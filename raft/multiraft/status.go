@@ -141,13 +141,7 @@ func (g *group) status() GroupStatus {
 	s.Condition = g.condition()
 	if fault := g.fault.Load(); fault != nil {
 		s.Err, s.Asleep = fault, false
-		// LeftBehind is set if a heartbeat has recently reached the faulty replica. A leader
-		// without a majority soon steps down, so heartbeats show that the group goes on. heard is
-		// the tick of the last heartbeat since the fault, or 0 if none has come. "Recently" is
-		// outvotedElections election timeouts.
-		heard := g.lastHeartbeatTick.Load()
-		recently := uint32(outvotedElections * g.e.cfg.electionTicks())
-		s.LeftBehind = heard != 0 && uint32(g.e.ticks.Load())-heard <= recently
+		s.LeftBehind = g.isLeftBehind()
 	}
 
 	peers := g.unhealthyPeers()
@@ -160,6 +154,18 @@ func (g *group) status() GroupStatus {
 		s.Stuck = g.whyStuck()
 	}
 	return s
+}
+
+// isLeftBehind reports whether a heartbeat has reached g, which is out of service, within the last
+// outvotedElections election timeouts. A leader without a majority soon steps down, so heartbeats
+// show that the group goes on.
+func (g *group) isLeftBehind() bool {
+	heardAt := g.lastHeartbeatTick.Load()
+	if heardAt == 0 { // no heartbeat has come since the fault
+		return false
+	}
+	ticksAgo := uint32(g.e.ticks.Load()) - heardAt
+	return ticksAgo <= uint32(outvotedElections*g.e.cfg.electionTicks())
 }
 
 // watchProgress updates noProgressTicks, which is the number of consecutive ticks in which a leader

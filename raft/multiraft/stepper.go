@@ -285,24 +285,16 @@ func (c *Call) forward() {
 	}
 
 	c.s.forwards = append(c.s.forwards, c)
-	// The reply and a cancellation both end the forward. Only the first of them gets true, and
-	// gives back the memory that beginForward has counted for the request.
-	endForward := func() (first bool) {
-		at := slices.Index(c.s.forwards, c)
-		if at >= 0 {
-			c.s.forwards = slices.Delete(c.s.forwards, at, at+1)
-			e.bytes.Add(-req.cost())
-		}
-		return at >= 0
-	}
+	cost := req.cost()
 	// The Forwarder may call Leave before it has returned its own cancel function, so set a
 	// provisional one first.
-	c.cancel = func() { endForward() }
+	c.cancel = func() { c.stopWaiting(cost) }
 	cancel := c.s.forward(c.r.forwardTo, encoded, func(reply []byte, err error) {
-		if !endForward() {
+		if !c.stopWaiting(cost) {
 			return
 		}
-		if result, err := e.endForward(req.group, reply, err); c.r.redirected(err) {
+		result, err := e.endForward(req.group, reply, err)
+		if c.r.redirected(err) {
 			c.proceed()
 		} else {
 			c.finish(result, err)
@@ -315,10 +307,23 @@ func (c *Call) forward() {
 	}
 
 	c.cancel = func() {
-		if endForward() {
+		if c.stopWaiting(cost) {
 			cancel()
 		}
 	}
+}
+
+// stopWaiting takes c off the list of calls that wait for another node, and gives back the cost
+// that beginForward has reserved. Both the reply and a cancellation call it. It returns true only
+// for the first of them.
+func (c *Call) stopWaiting(cost int64) (first bool) {
+	at := slices.Index(c.s.forwards, c)
+	if at < 0 {
+		return false
+	}
+	c.s.forwards = slices.Delete(c.s.forwards, at, at+1)
+	c.s.e.bytes.Add(-cost)
+	return true
 }
 
 func errorOnly(done func(error)) func(Result, error) {

@@ -1,7 +1,6 @@
 package multiraft
 
 import (
-	"cmp"
 	"context"
 	"slices"
 
@@ -172,19 +171,26 @@ func successor(core *raft.Core) wire.NodeID { return bestFollower(core).Node }
 //  2. It has the longest log (Match).
 //  3. It was heard most recently (the fewest QuietTicks).
 func bestFollower(core *raft.Core) (best raft.FollowerStatus) {
-	willing := func(f raft.FollowerStatus) int64 {
-		return oneIf(!f.Unfit && f.QuietTicks <= responsiveTicks)
-	}
 	for _, f := range core.Status().Followers {
-		// The first comparison that is not a tie decides.
-		better := cmp.Or(
-			cmp.Compare(willing(f), willing(best)),
-			cmp.Compare(f.Match, best.Match),
-			cmp.Compare(best.QuietTicks, f.QuietTicks),
-		)
-		if !f.Learner && (best.Node == wire.NoNode || better > 0) {
+		if f.Learner {
+			continue
+		}
+		if best.Node == wire.NoNode || isBetterSuccessor(&f, &best) {
 			best = f
 		}
 	}
 	return best
 }
+
+// isBetterSuccessor reports whether a ranks above b by the criteria of bestFollower.
+func isBetterSuccessor(a, b *raft.FollowerStatus) bool {
+	if isWilling(a) != isWilling(b) {
+		return isWilling(a)
+	}
+	if a.Match != b.Match {
+		return a.Match > b.Match
+	}
+	return a.QuietTicks < b.QuietTicks
+}
+
+func isWilling(f *raft.FollowerStatus) bool { return !f.Unfit && f.QuietTicks <= responsiveTicks }

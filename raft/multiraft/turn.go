@@ -162,6 +162,18 @@ func (w *worker) step() {
 		assert.That(w.outstanding >= 0, "a worker got back more log batches than it gave")
 	}
 
+	w.stepDurable()
+	w.stepApplied()
+	for i := range w.inboxItems.messages {
+		w.stepMessage(&w.inboxItems.messages[i])
+	}
+	// Tell the cores which peers have died. This comes after the messages, or a dead leader's last
+	// messages would make its followers follow it again.
+	w.handleDeaths()
+}
+
+// stepDurable tells the cores which of their log updates have become durable.
+func (w *worker) stepDurable() {
 	for _, notice := range w.inboxItems.durable {
 		// A notice with a done function is not for a core. Its update came from other work, such as
 		// the creation of a replica.
@@ -171,7 +183,10 @@ func (w *worker) step() {
 		}
 		w.withActiveCore(notice.g, func(core *raft.Core) { core.Persisted(notice.token) })
 	}
+}
 
+// stepApplied tells the cores how far their machines have applied the log.
+func (w *worker) stepApplied() {
 	for _, applied := range w.inboxItems.applied {
 		w.withActiveCore(applied.g, func(core *raft.Core) { core.Applied(applied.index) })
 		// Record the highest applied index that the core has been told, in snaps.applied. The
@@ -183,13 +198,6 @@ func (w *worker) step() {
 		// The engine becomes ready when group 0 has applied an entry of the current leader's term.
 		w.e.checkReady(applied.g)
 	}
-
-	for i := range w.inboxItems.messages {
-		w.stepMessage(&w.inboxItems.messages[i])
-	}
-	// Tell the cores which peers have died. This comes after the messages, or a dead leader's last
-	// messages would make its followers follow it again.
-	w.handleDeaths()
 }
 
 // withCore calls do with the core of g, unless g is out of service. The call may wake the core, so
@@ -235,10 +243,7 @@ func (w *worker) stepMessage(in *inboundMessage) {
 		w.out.add(refusal(&in.m, wire.RefuseRemoved))
 		return
 	}
-	// Drop entries while too many bytes wait to be written, to bound the memory. There
-	// is one exception. If the disk has no space and this group may use the space that the
-	// log keeps in reserve, its entries bypass the waiting ones, and so are accepted.
-	if len(in.m.Entries) > 0 && w.e.log.backlogTooLarge() && !(w.e.diskFull.Load() && w.e.log.mayUseReserve(g.id)) {
+	if len(in.m.Entries) > 0 && !w.mayAcceptEntries(g) {
 		w.e.stats.dropped.Add(1) // the leader keeps retrying until this disk has caught up
 		return
 	}
@@ -269,6 +274,17 @@ func (w *worker) stepMessage(in *inboundMessage) {
 	}
 	// If the message has woken the core, show that in the state that other goroutines read.
 	g.publishWake()
+}
+
+// mayAcceptEntries reports whether g may take more entries from its leader. To bound the memory, it
+// may not while too many bytes wait to be written.
+func (w *worker) mayAcceptEntries(g *group) bool {
+	if !w.e.log.backlogTooLarge() {
+		return true
+	}
+	// On a full disk, the entries of a group that may use the log's reserve of space bypass the
+	// waiting ones.
+	return w.e.diskFull.Load() && w.e.log.mayUseReserve(g.id)
 }
 
 // propose appends the proposals from the inbox to the logs of their groups. It packs those of each
@@ -388,8 +404,7 @@ func (w *worker) collect() {
 // together with the empty entry that every new leader appends.
 const readiesPerTurn = 2
 
-// collectGroup takes the Ready of g's core, and sorts its parts into the lists that the later
-// phases of the turn work on.
+// collectGroup takes the output of g's core. If the core has failed, it quarantines the replica.
 func (w *worker) collectGroup(g *group) {
 	defer w.quarantineOnPanic(g)
 	g.publishWake()
@@ -403,37 +418,47 @@ func (w *worker) collectGroup(g *group) {
 			return
 		}
 
-		rd := &w.rd
-		g.core.Ready(rd)
-		w.publishLeadership(g, rd)
-		for i := range rd.Messages {
-			w.annotateMessage(g, &rd.Messages[i])
-			// Core.Spare reports whether the message is a heartbeat whose answer is probably not
-			// needed. The outbox may delay such a message.
-			w.out.put(&rd.Messages[i], g.core.Spare(&rd.Messages[i]))
-		}
-		// A nonzero token means that the Ready has an update for the log. step gives the token back
-		// to the core once the update is durable.
-		if rd.Token != 0 {
-			g.trackWritten(rd.Update.Entries)
-			w.batch.add(g, rd)
-		}
-		if len(rd.Committed) > 0 {
-			w.toApply = append(w.toApply, applyJob{g: g, entries: slices.Clone(rd.Committed)})
-		}
+		g.core.Ready(&w.rd)
+		w.distributeReady(g, &w.rd)
+	}
+}
 
-		g.snaps.needs = append(g.snaps.needs, rd.NeedSnapshot...)
-		for _, r := range rd.Reads {
-			w.readResults = append(w.readResults, readIndexResult{g: g, read: r})
-		}
+// distributeReady sorts the parts of rd, the output of g's core, into the lists that the later
+// phases of the turn work on.
+func (w *worker) distributeReady(g *group, rd *raft.Ready) {
+	w.publishLeadership(g, rd)
+	for i := range rd.Messages {
+		w.annotateMessage(g, &rd.Messages[i])
+		// Core.Spare reports whether the message is a heartbeat whose answer is probably not
+		// needed. The outbox may delay such a message.
+		w.out.put(&rd.Messages[i], g.core.Spare(&rd.Messages[i]))
+	}
+	// A nonzero token means that the Ready has an update for the log. step gives the token back
+	// to the core once the update is durable.
+	if rd.Token != 0 {
+		g.trackWritten(rd.Update.Entries)
+		w.batch.add(g, rd)
+	}
+	if len(rd.Committed) > 0 {
+		w.toApply = append(w.toApply, applyJob{g: g, entries: slices.Clone(rd.Committed)})
+	}
 
-		// The core lists the learners that it could promote. Pick one that Config.Promote allows as
-		// a voter, and that is not behind. promoteLearners acts on it later in this turn.
-		for _, node := range rd.Promotable {
-			if (w.e.cfg.Promote == nil || w.e.cfg.Promote(g.id, node)) && !slices.Contains(g.membersBehind(), node) {
-				g.caughtUpLearner = node
-				break
-			}
+	g.snaps.needs = append(g.snaps.needs, rd.NeedSnapshot...)
+	for _, r := range rd.Reads {
+		w.readResults = append(w.readResults, readIndexResult{g: g, read: r})
+	}
+
+	w.pickLearner(g, rd.Promotable)
+}
+
+// pickLearner chooses one of the learners that the core could promote. promoteLearners acts on the
+// choice later in this turn.
+func (w *worker) pickLearner(g *group, promotable []wire.NodeID) {
+	for _, node := range promotable {
+		wantedAsVoter := w.e.cfg.Promote == nil || w.e.cfg.Promote(g.id, node)
+		if wantedAsVoter && !slices.Contains(g.membersBehind(), node) {
+			g.caughtUpLearner = node
+			return
 		}
 	}
 }

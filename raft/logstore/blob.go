@@ -190,22 +190,28 @@ func decodePayload(b []byte, dst []wire.Entry) (record, error) {
 	}
 
 	if flags&hasEntries != 0 {
-		start := len(dst)
-		n := r.ArrayLen(r.Len() / minEntryBytes)
-		dst = slices.Grow(dst, n)
-		for range n {
-			e := wire.ReadEntry(r)
-			if r.Err() == nil && len(dst) > start && e.Index != dst[len(dst)-1].Index+1 {
-				r.Fail("entries", wire.ErrInvalid)
-			}
-			dst = append(dst, e)
-		}
-		u.Entries = dst[start:]
-		if r.Err() == nil && len(u.Entries) == 0 {
-			r.Fail("entries", wire.ErrInvalid)
-		}
+		u.Entries = readEntries(r, dst)
 	}
 	return rec, r.Done()
+}
+
+// readEntries appends an array of entries to dst, and returns only the appended ones. It makes r
+// fail if the array is empty, or if the indexes are not consecutive.
+func readEntries(r *wire.Reader, dst []wire.Entry) []wire.Entry {
+	start := len(dst)
+	n := r.ArrayLen(r.Len() / minEntryBytes)
+	dst = slices.Grow(dst, n)
+	for i := range n {
+		e := wire.ReadEntry(r)
+		if r.Err() == nil && i > 0 && e.Index != dst[len(dst)-1].Index+1 {
+			r.Fail("entries", wire.ErrInvalid)
+		}
+		dst = append(dst, e)
+	}
+	if r.Err() == nil && len(dst) == start {
+		r.Fail("entries", wire.ErrInvalid)
+	}
+	return dst[start:]
 }
 
 // blobDamage describes one thing that is wrong with a blob. The field what is a text for errors. If

@@ -59,16 +59,16 @@ func (s *Store) Commit(batch []wire.LogUpdate) error {
 		err = s.commit(batch)
 	}
 
-	// Tell the operator when refusals for lack of space begin, and when they end. Some updates may
-	// use the space that is held in reserve (see spaceNeeded), so their success does not show that
-	// the shortage is over. Only a batch with ordinary entries, which must leave the whole reserve
-	// free, shows that.
+	// Some updates may use the space that is held in reserve (see spaceNeeded), so their success
+	// does not show that a shortage is over. Only a batch with ordinary entries shows that.
+	hasOrdinaryEntries := size > 0 && reserve == s.opts.ReserveBytes
+	// Tell the operator when refusals for lack of space begin, and when they end.
 	w := &s.writer
 	switch {
 	case !w.lowSpace && errors.Is(err, wire.ErrNoSpace):
 		w.lowSpace = true
 		s.opts.Events(space)
-	case w.lowSpace && err == nil && size > 0 && reserve == s.opts.ReserveBytes:
+	case w.lowSpace && err == nil && hasOrdinaryEntries:
 		w.lowSpace = false
 		s.opts.Events(SpaceBack{FreeBytes: space.FreeBytes})
 	}
@@ -213,19 +213,7 @@ func (s *Store) commit(batch []wire.LogUpdate) error {
 	for i := range batch {
 		w.recs = append(w.recs, record{update: batch[i]})
 	}
-	if next != nil {
-		err = s.write(next)
-		if err == nil {
-			s.switchTo(next)
-		} else {
-			next = nil
-		}
-	}
-	// Write to the current segment if no rotation is due, or if the new file lacked space. The
-	// current journal may still have some.
-	if next == nil && w.active != nil && (err == nil || errors.Is(err, wire.ErrNoSpace)) {
-		err = s.write(w.active)
-	}
+	rotated, err := s.writeOrRotate(next)
 	if err != nil {
 		return err
 	}
@@ -238,10 +226,30 @@ func (s *Store) commit(batch []wire.LogUpdate) error {
 		s.removeDamagedLinks()
 	}
 	// Whenever the set of segments has changed, decide again whether to drain the oldest.
-	if unlinked := s.unlinkUnneeded(); unlinked > 0 || next != nil {
+	if unlinked := s.unlinkUnneeded(); unlinked > 0 || rotated {
 		s.chooseDrain()
 	}
 	return nil
+}
+
+// writeOrRotate makes the commit's records durable. If next is not nil, it writes them to that new
+// segment, which becomes the active one. Otherwise it writes them to the active segment.
+func (s *Store) writeOrRotate(next *segment) (rotated bool, err error) {
+	if next != nil {
+		err = s.write(next)
+		if err == nil {
+			s.switchTo(next)
+			return true, nil
+		}
+		// If the new file only lacked space, the current journal may still have some.
+		if !errors.Is(err, wire.ErrNoSpace) {
+			return false, err
+		}
+	}
+	if s.writer.active == nil {
+		return false, err
+	}
+	return false, s.write(s.writer.active)
 }
 
 // halt makes the store refuse every later commit, because the disk may now differ from what the

@@ -43,43 +43,48 @@ func (s *Store) chooseDrain() {
 		return
 	}
 	oldest := w.oldestFirst[0]
-	live, inOldest, total, groups := s.measureUsage()
+	use := s.measureUsage()
 	// Nearly empty means that the live entries take at most a sixteenth of a full file, or a
 	// quarter of what was written to this one.
-	nearlyEmpty := inOldest <= s.opts.RotateBytes/16 || inOldest <= oldest.blobBytes/4
-	logTooLarge := total > 2*live+3*s.opts.RotateBytes
+	nearlyEmpty := use.liveInOldest <= s.opts.RotateBytes/16 || use.liveInOldest <= oldest.blobBytes/4
+	logTooLarge := use.total > 2*use.live+3*s.opts.RotateBytes
 	if !w.reclaiming && !nearlyEmpty && !logTooLarge {
 		return
 	}
-	slices.Sort(groups)
-	w.drain = &drainState{segment: oldest, groups: groups}
-	s.opts.Events(Draining{Generation: oldest.num, LiveBytes: inOldest})
+	slices.Sort(use.groupsInOldest)
+	w.drain = &drainState{segment: oldest, groups: use.groupsInOldest}
+	s.opts.Events(Draining{Generation: oldest.num, LiveBytes: use.liveInOldest})
 }
 
-// measureUsage returns the bytes of the live entries in the whole log and in its oldest segment,
-// the bytes of the whole log including dead entries, and the groups that have live entries in the
-// oldest segment.
-func (s *Store) measureUsage() (live, inOldest, total int64, groups []wire.GroupID) {
+// logUsage says how much of the log is live. Sizes are in bytes.
+type logUsage struct {
+	total          int64          // the whole log, including dead entries
+	live           int64          // the live entries of the whole log
+	liveInOldest   int64          // the live entries of the oldest segment
+	groupsInOldest []wire.GroupID // the groups that have live entries in the oldest segment
+}
+
+func (s *Store) measureUsage() (use logUsage) {
 	w := &s.writer
 	for id, g := range s.mu.groups {
-		here := false
+		inOldest := false
 		for i := range g.spans {
 			n := int64(g.spans[i].bytes)
-			live += n
+			use.live += n
 			if g.spans[i].segment == w.oldestFirst[0].num {
-				inOldest += n
-				here = true
+				use.liveInOldest += n
+				inOldest = true
 			}
 		}
-		if here {
-			groups = append(groups, id)
+		if inOldest {
+			use.groupsInOldest = append(use.groupsInOldest, id)
 		}
 	}
 
 	for _, seg := range w.oldestFirst {
-		total += seg.blobBytes
+		use.total += seg.blobBytes
 	}
-	return live, inOldest, total, groups
+	return use
 }
 
 // appendDrained continues the drain in progress, if there is one. It appends to recs, the records

@@ -200,13 +200,14 @@ func (g *group) reset(i wire.Index, t wire.Term, counts spanCounts) {
 
 // clipRuns drops the runs that end before first.
 func (g *group) clipRuns() {
-	// Run k-1 contains the first entry, and is the first to keep.
-	k := sort.Search(len(g.runs), func(k int) bool { return g.runs[k].first > g.first })
-	if g.last < g.first {
-		k = len(g.runs) + 1 // an empty log keeps no run, so all are deleted below
+	if g.last < g.first { // an empty log keeps no run
+		g.runs = slices.Delete(g.runs, 0, len(g.runs))
+		return
 	}
-	if k > 1 {
-		g.runs = slices.Delete(g.runs, 0, k-1)
+	nextRun := sort.Search(len(g.runs), func(k int) bool { return g.runs[k].first > g.first })
+	runOfFirst := nextRun - 1
+	if runOfFirst > 0 {
+		g.runs = slices.Delete(g.runs, 0, runOfFirst)
 	}
 }
 
@@ -225,6 +226,9 @@ func (g *group) relocate(at span, counts spanCounts) {
 
 // cutSpans removes the indexes [lo, hi) from the spans. It returns the position in g.spans at which
 // a span for that range would be inserted.
+//
+// For example, cutting [7, 12) out of the spans [5, 8), [8, 10) and [10, 15) leaves [5, 7) and
+// [12, 15), and returns 1.
 func (g *group) cutSpans(lo, hi wire.Index, counts spanCounts) int {
 	from := sort.Search(len(g.spans), func(k int) bool { return g.spans[k].end() > lo })
 	to := from + sort.Search(len(g.spans)-from, func(k int) bool { return g.spans[from+k].first >= hi })
@@ -301,8 +305,12 @@ func (g *group) spansIn(dst []span, lo, hi wire.Index, maxBytes int) []span {
 	k := sort.Search(len(g.spans), func(k int) bool { return g.spans[k].end() > lo })
 	// minBytes is a lower bound on the size of the entries so far. The first span is taken in
 	// any case.
-	for minBytes := 0; k < len(g.spans) && g.spans[k].first < hi && (len(dst) == 0 || minBytes < maxBytes); k++ {
-		s := g.spans[k]
+	minBytes := 0
+	for _, s := range g.spans[k:] {
+		hasEnough := len(dst) > 0 && minBytes >= maxBytes
+		if s.first >= hi || hasEnough {
+			break
+		}
 		// A span that begins before lo is not counted, because only some of its entries are wanted.
 		if s.first >= lo {
 			minBytes += entryOverhead * int(s.count)

@@ -31,25 +31,14 @@ func (r *replay) replayDir(dir string) (last uint32, err error) {
 		return 0, fmt.Errorf("list log directory: %w", err)
 	}
 
-	// Collect the segment numbers of the bbolt files in nums, and those of the journals in
-	// journals. Temporary files are leftovers, which hold nothing of use and which Open removes.
-	var nums, journals []uint32
-	for _, name := range names {
-		stem, isJournal := strings.CutSuffix(name, journalSuffix)
-		if num, ok := segmentNumber(name); ok {
-			nums = append(nums, num)
-			last = max(last, num)
-		} else if num, ok := segmentNumber(stem + segmentSuffix); ok && isJournal {
-			journals = append(journals, num)
-		} else if filepath.Ext(name) == tmpSuffix {
-			r.leftovers = append(r.leftovers, filepath.Join(dir, name))
-		}
+	nums, journals := r.classifyFiles(dir, names)
+	if len(nums) > 0 {
+		last = nums[len(nums)-1]
 	}
 	if last == math.MaxUint32 {
 		return 0, &FormatError{File: segmentName(last), Detail: "segment numbers are used up"}
 	}
 
-	slices.Sort(nums)
 	for _, num := range nums {
 		if err := r.replayFile(num, filepath.Join(dir, segmentName(num))); err != nil {
 			return 0, err
@@ -67,6 +56,31 @@ func (r *replay) replayDir(dir string) (last uint32, err error) {
 		}
 	}
 	return last, nil
+}
+
+// classifyFiles returns the segment numbers of the bbolt files among names, in rising order, and
+// those of the journals. It lists temporary files as leftovers, which Open removes.
+func (r *replay) classifyFiles(dir string, names []string) (boltFiles, journals []uint32) {
+	for _, name := range names {
+		if num, ok := segmentNumber(name); ok {
+			boltFiles = append(boltFiles, num)
+		} else if num, ok := journalNumber(name); ok {
+			journals = append(journals, num)
+		} else if filepath.Ext(name) == tmpSuffix {
+			r.leftovers = append(r.leftovers, filepath.Join(dir, name))
+		}
+	}
+	slices.Sort(boltFiles)
+	return boltFiles, journals
+}
+
+// journalNumber is like segmentNumber, for the name of a journal.
+func journalNumber(name string) (uint32, bool) {
+	stem, isJournal := strings.CutSuffix(name, journalSuffix)
+	if !isJournal {
+		return 0, false
+	}
+	return segmentNumber(stem + segmentSuffix)
 }
 
 // checkOrphanJournal checks a journal whose bbolt file, at path, is missing or empty. If the

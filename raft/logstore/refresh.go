@@ -26,28 +26,12 @@ func (f *frozenLog) refresh(found []Corrupted, pace func(bytes int) error) (path
 	}
 
 	for i := range f.segments {
-		seg := &f.segments[i]
-		// There are three cases. The initial values are for a sealed segment that a crash has left
-		// with its journal: both files are compared whole. Of the active segment, only the used
-		// part of the bbolt file is compared, and exclude keeps bbolt's transactions out meanwhile.
-		// Of a sealed segment without a journal, the used part is compared too.
-		files := []string{seg.path, journalPath(seg.path)}
-		size := int64(math.MaxInt64)
-		var exclude func() (release func())
-		if a := seg.source.active; a != nil {
-			files = []string{seg.path}
-			size = a.backlog().fileBytes
-			exclude = a.excludeTransactions
-		} else if seg.source.sealed.journal == nil {
-			files = []string{seg.path}
-			size = seg.source.sealed.Bytes()
-		}
-
-		for _, path := range files {
+		scope := refreshScopeOf(&f.segments[i])
+		for _, path := range scope.files {
 			if damaged[path] {
 				continue
 			}
-			rewritten, err := pagecache.RefreshFile(path, size, exclude, pace)
+			rewritten, err := pagecache.RefreshFile(path, scope.size, scope.exclude, pace)
 			if rewritten {
 				paths = append(paths, path)
 			}
@@ -57,4 +41,27 @@ func (f *frozenLog) refresh(found []Corrupted, pace func(bytes int) error) (path
 		}
 	}
 	return paths, nil
+}
+
+// refreshScope says which parts of a segment refresh compares with the page cache.
+type refreshScope struct {
+	files []string
+	size  int64 // at most this many bytes of each file are compared
+	// exclude, if not nil, keeps bbolt's transactions out during a comparison.
+	exclude func() (release func())
+}
+
+func refreshScopeOf(seg *segment) refreshScope {
+	if a := seg.source.active; a != nil {
+		return refreshScope{
+			files:   []string{seg.path},
+			size:    a.backlog().fileBytes,
+			exclude: a.excludeTransactions,
+		}
+	}
+	if seg.source.sealed.journal == nil {
+		return refreshScope{files: []string{seg.path}, size: seg.source.sealed.Bytes()}
+	}
+	// A crash has left this sealed segment with its journal. Both files are compared whole.
+	return refreshScope{files: []string{seg.path, journalPath(seg.path)}, size: math.MaxInt64}
 }

@@ -264,31 +264,15 @@ func (r *replay) beginSegment(seg *segment, records stateValues) (*marker, error
 func (r *replay) align(seg *segment, m *marker, records stateValues) {
 	isFirstSegment := r.next == 0 && len(r.segments) == 0
 	for _, id := range m.groups {
-		g := r.groups[id]
 		rec, bad := decodeGroupRecord(records[string(groupKey(id))], seg.num, id)
 		if bad != nil {
-			damage := &CorruptionError{
-				File:   seg.path,
-				Key:    fmt.Sprintf("s/%d", id),
-				Want:   bad.want,
-				Got:    bad.got,
-				Detail: bad.what,
-			}
-			if g == nil {
-				r.groups[id] = newGroup(id, wire.Membership{})
-				r.suspect(id, damage)
-			} else {
-				damage.Groups = []wire.GroupID{id}
-				// The earlier segments have given this group's state, so the record is not needed
-				// if they were intact.
-				r.report(Corrupted{Err: damage, Harmless: r.trusted(id)})
-			}
+			r.handleDamagedState(seg, id, bad)
 			continue
 		}
 
+		g := r.groups[id]
 		if g == nil {
-			g = newGroup(id, wire.Membership{})
-			r.groups[id] = g
+			g = r.addPlaceholder(id)
 		} else if !isFirstSegment && r.trusted(id) && !agrees(g, &rec) {
 			r.suspect(id, &CorruptionError{
 				File: seg.path, Key: fmt.Sprintf("s/%d", id),
@@ -307,6 +291,34 @@ func (r *replay) align(seg *segment, m *marker, records stateValues) {
 		}
 	}
 	r.allSuspect = nil
+}
+
+// handleDamagedState reports that the state record of group id in seg is unreadable.
+func (r *replay) handleDamagedState(seg *segment, id wire.GroupID, bad *blobDamage) {
+	damage := &CorruptionError{
+		File:   seg.path,
+		Key:    fmt.Sprintf("s/%d", id),
+		Want:   bad.want,
+		Got:    bad.got,
+		Detail: bad.what,
+	}
+	if r.groups[id] == nil {
+		r.addPlaceholder(id)
+		r.suspect(id, damage)
+		return
+	}
+	// The earlier segments have given this group's state, so the record is not needed if they were
+	// intact.
+	damage.Groups = []wire.GroupID{id}
+	r.report(Corrupted{Err: damage, Harmless: r.trusted(id)})
+}
+
+// addPlaceholder adds a group whose creation the replay has not seen, with an empty log and no
+// members.
+func (r *replay) addPlaceholder(id wire.GroupID) *group {
+	g := newGroup(id, wire.Membership{})
+	r.groups[id] = g
+	return g
 }
 
 // trusted reports whether none of the damage seen so far can concern group id.
@@ -396,30 +408,34 @@ func (r *replay) replayBlob(seg *segment, end uint64, key, value []byte) error {
 		if d.version != 0 {
 			return &FormatError{File: seg.path, Detail: fmt.Sprintf("%s; this version reads %d", d.what, blobVersion)}
 		}
-		damage := &CorruptionError{
-			File:   seg.path,
-			Key:    blobName(seq),
-			Want:   d.want,
-			Got:    d.got,
-			Detail: d.what,
-		}
-		switch {
-		case d.harmless:
-			r.report(Corrupted{Err: damage, Harmless: true})
-		case d.whole:
-			// The damage cannot be narrowed down to one record of the blob.
-			r.suspectAll(damage)
-		default:
-			// One record is damaged. Make sure that its group exists, so that it ends up
-			// quarantined.
-			damage.Key += fmt.Sprintf(" group %d", d.group)
-			r.suspect(d.group, damage)
-			if r.groups[d.group] == nil {
-				r.groups[d.group] = newGroup(d.group, wire.Membership{})
-			}
-		}
+		r.handleDamagedBlob(seg, seq, d)
 	}
 	return nil
+}
+
+// handleDamagedBlob reports the damage d in blob seq, and makes the affected groups suspect.
+func (r *replay) handleDamagedBlob(seg *segment, seq uint64, d blobDamage) {
+	damage := &CorruptionError{
+		File:   seg.path,
+		Key:    blobName(seq),
+		Want:   d.want,
+		Got:    d.got,
+		Detail: d.what,
+	}
+	switch {
+	case d.harmless:
+		r.report(Corrupted{Err: damage, Harmless: true})
+	case d.whole:
+		// The damage cannot be narrowed down to one record of the blob.
+		r.suspectAll(damage)
+	default:
+		// One record is damaged. Make sure that its group exists, so that it ends up quarantined.
+		damage.Key += fmt.Sprintf(" group %d", d.group)
+		r.suspect(d.group, damage)
+		if r.groups[d.group] == nil {
+			r.addPlaceholder(d.group)
+		}
+	}
 }
 
 // replayRecord applies one record, whose checksum is verified, to the index. A record that breaks
@@ -435,8 +451,7 @@ func (r *replay) replayRecord(seg *segment, seq uint64, rec *record) {
 		return
 	}
 	if g == nil && !u.Create {
-		g = newGroup(u.Group, wire.Membership{})
-		r.groups[u.Group] = g
+		g = r.addPlaceholder(u.Group)
 		r.suspect(u.Group, &CorruptionError{
 			File:   seg.path,
 			Key:    blobName(seq),

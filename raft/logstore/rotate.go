@@ -83,21 +83,7 @@ func prepareSegment(opts *Options, stats *counters, num uint32) (_ *segment, err
 	file := journalFile{File: a.journalFile, files: opts.files, stats: stats}
 	a.journalWriter, err = journal.Create(file, num, opts.journalBytes())
 	if err == nil {
-		boltOpts := boltOptions(opts.files, opts.RotateBytes, opts.LockTimeout)
-		// createSegment makes the bbolt file and syncs the directory. That also makes the directory
-		// entry of the journal durable.
-		a.db, err = createSegment(opts.files, opts.Dir, path, boltOpts)
-	}
-	if err == nil {
-		// Extend the bbolt file, as a sparse file, to 1.5 times the size at which the log rotates.
-		// Otherwise bbolt would grow it in steps, each with an extra sync.
-		err = resize(opts.files, path, opts.RotateBytes+opts.RotateBytes/2)
-		if err == nil {
-			a.boltFile, err = opts.files.open(path, os.O_RDONLY)
-		}
-		if err != nil {
-			err = errors.Join(fmt.Errorf("prepare %s: %w", path, err), a.db.Close())
-		}
+		err = a.createBoltFile(opts)
 	}
 	if err != nil {
 		return nil, errors.Join(
@@ -109,6 +95,28 @@ func prepareSegment(opts *Options, stats *counters, num uint32) (_ *segment, err
 		)
 	}
 	return &segment{num: num, path: path, source: newSource(a, nil)}, nil
+}
+
+// createBoltFile creates and opens the segment's bbolt file. On failure it leaves nothing open.
+func (a *activeSegment) createBoltFile(opts *Options) (err error) {
+	// createSegment makes the bbolt file and syncs the directory. That also makes the directory
+	// entry of the journal durable.
+	boltOpts := boltOptions(opts.files, opts.RotateBytes, opts.LockTimeout)
+	a.db, err = createSegment(opts.files, opts.Dir, a.path, boltOpts)
+	if err != nil {
+		return err
+	}
+
+	// Extend the bbolt file, as a sparse file, to 1.5 times the size at which the log rotates.
+	// Otherwise bbolt would grow it in steps, each with an extra sync.
+	err = resize(opts.files, a.path, opts.RotateBytes+opts.RotateBytes/2)
+	if err == nil {
+		a.boltFile, err = opts.files.open(a.path, os.O_RDONLY)
+	}
+	if err != nil {
+		return errors.Join(fmt.Errorf("prepare %s: %w", a.path, err), a.db.Close())
+	}
+	return nil
 }
 
 // resize sets the length of the file and makes it durable.

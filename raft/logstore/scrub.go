@@ -56,7 +56,7 @@ func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int)
 
 	// s.writing must not be held during inspect. Close holds that lock while it waits for the files
 	// to be released, and inspect keeps them open, so the two would deadlock.
-	lost, rotateEarly, found, err := s.inspect(&out, func(n int) error { return pace(ctx, n) })
+	seen, err := s.inspect(&out, func(n int) error { return pace(ctx, n) })
 	// An I/O error in two scrubs in a row may be a bad sector. Move on to a new file, because a
 	// commit that touches such a sector halts the store.
 	failed := errors.Is(err, syscall.EIO)
@@ -68,31 +68,35 @@ func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int)
 		return out, err
 	}
 
-	for _, c := range found {
+	for _, c := range seen.damage {
 		s.opts.Events(c)
 	}
-	out.Damaged = s.quarantineLost(lost)
-	if rotateEarly {
+	out.Damaged = s.quarantineLost(seen.lost)
+	if seen.rotateEarly {
 		out.Renewed = true
 		s.rotateEarly()
 	}
 	return out, nil
 }
 
-// inspect carries out a scrub without changing the Store's state. It returns the groups that have
-// lost entries, whether to rotate to a new file early, and all damage found. It also fills in the
-// counts and Refreshed of out.
-func (s *Store) inspect(
-	out *Scrubbed,
-	pace func(n int) error,
-) (lost []loss, rotateEarly bool, found []Corrupted, err error) {
+// inspection is what inspect has found.
+type inspection struct {
+	lost        []loss      // the groups that have lost entries
+	rotateEarly bool        // a new file would repair damage at the end of the log
+	damage      []Corrupted // all damage, harmless or not
+}
+
+// inspect carries out a scrub without changing the Store's state. It also fills in the counts and
+// Refreshed of out.
+func (s *Store) inspect(out *Scrubbed, pace func(n int) error) (inspection, error) {
 	frozen, err := s.freeze()
 	if err != nil {
-		return nil, false, nil, err
+		return inspection{}, err
 	}
 	defer frozen.release()
 
-	r := newReplay(s.opts.files, func(c Corrupted) { found = append(found, c) })
+	var seen inspection
+	r := newReplay(s.opts.files, func(c Corrupted) { seen.damage = append(seen.damage, c) })
 	defer r.close()
 	r.pace = func(n int) error {
 		out.Blobs++
@@ -101,17 +105,17 @@ func (s *Store) inspect(
 	}
 	for i := range frozen.segments {
 		if err := frozen.replay(r, i); err != nil {
-			return nil, false, nil, fmt.Errorf("scrub log: %w", err)
+			return inspection{}, fmt.Errorf("scrub log: %w", err)
 		}
 	}
 
-	lost, rotateEarly = frozen.findLosses(r)
+	seen.lost, seen.rotateEarly = frozen.findLosses(r)
 	// Compare the disk with the page cache only if there is nothing urgent to report. A report of
 	// damage must not wait for the comparison, or fail with it.
-	if len(lost) == 0 && !rotateEarly {
-		out.Refreshed, err = frozen.refresh(found, pace)
+	if len(seen.lost) == 0 && !seen.rotateEarly {
+		out.Refreshed, err = frozen.refresh(seen.damage, pace)
 	}
-	return lost, rotateEarly, found, err
+	return seen, err
 }
 
 // rotateEarly asks for a rotation although the current segment is not full. The housekeeper

@@ -12,6 +12,17 @@ import (
 // these. Numbers are in the machine's byte order.
 const MetaBytes = pageHeader + 64
 
+// These are the offsets of a meta page's fields, from the end of the page header. The magic is at
+// 0, and the checksum covers all fields before it.
+const (
+	metaVersionAt  = 4
+	metaPageSizeAt = 8
+	metaRootAt     = 16
+	metaPagesAt    = 40
+	metaTxAt       = 48
+	metaChecksumAt = 56
+)
+
 // ErrBadMeta means that a meta page is damaged, or that the file is no bbolt file.
 var ErrBadMeta = errors.New("magic or checksum differs")
 
@@ -33,14 +44,16 @@ func ReadMeta(r io.ReaderAt, off int64) (Meta, error) {
 	}
 	order := binary.NativeEndian
 	fields := page[pageHeader:]
-	// The checksum covers the 56 bytes before it.
 	sum := fnv.New64a()
-	sum.Write(fields[:56])
-	if order.Uint32(fields) != magic || order.Uint64(fields[56:]) != sum.Sum64() {
+	sum.Write(fields[:metaChecksumAt])
+	if order.Uint32(fields) != magic || order.Uint64(fields[metaChecksumAt:]) != sum.Sum64() {
 		return Meta{}, ErrBadMeta
 	}
 	return Meta{
-		Version: order.Uint32(fields[4:]), PageSize: int64(order.Uint32(fields[8:])),
-		Root: order.Uint64(fields[16:]), Pages: order.Uint64(fields[40:]), Tx: order.Uint64(fields[48:]),
+		Version:  order.Uint32(fields[metaVersionAt:]),
+		PageSize: int64(order.Uint32(fields[metaPageSizeAt:])),
+		Root:     order.Uint64(fields[metaRootAt:]),
+		Pages:    order.Uint64(fields[metaPagesAt:]),
+		Tx:       order.Uint64(fields[metaTxAt:]),
 	}, nil
 }

@@ -54,22 +54,28 @@ func (w *Walker) walk(pg Page, depth int) error {
 
 	var reuse []byte // the buffer of the previous child
 	for i := range pg.count {
-		e, err := pg.element(i)
-		var child Page
-		if err == nil {
-			child, err = pg.file.page(e.child, reuse)
-		}
-		if err == nil {
-			reuse = child.buf
-			err = w.walk(child, depth+1)
-		} else {
-			err = w.report(err)
-		}
+		child, err := pg.child(i, reuse)
 		if err != nil {
+			if err := w.report(err); err != nil {
+				return err
+			}
+			continue // Bad has accepted the damage, so skip this child
+		}
+		reuse = child.buf
+		if err := w.walk(child, depth+1); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// child reads the page that element i of the branch pg points to, into buf if that is large enough.
+func (pg *Page) child(i int, buf []byte) (Page, error) {
+	e, err := pg.element(i)
+	if err != nil {
+		return Page{}, err
+	}
+	return pg.file.page(e.child, buf)
 }
 
 // leaf visits each element of the leaf page pg, and passes damage to Bad.

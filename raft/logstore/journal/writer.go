@@ -140,6 +140,12 @@ func (w *Writer) Release(next uint64) {
 
 // allocate returns the offset for a record of n bytes: after the last record, or else at the start
 // of the file. It prefers growing the file to wrapping around.
+//
+// head is the end of the last record, and oldest the beginning of the oldest live one. The ring is
+// in one of two states, where # is live and . is free:
+//
+//	not wrapped:  |....oldest######head....|
+//	wrapped:      |######head....oldest####|
 func (w *Writer) allocate(n int64) (int64, error) {
 	head := w.cursor.End
 	oldest := w.size - BlockBytes // the offset of the oldest live record, or the usable end

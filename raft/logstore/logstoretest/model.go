@@ -206,32 +206,43 @@ func (m *Model) entries(u *wire.LogUpdate, g *modelGroup) {
 	g.last = u.Entries[len(u.Entries)-1].Index
 }
 
+// These are the roles that Model.membership draws for a node. The last three are those of an old
+// (Outgoing) voter, and occur only in a joint configuration.
+const (
+	roleVoter = iota
+	roleLearner
+	roleNoMember
+	roleStaysVoter
+	roleLeaves
+	roleDemoted
+
+	plainRoles = roleNoMember + 1
+	jointRoles = roleDemoted + 1
+)
+
 // membership returns a random, well-formed membership of the nodes 1 to 8.
 func (m *Model) membership(index wire.Index) wire.Membership {
 	var ms wire.Membership
 	ms.Index = index
-	// Node 1 always votes. Each other node gets a random role, a number below kinds: 0 is a voter,
-	// 1 a learner, and 2 no member. The roles 3 to 5 occur only in a joint configuration, in which
-	// the node is one of the old (Outgoing) voters. It then stays a voter (3), leaves (4), or
-	// becomes a learner (5).
-	kinds := 3
+	// Node 1 always votes. Each other node gets a random role, a number below kinds.
+	kinds := plainRoles
 	ms.Voters = []wire.NodeID{1}
 	if m.rng.IntN(2) == 0 {
-		kinds = 6 // a joint configuration
+		kinds = jointRoles
 	}
 
 	for id := wire.NodeID(2); id < 9; id++ {
 		switch m.rng.IntN(kinds) {
-		case 0:
+		case roleVoter:
 			ms.Voters = append(ms.Voters, id)
-		case 1:
+		case roleLearner:
 			ms.Learners = append(ms.Learners, id)
-		case 3:
+		case roleStaysVoter:
 			ms.Voters = append(ms.Voters, id)
 			ms.Outgoing = append(ms.Outgoing, id)
-		case 4:
+		case roleLeaves:
 			ms.Outgoing = append(ms.Outgoing, id)
-		case 5:
+		case roleDemoted:
 			ms.Outgoing = append(ms.Outgoing, id)
 			ms.Demoted = append(ms.Demoted, id)
 		}

@@ -278,23 +278,11 @@ func (c *Core) handleHeartbeatReply(m wire.Message) error {
 	}
 
 	f.Heard()
-	if m.Context > f.Round() {
-		// This is the follower's first answer to this read round. The follower is Late if a
-		// majority has already answered this round without it. Core.Spare treats heartbeats to late
-		// followers as probably not needed.
-		f.Late = m.Context <= c.quorumValue(m.Context, (*progress.Follower).Round)
-	}
-
-	f.AnsweredRound(m.Context)
+	c.recordReadRound(f, m.Context)
 	f.Regards(m.Index) // records the follower's commit index
 	c.confirmReads()
-	f.Unfit = m.DeclinesLeadership()
-	if f.Unfit && c.lead.transfer.to == m.From && !c.unfit {
-		// The target of the leadership transfer declines to lead (Unfit), and will not campaign.
-		// Give the transfer up. The exception is that this leader is unfit too: the target then
-		// campaigns all the same, so the transfer goes on.
-		c.lead.transfer = transfer{}
-	}
+	c.recordFitness(f, m.DeclinesLeadership())
+
 	// If a snapshot is being sent to the follower, its commit index may show that the snapshot has
 	// arrived.
 	if f.State() == progress.Snapshot && m.Index <= c.commit {
@@ -315,4 +303,26 @@ func (c *Core) handleHeartbeatReply(m wire.Message) error {
 	}
 	c.lead.sendPending = true
 	return nil
+}
+
+// recordReadRound records that f has answered the given read round.
+func (c *Core) recordReadRound(f *progress.Follower, round uint64) {
+	if round > f.Round() {
+		// This is the follower's first answer to this round. The follower is Late if a majority has
+		// already answered without it. Core.Spare treats heartbeats to late followers as probably
+		// not needed.
+		answeredByMajority := c.quorumValue(round, (*progress.Follower).Round)
+		f.Late = round <= answeredByMajority
+	}
+	f.AnsweredRound(round)
+}
+
+// recordFitness records whether f declines to lead. Such a follower will not campaign, so a
+// transfer of the leadership to it is given up. The exception is that this leader is unfit too: the
+// follower then campaigns all the same.
+func (c *Core) recordFitness(f *progress.Follower, declines bool) {
+	f.Unfit = declines
+	if declines && c.lead.transfer.to == f.Node() && !c.unfit {
+		c.lead.transfer = transfer{}
+	}
 }

@@ -190,25 +190,35 @@ func (c *Core) nextProbe(f *progress.Follower, m *wire.Message) error {
 	if m.Index == 0 {
 		return refuse(m, ErrMalformed, "refuses the beginning of the log")
 	}
-	// Search between lo and hi. lo is the last index at which the logs are known to agree, or the
-	// index just before this log's first entry if that is higher. The logs cannot agree beyond hi.
+	next, err := c.lastPossibleMatch(f, m)
+	if err != nil {
+		c.fail(err)
+		return nil
+	}
+	f.Refused(m.Index, next)
+	return nil
+}
+
+// lastPossibleMatch returns the highest index at which f's log may still agree with this one, given
+// the refusal m. An error means that this log cannot be trusted.
+func (c *Core) lastPossibleMatch(f *progress.Follower, m *wire.Message) (wire.Index, error) {
+	// lo is the last index at which the logs are known to agree, or the index just before this
+	// log's first entry if that is higher. The logs cannot agree beyond hi.
 	lo := max(f.Match(), c.log.first()-1)
 	hi := min(m.Hint, m.Index-1, c.log.last())
-	candidate := lo
-	if hi > lo {
-		at, _, err := c.log.lastWithTermAtMost(lo, hi, m.HintTerm)
-		switch {
-		case err == nil:
-			candidate = at
-		case !isBenignReadError(err):
-			c.fail(err)
-			return nil
-		}
-	} else if hi < lo {
-		candidate = hi // before the log's start: the next probe finds that a snapshot is needed
+	if hi <= lo {
+		// If hi lies before the log's start, the next probe finds that a snapshot is needed.
+		return hi, nil
 	}
-	f.Refused(m.Index, candidate)
-	return nil
+
+	at, _, err := c.log.lastWithTermAtMost(lo, hi, m.HintTerm)
+	switch {
+	case err == nil:
+		return at, nil
+	case isBenignReadError(err):
+		return lo, nil
+	}
+	return 0, err
 }
 
 // caughtUp reports whether f is a learner that is ready to become a voter. It must hold nearly the

@@ -42,32 +42,39 @@ type rescue struct {
 // so far that the survivors are a majority. The caller must not modify the arguments afterwards.
 func (c *Core) Rescue(survivors []wire.NodeID, first []byte) {
 	c.Wake()
-	switch {
-	case c.err != nil, !slices.Contains(survivors, c.self), c.term >= wire.MaxNumber-rescueTermLeap:
-		// This replica has failed, is not a survivor, or cannot raise its term far enough.
-	case c.rescue != nil && slices.Equal(c.rescue.survivors, survivors):
-		// The same rescue is in progress.
-	case c.role != Leader && c.leaderAlive(), !c.mayRescue():
-		// Another leader is alive, or this replica cannot campaign at the moment. The caller
-		// tries again.
-	default:
-		// Raise the term by a lot. The lost nodes may have written entries in the next terms, and
-		// one index and term must never name two different entries.
-		c.setTermAndVote(c.term+rescueTermLeap, c.self)
-		c.setRole(Candidate, wire.NoNode)
-		c.rescue = &rescue{survivors: survivors, firstEntryData: first}
-		// This replica's own vote counts only once it is durable. Writes to the disk are numbered
-		// by tokens, and the next one will store the vote.
-		c.votes.ownVoteToken = c.persist.issued + 1
-		m := c.voteRequest(wire.MsgVote)
-		// Mark the request as a transfer of the leadership does. A survivor then answers it even if
-		// it hears a leader.
-		m.Context = transferContext
-		for _, n := range survivors {
-			if n != c.self {
-				m.To = n
-				c.send(m)
-			}
+	termCanLeap := c.term < wire.MaxNumber-rescueTermLeap
+	if c.err != nil || !slices.Contains(survivors, c.self) || !termCanLeap {
+		return
+	}
+	if c.rescue != nil && slices.Equal(c.rescue.survivors, survivors) {
+		return // the same rescue is in progress
+	}
+	hearsOtherLeader := c.role != Leader && c.leaderAlive()
+	if hearsOtherLeader || !c.mayRescue() {
+		return // the caller tries again
+	}
+	c.campaignForRescue(survivors, first)
+}
+
+// campaignForRescue makes this replica the candidate of a rescue, and asks the survivors for votes.
+func (c *Core) campaignForRescue(survivors []wire.NodeID, first []byte) {
+	// Raise the term by a lot. The lost nodes may have written entries in the next terms, and one
+	// index and term must never name two different entries.
+	c.setTermAndVote(c.term+rescueTermLeap, c.self)
+	c.setRole(Candidate, wire.NoNode)
+	c.rescue = &rescue{survivors: survivors, firstEntryData: first}
+	// This replica's own vote counts only once it is durable. Writes to the disk are numbered by
+	// tokens, and the next one will store the vote.
+	c.votes.ownVoteToken = c.persist.issued + 1
+
+	m := c.voteRequest(wire.MsgVote)
+	// Mark the request as a transfer of the leadership does. A survivor then answers it even if it
+	// hears a leader.
+	m.Context = transferContext
+	for _, n := range survivors {
+		if n != c.self {
+			m.To = n
+			c.send(m)
 		}
 	}
 }

@@ -115,14 +115,17 @@ func (c *Core) validateMessage(m *wire.Message) error {
 		return refuse(m, ErrMalformed, "number out of range")
 	case len(m.Entries) > 0 && m.Type != wire.MsgAppend:
 		return refuse(m, ErrMalformed, "entries outside an append")
-	case m.Type == wire.MsgAppend && (m.LogTerm > m.Term || (m.Index == 0) != (m.LogTerm == 0)):
-		// Index and LogTerm describe the entry before the appended ones. Its term cannot exceed the
-		// sender's. At the start of the log there is no such entry, and both are 0.
+	case m.Type == wire.MsgAppend && !previousEntryPossible(m):
 		return refuse(m, ErrMalformed, "previous entry impossible")
 	case m.Type == wire.MsgSnapshot && (m.Index == 0 || m.LogTerm == 0 || m.LogTerm > m.Term):
 		return refuse(m, ErrMalformed, "snapshot impossible")
 	}
+	return validateEntries(m)
+}
 
+// validateEntries checks that the entries of m follow each other without a gap, and that their
+// terms neither fall nor exceed the sender's.
+func validateEntries(m *wire.Message) error {
 	prev, term := m.Index, m.LogTerm
 	for i := range m.Entries {
 		e := &m.Entries[i]
@@ -134,6 +137,15 @@ func (c *Core) validateMessage(m *wire.Message) error {
 		prev, term = e.Index, e.Term
 	}
 	return nil
+}
+
+// previousEntryPossible reports whether Index and LogTerm of the append m can describe the entry
+// before the appended ones.
+func previousEntryPossible(m *wire.Message) bool {
+	if m.Index == 0 {
+		return m.LogTerm == 0 // no entry precedes the start of the log
+	}
+	return m.LogTerm != 0 && m.LogTerm <= m.Term
 }
 
 // stepHigherTerm handles a message whose term is higher than ours. Most such messages make this

@@ -41,20 +41,20 @@ func (c *Core) LeaderDied(peer wire.NodeID) { c.expedite(peer) }
 // It then joins the expedited election after the loss of any voter, because it may be the only
 // replica that can win.
 func (c *Core) expedite(peer wire.NodeID) (restarted bool) {
-	switch {
-	case c.err != nil, c.role == Leader, c.rescue != nil, peer == wire.NoNode:
-		// A stopped core and a leader do nothing. Nor does a replica in a rescue, the recovery of a
-		// group that has lost its majority, which has an election of its own (rescue.go).
+	// A rescue, the recovery of a group that has lost its majority, has an election of its own.
+	if c.err != nil || c.role == Leader || c.rescue != nil || peer == wire.NoNode {
 		return false
-	case c.role == Follower && c.leader == peer:
-		// The leader is lost. Forget it, which restarts the election timer, and go on below.
+	}
+	lostLeader := c.role == Follower && c.leader == peer
+	lostVoterInCampaign := c.role != Follower && c.membership.IsVoter(peer)
+	if !lostLeader && !lostVoterInCampaign {
+		return false
+	}
+
+	if lostLeader {
+		// Forget the leader, which restarts the election timer.
 		c.becomeFollower(c.term, wire.NoNode)
 		restarted = true
-	case c.role == Follower, !c.membership.IsVoter(peer):
-		// peer was not the leader: either this replica is a follower that does not follow peer, or
-		// peer is no voter. A candidate or pre-candidate that has lost a voter matches no case, and
-		// goes on below.
-		return false
 	}
 	// A replica that may not lead, or that avoids the leadership (unfit), does not campaign. Having
 	// forgotten its leader, it will grant votes to the others.

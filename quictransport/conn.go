@@ -124,25 +124,7 @@ func newConn(t *Transport, qc *quic.Conn, peer wire.NodeID, dialed bool) *conn {
 // does not arrive in time, or if fail is called. It returns when the connection and all those
 // goroutines have ended.
 func (c *conn) run() {
-	if c.t.banError(c.peer) != nil {
-		// Send a banned peer no preface, and only read its lanes, so that it can be told of the
-		// ban. The peer might refuse our preface, for example if this node has got a new data
-		// directory since the ban. It would then never learn that it is banned.
-		c.wg.Go(c.acceptLanes)
-	} else if err := c.openLanes(); err != nil {
-		// Start no readers: they would answer the peer on streams that do not exist.
-		c.fail(ReasonOverload, err.Error())
-	} else {
-		c.wg.Go(c.acceptLanes)
-		c.wg.Go(c.acceptSnapshots)
-		for i := range c.appends.lanes {
-			c.wg.Go(func() { c.writeAppends(i) })
-		}
-		c.wg.Go(c.writeForwards)
-		c.wg.Go(c.writeTails)
-		c.wg.Go(c.probeSuspectedPeer)
-	}
-
+	c.startLanes()
 	prefaceTimer := time.AfterFunc(prefaceTimeout, func() {
 		if !c.isEstablished() {
 			c.fail(ReasonBadFrame, "no preface in time")
@@ -163,6 +145,31 @@ func (c *conn) run() {
 	c.wg.Wait()
 	// Cancel the peer's forwarded requests that are still pending, whatever their deadlines.
 	c.expireInbound(math.MaxInt64, context.Canceled)
+}
+
+// startLanes opens this side's lanes, and starts the goroutines of the connection.
+func (c *conn) startLanes() {
+	if c.t.banError(c.peer) != nil {
+		// Send a banned peer no preface, and only read its lanes, so that it can be told of the
+		// ban. The peer might refuse our preface, for example if this node has got a new data
+		// directory since the ban. It would then never learn that it is banned.
+		c.wg.Go(c.acceptLanes)
+		return
+	}
+	if err := c.openLanes(); err != nil {
+		// Start no readers: they would answer the peer on streams that do not exist.
+		c.fail(ReasonOverload, err.Error())
+		return
+	}
+
+	c.wg.Go(c.acceptLanes)
+	c.wg.Go(c.acceptSnapshots)
+	for i := range c.appends.lanes {
+		c.wg.Go(func() { c.writeAppends(i) })
+	}
+	c.wg.Go(c.writeForwards)
+	c.wg.Go(c.writeTails)
+	c.wg.Go(c.probeSuspectedPeer)
 }
 
 // fail asks run to close the connection. It does not block; the first call decides.
@@ -232,25 +239,33 @@ func (c *conn) checkHealth(now clock) {
 		c.fail(ReasonSilence, fmt.Sprintf("nothing heard for %v", limits.Silence))
 		return
 	}
-	if since := c.refusedSince.Load(); since != 0 && now.since(clock(since)) > max(staleEpochTimeout, limits.Silence) {
+	refusedSince := clock(c.refusedSince.Load())
+	if refusedSince != never && now.since(refusedSince) > max(staleEpochTimeout, limits.Silence) {
 		c.fail(ReasonStaleEpoch, "it keeps sending frames of a stale epoch")
 		return
 	}
 
 	c.expireInbound(now, context.DeadlineExceeded)
 	timeout := max(stallTimeout, limits.Silence)
-	stalledBefore := now - clock(timeout)
-	// A lane is stuck if its current write began before stalledBefore.
-	stuck := c.forward.stall.stuck(stalledBefore)
-	for i := range c.appends.lanes {
-		stuck = stuck || c.appends.lanes[i].stall.stuck(stalledBefore)
-	}
-	if stuck {
+	if c.hasWriteOlderThan(now - clock(timeout)) {
 		c.fail(ReasonOverload, fmt.Sprintf("a lane made no progress for %v", timeout))
 		return
 	}
 	c.updateLossy(now)
 	_ = c.beacon() // this fails if the lane is full, and its frames then serve as beacons
+}
+
+// hasWriteOlderThan reports whether some lane is still in a write that began before limit.
+func (c *conn) hasWriteOlderThan(limit clock) bool {
+	if c.forward.stall.stuck(limit) {
+		return true
+	}
+	for i := range c.appends.lanes {
+		if c.appends.lanes[i].stall.stuck(limit) {
+			return true
+		}
+	}
+	return false
 }
 
 // peerError builds the error of a request to this connection's peer.

@@ -117,20 +117,29 @@ func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 		if errors.Is(err, errConnected) {
 			continue
 		}
-		// After a successful dial, wait until the connection is put to use or ends.
 		if err == nil {
-			select {
-			case <-c.ready:
-			case <-c.ctx.Done(): // the connection's own cleanup reports why it ended
-			case <-ctx.Done():
-			}
+			c.awaitUseOrEnd(ctx)
 		} else {
-			p.t.counters.dialsFailed.Add(1)
-			if p.recordFailure(err) {
-				p.t.emit(Event{Kind: EventDialFailed, Peer: p.id, Addr: addr, Err: err})
-			}
+			p.reportFailedDial(addr, err)
 		}
 		backoff = p.t.nextBackoff(backoff)
+	}
+}
+
+// awaitUseOrEnd waits until a dialled connection is put to use or ends, or until ctx ends.
+func (c *conn) awaitUseOrEnd(ctx context.Context) {
+	select {
+	case <-c.ready:
+	case <-c.ctx.Done(): // the connection's own cleanup reports why it ended
+	case <-ctx.Done():
+	}
+}
+
+// reportFailedDial counts a failed dial, and emits an event unless the error is a repeated one.
+func (p *peer) reportFailedDial(addr string, err error) {
+	p.t.counters.dialsFailed.Add(1)
+	if p.recordFailure(err) {
+		p.t.emit(Event{Kind: EventDialFailed, Peer: p.id, Addr: addr, Err: err})
 	}
 }
 

@@ -93,15 +93,14 @@ func (c *conn) queueRequest(ctx context.Context, body []byte) (uint64, *call, er
 	defer lane.mu.Unlock()
 	item := framing.Item{Kind: framing.ItemRequest, Number: timeoutMillis, Body: body}
 	switch {
-	case lane.calls == nil:
+	case lane.calls == nil: // the connection has ended
 		return 0, nil, c.unreachable()
-	case len(lane.calls) >= limits.Forwards, lane.callBytes > 0 && lane.callBytes+len(body) > limits.ForwardBytes:
-		// Too many requests, or too many bytes of them, await a reply. Here and below, a single
-		// request may exceed the byte limit if nothing else counts against that limit.
+	case len(lane.calls) >= limits.Forwards, exceedsLimit(lane.callBytes, len(body), limits.ForwardBytes):
+		// Too many requests, or too many bytes of them, await a reply.
 		c.t.counters.lanes[framing.LaneForward].dropped.Add(1)
 		return 0, nil, c.peerError(wire.CodeOverloaded, "%d requests of %d bytes are under way",
 			len(lane.calls), lane.callBytes)
-	case lane.queuedBytes > 0 && lane.queuedBytes+item.Size() > limits.LaneBytes:
+	case exceedsLimit(lane.queuedBytes, item.Size(), limits.LaneBytes):
 		// Too many bytes wait for the writer.
 		c.t.counters.lanes[framing.LaneForward].dropped.Add(1)
 		return 0, nil, c.overloaded("forward lane")
@@ -117,6 +116,10 @@ func (c *conn) queueRequest(ctx context.Context, body []byte) (uint64, *call, er
 	lane.add(item)
 	return item.ID, pending, nil
 }
+
+// exceedsLimit reports whether adding more bytes to the used ones would pass limit. While nothing
+// is used, any size is allowed, since a large item could otherwise never be sent.
+func exceedsLimit(used, more, limit int) bool { return used > 0 && used+more > limit }
 
 // add queues one item, and wakes the writer. The caller holds l.mu.
 func (l *forwardLane) add(it framing.Item) {

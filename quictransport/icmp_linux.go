@@ -110,7 +110,8 @@ func withICMPErrors(conn net.PacketConn, closed func(netip.AddrPort)) net.Packet
 // have caused.
 func (s *icmpSocket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 	// unexplained counts the consecutive failed reads for which no ICMP report was found.
-	for unexplained := 0; ; {
+	unexplained := 0
+	for {
 		before := s.reports.Load()
 		n, err := s.batches.ReadBatch(ms, flags)
 		switch {
@@ -120,11 +121,11 @@ func (s *icmpSocket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 			s.drainErrorQueue()
 			if s.reports.Load() != before {
 				unexplained = 0
-			} else {
-				unexplained++
-				if unexplained > maxUnexplained {
-					return n, err // the read itself fails, for example by a security policy
-				}
+				continue
+			}
+			unexplained++
+			if unexplained > maxUnexplained {
+				return n, err // the read itself fails, for example by a security policy
 			}
 		case strings.HasSuffix(err.Error(), "not pollable"):
 			// If a report comes while the send buffer is full, Go's poller refuses reads until the

@@ -60,23 +60,12 @@ func (t *Transport) admitJoiner(qc *quic.Conn, state tls.ConnectionState) *Close
 
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	same, limit := 0, maxConnsPerNode // joiners with the same name, and their limit
-	if from.anonymous() {
-		limit = maxAnonymousJoiners
-	}
-
-	for _, j := range t.joiners {
-		if j.Name == from.Name {
-			same++
-		}
-	}
-
 	switch {
 	case t.closing:
 		return &CloseError{Reason: ReasonShutdown, Text: "node is stopping"}
 	case t.cfg.Join == nil:
 		return &CloseError{Reason: ReasonRefused, Text: "this node does not accept joins"}
-	case len(t.joiners) >= maxJoiners, same >= limit:
+	case !t.hasRoomForJoinerLocked(from):
 		return &CloseError{Reason: ReasonOverload, Text: "too many nodes are joining"}
 	}
 
@@ -88,6 +77,22 @@ func (t *Transport) admitJoiner(qc *quic.Conn, state tls.ConnectionState) *Close
 		t.mu.Unlock()
 	})
 	return nil
+}
+
+// hasRoomForJoinerLocked reports whether one more join fits within the limit on all joiners, and
+// within that on joiners with from's name. All anonymous joiners count as one name. mu is held.
+func (t *Transport) hasRoomForJoinerLocked(from Joiner) bool {
+	limit := maxConnsPerNode
+	if from.anonymous() {
+		limit = maxAnonymousJoiners
+	}
+	sameName := 0
+	for _, j := range t.joiners {
+		if j.Name == from.Name {
+			sameName++
+		}
+	}
+	return len(t.joiners) < maxJoiners && sameName < limit
 }
 
 // serveJoin reads one request, answers it and waits until the joiner has disconnected. If this side

@@ -281,14 +281,17 @@ func (t *Transport) validateLocked(c *conn) error {
 //   - If one side dialled both, the newer wins, because that side has abandoned the older.
 func (t *Transport) refuseDuplicate(old, c *conn) string {
 	current, candidate := old.peerPreface, c.peerPreface
+	sameProcess := candidate.Boot == current.Boot
+	eachSideDialedOne := old.dialedByUs != c.dialedByUs
+	weAreLower := t.cfg.Self < c.peer
+	dialedByHigher := c.dialedByUs != weAreLower
 	switch {
 	case candidate.Incarnation < current.Incarnation:
 		return fmt.Sprintf("incarnation %d, but incarnation %d is connected",
 			candidate.Incarnation, current.Incarnation)
-	case candidate.Incarnation == current.Incarnation && candidate.Boot != current.Boot:
+	case candidate.Incarnation == current.Incarnation && !sameProcess:
 		return "another process with the same identity is connected: was the data directory copied?"
-	case candidate.Boot == current.Boot && old.dialedByUs != c.dialedByUs && c.dialedByUs != (t.cfg.Self < c.peer):
-		// Each side has dialled one of the two, and c is the one that the higher id has dialled.
+	case sameProcess && eachSideDialedOne && dialedByHigher:
 		return "the connection dialled by the lower node id is kept"
 	}
 	return ""
@@ -302,25 +305,37 @@ func (t *Transport) drop(c *conn, end *CloseError) {
 	}
 	t.counters.closed[end.Reason].Add(1)
 	t.mu.Lock()
-	p := t.peers[c.peer]
-	// Choose the event. The end of an established connection is always reported, and a failure to
-	// establish one only if the throttle on repeated errors allows it.
-	kind, report := EventRefused, true
+	kind, report := t.eventForEndLocked(c, end)
+	t.removeConnLocked(c, end)
+	t.mu.Unlock()
+	if report {
+		c.emit(kind, end)
+	}
+}
+
+// eventForEndLocked chooses the event for the end of c, and whether to emit it; mu is held. The end
+// of an established connection is always reported. A failure to establish one is reported only if
+// the throttle on repeated errors allows it.
+func (t *Transport) eventForEndLocked(c *conn, end *CloseError) (kind EventKind, report bool) {
 	if c.isEstablished() {
-		kind = EventClosed
 		if time.Since(c.establishedAt) >= t.limits.Silence {
 			// The connection has lasted, so report earlier errors again if they recur.
 			delete(t.errorThrottles, c.peer)
 		}
-	} else {
-		if c.dialedByUs && !end.Reason.sendable() {
-			// The peer did not refuse: it is starting or gone.
-			kind = EventDialFailed
-		}
-		report = t.shouldReportLocked(c.peer, end)
+		return EventClosed, true
 	}
 
-	// Forget the connection. If it was the one in use, the peer is down.
+	kind = EventRefused
+	if c.dialedByUs && !end.Reason.sendable() {
+		// The peer did not refuse: it is starting or gone.
+		kind = EventDialFailed
+	}
+	return kind, t.shouldReportLocked(c.peer, end)
+}
+
+// removeConnLocked forgets the ended connection c; mu is held. If c was in use, the peer is down.
+func (t *Transport) removeConnLocked(c *conn, end *CloseError) {
+	p := t.peers[c.peer]
 	p.conns = slices.DeleteFunc(p.conns, func(o *conn) bool { return o == c })
 	if p.conn == c {
 		p.conn = nil
@@ -336,10 +351,6 @@ func (t *Transport) drop(c *conn, end *CloseError) {
 
 	syncutil.Notify(p.wake)
 	t.forgetIfUnusedLocked(p)
-	t.mu.Unlock()
-	if report {
-		c.emit(kind, end)
-	}
 }
 
 // publishRoutesLocked replaces t.routes with the connections that are in use; mu is held.
@@ -358,7 +369,9 @@ func (t *Transport) publishRoutesLocked() {
 func (t *Transport) notifyGoodbye(c *conn) {
 	t.mu.Lock()
 	p := t.peers[c.peer]
-	report := !c.goodbye.Swap(true) && !t.closing && p != nil && p.conn == c
+	alreadyHeard := c.goodbye.Swap(true)
+	inUse := p != nil && p.conn == c
+	report := !alreadyHeard && inUse && !t.closing
 	if report {
 		t.notifyLocked(p.id, wire.PeerGoodbye)
 	}

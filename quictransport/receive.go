@@ -238,14 +238,9 @@ func (l *laneReader) serve() error {
 
 		l.seq++
 		if l.kind == framing.LaneControl && l.seq == 1 {
-			if err := l.c.t.establish(l.c); err != nil {
+			if err := l.c.becomeReady(); err != nil {
 				return err
 			}
-			// Record which process of the peer this is (starts.go). Its count of log commits comes
-			// later in a notice, hence the 0.
-			l.c.recordStart(0)
-			l.c.emit(EventConnected, nil)
-			close(l.c.ready)
 		}
 
 		l.c.markAlive()
@@ -255,6 +250,20 @@ func (l *laneReader) serve() error {
 			return err
 		}
 	}
+}
+
+// becomeReady puts the connection to use, and lets its other lanes be read.
+func (c *conn) becomeReady() error {
+	if err := c.t.establish(c); err != nil {
+		return err
+	}
+	// Record which process of the peer this is (starts.go). Its count of log commits comes later,
+	// in a notice.
+	const commitsSoFar = 0
+	c.recordStart(commitsSoFar)
+	c.emit(EventConnected, nil)
+	close(c.ready)
+	return nil
 }
 
 // handleFrame handles one frame. It checks the frame's epochs against the fence before it decodes

@@ -2,7 +2,6 @@ package quictransport
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"fmt"
 	"sync/atomic"
@@ -108,9 +107,8 @@ func (c *conn) serve(item framing.Item) error {
 	req := &inboundRequest{c: c, id: item.ID, bytes: len(item.Body)}
 	lane.mu.Lock()
 	_, duplicate := lane.serving[item.ID]
-	// A single request may exceed the byte limit if no other is being served.
 	full := len(lane.serving) >= limits.Forwards ||
-		(lane.servingBytes > 0 && lane.servingBytes+req.bytes > limits.ForwardBytes)
+		exceedsLimit(lane.servingBytes, req.bytes, limits.ForwardBytes)
 	if !duplicate && !full {
 		lane.serving[item.ID] = req
 		lane.servingBytes += req.bytes
@@ -144,7 +142,11 @@ func (req *inboundRequest) start(request []byte, timeout time.Duration) {
 			// request early.
 			now := time.Since(c.t.created)
 			// The request expires after its timeout, and after maxAsyncForwardTime at the latest.
-			req.expires.Store(int64(now + min(cmp.Or(timeout, maxAsyncForwardTime), maxAsyncForwardTime)))
+			lifetime := maxAsyncForwardTime
+			if timeout != 0 {
+				lifetime = min(timeout, maxAsyncForwardTime)
+			}
+			req.expires.Store(int64(now + lifetime))
 			return
 		}
 	}
@@ -210,7 +212,7 @@ func (c *conn) respond(id uint64, reply []byte, err error) {
 	defer lane.mu.Unlock()
 	// A reply that would take the queue over the lane's limit is replaced by a short error, unless
 	// the queue is empty.
-	if err == nil && lane.queuedBytes > 0 && lane.queuedBytes+item.Size() > c.t.limits.LaneBytes {
+	if err == nil && exceedsLimit(lane.queuedBytes, item.Size(), c.t.limits.LaneBytes) {
 		c.t.counters.lanes[framing.LaneForward].dropped.Add(1)
 		err = &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "done, but there is no room for the reply"}
 	}

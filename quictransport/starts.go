@@ -60,11 +60,12 @@ func (t *Transport) Withdraw(why string) (dialed <-chan struct{}) {
 // is recognized by its incarnation, which is no higher than one that this node has seen from the
 // newer program. A peer that was merely downgraded passes, because its incarnation goes on rising.
 func (c *conn) refuseOlderImage(p *framing.Preface) error {
-	// seen is the latest start of the peer that this node knows of. The peer is accepted in each of
-	// these cases, in the order of the condition: it keeps a record and so checks itself, no start
-	// of it is known, it has another data directory, or its incarnation has risen.
-	seen := c.preface.Seen
-	if p.KeepsStarts || seen.Incarnation == 0 || p.Generation != seen.Generation || p.Incarnation > seen.Incarnation {
+	if p.KeepsStarts {
+		return nil // the peer checks itself
+	}
+	seen := c.preface.Seen // the latest start of the peer that this node knows of
+	knowsDirectory := seen.Incarnation != 0 && p.Generation == seen.Generation
+	if !knowsDirectory || p.Incarnation > seen.Incarnation {
 		return nil
 	}
 	return &CloseError{Reason: ReasonGeneration, Text: fmt.Sprintf(

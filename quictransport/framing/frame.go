@@ -33,12 +33,18 @@ var ErrBadFrame = errors.New("bad frame")
 //	14      uint64: the applied epoch
 //	23      array32: the number of elements
 //
-// The elements follow, and after them the notice. The code writes these offsets relative to the end
-// of the length: LengthBytes+10 is offset 14.
+// The elements follow, and after them the notice.
 const (
 	// LengthBytes is the size of a frame's length prefix.
 	LengthBytes = byteio.FrameHeaderBytes
-	headBytes   = LengthBytes + 1 + 9 + 9 + 5
+
+	// These are the offsets in the table above. Each is that of an item's type byte, and the value
+	// follows it.
+	arrayAt    = LengthBytes
+	observedAt = arrayAt + 1
+	appliedAt  = observedAt + 1 + 8
+	countAt    = appliedAt + 1 + 8
+	headBytes  = countAt + 1 + 4
 
 	// MessagePack's type codes.
 	codeArray3  = 0x93
@@ -50,16 +56,16 @@ const (
 // appendHead appends a head with space for the stamp, the count and the length.
 func appendHead(dst []byte) []byte {
 	var head [headBytes]byte
-	head[LengthBytes] = codeArray3
-	head[LengthBytes+1] = codeUint64
-	head[LengthBytes+10] = codeUint64
-	head[LengthBytes+19] = codeArray32
+	head[arrayAt] = codeArray3
+	head[observedAt] = codeUint64
+	head[appliedAt] = codeUint64
+	head[countAt] = codeArray32
 	return append(dst, head[:]...)
 }
 
 // setCount writes the number of elements into the head of frame.
 func setCount(frame []byte, n int) {
-	binary.BigEndian.PutUint32(frame[LengthBytes+20:], uint32(n))
+	binary.BigEndian.PutUint32(frame[countAt+1:], uint32(n))
 }
 
 // seal writes the epochs and the length into a filled frame. It is the last step before the frame
@@ -72,8 +78,8 @@ func seal(frame []byte, s epoch.Stamp) {
 	)
 	assert.That(s.Applied <= s.Observed, "stamp with applied %d above observed %d", s.Applied, s.Observed)
 	byteio.SetFrameLength(frame)
-	binary.BigEndian.PutUint64(frame[LengthBytes+2:], uint64(s.Observed))
-	binary.BigEndian.PutUint64(frame[LengthBytes+11:], uint64(s.Applied))
+	binary.BigEndian.PutUint64(frame[observedAt+1:], uint64(s.Observed))
+	binary.BigEndian.PutUint64(frame[appliedAt+1:], uint64(s.Applied))
 }
 
 // ReadHead reads a frame's stamp, and whether a notice follows the elements. The caller must not

@@ -24,6 +24,9 @@ var prefaceMagic = [4]byte{'F', 'L', 'P', 1}
 const (
 	minPrefaceFields     = 10
 	fieldsWithoutProfile = 11 // up to and including Registration
+	fieldsWithProfile    = 12
+	fieldsWithUpgraded   = 13
+	fieldsWithLevel      = 14
 )
 
 // Preface is the first thing that a node writes on each stream to a peer. It identifies the node,
@@ -87,17 +90,8 @@ func (p *Preface) Append(dst []byte) []byte {
 	dst = append(dst, prefaceMagic[:]...)
 	lengthAt := len(dst)
 	dst = append(dst, 0, 0) // the length, which is filled in at the end
-	fields := fieldsWithoutProfile
-	if p.Profile != (Profile{}) {
-		fields++
-	}
-	if p.Profile.Upgraded {
-		fields++
-	}
-	if p.Profile.Upgraded && p.Profile.Level != 0 {
-		fields++
-	}
 
+	fields := p.fieldCount()
 	dst = wire.AppendArray(dst, fields)
 	dst = wire.AppendBytes(dst, p.Cluster[:])
 	dst = wire.AppendUint(dst, uint64(p.Node))
@@ -117,20 +111,32 @@ func (p *Preface) Append(dst []byte) []byte {
 	dst = wire.AppendArray(dst, 2)
 	dst = wire.AppendUint(dst, uint64(p.Registration.Applied))
 	dst = wire.AppendUint(dst, uint64(p.Registration.Peer))
-	if fields > fieldsWithoutProfile {
+	if fields >= fieldsWithProfile {
 		dst = wire.AppendArray(dst, 2)
 		dst = wire.AppendBool(dst, p.Profile.Keyspaces)
 		dst = wire.AppendString(dst, p.Profile.EtcdAddr)
 	}
-	if p.Profile.Upgraded {
+	if fields >= fieldsWithUpgraded {
 		dst = wire.AppendBool(dst, true)
 	}
-	if fields > fieldsWithoutProfile+2 {
-		// This is field 14, which was counted above only if it is to be sent.
+	if fields >= fieldsWithLevel {
 		dst = wire.AppendUint(dst, uint64(p.Profile.Level))
 	}
 	binary.BigEndian.PutUint16(dst[lengthAt:], uint16(len(dst)-lengthAt-2))
 	return dst
+}
+
+// fieldCount returns how many fields the encoding of p has.
+func (p *Preface) fieldCount() int {
+	switch {
+	case p.Profile == (Profile{}):
+		return fieldsWithoutProfile
+	case !p.Profile.Upgraded:
+		return fieldsWithProfile
+	case p.Profile.Level == 0:
+		return fieldsWithUpgraded
+	}
+	return fieldsWithLevel
 }
 
 // ReadPreface reads one preface from r, and nothing beyond it. An error wraps either ErrBadFrame or
@@ -194,14 +200,14 @@ func parsePreface(body []byte) (Preface, error) {
 		r.Array(2)
 		p.Registration = wire.Registration{Applied: wire.Index(r.Uint()), Peer: wire.Generation(r.Uint())}
 	}
-	if fields > fieldsWithoutProfile {
+	if fields >= fieldsWithProfile {
 		r.Array(2)
 		p.Profile = Profile{Keyspaces: r.Bool(), EtcdAddr: r.String(MaxEtcdAddr)}
 	}
-	if fields > fieldsWithoutProfile+1 {
+	if fields >= fieldsWithUpgraded {
 		p.Profile.Upgraded = r.Bool()
 	}
-	if fields > fieldsWithoutProfile+2 && p.Profile.Upgraded {
+	if fields >= fieldsWithLevel && p.Profile.Upgraded {
 		p.Profile.Level = uint8(r.UintMax(0xff))
 	}
 

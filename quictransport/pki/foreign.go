@@ -54,16 +54,25 @@ func ParseAuthorities(file []byte) (cas []*x509.Certificate, skipped []error, er
 // CheckAuthority returns an error if c may not sign certificates or has expired. A CA that is not
 // valid yet passes, so that it can be trusted ahead of a rotation.
 func CheckAuthority(c *x509.Certificate) error {
-	switch e, failed := errors.AsType[*Error](checkCA(c, "")); {
-	case c.Version < 3 && !bytes.Equal(c.RawSubject, c.RawIssuer):
-		// Refuse c, with the error below. Before version 3 of X.509, a certificate cannot be marked
-		// as a CA, so checkCA accepts them all. Only a self-signed one should count, because
-		// openssl also makes client certificates of those versions.
+	// Before version 3 of X.509, a certificate cannot be marked as a CA, so checkCA accepts them
+	// all. Only a self-signed one should count, because openssl also makes client certificates of
+	// those versions.
+	selfSigned := bytes.Equal(c.RawSubject, c.RawIssuer)
+	if c.Version < 3 && !selfSigned {
+		return notAuthorityError(c)
+	}
+
+	e, failed := errors.AsType[*Error](checkCA(c, ""))
+	switch {
 	case !failed || e.Fault == FaultNotYetValid:
 		return nil
 	case e.Fault == FaultExpired:
 		return fmt.Errorf("the certificate of %q expired %s", c.Subject, e.Detail)
 	}
+	return notAuthorityError(c)
+}
+
+func notAuthorityError(c *x509.Certificate) error {
 	return fmt.Errorf("the certificate of %q is not a CA certificate: use that of its issuer, %q", c.Subject, c.Issuer)
 }
 
@@ -161,13 +170,7 @@ func readKeyPair(certFile, keyFile, side string, usage x509.ExtKeyUsage) (*tls.C
 		return nil, err
 	}
 
-	serves := func(u x509.ExtKeyUsage) bool { return u == usage || u == x509.ExtKeyUsageAny }
-	// A client certificate with restricted rights has restrictedUsage in place of clientAuth.
-	restricted := usage == x509.ExtKeyUsageClientAuth &&
-		slices.ContainsFunc(leaf.UnknownExtKeyUsage, restrictedUsage.Equal)
-		// A certificate that lists no extended key usage may be used for anything.
-	limitsUsage := len(leaf.ExtKeyUsage)+len(leaf.UnknownExtKeyUsage) > 0
-	if limitsUsage && !restricted && !slices.ContainsFunc(leaf.ExtKeyUsage, serves) {
+	if !allowsUsage(leaf, usage) {
 		return nil, &Error{
 			Fault:  FaultWrongRole,
 			Path:   certFile,
@@ -180,4 +183,18 @@ func readKeyPair(certFile, keyFile, side string, usage x509.ExtKeyUsage) (*tls.C
 		cert.Certificate = append(cert.Certificate, c.Raw)
 	}
 	return cert, nil
+}
+
+// allowsUsage reports whether the extended key usages of c include usage.
+func allowsUsage(c *x509.Certificate, usage x509.ExtKeyUsage) bool {
+	// A certificate that lists no extended key usage may be used for anything.
+	if len(c.ExtKeyUsage) == 0 && len(c.UnknownExtKeyUsage) == 0 {
+		return true
+	}
+	// A client certificate with restricted rights has restrictedUsage in place of clientAuth.
+	restricted := slices.ContainsFunc(c.UnknownExtKeyUsage, restrictedUsage.Equal)
+	if restricted && usage == x509.ExtKeyUsageClientAuth {
+		return true
+	}
+	return slices.Contains(c.ExtKeyUsage, usage) || slices.Contains(c.ExtKeyUsage, x509.ExtKeyUsageAny)
 }

@@ -30,40 +30,58 @@ var toLines = strings.NewReplacer("\r\n", "\n", "\r", "\n", "----------BEGIN", "
 // describes the first block that is not intact, and is nil if all are. pem.Decode would skip such a
 // block silently, so the file is cut into blocks here, line by line.
 func pemBlocks(data []byte) (blocks []*pem.Block, damage error) {
-	var (
-		text      []byte
-		beginLine int // the line on which the open block began, or 0
-	)
-	noteDamage := func() {
-		if beginLine != 0 && damage == nil {
-			damage = fmt.Errorf("the PEM block at line %d is damaged or truncated", beginLine)
-		}
+	var s pemScanner
+	text := toLines.Replace(toASCII.Replace(string(data)))
+	for i, line := range strings.Split(text, "\n") {
+		unindented := strings.Join(strings.Fields(line), " ")
+		s.scanLine(i+1, unindented)
 	}
-	for i, line := range strings.Split(toLines.Replace(toASCII.Replace(string(data))), "\n") {
-		// Remove indentation and repeated spaces.
-		line = strings.Join(strings.Fields(line), " ")
-		if strings.HasPrefix(line, "-----BEGIN") {
-			noteDamage()
-			beginLine, text = i+1, nil
-		}
+	s.noteOpenBlockDamaged()
+	return s.blocks, s.damage
+}
 
-		text = append(append(text, line...), '\n')
-		if !strings.HasPrefix(line, "-----END") {
-			continue
-		}
+// pemScanner collects the PEM blocks in a sequence of lines.
+type pemScanner struct {
+	blocks []*pem.Block
+	damage error // the first damage found
 
-		switch block, _ := pem.Decode(text); {
-		case beginLine == 0:
-			damage = cmp.Or(damage, fmt.Errorf("the PEM block that ends at line %d has no BEGIN line", i+1))
-		case block == nil:
-			noteDamage()
-		default:
-			blocks = append(blocks, block)
-		}
-		beginLine, text = 0, nil
+	// open says that a block has begun, at beginLine, and has not ended. text has its lines.
+	open      bool
+	beginLine int
+	text      []byte
+}
+
+func (s *pemScanner) scanLine(number int, line string) {
+	if strings.HasPrefix(line, "-----BEGIN") {
+		s.noteOpenBlockDamaged() // the previous block lacks its END line
+		s.open, s.beginLine, s.text = true, number, nil
 	}
-	noteDamage()
-	return blocks, damage
+	s.text = append(s.text, line...)
+	s.text = append(s.text, '\n')
+	if strings.HasPrefix(line, "-----END") {
+		s.endBlock(number)
+	}
+}
+
+// endBlock decodes the block that ends at the given line.
+func (s *pemScanner) endBlock(endLine int) {
+	block, _ := pem.Decode(s.text)
+	switch {
+	case !s.open:
+		s.damage = cmp.Or(s.damage, fmt.Errorf("the PEM block that ends at line %d has no BEGIN line", endLine))
+	case block == nil:
+		s.noteOpenBlockDamaged()
+	default:
+		s.blocks = append(s.blocks, block)
+	}
+	s.open, s.text = false, nil
+}
+
+// noteOpenBlockDamaged records the open block as damaged, if there is one.
+func (s *pemScanner) noteOpenBlockDamaged() {
+	if s.open && s.damage == nil {
+		s.damage = fmt.Errorf("the PEM block at line %d is damaged or truncated", s.beginLine)
+	}
 }
 
 // withPEMDamageNote adds to err a note on damaged PEM blocks in the files at paths. It modifies the

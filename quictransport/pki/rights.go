@@ -106,10 +106,8 @@ func (r Rights) Refusal(action string) string {
 
 // Validate returns an error if no certificate can have r.
 func (r Rights) Validate() error {
-	switch r {
-	case Rights{Scope: ScopeCluster, ReadOnly: r.ReadOnly}, Rights{Scope: ScopeMetrics}, StandbyRights():
-		// These are the valid rights that name no keyspace. The first value copies r.ReadOnly, so
-		// that it matches the whole cluster whether r is read-only or not.
+	wholeCluster := r.Scope == ScopeCluster && r.Keyspace == "" // read-only or not
+	if wholeCluster || r == (Rights{Scope: ScopeMetrics}) || r == StandbyRights() {
 		return nil
 	}
 	if r.Scope != ScopeKeyspace && r.Scope != ScopeProxy {
@@ -166,21 +164,7 @@ func parseRights(u *url.URL) (Name, Rights, error) {
 	}
 
 	name := ClientName(u.Host)
-	// Assume the role "read-only" unless another matches. For an unknown role, the comparison of
-	// the URIs below fails.
-	r := Rights{Scope: ScopeCluster, ReadOnly: true}
-	if rest, ok := strings.CutPrefix(role, "keyspace/"); ok {
-		r.Scope = ScopeKeyspace
-		if before, ok := strings.CutSuffix(rest, "/proxy"); ok {
-			r.Scope, rest = ScopeProxy, before
-		}
-		r.Keyspace, r.ReadOnly = strings.CutSuffix(rest, "/read-only")
-	} else if role == "metrics" {
-		r = Rights{Scope: ScopeMetrics}
-	} else if role == "standby" {
-		r = StandbyRights()
-	}
-
+	r := rightsOfRole(role)
 	if err := errors.Join(name.Validate(), r.Validate()); err != nil {
 		return Name{}, Rights{}, fmt.Errorf("parse name %q: %w", u, err)
 	}
@@ -188,6 +172,28 @@ func parseRights(u *url.URL) (Name, Rights, error) {
 		return Name{}, Rights{}, fmt.Errorf("parse name %q: unknown role", u)
 	}
 	return name, r, nil
+}
+
+// rightsOfRole returns the rights that the ROLE of a restricted certificate's URI stands for. It
+// takes an unknown role for "read-only", so the caller must check the result against the URI.
+func rightsOfRole(role string) Rights {
+	switch role {
+	case "metrics":
+		return Rights{Scope: ScopeMetrics}
+	case "standby":
+		return StandbyRights()
+	}
+	rest, ofKeyspace := strings.CutPrefix(role, "keyspace/")
+	if !ofKeyspace {
+		return Rights{Scope: ScopeCluster, ReadOnly: true}
+	}
+
+	rest, isProxy := strings.CutSuffix(rest, "/proxy")
+	keyspace, readOnly := strings.CutSuffix(rest, "/read-only")
+	if isProxy {
+		return Rights{Scope: ScopeProxy, Keyspace: keyspace, ReadOnly: readOnly}
+	}
+	return Rights{Scope: ScopeKeyspace, Keyspace: keyspace, ReadOnly: readOnly}
 }
 
 // RightsOf returns the identity and the rights that cert states. Unlike NameOf, it also accepts a

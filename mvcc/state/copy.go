@@ -57,48 +57,64 @@ func Copy(to io.Writer, from io.Reader, edit func(*Head) error, added ...Lease) 
 		return err
 	}
 
-	stamp := h.Stamp
+	c := copier{added: added, stamp: h.Stamp, revision: h.Revision}
 	h.Stamp += uint64(len(added))
-	w := NewWriter(to, h)
-
-	// addThrough writes the added leases whose id is at most id, so that all leases stay in order.
-	// With math.MaxInt64 it writes all that remain.
-	addThrough := func(id int64) {
-		for ; len(added) > 0 && added[0].ID <= id; added = added[1:] {
-			stamp++
-			// The Writer keeps its error, and the next call returns it.
-			_ = w.Lease(Lease{ID: added[0].ID, TTL: added[0].TTL, Stamp: stamp})
-		}
-	}
-	lease := func(l Lease) error {
-		addThrough(l.ID)
-		return w.Lease(l)
-	}
-	// All leases must precede the records, so write the remaining added leases first.
-	record := func(rec Record) error {
-		addThrough(math.MaxInt64)
-		if rec.Revision > h.Revision {
-			return nil
-		}
-		return w.Record(rec)
-	}
+	c.w = NewWriter(to, h)
 
 	// A keyspace that replicates another cluster receives a very large change in parts, and its
 	// stream may hold the parts of a change that is not complete yet. Head.Link, the state of that
 	// replication, counts these parts. So copy them only if edit has left Link unchanged.
 	if h.Link == r.Head().Link {
-		r.OnPart(func(index int64, body []byte) error {
-			addThrough(math.MaxInt64)
-			return w.Part(index, body)
-		})
+		r.OnPart(c.part)
 	}
 
-	if err := r.Visit(Visitor{User: w.User, Role: w.Role, Lease: lease, Record: record}); err != nil {
+	err = r.Visit(Visitor{User: c.w.User, Role: c.w.Role, Lease: c.lease, Record: c.record})
+	if err != nil {
 		return err
 	}
-	addThrough(math.MaxInt64)
-	return w.Close()
+	c.addRemaining()
+	return c.w.Close()
 }
+
+// copier writes the items of a stream for Copy, and inserts the added leases at their places. All
+// leases must be in the order of their ids, and must precede the records and the parts.
+type copier struct {
+	w        *Writer
+	added    []Lease // the added leases that are not written yet
+	stamp    uint64  // the last stamp given to a lease
+	revision int64   // later records are left out
+}
+
+func (c *copier) lease(l Lease) error {
+	c.addThrough(l.ID)
+	return c.w.Lease(l)
+}
+
+func (c *copier) record(rec Record) error {
+	c.addRemaining()
+	if rec.Revision > c.revision {
+		return nil
+	}
+	return c.w.Record(rec)
+}
+
+func (c *copier) part(index int64, body []byte) error {
+	c.addRemaining()
+	return c.w.Part(index, body)
+}
+
+// addThrough writes the added leases whose id is at most id.
+func (c *copier) addThrough(id int64) {
+	for len(c.added) > 0 && c.added[0].ID <= id {
+		next := c.added[0]
+		c.added = c.added[1:]
+		c.stamp++
+		// The Writer keeps its error, and the next call returns it.
+		_ = c.w.Lease(Lease{ID: next.ID, TTL: next.TTL, Stamp: c.stamp})
+	}
+}
+
+func (c *copier) addRemaining() { c.addThrough(math.MaxInt64) }
 
 // LostLeases reads a stream, and returns the leases that had keys at the given revision, but have
 // ended since, so that the stream lacks them. They are sorted by id, and all get the TTL ttl. A

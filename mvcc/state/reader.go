@@ -95,59 +95,74 @@ func (r *Reader) Visit(v Visitor) error {
 			return err
 		}
 
-		// A body is a message in protobuf's encoding. Decode stores integer field n in ints[n], and
-		// bytes field n in blobs[n]. The constants such as leaseID are field numbers. The arrays
-		// are long enough for a lease, a record or a part.
-		var ints [max(leaseStamp, recordDeleted) + 1]int64
-		var blobs [recordKV + 1][]byte
-		if mvccwire.Decode(r.body, ints[:], blobs[:]) != nil {
+		var fields frameFields
+		if mvccwire.Decode(r.body, fields.ints[:], fields.blobs[:]) != nil {
 			return invalid("malformed frame")
 		}
-
-		switch kind {
-		case frameUser:
-			var u User
-			u, err = ReadUser(r.body)
-			if err == nil {
-				err = useIfValid(u, r.rules.admitUser(u), v.User)
-			}
-		case frameRole:
-			var role Role
-			role, err = ReadRole(r.body)
-			if err == nil {
-				err = useIfValid(role, r.rules.admitRole(role), v.Role)
-			}
-		case frameLease:
-			l := Lease{ID: ints[leaseID], TTL: ints[leaseTTL], Stamp: uint64(ints[leaseStamp])}
-			err = useIfValid(l, r.rules.admitLease(l), v.Lease)
-		case frameRecord:
-			rec := Record{
-				Revision: ints[recordRevision],
-				Sub:      ints[recordSub],
-				Deleted:  ints[recordDeleted] != 0,
-				KV:       blobs[recordKV],
-			}
-			err = useIfValid(rec, r.rules.admitRecord(rec), v.Record)
-		case framePart:
-			err = r.rules.admitPart(ints[partIndex], blobs[partBody])
-			if err == nil && r.onPart != nil {
-				err = r.onPart(ints[partIndex], blobs[partBody])
-			}
-		case frameEnd:
-			// Nothing may follow the end mark.
-			_, err = r.r.ReadByte()
-			if err == io.EOF {
-				return r.rules.admitEnd()
-			} else if err == nil {
-				err = invalid("bytes after its end")
-			}
-		default:
-			err = invalid("frame of type %d", kind)
+		if kind == frameEnd {
+			return r.checkEnd()
 		}
-		if err != nil {
+		if err := r.visitItem(kind, &fields, &v); err != nil {
 			return err
 		}
 	}
+}
+
+// frameFields is the decoded body of a frame, which is a message in protobuf's encoding. Integer
+// field n is in ints[n], and bytes field n in blobs[n]. The constants such as leaseID are field
+// numbers. The arrays are long enough for a lease, a record or a part.
+type frameFields struct {
+	ints  [max(leaseStamp, recordDeleted) + 1]int64
+	blobs [recordKV + 1][]byte
+}
+
+// visitItem checks the item in the current frame, and passes it to the matching function of v.
+func (r *Reader) visitItem(kind byte, f *frameFields, v *Visitor) error {
+	switch kind {
+	case frameUser:
+		u, err := ReadUser(r.body)
+		if err != nil {
+			return err
+		}
+		return useIfValid(u, r.rules.admitUser(u), v.User)
+	case frameRole:
+		role, err := ReadRole(r.body)
+		if err != nil {
+			return err
+		}
+		return useIfValid(role, r.rules.admitRole(role), v.Role)
+	case frameLease:
+		l := Lease{ID: f.ints[leaseID], TTL: f.ints[leaseTTL], Stamp: uint64(f.ints[leaseStamp])}
+		return useIfValid(l, r.rules.admitLease(l), v.Lease)
+	case frameRecord:
+		rec := Record{
+			Revision: f.ints[recordRevision],
+			Sub:      f.ints[recordSub],
+			Deleted:  f.ints[recordDeleted] != 0,
+			KV:       f.blobs[recordKV],
+		}
+		return useIfValid(rec, r.rules.admitRecord(rec), v.Record)
+	case framePart:
+		index, body := f.ints[partIndex], f.blobs[partBody]
+		err := r.rules.admitPart(index, body)
+		if err != nil || r.onPart == nil {
+			return err
+		}
+		return r.onPart(index, body)
+	}
+	return invalid("frame of type %d", kind)
+}
+
+// checkEnd is called after the end mark. Nothing may follow that mark.
+func (r *Reader) checkEnd() error {
+	_, err := r.r.ReadByte()
+	switch err {
+	case io.EOF:
+		return r.rules.admitEnd()
+	case nil:
+		return invalid("bytes after its end")
+	}
+	return err
 }
 
 // useIfValid returns invalidErr, the result of checking item, if it is not nil. Otherwise it calls

@@ -55,24 +55,10 @@ func (h *Hub) Publish(b Batch) {
 	if b.From != h.revision+1 || b.Empty() || (b.NoPrev && h.WantsPrev()) {
 		return
 	}
-	// b.gone says that a compaction has removed revision b.From. Cancel the watches whose next
-	// revision is among the removed ones, and go on from the compact revision.
 	if b.gone() {
-		for _, w := range h.live.all() {
-			if w.next < b.Compacted {
-				w.cancelCompacted(b.Compacted)
-			}
-		}
-		h.revision = b.Compacted - 1
+		h.skipCompacted(b.Compacted)
 	} else {
-		for rest := b.Events; len(rest) > 0; {
-			var events []Event
-			events, rest = firstRevision(rest)
-			bytes := queuedSize(events)
-			for i := range events {
-				h.publish(&events[i], bytes)
-			}
-		}
+		h.publishAll(b.Events)
 		h.revision = b.Through
 	}
 
@@ -82,6 +68,29 @@ func (h *Hub) Publish(b Batch) {
 		s.wake()
 	}
 	h.waiting = nil
+}
+
+// skipCompacted cancels the live watches that need a revision before compacted, which a compaction
+// has removed. The hub then goes on from that revision.
+func (h *Hub) skipCompacted(compacted int64) {
+	for _, w := range h.live.all() {
+		if w.next < compacted {
+			w.cancelCompacted(compacted)
+		}
+	}
+	h.revision = compacted - 1
+}
+
+// publishAll queues events for the live watches, one revision after another.
+func (h *Hub) publishAll(events []Event) {
+	for len(events) > 0 {
+		ofRevision, rest := firstRevision(events)
+		bytes := queuedSize(ofRevision)
+		for i := range ofRevision {
+			h.publish(&ofRevision[i], bytes)
+		}
+		events = rest
+	}
 }
 
 // publish queues e for the live watches that want it. bytes is the size of all events of e's

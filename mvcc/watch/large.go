@@ -62,16 +62,15 @@ func (h *Hub) Sieve() *Sieve {
 func (x *Sieve) Ranges() (ranges []Range) {
 	keyBytes := 0
 	for _, w := range x.hub.live.all() {
-		// The watches come sorted by their first key. If a watch begins at or after the end of the
-		// last range, it starts a new range. end.above(key) reports whether key lies before end.
-		if n := len(ranges); n == 0 || !bound(ranges[n-1].End).above([]byte(w.key)) {
+		// The watches come sorted by their first key, so w can overlap only the last range.
+		n := len(ranges)
+		switch {
+		case n == 0 || ranges[n-1].endsBefore(w):
 			ranges = append(ranges, Range{w.key, string(w.end), x.revision})
 			keyBytes += len(w.key) + len(w.end)
-		} else if last := &ranges[n-1]; last.End != "" && w.end.above([]byte(last.End)) {
-			// The watch overlaps the last range, and extends it. An End of "" is above all keys,
-			// and cannot be extended.
-			keyBytes += len(w.end) - len(last.End)
-			last.End = string(w.end)
+		case ranges[n-1].isExtendedBy(w):
+			keyBytes += len(w.end) - len(ranges[n-1].End)
+			ranges[n-1].End = string(w.end)
 		}
 		if len(ranges) > MaxLeapRanges || keyBytes > maxLeapKeyBytes {
 			return nil
@@ -79,6 +78,13 @@ func (x *Sieve) Ranges() (ranges []Range) {
 	}
 	return ranges
 }
+
+// endsBefore reports whether all keys of r lie before the first key of w.
+func (r Range) endsBefore(w *watch) bool { return !bound(r.End).above([]byte(w.key)) }
+
+// isExtendedBy reports whether w ends after r. An empty End is above all keys, so nothing
+// extends it.
+func (r Range) isExtendedBy(w *watch) bool { return r.End != "" && w.end.above([]byte(r.End)) }
 
 // Add takes a part of the revision's events, and lets the live watches that want one of them fall
 // behind. Only the keys, revisions and kinds of the events are used. Add reports whether the caller
@@ -180,13 +186,22 @@ func (e *Event) AppendEncoded(b []byte) []byte {
 	return b
 }
 
-// selected returns the stream's watches of which sel has copies, if they are still behind (w.in is
-// s.behind) and still need sel's revision. A client may reuse an id, so the serial number, which is
-// unique in the hub, tells whether it is the same watch.
+// stillBehind returns the stream's watch from which copied was made, or nil if that watch has ended
+// or is not behind any more. A client may reuse an id, so the serial numbers must match too.
+func (s *Stream) stillBehind(copied *watch) *watch {
+	w := s.watches[copied.id]
+	if w == nil || w.serial != copied.serial || w.in != &s.behind {
+		return nil
+	}
+	return w
+}
+
+// selected returns the watches that sel has copied, if they are still behind and still need sel's
+// revision.
 func (s *Stream) selected(sel *Selection) (watches []*watch) {
 	for _, copied := range sel.copies.all() {
-		w := s.watches[copied.id]
-		if w != nil && w.serial == copied.serial && w.in == &s.behind && w.next == sel.revision {
+		w := s.stillBehind(copied)
+		if w != nil && w.next == sel.revision {
 			watches = append(watches, w)
 		}
 	}
@@ -200,8 +215,8 @@ func (s *Stream) Pass(sel *Selection, events []Event) {
 	for _, e := range events {
 		shared := e.clone()
 		for _, copied := range sel.copies.root.appendMatches(nil, e.Key) {
-			w := s.watches[copied.id]
-			if w != nil && w.serial == copied.serial && w.in == &s.behind && w.wants(shared) {
+			w := s.stillBehind(copied)
+			if w != nil && w.wants(shared) {
 				s.deliver(w, shared)
 			}
 		}

@@ -55,10 +55,15 @@ type queue struct {
 // first event: the queue must not be full, and the bytes must be reserved. It then admits the other
 // events without a check, so that a revision is queued whole or not at all.
 func (q *queue) admit(revision int64, bytes int) bool {
-	if q.admittedRevision != revision && q.bytes < q.maxBytes && q.tryReserve(q.bytes+bytes, false) {
-		q.admittedRevision = revision
+	if q.admittedRevision == revision {
+		return true
 	}
-	return q.admittedRevision == revision
+	const inUse = false
+	if q.bytes >= q.maxBytes || !q.tryReserve(q.bytes+bytes, inUse) {
+		return false
+	}
+	q.admittedRevision = revision
+	return true
 }
 
 // tryReserve raises the queue's reservation to a total of bytes, and reports whether it could. If
@@ -140,13 +145,19 @@ func (q *queue) deliver(w *watch, e *Event) {
 	// this watch has had an event.
 	r.Revision, w.hadEvent = e.Revision, true
 	r.bytes += e.size()
-	// Extend the response's last run if it ends just before e, or else begin a new run.
-	if at, n := len(q.events)-1, len(r.runs); n > 0 && r.runs[n-1].end == at {
+	q.addLastEventTo(r)
+}
+
+// addLastEventTo makes the last of q.events a part of r. It extends the last run of r if that ends
+// just before the event, and otherwise begins a new run.
+func (q *queue) addLastEventTo(r *Response) {
+	at := len(q.events) - 1
+	if n := len(r.runs); n > 0 && r.runs[n-1].end == at {
 		r.runs[n-1].end++
-	} else {
-		r.runs = append(r.runs, run{at, at + 1})
-		q.bytes += runCost
+		return
 	}
+	r.runs = append(r.runs, run{begin: at, end: at + 1})
+	q.bytes += runCost
 }
 
 // allocRun returns an empty list with space for one run. Most responses need no more, so this saves

@@ -97,21 +97,30 @@ func (enc *Encoder) Encode(responses []Response) error {
 			enc.header = enc.AppendHeader(enc.header[:0], r.Revision)
 		}
 
-		// Estimate the bytes that are copied for r, with 16 for the small fields of the response
-		// and of each event. If the buffer lacks that room, allocate one for as many of the
-		// remaining responses as fit in maxSpareBytes, assuming that they have the same size.
-		capacity := len(enc.header) + 16
-		for e := range r.Events() {
-			capacity += 16 + copiedSize(e.KV) + copiedSize(e.Prev)
-		}
-		if cap(m.tail) < capacity {
-			m.tail = make([]byte, 0, capacity*min(len(responses)-i, max(maxSpareBytes/capacity, 1)))
-		}
+		enc.makeRoom(&m, r, len(responses)-i)
 		if err := enc.encode(&m, r); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// smallFieldsBytes estimates the encoded size of the small fields of a response or of an event.
+const smallFieldsBytes = 16
+
+// makeRoom gives m a new buffer if its own is too small for the bytes that encoding r copies.
+// remaining is the number of responses left to encode, including r. The new buffer has room for as
+// many of them as fit in maxSpareBytes, assuming that all are as large as r.
+func (enc *Encoder) makeRoom(m *message, r *Response, remaining int) {
+	size := len(enc.header) + smallFieldsBytes
+	for e := range r.Events() {
+		size += smallFieldsBytes + copiedSize(e.KV) + copiedSize(e.Prev)
+	}
+	if cap(m.tail) >= size {
+		return
+	}
+	fitting := max(maxSpareBytes/size, 1)
+	m.tail = make([]byte, 0, size*min(remaining, fitting))
 }
 
 // encode sends r as one message, or as several fragments if its watch allows that and it is

@@ -204,26 +204,37 @@ func (s *Stream) catchUp(b Batch, l *Leap) {
 	if b.NoPrev && s.hub.WantsPrev() {
 		return
 	}
+	s.cancelCompactedWatches(&b)
+	through := s.queueBatch(b, l)
+	s.reserveQueued()
+	s.advanceServed(b.From, through, l)
+}
+
+// cancelCompactedWatches cancels the watches that are behind and need a compacted revision.
+func (s *Stream) cancelCompactedWatches(b *Batch) {
 	for _, w := range s.behind.all() {
-		// Cancel the watches that need a compacted revision. A watch that was live and has only
-		// fallen behind is spared for as long as the replica still has its events. It is canceled
-		// only if the batch shows that revision b.From is gone, and the watch needs that revision
-		// or an earlier one.
-		if w.next < b.Compacted && (!w.wasLive || (b.gone() && w.next <= b.From)) {
+		if w.next >= b.Compacted {
+			continue
+		}
+		// A watch that was live and has only fallen behind is spared for as long as the replica
+		// still has its events.
+		eventsAreGone := b.gone() && w.next <= b.From
+		if !w.wasLive || eventsAreGone {
 			w.cancelCompacted(b.Compacted)
 		}
 	}
+}
 
-	// Queue whole revisions until this call has added maxBytes, or memory is refused. The first
-	// revision with events for the stream is always taken.
-	through, bytesBefore := b.Through, s.bytes
+// queueBatch queues whole revisions of b until it has added maxBytes, or memory is refused. The
+// first revision with events for the stream is always taken. It returns the last revision that it
+// has covered.
+func (s *Stream) queueBatch(b Batch, l *Leap) (through int64) {
+	bytesBefore := s.bytes
 	for rest := b.Events; len(rest) > 0; {
 		var events []Event
 		events, rest = firstRevision(rest)
-		addedBytes := s.bytes - bytesBefore
-		if addedBytes >= s.maxBytes || (addedBytes > 0 && !s.tryReserve(s.bytes+queuedSize(events), false)) {
-			through = events[0].Revision - 1
-			break
+		if !s.hasRoomFor(events, s.bytes-bytesBefore) {
+			return events[0].Revision - 1
 		}
 		for i := range events {
 			s.hub.matches = s.behind.root.appendMatches(s.hub.matches[:0], events[i].Key)
@@ -232,17 +243,27 @@ func (s *Stream) catchUp(b Batch, l *Leap) {
 			}
 		}
 	}
+	return b.Through
+}
 
-	s.reserveQueued()
+// hasRoomFor reports whether a catch-up that has queued addedBytes so far may also queue events. If
+// anything was queued before, it reserves the memory for them.
+func (s *Stream) hasRoomFor(events []Event, addedBytes int) bool {
+	if addedBytes >= s.maxBytes {
+		return false
+	}
+	const inUse = false
+	return addedBytes <= 0 || s.tryReserve(s.bytes+queuedSize(events), inUse)
+}
 
-	// Advance the watches that were served. Those are the watches of l whose next revision lies
-	// between b.From and through, the last revision that was queued. If such a watch has a queued
-	// response that can still take events, that response now covers all revisions up to through. A
-	// watch that has caught up with the hub becomes live.
+// advanceServed moves the watches of l past the revisions from to through, which were queued for
+// them. A watch that has caught up with the hub becomes live.
+func (s *Stream) advanceServed(from, through int64, l *Leap) {
 	for _, w := range s.behind.all() {
-		if w.next < b.From || w.next > through || !l.has(w) {
+		if w.next < from || w.next > through || !l.has(w) {
 			continue
 		}
+		// A queued response that can still take events now covers all revisions up to through.
 		if r := s.openResponse(w); r != nil {
 			r.Revision = through
 		}

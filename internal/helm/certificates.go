@@ -104,14 +104,19 @@ func (r *Release) readNodeCertificate(ctx context.Context, ordinal int) (*x509.C
 	if err != nil && !errors.Is(err, ErrNotFound) {
 		return nil, pki.Name{}, err
 	}
-	if block, _ := pem.Decode(data[certKey]); block != nil {
-		if leaf, err := x509.ParseCertificate(block.Bytes); err == nil {
-			if name, _, err := pki.RightsOf(leaf); err == nil && name.Role == pki.RoleNode {
-				return leaf, name, nil
-			}
-		}
+	block, _ := pem.Decode(data[certKey])
+	if block == nil {
+		return nil, pki.Name{}, nil
 	}
-	return nil, pki.Name{}, nil
+	leaf, err := x509.ParseCertificate(block.Bytes)
+	if err != nil {
+		return nil, pki.Name{}, nil
+	}
+	name, _, err := pki.RightsOf(leaf)
+	if err != nil || name.Role != pki.RoleNode {
+		return nil, pki.Name{}, nil
+	}
+	return leaf, name, nil
 }
 
 // metricsAndNodeCerts describes the certificate for reading metrics, and those of the nodes.

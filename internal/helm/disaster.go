@@ -333,13 +333,8 @@ func (r *Release) shouldRunStep(ctx context.Context, podRoster *roster, confirme
 		return true, nil
 	}
 
-	// The confirmation is used or too old. Ignore it, unless there are signs of a disaster: the
-	// cluster does not answer, and some pod says that it has no data, or the last pod has never
-	// started.
-	if nodes, _, err := r.connect(ctx, podRoster.Replicas); err == nil {
-		_ = nodes.Close() // only the success of connecting matters
-	} else if empty, _ := r.askEmpty(ctx, podRoster.Replicas); slices.ContainsFunc(empty, isNode) ||
-		r.neverStarted(ctx, podRoster.Replicas-1) {
+	// The confirmation is used or too old. Ignore it, unless there are signs of a disaster.
+	if r.showsDisaster(ctx, podRoster) {
 		return false, &RefusalError{
 			"the cluster does not answer, and the confirmation in the value 'disaster' was used already or is more than an hour old: nothing was changed",
 			"remove the value; or if volumes are lost, set it again without --confirm, and read the plan",
@@ -347,6 +342,19 @@ func (r *Release) shouldRunStep(ctx context.Context, podRoster *roster, confirme
 	}
 	r.Log.Warn("the value 'disaster' is left from an earlier time, and is ignored: remove it")
 	return false, nil
+}
+
+// showsDisaster reports whether the cluster does not answer and volumes seem to be lost. They seem
+// so if some pod says that it has no data, or if the last pod has never started.
+func (r *Release) showsDisaster(ctx context.Context, podRoster *roster) bool {
+	nodes, _, err := r.connect(ctx, podRoster.Replicas)
+	if err == nil {
+		_ = nodes.Close() // only the success of connecting matters
+		return false
+	}
+	empty, _ := r.askEmpty(ctx, podRoster.Replicas)
+	lastPod := podRoster.Replicas - 1
+	return slices.ContainsFunc(empty, isNode) || r.neverStarted(ctx, lastPod)
 }
 
 // applyNodeIDs gives the pods the ids in podRoster: it stores the roster and issues their
@@ -358,8 +366,8 @@ func (r *Release) applyNodeIDs(ctx context.Context, podRoster *roster, before []
 	if err := r.writeRoster(ctx, podRoster); err != nil {
 		return err
 	}
-	// The argument false forbids making a new CA, which the existing nodes would not trust.
-	certIssuer, err := r.openIssuer(ctx, false)
+	const mayCreateCA = false // the existing nodes would not trust a new CA
+	certIssuer, err := r.openIssuer(ctx, mayCreateCA)
 	if err != nil {
 		return err
 	}

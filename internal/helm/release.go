@@ -113,6 +113,12 @@ func (r *Release) Prepare(ctx context.Context, replicas int) error {
 	return r.repeatIfOvertaken(func() error { return r.prepare(ctx, replicas) })
 }
 
+// prepare is one try of Prepare. It has these steps:
+//
+//  1. It reads the roster, or rebuilds a lost one from the nodes' certificates.
+//  2. It provides the administrator's certificate, with which the job connects to the cluster.
+//  3. If the cluster exists, it removes the nodes of the pods that are to be deleted (resize).
+//  4. It stores the new roster, and provides all other certificates (provideForPods).
 func (r *Release) prepare(ctx context.Context, replicas int) error {
 	podRoster, err := r.readRoster(ctx)
 	if err != nil {
@@ -130,9 +136,10 @@ func (r *Release) prepare(ctx context.Context, replicas int) error {
 	// of a node, and none of the administrator.
 	_, err = r.readSecret(ctx, r.adminCert().secret)
 	fresh := podRoster.Replicas == 0 && errors.Is(err, ErrNotFound)
-	// The argument allows a new CA. Only a fresh release may get one, and only if no restore
-	// follows, because the tenants of a restored cluster trust only its old CA.
-	certIssuer, err := r.openIssuer(ctx, fresh && r.RestoreClaim == nil)
+	// Only a fresh release may get a new CA, and only if no restore follows, because the tenants of
+	// a restored cluster trust only its old CA.
+	mayCreateCA := fresh && r.RestoreClaim == nil
+	certIssuer, err := r.openIssuer(ctx, mayCreateCA)
 	if err != nil {
 		return err
 	}
@@ -163,7 +170,12 @@ func (r *Release) prepare(ctx context.Context, replicas int) error {
 			return err
 		}
 	}
+	return r.provideForPods(ctx, certIssuer, podRoster, replicas)
+}
 
+// provideForPods stores the roster for the given number of pods, and brings the certificates of the
+// nodes and the keyspaces in line with it.
+func (r *Release) provideForPods(ctx context.Context, certIssuer issuer, podRoster *roster, replicas int) error {
 	noRosterYet := podRoster.Replicas == 0
 	podRoster.setReplicas(replicas)
 	// Store the first roster before any node has a certificate. Otherwise recoverRoster would take
@@ -227,26 +239,10 @@ func (r *Release) refuseRenaming(ctx context.Context, podRoster *roster) error {
 // ordinal is replicas or higher, and waits until they are gone.
 func (r *Release) resize(ctx context.Context, podRoster *roster, replicas int) error {
 	nodes, st, err := r.connect(ctx, max(podRoster.Replicas, replicas))
-	switch {
-	case err == nil:
-		defer nodes.Close()
-	case podRoster.Replicas == 0 || podRoster.Replicas == replicas:
-		// The cluster does not answer. That is tolerated only if the number of pods does not
-		// change.
-		r.Log.Warn("the cluster does not answer, so its members are not checked", "error", err)
-		return nil
-	case podRoster.Founding:
-		return &RefusalError{
-			fmt.Sprintf("the cluster is being bootstrapped with %d pods, and waits for all of them: %v",
-				podRoster.Replicas, err),
-			"get them running and keep replicas as it was; or, if it has never served, " + r.reinstallAdvice(),
-		}
-	default:
-		return &RefusalError{
-			fmt.Sprintf("the number of pods changes only while the cluster answers: %v", err),
-			fmt.Sprintf("keep replicas at %d until the cluster has a quorum", podRoster.Replicas),
-		}
+	if err != nil {
+		return r.refuseResizeWhileDown(podRoster, replicas, err)
 	}
+	defer nodes.Close()
 
 	if err := refuseOlderImage(ctx, nodes); err != nil {
 		return err
@@ -284,6 +280,26 @@ func (r *Release) resize(ctx context.Context, podRoster *roster, replicas int) e
 		}
 		return nil
 	})
+}
+
+// refuseResizeWhileDown decides what happens if connecting to the cluster has failed with cause. It
+// returns nil if the job may go on, which it may only if the number of pods does not change.
+func (r *Release) refuseResizeWhileDown(podRoster *roster, replicas int, cause error) error {
+	if podRoster.Replicas == 0 || podRoster.Replicas == replicas {
+		r.Log.Warn("the cluster does not answer, so its members are not checked", "error", cause)
+		return nil
+	}
+	if podRoster.Founding {
+		return &RefusalError{
+			fmt.Sprintf("the cluster is being bootstrapped with %d pods, and waits for all of them: %v",
+				podRoster.Replicas, cause),
+			"get them running and keep replicas as it was; or, if it has never served, " + r.reinstallAdvice(),
+		}
+	}
+	return &RefusalError{
+		fmt.Sprintf("the number of pods changes only while the cluster answers: %v", cause),
+		fmt.Sprintf("keep replicas at %d until the cluster has a quorum", podRoster.Replicas),
+	}
 }
 
 // refuseTooFewNodes fails if nodes are to leave, and a data group wants more voters than the

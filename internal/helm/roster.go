@@ -61,9 +61,14 @@ type roster struct {
 	stored string
 }
 
-// setReplicas sets the number of pods. A pod that has no id yet gets its ordinal plus 1.
+// setReplicas sets the number of pods, and makes sure that each has an id.
 func (r *roster) setReplicas(n int) {
 	r.Replicas = n
+	r.extendIDs(n)
+}
+
+// extendIDs gives an id to each of the first n pods that has none. That id is its ordinal plus 1.
+func (r *roster) extendIDs(n int) {
 	for len(r.IDs) < n {
 		r.IDs = append(r.IDs, wire.NodeID(len(r.IDs)+1))
 	}
@@ -79,17 +84,15 @@ func (r *roster) updateFromStatus(st client.Status, address func(ordinal int) st
 		if ordinal >= MaxReplicas || n.Address != address(ordinal) {
 			continue
 		}
-		// If the node is a member, Replicas must be large enough to include its pod. If it was
-		// removed, Replicas stays as it is, and the pod's next node gets a new id.
-		id, replicas := n.ID, max(r.Replicas, ordinal+1)
+		// A pod may have had several nodes, and its highest id is the current one.
+		r.extendIDs(ordinal + 1)
 		if n.State == "removed" {
-			id, replicas = id+idStep, r.Replicas
+			r.IDs[ordinal] = max(r.IDs[ordinal], n.ID+idStep)
+			continue
 		}
-		// setReplicas is called only to extend IDs. A pod may have had several nodes, and its
-		// highest id is the current one.
-		r.setReplicas(ordinal + 1)
-		r.IDs[ordinal] = max(r.IDs[ordinal], id)
-		r.Replicas = replicas
+		r.IDs[ordinal] = max(r.IDs[ordinal], n.ID)
+		// The node is a member, so Replicas must include its pod.
+		r.Replicas = max(r.Replicas, ordinal+1)
 	}
 }
 

@@ -129,40 +129,45 @@ func measuredStatus(r Report) *protocol.KeyspaceLink {
 	l.CopiedBytes = r.CopiedBytes
 	l.LagMS = max(r.Lag.Milliseconds(), 0)
 	l.LagConfirmed = r.Confirmed
-	// add lists a problem in l, unless l has one with that code already.
-	add := func(code, text string) {
-		// A problem with an unknown code is reported as Stalled.
-		if !isKnownProblem(code) {
-			code = string(Stalled)
-		}
-		// The text may quote a key, and the status is shown to people who may not read keys. So
-		// redact it, except for the kinds listed here, whose texts never quote a key.
-		if !slices.Contains(
-			[]Kind{Unreachable, Credentials, Suspended, Replaced, VoterCutOff, MembersMissed},
-			Kind(code),
-		) {
-			text = textutil.Redact(text)
-		}
-		if _, listed := problemOf(l, code); !listed {
-			l.Problems = append(l.Problems, protocol.LinkProblem{Code: code, Text: text})
-		}
-	}
 	if r.Link.State == linkwire.Diverged {
-		add(diverged, "it differs from its source: "+r.Link.Reason)
+		addProblem(l, diverged, "it differs from its source: "+r.Link.Reason)
 	}
 
 	for _, problem := range r.Troubles {
-		add(string(problem.Kind), problem.Detail)
+		addProblem(l, string(problem.Kind), problem.Detail)
 	}
 	// Report a lag only if no other problem explains it.
 	if len(l.Problems) == 0 && r.Lag > behindAfter && r.Link.State != linkwire.Copying {
-		add(behind, fmt.Sprintf("it is %v behind its source", r.Lag.Round(time.Second)))
+		addProblem(l, behind, fmt.Sprintf("it is %v behind its source", r.Lag.Round(time.Second)))
 	}
 
 	for _, warning := range r.Warnings {
-		add(string(warning.Kind), warning.Detail)
+		addProblem(l, string(warning.Kind), warning.Detail)
 	}
 	return l
+}
+
+// addProblem lists a problem in l, unless l has one with that code already.
+func addProblem(l *protocol.KeyspaceLink, code, text string) {
+	if !isKnownProblem(code) {
+		code = string(Stalled)
+	}
+	// The status is shown to people who may not read keys.
+	if mayQuoteKey(Kind(code)) {
+		text = textutil.Redact(text)
+	}
+	if _, listed := problemOf(l, code); !listed {
+		l.Problems = append(l.Problems, protocol.LinkProblem{Code: code, Text: text})
+	}
+}
+
+// mayQuoteKey reports whether the text of a problem of this kind may quote a key.
+func mayQuoteKey(kind Kind) bool {
+	switch kind {
+	case Unreachable, Credentials, Suspended, Replaced, VoterCutOff, MembersMissed:
+		return false
+	}
+	return true
 }
 
 func problemOf(l *protocol.KeyspaceLink, code string) (text string, found bool) {

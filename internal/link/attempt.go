@@ -266,14 +266,18 @@ func (a *attempt) undo(ctx context.Context, cause error) error {
 	crashpoint.Here(crashpoint.SwitchAborted)
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
+	abortCommitted := abortErr == nil
 	var err error
 	// Lift the alarm. Either the abort is committed or the commit was never proposed, so invariant
 	// 3 allows it.
-	if a.alarmSent && abortErr == nil {
+	switch {
+	case !a.alarmSent:
+		// There is no alarm to lift.
+	case abortCommitted:
 		err = a.awaitLift(ctx, a.id)
-	} else if a.alarmSent {
-		// The abort is not committed, so only this node knows that the attempt is over. awaitLift
-		// may leave the work to the next leader, which would not know. So lift the alarm directly.
+	default:
+		// Only this node knows that the attempt is over. awaitLift may leave the work to the next
+		// leader, which would not know. So lift the alarm directly.
 		err = a.source.Lift(ctx, a.id)
 	}
 	if err != nil {
@@ -282,7 +286,8 @@ func (a *attempt) undo(ctx context.Context, cause error) error {
 	}
 
 	crashpoint.Here(crashpoint.SwitchLifted)
-	if mayComeLate := a.alarmSent && !a.alarmConfirmed; abortErr == nil && !mayComeLate {
+	mayComeLate := a.alarmSent && !a.alarmConfirmed
+	if abortCommitted && !mayComeLate {
 		// Record that the alarm is gone. Without this record, watchFence keeps looking for it. That
 		// is wanted for an unconfirmed alarm, which may still arrive at the source.
 		_, _ = a.change(ctx, linkwire.Change{Step: linkwire.Lifted, Attempt: a.id})
@@ -296,14 +301,15 @@ func (a *attempt) undo(ctx context.Context, cause error) error {
 func (a *attempt) abort(ctx context.Context) (switched bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, abortTimeout)
 	defer cancel()
+	// The abort must take effect in any Raft term, also after this leader is deposed.
+	const anyTerm = 0
+	group := a.runner.id
 	for {
-		// a.runner.id is the keyspace's group. The term 0 lets the abort take effect in any Raft
-		// term, also after this leader is deposed.
-		_, _, err := a.m.node.ChangeLink(ctx, a.runner.id, 0, linkwire.Change{Step: linkwire.Abort, Attempt: a.id})
+		_, _, err := a.m.node.ChangeLink(ctx, group, anyTerm, linkwire.Change{Step: linkwire.Abort, Attempt: a.id})
 		// The link's state does not allow the abort. Read the link to see whether the commit
 		// has won.
 		if errors.Is(err, mvccwire.ErrLinkChanged) {
-			l, _, readErr := a.m.node.ReadLink(ctx, a.runner.id)
+			l, _, readErr := a.m.node.ReadLink(ctx, group)
 			return readErr == nil && l.State == linkwire.Switched && l.Attempt == a.id, err
 		}
 		if err == nil || syncutil.Sleep(ctx, abortRetry) != nil {

@@ -54,13 +54,12 @@ var configureService = newLeaderService[linkwire.Source, peerrpc.None]("link.con
 // has taken over from the keyspace and fenced it, the roles are reversed, and the keyspace becomes
 // a follower of that source (wayback.go).
 func (m *Manager) Follow(ctx context.Context, name string, o Options) (flotilla.Imported, error) {
-	// With true, the command may be passed on to another node.
-	return m.follow(ctx, name, o, true)
+	const mayPassOn = true
+	return m.follow(ctx, name, o, mayPassOn)
 }
 
 // follow implements Follow. It asks the source for its identity. If a keyspace of that name exists,
-// followAgain changes its link. Otherwise follow creates an empty keyspace with the link,
-// and waits.
+// followAgain changes its link. Otherwise createFollower makes a new keyspace with the link.
 //
 // The copying is done by the keyspace's runner, which is the code that works on a link at the
 // keyspace's leader. A runner does not fill its own group. It imports the copy as a new group,
@@ -117,10 +116,21 @@ func (m *Manager) follow(
 		return none, err
 	}
 
-	// Create an empty keyspace with the link; nil stands for no snapshot. Its runner makes the
-	// first copy.
+	return m.createFollower(ctx, name, settings, info, o)
+}
+
+// createFollower is Follow for a name that no keyspace has. It creates an empty keyspace with the
+// link, and waits until that keyspace's runner has made the first copy.
+func (m *Manager) createFollower(
+	ctx context.Context,
+	name string,
+	settings linkwire.Source,
+	info source.Info,
+	o Options,
+) (none flotilla.Imported, _ error) {
 	settings.Options = m.initialLeaderState(ctx, settings, info)
 	quota := cmp.Or(o.Quota, fittingQuota(info))
+	// nil stands for no snapshot, so the keyspace begins empty.
 	empty, err := m.node.ImportLinked(ctx, name, nil, quota, settings, info.ClusterID)
 	if err != nil {
 		return none, err
@@ -250,27 +260,18 @@ func (m *Manager) followAgain(
 	o Options,
 ) (none flotilla.Imported, _ error) {
 	l, revision, err := m.node.ReadLink(ctx, id)
-	tenant := leaderStateOf(l).Tenant
-	// sameSource says that the URLs lead to the very cluster that the link follows. Without Anew,
-	// the only other cluster allowed is a successor: a keyspace that has replaced the source in a
-	// restore. A successor has a new cluster id, but the source's tenant id. Its revision must not
-	// be behind that of the copy (isBehindCopy).
-	sameSource := Pins(l, info.ClusterID, info.Tenant)
-	switch {
-	case err != nil:
+	if err != nil {
 		return none, err
-	case !l.Follows():
+	}
+	if !l.Follows() {
 		return m.turnAround(ctx, name, id, settings, info, o)
-	case !sameSource && !o.Anew && !sameTenant(info.Tenant, tenant, l.ClusterID):
-		return none, conflictf(
-			"keyspace %s is a copy of cluster %x, and this source (cluster %x) does not descend from that: follow it under "+
-				"another name, or add --anew to give up the copy",
-			name,
-			l.ClusterID,
-			info.ClusterID,
-		)
-	case !sameSource && !o.Anew && isBehindCopy(l, revision, info.Revision):
-		return none, conflictf("%s; to give up the copy, add --anew", successorBehind)
+	}
+	// sameSource says that the URLs lead to the very cluster that the link follows.
+	sameSource := Pins(l, info.ClusterID, info.Tenant)
+	if !sameSource && !o.Anew {
+		if err := checkIsSuccessor(name, l, revision, info); err != nil {
+			return none, err
+		}
 	}
 
 	// Apply the new settings and the quota. With Anew, copyAnew applies the settings.
@@ -309,6 +310,26 @@ func (m *Manager) followAgain(
 		return none, unfinishedCopy(name, err)
 	}
 	return imported, nil
+}
+
+// checkIsSuccessor fails unless the source that info describes may take the place of the one that
+// the link l follows. Only a successor may, which is a keyspace that has replaced the source in a
+// restore. It has a new cluster id, but the source's tenant id. Its revision must not be behind
+// copyRevision, the revision of the keyspace name.
+func checkIsSuccessor(name string, l linkwire.Link, copyRevision int64, info source.Info) error {
+	if !sameTenant(info.Tenant, leaderStateOf(l).Tenant, l.ClusterID) {
+		return conflictf(
+			"keyspace %s is a copy of cluster %x, and this source (cluster %x) does not descend from that: follow it under "+
+				"another name, or add --anew to give up the copy",
+			name,
+			l.ClusterID,
+			info.ClusterID,
+		)
+	}
+	if isBehindCopy(l, copyRevision, info.Revision) {
+		return conflictf("%s; to give up the copy, add --anew", successorBehind)
+	}
+	return nil
 }
 
 // copyAnew replaces the follower id by an empty keyspace that copies the source from the beginning.

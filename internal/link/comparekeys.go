@@ -150,38 +150,49 @@ func firstDifference(ours, theirs []*mvccpb.KeyValue) *Difference {
 	// The lists are equal before position i. So if one list has ended at i, or has the greater key
 	// there, it lacks the other list's key.
 	for i := range max(len(ours), len(theirs)) {
+		oursEnded := i == len(ours)
+		theirsEnded := i == len(theirs)
 		switch {
-		case i == len(ours) || (i < len(theirs) && bytes.Compare(theirs[i].Key, ours[i].Key) < 0):
+		case oursEnded || (!theirsEnded && bytes.Compare(theirs[i].Key, ours[i].Key) < 0):
 			return keyDiffers("missing", theirs[i].Key, "exists at the source, but is missing in the keyspace")
-		case i == len(theirs) || !bytes.Equal(ours[i].Key, theirs[i].Key):
+		case theirsEnded || !bytes.Equal(ours[i].Key, theirs[i].Key):
 			return keyDiffers("extra", ours[i].Key, "exists in the keyspace, but not at the source")
 		}
-		switch a, b := ours[i], theirs[i]; {
-		case !bytes.Equal(a.Value, b.Value):
-			return keyDiffers(
-				"value",
-				a.Key,
-				"has another value in the keyspace (%d bytes, from revision %d) than at the source (%d bytes, from revision %d)",
-				len(a.Value),
-				a.ModRevision,
-				len(b.Value),
-				b.ModRevision,
-			)
-		case a.CreateRevision != b.CreateRevision || a.ModRevision != b.ModRevision || a.Version != b.Version:
-			return keyDiffers(
-				"revisions",
-				a.Key,
-				"has create revision %d, mod revision %d and version %d in the keyspace, but %d, %d and %d at the source",
-				a.CreateRevision,
-				a.ModRevision,
-				a.Version,
-				b.CreateRevision,
-				b.ModRevision,
-				b.Version,
-			)
-		case a.Lease != b.Lease:
-			return keyDiffers("lease", a.Key, "has lease %x in the keyspace, but %x at the source", a.Lease, b.Lease)
+		if d := pairDifference(ours[i], theirs[i]); d != nil {
+			return d
 		}
+	}
+	return nil
+}
+
+// pairDifference compares one key as the copy has it (a) and as the source has it (b). It returns
+// nil if the two are equal.
+func pairDifference(a, b *mvccpb.KeyValue) *Difference {
+	switch {
+	case !bytes.Equal(a.Value, b.Value):
+		return keyDiffers(
+			"value",
+			a.Key,
+			"has another value in the keyspace (%d bytes, from revision %d) than at the source (%d bytes, from revision %d)",
+			len(a.Value),
+			a.ModRevision,
+			len(b.Value),
+			b.ModRevision,
+		)
+	case a.CreateRevision != b.CreateRevision || a.ModRevision != b.ModRevision || a.Version != b.Version:
+		return keyDiffers(
+			"revisions",
+			a.Key,
+			"has create revision %d, mod revision %d and version %d in the keyspace, but %d, %d and %d at the source",
+			a.CreateRevision,
+			a.ModRevision,
+			a.Version,
+			b.CreateRevision,
+			b.ModRevision,
+			b.Version,
+		)
+	case a.Lease != b.Lease:
+		return keyDiffers("lease", a.Key, "has lease %x in the keyspace, but %x at the source", a.Lease, b.Lease)
 	}
 	return nil
 }

@@ -54,7 +54,8 @@ func (c *comparer) walkLeases(ctx context.Context, member *source.Client) (*Diff
 	// Charge the list to the tenant's memory, at 8 bytes for each id.
 	reservation.Count(8 * int64(cap(ids)))
 	c.result.Leases = 0
-	for from, more := int64(math.MinInt64), true; more; {
+	from := int64(math.MinInt64) // ids may be negative
+	for {
 		page, err := c.r.machine.LeasesFrom(from, leaseBatch)
 		if err != nil {
 			return nil, err
@@ -79,11 +80,10 @@ func (c *comparer) walkLeases(ctx context.Context, member *source.Client) (*Diff
 			return nil, err
 		}
 		c.result.Leases += len(common)
-		// A full page may be followed by another, unless it ended with the highest possible id. In
-		// that case from has overflowed to MinInt64.
-		more = len(page) == leaseBatch && from != math.MinInt64
+		if !moreLeasesMayFollow(len(page), from) {
+			return nil, nil
+		}
 	}
-	return nil, nil
 }
 
 // correctTTLs gives these leases of the copy the TTLs that they have at the source.
@@ -112,8 +112,11 @@ func (c *comparer) findOrphan(ctx context.Context, member *source.Client, id, li
 		return nil, err
 	}
 	theirs, err := member.Range(ctx, &pb.RangeRequest{Key: ours.Keys[0]})
-	if err != nil || len(theirs.Kvs) == 0 || theirs.Kvs[0].Lease != id || theirs.Kvs[0].ModRevision > listedAfter {
+	if err != nil || len(theirs.Kvs) == 0 {
 		return nil, err
+	}
+	if kv := theirs.Kvs[0]; kv.Lease != id || kv.ModRevision > listedAfter {
+		return nil, nil
 	}
 	return keyDiffers(
 		"leases",

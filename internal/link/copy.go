@@ -49,9 +49,10 @@ func (f *followLoop) copyOrWait(ctx context.Context, cause error) error {
 	quota := f.machine.Summary().Quota
 	longBacklog := errors.Is(cause, errLongBacklog)
 	_, _, caughtUp := f.lag.read(time.Now(), f.revision())
-	// Warn if the copy has to be replaced although it has never caught up with the source, and was
-	// made less than maxRecopy ago. The link's Since is the time at which the copy was made.
-	if cause != nil && !longBacklog && !caughtUp && time.Since(time.UnixMilli(f.link().Since)) < maxRecopy {
+	// Warn if a copy has to be replaced although it is new, and has never caught up with the
+	// source.
+	replacesGoodCopy := cause != nil && !longBacklog
+	if replacesGoodCopy && !caughtUp && f.isCopyRecent() {
 		f.setProblem(replaying, fmt.Errorf(
 			"a new copy is out of date already, so the source may keep less history than a copy takes: %w",
 			cause,
@@ -77,15 +78,33 @@ func (f *followLoop) copyOrWait(ctx context.Context, cause error) error {
 	case err != nil && restoreUnrecorded && problemFromError(err).Kind == Restored:
 		// The source has gone back to an earlier state, and the link has yet to record that.
 		return err
-	case longBacklog && (err == nil || (errors.Is(err, mvccwire.ErrNoSpace) && f.machine.Summary().NoSpace)):
+	case longBacklog && (err == nil || f.isQuotaFull(err)):
 		// The replay has succeeded, or has stopped because the keyspace's quota is full. No backoff
 		// is needed.
 		f.recopyDelay = 0
 		return err
 	}
 
-	// Report the outcome, and back off.
 	f.setProblem(copyingSnapshot, quotaProblem(err))
+	f.backOffAfterCopy(ctx, err, quota)
+	return nil
+}
+
+// isCopyRecent reports whether the copy was made less than maxRecopy ago.
+func (f *followLoop) isCopyRecent() bool {
+	madeAt := time.UnixMilli(f.link().Since)
+	return time.Since(madeAt) < maxRecopy
+}
+
+// isQuotaFull reports whether a replay has failed with err because the keyspace's quota is full.
+func (f *followLoop) isQuotaFull(err error) bool {
+	return errors.Is(err, mvccwire.ErrNoSpace) && f.machine.Summary().NoSpace
+}
+
+// backOffAfterCopy waits before the next try to use a snapshot. err is the result of the last try,
+// and quota is the keyspace's quota from before it. The wait ends early if the quota changes, or if
+// an administrator asks for another try.
+func (f *followLoop) backOffAfterCopy(ctx context.Context, err error, quota int64) {
 	f.recopyDelay = min(max(2*f.recopyDelay, minRecopy), maxRecopy)
 	// Success here means that a new group has replaced this one, so this runner is about to be
 	// stopped. Wait as long as possible, so as not to start another try before that.
@@ -95,14 +114,15 @@ func (f *followLoop) copyOrWait(ctx context.Context, cause error) error {
 
 	end := time.Now().Add(f.recopyDelay)
 	for time.Now().Before(end) && syncutil.Sleep(ctx, idleProbeInterval) == nil {
-		// Stop waiting if the quota has changed, or if an administrator has asked for another try,
-		// which clears the problem.
-		if f.machine.Summary().Quota != quota || (err != nil && f.problemSet.all()[copyingSnapshot].Kind == "") {
-			break
+		if f.machine.Summary().Quota != quota {
+			return
+		}
+		// An administrator's request for another try clears the problem.
+		if err != nil && f.problemSet.all()[copyingSnapshot].Kind == "" {
+			return
 		}
 		_, _ = f.probe(ctx, f.source) // keeps the reported lag current
 	}
-	return nil
 }
 
 // quotaProblem converts err to a *Problem of the kind QuotaFull if it says that the snapshot is too

@@ -162,20 +162,15 @@ func (m *Manager) initialCoverage(ctx context.Context, s linkwire.Source, cluste
 }
 
 // storeCoverage stores c in the link for later leaders. If that fails, the next survey tries again.
-//
-// It does nothing in these cases, which are in the order of the condition:
-//   - c is stored already.
-//   - The link is in another state than Following.
-//   - A new copy of the source is about to replace the keyspace (Successor), or is still being
-//     made. Any change of the link's settings would discard that copy.
-//   - The cluster's upgrade level is too low.
 func (r *runner) storeCoverage(ctx context.Context, c coverage) {
 	l := r.link()
-	if c == leaderStateOf(l).Coverage ||
-		l.State != linkwire.Following ||
-		l.Successor != 0 ||
-		r.copying.active.Load() ||
-		!r.m.storesCoverage() {
+	if c == leaderStateOf(l).Coverage || l.State != linkwire.Following {
+		return
+	}
+	// Any change of the link's settings would discard a new copy of the source that is about to
+	// replace the keyspace (Successor), or that is still being made.
+	newCopyUnderWay := l.Successor != 0 || r.copying.active.Load()
+	if newCopyUnderWay || !r.m.storesCoverage() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)

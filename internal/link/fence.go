@@ -277,12 +277,7 @@ func (r *runner) findBreach(ctx context.Context, l linkwire.Link) (Problem, erro
 	// no fence.
 	if !holds && source.KindOf(err) != source.Unsupported {
 		if err := r.raiseFence(ctx, l); err != nil {
-			detail := fmt.Sprintf("the fence was lifted, so both sides take writes (split brain), and it cannot be raised again: %.200v",
-				err)
-			if revision > l.Final {
-				detail += fmt.Sprintf("; the keyspace lacks the revisions %d to %d", l.Final+1, revision)
-			}
-			return Problem{Disarmed, detail}, nil
+			return splitBrainProblem(l, revision, err), nil
 		}
 		r.raisedAgainAt = time.Now()
 		revision, err = r.source.Revision(ctx)
@@ -297,7 +292,24 @@ func (r *runner) findBreach(ctx context.Context, l linkwire.Link) (Problem, erro
 		return Problem{}, err
 	}
 
-	// l.Final is the last revision that the keyspace took from the source.
+	return r.findChange(ctx, l, revision)
+}
+
+// splitBrainProblem returns the Problem for a lifted fence that could not be raised again because
+// of err. revision is the source's present revision.
+func splitBrainProblem(l linkwire.Link, revision int64, err error) Problem {
+	detail := fmt.Sprintf("the fence was lifted, so both sides take writes (split brain), and it cannot be raised again: %.200v",
+		err)
+	if revision > l.Final {
+		detail += fmt.Sprintf("; the keyspace lacks the revisions %d to %d", l.Final+1, revision)
+	}
+	return Problem{Disarmed, detail}
+}
+
+// findChange returns a Problem if the keys or the users of the source have changed since the
+// switch, and otherwise the zero Problem. revision is that of the source's last write, and l.Final
+// is the last revision that the keyspace took from the source.
+func (r *runner) findChange(ctx context.Context, l linkwire.Link, revision int64) (Problem, error) {
 	switch {
 	case revision > l.Final:
 		return Problem{Written, fmt.Sprintf("the source has the revisions %d to %d, which the keyspace lacks: "+

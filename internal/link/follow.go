@@ -91,13 +91,9 @@ func (f *followLoop) step(ctx context.Context) {
 		// Tell the measurement of the copy's lag that the source is no longer being watched.
 		f.lag.disconnect()
 	}
-	// runSession never returns nil, so a nil err means that the session was skipped because the
-	// link wants a snapshot. The three errors say that a watch cannot catch up, or only at too high
-	// a cost. All four cases call for a snapshot.
-	if err == nil ||
-		errors.Is(err, errNeedsSnapshot) ||
-		errors.Is(err, errLongBacklog) ||
-		source.KindOf(err) == source.TooLarge {
+	// runSession never returns nil, so a nil err means that the link wants a snapshot.
+	sessionSkipped := err == nil
+	if sessionSkipped || callsForSnapshot(err) {
 		err = f.copyOrWait(ctx, err)
 	}
 	if err == nil || ctx.Err() != nil {
@@ -110,6 +106,21 @@ func (f *followLoop) step(ctx context.Context) {
 		f.reconnectDelay = 0
 	}
 	f.reconnectDelay = min(max(2*f.reconnectDelay, minReconnect), maxReconnect)
+	f.handleFailure(ctx, err)
+	_ = syncutil.Sleep(ctx, f.reconnectDelay)
+}
+
+// callsForSnapshot reports whether a session has ended with err because a watch cannot bring the
+// copy up to date, or only at too high a cost.
+func callsForSnapshot(err error) bool {
+	return errors.Is(err, errNeedsSnapshot) ||
+		errors.Is(err, errLongBacklog) ||
+		source.KindOf(err) == source.TooLarge
+}
+
+// handleFailure records the error of a step as a problem of the activity that has failed. For some
+// errors it also prepares the next step, by waiting or by changing a timeout.
+func (f *followLoop) handleFailure(ctx context.Context, err error) {
 	switch problem := problemFromError(err); {
 	case source.KindOf(err) == source.Compacted:
 		// The source has compacted a revision that the session asked for. That is not reported as a
@@ -134,7 +145,6 @@ func (f *followLoop) step(ctx context.Context) {
 	default:
 		f.setProblem(connecting, err)
 	}
-	_ = syncutil.Sleep(ctx, f.reconnectDelay)
 }
 
 // awaitSpace waits, for at most limit, until it is worth trying again to replay into a keyspace

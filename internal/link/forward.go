@@ -209,11 +209,12 @@ func (r *runner) sendWrite(ctx context.Context, q forwardRequest) (forwardReply,
 	before := r.revision()
 	result := r.source.Forward(ctx, forwardedOps[q.Op].method, q.Message)
 	hasNewRevision := result.Outcome == source.Done && madeRevision(q.Op, result.Response)
+	// The source may give the write a revision that the copy already had, such as 90 while the copy
+	// was at 100. It has then just been restored to an earlier state, so the outcome counts as
+	// unknown, as it does without an answer.
+	wentBack := hasNewRevision && result.Revision <= before
 	switch {
-	case result.Outcome == source.Unknown, hasNewRevision && result.Revision <= before:
-		// Either the source has not answered, or it has given the write a revision that the copy
-		// already had, such as 90 while the copy was at 100. The latter means that the source has
-		// just been restored to an earlier state, so that outcome counts as unknown too.
+	case result.Outcome == source.Unknown, wentBack:
 		r.writers.recordUnknown(time.Now())
 		return forwardReply{}, &flotilla.Error{
 			Code:   flotilla.CodeUnknownOutcome,
@@ -283,24 +284,24 @@ func (r *runner) replyOf(result source.Result) forwardReply {
 }
 
 // blockedBy translates an error of the source or of the session into the reason that a client is
-// given. The first of these rules that applies decides:
-//   - The source has the alarm CORRUPT: errBlockedByFence.
-//   - The source was restored or replaced: errBlockedByRestore.
-//   - The source is unreachable or suspended, or refuses the credentials: errBlockedBySource.
-//   - The copy's quota is full: errBlockedByLag.
-//   - After any other error, it is errBlockedByLag if the session is live, and errBlockedBySource
-//     if it is not.
+// given.
 func (r *runner) blockedBy(err error) blockedError {
-	// s is the latest session, or nil if there has been none.
-	s := r.verified.Load()
-	switch kind := problemFromError(err).Kind; {
-	case source.KindOf(err) == source.Corrupt:
+	latest := r.verified.Load() // the latest session, or nil if there has been none
+	kind := problemFromError(err).Kind
+	if source.KindOf(err) == source.Corrupt {
 		// The source refuses writes, because etcd's alarm CORRUPT is raised there (the fence).
 		return errBlockedByFence
-	case kind == Restored, kind == Replaced:
+	}
+	switch kind {
+	case Restored, Replaced:
 		return errBlockedByRestore
-	case kind == Unreachable, kind == Credentials, kind == Suspended,
-		kind != QuotaFull && (s == nil || s.ctx.Err() != nil):
+	case Unreachable, Credentials, Suspended:
+		return errBlockedBySource
+	case QuotaFull:
+		return errBlockedByLag
+	}
+	// The error does not name a cause, so judge by whether the session still runs.
+	if latest == nil || latest.ctx.Err() != nil {
 		return errBlockedBySource
 	}
 	return errBlockedByLag

@@ -277,26 +277,39 @@ func (f *Forwarder) confirm(ctx context.Context, q clientRequest, reply *forward
 		reply.Revision = revision
 	}
 
-	switch {
-	case l.Follows() && revision < reply.Revision:
-		return errBlockedByLag
-	// The keyspace still follows, and has the write's revision. The effect of a lease request is
-	// safe too, because a later switch copies and renews all leases.
-	case l.Follows():
+	if l.Follows() {
+		if revision < reply.Revision {
+			return errBlockedByLag
+		}
+		// The keyspace has the write's revision. The effect of a lease request is safe too, because
+		// a later switch copies and renews all leases.
 		return nil
-	case q.repeatable: // the keyspace has switched, so the caller runs the request on it
-		return ErrSwitched
-	case l.State == linkwire.Switched && q.changesKeys && reply.Revision <= l.Final:
-		// The keyspace has switched since the request was sent. It has the write if the write is
-		// among the revisions that it took from the source, up to l.Final.
-		return nil
-	case l.State == linkwire.Switched && !q.changesKeys && !l.Promoted:
-		// The source took the lease request before the fence, and the switch copied the leases
-		// after the fence. A promotion could not copy them, and so may have missed the request.
+	}
+
+	// The keyspace has switched since the request was sent.
+	if q.repeatable {
+		return ErrSwitched // the caller runs the request at the keyspace itself
+	}
+	if switchKeptEffect(l, q, reply.Revision) {
 		return nil
 	}
 	// The keyspace may lack the request's effect, so the client must treat the outcome as unknown.
 	return rpctypes.ErrGRPCTimeout
+}
+
+// switchKeptEffect reports whether a keyspace that has stopped following is known to have the
+// effect of q, which the source has carried out at the given revision. l is the keyspace's link.
+func switchKeptEffect(l linkwire.Link, q clientRequest, revision int64) bool {
+	if l.State != linkwire.Switched {
+		return false
+	}
+	if q.changesKeys {
+		// l.Final is the last revision that the keyspace took from the source.
+		return revision <= l.Final
+	}
+	// The source took the lease request before the fence, and a planned switch copies the leases
+	// after the fence. A promotion cannot copy them, and so may have missed the request.
+	return !l.Promoted
 }
 
 // asNotApplied turns an error that reports an unknown outcome into one that reports no effect

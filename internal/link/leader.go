@@ -122,16 +122,9 @@ func (s leaderService[Q, R]) callOnce(
 		if reply.Served || (err != nil && flotilla.CodeOf(err) != flotilla.CodeUnreachable) {
 			return reply.Reply, err
 		}
-		// No runner has got the request. Find out whether waiting for one can help.
-		if l, _, err := m.node.ReadLink(search, id); err == nil && l.State == linkwire.None {
-			return none, &flotilla.Error{Code: flotilla.CodeConflict, Group: id, Cause: ErrNoLink}
-		}
-
-		// A group has a FormerName once another group has taken over its name.
-		if g, _ := m.host.View().FindGroup(id); g.FormerName != "" {
-			return none, conflictf("a newer copy has replaced the keyspace: try again")
-		} else if m.host.View().PausesLink(id) {
-			return none, conflictf("the keyspace is suspended, and so is its link: see `flotilla keyspace resume`")
+		// No runner has got the request.
+		if err := m.checkRunnerExpected(search, id); err != nil {
+			return none, err
 		}
 		if syncutil.Sleep(search, delay) != nil {
 			return none, &flotilla.Error{
@@ -141,6 +134,22 @@ func (s leaderService[Q, R]) callOnce(
 			}
 		}
 	}
+}
+
+// checkRunnerExpected returns an error if no runner is going to start for keyspace id, so that
+// waiting for one cannot help.
+func (m *Manager) checkRunnerExpected(ctx context.Context, id flotilla.GroupID) error {
+	if l, _, err := m.node.ReadLink(ctx, id); err == nil && l.State == linkwire.None {
+		return &flotilla.Error{Code: flotilla.CodeConflict, Group: id, Cause: ErrNoLink}
+	}
+	// A group has a FormerName once another group has taken over its name.
+	if g, _ := m.host.View().FindGroup(id); g.FormerName != "" {
+		return conflictf("a newer copy has replaced the keyspace: try again")
+	}
+	if m.host.View().PausesLink(id) {
+		return conflictf("the keyspace is suspended, and so is its link: see `flotilla keyspace resume`")
+	}
+	return nil
 }
 
 // conflictf returns an error with CodeConflict. Its text is in Detail, which is passed on to a

@@ -116,7 +116,9 @@ func (r *runner) diffLeases(ids []int64) (uncertain []linkwire.Lease, gone []int
 	// r.leases.notPlaceholders is rebuilt on the way, which drops the leases that are gone.
 	var notPlaceholders []int64
 	// Read the copy's leases in pages, from the lowest possible id on. Ids may be negative.
-	for from, more := int64(math.MinInt64), r.machine.Summary().Leases > 0; more; {
+	from := int64(math.MinInt64)
+	more := r.machine.Summary().Leases > 0
+	for more {
 		page, err := r.machine.LeasesFrom(from, leaseBatch)
 		if err != nil {
 			return nil, nil, err
@@ -143,9 +145,7 @@ func (r *runner) diffLeases(ids []int64) (uncertain []linkwire.Lease, gone []int
 				notPlaceholders = append(notPlaceholders, ours.ID)
 			}
 		}
-		// Go on after a full page, unless it ended with the highest possible id, so that from has
-		// overflowed.
-		more = len(page) == leaseBatch && from != math.MinInt64
+		more = moreLeasesMayFollow(len(page), from)
 	}
 
 	for _, id := range ids {
@@ -153,6 +153,13 @@ func (r *runner) diffLeases(ids []int64) (uncertain []linkwire.Lease, gone []int
 	}
 	r.leases.notPlaceholders = notPlaceholders
 	return uncertain, gone, nil
+}
+
+// moreLeasesMayFollow reports whether another page of leases may follow one of pageLength leases.
+// next is the page's last id plus 1. It has overflowed if that id is the highest possible one.
+func moreLeasesMayFollow(pageLength int, next int64) bool {
+	overflowed := next == math.MinInt64
+	return pageLength == leaseBatch && !overflowed
 }
 
 // copyTTLs asks the source for the TTLs of some leases, and grants each lease again whose TTL in

@@ -58,8 +58,15 @@ type lineage struct {
 // returns an error if the two cannot have the same past.
 func (l *lineage) addSourceKey(ours, theirs *mvccpb.KeyValue) error {
 	for _, revision := range []int64{theirs.CreateRevision, theirs.ModRevision} {
-		l.hasGapWrite = l.hasGapWrite || (l.copyRevision < revision && revision <= l.compacted)
-		l.wroteBeforeBump = l.wroteBeforeBump || (l.copyRevision < revision && revision < l.copyRevision+minBump)
+		if revision <= l.copyRevision {
+			continue
+		}
+		if revision <= l.compacted {
+			l.hasGapWrite = true
+		}
+		if revision < l.copyRevision+minBump {
+			l.wroteBeforeBump = true
+		}
 	}
 	switch {
 	case theirs.CreateRevision > l.copyRevision: // created after the copy
@@ -107,18 +114,29 @@ func (l *lineage) hasLastWrite() bool {
 // result returns an error if the source seems to have been restored, by the second rule, or if
 // exact is set and a key is missing. Call it after the last key.
 func (l *lineage) result() error {
-	// unexplained counts the compacted revisions that no known put accounts for. For example, if
-	// the copy is at revision 100, the source has compacted at 1,000, and its keys show 50 puts
-	// since revision 100, then 850 revisions are unexplained. That is below minBump and above
-	// minLossyBump. So the source is refused only if none of its keys was written in the gap, and
-	// it lacks a key that the copy got after lastCommon.
-	unexplained := l.compacted - l.copyRevision - l.puts
-	switch {
-	case l.exact && l.newestMissing > 0:
+	if l.exact && l.newestMissing > 0 {
 		return restoredf("it lacks a key that was created at revision %d", l.newestMissing)
-	case !l.hasGapWrite && (unexplained >= minBump || (unexplained >= minLossyBump && l.newestMissing > l.lastCommon)):
+	}
+	if l.seemsBumped() {
 		return restoredf("it seems to have skipped the revisions from %d to %d, since none of its keys was written in them",
 			l.copyRevision+1, l.compacted)
 	}
 	return nil
+}
+
+// seemsBumped applies the second rule: it reports whether the gap looks like the jump of a restore.
+//
+// For example, the copy is at revision 100, the source has compacted at 1,000, and its keys show 50
+// puts since revision 100. Then 850 revisions are unexplained, which is between minLossyBump and
+// minBump. So the source is refused only if it lacks a key that the copy got after lastCommon.
+func (l *lineage) seemsBumped() bool {
+	if l.hasGapWrite {
+		return false
+	}
+	unexplained := l.compacted - l.copyRevision - l.puts
+	if unexplained >= minBump {
+		return true
+	}
+	lacksNewestKey := l.newestMissing > l.lastCommon
+	return unexplained >= minLossyBump && lacksNewestKey
 }

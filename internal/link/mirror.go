@@ -50,33 +50,46 @@ func (s *session) poll(
 	maxBackoff func() time.Duration,
 ) error {
 	defer s.r.setProblem(work, nil)
-	for failures := 0; ctx.Err() == nil; _ = syncutil.Sleep(ctx, untilNext(mirrorInterval)) {
-		if s.r.link().State != linkwire.Following {
-			continue
-		}
-		began := time.Now()
-		// Guard().Persist calls the function, and turns a panic into an error.
-		err := s.r.m.node.Guard().Persist(s.r.id, work, func() error {
-			return mirror(ctx, s.member)
-		})
-		if err == nil {
-			failures = 0
-			s.r.setProblem(work, nil)
-		} else {
-			// Most failures are transient, so report a failure only from the second in a row. Wrong
-			// credentials and a full quota need an operator, and are reported immediately.
-			failures++
-			kind := problemFromError(err).Kind
-			lasting := failures > 1 || kind == Credentials || kind == QuotaFull
-			if ctx.Err() == nil && lasting {
-				s.r.setProblem(work, fmt.Errorf("%s: %w", work, err))
+	failures := 0 // the number of calls in a row that have failed
+	for ctx.Err() == nil {
+		if s.r.link().State == linkwire.Following {
+			began := time.Now()
+			// Guard().Persist calls the function, and turns a panic into an error.
+			err := s.r.m.node.Guard().Persist(s.r.id, work, func() error {
+				return mirror(ctx, s.member)
+			})
+			if err == nil {
+				failures = 0
+				s.r.setProblem(work, nil)
+			} else {
+				failures++
+				s.reportPollFailure(ctx, work, err, failures)
 			}
+			pauseAfterSlowPoll(ctx, time.Since(began), maxBackoff())
 		}
-		if backoff := min(mirrorBackoffFactor*time.Since(began), maxBackoff()); backoff > mirrorInterval {
-			_ = syncutil.Sleep(ctx, min(backoff, maxMirrorBackoff))
-		}
+		_ = syncutil.Sleep(ctx, untilNext(mirrorInterval))
 	}
 	return ctx.Err()
+}
+
+// reportPollFailure records err as the problem of the activity work. Most failures are transient,
+// so it does that only from the second failure in a row. Wrong credentials and a full quota need an
+// operator, and are reported immediately.
+func (s *session) reportPollFailure(ctx context.Context, work string, err error, failures int) {
+	kind := problemFromError(err).Kind
+	lasting := failures > 1 || kind == Credentials || kind == QuotaFull
+	if ctx.Err() == nil && lasting {
+		s.r.setProblem(work, fmt.Errorf("%s: %w", work, err))
+	}
+}
+
+// pauseAfterSlowPoll sleeps in proportion to the time that a poll took, for at most limit. It skips
+// a pause that would be no longer than the normal interval between polls.
+func pauseAfterSlowPoll(ctx context.Context, took, limit time.Duration) {
+	backoff := min(mirrorBackoffFactor*took, limit)
+	if backoff > mirrorInterval {
+		_ = syncutil.Sleep(ctx, min(backoff, maxMirrorBackoff))
+	}
 }
 
 // reconcileCompaction lets the copy catch up, and then compacts it at the same revision as the

@@ -152,20 +152,25 @@ func (s *session) probeLoop(ctx context.Context, timeout time.Duration) error {
 		revision, err := s.r.probe(limited, s.member)
 		cancel()
 		after := s.responses.Load()
-		// End the session if the probe fails. But go on if the probe only got no answer
-		// (Unreachable) and the watch has delivered something meanwhile. The answer may then be
-		// stuck behind many events.
-		if err != nil && (after == before || source.KindOf(err) != source.Unreachable) {
+		// End the session if the probe fails. But if it only got no answer while the watch was
+		// delivering, the answer may be stuck behind many events.
+		mayBeBehindEvents := after != before && source.KindOf(err) == source.Unreachable
+		if err != nil && !mayBeBehindEvents {
 			return err
 		}
-		// The watch is not stuck if it has delivered something, is not being read, or has nothing
-		// to deliver.
-		if after != responses || !s.listening.Load() || revision <= s.deliveredThrough.Load() {
+		hasDelivered := after != responses
+		if hasDelivered || !s.awaitsEvents(revision) {
 			responses, progressed = after, time.Now()
 		} else if time.Since(progressed) > timeout {
 			return errSilentWatch
 		}
 	}
+}
+
+// awaitsEvents reports whether the watch is being read, and has yet to deliver the given revision
+// of the source. Only then does its silence mean that it is stuck.
+func (s *session) awaitsEvents(revision int64) bool {
+	return s.listening.Load() && revision > s.deliveredThrough.Load()
 }
 
 // probe reads the source's revision linearizably at member, and records it for measuring the lag.

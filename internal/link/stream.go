@@ -11,6 +11,7 @@ import (
 	"flotilla/internal/link/source"
 	"flotilla/internal/tenant/fair"
 	"flotilla/internal/util/syncutil"
+	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -66,6 +67,13 @@ func (s *session) receive(ctx context.Context) error {
 		return err
 	}
 
+	return s.watchAndRelay(ctx, known, last, compacted)
+}
+
+// watchAndRelay opens the watch, checks the source's history, and then queues what the watch
+// delivers. known are the copy's last events, which the watch must repeat. last is the copy's
+// revision, and compacted is the source's compact revision.
+func (s *session) watchAndRelay(ctx context.Context, known []mvcc.Event, last, compacted int64) error {
 	from := last + 1
 	if len(known) > 0 {
 		from = known[0].Revision
@@ -105,19 +113,19 @@ func (s *session) relay(ctx context.Context, watch *source.Watch, last int64, ev
 		if len(events) == 0 {
 			continue
 		}
-		// Check in two cases that no compaction has reached these events:
-		//   - There is a gap. A compaction would explain it, and otherwise it means a restore.
-		//   - The watch is or was just behind, and the source is etcd and not flotilla. etcd then
-		//     serves the watch from its history, and version 3.4 silently leaves out the deletes at
-		//     the compact revision.
 		through, gap := consecutive(last, events)
 		behind := through > last+1
-		if gap != 0 || ((behind || wasBehind) && !leaderStateOf(s.r.link()).Flotilla) {
+		// etcd serves a watch that is behind from its history, and version 3.4 then silently leaves
+		// out the deletes at the compact revision.
+		mayLackDeletes := (behind || wasBehind) && !leaderStateOf(s.r.link()).Flotilla
+		hasGap := gap != 0
+		if hasGap || mayLackDeletes {
 			if err := s.checkUncompacted(ctx, last+1); err != nil {
 				return err
 			}
 		}
-		if gap != 0 {
+		if hasGap {
+			// No compaction explains the gap, so it comes from a restore.
 			return restoredf("its revision %d comes right after %d", gap, through)
 		}
 

@@ -140,6 +140,13 @@ func (w *sourceWatch) seekSuccessor(ctx context.Context) {
 		return
 	}
 
+	w.copyIfAhead(ctx, found)
+}
+
+// copyIfAhead replaces the copy by a snapshot of the successor found, unless that is behind the
+// copy. found is the zero answer if the search has found none. In every case, copyIfAhead sets the
+// time of the next search.
+func (w *sourceWatch) copyIfAhead(ctx context.Context, found urlAnswer) {
 	w.searchDelay = min(max(2*w.searchDelay, time.Second), recheckRestored)
 	delay := w.searchDelay
 	switch l := w.link(); {
@@ -171,16 +178,17 @@ func soleSuccessor(answers []urlAnswer, tenant, clusterID uint64) urlAnswer {
 	answers = slices.DeleteFunc(slices.Clone(answers), func(a urlAnswer) bool {
 		return !a.serves()
 	})
-	// A successor has the source's tenant id and another cluster id. isAnother is true for an
-	// answer that is not from a successor, or is from another cluster than the first answer.
-	isAnother := func(a urlAnswer) bool {
-		succeeds := a.ClusterID != clusterID && sameTenant(a.Tenant, tenant, clusterID)
-		return !succeeds || a.ClusterID != answers[0].ClusterID
-	}
-	if len(answers) == 0 || slices.ContainsFunc(answers, isAnother) {
+	if len(answers) == 0 {
 		return urlAnswer{}
 	}
-	return answers[0]
+	first := answers[0]
+	for _, a := range answers {
+		isSuccessor := a.ClusterID != clusterID && sameTenant(a.Tenant, tenant, clusterID)
+		if !isSuccessor || a.ClusterID != first.ClusterID {
+			return urlAnswer{}
+		}
+	}
+	return first
 }
 
 // recoveredInPlace returns an answer from the source if a recovery from a lost quorum has raised

@@ -103,13 +103,18 @@ func (r *runner) learnTenant(ctx context.Context, s source.Standing) error {
 // fenceTag returns the top 31 bits of a tenant id.
 //
 // In a switch, the copy fences its source by raising an alarm there, which makes the source refuse
-// writes. The alarm carries the 64-bit id of the attempt to switch. The upper half of that id is
-// the tenant's fenceTag, and the lower half is random. So the alarm shows which tenant has raised
-// it, even after the link has ended. The tag has only 31 bits, which keeps the id's sign bit clear.
+// writes. The alarm carries the id of the attempt to switch. That id includes the fenceTag, so the
+// alarm shows which tenant has raised it, even after the link has ended. Its 64 bits are:
+//
+//	bit 63      0, so that the id is positive as an int64
+//	bits 62-32  the tenant's fenceTag
+//	bits 31-1   random
+//	bit 0       1, because the id 0 stands for no attempt
 func fenceTag(tenant uint64) uint64 { return tenant >> 33 }
 
-// newAttemptID returns a random id for an attempt, with this keyspace's fenceTag in its upper half.
-// The lowest bit is set, because 0 stands for no attempt.
+// newAttemptID returns a random id for an attempt, in the form that fenceTag describes.
 func (r *runner) newAttemptID() uint64 {
-	return fenceTag(r.m.host.View().TenantOf(r.id))<<32 | uint64(rand.Uint32()) | 1
+	tag := fenceTag(r.m.host.View().TenantOf(r.id))
+	randomOdd := uint64(rand.Uint32()) | 1
+	return tag<<32 | randomOdd
 }

@@ -71,18 +71,35 @@ func (r *runner) refreshUsers(ctx context.Context, member *source.Client, listAg
 	}
 
 	auth, err := member.Auth(ctx)
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case auth.Enabled != enabled, auth.Known && max(auth.Revision, 1) != max(r.link().AuthRevision, 1):
-		// Auth was turned on or off, or its revision has changed since the last copy. etcd's
-		// revision begins at 1, and a keyspace's at 0, so these two values count as equal.
+	}
+	if auth.Enabled != enabled || r.authRevisionChanged(auth) {
 		return r.copyUsers(ctx, member, auth)
-	case auth.Known, listedRecently:
+	}
+	if auth.Known || listedRecently {
 		// Either the Auth revision shows that nothing has changed, or the next list is not due yet.
 		return nil
 	}
+	return r.refreshUsersByList(ctx, member, auth, copyAge)
+}
 
+// authRevisionChanged reports whether the source shows another Auth revision than at the last copy.
+// etcd's revision begins at 1, and a keyspace's at 0, so these two values count as equal.
+func (r *runner) authRevisionChanged(auth source.Auth) bool {
+	return auth.Known && max(auth.Revision, 1) != max(r.link().AuthRevision, 1)
+}
+
+// refreshUsersByList is the part of refreshUsers for a source without an Auth revision. It lists
+// the source's users and roles, and copies them if they differ or if the last copy is older than
+// copyAge. The caller holds r.users.gate.
+func (r *runner) refreshUsersByList(
+	ctx context.Context,
+	member *source.Client,
+	auth source.Auth,
+	copyAge time.Duration,
+) error {
+	u := &r.users
 	access, err := member.Access(ctx)
 	if err != nil {
 		return err
@@ -100,20 +117,19 @@ func (r *runner) refreshUsers(ctx context.Context, member *source.Client, listAg
 	// can be negative. It is then unknown, and the users count as stale.
 	age := time.Since(time.UnixMilli(max(u.copied.Load(), r.link().Since)))
 	stale := len(access.Users) > 0 && (age >= copyAge || age < 0)
-	// From here on, access is the list to remember in u.differing: empty if nothing differs.
-	if difference == nil {
-		access = source.Access{}
+	var differing source.Access
+	if difference != nil {
+		differing = access
 	}
-
-	// Copy if the users are stale, or if they differ. The exception is a list that has not changed
-	// since it differed last time. A snapshot has already failed to remove that difference, so
-	// another would not help.
-	if stale || (difference != nil && !reflect.DeepEqual(access, u.differing)) {
+	// If the same list differed last time, a snapshot has already failed to remove the difference,
+	// so another would not help.
+	newlyDiffers := difference != nil && !reflect.DeepEqual(differing, u.differing)
+	if stale || newlyDiffers {
 		if err := r.copyUsers(ctx, member, auth); err != nil {
 			return err
 		}
 	}
-	u.differing, u.listed = access, time.Now()
+	u.differing, u.listed = differing, time.Now()
 	return nil
 }
 

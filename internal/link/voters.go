@@ -12,6 +12,7 @@ import (
 	"flotilla"
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/format/level"
+	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/status/findings"
@@ -100,21 +101,24 @@ func (r *runner) surveyAndApply(ctx context.Context, q source.Question) (surveyR
 	r.limitLeaders(s)
 	warnings := s.voterWarnings()
 	if l := r.link(); l.Follows() {
-		// The keyspace still follows its source, so check the coverage c too. unnamed lists the
-		// members that no URL leads to. A member stays named while it is down, so mergedWith raises
-		// the count to that of the coverage stored in the link. If no member is named even then,
-		// fall back on what is known from earlier.
-		c, unnamed := r.surveys.countCoverage(members, s)
-		c = c.mergedWith(leaderStateOf(l).Coverage)
-		if c.Named > 0 {
-			r.storeCoverage(ctx, c)
-		} else {
-			c, unnamed = r.knownCoverage(s), nil
-		}
-		warnings = append(warnings, s.memberWarnings(c, unnamed)...)
+		warnings = append(warnings, r.updateCoverage(ctx, l, members, s)...)
 	}
 	r.surveys.record(warnings)
 	return s, warnings
+}
+
+// updateCoverage works out the coverage from the survey s, stores it in the link, and returns the
+// warnings about it. l is the link, and members is the source's list of its members.
+func (r *runner) updateCoverage(ctx context.Context, l linkwire.Link, members []source.Member, s surveyResult) []warning {
+	c, unnamed := r.surveys.countCoverage(members, s)
+	// A member stays named while it is down, so keep a higher count that the link has stored.
+	c = c.mergedWith(leaderStateOf(l).Coverage)
+	if c.Named == 0 {
+		// This survey shows nothing, so fall back on what is known from earlier.
+		return s.memberWarnings(r.knownCoverage(s), nil)
+	}
+	r.storeCoverage(ctx, c)
+	return s.memberWarnings(c, unnamed)
 }
 
 // listMembers asks the source for its voting members. It returns nil without asking if the keyspace
@@ -136,7 +140,9 @@ func (l *surveyLog) steadyFor(members []source.Member, troubled bool) time.Durat
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	sameID := func(a, b source.Member) bool { return a.ID == b.ID }
-	if troubled != l.troubled || (members != nil && l.members != nil && !slices.EqualFunc(members, l.members, sameID)) {
+	bothListsKnown := members != nil && l.members != nil
+	membersChanged := bothListsKnown && !slices.EqualFunc(members, l.members, sameID)
+	if troubled != l.troubled || membersChanged {
 		l.changed = time.Now()
 	}
 	l.troubled = troubled
@@ -176,12 +182,14 @@ func (r *runner) limitLeaders(s surveyResult) {
 		return v.Credentials == ""
 	})
 	for _, v := range s.views {
+		lacksCredentials := v.Credentials != "" && anyHasCredentials
 		switch {
 		case v.access() < best:
 			r.surveys.cutOff = append(r.surveys.cutOff, v.node)
-		case v.Credentials != "" && anyHasCredentials, slices.Contains(r.surveys.cutOff, v.node):
-			// The voter is not allowed: it lacks credentials that another has, or was cut off
-			// before the outage.
+		case lacksCredentials:
+			// Another voter has the credentials, and is the better leader.
+		case slices.Contains(r.surveys.cutOff, v.node):
+			// The voter was cut off before the outage.
 		case r.placementAllowsLeader(v.node):
 			// The voter has the best access, and its node is neither being drained nor losing its
 			// replica.

@@ -147,11 +147,13 @@ func fencesOf(h state.Head) (attempts []uint64) {
 // it has copied, so the result is false then.
 func (m *Manager) nothingLeftBehind(ctx context.Context, id flotilla.GroupID, successor linkwire.Identity) bool {
 	head, err := m.node.ReadHead(ctx, id)
-	if err != nil ||
-		// The successor must have raised the fence, and must have the keyspace's latest users and
-		// roles. An Auth revision of 1, like 0, means that there has been no change of those.
-		!slices.Contains(fencesOf(head), successor.Attempt) ||
-		head.Auth.Revision > max(successor.AuthRevision, 1) {
+	if err != nil {
+		return false
+	}
+	raisedTheFence := slices.Contains(fencesOf(head), successor.Attempt)
+	// An Auth revision of 1, like 0, means that users and roles have never changed.
+	hasLatestUsers := head.Auth.Revision <= max(successor.AuthRevision, 1)
+	if !raisedTheFence || !hasLatestUsers {
 		return false
 	}
 	// If the keyspace's revision is below the last one that was copied from it, it has gone back,
@@ -170,8 +172,8 @@ func (m *Manager) nothingLeftBehind(ctx context.Context, id flotilla.GroupID, su
 // without any write, and compacts at the new revision. In that case writtenAfter looks for a key
 // that was modified after final.
 func writtenAfter(ctx context.Context, read keyReader, final, revision, compacted int64) (bool, error) {
-	// Unless the numbers look like such a restore, the revision alone decides.
-	if revision <= final || compacted != revision || revision-final < minBump {
+	looksRestored := revision > final && compacted == revision && revision-final >= minBump
+	if !looksRestored {
 		return revision > final, nil
 	}
 	// Read all keys in pages, and compare their revisions here. If the request asked the server to

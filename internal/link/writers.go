@@ -57,25 +57,32 @@ type writersFound struct {
 // starts again in the copy with its full TTL, later than the last renewal that the source has
 // confirmed.
 func (p *preflight) checkWriters(ctx context.Context) Check {
-	// A quiet period of 0 means that the operator has turned the check off. In that case, and in a
-	// failover, the verdict depends on whether the source's fence stops renewals. If it does not,
-	// or if that is unknown, a failover goes on to the ordinary check below. With the check off,
-	// the result is at worst a warning.
-	if p.failover || p.quiet == 0 {
+	turnedOff := p.quiet == 0 // the operator has turned the check off
+	fenceStopsRenewals := false
+	if p.failover || turnedOff {
 		limited, cancel := context.WithTimeout(ctx, sourceTimeout)
 		defer cancel()
-		if stops, err := p.source.FenceStopsRenewals(limited); err != nil && p.quiet != 0 {
+		var err error
+		fenceStopsRenewals, err = p.source.FenceStopsRenewals(limited)
+		if err != nil && !turnedOff {
 			return failed("%v", err)
-		} else if stops && p.failover {
-			return passed("clients may stay at the source until the switch, because its fence stops their writes and their lease renewals")
-		} else if stops {
-			return warned("not checked: a client that still uses the source gets errors for its writes and its lease renewals")
 		}
 	}
-	if p.quiet == 0 {
+
+	switch {
+	case fenceStopsRenewals && p.failover:
+		return passed("clients may stay at the source until the switch, because its fence stops their writes and their lease renewals")
+	case fenceStopsRenewals:
+		return warned("not checked: a client that still uses the source gets errors for its writes and its lease renewals")
+	case turnedOff:
 		return warned("not checked: a client that still uses the source gets errors for its writes, but keeps its locks there")
 	}
+	return p.awaitQuietPeriod(ctx)
+}
 
+// awaitQuietPeriod passes once the source has had no direct writer for p.quiet, and fails as soon
+// as it finds one. A dry run does not wait, and warns instead.
+func (p *preflight) awaitQuietPeriod(ctx context.Context) Check {
 	for {
 		found, err := p.directWriters(ctx, p.quiet)
 		switch {

@@ -134,53 +134,9 @@ func Find(ctx context.Context, c Cluster, choice Choice) (*Site, error) {
 		return nil, err
 	}
 
-	// The plan has lists of names: Current keyspaces have an up-to-date copy here, Update ones have
-	// a copy whose settings are out of date, Copy ones have no complete copy yet, and Conflicts
-	// cannot get one. Orphans are copies whose original was deleted. Without a declaration the plan
-	// is empty.
 	copies := slices.Concat(plan.Current, plan.Update)
 	for _, k := range keyspaces {
-		switch {
-		case catalog.IsReplaced(k.Name, k.Group):
-			// Leave out a copy that a newer one has replaced. It keeps its link, but has no clients
-			// and cannot switch.
-		case k.Link != nil && slices.Contains(copies, k.Name):
-			// The plan lists it as a copy, even if its link has other addresses than the
-			// declaration.
-			s.Tenants = append(s.Tenants, tenantOf(k))
-		case k.Link != nil && shareAMember(k.Link.Source, s.Source):
-			t := tenantOf(k)
-			// The keyspace follows the source, but the plan does not list it as a copy. original is
-			// the name of the source's keyspace, taken from the path of the link's URLs. In a
-			// declared failover there are two reasons to skip the keyspace:
-			//   - original is another name. This keyspace is then an additional follower, and must
-			//     not take the original's place.
-			//   - The URLs name no keyspace, and the plan lists other copies. That shows that the
-			//     plan could compare the two clusters, and has not found this keyspace to be
-			//     a copy.
-			_, original := source.CutKeyspace(k.Link.Source)
-			if s.declared && !t.Switched && original != k.Name && (original != "" || len(copies) > 0) {
-				t.Skipped = "it does not follow the source's keyspace of its own name"
-			}
-			s.Tenants = append(s.Tenants, t)
-		case k.Link != nil && k.Link.State != linkwire.Switched.String() && plan.Declared.Covers(k.Name):
-			// The declaration covers the name, but the keyspace follows another source.
-			s.Tenants = append(s.Tenants, &Tenant{
-				Name:    k.Name,
-				Skipped: "it follows other addresses than those of the declaration",
-			})
-		case k.Measured:
-			// Measured says that a replica has reported. So the keyspace is known not to follow
-			// this site, and is left out.
-		case plan.Declared.Covers(k.Name):
-			// In this case and the next, no replica has reported, so the link is unknown.
-			s.Tenants = append(s.Tenants, absentTenant(k.Name, "none of its replicas answers: see `flotilla status`"))
-		case !s.declared:
-			s.Notes = append(s.Notes, fmt.Sprintf(
-				"keyspace %s is left out, because none of its replicas says whether it has a source",
-				k.Name,
-			))
-		}
+		s.addKeyspace(k, &plan, copies)
 	}
 
 	switch {
@@ -199,6 +155,76 @@ func Find(ctx context.Context, c Cluster, choice Choice) (*Site, error) {
 		return cmp.Compare(b.lagMS, a.lagMS)
 	})
 	return s, nil
+}
+
+// addKeyspace adds a Tenant for the keyspace k of this cluster, if k belongs to the site or may
+// belong to it. copies has the names that the plan lists as complete copies.
+//
+// The plan has lists of names: Current keyspaces have an up-to-date copy here, Update ones have a
+// copy whose settings are out of date, Copy ones have no complete copy yet, and Conflicts cannot
+// get one. Orphans are copies whose original was deleted. Without a declaration the plan is empty.
+func (s *Site) addKeyspace(k protocol.KeyspaceStatus, plan *ops.StandbyPlan, copies []string) {
+	// Leave out a copy that a newer one has replaced. It keeps its link, but has no clients and
+	// cannot switch.
+	if catalog.IsReplaced(k.Name, k.Group) {
+		return
+	}
+	if k.Link != nil {
+		if t := s.tenantByLink(k, plan, copies); t != nil {
+			s.Tenants = append(s.Tenants, t)
+			return
+		}
+	}
+	if k.Measured {
+		// A replica has reported, so the keyspace is known not to follow this site.
+		return
+	}
+
+	// No replica has reported, so the link is unknown.
+	if plan.Declared.Covers(k.Name) {
+		s.Tenants = append(s.Tenants, absentTenant(k.Name, "none of its replicas answers: see `flotilla status`"))
+	} else if !s.declared {
+		s.Notes = append(s.Notes, fmt.Sprintf(
+			"keyspace %s is left out, because none of its replicas says whether it has a source",
+			k.Name,
+		))
+	}
+}
+
+// tenantByLink returns the Tenant for a keyspace that has a link, or nil if neither the link nor
+// the declaration connects the keyspace with this site.
+func (s *Site) tenantByLink(k protocol.KeyspaceStatus, plan *ops.StandbyPlan, copies []string) *Tenant {
+	// The plan's word counts, even if the link has other addresses than the declaration.
+	if slices.Contains(copies, k.Name) {
+		return tenantOf(k)
+	}
+	if shareAMember(k.Link.Source, s.Source) {
+		t := tenantOf(k)
+		if s.declared && !t.Switched && followsAnotherOriginal(k, copies) {
+			t.Skipped = "it does not follow the source's keyspace of its own name"
+		}
+		return t
+	}
+	hasSwitched := k.Link.State == linkwire.Switched.String()
+	if !hasSwitched && plan.Declared.Covers(k.Name) {
+		return &Tenant{Name: k.Name, Skipped: "it follows other addresses than those of the declaration"}
+	}
+	return nil
+}
+
+// followsAnotherOriginal reports whether k, which follows the source but is not among the plan's
+// copies, is only an additional follower. It must then not take its original's place.
+func followsAnotherOriginal(k protocol.KeyspaceStatus, copies []string) bool {
+	_, original := source.CutKeyspace(k.Link.Source)
+	if original == k.Name {
+		return false
+	}
+	if original != "" {
+		return true
+	}
+	// The URLs name no keyspace. If the plan lists other copies, it could compare the two clusters,
+	// and has not found k to be a copy.
+	return len(copies) > 0
 }
 
 // readPlan returns the plan, which says what the cluster lacks as a standby. Before a planned

@@ -254,32 +254,52 @@ func (l *Link) diverge(c Change) bool {
 // applyMinorStep applies the steps that do not change which side takes writes, and reports whether
 // l's state allows the step.
 func (l *Link) applyMinorStep(c Change) bool {
-	switch switched := l.is(Switched, c.Attempt); {
-	case c.Step == Fenced && switched:
+	switched := l.is(Switched, c.Attempt)
+	sealed := l.Successor != 0
+	sealedForAnother := sealed && l.Successor != c.Successor
+	switch c.Step {
+	case Fenced:
+		if !switched {
+			return false
+		}
 		l.Fenced = true
-	case c.Step == Breach && switched:
+	case Breach:
+		if !switched {
+			return false
+		}
 		l.Cause, l.Reason = cut(c.Cause, maxCause), cut(c.Reason, maxReason)
-	case c.Step == Finish && switched:
+	case Finish:
+		if !switched {
+			return false
+		}
 		*l = Link{}
-	case c.Step == Lifted:
+	case Lifted:
 		l.Unlifted = slices.DeleteFunc(slices.Clone(l.Unlifted), func(attempt uint64) bool {
 			return attempt == c.Attempt
 		})
-	case c.Step == Compared:
+	case Compared:
 		l.Compared, l.ComparedAt = c.Revision, c.Time
-	case c.Step == Adopt && l.State == Following && l.Successor == 0:
+	case Adopt:
+		if l.State != Following || sealed {
+			return false
+		}
 		if l.Cause == CauseInherited {
 			l.Cause, l.Reason = "", ""
 		}
-	case c.Step == Configure && l.State != Switching && l.Successor == 0:
+	case Configure:
+		if l.State == Switching || sealed {
+			return false
+		}
 		l.Source = c.Source
-	case l.Successor != 0 && l.Successor != c.Successor:
-		// Only Seal and Unseal can succeed from here on. Both are refused while the link is sealed
-		// for another successor.
-		return false
-	case c.Step == Seal && l.Follows() && l.State != Switching:
+	case Seal:
+		if sealedForAnother || !l.Follows() || l.State == Switching {
+			return false
+		}
 		l.Successor = c.Successor
-	case c.Step == Unseal:
+	case Unseal:
+		if sealedForAnother {
+			return false
+		}
 		l.Successor = 0
 	default:
 		return false

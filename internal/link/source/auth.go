@@ -88,12 +88,15 @@ func authStatus(ctx context.Context, call func(context.Context, string, proto.Me
 //     last, because etcd logs the failure and counts it for its alerts.
 func (r *authReader) isEnabled(ctx context.Context) (bool, error) {
 	var users pb.AuthUserListResponse
-	if err := r.countedCall(ctx, pb.Auth_UserList_FullMethodName, &pb.AuthUserListRequest{}, &users); err != nil ||
-		!slices.Contains(users.Users, "root") {
+	err := r.countedCall(ctx, pb.Auth_UserList_FullMethodName, &pb.AuthUserListRequest{}, &users)
+	if err != nil {
 		return false, err
 	}
+	if !slices.Contains(users.Users, "root") {
+		return false, nil
+	}
 
-	_, err := r.anonymous().revision(ctx)
+	_, err = r.anonymous().revision(ctx)
 	if err == nil && r.conn.secrets.certificate != nil {
 		err = r.anonymous().call(
 			ctx,
@@ -102,9 +105,11 @@ func (r *authReader) isEnabled(ctx context.Context) (bool, error) {
 			&pb.AuthenticateResponse{},
 		)
 	}
-	// A refusal of the caller shows that Auth is on, and ErrGRPCAuthNotEnabled that it is off.
-	if KindOf(err) == Credentials || errors.Is(err, rpctypes.ErrGRPCAuthNotEnabled) {
-		return KindOf(err) == Credentials, nil
+	switch {
+	case KindOf(err) == Credentials:
+		return true, nil // only a source with Auth on refuses a caller
+	case errors.Is(err, rpctypes.ErrGRPCAuthNotEnabled):
+		return false, nil
 	}
 	return false, err
 }

@@ -148,33 +148,48 @@ type credentialDir struct {
 func (d *credentialDir) current() (*secrets, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if old, checkDone := d.valid, d.checkDone; old != nil && checkDone != nil && checkDone.Err() == nil {
-		// Another call is checking the files. Wait for it, but only briefly, because the disk may
-		// hang. Then go on with the secrets that there are.
-		timeout := rereadWait - time.Since(d.checked)
-		d.mu.Unlock()
-		_ = syncutil.Sleep(checkDone, timeout)
-		d.mu.Lock()
-	} else if old == nil || time.Since(d.checked) >= rereadAfter {
-		// Check the files, without holding the lock.
+	checkRunning := d.checkDone != nil && d.checkDone.Err() == nil
+	switch {
+	case d.valid != nil && checkRunning:
+		d.awaitCheck()
+	case d.valid == nil || time.Since(d.checked) >= rereadAfter:
 		checkDone, done := context.WithCancel(context.Background())
 		defer done()
-		d.checked, d.checkDone = time.Now(), checkDone
-		d.mu.Unlock()
-		s, err := readSecrets(d.path, old)
-		d.mu.Lock()
-		if err == nil && (d.valid == nil || d.valid.digest != s.digest) {
-			d.valid = s
-		} else if err != nil && d.err == nil {
-			d.failingSince = time.Now()
-		}
-		d.err = err
+		d.checkFiles(checkDone)
 	}
 
 	if d.err != nil && (d.valid == nil || d.checked.Sub(d.failingSince) >= renewalGrace) {
 		return nil, &Error{Kind: Credentials, Err: d.err}
 	}
 	return d.valid, nil
+}
+
+// awaitCheck waits for another call's check of the files, but only briefly, because the disk may
+// hang. The caller holds d.mu, which is released during the wait.
+func (d *credentialDir) awaitCheck() {
+	checkDone := d.checkDone
+	timeout := rereadWait - time.Since(d.checked)
+	d.mu.Unlock()
+	_ = syncutil.Sleep(checkDone, timeout)
+	d.mu.Lock()
+}
+
+// checkFiles reads the files, and stores the outcome in d. The caller holds d.mu, which is released
+// during the reading. The caller cancels checkDone afterwards.
+func (d *credentialDir) checkFiles(checkDone context.Context) {
+	old := d.valid
+	d.checked, d.checkDone = time.Now(), checkDone
+	d.mu.Unlock()
+	s, err := readSecrets(d.path, old)
+	d.mu.Lock()
+
+	if err == nil && (d.valid == nil || d.valid.digest != s.digest) {
+		d.valid = s
+	}
+	if err != nil && d.err == nil {
+		d.failingSince = time.Now()
+	}
+	d.err = err
 }
 
 // credentialFiles has the path of each file of the credentials, or "" if that file does not exist.

@@ -25,21 +25,14 @@ type login struct {
 }
 
 // logIn sets s.login to the connection's login, and returns that login's error. It does nothing if
-// the credentials have no user. In three cases it first makes a new login for the connection:
-//
-//   - The connection has no login yet.
-//   - s has the connection's login already, which means that the source has just refused this
-//     token. If several calls are refused together, only the first logs in, because the others then
-//     find a newer login.
-//   - The password was refused, at least loginBackoff ago.
-//
+// the credentials have no user. If the connection's login is of no use, it first makes a new one.
 // The caller holds connection.handshakeMu.
 func (s *session) logIn(ctx context.Context) error {
 	c := s.conn
 	if c.secrets.user == "" {
 		return nil
 	}
-	if l := c.login; l == nil || l == s.login || (l.err != nil && time.Since(l.at) >= loginBackoff) {
+	if s.mustReplace(c.login) {
 		var response pb.AuthenticateResponse
 		request := &pb.AuthenticateRequest{Name: c.secrets.user, Password: c.secrets.password}
 		err := s.anonymous().withTimeout(lastTimeout).call(
@@ -62,6 +55,20 @@ func (s *session) logIn(ctx context.Context) error {
 	return s.login.err
 }
 
+// mustReplace reports whether l, the login of the connection, has to be made anew.
+func (s *session) mustReplace(l *login) bool {
+	if l == nil {
+		return true
+	}
+	// The session has used this login already, so the source has just refused its token. If several
+	// calls are refused together, only the first logs in, because the others find a newer login.
+	if l == s.login {
+		return true
+	}
+	passwordRefused := l.err != nil
+	return passwordRefused && time.Since(l.at) >= loginBackoff
+}
+
 // needsNewLogin reports whether a call that failed with err may succeed after a new login. That is
 // so if the error's text is one of loginTexts, which say that the token is missing or invalid.
 //
@@ -74,6 +81,11 @@ func (s *session) needsNewLogin(err error) bool {
 		return false
 	}
 	text := statusIn(err).Message()
-	return slices.Contains(loginTexts, text) ||
-		(slices.Contains(deniedTexts, text) && (s.login.token == "" || time.Since(s.login.at) >= loginBackoff))
+	if slices.Contains(loginTexts, text) {
+		return true
+	}
+	if !slices.Contains(deniedTexts, text) {
+		return false
+	}
+	return s.login.token == "" || time.Since(s.login.at) >= loginBackoff
 }

@@ -286,16 +286,9 @@ func (p probe) ask(ctx context.Context, m *member) Answer {
 		return answerOf(err)
 	}
 
-	// Reuse the last read if it is recent enough. A failure is reused for as long as reads had been
-	// failing, which makes a backoff that doubles.
 	var last probedRead
 	guard.Locked(&p.mu, func() { last = *read })
-	reuseFor := p.ServedWithin
-	if last.Kind != "" {
-		reuseFor = min(p.FailedWithin, last.at.Sub(last.sameKindSince))
-	}
-	sameSecrets := last.secrets != nil && last.secrets.digest == p.secrets.digest
-	if sameSecrets && !p.anonymous && time.Since(last.at) < reuseFor {
+	if p.mayReuse(last) {
 		return last.Answer
 	}
 
@@ -320,7 +313,25 @@ func (p probe) ask(ctx context.Context, m *member) Answer {
 		return answer
 	}
 
-	// Remember the answer.
+	p.remember(read, answer, id, members)
+	return answer
+}
+
+// mayReuse reports whether an earlier read is recent enough, and was made with the same
+// credentials. A failure is reused for as long as reads had been failing, which makes a backoff
+// that doubles.
+func (p probe) mayReuse(last probedRead) bool {
+	reuseFor := p.ServedWithin
+	if last.Kind != "" {
+		reuseFor = min(p.FailedWithin, last.at.Sub(last.sameKindSince))
+	}
+	sameSecrets := last.secrets != nil && last.secrets.digest == p.secrets.digest
+	return sameSecrets && !p.anonymous && time.Since(last.at) < reuseFor
+}
+
+// remember stores answer in read. id is the member that has answered, and members is its list of
+// the voting members. If id is 0, those are not known, and the earlier ones stay.
+func (p probe) remember(read *probedRead, answer Answer, id uint64, members []Member) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	read.at = time.Now()
@@ -334,7 +345,6 @@ func (p probe) ask(ctx context.Context, m *member) Answer {
 	if id != 0 {
 		read.Member, p.remembered.members = id, members
 	}
-	return answer
 }
 
 // checkReachable returns an error if no server answers at m's address. It reuses the outcome of a
@@ -349,45 +359,55 @@ func (p probe) checkReachable(ctx context.Context, m *member) error {
 	outdated := !address.dialedAt.After(oldest)
 	forAnotherSource := address.onlyFor != nil && address.onlyFor != p.remembered
 	if outdated || forAnotherSource {
-		// Do not dial without time left. The outcome would not be stored, so every waiting link
-		// would dial too.
-		if ended(ctx) {
-			return m.errorf(Unreachable, "no connection in time: %w", cmp.Or(ctx.Err(), context.DeadlineExceeded))
-		}
-
-		began := time.Now()
-		dialing, cancel := context.WithTimeout(ctx, lastTimeout)
-		defer cancel()
-		conn, err := m.connect(dialing)
-		if err == nil {
-			m.release(conn)
-		}
-
-		failedBefore := address.failure != nil
-		switch {
-		case KindOf(err) != Unreachable:
-			// A server has answered, even if only to refuse the certificate.
-			address.failure, address.onlyFor = nil, nil
-		case ended(dialing) && time.Since(began) < failoverTimeout:
-			// The caller's deadline has cut this try short, before the time that a member normally
-			// gets (failoverTimeout). Do not store the failure, so that it does not count for
-			// other links.
+		if err := p.dialAndRecord(ctx, m, address); err != nil {
 			return err
-		case ended(dialing), failedBefore && address.onlyFor != p.remembered:
-			// The failure counts for all sources in two cases. One is a timeout. The other is that
-			// the previous try has failed too, and that failure was another source's or already
-			// counted for all.
-			address.failure, address.onlyFor = errors.Unwrap(err), nil
-		default:
-			// Only this source is known to fail here, perhaps because of its tenant's limit.
-			address.failure, address.onlyFor = errors.Unwrap(err), p.remembered
 		}
-		address.dialedAt = time.Now()
 	}
 
 	if address.failure != nil {
 		return m.errorf(Unreachable, "%w", address.failure)
 	}
+	return nil
+}
+
+// dialAndRecord connects to m, and stores the outcome in address, even if it is a failure. It
+// returns an error only if ctx has left too little time for an outcome. The caller holds
+// address.dialMu.
+func (p probe) dialAndRecord(ctx context.Context, m *member, address *probedAddress) error {
+	// Do not dial without time left. The outcome would not be stored, so every waiting link
+	// would dial too.
+	if ended(ctx) {
+		return m.errorf(Unreachable, "no connection in time: %w", cmp.Or(ctx.Err(), context.DeadlineExceeded))
+	}
+
+	began := time.Now()
+	dialing, cancel := context.WithTimeout(ctx, lastTimeout)
+	defer cancel()
+	conn, err := m.connect(dialing)
+	if err == nil {
+		m.release(conn)
+	}
+
+	failedBefore := address.failure != nil
+	switch {
+	case KindOf(err) != Unreachable:
+		// A server has answered, even if only to refuse the certificate.
+		address.failure, address.onlyFor = nil, nil
+	case ended(dialing) && time.Since(began) < failoverTimeout:
+		// The caller's deadline has cut this try short, before the time that a member normally
+		// gets (failoverTimeout). Do not store the failure, so that it does not count for
+		// other links.
+		return err
+	case ended(dialing), failedBefore && address.onlyFor != p.remembered:
+		// The failure counts for all sources in two cases. One is a timeout. The other is that
+		// the previous try has failed too, and that failure was another source's or already
+		// counted for all.
+		address.failure, address.onlyFor = errors.Unwrap(err), nil
+	default:
+		// Only this source is known to fail here, perhaps because of its tenant's limit.
+		address.failure, address.onlyFor = errors.Unwrap(err), p.remembered
+	}
+	address.dialedAt = time.Now()
 	return nil
 }
 

@@ -105,28 +105,37 @@ func (c *Client) RequestBytes(ctx context.Context) (int64, error) {
 // its quota, so the caller must rule that out.
 func (c *Client) TxnOps(ctx context.Context, floor int64) (int64, error) {
 	return doValue(ctx, c, func(s *session, ctx context.Context) (int64, error) {
-		// allowed is the highest count that is known or assumed to pass, and refused the lowest
-		// that is known to fail. refused begins at MaxTxnOps+2, so that the search can end at
-		// MaxTxnOps+1. The first try is floor+1. Then n doubles until a try fails, and from there
-		// the search bisects. With a floor of 128 and a limit of 300, it tries 129, 258, 516, 387,
-		// 322 and so on.
-		allowed := min(floor, MaxTxnOps)
-		refused := int64(MaxTxnOps + 2)
-		for n := allowed + 1; n > allowed; n = min(2*allowed, (allowed+refused)/2) {
-			// Send a transaction of n empty comparisons. The member counts them before it refuses
-			// their empty keys.
-			request := &pb.TxnRequest{Compare: slices.Repeat([]*pb.Compare{{}}, int(n))}
-			switch err := s.call(ctx, pb.KV_Txn_FullMethodName, request, new(pb.TxnResponse)); {
-			case errors.Is(err, rpctypes.ErrGRPCTooManyOps):
-				refused = n
-			case err == nil, errors.Is(err, rpctypes.ErrGRPCEmptyKey):
-				allowed = n
-			default:
-				return 0, err
-			}
-		}
-		return allowed, nil
+		return s.searchTxnOps(ctx, floor)
 	})
+}
+
+// searchTxnOps is TxnOps at one member. The first try has floor+1 operations. The number then
+// doubles until a try fails, and from there the search bisects. With a floor of 128 and a limit of
+// 300, it tries 129, 258, 516, 387, 322 and so on.
+func (s *session) searchTxnOps(ctx context.Context, floor int64) (int64, error) {
+	// allowed is the highest count that is known or assumed to pass. refused is the lowest that is
+	// known to fail, and begins high enough for the search to end at MaxTxnOps+1.
+	allowed := min(floor, MaxTxnOps)
+	refused := int64(MaxTxnOps + 2)
+	n := allowed + 1
+	for n > allowed {
+		// Send a transaction of n empty comparisons. The member counts them before it refuses their
+		// empty keys.
+		request := &pb.TxnRequest{Compare: slices.Repeat([]*pb.Compare{{}}, int(n))}
+		err := s.call(ctx, pb.KV_Txn_FullMethodName, request, new(pb.TxnResponse))
+		switch {
+		case errors.Is(err, rpctypes.ErrGRPCTooManyOps):
+			refused = n
+		case err == nil, errors.Is(err, rpctypes.ErrGRPCEmptyKey):
+			allowed = n
+		default:
+			return 0, err
+		}
+		doubled := 2 * allowed
+		halfway := (allowed + refused) / 2
+		n = min(doubled, halfway)
+	}
+	return allowed, nil
 }
 
 // Space is the size of a member's database and its quota, in bytes. Quota is 0 if it is not known.

@@ -176,25 +176,7 @@ func (c *comparison) compareFollower(p pair) {
 	l := p.here.link
 	switch {
 	case p.here.isLinkedTo(p.there):
-		c.copies = append(c.copies, p)
-		// A diverged copy differs from its original. Following again would discard its data, and
-		// only the operator may decide that.
-		if l.State == linkwire.Diverged {
-			c.problems.add(diverged, p.name)
-			return
-		}
-		if l.State == linkwire.Copying {
-			c.incomplete = append(c.incomplete, p.name)
-		}
-		// Set the link up again if its addresses or credentials differ from the declaration, or if
-		// it came with a restored cluster (CauseInherited). There are two exceptions. A switch that
-		// is under way must not be disturbed. And a link that forwards writes to the source needs
-		// credentials that can write, which those of the declaration may not.
-		asDeclared := slices.Equal(l.Endpoints, source.OfKeyspace(c.declared.Of, p.name)) &&
-			l.Credentials == c.declared.Credentials
-		if (!asDeclared || l.Cause == linkwire.CauseInherited) && !l.Forward && l.State != linkwire.Switching {
-			c.needLink = append(c.needLink, p.name)
-		}
+		c.compareCopy(p)
 	case !c.hasSourceURL(p):
 		// The link leads to another source. In the cases below it leads to the declared source, but
 		// its original is gone from there.
@@ -213,6 +195,34 @@ func (c *comparison) compareFollower(p pair) {
 		// The source has a keyspace of this name, but it is not the one that the link follows.
 		c.outdated = append(c.outdated, p)
 		c.problems.add(replaced, p.name)
+	}
+}
+
+// compareCopy handles a keyspace here that follows its original at the declared source.
+func (c *comparison) compareCopy(p pair) {
+	l := p.here.link
+	c.copies = append(c.copies, p)
+	// A diverged copy differs from its original. Following again would discard its data, and
+	// only the operator may decide that.
+	if l.State == linkwire.Diverged {
+		c.problems.add(diverged, p.name)
+		return
+	}
+	if l.State == linkwire.Copying {
+		c.incomplete = append(c.incomplete, p.name)
+	}
+
+	// Two kinds of link are never set up again. A switch that is under way must not be disturbed.
+	// And a link that forwards writes needs credentials that can write, which those of the
+	// declaration may not.
+	if l.State == linkwire.Switching || l.Forward {
+		return
+	}
+	asDeclared := slices.Equal(l.Endpoints, source.OfKeyspace(c.declared.Of, p.name)) &&
+		l.Credentials == c.declared.Credentials
+	cameWithRestoredCluster := l.Cause == linkwire.CauseInherited
+	if !asDeclared || cameWithRestoredCluster {
+		c.needLink = append(c.needLink, p.name)
 	}
 }
 

@@ -97,16 +97,19 @@ func (k *Keeper) Close() {
 // declaration means that the cluster is not a standby, and gets no loops.
 func (k *Keeper) watchDeclaration(ctx context.Context) {
 	var current catalog.Standby
-	stop := func() {}
+	stop := func() {} // ends the loops for current
 	defer func() { stop() }()
 	for view := range k.host.Topology(ctx) {
-		if d := withoutLife(view.Standby()); !d.Equal(current) {
-			stop()
-			if d.IsZero() {
-				current, stop = d, func() {}
-			} else {
-				current, stop = d, k.startKeeping(ctx, d)
-			}
+		d := withoutLife(view.Standby())
+		if d.Equal(current) {
+			continue
+		}
+		stop()
+		current = d
+		if d.IsZero() {
+			stop = func() {}
+		} else {
+			stop = k.startKeeping(ctx, d)
 		}
 	}
 }
@@ -126,21 +129,26 @@ func (k *Keeper) startKeeping(ctx context.Context, d catalog.Standby) (stop func
 	var working sync.WaitGroup
 	working.Go(func() {
 		k.host.Group(wire.MetadataGroup).WhileLeader(ctx, func(ctx context.Context) {
-			var watching sync.WaitGroup
-			defer watching.Wait()
-			guard := k.cfg.Keyspaces.Guard()
-			watching.Go(func() {
-				guard.Keep(ctx, "asking the voters about the standby's source", func() {
-					k.watchVoters(ctx)
-				})
-			})
-			guard.Keep(ctx, "keeping the standby", func() { k.keep(ctx, d) })
+			k.runLoops(ctx, d)
 		})
 	})
 	return func() {
 		cancel()
 		working.Wait()
 	}
+}
+
+// runLoops runs keep and watchVoters side by side, until ctx ends with this node's leadership.
+func (k *Keeper) runLoops(ctx context.Context, d catalog.Standby) {
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	guard := k.cfg.Keyspaces.Guard()
+	watching.Go(func() {
+		guard.Keep(ctx, "asking the voters about the standby's source", func() {
+			k.watchVoters(ctx)
+		})
+	})
+	guard.Keep(ctx, "keeping the standby", func() { k.keep(ctx, d) })
 }
 
 // Findings returns the ways in which the cluster differs from the standby that it is declared to

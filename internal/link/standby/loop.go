@@ -137,8 +137,13 @@ func (l *loop) pass(ctx context.Context) (busy bool) {
 		return false
 	}
 
-	// Start the missing links, and copy the policies. The plan, which says what each keyspace still
-	// lacks, is kept in l.latestPlan. A failover needs it if the source is lost by then.
+	return l.actOn(ctx, c)
+}
+
+// actOn does steps 3 to 5 of a pass for the comparison c, and returns the result of the pass. It
+// keeps the plan, which says what each keyspace still lacks, in l.latestPlan. A failover needs that
+// plan if the source is lost by then.
+func (l *loop) actOn(ctx context.Context, c *comparison) (busy bool) {
 	for _, name := range c.incomplete {
 		l.awaitingPolicy[name] = true
 	}
@@ -158,10 +163,12 @@ func (l *loop) pass(ctx context.Context) (busy bool) {
 	l.addIncomplete(c)
 	l.publishUnlessEnded(ctx, c.problems.findings()...)
 	l.settledAt = time.Time{}
-	if err == nil && orphansErr == nil && len(changed) == 0 && len(c.needLink) == 0 {
+	hadNoWork := len(changed) == 0 && len(c.needLink) == 0
+	if hadNoWork && err == nil && orphansErr == nil {
 		l.settledAt = time.Now()
 	}
-	return (err == nil && len(changed) > 0) || l.queue.busy()
+	changedPolicy := err == nil && len(changed) > 0
+	return changedPolicy || l.queue.busy()
 }
 
 // passWithoutSource takes the place of a pass while the source cannot be read. The copies in

@@ -62,6 +62,13 @@ func (c *comparison) rulesToMirror(pairs []pair) certauth.Mirror {
 		return c.isCopy(name) || (c.keyspacesHere[name] == nil && c.declared.Covers(name))
 	}
 
+	c.addRoutingRules(&m, pairs)
+	return m
+}
+
+// addRoutingRules adds to m the reserved names and the bindings that matter to the clients of
+// pairs.
+func (c *comparison) addRoutingRules(m *certauth.Mirror, pairs []pair) {
 	// trusted has the CAs that the originals in pairs trust. relevant has the CAs whose bindings
 	// must be copied: the trusted CAs and their issuers, to which the second loop below adds the
 	// CAs that a trusted CA has issued and some keyspace of the source trusts.
@@ -76,19 +83,20 @@ func (c *comparison) rulesToMirror(pairs []pair) certauth.Mirror {
 		}
 	}
 	if len(trusted) == 0 {
-		return m
+		return
 	}
 
 	// Go through all keyspaces of the source. If one shares clients with a copy but is not copied
 	// itself, reserve its name here, so that its clients do not land in the copy.
 	for _, name := range slices.Sorted(maps.Keys(c.keyspacesThere)) {
 		for _, ca := range parsed.trustedBy(c.keyspacesThere[name]) {
-			// A copy accepts the clients of this CA too, because it trusts the CA or its issuer.
-			if trusted[certauth.IDOf(ca)] || trusted[certauth.IssuerOf(ca)] {
-				relevant[certauth.IDOf(ca)] = true
-				if !c.declared.Covers(name) && !slices.Contains(m.Reserved, name) {
-					m.Reserved = append(m.Reserved, name)
-				}
+			copyAcceptsItsClients := trusted[certauth.IDOf(ca)] || trusted[certauth.IssuerOf(ca)]
+			if !copyAcceptsItsClients {
+				continue
+			}
+			relevant[certauth.IDOf(ca)] = true
+			if !c.declared.Covers(name) && !slices.Contains(m.Reserved, name) {
+				m.Reserved = append(m.Reserved, name)
 			}
 		}
 	}
@@ -101,7 +109,6 @@ func (c *comparison) rulesToMirror(pairs []pair) certauth.Mirror {
 			m.Bindings = append(m.Bindings, b)
 		}
 	}
-	return m
 }
 
 // isBoundToOwn reports whether the source's binding theirs conflicts with a binding of this

@@ -178,14 +178,16 @@ func (c *comparison) keepPlacement(wanted map[string]string, current []ops.Setti
 			}
 		}
 	}
-	// Check whether the source has enough nodes for these replicas. If the copy has the default
-	// replication, replicas counts only read replicas, and the source's default is added.
-	if !slices.Contains(current, ops.Setting{Name: "replication", Value: "default"}) {
-		if replicas > c.there.Nodes {
-			delete(wanted, "replication")
+	hasDefaultReplication := slices.Contains(current, ops.Setting{Name: "replication", Value: "default"})
+	if hasDefaultReplication {
+		// replicas counts only read replicas, so add the source's default number of voters.
+		if replicas > 0 && replicas+clusterReplication(c.there) > c.there.Nodes {
 			delete(wanted, "read-replicas")
 		}
-	} else if replicas > 0 && replicas+clusterReplication(c.there) > c.there.Nodes {
+		return
+	}
+	if replicas > c.there.Nodes {
+		delete(wanted, "replication")
 		delete(wanted, "read-replicas")
 	}
 }
@@ -267,44 +269,60 @@ var errSwitched = errors.New("the keyspace no longer follows the source")
 // one that has switched, and so takes writes itself, keeps its own policy. The issuers come last,
 // so that a copy is suspended before it accepts the certificates of a suspended tenant.
 func (pp *policyPlan) apply(ctx context.Context, local localCluster) error {
-	stillFollows := func(ctx context.Context, name string) error {
-		id, _ := local.node.Host().View().Keyspace(name)
-		// Refuse if the keyspace is gone, or if this node's replica has a link that has stopped
-		// following. If there is no replica here, or it has no link yet, ReadLink decides below.
-		if l, hasReplica := local.node.LocalLink(id); id == 0 ||
-			(hasReplica && !l.Follows() && l.State != linkwire.None) {
-			return errSwitched
-		} else if hasReplica && l.Follows() {
-			// Reading the local replica needs no quorum, so a copy without one can still be
-			// suspended.
-			return nil
-		}
-		l, _, err := local.node.ReadLink(ctx, id)
-		if err == nil && !l.Follows() {
-			return errSwitched
-		}
-		return err
-	}
 	// Change quota, settings and access, and then set the issuers in parallel.
-	planErr := pp.plan.Apply(ctx, local, declared.Options{Timeout: changeTimeout, Before: stillFollows})
+	planErr := pp.plan.Apply(ctx, local, declared.Options{Timeout: changeTimeout, Before: local.checkStillFollows})
 	var issuerUpdates errgroup.Group
 	issuerUpdates.SetLimit(maxCopies)
 	for name, issuers := range pp.issuers {
 		issuerUpdates.Go(func() error {
-			return guard.Catch(func() error {
-				ctx, cancel := context.WithTimeout(ctx, changeTimeout)
-				defer cancel()
-				err := stillFollows(ctx, name)
-				// Also leave the issuers alone if the plan has failed to suspend the copy. The
-				// error of the plan is returned below.
-				if err != nil || (planErr != nil && pp.awaitsSuspension(local, name)) {
-					return err
-				}
-				return local.SetIssuers(ctx, name, issuers)
-			})
+			return guard.Catch(func() error { return pp.setIssuers(ctx, local, name, issuers, planErr) })
 		})
 	}
 	return errors.Join(planErr, issuerUpdates.Wait())
+}
+
+// setIssuers sets the issuers of the copy name. planErr is the result of applying the other
+// changes. If those have failed to suspend the copy, setIssuers leaves the issuers alone.
+func (pp *policyPlan) setIssuers(
+	ctx context.Context,
+	local localCluster,
+	name string,
+	issuers []catalog.Issuer,
+	planErr error,
+) error {
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	if err := local.checkStillFollows(ctx, name); err != nil {
+		return err
+	}
+	if planErr != nil && pp.awaitsSuspension(local, name) {
+		return nil // apply returns planErr
+	}
+	return local.SetIssuers(ctx, name, issuers)
+}
+
+// checkStillFollows returns errSwitched if the keyspace name is gone, or no longer follows a
+// source.
+func (c localCluster) checkStillFollows(ctx context.Context, name string) error {
+	id, _ := c.node.Host().View().Keyspace(name)
+	l, hasReplica := c.node.LocalLink(id)
+	if id == 0 {
+		return errSwitched
+	}
+	// Prefer the local replica. Reading it needs no quorum, so a copy without one can still be
+	// suspended.
+	if hasReplica && l.State != linkwire.None {
+		if l.Follows() {
+			return nil
+		}
+		return errSwitched
+	}
+
+	l, _, err := c.node.ReadLink(ctx, id)
+	if err == nil && !l.Follows() {
+		return errSwitched
+	}
+	return err
 }
 
 // awaitsSuspension reports whether the original of a copy is suspended, and the copy is not.

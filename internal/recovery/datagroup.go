@@ -146,28 +146,29 @@ func NextGroup(
 	answers map[wire.NodeID]ReplicaReport,
 ) (ops.GroupRecovery, error) {
 	plan := ops.GroupRecovery{Group: g.ID, Keyspace: g.Name}
+	if unanswered := nodesWithoutAnswer(nodes, answers); len(unanswered) > 0 {
+		return plan, noAnswerError(unanswered)
+	}
+
 	var replicas []Report
-	var unanswered, removed []wire.NodeID
+	var removed []wire.NodeID
 	// members is the newest membership that any replica acts on. After a crash it can be older than
 	// the membership in the catalog.
 	var members wire.Membership
 	for _, n := range nodes {
-		a, answered := answers[n]
+		a := answers[n]
 		removed = union(removed, a.Report.Removed)
-		if !answered {
-			unanswered = append(unanswered, n)
-		} else if a.HasReplica && !slices.Contains(g.Lost, n) {
-			replicas = append(replicas, a.Report)
-			plan.Survivors = append(plan.Survivors, n)
-			plan.Done = plan.Done || a.Closed // A closed group is about to be deleted.
-			if a.Report.Members.Index > members.Index || len(members.Voters) == 0 {
-				members = a.Report.Members
-			}
+		if !a.HasReplica || slices.Contains(g.Lost, n) {
+			continue
 		}
-	}
-
-	if len(unanswered) > 0 {
-		return ops.GroupRecovery{Group: g.ID, Keyspace: g.Name}, noAnswerError(unanswered)
+		replicas = append(replicas, a.Report)
+		plan.Survivors = append(plan.Survivors, n)
+		if a.Closed {
+			plan.Done = true // A closed group is about to be deleted.
+		}
+		if a.Report.Members.Index > members.Index || len(members.Voters) == 0 {
+			members = a.Report.Members
+		}
 	}
 	if len(members.Voters) == 0 {
 		members = g.Members
@@ -180,9 +181,9 @@ func NextGroup(
 
 	source := mostUpToDate(replicas)
 	allWork := !slices.ContainsFunc(replicas, func(r Report) bool { return r.Fault != "" })
-	// If all replicas work, and even the best one is new and has received nothing, then no data has
-	// survived.
-	if allWork && source.Last == 0 && !source.Members.Contains(source.Node) {
+	// If all replicas work, and even the best one has received nothing, then no data has survived.
+	bestIsNew := source.Last == 0 && !source.Members.Contains(source.Node)
+	if allWork && bestIsNew {
 		plan.Survivors = nil
 		return plan, nil
 	}

@@ -158,26 +158,15 @@ func (gs Groups) plan(ctx context.Context, q ops.LostGroups) (plans []*groupPlan
 	v := gs.At.View()
 	gone := union(q.Gone, removedNodes(v))
 	nodes := remainingNodes(v, gone)
-	// With true, the reports on keyspaces also have their revisions and the state of their links.
-	for i, answers := range askReplicas(ctx, gs.At, nodes, replicasRequest{q.Groups, true}) {
-		var unanswered []wire.NodeID
-		for _, n := range nodes {
-			if _, answered := answers[n]; !answered {
-				unanswered = append(unanswered, n)
-			}
-		}
+	request := replicasRequest{Groups: q.Groups, Describe: true}
+	for i, answers := range askReplicas(ctx, gs.At, nodes, request) {
+		unanswered := nodesWithoutAnswer(nodes, answers)
 		if len(unanswered) > 0 {
 			return nil, reply, noAnswerError(unanswered)
 		}
 
-		// Change the reports to what they will be after the removal and the upgrade.
 		commonLevel := reachableLevel(answers)
-		for n, a := range answers {
-			a.Report.Level = max(a.Report.Level, commonLevel)
-			a.Report.Removed = gone
-			a.Report.Connected = nil
-			answers[n] = a
-		}
+		anticipateRemoval(answers, gone, commonLevel)
 		p := planGroup(v, q.Groups[i], nodes, answers)
 		plans = append(plans, p)
 		// The recovery of a keyspace needs keyspaceLevel. If the cluster is below that level and
@@ -190,7 +179,8 @@ func (gs Groups) plan(ctx context.Context, q ops.LostGroups) (plans []*groupPlan
 
 	lost := slices.DeleteFunc(slices.Clone(plans), func(p *groupPlan) bool { return p.Done })
 	concurrently(lost, func(p *groupPlan) {
-		if p.Keyspace == "" && p.Source != wire.NoNode && p.err == nil && gs.CheckKV != nil {
+		isRecoverableKV := p.Keyspace == "" && p.Source != wire.NoNode && p.err == nil
+		if isRecoverableKV && gs.CheckKV != nil {
 			ctx, cancel := context.WithTimeout(ctx, callTimeout)
 			defer cancel()
 			p.err = gs.CheckKV(ctx, p.Group)
@@ -201,6 +191,28 @@ func (gs Groups) plan(ctx context.Context, q ops.LostGroups) (plans []*groupPlan
 		p.choose(v, q.WithoutBackup)
 	}
 	return plans, reply, nil
+}
+
+// nodesWithoutAnswer returns those of nodes that have no entry in answers.
+func nodesWithoutAnswer(nodes []wire.NodeID, answers map[wire.NodeID]ReplicaReport) []wire.NodeID {
+	var unanswered []wire.NodeID
+	for _, n := range nodes {
+		if _, answered := answers[n]; !answered {
+			unanswered = append(unanswered, n)
+		}
+	}
+	return unanswered
+}
+
+// anticipateRemoval changes the reports in answers to what they will be once the nodes in gone are
+// removed, and the cluster has reached commonLevel.
+func anticipateRemoval(answers map[wire.NodeID]ReplicaReport, gone []wire.NodeID, commonLevel level.Level) {
+	for n, a := range answers {
+		a.Report.Level = max(a.Report.Level, commonLevel)
+		a.Report.Removed = gone
+		a.Report.Connected = nil
+		answers[n] = a
+	}
 }
 
 // planGroup calls NextGroup, and adds what the most up-to-date replica has reported. A group that
@@ -349,7 +361,9 @@ const minBump = 100_000
 // follows.
 func (p *groupPlan) isNewerThanEarlierLife() bool {
 	b := &p.Backup
-	return b.Earlier && b.Group == p.Group && b.Doubt == "" && !p.Follows && p.Revision > b.Revision+minBump
+	revisionHasJumped := p.Revision > b.Revision+minBump
+	canTrustRevision := b.Group == p.Group && b.Doubt == "" && !p.Follows
+	return b.Earlier && revisionHasJumped && canTrustRevision
 }
 
 // prefersBackup reports whether the group should be restored from the backup. A restore deletes the

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
@@ -129,14 +130,10 @@ func (gs Groups) protectBackup(ctx context.Context, plans []*groupPlan, withoutB
 		case readFailure != "" && !withoutBackup:
 			p.err = refusal("the backup cannot be read (%.200s): fix that and repeat the command, or add --without-backup",
 				readFailure)
-		case gs.PrepareBackup == nil,
-			gs.CompareBackup != nil && readFailure == "" && (!p.Backup.Ahead || p.Backup.Earlier):
-			// There is nothing to protect. Either there is no backup, or the comparison has
-			// succeeded and shows one of two things: the backup's copy is not ahead of the
-			// survivors, or it belongs to an earlier life, which the recovered group does not
-			// write to.
+		case !gs.mustPrepareBackup(p, readFailure):
+			// There is nothing to protect.
 		default:
-			// The backup may have writes that the survivors lack, so keep it from being superseded.
+			// Keep the backup from being superseded.
 			if !prepared { // One new life serves all groups, and so does one failure.
 				newLife, prepareErr = gs.PrepareBackup(ctx, p.Group, p.KeptUpTo)
 				prepared = newLife || prepareErr != nil
@@ -147,6 +144,20 @@ func (gs Groups) protectBackup(ctx context.Context, plans []*groupPlan, withoutB
 			}
 		}
 	}
+}
+
+// mustPrepareBackup reports whether recovering p in place may supersede writes that only the backup
+// has. readFailure is as for protectBackup.
+func (gs Groups) mustPrepareBackup(p *groupPlan, readFailure string) bool {
+	if gs.PrepareBackup == nil {
+		return false // there is no backup
+	}
+	compared := gs.CompareBackup != nil && readFailure == ""
+	if !compared {
+		return true
+	}
+	// A copy in an earlier life is safe, because the recovered group does not write to that life.
+	return p.Backup.Ahead && !p.Backup.Earlier
 }
 
 // rescue is the state of one group's recovery during one call of Recover. initial is the plan from
@@ -177,24 +188,7 @@ func (gs Groups) runRound(ctx context.Context, rescues []*rescue) {
 	v := gs.At.View()
 	nodes := remainingNodes(v, nil)
 	for i, answers := range askReplicas(ctx, gs.At, nodes, replicasRequest{Groups: ids}) {
-		r := rescues[i]
-		r.latest = planGroup(v, ids[i], nodes, answers)
-		source := answers[r.latest.Source].Report
-		r.sourceEnd = source.LogEnd()
-		r.leader = wire.NoNode
-		for n, a := range answers {
-			if a.Report.Leads {
-				r.leader = n
-			}
-			// A group is closed by a last entry in its log before it is deleted, so a closed group
-			// needs no recovery.
-			r.initial.Done = r.initial.Done || a.Closed
-		}
-		// latest.Done says that the group needs no new quorum. Normally the barrier is still to
-		// come. Skip it if the group is deleted, or has no replica that could commit one.
-		if _, live := v.FindGroup(ids[i]); r.latest.Done && (!live || len(r.latest.Survivors) == 0) {
-			r.initial.Done = true
-		}
+		rescues[i].update(v, ids[i], nodes, answers)
 	}
 
 	if ctx.Err() != nil {
@@ -203,6 +197,33 @@ func (gs Groups) runRound(ctx context.Context, rescues []*rescue) {
 	ctx, cancel := context.WithTimeout(ctx, roundTimeout)
 	defer cancel()
 	concurrently(rescues, func(r *rescue) { gs.takeStep(ctx, r) })
+}
+
+// update makes a new plan for the group id from a round's answers. It marks the recovery as done if
+// nothing is left to do.
+func (r *rescue) update(v *catalog.View, id wire.GroupID, nodes []wire.NodeID, answers map[wire.NodeID]ReplicaReport) {
+	r.latest = planGroup(v, id, nodes, answers)
+	source := answers[r.latest.Source].Report
+	r.sourceEnd = source.LogEnd()
+	r.leader = wire.NoNode
+	for n, a := range answers {
+		if a.Report.Leads {
+			r.leader = n
+		}
+		// A group is closed by a last entry in its log before it is deleted, so a closed group
+		// needs no recovery.
+		if a.Closed {
+			r.initial.Done = true
+		}
+	}
+
+	// latest.Done says that the group needs no new quorum. Normally the barrier is still to come.
+	// Skip it if the group is deleted, or has no replica that could commit one.
+	_, live := v.FindGroup(id)
+	canCommitBarrier := live && len(r.latest.Survivors) > 0
+	if r.latest.Done && !canCommitBarrier {
+		r.initial.Done = true
+	}
 }
 
 // takeStep takes the next step for one group: it orders a survivor to lead, or, once the group has
@@ -235,12 +256,7 @@ func (gs Groups) takeStep(ctx context.Context, r *rescue) {
 		initial.Done = err == nil
 	case latest.Done:
 		// The group has its quorum. Wait for a leader.
-	case initial.From != ops.FromSurvivor ||
-		latest.Source == wire.NoNode ||
-		(latest.KeptUpTo < initial.KeptUpTo && latest.remains.LastTerm <= initial.remains.LastTerm):
-		// The group needs a new leader, but the plan from the start of the call does not fit any
-		// more. The three conditions are: that plan did not recover the group from a survivor, or
-		// no replica is left, or the best log is now shorter than planned and has no later term.
+	case !r.initialPlanFits():
 		initial.err = refusal("its replicas have changed since they were compared with the backup: repeat the command")
 	default:
 		// Order the best survivor to lead. First is the command with which it begins its term. For
@@ -251,4 +267,15 @@ func (gs Groups) takeStep(ctx context.Context, r *rescue) {
 		}
 		_, _ = leadGroupService.Call(ctx, gs.At, latest.Source, order)
 	}
+}
+
+// initialPlanFits reports whether a new leader may still be forced on the basis of r.initial, the
+// plan that was compared with the backup.
+func (r *rescue) initialPlanFits() bool {
+	initial, latest := r.initial, r.latest
+	if initial.From != ops.FromSurvivor || latest.Source == wire.NoNode {
+		return false
+	}
+	// The best log must be as long as planned, or end in a later term.
+	return latest.KeptUpTo >= initial.KeptUpTo || latest.remains.LastTerm > initial.remains.LastTerm
 }

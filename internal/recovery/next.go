@@ -25,8 +25,8 @@ import (
 //
 // A Report has several lists of nodes. Connected and ShutOut describe the survivor's connections.
 // Expected (should run), Announced (have yet to join) and Removed are from its catalog. Members is
-// the membership that its replica of group 0 acts on. The lists are treated as sets: len(without(a,
-// b)) == 0 means that every node of a is in b.
+// the membership that its replica of group 0 acts on. The lists are treated as sets, with the
+// functions at the end of this file.
 type Step struct {
 	// ShutOutAt are the survivors that have yet to shut out (refuse connections from) the
 	// permanently lost nodes.
@@ -54,16 +54,10 @@ type Step struct {
 // (orders.go).
 func Next(gone []wire.NodeID, reports []Report) (Step, error) {
 	merged, survivors := merge(reports)
-	// working are the nodes that have answered or are connected, except those that are shut out or
-	// report a fault.
-	working := slices.DeleteFunc(without(union(survivors, merged.Connected), merged.ShutOut), func(n wire.NodeID) bool {
-		return slices.ContainsFunc(reports, func(r Report) bool {
-			return r.Node == n && r.Fault != ""
-		})
-	})
+	working := workingNodes(survivors, &merged, reports)
 	// A recovery has begun if each lost node is shut out by some survivor. A recovery that has
 	// begun is carried on even if group 0 has a quorum. Otherwise a quorum is a reason to refuse.
-	begun := len(without(gone, merged.ShutOut)) == 0
+	begun := includesAll(merged.ShutOut, gone)
 	if !merged.Starting && !begun && isMajority(working, &merged.Members) {
 		return Step{}, cmp.Or(
 			checkKnown(gone, &merged),
@@ -71,6 +65,19 @@ func Next(gone []wire.NodeID, reports []Report) (Step, error) {
 		)
 	}
 	return nextRescue(gone, reports)
+}
+
+// workingNodes returns the nodes that have answered (survivors) or are connected, except those that
+// are shut out or report a fault.
+func workingNodes(survivors []wire.NodeID, merged *Report, reports []Report) []wire.NodeID {
+	var faulty []wire.NodeID
+	for i := range reports {
+		if reports[i].Fault != "" {
+			faulty = append(faulty, reports[i].Node)
+		}
+	}
+	running := union(survivors, merged.Connected)
+	return without(running, union(merged.ShutOut, faulty))
 }
 
 // NextOrRemove is like Next, but does not refuse if group 0 has a quorum among the survivors. The
@@ -85,13 +92,15 @@ func NextOrRemove(gone []wire.NodeID, reports []Report) (Step, error) {
 	// Find the survivors that would still accept a connection from some lost node.
 	var stillAccepting []wire.NodeID
 	for i := range reports {
-		if r := &reports[i]; len(without(gone, union(r.ShutOut, r.Recovery.Gone))) > 0 {
+		r := &reports[i]
+		refused := union(r.ShutOut, r.Recovery.Gone)
+		if !includesAll(refused, gone) {
 			stillAccepting = append(stillAccepting, r.Node)
 		}
 	}
 
-	allRemoved := len(without(gone, merged.Removed)) == 0
-	allListed := len(without(gone, merged.Recovery.Gone)) == 0
+	allRemoved := includesAll(merged.Removed, gone)
+	allListed := includesAll(merged.Recovery.Gone, gone)
 	switch {
 	case len(stillAccepting) > 0:
 		return Step{ShutOutAt: stillAccepting, Epoch: merged.Epoch}, nil
@@ -114,30 +123,17 @@ func nextRescue(gone []wire.NodeID, reports []Report) (step Step, _ error) {
 		return step, err
 	}
 
-	// Find the survivors that have yet to shut out a lost node. Done stays true unless a report
-	// shows that the recovery is unfinished.
-	step.Done = true
-	for i := range reports {
-		r := &reports[i]
-		if len(without(gone, r.ShutOut)) > 0 {
-			step.ShutOutAt = append(step.ShutOutAt, r.Node)
-		}
-		// The recovery is done only when every member of group 0 reports two things. Its catalog
-		// has removed the lost nodes, and the survivors are a majority (isRecovered). And the
-		// voters of group 0 in its catalog (Voters) include no lost node. The leader updates that
-		// list only after a majority of the new voters has stored that the change is in effect.
-		if merged.Members.Contains(r.Node) &&
-			(!r.isRecovered(gone, survivors) || len(intersection(gone, r.Voters)) > 0) {
-			step.Done = false
-		}
-	}
-	// If the merged reports show that group 0 has recovered, there is nothing more to order. Done
-	// is still false while some member has not heard of it, and the caller then waits.
+	// If group 0 has recovered, there is nothing more to order. While some member has not heard of
+	// it, the step is empty, and the caller waits.
 	if merged.isRecovered(gone, survivors) {
-		return Step{Done: step.Done}, nil
+		return Step{Done: allMembersRecovered(gone, survivors, &merged, reports)}, nil
 	}
 
-	step.Done = false
+	for i := range reports {
+		if r := &reports[i]; !includesAll(r.ShutOut, gone) {
+			step.ShutOutAt = append(step.ShutOutAt, r.Node)
+		}
+	}
 	step.Epoch = merged.Epoch
 	// All survivors have shut out the lost nodes, so order the election. The command tells the new
 	// leader the highest epoch that any survivor has heard of (Observed), and the groups that have
@@ -155,6 +151,23 @@ func nextRescue(gone []wire.NodeID, reports []Report) (step Step, _ error) {
 		}
 	}
 	return step, nil
+}
+
+// allMembersRecovered reports whether every member of group 0 has reported the end of the recovery.
+func allMembersRecovered(gone, survivors []wire.NodeID, merged *Report, reports []Report) bool {
+	for i := range reports {
+		r := &reports[i]
+		if !merged.Members.Contains(r.Node) {
+			continue
+		}
+		// The leader updates the catalog's list of voters only after a majority of the new voters
+		// has stored that the change is in effect.
+		listsLostVoter := len(intersection(gone, r.Voters)) > 0
+		if !r.isRecovered(gone, survivors) || listsLostVoter {
+			return false
+		}
+	}
+	return true
 }
 
 // checkKnown returns an error if gone has a node that no survivor has heard of.
@@ -286,6 +299,9 @@ func without(a, b []wire.NodeID) []wire.NodeID {
 		return slices.Contains(b, n)
 	})
 }
+
+// includesAll reports whether every one of nodes is in set.
+func includesAll(set, nodes []wire.NodeID) bool { return len(without(nodes, set)) == 0 }
 
 // intersection returns the nodes of a that are in b.
 func intersection(a, b []wire.NodeID) []wire.NodeID { return without(a, without(a, b)) }

@@ -89,33 +89,39 @@ func Plan(ctx context.Context, director Node, q ops.LostNodes) (ops.Recovery, er
 //     has its quorum, it removes them by ordinary commits instead (Step.Remove).
 func Run(ctx context.Context, director Node, q ops.LostNodes) (ops.Recovery, error) {
 	q.Nodes = union(q.Nodes) // Sort the nodes, and drop duplicates.
-	// begun says that a step has been carried out, so that an error must tell the operator to
-	// repeat the command. removedByCommit says that some step was a Step.Remove, so that group 0
-	// has kept its quorum.
-	for begun, removedByCommit := false, false; ; begun = true {
+	begun := false           // a step has been carried out
+	removedByCommit := false // some step was a Step.Remove, so group 0 has kept its quorum
+	for {
 		step, reports, err := decide(ctx, director, q)
 		removedByCommit = removedByCommit || step.Remove
-		switch {
-		// The first two cases end the run: with a refusal before anything was changed, or with
-		// success. The third carries out the step. Its error, and an error of decide after the
-		// first step, are returned below the switch.
-		case err != nil && !begun:
-			return ops.Recovery{}, err
-		case step.Done:
+		if err != nil && !begun {
+			return ops.Recovery{}, err // nothing has been changed
+		}
+		if step.Done {
 			// Tests can crash the process at this point.
 			crashpoint.Here(crashpoint.RecoveryCatalogBack)
 			sum, err := summarize(ctx, director, q, reports, true)
 			sum.KeptQuorum = sum.KeptQuorum || removedByCommit
 			return sum, err
-		case err == nil:
-			err = cmp.Or(runStep(ctx, director, q.Nodes, &step), syncutil.Sleep(ctx, stepInterval))
 		}
 		if err != nil {
-			return ops.Recovery{}, &wire.Error{
-				Code:   wire.CodeUnsafe,
-				Detail: fmt.Sprintf("the recovery has begun, and goes on when you repeat the command: %v", err),
-			}
+			return ops.Recovery{}, begunError(err)
 		}
+
+		stepErr := runStep(ctx, director, q.Nodes, &step)
+		sleepErr := syncutil.Sleep(ctx, stepInterval)
+		if err := cmp.Or(stepErr, sleepErr); err != nil {
+			return ops.Recovery{}, begunError(err)
+		}
+		begun = true
+	}
+}
+
+// begunError tells the operator that cause has interrupted a recovery, which must be continued.
+func begunError(cause error) error {
+	return &wire.Error{
+		Code:   wire.CodeUnsafe,
+		Detail: fmt.Sprintf("the recovery has begun, and goes on when you repeat the command: %v", cause),
 	}
 }
 

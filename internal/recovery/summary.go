@@ -62,7 +62,7 @@ func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, 
 	// election, which has removed the lost nodes. The catalog does not record whether an election
 	// was forced. So assume that it was, and that group 0 may have lost its last changes, if an
 	// earlier recovery has listed all of q.Nodes as Gone.
-	assumeForced := merged.Recovery.Index > 0 && len(without(q.Nodes, merged.Recovery.Gone)) == 0
+	assumeForced := merged.Recovery.Index > 0 && includesAll(merged.Recovery.Gone, q.Nodes)
 	keptQuorum := q.WithQuorum && isMajority(survivors, &merged.Members) && !assumeForced
 	// A forced election needs at least the upgrade level of version 0.4, which is named Numbered.
 	// Finalizes warns that the recovery must raise the cluster to that level. Unknown lists the
@@ -95,7 +95,12 @@ func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, 
 		}
 	}
 
-	// Find the newest membership of each group that any survivor knows.
+	countQuorums(&summary, lists[merged.Node].Groups, newestMemberships(lists))
+	return summary, nil
+}
+
+// newestMemberships returns the newest membership of each group that any survivor knows.
+func newestMemberships(lists map[wire.NodeID]groupList) map[wire.GroupID]wire.Membership {
 	newest := map[wire.GroupID]wire.Membership{}
 	for _, list := range lists {
 		for _, g := range list.Groups {
@@ -104,9 +109,13 @@ func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, 
 			}
 		}
 	}
+	return newest
+}
 
-	// Go through the groups of the newest catalog, by rising id, and see which still have a quorum.
-	for _, g := range lists[merged.Node].Groups {
+// countQuorums records in summary which groups have a quorum among summary.Survivors, and which
+// have not. groups are those of the newest catalog, by rising id, and newest has their memberships.
+func countQuorums(summary *ops.Recovery, groups []listedGroup, newest map[wire.GroupID]wire.Membership) {
+	for _, g := range groups {
 		// Find the last keyspace that was created before the recovery. Only keyspaces have names.
 		// FirstFree is the first id that was given out after the recovery, or 0 if there is none.
 		if g.Name != "" && (summary.FirstFree == 0 || g.ID < summary.FirstFree) {
@@ -114,7 +123,9 @@ func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, 
 		}
 		// working leaves out the survivors whose replicas the catalog lists as lost, since those do
 		// not count for the quorum.
-		switch members, working := newest[g.ID], without(survivors, g.Lost); {
+		working := without(summary.Survivors, g.Lost)
+		members := newest[g.ID]
+		switch {
 		case isMajority(working, &members):
 			summary.Serving++
 		case len(summary.WithoutQuorum) == maxListedGroups:
@@ -128,5 +139,4 @@ func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, 
 			summary.WithoutQuorum = append(summary.WithoutQuorum, row)
 		}
 	}
-	return summary, nil
 }

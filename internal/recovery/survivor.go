@@ -86,7 +86,7 @@ type Report struct {
 	Observed epoch.Epoch
 	// Connected lists the peers that it has a connection to, and ShutOut the nodes that it refuses.
 	Connected, ShutOut []wire.NodeID `max:"nodes"`
-	// Unknown lists the groups of which it has a replica, although its catalog does not know them.
+	// Unknown lists the groups that have a replica there, although its catalog does not know them.
 	Unknown []wire.GroupID
 }
 
@@ -220,7 +220,7 @@ func (s *Survivor) Lead(o Order) error {
 // removed.
 func (s *Survivor) remove(ctx context.Context, o NodesOrder) error {
 	v, gone := s.View(), o.Nodes
-	if o.isLate(v) || len(without(gone, union(s.shutOutNodes(), v.Recovery().Gone))) > 0 {
+	if o.isLate(v) || !includesAll(union(s.shutOutNodes(), v.Recovery().Gone), gone) {
 		return nil
 	}
 
@@ -258,5 +258,5 @@ func canListGone(at catalog.Level) bool {
 // isRecovered reports whether all nodes in gone are removed, and the survivors are a majority of
 // group 0, so that they can go on by the ordinary rules.
 func (r *Report) isRecovered(gone, survivors []wire.NodeID) bool {
-	return len(without(gone, r.Removed)) == 0 && isMajority(survivors, &r.Members)
+	return includesAll(r.Removed, gone) && isMajority(survivors, &r.Members)
 }

@@ -90,19 +90,24 @@ func Head(path property.Path, h, live *state.Head, raise func(*state.Head) error
 		return outcome, err
 	}
 
-	outcome.Follows, outcome.Notes = newLink.Follows(), linkNotes(path, oldLink, newLink)
+	outcome.Follows = newLink.Follows()
+	outcome.Notes = linkNotes(path, oldLink, newLink)
 	// While a keyspace follows a source, a new lease has a placeholder TTL until the link has
 	// fetched the real one. If the link ends here, the placeholder stays, so warn about it. Stamp
 	// counts the grants and renewals of leases, so it is 0 if there never was a lease.
-	if hadLeases := saved.Stamp > 0; hadLeases && oldLink.Follows() && !newLink.Follows() {
+	hadLeases := saved.Stamp > 0
+	stopsFollowing := oldLink.Follows() && !newLink.Follows()
+	if hadLeases && stopsFollowing {
 		outcome.Notes = append(outcome.Notes, "the original was following a source: "+
 			linkwire.LeaseWarning("a lease that was granted there in the last seconds"))
 	}
 
-	// Report a link that was lost, with two exceptions. The path Copy is not meant to keep a link.
-	// And if live is known, the new link comes from there, so its absence means that somebody has
-	// ended the saved link on purpose.
-	if oldLink.State != linkwire.None && newLink.State == linkwire.None && path != property.Copy && live == nil {
+	// Report a link that was lost, unless it was dropped on purpose. The path Copy is not meant to
+	// keep a link. And if live is known, the new link comes from there, so somebody has ended the
+	// saved link.
+	linkIsGone := oldLink.State != linkwire.None && newLink.State == linkwire.None
+	onPurpose := path == property.Copy || live != nil
+	if linkIsGone && !onPurpose {
 		outcome.LostSource = strings.Join(oldLink.Endpoints, ",")
 	}
 	if h.Fenced() {

@@ -101,49 +101,59 @@ func (p *plan) adoptNewKeyspaces() map[wire.GroupID]*choice {
 
 	for _, source := range p.all {
 		for _, id := range slices.Sorted(maps.Keys(source.Groups)) {
-			// A source sets NewName to the keyspace's name only if the catalog may not know that
-			// keyspace.
-			name := source.Groups[id].NewName
-			g, _ := p.newCatalog.FindGroup(id)
-			// Skip the group in these cases:
-			//   - It has no NewName, or the catalog has deleted it.
-			//   - A restore has given its name to another group (FormerName).
-			//   - The catalog has the name for this group already, or for a newer one, which has a
-			//     higher id.
-			if name == "" || g.Deleted || g.FormerName != "" || groupByName[name] >= id {
-				continue
-			} else if source.Groups[id].Open == nil && groupByName[name] != 0 {
-				// The new group has no usable state, but the catalog has an older group of that
-				// name. Keep the older group, and record the loss.
-				source.Faults = append(source.Faults, fmt.Sprintf(
-					"keyspace %s is as it was before its last restore: %s",
-					name,
-					source.Groups[id].Fault,
-				))
-				continue
+			if c := p.adoptIfNew(source, id, groupByName); c != nil {
+				adopted[id] = c
 			}
-
-			c := &choice{
-				adoptedLacks: "its trust and settings, because it is newer than the saved catalog",
-				replaces:     groupByName[name] != 0,
-			}
-			if c.replaces {
-				p.putGroup(catalog.Group{ID: groupByName[name], Deleted: true})
-			}
-			// A group without voters makes the catalog invalid, so give it those of group 0.
-			// Founded makes them its members too. Which voters they are does not matter, because
-			// the restore places each group anew.
-			meta, _ := p.newCatalog.FindGroup(wire.MetadataGroup)
-			p.putGroup(catalog.Group{ID: id, Kind: catalog.KeyspaceKind, Name: name, Voters: meta.Voters}.Founded())
-			adopted[id] = c
-			groupByName[name] = id
-			p.newCatalog.UsesKeyspaces = true
 		}
 	}
 	// Drop the unfinished imports of keyspaces. They cannot go on in the new cluster, and one of
 	// them may have the id of an adopted keyspace.
 	p.newCatalog.Imports = nil
 	return adopted
+}
+
+// adoptIfNew adds the group id of source to the catalog if it is a keyspace that is newer than the
+// catalog, and returns its choice. Otherwise it returns nil. groupByName has the group of each
+// keyspace in the catalog, and adoptIfNew keeps it up to date.
+func (p *plan) adoptIfNew(source *saved.Cluster, id wire.GroupID, groupByName map[string]wire.GroupID) *choice {
+	offer := source.Groups[id]
+	// A source sets NewName only if the catalog may not know the keyspace.
+	name := offer.NewName
+	if name == "" {
+		return nil
+	}
+	// The catalog has deleted the group, or a restore has given its name to another group.
+	if g, _ := p.newCatalog.FindGroup(id); g.Deleted || g.FormerName != "" {
+		return nil
+	}
+	// The catalog has the name for this group already, or for a newer one, which has a higher id.
+	holder := groupByName[name]
+	if holder >= id {
+		return nil
+	}
+
+	replaces := holder != 0
+	if replaces && offer.Open == nil {
+		// The new group has no usable state. Keep the older group, and record the loss.
+		source.Faults = append(source.Faults,
+			fmt.Sprintf("keyspace %s is as it was before its last restore: %s", name, offer.Fault))
+		return nil
+	}
+	if replaces {
+		p.putGroup(catalog.Group{ID: holder, Deleted: true})
+	}
+
+	// A group without voters makes the catalog invalid, so give it those of group 0. Founded makes
+	// them its members too. Which voters they are does not matter, because the restore places each
+	// group anew.
+	meta, _ := p.newCatalog.FindGroup(wire.MetadataGroup)
+	p.putGroup(catalog.Group{ID: id, Kind: catalog.KeyspaceKind, Name: name, Voters: meta.Voters}.Founded())
+	groupByName[name] = id
+	p.newCatalog.UsesKeyspaces = true
+	return &choice{
+		adoptedLacks: "its trust and settings, because it is newer than the saved catalog",
+		replaces:     replaces,
+	}
 }
 
 // putGroup adds g to the catalog, or replaces the group with its id.
@@ -245,16 +255,21 @@ func (c *choice) findTerms(ctx context.Context) {
 // best returns the newest intact state, else the newest damaged one, else nil.
 func (c *choice) best() (best *saved.Group) {
 	for _, g := range c.offers {
-		switch {
-		case g.Open == nil:
-			// This source has no usable state.
-		case best == nil, best.Damaged && !g.Damaged, best.Damaged == g.Damaged && g.Newer(best.Position):
-			// g is the first usable state, or is intact while best is damaged, or is the newer of
-			// two that are alike in that respect.
+		usable := g.Open != nil
+		if usable && (best == nil || isBetterOffer(g, best)) {
 			best = g
 		}
 	}
 	return best
+}
+
+// isBetterOffer reports whether the state of a is preferred to that of b. An intact state is
+// preferred to a damaged one, and otherwise the newer state is.
+func isBetterOffer(a, b *saved.Group) bool {
+	if a.Damaged != b.Damaged {
+		return !a.Damaged
+	}
+	return a.Newer(b.Position)
 }
 
 // leftOut reports whether the new cluster lacks the group, because no source has a usable state. A

@@ -185,20 +185,34 @@ func shareDisk(a, b *catalog.View) bool {
 	})
 }
 
-// withBestCatalog returns the source whose catalog the restore uses. That is normally the newest
-// catalog. But an archive may be Partial: groups without a leader were left out of it, and its
-// catalog shows them as deleted. So any complete source is preferred to a partial one. And between
-// equally new catalogs, one that is not from an archive is preferred.
+// withBestCatalog returns the source whose catalog the restore uses.
 func (s *sources) withBestCatalog() *saved.Cluster {
 	best := s.all[0]
 	for _, c := range s.all[1:] {
-		at := c.Groups[wire.MetadataGroup].Position
-		bestAt := best.Groups[wire.MetadataGroup].Position
-		// c also wins if best is an archive and neither of the two is newer.
-		isNewer := at.Newer(bestAt) || (best.Archive && !bestAt.Newer(at))
-		if (best.Partial && !c.Partial) || (best.Partial == c.Partial && isNewer) {
+		if hasBetterCatalog(c, best) {
 			best = c
 		}
 	}
 	return best
+}
+
+// hasBetterCatalog reports whether the catalog of c is preferred to that of best. The first of
+// these rules that applies decides:
+//  1. A complete source is preferred to a Partial archive. Groups without a leader were left out of
+//     such an archive, and its catalog shows them as deleted.
+//  2. The newer catalog is preferred.
+//  3. If neither is newer, best stays, unless it is an archive.
+func hasBetterCatalog(c, best *saved.Cluster) bool {
+	if c.Partial != best.Partial {
+		return !c.Partial
+	}
+	at := c.Groups[wire.MetadataGroup].Position
+	bestAt := best.Groups[wire.MetadataGroup].Position
+	if at.Newer(bestAt) {
+		return true
+	}
+	if bestAt.Newer(at) {
+		return false
+	}
+	return best.Archive
 }

@@ -65,17 +65,8 @@ func (b *Bucket) review(ctx context.Context) (review ops.BackupReview, err error
 func (b *Bucket) findLostChanges(ctx context.Context) (changes []lostChange, _ error) {
 	review, err := b.review(ctx)
 	b.hasLostChanges = len(review.Lives()) > 0
-	var live *catalog.View
-	if err == nil && len(review.LaterCatalogs) > 0 {
-		live, err = b.liveCatalog(ctx)
-	}
-
-	for i := 0; err == nil && i < len(review.LaterCatalogs); i++ {
-		var later *catalog.View
-		later, err = b.savedCatalog(ctx, review.LaterCatalogs[i])
-		if err == nil {
-			changes = slices.Concat(changes, b.lostRevocations(live, later), b.lostGroupChanges(live, later))
-		}
+	if err == nil {
+		changes, err = b.compareCatalogs(ctx, review.LaterCatalogs)
 	}
 	if err != nil && b.options.WithoutBackup {
 		// If the node could not read the backup, another review would fail too. Clear
@@ -87,6 +78,26 @@ func (b *Bucket) findLostChanges(ctx context.Context) (changes []lostChange, _ e
 	} else if err != nil {
 		return changes, fmt.Errorf("the backup may have revocations, suspensions and withdrawals of trust that the survivors lack, but this has failed: %w; %s",
 			err, remedy(err))
+	}
+	return changes, nil
+}
+
+// compareCatalogs compares the cluster's catalog with the newest catalog of each of the given
+// lives. After an error, it returns the changes that it has found so far.
+func (b *Bucket) compareCatalogs(ctx context.Context, lives []string) (changes []lostChange, _ error) {
+	if len(lives) == 0 {
+		return nil, nil
+	}
+	live, err := b.liveCatalog(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, life := range lives {
+		later, err := b.savedCatalog(ctx, life)
+		if err != nil {
+			return changes, err
+		}
+		changes = slices.Concat(changes, b.lostRevocations(live, later), b.lostGroupChanges(live, later))
 	}
 	return changes, nil
 }
@@ -153,21 +164,7 @@ func (b *Bucket) lostGroupChanges(live, later *catalog.View) (changes []lostChan
 		sameID, _ := later.FindGroup(g.ID)
 		switch {
 		case g.ID == wire.MetadataGroup:
-			saved, _ = later.FindGroup(g.ID)
-			if !saved.Wishes.Equal(g.Wishes) {
-				report("a change of the cluster's settings")
-			}
-			// Life and Series identify histories, and are not settings that the operator has
-			// chosen. Copy them, here and for the standby, so that the comparisons ignore them.
-			saved.Backup.Life = g.Backup.Life
-			saved.Backup.Series = g.Backup.Series
-			if !saved.Backup.Equal(g.Backup) {
-				report("a change of the backup's settings")
-			}
-			saved.Standby.Life = g.Standby.Life
-			if !saved.Standby.Equal(g.Standby) {
-				report("a change of the standby declaration")
-			}
+			changes = append(changes, lostClusterSettings(g, sameID)...)
 		case g.Name == "" || g.Until != 0:
 			// There is nothing to compare. The group is not a keyspace, or it has a temporary name
 			// because of a restore, and is deleted at the time Until.
@@ -192,6 +189,26 @@ func (b *Bucket) lostGroupChanges(live, later *catalog.View) (changes []lostChan
 	}
 	if !slices.Equal(live.Routing.Shards[:], later.Routing.Shards[:]) && live.Routing.Version < later.Routing.Version {
 		report("a change of the routes of kv")
+	}
+	return changes
+}
+
+// lostClusterSettings returns the differences in the settings of the whole cluster. live and saved
+// are the entries of group 0 in the cluster's catalog and in the later one.
+func lostClusterSettings(live *catalog.Group, saved catalog.Group) (changes []lostChange) {
+	if !saved.Wishes.Equal(live.Wishes) {
+		changes = append(changes, lostChange{what: "a change of the cluster's settings"})
+	}
+	// Life and Series identify histories, and are not settings that the operator has chosen. Copy
+	// them, so that the comparisons ignore them.
+	saved.Backup.Life = live.Backup.Life
+	saved.Backup.Series = live.Backup.Series
+	saved.Standby.Life = live.Standby.Life
+	if !saved.Backup.Equal(live.Backup) {
+		changes = append(changes, lostChange{what: "a change of the backup's settings"})
+	}
+	if !saved.Standby.Equal(live.Standby) {
+		changes = append(changes, lostChange{what: "a change of the standby declaration"})
 	}
 	return changes
 }

@@ -34,8 +34,7 @@ type run struct {
 	request Request
 	// lostRequest names the lost nodes. Its field WithQuorum asks the nodes to go on with the
 	// recovery even if group 0 still has its quorum. Nodes of version 0.4 do not know that field,
-	// and can recover only group 0. So planning clears the field for them, and
-	// !lostRequest.WithQuorum means "the nodes run version 0.4".
+	// and can recover only group 0. So planning clears the field for them (nodesRunVersion04).
 	lostRequest ops.LostNodes
 	// mustRaiseLevel is true if some keyspace can be recovered only after the upgrade level is
 	// raised.
@@ -92,6 +91,10 @@ func (r *run) changesSomething() bool {
 		slices.ContainsFunc(r.Groups, func(g ops.GroupRecovery) bool { return g.Problem == "" })
 }
 
+// nodesRunVersion04 reports whether planning has found nodes of version 0.4, which can recover only
+// group 0.
+func (r *run) nodesRunVersion04() bool { return !r.lostRequest.WithQuorum }
+
 func (r *run) withRequestTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(ctx, r.request.Timeout, protocol.NoAnswer(r.request.Timeout))
 }
@@ -128,8 +131,7 @@ func (r *run) carryOut(ctx context.Context) error {
 	}
 
 	crashpoint.Here(crashpoint.RecoverCatalog)
-	if !r.lostRequest.WithQuorum {
-		// The nodes run version 0.4, which can recover only group 0.
+	if r.nodesRunVersion04() {
 		return r.incompleteError()
 	}
 	if r.mustRaiseLevel {
@@ -176,7 +178,7 @@ func (r *run) recoverCatalog(ctx context.Context) error {
 	reply.Finalizes = r.Finalizes
 	reply.KeptQuorum = r.KeptQuorum && reply.KeptQuorum
 	r.Recovery = reply
-	if !r.lostRequest.WithQuorum {
+	if r.nodesRunVersion04() {
 		// Version 0.4 cannot recover the data groups, so each is given a Problem that says so.
 		r.markGroupsUnsupported()
 		return nil
@@ -235,9 +237,12 @@ func (r *run) recoverGroups(ctx context.Context) {
 	}
 
 	running.Wait()
+	r.countRecovered()
+}
 
-	// Count the recovered groups as serving. WithoutQuorum lists groups without a quorum, and
-	// MoreWithoutQuorum counts those that did not fit into that list.
+// countRecovered moves the recovered groups from r.WithoutQuorum to the count r.Serving.
+// MoreWithoutQuorum counts the groups that did not fit into that list.
+func (r *run) countRecovered() {
 	recovered := map[wire.GroupID]bool{}
 	for _, g := range r.Groups {
 		recovered[g.Group] = g.Done
@@ -296,21 +301,32 @@ func (r *run) recoverInPlace(ctx context.Context, groups []*ops.GroupRecovery) {
 			break
 		}
 
-		for _, latest := range reply.Groups {
-			if g := waiting[latest.Group]; g != nil {
-				g.Done = latest.Done
-				g.Problem = latest.Problem
-				g.NewIncarnation = g.NewIncarnation || latest.NewIncarnation
-				if g.Done || g.Problem != "" {
-					delete(waiting, latest.Group)
-					lastProgress = time.Now()
-				}
-			}
+		if takeResults(waiting, reply.Groups) {
+			lastProgress = time.Now()
 		}
 	}
 	for _, g := range waiting {
 		g.Problem = problem
 	}
+}
+
+// takeResults copies a node's results into the waiting groups, and removes from waiting those that
+// are Done or have a Problem. It reports whether it has removed any.
+func takeResults(waiting map[wire.GroupID]*ops.GroupRecovery, results []ops.GroupRecovery) (anyEnded bool) {
+	for _, latest := range results {
+		g := waiting[latest.Group]
+		if g == nil {
+			continue
+		}
+		g.Done = latest.Done
+		g.Problem = latest.Problem
+		g.NewIncarnation = g.NewIncarnation || latest.NewIncarnation
+		if g.Done || g.Problem != "" {
+			delete(waiting, latest.Group)
+			anyEnded = true
+		}
+	}
+	return anyEnded
 }
 
 // incompleteError returns an *IncompleteError with the data groups that are not Done, or nil if all

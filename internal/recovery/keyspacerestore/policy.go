@@ -312,11 +312,7 @@ func (a *applier) recordAllMissing(ctx context.Context) {
 		missing = append(missing, catalog.Missing{Name: property.Terms})
 	}
 	for _, it := range a.changes() {
-		// Record the change, unless it lets clients in and a.denied forbids that. The CA of a
-		// Keyspace resource is recorded even then, except if the keyspace's certificates were
-		// revoked. Without the record, the controller would conclude that an operator has
-		// distrusted its CA, and would end the resource's certificates permanently.
-		if !it.widens || a.denied == nil || (it.isControllerCA && a.denied != errRevokedSince) {
+		if a.shouldRecord(it) {
 			missing = catalog.WithMissing(missing, catalog.Missing{Name: it.property, Value: it.value})
 		}
 	}
@@ -324,6 +320,19 @@ func (a *applier) recordAllMissing(ctx context.Context) {
 	if len(missing) > 0 {
 		a.recordErr = a.replaceRecords(ctx, missing)
 	}
+}
+
+// shouldRecord reports whether the property of a change is recorded as missing until it is
+// restored.
+func (a *applier) shouldRecord(it policyChange) bool {
+	forbidden := it.widens && a.denied != nil
+	if !forbidden {
+		return true
+	}
+	// The CA of a Keyspace resource is recorded all the same, unless the keyspace's certificates
+	// were revoked. Without the record, the controller would conclude that an operator has
+	// distrusted its CA, and would end the resource's certificates permanently.
+	return it.isControllerCA && a.denied != errRevokedSince
 }
 
 // replaceRecords replaces the catalog's records for a.recorded with missing. The request's field

@@ -46,11 +46,11 @@ type Position struct {
 func (p Position) Newer(o Position) bool {
 	switch {
 	case p.Term == 0 || o.Term == 0:
-		// p is newer in two cases:
-		//   - p is longer than o, and is known to be committed at least up to the end of o.
-		//   - All of p is known to be committed, and it reaches beyond what o knows to be
-		//     committed.
-		return (p.Index > o.Index && p.Committed >= o.Index) || (o.Committed < p.Index && p.Index <= p.Committed)
+		// For example, a state that is committed up to its end at index 90 is newer than one that
+		// ends at 100, but is known to be committed only up to 80.
+		extendsOther := p.Index > o.Index && p.Committed >= o.Index
+		fullyCommitted := p.Index <= p.Committed
+		return extendsOther || (fullyCommitted && p.Index > o.Committed)
 	case p.Term != o.Term:
 		return p.Term > o.Term
 	}

@@ -89,27 +89,31 @@ type vote struct {
 // round at a time. c.latest is this node's session in the latest round that it has joined, or nil
 // before the first.
 func (c *Checker) serve(ctx context.Context, from wire.NodeID, q request) (reply, error) {
-	var r reply
 	replica, here := c.cfg.Node.Replica(q.Group)
 	current := c.latest.Load()
 	inRound := current != nil && current.leader == from && current.group == q.Group && current.round == q.Round
-	switch {
-	case c.off():
-		// This node takes no part in checks. The zero reply has the status unable.
-	case !here || replica.Leader != from:
+	if c.off() {
+		return reply{Status: unable}, nil
+	}
+	if !here || replica.Leader != from {
 		// This node has no replica of the group, or does not know the sender as its leader. If the
 		// sender has begun the current round, cancel that round by ending it without votes.
 		if inRound {
 			current.end(nil)
 		}
+		return reply{Status: unable}, nil
+	}
+
+	// Outside the current round, stepPoll and stepEnd are late requests, and are ignored.
+	var r reply
+	switch {
 	case q.Step == stepAsk:
 		r.Status = c.statusOf(q.Group)
 	case q.Step == stepBegin:
 		r.Status = c.begin(ctx, from, &q)
-	case !inRound: // a late request, of a round that is over
-	case q.Step == stepPoll:
+	case q.Step == stepPoll && inRound:
 		r = current.poll(ctx, c.cfg.ElectionTimeout)
-	case q.Step == stepEnd:
+	case q.Step == stepEnd && inRound:
 		current.end(q.Votes)
 	}
 	return r, nil

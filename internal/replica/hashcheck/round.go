@@ -21,11 +21,12 @@ import (
 // If both rounds are deadlocked, it raises the group's alarm.
 func (c *Checker) check(ctx context.Context, g wire.GroupID) {
 	first := c.leadRound(ctx, g)
-	// v >= outvoted stands for outvoted, disputed or deadlocked.
-	if !slices.ContainsFunc(first, func(v checkResult) bool { return v >= outvoted }) {
+	hashesDiffer := func(v checkResult) bool { return v == outvoted || v == disputed || v == deadlocked }
+	if !slices.ContainsFunc(first, hashesDiffer) {
 		return
 	}
-	if second := c.leadRound(ctx, g); slices.Contains(first, deadlocked) && slices.Contains(second, deadlocked) {
+	second := c.leadRound(ctx, g)
+	if slices.Contains(first, deadlocked) && slices.Contains(second, deadlocked) {
 		ctx, cancel := context.WithTimeout(ctx, c.electionTimeouts(callTimeoutElections))
 		defer cancel()
 		if err := c.cfg.Node.Alarm(ctx, g); err != nil {
@@ -160,55 +161,82 @@ func (r *round) barrier(ctx context.Context) error {
 // too long. Participants that have voted are polled too, so that they do not give up waiting for
 // the end of the round. After the last new vote, all are polled once more, and only those answers
 // count. So no vote comes from a replica that went out of service while another was still hashing.
-func (r *round) collect(ctx context.Context) (votes []vote) {
-	type progress struct {
-		bytes uint64
-		at    time.Time
-	}
+func (r *round) collect(ctx context.Context) []vote {
 	began := time.Now()
-	lastMoved := began // when any participant last made progress
-	last := map[wire.NodeID]progress{}
-	voted := map[wire.NodeID]bool{}
-
-	for pollAgain := true; pollAgain && ctx.Err() == nil; {
-		votes = nil
-		pollAgain = false
-		// Poll each participant, and remove those that drop out.
+	c := &voteCollector{
+		round:     r,
+		lastMoved: began,
+		last:      map[wire.NodeID]hashProgress{},
+		voted:     map[wire.NodeID]bool{},
+		pollAgain: true,
+	}
+	for c.pollAgain && ctx.Err() == nil {
+		c.votes = nil
+		c.pollAgain = false
 		r.participants = slices.DeleteFunc(r.participants, func(id wire.NodeID) bool {
-			answer := r.send(ctx, id, stepPoll)
-			// A participant makes progress if the number of bytes that it has hashed changes.
-			if p, known := last[id]; answer.Status != unable && (!known || p.bytes != answer.Bytes) {
-				lastMoved = time.Now()
-				last[id] = progress{answer.Bytes, lastMoved}
-			}
-
-			switch {
-			case answer.Status == hashed && answer.Vote.Node == id:
-				// The participant has voted. If the vote is new, another poll of all must follow.
-				votes = append(votes, answer.Vote)
-				pollAgain = pollAgain || !voted[id]
-				voted[id] = true
-			case answer.Status == working && time.Since(last[id].at) < r.electionTimeouts(stallElections):
-				pollAgain = true
-			default:
-				// The participant has dropped out, or is still working and has made no progress for
-				// too long. Only in the second case does it become a laggard.
-				r.send(ctx, id, stepEnd) // frees its slot
-				r.laggards[id] = answer.Status == working
-				if r.laggards[id] {
-					r.cfg.Log.Warn("a node makes no progress with hashing, and is left out of this pass of checks",
-						"node", id, "group", r.request.Group)
-				}
-				pollAgain = true
-				return true
-			}
-			return false
+			return !c.poll(ctx, id)
 		})
 	}
 	// Leave the group out of the coming passes for idleFactor times as long as its hashing took.
 	// That limits the fraction of the time that the nodes spend on hashing a large group.
-	r.skipUntil[r.request.Group] = time.Now().Add(idleFactor * lastMoved.Sub(began))
-	return votes
+	r.skipUntil[r.request.Group] = time.Now().Add(idleFactor * c.lastMoved.Sub(began))
+	return c.votes
+}
+
+// voteCollector is the state of one call of round.collect.
+type voteCollector struct {
+	round *round
+	// last has the latest progress of each participant. lastMoved is when any of them made
+	// progress.
+	last      map[wire.NodeID]hashProgress
+	lastMoved time.Time
+	// voted has the participants that have voted in any poll so far.
+	voted map[wire.NodeID]bool
+	// votes has the votes of the current poll of all participants. pollAgain says that another such
+	// poll must follow.
+	votes     []vote
+	pollAgain bool
+}
+
+// hashProgress is how many bytes a participant has hashed, and when that number last changed.
+type hashProgress struct {
+	bytes uint64
+	at    time.Time
+}
+
+// poll asks one participant for its vote, and reports whether it still takes part.
+func (c *voteCollector) poll(ctx context.Context, id wire.NodeID) (stays bool) {
+	r := c.round
+	answer := r.send(ctx, id, stepPoll)
+	before, known := c.last[id]
+	if answer.Status != unable && (!known || before.bytes != answer.Bytes) {
+		c.lastMoved = time.Now()
+		c.last[id] = hashProgress{answer.Bytes, c.lastMoved}
+	}
+
+	if answer.Status == hashed && answer.Vote.Node == id {
+		c.votes = append(c.votes, answer.Vote)
+		if !c.voted[id] {
+			c.pollAgain = true
+		}
+		c.voted[id] = true
+		return true
+	}
+
+	c.pollAgain = true
+	if answer.Status == working && time.Since(c.last[id].at) < r.electionTimeouts(stallElections) {
+		return true
+	}
+
+	// The participant has dropped out, or is still working and has made no progress for too long.
+	// Only in the second case does it become a laggard.
+	r.send(ctx, id, stepEnd) // frees its slot
+	r.laggards[id] = answer.Status == working
+	if r.laggards[id] {
+		r.cfg.Log.Warn("a node makes no progress with hashing, and is left out of this pass of checks",
+			"node", id, "group", r.request.Group)
+	}
+	return false
 }
 
 // end sends all votes to each participant, which ends the round there and frees its slot.

@@ -10,6 +10,7 @@ import (
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/format/record"
 	"flotilla/internal/replica/repairapi"
+	"flotilla/internal/util/throttle"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
@@ -112,11 +113,11 @@ func (r *reopener) repairFile(
 	}
 	entry := r.cfg.Catalog.Entry(id)
 	began := time.Now()
-	unpacedBytes := 0
 	first, _ := r.cfg.LogBounds(id)
-	// announce makes the repair show in the node's status and readiness. It is called only once the
-	// repair really reads data.
-	announce := sync.OnceFunc(func() { r.stateTransfers.beginRepair(id, r.cfg.ElectionTimeout) })
+	reads := &repairPacer{
+		pacer:    r.pacer,
+		announce: sync.OnceFunc(func() { r.stateTransfers.beginRepair(id, r.cfg.ElectionTimeout) }),
+	}
 	defer r.stateTransfers.endRepair(id)
 
 	job := repairapi.Job{
@@ -125,16 +126,7 @@ func (r *reopener) repairFile(
 		// from that state, so it is the index before the log's first entry.
 		Least: max(first, 1) - 1,
 		Since: entry.ReplicaSince(r.cfg.Self),
-		// Collect small reads, and call the pacer once for every repairStep bytes.
-		Wait: func(bytes int) error {
-			announce()
-			unpacedBytes += bytes
-			if unpacedBytes < repairStep {
-				return context.Cause(ctx)
-			}
-			bytes, unpacedBytes = unpacedBytes, 0
-			return cmp.Or(context.Cause(ctx), r.pacer.Wait(ctx, bytes))
-		},
+		Wait:  func(bytes int) error { return reads.wait(ctx, bytes) },
 	}
 	for _, peer := range entry.Members.Members() {
 		if peer != r.cfg.Self {
@@ -143,6 +135,28 @@ func (r *reopener) repairFile(
 	}
 	err := method(r.cfg.Files, job)
 	return time.Since(began), err
+}
+
+// repairPacer limits the rate at which one repair reads. It adds up small reads, and calls the
+// pacer once for every repairStep bytes.
+type repairPacer struct {
+	pacer *throttle.Pacer
+	// announce makes the repair show in the node's status and readiness. So a repair shows only
+	// once it really reads data.
+	announce     func()
+	unpacedBytes int
+}
+
+// wait is called with the size of each read.
+func (p *repairPacer) wait(ctx context.Context, bytes int) error {
+	p.announce()
+	p.unpacedBytes += bytes
+	if p.unpacedBytes < repairStep {
+		return context.Cause(ctx)
+	}
+	due := p.unpacedBytes
+	p.unpacedBytes = 0
+	return cmp.Or(context.Cause(ctx), p.pacer.Wait(ctx, due))
 }
 
 // chunkFetcher returns a function that sends chunk requests to peer. After a failure, the function

@@ -171,30 +171,36 @@ func (r *reopener) startDue(ctx context.Context) {
 			return
 		}
 
-		// Count only I/O errors and missing states towards giving up. Any other cause ends
-		// the series.
-		record.failures++
-		if !errors.Is(s.Err, syscall.EIO) && !errors.Is(s.Err, multiraft.ErrNoState) {
-			record.failures = 0
-		}
-
-		record.running = true
-		r.running++
-		// After too many failures the attempt may give the replica up, provided that the connected
-		// voters are a quorum without it.
-		markDamaged := record.failures > maxFailedAttempts &&
-			r.cfg.Catalog.View().DecidesWithout(r.cfg.Catalog.Entry(id), r.cfg.Self, r.cfg.Peers.Connected)
-		r.attempts.Go(func() {
-			end := reopenResult{id: id}
-			// Persist returns an error if the attempt panics, or is skipped after a recent panic.
-			fault := r.cfg.Guard.Persist(id, "the repair", func() error {
-				end = r.attempt(ctx, id, s.Err, markDamaged)
-				return nil
-			})
-			end.panicked = fault != nil
-			r.ended <- end
-		})
+		r.startAttempt(ctx, id, record, s.Err)
 	}
+}
+
+// startAttempt begins an attempt to restart the replica of group id, which is out of service
+// because of why. The attempt runs in a goroutine, and sends its result to r.ended.
+func (r *reopener) startAttempt(ctx context.Context, id wire.GroupID, record *reopenState, why error) {
+	// Count only I/O errors and missing states towards giving up. Any other cause ends
+	// the series.
+	record.failures++
+	if !errors.Is(why, syscall.EIO) && !errors.Is(why, multiraft.ErrNoState) {
+		record.failures = 0
+	}
+
+	record.running = true
+	r.running++
+	// After too many failures the attempt may give the replica up, provided that the connected
+	// voters are a quorum without it.
+	markDamaged := record.failures > maxFailedAttempts &&
+		r.cfg.Catalog.View().DecidesWithout(r.cfg.Catalog.Entry(id), r.cfg.Self, r.cfg.Peers.Connected)
+	r.attempts.Go(func() {
+		end := reopenResult{id: id}
+		// Persist returns an error if the attempt panics, or is skipped after a recent panic.
+		fault := r.cfg.Guard.Persist(id, "the repair", func() error {
+			end = r.attempt(ctx, id, why, markDamaged)
+			return nil
+		})
+		end.panicked = fault != nil
+		r.ended <- end
+	})
 }
 
 // attempt restarts the replica of group id, which is out of service because of why. It first tries
@@ -215,13 +221,7 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, mark
 		fetch, err := r.recoverState(ctx, id)
 		markDamaged = markDamaged && err != nil && r.ledElsewhere(ctx, id)
 		if err != nil && !markDamaged {
-			diskErr := r.cfg.Replicas.DiskErr()
-			peerHasState := fetch.peerHadState || !r.stateTransfers.hasFetchFailed(id)
-			next := adviceAfterFailedFetch(diskErr, peerHasState)
-			if ctx.Err() == nil {
-				r.cfg.Log.Warn("a replica has lost its state, and cannot get it back yet", "group", id, "error", err,
-					"cause", "the keyspace's file was missing or damaged", "next", next)
-			}
+			r.warnOfLostState(ctx, id, fetch, err)
 			return reopenResult{id: id, backoff: fetch.backoff}
 		}
 	} else {
@@ -241,20 +241,48 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, mark
 	}
 
 	began := time.Now()
+	r.restart(ctx, id, restartPlan{why: why, newMachine: newMachine, markDamaged: markDamaged})
+	return reopenResult{id: id, backoff: backoffFactor * (patchTime + time.Since(began))}
+}
+
+// warnOfLostState logs that the replica of group id has not got its state back, and what the
+// operator can do. fetch and err are the results of recoverState.
+func (r *reopener) warnOfLostState(ctx context.Context, id wire.GroupID, fetch failedFetch, err error) {
+	diskErr := r.cfg.Replicas.DiskErr()
+	peerHasState := fetch.peerHadState || !r.stateTransfers.hasFetchFailed(id)
+	next := adviceAfterFailedFetch(diskErr, peerHasState)
+	if ctx.Err() == nil {
+		r.cfg.Log.Warn("a replica has lost its state, and cannot get it back yet", "group", id, "error", err,
+			"cause", "the keyspace's file was missing or damaged", "next", next)
+	}
+}
+
+// restartPlan says how a replica is restarted.
+type restartPlan struct {
+	// why is the reason why the replica is out of service.
+	why error
+	// newMachine forbids reusing the replica's present state machine.
+	newMachine bool
+	// markDamaged gives the replica up: it stays out of service, as damaged.
+	markDamaged bool
+}
+
+// restart restarts the replica of group id, and then wakes the steward.
+func (r *reopener) restart(ctx context.Context, id wire.GroupID, plan restartPlan) {
 	err := r.cfg.Replicas.RestartGroup(ctx, id, multiraft.Restart{
 		// intact is the replica's present configuration, or nil if its machine cannot be
 		// used again.
 		Config: func(intact *multiraft.GroupConfig) (c multiraft.GroupConfig) {
-			if intact != nil && !newMachine {
+			if intact != nil && !plan.newMachine {
 				c = *intact
 			} else {
 				c = r.cfg.Node.GroupConfig(id)
 			}
 			c.Campaign = false
-			if markDamaged {
+			if plan.markDamaged {
 				// Use %s and not %w for the cause. If the fault wrapped the transient cause, it
 				// would count as transient itself.
-				c.Fault = fmt.Errorf("%w: it cannot be repaired locally: %s", ErrDamaged, why)
+				c.Fault = fmt.Errorf("%w: it cannot be repaired locally: %s", ErrDamaged, plan.why)
 			}
 			return c
 		},
@@ -271,5 +299,4 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, mark
 		r.cfg.Log.Info("a replica is back in service", "group", id, "applied", s.Applied)
 	}
 	r.cfg.Node.WakeSteward()
-	return reopenResult{id: id, backoff: backoffFactor * (patchTime + time.Since(began))}
 }

@@ -82,9 +82,7 @@ func (r *Recorder) add(l Line) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	// The levels Info, Warn and Error are 0, 4 and 8, so dividing by Warn gives the index 0, 1
-	// or 2.
-	kept := &r.levels[min(max(l.Level, slog.LevelInfo), slog.LevelError)/slog.LevelWarn]
+	kept := &r.levels[levelIndex(l.Level)]
 	kept.lines = append(kept.lines, l)
 	kept.bytes = kept.bytes + l.bytes
 	for kept.bytes > maxLevelBytes {
@@ -92,6 +90,17 @@ func (r *Recorder) add(l Line) {
 		// Clear the dropped line, so that its strings can be garbage collected.
 		kept.lines[0], kept.lines = Line{}, kept.lines[1:]
 	}
+}
+
+// levelIndex returns the index in Recorder.levels for the lines of a level.
+func levelIndex(level slog.Level) int {
+	switch {
+	case level >= slog.LevelError:
+		return 2
+	case level >= slog.LevelWarn:
+		return 1
+	}
+	return 0
 }
 
 // logHandler is the slog.Handler of a Recorder.

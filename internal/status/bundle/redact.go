@@ -19,14 +19,7 @@ func RedactedJSON(v any) ([]byte, error) {
 			return append(append(out, rest...), '\n'), nil
 		}
 
-		// Find the closing quote, skipping escaped characters.
-		end := start + 1
-		for ; rest[end] != '"'; end++ {
-			if rest[end] == '\\' {
-				end++
-			}
-		}
-
+		end := closingQuote(rest, start)
 		literal := rest[start : end+1]
 		// Everything that textutil.Redact removes contains one of these characters. Most strings
 		// are names of fields and have none, so they are copied without being decoded.
@@ -41,4 +34,17 @@ func RedactedJSON(v any) ([]byte, error) {
 		rest = rest[end+1:]
 	}
 	return nil, err
+}
+
+// closingQuote returns the index of the quote that ends the string which begins at encoded[start].
+// encoded must be valid JSON.
+func closingQuote(encoded []byte, start int) int {
+	end := start + 1
+	for encoded[end] != '"' {
+		if encoded[end] == '\\' {
+			end++ // skip the escaped character, which may be a quote
+		}
+		end++
+	}
+	return end
 }

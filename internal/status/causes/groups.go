@@ -86,6 +86,22 @@ func (f *grouper) foldGroups() {
 		f.addDirect(x)
 	}
 
+	unexplained := f.assignGroups()
+	for _, e := range effects {
+		f.foldState(e, unexplained[e.state])
+	}
+	// The cause that has stopped the writes of group 0 also explains the finding that the catalog
+	// has no majority.
+	if d := f.find(func(d *draft) bool { return slices.ContainsFunc(d.stoppedGroups(), isMetadata) }); d != nil {
+		d.fold(f.take(findings.CatalogWithoutMajority)...)
+	}
+
+	f.mergeOutOfService()
+}
+
+// assignGroups adds each group that is in trouble to the draft of its cause. It returns the groups
+// without a known cause, by their state.
+func (f *grouper) assignGroups() map[string][]*protocol.GroupStatus {
 	unexplained := map[string][]*protocol.GroupStatus{}
 	for i := range f.st.Groups {
 		g := &f.st.Groups[i]
@@ -108,18 +124,13 @@ func (f *grouper) foldGroups() {
 		}
 	}
 
-	for _, e := range effects {
-		f.foldState(e, unexplained[e.state])
-	}
-	// The cause that has stopped the writes of group 0 also explains the finding that the catalog
-	// has no majority.
-	if d := f.find(func(d *draft) bool { return slices.ContainsFunc(d.stoppedGroups(), isMetadata) }); d != nil {
-		d.fold(f.take(findings.CatalogWithoutMajority)...)
-	}
+	return unexplained
+}
 
-	// Two causes may tell the same story: "groups lack a quorum because replicas are out of
-	// service" (majorityOut), and "replicas are out of service" (replicasOut). If both concern
-	// exactly the same groups, merge replicasOut into majorityOut.
+// mergeOutOfService merges two causes that may tell the same story: "groups lack a quorum because
+// replicas are out of service" (majorityOut), and "replicas are out of service" (replicasOut). It
+// does so only if both concern exactly the same groups.
+func (f *grouper) mergeOutOfService() {
 	majorityOut := f.draftOfKind(findings.MajorityOutOfService)
 	replicasOut := f.draftOfKind(findings.ReplicaOutOfService)
 	if majorityOut != nil && replicasOut != nil &&
@@ -165,17 +176,27 @@ func (f *grouper) foldState(e effect, unexplained []*protocol.GroupStatus) {
 		// Some leaderless groups have a cause, and the finding's advice (Next) is meant for those.
 		// The unexplained groups need advice of their own.
 		d.Next = "check the logs of their nodes, and the network between them"
-	case e.state != protocol.GroupShort:
-		// Keep the finding's advice. The remaining cases apply only to under-replicated groups.
-	case !slices.ContainsFunc(unexplained, func(g *protocol.GroupStatus) bool { return !g.Moving }):
-		// All of the groups are being moved to other nodes.
+	case e.state == protocol.GroupShort && allMoving(unexplained):
 		d.Next = "wait until the new replicas have caught up, and stop no node meanwhile"
-	case slices.ContainsFunc(f.st.Nodes, func(n protocol.NodeStatus) bool {
-		return n.State == catalog.NodeDraining.String()
-	}):
-		// Some node is being drained.
+	case e.state == protocol.GroupShort && f.anyNodeDraining():
 		d.Next = "add a node, or end the drain with `flotilla member drain ID --undo`"
 	}
+}
+
+// allMoving reports whether all groups are being moved to other nodes.
+func allMoving(groups []*protocol.GroupStatus) bool {
+	for _, g := range groups {
+		if !g.Moving {
+			return false
+		}
+	}
+	return true
+}
+
+func (f *grouper) anyNodeDraining() bool {
+	return slices.ContainsFunc(f.st.Nodes, func(n protocol.NodeStatus) bool {
+		return n.State == catalog.NodeDraining.String()
+	})
 }
 
 // replicasOf returns the replicas of g. A status that would be too large to send is sent without
@@ -209,62 +230,75 @@ func (f *grouper) faultOfReplica(r protocol.ReplicaStatus) *draft {
 
 // causeOf returns the cause of the state of g, or nil.
 func (f *grouper) causeOf(g *protocol.GroupStatus, replicas []protocol.ReplicaStatus) *draft {
-	// blame returns the first draft that explains why a voter of g is in one of the states, or nil.
-	blame := func(states ...string) *draft {
-		var found []*draft
-		for _, r := range replicas {
-			if slices.Contains(states, r.State) && slices.Contains(g.Voters, r.Node) {
-				found = append(found, f.faultOfReplica(r))
-			}
-		}
-		return f.find(func(d *draft) bool { return slices.Contains(found, d) })
-	}
-	// quorumWithout reports whether g has a quorum if the voters in the given states do not count.
-	quorumWithout := func(states ...string) bool {
-		return voters.Count(g.Voters, func(id wire.NodeID) voters.Facts {
-			out := func(r protocol.ReplicaStatus) bool {
-				return r.Node == id && slices.Contains(states, r.State)
-			}
-			return voters.Facts{OutOfService: slices.ContainsFunc(replicas, out)}
-		}).HasQuorum()
-	}
-	const down, out, empty = protocol.ReplicaDown, protocol.ReplicaOutOfService, protocol.ReplicaEmpty
 	switch g.State {
 	case protocol.GroupLeaderless:
-		// Find out which of the missing voters cost the group its quorum.
-		switch voterFault := blame(down, out); {
-		case survey.MajorityRemoved(f.st, g):
-			return f.draftOfKind(findings.MajorityRemoved)
-		case !quorumWithout(out) &&
-			f.draftOfKind(findings.MajorityOutOfService) != nil &&
-			blame(out) == f.draftOfKind(findings.ReplicaOutOfService):
-			// The replicas that are out of service are enough to lose the quorum. And no fault of
-			// their nodes explains them, since blame has found only the general draft "replicas are
-			// out of service".
-			return f.draftOfKind(findings.MajorityOutOfService)
-		case !quorumWithout(empty):
-			// So many voters were wiped that the others are no quorum. Repairing another cause
-			// would not help, so the group stays unexplained.
-			return nil
-		case !quorumWithout(down, out, empty):
-			// The voters that are down or out of service make the difference, so their fault is
-			// the cause.
-			return voterFault
-		}
-		// Enough voters are up, so look for a broken link between them.
-		return f.faultExplaining(findings.LinkDown.Code, slices.DeleteFunc(slices.Clone(g.Voters), f.isDown)...)
+		return f.causeOfLeaderless(g, replicas)
 	case protocol.GroupStuck:
 		return f.faultExplaining(findings.ReplicaStuck.Code, g.Leader)
 	case protocol.GroupElecting, protocol.GroupUnknown:
-		return blame(down, out, protocol.ReplicaUnknown)
+		return f.blameVoters(g, replicas, protocol.ReplicaDown, protocol.ReplicaOutOfService, protocol.ReplicaUnknown)
 	case protocol.GroupShort:
-		if d := blame(down, out, empty); d != nil {
+		d := f.blameVoters(g, replicas, protocol.ReplicaDown, protocol.ReplicaOutOfService, protocol.ReplicaEmpty)
+		if d != nil {
 			return d
 		}
 		// A node that was wiped is a learner until it has caught up.
 		return f.faultExplaining(findings.Rebuilding.Code, g.Learners...)
 	}
 	return nil
+}
+
+// causeOfLeaderless returns the reason why g has no leader, or nil. It finds out which of the
+// missing voters cost the group its quorum.
+func (f *grouper) causeOfLeaderless(g *protocol.GroupStatus, replicas []protocol.ReplicaStatus) *draft {
+	const down, out, empty = protocol.ReplicaDown, protocol.ReplicaOutOfService, protocol.ReplicaEmpty
+	if survey.MajorityRemoved(f.st, g) {
+		return f.draftOfKind(findings.MajorityRemoved)
+	}
+
+	majorityOut := f.draftOfKind(findings.MajorityOutOfService)
+	if majorityOut != nil && !hasQuorumWithout(g, replicas, out) {
+		// The replicas that are out of service are enough to lose the quorum. That is the cause,
+		// unless a more specific fault of their nodes explains them.
+		if f.blameVoters(g, replicas, out) == f.draftOfKind(findings.ReplicaOutOfService) {
+			return majorityOut
+		}
+	}
+	if !hasQuorumWithout(g, replicas, empty) {
+		// So many voters were wiped that the others are no quorum. Repairing another cause would
+		// not help, so the group stays unexplained.
+		return nil
+	}
+	if !hasQuorumWithout(g, replicas, down, out, empty) {
+		// The voters that are down or out of service make the difference.
+		return f.blameVoters(g, replicas, down, out)
+	}
+
+	// Enough voters are up, so look for a broken link between them.
+	votersUp := slices.DeleteFunc(slices.Clone(g.Voters), f.isDown)
+	return f.faultExplaining(findings.LinkDown.Code, votersUp...)
+}
+
+// blameVoters returns the first draft that explains why a voter of g is in one of the states, or
+// nil.
+func (f *grouper) blameVoters(g *protocol.GroupStatus, replicas []protocol.ReplicaStatus, states ...string) *draft {
+	var found []*draft
+	for _, r := range replicas {
+		if slices.Contains(states, r.State) && slices.Contains(g.Voters, r.Node) {
+			found = append(found, f.faultOfReplica(r))
+		}
+	}
+	return f.find(func(d *draft) bool { return slices.Contains(found, d) })
+}
+
+// hasQuorumWithout reports whether g has a quorum if the voters in the given states do not count.
+func hasQuorumWithout(g *protocol.GroupStatus, replicas []protocol.ReplicaStatus, states ...string) bool {
+	return voters.Count(g.Voters, func(id wire.NodeID) voters.Facts {
+		isExcluded := func(r protocol.ReplicaStatus) bool {
+			return r.Node == id && slices.Contains(states, r.State)
+		}
+		return voters.Facts{OutOfService: slices.ContainsFunc(replicas, isExcluded)}
+	}).HasQuorum()
 }
 
 func (f *grouper) isDown(id wire.NodeID) bool {

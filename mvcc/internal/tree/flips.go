@@ -37,7 +37,11 @@ func bitSyndromes(size, prefix int) map[uint32]int {
 	for bit := 8*size - 1; bit >= 0; bit-- {
 		// One step of the CRC's shift register gives the syndrome of the bit before: shift right,
 		// and XOR with the polynomial if the bit shifted out was 1.
-		syndrome = syndrome>>1 ^ crc32.Castagnoli&-(syndrome&1)
+		shiftedOut := syndrome & 1
+		syndrome >>= 1
+		if shiftedOut == 1 {
+			syndrome ^= crc32.Castagnoli
+		}
 		if bit < 8*prefix {
 			syndromes[syndrome] = bit
 		}
@@ -108,45 +112,56 @@ func correctHeader(h []byte) []byte {
 		return nil
 	}
 
-	// The length of the metadata may be damaged too. Try it as it is (i = 0), and then with each of
-	// its 16 bits flipped, which uses up one of the two flips.
-	for i := range 17 {
-		// The mask is 0 for i = 0, and else has bit i-1 set.
-		flip := 1 << i >> 1
-		length := int(order.Uint16(h[metadataAt-2:])) ^ flip
-		if length > maxCorrectedMetadata {
-			continue
-		}
-
-		candidate := make([]byte, headerBytes)
-		copy(candidate, h[:metadataAt+length])
-		order.PutUint16(candidate[metadataAt-2:], uint16(length))
-
-		// The first 32 bits are the stored checksum, which does not cover itself. bitSyndromes has
-		// treated them as ordinary bits, so remove its entries for them. The next loop adds the
-		// right ones.
-		syndromes := bitSyndromes(headerBytes, metadataAt+length)
-		for syndrome, bit := range syndromes {
-			if bit < 32 {
-				delete(syndromes, syndrome)
-			}
-		}
-
-		// A flip in the stored checksum changes the difference by just that bit, so that is its
-		// syndrome. The checksum is big-endian, so its lowest bits are in byte 3.
-		for bit := range 32 {
-			syndromes[1<<bit] = 8*(3-bit/8) + bit%8
-		}
-		for found := range matchingFlips(syndromes, order.Uint32(candidate)^checksum(candidate[4:])) {
-			corrected := flipped(candidate, found)
-			// If i is above 0, a bit of the length was flipped too, which counts as one flip.
-			flips := len(found) + min(i, 1)
-			if flips <= 2 && hasMagic(corrected) && intactHeader(corrected) {
-				return corrected
-			}
+	// The length of the metadata may be damaged too. Try it as it is, and then with each of its 16
+	// bits flipped, which uses up one of the two flips.
+	length := int(order.Uint16(h[metadataAt-2:]))
+	if corrected := correctWithLength(h, length, 2); corrected != nil {
+		return corrected
+	}
+	for bit := range 16 {
+		if corrected := correctWithLength(h, length^(1<<bit), 1); corrected != nil {
+			return corrected
 		}
 	}
 	return nil
+}
+
+// correctWithLength returns the original of the header h, assuming that its metadata has the given
+// length and that at most maxFlips other bits have flipped. It returns nil if there is none.
+func correctWithLength(h []byte, length, maxFlips int) []byte {
+	if length > maxCorrectedMetadata {
+		return nil
+	}
+	candidate := make([]byte, headerBytes)
+	copy(candidate, h[:metadataAt+length])
+	order.PutUint16(candidate[metadataAt-2:], uint16(length))
+
+	difference := order.Uint32(candidate) ^ checksum(candidate[4:])
+	for bits := range matchingFlips(headerSyndromes(metadataAt+length), difference) {
+		corrected := flipped(candidate, bits)
+		if len(bits) <= maxFlips && hasMagic(corrected) && intactHeader(corrected) {
+			return corrected
+		}
+	}
+	return nil
+}
+
+// headerSyndromes is like bitSyndromes for the first prefix bytes of a header. A header differs
+// from other messages in that its first 32 bits are the checksum, which does not cover itself.
+func headerSyndromes(prefix int) map[uint32]int {
+	syndromes := bitSyndromes(headerBytes, prefix)
+	for syndrome, bit := range syndromes {
+		if bit < 32 {
+			delete(syndromes, syndrome)
+		}
+	}
+
+	// A flip in the stored checksum changes the difference by just that bit, so that is its
+	// syndrome. The checksum is big-endian, so its lowest bits are in byte 3.
+	for bit := range 32 {
+		syndromes[1<<bit] = 8*(3-bit/8) + bit%8
+	}
+	return syndromes
 }
 
 // readHeader returns the header at offset, corrected if need be, or nil if it is lost.

@@ -180,9 +180,14 @@ func (b *builder) merge(r ref, buffer *window, changes []Entry) {
 	l.oldWasCached = b.file.pool.forget(&b.file.cache, r)
 	if n.level() == 0 {
 		b.mergeLeaf(n, changes)
-		return
+	} else {
+		b.mergeBranch(n, changes)
 	}
+}
 
+// mergeBranch adds the children of the branch n, with changes applied to them. It alternates
+// between keeping a series of children without changes, and merging one child that has some.
+func (b *builder) mergeBranch(n node, changes []Entry) {
 	for i := 0; i < n.count(); {
 		// changed is the first child from i on that has a change, or the count if none has.
 		changed := n.count()
@@ -293,11 +298,9 @@ func (b *builder) add(level int, e Entry) {
 func (b *builder) cut(level int) {
 	b.height = max(b.height, level+1)
 	pending := &b.levels[level].pending
-	// That is 1 for a leaf, and 2 for a branch.
-	minEntries := min(level+1, 2)
-	size := nodeBytes
+	minEntries, size := 2, nodeBytes
 	if level == 0 {
-		size = b.leafLimit
+		minEntries, size = 1, b.leafLimit
 	}
 	// While one and a half nodes are pending, fill one node, and leave at least minEntries for
 	// the next.

@@ -79,8 +79,8 @@ type sortable struct {
 const (
 	prefixBytes = 7
 	// maxPrefixPasses limits the depth of the recursion in sort. Beyond it, the rests of the keys
-	// are compared directly. Without the limit, keys of which each is a prefix of the next would
-	// take one pass per key, and a client can choose such keys.
+	// are compared directly. Without the limit, a client could force one pass per key, by choosing
+	// keys such that each is a prefix of the next.
 	maxPrefixPasses = 8
 )
 
@@ -111,15 +111,7 @@ func (m *memory) sort(list []sortable, skip, passes int) {
 		return
 	}
 
-	// Skip the further bytes that all keys share.
-	common := m.key(list[0].item)[skip:]
-	for _, s := range list[1:] {
-		if key := m.key(s.item)[skip:]; !bytes.HasPrefix(key, common) {
-			common = common[:sharedBytes(key, common)]
-		}
-	}
-
-	skip += len(common)
+	skip += m.furtherSharedBytes(list, skip)
 	for i, s := range list {
 		// copy fills up to 8 bytes, and the last byte is then overwritten with the number of bytes
 		// copied. That length makes a short key sort before a longer one that continues with zeros.
@@ -137,6 +129,18 @@ func (m *memory) sort(list []sortable, skip, passes int) {
 		m.sort(list[:n], skip+prefixBytes, passes-1)
 		list = list[n:]
 	}
+}
+
+// furtherSharedBytes returns how many bytes all keys in list have in common after their first skip
+// bytes.
+func (m *memory) furtherSharedBytes(list []sortable, skip int) int {
+	common := m.key(list[0].item)[skip:]
+	for _, s := range list[1:] {
+		if key := m.key(s.item)[skip:]; !bytes.HasPrefix(key, common) {
+			common = common[:sharedBytes(key, common)]
+		}
+	}
+	return len(common)
 }
 
 // sharedBytes returns the length of the beginning that a and b have in common.
@@ -228,27 +232,21 @@ type overlay [2]cursor
 
 func (o *overlay) next() (smallest Entry, found bool) {
 	upper, lower := &o[0], &o[1]
-	var sign int
-	switch {
-	case !upper.valid && !lower.valid:
-		return smallest, false
-	case !lower.valid:
-		sign = -1
-	case !upper.valid:
-		sign = 1
-	default:
-		sign = bytes.Compare(upper.Key, lower.Key)
+	if !upper.valid && !lower.valid {
+		return Entry{}, false
 	}
-	// Advance the cursor with the smaller key. If the keys are equal, advance both, and let the
-	// upper entry win.
-	if sign >= 0 {
-		smallest = lower.Entry
-		lower.next()
+	first := upper
+	if !upper.valid {
+		first = lower
+	} else if lower.valid {
+		switch bytes.Compare(lower.Key, upper.Key) {
+		case -1:
+			first = lower
+		case 0:
+			lower.next() // the upper entry hides this one
+		}
 	}
-
-	if sign <= 0 {
-		smallest = upper.Entry
-		upper.next()
-	}
+	smallest = first.Entry
+	first.next()
 	return smallest, true
 }

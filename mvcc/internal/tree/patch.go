@@ -80,26 +80,13 @@ func (p *patcher) visit(at nodeRange) error {
 	}
 	n, intact := p.fetch(at.ref)
 	children := p.children(at, n, intact) // this repairs a damaged branch, if it can
-	// A damaged leaf is put together from the donors' entries. The damaged bytes do not tell for
-	// sure whether the node is a leaf. It may be one if no children were found, and its level, the
-	// height above the leaves, is 0 or unknown (negative). If at.size is 0, at is no real node. It
-	// is a placeholder for those children of a damaged branch that could not be located, and they
-	// cannot be repaired.
-	mayBeLeaf := children == nil && at.size > 0 && at.level <= 0
-	withinLimits := p.unrepaired < maxUnrepairedLeaves && p.unstoredBytes < maxPatchBytes
-	if !intact && mayBeLeaf && withinLimits {
-		if leaf := reconstructLeaf(at, bytes.Clone(n), p.donors); leaf != nil {
-			p.patches[at.ref] = leaf
-		}
+	if !intact && children == nil {
+		p.repairLeaf(at, n)
 	}
 
 	if patch := p.patches[at.ref]; patch != nil {
-		p.repaired++
-		p.unstoredBytes += len(patch)
-		if p.unstoredBytes >= maxPatchBytes {
-			if err := p.store(); err != nil {
-				return err
-			}
+		if err := p.countPatch(patch); err != nil {
+			return err
 		}
 	} else if !intact {
 		p.unrepaired++
@@ -111,6 +98,33 @@ func (p *patcher) visit(at nodeRange) error {
 		}
 	}
 	return nil
+}
+
+// repairLeaf tries to put a damaged node together from the donors' entries, and keeps the result as
+// a patch. No children of the node were found, so it is probably a leaf.
+func (p *patcher) repairLeaf(at nodeRange, damaged node) {
+	isBranch := at.level > 0
+	// A placeholder stands for those children of a damaged branch that could not be located.
+	isPlaceholder := at.size == 0
+	if isBranch || isPlaceholder {
+		return
+	}
+	if p.unrepaired >= maxUnrepairedLeaves || p.unstoredBytes >= maxPatchBytes {
+		return
+	}
+	if leaf := reconstructLeaf(at, bytes.Clone(damaged), p.donors); leaf != nil {
+		p.patches[at.ref] = leaf
+	}
+}
+
+// countPatch counts a repaired node, and stores the patches once they take too much memory.
+func (p *patcher) countPatch(patch node) error {
+	p.repaired++
+	p.unstoredBytes += len(patch)
+	if p.unstoredBytes < maxPatchBytes {
+		return nil
+	}
+	return p.store()
 }
 
 // fetch returns the bytes of a node, and whether they are intact, as Salvager.read does. If

@@ -94,26 +94,9 @@ func (r *Reader) find(key []byte, how caching) []byte {
 	if how == cacheAlways {
 		leaf, buffer = &r.cachedLeaf, nil
 	}
-	// Unless the last leaf covers key, descend from the last branch, or else from the root.
 	if !leaf.covers(key) {
-		n := r.parent
-		if !n.covers(key) {
-			n = r.node(r.Stored.root, nil)
-		}
-
-		for n != nil && n.level() > 0 {
-			i, _ := n.search(key)
-			r.parent = n
-			// The children of a branch at level 1 are leaves.
-			if how == cacheIfAdmitted && n.level() == 1 {
-				n = r.admittedLeaf(n.child(i), key)
-			} else {
-				n = r.child(n, i, buffer)
-			}
-		}
-
-		*leaf = n
-		if n == nil {
+		*leaf = r.descendToLeaf(key, how, buffer)
+		if *leaf == nil {
 			return nil
 		}
 	}
@@ -123,6 +106,26 @@ func (r *Reader) find(key []byte, how caching) []byte {
 		return value
 	}
 	return nil
+}
+
+// descendToLeaf returns the leaf in which key belongs, or nil if the tree is empty or a read fails.
+// It begins at the branch of the last lookup if that covers key, and otherwise at the root.
+func (r *Reader) descendToLeaf(key []byte, how caching, buffer *window) node {
+	n := r.parent
+	if !n.covers(key) {
+		n = r.node(r.Stored.root, nil)
+	}
+	for n != nil && n.level() > 0 {
+		i, _ := n.search(key)
+		r.parent = n
+		childIsLeaf := n.level() == 1
+		if childIsLeaf && how == cacheIfAdmitted {
+			n = r.admittedLeaf(n.child(i), key)
+		} else {
+			n = r.child(n, i, buffer)
+		}
+	}
+	return n
 }
 
 // admittedLeaf returns the leaf at the given place in the file, for a lookup of key. A leaf that is
@@ -194,15 +197,20 @@ func (r *Reader) walk(n node, from []byte, buffer *window, yield visit) bool {
 	if from != nil {
 		i, _ = n.search(from)
 	}
-	// from matters only in the first child. The later ones are walked from their start.
-	for count, leaf := n.count(), n.level() == 0; i < count; i, from = i+1, nil {
-		if leaf {
+	count := n.count()
+	if n.level() == 0 {
+		for ; i < count; i++ {
 			if !yield(n.entry(i)) {
 				return false
 			}
-		} else if !r.walk(r.child(n, i, buffer), from, buffer, yield) {
+		}
+		return true
+	}
+	for ; i < count; i++ {
+		if !r.walk(r.child(n, i, buffer), from, buffer, yield) {
 			return false
 		}
+		from = nil // the later children are walked from their start
 	}
 	return true
 }

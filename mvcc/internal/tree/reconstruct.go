@@ -80,32 +80,47 @@ func reconstructLeaf(at nodeRange, damaged node, donors Donors) node {
 // value. But bytes outside the payload may exist in this file alone, so one unconfirmed flip is
 // allowed there.
 func (n node) plausible(bits []int, donated map[string][][]byte, payload func(Entry) int) bool {
-	guessed := 0
+	guesses := 0
 	for _, bit := range bits {
-		for i := range n.count() {
-			// Find the entry that has the bit.
-			if bit/8 < n.offset(i) || bit/8 >= n.offset(i+1) {
-				continue
-			}
-			key, value := n.entry(i)
-			payloadBytes := payload(Entry{key, value})
-			inPayload := bit/8 >= n.offset(i+1)-payloadBytes
-			if inPayload {
-				value = value[len(value)-payloadBytes:]
-			}
-			// If no donor has the corrected value, the flip is a guess. A guess in a payload is
-			// never accepted. In an entry that has no payload, a guess is accepted only if the
-			// correction flips no other bit. In the bytes before a payload, a guess is accepted
-			// even beside a second flip, as long as that one is no guess too.
-			if !slices.ContainsFunc(donated[string(key)], func(v []byte) bool { return bytes.HasSuffix(v, value) }) {
-				guessed++
-				if inPayload || (len(bits) > 1 && payloadBytes == 0) {
-					return false
-				}
-			}
+		i, inEntry := n.entryAt(bit / 8)
+		if !inEntry {
+			continue
+		}
+		key, value := n.entry(i)
+		payloadBytes := payload(Entry{key, value})
+		inPayload := bit/8 >= n.offset(i+1)-payloadBytes
+		if inPayload {
+			value = value[len(value)-payloadBytes:]
+		}
+		if anyEndsWith(donated[string(key)], value) {
+			continue
+		}
+
+		// No donor has the corrected value, so the flip is a guess.
+		if inPayload {
+			return false
+		}
+		// In an entry without a payload, a guess must be the only flip.
+		if payloadBytes == 0 && len(bits) > 1 {
+			return false
+		}
+		guesses++
+	}
+	return guesses <= 1
+}
+
+// entryAt returns the position of the entry that has the byte at offset. n must be well formed.
+func (n node) entryAt(offset int) (position int, found bool) {
+	for i := range n.count() {
+		if n.offset(i) <= offset && offset < n.offset(i+1) {
+			return i, true
 		}
 	}
-	return guessed <= 1
+	return 0, false
+}
+
+func anyEndsWith(values [][]byte, suffix []byte) bool {
+	return slices.ContainsFunc(values, func(v []byte) bool { return bytes.HasSuffix(v, suffix) })
 }
 
 // preference says which candidate of each key a search begins with.
@@ -145,7 +160,7 @@ func sameCandidate(a, b []byte) bool { return (a == nil) == (b == nil) && bytes.
 // newSlot lists the candidates for a key. own is its value in the damaged leaf, or nil, and donated
 // has the donors' values.
 func newSlot(key, own []byte, donated [][]byte, payload func(Entry) int, prefer preference) *slot {
-	var votes, candidates [][]byte
+	var votes [][]byte
 	for _, v := range donated {
 		// The bytes before the payload may differ between files, so combine the donor's payload
 		// with the leaf's own beginning.
@@ -155,24 +170,9 @@ func newSlot(key, own []byte, donated [][]byte, payload func(Entry) int, prefer 
 		votes = append(votes, v)
 	}
 
-	// Choose the likeliest candidate.
-	switch {
-	case prefer == preferOwn:
-		candidates = [][]byte{own}
-	case prefer == preferDonors && len(donated) == 0:
-		candidates = [][]byte{nil}
-	case prefer == preferDonors:
-		candidates = [][]byte{donated[len(donated)-1]}
-	case own == nil:
-		// This case and the next are for preferMajority. The leaf lacks the key, so only the
-		// donors vote.
-		candidates = [][]byte{majority(votes[0], votes[1:])}
-	default:
-		candidates = [][]byte{majority(own, votes)}
-	}
-
-	// All other known values follow it. Repetitions are dropped below.
-	candidates = slices.Concat(candidates, votes, [][]byte{own})
+	// All other known values follow the likeliest. Repetitions are dropped below.
+	first := prefer.likeliest(own, donated, votes)
+	candidates := slices.Concat([][]byte{first}, votes, [][]byte{own})
 	if len(donated) == 0 {
 		candidates = append(candidates, nil) // the key itself may be damaged
 	}
@@ -190,6 +190,25 @@ func newSlot(key, own []byte, donated [][]byte, payload func(Entry) int, prefer 
 		}
 	}
 	return s
+}
+
+// likeliest returns the candidate with which a search begins, or nil to leave the key out. votes
+// has the donors' values, as newSlot has adapted them to the damaged leaf.
+func (p preference) likeliest(own []byte, donated, votes [][]byte) []byte {
+	switch p {
+	case preferOwn:
+		return own
+	case preferDonors:
+		if len(donated) == 0 {
+			return nil
+		}
+		return donated[len(donated)-1]
+	}
+	if own == nil {
+		// The leaf lacks the key, so only the donors vote.
+		return majority(votes[0], votes[1:])
+	}
+	return majority(own, votes)
 }
 
 // majority returns a value in which each bit is set as in at least two of these three: a, the first

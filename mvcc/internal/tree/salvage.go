@@ -159,10 +159,12 @@ func (r *Salvager) ScanUnverified(from, to []byte, yield func(key, value []byte)
 		if n == nil {
 			n, _ = r.read(p.hint, &r.leaves)
 		}
-		// Yield the entries in the range, and stop once yield returns false.
-		return !slices.ContainsFunc(n.guessEntries(), func(e Entry) bool {
-			return e.within(from, to) && !yield(e.Key, e.Value)
-		})
+		for _, e := range n.guessEntries() {
+			if e.within(from, to) && !yield(e.Key, e.Value) {
+				return false
+			}
+		}
+		return true
 	})
 }
 
@@ -184,15 +186,7 @@ func (r *Salvager) eachLeaf(from, to []byte, buffer *window, visit func(at nodeR
 			}
 		}
 
-		// Begin with the last child that is known to start at or before from.
-		start := 0
-		for i, c := range children {
-			if c.first != nil && bytes.Compare(c.first, from) <= 0 {
-				start = i
-			}
-		}
-
-		for _, c := range children[start:] {
+		for _, c := range children[startingChild(children, from):] {
 			if bytes.Compare(c.first, to) >= 0 || !descend(c) {
 				return false
 			}
@@ -202,6 +196,17 @@ func (r *Salvager) eachLeaf(from, to []byte, buffer *window, visit func(at nodeR
 	if r.root.size > 0 {
 		descend(nodeRange{ref: r.root, level: unknownLevel})
 	}
+}
+
+// startingChild returns the position of the last child that is known to start at or before from. If
+// there is none, it returns 0.
+func startingChild(children []nodeRange, from []byte) (start int) {
+	for i, c := range children {
+		if c.first != nil && bytes.Compare(c.first, from) <= 0 {
+			start = i
+		}
+	}
+	return start
 }
 
 // read returns the bytes of a node even if they are damaged, or nil if they cannot be read. For a
@@ -233,46 +238,69 @@ func (r *Salvager) children(parent nodeRange, n node, intact bool) (all []nodeRa
 		return nil
 	}
 	n = slices.Clone(n)
-	if !intact {
-		// The branch is damaged. First see which of its entries lead to proven children. If only a
-		// few entries do not, correct those with the help of the children. Then try to restore the
-		// whole branch by its checksum. If that fails, n becomes nil, and the proven children are
-		// all that is known.
-		var proven int
-		all, proven = r.provenChildren(parent, n)
-		if proven > 0 && len(all)-proven <= 2*maxUncertainKeys {
-			r.correctEntries(parent, n)
-			all, proven = r.provenChildren(parent, n)
-		}
-		n = r.correctBranch(parent, n, proven)
-		if n != nil {
-			all, r.patches[parent.ref] = nil, n
-		} else if proven == 0 {
+	if intact {
+		all = n.childRanges()
+	} else {
+		all = r.childrenOfDamaged(parent, n)
+		if all == nil {
 			return nil
 		}
 	}
+	setEnds(all, parent.end)
+	r.cacheBranch(parent, all)
+	return all
+}
 
-	for i := 0; n != nil && i < n.count(); i++ {
+// childRanges returns the children of an intact branch. Their ends are not set yet.
+func (n node) childRanges() (all []nodeRange) {
+	for i := range n.count() {
 		all = append(all, nodeRange{ref: n.child(i), level: n.level() - 1, first: n.key(i)})
 	}
+	return all
+}
 
-	// Each child ends at the next first key that is known.
-	end := parent.end
+// childrenOfDamaged returns the children of the damaged branch n, or nil if it can find none. It
+// may change n.
+func (r *Salvager) childrenOfDamaged(parent nodeRange, n node) []nodeRange {
+	// If only a few entries lead to no proven child, correct them with the help of the children.
+	all, proven := r.provenChildren(parent, n)
+	if proven > 0 && len(all)-proven <= 2*maxUncertainKeys {
+		r.correctEntries(parent, n)
+		all, proven = r.provenChildren(parent, n)
+	}
+
+	// Try to restore the whole branch by its checksum.
+	if repaired := r.correctBranch(parent, n, proven); repaired != nil {
+		r.patches[parent.ref] = repaired
+		return repaired.childRanges()
+	}
+
+	// The proven children are all that is known.
+	if proven == 0 {
+		return nil
+	}
+	return all
+}
+
+// setEnds ends the range of each child at the next first key that is known. The last child ends at
+// end.
+func setEnds(all []nodeRange, end []byte) {
 	for i, c := range slices.Backward(all) {
 		all[i].end = end
 		if c.first != nil {
 			end = c.first
 		}
 	}
+}
 
-	// Cache the result. When the cache is full, start it afresh.
+// cacheBranch caches the children of parent. If the cache is full, it empties the cache first.
+func (r *Salvager) cacheBranch(parent nodeRange, all []nodeRange) {
 	r.branchBytes += int(parent.size)
 	if r.branchBytes > maxBranchBytes {
 		clear(r.branches)
 		r.branchBytes = int(parent.size)
 	}
 	r.branches[parent.ref] = all
-	return all
 }
 
 // provenChildren returns the children of a damaged branch, and how many of them are proven. An
@@ -319,24 +347,31 @@ func (p nodeRange) mayHave(child ref) bool {
 func (r *Salvager) correctEntries(parent nodeRange, n node) {
 	var buffer window
 	for _, e := range n.guessEntries() {
-		// The bit -1 stands for the ref as it is.
-		for bit := -1; bit < 8*refBytes && len(e.Value) == refBytes; bit++ {
-			value := e.Value
-			if bit >= 0 {
-				value = flipped(value, []int{bit})
-			}
-			if !parent.mayHave(readRef(value)) {
-				continue
-			}
-			child, intact := r.read(readRef(value), &buffer)
-			if intact && child.wellFormed() && len(child.key(0)) == len(e.Key) {
-				// e points into n, so this repairs n in place.
-				copy(e.Key, child.key(0))
-				copy(e.Value, value)
+		if len(e.Value) != refBytes || r.tryRef(parent, e, e.Value, &buffer) {
+			continue
+		}
+		for bit := range 8 * refBytes {
+			if r.tryRef(parent, e, flipped(e.Value, []int{bit}), &buffer) {
 				break
 			}
 		}
 	}
+}
+
+// tryRef reports whether the encoded ref leads to an intact child that fits the entry e. If so, it
+// overwrites e with that child's key and ref. e points into the branch, so this repairs the branch.
+func (r *Salvager) tryRef(parent nodeRange, e Entry, encoded []byte, buffer *window) bool {
+	at := readRef(encoded)
+	if !parent.mayHave(at) {
+		return false
+	}
+	child, intact := r.read(at, buffer)
+	if !intact || !child.wellFormed() || len(child.key(0)) != len(e.Key) {
+		return false
+	}
+	copy(e.Key, child.key(0))
+	copy(e.Value, encoded)
+	return true
 }
 
 // correctBranch returns the damaged branch n with its flipped bits restored, or nil. provenBefore
@@ -347,8 +382,9 @@ func (r *Salvager) correctEntries(parent nodeRange, n node) {
 // bits only if it raises that number.
 func (r *Salvager) correctBranch(parent nodeRange, n node, provenBefore int) node {
 	for corrected, bits := range n.corrections(parent.sum) {
-		if _, proven := r.provenChildren(parent, corrected); corrected.level() > 0 &&
-			proven >= provenBefore+len(bits)-1 {
+		_, proven := r.provenChildren(parent, corrected)
+		needed := provenBefore + len(bits) - 1
+		if corrected.level() > 0 && proven >= needed {
 			return corrected
 		}
 	}
@@ -365,17 +401,8 @@ func (n node) guessEntries() []Entry {
 	if len(n) < nodeHead+8 {
 		return nil
 	}
-	// A count is possible if its offsets, of 4 bytes each, fit in the node.
-	fits := func(count int) bool {
-		return count > 0 && count < (len(n)-nodeHead)/4 && count <= maxPending
-	}
-	count := n.count()
-	// The count may be damaged. The first offset implies a count too, since the entries begin right
-	// after the offsets. Use that other count if the stored one is impossible, or if the other one
-	// leads to a correct last offset.
-	if other := (n.offset(0)-nodeHead)/4 - 1; fits(other) && (!fits(count) || n.offset(other) == len(n)) {
-		count = other
-	} else if !fits(count) {
+	count, found := n.guessCount()
+	if !found {
 		return nil
 	}
 
@@ -392,6 +419,24 @@ func (n node) guessEntries() []Entry {
 		}
 	}
 	return entries
+}
+
+// guessCount returns the number of entries of a node whose stored count may be damaged.
+//
+// The first offset implies a count too, since the entries begin right after the offsets. That count
+// is used if the stored one is impossible, or if it leads to a correct last offset.
+func (n node) guessCount() (count int, found bool) {
+	stored := n.count()
+	implied := (n.offset(0)-nodeHead)/4 - 1
+	if n.canHold(implied) && (!n.canHold(stored) || n.offset(implied) == len(n)) {
+		return implied, true
+	}
+	return stored, n.canHold(stored)
+}
+
+// canHold reports whether n may have count entries. Their offsets, of 4 bytes each, must fit in it.
+func (n node) canHold(count int) bool {
+	return count > 0 && count < (len(n)-nodeHead)/4 && count <= maxPending
 }
 
 // wellFormed reports whether n has the structure of a valid node: its keys ascend, each value of a

@@ -87,27 +87,34 @@ func (s *sampler) descend(n node, weight float64) {
 		return
 	}
 
-	for i, _ := n.search(s.from); i < n.count() && bytes.Compare(n.key(i), s.to) < 0 && s.Err == nil; i++ {
-		child, childWeight := n.child(i), 1.0
-		var buffer *window
-		// Leaves (the children of level 1) and the lowest branches (those of level 2) are drawn by
-		// chance. Higher branches are all read. childWeight is 0 for a child that is not drawn.
-		//
-		// A leaf's chance is multiplied by the weight of its branch. For example, a branch that was
-		// drawn with a chance of one half has the weight 2. Its leaves get twice the chance, so
-		// their overall chance is as if all branches were read.
-		switch n.level() {
-		case 1:
-			childWeight = s.leaves.draw(weight * min(float64(child.size)*s.perByte, s.maxChance))
-			buffer = &s.buffers[0]
-		case 2:
-			childWeight = s.branches.draw(s.branchChance)
-			buffer = &s.buffers[1]
+	first, _ := n.search(s.from)
+	for i := first; i < n.count(); i++ {
+		if bytes.Compare(n.key(i), s.to) >= 0 || s.Err != nil {
+			return
 		}
-		if childWeight > 0 {
+		child := n.child(i)
+		if childWeight, buffer := s.drawChild(n.level()-1, child, weight); childWeight > 0 {
 			s.descend(s.node(child, buffer), weight*childWeight)
 		}
 	}
+}
+
+// drawChild decides whether to read a child, which has the given level. It returns the child's
+// weight, or 0 if the child is not drawn, and the buffer to read it into. Leaves and the lowest
+// branches are drawn by chance. Higher branches are all read.
+//
+// A leaf's chance is multiplied by the weight of its branch. For example, a branch that was drawn
+// with a chance of one half has the weight 2. Its leaves get twice the chance, so their overall
+// chance is as if all branches were read.
+func (s *sampler) drawChild(level int, child ref, parentWeight float64) (weight float64, buffer *window) {
+	switch level {
+	case 0:
+		chance := min(float64(child.size)*s.perByte, s.maxChance)
+		return s.leaves.draw(parentWeight * chance), &s.buffers[0]
+	case 1:
+		return s.branches.draw(s.branchChance), &s.buffers[1]
+	}
+	return 1, nil
 }
 
 // pick chooses a random byte of a leaf, and yields the entry that has it, if that belongs to the
@@ -145,8 +152,11 @@ func (s *stratifier) draw(chance float64) (weight float64) {
 	}
 	// The item wins each point that falls within its stretch of the line. The next point is drawn
 	// at random in the next unit.
-	for s.passed += chance; s.next < s.passed; s.next = float64(int(s.next)+1) + s.rng.Float64() {
+	s.passed += chance
+	for s.next < s.passed {
 		weight += 1 / chance
+		nextUnit := float64(int(s.next) + 1)
+		s.next = nextUnit + s.rng.Float64()
 	}
 	return weight
 }

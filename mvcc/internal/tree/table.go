@@ -45,6 +45,13 @@ type table struct {
 // minTable is the capacity of a new table, in items.
 const minTable = 2
 
+const (
+	// noItem is the result of a lookup that has found nothing. No item has this address.
+	noItem address = 0
+	// freeSlot is the value of an unused slot in table.index.
+	freeSlot = 0
+)
+
 var hashSeed = maphash.MakeSeed()
 
 func hash(key []byte) uint32 { return uint32(maphash.Bytes(hashSeed, key)) }
@@ -76,12 +83,12 @@ func (m *memory) tablesFrom(key []byte) []*table {
 	return tables
 }
 
-// find returns the table for key, or nil if there is none, and the item of key, or 0 if there
+// find returns the table for key, or nil if there is none, and the item of key, or noItem if there
 // is none.
 func (m *memory) find(key []byte) (*table, address) {
 	tables := m.tablesFrom(key)
 	if len(tables) == 0 || tables[0].firstByte != firstByteOf(key) {
-		return nil, 0
+		return nil, noItem
 	}
 
 	t := tables[0]
@@ -94,12 +101,12 @@ func (m *memory) find(key []byte) (*table, address) {
 	if len(items) == 0 ||
 		bytes.Compare(key, m.key(items[len(items)-1])) > 0 ||
 		bytes.Compare(key, m.key(items[0])) < 0 {
-		return t, 0
+		return t, noItem
 	}
 	if i, found := m.search(items, key); found {
 		return t, items[i]
 	}
-	return t, 0
+	return t, noItem
 }
 
 // search returns the position of the first of the sorted items whose key is not below key.
@@ -118,18 +125,19 @@ func (m *memory) search(items []address, key []byte) (i int, found bool) {
 	return i, false
 }
 
-// lookUp finds the item of key in the index of t, by linear probing. It returns 0 if there is none.
+// lookUp finds the item of key in the index of t, by linear probing. It may return noItem.
 func (m *memory) lookUp(t *table, key []byte) address {
-	sum, mask := hash(key), uint32(len(t.index)-1)
+	sum := hash(key)
+	mask := uint32(len(t.index) - 1)
 	for i := sum; ; i++ {
 		slot := atomic.LoadUint32(&t.index[i&mask])
-		if slot == 0 {
-			return 0
+		if slot == freeSlot {
+			return noItem
 		}
-		item := &t.items[slot&mask-1]
-		sameHash := (slot^sum)&^mask == 0
-		if sameHash && bytes.Equal(m.key(*item), key) {
-			return *item
+		position := slot&mask - 1
+		sameHighBits := slot&^mask == sum&^mask
+		if sameHighBits && bytes.Equal(m.key(t.items[position]), key) {
+			return t.items[position]
 		}
 	}
 }
@@ -139,7 +147,7 @@ func (m *memory) lookUp(t *table, key []byte) address {
 func (t *table) slotFor(key []byte, position int) (slot *uint32, content uint32) {
 	sum, mask := hash(key), uint32(len(t.index)-1)
 	i := sum
-	for t.index[i&mask] != 0 {
+	for t.index[i&mask] != freeSlot {
 		i++
 	}
 	return &t.index[i&mask], sum&^mask | uint32(position+1)
@@ -148,7 +156,7 @@ func (t *table) slotFor(key []byte, position int) (slot *uint32, content uint32)
 // set stores a change, and returns the item of its key.
 func (m *memory) set(key, value []byte) address {
 	t, item := m.find(key)
-	if item != 0 {
+	if item != noItem {
 		m.update(item, value)
 		return item
 	}
@@ -160,7 +168,9 @@ func (m *memory) set(key, value []byte) address {
 	n := int(t.count.Load())
 	// The table needs an index once any key has come out of order.
 	indexed := t.index != nil || (n > 0 && bytes.Compare(key, m.key(t.items[n-1])) < 0)
-	if n == len(t.items) || (indexed && t.index == nil) {
+	isFull := n == len(t.items)
+	lacksIndex := indexed && t.index == nil
+	if isFull || lacksIndex {
 		t = m.copyWithRoom(t, indexed)
 		m.publishTable(t)
 	}

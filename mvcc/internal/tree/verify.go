@@ -109,12 +109,15 @@ func (c *check) verifySubtree(at ref, from []byte, buffer *window) error {
 		below = new(window)
 	}
 
-	for ; i < n.count() && c.next == nil; i, from = i+1, nil {
+	for ; i < n.count() && c.next == nil; i++ {
 		if c.hasReadLeaf && c.bytes >= c.limit {
 			c.next = append([]byte{}, n.key(i)...)
-		} else if err := c.verifySubtree(n.child(i), from, below); err != nil {
+			return nil
+		}
+		if err := c.verifySubtree(n.child(i), from, below); err != nil {
 			return err
 		}
+		from = nil // the later children are verified from their start
 	}
 	return nil
 }
@@ -136,17 +139,22 @@ func (c *check) fetch(at ref, buffer *window) (node, error) {
 		}
 		return nil, c.file.readError(at, cmp.Or(err, errChecksum))
 	}
+	return c.refresh(at)
+}
 
-	// The disk's copy is bad. Read the node through the page cache, and if it is intact there,
-	// write it to the disk again.
-	n, err = c.file.fetch(at, new(window))
+// refresh handles a node whose copy on the disk is bad. It reads the node through the page cache,
+// and writes it to the disk again if it is intact there.
+func (c *check) refresh(at ref) (node, error) {
+	n, err := c.file.fetch(at, new(window))
 	if err != nil {
 		return nil, err
 	}
-	defer c.file.beginRead()()
+	end := c.file.beginRead()
+	defer end()
 	// If the disk cannot read a sector even after it was written again, that is damage, whatever
 	// the cache has.
-	return n, c.file.readError(at, c.file.recordRefresh(c.disk.Refresh(at.offset, len(n))))
+	err = c.file.recordRefresh(c.disk.Refresh(at.offset, len(n)))
+	return n, c.file.readError(at, err)
 }
 
 // recordRefresh takes the results of a refresh. It notes for Refreshed whether anything was
@@ -203,12 +211,15 @@ func Incoherent(err error) bool {
 //   - If it is Incoherent, Recheck returns it unchanged.
 //   - Any other error counts as transient.
 func Recheck(path string, earlier error) error {
-	d, ok := errors.AsType[*damage](earlier)
 	if Incoherent(earlier) {
 		return earlier
-	} else if !ok {
+	}
+	d, isDamage := errors.AsType[*damage](earlier)
+	if !isDamage {
 		return nil
-	} else if d.at.size == 0 {
+	}
+	inHeaders := d.at.size == 0
+	if inHeaders {
 		return (&File{path: path}).RefreshHeaders()
 	}
 	fd, err := os.Open(path)

@@ -221,12 +221,7 @@ func (d *draft) command(c flotilla.Command) error {
 	if op == mvccwire.OpAuth {
 		return d.serveAuth(message)
 	}
-	// Under the CORRUPT alarm, only these four kinds of command are still carried out.
-	if d.alarmed(alarmCorrupt) &&
-		op != mvccwire.OpAlarm &&
-		op != mvccwire.OpLeaseRenew &&
-		op != mvccwire.OpSetQuota &&
-		op != mvccwire.OpRetire {
+	if d.alarmed(alarmCorrupt) && !runsWhileCorrupt(op) {
 		return mvccwire.ErrCorrupt
 	}
 
@@ -237,9 +232,21 @@ func (d *draft) command(c flotilla.Command) error {
 		d.exact = isExact(c.Data)
 		return d.writeKeys(op, message)
 	}
+	return d.otherCommand(op, message, c.Term)
+}
 
-	// The requests of all other commands consist of numbers only. fields is indexed by protobuf
-	// field number.
+// runsWhileCorrupt reports whether op is still carried out under the alarm CORRUPT.
+func runsWhileCorrupt(op mvccwire.Op) bool {
+	switch op {
+	case mvccwire.OpAlarm, mvccwire.OpLeaseRenew, mvccwire.OpSetQuota, mvccwire.OpRetire:
+		return true
+	}
+	return false
+}
+
+// otherCommand carries out the commands whose requests consist of numbers only. entryTerm is the
+// term of the command's log entry.
+func (d *draft) otherCommand(op mvccwire.Op, message []byte, entryTerm flotilla.Term) error {
 	fields, err := parseNumbers(message)
 	if err != nil {
 		return err
@@ -261,7 +268,7 @@ func (d *draft) command(c flotilla.Command) error {
 		// A leader decides by its own clock that a lease has expired. The command is valid only if
 		// it entered the log in that leader's term. A command that names no term (0) is not
 		// checked.
-		if term := flotilla.Term(fields[ownfield.ExpireTerm]); term != 0 && term != c.Term {
+		if term := flotilla.Term(fields[ownfield.ExpireTerm]); term != 0 && term != entryTerm {
 			return mvccwire.ErrLeaseNotFound
 		}
 		// The stamp identifies the last renewal that the leader had seen. A lease that has been

@@ -59,7 +59,23 @@ func parseAuth(message []byte) (r authRequest, err error) {
 
 	r.call = mvccwire.AuthCall(f.Number)
 	r.name = string(fields[etcdfield.AnyAuthRequestName])
-	var password []byte
+	password, err := r.readArguments(fields[:])
+
+	// A password in plain text must stay out of the log, so only its hash is accepted.
+	if len(password) > 0 {
+		return r, mvccwire.ErrMalformed
+	}
+	// A name that is not UTF-8 would make the list of names unreadable for clients.
+	addsName := r.call == mvccwire.UserAdd || r.call == mvccwire.RoleAdd
+	if addsName && !utf8.ValidString(r.name) {
+		return r, mvccwire.ErrMalformed
+	}
+	return r, err
+}
+
+// readArguments sets the fields of r that depend on the call. fields has etcd's request, by field
+// number. If the request has a password in plain text, readArguments returns it.
+func (r *authRequest) readArguments(fields [][]byte) (password []byte, err error) {
 	switch r.call {
 	case mvccwire.UserAdd:
 		var options [etcdfield.UserAddOptionsNoPassword + 1]int64
@@ -91,14 +107,7 @@ func parseAuth(message []byte) (r authRequest, err error) {
 			err = mvccwire.ErrMalformed
 		}
 	}
-
-	// A password in plain text must stay out of the log, so only its hash is accepted. A name that
-	// is not UTF-8 would make the list of names unreadable for clients.
-	addsName := r.call == mvccwire.UserAdd || r.call == mvccwire.RoleAdd
-	if len(password) > 0 || (addsName && !utf8.ValidString(r.name)) {
-		err = mvccwire.ErrMalformed
-	}
-	return r, err
+	return password, err
 }
 
 func (r *authRequest) isQuery() bool {
@@ -122,11 +131,8 @@ func (d *draft) serveAuth(message []byte) error {
 		return mvccwire.ErrMalformed
 	}
 
-	// Only an administrator, a user with the role root, may make these calls, with two exceptions.
-	// Everybody may ask whether Auth is on, and users may read their own entry and their own roles.
-	own := (r.call == mvccwire.UserGet && r.name != "" && r.name == d.caller.name) ||
-		(r.call == mvccwire.RoleGet && d.caller.hasRole(r.name))
-	if err := d.permitAdmin(); err != nil && !own && r.call != mvccwire.AuthStatus {
+	// Only an administrator, a user with the role root, may make these calls, as a rule.
+	if err := d.permitAdmin(); err != nil && !d.needsNoAdmin(&r) {
 		return err
 	}
 
@@ -150,6 +156,20 @@ func (d *draft) serveAuth(message []byte) error {
 	}
 	d.spillIfFull()
 	return err
+}
+
+// needsNoAdmin reports whether the caller may make the call r without the role root. Everybody may
+// ask whether Auth is on, and users may read their own entry and their own roles.
+func (d *draft) needsNoAdmin(r *authRequest) bool {
+	switch r.call {
+	case mvccwire.AuthStatus:
+		return true
+	case mvccwire.UserGet:
+		return r.name != "" && r.name == d.caller.name
+	case mvccwire.RoleGet:
+		return d.caller.hasRole(r.name)
+	}
+	return false
 }
 
 // TryFirstAuth reports whether the message of a command of mvccwire.OpAuth would change a keyspace
@@ -186,42 +206,62 @@ func (d *draft) enableAuth() error {
 func (d *draft) changeUser(r *authRequest) error {
 	u, found := d.user(r.name)
 	at, isMember := slices.BinarySearch(u.Roles, r.role)
-	// Granting a role that the user already has succeeds, and does not raise the Auth revision. The
-	// role must exist, unless it is root.
-	if r.call == mvccwire.UserGrantRole && isMember && (r.role == state.Root || d.hasRole(r.role)) {
+	// Granting a role that the user already has succeeds, and does not raise the Auth revision.
+	if r.call == mvccwire.UserGrantRole && isMember && d.canGrant(r.role) {
 		return nil
 	}
 
 	d.Auth.Revision = d.authRevision() + 1
-	// While Auth is on, the user root must not be deleted or lose the role root.
-	keepsRoot := d.Auth.Enabled && r.name == state.Root
-	switch {
-	case r.call == mvccwire.UserAdd && r.name == "":
-		return mvccwire.ErrUserEmpty
-	case r.call == mvccwire.UserAdd && found:
-		return mvccwire.ErrUserExists
-	case r.call == mvccwire.UserAdd:
+	if r.call == mvccwire.UserAdd {
+		if r.name == "" {
+			return mvccwire.ErrUserEmpty
+		}
+		if found {
+			return mvccwire.ErrUserExists
+		}
 		return d.setPassword(&state.User{Name: r.name, NoPassword: r.noPassword}, r.hash)
-	case keepsRoot && (r.call == mvccwire.UserDelete || (r.call == mvccwire.UserRevokeRole && r.role == state.Root)):
+	}
+
+	if d.Auth.Enabled && r.removesRoot() {
 		return mvccwire.ErrInvalidAuthManagement
-	case !found:
+	}
+	if !found {
 		return mvccwire.ErrUserNotFound
-	case r.call == mvccwire.UserDelete:
+	}
+
+	switch r.call {
+	case mvccwire.UserDelete:
 		return d.setUser(r.name, nil)
-	case r.call == mvccwire.UserChangePassword:
+	case mvccwire.UserChangePassword:
 		return d.setPassword(&u, r.hash)
-	case r.call == mvccwire.UserGrantRole && r.role != state.Root && !d.hasRole(r.role):
-		// The role root can be granted without having been added.
-		return mvccwire.ErrRoleNotFound
-	case r.call == mvccwire.UserGrantRole:
+	case mvccwire.UserGrantRole:
+		if !d.canGrant(r.role) {
+			return mvccwire.ErrRoleNotFound
+		}
 		u.Roles = slices.Insert(u.Roles, at, r.role)
-	case !isMember:
-		return mvccwire.ErrRoleNotGranted
 	default: // UserRevokeRole
+		if !isMember {
+			return mvccwire.ErrRoleNotGranted
+		}
 		u.Roles = slices.Delete(u.Roles, at, at+1)
 	}
 	return d.setUser(r.name, &u)
 }
+
+// removesRoot reports whether r deletes the user root or the role root, or takes that role from
+// that user. Such a call is refused while Auth is on.
+func (r *authRequest) removesRoot() bool {
+	switch r.call {
+	case mvccwire.UserDelete, mvccwire.RoleDelete:
+		return r.name == state.Root
+	case mvccwire.UserRevokeRole:
+		return r.name == state.Root && r.role == state.Root
+	}
+	return false
+}
+
+// canGrant reports whether a role can be granted. It must exist, unless it is the role root.
+func (d *draft) canGrant(role string) bool { return role == state.Root || d.hasRole(role) }
 
 // hasRole reports whether the keyspace has a role of that name.
 func (d *draft) hasRole(name string) bool { return d.get(roleKey(d.key[:0], name)) != nil }
@@ -245,24 +285,36 @@ func (d *draft) setPassword(u *state.User, hash []byte) (err error) {
 func (d *draft) changeRole(r *authRequest) error {
 	role, found := d.role(r.name)
 	d.Auth.Revision = d.authRevision() + 1
-	grants := r.call == mvccwire.RoleGrantPermission
-	deletesRoot := r.call == mvccwire.RoleDelete && r.name == state.Root
-	switch {
-	case r.call == mvccwire.RoleAdd && r.name == "":
-		return mvccwire.ErrRoleEmpty
-	case r.call == mvccwire.RoleAdd && found:
-		return mvccwire.ErrRoleExists
-	case r.call == mvccwire.RoleAdd:
+	if r.call == mvccwire.RoleAdd {
+		if r.name == "" {
+			return mvccwire.ErrRoleEmpty
+		}
+		if found {
+			return mvccwire.ErrRoleExists
+		}
 		role.Name = r.name
-	case grants && r.permission == nil:
-		return mvccwire.ErrPermissionNotGiven
-	case grants && !validRange(*r.permission), deletesRoot && d.Auth.Enabled:
+		return d.setRole(r.name, &role)
+	}
+
+	if r.call == mvccwire.RoleGrantPermission {
+		if r.permission == nil {
+			return mvccwire.ErrPermissionNotGiven
+		}
+		if !validRange(*r.permission) {
+			return mvccwire.ErrInvalidAuthManagement
+		}
+	}
+	if d.Auth.Enabled && r.removesRoot() {
 		return mvccwire.ErrInvalidAuthManagement
-	case !found:
+	}
+	if !found {
 		return mvccwire.ErrRoleNotFound
-	case r.call == mvccwire.RoleDelete:
+	}
+
+	switch r.call {
+	case mvccwire.RoleDelete:
 		return cmp.Or(d.setRole(r.name, nil), d.revokeFromAll(r.name))
-	case grants:
+	case mvccwire.RoleGrantPermission:
 		role.Permissions = withPermission(role.Permissions, *r.permission)
 	default: // RoleRevokePermission
 		count := len(role.Permissions)

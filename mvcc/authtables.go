@@ -72,35 +72,46 @@ func intervalsKey(b, role []byte, a access) []byte {
 func intervalsOf(permissions []state.Permission, a access) (merged []interval) {
 	var all []interval
 	for _, p := range permissions {
-		// In etcd's notation, no end means a single key, and the end "\x00" means all keys from
-		// Key on.
-		next := interval{p.Key, p.End}
-		if len(p.End) == 0 {
-			next.end = append(slices.Clip(p.Key), 0)
-		} else if string(p.End) == "\x00" {
-			next.end = nil
-		}
-
-		// Take the permissions that allow a. Skip an invalid range, which an old etcd may
-		// have stored.
-		if (p.Type == int32(a) || p.Type == readWrite) && validRange(p) {
-			all = append(all, next)
+		// Skip an invalid range, which an old etcd may have stored.
+		allows := p.Type == int32(a) || p.Type == readWrite
+		if allows && validRange(p) {
+			all = append(all, intervalOf(p))
 		}
 	}
 
 	slices.SortFunc(all, func(a, b interval) int { return bytes.Compare(a.begin, b.begin) })
 	for _, next := range all {
 		last := len(merged) - 1
-		switch {
-		case last < 0 || (!merged[last].has(next.begin) && !bytes.Equal(merged[last].end, next.begin)):
-			// There is a gap before next, so it begins a new interval.
+		if last < 0 || !merged[last].reaches(next.begin) {
 			merged = append(merged, next)
-		case merged[last].end != nil && (next.end == nil || bytes.Compare(next.end, merged[last].end) > 0):
-			// next overlaps or touches the last interval, and reaches further.
+		} else if merged[last].endsBefore(next) {
 			merged[last].end = next.end
 		}
 	}
 	return merged
+}
+
+// intervalOf returns the keys of a permission. In etcd's notation, no end means a single key, and
+// the end "\x00" means all keys from Key on.
+func intervalOf(p state.Permission) interval {
+	switch string(p.End) {
+	case "":
+		return interval{begin: p.Key, end: append(slices.Clip(p.Key), 0)}
+	case "\x00":
+		return interval{begin: p.Key}
+	}
+	return interval{begin: p.Key, end: p.End}
+}
+
+// reaches reports whether i has key, or ends right at it.
+func (i interval) reaches(key []byte) bool { return i.has(key) || bytes.Equal(i.end, key) }
+
+// endsBefore reports whether other reaches further than i.
+func (i interval) endsBefore(other interval) bool {
+	if i.end == nil {
+		return false
+	}
+	return other.end == nil || bytes.Compare(i.end, other.end) < 0
 }
 
 // validRange reports whether p names a single key, all keys from one on, or a range whose end lies

@@ -179,46 +179,68 @@ func (m *Machine) Slice(q SliceQuery) (Slice, error) {
 			}
 		}
 
-		bytesLeft := q.MaxBytes
-		// The min keeps the product from overflowing.
-		scanLeft := scanFactor * min(q.MaxBytes, math.MaxInt/scanFactor)
-
-		// add takes one record into the slice, and reports whether the slice has room for more.
-		add := func(r record) bool {
-			// The first record is exempt from the scan limit, so that the reader always advances.
-			first := r.position == position{from, q.Skip}
-			scanLeft -= len(r.pair) + int(recordOverhead)
-			if scanLeft < 0 && !first {
-				s.cutBefore(r.position, from)
-				return false
-			}
-
-			kv := r.decode()
-			wanted, withPrev := q.Wants(kv.Key, r.deleted)
-			if !wanted || !d.survives(r, oldest) {
-				return true
-			}
-
-			e := d.peekEvent(r, kv, withPrev && r.revision > oldest)
-			size := eventOverhead + len(e.KV) + len(e.Prev)
-			bytesLeft -= size
-			switch {
-			case bytesLeft >= 0:
-				s.Events = append(s.Events, e.cloneEvent())
-			case first:
-				// Not even the first event fits. Tell the reader how much it must allow.
-				s.Through, s.Need = from-1, size
-			default:
-				s.cutBefore(r.position, from)
-			}
-			return bytesLeft >= 0
+		filler := sliceFiller{
+			draft:     d,
+			slice:     s,
+			wants:     q.Wants,
+			start:     position{from, q.Skip},
+			oldest:    oldest,
+			bytesLeft: q.MaxBytes,
+			// The min keeps the product from overflowing.
+			scanLeft: scanFactor * min(q.MaxBytes, math.MaxInt/scanFactor),
 		}
 		if s.Leapt {
-			d.eachRecordAt(found, add)
+			d.eachRecordAt(found, filler.add)
 		} else {
-			d.eachChange(s, position{from, q.Skip}, oldest, through, add)
+			d.eachChange(s, filler.start, oldest, through, filler.add)
 		}
 	})
+}
+
+// sliceFiller turns records into the events of a slice, until one of its two budgets is used up.
+type sliceFiller struct {
+	draft  *draft
+	slice  *Slice
+	wants  func(key []byte, deleted bool) (event, prev bool) // see SliceQuery.Wants
+	start  position                                          // where the slice begins
+	oldest int64                                             // the first revision that the reader may see
+
+	bytesLeft int // the budget for the memory of the events
+	scanLeft  int // the budget for the bytes of the records that are read, wanted or not
+}
+
+// add takes one record into the slice, and reports whether the slice has room for more.
+func (f *sliceFiller) add(r record) bool {
+	d, s := f.draft, f.slice
+	// The first record is exempt from the scan limit, so that the reader always advances.
+	isFirst := r.position == f.start
+	f.scanLeft -= len(r.pair) + int(recordOverhead)
+	if f.scanLeft < 0 && !isFirst {
+		s.cutBefore(r.position, f.start.revision)
+		return false
+	}
+
+	kv := r.decode()
+	wanted, withPrev := f.wants(kv.Key, r.deleted)
+	if !wanted || !d.survives(r, f.oldest) {
+		return true
+	}
+
+	e := d.peekEvent(r, kv, withPrev && r.revision > f.oldest)
+	size := eventOverhead + len(e.KV) + len(e.Prev)
+	f.bytesLeft -= size
+	if f.bytesLeft >= 0 {
+		s.Events = append(s.Events, e.cloneEvent())
+		return true
+	}
+
+	if isFirst {
+		// Not even the first event fits. Tell the reader how much it must allow.
+		s.Through, s.Need = f.start.revision-1, size
+	} else {
+		s.cutBefore(r.position, f.start.revision)
+	}
+	return false
 }
 
 // cutBefore ends the slice before the change at p. from is the revision in which the slice began.

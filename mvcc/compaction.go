@@ -79,7 +79,8 @@ const sweepShare = 4
 func (m *Machine) advanceSweep() error {
 	defer m.busyWith(choreSweep)()
 	p, perTick := &m.plan, m.store.options.FlushBytes
-	for p.sweepBacklog += perTick; p.sweepBacklog > 0; {
+	p.sweepBacklog += perTick
+	for p.sweepBacklog > 0 {
 		work, err := m.sweepSlice(p.sweepGoal)
 		if err != nil {
 			p.sweepBacklog -= perTick // undo the addition, since the next call repeats it
@@ -90,7 +91,7 @@ func (m *Machine) advanceSweep() error {
 		crashpoint.Here(crashpoint.SweepCommitted)
 		if !m.view.Load().sweep.running {
 			// The sweep has finished, so take it off the plan.
-			p.sweep, p.sweepBacklog = 0, 0
+			p.sweep, p.sweepBacklog = unplanned, 0
 		}
 	}
 	return nil
@@ -109,12 +110,6 @@ func (m *Machine) sweepSlice(goal int64) (work int64, err error) {
 		d.data = tree.Reader{Map: tree.Map{Stored: d.data.Stored}, Once: true}
 		// removed collects the deletions that this slice commits to the file.
 		var removed tree.Layer
-		remove := func(key []byte) {
-			// The key was built in the scratch buffer d.key. Keep that buffer, which may
-			// have grown.
-			d.key = key
-			removed.Set(key, nil)
-		}
 
 		// after is the sweep's state after this slice. It is set as if the slice reached the goal,
 		// and is corrected below if the slice ends earlier. The records of deletions at the
@@ -131,22 +126,7 @@ func (m *Machine) sweepSlice(goal int64) (work int64, err error) {
 
 			work += int64(len(r.pair)) + recordOverhead
 			after.removed = r.obsolete
-			key := r.decode().Key
-
-			// This change has made the key's previous version obsolete.
-			if r.previous.revision != 0 {
-				remove(recordKey(d.key[:0], r.previous))
-				remove(historyKey(d.key[:0], key, r.previous))
-			}
-
-			// The record of a deletion is obsolete itself. If the key has not changed since, its
-			// entry in the table of latest versions goes too.
-			if r.deleted && r.revision < goal {
-				remove(recordKey(d.key[:0], r.position))
-				if d.latest(key).position == r.position {
-					remove(latestKey(d.key[:0], key))
-				}
-			}
+			d.removeObsolete(&removed, r, goal)
 			return true
 		})
 		work += removed.Bytes
@@ -163,4 +143,29 @@ func (m *Machine) sweepSlice(goal int64) (work int64, err error) {
 		return m.commit(d.data.Stored, removed, m.stored, after)
 	})
 	return work, err
+}
+
+// removeObsolete adds to removed the deletions of the entries that the change r has made obsolete,
+// given a compaction at goal.
+func (d *draft) removeObsolete(removed *tree.Layer, r record, goal int64) {
+	remove := func(key []byte) {
+		d.key = key // keep the scratch buffer, which may have grown
+		removed.Set(key, nil)
+	}
+	key := r.decode().Key
+
+	// This change has made the key's previous version obsolete.
+	if r.previous.revision != 0 {
+		remove(recordKey(d.key[:0], r.previous))
+		remove(historyKey(d.key[:0], key, r.previous))
+	}
+
+	// The record of a deletion is obsolete itself. If the key has not changed since, its
+	// entry in the table of latest versions goes too.
+	if r.deleted && r.revision < goal {
+		remove(recordKey(d.key[:0], r.position))
+		if d.latest(key).position == r.position {
+			remove(latestKey(d.key[:0], key))
+		}
+	}
 }

@@ -142,18 +142,21 @@ func (d *draft) sampleMilestones(s span, revision, beyond int64) (count int64, s
 		d.step()
 		// Count the key if it exists at revision. existsSince is the fast path, for a key that has
 		// not changed since. key[1:] is the client's key, without the table's byte.
-		if existsSince(value, revision) || d.versionAt(key[1:], readVersion(value), revision).exists() {
-			if count-countAtMilestone >= d.counts.cache.gap*int64(1+len(key)/milestoneKeyBytes) {
-				// Store minus the number of keys before this one. Adding the total, below, turns
-				// that into the number of keys from here on.
-				sampled.add(bytes.Clone(key[1:]), -count)
-				countAtMilestone = count
-				if !reader.Once { // the second scan, below, goes on from here
-					return false
-				}
-			}
-			count++
+		exists := existsSince(value, revision) || d.versionAt(key[1:], readVersion(value), revision).exists()
+		if !exists {
+			return d.data.Err == nil
 		}
+
+		gap := d.counts.cache.gap * int64(1+len(key)/milestoneKeyBytes)
+		if count-countAtMilestone >= gap {
+			// For now, store the number of keys before the milestone. It is converted below.
+			sampled.add(bytes.Clone(key[1:]), count)
+			countAtMilestone = count
+			if !reader.Once { // the second scan, below, goes on from here
+				return false
+			}
+		}
+		count++
 		return d.data.Err == nil
 	}
 
@@ -169,10 +172,11 @@ func (d *draft) sampleMilestones(s span, revision, beyond int64) (count int64, s
 	if d.data.Err == nil {
 		d.data.Err = reader.Err
 	}
-	for i := range sampled.keysToEnd {
-		sampled.keysToEnd[i] += count + beyond
+	total := count + beyond
+	for i, keysBefore := range sampled.keysToEnd {
+		sampled.keysToEnd[i] = total - keysBefore
 	}
-	return count + beyond, sampled
+	return total, sampled
 }
 
 // rangeCountAt returns the count of the range that ends at end, at revision. If that count is
@@ -220,68 +224,95 @@ func (d *draft) milestonesAt(base *rangeCount, revision int64) milestones {
 		return milestones{}
 	}
 
-	// gains[i] is the net number of keys that were created between milestone i-1 and milestone i.
-	// gains[0], for the keys before the first milestone, is ignored.
-	gains := make([]int64, 1+len(base.keys))
-	var slot int // the index in gains of the last record's key
-	// obsoleteIfNoneReplaced is what head.obsolete (see below) would be after the record that was
-	// read last, if that record had replaced no key-value pair.
-	var obsoleteIfNoneReplaced int64
-	// A record changes the count by +1 if its key exists afterwards, and by -1 if it existed
-	// before. The record itself does not show whether the key existed before. Its version number
-	// does not tell, because an imported history may have gaps in its versions.
-	//
-	// But the keyspace keeps a running total of obsolete bytes (head.obsolete), which rises when a
-	// change replaces a pair. Each record stores the total from before its own change. So the next
-	// record shows whether this one has replaced a pair, and subtractReplaced is called one record
-	// late. Its argument is the total after the record that was read last.
-	subtractReplaced := func(after int64) {
-		if after > obsoleteIfNoneReplaced {
-			gains[slot]--
-		}
-		// Until another record sets slot, further calls only change the ignored gains[0].
-		slot = 0
-	}
 	// Bypass the cache while reading the records, and restore the setting afterwards.
 	defer func(once bool) { d.data.Once = once }(d.data.Once)
-
 	d.data.Once = true
+
+	tally := keyGains{base: base, gains: make([]int64, 1+len(base.keys))}
 	d.eachRecord(position{min(base.revision, revision) + 1, 0}, d.Revision, func(r record) bool {
-		subtractReplaced(r.obsolete)
+		tally.settleLast(r.obsolete)
 		if r.revision > max(base.revision, revision) {
 			return false
 		}
-		// Only the keys before the end of the range count. An end of "\x00" includes all keys.
-		if key := r.decode().Key; base.end == "\x00" || string(key) < base.end {
-			slot = base.milestoneAfter(key)
-			obsoleteIfNoneReplaced = r.obsolete
-			if r.deleted {
-				// A deletion's own record counts as obsolete immediately.
-				obsoleteIfNoneReplaced += int64(len(r.pair) + recordOverhead)
-			} else {
-				gains[slot]++
-			}
-		}
+		tally.add(r)
 		stepsLeft -= recordSteps + int64(len(r.pair)/(recordSteps*stepBytes))
 		return stepsLeft >= 0 && d.data.Err == nil
 	})
 	// If the loop has read the newest record, the keyspace's current total is the one after it.
-	subtractReplaced(d.obsolete)
+	tally.settleLast(d.obsolete)
 	if stepsLeft < 0 {
 		return milestones{}
 	}
+	return milestones{base.keys, tally.countsAt(revision)}
+}
 
-	// Sum the gains from the end of the range backwards. They are added for a revision after base,
-	// and subtracted for one before it. The new counts reuse the memory of gains, each of which is
-	// read before it is overwritten.
-	left, gain := gains[1:], int64(0)
-	for i := range slices.Backward(left) {
-		if revision > base.revision {
-			gain += gains[1+i]
-		} else {
-			gain -= gains[1+i]
-		}
-		left[i] = base.keysToEnd[i] + gain
+// keyGains adds up how a series of records changes the number of keys between the milestones of
+// base.
+//
+// A record changes the number by +1 if its key exists afterwards, and by -1 if it existed before.
+// The record itself does not show whether the key existed before. Its version number does not tell,
+// because an imported history may have gaps in its versions.
+//
+// But the keyspace keeps a running total of obsolete bytes (head.obsolete), which rises when a
+// change replaces a pair. Each record stores the total from before its own change. So each record
+// is counted in two steps:
+//
+//  1. add counts the +1.
+//  2. settleLast gets the total from the next record, and counts the -1 if that total has risen.
+type keyGains struct {
+	base *rangeCount
+	// gains[i] is the net number of keys that were created between milestone i-1 and milestone i.
+	gains []int64
+
+	// slot is the index in gains of the last record's key. obsoleteIfNoneReplaced is the total that
+	// follows that record if it has replaced no pair.
+	slot                   int
+	obsoleteIfNoneReplaced int64
+}
+
+// ignoredSlot is the index in keyGains.gains for the keys before the first milestone, which no
+// count includes.
+const ignoredSlot = 0
+
+// add counts the key of r if it exists after r. It skips a key beyond the end of the range.
+func (g *keyGains) add(r record) {
+	key := r.decode().Key
+	unbounded := g.base.end == "\x00"
+	if !unbounded && string(key) >= g.base.end {
+		return
 	}
-	return milestones{base.keys, left}
+	g.slot = g.base.milestoneAfter(key)
+	g.obsoleteIfNoneReplaced = r.obsolete
+	if r.deleted {
+		// A deletion's own record counts as obsolete immediately.
+		g.obsoleteIfNoneReplaced += int64(len(r.pair) + recordOverhead)
+	} else {
+		g.gains[g.slot]++
+	}
+}
+
+// settleLast subtracts the key of the last record if it existed before that record. obsoleteAfter
+// is the total after the record. Further calls have no effect until add has counted another record.
+func (g *keyGains) settleLast(obsoleteAfter int64) {
+	if obsoleteAfter > g.obsoleteIfNoneReplaced {
+		g.gains[g.slot]--
+	}
+	g.slot = ignoredSlot
+}
+
+// countsAt returns the count of each milestone at revision. The result overwrites g.gains.
+func (g *keyGains) countsAt(revision int64) []int64 {
+	// Sum the gains from the end of the range backwards. They are added for a revision after base,
+	// and subtracted for one before it.
+	counts := g.gains[1:]
+	var sum int64
+	for i, gain := range slices.Backward(counts) {
+		if revision > g.base.revision {
+			sum += gain
+		} else {
+			sum -= gain
+		}
+		counts[i] = g.base.keysToEnd[i] + sum
+	}
+	return counts
 }

@@ -111,13 +111,7 @@ func (snap *countSnapshot) keep(count rangeCount, unchanged *cachedCount) {
 		return
 	}
 
-	// The new entry replaces an old one of the same range in two cases. The first is that both have
-	// the same revision. The second is that both have served only reads of the newest revision
-	// (servedOldRead is false). Without the second rule, a client that counts after each write
-	// would fill the list, and push out the counts of paged lists that are under way.
-	others := slices.DeleteFunc(slices.Clone(list.entries()), func(old *cachedCount) bool {
-		return old.end == entry.end && (old.revision == entry.revision || (!old.servedOldRead && !entry.servedOldRead))
-	})
+	others := slices.DeleteFunc(slices.Clone(list.entries()), entry.replaces)
 	c.setLocked(list, append(others, entry))
 	if len(list.entries()) > maxCachedCounts {
 		c.evictLocked(list)
@@ -125,6 +119,20 @@ func (snap *countSnapshot) keep(count rangeCount, unchanged *cachedCount) {
 	for c.bytes > c.maxBytes {
 		c.evictLocked(c.victimLocked(list))
 	}
+}
+
+// replaces reports whether a new entry takes the place of old.
+func (entry *cachedCount) replaces(old *cachedCount) bool {
+	if old.end != entry.end {
+		return false
+	}
+	if old.revision == entry.revision {
+		return true
+	}
+	// Of the counts that have served only reads of the newest revision, keep just one. Otherwise a
+	// client that counts after each write would fill the list, and push out the counts of paged
+	// lists that are under way.
+	return !old.servedOldRead && !entry.servedOldRead
 }
 
 // fit returns a cache entry for count. It drops milestones until the entry is within the size limit

@@ -17,17 +17,18 @@ const deleteSlice = 4096
 func (d *draft) deleteRange(r *deleteRequest) error {
 	var hits []hit
 	start, count := len(d.out), 0
-	for rest, more := r.span, true; more; count += len(hits) {
+	rest := r.span
+	for more := true; more; {
 		hits, more = hits[:0], false
 		d.eachKey(rest, d.currentRevision(), func(key []byte, v version) bool {
-			more = len(hits) == deleteSlice
-			if more {
-				rest.key = key
-			} else {
-				hits = append(hits, hit{key, v})
+			if len(hits) == deleteSlice {
+				rest.key, more = key, true // the next scan begins here
+				return false
 			}
-			return !more
+			hits = append(hits, hit{key, v})
+			return true
 		})
+		count += len(hits)
 		if r.withPrev {
 			if err := d.appendPairs(etcdfield.DeleteRangeResponsePrevKvs, hits); err != nil {
 				return err

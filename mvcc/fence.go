@@ -25,31 +25,38 @@ import (
 //   - A query from the keyspace that is taking over is answered, because that keyspace must still
 //     read the leases. It marks its queries with linkwire.Inspect.
 func (d *draft) checkFencedQuery(op mvccwire.Op, message []byte) error {
-	switch {
-	case !d.Fenced():
+	if !d.Fenced() {
 		return nil
-	case op == mvccwire.OpMayRenew:
+	}
+	if op == mvccwire.OpMayRenew {
 		// This query answers as a renewal of a lease would, so it is always refused.
 		return mvccwire.ErrCorrupt
-	case op == mvccwire.OpLeaseInfo:
-		// This query asks for a lease's time to live. Go on to the check for the mark below.
-	case !d.readLeasedKey:
-		// Any other query is harmless unless it has read a key with a lease.
-		return nil
-	case op != mvccwire.OpTxn:
-		// The query is a Range, which is answered if it is serializable. That exception does not
-		// apply to a Txn. A Txn that only compares counts as serializable, but clients use it to
-		// ask whether they hold a lock.
-		if r, _ := parseRange(message); r.serializable { // the query has run, so it is well-formed
-			return nil
-		}
 	}
-
-	// inspects says that the query has the mark of linkwire.Inspect.
-	if _, inspects := linkwire.ReadBarrier(message); inspects {
+	if !d.mayConfirmLease(op, message) {
+		return nil
+	}
+	if _, fromSuccessor := linkwire.ReadBarrier(message); fromSuccessor {
 		return nil
 	}
 	return mvccwire.ErrCorrupt
+}
+
+// mayConfirmLease reports whether the answer to a query that has run could tell a client that its
+// lease lasts.
+func (d *draft) mayConfirmLease(op mvccwire.Op, message []byte) bool {
+	if op == mvccwire.OpLeaseInfo {
+		return true // the answer has the lease's time to live
+	}
+	if !d.readLeasedKey {
+		return false
+	}
+	if op == mvccwire.OpTxn {
+		// A Txn that only compares counts as serializable, but clients use it to ask whether they
+		// hold a lock.
+		return true
+	}
+	r, _ := parseRange(message) // the query is a Range that has run, so it is well-formed
+	return !r.serializable
 }
 
 // noteLease sets d.readLeasedKey if a request that reads the present state has met a key with a

@@ -65,6 +65,26 @@ func (m *Machine) flushNext() (flushedAll bool, err error) {
 		return true, m.failure()
 	}
 
+	freeze, err := m.sealRecent()
+	if err == nil {
+		err = m.commitSealed()
+	}
+
+	if freeze == nil {
+		return true, err
+	}
+	freeze.err = err
+	if err == nil {
+		// The file's last commit is the frozen view. Hand it to the snapshot.
+		freeze.state, freeze.err = m.beginStored()
+	}
+	return false, freeze.err
+}
+
+// sealRecent seals the changes that the next commit is to write. Normally those are the whole
+// recent layer. If a freezeRequest waits, they are only the changes up to its frozen view, and
+// sealRecent takes that request and returns it.
+func (m *Machine) sealRecent() (freeze *freezeRequest, err error) {
 	// The changes that came after a frozen view must stay in the recent layer. They are copied to a
 	// new layer, afterFreeze, which replaces it. They can be many, so most are copied here, before
 	// updateView makes Apply wait. copied is the recent layer as it was at this point.
@@ -80,7 +100,6 @@ func (m *Machine) flushNext() (flushedAll bool, err error) {
 	}
 
 	// Seal the recent layer of target, the view that is to be committed.
-	var freeze *freezeRequest
 	err = m.updateView(func(v *view) {
 		target := *v
 		freeze = m.pendingFreeze.Swap(nil)
@@ -99,19 +118,7 @@ func (m *Machine) flushNext() (flushedAll bool, err error) {
 		v.data.Sealed = target.data.Recent
 		v.data.Recent = v.data.Recent.AddSince(copied, afterFreeze)
 	})
-	if err == nil {
-		err = m.commitSealed()
-	}
-
-	if freeze == nil {
-		return true, err
-	}
-	freeze.err = err
-	if err == nil {
-		// The file's last commit is the frozen view. Hand it to the snapshot.
-		freeze.state, freeze.err = m.beginStored()
-	}
-	return false, freeze.err
+	return freeze, err
 }
 
 // unflushed reports whether a flush has anything to write.
@@ -143,7 +150,7 @@ func (m *Machine) commitSealed() error {
 		// The rest is bookkeeping for the background work. No flush is planned any more. The sweep,
 		// which removes compacted history from the file, gets more work in proportion to the flush.
 		// And the garbage that this flush has left in the file helps to size later flushes.
-		m.sealed, m.plan.flush = nil, 0
+		m.sealed, m.plan.flush = nil, unplanned
 		m.addSweepWork(d.data.Sealed.Bytes)
 		err := m.updateView(func(v *view) { v.data.Sealed = tree.Layer{} })
 		m.learnFromFlush(d.data.Sealed.Bytes, m.view.Load().data.Stored.Garbage()-garbage)

@@ -45,8 +45,14 @@ func (m *Machine) flushBytes() int64 {
 // data.Recent holds the changes that no flush has begun to write.
 func (m *Machine) readyToFlush() bool {
 	v, minBytes := m.view.Load(), m.store.options.FlushBytes
-	return v.dirty() >= minBytes &&
-		(v.dirty() >= m.flushBytes() || int64(v.data.Recent.Keys())*minKeyBytes >= maxFlushFactor*minBytes)
+	if v.dirty() < minBytes {
+		return false
+	}
+	if v.dirty() >= m.flushBytes() {
+		return true
+	}
+	replayCost := int64(v.data.Recent.Keys()) * minKeyBytes
+	return replayCost >= maxFlushFactor*minBytes
 }
 
 // learnFromFlush sets the size of the next flush from the last one. flushed is the bytes of changes

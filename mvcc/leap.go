@@ -61,17 +61,7 @@ func (d *draft) findChanges(ranges []KeyRange, from int64, maxBytes int) (found 
 	if from < d.Compacted {
 		return nil, false
 	}
-	// Set the two budgets, for keys scanned and for changes found, from the number of revisions
-	// that the watch is behind. The constants above give the rules.
-	revisions := int(min(d.Revision-from, maxLeapChanges*revisionsPerChange))
-	keysLeft := min(minLeapKeys+revisions*keysPerRevision, maxLeapKeys)
-	// A record at position {from, manyChanges} exists only if revision from has more than
-	// manyChanges changes.
-	if keysLeft < maxLeapKeys && d.peek(recordKey(d.key[:0], position{from, manyChanges})) != nil {
-		keysLeft = maxLeapKeys
-	}
-
-	maxFound := min(minLeapChanges+len(ranges)+revisions/revisionsPerChange, maxLeapChanges, maxBytes/bytesPerFound)
+	keysLeft, maxFound := d.leapBudgets(from, len(ranges), maxBytes)
 	affordable := func() bool { return keysLeft >= 0 && len(found) <= maxFound }
 	add := func(_, value []byte) bool {
 		found = append(found, readVersion(value).position)
@@ -83,14 +73,20 @@ func (d *draft) findChanges(ranges []KeyRange, from int64, maxBytes int) (found 
 		keys := span{[]byte(r.Key), []byte(cmp.Or(r.End, "\x00"))}
 		d.data.Scan(latestKey(nil, keys.key), keys.tableEnd(), func(key, value []byte) bool {
 			keysLeft -= 1 + len(key)/keyBytesPerKey
-			if latest := readVersion(value); latest.revision >= oldestWanted && add(key, value) {
-				// Add the key's replaced versions too, back to oldestWanted. They are sorted newest
-				// first. key[1:] is the key without its table's prefix. d.key and d.value serve as
-				// buffers for the two bounds of the scan.
-				d.key = historyKey(d.key[:0], key[1:], latest.position)
-				d.value = historyKey(d.value[:0], key[1:], endOf(oldestWanted-1))
-				d.data.Scan(d.key, d.value, add)
+			latest := readVersion(value)
+			if latest.revision < oldestWanted {
+				return affordable()
 			}
+			if !add(key, value) {
+				return false
+			}
+
+			// Add the key's replaced versions too, back to oldestWanted. They are sorted newest
+			// first. d.key and d.value serve as buffers for the two bounds of the scan.
+			clientKey := key[1:]
+			d.key = historyKey(d.key[:0], clientKey, latest.position)
+			d.value = historyKey(d.value[:0], clientKey, endOf(oldestWanted-1))
+			d.data.Scan(d.key, d.value, add)
 			return affordable()
 		})
 		if !affordable() {
@@ -102,6 +98,21 @@ func (d *draft) findChanges(ranges []KeyRange, from int64, maxBytes int) (found 
 		return cmp.Or(cmp.Compare(a.revision, b.revision), cmp.Compare(a.sub, b.sub))
 	})
 	return slices.Compact(found), true // ranges may overlap
+}
+
+// leapBudgets returns how many keys a search from the revision from may scan, and how many changes
+// it may find. The constants above give the rules.
+func (d *draft) leapBudgets(from int64, ranges, maxBytes int) (maxKeys, maxFound int) {
+	revisions := int(min(d.Revision-from, maxLeapChanges*revisionsPerChange))
+	maxKeys = min(minLeapKeys+revisions*keysPerRevision, maxLeapKeys)
+	// A record at position {from, manyChanges} exists only if revision from has more than
+	// manyChanges changes.
+	if maxKeys < maxLeapKeys && d.peek(recordKey(d.key[:0], position{from, manyChanges})) != nil {
+		maxKeys = maxLeapKeys
+	}
+
+	maxFound = min(minLeapChanges+ranges+revisions/revisionsPerChange, maxLeapChanges, maxBytes/bytesPerFound)
+	return maxKeys, maxFound
 }
 
 // eachRecordAt yields the records at positions. A record's pair (its encoded key and value) is

@@ -110,19 +110,18 @@ func (d *draft) revoke(id int64) error {
 	}
 
 	// The draft must not change during a scan, so gather up to deleteSlice keys, delete them, and
-	// repeat. next is the key at which the next scan begins, or nil after the last scan. The loop
-	// also ends if reading the keyspace's file has failed (d.data.Err).
+	// repeat. The loop also ends if reading the keyspace's file has failed (d.data.Err).
 	var keys [][]byte
-	for next := []byte{}; next != nil && d.data.Err == nil; {
-		first := next
-		keys, next = keys[:0], nil
-		d.eachAttached(id, first, func(key []byte) bool {
+	var next []byte // the key at which the next scan begins
+	for more := true; more && d.data.Err == nil; {
+		keys, more = keys[:0], false
+		d.eachAttached(id, next, func(key []byte) bool {
 			if len(keys) == deleteSlice {
-				next = key
-			} else {
-				keys = append(keys, key)
+				next, more = key, true
+				return false
 			}
-			return next == nil
+			keys = append(keys, key)
+			return true
 		})
 		// Delete each key. d.change takes the key's current version and its new pair, and a pair
 		// that has only a key stands for a deletion.

@@ -176,25 +176,13 @@ func (d *draft) linkCommand(c flotilla.Command) error {
 func (d *draft) changeLink(c linkwire.Change) error {
 	before := d.currentLink()
 	next, err := before.After(c, d.Revision)
-	// takesOver says that the step moves the keyspace towards taking writes in place of its source.
-	// Begin starts a switch, Commit completes it, and Promote switches without the source.
-	takesOver := next.State != before.State &&
-		(c.Step == linkwire.Begin || c.Step == linkwire.Commit || c.Step == linkwire.Promote)
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case !takesOver:
-		// Any other step needs no further checks.
-	case d.Retired:
-		// A retired or corrupt keyspace must not take over, because neither it nor the source would
-		// take writes afterwards.
-		return mvccwire.ErrRetired
-	case d.alarmed(alarmCorrupt):
-		return mvccwire.ErrCorrupt
-	case c.Step == linkwire.Promote:
-		// Raise the revision by c.Bump. The source may have made revisions that never arrived here,
-		// and their numbers must not be used again.
-		if err := d.bump(c.Bump); err != nil {
+	}
+	// Begin starts a switch, Commit completes it, and Promote switches without the source.
+	isTakeoverStep := c.Step == linkwire.Begin || c.Step == linkwire.Commit || c.Step == linkwire.Promote
+	if isTakeoverStep && next.State != before.State {
+		if err := d.prepareTakeover(c); err != nil {
 			return err
 		}
 	}
@@ -204,6 +192,24 @@ func (d *draft) changeLink(c linkwire.Change) error {
 	// last has arrived. If the link has stopped replaying, the rest will never come.
 	if d.link != nil && !next.Replays() {
 		d.dropParts()
+	}
+	return nil
+}
+
+// prepareTakeover comes before a step that moves the keyspace towards taking writes in place of its
+// source. It refuses the step in a retired or corrupt keyspace, because neither that nor the source
+// would take writes afterwards.
+func (d *draft) prepareTakeover(c linkwire.Change) error {
+	if d.Retired {
+		return mvccwire.ErrRetired
+	}
+	if d.alarmed(alarmCorrupt) {
+		return mvccwire.ErrCorrupt
+	}
+	if c.Step == linkwire.Promote {
+		// The source may have made revisions that never arrived here, and their numbers must not be
+		// used again.
+		return d.bump(c.Bump)
 	}
 	return nil
 }

@@ -39,26 +39,10 @@ func (m *Machine) load() error {
 			"group", m.group, "error", err)
 	}
 
-	// A file is suspect if an error in reading or writing it has stopped the group's previous
-	// machine. suspect is that error, or nil.
-	suspect := s.suspectReason(m.group)
-	v, err := m.readFile(*own, suspect)
-	foreign, isForeign := errors.AsType[*foreignError](err)
-	switch {
-	case isForeign:
-		err = s.setAsideForeign(foreign, v.applied)
-		v = nil
-	case errors.Is(err, syscall.EIO) && suspect == nil:
-		s.setSuspect(m.group, err) // the error may be transient, so the next attempt decides
-	case errors.Is(err, tree.ErrDamaged):
-		v, err = nil, s.setAsideDamaged(m.group, err)
-	case errors.Is(err, fs.ErrNotExist):
-		v, err = nil, nil
-	}
+	v, err := m.readOrSetAside(*own)
 	if err != nil {
 		return err
 	}
-
 	if v == nil {
 		// Begin empty. As in etcd, the first revision is 1, and Compacted is -1 before the first
 		// compaction.
@@ -72,7 +56,8 @@ func (m *Machine) load() error {
 	// although the store knows its cluster. The view then differs from m.stored, so the next flush
 	// writes the owner. Attach triggers that flush.
 	m.stored = v.head
-	if v.owner == nil || (*v.owner != *own && own.cluster != (fileOwner{}).cluster) {
+	knowsCluster := own.cluster != (fileOwner{}).cluster
+	if v.owner == nil || (knowsCluster && *v.owner != *own) {
 		v.owner, m.ownerMissing = own, true
 	}
 
@@ -88,6 +73,29 @@ func (m *Machine) load() error {
 	m.active = m.unflushed() || m.hasMuchGarbage() || !m.view.Load().sweep.reached(m.stored.Compacted)
 	s.setSuspect(m.group, nil)
 	return nil
+}
+
+// readOrSetAside returns the view that the file holds. It returns no view and no error if the file
+// is missing, or if it has set the file aside as foreign or damaged.
+func (m *Machine) readOrSetAside(own fileOwner) (*view, error) {
+	s := m.store
+	// A file is suspect if an error in reading or writing it has stopped the group's previous
+	// machine. suspect is that error, or nil.
+	suspect := s.suspectReason(m.group)
+	v, err := m.readFile(own, suspect)
+	foreign, isForeign := errors.AsType[*foreignError](err)
+	switch {
+	case isForeign:
+		return nil, s.setAsideForeign(foreign, v.applied)
+	case errors.Is(err, syscall.EIO) && suspect == nil:
+		s.setSuspect(m.group, err) // the error may be transient, so the next attempt decides
+		return nil, err
+	case errors.Is(err, tree.ErrDamaged):
+		return nil, s.setAsideDamaged(m.group, err)
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, nil
+	}
+	return v, err
 }
 
 // readFile returns the view that the file holds. If the error is a *foreignError, it also returns

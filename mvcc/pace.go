@@ -91,21 +91,33 @@ func (m *Machine) Pace() {
 	p := m.pacer
 	p.planNextBatch(time.Now(), m.view.Load().dirty(), max(m.room(), m.store.options.FlushBytes/lastRoomPart, 1))
 	for m.fileIsBusy() {
-		// Sleep in short steps, so that the pause ends soon after the flush does. A step is an
-		// eighth of the round's age, but between 1 and 25 ms. p.seen is the present time here,
-		// because planNextBatch and pause both set it.
-		//
-		// A machine that has no room and whose flush is long overdue keeps waiting. Any other
-		// machine waits only until its batch is due, or until a flush has freed memory.
-		step := max(min(p.seen.Sub(p.began), maxPause)/8, minPause)
-		if m.room() > 0 || !m.flushOverdue() {
-			step = min(step, p.due.Sub(p.seen))
-			if step < minPause || m.view.Load().dirty() < p.dirtyBefore {
-				return
-			}
+		step, waits := m.nextPause()
+		if !waits {
+			return
 		}
 		m.pause(step)
 	}
+}
+
+// nextPause reports whether Pace goes on waiting, and returns the length of the next sleep.
+func (m *Machine) nextPause() (step time.Duration, waits bool) {
+	p := m.pacer
+	now := p.seen // planNextBatch or pause has just set it
+
+	// Sleep in short steps, so that the pause ends soon after the flush does. A step is an eighth
+	// of the round's age, but between 1 and 25 ms.
+	step = max(min(now.Sub(p.began), maxPause)/8, minPause)
+	if m.room() <= 0 && m.flushOverdue() {
+		return step, true
+	}
+
+	// Wait only until the batch is due, or until a flush has freed memory.
+	step = min(step, p.due.Sub(now))
+	if step < minPause {
+		return 0, false
+	}
+	memoryFreed := m.view.Load().dirty() < p.dirtyBefore
+	return step, !memoryFreed
 }
 
 // fileIsBusy reports whether a chore is in progress. If none is and the machine's flush is long

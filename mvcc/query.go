@@ -116,58 +116,78 @@ func (d *draft) query(op mvccwire.Op, message []byte) error {
 	case mvccwire.OpPermit:
 		return d.answerPermit(message)
 	case mvccwire.OpRange, mvccwire.OpRangeChunk:
-		r, err := parseRange(message)
-		if err == nil {
-			err = d.permit(reading, r.span)
-		}
-		if err != nil {
-			return err
-		} else if op == mvccwire.OpRangeChunk {
-			return d.rangeChunk(&r)
-		}
-		return d.rangeKeys(&r, d.countCached)
+		return d.queryRange(op, message)
 	case mvccwire.OpTxn:
-		t, err := parseTxn(message, MaxTxnOps)
-		if err != nil {
-			return err
-		} else if t.writes > 0 {
-			return mvccwire.ErrMalformed
-		} else if err := d.permitTxn(&t); err != nil {
-			return err
-		}
-		return d.txn(&t)
+		return d.queryTxn(message)
 	}
+	return d.queryOther(op, message)
+}
 
-	// The requests of all other queries consist of numbers only. fields has them by their protobuf
-	// field numbers.
-	fields, err := parseNumbers(message)
-	if err == nil {
-		err = d.permitOther(op, fields)
-	}
-
-	switch {
-	case err != nil:
+// queryRange answers OpRange or OpRangeChunk.
+func (d *draft) queryRange(op mvccwire.Op, message []byte) error {
+	r, err := parseRange(message)
+	if err != nil {
 		return err
-	case op == mvccwire.OpLeaseInfo:
+	}
+	if err := d.permit(reading, r.span); err != nil {
+		return err
+	}
+	if op == mvccwire.OpRangeChunk {
+		return d.rangeChunk(&r)
+	}
+	return d.rangeKeys(&r, d.countCached)
+}
+
+// queryTxn answers a transaction, which must not write.
+func (d *draft) queryTxn(message []byte) error {
+	t, err := parseTxn(message, MaxTxnOps)
+	if err != nil {
+		return err
+	}
+	if t.writes > 0 {
+		return mvccwire.ErrMalformed
+	}
+	if err := d.permitTxn(&t); err != nil {
+		return err
+	}
+	return d.txn(&t)
+}
+
+// queryOther answers the queries whose requests consist of numbers only.
+func (d *draft) queryOther(op mvccwire.Op, message []byte) error {
+	fields, err := parseNumbers(message)
+	if err != nil {
+		return err
+	}
+	if err := d.permitOther(op, fields); err != nil {
+		return err
+	}
+
+	switch op {
+	case mvccwire.OpLeaseInfo:
 		withKeys := fields[etcdfield.LeaseTimeToLiveRequestKeys] != 0
 		return d.leaseInfo(fields[etcdfield.LeaseTimeToLiveRequestID], withKeys)
-	case op == mvccwire.OpMayRenew && d.Retired:
+	case mvccwire.OpMayRenew:
 		// OpMayRenew asks what a renewal of a lease would answer. A keyspace that a restore has
 		// replaced (Retired) renews none.
-		return mvccwire.ErrRetired
-	case op == mvccwire.OpMayRenew:
+		if d.Retired {
+			return mvccwire.ErrRetired
+		}
 		d.answerRenewal(fields[etcdfield.LeaseKeepAliveRequestID])
-	case op == mvccwire.OpLeases:
+	case mvccwire.OpLeases:
 		return d.listLeases()
-	case op == mvccwire.OpAlarm && fields[etcdfield.AlarmRequestAction] == alarmGet:
+	case mvccwire.OpAlarm:
+		if fields[etcdfield.AlarmRequestAction] != alarmGet {
+			return mvccwire.ErrMalformed
+		}
 		return d.alarm(alarmGet, state.Alarm{Type: int32(fields[etcdfield.AlarmRequestAlarm])})
-	case op == mvccwire.OpHash:
+	case mvccwire.OpHash:
 		return d.hash()
-	case op == mvccwire.OpHashKV:
+	case mvccwire.OpHashKV:
 		return d.hashKV(fields[etcdfield.HashKVRequestRevision])
-	case op == mvccwire.OpLinkInfo:
+	case mvccwire.OpLinkInfo:
 		d.out = append(d.out, d.Link...)
-	case op == mvccwire.OpSummary:
+	case mvccwire.OpSummary:
 		d.out = d.summary().Append(d.out)
 	default:
 		return mvccwire.ErrMalformed

@@ -83,7 +83,15 @@ func StreamRange(
 		}
 		return send(mvccwire.Answer{Revision: c.revision, Message: appendMoreAndCount(c.pairs, c.more, c.count)}, true)
 	}
+	return streamInChunks(r, query, send)
+}
 
+// streamInChunks sends the range r, which is in the order of its keys, chunk by chunk.
+func streamInChunks(
+	r rangeRequest,
+	query func(query []byte) ([]byte, error),
+	send func(chunk mvccwire.Answer, last bool) error,
+) error {
 	var firstRevision, count int64
 	for {
 		c, err := queryChunk(&r, query)

@@ -161,19 +161,9 @@ func (s storeRepairer) Patch(job repairapi.Job) error {
 			return errors.Join(fmt.Errorf("%d tree nodes are repaired, and %d are not", repaired, left), r.base.ReadErr)
 		}
 
-		// All tree nodes are intact. Make sure that the headers are too, on the disk as well as in
-		// the page cache, and that the file opens at the patched commit.
-		if _, err := s.pool.RepairHeaders(r.base.path); err != nil {
+		if err := s.repairHeaders(r.base); err != nil {
 			return err
 		}
-		v, metadata, err := s.pool.Load(r.base.path)
-		if err != nil || !bytes.Equal(metadata, r.base.Metadata) {
-			return cmp.Or(err, errors.New("it opens at another commit"))
-		}
-		if err := v.File.RefreshHeaders(); err != nil {
-			return err
-		}
-
 		if err := machine.replaceFile(r.base.path); err != nil {
 			return err
 		}
@@ -181,6 +171,19 @@ func (s storeRepairer) Patch(job repairapi.Job) error {
 			"group", job.Group, "file", r.base.path, "mended", repaired)
 		return nil
 	})
+}
+
+// repairHeaders makes sure that the headers of a patched file are intact, on the disk as well as in
+// the page cache, and that the file opens at the patched commit.
+func (s storeRepairer) repairHeaders(base *salvagedCommit) error {
+	if _, err := s.pool.RepairHeaders(base.path); err != nil {
+		return err
+	}
+	v, metadata, err := s.pool.Load(base.path)
+	if err != nil || !bytes.Equal(metadata, base.Metadata) {
+		return cmp.Or(err, errors.New("it opens at another commit"))
+	}
+	return v.File.RefreshHeaders()
 }
 
 // replaceFile stops m, and moves the file at path to the machine's path. The machine's error is
@@ -232,26 +235,31 @@ func (s storeRepairer) Stitch(job repairapi.Job) error {
 			return err
 		}
 
-		// Stream the rebuilt state into Restore, as if it were a snapshot.
-		pipeReader, pipeWriter := io.Pipe()
-		defer pipeReader.Close() // in case Restore panics
-		written := make(chan struct{})
-		go func() {
-			defer close(written)
-			pipeWriter.CloseWithError(s.options.Guard.Do(job.Group, "repairing the file", func() error {
-				return r.writeComplete(pipeWriter)
-			}))
-		}()
-		err := machine.Restore(flotilla.Index(r.base.applied), pipeReader)
-		// Unblock the writer, in case Restore has stopped reading, and wait for it.
-		pipeReader.CloseWithError(err)
-		<-written
+		err := s.restoreRebuilt(job.Group, machine, r)
 		if err == nil {
 			s.options.Logger.Info("a keyspace's file is rebuilt from the intact pieces of its replicas",
 				"group", job.Group, "index", r.base.applied)
 		}
 		return err
 	})
+}
+
+// restoreRebuilt streams the state that r rebuilds into machine, as if it were a snapshot.
+func (s storeRepairer) restoreRebuilt(g flotilla.GroupID, machine *Machine, r *repairer) error {
+	pipeReader, pipeWriter := io.Pipe()
+	defer pipeReader.Close() // in case Restore panics
+	written := make(chan struct{})
+	go func() {
+		defer close(written)
+		pipeWriter.CloseWithError(s.options.Guard.Do(g, "repairing the file", func() error {
+			return r.writeComplete(pipeWriter)
+		}))
+	}()
+	err := machine.Restore(flotilla.Index(r.base.applied), pipeReader)
+	// Unblock the writer, in case Restore has stopped reading, and wait for it.
+	pipeReader.CloseWithError(err)
+	<-written
+	return err
 }
 
 // isIncoherent reports whether the file of g was set aside for damage that no checksum shows, such

@@ -28,11 +28,14 @@ func (d *draft) setStaged(staged linkwire.Staged) {
 // a part that does not continue the staged ones. A part's Sum is the checksum of the message up to
 // and including that part.
 func (d *draft) addPart(part linkwire.Chunk) error {
-	if staged := d.link.Staged; len(part.Body) == 0 {
+	if len(part.Body) == 0 {
 		return mvccwire.ErrMalformed
-	} else if staged.Parts == part.Index+1 && staged.Sum == part.Sum {
-		return nil // a repetition
-	} else if part.Index == 0 {
+	}
+	repeatsLast := d.link.Staged.Parts == part.Index+1 && d.link.Staged.Sum == part.Sum
+	if repeatsLast {
+		return nil
+	}
+	if part.Index == 0 {
 		d.dropParts()
 	}
 

@@ -87,18 +87,9 @@ func (d *draft) replaceUsers(fields fieldSource) error {
 		return nil // the keyspace has newer users already
 	}
 
-	// next is the Auth revision that the keyspace will have if this call changes anything. A user's
-	// Since is the Auth revision at which the user got its password, and earlier logins are
-	// invalid. So Since is set to next only if the user is new or its password has changed.
+	// next is the Auth revision that the keyspace will have if this call changes anything.
 	next := max(d.Auth.Revision+1, source.revision)
-	for name, u := range source.users {
-		u.Since = next
-		old, found := d.user(name)
-		if found && bytes.Equal(old.Hash, u.Hash) && old.NoPassword == u.NoPassword {
-			u.Since = old.Since
-		}
-		source.users[name] = u
-	}
+	d.setSince(source.users, next)
 
 	// Make all removals first, so that the total size never exceeds its limit (state.MaxAuth) along
 	// the way. Afterwards source holds only the users and roles that must be stored.
@@ -124,6 +115,20 @@ func (d *draft) replaceUsers(fields fieldSource) error {
 	l.AuthRevision = max(l.AuthRevision, source.revision)
 	d.setLink(l)
 	return nil
+}
+
+// setSince fills in the Since of each user. That is the Auth revision at which the user got its
+// password, and earlier logins are invalid. So only a new user, or one with a new password, gets
+// the revision next.
+func (d *draft) setSince(users map[string]state.User, next uint64) {
+	for name, u := range users {
+		u.Since = next
+		old, found := d.user(name)
+		if found && bytes.Equal(old.Hash, u.Hash) && old.NoPassword == u.NoPassword {
+			u.Since = old.Since
+		}
+		users[name] = u
+	}
 }
 
 // removeOutdated removes the stored entries of a table that are missing from wanted or differ from

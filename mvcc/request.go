@@ -94,31 +94,30 @@ func isExact(command []byte) bool {
 }
 
 // isCommand reports whether op may be proposed to the log. Some ops, such as OpTxn, can be both a
-// command and a query. The ops from OpPut to OpLeaseExpire are the writes of keys and leases, and
-// OpCompact.
+// command and a query.
 func isCommand(op mvccwire.Op) bool {
-	return (op >= mvccwire.OpPut && op <= mvccwire.OpLeaseExpire) ||
-		op == mvccwire.OpAlarm ||
-		op == mvccwire.OpSetQuota ||
-		op == mvccwire.OpAuth ||
-		op == mvccwire.OpRetire ||
-		op == mvccwire.OpLink ||
-		op == mvccwire.OpReplay ||
-		op == mvccwire.OpRecover
+	switch op {
+	case mvccwire.OpPut, mvccwire.OpDeleteRange, mvccwire.OpTxn, mvccwire.OpCompact,
+		mvccwire.OpLeaseGrant, mvccwire.OpLeaseRevoke, mvccwire.OpLeaseRenew, mvccwire.OpLeaseExpire,
+		mvccwire.OpAlarm, mvccwire.OpSetQuota, mvccwire.OpAuth,
+		mvccwire.OpRetire, mvccwire.OpLink, mvccwire.OpReplay, mvccwire.OpRecover:
+		return true
+	}
+	return false
 }
 
 // isQuery reports whether op may be asked as a query. OpTxn, OpAlarm and OpAuth can also be
-// commands, depending on their message. The ops from OpAuth to OpPermit concern users and rights.
-// The range from OpRange to OpRangeChunk has both commands and queries, so the commands are
-// excluded from it.
+// commands, depending on their message.
 func isQuery(op mvccwire.Op) bool {
-	return op == mvccwire.OpTxn ||
-		op == mvccwire.OpAlarm ||
-		(op >= mvccwire.OpAuth && op <= mvccwire.OpPermit) ||
-		op == mvccwire.OpMayRenew ||
-		op == mvccwire.OpLinkInfo ||
-		op == mvccwire.OpMayWrite ||
-		(op >= mvccwire.OpRange && op <= mvccwire.OpRangeChunk && !isCommand(op))
+	switch op {
+	case mvccwire.OpRange, mvccwire.OpRangeChunk, mvccwire.OpTxn,
+		mvccwire.OpLeaseInfo, mvccwire.OpLeases, mvccwire.OpMayRenew,
+		mvccwire.OpAlarm, mvccwire.OpHash, mvccwire.OpHashKV, mvccwire.OpSummary,
+		mvccwire.OpAuth, mvccwire.OpCredentials, mvccwire.OpPermit,
+		mvccwire.OpLinkInfo, mvccwire.OpMayWrite:
+		return true
+	}
+	return false
 }
 
 // numberFields has the fields of a request that consists of up to three numbers, such as a

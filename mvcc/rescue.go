@@ -101,28 +101,10 @@ func (f File) Rescue(to io.Writer, others []string) (Loss, error) {
 	files := openSalvageSet(fileOwner{f.cluster, f.Group}, os.O_RDONLY, paths...)
 	defer files.close()
 
-	// Patch the newer commit of every file: replace its damaged tree nodes, in memory only, with
-	// the help of all other commits. The donors are patched too, because more of their data can
-	// then be read. A repairer does this for one commit, its base. Its function wait limits the
-	// rate in a running node, and does nothing here.
-	var target *repairer // the repairer whose base is the newer commit of f itself
-	for _, commit := range files.all {
-		if !commit.newerInFile {
-			continue
-		}
-		patcher := &repairer{
-			base:   commit,
-			donors: []donor{files.without(commit).serve},
-			wait:   func(int) error { return nil },
-		}
-		if _, _, err := patcher.patch(nil); err != nil {
-			return Loss{}, err
-		}
-		if commit.path == f.Path {
-			target = patcher
-		}
+	target, err := patchNewerCommits(files, f.Path)
+	if err != nil {
+		return Loss{}, err
 	}
-
 	if target == nil {
 		return Loss{}, cmp.Or(offlineError(files.err), os.ErrNotExist)
 	}
@@ -152,6 +134,30 @@ func (f File) Rescue(to io.Writer, others []string) (Loss, error) {
 		}
 	}
 	return loss, err
+}
+
+// patchNewerCommits replaces the damaged tree nodes of each file's newer commit, in memory only,
+// with the help of all other commits. The donors are patched too, because more of their data can
+// then be read. It returns the repairer of the file at path, or nil if that file has no commit.
+func patchNewerCommits(files *salvageSet, path string) (target *repairer, _ error) {
+	for _, commit := range files.all {
+		if !commit.newerInFile {
+			continue
+		}
+		patcher := &repairer{
+			base:   commit,
+			donors: []donor{files.without(commit).serve},
+			wait:   func(int) error { return nil }, // an offline repair need not be slowed down
+		}
+		if _, _, err := patcher.patch(nil); err != nil {
+			return nil, err
+		}
+		if commit.path == path {
+			target = patcher
+		}
+	}
+
+	return target, nil
 }
 
 // writePartial writes a state of which parts are lost, with placeholders for the lost values. It

@@ -129,21 +129,26 @@ func (d *draft) reserveResponse(e encodedSize) (build bool, err error) {
 	if err := d.checkLimit(e); err != nil {
 		return false, err
 	}
-	needed := len(d.out) + int(e.bytes) + responseTail
-	switch {
-	case d.skipped > 0: // the response is incomplete already
-	case e.bytes == 0 || needed <= cap(d.out):
-		return true, nil
-	case d.isQuery && len(d.out) > maxRegrown: // measure the rest, and run the query again
-	case d.grow(max(needed+needed/128, min(2*len(d.out), d.outLimit))):
-		// The new size is twice the present length, up to the limit, or the needed size if that is
-		// more. The needed size gets 1/128 to spare, because a transaction puts a few bytes around
-		// the response of each operation.
+	if d.skipped == 0 && d.makeRoom(e.bytes) {
 		return true, nil
 	}
-	// This is reached from the two empty cases above, and if the buffer could not grow.
 	d.skipped += int(e.bytes)
 	return false, nil
+}
+
+// makeRoom reports whether the buffer can take that many more bytes, and grows it if need be.
+func (d *draft) makeRoom(bytes int64) bool {
+	needed := len(d.out) + int(bytes) + responseTail
+	if bytes == 0 || needed <= cap(d.out) {
+		return true
+	}
+	if d.isQuery && len(d.out) > maxRegrown {
+		return false // the rest is only measured, and the query runs again
+	}
+	// A transaction puts a few bytes around the response of each operation, so leave some to spare.
+	withSpare := needed + needed/128
+	doubled := min(2*len(d.out), d.outLimit)
+	return d.grow(max(withSpare, doubled))
 }
 
 // grow moves the response to a buffer of that size, if the meter allows it. It also reserves memory
@@ -217,28 +222,30 @@ const slotBytes = 24
 func (d *draft) appendManyPairs(field, count int, hits func(yield func(hit) bool), read func(position) record) {
 	// Each pairSlot takes memory. Ask for enough for all pairs, and while that is denied, for a
 	// quarter as many. From here on, count is the number of slots in one batch: whenever that many
-	// are waiting, fill copies their pairs into the response.
+	// are waiting, fillSlots copies their pairs into the response.
 	for count > minSlots && !d.reserve(int64(count)*slotBytes+maxLeaf) {
 		count /= 4
 	}
 	slots := make([]pairSlot, 0, count)
-	fill := func() {
-		slices.SortFunc(slots, func(a, b pairSlot) int {
-			return cmp.Or(cmp.Compare(a.revision, b.revision), cmp.Compare(a.sub, b.sub))
-		})
-		// d.data.Err is set once a read of the file has failed.
-		for i := 0; i < len(slots) && d.data.Err == nil; i++ {
-			copy(d.out[slots[i].at:], read(slots[i].position).pair)
-		}
-		slots = slots[:0]
-	}
 	for h := range hits {
 		d.out = mvccwire.AppendLength(d.out, field, int(h.size))
 		slots = append(slots, pairSlot{h.position, len(d.out)})
 		d.out = d.out[:len(d.out)+int(h.size)]
 		if len(slots) == cap(slots) {
-			fill()
+			d.fillSlots(slots, read)
+			slots = slots[:0]
 		}
 	}
-	fill()
+	d.fillSlots(slots, read)
+}
+
+// fillSlots copies the pair of each slot into the response, in the order of the file. It stops once
+// a read of the file has failed.
+func (d *draft) fillSlots(slots []pairSlot, read func(position) record) {
+	slices.SortFunc(slots, func(a, b pairSlot) int {
+		return cmp.Or(cmp.Compare(a.revision, b.revision), cmp.Compare(a.sub, b.sub))
+	})
+	for i := 0; i < len(slots) && d.data.Err == nil; i++ {
+		copy(d.out[slots[i].at:], read(slots[i].position).pair)
+	}
 }

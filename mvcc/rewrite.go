@@ -38,6 +38,9 @@ type rewrite struct {
 	goal int64
 }
 
+// sweeps reports whether the rewrite also does the sweep's work.
+func (r *rewrite) sweeps() bool { return r.goal != 0 }
+
 // hasMuchGarbage reports whether the file is worth rewriting. Normally it must have more garbage
 // than live data. On a disk that is nearly full (Squeeze sets lowSpace), a quarter of the live data
 // is enough. In both cases the garbage must also exceed a fraction of FlushBytes, because a rewrite
@@ -55,41 +58,11 @@ func (m *Machine) hasMuchGarbage() bool {
 // replaces the old file once the copy is complete. After an error the rewrite is dropped.
 func (m *Machine) rewriteSlice() error {
 	defer m.busyWith(choreRewrite)()
-	err := m.withFile(func(d *draft) error {
-		// Read only the file, without the changes in memory. Once makes the reads bypass the cache.
-		d.data = tree.Reader{Map: tree.Map{Stored: d.data.Stored}, Once: true}
-		if m.rewrite == nil {
-			// sweepByCopy returns a goal other than 0 if this rewrite is to do the sweep's work.
-			// Such a copy is smaller than the live content, and sweepByCopy has checked that it
-			// fits. So only an ordinary rewrite needs space for all of the content.
-			goal := m.sweepByCopy(m.store.ticks.Load())
-			if err := m.store.checkFreeSpace(d.data.Stored.Live); err != nil && goal == 0 {
-				return err
-			}
-			empty, err := m.create()
-			if err != nil {
-				return err
-			}
-			m.rewrite = &rewrite{copy: empty, goal: goal}
-		}
-
-		// Copy one slice, and further ones for the bytes that were committed since the last call.
-		r, sliceBytes := m.rewrite, m.store.options.FlushBytes
-		for r.pendingBytes += sliceBytes; r.pendingBytes >= sliceBytes; r.pendingBytes -= sliceBytes {
-			if err := r.advance(m.store, d); err != nil || d.data.Err != nil {
-				return err
-			}
-			crashpoint.Here(crashpoint.RewriteCopied)
-			if r.next == nil {
-				return m.finishRewrite(d.sweep)
-			}
-		}
-		return r.copy.SyncAndVerify() // one large sync at the end would delay the syncs of the log
-	})
+	err := m.withFile(m.copySlices)
 	// If a rewrite that does the sweep's work has failed, record the least space that another
 	// attempt at the same goal needs: the size that the copy had reached, and a margin of two
 	// slices. That keeps the next attempt from filling the disk again.
-	if r := m.rewrite; err != nil && r != nil && r.goal != 0 {
+	if r := m.rewrite; err != nil && r != nil && r.sweeps() {
 		m.plan.shortfall = shortfall{r.goal, r.copy.Live + 2*m.store.options.FlushBytes}
 	}
 	if err != nil {
@@ -98,12 +71,55 @@ func (m *Machine) rewriteSlice() error {
 	return err
 }
 
+// copySlices copies one slice of the old file, which it reads through d. It copies further ones for
+// the bytes that were committed since the last call.
+func (m *Machine) copySlices(d *draft) error {
+	// Read only the file, without the changes in memory. Once makes the reads bypass the cache.
+	d.data = tree.Reader{Map: tree.Map{Stored: d.data.Stored}, Once: true}
+	if m.rewrite == nil {
+		if err := m.beginRewrite(d.data.Stored.Live); err != nil {
+			return err
+		}
+	}
+
+	r, sliceBytes := m.rewrite, m.store.options.FlushBytes
+	r.pendingBytes += sliceBytes
+	for r.pendingBytes >= sliceBytes {
+		if err := r.advance(m.store, d); err != nil || d.data.Err != nil {
+			return err
+		}
+		crashpoint.Here(crashpoint.RewriteCopied)
+		if r.next == nil {
+			return m.finishRewrite(d.sweep)
+		}
+		r.pendingBytes -= sliceBytes
+	}
+	return r.copy.SyncAndVerify() // one large sync at the end would delay the syncs of the log
+}
+
+// beginRewrite creates the new file for a copy of liveBytes, and sets m.rewrite.
+func (m *Machine) beginRewrite(liveBytes int64) error {
+	r := &rewrite{goal: m.sweepByCopy(m.store.ticks.Load())}
+	// Only an ordinary rewrite needs space for all of the content. A copy that does the sweep's
+	// work is smaller, and sweepByCopy has checked that it fits.
+	if err := m.store.checkFreeSpace(liveBytes); err != nil && !r.sweeps() {
+		return err
+	}
+	empty, err := m.create()
+	if err != nil {
+		return err
+	}
+	r.copy = empty
+	m.rewrite = r
+	return nil
+}
+
 // finishRewrite replaces the old file with the complete copy. s is the progress of the sweep in the
 // old file, which an ordinary copy inherits.
 func (m *Machine) finishRewrite(s sweep) error {
 	defer m.dropRewrite()
 	r := m.rewrite
-	if r.goal != 0 {
+	if r.sweeps() {
 		// The copy has done the sweep's work, so record a sweep that has finished at the goal.
 		// m.stored is the summary of the state in the old file, and has the count of bytes that
 		// compactions have freed.
@@ -111,8 +127,8 @@ func (m *Machine) finishRewrite(s sweep) error {
 	}
 	err := m.install(r.copy, m.stored, s, func(v *view) { v.data.Stored, v.sweep = r.copy, s })
 	// Cancel the planned sweep, which has nothing left to remove.
-	if err == nil && r.goal != 0 {
-		m.plan.sweep, m.plan.sweepBacklog = 0, 0
+	if err == nil && r.sweeps() {
+		m.plan.sweep, m.plan.sweepBacklog = unplanned, 0
 	}
 	return err
 }
@@ -137,7 +153,7 @@ func (r *rewrite) advance(s *Store, d *draft) (err error) {
 				return false
 			}
 			left -= int64(len(key) + len(value))
-			if r.goal != 0 && !d.survivesSweep(key, value, r.goal) {
+			if r.sweeps() && !d.survivesSweep(key, value, r.goal) {
 				return true
 			}
 			return yield(key, value)

@@ -74,33 +74,58 @@ func (d *draft) identify(op mvccwire.Op, message []byte) error {
 	// is the owner's. For a caller who has logged in with a password, claimed.Login is the Auth
 	// revision at that login. For any other it is 0.
 	claimed, _, found := mvccwire.CutCaller(message)
+	if !found {
+		return nil
+	}
+	if isOwnerOnly(op) {
+		return mvccwire.ErrPermissionDenied
+	}
 	switch {
-	case !found:
-		return nil
-	case op == mvccwire.OpCredentials ||
-		op == mvccwire.OpSetQuota ||
-		op == mvccwire.OpLeaseExpire ||
-		op == mvccwire.OpRetire,
-		op == mvccwire.OpLink || op == mvccwire.OpReplay || op == mvccwire.OpRecover:
-		return mvccwire.ErrPermissionDenied // these ops are for the owner only
-	case !d.Auth.Enabled && !claimed.NeedsAuth:
-		// With Auth off, everybody may do everything. The exception is a caller marked NeedsAuth,
-		// who is admitted only as a user, and so may do nothing while Auth is off.
-		return nil
-	case claimed.Login != 0 && (claimed.User == "" || !d.Auth.Enabled):
-		// A login without a user stands for a token that is not valid. No token is valid while Auth
-		// is off.
-		return mvccwire.ErrInvalidAuthToken
-	case claimed.User == "" && d.Auth.Enabled && op == mvccwire.OpAuth:
-		d.caller.limited = true // an anonymous caller may ask whether Auth is on
-		return nil
-	case claimed.User == "":
-		return mvccwire.ErrUserEmpty
 	case !d.Auth.Enabled:
-		// The caller has NeedsAuth, and Auth is off.
+		return admitWithoutAuth(claimed)
+	case claimed.User == "":
+		return d.identifyAnonymous(op, claimed)
+	}
+	return d.identifyUser(claimed)
+}
+
+// isOwnerOnly reports whether only the owner may send op.
+func isOwnerOnly(op mvccwire.Op) bool {
+	switch op {
+	case mvccwire.OpCredentials, mvccwire.OpSetQuota, mvccwire.OpLeaseExpire, mvccwire.OpRetire,
+		mvccwire.OpLink, mvccwire.OpReplay, mvccwire.OpRecover:
+		return true
+	}
+	return false
+}
+
+// admitWithoutAuth judges a caller while Auth is off. Everybody may then do everything, except a
+// caller marked NeedsAuth. That caller is admitted only as a user, and so may do nothing.
+func admitWithoutAuth(claimed mvccwire.Caller) error {
+	if !claimed.NeedsAuth {
+		return nil
+	}
+	if claimed.User == "" && claimed.Login == 0 {
+		return mvccwire.ErrUserEmpty
+	}
+	return mvccwire.ErrInvalidAuthToken
+}
+
+// identifyAnonymous judges a caller without a name while Auth is on.
+func (d *draft) identifyAnonymous(op mvccwire.Op, claimed mvccwire.Caller) error {
+	// A login without a user stands for a token that is not valid.
+	if claimed.Login != 0 {
 		return mvccwire.ErrInvalidAuthToken
 	}
+	if op != mvccwire.OpAuth {
+		return mvccwire.ErrUserEmpty
+	}
+	d.caller.limited = true // an anonymous caller may ask whether Auth is on
+	return nil
+}
 
+// identifyUser sets d.caller to a named user while Auth is on.
+func (d *draft) identifyUser(claimed mvccwire.Caller) error {
 	// Find out whether the user has the role root. Also find since, the Auth revision from which
 	// the user's logins are valid. That is the revision at which the password was set or the one at
 	// which Auth was switched on, whichever is later. The fields are read one by one, because
@@ -201,18 +226,30 @@ func (d *draft) allowedUntil(a access, key []byte) ([]byte, error) {
 // key in s. A range that ends before it begins has no keys, and needs only the right to its
 // first key.
 func (d *draft) permit(a access, s span) error {
+	if !d.caller.limited {
+		return nil
+	}
 	// Step from one allowed interval to the next, until one reaches the end of s.
-	for key := s.key; d.caller.limited; {
+	key := s.key
+	for {
 		end, err := d.allowedUntil(a, key)
-		// Stop at a refusal, or once s is covered. An unbounded interval (end is empty) covers the
-		// rest. If s.end is "\x00", s is unbounded itself, and only an unbounded interval can cover
-		// it. If s is a single key, s.end is empty, and the first interval covers it.
-		if err != nil || len(end) == 0 || (string(s.end) != "\x00" && bytes.Compare(end, s.end) >= 0) {
+		if err != nil || s.endsWithin(end) {
 			return err
 		}
 		key = end
 	}
-	return nil
+}
+
+// endsWithin reports whether s ends within an allowed interval, given the end of that interval.
+func (s span) endsWithin(intervalEnd []byte) bool {
+	if len(intervalEnd) == 0 {
+		return true // the interval is unbounded
+	}
+	if string(s.end) == "\x00" {
+		return false // s is unbounded
+	}
+	// If s is a single key, s.end is empty, and so lies within any interval.
+	return bytes.Compare(intervalEnd, s.end) >= 0
 }
 
 // permitLease returns an error unless the caller has the access a to every key of lease id. It
@@ -293,29 +330,34 @@ func (d *draft) permitTxn(t *txnRequest) (err error) {
 // request consists of numbers, and n has them by field number. An op that is not listed here needs
 // the role root.
 func (d *draft) permitOther(op mvccwire.Op, n numberFields) (err error) {
-	switch {
-	case !d.caller.limited:
-	case op == mvccwire.OpLeaseRevoke:
+	if !d.caller.limited {
+		return nil
+	}
+	switch op {
+	case mvccwire.OpLeaseGrant, mvccwire.OpSummary, mvccwire.OpLinkInfo:
+		return nil // every user may send these
+	case mvccwire.OpLeaseRevoke:
 		return d.permitLease(writing, n[etcdfield.LeaseRevokeRequestID])
-	case op == mvccwire.OpLeaseRenew || op == mvccwire.OpMayRenew:
+	case mvccwire.OpLeaseRenew, mvccwire.OpMayRenew:
 		return d.permitLease(writing, n[etcdfield.LeaseKeepAliveRequestID])
-	case op == mvccwire.OpLeaseInfo && n[etcdfield.LeaseTimeToLiveRequestKeys] != 0:
+	case mvccwire.OpLeaseInfo:
+		withKeys := n[etcdfield.LeaseTimeToLiveRequestKeys] != 0
+		if !withKeys {
+			return nil
+		}
 		return d.permitLease(reading, n[etcdfield.LeaseTimeToLiveRequestID])
-	case op == mvccwire.OpLeases:
+	case mvccwire.OpLeases:
 		d.eachLease(func(l Lease) bool {
 			err = d.permitLease(reading, l.ID)
 			return err == nil
 		})
-	case op == mvccwire.OpLeaseGrant ||
-		op == mvccwire.OpLeaseInfo ||
-		op == mvccwire.OpSummary ||
-		op == mvccwire.OpLinkInfo:
-		// Every user may send these requests. The next case lets every user list the alarms.
-	case op == mvccwire.OpAlarm && n[etcdfield.AlarmRequestAction] == alarmGet:
-	default:
-		return d.permitAdmin()
+		return err
+	case mvccwire.OpAlarm:
+		if n[etcdfield.AlarmRequestAction] == alarmGet {
+			return nil // every user may list the alarms
+		}
 	}
-	return err
+	return d.permitAdmin()
 }
 
 // answerPermit answers OpPermit, a query with which the server asks whether the caller has a

@@ -176,16 +176,16 @@ func (c *salvagedCommit) readUnverified(q fragmentQuery) (f fragment) {
 // read returns a fragment of the entries with from <= key < to. Each of its entries is either part
 // of the requester's state, or is marked as Unfiltered.
 func (c *salvagedCommit) read(from, to []byte, requester *head) (f fragment) {
-	end, resume, complete := c.coverage(from, to, requester)
-	if bytes.Compare(end, from) <= 0 {
-		return fragment{Reached: from, Resume: resume}
+	covered := c.coverage(from, to, requester)
+	if bytes.Compare(covered.end, from) <= 0 {
+		return fragment{Reached: from, Resume: covered.resume}
 	}
-	if !complete {
+	if !covered.complete {
 		f.Ahead = uint64(c.applied)
 	}
 
 	left := maxFragment
-	f.Reached, f.Resume = c.Scan(from, end, func(key, value []byte) bool {
+	f.Reached, f.Resume = c.Scan(from, covered.end, func(key, value []byte) bool {
 		if left <= 0 {
 			return false
 		}
@@ -208,13 +208,21 @@ func (c *salvagedCommit) read(from, to []byte, requester *head) (f fragment) {
 	return f
 }
 
+// coveredRange is the part of a requested range that a commit can supply.
+type coveredRange struct {
+	// The commit can supply the keys below end. If end is not above the start of the range, it can
+	// supply nothing there, but may be able to from the key resume on.
+	end, resume []byte
+	complete    bool // whether the commit has all the requester's entries below end
+}
+
 // coverage tells which part of the range [from, to) this commit can supply for the requester's
-// state. It can supply the keys below end, and complete says whether it has all of those. If end <=
-// from, it can supply nothing at the start of the range, but may be able to from the key resume on.
+// state.
 //
 // The entries of most tables change in place. So such a table is of use only if it has not changed
 // between the two states, which a counter in the head shows.
-func (c *salvagedCommit) coverage(from, to []byte, requester *head) (end, resume []byte, complete bool) {
+func (c *salvagedCommit) coverage(from, to []byte, requester *head) coveredRange {
+	var complete bool
 	switch from[0] {
 	case tableUsers, tableRoles:
 		complete = c.Auth.Revision == requester.Auth.Revision
@@ -231,35 +239,40 @@ func (c *salvagedCommit) coverage(from, to []byte, requester *head) (end, resume
 		// changed since.
 		complete = c.Stamp == requester.Stamp && c.leases == requester.leases
 		if c.applied > requester.applied {
-			return to, to, complete
+			return coveredRange{end: to, resume: to, complete: complete}
 		}
 	case tableRecords:
-		// A record never changes, so any commit that has it can supply it, up to the lower of the
-		// two revisions. But this commit's sweep may have removed records that the requester's
-		// state still has. None can be missing if the sweep has not passed the requester's compact
-		// revision, or if the range begins above the sweep's goal.
-		end = minKey(to, revisionKey(min(c.Revision, requester.Revision)+1))
-		if c.sweep.goal <= max(requester.Compacted, 0) || bytes.Compare(from, revisionKey(c.sweep.goal+1)) >= 0 {
-			return end, to, true
-		}
-
-		// Records may be missing. The requester notices that, because its rebuilt state is then
-		// smaller than its header says. But the records of deletions at its compact revision do not
-		// count towards that size, so their loss would go unnoticed. Therefore stop before that
-		// revision, and resume after it. For example, if the requester is compacted at 100, and
-		// this commit has swept up to 150, it offers what it has left below 100 and from 101 on,
-		// but nothing of revision 100.
-		after := revisionKey(requester.Compacted + 1)
-		if requester.Compacted > 0 && bytes.Compare(from, after) < 0 {
-			return minKey(end, revisionKey(requester.Compacted)), minKey(to, after), false
-		}
-		return end, to, false
+		return c.coverageOfRecords(from, to, requester)
 	}
 
-	if complete {
-		return to, to, true
+	if !complete {
+		return coveredRange{end: from, resume: to}
 	}
-	return from, to, false
+	return coveredRange{end: to, resume: to, complete: true}
+}
+
+// coverageOfRecords is coverage for the table of records. A record never changes, so any commit
+// that has it can supply it, up to the lower of the two revisions. But this commit's sweep may have
+// removed records that the requester's state still has.
+func (c *salvagedCommit) coverageOfRecords(from, to []byte, requester *head) coveredRange {
+	end := minKey(to, revisionKey(min(c.Revision, requester.Revision)+1))
+	sweptNoFurther := c.sweep.goal <= max(requester.Compacted, 0)
+	beginsAboveSweep := bytes.Compare(from, revisionKey(c.sweep.goal+1)) >= 0
+	if sweptNoFurther || beginsAboveSweep {
+		return coveredRange{end: end, resume: to, complete: true}
+	}
+
+	// Records may be missing. The requester notices that, because its rebuilt state is then smaller
+	// than its header says. But the records of deletions at its compact revision do not count
+	// towards that size, so their loss would go unnoticed. Therefore skip that revision.
+	//
+	// For example, if the requester is compacted at 100, and this commit has swept up to 150, it
+	// offers what it has left below 100 and from 101 on, but nothing of revision 100.
+	after := revisionKey(requester.Compacted + 1)
+	if requester.Compacted > 0 && bytes.Compare(from, after) < 0 {
+		return coveredRange{end: minKey(end, revisionKey(requester.Compacted)), resume: minKey(to, after)}
+	}
+	return coveredRange{end: end, resume: to}
 }
 
 // survives reports whether a compaction at the revision compacted keeps rec. The rule is that of

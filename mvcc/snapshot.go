@@ -159,18 +159,7 @@ func (d *draft) writeSegment(to io.Writer, from []byte, limit int) (next []byte,
 		}
 
 		limit -= len(key) + len(value)
-		if key[0] == tableLeases {
-			err = w.Lease(readLease(readOrdered(key[1:]), value))
-		} else if key[0] == tableParts {
-			err = w.Part(readOrdered(key[1:]), value)
-		} else if r := readRecord(key, value); d.survives(r, d.Compacted) {
-			err = w.Record(state.Record{
-				Revision: r.revision,
-				Sub:      r.sub,
-				Deleted:  r.deleted,
-				KV:       r.pair,
-			})
-		}
+		err = d.writeEntry(w, key, value)
 		return err == nil
 	}
 	// In the map, the tables of users and roles lie between the leases and the records. They are
@@ -191,4 +180,20 @@ func (d *draft) writeSegment(to io.Writer, from []byte, limit int) (next []byte,
 		return next, w.Pause()
 	}
 	return nil, w.Close()
+}
+
+// writeEntry writes an entry of the map to w: a lease, a staged part or a record. It skips a record
+// that the last compaction has dropped.
+func (d *draft) writeEntry(w *state.Writer, key, value []byte) error {
+	switch key[0] {
+	case tableLeases:
+		return w.Lease(readLease(readOrdered(key[1:]), value))
+	case tableParts:
+		return w.Part(readOrdered(key[1:]), value)
+	}
+	r := readRecord(key, value)
+	if !d.survives(r, d.Compacted) {
+		return nil
+	}
+	return w.Record(state.Record{Revision: r.revision, Sub: r.sub, Deleted: r.deleted, KV: r.pair})
 }

@@ -42,7 +42,7 @@ func (r *rangeRequest) needsSort() bool { return r.target != byKey || r.order ==
 //
 // The list's memory is reserved as scratch, which is working memory that counts until d.scratch is
 // reset. The reservation may be denied. What happens then depends on whether the limit cuts
-// candidates off, as the two branches below explain.
+// candidates off, as reserveFullSort and reserveLimitedSort explain.
 func (d *draft) sortedRange(r *rangeRequest, stats *rangeStats) error {
 	defer func() { d.scratch = 0 }()
 	bytesPerHit, capacity := int64(hitBytes), stats.candidates
@@ -52,31 +52,14 @@ func (d *draft) sortedRange(r *rangeRequest, stats *rangeStats) error {
 		bytesPerHit += stats.keyBytes/stats.candidates + recordOverhead
 	}
 
-	// If the limit cuts nothing off, all candidates are in the response, so its length is known
-	// without a sort. The sort can then be left out for lack of memory: the response is not built,
-	// and its length is only added to d.skipped. That also happens if an earlier part of the
-	// response was left out (d.skipped > 0).
-	if !stats.more(r) {
-		if err := d.checkLimit(stats.responseSize); err != nil {
-			return err
-		} else if d.skipped > 0 || !d.reserveScratch(capacity*bytesPerHit) {
-			d.skipped += int(stats.responseSize.bytes)
-			return nil
-		}
-	} else {
-		// Only the r.limit candidates that sort first are in the response, so even its length needs
-		// the sort. If memory is short, requireScratch fails a query. A command always gets the
-		// memory, because its outcome must be the same at all replicas.
-		//
-		// Refuse early if the response would be too large even with the smallest pairs. The list
-		// must hold at least a quarter more than the limit, so that each cut makes room.
-		if err := d.checkLimit(encodedSize{counted: r.limit * stats.smallest}); err != nil {
+	if stats.more(r) {
+		var err error
+		capacity, err = d.reserveLimitedSort(r, stats, bytesPerHit)
+		if err != nil {
 			return err
 		}
-		capacity = min(capacity, max(d.sortedAtOnce(r, stats), r.limit+r.limit/4))
-		if err := d.requireScratch(capacity * bytesPerHit); err != nil {
-			return err
-		}
+	} else if build, err := d.reserveFullSort(stats, bytesPerHit); !build {
+		return err
 	}
 
 	hits := make([]hit, 0, capacity)
@@ -97,6 +80,37 @@ func (d *draft) sortedRange(r *rangeRequest, stats *rangeStats) error {
 		hits = append(hits, h)
 	}
 	return d.appendHits(r, d.sortAndLimit(r, hits))
+}
+
+// reserveFullSort reserves memory for a sort whose response has all candidates, and reports whether
+// the caller is to build that response.
+//
+// The response's length is known without a sort. So if memory is short, or an earlier part of the
+// response was left out, the sort is left out too, and the length is only added to d.skipped.
+func (d *draft) reserveFullSort(stats *rangeStats, bytesPerHit int64) (build bool, err error) {
+	if err := d.checkLimit(stats.responseSize); err != nil {
+		return false, err
+	}
+	if d.skipped > 0 || !d.reserveScratch(stats.candidates*bytesPerHit) {
+		d.skipped += int(stats.responseSize.bytes)
+		return false, nil
+	}
+	return true, nil
+}
+
+// reserveLimitedSort reserves memory for a sort whose response has only the first r.limit
+// candidates, and returns how many hits the list may hold.
+//
+// Even the response's length needs the sort. So if memory is short, a query fails. A command always
+// gets the memory, because its outcome must be the same at all replicas.
+func (d *draft) reserveLimitedSort(r *rangeRequest, stats *rangeStats, bytesPerHit int64) (capacity int64, err error) {
+	// Refuse early if the response would be too large even with the smallest pairs.
+	if err := d.checkLimit(encodedSize{counted: r.limit * stats.smallest}); err != nil {
+		return 0, err
+	}
+	// The list must hold at least a quarter more than the limit, so that each cut makes room.
+	capacity = min(stats.candidates, max(d.sortedAtOnce(r, stats), r.limit+r.limit/4))
+	return capacity, d.requireScratch(capacity * bytesPerHit)
 }
 
 // sortedAtOnce returns how many candidates a sort with a limit may gather before it cuts the list

@@ -201,22 +201,29 @@ func (r *repairer) filter(f fragment, q fragmentQuery) fragment {
 			return fragment{}
 		}
 		if e.Unfiltered && table == tableRecords {
-			unswept := *r.base
-
-			// Make the copy of the base claim that its sweep is still running. Otherwise survives
-			// would skip the lookup, and assume that all obsolete records are gone. That is true of
-			// the base's own records, but not of a record from another file.
-			unswept.sweep.running = true
-			if survives, known := unswept.survives(readRecord(e.Key, e.Value), unswept.Compacted); !known {
+			survives, known := r.survivesInBase(readRecord(e.Key, e.Value))
+			if !known {
 				f.Reached, f.Resume = e.Key, append(slices.Clip(e.Key), 0)
 				break
-			} else if !survives {
+			}
+			if !survives {
 				continue
 			}
 		}
 		f.Entries = append(f.Entries, fragmentEntry{Key: e.Key, Value: e.Value})
 	}
 	return f
+}
+
+// survivesInBase reports whether the base's compaction keeps a record from another file. known is
+// false if the base cannot tell.
+func (r *repairer) survivesInBase(rec record) (survives, known bool) {
+	// Make a copy of the base claim that its sweep is still running. Otherwise survives would skip
+	// the lookup, and assume that all obsolete records are gone. That is true only of the base's
+	// own records.
+	unswept := *r.base
+	unswept.sweep.running = true
+	return unswept.survives(rec, unswept.Compacted)
 }
 
 // hasValidLength checks the length of a key, for the tables whose keys have a fixed one.
@@ -258,55 +265,73 @@ func (r *repairer) writeState(w *state.Writer, lost []lostKey) error {
 	r.authBytes = 0
 	r.recordBytes = 0
 
-	// fillBelow writes the placeholders that belong before key.
-	fillBelow := func(key []byte) (err error) {
-		for ; err == nil && len(lost) > 0 && bytes.Compare(recordKey(nil, lost[0].position), key) < 0; lost = lost[1:] {
-			err = w.Record(lost[0].placeholder())
-		}
-		return err
-	}
-	write := func(key, value []byte) error {
-		switch key[0] {
-		case tableUsers:
-			u, err := state.ReadUser(value)
-			r.authBytes += u.Size()
-			return cmp.Or(err, w.User(u))
-		case tableRoles:
-			role, err := state.ReadRole(value)
-			r.authBytes += role.Size()
-			return cmp.Or(err, w.Role(role))
-		case tableLeases:
-			r.leases++
-			return w.Lease(readLease(readOrdered(key[1:]), value))
-		}
-
-		rec := readRecord(key, value)
-		// Count the record in the same way as the state's size does. That size leaves out deletions
-		// at or before the compact revision.
-		if !rec.deleted || rec.revision > r.base.Compacted {
-			r.recordBytes += int64(len(rec.pair)) + recordOverhead
-		}
-
-		return cmp.Or(fillBelow(key), w.Record(state.Record{
-			Revision: rec.revision,
-			Sub:      rec.sub,
-			Deleted:  rec.deleted,
-			KV:       rec.pair,
-		}))
-	}
+	out := stateOutput{repairer: r, to: w, lost: lost}
 	for _, table := range []byte{tableUsers, tableRoles, tableLeases, tableRecords} {
-		if err := r.eachInTable(table, write); err != nil {
+		if err := r.eachInTable(table, out.writeEntry); err != nil {
 			return err
 		}
 	}
-
-	if err := fillBelow([]byte{tableRecords + 1}); err != nil || r.base.currentLink().Staged.Parts == 0 {
+	afterAllRecords := []byte{tableRecords + 1}
+	if err := out.writePlaceholdersBelow(afterAllRecords); err != nil {
 		return err
+	}
+
+	if r.base.currentLink().Staged.Parts == 0 {
+		return nil
 	}
 	return r.eachInTable(tableParts, func(key, value []byte) error {
 		r.parts++
 		return w.Part(readOrdered(key[1:]), value)
 	})
+}
+
+// stateOutput writes the entries that one writeState finds, and counts them in the repairer.
+type stateOutput struct {
+	*repairer
+	to   *state.Writer
+	lost []lostKey // the keys whose placeholders are not written yet
+}
+
+// writeEntry writes a user, a role, a lease or a record.
+func (o *stateOutput) writeEntry(key, value []byte) error {
+	switch key[0] {
+	case tableUsers:
+		u, err := state.ReadUser(value)
+		o.authBytes += u.Size()
+		return cmp.Or(err, o.to.User(u))
+	case tableRoles:
+		role, err := state.ReadRole(value)
+		o.authBytes += role.Size()
+		return cmp.Or(err, o.to.Role(role))
+	case tableLeases:
+		o.leases++
+		return o.to.Lease(readLease(readOrdered(key[1:]), value))
+	}
+
+	rec := readRecord(key, value)
+	// Count the record in the same way as the state's size does. That size leaves out deletions at
+	// or before the compact revision.
+	if !rec.deleted || rec.revision > o.base.Compacted {
+		o.recordBytes += int64(len(rec.pair)) + recordOverhead
+	}
+	return cmp.Or(o.writePlaceholdersBelow(key), o.to.Record(state.Record{
+		Revision: rec.revision,
+		Sub:      rec.sub,
+		Deleted:  rec.deleted,
+		KV:       rec.pair,
+	}))
+}
+
+// writePlaceholdersBelow writes the placeholders that belong before key.
+func (o *stateOutput) writePlaceholdersBelow(key []byte) error {
+	for len(o.lost) > 0 && bytes.Compare(recordKey(nil, o.lost[0].position), key) < 0 {
+		next := o.lost[0]
+		o.lost = o.lost[1:]
+		if err := o.to.Record(next.placeholder()); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // missingBytes returns how many bytes of the state's size the last writeState has not found.
@@ -319,11 +344,19 @@ func (r *repairer) missingBytes() int64 {
 // a gap at the compact revision. The deletions at that revision are part of the state but do not
 // count in its size, so their loss would go unnoticed.
 func (r *repairer) isComplete() bool {
+	foundAll := r.missingBytes() == 0 &&
+		r.leases == r.base.leases &&
+		r.parts == r.base.currentLink().Staged.Parts
+	return foundAll && !r.hasGapAtCompactRevision()
+}
+
+func (r *repairer) hasGapAtCompactRevision() bool {
+	if r.base.Compacted <= 0 {
+		return false
+	}
 	first := revisionKey(r.base.Compacted)
 	end := revisionKey(r.base.Compacted + 1)
-	overlapsCompactRevision := func(gap span) bool {
+	return slices.ContainsFunc(r.gaps, func(gap span) bool {
 		return bytes.Compare(gap.key, end) < 0 && bytes.Compare(gap.end, first) > 0
-	}
-	return r.missingBytes() == 0 && r.leases == r.base.leases && r.parts == r.base.currentLink().Staged.Parts &&
-		(r.base.Compacted <= 0 || !slices.ContainsFunc(r.gaps, overlapsCompactRevision))
+	})
 }

@@ -34,6 +34,9 @@ const (
 	helperMemory     = 2 << 30
 )
 
+// unplanned is the time of a task that is not planned. The first tick has the number 1.
+const unplanned = 0
+
 // maintenanceTask names the maintenance in the report of a panic.
 const maintenanceTask = "the maintenance of the file"
 
@@ -74,55 +77,74 @@ func (s *Store) Tick() {
 	s.active, s.woken = append(s.active, s.woken...), nil
 	s.mu.Unlock()
 
-	// Visit each active machine. The callback returns true to take the machine out of the queue, if
-	// it has become idle or has stopped. A machine that gets maintenance is taken out too. It is
-	// collected in served, and put back at the end of the queue, so that the others come first next
-	// time.
-	var served []*Machine
-	averageDirty := s.dirty.Load() / int64(max(len(s.active), 1))
-	var helpers errgroup.Group
-	helpers.SetLimit(s.helpers)
-	s.active = slices.DeleteFunc(s.active, func(m *Machine) (leaves bool) {
-		// Somebody else is writing this machine's file. It stays in the queue.
-		if !m.fileMu.TryLock() {
-			return false
-		}
-		needsMaintenance := false
-		survived := m.runGuarded(func() {
-			dirty := m.view.Load().dirty()
-			memoryIsShort := s.dirty.Load() > s.options.MaxDirtyBytes/2
-			// A flush is urgent if enough changes have gathered. When memory is short, it is also
-			// urgent for the machines that hold more than the average.
-			urgent := m.readyToFlush() || (memoryIsShort && dirty >= averageDirty)
-			if m.schedule(now, urgent) {
-				tickHasRoom := len(served) < maxMaintainedPerTick
-				getsTurn := urgent || (tickHasRoom && !m.isSuspended())
-				needsMaintenance = getsTurn && m.failure() == nil
-			}
-			leaves = needsMaintenance || m.deactivate(now)
-		})
-		if !needsMaintenance {
-			m.fileMu.Unlock()
-			return leaves || !survived
-		}
+	round := tickRound{store: s, now: now, averageDirty: s.dirty.Load() / int64(max(len(s.active), 1))}
+	round.helpers.SetLimit(s.helpers)
+	s.active = slices.DeleteFunc(s.active, round.visit)
+	_ = round.helpers.Wait() // maintenance tasks return no error
+	// The served machines go to the end of the queue, so that the others come first next time.
+	s.active = append(s.active, round.served...)
+}
 
-		served = append(served, m)
-		// maintain unlocks m.fileMu when it is done, possibly on another goroutine.
-		maintain := func() error {
-			defer m.fileMu.Unlock()
-			m.runGuarded(func() { m.doMaintenance(now) })
-			return nil
-		}
+// tickRound is the state of one Tick, while it visits the active machines.
+type tickRound struct {
+	store        *Store
+	now          int64
+	averageDirty int64      // the bytes of changes in memory, per active machine
+	served       []*Machine // the machines that have got maintenance in this tick
+	helpers      errgroup.Group
+}
 
-		// Use no helper on a full disk, where parallel tasks would each count on the same
-		// free space.
-		if s.lowSpace.Load() || !helpers.TryGo(maintain) {
-			_ = maintain()
+// visit starts the maintenance of m if that is due. It reports whether m leaves its place in the
+// queue, which it does if it is served, has become idle or has stopped.
+func (r *tickRound) visit(m *Machine) (leaves bool) {
+	if !m.fileMu.TryLock() {
+		return false // somebody else is writing this machine's file
+	}
+	var getsTurn, idle bool
+	survived := m.runGuarded(func() {
+		getsTurn = r.getsTurn(m)
+		if !getsTurn {
+			idle = m.deactivate(r.now)
 		}
-		return true
 	})
-	_ = helpers.Wait() // maintenance tasks return no error
-	s.active = append(s.active, served...)
+	if !getsTurn {
+		m.fileMu.Unlock()
+		return idle || !survived
+	}
+	r.serve(m)
+	return true
+}
+
+// getsTurn updates the plan of m, and reports whether m gets maintenance in this tick. The caller
+// holds m.fileMu.
+func (r *tickRound) getsTurn(m *Machine) bool {
+	dirty := m.view.Load().dirty()
+	memoryIsShort := r.store.dirty.Load() > r.store.options.MaxDirtyBytes/2
+	// A flush is urgent if enough changes have gathered. When memory is short, it is also urgent
+	// for the machines that hold more than the average.
+	urgent := m.readyToFlush() || (memoryIsShort && dirty >= r.averageDirty)
+	if !m.schedule(r.now, urgent) {
+		return false
+	}
+	if !urgent && (len(r.served) >= maxMaintainedPerTick || m.isSuspended()) {
+		return false
+	}
+	return m.failure() == nil
+}
+
+// serve runs the maintenance of m, on a helper goroutine if one is free. The caller has locked
+// m.fileMu, and the maintenance unlocks it when it is done.
+func (r *tickRound) serve(m *Machine) {
+	r.served = append(r.served, m)
+	maintain := func() error {
+		defer m.fileMu.Unlock()
+		m.runGuarded(func() { m.doMaintenance(r.now) })
+		return nil
+	}
+	// Use no helper on a full disk, where parallel tasks would each count on the same free space.
+	if r.store.lowSpace.Load() || !r.helpers.TryGo(maintain) {
+		_ = maintain()
+	}
 }
 
 // runGuarded calls do, and reports whether it has returned without a panic. A panic stops the
@@ -156,9 +178,9 @@ func (m *Machine) schedule(now int64, urgent bool) bool {
 	plan, v := &m.plan, m.view.Load()
 	// Resume an unfinished sweep immediately. After a new compaction, plan one after a
 	// grace period.
-	if plan.sweep == 0 && v.sweep.running {
+	if plan.sweep == unplanned && v.sweep.running {
 		plan.sweep, plan.sweepGoal = now, v.sweep.goal
-	} else if plan.sweep == 0 && v.sweep.goal < v.Compacted {
+	} else if plan.sweep == unplanned && v.sweep.goal < v.Compacted {
 		plan.sweep, plan.sweepGoal = now+graceTicks, v.Compacted
 	}
 
@@ -171,15 +193,15 @@ func (m *Machine) schedule(now int64, urgent bool) bool {
 		// The flush cannot wait. needsOwner says that the file's header does not yet name its
 		// cluster and group.
 		plan.flush = now
-	case plan.flush == 0:
+	case plan.flush == unplanned:
 		const stride = 371 // spreads the flushes of consecutive group ids over time
 		plan.flush = now + flushTicks + int64(uint64(m.group)*stride%(2*flushTicks))
 	}
 	return now >= plan.retry && (due(plan.flush, now) || due(plan.sweep, now) || m.rewriteDue(now))
 }
 
-// due reports whether the time has come for a task planned at tick. A tick of 0 means no plan.
-func due(tick, now int64) bool { return tick != 0 && tick <= now }
+// due reports whether the time has come for a task planned at tick.
+func due(tick, now int64) bool { return tick != unplanned && tick <= now }
 
 // rewriteDue reports whether a rewrite is under way or should begin. A new rewrite waits for a
 // planned sweep, so that it does not copy history that is about to be removed. It does not wait if
@@ -193,7 +215,7 @@ func (m *Machine) rewriteDue(now int64) bool {
 	if now < m.plan.retryRewrite {
 		return false
 	}
-	waitsForSweep := m.plan.sweep != 0 && stored.Garbage() <= 2*stored.Live
+	waitsForSweep := m.plan.sweep != unplanned && stored.Garbage() <= 2*stored.Live
 	return (m.hasMuchGarbage() && !waitsForSweep) || m.rewriteSweeps(now)
 }
 
@@ -213,25 +235,29 @@ func (m *Machine) doMaintenance(now int64) {
 	if err == nil && due(plan.sweep, now) && !m.rewriteSweeps(now) {
 		err = m.advanceSweep()
 	}
-	if err != nil && plan.retry == 0 {
+	if err != nil && plan.retry == unplanned {
 		m.store.options.Logger.Warn("a keyspace's file cannot be written: its changes stay in memory and in the log",
 			"group", m.group, "error", err)
 	}
 
-	plan.retry = 0
+	plan.retry = unplanned
 	if err != nil {
 		plan.retry = now + retryTicks
 	}
-	if !m.rewriteDue(now) {
-		return
+	if m.rewriteDue(now) {
+		m.advanceRewrite(now)
 	}
+}
 
-	err = m.rewriteSlice()
-	if err != nil && plan.retryRewrite == 0 {
+// advanceRewrite does this tick's share of the rewrite, and plans a retry if that fails.
+func (m *Machine) advanceRewrite(now int64) {
+	plan := &m.plan
+	err := m.rewriteSlice()
+	if err != nil && plan.retryRewrite == unplanned {
 		m.store.options.Logger.Warn("a keyspace's file cannot be made smaller", "group", m.group, "error", err)
 	}
 
-	plan.retryRewrite = 0
+	plan.retryRewrite = unplanned
 	if err != nil {
 		plan.retryRewrite = now + retryTicks
 	}
@@ -261,6 +287,6 @@ func (m *Machine) deactivate(now int64) bool {
 		return true
 	}
 	closed := now-m.lastUsed >= idleTicks && m.view.Load().data.Stored.File.CloseIfIdle()
-	m.active = !closed || m.unflushed() || m.plan.sweep != 0 || m.rewrite != nil || m.hasMuchGarbage()
+	m.active = !closed || m.unflushed() || m.plan.sweep != unplanned || m.rewrite != nil || m.hasMuchGarbage()
 	return !m.active
 }

@@ -184,8 +184,9 @@ func parseOp(message []byte, maxOps, depth int) (any, error) {
 }
 
 func parseCompare(message []byte) (c compare, err error) {
-	// operand is the target for which the message has an operand, or -1 if it has none.
-	f, operand := mvccwire.Fields{Rest: message}, int32(-1)
+	const noOperand = -1
+	operand := int32(noOperand) // the target for which the message has an operand
+	f := mvccwire.Fields{Rest: message}
 	for f.Next() {
 		isBytes := f.Number == etcdfield.CompareKey ||
 			f.Number == etcdfield.CompareValue ||
@@ -257,17 +258,10 @@ func writeSetOf(branch []any) (all writeSet, err error) {
 			continue
 		}
 
-		// Only one branch of a nested transaction runs, so its two branches may write the same key.
-		var either writeSet
-		for _, branch := range t.branches {
-			inner, err := writeSetOf(branch)
-			if err != nil {
-				return all, err
-			}
-			either = writeSet{append(either.puts, inner.puts...), append(either.deletes, inner.deletes...)}
+		either, err := t.writeSetOfEither()
+		if err != nil {
+			return all, err
 		}
-
-		either.puts = distinct(either.puts)
 		if all.deletesAny(either.puts) {
 			return all, mvccwire.ErrDuplicateKey
 		}
@@ -281,6 +275,21 @@ func writeSetOf(branch []any) (all writeSet, err error) {
 		return all, mvccwire.ErrDuplicateKey
 	}
 	return all, nil
+}
+
+// writeSetOfEither returns what either branch of t may write, with its puts sorted and distinct.
+// Only one branch runs, so the two may write the same key.
+func (t *txnRequest) writeSetOfEither() (either writeSet, _ error) {
+	for _, branch := range t.branches {
+		inner, err := writeSetOf(branch)
+		if err != nil {
+			return writeSet{}, err
+		}
+		either.puts = append(either.puts, inner.puts...)
+		either.deletes = append(either.deletes, inner.deletes...)
+	}
+	either.puts = distinct(either.puts)
+	return either, nil
 }
 
 // distinct sorts keys in place and drops repetitions.

@@ -172,16 +172,12 @@ func (d *database) each(bucket string, use func(key, value []byte) error) error 
 // finishes it when it starts. The current revision is that of the last record, but at least the
 // compact revision, because a compaction may have removed the last records.
 func (d *database) readHead() error {
-	// Both buckets must exist. The bucket "key" comes last, so keysRoot is its root page
-	// afterwards.
-	var keysRoot boltfile.Page
-	for _, name := range []string{metaBucket, keyBucket} {
-		var found bool
-		var err error
-		keysRoot, found, err = d.file.Bucket([]byte(name))
-		if !found {
-			return cmp.Or(err, faultf("the file is a bbolt database, but not etcd's: it has no bucket %q", name))
-		}
+	if _, err := d.requireBucket(metaBucket); err != nil {
+		return err
+	}
+	keysRoot, err := d.requireBucket(keyBucket)
+	if err != nil {
+		return err
 	}
 
 	if err := d.each(metaBucket, d.readMeta); err != nil {
@@ -194,6 +190,15 @@ func (d *database) readHead() error {
 	}
 	d.head.Revision = max(1, d.head.Compacted, last.Revision)
 	return err
+}
+
+// requireBucket returns the root page of a bucket that every database of etcd has.
+func (d *database) requireBucket(name string) (boltfile.Page, error) {
+	root, found, err := d.file.Bucket([]byte(name))
+	if !found {
+		return root, cmp.Or(err, faultf("the file is a bbolt database, but not etcd's: it has no bucket %q", name))
+	}
+	return root, nil
 }
 
 // readMeta handles one entry of the bucket "meta". It takes the compact revision from the scheduled

@@ -186,12 +186,18 @@ func describeFormat(start []byte) error {
 // sectors.
 func (db *tempDatabase) checkEnd(length int64, tail, sum []byte) error {
 	db.hasChecksum = len(tail) > 0
-	switch {
-	case length < db.size, db.hasChecksum && length < db.size+sha256.Size:
+	expected := db.size
+	if db.hasChecksum {
+		expected += sha256.Size
+	}
+	if length < expected {
 		return faultf("the file is truncated: it has %d of %d bytes", length, db.size+sha256.Size)
-	case db.hasChecksum && len(tail) != sha256.Size, length > db.size+maxSlack:
+	}
+	oddTail := db.hasChecksum && len(tail) != sha256.Size
+	if oddTail || length > db.size+maxSlack {
 		return faultf("the file is damaged: the %d bytes after its database are not a checksum", length-db.size)
-	case db.hasChecksum && !bytes.Equal(tail, sum):
+	}
+	if db.hasChecksum && !bytes.Equal(tail, sum) {
 		return Fault("the file is damaged: its SHA-256 checksum does not match")
 	}
 	return nil

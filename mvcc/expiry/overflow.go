@@ -153,16 +153,14 @@ func (q *Queue) Search(b *Batch, page []Lease, now time.Duration) {
 	// An empty page ends the pass, and so does the highest possible id.
 	o.inPass = len(page) > 0
 	for _, l := range page {
-		switch deadline := o.deadline(l, now); {
-		case deadline > now && deadline >= o.nextPassAt, g.has(l.ID):
-			// Nothing to do. Either the lease is not due before the next pass, or it is in
-			// the queue.
-		case deadline > now:
-			o.nextPassAt = deadline
-		default:
+		deadline := o.deadline(l, now)
+		if deadline <= now && !g.has(l.ID) {
 			b.Leases = append(b.Leases, l)
+		} else if deadline < o.nextPassAt && !g.has(l.ID) {
+			o.nextPassAt = deadline // the next pass must begin in time for this lease
 		}
-		o.resumeID, o.inPass = l.ID+1, l.ID < math.MaxInt64
+		o.resumeID = l.ID + 1
+		o.inPass = l.ID < math.MaxInt64
 		b.searched++
 		if len(b.Leases) == MaxBatch {
 			break

@@ -46,11 +46,15 @@ func RequestAs(op Op, c Caller, message []byte) []byte {
 	// The layout is: op, the field's tag and length, NeedsAuth (1 byte), Login (8 bytes), User,
 	// message. The extra 16 bytes are ample room for op, tag and length.
 	b := append(make([]byte, 0, 16+callerHead+len(c.User)+len(message)), byte(op))
-	b = append(AppendLength(b, callerField, callerHead+len(c.User)), 0)
+	b = AppendLength(b, callerField, callerHead+len(c.User))
+	var needsAuth byte
 	if c.NeedsAuth {
-		b[len(b)-1] = 1
+		needsAuth = 1
 	}
-	return append(append(binary.BigEndian.AppendUint64(b, c.Login), c.User...), message...)
+	b = append(b, needsAuth)
+	b = binary.BigEndian.AppendUint64(b, c.Login)
+	b = append(b, c.User...)
+	return append(b, message...)
 }
 
 // CutCaller returns the caller that a message begins with, and the rest of the message. If the

@@ -45,29 +45,45 @@ func (m *Machine) read(s *stateReader) error {
 		m.sessions.lastID = SessionID(r.UintMax(wire.MaxNumber))
 		sessions, items = r.UintMax(MaxSessions), r.UintMax(wire.MaxNumber)
 	})
-	for ; err == nil && sessions > 0; sessions-- {
-		var next *session
-		err = s.record(func(r *wire.Reader) { next = m.readSession(r) })
-		if err == nil {
-			m.sessions.pushBack(next)
-		}
+	if err != nil {
+		return err
 	}
+	if err := m.readSessions(s, sessions); err != nil {
+		return err
+	}
+	if err := m.readItems(s, items); err != nil {
+		return err
+	}
+	return s.end()
+}
 
+// readSessions reads count sessions into the machine.
+func (m *Machine) readSessions(s *stateReader, count uint64) error {
+	for range count {
+		var next *session
+		if err := s.record(func(r *wire.Reader) { next = m.readSession(r) }); err != nil {
+			return err
+		}
+		m.sessions.pushBack(next)
+	}
+	return nil
+}
+
+// readItems reads count items into the machine.
+func (m *Machine) readItems(s *stateReader, count uint64) error {
 	lastKey := ""
-	for ; err == nil && items > 0; items-- {
+	for range count {
 		var key, value []byte
 		var it item
-		err = s.record(func(r *wire.Reader) { key, value, it.revision = m.readItem(r, lastKey) })
-		if err == nil {
-			lastKey, it.value = join(key, value)
-			m.tree.Load(lastKey, it)
-			m.bytes += uint64(len(key) + len(value))
+		err := s.record(func(r *wire.Reader) { key, value, it.revision = m.readItem(r, lastKey) })
+		if err != nil {
+			return err
 		}
+		lastKey, it.value = join(key, value)
+		m.tree.Load(lastKey, it)
+		m.bytes += uint64(len(key) + len(value))
 	}
-	if err == nil {
-		err = s.end()
-	}
-	return err
+	return nil
 }
 
 // readSession reads a session. It checks that the machine has no session with that id yet, and that

@@ -94,31 +94,53 @@ func (s *txAccounts) execute(c []byte) []byte {
 	// A command has one byte each for the version and the operation, and then three numbers of 8
 	// bytes. from and to stay encoded, because they are the accounts' keys.
 	op, from, to, amount := c[1], c[2:10], c[10:18], binary.BigEndian.Uint64(c[18:])
-	status := Done
+	if op == opDeposit {
+		status := s.deposit(to, amount)
+		return s.result(status, to)
+	}
+	status := s.transfer(from, to, amount)
+	return s.result(status, from)
+}
+
+func (s *txAccounts) deposit(to []byte, amount uint64) Status {
+	toBalance := balance(s.Bucket, to)
+	if !s.canReceive(toBalance, amount) {
+		return Full
+	}
+	s.set(to, toBalance, toBalance+amount)
+	return Done
+}
+
+func (s *txAccounts) transfer(from, to []byte, amount uint64) Status {
 	fromBalance := balance(s.Bucket, from)
 	toBalance := balance(s.Bucket, to)
-	toItself := op == opTransfer && string(from) == string(to)
-	switch {
-	case op == opTransfer && fromBalance < amount:
-		// The source's balance is too low.
-		status = Short
-	case !toItself && (toBalance > math.MaxUint64-amount || (toBalance == 0 && amount > 0 && s.nonEmpty >= MaxAccounts)):
-		// The target's balance would overflow, or it would be one account too many.
-		status = Full
-	case toItself:
-		// A transfer to the same account succeeds, and changes nothing.
-	default:
-		if op == opTransfer {
-			s.set(from, fromBalance, fromBalance-amount)
-		}
-		s.set(to, toBalance, toBalance+amount)
+	if fromBalance < amount {
+		return Short
 	}
+	if string(from) == string(to) {
+		return Done // a transfer to the same account changes nothing
+	}
+	if !s.canReceive(toBalance, amount) {
+		return Full
+	}
+	s.set(from, fromBalance, fromBalance-amount)
+	s.set(to, toBalance, toBalance+amount)
+	return Done
+}
 
-	reported := from
-	if op == opDeposit {
-		reported = to
+// canReceive reports whether an account with the balance has can take amount more. Its balance must
+// not overflow, and it must not become one account too many.
+func (s *txAccounts) canReceive(has, amount uint64) bool {
+	if has > math.MaxUint64-amount {
+		return false
 	}
-	return binary.BigEndian.AppendUint64([]byte{byte(status)}, balance(s.Bucket, reported))
+	opensAccount := has == 0 && amount > 0
+	return !opensAccount || s.nonEmpty < MaxAccounts
+}
+
+// result encodes status, followed by the present balance of account.
+func (s *txAccounts) result(status Status, account []byte) []byte {
+	return binary.BigEndian.AppendUint64([]byte{byte(status)}, balance(s.Bucket, account))
 }
 
 func balance(accounts *bbolt.Bucket, of []byte) uint64 {

@@ -79,22 +79,7 @@ func (f *frozen) WriteTo(to io.Writer) (int64, error) {
 func (l *Ledger) Restore(at flotilla.Index, state io.Reader) error {
 	// Begin with an empty spare bucket. next is the head that will make it live.
 	next := head{applied: at, live: 1 - l.head.live}
-	err := l.update(func(tx *bbolt.Tx) error {
-		group, err := tx.CreateBucketIfNotExists(l.name)
-		if err != nil {
-			return err
-		}
-		if group.Bucket(next.bucket()) != nil {
-			if err := group.DeleteBucket(next.bucket()); err != nil {
-				return err
-			}
-		}
-		_, err = group.CreateBucket(next.bucket())
-		if err == nil && l.head == (head{}) { // a new ledger, which may have no stored head yet
-			err = group.Put(headKey, l.head.bytes())
-		}
-		return err
-	})
+	err := l.update(func(tx *bbolt.Tx) error { return l.createSpareBucket(tx, next) })
 	if err != nil {
 		return err
 	}
@@ -110,10 +95,8 @@ func (l *Ledger) Restore(at flotilla.Index, state io.Reader) error {
 
 	err = l.update(func(tx *bbolt.Tx) error {
 		group := tx.Bucket(l.name)
-		if group.Bucket(l.head.bucket()) != nil {
-			if err := group.DeleteBucket(l.head.bucket()); err != nil {
-				return err
-			}
+		if err := deleteIfExists(group, l.head.bucket()); err != nil {
+			return err
 		}
 		return group.Put(headKey, next.bytes())
 	})
@@ -121,6 +104,32 @@ func (l *Ledger) Restore(at flotilla.Index, state io.Reader) error {
 		l.head = next
 	}
 	return err
+}
+
+// createSpareBucket makes an empty spare bucket, which next names. It replaces one that an earlier
+// Restore has left.
+func (l *Ledger) createSpareBucket(tx *bbolt.Tx, next head) error {
+	group, err := tx.CreateBucketIfNotExists(l.name)
+	if err != nil {
+		return err
+	}
+	if err := deleteIfExists(group, next.bucket()); err != nil {
+		return err
+	}
+	if _, err := group.CreateBucket(next.bucket()); err != nil {
+		return err
+	}
+	if l.head == (head{}) { // a new ledger, which may have no stored head yet
+		return group.Put(headKey, l.head.bytes())
+	}
+	return nil
+}
+
+func deleteIfExists(parent *bbolt.Bucket, name []byte) error {
+	if parent.Bucket(name) == nil {
+		return nil
+	}
+	return parent.DeleteBucket(name)
 }
 
 // fillSpareBucket reads a state from r, checks it, and writes it into the spare bucket, which next

@@ -25,6 +25,8 @@ const (
 	// A binding is stored in the form of a revocation, and its rank as that record's expiry time,
 	// in Unix seconds. As a time, this value is in the year 6325, so the record never expires.
 	inheritedRank = 1 << 37
+	// noRank is the rank of the zero Binding, which yields to any other.
+	noRank = 0
 )
 
 // ID identifies a CA by its subject and key, so it stays the same when the CA's certificate is
@@ -65,8 +67,7 @@ type Binding struct {
 	// home is the keyspace's name, as fitToNote returns it. It is "" if clients have to name a
 	// keyspace.
 	home string
-	// rank decides between the CAs of one certificate. The lowest wins. 0 stands for no binding,
-	// and never wins.
+	// rank decides between the CAs of one certificate. The lowest wins. noRank never wins.
 	rank uint64
 	// version rises each time that the binding is replaced. It is 0 if the binding is not stored.
 	version uint64
@@ -87,16 +88,22 @@ func Inherited(keyspaces []string) (b Binding) {
 // home is the default keyspace, the result has no home.
 func (b Binding) Merge(other Binding) Binding {
 	switch {
-	case other.rank == 0, b.rank != 0 && b.rank < other.rank:
-		// Either other is no binding, or b has the winning rank.
+	case other.rank == noRank:
 		return b
-	case b.rank != other.rank, other.home == defaultKeyspace:
-		// Either other has the winning rank, or the ranks are equal and its home is the default
-		// keyspace.
+	case b.rank == noRank:
 		return other
-	case b.home != other.home && b.home != defaultKeyspace:
-		// Equal ranks with different homes: the clients have to name a keyspace.
-		b.home = ""
+	case b.rank < other.rank:
+		return b
+	case other.rank < b.rank:
+		return other
+	}
+
+	// The ranks are equal.
+	if other.home == defaultKeyspace {
+		return other
+	}
+	if b.home != other.home && b.home != defaultKeyspace {
+		b.home = "" // the clients have to name a keyspace
 	}
 	return b
 }

@@ -89,17 +89,40 @@ type Mirror struct {
 // newest of them first. So a certificate that has just leaked does not wait behind those of all
 // past tenants.
 func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
-	appliesHere := func(r catalog.Revocation) bool {
-		return r.Kind != catalog.RevokedKeyspace || m.Copies(r.Name)
-	}
 	local := Revocations(v.Revocations())
-	toCopy := map[string]catalog.Revocation{}
-	var ended []catalog.Revocation
-	// Sort the differences into revocations to copy and revocations to end. Restricts means that
-	// the source revokes more than this cluster, and Widens that it lacks a revocation.
+	toCopy, ended := m.compareRevocations(local)
+
+	newestFirst := func(a, b catalog.Revocation) int {
+		return cmp.Or(cmp.Compare(b.At, a.At), cmp.Compare(a.Name, b.Name))
+	}
+	for _, r := range slices.SortedFunc(maps.Values(toCopy), newestFirst) {
+		changes = append(changes, catalog.Revoke{Revocation: r})
+	}
+
+	changes = append(changes, m.reserveNames(v, local, toCopy)...)
+	changes = append(changes, m.copyBindings(v)...)
+
+	// End the revocations that came from the source, and that the source has ended. BeforeUnrevoke
+	// keeps a deleted keyspace's name reserved.
+	for _, r := range ended {
+		changes = append(changes, BeforeUnrevoke(v, r)...)
+		changes = append(changes, catalog.Unrevoke{Kind: r.Kind, Name: r.Name})
+	}
+	return changes
+}
+
+// compareRevocations returns the revocations that this cluster must copy, by their String, and
+// those that it must end.
+func (m Mirror) compareRevocations(
+	local Revocations,
+) (toCopy map[string]catalog.Revocation, ended []catalog.Revocation) {
+	toCopy = map[string]catalog.Revocation{}
 	for _, c := range slices.AppendSeq(m.adoptions(local), CompareRevocations(local, m.Revocations)) {
-		switch r := c.Revocation; {
-		case !appliesHere(r):
+		r := c.Revocation
+		if r.Kind == catalog.RevokedKeyspace && !m.Copies(r.Name) {
+			continue
+		}
+		switch {
 		case c.Effect == Restricts && r.Origin != m.Self && r.Validate() == nil:
 			// The source revokes more than this cluster, and has not got the revocation from here.
 			r.Origin = cmp.Or(r.Origin, m.Source)
@@ -109,16 +132,16 @@ func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
 			ended = append(ended, r)
 		}
 	}
+	return toCopy, ended
+}
 
-	newestFirst := func(a, b catalog.Revocation) int {
-		return cmp.Or(cmp.Compare(b.At, a.At), cmp.Compare(a.Name, b.Name))
-	}
-	for _, r := range slices.SortedFunc(maps.Values(toCopy), newestFirst) {
-		changes = append(changes, catalog.Revoke{Revocation: r})
-	}
-
-	// Record the reserved names. Records share their space with the real revocations, so at most
-	// maxEagerRecords names are recorded.
+// reserveNames returns the changes that record the names in m.Reserved. Records share their space
+// with the real revocations, so at most maxEagerRecords names are recorded.
+func (m Mirror) reserveNames(
+	v *catalog.View,
+	local Revocations,
+	toCopy map[string]catalog.Revocation,
+) (changes []catalog.Change) {
 	room := maxEagerRecords - len(records(v, deletedPrefix))
 	for _, name := range m.Reserved {
 		if _, revoked := local.Find(catalog.RevokedKeyspace, name); revoked || room <= 0 {
@@ -139,20 +162,16 @@ func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
 			changes = append(changes, store(v, deletedKey(name), b)...)
 		}
 	}
+	return changes
+}
 
-	// Copy the bindings.
+// copyBindings returns the changes that store those of the source's bindings that differ here.
+func (m Mirror) copyBindings(v *catalog.View) (changes []catalog.Change) {
 	for _, want := range m.Bindings {
 		if b, found := Find(v, want.CA); !found || b.home != want.Home || b.rank != want.Rank {
 			b.home, b.rank = want.Home, want.Rank
 			changes = append(changes, store(v, caPrefix+string(want.CA), b)...)
 		}
-	}
-
-	// End the revocations that came from the source, and that the source has ended. BeforeUnrevoke
-	// keeps a deleted keyspace's name reserved.
-	for _, r := range ended {
-		changes = append(changes, BeforeUnrevoke(v, r)...)
-		changes = append(changes, catalog.Unrevoke{Kind: r.Kind, Name: r.Name})
 	}
 	return changes
 }

@@ -71,7 +71,7 @@ func effectiveBinding(v *catalog.View, ca *x509.Certificate) (b Binding, trustin
 // trusts it becomes its home.
 func IsBound(v *catalog.View, ca *x509.Certificate) bool {
 	b, _ := effectiveBinding(v, ca)
-	return b.rank != 0
+	return b.rank != noRank
 }
 
 // IsHome reports whether a keyspace that trusts a CA is certain to be its home, whichever other
@@ -149,7 +149,7 @@ func BeforeTrust(v *catalog.View, keyspace string, ca *x509.Certificate) []catal
 	switch {
 	case b.LeadsTo(keyspace):
 		return nil
-	case b.rank != 0:
+	case b.rank != noRank:
 		// The CA has another home. If that binding is inherited, store it, because it could change
 		// once this keyspace trusts the CA too.
 		return storeInherited(v, ca)
@@ -278,21 +278,22 @@ func Warnings(v *catalog.View, keyspace string, ca *x509.Certificate, move bool)
 
 	// A CA without a binding is about to get one. If its issuer has a binding, that one is older
 	// and so outranks the new one. Warn according to the issuer's binding then.
-	if parent, found := Find(v, IssuerOf(ca)); found && b.rank == 0 {
+	if parent, found := Find(v, IssuerOf(ca)); found && b.rank == noRank {
 		b = parent
 	}
 
-	switch {
-	// No clients are bound to another keyspace, so there is nothing to warn of.
-	case b.rank == 0 || b.LeadsTo(keyspace):
-	case move && b.home != "":
-		warn("%s that name no keyspace were bound to %s, and then read and write %s", clients, b.home, keyspace)
-	case move:
-		warn("%s that name no keyspace were refused, and then read and write %s", clients, keyspace)
-	case isNew && b.home != "":
-		warn("%s that name no keyspace stay bound to %s: --move-clients binds them to %s", clients, b.home, keyspace)
-	case isNew:
-		warn("%s that name no keyspace stay refused: --move-clients binds them to %s", clients, keyspace)
+	// If no clients are bound to another keyspace, there is nothing more to warn of.
+	if b.rank == noRank || b.LeadsTo(keyspace) {
+		return all
+	}
+	state := "refused"
+	if b.HasHome() {
+		state = "bound to " + b.home
+	}
+	if move {
+		warn("%s that name no keyspace were %s, and then read and write %s", clients, state, keyspace)
+	} else if isNew {
+		warn("%s that name no keyspace stay %s: --move-clients binds them to %s", clients, state, keyspace)
 	}
 	return all
 }

@@ -58,15 +58,21 @@ func (q *waitQueue) enter(ctx context.Context, b bound, weight int64) error {
 		}
 	case <-ctx.Done():
 	}
+	q.giveUp(b, element, began)
+	return ctx.Err()
+}
 
-	// The caller has given up. If it was next in line, serve the newest callers for a while.
+// giveUp withdraws a caller that has waited since began, in the given element of q.waiting. If the
+// caller was next in line, the queue serves the newest callers for a while.
+func (q *waitQueue) giveUp(b bound, element *list.Element, began time.Time) {
+	w := element.Value.(*waiter)
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	// The caller may have been admitted at the same moment. Then it gives its weight back.
 	wasNext := true
 	select {
 	case <-w.admitted:
-		q.running -= weight
+		q.running -= w.weight
 	default:
 		wasNext = element == q.waiting.Front()
 		q.waiting.Remove(element)
@@ -76,7 +82,6 @@ func (q *waitQueue) enter(ctx context.Context, b bound, weight int64) error {
 		q.newestUntil = until
 	}
 	q.admit(b)
-	return ctx.Err()
 }
 
 // enterNow admits a request if it fits and nobody waits. The caller holds mu.

@@ -82,20 +82,8 @@ func (t *tenant) checkKeys(ctx context.Context, checked *atomic.Int64) error {
 	}
 	err := pages(ctx, t.readAnywhere, all, func(page *pb.RangeResponse) error {
 		for _, kv := range page.Kvs {
-			// A key ends in its number, by which its last acknowledged write is found. If the key
-			// is not one of the load's, want stays zero. A revision above want's is wrong, unless
-			// the key is uncertain, in which case a failed write may have made that revision.
-			var want version
-			number := kv.Key[bytes.LastIndexByte(kv.Key, '/')+1:]
-			n, err := strconv.ParseUint(string(number), 10, 31)
-			if err == nil {
-				want = t.lastAcknowledged(int(n))
-			}
-			if kv.ModRevision > want.revision && !want.uncertain {
-				return t.wrongAnswer("%s has revision %d, which this load did not write or has deleted",
-					kv.Key, kv.ModRevision)
-			}
-			if err := t.checkNotBefore(kv, want); err != nil {
+			want := t.lastAcknowledgedOf(kv.Key)
+			if err := t.checkStored(kv, want); err != nil {
 				return err
 			}
 			if want.revision != 0 {
@@ -109,6 +97,27 @@ func (t *tenant) checkKeys(ctx context.Context, checked *atomic.Int64) error {
 		return t.wrongAnswer("keys are missing: %d", missing)
 	}
 	return err
+}
+
+// lastAcknowledgedOf returns the last acknowledged write of a key, which ends in its number. It
+// returns the zero version if the key is not one of the load's.
+func (t *tenant) lastAcknowledgedOf(key []byte) version {
+	number := key[bytes.LastIndexByte(key, '/')+1:]
+	n, err := strconv.ParseUint(string(number), 10, 31)
+	if err != nil {
+		return version{}
+	}
+	return t.lastAcknowledged(int(n))
+}
+
+// checkStored returns an error unless kv holds the acknowledged write. If the key is uncertain, kv
+// may also hold a later write, which has seemed to fail.
+func (t *tenant) checkStored(kv *mvccpb.KeyValue, acknowledged version) error {
+	if kv.ModRevision > acknowledged.revision && !acknowledged.uncertain {
+		return t.wrongAnswer("%s has revision %d, which this load did not write or has deleted",
+			kv.Key, kv.ModRevision)
+	}
+	return t.checkNotBefore(kv, acknowledged)
 }
 
 // readAnywhere is like read, but tries several of the tenant's connections. The keys are most worth

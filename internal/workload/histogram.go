@@ -35,10 +35,25 @@ type histogram struct {
 }
 
 func (h *histogram) add(d time.Duration) {
+	syncutil.StoreMax(&h.longest, int64(d))
+	h.buckets[bucketOf(d)].Add(1)
+}
+
+// bucketOf returns the index of the bucket that counts d.
+func bucketOf(d time.Duration) int {
 	micros := min(max(d.Microseconds(), 0), 1<<rangeBits-1)
 	shift := max(bits.Len64(uint64(micros))-stepBits-1, 0)
-	syncutil.StoreMax(&h.longest, int64(d))
-	h.buckets[shift<<stepBits+int(micros>>shift)].Add(1)
+	leadingBits := int(micros >> shift)
+	return shift<<stepBits + leadingBits
+}
+
+// bucketEnd returns the longest duration, in whole microseconds, that a bucket counts. For example,
+// bucket 506 has the shift 2 and the leading bits 250, so it ends at 251*4-1 = 1,003 µs.
+func bucketEnd(index int) time.Duration {
+	shift := max(index>>stepBits-1, 0)
+	leadingBits := int64(index - shift<<stepBits)
+	nextBucketBegins := (leadingBits + 1) << shift
+	return time.Duration(nextBucketBegins-1) * time.Microsecond
 }
 
 func (h *histogram) latency() Latency {
@@ -61,12 +76,7 @@ func (h *histogram) atRank(rank int64) time.Duration {
 	for i := range h.buckets {
 		rank -= h.buckets[i].Load()
 		if rank < 0 {
-			// Undo the computation of add: recover the shift and the leading bits from the index.
-			// The bucket ends just before the next value of those bits. Bucket 506 has the shift 2
-			// and the bits 250, so it ends at 251*4-1 = 1,003 µs.
-			shift := max(i>>stepBits-1, 0)
-			micros := time.Duration(i-shift<<stepBits+1)<<shift - 1
-			return min(micros*time.Microsecond, time.Duration(h.longest.Load()))
+			return min(bucketEnd(i), time.Duration(h.longest.Load()))
 		}
 	}
 	return 0

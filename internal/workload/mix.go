@@ -135,28 +135,39 @@ func (m Mix) Validate() error {
 	}
 
 	for _, r := range m.Requests {
-		switch {
-		case r.Kind >= kinds:
-			errs = append(errs, fmt.Errorf("there is no request of kind %d", r.Kind))
-		case !(r.Rate >= minRate && r.Rate <= maxRate) || r.Bytes < 0 || r.Page < 0 || r.TTL < 0:
-			errs = append(
-				errs,
-				fmt.Errorf("a number is out of range in {Kind:%v Rate:%v Bytes:%d Page:%d KeysOnly:%t TTL:%v}",
-					r.Kind, r.Rate, r.Bytes, r.Page, r.KeysOnly, r.TTL),
-			)
-		case m.Keys == 0 && (r.Kind == Put || r.Kind == Get || r.Kind == Update):
-			errs = append(errs, fmt.Errorf("%s needs stored keys", r.Kind))
-		case m.Watches == 0 && r.Kind == Progress:
-			errs = append(errs, fmt.Errorf("%s needs a watch", r.Kind))
-		case m.Leases < 1 && r.Kind == KeepAlive:
-			errs = append(errs, fmt.Errorf("%s needs a lease", r.Kind))
-		case r.Do == nil && r.Kind == Custom:
-			errs = append(errs, fmt.Errorf("%s needs a function", r.Kind))
-		case r.Span > 1 && (r.Span > m.Keys || cmp.Or(m.Resources, m.Watches) > 1):
-			errs = append(errs, fmt.Errorf("a span of %d needs that many keys in a single resource", r.Span))
-		}
+		errs = append(errs, m.validateRequest(r))
 	}
 	return errors.Join(errs...)
+}
+
+// validateRequest returns the first mistake in one request of the mix, or nil.
+func (m Mix) validateRequest(r Request) error {
+	if r.Kind >= kinds {
+		return fmt.Errorf("there is no request of kind %d", r.Kind)
+	}
+	rateInRange := r.Rate >= minRate && r.Rate <= maxRate // false for NaN too
+	if !rateInRange || r.Bytes < 0 || r.Page < 0 || r.TTL < 0 {
+		return fmt.Errorf("a number is out of range in {Kind:%v Rate:%v Bytes:%d Page:%d KeysOnly:%t TTL:%v}",
+			r.Kind, r.Rate, r.Bytes, r.Page, r.KeysOnly, r.TTL)
+	}
+
+	usesStoredKeys := r.Kind == Put || r.Kind == Get || r.Kind == Update
+	switch {
+	case usesStoredKeys && m.Keys == 0:
+		return fmt.Errorf("%s needs stored keys", r.Kind)
+	case r.Kind == Progress && m.Watches == 0:
+		return fmt.Errorf("%s needs a watch", r.Kind)
+	case r.Kind == KeepAlive && m.Leases < 1:
+		return fmt.Errorf("%s needs a lease", r.Kind)
+	case r.Kind == Custom && r.Do == nil:
+		return fmt.Errorf("%s needs a function", r.Kind)
+	}
+
+	severalResources := cmp.Or(m.Resources, m.Watches) > 1
+	if r.Span > 1 && (r.Span > m.Keys || severalResources) {
+		return fmt.Errorf("a span of %d needs that many keys in a single resource", r.Span)
+	}
+	return nil
 }
 
 // pick chooses a request with a probability in proportion to its rate. x must be a random number

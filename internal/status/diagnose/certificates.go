@@ -77,6 +77,8 @@ type closedUse struct {
 	shared    bool
 }
 
+func (u *closedUse) renewed() bool { return !u.renewedAt.IsZero() }
+
 // Closed records a connection that has ended.
 func (c *Certificates) Closed(u Use) {
 	u.makePrintable()
@@ -91,13 +93,17 @@ func (c *Certificates) Closed(u Use) {
 	for _, old := range c.closed[u.Keyspace] {
 		if old.Serial == u.Serial && old.Host == u.Host && old.Ends.Equal(u.Ends) {
 			old.lastSeen = time.Now()
-			if !old.renewedAt.IsZero() && u.Connected.After(old.renewedAt) {
+			if old.renewed() && u.Connected.After(old.renewedAt) {
 				old.shared = true
 			}
 			return
 		}
 	}
+	c.remember(u)
+}
 
+// remember adds a certificate to the remembered ones, if there is room. The caller holds c.mu.
+func (c *Certificates) remember(u Use) {
 	// The number of remembered certificates is limited for the node, and for each keyspace.
 	nodeLimit, keyspaceLimit := maxClosed, maxClosedPerKeyspace
 	// A certificate that is not overdue is only remembered while less than half of the space is
@@ -125,7 +131,8 @@ func (c *Certificates) Refused(serial, host string) {
 	for _, list := range c.closed {
 		for _, old := range list {
 			if old.Serial == serial && old.Host == host && time.Until(old.Ends) <= 0 {
-				old.lastSeen, old.shared = time.Now(), !old.renewedAt.IsZero()
+				old.lastSeen = time.Now()
+				old.shared = old.renewed()
 			}
 		}
 	}
@@ -152,7 +159,7 @@ func (c *Certificates) Expiring(open []Use) (list []Certificate) {
 	for keyspace := range c.closed {
 		c.expire(keyspace)
 		for _, old := range c.closed[keyspace] {
-			if old.renewedAt.IsZero() || old.shared {
+			if !old.renewed() || old.shared {
 				list = append(list, old.certificate(0))
 			}
 		}
@@ -164,7 +171,7 @@ func (c *Certificates) Expiring(open []Use) (list []Certificate) {
 // and host, expires later, and has connected later.
 func (c *Certificates) recordRenewal(u *Use) {
 	for _, old := range c.closed[u.Keyspace] {
-		if old.renewedAt.IsZero() &&
+		if !old.renewed() &&
 			old.Name == u.Name &&
 			old.Host == u.Host &&
 			u.Ends.After(old.Ends) &&

@@ -120,6 +120,13 @@ func (c *Client) merge(node wire.NodeID, part *Client) {
 
 // trim sorts the lists of r and cuts them to their limits.
 func (r *Report) trim() {
+	r.trimClients()
+	r.trimSlow()
+	r.trimCertificates()
+}
+
+// trimClients keeps at most shownClients clients, the busiest first, each with its costliest reads.
+func (r *Report) trimClients() {
 	byLoad := func(a, b Client) int { return cmp.Compare(b.load(), a.load()) }
 	if len(r.Clients) > shownClients {
 		// Choose the clients to keep. The first shownListers places go to the clients with the most
@@ -143,7 +150,10 @@ func (r *Report) trim() {
 		})
 		c.Reads = c.Reads[:min(len(c.Reads), shownReads)]
 	}
+}
 
+// trimSlow keeps at most maxSlow slow requests, the newest first.
+func (r *Report) trimSlow() {
 	newestFirst := func(a, b SlowRequest) int { return cmp.Compare(b.UnixMS, a.UnixMS) }
 	if len(r.Slow) > maxSlow {
 		// The first keptSlowest places go to the slowest requests. The second sort gives the
@@ -155,7 +165,6 @@ func (r *Report) trim() {
 		r.Slow = r.Slow[:maxSlow]
 	}
 	slices.SortStableFunc(r.Slow, newestFirst)
-	r.trimCertificates()
 }
 
 // trimCertificates merges duplicates, and keeps at most shownCertificates certificates. Those whose

@@ -86,19 +86,23 @@ func (t *Table) findOrAddSlow(key slowKey) *slowRecord {
 		if n == 0 {
 			return nil
 		}
-		slowest := slices.Clone(all.slow)
-		slices.SortFunc(slowest, func(a, b *slowRecord) int {
-			return cmp.Compare(b.TookUS, a.TookUS)
-		})
-		// all.slow has the oldest first. At most n-1 records are protected, so one is always found.
-		oldest := slices.IndexFunc(all.slow, func(s *slowRecord) bool {
-			return !slices.Contains(slowest[:min(keptSlowest, n-1)], s)
-		})
-		all.slow = slices.Delete(all.slow, oldest, oldest+1)
+		all.dropOldestSlow()
 	}
 	s := &slowRecord{slowKey: key}
 	all.slow = append(all.slow, s)
 	return s
+}
+
+// dropOldestSlow drops the oldest slow request that is not among the keptSlowest slowest. The list
+// must not be empty.
+func (all *records) dropOldestSlow() {
+	slowestFirst := slices.Clone(all.slow)
+	slices.SortFunc(slowestFirst, func(a, b *slowRecord) int { return cmp.Compare(b.TookUS, a.TookUS) })
+	// At least one record stays unprotected, so that one is always found.
+	protected := slowestFirst[:min(keptSlowest, len(all.slow)-1)]
+	// all.slow has the oldest first.
+	oldest := slices.IndexFunc(all.slow, func(s *slowRecord) bool { return !slices.Contains(protected, s) })
+	all.slow = slices.Delete(all.slow, oldest, oldest+1)
 }
 
 func describe(r *Request, timing *Timing, failure string) SlowRequest {
@@ -169,7 +173,8 @@ func (l *logLimit) allow(node *rate.Limiter, now time.Time, took time.Duration) 
 	// below zero.
 	mayBorrow := took > 4*l.lastTook && tokens > -keyspaceLogBurst
 	withinOwn := tokens >= 1 || mayBorrow
-	if !withinOwn || (!quiet && node.Tokens() < nodeLogBurst/2) || !node.Allow() {
+	mayAskNode := withinOwn && (quiet || node.Tokens() >= nodeLogBurst/2)
+	if !mayAskNode || !node.Allow() {
 		l.skipped++
 		return 0, false
 	}

@@ -50,14 +50,24 @@ var phaseNames = [phases]string{"admission", "receiving", "quorum", "apply", "ex
 // was not started.
 type Stopwatch struct {
 	began time.Time
-	// current has the phase in its lowest phaseBits, and above them the time from began to the
-	// start of that phase.
+	// current holds the phaseStart of the present phase.
 	current atomic.Int64
 	spent   [phases]atomic.Int64
 	// appliedBefore is the reading of the replica's ApplyClock at the first AwaitQuorum, plus one
 	// so that 0 means "not yet".
 	appliedBefore atomic.Int64
 }
+
+// phaseStart packs a phase and the time of its start into one word, so that both can be swapped
+// atomically. The lowest phaseBits have the phase, and the other bits the time since Start.
+type phaseStart int64
+
+func newPhaseStart(p Phase, elapsed time.Duration) phaseStart {
+	return phaseStart(elapsed)<<phaseBits | phaseStart(p)
+}
+
+func (w phaseStart) phase() Phase           { return Phase(w & (1<<phaseBits - 1)) }
+func (w phaseStart) elapsed() time.Duration { return time.Duration(w >> phaseBits) }
 
 // Start begins the phase Admission.
 func (s *Stopwatch) Start() { s.began = time.Now() }
@@ -75,11 +85,9 @@ func (s *Stopwatch) Enter(p Phase) (was Phase) {
 
 // enterAt is Enter at the time elapsed since Start.
 func (s *Stopwatch) enterAt(p Phase, elapsed time.Duration) (was Phase) {
-	// Swap in the new phase and its start as one word. Then unpack the old word, and add the time
-	// since its start to its phase.
-	old := s.current.Swap(int64(elapsed)<<phaseBits | int64(p))
-	was = Phase(old & (1<<phaseBits - 1))
-	s.spent[was].Add(int64(elapsed) - old>>phaseBits)
+	ended := phaseStart(s.current.Swap(int64(newPhaseStart(p, elapsed))))
+	was = ended.phase()
+	s.spent[was].Add(int64(elapsed - ended.elapsed()))
 	return was
 }
 
@@ -105,7 +113,9 @@ func (s *Stopwatch) Timing(replica *ApplyClock) (t Timing) {
 	// no more than Quorum has. appliedBefore is stored with 1 added, so 1 is added to the present
 	// reading too.
 	if before := s.appliedBefore.Load(); before != 0 {
-		t[Apply] = max(0, min(t[Quorum], time.Duration(1+replica.at(s.began.Add(elapsed))-before)))
+		after := 1 + replica.at(s.began.Add(elapsed))
+		applying := time.Duration(after - before)
+		t[Apply] = max(0, min(t[Quorum], applying))
 		t[Quorum] -= t[Apply]
 	}
 	return t

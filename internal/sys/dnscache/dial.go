@@ -46,18 +46,12 @@ func Dial[C any](ctx context.Context, cache *Cache, local net.Addr, addr string,
 	lookup := cache.startLookUp(local, addr)
 	lookup.wait(ctx, cache.Patience)
 	addrs, fromDNS := cache.candidates(addr)
-	// hasMoved reports whether the name servers' latest answer has an address that is not in addrs.
-	hasMoved := func() bool {
-		latest, latestFromDNS := cache.candidates(addr)
-		return slices.ContainsFunc(latest[:latestFromDNS], func(a *net.UDPAddr) bool {
-			return !contains(addrs, a)
-		})
-	}
+
 	// Dial addrs, but stop as soon as the look-up brings a new address.
 	early, cancel := context.WithCancel(ctx)
 	var watching sync.WaitGroup
 	watching.Go(func() {
-		if lookup.wait(early, lookUpTimeout) && hasMoved() {
+		if lookup.wait(early, lookUpTimeout) && cache.hasMoved(addr, addrs) {
 			cancel()
 		}
 	})
@@ -66,14 +60,14 @@ func Dial[C any](ctx context.Context, cache *Cache, local net.Addr, addr string,
 	watching.Wait()
 	// Return if the dial has succeeded. Also return if the peer itself has answered with an error,
 	// such as a refusal, unless the name has moved and another host may accept.
-	if err == nil || (answered(err) && !hasMoved()) {
+	if err == nil || (answered(err) && !cache.hasMoved(addr, addrs)) {
 		return c, err
 	}
 
 	// The dial has failed. Wait for the look-up, and dial again if it has a new address.
 	ended := lookup.wait(ctx, lookUpTimeout)
 	switch {
-	case hasMoved():
+	case cache.hasMoved(addr, addrs):
 		addrs, fromDNS = cache.candidates(addr)
 		return raceKnown(ctx, addrs, fromDNS, dial, discard)
 	case fromDNS > 0:
@@ -83,6 +77,15 @@ func Dial[C any](ctx context.Context, cache *Cache, local net.Addr, addr string,
 		return c, cmp.Or(lookup.err, err)
 	}
 	return c, fmt.Errorf("look up %s: %w", addr, cmp.Or(ctx.Err(), context.DeadlineExceeded))
+}
+
+// hasMoved reports whether the name servers' latest answer for name has an address that is not
+// among those that were dialled.
+func (cache *Cache) hasMoved(name string, dialled []*net.UDPAddr) bool {
+	latest, fromDNS := cache.candidates(name)
+	return slices.ContainsFunc(latest[:fromDNS], func(a *net.UDPAddr) bool {
+		return !contains(dialled, a)
+	})
 }
 
 // raceKnown calls Race for addrs, which may be empty. The first fromDNS addresses are from the name

@@ -86,40 +86,49 @@ func Race[C any](
 	defer cancel()
 	conns := make([]C, len(addrs))
 	errs := make([]error, len(addrs))
-	ended := make(chan int)
-	winner, begun := -1, 0
-	// Each turn starts the next attempt, if one is needed, and then waits until an attempt ends or
-	// gap has passed. The loop goes on while an attempt is running, or while none has won and
-	// addresses remain. begun and done count attempts.
-	for done := 0; done < begun || (winner < 0 && begun < len(addrs)); {
-		var next <-chan time.Time
-		if i := begun; winner < 0 && i < len(addrs) {
+	ended := make(chan int) // gets the position of each attempt that ends
+
+	var winner C
+	var won bool
+	var begun, running int
+	needsAttempt := func() bool { return !won && begun < len(addrs) }
+	// Each turn begins the next attempt, if one is needed, and then waits until an attempt ends or
+	// gap has passed.
+	for running > 0 || needsAttempt() {
+		var gapPassed <-chan time.Time
+		if needsAttempt() {
+			i := begun
 			go func() {
 				conns[i], errs[i] = dial(ctx, addrs[i])
 				ended <- i
 			}()
 			begun++
-			next = time.After(gap)
+			running++
+			gapPassed = time.After(gap)
 		}
 
 		select {
-		case <-next:
+		case <-gapPassed:
 		case i := <-ended:
-			done++
-			if errs[i] == nil && winner >= 0 {
-				discard(conns[i])
-			} else if errs[i] == nil {
-				winner = i
-				cancel()
+			running--
+			if errs[i] != nil {
+				continue
 			}
+			if won {
+				discard(conns[i])
+				continue
+			}
+			winner, won = conns[i], true
+			cancel()
 		}
 	}
-
-	// If all have failed, return the first error that came from a peer, or else the first error.
-	if winner < 0 {
-		winner = max(0, slices.IndexFunc(errs, answered))
+	if won {
+		return winner, nil
 	}
-	return conns[winner], errs[winner]
+
+	// All have failed. Return the first error that came from a peer, or else the first error.
+	reported := max(0, slices.IndexFunc(errs, answered))
+	return conns[reported], errs[reported]
 }
 
 // answered reports whether err came from the peer. It assumes so unless err is a timeout or an

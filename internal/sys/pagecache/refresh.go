@@ -44,19 +44,8 @@ func RefreshFile(
 	cached := make([]byte, min(size, chunkBytes))
 	for at := int64(0); at < size; at += chunkBytes {
 		n := int(min(size-at, chunkBytes))
-		// Compare without excluding the writers first. A concurrent write can look like a
-		// difference, so Refresh compares again with the writers kept out.
-		differs, err := r.differs(cached[:n], at)
-		if differs {
-			release := func() {}
-			if exclude != nil {
-				release = exclude()
-			}
-			differs, err = r.Refresh(at, n)
-			release()
-		}
-
-		rewritten = rewritten || differs
+		chunkRewritten, err := r.refreshChunk(cached[:n], at, exclude)
+		rewritten = rewritten || chunkRewritten
 		if err == nil {
 			err = wait(n)
 		}
@@ -65,6 +54,26 @@ func RefreshFile(
 		}
 	}
 	return rewritten, nil
+}
+
+// refreshChunk refreshes one chunk for RefreshFile. buffer has the size of the chunk.
+func (r *UncachedReader) refreshChunk(
+	buffer []byte,
+	offset int64,
+	exclude func() (release func()),
+) (rewritten bool, err error) {
+	// Compare without excluding the writers first. A concurrent write can look like a difference,
+	// so Refresh compares again with the writers kept out.
+	if differs, err := r.differs(buffer, offset); !differs {
+		return false, err
+	}
+	if exclude == nil {
+		return r.Refresh(offset, len(buffer))
+	}
+	release := exclude()
+	rewritten, err = r.Refresh(offset, len(buffer))
+	release()
+	return rewritten, err
 }
 
 // Refresh compares n bytes on the disk with the page cache. Where they differ, or the disk cannot

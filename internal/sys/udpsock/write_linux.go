@@ -35,21 +35,31 @@ func (c *Conn) WriteMsgUDP(b, oob []byte, to *net.UDPAddr) (n, oobn int, err err
 	w := writes.Get().(*write)
 	defer writes.Put(w)
 	w.header = header(&w.to, &w.buffer, b, oob)
-	for err = c.encode(&w.to, to); err == nil; {
+	if err := c.encode(&w.to, to); err != nil {
+		return 0, 0, c.failure("write", to, err)
+	}
+	if err := c.sendUntilDeadline(w); err != nil {
+		return 0, 0, c.failure("write", to, err)
+	}
+	return len(b), len(oob), nil
+}
+
+// sendUntilDeadline repeats w while the send buffer is full or the call is interrupted.
+func (c *Conn) sendUntilDeadline(w *write) error {
+	for {
 		if t := c.writeDeadline.Load(); t != nil && !t.IsZero() && time.Until(*t) <= 0 {
-			return 0, 0, c.failure("write", to, os.ErrDeadlineExceeded)
+			return os.ErrDeadlineExceeded
 		}
-		err = c.socket.raw.Control(w.try)
-		switch {
-		case err != nil, w.errno == unix.EAGAIN, w.errno == unix.EINTR:
-		// The loop ends on err, and otherwise tries again.
-		case w.errno == 0:
-			return len(b), len(oob), nil
-		default:
-			err = os.NewSyscallError("sendmsg", w.errno)
+		if err := c.socket.raw.Control(w.try); err != nil {
+			return err
+		}
+		if w.errno == 0 {
+			return nil
+		}
+		if w.errno != unix.EAGAIN && w.errno != unix.EINTR {
+			return os.NewSyscallError("sendmsg", w.errno)
 		}
 	}
-	return 0, 0, c.failure("write", to, err)
 }
 
 // send tries once to send the datagram. If the send buffer is full, it waits briefly for space, in

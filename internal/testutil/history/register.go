@@ -132,51 +132,74 @@ func Check(ops []Op, timeout time.Duration) (r Result) {
 // Nothing else can depend on such a put, since a client's condition only names a revision that the
 // client has read or written.
 func resolve(ops []Op) (resolved []porcupine.Operation, _ error) {
-	firstRead := map[string]Op{}     // for each value, the read of it that ended first
-	known := map[int64]bool{0: true} // the revisions in successful answers
-	uncertain := false               // whether some write may or may not have happened
+	seen := gatherEvidence(ops)
 	for _, op := range ops {
-		uncertain = uncertain || (op.Outcome == Unknown && op.Revision == 0)
+		_, wasRead := seen.firstRead[op.Value]
+		if wasRead && (op.Outcome == Refused || op.Conflict) {
+			return nil, fmt.Errorf("%w: %q was read", ErrRefusedApplied, op.Value)
+		}
+		if settled, keep := seen.settle(op); keep {
+			resolved = append(resolved, porcupine.Operation{
+				ClientId: settled.Client,
+				Input:    settled,
+				Call:     int64(settled.Begin),
+				Return:   int64(settled.End),
+			})
+		}
+	}
+	return resolved, nil
+}
+
+// evidence is what the operations on one key show about each other's outcomes.
+type evidence struct {
+	firstRead map[string]Op  // for each value, the read of it that ended first
+	revisions map[int64]bool // 0, and the revisions in successful answers
+	uncertain bool           // whether some write may or may not have happened
+}
+
+func gatherEvidence(ops []Op) evidence {
+	e := evidence{firstRead: map[string]Op{}, revisions: map[int64]bool{0: true}}
+	for _, op := range ops {
+		if op.Outcome == Unknown && op.Revision == 0 {
+			e.uncertain = true
+		}
 		if op.Outcome != OK || op.Conflict {
 			continue
 		}
-		known[op.Revision] = true
-		if first, ok := firstRead[op.Found]; op.Kind == Get && op.Found != "" && (!ok || op.End < first.End) {
-			firstRead[op.Found] = op
-		}
-	}
-
-	for _, op := range ops {
-		// wasRead says that some read has returned the value that op writes.
-		read, wasRead := firstRead[op.Value]
-		switch {
-		case wasRead && (op.Outcome == Refused || op.Conflict):
-			return nil, fmt.Errorf("%w: %q was read", ErrRefusedApplied, op.Value)
-		case op.Conflict && uncertain && !known[op.Revision]:
-			// The conflict may be with a write that is left out, so leave it out too.
-			continue
-		case op.Conflict, op.Outcome == OK:
-			// The answer is known, so the operation stays as it is.
-		case op.Outcome == Unknown && op.Revision != 0:
-			// The write was applied, at some time after it began.
-			op.End = math.MaxInt64
-		case op.Outcome == Unknown && wasRead:
-			// A read has shown the put, so it was applied at that revision, before the read ended.
-			op.Revision = read.Revision
-			op.End = max(read.End, op.Begin)
-		default:
-			// Leave out a refused operation, and an unknown write that no read has seen.
+		e.revisions[op.Revision] = true
+		if op.Kind != Get || op.Found == "" {
 			continue
 		}
-
-		resolved = append(resolved, porcupine.Operation{
-			ClientId: op.Client,
-			Input:    op,
-			Call:     int64(op.Begin),
-			Return:   int64(op.End),
-		})
+		if first, found := e.firstRead[op.Found]; !found || op.End < first.End {
+			e.firstRead[op.Found] = op
+		}
 	}
-	return resolved, nil
+	return e
+}
+
+// settle returns op as Porcupine is to see it. keep is false if op is to be left out.
+func (e evidence) settle(op Op) (settled Op, keep bool) {
+	if op.Conflict {
+		mayBeWithLeftOutWrite := e.uncertain && !e.revisions[op.Revision]
+		return op, !mayBeWithLeftOutWrite
+	}
+	if op.Outcome != Unknown {
+		return op, op.Outcome == OK
+	}
+
+	if op.Revision != 0 {
+		// The write was applied, at some time after it began.
+		op.End = math.MaxInt64
+		return op, true
+	}
+	read, wasRead := e.firstRead[op.Value]
+	if !wasRead {
+		return op, false
+	}
+	// A read has shown the put, so it was applied at that revision, before the read ended.
+	op.Revision = read.Revision
+	op.End = max(read.End, op.Begin)
+	return op, true
 }
 
 // register is the state of one key in Porcupine's model.

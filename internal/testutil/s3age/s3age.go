@@ -102,18 +102,14 @@ func listAll(r *http.Request, s3 http.Handler) (all []object, _ error) {
 func (a Age) page(stored []object, query url.Values) (p page) {
 	prefix, after := query.Get("prefix"), query.Get("continuation-token")
 	for len(stored) > 0 {
-		// Take all objects of the next keyspace's folder, or a single object that is in no
-		// such folder.
-		folder := groupFolder.FindString(stored[0].Key)
-		n := 1
-		for folder != "" && n < len(stored) && strings.HasPrefix(stored[n].Key, folder) {
-			n++
-		}
+		folder, n := nextFolder(stored)
 		objects := stored[:n:n]
 		stored = stored[n:]
-		// Add the history if the listing covers the whole folder, has not passed it yet, and shows
-		// objects rather than subfolders.
-		if folder != "" && strings.HasPrefix(folder, prefix) && folder+"~" > after && query.Get("delimiter") == "" {
+
+		coversFolder := folder != "" && strings.HasPrefix(folder, prefix)
+		passedFolder := folder+"~" <= after
+		showsObjects := query.Get("delimiter") == ""
+		if coversFolder && !passedFolder && showsObjects {
 			objects = a.withHistory(folder, objects)
 		}
 
@@ -136,6 +132,19 @@ func (a Age) page(stored []object, query url.Values) (p page) {
 		}
 	}
 	return p
+}
+
+// nextFolder returns the keyspace's folder with which stored begins, and how many objects that has.
+// If the first object is in no such folder, the result is "" and 1.
+func nextFolder(stored []object) (folder string, count int) {
+	folder = groupFolder.FindString(stored[0].Key)
+	if folder == "" {
+		return "", 1
+	}
+	for count < len(stored) && strings.HasPrefix(stored[count].Key, folder) {
+		count++
+	}
+	return folder, count
 }
 
 // withHistory adds the made-up objects of folder to objects, and sorts the result. Their numbers

@@ -149,16 +149,7 @@ func (r *Reservation) fits(n int64) bool {
 	free := b.limitWithoutReserve() - b.used - n // what would remain free outside the reserve
 	switch p := r.purpose; {
 	case p.isLongLived():
-		// Long-lived memory is counted by purpose, apart from the account's requests. It must fit
-		// under the limit of its purpose (fitsLongLived). In addition, one of these must hold:
-		//   - What the account holds for this purpose is at most smallFactor times what
-		//     remains free.
-		//   - The account holds little for this purpose, or the purpose is Operator. It may then
-		//     use the reserve.
-		own = a.usedFor[p] + n
-		mayUseReserve := p == Operator || own <= b.smallAccountLimit()
-		return a.fitsLongLived(p, n) &&
-			(own <= smallFactor*free || (mayUseReserve && b.used+n <= b.parts(nonCallParts)))
+		return a.fitsLongLived(p, n) && a.withinShareFor(p, n)
 	case p == Call && a.usedFor[Call]+n <= b.smallAccountLimit():
 		// An account's first few calls may use the very last bytes.
 		return b.used+n <= b.limit
@@ -169,6 +160,19 @@ func (r *Reservation) fits(n int64) bool {
 		return own <= smallFactor*free
 	}
 	return own <= free
+}
+
+// withinShareFor reports whether the account's share allows n more bytes for the long-lived purpose
+// p. Such memory is counted by purpose, apart from the account's requests.
+func (a *Account) withinShareFor(p Purpose, n int64) bool {
+	b := a.budget
+	own := a.usedFor[p] + n
+	free := b.limitWithoutReserve() - b.used - n
+	if own <= smallFactor*free {
+		return true
+	}
+	mayUseReserve := p == Operator || own <= b.smallAccountLimit()
+	return mayUseReserve && b.used+n <= b.parts(nonCallParts)
 }
 
 // mayOverdraw reports whether the account may take n bytes beyond its share. All that it would then
@@ -234,24 +238,30 @@ func (b *Budget) grant() {
 	if len(b.waiting) == 0 {
 		return
 	}
-	b.waiting = slices.DeleteFunc(b.waiting, func(w *waiter) bool {
-		a := w.reservation.account
-		if w.reservation.markUsedIfOpen() {
-			// Large reservations of one account are served in order.
-			mustWaitInLine := w.large && a.largeWaiterStuck
-			w.granted = !mustWaitInLine && w.reservation.fits(w.bytes)
-			if !w.granted {
-				a.largeWaiterStuck = a.largeWaiterStuck || w.large
-				return false
-			}
-			w.reservation.add(w.bytes)
-		}
-		w.leave()
-		return true
-	})
+	b.waiting = slices.DeleteFunc(b.waiting, (*waiter).tryToServe)
 	for _, w := range b.waiting {
 		w.reservation.account.largeWaiterStuck = false
 	}
+}
+
+// tryToServe grants w its bytes if they fit, and reports whether w has left the line.
+func (w *waiter) tryToServe() (left bool) {
+	r, a := w.reservation, w.reservation.account
+	if !r.markUsedIfOpen() {
+		w.leave()
+		return true
+	}
+
+	// Large reservations of one account are served in order.
+	mustWaitInLine := w.large && a.largeWaiterStuck
+	w.granted = !mustWaitInLine && r.fits(w.bytes)
+	if !w.granted {
+		a.largeWaiterStuck = a.largeWaiterStuck || w.large
+		return false
+	}
+	r.add(w.bytes)
+	w.leave()
+	return true
 }
 
 // leave wakes the waiting call, and takes w out of its account's count of large waiters.

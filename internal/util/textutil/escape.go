@@ -57,7 +57,13 @@ func isSpelling(r, previous rune) bool {
 	const nonJoiner, joiner, emojiStyle = '\u200c', '\u200d', '\ufe0f'
 	emoji := previous > unicode.MaxLatin1 && unicode.IsSymbol(previous)
 	joining := '\u0600' <= previous && previous <= '\u0dff' // from Arabic to Sinhala
-	return (r == emojiStyle && emoji) ||
-		(r == nonJoiner && joining) ||
-		(r == joiner && (joining || emoji || previous == emojiStyle))
+	switch r {
+	case emojiStyle:
+		return emoji
+	case nonJoiner:
+		return joining
+	case joiner:
+		return joining || emoji || previous == emojiStyle
+	}
+	return false
 }

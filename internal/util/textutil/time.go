@@ -46,8 +46,13 @@ func ParseTime(text string, now time.Time) (time.Time, bool) {
 		nanoseconds, _ := strconv.ParseInt((m[2] + m[3] + "000000000")[:9], 10, 64)
 		return time.Unix(seconds, nanoseconds), true
 	}
+	return parseCalendarTime(text, now.Location())
+}
 
-	// Drop a zone name that follows an offset, and treat GMT as UTC. Then try every layout.
+// parseCalendarTime parses a date with an optional time and zone, by trying every layout. A time
+// without a zone is taken to be in local.
+func parseCalendarTime(text string, local *time.Location) (time.Time, bool) {
+	// Drop a zone name that follows an offset, and treat GMT as UTC.
 	text = strings.Replace(namedOffset.ReplaceAllString(text, "$1"), " GMT", " UTC", 1)
 	layouts := []string{time.DateOnly, time.UnixDate}
 	for _, layout := range zonedLayouts {
@@ -57,11 +62,15 @@ func ParseTime(text string, now time.Time) (time.Time, bool) {
 	}
 
 	for _, layout := range layouts {
-		if t, err := time.ParseInLocation(layout, text, now.Location()); err == nil {
-			// Refuse the name of any zone but UTC and now.Location(). Package time would accept it,
-			// with a made-up offset of 0.
-			return t, !strings.Contains(layout, "MST") || t.Location() == time.UTC || t.Location() == now.Location()
+		t, err := time.ParseInLocation(layout, text, local)
+		if err != nil {
+			continue
 		}
+		// Refuse the name of any zone but UTC and local. Package time would accept it, with a
+		// made-up offset of 0.
+		namesZone := strings.Contains(layout, "MST")
+		zoneIsKnown := t.Location() == time.UTC || t.Location() == local
+		return t, !namesZone || zoneIsKnown
 	}
 	return time.Time{}, false
 }

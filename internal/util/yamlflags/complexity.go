@@ -31,16 +31,8 @@ var errTooComplex = errors.New("it is too complex to read")
 func checkComplexity(text string) error {
 	indicators := 0
 	for i := range len(text) {
-		switch text[i] {
-		case ',', ':', '?', '[', '{':
+		if isIndicator(text, i) {
 			indicators++
-		case '-', '#':
-			// A dash counts only at the end of a word, so not the one in "team-a". Of a run such as
-			// "-----" or "#####", only the last character counts.
-			endsWord := i+1 == len(text) || text[i+1] <= ' ' || text[i+1] > '~'
-			if endsWord || (text[i] == '#' && text[i+1] != '#') {
-				indicators++
-			}
 		}
 	}
 	if indicators > maxIndicators {
@@ -51,4 +43,20 @@ func checkComplexity(text string) error {
 		return fmt.Errorf("%w: remove its %%TAG directives", errTooComplex)
 	}
 	return nil
+}
+
+// isIndicator reports whether text[i] may begin an entry or a comment.
+func isIndicator(text string, i int) bool {
+	isLast := i+1 == len(text)
+	switch text[i] {
+	case ',', ':', '?', '[', '{':
+		return true
+	case '-':
+		// A dash counts only at the end of a word, so not the one in "team-a".
+		return isLast || text[i+1] <= ' ' || text[i+1] > '~'
+	case '#':
+		// In a run such as "#####", only the last character counts.
+		return isLast || text[i+1] != '#'
+	}
+	return false
 }

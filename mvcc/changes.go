@@ -203,7 +203,7 @@ type sliceFiller struct {
 	slice  *Slice
 	wants  func(key []byte, deleted bool) (event, prev bool) // see SliceQuery.Wants
 	start  position                                          // where the slice begins
-	oldest int64                                             // the first revision that the reader may see
+	oldest int64                                             // the first readable revision
 
 	bytesLeft int // the budget for the memory of the events
 	scanLeft  int // the budget for the bytes of the records that are read, wanted or not

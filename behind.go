@@ -56,16 +56,15 @@ func (t *lagTracker) update(
 		}
 	}
 
-	// Only the last two cases below keep a group watched. Any other group is dropped until it
-	// changes again.
+	// A group that is not put into watched is dropped until it changes again.
 	watched := map[GroupID]time.Time{}
 	for id, since := range t.behindSince {
-		switch s, _ := local(id); {
-		case s.Err != nil || !s.Members.IsVoter(t.self):
-			// A replica that has failed or does not vote has no effect on readiness.
-		case s.Leader == wire.NoNode && s.SteadyTicks > t.leaderlessTicks:
-			// SteadyTicks counts the ticks since s.Leader last changed. So the group has had no
-			// leader for long, and waiting for it would not help.
+		s, _ := local(id)
+		if t.ignores(&s) {
+			continue
+		}
+		isNewGroup := t.newCluster && s.Term == 0
+		switch {
 		case slices.Contains(s.Behind, t.self):
 			if since.IsZero() {
 				since = time.Now()
@@ -74,7 +73,7 @@ func (t *lagTracker) update(
 			if !wasReady || time.Since(since) >= laggingElections*t.electionTimeout {
 				behind = append(behind, id)
 			}
-		case s.Leader == wire.NoNode && !wasReady && (s.Term > 0 || !t.newCluster):
+		case s.Leader == wire.NoNode && !wasReady && !isNewGroup:
 			// A node that has not been ready yet waits until the replica knows a leader. A new
 			// group at the cluster's first start is exempt.
 			watched[id] = since
@@ -84,4 +83,14 @@ func (t *lagTracker) update(
 	t.behindSince = watched
 	slices.Sort(behind)
 	return behind, noLeader
+}
+
+// ignores reports whether a replica has no effect on the node's readiness.
+func (t *lagTracker) ignores(s *GroupStatus) bool {
+	if s.Err != nil || !s.Members.IsVoter(t.self) {
+		return true
+	}
+	// Waiting does not help a group that has had no leader for long. SteadyTicks counts the ticks
+	// since s.Leader last changed.
+	return s.Leader == wire.NoNode && s.SteadyTicks > t.leaderlessTicks
 }

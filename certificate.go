@@ -114,9 +114,7 @@ func (h *Host) watchExpiry() {
 	var logged string
 	var loggedAt, renewedAt time.Time
 	for {
-		if h.cfg.CADir != "" &&
-			time.Until(h.tls.Current().Expires()) < renewBefore &&
-			time.Since(renewedAt) >= renewRetry {
+		if h.renewalDue(renewedAt) {
 			renewedAt = time.Now()
 			// With a CADir, Reload issues a new certificate.
 			if err := h.tls.Reload(); err != nil {
@@ -144,4 +142,14 @@ func (h *Host) watchExpiry() {
 			return
 		}
 	}
+}
+
+// renewalDue reports whether the node should issue itself a new certificate now. lastTry is when it
+// last tried that.
+func (h *Host) renewalDue(lastTry time.Time) bool {
+	if h.cfg.CADir == "" {
+		return false
+	}
+	expiresSoon := time.Until(h.tls.Current().Expires()) < renewBefore
+	return expiresSoon && time.Since(lastTry) >= renewRetry
 }

@@ -77,18 +77,15 @@ func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, 
 	// replica may answer only if it has applied floor.
 	floor := g.seen.floor()
 	caughtUp := g.hasApplied(ctx, floor)
-	// Ask the leader, if another node leads, in two cases:
-	//   - The local replica does not serve.
-	//   - It has not applied floor, but knows that floor is committed, so it is only slow to apply.
-	//
-	// A replica that does not even know of that commit may be partitioned from the leader, so the
-	// leader is not asked then. The argument true lets the leader answer from its own state,
-	// without a majority.
-	if s, _ := g.host.engine.GroupStatus(g.id); !c.Serves() || (!caughtUp && s.Commit >= floor) {
-		if s.Leader != wire.NoNode && s.Leader != g.host.identity.NodeID {
-			if response, err := g.queryAt(ctx, s.Leader, request, true); !retryableElsewhere(err) {
-				return response, err
-			}
+	s, _ := g.host.engine.GroupStatus(g.id)
+	// A replica that knows that floor is committed is only slow to apply it. One that does not know
+	// of that commit may be partitioned from the leader, so it is no reason to ask the leader.
+	slowToApply := !caughtUp && s.Commit >= floor
+	otherLeads := s.Leader != wire.NoNode && s.Leader != g.host.identity.NodeID
+	if otherLeads && (!c.Serves() || slowToApply) {
+		response, err := g.queryAt(ctx, s.Leader, request, serializableRead)
+		if !retryableElsewhere(err) {
+			return response, err
 		}
 	}
 
@@ -127,7 +124,7 @@ func (g *Group) queryVoters(ctx context.Context, request []byte, failure error) 
 		if voter == g.host.identity.NodeID {
 			continue
 		}
-		if response, err := g.queryAt(ctx, voter, request, true); !retryableElsewhere(err) {
+		if response, err := g.queryAt(ctx, voter, request, serializableRead); !retryableElsewhere(err) {
 			return response, err
 		}
 	}

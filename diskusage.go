@@ -96,15 +96,20 @@ func (h *Host) measureDisk() {
 	began := time.Now()
 	// Ask the log for its size. Its files may be sparse, so their lengths would overstate it.
 	u := DiskUsage{Log: h.store.Stats().FileBytes, Free: -1}
-	u.Catalog = u.bytesBelow(h.catalogPath())
-	u.Snapshots = u.bytesBelow(filepath.Join(h.cfg.Dir, "snap")) + u.bytesBelow(filepath.Join(h.cfg.Dir, "recv"))
+	catalogFile := sizeBelow(h.catalogPath())
+	stored := sizeBelow(filepath.Join(h.cfg.Dir, "snap"))
+	received := sizeBelow(filepath.Join(h.cfg.Dir, "recv"))
+	u.Catalog = catalogFile.total
+	u.Snapshots = stored.total + received.total
+	u.Unfinished = catalogFile.unfinished + stored.unfinished + received.unfinished
 	for _, dir := range h.cfg.keyspaceDirs() {
-		u.Keyspaces += u.bytesBelow(dir)
+		keyspaces := sizeBelow(dir)
+		u.Keyspaces += keyspaces.total
+		u.Unfinished += keyspaces.unfinished
 	}
 
-	// bytesBelow adds files with certain extensions to Unfinished. The evidence may have such
-	// files, but nobody is writing them, so count it with a throwaway DiskUsage.
-	u.Evidence = new(DiskUsage).bytesBelow(filepath.Join(h.cfg.Dir, hashcheck.EvidenceDir))
+	// Nobody is writing the evidence, so none of it counts as unfinished, whatever its names.
+	u.Evidence = sizeBelow(filepath.Join(h.cfg.Dir, hashcheck.EvidenceDir)).total
 	if free, err := fileutil.FreeSpace(h.cfg.Dir); err == nil {
 		u.Free = free
 	}
@@ -118,21 +123,34 @@ func (h *Host) measureDisk() {
 	m.expires = time.Now().Add(min(usageReuse*time.Since(began), maxUsageAge))
 }
 
-// bytesBelow returns the sum of the sizes of the files at and below path. As a side effect, it adds
-// those that are still being written, which end in .tmp or .new, to u.Unfinished. It ignores
-// errors, because files come and go during the walk.
-func (u *DiskUsage) bytesBelow(path string) (sum int64) {
+// treeSize is the size of the files at and below a path, in bytes.
+type treeSize struct {
+	total int64
+	// unfinished is the part of total in files that are still being written. Their names end in
+	// .tmp or .new.
+	unfinished int64
+}
+
+// sizeBelow measures the files at and below path. It ignores errors, because files come and go
+// during the walk.
+func sizeBelow(path string) (size treeSize) {
 	path, _ = filepath.EvalSymlinks(path)
 	_ = filepath.WalkDir(path, func(_ string, entry fs.DirEntry, err error) error {
 		if err == nil && !entry.IsDir() {
-			if info, err := entry.Info(); err == nil {
-				sum += info.Size()
-				if ext := filepath.Ext(entry.Name()); ext == ".tmp" || ext == ".new" {
-					u.Unfinished += info.Size()
-				}
-			}
+			size.add(entry)
 		}
 		return nil
 	})
-	return sum
+	return size
+}
+
+func (s *treeSize) add(file fs.DirEntry) {
+	info, err := file.Info()
+	if err != nil {
+		return
+	}
+	s.total += info.Size()
+	if ext := filepath.Ext(file.Name()); ext == ".tmp" || ext == ".new" {
+		s.unfinished += info.Size()
+	}
 }

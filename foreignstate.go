@@ -54,22 +54,10 @@ type StateReporter interface {
 //   - Its origin is uncertain: the node keeps a copy, and then takes ownership (copyState).
 func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) error {
 	ownership := machinestate.OwnershipIn(h.cfg.Dir)
-	log, hasLog := h.store.State(id)
-	// isOwner says that this node has recorded earlier that it writes this group's state.
-	isOwner := ownership.Has(id)
-	// neverWroteHere says that this node cannot have written any of the state. Either it has
-	// neither a log nor a record of ownership, or its log shows that nothing was ever applied.
-	neverWroteHere := (!hasLog && !isOwner) || (hasLog && h.neverApplied(&log))
-	snapshot, _, _ := h.snapshotStore.Newest(id)
-	// ahead says that the state goes beyond both the log and the snapshot.
-	ahead := hasLog && log.Err == nil && applied > max(log.Last, snapshot.Index)
-	// maybeRestored says that the data directory may have been made by Restore: this is the node's
-	// first start, and it does not own the state yet. It matters only if the log has commands,
-	// which at a first start is possible only in a restored directory.
-	maybeRestored := !isOwner && h.incarnation == 1
+	facts := h.originOf(id, applied)
 	reporter, isReporter := m.(StateReporter)
 	switch {
-	case shared && applied > 0 && (!hasLog || neverWroteHere || ahead):
+	case shared && applied > 0 && (!facts.hasLog || facts.neverWroteHere || facts.ahead):
 		// The shared machine's applied index does not fit this group's log, so it must be another
 		// group's.
 		return fmt.Errorf("%w: the %T of group %d has the applied index of another group: %s",
@@ -84,38 +72,70 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 		})
 		if err != nil {
 			return err
-		} else if has {
+		}
+		if has {
 			return h.refuseState(id, m, applied)
 		}
-	case applied > 0 && neverWroteHere:
+	case applied > 0 && facts.neverWroteHere:
 		// The machine has applied commands, but not from this log. They may come from an earlier
 		// replica of the group on this node, whose log is lost. Such a replica cannot have got
 		// beyond SinceOf, the index at which the present one was added to the group. So a later
 		// state is foreign. The state of a StateReporter also counts as foreign if the record of
 		// ownership is gone. In the remaining cases it is enough to keep a copy.
-		if applied > h.catalogGroup(id).SinceOf(h.NodeID()) || (isReporter && !isOwner) {
+		if applied > h.catalogGroup(id).SinceOf(h.NodeID()) || (isReporter && !facts.isOwner) {
 			return h.refuseState(id, m, applied)
 		}
-		return h.copyState(id, m, applied, true /* required */)
-	case neverWroteHere || maybeRestored || ahead:
+		return h.copyState(id, m, applied, copyRequired)
+	case facts.neverWroteHere || facts.maybeRestored || facts.ahead:
 		// The origin of the state is uncertain, but a refusal would stop correct programs and
 		// repairs:
 		//   - If neverWroteHere is set, the machine has applied nothing and cannot say whether it
 		//     is empty.
 		//   - If the directory is from a backup, the machine's files may or may not belong to it.
 		//   - If the state is ahead of the log, the disk may just have lost writes to the log.
-		return h.copyState(id, m, applied, false /* required */)
+		return h.copyState(id, m, applied, copyOptional)
 	}
 
 	// The state is this node's own, or empty. Record the ownership, but only log a failure, since a
 	// full disk must not stop the replica. It is safe to go on without the record, because the node
 	// then erases less, never more.
-	if !isOwner {
+	if !facts.isOwner {
 		if err := ownership.Acquire(id, machinestate.UnknownSize); err != nil {
 			h.log.Warn("it could not be recorded that this node writes the state of a group", "group", id, "error", err)
 		}
 	}
 	return nil
+}
+
+// stateOrigin is what the node's own files say about the origin of a Durable machine's state.
+type stateOrigin struct {
+	// hasLog says that the node has a log of the group.
+	hasLog bool
+	// isOwner says that the node has recorded earlier that it writes this group's state.
+	isOwner bool
+	// neverWroteHere says that the node cannot have written any of the state.
+	neverWroteHere bool
+	// ahead says that the state goes beyond both the log and the snapshot.
+	ahead bool
+	// maybeRestored says that the data directory may have been made by Restore: this is the node's
+	// first start, and it does not own the state yet. It matters only if the log has commands,
+	// which at a first start is possible only in a restored directory.
+	maybeRestored bool
+}
+
+// originOf compares applied, the index that the machine of group id reports, with the node's files.
+func (h *Host) originOf(id GroupID, applied Index) stateOrigin {
+	log, hasLog := h.store.State(id)
+	o := stateOrigin{hasLog: hasLog, isOwner: machinestate.OwnershipIn(h.cfg.Dir).Has(id)}
+	if hasLog {
+		o.neverWroteHere = h.neverApplied(&log)
+	} else {
+		o.neverWroteHere = !o.isOwner
+	}
+	snapshot, _, _ := h.snapshotStore.Newest(id)
+	o.ahead = hasLog && log.Err == nil && applied > max(log.Last, snapshot.Index)
+	o.maybeRestored = !o.isOwner && h.incarnation == 1
+	return o
 }
 
 // refuseState returns ErrForeignState with advice. It also deletes the record of ownership, because
@@ -159,9 +179,16 @@ func (h *Host) neverApplied(log *wire.GroupState) bool {
 	return true
 }
 
-// copyState keeps a copy of m's state, and takes ownership of the machine. If the copy fails and
-// required is true, it refuses the machine instead.
-func (h *Host) copyState(id GroupID, m Durable, applied Index, required bool) error {
+// copyNeed says what happens to a machine if its state cannot be copied.
+type copyNeed uint8
+
+const (
+	copyOptional copyNeed = iota // the node uses the machine all the same
+	copyRequired                 // the node refuses the machine
+)
+
+// copyState keeps a copy of m's state, and takes ownership of the machine.
+func (h *Host) copyState(id GroupID, m Durable, applied Index, need copyNeed) error {
 	ownership := machinestate.OwnershipIn(h.cfg.Dir)
 	var path string
 	var size int64
@@ -177,7 +204,7 @@ func (h *Host) copyState(id GroupID, m Durable, applied Index, required bool) er
 	case multiraft.Obstacle(err):
 		// A lack of resources or an I/O error may pass, so the caller tries again later.
 		return err
-	case err != nil && required:
+	case err != nil && need == copyRequired:
 		// Format err with %v, so that it is not wrapped. It may be ErrDamaged, which would make the
 		// node repair, and so overwrite, the refused state.
 		return fmt.Errorf("%w; no copy of it could be kept: %v", h.refuseState(id, m, applied), err)

@@ -117,21 +117,27 @@ func (g *Group) proposeElsewhere(ctx context.Context, data []byte) (Result, erro
 func (g *Group) proposeAt(ctx context.Context, to NodeID, data []byte) (Result, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	interval := g.host.cfg.ElectionTimeout
-	watchdog := time.AfterFunc(interval, func() {
-		// refusals counts the checks in a row that did not confirm the leadership. The third such
-		// check comes two election timeouts after the first, and ends the wait.
-		for refusals := 0; ctx.Err() == nil; _ = syncutil.Sleep(ctx, interval) {
-			refusals++
-			if g.host.engine.LeadsAt(ctx, to, g.id) == nil {
-				refusals = 0
-			} else if refusals > 2 {
-				cancel(errors.New("the leader was replaced, and has not reported the outcome"))
-			}
-		}
-	})
+	watchdog := time.AfterFunc(g.host.cfg.ElectionTimeout, func() { g.cancelIfDeposed(ctx, to, cancel) })
 	defer watchdog.Stop()
 	return g.host.engine.ProposeAt(ctx, to, g.id, data)
+}
+
+// cancelIfDeposed is the watchdog of proposeAt. Until ctx ends, it asks leader once per election
+// timeout whether it still leads. It calls cancel after maxUnconfirmed checks in a row have failed.
+func (g *Group) cancelIfDeposed(ctx context.Context, leader NodeID, cancel context.CancelCauseFunc) {
+	const maxUnconfirmed = 3 // the third check comes two election timeouts after the first
+	unconfirmed := 0
+	for ctx.Err() == nil {
+		if g.host.engine.LeadsAt(ctx, leader, g.id) == nil {
+			unconfirmed = 0
+		} else {
+			unconfirmed++
+		}
+		if unconfirmed >= maxUnconfirmed {
+			cancel(errors.New("the leader was replaced, and has not reported the outcome"))
+		}
+		_ = syncutil.Sleep(ctx, g.host.cfg.ElectionTimeout)
+	}
 }
 
 // finishProposal is called at the end of each proposal. It counts the outcome in the node's
@@ -171,8 +177,7 @@ func (g *Group) query(ctx context.Context, request []byte) ([]byte, error) {
 		return g.host.engine.Query(ctx, g.id, request)
 	}
 	return tryOtherMembers(g, func(to NodeID) ([]byte, error) {
-		// false asks for a linearizable answer, not a stale one.
-		return g.queryAt(ctx, to, request, false)
+		return g.queryAt(ctx, to, request, linearizableRead)
 	})
 }
 
@@ -254,8 +259,9 @@ func askMembers[T any](g *Group, ask func(NodeID) (T, error)) (out T, leaderChan
 
 	view := g.host.catalog.View()
 	entry, _ := view.FindGroup(g.id)
+	const notAsked Code = 0
 	// refusals has the error code of each node that was asked. This node is entered from the start,
-	// so that it is skipped. The code 0 thus means that a node has not been asked yet.
+	// so that it is skipped.
 	refusals := map[NodeID]Code{g.host.identity.NodeID: CodeUnknownGroup}
 	members := g.host.nearFirst(view, slices.Concat(entry.Members.Voters, entry.Members.Learners))
 	// entry.Members are the members as last reported to the catalog. entry.Voters are the nodes
@@ -263,7 +269,7 @@ func askMembers[T any](g *Group, ask func(NodeID) (T, error)) (out T, leaderChan
 	// since that report.
 	for _, id := range append(members, entry.Voters...) {
 		// Ask the member, then the leader that its refusal names, and so on.
-		for id != wire.NoNode && refusals[id] == 0 {
+		for id != wire.NoNode && refusals[id] == notAsked {
 			out, err = ask(id)
 			if !retryableElsewhere(err) {
 				return out, false, err
@@ -271,7 +277,10 @@ func askMembers[T any](g *Group, ask func(NodeID) (T, error)) (out T, leaderChan
 			refused, _ := errors.AsType[*Error](err)
 			refusals[id] = refused.Code
 			id = refused.Leader
-			leaderChanging = leaderChanging || refusals[id] == CodeNotLeader || refusals[id] == CodeStopped
+			namedLeaderRefused := refusals[id] == CodeNotLeader || refusals[id] == CodeStopped
+			if namedLeaderRefused {
+				leaderChanging = true
+			}
 		}
 	}
 	return out, leaderChanging, err

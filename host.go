@@ -267,17 +267,7 @@ func (h *Host) registerAndServe() {
 	starting, started := context.WithCancel(h.ctx)
 	defer started()
 	serve := sync.OnceFunc(func() { h.tasks.Go(h.watchReadiness) })
-	// If group 0 stays without a leader, go on without it, in two stages. The first goroutine makes
-	// the node Provisional, so that it answers requests that need no leader. The second also waits
-	// until the node reaches the leader of another group, and then lets it serve fully.
-	h.tasks.Go(func() { h.gaveUpOnLeader.Store(h.awaitLeaderless(starting, true)) })
-	h.tasks.Go(func() {
-		if h.awaitLeaderless(starting, false) {
-			h.log.Warn("group 0 has no leader: this node serves the groups that have one, and the cluster cannot be changed",
-				"next", "start the nodes that are down; 'flotilla status' names them")
-			serve()
-		}
-	})
+	h.startLeaderlessFallback(starting, serve)
 	// checkAddress warns if the node does not listen at its registered address. Run it once the
 	// catalog has caught up, or after a while if it does not.
 	checkAddress := sync.OnceFunc(h.checkAddress)
@@ -317,6 +307,23 @@ func (h *Host) registerAndServe() {
 		serve()
 	case <-h.ctx.Done():
 	}
+}
+
+// startLeaderlessFallback lets a starting node go on if group 0 stays without a leader. It starts
+// two goroutines, which give up when ctx ends:
+//  1. The first makes the node Provisional, so that it answers requests that need no leader.
+//  2. The second also waits until the node reaches the leader of another group, and then calls
+//     serve.
+func (h *Host) startLeaderlessFallback(ctx context.Context, serve func()) {
+	const evenIfIsolated, unlessIsolated = true, false
+	h.tasks.Go(func() { h.gaveUpOnLeader.Store(h.awaitLeaderless(ctx, evenIfIsolated)) })
+	h.tasks.Go(func() {
+		if h.awaitLeaderless(ctx, unlessIsolated) {
+			h.log.Warn("group 0 has no leader: this node serves the groups that have one, and the cluster cannot be changed",
+				"next", "start the nodes that are down; 'flotilla status' names them")
+			serve()
+		}
+	})
 }
 
 // awaitLeaderless waits until the starting node should go on without a leader of group 0. That
@@ -647,6 +654,12 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 	// The steward must exist before groups are added, because restoring group 0 wakes it.
 	h.steward = h.newSteward()
 	h.scrub = h.newScrubber()
+	return h.addStoredGroups(ctx)
+}
+
+// addStoredGroups gives the engine every group whose log is stored here. If that fails, it closes
+// the engine.
+func (h *Host) addStoredGroups(ctx context.Context) error {
 	for _, g := range h.store.Groups() {
 		c := h.groupConfig(h.catalogGroup(g.Group))
 		// c.Fault says why the group's machine was refused. If using the machine would lose data, a
@@ -704,6 +717,12 @@ func (h *Host) startWork(stewardCtx context.Context) {
 
 	h.replicasStarted.Store(true)
 	h.engine.Start()
+	h.startBackgroundTasks(stewardCtx)
+}
+
+// startBackgroundTasks starts the goroutines that run beside the replicas. Those that get
+// stewardCtx change replicas, and stop early if the node has to give up its data directory.
+func (h *Host) startBackgroundTasks(stewardCtx context.Context) {
 	h.tasks.Go(h.watchPauses)
 	h.tasks.Go(h.failWithEngine)
 	h.tasks.Go(h.watchExpiry)

@@ -71,11 +71,13 @@ func (g *Group) WhileLeader(ctx context.Context, work func(ctx context.Context))
 	defer context.AfterFunc(g.host.ctx, cancel)()
 	defer context.AfterFunc(g.host.failCtx, cancel)()
 	// Poll at intervals of Config.Heartbeat. served is the last term for which work was called.
-	for served := Term(0); ctx.Err() == nil; _ = ticks.Sleep(ctx, g.host.cfg.Heartbeat) {
+	served := Term(0)
+	for ctx.Err() == nil {
 		if term := g.ledTerm(); term > served {
 			served = term
 			g.workDuring(ctx, term, work)
 		}
+		_ = ticks.Sleep(ctx, g.host.cfg.Heartbeat)
 	}
 }
 
@@ -143,7 +145,10 @@ func (g *Group) workDuring(ctx context.Context, term Term, work func(context.Con
 	watcher.Go(func() {
 		defer cancel()
 		// Poll until the leadership or ctx ends.
-		for g.ledTerm() == term && ticks.Sleep(ctx, g.host.cfg.Heartbeat) == nil {
+		for g.ledTerm() == term {
+			if ticks.Sleep(ctx, g.host.cfg.Heartbeat) != nil {
+				return
+			}
 		}
 	})
 	work(ctx)

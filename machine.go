@@ -128,26 +128,13 @@ func (h *Host) createMachine(c *multiraft.GroupConfig, kind string) error {
 	}
 
 	c.MaxCommand = h.cfg.maxCommand(kind)
-	var m StateMachine
-	err = h.callMachine(c.ID, "constructor", func() (err error) {
-		switch {
-		case k.New != nil:
-			m = k.New(c.ID)
-		case kind == "":
-			m, err = h.cfg.OpenMachine(c.ID)
-		default:
-			m, err = h.cfg.OpenKind(kind, c.ID)
-		}
-		if err == nil && m == nil {
-			return errors.New("returned nil")
-		}
-		return err
-	})
+	m, err := h.callConstructor(c.ID, kind, k)
 	// multiraft.Obstacle recognizes errors that may be temporary, such as a full disk or a lack of
 	// descriptors. Wrapping them in ErrReopen makes the node try again.
 	if multiraft.Obstacle(err) && !errors.Is(err, ErrReopen) {
 		return fmt.Errorf("%w: %w", ErrReopen, err)
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
 
@@ -169,6 +156,27 @@ func (h *Host) createMachine(c *multiraft.GroupConfig, kind string) error {
 		c.Vet = own.Vet // unlike the kind's Vet, the machine's knows its group
 	}
 	return nil
+}
+
+// callConstructor creates the machine of group id with the program's constructor for k, the Kind
+// whose name is kind.
+func (h *Host) callConstructor(id GroupID, kind string, k Kind) (StateMachine, error) {
+	var m StateMachine
+	err := h.callMachine(id, "constructor", func() (err error) {
+		switch {
+		case k.New != nil:
+			m = k.New(id)
+		case kind == "":
+			m, err = h.cfg.OpenMachine(id)
+		default:
+			m, err = h.cfg.OpenKind(kind, id)
+		}
+		if err == nil && m == nil {
+			return errors.New("returned nil")
+		}
+		return err
+	})
+	return m, err
 }
 
 // risksDataLoss reports whether a machine was refused because using it would lose data.
@@ -202,10 +210,12 @@ func (h *Host) admitMachine(c *multiraft.GroupConfig, kind string, m StateMachin
 	}
 	if multiraft.Obstacle(err) {
 		return fmt.Errorf("%w: %w", ErrReopen, err)
-	} else if err == nil {
-		c.Machine, c.Applied = m, applied
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	c.Machine, c.Applied = m, applied
+	return nil
 }
 
 // warnOfMethods logs, once for each type, that m has some methods of Snapshotter or Durable but

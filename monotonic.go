@@ -97,10 +97,20 @@ func (g *Group) recordOutage() {
 	}
 }
 
-// queryAt sends a query to the replica on the node at. If stale is set, the query is serializable:
-// that replica answers from its own state without asking the leader, and an answer below the
-// handle's floor is refused.
-func (g *Group) queryAt(ctx context.Context, at NodeID, request []byte, stale bool) ([]byte, error) {
+// readMode says how current the answer to a query must be.
+type readMode uint8
+
+const (
+	// linearizableRead asks for an answer that reflects every acknowledged command.
+	linearizableRead readMode = iota
+	// serializableRead lets a replica answer from its own state, without asking the leader.
+	serializableRead
+)
+
+// queryAt sends a query to the replica on the node at. It refuses the answer to a serializable
+// query if that answer is below the handle's floor.
+func (g *Group) queryAt(ctx context.Context, at NodeID, request []byte, mode readMode) ([]byte, error) {
+	stale := mode == serializableRead
 	g.recordOutage()
 	floor := g.seen.floor()
 	result, err := g.host.engine.ReadAt(ctx, at, g.id, request, stale)

@@ -35,8 +35,7 @@ const (
 //
 // None of this is stored. The catalog shows which votes are missing, also after a restart.
 func (h *Host) watchReadiness() {
-	pollInterval := h.cfg.Heartbeat
-	ready, reminded := false, time.Now()
+	gate := readyGate{host: h, reminded: time.Now()}
 	votes := missingVoteTracker{
 		view:          &catalog.View{},
 		voting:        map[GroupID]bool{},
@@ -50,51 +49,83 @@ func (h *Host) watchReadiness() {
 		behindSince:     map[GroupID]time.Time{},
 		leaderlessTicks: leaderlessElections * h.cfg.electionTicks(),
 	}
-	// servedTicks counts the polls in which the node has been serving but not ready. Until the node
-	// is ready there is one poll per heartbeat, which is one tick.
-	servedTicks := 0
 	// The feed names the groups whose local replica has changed since the last Take.
-	for feed := h.engine.Follow(); ; {
+	feed := h.engine.Follow()
+	for {
 		changed := feed.Take()
-		missing := votes.update(h.catalog.View(), changed, h.engine.GroupStatus, ready)
+		missing := votes.update(h.catalog.View(), changed, h.engine.GroupStatus, gate.ready)
 		h.missingVotes.Store(&missing)
-		// noLeader says that some local replica knows no leader.
-		behind, noLeader := lagging.update(changed, h.engine.GroupStatus, ready)
+		behind, noLeader := lagging.update(changed, h.engine.GroupStatus, gate.ready)
 		h.behind.Store(&behind)
-		if !ready && h.Serving() {
-			servedTicks++
-		}
 
-		// awaited are the groups that keep the node from being ready.
-		awaited := behind
-		// Giving a vote back to this node needs a leader of group 0. So the missing votes are
-		// waited for only if there is such a leader.
-		if !h.catalogLeaderless() {
-			awaited = slices.Concat(missing, behind)
-		}
-
-		switch {
-		case noLeader && len(awaited) == 0 && servedTicks <= h.cfg.electionTicks():
-			// Some replica knows no leader, and so cannot tell whether it is behind. Wait for an
-			// election timeout, within which it would hear from a leader if there is one.
-		case len(awaited) == 0:
-			reminded = time.Now()
-			if !ready && h.Serving() {
-				ready = true
-				close(h.ready)
-				pollInterval = h.cfg.ElectionTimeout
-			}
-		case time.Since(reminded) >= remindInterval:
-			reminded = time.Now()
-			h.log.Warn("not ready: replicas on this node do not vote yet, or are behind",
-				"groups", len(awaited), "first", awaited[0],
-				"next",
-				"keep the other nodes running; a group needs a leader to take a replica back, and this node needs disk space for it")
-		}
-		if ticks.Sleep(h.ctx, pollInterval) != nil {
+		gate.update(missing, behind, noLeader)
+		if ticks.Sleep(h.ctx, gate.pollInterval()) != nil {
 			return
 		}
 	}
+}
+
+// readyGate decides, from the results of each poll, when the node becomes ready.
+type readyGate struct {
+	host *Host
+	// ready says that Host.ready has been closed.
+	ready bool
+	// servedTicks counts the polls in which the node has been serving but not ready. Until the node
+	// is ready there is one poll per heartbeat, which is one tick.
+	servedTicks int
+	// reminded is when the log last named the awaited groups, or when there last were none.
+	reminded time.Time
+}
+
+// update takes the results of one poll: the groups in which the node's vote is missing, those in
+// which it is behind, and whether some local replica knows no leader.
+func (r *readyGate) update(missing, behind []GroupID, noLeader bool) {
+	h := r.host
+	if !r.ready && h.Serving() {
+		r.servedTicks++
+	}
+
+	// awaited are the groups that keep the node from being ready. Giving a vote back to this node
+	// needs a leader of group 0, so the missing votes count only if there is such a leader.
+	awaited := behind
+	if !h.catalogLeaderless() {
+		awaited = slices.Concat(missing, behind)
+	}
+	if len(awaited) > 0 {
+		r.remind(awaited)
+		return
+	}
+	// A replica that knows no leader cannot tell whether it is behind. Wait for an election
+	// timeout, within which it would hear from a leader if there is one.
+	if noLeader && r.servedTicks <= h.cfg.electionTicks() {
+		return
+	}
+
+	r.reminded = time.Now()
+	if !r.ready && h.Serving() {
+		r.ready = true
+		close(h.ready)
+	}
+}
+
+// remind logs which groups the node waits for, at most once per remindInterval.
+func (r *readyGate) remind(awaited []GroupID) {
+	if time.Since(r.reminded) < remindInterval {
+		return
+	}
+	r.reminded = time.Now()
+	r.host.log.Warn("not ready: replicas on this node do not vote yet, or are behind",
+		"groups", len(awaited), "first", awaited[0],
+		"next",
+		"keep the other nodes running; a group needs a leader to take a replica back, and this node needs disk space for it")
+}
+
+// pollInterval returns the time until the next poll. A node that is ready polls less often.
+func (r *readyGate) pollInterval() time.Duration {
+	if r.ready {
+		return r.host.cfg.ElectionTimeout
+	}
+	return r.host.cfg.Heartbeat
 }
 
 // catalogLeaderless reports whether this node has known no leader of group 0 for longer than an

@@ -116,30 +116,50 @@ func objectOf(v reflect.Value, depth int) any {
 			return v.UnsafePointer()
 		}
 	case reflect.Pointer:
-		// Values of size zero have no state, and may all share one address.
-		if v.IsNil() || v.Type().Elem().Size() == 0 {
-			return nil
-		}
-		// A pointer is its own key, unless it points to an adapter around another machine.
-		s := v.Elem()
-		if s.Kind() == reflect.Struct && s.NumField() == 1 && s.Field(0).Kind() != reflect.Struct {
-			if _, wraps := s.Field(0).Type().MethodByName("Apply"); wraps {
-				return objectOf(s.Field(0), depth-1)
-			}
-		}
-		return v.UnsafePointer()
+		return objectOfPointer(v, depth)
 	case reflect.Struct:
-		// A struct that is passed by value is copied for each group. It can share state only
-		// through a field such as a pointer, for which objectOf returns a key. If that is its only
-		// field, the struct is a wrapper.
-		for _, field := range v.Fields() {
-			if key := objectOf(field, depth-1); key != nil && v.NumField() == 1 {
-				return key
-			} else if key != nil && v.CanInterface() && v.Comparable() {
-				// The struct has several fields, and can be a map key. Use it as a whole, because
-				// another field, such as the group's id, may tell two machines apart.
-				return v.Interface()
-			}
+		return objectOfStruct(v, depth)
+	}
+	return nil
+}
+
+// objectOfPointer is objectOf for a pointer. A pointer is its own key, unless it points to an
+// adapter around another machine.
+func objectOfPointer(v reflect.Value, depth int) any {
+	// Values of size zero have no state, and may all share one address.
+	if v.IsNil() || v.Type().Elem().Size() == 0 {
+		return nil
+	}
+	if target := v.Elem(); isAdapter(target) {
+		return objectOf(target.Field(0), depth-1)
+	}
+	return v.UnsafePointer()
+}
+
+// isAdapter reports whether v is a struct whose only field refers to something with a method Apply.
+func isAdapter(v reflect.Value) bool {
+	if v.Kind() != reflect.Struct || v.NumField() != 1 || v.Field(0).Kind() == reflect.Struct {
+		return false
+	}
+	_, hasApply := v.Field(0).Type().MethodByName("Apply")
+	return hasApply
+}
+
+// objectOfStruct is objectOf for a struct that is passed by value. Each group gets a copy of such a
+// struct, so groups can share state only through a field such as a pointer.
+func objectOfStruct(v reflect.Value, depth int) any {
+	for _, field := range v.Fields() {
+		key := objectOf(field, depth-1)
+		if key == nil {
+			continue
+		}
+		if v.NumField() == 1 { // the struct is only a wrapper
+			return key
+		}
+		// Use the whole struct as the key if it can be one, because another field, such as the
+		// group's id, may tell two machines apart.
+		if v.CanInterface() && v.Comparable() {
+			return v.Interface()
 		}
 	}
 	return nil

@@ -113,29 +113,24 @@ func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header,
 		}
 	}
 
-	// Normally, commit a barrier, which is an empty entry. Once that is applied here, so is
-	// everything acknowledged before the call. But ctx may ask for a best-effort export of group 0,
-	// which must work without a leader. In that case, only catch up with the newest catalog that
-	// this node can reach.
-	if g.id == wire.MetadataGroup && catalogsync.IsBestEffort(ctx) {
-		if err := g.host.meta.CatchUp(ctx); err != nil {
-			return snapshotstream.Header{}, err
-		}
-	} else if _, err := g.host.engine.Barrier(ctx, g.id); err != nil {
+	if err := g.catchUpForExport(ctx); err != nil {
 		return snapshotstream.Header{}, err
 	}
 
-	// Take a snapshot, and write it to w. If the snapshot has become invalid in between
-	// (ErrNotHeld), try again, but only if nothing was written to w yet. header.Index is still 0 in
-	// that case. err starts as ErrNotHeld so that the first try is made.
 	var header snapshotstream.Header
-	err := snapshotstream.ErrNotHeld
-	for try := 0; try < exportTries && errors.Is(err, snapshotstream.ErrNotHeld) && header.Index == 0; try++ {
+	var err error
+	for range exportTries {
 		s, failed := g.host.engine.MakeAnySnapshot(ctx, g.id)
 		if failed != nil {
 			return snapshotstream.Header{}, failed
 		}
 		header, err = g.host.snapshotStore.Export(ctx, g.id, s.Index, w)
+		// Try again if the snapshot has become invalid, but only if nothing was written to w yet.
+		becameInvalid := errors.Is(err, snapshotstream.ErrNotHeld)
+		beganWriting := header.Index != 0
+		if !becameInvalid || beganWriting {
+			break
+		}
 	}
 	if errors.Is(err, snapshotstream.ErrCorrupt) || errors.Is(err, snapshotstream.ErrNotHeld) {
 		err = &Error{
@@ -146,6 +141,19 @@ func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header,
 		}
 	}
 	return header, err
+}
+
+// catchUpForExport waits until this node has applied everything that was acknowledged before the
+// call. For that it commits a barrier, which is an empty entry.
+//
+// A best-effort export of group 0 must work without a leader. If ctx asks for that, the node only
+// catches up with the newest catalog that it can reach.
+func (g *Group) catchUpForExport(ctx context.Context) error {
+	if g.id == wire.MetadataGroup && catalogsync.IsBestEffort(ctx) {
+		return g.host.meta.CatchUp(ctx)
+	}
+	_, err := g.host.engine.Barrier(ctx, g.id)
+	return err
 }
 
 // likelyLeader guesses the leader of a group that has no replica here. It returns a connected

@@ -217,13 +217,7 @@ func (h *Host) alone() bool { return len(h.catalog.View().Topology.Nodes) == 1 }
 // detectSplitBrain reports whether the transport's event e is a sign of an earlier cluster. If so,
 // it also passes e to watchSplitBrain.
 func (h *Host) detectSplitBrain(e quictransport.Event) bool {
-	// There are two signs of an earlier cluster. One is a caller that has another data directory on
-	// record for this node (ReasonGeneration). The other is a caller with another cluster id
-	// (foreign). That second sign counts only while a newly bootstrapped node has not served yet.
-	// After a restore from a backup, the nodes of the old cluster may dial the restored node too,
-	// and must not stop it.
-	foreign := closeErrorOf(e.Err).Reason == quictransport.ReasonWrongCluster && h.bootstrapped && !h.hasServed()
-	if !h.alone() || (!foreign && e.Said() != quictransport.ReasonGeneration) {
+	if !h.isSignOfEarlierCluster(e) {
 		return false
 	}
 	// Do not block if the channel cannot take e. One sign is enough to stop the node.
@@ -232,6 +226,19 @@ func (h *Host) detectSplitBrain(e quictransport.Event) bool {
 	default:
 	}
 	return true
+}
+
+// isSignOfEarlierCluster reports whether this node is alone, and e shows that a member of an
+// earlier cluster has dialled it.
+func (h *Host) isSignOfEarlierCluster(e quictransport.Event) bool {
+	// A caller with another cluster id counts only while a newly bootstrapped node has not served
+	// yet. After a restore from a backup, the nodes of the old cluster may dial the restored node
+	// too, and must not stop it.
+	otherClusterID := closeErrorOf(e.Err).Reason == quictransport.ReasonWrongCluster
+	foreign := otherClusterID && h.bootstrapped && !h.hasServed()
+	// A caller that has another data directory on record for this node always counts.
+	knowsOtherDirectory := e.Said() == quictransport.ReasonGeneration
+	return h.alone() && (foreign || knowsOtherDirectory)
 }
 
 // watchSplitBrain starts registerAndServe, which lets the node serve. A node that has just

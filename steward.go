@@ -193,22 +193,24 @@ func (h stewardHost) newReplicaConfig(g *catalog.Group) (multiraft.GroupConfig, 
 	c := h.groupConfig(g)
 	// c.Applied is the log index that the machine's stored state has reached. If there is such
 	// state but no log, the state is an earlier replica's.
-	if !hasLog && c.Applied > 0 {
-		if m, ok := c.Machine.(io.Closer); ok {
-			if err := h.callMachine(g.ID, "Close", m.Close); err != nil {
-				return c, fmt.Errorf("create a replica of group %d: remove its machine's state from an earlier replica: %w",
-					g.ID, err)
-			}
-			c = h.groupConfig(g)
+	if hasLog || c.Applied == 0 {
+		return c, nil
+	}
+
+	if m, ok := c.Machine.(io.Closer); ok {
+		if err := h.callMachine(g.ID, "Close", m.Close); err != nil {
+			return c, fmt.Errorf("create a replica of group %d: remove its machine's state from an earlier replica: %w",
+				g.ID, err)
 		}
-		if c.Applied > 0 {
-			return c, fmt.Errorf(
-				"create a replica of group %d: its machine has kept the state at %d of an earlier one, whose log is gone: remove that, "+
-					"and have Close remove it when a replica ends",
-				g.ID,
-				c.Applied,
-			)
-		}
+		c = h.groupConfig(g)
+	}
+	if c.Applied > 0 {
+		return c, fmt.Errorf(
+			"create a replica of group %d: its machine has kept the state at %d of an earlier one, whose log is gone: remove that, "+
+				"and have Close remove it when a replica ends",
+			g.ID,
+			c.Applied,
+		)
 	}
 	return c, nil
 }

@@ -176,32 +176,12 @@ func validGroup(g *Group) error {
 	if !isStableMembership(&g.Origin) || g.Origin.Index != 0 || !isStableMembership(&g.Members) {
 		return fmt.Errorf("group %d: origin or members are invalid", g.ID)
 	}
-
-	last := wire.NoNode
-	// Since has the members that were added after Origin, each with the log index at which
-	// it joined.
-	for _, s := range g.Since {
-		if s.Node <= last || !g.Members.Contains(s.Node) || s.Index == 0 || s.Index > g.Members.Index {
-			return fmt.Errorf("group %d: node %d since %d", g.ID, s.Node, s.Index)
-		}
-		last = s.Node
+	if err := validSince(g); err != nil {
+		return err
 	}
-
-	last = wire.NoNode
-	// Left has the nodes that must delete their old replica. Each has the Index that Members had
-	// when the node left, or 1 if that was still 0. Such a node cannot also be a member with a
-	// working replica (Hosted). Group 0 has no such nodes, because its replicas are never deleted.
-	for _, s := range g.Left {
-		if s.Node <= last ||
-			s.Index == 0 ||
-			s.Index > max(g.Members.Index, 1) ||
-			g.ID == wire.MetadataGroup ||
-			g.Hosted(s.Node) {
-			return fmt.Errorf("group %d: node %d left at %d", g.ID, s.Node, s.Index)
-		}
-		last = s.Node
+	if err := validLeft(g); err != nil {
+		return err
 	}
-
 	// Every member is either an initial member or is listed in Since.
 	for _, n := range g.Members.Members() {
 		if g.SinceOf(n) == 0 && !g.Origin.Contains(n) {
@@ -214,6 +194,36 @@ func validGroup(g *Group) error {
 		if (i > 0 && n <= g.Lost[i-1]) || !g.Members.Contains(n) {
 			return fmt.Errorf("group %d: node %d is lost and no member", g.ID, n)
 		}
+	}
+	return nil
+}
+
+// validSince checks g.Since. That list has the members that were added after Origin, each with the
+// log index at which it joined.
+func validSince(g *Group) error {
+	last := wire.NoNode
+	for _, s := range g.Since {
+		indexValid := s.Index != 0 && s.Index <= g.Members.Index
+		if s.Node <= last || !g.Members.Contains(s.Node) || !indexValid {
+			return fmt.Errorf("group %d: node %d since %d", g.ID, s.Node, s.Index)
+		}
+		last = s.Node
+	}
+	return nil
+}
+
+// validLeft checks g.Left. That list has the nodes that must delete their old replica, each with
+// the Index that Members had when the node left, or 1 if that was still 0.
+func validLeft(g *Group) error {
+	last := wire.NoNode
+	for _, s := range g.Left {
+		indexValid := s.Index != 0 && s.Index <= max(g.Members.Index, 1)
+		// Neither a replica of group 0 nor the working replica of a member is ever deleted.
+		mustKeepReplica := g.ID == wire.MetadataGroup || g.Hosted(s.Node)
+		if s.Node <= last || !indexValid || mustKeepReplica {
+			return fmt.Errorf("group %d: node %d left at %d", g.ID, s.Node, s.Index)
+		}
+		last = s.Node
 	}
 	return nil
 }

@@ -186,29 +186,41 @@ func checkMetaPagesAndLength(f *os.File) error {
 		return &CorruptionError{Reason: fmt.Sprintf("it has %d bytes, %d at most", info.Size(), int64(maxFileBytes))}
 	}
 
-	pageSize, needed := int64(0), int64(0)
+	var pageSize, needed int64
 	for i := range int64(metaPageCount) {
+		// The first meta page is at offset 0, and tells the page size by which the second is found.
 		m, err := boltfile.ReadMeta(f, i*pageSize)
-		switch {
-		case errors.Is(err, io.EOF):
+		if errors.Is(err, io.EOF) {
 			return &CorruptionError{
 				Reason: fmt.Sprintf("it has %d bytes and is cut off before meta page %d ends", info.Size(), i),
 			}
-		case errors.Is(err, boltfile.ErrBadMeta): // reported below
-		case err != nil:
-			return err
-		case m.PageSize < minPageSize || m.PageSize > maxPageSize || m.Pages > maxFileBytes/minPageSize:
-			err = fmt.Errorf("%d pages of %d bytes", m.Pages, m.PageSize)
 		}
-		if err != nil || (i > 0 && m.PageSize != pageSize) {
-			return &CorruptionError{Reason: fmt.Sprintf("meta page %d is damaged", i), Cause: err}
+		if errors.Is(err, boltfile.ErrBadMeta) {
+			return damagedMetaPage(i, err)
+		}
+		if err != nil {
+			return err
+		}
+		if m.PageSize < minPageSize || m.PageSize > maxPageSize || m.Pages > maxFileBytes/minPageSize {
+			return damagedMetaPage(i, fmt.Errorf("%d pages of %d bytes", m.Pages, m.PageSize))
+		}
+		if i > 0 && m.PageSize != pageSize {
+			return damagedMetaPage(i, nil)
 		}
 		pageSize = m.PageSize
 		needed = max(needed, int64(m.Pages))
 	}
+	return checkPagesReadable(f, needed, pageSize)
+}
 
+func damagedMetaPage(number int64, cause error) error {
+	return &CorruptionError{Reason: fmt.Sprintf("meta page %d is damaged", number), Cause: cause}
+}
+
+// checkPagesReadable checks that f has the needed number of pages, and that they can be read.
+func checkPagesReadable(f *os.File, needed, pageSize int64) error {
 	// Stat again: another process may have grown the file and then written a meta page.
-	info, err = f.Stat()
+	info, err := f.Stat()
 	if err != nil {
 		return err
 	}

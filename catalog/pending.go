@@ -48,16 +48,20 @@ func (s *pendingView) putGroup(g Group) {
 		s.ownGroups()
 		s.Groups = slices.Insert(s.Groups, i, g)
 	default:
-		// g has the highest id. Append it in place if Groups lies in the array of s.appendable, and
-		// otherwise start a new array.
-		if !startsWithInMemory(s.appendable, s.Groups) {
-			// Clip makes the append below copy the array
-			s.appendable, s.ownsGroups = slices.Clip(s.Groups), true
-		}
-		s.appendable = append(s.appendable[:i], g)
-		s.Groups = slices.Clip(s.appendable)
+		s.appendGroup(g)
 	}
 	s.Topology.Version++
+}
+
+// appendGroup adds g, whose id is the highest, to the end of s.Groups. It appends in place if
+// Groups lies in the array of s.appendable, and otherwise starts a new array.
+func (s *pendingView) appendGroup(g Group) {
+	if !startsWithInMemory(s.appendable, s.Groups) {
+		s.appendable = slices.Clip(s.Groups) // without spare capacity, the append below copies it
+		s.ownsGroups = true
+	}
+	s.appendable = append(s.appendable[:len(s.Groups)], g)
+	s.Groups = slices.Clip(s.appendable)
 }
 
 // ChangedSince yields the groups that have changed from the earlier view was to s.
@@ -80,7 +84,8 @@ func (s *View) ChangedSince(was *View) iter.Seq[*Group] {
 			for len(old) > 0 && old[0].ID < g.ID {
 				old = old[1:]
 			}
-			if (len(old) == 0 || !g.equal(&old[0])) && !yield(g) {
+			changed := len(old) == 0 || !g.equal(&old[0])
+			if changed && !yield(g) {
 				return
 			}
 		}

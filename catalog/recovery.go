@@ -101,20 +101,11 @@ type Recover struct {
 func (c Recover) Append(dst []byte) []byte { return appendChange(dst, kindRecover, &c) }
 
 func (c Recover) apply(s *pendingView, term wire.Term) Result {
-	// repeated says that the command repeats an interrupted recovery. That is so if there has been
-	// a recovery before, and all nodes in c.Gone are removed already.
-	repeated := s.Recovery().Index != 0
-	for _, id := range c.Gone {
-		// The catalog does not know a lost node if the change by which it joined was lost too. Add
-		// it with a dummy address, so that it can be marked as removed.
-		if _, found := s.Topology.Find(id); !found {
-			ListNode{ID: id, Addr: "unknown:0"}.apply(s, term)
-		}
-		// The outcome Done means that the node was not removed before.
-		if (SetNodeState{ID: id, State: NodeRemoved}).apply(s, term).Outcome == Done {
-			repeated = false
-		}
-	}
+	// The command repeats an interrupted recovery if there has been a recovery before, and all
+	// nodes in c.Gone are removed already.
+	recoveredBefore := s.Recovery().Index != 0
+	removedAny := c.removeGone(s, term)
+	repeated := recoveredBefore && !removedAny
 
 	// Move the counters beyond any value that the lost nodes can have reached.
 	s.setLevel(max(s.Level(), level.Numbered))
@@ -132,17 +123,8 @@ func (c Recover) apply(s *pendingView, term wire.Term) Result {
 		recovery.Index, recovery.Epoch = s.index, s.Epoch
 	}
 
-	// Skip the group ids that the lost nodes may have given out, by jumping ahead from the highest
-	// id that a survivor has seen. An id above half of maxUsedID is ignored, because a jump from
-	// there might leave too few ids for new groups.
-	highest := nextID
-	for _, id := range c.Unknown {
-		_, found := s.FindGroup(id)
-		if _, importing := s.FindImport(id); !found && !importing && id < maxUsedID/2 {
-			highest = max(highest, id)
-		}
-	}
-
+	// Skip the group ids that the lost nodes may have given out.
+	highest := max(nextID, c.highestUnknown(s.View))
 	recovery.FirstFree = min(highest+recoveryGroupJump, maxUsedID)
 	recovery.Gone = slices.Compact(slices.Sorted(slices.Values(slices.Concat(recovery.Gone, c.Gone))))
 	fork := Fork{Epoch: recovery.Epoch, Shared: c.Applied, FirstSkipped: nextID, FirstFree: recovery.FirstFree}
@@ -150,6 +132,36 @@ func (c Recover) apply(s *pendingView, term wire.Term) Result {
 	s.putGroup(meta)
 	crashpoint.Here(crashpoint.RecoveryRemoved)
 	return Result{Done, uint64(s.Epoch)}
+}
+
+// removeGone removes the lost nodes. It reports whether any of them was not removed before.
+func (c Recover) removeGone(s *pendingView, term wire.Term) (removedAny bool) {
+	for _, id := range c.Gone {
+		// The catalog does not know a lost node if the change by which it joined was lost too. Add
+		// it with a dummy address, so that it can be marked as removed.
+		if _, found := s.Topology.Find(id); !found {
+			ListNode{ID: id, Addr: "unknown:0"}.apply(s, term)
+		}
+		remove := SetNodeState{ID: id, State: NodeRemoved}
+		if remove.apply(s, term).Outcome == Done {
+			removedAny = true
+		}
+	}
+	return removedAny
+}
+
+// highestUnknown returns the highest id in c.Unknown that s does not know, or 0 if there is none.
+// It ignores ids from half of maxUsedID on, because a jump from there might leave too few ids for
+// new groups.
+func (c Recover) highestUnknown(s *View) (highest wire.GroupID) {
+	for _, id := range c.Unknown {
+		_, found := s.FindGroup(id)
+		_, importing := s.FindImport(id)
+		if !found && !importing && id < maxUsedID/2 {
+			highest = max(highest, id)
+		}
+	}
+	return highest
 }
 
 // ShutOut is the command for nodes that are permanently lost while group 0 keeps its majority. It

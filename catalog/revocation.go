@@ -60,18 +60,29 @@ func (r Revocation) String() string { return r.Kind + ":" + r.Name }
 // Validate returns an error if Note is too long, Kind is unknown, or Name does not have the form
 // that Kind requires.
 func (r Revocation) Validate() error {
-	hex := r.Name != "" && len(r.Name) <= maxRevocationName && strings.Trim(r.Name, "0123456789abcdef") == ""
 	switch {
 	case len(r.Note) > MaxRevocationNote:
 		return fmt.Errorf("the note of a revocation has %d bytes at most", MaxRevocationNote)
 	case r.Kind == RevokedKeyspace:
 		return CheckKeyspaceName(r.Name)
-	// A serial has no leading zeros, and a SHA-256 has its full length.
-	case r.Kind == RevokedSerial && hex && (r.Name == "0" || r.Name[0] != '0'),
-		r.Kind == RevokedForeign && hex && len(r.Name) == maxRevocationName:
+	case r.Kind == RevokedSerial && isSerialText(r.Name):
+		return nil
+	case r.Kind == RevokedForeign && isSHA256Text(r.Name):
 		return nil
 	}
 	return fmt.Errorf("%.90q names no certificate: use serial:HEX or keyspace:NAME", r.String())
+}
+
+// isSerialText reports whether name is a hexadecimal number without leading zeros.
+func isSerialText(name string) bool { return isHexName(name) && (name == "0" || name[0] != '0') }
+
+// isSHA256Text reports whether name is a whole SHA-256 in hexadecimal.
+func isSHA256Text(name string) bool { return isHexName(name) && len(name) == maxRevocationName }
+
+// isHexName reports whether name consists of 1 to maxRevocationName hexadecimal digits in lower
+// case.
+func isHexName(name string) bool {
+	return name != "" && len(name) <= maxRevocationName && strings.Trim(name, "0123456789abcdef") == ""
 }
 
 // Compare orders revocations by kind and name.

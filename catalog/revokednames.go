@@ -190,10 +190,7 @@ func encodePage(list []Revocation) string {
 	earliest := uint64(math.MaxUint64)
 	previous := Revocation{}
 	for _, r := range list {
-		shared := 0
-		for shared < min(len(previous.Name), len(r.Name)) && previous.Name[shared] == r.Name[shared] {
-			shared++
-		}
+		shared := sharedPrefixLen(previous.Name, r.Name)
 		head := len(b)
 		b = append(append(b, byte(shared), byte(len(r.Name)-shared)), r.Name[shared:]...)
 		b = binary.AppendVarint(b, int64(r.At-previous.At))
@@ -210,6 +207,15 @@ func encodePage(list []Revocation) string {
 	// Fill in the header.
 	binary.BigEndian.PutUint64(b, earliest)
 	return string(b)
+}
+
+// sharedPrefixLen returns the number of bytes that a and b have in common at their beginning.
+func sharedPrefixLen(a, b string) int {
+	n := 0
+	for n < min(len(a), len(b)) && a[n] == b[n] {
+		n++
+	}
+	return n
 }
 
 // pageReader decodes what encodePage writes. It reads zeros past the end of a truncated page, and
@@ -242,11 +248,9 @@ func (p *pageReader) next() bool {
 	// Keep the shared prefix of the previous name, and copy the rest of the name after it.
 	head := p.takeByte()
 	shared := min(head&^fieldsChanged, p.nameBytes)
-	p.nameBytes = shared + copy(p.name[shared:], p.take(p.takeByte()))
-	// Undo the zigzag encoding of a signed varint, as binary.Varint does, and add the difference to
-	// the previous At.
-	zigzag := p.takeNumber()
-	p.entry.At += zigzag>>1 ^ -(zigzag & 1)
+	suffix := p.take(p.takeByte())
+	p.nameBytes = shared + copy(p.name[shared:], suffix)
+	p.entry.At += p.takeDifference()
 	if head&fieldsChanged != 0 {
 		p.entry.Until = p.takeNumber()
 		p.entry.Node = wire.NodeID(p.takeNumber())
@@ -281,4 +285,14 @@ func (p *pageReader) takeNumber() uint64 {
 	n, size := binary.Uvarint([]byte(p.rest[:min(binary.MaxVarintLen64, len(p.rest))]))
 	p.take(max(size, 0))
 	return n
+}
+
+// takeDifference consumes a signed varint. It undoes the zigzag encoding as binary.Varint does. A
+// negative number comes back in two's complement, so that adding it to a uint64 subtracts.
+func (p *pageReader) takeDifference() uint64 {
+	zigzag := p.takeNumber()
+	if negative := zigzag&1 != 0; negative {
+		return ^(zigzag >> 1)
+	}
+	return zigzag >> 1
 }

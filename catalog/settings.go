@@ -221,8 +221,7 @@ func (s *View) validGroupSettings(g *Group) error {
 		return nil
 	case !s.Upgraded || (!clusterWide && g.Name == ""):
 		return fmt.Errorf("group %d has settings, but is neither group 0 nor a keyspace of an upgraded cluster", g.ID)
-	case clusterWide && (w.ReadReplicas > 0 || w.AuditWrites),
-		!clusterWide && (w.ReplaceAfter > 0 || len(w.Maintenance) > 0 || w.CountOnly):
+	case clusterWide && w.hasKeyspaceOnly(), !clusterWide && w.hasClusterOnly():
 		return fmt.Errorf("group %d has a setting that does not apply to it", g.ID)
 	case w.HistorySeconds > 0 && w.HistoryRevisions > 0:
 		return fmt.Errorf("group %d is to be compacted both by age and by revisions", g.ID)
@@ -233,4 +232,12 @@ func (s *View) validGroupSettings(g *Group) error {
 		return fmt.Errorf("group %d: its leader zones are out of order, or have invalid names", g.ID)
 	}
 	return nil
+}
+
+// hasKeyspaceOnly reports whether w has a setting that applies only to a keyspace.
+func (w Wishes) hasKeyspaceOnly() bool { return w.ReadReplicas > 0 || w.AuditWrites }
+
+// hasClusterOnly reports whether w has a setting that applies only to the whole cluster.
+func (w Wishes) hasClusterOnly() bool {
+	return w.ReplaceAfter > 0 || len(w.Maintenance) > 0 || w.CountOnly
 }

@@ -122,8 +122,29 @@ func splitSnapshot(state io.Reader) (records, error) {
 		r.Fail("state of group 0", wire.ErrLimit)
 	}
 
-	// The array has the format and then pairs of key and body, so its length is odd. The keys must
-	// be sorted, and must not name a record that belongs to a single node.
+	format, all := readFormatAndRecords(r)
+	if format == formatWithoutImports {
+		format, all[keyImports] = sharedFormat, wire.AppendArray(nil, 0)
+	}
+	if r.Err() == nil && format > newestFormat() {
+		return nil, &FormatError{Path: snapshotPathInErrors, Found: format, Known: newestFormat()}
+	}
+	// Below formatUpgraded, a state has a record of keyspaces if and only if its format is
+	// formatWithKeyspaces. In later formats the record is optional.
+	_, hasKeyspaces := all[keyKeyspaces]
+	needsKeyspaces := format == formatWithKeyspaces
+	if format < formatUpgraded && hasKeyspaces != needsKeyspaces {
+		r.Fail("record of keyspaces", wire.ErrInvalid)
+	}
+	all[keyFormat] = wire.AppendUint(nil, format)
+	return all, r.Done()
+}
+
+// readFormatAndRecords reads the array that WriteState writes, and leaves any error in r.
+//
+// The array has the format and then pairs of key and body, so its length is odd. The keys must be
+// sorted, and must not name a record that belongs to a single node.
+func readFormatAndRecords(r *wire.Reader) (uint64, records) {
 	n := r.ArrayLen(1 + 2*maxRecords)
 	all := records{}
 	last := ""
@@ -138,20 +159,7 @@ func splitSnapshot(state io.Reader) (records, error) {
 	if n%2 == 0 {
 		r.Fail("records", wire.ErrInvalid)
 	}
-
-	if format == formatWithoutImports {
-		format, all[keyImports] = sharedFormat, wire.AppendArray(nil, 0)
-	}
-	if r.Err() == nil && format > newestFormat() {
-		return nil, &FormatError{Path: snapshotPathInErrors, Found: format, Known: newestFormat()}
-	}
-	// Below formatUpgraded, a state has a record of keyspaces if and only if its format is
-	// formatWithKeyspaces. In later formats the record is optional.
-	if _, has := all[keyKeyspaces]; has != (format == formatWithKeyspaces) && format < formatUpgraded {
-		r.Fail("record of keyspaces", wire.ErrInvalid)
-	}
-	all[keyFormat] = wire.AppendUint(nil, format)
-	return all, r.Done()
+	return format, all
 }
 
 // withOwnRecords returns the records in shared, which are group 0's state, together with the own

@@ -109,6 +109,9 @@ func (c Swap) apply(s *pendingView, _ wire.Term) Result {
 	holder, _ := s.NameHolder(c.Name)
 	old, _ := s.FindGroup(holder)
 	_, oldNameTaken := s.NameHolder(c.OldName)
+	// An unfinished import is not among the groups yet, so old has no name then.
+	heldByImport := holder != 0 && old.Name == ""
+	isSetAside := g.Until != 0
 	switch {
 	case g.Name == "":
 		return Result{RefusedUnknown, uint64(c.ID)}
@@ -116,16 +119,9 @@ func (c Swap) apply(s *pendingView, _ wire.Term) Result {
 		return Result{Unchanged, s.Topology.Version}
 	case holder != c.Old:
 		return Result{RefusedVersion, s.Topology.Version}
-	case oldNameTaken || (holder != 0 && old.Name == ""):
-		// Either the temporary name is taken, or an unfinished import holds the real name. Such an
-		// import is not among the groups yet, so old.Name is empty.
+	case oldNameTaken || heldByImport:
 		return Result{RefusedName, uint64(holder)}
-	// Either the successor is not set aside, or the command's own fields are invalid.
-	case g.Until == 0 ||
-		c.Until <= 0 ||
-		CheckKeyspaceName(c.Name) != nil ||
-		CheckKeyspaceName(c.OldName) != nil ||
-		c.Name == c.OldName:
+	case !isSetAside || !c.wellFormed():
 		return Result{RefusedInvalid, uint64(c.ID)}
 	}
 
@@ -142,6 +138,12 @@ func (c Swap) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
+// wellFormed reports whether c has a time of deletion, and two valid names that differ.
+func (c Swap) wellFormed() bool {
+	validNames := CheckKeyspaceName(c.Name) == nil && CheckKeyspaceName(c.OldName) == nil
+	return c.Until > 0 && validNames && c.Name != c.OldName
+}
+
 // validSwaps checks two invariants of the catalog:
 //   - A group that is set aside (Until is not 0) is a keyspace, and the cluster has reached upgrade
 //     level 3 (View.Upgraded).
@@ -149,9 +151,11 @@ func (c Swap) apply(s *pendingView, _ wire.Term) Result {
 //     aside, and is a valid name.
 func validSwaps(s *View) error {
 	for i := range s.Groups {
-		if g := &s.Groups[i]; g.Until != 0 && (g.Name == "" || !s.Upgraded) {
+		g := &s.Groups[i]
+		if g.Until != 0 && (g.Name == "" || !s.Upgraded) {
 			return fmt.Errorf("group %d has an end, but is no keyspace of an upgraded cluster", g.ID)
-		} else if g.FormerName != "" && (g.Until == 0 || CheckKeyspaceName(g.FormerName) != nil) {
+		}
+		if g.FormerName != "" && (g.Until == 0 || CheckKeyspaceName(g.FormerName) != nil) {
 			return fmt.Errorf("group %d has the former name %q, but no end, or that is no name", g.ID, g.FormerName)
 		}
 	}

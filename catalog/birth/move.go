@@ -69,9 +69,9 @@ func (g *Given) Move(view *catalog.View, ca *x509.Certificate, logs Logs, dir, l
 	// was applied in the meantime, and this node listens on or advertises its address from that
 	// list again.
 	backAtFirstAddr := len(lastApplied) > 0 && (listedAddr == listen || listedAddr == g.Advertise)
-	if string(lastApplied) == ListText(g.Nodes) || (plan.ClusterID() == view.Identity.ClusterID && !backAtFirstAddr) {
-		// There is no move, so an advertised address must be the one that the catalog has.
-		return nil, (&Given{Advertise: g.Advertise}).Check(view)
+	alreadyApplied := string(lastApplied) == ListText(g.Nodes)
+	if alreadyApplied || (plan.ClusterID() == view.Identity.ClusterID && !backAtFirstAddr) {
+		return nil, g.checkAdvertiseUnchanged(view)
 	}
 
 	// A list that does not name exactly the cluster's nodes is not a move. Neither is any list if
@@ -79,24 +79,36 @@ func (g *Given) Move(view *catalog.View, ca *x509.Certificate, logs Logs, dir, l
 	// operator may then be correcting a mistake in the bootstrap list, and a move would keep the
 	// cluster id that was derived from the mistake.
 	if !listsExactlyMembers(g.Nodes, &view.Topology) || Untouched(logs) {
-		return nil, errors.Join(g.CheckList(view, ca, logs), (&Given{Advertise: g.Advertise}).Check(view))
+		return nil, errors.Join(g.CheckList(view, ca, logs), g.checkAdvertiseUnchanged(view))
 	}
-	// If the list changes this node's own address, check that the others can reach it at the new
-	// one. Elsewhere reports whether two addresses clearly differ.
 	if listedAddr != self.Addr {
-		if err := plan.CheckSelf(self.ID, g.Advertise); err != nil {
+		if err := g.checkNewAddr(&plan, self.ID, listen); err != nil {
 			return nil, err
-		}
-		if g.Advertise == "" && Elsewhere(listen, listedAddr) {
-			return nil, &ConfigError{Text: fmt.Sprintf(
-				"the list moves node %d to %s, but it listens on %s: listen there, or advertise that address",
-				self.ID,
-				listedAddr,
-				listen,
-			)}
 		}
 	}
 	return &Move{dir: dir, nodes: g.Nodes, viewAtStart: view}, nil
+}
+
+// checkAdvertiseUnchanged is the check for a start without a move. If the node advertises an
+// address, that must be the one that the catalog has.
+func (g *Given) checkAdvertiseUnchanged(view *catalog.View) error {
+	onlyAdvertise := Given{Advertise: g.Advertise}
+	return onlyAdvertise.Check(view)
+}
+
+// checkNewAddr checks that the other nodes can reach self at the new address that the list gives
+// it.
+func (g *Given) checkNewAddr(plan *Plan, self wire.NodeID, listen string) error {
+	if err := plan.CheckSelf(self, g.Advertise); err != nil {
+		return err
+	}
+	if g.Advertise == "" && Elsewhere(listen, g.Nodes[self]) {
+		return &ConfigError{Text: fmt.Sprintf(
+			"the list moves node %d to %s, but it listens on %s: listen there, or advertise that address",
+			self, g.Nodes[self], listen,
+		)}
+	}
+	return nil
 }
 
 // listsExactlyMembers reports whether list names every node of t and no unknown node. Removed nodes

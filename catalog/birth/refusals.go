@@ -55,8 +55,14 @@ func (d *Verdict) Unopposed(self wire.NodeID, v *catalog.View, accepting []wire.
 			accepted++
 		}
 	}
-	for range d.refusers.Range { // runs only if at least one node refuses
-		return 2*accepted <= len(voters)
+	hasQuorum := 2*accepted > len(voters)
+	return d.anyRefuses() && !hasQuorum
+}
+
+// anyRefuses reports whether at least one peer refuses this node.
+func (d *Verdict) anyRefuses() bool {
+	for range d.refusers.Range {
+		return true
 	}
 	return false
 }

@@ -111,33 +111,7 @@ func (r *Refounding) ClusterID() wire.ClusterID {
 func (r *Refounding) Groups() []catalog.Group {
 	plan := r.Plan
 	plan.Replication = min(int(r.Old.Replication()), len(plan.Nodes))
-	// out[0] is group 0. It is placed on the new nodes, and takes the cluster-wide properties of
-	// the old group 0.
-	out := []catalog.Group{plan.initialGroup0()}
-	meta, _ := r.Old.FindGroup(wire.MetadataGroup)
-	property.Cluster.Carry(property.WholeCluster, &out[0], &meta, nil)
-	// Each Fork describes an earlier recovery from lost nodes. A recovery skips a range of group
-	// ids, which the lost nodes may have used. Those ids stay skipped. The rest of a Fork is about
-	// the old nodes and the old log, so it is dropped.
-	for _, f := range meta.Recovery.Forks {
-		out[0].Recovery.Forks = append(out[0].Recovery.Forks, catalog.Fork{
-			FirstSkipped: f.FirstSkipped,
-			FirstFree:    f.FirstFree,
-		})
-	}
-	if r.Old.Level() >= level.Version05 {
-		// Record what the restore does not bring back, so that status can report it.
-		missing := slices.Concat(carry.ClusterMissing(property.WholeCluster, r.Old), r.Missing)
-		out[0].Missing = catalog.WithMissing(meta.Missing, missing...)
-	}
-
-	// ReplaceAfter is how long a node may be down before its replicas are replaced, and 0 if they
-	// never are. That may be only the old cluster's default, if version 0.2 or older has
-	// bootstrapped it. A new cluster has another default, so store "never" explicitly in its
-	// settings (Wishes). The setting needs upgrade level 3 (Upgraded).
-	if r.Old.Upgraded && r.Old.ReplaceAfter() == 0 {
-		out[0].Wishes.ReplaceAfter = catalog.Never
-	}
+	out := []catalog.Group{r.restoredGroup0()}
 	firstVoterAt := 0 // the position in the list of nodes at which the next group's voters begin
 	for i := range r.Old.Groups {
 		switch g := &r.Old.Groups[i]; {
@@ -161,6 +135,37 @@ func (r *Refounding) Groups() []catalog.Group {
 		}
 	}
 	return out
+}
+
+// restoredGroup0 returns group 0 of the new cluster. It is placed on the new nodes, and takes the
+// cluster-wide properties of the old group 0.
+func (r *Refounding) restoredGroup0() catalog.Group {
+	g := r.initialGroup0()
+	meta, _ := r.Old.FindGroup(wire.MetadataGroup)
+	property.Cluster.Carry(property.WholeCluster, &g, &meta, nil)
+	// Each Fork describes an earlier recovery from lost nodes. A recovery skips a range of group
+	// ids, which the lost nodes may have used. Those ids stay skipped. The rest of a Fork is about
+	// the old nodes and the old log, so it is dropped.
+	for _, f := range meta.Recovery.Forks {
+		g.Recovery.Forks = append(g.Recovery.Forks, catalog.Fork{
+			FirstSkipped: f.FirstSkipped,
+			FirstFree:    f.FirstFree,
+		})
+	}
+	if r.Old.Level() >= level.Version05 {
+		// Record what the restore does not bring back, so that status can report it.
+		missing := slices.Concat(carry.ClusterMissing(property.WholeCluster, r.Old), r.Missing)
+		g.Missing = catalog.WithMissing(meta.Missing, missing...)
+	}
+
+	// ReplaceAfter is how long a node may be down before its replicas are replaced, and 0 if they
+	// never are. That may be only the old cluster's default, if version 0.2 or older has
+	// bootstrapped it. A new cluster has another default, so store "never" explicitly in its
+	// settings (Wishes). The setting needs upgrade level 3 (Upgraded).
+	if r.Old.Upgraded && r.Old.ReplaceAfter() == 0 {
+		g.Wishes.ReplaceAfter = catalog.Never
+	}
+	return g
 }
 
 // Base is the point at which a restored group's log begins. Its first entry will follow the entry

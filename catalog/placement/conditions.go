@@ -102,13 +102,24 @@ func (c Conditions) Held(v *catalog.View) []wire.NodeID {
 	}
 
 	// The second case: return those of the missing nodes whose whole zone is down.
-	return filter(missing, func(n wire.NodeID) bool {
-		// zone has the eligible nodes in n's zone, including n.
-		zone := slices.DeleteFunc(slices.Clone(nodes), func(other plannedNode) bool {
-			return !other.eligible || !nodes.find(n).sharesZone(&other)
-		})
-		return len(zone) >= 2 && !slices.ContainsFunc(zone, func(other plannedNode) bool { return !other.down })
-	})
+	return filter(missing, nodes.wholeZoneDown)
+}
+
+// wholeZoneDown reports whether n's zone has two or more eligible nodes, and all of them are down.
+func (r nodeTable) wholeZoneDown(n wire.NodeID) bool {
+	node := r.find(n)
+	inZone := 0
+	for i := range r {
+		other := &r[i]
+		if !other.eligible || !node.sharesZone(other) {
+			continue
+		}
+		if !other.down {
+			return false
+		}
+		inZone++
+	}
+	return inZone >= 2
 }
 
 // dead returns the nodes whose voters are to be replaced now: those that are Overdue, and neither

@@ -61,11 +61,7 @@ func (p *planner) planLeaders() {
 
 		current := p.nodeTable.find(g.leader)
 		if current != nil && current.eligible && slices.Contains(g.voters, g.leader) {
-			// The candidate has the lowest penalty of all voters. So if the current leader's
-			// penalty differs, the candidate's is lower.
-			better := p.leaderPenalty(g, current) != p.leaderPenalty(g, candidate) ||
-				(current.leadsMore(candidate) && p.keepsBalance(leaderWork, g, current, candidate))
-			if !better || moved == p.limits.leaders {
+			if !p.leadsBetter(g, candidate, current) || moved == p.limits.leaders {
 				continue
 			}
 			moved++
@@ -73,6 +69,16 @@ func (p *planner) planLeaders() {
 		p.setLeader(g, candidate)
 		p.markChanged(g)
 	}
+}
+
+// leadsBetter reports whether candidate, the result of bestLeader, should replace current as the
+// preferred leader of g.
+func (p *planner) leadsBetter(g *plannedGroup, candidate, current *plannedNode) bool {
+	// The candidate has the lowest penalty of all voters, so a different penalty is a lower one.
+	if p.leaderPenalty(g, candidate) != p.leaderPenalty(g, current) {
+		return true
+	}
+	return current.leadsMore(candidate) && p.keepsBalance(leaderWork, g, current, candidate)
 }
 
 // wantsRemoved reports whether one of g's wanted voters or learners is a node that has been removed

@@ -141,13 +141,7 @@ func (r rounds) medianWeight(bytes int64) Weight {
 func (s *Scales) Weigh(readings map[wire.NodeID]Reading, complete bool) (load *Load, lowOnSpace []wire.NodeID) {
 	groups := map[wire.GroupID]Weight{}
 	disks := map[wire.NodeID]Disk{}
-	recent := map[wire.GroupID]rounds{}
-	// Age the earlier rounds by one, which frees the first place for this round.
-	for id, r := range s.recent {
-		var older rounds
-		copy(older[1:], r[:])
-		recent[id] = older
-	}
+	recent := s.agedRounds()
 
 	// A group's work is the sum over the nodes, and its size is that of its largest replica.
 	for _, n := range slices.Sorted(maps.Keys(readings)) {
@@ -174,17 +168,32 @@ func (s *Scales) Weigh(readings map[wire.NodeID]Reading, complete bool) (load *L
 
 	maps.DeleteFunc(groups, func(_ wire.GroupID, w Weight) bool { return w == Weight{} })
 	s.recent = recent
-	// Keep the previous Load unless a weight has changed, or a disk has changed noticeably. Two
-	// readings of a disk are alike if their headrooms differ by at most a sixteenth of the free
-	// space: with 16 GB free, by 1 GB. A free space below minFreeBytes counts as minFreeBytes here.
-	alike := func(a, b Disk) bool {
-		return max(a.headroom()-b.headroom(), b.headroom()-a.headroom()) <= max(a.Room, minFreeBytes)/16
-	}
+	// Keep the previous Load unless a weight has changed, or a disk has changed noticeably.
 	switch {
 	case len(groups) == 0 && len(lowOnSpace) == 0:
 		s.load = nil
-	case s.load == nil || !maps.Equal(groups, s.load.Groups) || !maps.EqualFunc(disks, s.load.Disks, alike):
+	case s.load == nil || !maps.Equal(groups, s.load.Groups) || !maps.EqualFunc(disks, s.load.Disks, disksAlike):
 		s.load = &Load{Groups: groups, Disks: disks}
 	}
 	return s.load, lowOnSpace
+}
+
+// agedRounds returns a copy of s.recent in which each round is one place older. That frees the
+// first place for a new round.
+func (s *Scales) agedRounds() map[wire.GroupID]rounds {
+	aged := map[wire.GroupID]rounds{}
+	for id, r := range s.recent {
+		var older rounds
+		copy(older[1:], r[:])
+		aged[id] = older
+	}
+	return aged
+}
+
+// disksAlike reports whether the headrooms of two readings of a disk differ by at most a sixteenth
+// of the free space: with 16 GB free, by 1 GB. A free space below minFreeBytes counts as
+// minFreeBytes here.
+func disksAlike(now, before Disk) bool {
+	difference := max(now.headroom()-before.headroom(), before.headroom()-now.headroom())
+	return difference <= max(now.Room, minFreeBytes)/16
 }

@@ -77,7 +77,10 @@ func boolToInt(condition bool) int {
 // replicasOn returns the number of replicas on node, as a criterion for placing g. It is 0 for
 // group 0, which has a replica on every node anyway.
 func (g *plannedGroup) replicasOn(node *plannedNode) int {
-	return node.replicas * boolToInt(!g.isGroup0)
+	if g.isGroup0 {
+		return 0
+	}
+	return node.replicas
 }
 
 // bestCandidate returns the best node to add to the given members of g, or nil if there is none. It
@@ -147,18 +150,8 @@ func (p *planner) findReplacement(g *plannedGroup, voters []wire.NodeID) (from w
 	}
 	var highest rank
 	for _, n := range voters {
-		voter := p.nodeTable.find(n)
-		zoneCost := p.zoneCost(g, voters, n, voter)
-		if !voter.deadFor(g) && zoneCost == 0 {
-			continue
-		}
-		candidate := p.bestCandidate(g, voters, n)
-		if candidate == nil || candidate.down || (candidate.full && !g.isGroup0) {
-			continue
-		}
-		// A living voter is replaced only for a better spread and, in a data group, only by a
-		// stable node.
-		if !voter.deadFor(g) && ((candidate.unstable && !g.isGroup0) || p.zoneCost(g, voters, n, candidate) >= zoneCost) {
+		candidate := p.replacementFor(g, voters, n)
+		if candidate == nil {
 			continue
 		}
 		// Of the voters that can be replaced, choose the one that should be removed first.
@@ -167,6 +160,33 @@ func (p *planner) findReplacement(g *plannedGroup, voters []wire.NodeID) (from w
 		}
 	}
 	return from, to
+}
+
+// replacementFor returns the node that should take the place of the voter n of g, or nil if n
+// should stay.
+func (p *planner) replacementFor(g *plannedGroup, voters []wire.NodeID, n wire.NodeID) *plannedNode {
+	voter := p.nodeTable.find(n)
+	presentCost := p.zoneCost(g, voters, n, voter)
+	if !voter.deadFor(g) && presentCost == 0 {
+		return nil
+	}
+	candidate := p.bestCandidate(g, voters, n)
+	if candidate == nil || candidate.down || (candidate.full && !g.isGroup0) {
+		return nil
+	}
+	if voter.deadFor(g) {
+		return candidate
+	}
+
+	// A living voter is replaced only for a better spread and, in a data group, only by a stable
+	// node.
+	if candidate.unstable && !g.isGroup0 {
+		return nil
+	}
+	if p.zoneCost(g, voters, n, candidate) >= presentCost {
+		return nil
+	}
+	return candidate
 }
 
 // chooseVoters returns the g.targetVoters voters that g should have. It avoids dead nodes and

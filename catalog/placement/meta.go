@@ -22,22 +22,45 @@ func (p *planner) planMeta() {
 
 	voters := filter(g.voters, p.nodeTable.eligible)
 	g.targetVoters = p.metaSize(voters)
-	// Choose the voters again if the group is not moving, that is, if its real members are the
-	// wanted ones. While it is moving, its wanted voters stay as they are, except in three cases:
-	//   - One of them is not eligible any more, so that voters is shorter than g.voters.
-	//   - One of them is dead or in a bad zone, and findReplacement has found a node to replace it.
-	//   - There are too many, and one of them is absent (shrinks).
-	shrinks := len(voters) > g.targetVoters &&
-		slices.ContainsFunc(voters, func(n wire.NodeID) bool { return p.nodeTable.find(n).absent })
-	_, replacement := p.findReplacement(g, voters)
-	if !g.moving || len(voters) < len(g.voters) || replacement != nil || shrinks {
+	if p.mayChooseMetaVoters(voters) {
 		voters = p.chooseVoters(g)
 	}
+	learners := p.metaLearners(voters)
+	if slices.Equal(voters, g.voters) && slices.Equal(learners, g.learners) {
+		return
+	}
 
-	// All other nodes are learners. That includes a joining node, because it gets the catalog only
-	// as a member of group 0. A leaving node stays a learner while other groups still use it. Once
-	// a leaving node has been dropped from the wanted members (g.Wants), it is not added again,
-	// because it still has its old replica of group 0, which was never destroyed.
+	g.voters, g.learners = voters, learners
+	if !slices.Contains(voters, g.leader) {
+		g.leader = wire.NoNode
+	}
+	p.markChanged(g)
+}
+
+// mayChooseMetaVoters reports whether the voters of group 0 are to be chosen again. voters are its
+// wanted voters that are still eligible.
+func (p *planner) mayChooseMetaVoters(voters []wire.NodeID) bool {
+	g := &p.group0
+	if !g.moving { // its real members are the wanted ones
+		return true
+	}
+
+	// While the group is moving, its wanted voters change only for one of three reasons.
+	oneIsIneligible := len(voters) < len(g.voters)
+	_, replacement := p.findReplacement(g, voters) // for a voter that is dead or in a bad zone
+	isAbsent := func(n wire.NodeID) bool { return p.nodeTable.find(n).absent }
+	canDropAbsent := len(voters) > g.targetVoters && slices.ContainsFunc(voters, isAbsent)
+	return oneIsIneligible || replacement != nil || canDropAbsent
+}
+
+// metaLearners returns the learners of group 0, which are all nodes other than voters.
+//
+// That includes a joining node, because it gets the catalog only as a member of group 0. A leaving
+// node stays a learner while other groups still use it. Once a leaving node has been dropped from
+// the wanted members (Wants), it is not added again, because it still has its old replica of group
+// 0, which was never destroyed.
+func (p *planner) metaLearners(voters []wire.NodeID) []wire.NodeID {
+	g := &p.group0
 	var learners []wire.NodeID
 	for i := range p.nodeTable {
 		node := &p.nodeTable[i]
@@ -49,15 +72,7 @@ func (p *planner) planMeta() {
 			learners = append(learners, node.id)
 		}
 	}
-	if slices.Equal(voters, g.voters) && slices.Equal(learners, g.learners) {
-		return
-	}
-
-	g.voters, g.learners = voters, learners
-	if !slices.Contains(voters, g.leader) {
-		g.leader = wire.NoNode
-	}
-	p.markChanged(g)
+	return learners
 }
 
 // metaSize returns how many voters group 0 should have. voters are its wanted voters that are still

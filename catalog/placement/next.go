@@ -249,22 +249,9 @@ func (d *stepInput) keepsQuorumWithout(n wire.NodeID) bool {
 	return d.v.QuorumWithout(&g, n, catalog.Departed, d.caughtUp)
 }
 
-// transferToPreferred hands leadership to the preferred leader, d.g.Leader, if that is fit to lead.
-//
-// Group 0 is an exception. If its leader joined later, it hands over to one of the initial members,
-// for which the join index SinceOf is 0. The log of a node that joined later begins where it
-// joined. As the leader, that node could not send the earlier entries to a member that has been
-// down since before then.
+// transferToPreferred hands leadership to the preferred leader, if that is fit to lead.
 func (d *stepInput) transferToPreferred() Step {
-	to := d.g.Leader
-	if d.g.ID == wire.MetadataGroup && d.g.SinceOf(d.w.Self) != 0 {
-		initial := filter(d.m.Voters, func(n wire.NodeID) bool {
-			return d.g.SinceOf(n) == 0 && d.willingToLead(n)
-		})
-		if len(initial) > 0 {
-			to = initial[0]
-		}
-	}
+	to := d.preferredLeader()
 
 	// An operator drains a node before stopping it. So if this leader is draining and the preferred
 	// leader cannot take over, any other voter is better. A group without a preferred leader is
@@ -281,6 +268,26 @@ func (d *stepInput) transferToPreferred() Step {
 		return Step{}
 	}
 	return Step{Kind: Transfer, To: to}
+}
+
+// preferredLeader returns the node that should lead, or NoNode. Normally that is d.g.Leader.
+//
+// Group 0 is an exception. If its leader joined later, it hands over to one of the initial members,
+// for which the join index SinceOf is 0. The log of a node that joined later begins where it
+// joined. As the leader, that node could not send the earlier entries to a member that has been
+// down since before then.
+func (d *stepInput) preferredLeader() wire.NodeID {
+	joinedLater := d.g.SinceOf(d.w.Self) != 0
+	if d.g.ID != wire.MetadataGroup || !joinedLater {
+		return d.g.Leader
+	}
+	initial := filter(d.m.Voters, func(n wire.NodeID) bool {
+		return d.g.SinceOf(n) == 0 && d.willingToLead(n)
+	})
+	if len(initial) == 0 {
+		return d.g.Leader
+	}
+	return initial[0]
 }
 
 // handOver moves the leadership away from this node. It takes the first other node from

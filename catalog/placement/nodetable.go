@@ -176,16 +176,24 @@ func (r nodeTable) zoned() bool {
 	return slices.ContainsFunc(r, func(node plannedNode) bool { return node.eligible && node.zone != "" })
 }
 
-// byReplicas returns the eligible nodes, sorted by their number of replicas: ascending if order is
-// 1, and descending if it is -1. Nodes with equal numbers are sorted by id.
-func (r nodeTable) byReplicas(order int) (nodes []*plannedNode) {
+// sortOrder is the direction of a sort. Its value is the factor for the result of a comparison.
+type sortOrder int
+
+const (
+	fewestFirst sortOrder = 1
+	mostFirst   sortOrder = -1
+)
+
+// byReplicas returns the eligible nodes, sorted by their number of replicas. Nodes with equal
+// numbers are sorted by id.
+func (r nodeTable) byReplicas(order sortOrder) (nodes []*plannedNode) {
 	for i := range r {
 		if r[i].eligible {
 			nodes = append(nodes, &r[i])
 		}
 	}
 	slices.SortStableFunc(nodes, func(a, b *plannedNode) int {
-		return order * (a.replicas - b.replicas)
+		return int(order) * (a.replicas - b.replicas)
 	})
 	return nodes
 }

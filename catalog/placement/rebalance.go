@@ -112,7 +112,10 @@ func (c Conditions) Relieve(v *catalog.View) Relief {
 
 	p := newPlanner(v, c)
 	r.ForRoom = p.shed()
-	if !countOnly && !slices.ContainsFunc(p.nodeTable, func(s plannedNode) bool { return s.down && s.replicas > 0 }) {
+	replicasAreDown := slices.ContainsFunc(p.nodeTable, func(s plannedNode) bool {
+		return s.down && s.replicas > 0
+	})
+	if !countOnly && !replicasAreDown {
 		// At most maxMovingData groups may be changing their members at a time, and p.moving
 		// already are.
 		r.ForWork = p.evenOut(replicaWork, maxMovingData-p.moving)
@@ -169,8 +172,7 @@ func (l *Load) anyBusy() bool {
 // replica that is already moving away counts as free, and from.departingReplicas counts those
 // replicas.
 func (p *planner) shed() (moved int) {
-	// byReplicas(1) lists the eligible nodes, those with the fewest replicas first.
-	filling := slices.DeleteFunc(p.nodeTable.byReplicas(1), func(s *plannedNode) bool {
+	filling := slices.DeleteFunc(p.nodeTable.byReplicas(fewestFirst), func(s *plannedNode) bool {
 		return s.down || !s.disk().Filling()
 	})
 	slices.SortStableFunc(filling, func(a, b *plannedNode) int {
@@ -205,17 +207,10 @@ func (p *planner) chooseGroupToShed(from *plannedNode, neededBytes int64) (g *pl
 	enough := neededBytes / footprint
 	for i := range p.data {
 		candidate := &p.data[i]
-		// here says that from has a movable replica of the candidate. A learner is movable only if
-		// the setting ReadReplicas has placed it.
-		here := slices.Contains(candidate.voters, from.id) ||
-			(candidate.Wishes.ReadReplicas > 0 && slices.Contains(candidate.learners, from.id))
-
-		// While the choice so far is too small, any larger group is better. A group that is large
-		// enough is also better if it is smaller than the choice so far.
-		better := g == nil ||
-			(g.Bytes < enough && candidate.Bytes > g.Bytes) ||
-			(candidate.Bytes >= enough && candidate.Bytes < g.Bytes)
-		if !here || candidate.Bytes == 0 || !better {
+		if candidate.Bytes == 0 || !candidate.hasMovableReplicaOn(from.id) {
+			continue
+		}
+		if g != nil && !betterToShed(candidate.Bytes, g.Bytes, enough) {
 			continue
 		}
 		if s := p.mostFreeSpace(candidate, from); s != nil {
@@ -223,6 +218,24 @@ func (p *planner) chooseGroupToShed(from *plannedNode, neededBytes int64) (g *pl
 		}
 	}
 	return g, to
+}
+
+// hasMovableReplicaOn reports whether g has a replica on node n that the planner may move. A
+// learner is movable only if the setting ReadReplicas has placed it.
+func (g *plannedGroup) hasMovableReplicaOn(n wire.NodeID) bool {
+	if slices.Contains(g.voters, n) {
+		return true
+	}
+	return g.Wishes.ReadReplicas > 0 && slices.Contains(g.learners, n)
+}
+
+// betterToShed reports whether it is better to move a group of the size candidate than one of the
+// size chosen. A group of the size enough frees all the space that is needed.
+func betterToShed(candidate, chosen, enough int64) bool {
+	if chosen < enough {
+		return candidate > chosen
+	}
+	return candidate >= enough && candidate < chosen
 }
 
 // mostFreeSpace returns the node with the most free space that can take the place of from in g, or
@@ -267,7 +280,7 @@ func (p *planner) evenOut(m measure, limit int) (moved int) {
 // source, and the least loaded first as the target. g is nil if there is no move. Pairs of nodes
 // between which no group can move are added to exhausted, and not searched again.
 func (p *planner) nextLoadMove(m measure, exhausted map[move]bool) (g *plannedGroup, between move) {
-	nodes := slices.DeleteFunc(p.nodeTable.byReplicas(1), func(s *plannedNode) bool {
+	nodes := slices.DeleteFunc(p.nodeTable.byReplicas(fewestFirst), func(s *plannedNode) bool {
 		return s.down
 	})
 	slices.SortStableFunc(nodes, func(a, b *plannedNode) int {

@@ -78,7 +78,15 @@ func (p *planner) urgencyOf(g *plannedGroup) urgency {
 	if g.Spreading && !g.moving && len(g.voters) < g.targetVoters {
 		return imported
 	}
-	// First look for wanted members on nodes that may not have replicas.
+	if level := p.urgencyOfIneligible(g); level != wellPlaced {
+		return level
+	}
+	return p.urgencyOfEligible(g)
+}
+
+// urgencyOfIneligible returns the urgency that comes from wanted members of g on nodes that may not
+// have replicas. It returns wellPlaced if there are no such members.
+func (p *planner) urgencyOfIneligible(g *plannedGroup) urgency {
 	worst := wellPlaced
 	for _, list := range [...][]wire.NodeID{g.voters, g.learners} {
 		for _, n := range list {
@@ -98,22 +106,28 @@ func (p *planner) urgencyOf(g *plannedGroup) urgency {
 			}
 		}
 	}
+	return worst
+}
 
-	if worst != wellPlaced {
-		return worst
+// urgencyOfEligible returns the urgency of a group whose wanted members are all eligible.
+func (p *planner) urgencyOfEligible(g *plannedGroup) urgency {
+	// Look for a voter that is dead or in a bad zone, and that another node can replace.
+	voter, replacement := p.findReplacement(g, g.voters)
+	if replacement != nil {
+		switch {
+		case g.moving:
+			return badMoveTarget
+		case p.nodeTable.find(voter).dead:
+			return memberLost
+		default:
+			return poorlySpread
+		}
 	}
-	// All wanted members are eligible. findReplacement looks for a voter, from, that is dead or in
-	// a bad zone, and for a node, to, that can replace it. If it finds no such pair, to is nil. The
-	// last case checks the number of voters, and whether the learners are those that readReplicas
-	// asks for.
-	switch from, to := p.findReplacement(g, g.voters); {
-	case to != nil && g.moving:
-		return badMoveTarget
-	case to != nil && p.nodeTable.find(from).dead:
-		return memberLost
-	case to != nil:
-		return poorlySpread
-	case !g.moving && (len(g.voters) != g.targetVoters || !slices.Equal(g.learners, p.readReplicas(g, g.voters))):
+
+	if g.moving {
+		return wellPlaced
+	}
+	if len(g.voters) != g.targetVoters || !slices.Equal(g.learners, p.readReplicas(g, g.voters)) {
 		return misplaced
 	}
 	return wellPlaced
@@ -152,11 +166,10 @@ func (p *planner) balance() {
 // nextMove finds the next move for balance. It tries the nodes with the most replicas first as the
 // source, and those with the fewest first as the target. g is nil if there is no move.
 func (p *planner) nextMove() (g *plannedGroup, from, to *plannedNode) {
-	// byReplicas sorts in ascending order for 1, and in descending order for -1.
-	targets := slices.DeleteFunc(p.nodeTable.byReplicas(1), func(node *plannedNode) bool {
+	targets := slices.DeleteFunc(p.nodeTable.byReplicas(fewestFirst), func(node *plannedNode) bool {
 		return !node.acceptsOptionalMove()
 	})
-	for _, source := range p.nodeTable.byReplicas(-1) {
+	for _, source := range p.nodeTable.byReplicas(mostFirst) {
 		for _, target := range targets {
 			// With counts of 5 and 4, a move would only give 4 and 5. The remaining targets have
 			// even more replicas, so go on to the next source.
@@ -223,19 +236,23 @@ type move struct {
 	sourceLeads bool
 }
 
-// mayMoveForCount reports whether g may make the move m to even out the numbers of replicas. All of
-// these must hold:
-//   - g is of the kind that m looks for, either led by the source or not (m.sourceLeads).
-//   - The move is possible (canMove).
-//   - The target has space for g. If the source is low on space, it is enough that the target would
-//     still have as much to spare (headroom) as the source has before the move.
-//   - The move does not make the nodes' load so uneven, in requests or in bytes, that rebalancing
-//     would undo it (keepsBalance).
+// mayMoveForCount reports whether g may make the move m to even out the numbers of replicas.
 func (p *planner) mayMoveForCount(m move, g *plannedGroup) bool {
-	return (g.leader == m.from.id) == m.sourceLeads && p.canMove(g, m.from, m.to) &&
-		(m.to.hasSpaceFor(g) ||
-			(m.from.lowOnSpace && m.to.disk().with(g.Bytes).headroom() >= m.from.disk().headroom())) &&
-		p.keepsBalance(replicaWork, g, m.from, m.to) && p.keepsBalance(replicaBytes, g, m.from, m.to)
+	ledBySource := g.leader == m.from.id
+	if ledBySource != m.sourceLeads || !p.canMove(g, m.from, m.to) || !m.hasSpaceFor(g) {
+		return false
+	}
+	// The move must not make the nodes' load so uneven that rebalancing would undo it.
+	return p.keepsBalance(replicaWork, g, m.from, m.to) && p.keepsBalance(replicaBytes, g, m.from, m.to)
+}
+
+// hasSpaceFor reports whether the target of m has space for g. If the source is low on space, it is
+// enough that the target would still have as much to spare as the source has before the move.
+func (m move) hasSpaceFor(g *plannedGroup) bool {
+	if m.to.hasSpaceFor(g) {
+		return true
+	}
+	return m.from.lowOnSpace && m.to.disk().with(g.Bytes).headroom() >= m.from.disk().headroom()
 }
 
 // canMove reports whether g's replica can move between the two nodes. All of these must hold:

@@ -41,21 +41,7 @@ func (c Conditions) Unmet(v *catalog.View) (u Unmet) {
 	up := slices.DeleteFunc(slices.Clone(p.nodeTable), func(node plannedNode) bool {
 		return !node.eligible || node.down
 	})
-	var zones []string
-	for _, node := range p.nodeTable {
-		if node.state != catalog.NodeRemoved && node.zone != "" && !slices.Contains(zones, node.zone) {
-			zones = append(zones, node.zone)
-		}
-	}
-
-	u.AtRisk = map[string][]wire.GroupID{}
-	if len(zones) >= 2 {
-		for g := range v.Live() {
-			for _, zone := range p.fatalZones(g.Members.Voters) {
-				u.AtRisk[zone] = append(u.AtRisk[zone], g.ID)
-			}
-		}
-	}
+	u.AtRisk = p.groupsAtRisk()
 
 	// p.data lists all groups except group 0. g.targetVoters is the number of voters that the
 	// planner aims at, which is less than the configured number if there are too few nodes.
@@ -76,6 +62,27 @@ func (c Conditions) Unmet(v *catalog.View) (u Unmet) {
 		}
 	}
 	return u
+}
+
+// groupsAtRisk returns the value of Unmet.AtRisk.
+func (p *planner) groupsAtRisk() map[string][]wire.GroupID {
+	var zones []string
+	for _, node := range p.nodeTable {
+		if node.state != catalog.NodeRemoved && node.zone != "" && !slices.Contains(zones, node.zone) {
+			zones = append(zones, node.zone)
+		}
+	}
+
+	atRisk := map[string][]wire.GroupID{}
+	if len(zones) < 2 {
+		return atRisk
+	}
+	for g := range p.v.Live() {
+		for _, zone := range p.fatalZones(g.Members.Voters) {
+			atRisk[zone] = append(atRisk[zone], g.ID)
+		}
+	}
+	return atRisk
 }
 
 // fatalZones returns each zone whose failure would leave the voters ids without a quorum.

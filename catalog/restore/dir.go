@@ -134,8 +134,10 @@ func CheckEmpty(path string) error {
 	// an empty folder that a node uses.
 	interrupted := slices.Contains(names, buildingName) && !slices.Contains(names, catalogName)
 	for _, name := range names {
-		ours := name == buildingName || slices.Contains(restoredFolders, name)
-		if !slices.Contains(allowedEntries, name) && (!ours || !interrupted) && !isEmptyNodeFolder(path, name) {
+		madeByRestore := name == buildingName || slices.Contains(restoredFolders, name)
+		leftover := interrupted && madeByRestore
+		mayStay := slices.Contains(allowedEntries, name) || leftover || isEmptyNodeFolder(path, name)
+		if !mayStay {
 			return &NotEmptyError{Dir: path, Entry: name}
 		}
 	}
@@ -167,11 +169,13 @@ func clearFolder(path string) error {
 			err = errors.Join(err, os.RemoveAll(filepath.Join(path, name)))
 		}
 	}
-	// Try to remove the folder itself. If that succeeds, the caller syncs its parent. It fails for
-	// a mount point, and is not tried for a link. The emptied folder is then synced below.
-	if err != nil || (info.IsDir() && os.Remove(path) == nil) {
+	if err != nil {
 		return err
 	}
+	if info.IsDir() && os.Remove(path) == nil {
+		return nil // the folder is gone, and the caller syncs its parent
+	}
+	// The folder is a mount point or a link, so it stays.
 	return fileutil.SyncDir(path)
 }
 

@@ -80,16 +80,20 @@ func (a *Absences) Observe(v *catalog.View, alive func(wire.NodeID) bool, now ti
 		}
 	}
 
-	// A node stops counting as early after maxEarlyWait, or once all other nodes of its outage are
-	// back or overdue.
+	a.expireEarlyReturns(&c, now)
+	c.Early = slices.Sorted(maps.Keys(a.backEarly))
+	return c
+}
+
+// expireEarlyReturns ends the time for which nodes count as early. That ends after maxEarlyWait, or
+// once c shows that all other nodes of the outage are back or overdue.
+func (a *Absences) expireEarlyReturns(c *placement.Conditions, now time.Time) {
 	awaited := func(n wire.NodeID) bool {
 		return slices.Contains(c.Down, n) && !slices.Contains(c.Overdue, n)
 	}
 	maps.DeleteFunc(a.backEarly, func(_ wire.NodeID, r earlyReturn) bool {
 		return now.Sub(r.at) >= maxEarlyWait || !slices.ContainsFunc(r.stillDown, awaited)
 	})
-	c.Early = slices.Sorted(maps.Keys(a.backEarly))
-	return c
 }
 
 // handleReturnedNodes forgets the absences of the nodes that are back, and adjusts the downtime of
@@ -120,14 +124,9 @@ func (a *Absences) handleReturnedNodes(v *catalog.View, alive func(wire.NodeID) 
 		if !alive(n) {
 			continue
 		}
-		node, _ := v.Topology.Find(n)
-		sameZone := func(id wire.NodeID) bool {
-			other, _ := v.Topology.Find(id)
-			return node.Zone != "" && other.Zone == node.Zone
-		}
 		// n was part of a shared outage if it was exempt too, or is in the zone of an exempt node
 		// that is still down.
-		if slices.Contains(exempt, n) || slices.ContainsFunc(stillDown, sameZone) {
+		if slices.Contains(exempt, n) || sharesZoneWithAny(v, n, stillDown) {
 			sharedFor = max(sharedFor, now.Sub(a.down[n].since))
 			a.backEarly[n] = earlyReturn{at: now, stillDown: stillDown}
 		}
@@ -141,6 +140,15 @@ func (a *Absences) handleReturnedNodes(v *catalog.View, alive func(wire.NodeID) 
 		credit := min(sharedFor, now.Sub(was.countedFrom))
 		a.down[n] = absence{since: was.since, countedFrom: was.countedFrom.Add(credit)}
 	}
+}
+
+// sharesZoneWithAny reports whether node n has a zone, and one of others is in it too.
+func sharesZoneWithAny(v *catalog.View, n wire.NodeID, others []wire.NodeID) bool {
+	node, _ := v.Topology.Find(n)
+	return node.Zone != "" && slices.ContainsFunc(others, func(id wire.NodeID) bool {
+		other, _ := v.Topology.Find(id)
+		return other.Zone == node.Zone
+	})
 }
 
 // fullNodes returns the nodes that are known to have no space for a new replica.

@@ -117,26 +117,38 @@ func (a *Admin) UndrainNode(ctx context.Context, id wire.NodeID) error {
 
 func (a *Admin) setState(ctx context.Context, id wire.NodeID, state catalog.NodeState) error {
 	return a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
-		n, err := findNode(v, id)
-		if err == nil && n.State == catalog.NodeListed {
-			err = &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("node %d has never started", id)}
-		}
-		if err == nil && n.State == catalog.NodeLeaving && state == catalog.NodeDraining {
-			err = &wire.Error{
-				Code: wire.CodeConflict,
-				Detail: fmt.Sprintf("node %d is being removed, which already moves its replicas away: "+
-					"undo the removal first if it is to stay", id),
-			}
-		}
-
-		othersActive := slices.ContainsFunc(v.Topology.Nodes, func(n catalog.Node) bool {
-			return n.ID != id && n.State == catalog.NodeActive
-		})
-		if err == nil && state == catalog.NodeDraining && !othersActive {
-			err = &wire.Error{Code: wire.CodeUnsafe, Detail: "no other node could take its replicas: add a node first"}
-		}
-		return catalog.SetNodeState{ID: id, State: state, IfVersion: v.Topology.Version}, err
+		change := catalog.SetNodeState{ID: id, State: state, IfVersion: v.Topology.Version}
+		return change, checkStateChange(v, id, state)
 	})
+}
+
+// checkStateChange returns an error if node id cannot be drained or undrained, as state asks.
+func checkStateChange(v *catalog.View, id wire.NodeID, state catalog.NodeState) error {
+	n, err := findNode(v, id)
+	if err != nil {
+		return err
+	}
+	if n.State == catalog.NodeListed {
+		return &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("node %d has never started", id)}
+	}
+	if state != catalog.NodeDraining {
+		return nil
+	}
+
+	if n.State == catalog.NodeLeaving {
+		return &wire.Error{
+			Code: wire.CodeConflict,
+			Detail: fmt.Sprintf("node %d is being removed, which already moves its replicas away: "+
+				"undo the removal first if it is to stay", id),
+		}
+	}
+	othersActive := slices.ContainsFunc(v.Topology.Nodes, func(n catalog.Node) bool {
+		return n.ID != id && n.State == catalog.NodeActive
+	})
+	if !othersActive {
+		return &wire.Error{Code: wire.CodeUnsafe, Detail: "no other node could take its replicas: add a node first"}
+	}
+	return nil
 }
 
 // MoveNode changes the address at which a node is dialled. It fails if another node is

@@ -93,11 +93,7 @@ func (a *Admin) proposePlanned(ctx context.Context, plan func(*catalog.View) []c
 	}
 
 	for changes := plan(a.s.cfg.Meta.View()); len(changes) > 0; {
-		// The next batch is changes[:n]: either a run of revocations, or a single other change.
-		n := 1
-		for n < len(changes) && isRevocation(changes[0]) && isRevocation(changes[n]) {
-			n++
-		}
+		n := batchLen(changes)
 		results, err := a.s.proposeAll(ctx, changes[:n])
 		if err != nil {
 			return err
@@ -109,6 +105,19 @@ func (a *Admin) proposePlanned(ctx context.Context, plan func(*catalog.View) []c
 		changes = changes[n:]
 	}
 	return nil
+}
+
+// batchLen returns how many changes at the front of the list are proposed together: either a run of
+// revocations, or a single other change. The list must not be empty.
+func batchLen(changes []catalog.Change) int {
+	if !isRevocation(changes[0]) {
+		return 1
+	}
+	n := 1
+	for n < len(changes) && isRevocation(changes[n]) {
+		n++
+	}
+	return n
 }
 
 // isRevocation reports whether c really revokes certificates, as opposed to storing a binding.

@@ -89,7 +89,18 @@ func (a *Admin) importFirstOfKind(ctx context.Context, kind string, write func(i
 		return err
 	}
 
-	// Stream the output of write to this node's disk. If staging fails, closing r unblocks write.
+	state, err := a.stageOutput(ctx, write)
+	if err != nil {
+		return stageError(err)
+	}
+
+	dontWait := func(wire.GroupID) error { return nil } // FoundGroup itself waits for the voters
+	_, err = a.importStaged(ctx, catalog.Import{Kind: kind}, neverExpires, onlyOfKind{state}, dontWait)
+	return err
+}
+
+// stageOutput streams the output of write to this node's disk. It returns once write has returned.
+func (a *Admin) stageOutput(ctx context.Context, write func(io.Writer) error) (Staged, error) {
 	r, w := io.Pipe()
 	written := make(chan struct{})
 	go func() {
@@ -101,18 +112,9 @@ func (a *Admin) importFirstOfKind(ctx context.Context, kind string, write func(i
 		w.CloseWithError(err)
 	}()
 	state, err := a.s.cfg.StageState(ctx, r)
-	r.CloseWithError(err)
+	r.CloseWithError(err) // if staging has failed, this unblocks write
 	<-written
-	if err != nil {
-		return stageError(err)
-	}
-
-	// The argument 0 means that the group never expires. The callback waits for nothing, because
-	// FoundGroup itself waits for the voters.
-	_, err = a.importStaged(ctx, catalog.Import{Kind: kind}, 0, onlyOfKind{state}, func(wire.GroupID) error {
-		return nil
-	})
-	return err
+	return state, err
 }
 
 // onlyOfKind wraps a staged state that may become a group only if there is no group of its kind.

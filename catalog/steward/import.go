@@ -78,16 +78,19 @@ func (a *Admin) ImportGroup(ctx context.Context, kind string, r io.Reader) (wire
 	if err != nil {
 		return 0, stageError(err)
 	}
-	return a.importStaged(ctx, catalog.Import{Kind: kind}, 0, state, func(id wire.GroupID) error {
+	return a.importStaged(ctx, catalog.Import{Kind: kind}, neverExpires, state, func(id wire.GroupID) error {
 		return a.s.awaitVoters(ctx, id)
 	})
 }
+
+// neverExpires is the argument until of importStaged for a group that has no time of deletion.
+const neverExpires = 0
 
 // importStaged creates a group from state, with the kind and name in i. Only a keyspace has a name.
 // Once the group exists, importStaged calls await, which waits for as many voters as the
 // caller needs.
 //
-// If until is not 0, the group is a keyspace that is meant to replace another one later. It is
+// Unless until is neverExpires, the group is a keyspace that is to replace another one later. It is
 // deleted at that Unix time, unless it has replaced the other by then.
 func (a *Admin) importStaged(
 	ctx context.Context,

@@ -137,8 +137,7 @@ func (j *Joiner) certify(ctx context.Context, secret, csr []byte) (c certifyRepl
 // temporary one. It does not give up at the first final refusal, because another member may hold
 // the CA's key, or know a token that was just created.
 func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
-	var last error
-	reported := map[string]string{}
+	failures := joinFailures{tell: j.Tell, told: map[string]string{}}
 	for {
 		var final error
 		mayRetry := false // some member may admit the node later
@@ -150,26 +149,16 @@ func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 			if err == nil {
 				return nil
 			}
-			// Keep the most telling error in last. A member's answer, which has a code, explains
-			// more than another member's silence. A call that was interrupted by the end of ctx
-			// explains nothing.
-			if ctx.Err() == nil && (wire.CodeOf(err) != 0 || wire.CodeOf(last) == 0) {
-				last = err
-			}
+			failures.note(ctx, addr, err)
 
-			var refused *wire.Error
-			switch {
-			case !errors.As(err, &refused):
-				// the member has not answered, which is neither kind of refusal
-			case refused.Retryable() || refused.Code == wire.CodeUnknownGroup:
-				// This member cannot admit the node now, but may later.
-				mayRetry = true
-			default:
-				final = err
+			refused, answered := errors.AsType[*wire.Error](err)
+			if !answered {
+				continue // silence is neither kind of refusal
 			}
-			if j.Tell != nil && ctx.Err() == nil && reported[addr] != err.Error() {
-				reported[addr] = err.Error()
-				j.Tell(addr, err)
+			if refused.Retryable() || refused.Code == wire.CodeUnknownGroup {
+				mayRetry = true
+			} else {
+				final = err
 			}
 		}
 
@@ -177,8 +166,34 @@ func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 			return final
 		}
 		if err := syncutil.Sleep(ctx, joinBackoff); err != nil {
-			return errors.Join(err, last)
+			return errors.Join(err, failures.mostTelling)
 		}
+	}
+}
+
+// joinFailures reports and remembers the failed attempts of one call of Joiner.try.
+type joinFailures struct {
+	// tell is Joiner.Tell, and may be nil.
+	tell func(addr string, err error)
+	// told has, by address, the text of the last error that was passed to tell.
+	told map[string]string
+	// mostTelling is the error to return if the node gives up.
+	mostTelling error
+}
+
+// note records that the attempt at addr has failed with err. It ignores an attempt that was
+// interrupted by the end of ctx, because that explains nothing.
+func (f *joinFailures) note(ctx context.Context, addr string, err error) {
+	if ctx.Err() != nil {
+		return
+	}
+	// A member's answer, which has a code, explains more than another member's silence.
+	if wire.CodeOf(err) != 0 || wire.CodeOf(f.mostTelling) == 0 {
+		f.mostTelling = err
+	}
+	if f.tell != nil && f.told[addr] != err.Error() {
+		f.told[addr] = err.Error()
+		f.tell(addr, err)
 	}
 }
 

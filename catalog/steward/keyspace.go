@@ -118,12 +118,10 @@ func (a *Admin) ImportKeyspaceState(ctx context.Context, name string, state io.R
 	if err != nil {
 		return 0, stageError(err)
 	}
-	// The argument 0 means that the new keyspace replaces no other, and so has no time at which it
-	// is deleted.
 	return a.importStaged(
 		ctx,
 		catalog.Import{Kind: catalog.KeyspaceKind, Name: name},
-		0,
+		neverExpires,
 		staged,
 		func(id wire.GroupID) error { return a.s.awaitVoters(ctx, id) },
 	)

@@ -61,24 +61,11 @@ func (p *probation) observe(
 
 	for n, peer := range p.peers {
 		incarnation, up := connected[n]
-		switch {
-		case !up:
+		if up {
+			peer.noteUp(incarnation, peerTimeout, now)
+		} else {
 			peer.up = false
 			peer.mayBeLocal = peer.mayBeLocal || len(connected) == 0
-		case incarnation != peer.incarnation || (!peer.up && !peer.mayBeLocal):
-			// The peer has restarted, or is back from an outage of its own.
-			*peer = peerHistory{
-				incarnation: incarnation,
-				up:          true,
-				upSince:     now,
-				failures:    peer.failures + 1,
-			}
-		case !peer.up:
-			// The peer is back, and the outage may have been this node's.
-			peer.up, peer.mayBeLocal = true, false
-		case now.Sub(peer.upSince) >= maxProbation*peerTimeout:
-			// The peer has stayed up for long enough to have a clean record.
-			peer.failures = 0
 		}
 
 		peer.flapping = up && now.Sub(peer.upSince) < peer.probationPeriod(peerTimeout)
@@ -88,6 +75,27 @@ func (p *probation) observe(
 	}
 	slices.Sort(flapping)
 	return flapping
+}
+
+// noteUp records that the peer is connected at the time now, with the given incarnation.
+func (peer *peerHistory) noteUp(incarnation wire.Incarnation, peerTimeout time.Duration, now time.Time) {
+	restarted := incarnation != peer.incarnation
+	backFromOwnOutage := !peer.up && !peer.mayBeLocal
+	switch {
+	case restarted || backFromOwnOutage:
+		*peer = peerHistory{
+			incarnation: incarnation,
+			up:          true,
+			upSince:     now,
+			failures:    peer.failures + 1,
+		}
+	case !peer.up:
+		// The peer is back, and the outage may have been this node's.
+		peer.up, peer.mayBeLocal = true, false
+	case now.Sub(peer.upSince) >= maxProbation*peerTimeout:
+		// The peer has stayed up for long enough to have a clean record.
+		peer.failures = 0
+	}
 }
 
 // probationPeriod returns how long the peer must stay up to end its probation. It is 0 until the

@@ -290,34 +290,44 @@ func (a *Admin) replaceState(ctx context.Context, name string, state io.Reader,
 
 	// The successor exists. From here on the work goes on even if the caller has left, so that the
 	// successor is either swapped in or discarded.
+	ctx = context.WithoutCancel(ctx)
 	var old wire.GroupID
 	if err == nil {
-		asking, cancel := context.WithTimeout(context.WithoutCancel(ctx), swapTimeout)
+		asking, cancel := context.WithTimeout(ctx, swapTimeout)
 		defer cancel()
 		old, err = findOld(asking, id)
 	}
 
 	// The swap gets a timeout of its own, because findOld may have taken long to read the whole
 	// successor.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swapTimeout)
+	ctx, cancel := context.WithTimeout(ctx, swapTimeout)
 	defer cancel()
-	// The successor must get the old keyspace's tenant id, which identifies a keyspace across
-	// restores. The Swap passes on only a stored id (Group.Tenant). A keyspace from below upgrade
-	// level 5 has none stored, and TenantOf derives one from its group id. Store that first.
-	if g, _ := a.s.cfg.Meta.View().FindGroup(old); err == nil && old != 0 && g.Tenant == 0 {
-		err = a.SetTenant(ctx, old, a.s.cfg.Meta.View().TenantOf(old))
+	if err == nil {
+		err = a.storeTenantID(ctx, old)
 	}
 	if err == nil {
 		oldName, err = a.s.swap(ctx, id, old, name)
 	}
-	if err != nil && wire.CodeOf(err) != wire.CodeUnknownOutcome {
+	if err == nil {
+		return id, oldName, nil
+	}
+
+	if wire.CodeOf(err) != wire.CodeUnknownOutcome {
 		// Discard the successor. If this fails, it is deleted after a day.
 		_, _ = a.s.propose(ctx, catalog.Discard{ID: id, Name: successor.Name})
 	}
-	if err != nil {
-		return 0, "", err
+	return 0, "", err
+}
+
+// storeTenantID makes sure that the keyspace old has a stored tenant id, which identifies it across
+// restores. The Swap passes only a stored id on to the successor, and a keyspace from below upgrade
+// level 5 has none. old is 0 if no keyspace is replaced.
+func (a *Admin) storeTenantID(ctx context.Context, old wire.GroupID) error {
+	g, _ := a.s.cfg.Meta.View().FindGroup(old)
+	if old == 0 || g.Tenant != 0 {
+		return nil
 	}
-	return id, oldName, nil
+	return a.SetTenant(ctx, old, a.s.cfg.Meta.View().TenantOf(old))
 }
 
 // prepareSwap gives the group id, a successor, the settings of the keyspace called name. It then
@@ -328,15 +338,7 @@ func (s *Steward) prepareSwap(ctx context.Context, id wire.GroupID, name string)
 		err = s.retry(ctx, func() error {
 			v, alive := s.cfg.Meta.View(), s.alive()
 			g, _ := v.FindGroup(id)
-			// Normally the wait ends when the group has all the members that it should have
-			// (Placed). It also ends if the group is stalled, so that waiting cannot help. That is
-			// so if:
-			//   - its members are not yet the wanted ones (!Settled),
-			//   - it has a majority of its voters (!AwaitsVoters), and
-			//   - the wanted voters (g.Voters) that it still lacks are all down.
-			awaited := func(n wire.NodeID) bool { return alive(n) && !g.Members.IsVoter(n) }
-			stalled := !g.Settled() && !v.AwaitsVoters(&g) && !slices.ContainsFunc(g.Voters, awaited)
-			if g.Deleted || stalled || placement.Placed(v, &g) {
+			if g.Deleted || lacksOnlyDownVoters(v, &g, alive) || placement.Placed(v, &g) {
 				return nil
 			}
 			return &wire.Error{
@@ -350,6 +352,17 @@ func (s *Steward) prepareSwap(ctx context.Context, id wire.GroupID, name string)
 		return &wire.Error{Code: wire.CodeConflict, Cause: err, Detail: "nothing was replaced"}
 	}
 	return nil
+}
+
+// lacksOnlyDownVoters reports whether the imported keyspace g has a majority of its voters, but not
+// yet its wanted members, and all the wanted voters that it lacks are down. Waiting cannot help
+// then.
+func lacksOnlyDownVoters(v *catalog.View, g *catalog.Group, alive func(wire.NodeID) bool) bool {
+	if g.Settled() || v.AwaitsVoters(g) {
+		return false
+	}
+	awaited := func(n wire.NodeID) bool { return alive(n) && !g.Members.IsVoter(n) }
+	return !slices.ContainsFunc(g.Voters, awaited)
 }
 
 // swap moves name from the group old, which may be 0, to the successor id. It returns the new name

@@ -192,8 +192,11 @@ func (s *Steward) Run(ctx context.Context) {
 		// In a cluster with very many groups, let changes accumulate before the next pass. v is the
 		// catalog that the last pass has seen.
 		v := s.queue.view
-		if woken && placement.Large(v) && syncutil.Sleep(ctx, time.Duration(len(v.Groups))*batchDelayPerGroup) != nil {
-			return
+		if woken && placement.Large(v) {
+			delay := time.Duration(len(v.Groups)) * batchDelayPerGroup
+			if syncutil.Sleep(ctx, delay) != nil {
+				return
+			}
 		}
 		select {
 		case <-ctx.Done():
@@ -218,7 +221,7 @@ func (s *Steward) startDueTasks(ctx context.Context) {
 	clear(s.mu.touched)
 	s.mu.Unlock()
 	// Each iteration decides on one batch of groups from the queue.
-	for more := true; more && ctx.Err() == nil; {
+	for ctx.Err() == nil {
 		o := s.observe()
 		d := Decide(o)
 		s.balancedVersion = d.Balanced
@@ -238,7 +241,10 @@ func (s *Steward) startDueTasks(ctx context.Context) {
 		}
 		// Every batch includes group 0. A batch with no other group means that there was no free
 		// slot for a task, or that no group was queued.
-		more = len(o.Groups) > 1 && len(s.queue.queued) > 0
+		onlyGroup0 := len(o.Groups) <= 1
+		if onlyGroup0 || len(s.queue.queued) == 0 {
+			return
+		}
 	}
 }
 
@@ -258,34 +264,10 @@ func (s *Steward) observe() *Observation {
 	// Read the catalog only after asking whether a plan is running. If the plan has ended, the
 	// catalog then shows its effects.
 	o.View = s.cfg.Meta.View()
-	// A deleted group stays in the catalog for a while, as a tombstone, from which the steward
-	// learns of the deletion. If View.Spent has changed, tombstones were dropped, possibly before
-	// the queue has seen them. So queue the deleted groups that still have files on this node
-	// (Leftovers). Also have the schedule forget the failed tasks of the groups whose tombstones
-	// are gone (View.Swept).
 	if o.View.Spent != s.queue.view.Spent {
-		for _, id := range placement.Leftovers(o.View, s.cfg.Engine.Held()) {
-			s.queue.Touch(id)
-		}
-		s.mu.Lock()
-		s.mu.schedule.forget(o.View.Swept)
-		s.mu.Unlock()
+		s.handleDroppedTombstones(o.View)
 	}
-
-	// Gather the conditions of the nodes. Unsteady lists those that are on probation because they
-	// keep restarting. o.Balanced is the version of the topology that is known to need no plan.
-	// That holds only for the old conditions, so a change resets it to 0, and Decide plans again.
-	o.Conditions = s.absences.Observe(o.View, o.Alive, time.Now())
-	if s.cfg.Incarnations != nil {
-		o.Conditions.Unsteady = s.probation.observe(s.cfg.Incarnations(), s.cfg.Silence, time.Now())
-	}
-
-	s.loadState.observe(o)
-	o.Conditions.Full = s.fullNodes()
-	if !o.Conditions.Equal(s.conditions) {
-		s.reportOverdue(s.conditions.Overdue, o.Conditions.Overdue)
-		s.conditions, o.Balanced = o.Conditions, 0
-	}
+	s.observeConditions(o)
 
 	// Queue the groups that have changed (Follow). Then take as many groups from the queue as there
 	// are free slots for tasks.
@@ -305,6 +287,37 @@ func (s *Steward) observe() *Observation {
 	o.RunningImports = len(s.mu.imports)
 	s.mu.Unlock()
 	return o
+}
+
+// handleDroppedTombstones is called when the catalog v has dropped tombstones, which shows as a
+// change of View.Spent. A tombstone is the entry of a deleted group, from which the steward learns
+// of the deletion, and the queue may not have seen the dropped ones.
+func (s *Steward) handleDroppedTombstones(v *catalog.View) {
+	// Queue the deleted groups that still have files on this node.
+	for _, id := range placement.Leftovers(v, s.cfg.Engine.Held()) {
+		s.queue.Touch(id)
+	}
+	s.mu.Lock()
+	s.mu.schedule.forget(v.Swept)
+	s.mu.Unlock()
+}
+
+// observeConditions fills in o.Conditions, such as which nodes are down, full or keep restarting.
+//
+// o.Balanced is the version of the topology that is known to need no plan. That holds only for the
+// old conditions, so a change resets it to 0, and Decide plans again.
+func (s *Steward) observeConditions(o *Observation) {
+	o.Conditions = s.absences.Observe(o.View, o.Alive, time.Now())
+	if s.cfg.Incarnations != nil {
+		o.Conditions.Unsteady = s.probation.observe(s.cfg.Incarnations(), s.cfg.Silence, time.Now())
+	}
+
+	s.loadState.observe(o)
+	o.Conditions.Full = s.fullNodes()
+	if !o.Conditions.Equal(s.conditions) {
+		s.reportOverdue(s.conditions.Overdue, o.Conditions.Overdue)
+		s.conditions, o.Balanced = o.Conditions, 0
+	}
 }
 
 // start runs t in a new goroutine, if the schedule allows it.

@@ -132,12 +132,14 @@ func (s *Steward) BeginAtTop(ctx context.Context) error {
 			continue
 		}
 		// Stop if all members have confirmed, if a running one is too old, or if the others have
-		// not shown up in time. Failed attempts do not use up that time.
-		if unconfirmed, err := s.proposeTop(ctx); err == nil {
-			timeout -= joinPoll
-			if len(unconfirmed) == 0 || len(s.runningBelow(level.Top)) > 0 || timeout <= 0 {
-				break
-			}
+		// not shown up in time.
+		unconfirmed, err := s.proposeTop(ctx)
+		if err != nil {
+			continue // a failed attempt does not use up the timeout
+		}
+		timeout -= joinPoll
+		if len(unconfirmed) == 0 || len(s.runningBelow(level.Top)) > 0 || timeout <= 0 {
+			break
 		}
 	}
 	return nil

@@ -168,28 +168,39 @@ func (c *Client) change(ctx context.Context, q *protocol.Request, want protocol.
 			uncertain = err
 		}
 
-		// Wait before the next try. giveUp is nil if another try should follow, and otherwise is
-		// the reason to stop.
+		mayHaveChanged := uncertain != nil
 		giveUp := c.awaitRetry(ctx, wire.MetadataGroup, &delay, err)
-		// While it is certain that nothing has changed, do not begin a try that the deadline would
-		// cut off. That would turn a clear refusal into an unknown outcome.
-		deadline, ok := ctx.Deadline()
-		if ok && giveUp == nil && uncertain == nil && time.Until(deadline) < minTryTime {
-			<-ctx.Done()
-			giveUp = wrapEnd(ctx, context.Cause(ctx), err)
+		if giveUp == nil && !mayHaveChanged {
+			giveUp = awaitCloseDeadline(ctx, err)
 		}
+		if giveUp != nil {
+			return protocol.Reply{}, failedChange(op, uncertain, giveUp)
+		}
+	}
+}
 
-		switch {
-		case giveUp == nil:
-			// Try again.
-		case uncertain == nil:
-			return protocol.Reply{}, noEffectError(op, nil, giveUp)
-		case errors.Is(giveUp, uncertain):
-			// The final error already includes that of the uncertain try.
-			return protocol.Reply{}, uncertainChange(op, giveUp)
-		default:
-			return protocol.Reply{}, uncertainChange(op, fmt.Errorf("%w; a later try: %w", uncertain, giveUp))
-		}
+// awaitCloseDeadline returns nil if ctx leaves enough time for another try. Otherwise it waits
+// until ctx ends, and returns that together with last, the error of the last try. A try that the
+// deadline cuts off would turn a clear refusal into an unknown outcome.
+func awaitCloseDeadline(ctx context.Context, last error) error {
+	deadline, ok := ctx.Deadline()
+	if !ok || time.Until(deadline) >= minTryTime {
+		return nil
+	}
+	<-ctx.Done()
+	return wrapEnd(ctx, context.Cause(ctx), last)
+}
+
+// failedChange returns the error of a change that is given up because of giveUp. uncertain is the
+// error of the first try that may have been carried out, or nil if there was no such try.
+func failedChange(op string, uncertain, giveUp error) error {
+	switch {
+	case uncertain == nil:
+		return noEffectError(op, nil, giveUp)
+	case errors.Is(giveUp, uncertain): // the final error already includes that of the uncertain try
+		return uncertainChange(op, giveUp)
+	default:
+		return uncertainChange(op, fmt.Errorf("%w; a later try: %w", uncertain, giveUp))
 	}
 }
 

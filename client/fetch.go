@@ -93,23 +93,29 @@ func (f *fetcher) prefetch(ctx context.Context, groups []catalog.Group) {
 	started := make([]atomic.Bool, len(groups))
 	var running sync.WaitGroup
 	for worker := range f.workerLinks {
-		running.Go(func() {
-			var err error
-			for i := 0; i < len(groups) && err == nil; i++ {
-				g := &groups[i]
-				wanted := !g.Deleted && g.ID != f.skipped
-				// Groups are divided among the workers by their preferred leader. Two workers share
-				// each part, and started decides which of them takes a group.
-				ownLeader := int(g.Leader%prefetchLeaders) == worker%prefetchLeaders
-				if wanted && ownLeader && !started[i].Swap(true) {
-					err = f.c.export(ctx, f.workerLinks[worker], g.ID, g.Leader, func(r io.Reader) error {
-						return f.cache(g.ID, r)
-					})
-				}
-			}
-		})
+		running.Go(func() { f.prefetchShare(ctx, worker, groups, started) })
 	}
 	running.Wait()
+}
+
+// prefetchShare is the work of one worker of prefetch. The groups are divided into parts by their
+// preferred leader, and two workers share each part. The one that first sets started[i] takes
+// groups[i].
+func (f *fetcher) prefetchShare(ctx context.Context, worker int, groups []catalog.Group, started []atomic.Bool) {
+	ownPart := worker % prefetchLeaders
+	for i := range groups {
+		g := &groups[i]
+		if g.Deleted || g.ID == f.skipped || int(g.Leader%prefetchLeaders) != ownPart {
+			continue
+		}
+		if taken := started[i].Swap(true); taken {
+			continue
+		}
+		keep := func(r io.Reader) error { return f.cache(g.ID, r) }
+		if err := f.c.export(ctx, f.workerLinks[worker], g.ID, g.Leader, keep); err != nil {
+			return
+		}
+	}
 }
 
 // cache verifies a snapshot and keeps it in memory. It fails if the snapshot is too large.

@@ -146,9 +146,9 @@ func (c *Client) runLongOp(ctx context.Context, op *longOp) error {
 			// The node may have received enough to make the change, and has not clearly refused it.
 			// So the outcome is unknown.
 			return aboutKeyspace(op.keyspaceOp.Name, uncertainChange(action, err))
-		case at != nil:
-			// Prefer the other nodes for a while. The nil check is for a client that has no peer
-			// to try.
+		}
+
+		if at != nil { // it is nil if the client has no peer to try
 			at.avoid()
 		}
 
@@ -156,12 +156,10 @@ func (c *Client) runLongOp(ctx context.Context, op *longOp) error {
 			diskFaults[at]++
 		}
 		mayRetry := !op.fileTouched && !op.isFinal(refusal) && diskFaults[at] < maxDiskFaults
-		// awaitRetry waits, and returns nil if another try should follow. If it is not called, err
-		// stays set and ends the loop.
-		if mayRetry && time.Since(began) < transferIdleTimeout {
-			err = c.awaitRetry(ctx, wire.MetadataGroup, &delay, err)
+		if !mayRetry || time.Since(began) >= transferIdleTimeout {
+			return aboutKeyspace(op.keyspaceOp.Name, noEffectError(action, nil, err))
 		}
-		if err != nil {
+		if err := c.awaitRetry(ctx, wire.MetadataGroup, &delay, err); err != nil {
 			return aboutKeyspace(op.keyspaceOp.Name, noEffectError(action, nil, err))
 		}
 	}
@@ -192,7 +190,7 @@ func (c *Client) tryLongOp(ctx context.Context, p *peer, op *longOp, onData func
 		return err
 	}
 
-	for ; ; onData() {
+	for {
 		op.reply, err = l.receive(ctx)
 		switch r := &op.reply; {
 		case err != nil:
@@ -203,8 +201,7 @@ func (c *Client) tryLongOp(ctx context.Context, p *peer, op *longOp, onData func
 			// The node is too old to know the command, so it has changed nothing.
 			op.mayTakeEffect = false
 			return tooOld(p, 0)
-		case r.Kind == protocol.ReplyKeyspace && !r.More, r.Kind == protocol.ReplyCommand && op.command != "":
-			// This is the last reply.
+		case op.isLastReply(r):
 			return nil
 		case r.Kind == protocol.ReplyKeyspace && op.input != nil && !op.fileTouched:
 			// The node is ready for the file.
@@ -220,7 +217,16 @@ func (c *Client) tryLongOp(ctx context.Context, p *peer, op *longOp, onData func
 				return err
 			}
 		}
+		onData()
 	}
+}
+
+// isLastReply reports whether r has the result of op.
+func (op *longOp) isLastReply(r *protocol.Reply) bool {
+	if r.Kind == protocol.ReplyKeyspace {
+		return !r.More
+	}
+	return r.Kind == protocol.ReplyCommand && op.command != ""
 }
 
 // upload sends the file in chunks, and then an empty chunk to end it. It ignores a failure of the
@@ -229,16 +235,21 @@ func (op *longOp) upload(ctx context.Context, l *link) {
 	send := func(chunk []byte) error {
 		return l.send(ctx, &protocol.Request{Kind: protocol.KindPiece, ID: 1, Value: chunk})
 	}
-	for chunk := make([]byte, protocol.MaxPieceBytes); ; {
-		switch n, err := op.input.Read(chunk); {
-		case n > 0 && send(chunk[:n]) != nil:
-			return
-		case err == io.EOF:
+	chunk := make([]byte, protocol.MaxPieceBytes)
+	for {
+		n, readErr := op.input.Read(chunk)
+		if n > 0 {
+			if err := send(chunk[:n]); err != nil {
+				return
+			}
+		}
+		if readErr == io.EOF {
 			op.mayTakeEffect = true
 			_ = send(nil)
 			return
-		case err != nil:
-			op.localErr = err
+		}
+		if readErr != nil {
+			op.localErr = readErr
 			l.close()
 			return
 		}

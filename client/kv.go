@@ -173,12 +173,7 @@ func (c *Client) writeOnce(
 			return Result{}, uncertainWrite(op, q.Key, errUnexpected)
 		case r.Outcome == protocol.OutcomeOK:
 			return Result{Revision: r.Revision, Group: r.Group, Epoch: r.Epoch}, nil
-		case r.Outcome == protocol.OutcomeSessionExpired, r.Outcome == protocol.OutcomeAcknowledged,
-			r.Outcome == protocol.OutcomeWindow:
-			// The group does not know the session (SessionExpired), or the sequence number lies
-			// before (Acknowledged) or after (Window) the numbers that it accepts. A wrong number
-			// means that another client uses the same session id. In each case the session cannot
-			// be used any more.
+		case endsSession(r.Outcome):
 			s.expire(t)
 			if unknown {
 				return Result{}, uncertainWrite(op, q.Key, errors.New("the session expired meanwhile"))
@@ -206,4 +201,12 @@ func (c *Client) writeOnce(
 			return Result{}, noEffectError(op, q.Key, err)
 		}
 	}
+}
+
+// endsSession reports whether the outcome o of a write shows that its session cannot be used any
+// more. Either the group does not know the session (SessionExpired), or the sequence number lies
+// before (Acknowledged) or after (Window) the numbers that it accepts. A wrong number means that
+// another client uses the same session id.
+func endsSession(o protocol.Outcome) bool {
+	return o == protocol.OutcomeSessionExpired || o == protocol.OutcomeAcknowledged || o == protocol.OutcomeWindow
 }

@@ -45,12 +45,8 @@ func newBackoff() backoff { return backoff{next: firstBackoff, quick: quickTries
 // ctx has ended. It also does so if ctx limits the wait for a leader (ops.WithLeaderWait), and the
 // group has had none for that long.
 func (b *backoff) wait(ctx context.Context, failed error) error {
-	if limit, isSet := ops.LeaderWait(ctx); isSet && wire.CodeOf(failed) == wire.CodeNoLeader {
-		if b.leaderlessSince.IsZero() {
-			b.leaderlessSince = time.Now()
-		} else if time.Since(b.leaderlessSince) >= limit {
-			return failed
-		}
+	if b.waitedEnoughForLeader(ctx, failed) {
+		return failed
 	}
 	if b.refusal != nil && endedBy(ctx, failed) {
 		return wrapEnd(ctx, failed, b.refusal)
@@ -59,6 +55,20 @@ func (b *backoff) wait(ctx context.Context, failed error) error {
 	d := b.next
 	b.next = min(2*d, maxBackoff)
 	return wrapEnd(ctx, syncutil.Sleep(ctx, jitter(d)), failed)
+}
+
+// waitedEnoughForLeader reports whether failed says that the group has no leader, and that has been
+// so for as long as ctx allows. The first such failure starts the clock.
+func (b *backoff) waitedEnoughForLeader(ctx context.Context, failed error) bool {
+	limit, isSet := ops.LeaderWait(ctx)
+	if !isSet || wire.CodeOf(failed) != wire.CodeNoLeader {
+		return false
+	}
+	if b.leaderlessSince.IsZero() {
+		b.leaderlessSince = time.Now()
+		return false
+	}
+	return time.Since(b.leaderlessSince) >= limit
 }
 
 // endedBy reports whether err says only that ctx has ended.
@@ -123,8 +133,11 @@ func (c *Client) try(
 		q.Timeout = min(q.Timeout, max(time.Until(deadline), time.Millisecond))
 	}
 	r, sent, err := cn.call(ctx, g, q)
-	if err != nil || r.Kind != protocol.ReplyError {
-		return r, sent && err != nil, err
+	if err != nil {
+		return r, sent, err
+	}
+	if r.Kind != protocol.ReplyError {
+		return r, false, nil
 	}
 	if isTransient(r.Err) {
 		p.avoid()

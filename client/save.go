@@ -56,13 +56,8 @@ func (c *Client) SaveWithout(
 	progress func(Saving),
 ) ([]snapshotstream.Header, error) {
 	s := &saveRun{file: f, progress: progress, current: Saving{Of: 1}, without: ids}
-	// emptied is the group of kv that is saved empty, if all groups of kv are left out. Otherwise
-	// it is MetadataGroup, which stands for none here.
-	emptied := wire.MetadataGroup
-	routed := c.routes.Load().groups
-	isSaved := func(g wire.GroupID) bool { return !slices.Contains(ids, g) }
-	if len(routed) > 0 && !slices.ContainsFunc(routed, isSaved) {
-		emptied = routed[0]
+	emptied, mustEmpty := c.groupToSaveEmpty(ids)
+	if mustEmpty {
 		s.without = slices.DeleteFunc(slices.Clone(ids), func(g wire.GroupID) bool {
 			return g == emptied
 		})
@@ -77,13 +72,7 @@ func (c *Client) SaveWithout(
 	// The archive says which group it needs next: first group 0, and then the groups that the saved
 	// catalog lists.
 	for g, more := f.Next(); more; g, more = f.Next() {
-		s.current = Saving{Nth: len(s.groups) + 1, Of: s.current.Of, Done: s.done}
-		s.current.Header.Group = g
-		if g != wire.MetadataGroup { // the catalog comes first
-			s.current.Keyspace = f.Catalog().NameOf(g)
-		}
-
-		s.report()
+		s.beginGroup(g)
 		var err error
 		switch {
 		case !slices.Contains(ids, g):
@@ -112,6 +101,17 @@ func (c *Client) SaveWithout(
 	return s.groups, f.Commit()
 }
 
+// groupToSaveEmpty returns a group of kv to save as an empty group, if all groups of kv are among
+// leftOut. Otherwise it returns 0 and false.
+func (c *Client) groupToSaveEmpty(leftOut []wire.GroupID) (wire.GroupID, bool) {
+	routed := c.routes.Load().groups
+	isSaved := func(g wire.GroupID) bool { return !slices.Contains(leftOut, g) }
+	if len(routed) == 0 || slices.ContainsFunc(routed, isSaved) {
+		return 0, false
+	}
+	return routed[0], true
+}
+
 // saveRun is the state of one Save.
 type saveRun struct {
 	file     *archive.File
@@ -121,6 +121,16 @@ type saveRun struct {
 	current  Saving
 	// without are the groups that are left out.
 	without []wire.GroupID
+}
+
+// beginGroup reports that the snapshot of group g is saved next.
+func (s *saveRun) beginGroup(g wire.GroupID) {
+	s.current = Saving{Nth: len(s.groups) + 1, Of: s.current.Of, Done: s.done}
+	s.current.Header.Group = g
+	if g != wire.MetadataGroup { // the catalog comes first
+		s.current.Keyspace = s.file.Catalog().NameOf(g)
+	}
+	s.report()
 }
 
 // addSnapshot copies the next group's snapshot from r into the file. If it fails, the file discards

@@ -69,6 +69,19 @@ type KeyspaceTotals struct {
 	Alarms          int64   `json:"alarms"`
 }
 
+// The lengths that the array of statistics can have. See appendKeyspaceStats.
+const (
+	statsFieldsPlain      = 6
+	statsFieldsWithAccess = 7
+	statsFieldsWithUsage  = 8
+)
+
+// The lengths that a keyspace's row can have. The two further columns are Open and Authorities.
+const (
+	keyspaceColumnsPlain      = 11
+	keyspaceColumnsWithAccess = 13
+)
+
 // appendKeyspaceStats appends the totals of s, and a row for each of its first limit keyspaces.
 // Then it appends usage records, which carry the fields Leases, Usage, Backup, History and Link, as
 // long as dst stays within end bytes. The encoding is written by hand, because it is an array of 6,
@@ -80,15 +93,15 @@ type KeyspaceTotals struct {
 //	usage records                         only in an array of 8 fields
 func appendKeyspaceStats(dst []byte, s *Status, limit, end int) []byte {
 	t := &s.KeyspaceTotals
-	fields, columns := 6, 11
-	// hasAccess signals that the rows have two more columns, Open and Authorities.
-	if slices.ContainsFunc(s.Keyspaces, KeyspaceStatus.HasAccess) {
-		fields, columns = 7, 13
+	fields, columns := statsFieldsPlain, keyspaceColumnsPlain
+	hasAccess := slices.ContainsFunc(s.Keyspaces, KeyspaceStatus.HasAccess)
+	if hasAccess {
+		fields, columns = statsFieldsWithAccess, keyspaceColumnsWithAccess
 	}
 
 	usage := usageRecords(s.Keyspaces[:min(len(s.Keyspaces), limit)])
 	if len(usage) > 0 {
-		fields = 8
+		fields = statsFieldsWithUsage
 	}
 
 	dst = appendCounts(
@@ -99,9 +112,8 @@ func appendKeyspaceStats(dst []byte, s *Status, limit, end int) []byte {
 		t.Watches,
 		t.Alarms,
 	)
-	if fields >= 7 {
-		// This is the field hasAccess.
-		dst = wire.AppendBool(dst, columns > 11)
+	if fields >= statsFieldsWithAccess {
+		dst = wire.AppendBool(dst, hasAccess)
 	}
 
 	dst = appendList(dst, s.Keyspaces, limit, columns, func(dst []byte, k *KeyspaceStatus) []byte {
@@ -112,12 +124,12 @@ func appendKeyspaceStats(dst []byte, s *Status, limit, end int) []byte {
 		dst = wire.AppendBool(dst, k.Measured)
 		dst = appendCounts(dst, k.SizeBytes, k.QuotaBytes, k.Keys, k.Revision, tenths(k.WritesPerSecond))
 		dst = wire.AppendString(dst, cut(k.Alarm))
-		if columns > 11 {
+		if hasAccess {
 			dst = appendCounts(wire.AppendBool(dst, k.Open), k.Authorities)
 		}
 		return dst
 	})
-	if fields == 8 {
+	if fields == statsFieldsWithUsage {
 		dst = appendUsage(dst, usage, end)
 	}
 	return dst
@@ -127,7 +139,7 @@ func appendKeyspaceStats(dst []byte, s *Status, limit, end int) []byte {
 func readKeyspaceStats(r *wire.Reader, s *Status) {
 	count := func() int64 { return int64(r.UintMax(math.MaxInt64)) }
 	rate := func() float64 { return float64(r.UintMax(math.MaxUint32)) / 10 }
-	fields, columns := r.ArrayLen(8), 11
+	fields, columns := r.ArrayLen(statsFieldsWithUsage), keyspaceColumnsPlain
 	s.KeyspaceTotals = KeyspaceTotals{
 		Count:           count(),
 		SizeBytes:       count(),
@@ -135,12 +147,13 @@ func readKeyspaceStats(r *wire.Reader, s *Status) {
 		Watches:         count(),
 		Alarms:          count(),
 	}
-	// The statistics are sent only if there is a keyspace, and never have fewer than 6 fields.
-	if s.KeyspaceTotals.Count == 0 || fields < 6 {
+	// The statistics are sent only if there is a keyspace.
+	if s.KeyspaceTotals.Count == 0 || fields < statsFieldsPlain {
 		r.Fail("keyspaces", wire.ErrInvalid)
 	}
-	if fields >= 7 && r.Bool() {
-		columns = 13
+	hasAccess := fields >= statsFieldsWithAccess && r.Bool()
+	if hasAccess {
+		columns = keyspaceColumnsWithAccess
 	}
 
 	s.Keyspaces = readList(r, MaxGroups, columns, func() KeyspaceStatus {
@@ -157,12 +170,12 @@ func readKeyspaceStats(r *wire.Reader, s *Status) {
 			WritesPerSecond: rate(),
 			Alarm:           r.String(MaxTextBytes),
 		}
-		if columns == 13 {
+		if hasAccess {
 			k.Open, k.Authorities = r.Bool(), count()
 		}
 		return k
 	})
-	if fields == 8 {
+	if fields == statsFieldsWithUsage {
 		readUsage(r, s.Keyspaces)
 	}
 }

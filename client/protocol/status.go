@@ -174,6 +174,14 @@ func orEmpty[T any](list []T) []T {
 	return list
 }
 
+// The lengths that the array of a status can have. See appendStatus.
+const (
+	statusPlain         = 6
+	statusWithTransfers = 7
+	statusWithSurvey    = 8
+	statusWithKeyspaces = 9
+)
+
 // appendStatus appends a status as an array. Later versions of the protocol have added elements at
 // its end:
 //
@@ -182,67 +190,78 @@ func orEmpty[T any](list []T) []T {
 //	8       the fields of a survey
 //	9       the statistics of keyspaces
 func appendStatus(dst []byte, s *Status) []byte {
-	start, elements := len(dst), 6
+	start, elements := len(dst), statusPlain
 	switch {
 	case s.Verdict != "" && s.KeyspaceTotals.Count > 0:
-		elements = 9
+		elements = statusWithKeyspaces
 	case s.Verdict != "":
-		elements = 8
+		elements = statusWithSurvey
 	case s.Transfers != nil:
-		elements = 7
+		elements = statusWithTransfers
 	}
 
 	dst = codec.AppendFields(wire.AppendArray(dst, elements), s)
-	if elements > 6 {
+	if elements >= statusWithTransfers {
 		dst = codec.Append(dst, new(s.Transfers[:min(len(s.Transfers), MaxTransfers)]))
 	}
-	if elements < 8 {
+	if elements < statusWithSurvey {
 		return dst
 	}
-
 	const replyHead = 16 // room for the reply's array header, kind and id
-	// Encode again with less until the status fits a frame. Give up these parts, in order: the list
-	// of each group's replicas, the usage records of the least busy keyspaces, and then keyspaces
-	// themselves.
-	for withReplicas, keyspaces := true, min(len(s.Keyspaces), MaxGroups); ; withReplicas = false {
-		// dst is not advanced, so each round overwrites the previous attempt.
-		encoded := appendSurvey(dst, s, withReplicas)
-		if elements > 8 {
-			// appendKeyspaceStats leaves out the usage records that would go beyond the offset end.
-			end := start + MaxFrameBytes - replyHead
-			if withReplicas {
-				// In the first attempt, let the usage records overfill the frame. The attempt then
-				// fails, so the replicas are dropped before any usage record is.
-				end += MaxFrameBytes
-			}
+	return appendSurveyToFit(dst, s, start+MaxFrameBytes-replyHead)
+}
+
+// appendSurveyToFit appends the survey in s, and the statistics of its keyspaces if it has any. It
+// tries to keep dst within end bytes, and for that gives up these parts, in order:
+//  1. the list of each group's replicas
+//  2. the usage records of the least busy keyspaces
+//  3. the keyspaces themselves, an eighth of them at a time
+//
+// dst is not advanced between the attempts, so each overwrites the previous one.
+func appendSurveyToFit(dst []byte, s *Status, end int) []byte {
+	const withReplicas, withoutReplicas = true, false
+	hasKeyspaces := s.KeyspaceTotals.Count > 0
+	keyspaces := min(len(s.Keyspaces), MaxGroups)
+
+	// The first attempt has everything. It lets the usage records overfill the frame, so that it
+	// fails, and the replicas are dropped before any usage record is.
+	encoded := appendSurvey(dst, s, withReplicas)
+	if hasKeyspaces {
+		encoded = appendKeyspaceStats(encoded, s, keyspaces, end+MaxFrameBytes)
+	}
+	if len(encoded) <= end {
+		return encoded
+	}
+
+	for {
+		encoded = appendSurvey(dst, s, withoutReplicas)
+		if hasKeyspaces {
+			// This leaves out the usage records that would go beyond end.
 			encoded = appendKeyspaceStats(encoded, s, keyspaces, end)
 		}
-		if len(encoded)-start+replyHead <= MaxFrameBytes || (!withReplicas && keyspaces == 0) {
+		if len(encoded) <= end || keyspaces == 0 {
 			return encoded
 		}
-		if !withReplicas {
-			// Drop an eighth of the keyspaces in each round.
-			keyspaces = keyspaces * 7 / 8
-		}
+		keyspaces = keyspaces * 7 / 8
 	}
 }
 
 // readStatus decodes a status. See appendStatus for the elements and their numbers.
 func readStatus(r *wire.Reader) *Status {
-	elements := r.ArrayLen(9)
-	if elements < 6 {
+	elements := r.ArrayLen(statusWithKeyspaces)
+	if elements < statusPlain {
 		r.Fail("status", wire.ErrInvalid)
 	}
 
 	s := &Status{}
-	codec.ReadFields(r, s, 6)
-	if elements > 6 {
+	codec.ReadFields(r, s, statusPlain)
+	if elements >= statusWithTransfers {
 		codec.Read(r, record.AtMost(MaxTransfers, &s.Transfers))
 	}
-	if elements > 7 {
+	if elements >= statusWithSurvey {
 		readSurvey(r, s)
 	}
-	if elements > 8 {
+	if elements >= statusWithKeyspaces {
 		readKeyspaceStats(r, s)
 	}
 	s.Normalize()

@@ -185,6 +185,16 @@ func surveyOf(s *Status) *surveyRecord {
 	return &surveyRecord{&s.Verdict, &s.Summary, &s.Findings, &s.Traffic, &s.AllTransfers}
 }
 
+// The lengths of the arrays in an encoded survey. See appendSurvey.
+const (
+	surveyRecordFields = 5
+	surveyElements     = surveyRecordFields + 2 // followed by the lists of nodes and of groups
+	nodeRowFields      = 3
+	zonedNodeRowFields = 4
+	groupRowFields     = 4
+	replicaRowFields   = 5
+)
+
 // appendSurvey appends the survey in s, which the protocol has from VersionSurvey on. It is an
 // array of seven elements: the five fields of surveyRecord, a list with a row for each node, and a
 // list with a row for each group. The rows have these fields:
@@ -198,11 +208,11 @@ func surveyOf(s *Status) *surveyRecord {
 // some fields of their structs, and encode states and times as numbers. If withReplicas is false,
 // the groups have no rows for their replicas.
 func appendSurvey(dst []byte, s *Status, withReplicas bool) []byte {
-	dst = codec.AppendFields(wire.AppendArray(dst, 7), surveyOf(s))
+	dst = codec.AppendFields(wire.AppendArray(dst, surveyElements), surveyOf(s))
 	zoned := slices.ContainsFunc(s.Nodes, func(n NodeStatus) bool { return n.Zone != "" })
-	fields := 3
+	fields := nodeRowFields
 	if zoned {
-		fields++
+		fields = zonedNodeRowFields
 	}
 
 	dst = appendList(dst, s.Nodes, MaxNodes, fields, func(dst []byte, n *NodeStatus) []byte {
@@ -218,14 +228,16 @@ func appendSurvey(dst []byte, s *Status, withReplicas bool) []byte {
 		limit = 2 * MaxReplicas
 	}
 
-	return appendList(dst, s.Groups, MaxGroups, 4, func(dst []byte, g *GroupStatus) []byte {
-		dst = wire.AppendUint(
-			wire.AppendUint(appendState(dst, groupStates, g.State), uint64(g.VotersDue)),
-			uint64(g.Short),
-		)
-		return appendList(dst, g.Replicas, limit, 5, func(dst []byte, x *ReplicaStatus) []byte {
-			dst = appendState(wire.AppendUint(dst, uint64(x.Node)), replicaStates, x.State)
-			return wire.AppendString(wire.AppendUint(wire.AppendUint(dst, uint64(x.Applied)), x.Lag), cut(x.Reason))
+	return appendList(dst, s.Groups, MaxGroups, groupRowFields, func(dst []byte, g *GroupStatus) []byte {
+		dst = appendState(dst, groupStates, g.State)
+		dst = wire.AppendUint(dst, uint64(g.VotersDue))
+		dst = wire.AppendUint(dst, uint64(g.Short))
+		return appendList(dst, g.Replicas, limit, replicaRowFields, func(dst []byte, x *ReplicaStatus) []byte {
+			dst = wire.AppendUint(dst, uint64(x.Node))
+			dst = appendState(dst, replicaStates, x.State)
+			dst = wire.AppendUint(dst, uint64(x.Applied))
+			dst = wire.AppendUint(dst, x.Lag)
+			return wire.AppendString(dst, cut(x.Reason))
 		})
 	})
 }
@@ -233,22 +245,22 @@ func appendSurvey(dst []byte, s *Status, withReplicas bool) []byte {
 // readSurvey reads what appendSurvey wrote into s, whose nodes and groups have been read already.
 func readSurvey(r *wire.Reader, s *Status) {
 	text := func() string { return r.String(MaxTextBytes) }
-	r.Array(7)
-	codec.ReadFields(r, surveyOf(s), 5)
+	r.Array(surveyElements)
+	codec.ReadFields(r, surveyOf(s), surveyRecordFields)
 	if s.Verdict == "" {
 		r.Fail("verdict", wire.ErrInvalid)
 	}
 
 	r.Array(len(s.Nodes))
 	for i := range s.Nodes {
-		fields := r.ArrayLen(4)
-		if fields < 3 {
+		fields := r.ArrayLen(zonedNodeRowFields)
+		if fields < nodeRowFields {
 			r.Fail("node", wire.ErrInvalid)
 		}
 		s.Nodes[i].HTTP = text()
 		s.Nodes[i].Reached = r.Bool()
 		s.Nodes[i].Report = readNodeReport(r)
-		if fields == 4 {
+		if fields == zonedNodeRowFields {
 			s.Nodes[i].Zone = text()
 		}
 	}
@@ -256,11 +268,11 @@ func readSurvey(r *wire.Reader, s *Status) {
 	r.Array(len(s.Groups))
 	for i := range s.Groups {
 		g := &s.Groups[i]
-		r.Array(4)
+		r.Array(groupRowFields)
 		g.State = readState(r, groupStates)
 		g.VotersDue = int(r.UintMax(wire.MaxMembers))
 		g.Short = int(r.UintMax(wire.MaxMembers))
-		g.Replicas = readList(r, 2*MaxReplicas, 5, func() ReplicaStatus {
+		g.Replicas = readList(r, 2*MaxReplicas, replicaRowFields, func() ReplicaStatus {
 			return ReplicaStatus{
 				Node:    wire.NodeID(r.Uint()),
 				State:   readState(r, replicaStates),

@@ -250,21 +250,8 @@ func readUsage(r *wire.Reader, list []KeyspaceStatus) {
 		k.Leases, k.Usage = u.Leases, u.Usage
 		// Backup, Link and History have at most one element each.
 		for _, b := range u.Backup {
-			// JSON cannot encode a later time.
-			const endOfYear9999MS = 253_402_300_799_000
-			k.Backup = &KeyspaceBackup{
-				Revision:      b.Revision,
-				BehindSeconds: float64(min(b.BehindMS, endOfYear9999MS)) / 1000,
-				Error:         b.Error,
-			}
-			if b.WholeUnixMS > 0 {
-				k.Backup.Whole = time.UnixMilli(min(b.WholeUnixMS, endOfYear9999MS)).UTC()
-			}
-			if b.ShippedUnixMS > 0 {
-				k.Backup.Shipped = time.UnixMilli(min(b.ShippedUnixMS, endOfYear9999MS)).UTC()
-			}
+			k.Backup = b.decode()
 		}
-
 		for _, l := range u.Link {
 			k.Link = &l
 		}
@@ -272,4 +259,26 @@ func readUsage(r *wire.Reader, list []KeyspaceStatus) {
 			k.History = &KeyspaceHistory{Steps: orEmpty(h.Steps), Events: orEmpty(h.Events)}
 		}
 	}
+}
+
+// endOfYear9999MS is the latest time that JSON can encode, in Unix milliseconds.
+const endOfYear9999MS = 253_402_300_799_000
+
+// decode returns the KeyspaceBackup that b stands for.
+func (b backupRecord) decode() *KeyspaceBackup {
+	return &KeyspaceBackup{
+		Revision:      b.Revision,
+		BehindSeconds: float64(min(b.BehindMS, endOfYear9999MS)) / 1000,
+		Shipped:       timeOfUnixMS(b.ShippedUnixMS),
+		Error:         b.Error,
+		Whole:         timeOfUnixMS(b.WholeUnixMS),
+	}
+}
+
+// timeOfUnixMS decodes a time of a backupRecord, in which 0 stands for the zero time.
+func timeOfUnixMS(ms int64) time.Time {
+	if ms <= 0 {
+		return time.Time{}
+	}
+	return time.UnixMilli(min(ms, endOfYear9999MS)).UTC()
 }

@@ -312,31 +312,8 @@ func backupList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 
 		t := shell.NewTable("name", "from", "to", "revisions", "size", "note")
 		for i, span := range spans {
-			line, note := listedSpan{Span: span}, ""
-			// k is the status of the span's group. It is zero if the cluster has no such group, or
-			// if there is no cluster to ask.
-			switch k := runningKeyspaces[span.Group]; {
-			case span.Gap:
-				note = "a gap follows"
-			case span.Lost || (k.Name == span.Name && missingObjects(k, span.ToRevision) != nil):
-				// The backup's own records show the loss, or the cluster has shipped more than the
-				// span has.
-				line.Lost = true
-				note = "later objects were uploaded, but are missing"
-			case i+1 < len(spans) && spans[i+1].Name == span.Name:
-				note = "replaced"
-			case span.Deleted || (len(runningKeyspaces) > 0 && k.Name == ""):
-				// The backup records the deletion, or the cluster has answered and lacks the group.
-				note = "deleted"
-			case LagUnknown(k):
-				note = "no leader: later writes may be missing"
-			case k.Backup != nil && k.Backup.BehindSeconds == 0:
-				line.Behind, note = new(0.0), "up to date"
-			case k.Backup != nil:
-				line.Behind = &k.Backup.BehindSeconds
-				note = fmt.Sprintf("%.0f s behind", k.Backup.BehindSeconds)
-			}
-
+			replaced := i+1 < len(spans) && spans[i+1].Name == span.Name
+			line, note := describeSpan(span, replaced, runningKeyspaces)
 			t.Row(span.Name, span.From.Format(TimeLayout), span.To.Format(TimeLayout),
 				fmt.Sprintf("%d to %d", span.FromRevision, span.ToRevision), progress.Size(span.Bytes), note)
 			if c.Mode == "json" {
@@ -349,6 +326,40 @@ func backupList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 		}
 		return t.Print(sh.Out)
 	})
+}
+
+// describeSpan returns a span's line of "backup list", and the note that the table shows for it.
+// replaced says that a later span has the same name. running is empty if there is no cluster to
+// ask.
+func describeSpan(
+	span backup.Span,
+	replaced bool,
+	running map[wire.GroupID]protocol.KeyspaceStatus,
+) (line listedSpan, note string) {
+	line = listedSpan{Span: span}
+	k := running[span.Group] // zero if the cluster has no such group
+	shippedMore := k.Name == span.Name && missingObjects(k, span.ToRevision) != nil
+	goneFromCluster := len(running) > 0 && k.Name == ""
+	switch {
+	case span.Gap:
+		return line, "a gap follows"
+	case span.Lost || shippedMore:
+		line.Lost = true
+		return line, "later objects were uploaded, but are missing"
+	case replaced:
+		return line, "replaced"
+	case span.Deleted || goneFromCluster:
+		return line, "deleted"
+	case LagUnknown(k):
+		return line, "no leader: later writes may be missing"
+	case k.Backup == nil:
+		return line, ""
+	case k.Backup.BehindSeconds == 0:
+		line.Behind = new(0.0)
+		return line, "up to date"
+	}
+	line.Behind = &k.Backup.BehindSeconds
+	return line, fmt.Sprintf("%.0f s behind", k.Backup.BehindSeconds)
 }
 
 // notInBackup returns the error for a keyspace that the backup does not contain. It wraps
@@ -456,52 +467,68 @@ func backupVerify(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	return withBackup(ctx, sh, s, func(c connect.Connection, r *backup.Reader) error {
 		live := liveHashes(c, name, r.Cluster())
 		runningKeyspaces := runningKeyspaces(c)
-		verdicts := 0
-		// reached has the revision at which the last reported span of each group ends.
-		reached := map[wire.GroupID]int64{}
-		var failures []error
-		report := func(v backup.Verdict) {
-			line := verifiedSpan{Verdict: v, Intact: v.Err == nil}
-			verdicts++
-			if v.Err != nil {
-				failures, line.Error = append(failures, v.Err), v.Err.Error()
-			}
-			reached[v.Group] = v.ToRevision
-			// The exit code carries the result even if printing fails.
-			_ = sh.Show(c.Mode, describeVerification(v), line)
-		}
-		if err := verify(r, c.BaseCtx, name, live, report); err != nil {
+		tally := verifyTally{sh: sh, mode: c.Mode, reached: map[wire.GroupID]int64{}}
+		if err := verify(r, c.BaseCtx, name, live, tally.report); err != nil {
 			return err
 		}
-
-		// Report each keyspace that the cluster has shipped further than the backup reaches.
 		for id := range live {
-			if k := runningKeyspaces[id]; missingObjects(k, reached[id]) != nil {
-				report(backup.Verdict{
-					Span: backup.Span{Name: k.Name, Group: id, ToRevision: reached[id]},
-					Err:  missingObjects(k, reached[id]),
-				})
-			}
+			tally.checkReached(id, runningKeyspaces[id])
 		}
-
-		switch {
-		case verdicts == 0:
-			return fmt.Errorf("%w: there is nothing to verify", backup.ErrNoMoment)
-		case len(failures) > 0 && errors.Is(failures[0], backup.ErrKey),
-			len(failures) > 0 && !slices.ContainsFunc(failures, backup.IsUnsound):
-			// The private key does not fit, or no failure is due to damaged or missing data.
-			// Neither shows that the backup is corrupt.
-			return failures[0]
-		case len(failures) > 0:
-			return exit.New(
-				exit.Corrupt,
-				fmt.Errorf("%d of %d parts of the backup failed verification; the first: %w",
-					len(failures), verdicts, failures[0]),
-				"if a keyspace's last span is at fault, repeat 'flotilla backup configure' with all its flags and --anew; older faults stay until they expire",
-			)
-		}
-		return nil
+		return tally.result()
 	})
+}
+
+// verifyTally prints the verdicts of "backup verify", and sums them up.
+type verifyTally struct {
+	sh       *shell.Shell
+	mode     string // the output format
+	verdicts int
+	failures []error
+	// reached has the revision at which the last reported span of each group ends.
+	reached map[wire.GroupID]int64
+}
+
+// report prints and counts one verdict.
+func (t *verifyTally) report(v backup.Verdict) {
+	line := verifiedSpan{Verdict: v, Intact: v.Err == nil}
+	t.verdicts++
+	if v.Err != nil {
+		t.failures = append(t.failures, v.Err)
+		line.Error = v.Err.Error()
+	}
+	t.reached[v.Group] = v.ToRevision
+	// The exit code carries the result even if printing fails.
+	_ = t.sh.Show(t.mode, describeVerification(v), line)
+}
+
+// checkReached reports a failure if the cluster has shipped the keyspace k, whose group is id,
+// further than the backup reaches.
+func (t *verifyTally) checkReached(id wire.GroupID, k protocol.KeyspaceStatus) {
+	if err := missingObjects(k, t.reached[id]); err != nil {
+		span := backup.Span{Name: k.Name, Group: id, ToRevision: t.reached[id]}
+		t.report(backup.Verdict{Span: span, Err: err})
+	}
+}
+
+// result returns the error with which the command ends, or nil if all verdicts were good.
+func (t *verifyTally) result() error {
+	if t.verdicts == 0 {
+		return fmt.Errorf("%w: there is nothing to verify", backup.ErrNoMoment)
+	}
+	if len(t.failures) == 0 {
+		return nil
+	}
+	// The backup is not shown to be corrupt if the private key does not fit, or if no failure is
+	// due to damaged or missing data.
+	if errors.Is(t.failures[0], backup.ErrKey) || !slices.ContainsFunc(t.failures, backup.IsUnsound) {
+		return t.failures[0]
+	}
+	return exit.New(
+		exit.Corrupt,
+		fmt.Errorf("%d of %d parts of the backup failed verification; the first: %w",
+			len(t.failures), t.verdicts, t.failures[0]),
+		"if a keyspace's last span is at fault, repeat 'flotilla backup configure' with all its flags and --anew; older faults stay until they expire",
+	)
 }
 
 // missingObjects returns an error if the cluster reports that it has shipped keyspace k beyond

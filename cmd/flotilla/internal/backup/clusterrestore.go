@@ -236,27 +236,7 @@ type clusterRestoreResult struct {
 
 // printClusterRestore prints r. If next is nil, nothing was restored and r is only a plan.
 func printClusterRestore(sh *shell.Shell, mode string, r *clusterrestore.Result, next []step) error {
-	t := shell.NewTable("group", "keyspace", "from", "may lack")
-	lost := func(g clusterrestore.Group) bool { return g.Lost }
-	kept := func(g clusterrestore.Group) bool { return !g.Lost }
-	// List the groups that were kept first, and the lost ones last. At the end of the table, a
-	// thousand other rows do not hide them.
-	for _, g := range append(
-		slices.DeleteFunc(slices.Clone(r.Groups), lost),
-		slices.DeleteFunc(slices.Clone(r.Groups), kept)...,
-	) {
-		name := cmp.Or(g.Keyspace, "(kv)")
-		lacks := cmp.Or(g.Lacks, "nothing")
-		if g.ID == wire.MetadataGroup {
-			name = "(catalog)"
-		}
-		if g.Lost {
-			lacks = "LOST: " + lacks
-		}
-		t.Row(g.ID, name, shell.OrDash(g.From), lacks)
-	}
-
-	lines := []string{t.String(), ""}
+	lines := []string{restoredGroupsTable(r.Groups), ""}
 	if r.Life != "" {
 		lines = append(lines, fmt.Sprintf("read the backup at %s (life %s)", r.Backup, r.Life))
 	}
@@ -291,4 +271,31 @@ func printClusterRestore(sh *shell.Shell, mode string, r *clusterrestore.Result,
 		}
 	}
 	return sh.Show(mode, strings.Join(lines, "\n"), out)
+}
+
+// restoredGroupsTable returns a table that says what each group is restored from, and what it may
+// lack. The lost groups come last, where a thousand other rows do not hide them.
+func restoredGroupsTable(groups []clusterrestore.Group) string {
+	var kept, lost []clusterrestore.Group
+	for _, g := range groups {
+		if g.Lost {
+			lost = append(lost, g)
+		} else {
+			kept = append(kept, g)
+		}
+	}
+
+	t := shell.NewTable("group", "keyspace", "from", "may lack")
+	for _, g := range slices.Concat(kept, lost) {
+		name := cmp.Or(g.Keyspace, "(kv)")
+		lacks := cmp.Or(g.Lacks, "nothing")
+		if g.ID == wire.MetadataGroup {
+			name = "(catalog)"
+		}
+		if g.Lost {
+			lacks = "LOST: " + lacks
+		}
+		t.Row(g.ID, name, shell.OrDash(g.From), lacks)
+	}
+	return t.String()
 }

@@ -99,10 +99,11 @@ func joinCommands(s *cmdline.Settings, node *flotilla.RestoreConfig, r *clusterr
 		return n.ID == node.NodeID || n.Addr == self
 	})
 	// others are the old nodes that have neither the id nor the address of the restored node. If
-	// that leaves out none of them, the restored node and others would be one node too many.
-	// surplus is then 1, and the restored node takes the place of the first old node.
-	surplus := max(len(others)+1-max(len(r.Nodes), 1), 0)
-	for _, n := range others[surplus:] {
+	// those are all old nodes, the restored node takes the place of the first.
+	if len(others) > 0 && len(others) == len(r.Nodes) {
+		others = others[1:]
+	}
+	for _, n := range others {
 		// An address from --initial-cluster takes precedence over the node's old address.
 		if addr, found := listed[n.ID]; found {
 			n.Addr = addr

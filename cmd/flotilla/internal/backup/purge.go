@@ -51,59 +51,38 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	}
 
 	return withBackup(ctx, sh, s, func(c connect.Connection, reader *backup.Reader) error {
-		// all lists the groups that have had the name. toPurge lists the deleted ones, or all of
-		// them with --force. The running cluster says which are deleted, and also gives the current
-		// names of the others (liveNames). Without a cluster, the catalog that is saved in the
-		// backup decides.
 		all, err := reader.Groups(c.BaseCtx, name)
-		toPurge, liveNames := all, []string(nil)
-		if err == nil && !force && c.Client != nil {
-			toPurge, liveNames, err = deletedAmong(c, all)
-		} else if err == nil && !force {
-			toPurge, err = reader.Deleted(c.BaseCtx, all)
+		if err != nil {
+			return err
+		}
+		toPurge := all
+		var liveNames []string
+		if !force {
+			toPurge, liveNames, err = findDeleted(c, reader, all)
+			if err != nil {
+				return err
+			}
 		}
 
-		switch {
-		case err != nil:
-			return err
-		case len(all) == 0:
+		if len(all) == 0 {
 			// The keyspace may be in another life, which is a separate history of the cluster in
 			// the same place, such as the one before a restore.
-			return suggestOtherLives(
-				c.BaseCtx,
-				reader,
-				name,
-				fmt.Errorf("%w: it has no keyspace %s", backup.ErrNoMoment, name),
-			)
-		case len(toPurge) == 0 || (len(toPurge) < len(all) && !earlier):
-			// No group is deleted, or only some are and --earlier was not given.
+			notFound := fmt.Errorf("%w: it has no keyspace %s", backup.ErrNoMoment, name)
+			return suggestOtherLives(c.BaseCtx, reader, name, notFound)
+		}
+		someAreLive := len(toPurge) < len(all)
+		if len(toPurge) == 0 || (someAreLive && !earlier) {
 			return notDeleted(name, liveNames, all, toPurge)
-		case !yes:
-			// Ask for confirmation, and show the history that will be lost. If that cannot be
-			// listed, say so and ask anyway.
-			loss := shell.Loss{
-				Question: fmt.Sprintf("Remove keyspace %s (groups %v) from the backup for good?", name, toPurge),
-			}
-			history, err := describeHistory(c.BaseCtx, reader, name, toPurge)
-			if err != nil {
-				loss.Costs = connect.UnknownCost(err)
-			}
-			loss.Deletions = history
-			if err := sh.ConfirmLoss(c.BaseCtx, loss); err != nil {
+		}
+		if !yes {
+			if err := confirmPurge(c.BaseCtx, sh, reader, name, toPurge); err != nil {
 				return err
 			}
 		}
 
 		done, err := reader.Purge(c.BaseCtx, toPurge)
-		// An ObjectError names a damaged pack. A pack is an object with data of several keyspaces,
-		// so a purge must rewrite it without this keyspace, which fails for a damaged one.
-		if exit.HasCause[*backup.ObjectError](err) {
-			return exit.New(exit.Corrupt, err,
-				"all else is purged; this pack may have data of any keyspace, so delete it yourself or wait for the retention")
-		} else if errors.Is(err, context.Canceled) {
-			return err
-		} else if err != nil {
-			return exit.New(exit.Unavailable, err, "a part may be purged already: check that you may write and delete there, and repeat the command")
+		if err != nil {
+			return classifyPurgeError(err)
 		}
 
 		// The purge has not touched the other lives, so tell the operator about them.
@@ -119,6 +98,49 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		return sh.ShowDone(c.Mode, fmt.Sprintf("keyspace %s is purged: %s (objects deleted: %d, packs rewritten: %d)",
 			name, progress.Size(done.Bytes), done.Objects, done.Packs), done)
 	})
+}
+
+// findDeleted returns those of the groups ids that are deleted. A running cluster says which those
+// are, and also gives the current names of the others. Without a cluster, the catalog that is saved
+// in the backup decides.
+func findDeleted(
+	c connect.Connection,
+	reader *backup.Reader,
+	ids []wire.GroupID,
+) (deleted []wire.GroupID, liveNames []string, err error) {
+	if c.Client != nil {
+		return deletedAmong(c, ids)
+	}
+	deleted, err = reader.Deleted(c.BaseCtx, ids)
+	return deleted, nil, err
+}
+
+// confirmPurge shows the history that will be lost, and asks for confirmation. If that history
+// cannot be listed, it says so and asks anyway.
+func confirmPurge(ctx context.Context, sh *shell.Shell, reader *backup.Reader, name string, toPurge []wire.GroupID) error {
+	loss := shell.Loss{
+		Question: fmt.Sprintf("Remove keyspace %s (groups %v) from the backup for good?", name, toPurge),
+	}
+	history, err := describeHistory(ctx, reader, name, toPurge)
+	if err != nil {
+		loss.Costs = connect.UnknownCost(err)
+	}
+	loss.Deletions = history
+	return sh.ConfirmLoss(ctx, loss)
+}
+
+// classifyPurgeError gives the error of a failed purge its exit code and next step.
+func classifyPurgeError(err error) error {
+	// An ObjectError names a damaged pack. A pack is an object with data of several keyspaces,
+	// so a purge must rewrite it without this keyspace, which fails for a damaged one.
+	if exit.HasCause[*backup.ObjectError](err) {
+		return exit.New(exit.Corrupt, err,
+			"all else is purged; this pack may have data of any keyspace, so delete it yourself or wait for the retention")
+	}
+	if errors.Is(err, context.Canceled) {
+		return err
+	}
+	return exit.New(exit.Unavailable, err, "a part may be purged already: check that you may write and delete there, and repeat the command")
 }
 
 // describeHistory describes each stretch of history that the backup has of the groups ids, which

@@ -231,23 +231,16 @@ func survivorNotes(live protocol.KeyspaceStatus, m backup.Moment, backupRevision
 func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, clusterShips bool) error {
 	bar := x.sh.Progress()
 	defer bar.End()
-	// Wait a limited time until the backup has the changes made before shippedUpTo, and note the
-	// status of the running keyspace in live. live stays zero unless clusterShips is set and the
-	// keyspace exists. live.Backup says how far it is shipped, and is nil if that is unknown.
-	var live protocol.KeyspaceStatus
 	shippedUpTo := cmp.Or(moment.Time, time.Now())
 	bar.Waiting("reading the backup")
+	// live is the status of the running keyspace. It stays zero unless clusterShips is set and the
+	// keyspace exists. live.Backup says how far it is shipped, and is nil if that is unknown.
+	var live protocol.KeyspaceStatus
 	if clusterShips {
-		for _, k := range runningKeyspaces(x.Connection) {
-			if k.Name == x.name && k.Backup != nil && moment.Revision > 0 && moment.Revision <= k.Backup.Revision {
-				shippedUpTo = time.Time{} // The revision is shipped already, so do not wait.
-			}
+		if x.hasShippedRevision(moment.Revision) {
+			shippedUpTo = time.Time{} // no change is older than this, so nothing is waited for
 		}
-		for _, k := range awaitShipping(x.Connection, x.name, shippedUpTo) {
-			if k.Name == x.name {
-				live = k
-			}
-		}
+		live = x.awaitLive(shippedUpTo)
 	}
 
 	state, err := reader.Restore(x.BaseCtx, x.name, moment)
@@ -264,6 +257,54 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, clust
 
 	bar.End()
 
+	if err := x.checkAgainstLive(state, live, moment, shippedUpTo); err != nil {
+		return err
+	}
+	earlierOnPurpose := clusterShips && moment != (backup.Moment{})
+	isNewest := state.Group == x.newestCopy.Group && state.Revision >= x.newestCopy.Revision
+	nodeCannotRead := clusterShips && x.newestCopy.Life == ""
+	if earlierOnPurpose || isNewest || nodeCannotRead {
+		// Drop the cluster's warnings about later writes in these cases:
+		//   - The user has chosen an earlier point on purpose.
+		//   - The state is the newest one, so there are no later writes.
+		//   - The node could not read the backup, and has warned only as a precaution. This command
+		//     has been able to read it.
+		x.lossWarnings = nil
+	}
+	x.noteGaps(state, live, moment)
+	return x.sendState(reader, state, clusterShips)
+}
+
+// hasShippedRevision reports whether the running keyspace has shipped the given revision. It is
+// false for 0, which means that the user has named no revision.
+func (x *restorer) hasShippedRevision(revision int64) bool {
+	for _, k := range runningKeyspaces(x.Connection) {
+		if k.Name == x.name && k.Backup != nil && revision > 0 && revision <= k.Backup.Revision {
+			return true
+		}
+	}
+	return false
+}
+
+// awaitLive waits a limited time until the backup has the changes made before shippedUpTo. It
+// returns the status of the running keyspace, which is zero if there is none.
+func (x *restorer) awaitLive(shippedUpTo time.Time) (live protocol.KeyspaceStatus) {
+	for _, k := range awaitShipping(x.Connection, x.name, shippedUpTo) {
+		if k.Name == x.name {
+			live = k
+		}
+	}
+	return live
+}
+
+// checkAgainstLive compares the state from the backup with the running keyspace. It refuses a state
+// that is probably not what the user means, and warns of writes that were never shipped.
+func (x *restorer) checkAgainstLive(
+	state *backup.State,
+	live protocol.KeyspaceStatus,
+	moment backup.Moment,
+	shippedUpTo time.Time,
+) error {
 	// If the state's group is not the live one, the state is of an earlier keyspace of this name.
 	// The exception is the group of x.newestCopy, which may be a later keyspace that the cluster
 	// has lost.
@@ -289,18 +330,11 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, clust
 			})
 		}
 	}
+	return nil
+}
 
-	earlierOnPurpose := clusterShips && moment != (backup.Moment{})
-	isNewest := state.Group == x.newestCopy.Group && state.Revision >= x.newestCopy.Revision
-	nodeCannotRead := clusterShips && x.newestCopy.Life == ""
-	if earlierOnPurpose || isNewest || nodeCannotRead {
-		// Drop the cluster's warnings about later writes in these cases:
-		//   - The user has chosen an earlier point on purpose.
-		//   - The state is the newest one, so there are no later writes.
-		//   - The node could not read the backup, and has warned only as a precaution. This command
-		//     has been able to read it.
-		x.lossWarnings = nil
-	}
+// noteGaps warns if the backup may lack writes that came after state.
+func (x *restorer) noteGaps(state *backup.State, live protocol.KeyspaceStatus, moment backup.Moment) {
 	// A Successor is a later group of this name, of which the backup has no data. It is 0 if there
 	// is none.
 	if state.Successor != 0 {
@@ -318,10 +352,12 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, clust
 			x.name, state.Complete.Format(TimeLayout))
 		x.sh.PrintNotes([]string{note})
 	}
+}
 
-	// Stream the state to the cluster. options.State says that it is in flotilla's format, and not
-	// a snapshot of etcd. state.Avoided has notes on damaged objects that the replay has
-	// worked around.
+// sendState streams state, which reader has read, to the cluster.
+func (x *restorer) sendState(reader *backup.Reader, state *backup.State, clusterShips bool) error {
+	// options.State says that the stream is in flotilla's format, and not a snapshot of etcd.
+	// state.Avoided has notes on damaged objects that the replay has worked around.
 	x.result = restoreResult{SavedRevision: state.Revision, Time: state.Time.UTC()}
 	x.options.State = true
 	x.result.Notes = append(x.result.Notes, state.Avoided...)

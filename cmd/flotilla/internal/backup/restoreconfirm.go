@@ -106,7 +106,6 @@ func (x *restorer) confirmAccess(policy backup.Terms) error {
 // header of the state, and is nil if the saved setting is unknown. current describes the live
 // keyspace, and has neither AuthOn nor AuthOff set if the keyspace has not answered.
 func effectOfRestore(saved *state.Head) connect.Effect {
-	const oldUsers = "users, roles and passwords become the saved ones: those removed since then work again, and newer ones are lost"
 	return func(name string, current ops.AccessSummary) string {
 		withoutAuth := "clients that have only a password are locked out, and those of a trusted CA or a proxy may do everything"
 		if current.Open {
@@ -114,33 +113,56 @@ func effectOfRestore(saved *state.Head) connect.Effect {
 		}
 
 		switch {
-		case saved == nil && current.AuthOff:
-			return fmt.Sprintf("if the file has Auth on, this switches Auth on in keyspace %s, with the file's users and passwords",
-				name)
-		case saved == nil && !current.AuthOn:
-			// The Auth setting is unknown on both sides, as when a keyspace without a quorum is
-			// restored from an export.
-			return fmt.Sprintf("only if keyspace %s or the file uses etcd's Auth: %s; if the file has Auth off, %s",
-				name, oldUsers, withoutAuth)
 		case saved == nil:
-			// Auth is on now.
-			return fmt.Sprintf("in keyspace %s, %s; if the file has Auth off, %s", name, oldUsers, withoutAuth)
-		case saved.Auth.Enabled && current.AuthOff:
-			return fmt.Sprintf("this switches Auth on in keyspace %s: the saved passwords work again, and clients without a user there are locked out",
-				name)
+			return effectOfUnknownAuth(name, current, withoutAuth)
 		case saved.Auth.Enabled:
-			// Auth is on now, or unknown.
-			return fmt.Sprintf("in keyspace %s, %s", name, oldUsers)
-		case current.AuthOn:
-			// In this case and all that follow, the saved state has Auth off.
-			return fmt.Sprintf("this switches Auth off in keyspace %s: %s", name, withoutAuth)
-		case current.AuthOff:
-			return ""
+			return effectOfAuthOn(name, current)
+		default:
+			return effectOfAuthOff(name, current, withoutAuth)
 		}
-		// The present setting is unknown.
-		return fmt.Sprintf("keyspace %s will have Auth off, as it had when it was saved; only if Auth was switched on since does that change access: %s",
-			name, withoutAuth)
 	}
+}
+
+// oldUsers describes the effect of a restore on a keyspace that has Auth on before and after.
+const oldUsers = "users, roles and passwords become the saved ones: those removed since then work again, and newer ones are lost"
+
+// effectOfUnknownAuth describes the restore of a file whose setting of Auth is unknown. withoutAuth
+// says who would have access with Auth off.
+func effectOfUnknownAuth(name string, current ops.AccessSummary, withoutAuth string) string {
+	switch {
+	case current.AuthOff:
+		return fmt.Sprintf("if the file has Auth on, this switches Auth on in keyspace %s, with the file's users and passwords",
+			name)
+	case current.AuthOn:
+		return fmt.Sprintf("in keyspace %s, %s; if the file has Auth off, %s", name, oldUsers, withoutAuth)
+	}
+	// The present setting is unknown too, as when a keyspace without a quorum is restored from an
+	// export.
+	return fmt.Sprintf("only if keyspace %s or the file uses etcd's Auth: %s; if the file has Auth off, %s",
+		name, oldUsers, withoutAuth)
+}
+
+// effectOfAuthOn describes the restore of a state that has Auth on.
+func effectOfAuthOn(name string, current ops.AccessSummary) string {
+	if current.AuthOff {
+		return fmt.Sprintf("this switches Auth on in keyspace %s: the saved passwords work again, and clients without a user there are locked out",
+			name)
+	}
+	return fmt.Sprintf("in keyspace %s, %s", name, oldUsers)
+}
+
+// effectOfAuthOff describes the restore of a state that has Auth off. withoutAuth says who has
+// access then.
+func effectOfAuthOff(name string, current ops.AccessSummary, withoutAuth string) string {
+	switch {
+	case current.AuthOn:
+		return fmt.Sprintf("this switches Auth off in keyspace %s: %s", name, withoutAuth)
+	case current.AuthOff:
+		return ""
+	}
+	// The present setting is unknown.
+	return fmt.Sprintf("keyspace %s will have Auth off, as it had when it was saved; only if Auth was switched on since does that change access: %s",
+		name, withoutAuth)
 }
 
 // peekHead returns the header of the saved state in r, and a reader that yields the whole state

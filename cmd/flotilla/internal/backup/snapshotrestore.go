@@ -62,39 +62,42 @@ func snapshotRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 
 	p.End()
 	return sh.Done("restored to "+cfg.Dir, func() error {
-		// A bump raises the revisions of the restored keyspaces, so that no revision is used again
-		// that the lost cluster used after the save. --bump-revision raises them by a fixed number,
-		// and --bump-time derives them from a time. Warn in the two cases in which revisions may
-		// still be reused:
-		//   - There is no bump.
-		//   - The bump is a fixed number. That is too small if a keyspace was itself restored after
-		//     the save, since that restore has raised its revisions by far more.
-		if restored.Keyspaces > 0 && s.Text("bump-revision") == "" && cfg.BumpTime.IsZero() {
-			fmt.Fprintln(sh.Err, "flotilla: the keyspaces will reuse the revisions given out since the save, so watchers that resume (Kubernetes) can miss events")
-			fmt.Fprintln(sh.Err, "  -> restart all their clients, or use 'flotilla cluster restore', which raises the revisions")
-		}
-		if restored.Keyspaces > 0 && cfg.BumpRevision > 0 && cfg.BumpTime.IsZero() {
-			fmt.Fprintln(sh.Err, "flotilla: a keyspace that was restored or recovered since the save has had far higher revisions than it gets now")
-			fmt.Fprintln(sh.Err, "  -> if there is one, restore every node to an empty directory with the same --bump-time, or use 'flotilla cluster restore'")
-		}
 		if restored.Keyspaces > 0 {
-			sh.Warn([]string{
-				"the cluster will start with the saved users, passwords, trust and revocations: take away again any access that was withdrawn since",
-			})
+			warnOfRestoredKeyspaces(sh, s, &cfg, restored.Revision)
 		}
-		bumped := cfg.BumpRevision > 0 || !cfg.BumpTime.IsZero()
-		// Warn if the bump has made revisions so long that some clients round them.
-		// restored.Revision is the highest revision that a keyspace has got.
-		if restored.Keyspaces > 0 && bumped && revisions.Long(max(restored.Revision, cfg.BumpRevision+1)) {
-			sh.PrintNotes([]string{revisions.Warning})
-		}
-
 		sh.PrintNotes(carry.SplitNotes(restored.Notes))
 		if strings.HasSuffix(restored.From.Program, saved.PartialSuffix) {
 			sh.PrintNotes([]string{"the archive was saved with --partial, and lacks the groups that had no leader"})
 		}
 		return printRestored(sh, mode, &cfg, &restored)
 	})
+}
+
+// warnOfRestoredKeyspaces warns of the effects of a restore on the clients of the keyspaces.
+//
+// A bump raises the revisions of the restored keyspaces, so that no revision is used again that the
+// lost cluster used after the save. --bump-revision raises them by a fixed number, and --bump-time
+// derives them from a time. Revisions may still be reused in two cases:
+//   - There is no bump.
+//   - The bump is a fixed number. That is too small if a keyspace was itself restored after the
+//     save, since that restore has raised its revisions by far more.
+func warnOfRestoredKeyspaces(sh *shell.Shell, s *cmdline.Settings, cfg *flotilla.RestoreConfig, highestRevision int64) {
+	if s.Text("bump-revision") == "" && cfg.BumpTime.IsZero() {
+		fmt.Fprintln(sh.Err, "flotilla: the keyspaces will reuse the revisions given out since the save, so watchers that resume (Kubernetes) can miss events")
+		fmt.Fprintln(sh.Err, "  -> restart all their clients, or use 'flotilla cluster restore', which raises the revisions")
+	}
+	if cfg.BumpRevision > 0 && cfg.BumpTime.IsZero() {
+		fmt.Fprintln(sh.Err, "flotilla: a keyspace that was restored or recovered since the save has had far higher revisions than it gets now")
+		fmt.Fprintln(sh.Err, "  -> if there is one, restore every node to an empty directory with the same --bump-time, or use 'flotilla cluster restore'")
+	}
+	sh.Warn([]string{
+		"the cluster will start with the saved users, passwords, trust and revocations: take away again any access that was withdrawn since",
+	})
+	bumped := cfg.BumpRevision > 0 || !cfg.BumpTime.IsZero()
+	// Warn if the bump has made revisions so long that some clients round them.
+	if bumped && revisions.Long(max(highestRevision, cfg.BumpRevision+1)) {
+		sh.PrintNotes([]string{revisions.Warning})
+	}
 }
 
 // readBumpTime returns the value of --bump-time, or the zero time. The flag does not default to the

@@ -137,7 +137,8 @@ func (j *Joiner) certify(ctx context.Context, secret, csr []byte) (c certifyRepl
 // temporary one. It does not give up at the first final refusal, because another member may hold
 // the CA's key, or know a token that was just created.
 func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
-	failures := joinFailures{tell: j.Tell, told: map[string]string{}}
+	var mostTelling error           // the error to return if the node gives up
+	reported := map[string]string{} // by address, the last error that was passed to j.Tell
 	for {
 		var final error
 		mayRetry := false // some member may admit the node later
@@ -149,7 +150,14 @@ func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 			if err == nil {
 				return nil
 			}
-			failures.note(ctx, addr, err)
+			// A call that was interrupted by the end of ctx explains nothing.
+			if ctx.Err() == nil {
+				mostTelling = moreTelling(mostTelling, err)
+			}
+			if j.Tell != nil && ctx.Err() == nil && reported[addr] != err.Error() {
+				reported[addr] = err.Error()
+				j.Tell(addr, err)
+			}
 
 			refused, answered := errors.AsType[*wire.Error](err)
 			if !answered {
@@ -166,35 +174,18 @@ func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 			return final
 		}
 		if err := syncutil.Sleep(ctx, joinBackoff); err != nil {
-			return errors.Join(err, failures.mostTelling)
+			return errors.Join(err, mostTelling)
 		}
 	}
 }
 
-// joinFailures reports and remembers the failed attempts of one call of Joiner.try.
-type joinFailures struct {
-	// tell is Joiner.Tell, and may be nil.
-	tell func(addr string, err error)
-	// told has, by address, the text of the last error that was passed to tell.
-	told map[string]string
-	// mostTelling is the error to return if the node gives up.
-	mostTelling error
-}
-
-// note records that the attempt at addr has failed with err. It ignores an attempt that was
-// interrupted by the end of ctx, because that explains nothing.
-func (f *joinFailures) note(ctx context.Context, addr string, err error) {
-	if ctx.Err() != nil {
-		return
+// moreTelling returns the one of two errors that explains more. That is the later one, unless only
+// the earlier one has a code: a member's answer explains more than another member's silence.
+func moreTelling(earlier, later error) error {
+	if wire.CodeOf(earlier) != 0 && wire.CodeOf(later) == 0 {
+		return earlier
 	}
-	// A member's answer, which has a code, explains more than another member's silence.
-	if wire.CodeOf(err) != 0 || wire.CodeOf(f.mostTelling) == 0 {
-		f.mostTelling = err
-	}
-	if f.tell != nil && f.told[addr] != err.Error() {
-		f.told[addr] = err.Error()
-		f.tell(addr, err)
-	}
+	return later
 }
 
 // checkDialable returns an error if other nodes cannot dial addr, for example because it has no

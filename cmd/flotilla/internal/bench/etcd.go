@@ -50,46 +50,57 @@ func benchEtcd(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error 
 		}
 
 		sh.Warn(id.PasswordWarning(urls))
-		t := &tenant{name: urls[0], metrics: map[*etcdclient.Endpoint]*meteredServer{}}
-		for _, url := range urls {
-			scheme, addr, _ := strings.Cut(url, "://")
-			e := &etcdclient.Endpoint{
-				Addr:      addr,
-				Authority: cmp.Or(id.ServerName, addr),
-				Options:   dialOptions(id.User, id.Password),
-			}
-			if scheme == "https" {
-				e.TLS = id.TLS
-			} else if id.WantsTLS {
-				s.Refuse("%s has no TLS, so the certificates of --credentials would be ignored", url)
-			}
-			t.endpoints = append(t.endpoints, e)
-			if b.findMetrics {
-				t.metrics[e] = b.meter.add(url + "/metrics")
-				t.metrics[e].tls = id.TLS
-			}
-		}
-		b.tenants = append(b.tenants, t)
+		b.addEtcd(s, urls, id)
 	}
 
 	if err := s.Err(); err != nil {
 		return err
 	}
 	return b.execute(ctx, func(ctx context.Context) error {
-		err := b.forTenants(ctx, "reaching the members", func(ctx context.Context, t *tenant) error {
-			// The function says which errors to ignore. Here that is none.
-			err := b.checkEndpoints(ctx, t, func(error) bool { return false })
-			if err != nil || !b.findMetrics {
-				return err
-			}
-			return b.countMembers(ctx, t)
-		})
-		if err != nil {
+		if err := b.forTenants(ctx, "reaching the members", b.reachMembers); err != nil {
 			return err
 		}
 		b.addUnnamedMembers()
 		return b.measure(ctx)
 	})
+}
+
+// addEtcd adds one etcd cluster to the run as a tenant. urls are those of its members, and id has
+// the credentials for them. Mistakes are recorded in s.
+func (b *loadRun) addEtcd(s *cmdline.Settings, urls []string, id source.Identity) {
+	t := &tenant{name: urls[0], metrics: map[*etcdclient.Endpoint]*meteredServer{}}
+	for _, url := range urls {
+		scheme, addr, _ := strings.Cut(url, "://")
+		e := &etcdclient.Endpoint{
+			Addr:      addr,
+			Authority: cmp.Or(id.ServerName, addr),
+			Options:   dialOptions(id.User, id.Password),
+		}
+		if scheme == "https" {
+			e.TLS = id.TLS
+		} else if id.WantsTLS {
+			s.Refuse("%s has no TLS, so the certificates of --credentials would be ignored", url)
+		}
+		t.endpoints = append(t.endpoints, e)
+		if b.findMetrics {
+			t.metrics[e] = b.meter.add(url + "/metrics")
+			t.metrics[e].tls = id.TLS
+		}
+	}
+	b.tenants = append(b.tenants, t)
+}
+
+// reachMembers checks that all endpoints of t answer. If the metrics are read from the endpoints,
+// it also counts the etcd's members.
+func (b *loadRun) reachMembers(ctx context.Context, t *tenant) error {
+	ignoreNoError := func(error) bool { return false }
+	if err := b.checkEndpoints(ctx, t, ignoreNoError); err != nil {
+		return err
+	}
+	if !b.findMetrics {
+		return nil
+	}
+	return b.countMembers(ctx, t)
 }
 
 // countMembers asks the etcd how many members it has, and stores the number in t.members.

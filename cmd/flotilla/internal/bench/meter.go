@@ -96,19 +96,25 @@ func (m *serverMeter) read(ctx context.Context) {
 		running.Go(func() error {
 			s.previous = s.last
 			s.last, s.err = m.scrape(ctx, s)
-			// Two readings can be compared only if they come from the same process. After a
-			// restart, the server reports less CPU time than before, or another start time. The
-			// reported start time depends on the server's clock, so it may move by two seconds
-			// without a restart. At the first reading, s.previous is zero and there is nothing to
-			// compare.
-			restarted := s.last.cpuSeconds < s.previous.cpuSeconds || math.Abs(s.last.started-s.previous.started) > 2
-			if s.err == nil && s.previous != (reading{}) && restarted {
+			if s.err == nil && s.hasRestarted() {
 				s.err = errors.New("it has restarted, or several processes answer there")
 			}
 			return nil
 		})
 	}
 	_ = running.Wait() // the goroutines return nil, and store their errors in s.err
+}
+
+// hasRestarted reports whether the last two readings come from different processes, and so cannot
+// be compared.
+func (s *meteredServer) hasRestarted() bool {
+	if s.previous == (reading{}) {
+		return false // There is only one reading so far.
+	}
+	// The reported start time depends on the server's clock, so it may move without a restart.
+	const startTimeSlackSeconds = 2
+	startMoved := math.Abs(s.last.started-s.previous.started) > startTimeSlackSeconds
+	return startMoved || s.last.cpuSeconds < s.previous.cpuSeconds
 }
 
 // scrape fetches the metrics of s. It uses no proxy and follows no redirect, so that the token is
@@ -152,10 +158,14 @@ func parseReading(metrics io.Reader) (reading, error) {
 	}
 	lines := bufio.NewScanner(metrics)
 	for lines.Scan() {
-		if fields := strings.Fields(lines.Text()); len(fields) >= 2 && wanted[fields[0]] != nil {
-			if v, err := strconv.ParseFloat(fields[1], 64); err == nil && v >= 0 && v < math.MaxInt64 {
-				*wanted[fields[0]] = v
-			}
+		// A line has the form "NAME VALUE".
+		fields := strings.Fields(lines.Text())
+		if len(fields) < 2 || wanted[fields[0]] == nil {
+			continue
+		}
+		value, err := strconv.ParseFloat(fields[1], 64)
+		if err == nil && value >= 0 && value < math.MaxInt64 {
+			*wanted[fields[0]] = value
 		}
 	}
 

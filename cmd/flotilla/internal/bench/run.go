@@ -98,20 +98,31 @@ func (b *loadRun) execute(ctx context.Context, work func(context.Context) error)
 	} else {
 		err = b.classifyError(err)
 	}
-	// Say how much history the run has left: as a note of the result, or on its own if there is
-	// no result.
-	if b.leavesHistory && b.result != nil {
-		b.addNote("%s", b.historyNoteAfterRun())
-	} else if b.leavesHistory {
-		b.sh.PrintNotes([]string{escape.Line(b.historyNoteAfterRun())})
+	return b.withCleanupError(b.printResult(err))
+}
+
+// printResult prints what was measured, if anything, and how much history the run has left. It
+// returns runErr, or else an error of the printing, or else the failure that the result shows.
+func (b *loadRun) printResult(runErr error) error {
+	r := b.result
+	if r == nil {
+		if b.leavesHistory {
+			b.sh.PrintNotes([]string{escape.Line(b.historyNoteAfterRun())})
+		}
+		return runErr
 	}
 
-	if r := b.result; r != nil {
-		r.Notes = b.notes
-		err = cmp.Or(err, b.sh.Show(b.mode, b.text(r), r), r.failure())
+	if b.leavesHistory {
+		b.addNote("%s", b.historyNoteAfterRun())
 	}
-	// Report what was left behind together with any other error. That other error decides the
-	// exit code.
+	r.Notes = b.notes
+	printErr := b.sh.Show(b.mode, b.text(r), r)
+	return cmp.Or(runErr, printErr, r.failure())
+}
+
+// withCleanupError combines err, which may be nil, with the error that says what was left behind.
+// If there are both, err decides the exit code.
+func (b *loadRun) withCleanupError(err error) error {
 	if b.cleanupErr == nil {
 		return err
 	}
@@ -143,6 +154,21 @@ func (b *loadRun) measure(ctx context.Context) error {
 	}
 	defer load.Close()
 
+	if err := b.storeKeys(ctx, load); err != nil {
+		return err
+	}
+	warm, err := b.runPhase(ctx, load, "warming up", b.warmup)
+	if err != nil {
+		return err
+	}
+	if warm.Failed > 0 {
+		b.addNote("errors during the warmup, which are not counted: %d", warm.Failed)
+	}
+	return b.measureAndCheck(ctx, load)
+}
+
+// storeKeys writes the initial keys. From here on, every tenant needs a cleanup.
+func (b *loadRun) storeKeys(ctx context.Context, load *workload.Load) (err error) {
 	for _, t := range b.tenants {
 		t.needsCleanup = true
 	}
@@ -151,19 +177,17 @@ func (b *loadRun) measure(ctx context.Context) error {
 		b.sh.PrintNotes([]string{escape.Line(b.historyWarningBeforeRun())})
 	}
 
-	b.withProgress(func() string {
+	state := func() string {
 		stored, _, _ := load.Counts()
 		return fmt.Sprintf("storing keys: %d of %d", stored, int64(b.Mix.Keys)*int64(len(b.tenants)))
-	}, func() { err = load.Prepare(ctx) })
-	if err != nil {
-		return err
 	}
-	if warm, err := b.runPhase(ctx, load, "warming up", b.warmup); err != nil {
-		return err
-	} else if warm.Failed > 0 {
-		b.addNote("errors during the warmup, which are not counted: %d", warm.Failed)
-	}
+	b.withProgress(state, func() { err = load.Prepare(ctx) })
+	return err
+}
 
+// measureAndCheck plays the load for the measurement, and then checks the keys and events. It sets
+// b.result, even if it returns an error.
+func (b *loadRun) measureAndCheck(ctx context.Context, load *workload.Load) (err error) {
 	b.meter.read(ctx)
 	ownCPU := ownProcessorTime()
 	measured, measureErr := b.runPhase(ctx, load, "measuring", b.duration)

@@ -63,44 +63,64 @@ var serialLike = regexp.MustCompile(`^(?i)[0-9a-f]{16,}$|^[0-9a-f]{2}(:[0-9a-f]{
 // file, a serial number, or KIND:NAME, such as keyspace:NAME or serial:HEX. If a file with the
 // argument's name exists, the argument always means that file.
 func ReadRevocations(args []string) (all []catalog.Revocation, _ error) {
-	const hint = "give a certificate's file, its serial from 'flotilla cert inspect', or keyspace:NAME"
 	for _, arg := range args {
-		_, err := os.Stat(arg)
-		noSuchFile := errors.Is(err, os.ErrNotExist)
-		// Rewrite a bare serial, or "serial=HEX" as openssl prints it, to "serial:HEX".
-		if serial := strings.TrimPrefix(arg, "serial="); noSuchFile && serialLike.MatchString(serial) {
-			// 64 hex digits are a SHA-256 fingerprint. They cannot be a serial, which has at most
-			// 20 bytes.
-			if len(strings.ReplaceAll(serial, ":", "")) == 2*sha256.Size {
-				// Usagef takes the hint, and returns a function that formats the error.
-				return nil, cmdline.Usagef(hint)("%s is a SHA-256 fingerprint, not a serial", arg)
-			}
-			arg = catalog.RevokedSerial + ":" + serial
+		r, err := readRevocation(arg)
+		if err != nil {
+			return nil, err
 		}
-
-		// The argument is KIND:NAME only if no file has that name. Otherwise it is read as a file.
-		kind, name, prefixed := strings.Cut(arg, ":")
-		r := catalog.Revocation{Kind: kind, Name: name}
-		switch {
-		case !noSuchFile || !prefixed:
-			if err := refuseDirectory(arg); err != nil {
-				return nil, err
-			}
-			r, err = revocationInFile(arg)
-			if err != nil {
-				return nil, cmdline.Usagef(hint)("%s: %v", arg, err)
-			}
-		case kind == catalog.RevokedSerial:
-			// Accept openssl's spelling, with colons, capitals and leading zeros.
-			r.Name = strings.TrimLeft(strings.ToLower(strings.ReplaceAll(name, ":", "")), "0")
-		}
-
 		if err := r.Validate(); err != nil {
-			return nil, cmdline.Usagef(hint)("%v", err)
+			return nil, invalidRevocation("%v", err)
 		}
 		all = append(all, r)
 	}
 	return all, nil
+}
+
+// invalidRevocation makes the usage error for a wrong argument. It is called like fmt.Errorf.
+var invalidRevocation = cmdline.Usagef(
+	"give a certificate's file, its serial from 'flotilla cert inspect', or keyspace:NAME")
+
+// readRevocation interprets one argument of ReadRevocations.
+func readRevocation(arg string) (catalog.Revocation, error) {
+	if _, err := os.Stat(arg); !errors.Is(err, os.ErrNotExist) {
+		return readRevocationFile(arg)
+	}
+
+	// Accept a bare serial, and "serial=HEX" as openssl prints it.
+	if serial := strings.TrimPrefix(arg, "serial="); serialLike.MatchString(serial) {
+		// 64 hex digits cannot be a serial, which has at most 20 bytes.
+		if len(strings.ReplaceAll(serial, ":", "")) == 2*sha256.Size {
+			return catalog.Revocation{}, invalidRevocation("%s is a SHA-256 fingerprint, not a serial", arg)
+		}
+		return revocationOfSerial(serial), nil
+	}
+
+	kind, name, hasKind := strings.Cut(arg, ":")
+	switch {
+	case !hasKind:
+		return readRevocationFile(arg) // This reports that the file is missing.
+	case kind == catalog.RevokedSerial:
+		return revocationOfSerial(name), nil
+	}
+	return catalog.Revocation{Kind: kind, Name: name}, nil
+}
+
+// revocationOfSerial also accepts openssl's spelling, with colons, capitals and leading zeros.
+func revocationOfSerial(serial string) catalog.Revocation {
+	digits := strings.ToLower(strings.ReplaceAll(serial, ":", ""))
+	return catalog.Revocation{Kind: catalog.RevokedSerial, Name: strings.TrimLeft(digits, "0")}
+}
+
+// readRevocationFile is revocationInFile with errors for the command line.
+func readRevocationFile(path string) (catalog.Revocation, error) {
+	if err := refuseDirectory(path); err != nil {
+		return catalog.Revocation{}, err
+	}
+	r, err := revocationInFile(path)
+	if err != nil {
+		return catalog.Revocation{}, invalidRevocation("%s: %v", path, err)
+	}
+	return r, nil
 }
 
 // revocationInFile returns a revocation for the certificate in a PEM file. Besides any CAs, the

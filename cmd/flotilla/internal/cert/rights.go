@@ -64,32 +64,55 @@ func applyRightsFlags(s *cmdline.Settings, was pki.Rights) pki.Rights {
 		role = s.OneOf("role", "all", "read-only", "metrics", "keyspace", "proxy", "standby")
 	}
 
-	// Handle the roles that fix all three parts. Also handle an old certificate with the role
-	// metrics or standby. Flags that look like restrictions could widen its rights, so some are
-	// refused unless --role names a new role.
+	fixed, isFixedRole := rightsOfFixedRole(role)
 	restricts := s.Given("keyspace") || s.On("read-only")
 	switch {
-	case (role == "all" || role == "metrics" || role == "standby") && restricts:
+	case isFixedRole && restricts:
 		s.Invalid(s.Find("role"), "%s goes with neither --keyspace nor --read-only", role)
-	case role == "all":
-		return pki.AllRights()
-	case role == "metrics":
-		return pki.Rights{Scope: pki.ScopeMetrics}
-	case role == "standby":
-		return pki.StandbyRights()
-	case was.Scope == pki.ScopeStandby && role == "" && (s.Given("keyspace") || s.Given("read-only")):
-		// A standby's rights cannot be combined with these flags.
-		s.Refuse("the certificate in --out has the role standby: to change that, name another with --role")
-	case (was.Scope == pki.ScopeMetrics || was.Scope == pki.ScopeStandby) && role != "":
-		// Another role replaces the old one entirely. Start from all rights, and restrict
-		// them below.
+	case isFixedRole:
+		return fixed
+	case role == "":
+		refuseHiddenRoleChange(s, was)
+	case was.Scope == pki.ScopeMetrics || was.Scope == pki.ScopeStandby:
+		// The new role replaces the old one entirely. Start from all rights, and restrict those.
 		rights = pki.AllRights()
-	case was.Scope == pki.ScopeMetrics && s.On("read-only") && !s.Given("keyspace"):
-		// A metrics certificate can read no keys, so read-only would be more than it had.
-		s.Refuse("the certificate in --out has the role metrics: to let it read all keys, say --role read-only")
 	}
+	return restrictRights(s, rights, role)
+}
 
-	// Apply the restrictions that can be combined: read-only, and one keyspace.
+// rightsOfFixedRole returns the rights of a role that fixes all three parts of pki.Rights. It
+// reports false for any other role.
+func rightsOfFixedRole(role string) (pki.Rights, bool) {
+	switch role {
+	case "all":
+		return pki.AllRights(), true
+	case "metrics":
+		return pki.Rights{Scope: pki.ScopeMetrics}, true
+	case "standby":
+		return pki.StandbyRights(), true
+	}
+	return pki.Rights{}, false
+}
+
+// refuseHiddenRoleChange checks a renewal without --role. If the old certificate has the role
+// standby or metrics, a flag that looks like a restriction could widen its rights, and is refused.
+func refuseHiddenRoleChange(s *cmdline.Settings, was pki.Rights) {
+	switch was.Scope {
+	case pki.ScopeStandby:
+		if s.Given("keyspace") || s.Given("read-only") {
+			s.Refuse("the certificate in --out has the role standby: to change that, name another with --role")
+		}
+	case pki.ScopeMetrics:
+		// A metrics certificate can read no keys, so read-only would be more than it had.
+		if s.On("read-only") && !s.Given("keyspace") {
+			s.Refuse("the certificate in --out has the role metrics: to let it read all keys, say --role read-only")
+		}
+	}
+}
+
+// restrictRights applies the restrictions that can be combined: read-only, and one keyspace. role
+// is the value of --role, or empty.
+func restrictRights(s *cmdline.Settings, rights pki.Rights, role string) pki.Rights {
 	if s.Given("read-only") || role == "read-only" {
 		rights.ReadOnly = s.On("read-only") || role == "read-only"
 	}

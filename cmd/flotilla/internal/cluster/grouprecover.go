@@ -56,36 +56,13 @@ func groupRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			return err
 		}
 
-		// loss is what the user must confirm. Each of its Costs is one sentence about what would
-		// be lost.
+		costs, empty := groupRecoveryCosts(plans)
 		loss := shell.Loss{
 			Question: "Are the removed nodes stopped, and may any writes that only they have be lost?",
+			Costs:    costs,
 			Strict:   true,
 			Yes:      yes,
 		}
-		var empty []wire.GroupID
-		for _, plan := range plans {
-			if plan.Backup.Ahead {
-				cost := plan.Backup.Describe() + ": 'flotilla cluster recover' takes that instead"
-				loss.Costs = append(loss.Costs, cost)
-			}
-			switch {
-			case plan.Done:
-				// The group has its quorum, and loses nothing.
-			case plan.Source == wire.NoNode:
-				empty = append(empty, plan.Group)
-				cost := fmt.Sprintf("group %d loses all its keys: no replica is left", plan.Group)
-				loss.Costs = append(loss.Costs, cost)
-			default:
-				loss.Costs = append(loss.Costs, fmt.Sprintf(
-					"group %d loses any write after entry %d, the last that node %d has",
-					plan.Group,
-					plan.KeptUpTo,
-					plan.Source,
-				))
-			}
-		}
-
 		switch {
 		case dryRun, len(loss.Costs) == 0:
 			// Change nothing, and only print the plans below. Without costs, no group needs a
@@ -106,6 +83,34 @@ func groupRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			Groups []ops.GroupRecovery `json:"groups"`
 		}{plans})
 	})
+}
+
+// groupRecoveryCosts returns a sentence for each loss that the plans would cause. empty lists the
+// groups that have no replica left.
+func groupRecoveryCosts(plans []ops.GroupRecovery) (costs []string, empty []wire.GroupID) {
+	for _, plan := range plans {
+		if plan.Backup.Ahead {
+			cost := plan.Backup.Describe() + ": 'flotilla cluster recover' takes that instead"
+			costs = append(costs, cost)
+		}
+		switch {
+		case plan.Done:
+			// The group has its quorum, and loses nothing.
+		case plan.Source == wire.NoNode:
+			empty = append(empty, plan.Group)
+			cost := fmt.Sprintf("group %d loses all its keys: no replica is left", plan.Group)
+			costs = append(costs, cost)
+		default:
+			costs = append(costs, fmt.Sprintf(
+				"group %d loses any write after entry %d, the last that node %d has",
+				plan.Group,
+				plan.KeptUpTo,
+				plan.Source,
+			))
+		}
+	}
+
+	return costs, empty
 }
 
 // recoverGroups carries out the plans, and overwrites each with its result.

@@ -108,45 +108,47 @@ func kubernetesRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings
 	q := backup.ReadClusterSources(s)
 	return withRelease(ctx, sh, s, func(r *helm.Release, ctx context.Context) error {
 		r.Issuer = readIssuer(s)
-		return r.Restore(
-			ctx,
-			confirmed,
-			s.Text("volume"),
-			func(ctx context.Context, work helm.Restoration) (toResume catalog.Backup, err error) {
-				// The restore needs a CA, but only to derive a new cluster id from it. The node
-				// gets its real certificate later, once its directory is complete. So use a
-				// throwaway CA.
-				scratchCA, err := os.MkdirTemp("", "flotilla-ca-")
-				if err != nil {
-					return toResume, err
-				}
-				defer func() { err = errors.Join(err, os.RemoveAll(scratchCA)) }()
+		restore := func(ctx context.Context, work helm.Restoration) (_ catalog.Backup, err error) {
+			// The restore needs a CA, but only to derive a new cluster id from it. The node gets
+			// its real certificate later, once its directory is complete. So use a throwaway CA.
+			scratchCA, err := os.MkdirTemp("", "flotilla-ca-")
+			if err != nil {
+				return catalog.Backup{}, err
+			}
+			defer func() { err = errors.Join(err, os.RemoveAll(scratchCA)) }()
 
-				q.DryRun = work.DryRun
-				q.Node = flotilla.RestoreConfig{
-					Dir:     work.Dir,
-					NodeID:  work.Node,
-					Nodes:   map[flotilla.NodeID]string{work.Node: work.Address},
-					Cluster: r.Cluster,
-					CADir:   scratchCA + "/ca",
-				}
-				result, err := backup.RestoreCluster(ctx, sh, q)
-				switch {
-				case err != nil:
-					// The restore has failed, so there is no backup to speak of.
-				case result.BackupSettings.IsZero():
-					fmt.Fprintln(sh.Out, "the sources name no backup to start again")
-				case resume:
-					toResume = result.BackupSettings
-					fmt.Fprintf(sh.Out, "once the cluster serves, its backup starts a new history at %s\n", toResume.To)
-				default:
-					fmt.Fprintf(sh.Out, "without --resume-backup, nothing is written to %s, and the cluster has no backup\n",
-						result.BackupSettings.To)
-				}
-				return toResume, err
-			},
-		)
+			q.DryRun = work.DryRun
+			q.Node = flotilla.RestoreConfig{
+				Dir:     work.Dir,
+				NodeID:  work.Node,
+				Nodes:   map[flotilla.NodeID]string{work.Node: work.Address},
+				Cluster: r.Cluster,
+				CADir:   scratchCA + "/ca",
+			}
+			result, err := backup.RestoreCluster(ctx, sh, q)
+			if err != nil {
+				return catalog.Backup{}, err
+			}
+			return chooseBackupToResume(sh, result.BackupSettings, resume), nil
+		}
+		return r.Restore(ctx, confirmed, s.Text("volume"), restore)
 	})
+}
+
+// chooseBackupToResume returns the settings of the backup that the restored cluster is to start, or
+// zero settings for none. It tells the user which it is. lost has the settings of the lost
+// cluster's backup, and resume is the value of --resume-backup.
+func chooseBackupToResume(sh *shell.Shell, lost catalog.Backup, resume bool) catalog.Backup {
+	if lost.IsZero() {
+		fmt.Fprintln(sh.Out, "the sources name no backup to start again")
+		return catalog.Backup{}
+	}
+	if !resume {
+		fmt.Fprintf(sh.Out, "without --resume-backup, nothing is written to %s, and the cluster has no backup\n", lost.To)
+		return catalog.Backup{}
+	}
+	fmt.Fprintf(sh.Out, "once the cluster serves, its backup starts a new history at %s\n", lost.To)
+	return lost
 }
 
 // releasedRecoverCommand matches the recovery command in the advice that nodes up to version 0.5

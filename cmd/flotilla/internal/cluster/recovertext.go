@@ -83,13 +83,7 @@ func recoveryTextForChart(r *disaster.Result, ran, all bool) string {
 	lines = append(lines, groupCountsLine(r, ran))
 	shown := r.Groups
 	if !all && len(shown) > maxShownGroups {
-		shown = slices.DeleteFunc(slices.Clone(shown), isOrdinary)
-		// Groups with a problem come first. The key is 1 for a group with a problem, and 0 for
-		// any other.
-		slices.SortStableFunc(shown, func(a, b ops.GroupRecovery) int {
-			return cmp.Compare(min(len(b.Problem), 1), min(len(a.Problem), 1))
-		})
-		shown = shown[:min(len(shown), maxShownGroups)]
+		shown = groupsNeedingAttention(shown)
 	}
 	if len(shown) > 0 {
 		lines = append(lines, "", recoveryTable(shown), "")
@@ -103,6 +97,28 @@ func recoveryTextForChart(r *disaster.Result, ran, all bool) string {
 			more,
 		))
 	}
+	lines = append(lines, recoveryRemarks(r)...)
+	return strings.Join(lines, "\n")
+}
+
+// groupsNeedingAttention returns up to maxShownGroups of the groups that are not ordinary. Those
+// with a problem come first.
+func groupsNeedingAttention(groups []ops.GroupRecovery) []ops.GroupRecovery {
+	var withProblem, others []ops.GroupRecovery
+	for _, g := range groups {
+		if g.Problem != "" {
+			withProblem = append(withProblem, g)
+		} else if !isOrdinary(g) {
+			others = append(others, g)
+		}
+	}
+	sorted := slices.Concat(withProblem, others)
+	return sorted[:min(len(sorted), maxShownGroups)]
+}
+
+// recoveryRemarks returns the lines below the table of groups: what clients and the backup will
+// notice, and what the operator has to do next.
+func recoveryRemarks(r *disaster.Result) (lines []string) {
 	keyspaceFromSurvivor := func(g ops.GroupRecovery) bool { return g.From == ops.FromSurvivor && g.Keyspace != "" }
 	if slices.ContainsFunc(r.Groups, keyspaceFromSurvivor) {
 		lines = append(lines, "a keyspace goes on at a higher revision without its history, unless it follows a source: its clients list again, and log in again")
@@ -118,7 +134,7 @@ func recoveryTextForChart(r *disaster.Result, ran, all bool) string {
 	for _, step := range checksAfterRecovery(r) {
 		lines = append(lines, "next: "+step)
 	}
-	return strings.Join(lines, "\n")
+	return lines
 }
 
 const newLifeText = "the backup may have later writes, so it is kept and a new history starts beside it: see 'flotilla backup lives'"

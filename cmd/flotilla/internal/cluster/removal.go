@@ -85,9 +85,7 @@ func checkDrain(ctx context.Context, c connect.Connection, id wire.NodeID) error
 func refuseShortage(st client.Status, id wire.NodeID) error {
 	others, up := 0, 0
 	for _, n := range st.Nodes {
-		// A node is active unless it is draining, leaving or removed. Only active nodes take
-		// replicas.
-		active := n.State == "up" || n.State == "down"
+		active := takesReplicas(n)
 		switch {
 		case n.ID == id && !active:
 			return nil // The drain changes nothing, or the cluster itself refuses it.
@@ -104,12 +102,12 @@ func refuseShortage(st client.Status, id wire.NodeID) error {
 	short, wanted := 0, 0
 	for _, g := range st.Groups {
 		if g.ID != wire.MetadataGroup && slices.Contains(g.WantedVoters, id) && len(g.WantedVoters) > up {
-			short = short + 1
+			short++
 			wanted = max(wanted, len(g.WantedVoters))
 		}
 	}
-	// If there is no other active node, let the cluster refuse the drain. The error below would
-	// suggest --force, which does not help then.
+	// If there is no other node for replicas, let the cluster refuse the drain. The error below
+	// would suggest --force, which does not help then.
 	if short == 0 || others == 0 {
 		return nil
 	}
@@ -127,15 +125,17 @@ func refuseShortage(st client.Status, id wire.NodeID) error {
 // the other nodes cannot replace them. It returns one sentence for each loss.
 func departureCosts(st *client.Status, id wire.NodeID) []string {
 	var leaving *client.NodeStatus
-	others, zones := 0, map[string]bool{}
+	others := 0
+	otherZones := map[string]bool{}
 	for i, n := range st.Nodes {
-		switch {
-		case n.State != "up" && n.State != "down":
-			// This node is draining, leaving or removed, so it takes no replicas.
-		case n.ID == id:
+		if !takesReplicas(n) {
+			continue
+		}
+		if n.ID == id {
 			leaving = &st.Nodes[i]
-		default:
-			others, zones[n.Zone] = others+1, true
+		} else {
+			others++
+			otherZones[n.Zone] = true
 		}
 	}
 	// Report nothing if node id already takes no replicas. Also report nothing if it is the last
@@ -144,22 +144,33 @@ func departureCosts(st *client.Status, id wire.NodeID) []string {
 		return nil
 	}
 
-	costs := connect.ShrinkCosts(st, slices.DeleteFunc(slices.Clone(st.Groups), func(g client.GroupStatus) bool {
-		// Group 0 has a replica on every node, so it shrinks whenever a node leaves. Leave it out
-		// unless it will survive fewer failures than before. n voters survive (n-1)/2 failures: 3
-		// or 4 voters survive one, and 5 survive two.
-		return g.ID == wire.MetadataGroup && (others-1)/2 >= (len(g.WantedVoters)-1)/2
-	}), others)
-	// Surviving the loss of a zone takes three zones. zones has those of the remaining nodes. Warn
-	// if this node is the last of its zone and fewer than three zones remain. Say nothing if some
-	// node has no zone.
-	if leaving.Zone != "" && !zones[leaving.Zone] && !zones[""] && len(zones) < 3 {
+	// Group 0 has a replica on every node, so it shrinks whenever a node leaves. Leave it out
+	// unless it will survive fewer failures than before.
+	groups := slices.DeleteFunc(slices.Clone(st.Groups), func(g client.GroupStatus) bool {
+		return g.ID == wire.MetadataGroup && failuresSurvived(others) >= failuresSurvived(len(g.WantedVoters))
+	})
+	costs := connect.ShrinkCosts(st, groups, others)
+	if leavesTooFewZones(leaving.Zone, otherZones) {
 		costs = append(costs, fmt.Sprintf(
 			"node %d is the last of zone %s: with %s left, the loss of a zone stops groups",
-			id,
-			leaving.Zone,
-			phrase.Plural(len(zones), "zone"),
-		))
+			id, leaving.Zone, phrase.Plural(len(otherZones), "zone")))
 	}
 	return costs
+}
+
+// takesReplicas reports whether n may be given replicas. A node that is draining, leaving or
+// removed may not.
+func takesReplicas(n client.NodeStatus) bool { return n.State == "up" || n.State == "down" }
+
+// failuresSurvived returns how many of its voters a group can lose: 1 of 3 or 4, and 2 of 5.
+func failuresSurvived(voters int) int { return (voters - 1) / 2 }
+
+// leavesTooFewZones reports whether a departing node is the last of its zone, and the other nodes
+// are in fewer than the three zones that it takes to survive the loss of one.
+func leavesTooFewZones(zone string, otherZones map[string]bool) bool {
+	someNodeHasNoZone := zone == "" || otherZones[""]
+	if someNodeHasNoZone {
+		return false
+	}
+	return !otherZones[zone] && len(otherZones) < 3
 }

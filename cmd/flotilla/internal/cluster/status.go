@@ -50,28 +50,37 @@ func StatusCommand(sh *shell.Shell) *cli.Command {
 				// JSON is the default in a pipe, but --short prints text there unless -o asks
 				// for JSON.
 				json := c.Mode == "json" && (outputGiven || !short)
-				switch {
-				case st.Verdict == "":
-					// Without a verdict the node has not surveyed the cluster, so there is no short
-					// form. Print the full form below.
-				case short && json:
-					return shell.PrintJSON(sh.Out, shortStatus{
-						Verdict:  st.Verdict,
-						Summary:  st.Summary,
-						Overview: causes.Of(&st),
-					})
-				case short, sh.Terminal && !full && !json:
-					_, err := fmt.Fprintln(sh.Out, screen(&st))
-					return err
-				}
-				noteIfStale(sh, &st)
-				if json {
-					return shell.PrintJSON(sh.Out, st)
-				}
-				return printStatus(sh, &st)
+				shortByDefault := sh.Terminal && !full && !json
+				// The short form needs a verdict. A node that has not surveyed the cluster gives
+				// none.
+				form := statusForm{json: json, short: st.Verdict != "" && (short || shortByDefault)}
+				return form.print(sh, st)
 			})
 		}),
 	}
+}
+
+// statusForm is one of the four ways to print the status: short or full, as JSON or as text.
+type statusForm struct{ short, json bool }
+
+func (f statusForm) print(sh *shell.Shell, st client.Status) error {
+	if f.short {
+		if f.json {
+			return shell.PrintJSON(sh.Out, shortStatus{
+				Verdict:  st.Verdict,
+				Summary:  st.Summary,
+				Overview: causes.Of(&st),
+			})
+		}
+		_, err := fmt.Fprintln(sh.Out, screen(&st))
+		return err
+	}
+
+	noteIfStale(sh, &st)
+	if f.json {
+		return shell.PrintJSON(sh.Out, st)
+	}
+	return printStatus(sh, &st)
 }
 
 // shortStatus is the JSON form of status --short.

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -114,18 +113,25 @@ var wordOrCommand = regexp.MustCompile("(?:`[^`]{1,62}`|\\S)+")
 // wrap breaks text into at most limit lines. The first line begins with firstPrefix, and the others
 // with indent. If the text does not fit, the last line ends in three dots.
 func wrap(text, firstPrefix, indent string, limit int) (lines []string) {
-	// empty says that line has only its prefix so far. The last allowed line is never broken, and
-	// is clipped at the end.
-	line, empty := firstPrefix, true
+	// The last allowed line is never broken, and is clipped at the end.
+	mayBreak := func() bool { return len(lines)+1 < limit }
+	line := firstPrefix
+	empty := true // The line has only its prefix so far.
 	for _, word := range wordOrCommand.FindAllString(escape.Line(text), -1) {
-		if !empty && len(line)+len(" ")+len(word) > screenWidth && len(lines)+1 < limit {
-			lines, line, empty = append(lines, line), indent, true
+		fits := len(line)+len(" ")+len(word) <= screenWidth
+		switch {
+		case empty:
+			line += word
+		case fits || !mayBreak():
+			line += " " + word
+		default:
+			lines = append(lines, line)
+			line = indent + word
 		}
-		if !empty {
-			line += " "
-		}
-		line, empty = line+word, false
-		for len(line) > screenWidth && len(lines)+1 < limit { // one word is longer than a line
+		empty = false
+
+		// Break a word that is longer than a line.
+		for len(line) > screenWidth && mayBreak() {
 			head := cutAt(line, screenWidth)
 			lines = append(lines, head)
 			line = indent + line[len(head):]
@@ -157,64 +163,86 @@ func shortNodeTable(nodes []client.NodeStatus, limit int) []string {
 		return n.State == "removed"
 	})
 	// The blank line and the headings take two lines, and the note "and N more" takes a third.
-	rows, more := limit-2, ""
+	rows := limit - 2
+	more := ""
 	if len(nodes) > rows {
 		rows--
 		if rows < 1 {
 			return nil
 		}
-		// upLast is the sort key. The nodes that are up go to the end, which is cut off.
-		upLast := func(n client.NodeStatus) int {
-			if n.State == "up" {
-				return 1
-			}
-			return 0
-		}
-		slices.SortStableFunc(nodes, func(a, b client.NodeStatus) int {
-			return cmp.Compare(upLast(a), upLast(b))
-		})
 		more = fmt.Sprintf("and %d more: flotilla member list", len(nodes)-rows)
-		nodes = nodes[:rows]
+		nodes = upNodesLast(nodes)[:rows]
 	}
+	return slices.Concat([]string{""}, fitNodeTable(nodes), wrap(more, "", "", 1))
+}
 
-	// The column "zone" is shown only if a node has one. shell.Columns appends its last argument if
-	// its first is true.
-	zoned := slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return n.Zone != "" })
-	headings := append(
-		shell.Columns(zoned, []string{"node", "address", "state"}, "zone"),
-		"leads",
-		"disk used",
-		"disk free",
-		"version",
-	)
+// upNodesLast returns first the nodes that are not up, and then the others.
+func upNodesLast(nodes []client.NodeStatus) []client.NodeStatus {
+	var notUp, up []client.NodeStatus
+	for _, n := range nodes {
+		if n.State == "up" {
+			up = append(up, n)
+		} else {
+			notUp = append(notUp, n)
+		}
+	}
+	return append(notUp, up...)
+}
+
+// nodeLayout says how wide the table of nodes may be.
+type nodeLayout struct {
+	// dropped is the number of columns that are left out on the right.
+	dropped int
+	// addressWidth is the length to which addresses are cut.
+	addressWidth int
+	// zoned says that the table has the column "zone".
+	zoned bool
+}
+
+// fitNodeTable lays the table out again and again, each time narrower, until it fits the screen or
+// cannot get any narrower.
+func fitNodeTable(nodes []client.NodeStatus) []string {
 	// The columns node, address and state are never dropped.
 	const alwaysShown = 3
-	// Lay the table out again and again, each time narrower, until it fits.
-	columns, addressWidth := len(headings), screenWidth
+	tooWide := func(line string) bool { return len(line) > screenWidth }
+	layout := nodeLayout{
+		addressWidth: screenWidth,
+		zoned:        slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return n.Zone != "" }),
+	}
 	for {
-		t := shell.NewTable(headings[:columns]...)
-		for _, n := range nodes {
-			used, free := diskCells(n)
-			cells := shell.Columns[any](
-				zoned,
-				[]any{n.ID, clip(escape.Line(n.Address), addressWidth), n.State},
-				shell.OrDash(n.Zone),
-			)
-			t.Row(append(cells, n.Leads, used, free, shell.OrDash(n.Version))[:columns]...)
+		lines := layout.lines(nodes)
+		if layout.addressWidth <= len("...") || !slices.ContainsFunc(lines, tooWide) {
+			return lines
 		}
-
-		lines := strings.Split(t.String(), "\n")
-		switch {
-		// The table fits, or cannot get any narrower.
-		case addressWidth <= len("...") ||
-			!slices.ContainsFunc(lines, func(line string) bool { return len(line) > screenWidth }):
-			return slices.Concat([]string{""}, lines, wrap(more, "", "", 1))
-		case columns > alwaysShown:
-			columns--
-		default:
-			addressWidth--
+		if len(layout.headings()) > alwaysShown {
+			layout.dropped++
+		} else {
+			layout.addressWidth--
 		}
 	}
+}
+
+func (l nodeLayout) headings() []string {
+	all := []string{"node", "address", "state"}
+	if l.zoned {
+		all = append(all, "zone")
+	}
+	all = append(all, "leads", "disk used", "disk free", "version")
+	return all[:len(all)-l.dropped]
+}
+
+func (l nodeLayout) lines(nodes []client.NodeStatus) []string {
+	t := shell.NewTable(l.headings()...)
+	for _, n := range nodes {
+		cells := []any{n.ID, clip(escape.Line(n.Address), l.addressWidth), n.State}
+		if l.zoned {
+			cells = append(cells, shell.OrDash(n.Zone))
+		}
+		used, free := diskCells(n)
+		cells = append(cells, n.Leads, used, free, shell.OrDash(n.Version))
+		t.Row(cells[:len(cells)-l.dropped]...)
+	}
+	return strings.Split(t.String(), "\n")
 }
 
 // footer returns up to four lines: the totals of the keyspaces, the work that is under way, and who

@@ -75,9 +75,8 @@ func (v Invocation) RawValue(name string) string {
 			break
 		}
 		flag, inline, hasValue := cutFlag(arg)
-		isFlag := len(arg) >= 2 && arg[0] == '-'
 		matches := flag == name || (name == "output" && flag == "o")
-		if !isFlag || !matches {
+		if !looksLikeFlag(arg) || !matches {
 			continue
 		}
 		if !hasValue && i+1 < len(v.original) {
@@ -99,22 +98,18 @@ func arrange(app *cli.App, args []string) (Invocation, error) {
 	r := findCommand(app, words)
 	// args[:1:1] is the program's name, without capacity, so that append does not overwrite args.
 	inv := Invocation{app: app, cliArgs: append(args[:1:1], r.path...), cmd: r.cmd, original: args}
-	switch {
-	case r.cmd != nil && r.cmd.Action != nil && !r.help:
-		// The command has an action of its own, even if it also has subcommands. Go on to its flags
-		// and arguments, after the switch.
-	case len(r.subcommands) > 0 && len(r.rest) > 0 && !(r.help && strings.HasPrefix(r.rest[0], "-")):
-		// A subcommand was expected, but the next word names none. The exception is a flag after
-		// "help", as in "flotilla help -o json". That is no mistake, and the next case shows
-		// the help.
-		return inv, inv.unknownCommand(r.subcommands, r.rest)
-	case r.help || r.cmd == nil:
-		inv.help = true
-		return inv, nil
-	case len(r.subcommands) > 0:
-		// Usagef takes the hint, and returns a function that formats the error.
-		return inv, Usagef("see: flotilla %s --help", inv.path())("%s needs a subcommand: one of %s",
-			inv.cmd.Name, joinedNames(r.subcommands))
+	// A command that has an action of its own runs, even if it also has subcommands.
+	if !r.hasAction() || r.help {
+		switch {
+		case r.hasUnknownCommand():
+			return inv, inv.unknownCommand(r.subcommands, r.rest)
+		case r.help || r.cmd == nil:
+			inv.help = true
+			return inv, nil
+		case len(r.subcommands) > 0:
+			return inv, inv.usageError("%s needs a subcommand: one of %s",
+				inv.cmd.Name, joinedNames(r.subcommands))
+		}
 	}
 	// Otherwise urfave/cli would take the arguments "h" and "help" for a subcommand.
 	inv.cmd.HideHelpCommand = true
@@ -129,6 +124,19 @@ type commandMatch struct {
 	subcommands []*cli.Command // the subcommands of cmd, or the top-level commands
 	rest        []string
 	help        bool // "help" or a help flag stood in the place of a command
+}
+
+// hasAction reports whether the words name a command that can be run.
+func (r commandMatch) hasAction() bool { return r.cmd != nil && r.cmd.Action != nil }
+
+// hasUnknownCommand reports whether a subcommand was expected, but the next word names none. A flag
+// after "help", as in "flotilla help -o json", does not count as such a word.
+func (r commandMatch) hasUnknownCommand() bool {
+	if len(r.subcommands) == 0 || len(r.rest) == 0 {
+		return false
+	}
+	flagAfterHelp := r.help && strings.HasPrefix(r.rest[0], "-")
+	return !flagAfterHelp
 }
 
 // findCommand follows words as long as they name commands. The word "kv" may be left out.
@@ -185,13 +193,11 @@ func (v Invocation) separate(rest []string) (Invocation, error) {
 			positional = append(positional, rest[i+1:]...)
 			break
 		}
-		// The bare words "help" and "h" ask for help only if the command takes no arguments, which
-		// an empty ArgsUsage says.
-		if isHelpFlag(arg) || (v.cmd.ArgsUsage == "" && (arg == "help" || arg == "h")) {
+		if v.asksForHelp(arg) {
 			v.help = true
 			return v, nil
 		}
-		if len(arg) < 2 || arg[0] != '-' {
+		if !looksLikeFlag(arg) {
 			positional = append(positional, arg)
 			continue
 		}
@@ -202,17 +208,20 @@ func (v Invocation) separate(rest []string) (Invocation, error) {
 			return v, v.unknownFlag(rest[i:])
 		}
 
-		_, boolean := f.(*cli.BoolFlag)
-		switch on, valid := textutil.ParseBool(value); {
-		case boolean && hasValue && !valid:
-			return v, Usagef("see: flotilla %s --help", v.path())("--%s: %q is neither true nor false", name, value)
-		case boolean:
-			// A toggle without a value is on.
-			value = strconv.FormatBool(on || !hasValue)
-		case !hasValue:
+		_, isToggle := f.(*cli.BoolFlag)
+		switch {
+		case isToggle && !hasValue: // --toggle
+			value = "true"
+		case isToggle: // --toggle=VALUE
+			on, valid := textutil.ParseBool(value)
+			if !valid {
+				return v, v.usageError("--%s: %q is neither true nor false", name, value)
+			}
+			value = strconv.FormatBool(on)
+		case !hasValue: // --flag VALUE
 			i++
 			if i == len(rest) {
-				return v, Usagef("see: flotilla %s --help", v.path())("flag %s needs a value", arg)
+				return v, v.usageError("flag %s needs a value", arg)
 			}
 			value = rest[i]
 		}
@@ -221,6 +230,22 @@ func (v Invocation) separate(rest []string) (Invocation, error) {
 	v.cliArgs = append(append(v.cliArgs, "--"), positional...)
 	return v, nil
 }
+
+// asksForHelp reports whether arg asks for the help of the command. The bare words "help" and "h"
+// do so only if the command takes no arguments.
+func (v Invocation) asksForHelp(arg string) bool {
+	takesArguments := v.cmd.ArgsUsage != ""
+	return isHelpFlag(arg) || (!takesArguments && (arg == "help" || arg == "h"))
+}
+
+// usageError returns an error with a hint that points to the help of the command.
+func (v Invocation) usageError(format string, args ...any) error {
+	errorf := Usagef("see: flotilla %s --help", v.path())
+	return errorf(format, args...)
+}
+
+// looksLikeFlag reports whether arg begins with a dash. A dash by itself is an argument.
+func looksLikeFlag(arg string) bool { return len(arg) >= 2 && arg[0] == '-' }
 
 // path returns the words that name the command, such as "kv put". It is valid only until separate
 // has appended the arguments to v.cliArgs.

@@ -75,53 +75,84 @@ func FlagWords(name string) []string { return flagWords[name] }
 // it. Each may be followed by a tab and a description. Where a path is expected, it returns
 // ":files" or ":directories", and the shell completes the path itself. A placeholder, such as FILE
 // or DIR, is the name that the help gives to a value.
-func candidates(app *cli.App, before []string, current string) (lines []string) {
-	// r.cmd is the command so far, and nil before the first word. r.subcommands may follow it, and
-	// r.rest has the words after it.
-	r := findCommand(app, before)
-	f, prefix := r.awaitedValue(current)
-	if r.cmd != nil && r.cmd.Action != nil && (len(r.rest) > 0 || strings.HasPrefix(current, "-")) {
-		r.subcommands = nil // Flags or arguments have begun, so no subcommand can follow.
-	}
-
+func candidates(app *cli.App, before []string, current string) []string {
+	match := findCommand(app, before)
+	awaitedFlag, prefix := match.awaitedValue(current)
 	switch {
-	case len(r.subcommands) > 0 && len(r.rest) > 0:
-		// An earlier word is an unknown command.
-		return nil
-	case len(r.subcommands) > 0:
-		// Complete a command. At the top level, those of kv may be typed without "kv".
-		if r.cmd == nil {
-			r.subcommands = slices.Concat(r.subcommands, app.Command("kv").Subcommands)
-		}
-		for _, c := range visible(r.subcommands) {
-			lines = append(lines, c.Name+"\t"+summary(c))
-		}
-	case f != nil:
-		// Complete the value of the flag f.
-		if kind := pathCompletion(describeFlag(f).placeholder); kind != nil {
-			return kind
-		}
-		for _, word := range flagWords[f.Names()[0]] {
-			lines = append(lines, prefix+word)
-		}
-	case (strings.HasPrefix(current, "-") || r.cmd.ArgsUsage == "") && !slices.Contains(r.rest, "--"):
-		// Complete the name of a flag, if a dash is typed or the command takes no arguments. After
-		// "--" no flag can follow.
-		for _, f := range r.cmd.VisibleFlags() {
-			lines = append(lines, "--"+f.Names()[0]+"\t"+describeFlag(f).usage)
-		}
-		lines = append(lines, "--help\tshow help", helpAllFlag+"\tshow help, with rare flags and all variables")
+	case match.awaitsCommand(current):
+		return keepPrefixed(match.commandCandidates(app), current)
+	case awaitedFlag != nil:
+		return valueCandidates(awaitedFlag, prefix, current)
+	case match.awaitsFlag(current):
+		return keepPrefixed(flagCandidates(match.cmd), current)
 	default:
-		// Complete an argument, if its placeholder in ArgsUsage names a path. For a usage like
-		// "NAME FILE", NAME counts as given once any word follows the command.
-		if len(r.rest) > 0 {
-			return pathCompletion(strings.TrimPrefix(r.cmd.ArgsUsage, "NAME "))
-		}
-		return pathCompletion(r.cmd.ArgsUsage)
+		return match.argumentCandidates()
 	}
-	return slices.DeleteFunc(lines, func(line string) bool {
-		return !strings.HasPrefix(line, current)
-	})
+}
+
+// awaitsCommand reports whether current stands in the place of a command or subcommand.
+func (r commandMatch) awaitsCommand(current string) bool {
+	flagsOrArgumentsBegun := len(r.rest) > 0 || strings.HasPrefix(current, "-")
+	if r.hasAction() && flagsOrArgumentsBegun {
+		return false
+	}
+	return len(r.subcommands) > 0
+}
+
+// awaitsFlag reports whether current is the name of a flag. That is so if it begins with a dash, or
+// if the command takes no arguments. No flag can follow "--".
+func (r commandMatch) awaitsFlag(current string) bool {
+	return (strings.HasPrefix(current, "-") || r.cmd.ArgsUsage == "") && !slices.Contains(r.rest, "--")
+}
+
+// commandCandidates returns the commands that may come next, each with its summary.
+func (r commandMatch) commandCandidates(app *cli.App) (lines []string) {
+	if len(r.rest) > 0 {
+		return nil // An earlier word is an unknown command.
+	}
+	commands := r.subcommands
+	if r.cmd == nil {
+		// At the top level, the subcommands of kv may be typed without "kv".
+		commands = slices.Concat(commands, app.Command("kv").Subcommands)
+	}
+	for _, c := range visible(commands) {
+		lines = append(lines, c.Name+"\t"+summary(c))
+	}
+	return lines
+}
+
+// valueCandidates completes the value of f. prefix is the result of awaitedValue.
+func valueCandidates(f cli.Flag, prefix, current string) (lines []string) {
+	if paths := pathCompletion(describeFlag(f).placeholder); paths != nil {
+		return paths
+	}
+	for _, word := range flagWords[f.Names()[0]] {
+		lines = append(lines, prefix+word)
+	}
+	return keepPrefixed(lines, current)
+}
+
+// flagCandidates returns the flags of c, each with its description.
+func flagCandidates(c *cli.Command) (lines []string) {
+	for _, f := range c.VisibleFlags() {
+		lines = append(lines, "--"+f.Names()[0]+"\t"+describeFlag(f).usage)
+	}
+	return append(lines, "--help\tshow help", helpAllFlag+"\tshow help, with rare flags and all variables")
+}
+
+// argumentCandidates completes an argument, if its placeholder names a path. For a usage like
+// "NAME FILE", NAME counts as given once any word follows the command.
+func (r commandMatch) argumentCandidates() []string {
+	placeholders := r.cmd.ArgsUsage
+	if len(r.rest) > 0 {
+		placeholders = strings.TrimPrefix(placeholders, "NAME ")
+	}
+	return pathCompletion(placeholders)
+}
+
+// keepPrefixed removes the lines that do not begin with prefix.
+func keepPrefixed(lines []string, prefix string) []string {
+	return slices.DeleteFunc(lines, func(line string) bool { return !strings.HasPrefix(line, prefix) })
 }
 
 // awaitedValue returns the flag whose value is being typed, or nil. There are two forms. If current

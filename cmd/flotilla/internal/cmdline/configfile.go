@@ -36,10 +36,9 @@ func readConfigFile(path string, flags []cli.Flag, overridden func(cli.Flag) boo
 		return nil, Usagef("check --config")("configuration file %s: %w", path, err)
 	}
 
-	malformed := Usagef("the file is YAML: one \"flag: value\" a line")
 	entries, err := yamlflags.Parse(path, text)
 	if err != nil {
-		return nil, malformed("configuration file %w", err)
+		return nil, malformedFileError("configuration file %w", err)
 	}
 
 	file := configFile{}
@@ -57,37 +56,52 @@ func readConfigFile(path string, flags []cli.Flag, overridden func(cli.Flag) boo
 			continue
 		}
 
-		// e.Compound says that the value is a YAML list or mapping. That is fine for a flag that
-		// takes a list, and each item is then one part of the value.
-		parts := []string{e.Value}
-		if isList(f) && e.Items != nil {
-			parts, e.Compound = e.Items, false
+		setting, err := settingOfEntry(e, f, at)
+		if err != nil {
+			return nil, err
 		}
-		if isPath(f) {
-			for _, part := range parts {
-				if err := checkPath(part, e.Compound); err != nil {
-					return nil, malformed("configuration file %s: %s: %q %w", at, e.Key, part, err)
-				}
-			}
-		}
-
-		if dir := misreadDataDir(e); dir != "" {
-			return nil, Usagef("if it holds this node's data, move it to %s; otherwise move it elsewhere", e.Value)(
-				"configuration file %s: an earlier version misread this line and kept its data in the directory %q",
-				at,
-				"./"+dir,
-			)
-		}
-
-		file[e.Key] = Setting{
-			Name:   e.Key,
-			Value:  e.Value,
-			Origin: FromFile,
-			Where:  e.Key + " in " + at,
-			parts:  parts,
-		}
+		file[e.Key] = setting
 	}
 	return file, nil
+}
+
+// malformedFileError returns the error for a file that is not written as it should be.
+func malformedFileError(format string, args ...any) error {
+	errorf := Usagef("the file is YAML: one \"flag: value\" a line")
+	return errorf(format, args...)
+}
+
+// settingOfEntry checks the entry e, which sets the flag f, and converts it to a Setting. at is the
+// place of the entry, as FILE:LINE.
+func settingOfEntry(e yamlflags.Entry, f cli.Flag, at string) (Setting, error) {
+	// e.Compound says that the value is a YAML list or mapping. That is fine for a flag that
+	// takes a list, and each item is then one part of the value.
+	parts := []string{e.Value}
+	if isList(f) && e.Items != nil {
+		parts = e.Items
+		e.Compound = false
+	}
+	if isPath(f) {
+		for _, part := range parts {
+			if err := checkPath(part, e.Compound); err != nil {
+				return Setting{}, malformedFileError("configuration file %s: %s: %q %w", at, e.Key, part, err)
+			}
+		}
+	}
+
+	if dir := misreadDataDir(e); dir != "" {
+		errorf := Usagef("if it holds this node's data, move it to %s; otherwise move it elsewhere", e.Value)
+		return Setting{}, errorf(
+			"configuration file %s: an earlier version misread this line and kept its data in the directory %q",
+			at, "./"+dir)
+	}
+	return Setting{
+		Name:   e.Key,
+		Value:  e.Value,
+		Origin: FromFile,
+		Where:  e.Key + " in " + at,
+		parts:  parts,
+	}, nil
 }
 
 // unknownKeyHint returns the hint for entries[0], whose key is unknown. known has the valid keys.

@@ -45,28 +45,39 @@ func combine(f cli.Flag, values []string) (value string, overridden []string) {
 		return strings.Join(values, ","), nil
 	}
 
-	var all []string
-	for _, v := range values {
-		items := SplitList(v)
-		for _, item := range items {
-			// Remove the earlier items that this one repeats, or whose key it sets to
-			// another value.
-			key, _, _ := strings.Cut(item, "=")
-			all = slices.DeleteFunc(all, func(earlier string) bool {
-				replaced := earlier != item && strings.HasPrefix(earlier, key+"=")
-				if replaced {
-					overridden = append(overridden, earlier)
-				}
-				return replaced || earlier == item
-			})
-		}
-		all = append(all, items...)
-	}
-
+	all, overridden := mergeLists(values)
 	if len(all) == 0 { // There are only separators. Keep them, so that Items refuses the value.
 		return strings.Join(values, ""), nil
 	}
 	return strings.Join(all, ","), overridden
+}
+
+// mergeLists concatenates the items of several lists. An item replaces the items of earlier lists
+// that it repeats, or whose key it sets to another value. For example, "a=1,b" and "a=2,b" are
+// merged into a=2 and b, and a=1 is overridden.
+func mergeLists(lists []string) (merged, overridden []string) {
+	for _, list := range lists {
+		items := SplitList(list)
+		for _, item := range items {
+			var kept []string
+			for _, earlier := range merged {
+				if overrides(item, earlier) {
+					overridden = append(overridden, earlier)
+				} else if earlier != item {
+					kept = append(kept, earlier)
+				}
+			}
+			merged = kept
+		}
+		merged = append(merged, items...)
+	}
+	return merged, overridden
+}
+
+// overrides reports whether item gives another value to the key of the item earlier.
+func overrides(item, earlier string) bool {
+	key, _, _ := strings.Cut(item, "=")
+	return earlier != item && strings.HasPrefix(earlier, key+"=")
 }
 
 // mustBeList panics unless the flag is declared as a list of the expected kind. That is a list of
@@ -117,27 +128,10 @@ func splitPaths(text string) (paths []string) {
 	if exists(text) {
 		return []string{text}
 	}
-	for pieces := strings.Split(text, ","); len(pieces) > 0; {
-		// Find the most pieces that, joined by commas, name a path that exists. Take one piece if
-		// none do.
-		n := min(len(pieces), maxCommas+1)
-		for n > 1 && !exists(strings.TrimSpace(strings.Join(pieces[:n], ","))) {
-			n--
-		}
-		path := strings.Join(pieces[:n], ",")
-		// Choose among three readings, in the order of the cases:
-		//   1. The path exists as it is written.
-		//   2. The path is one item with white space around it. This is also the fallback if it is
-		//      blank, or if one of its words does not exist.
-		//   3. The path is several existing paths, separated by white space.
-		switch trimmed, words := strings.TrimSpace(path), strings.Fields(path); {
-		case exists(path):
-			paths = append(paths, path)
-		case trimmed == "" || exists(trimmed) || slices.ContainsFunc(words, func(w string) bool { return !exists(w) }):
-			paths = append(paths, trimmed)
-		default:
-			paths = append(paths, words...)
-		}
+	pieces := strings.Split(text, ",")
+	for len(pieces) > 0 {
+		n := piecesOfFirstPath(pieces)
+		paths = append(paths, splitAtSpaces(strings.Join(pieces[:n], ","))...)
 		pieces = pieces[n:]
 	}
 
@@ -145,4 +139,34 @@ func splitPaths(text string) (paths []string) {
 		return []string{text}
 	}
 	return paths
+}
+
+// piecesOfFirstPath returns the largest number of leading pieces that, joined by commas, name a
+// path that exists. It returns 1 if there is no such path.
+func piecesOfFirstPath(pieces []string) int {
+	for n := min(len(pieces), maxCommas+1); n > 1; n-- {
+		if exists(strings.TrimSpace(strings.Join(pieces[:n], ","))) {
+			return n
+		}
+	}
+	return 1
+}
+
+// splitAtSpaces decides what the white space in text means. It may belong to a path, surround one,
+// or separate several.
+func splitAtSpaces(text string) []string {
+	if exists(text) {
+		return []string{text}
+	}
+	trimmed := strings.TrimSpace(text)
+	if trimmed == "" || exists(trimmed) {
+		return []string{trimmed}
+	}
+	words := strings.Fields(text)
+	for _, word := range words {
+		if !exists(word) {
+			return []string{trimmed}
+		}
+	}
+	return words
 }

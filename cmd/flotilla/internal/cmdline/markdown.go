@@ -71,18 +71,10 @@ func MarkdownCommands(app *cli.App, common []cli.Flag, flagNotes map[string]stri
 
 	for _, group := range groups {
 		for _, top := range group.items {
-			// A command gets a section, unless the help shows it only on request. Such a command,
-			// and each of its subcommands, gets only a line in the list of rare commands.
-			if group.Detail != OnRequest {
+			if group.Detail == OnRequest {
+				p.noteRareWithSubcommands(top)
+			} else {
 				p.writeTopLevelCommand(top)
-				continue
-			}
-			shared := p.sharedItems(top)
-			eachInLayout(app, top.Name, top, func(path string, c *cli.Command, _ bool) {
-				p.noteRare(path, c, shared)
-			})
-			if len(shared) > 0 {
-				fmt.Fprintf(&p.rareList, "- each command of `%s` also takes %s\n", top.Name, flagList(shared))
 			}
 		}
 	}
@@ -130,19 +122,35 @@ func (p *commandsPage) writeTopLevelCommand(top *cli.Command) {
 		if c != top {
 			fmt.Fprintf(p, "\n### flotilla %s\n", path)
 		}
-
-		usage := markdownEscaper.Replace(c.Usage)
-		if c.ArgsUsage == "" {
-			fmt.Fprintf(p, "\n%s%s.\n", strings.ToUpper(usage[:1]), usage[1:])
-		} else {
-			fmt.Fprintf(p, "\n`%s %s`: %s.\n", c.Name, c.ArgsUsage, usage)
-		}
-		if note, found := p.flagNotes[path]; found {
-			p.WriteString(note)
-			return
-		}
-		p.writeFlags(path, p.ownItems(c, shared))
+		p.writeCommand(path, c, shared)
 	})
+}
+
+// writeCommand writes the body of a command's section: what the command does, and its own flags.
+func (p *commandsPage) writeCommand(path string, c *cli.Command, shared []flagItem) {
+	usage := markdownEscaper.Replace(c.Usage)
+	if c.ArgsUsage == "" {
+		fmt.Fprintf(p, "\n%s%s.\n", strings.ToUpper(usage[:1]), usage[1:])
+	} else {
+		fmt.Fprintf(p, "\n`%s %s`: %s.\n", c.Name, c.ArgsUsage, usage)
+	}
+	if note, found := p.flagNotes[path]; found {
+		p.WriteString(note)
+		return
+	}
+	p.writeFlags(path, p.ownItems(c, shared))
+}
+
+// noteRareWithSubcommands adds a top-level command and its subcommands to the list of rare
+// commands.
+func (p *commandsPage) noteRareWithSubcommands(top *cli.Command) {
+	shared := p.sharedItems(top)
+	eachInLayout(p.app, top.Name, top, func(path string, c *cli.Command, _ bool) {
+		p.noteRare(path, c, shared)
+	})
+	if len(shared) > 0 {
+		fmt.Fprintf(&p.rareList, "- each command of `%s` also takes %s\n", top.Name, flagList(shared))
+	}
 }
 
 // ownItems returns the flags of c without the common and the shared ones. It also omits --timeout

@@ -69,42 +69,49 @@ func (v Invocation) unknownFlag(args []string) error {
 // --listen-client-urls is nearest to --listen, which is the port for peers.
 func (v Invocation) flagHint(name string, args []string) string {
 	known := flagNames(v.cmd.Flags)
-	// "flotilla kv" and "flotilla etcd" have subcommands of the same names. If the twin under etcd
-	// exists and has this flag, the user probably meant that one. twin.rest has the words that
-	// findCommand did not recognize, so it is empty if the twin exists.
-	if verb, isKV := strings.CutPrefix(v.path(), "kv "); isKV {
-		twin := findCommand(v.app, []string{"etcd", verb})
-		if len(twin.rest) == 0 && flagNamed(twin.cmd.Flags, name) != nil {
-			return fmt.Sprintf("this command uses the plain store; for the keys of a keyspace: flotilla etcd %s --%s",
-				verb, name)
-		}
+	if verb, isKV := strings.CutPrefix(v.path(), "kv "); isKV && etcdCommandHasFlag(v.app, verb, name) {
+		return fmt.Sprintf("this command uses the plain store; for the keys of a keyspace: flotilla etcd %s --%s",
+			verb, name)
 	}
-
-	// Choose the table of advice. A command that runs a node gets the table for etcd's server
-	// flags. Such a command has the flag nodeOnlyFlag, or is "dev". A command with --endpoints is a
-	// client, and gets the tables for etcdctl's flags. v.cliArgs[1] is the top-level command.
-	//
-	// adviceForAll then returns a line of advice for each flag on the command line that is in the
-	// table, or "" if the unknown flag is not.
-	var table equivalents
-	switch {
-	case slices.Contains(known, nodeOnlyFlag) || v.path() == "dev":
-		table = etcdServerFlags
-	case slices.Contains(known, "endpoints"):
-		table = slices.Concat(etcdctlCommandFlags[v.cliArgs[1]], etcdctlFlags)
-	}
-	if hint := table.adviceForAll(flagsIn(args), known, withDashes); hint != "" {
-		// e.flotillaFlag is flotilla's flag for the same purpose, which dev may lack.
-		if e, _ := table.find(name); v.path() == "dev" && !slices.Contains(known, e.flotillaFlag) {
-			return hint + "\ndev has few settings; these flags are for flotilla serve"
-		}
+	if hint := v.etcdFlagAdvice(name, args, known); hint != "" {
 		return hint
 	}
-
 	if s := nearest(name, known); s != "" {
 		return "did you mean --" + s + "?"
 	}
 	return "see: flotilla " + v.path() + " --help"
+}
+
+// etcdCommandHasFlag reports whether the command "flotilla etcd VERB" exists and has the flag.
+func etcdCommandHasFlag(app *cli.App, verb, flag string) bool {
+	match := findCommand(app, []string{"etcd", verb})
+	exists := len(match.rest) == 0
+	return exists && flagNamed(match.cmd.Flags, flag) != nil
+}
+
+// etcdFlagAdvice returns a line of advice for each flag of etcd or etcdctl in args. It returns ""
+// if name, the unknown flag, is not such a flag. known has the command's own flags.
+func (v Invocation) etcdFlagAdvice(name string, args, known []string) string {
+	isDev := v.path() == "dev"
+	runsNode := isDev || slices.Contains(known, nodeOnlyFlag)
+	isClient := slices.Contains(known, "endpoints")
+	var table equivalents
+	if runsNode {
+		table = etcdServerFlags
+	} else if isClient {
+		topLevelCommand := v.cliArgs[1]
+		table = slices.Concat(etcdctlCommandFlags[topLevelCommand], etcdctlFlags)
+	}
+
+	advice := table.adviceForAll(flagsIn(args), known, withDashes)
+	if advice == "" {
+		return ""
+	}
+	// dev may lack the flag that the advice recommends.
+	if e, _ := table.find(name); isDev && !slices.Contains(known, e.flotillaFlag) {
+		return advice + "\ndev has few settings; these flags are for flotilla serve"
+	}
+	return advice
 }
 
 // flagsIn returns the names of the flags among args.

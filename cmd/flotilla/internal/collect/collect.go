@@ -173,33 +173,24 @@ func checkEndpoints(endpoints []*nodeConn) error {
 // identify finds out which node answers at each endpoint. It returns one connection for each such
 // node, and the remaining members of the cluster, which are yet to be contacted.
 func (c collector) identify(endpoints []*nodeConn) (nodes []*nodeConn, remaining []ops.BundleNode) {
-	// known has the address of each member that any endpoint lists, in its status or its index.
-	known := map[wire.NodeID]string{}
 	for _, n := range endpoints {
 		n.ID = n.index.Node
 		if n.status != nil {
 			n.ID = n.status.Node
-			for _, m := range n.status.Nodes {
-				if m.State != catalog.NodeRemoved.String() {
-					known[m.ID] = m.Address
-				}
-			}
 		}
-		for _, m := range n.index.Nodes {
-			known[m.ID] = m.Address
-		}
-		if n.ID != wire.NoNode && !slices.ContainsFunc(nodes, func(m *nodeConn) bool { return m.ID == n.ID }) {
+		if n.ID != wire.NoNode && !hasNode(nodes, n.ID) {
 			nodes = append(nodes, n)
 		}
 	}
 
+	known := memberAddresses(endpoints)
 	for _, id := range slices.Sorted(maps.Keys(known)) {
 		// Look for an endpoint at this address that has not answered, and so has no id yet.
 		silent := slices.IndexFunc(endpoints, func(n *nodeConn) bool {
 			return n.ID == wire.NoNode && n.Address == known[id]
 		})
 		switch {
-		case slices.ContainsFunc(nodes, func(n *nodeConn) bool { return n.ID == id }):
+		case hasNode(nodes, id):
 			// This member has answered as an endpoint.
 		case silent >= 0:
 			// This node is an endpoint that did not answer. Do not wait for it a second time.
@@ -216,6 +207,29 @@ func (c collector) identify(endpoints []*nodeConn) (nodes []*nodeConn, remaining
 		}
 	}
 	return nodes, remaining
+}
+
+func hasNode(nodes []*nodeConn, id wire.NodeID) bool {
+	return slices.ContainsFunc(nodes, func(n *nodeConn) bool { return n.ID == id })
+}
+
+// memberAddresses returns the address of each member that any endpoint lists, in its status or its
+// index.
+func memberAddresses(endpoints []*nodeConn) map[wire.NodeID]string {
+	addresses := map[wire.NodeID]string{}
+	for _, n := range endpoints {
+		if n.status != nil {
+			for _, m := range n.status.Nodes {
+				if m.State != catalog.NodeRemoved.String() {
+					addresses[m.ID] = m.Address
+				}
+			}
+		}
+		for _, m := range n.index.Nodes {
+			addresses[m.ID] = m.Address
+		}
+	}
+	return addresses
 }
 
 // addClusterStatus adds status.json, which has what `flotilla status` shows.

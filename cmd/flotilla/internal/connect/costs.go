@@ -86,35 +86,42 @@ func (c Connection) Content(names ...string) (content, costs []string) {
 	ctx, cancel := c.OperationContext()
 	defer cancel()
 	costs = c.Costs(ctx, func(st *client.Status) (costs []string) {
-		var keys, bytes int64
-		var measured, unreported []string
+		var named []protocol.KeyspaceStatus
 		for _, k := range st.Keyspaces {
 			if slices.Contains(names, k.Name) {
+				named = append(named, k)
 				costs = append(costs, sourceCosts(k)...)
 			}
-			switch {
-			case !slices.Contains(names, k.Name):
-			case k.Measured:
-				// A replica has reported the keyspace's size.
-				keys = keys + k.Keys
-				bytes = bytes + k.SizeBytes
-				measured = append(measured, k.Name)
-			default:
-				unreported = append(unreported, k.Name)
-			}
 		}
-
-		if bytes > 0 {
-			content = append(content, fmt.Sprintf("%s, %s with their history, in %s",
-				phrase.Plural(keys, "key"), progress.Size(bytes), survey.Names("keyspace", measured)))
-		}
-		if len(unreported) > 0 {
-			content = append(content, fmt.Sprintf("all of %s, whose size no replica has reported",
-				survey.Names("keyspace", unreported)))
-		}
+		content = describeContent(named)
 		return costs
 	})
 	return content, costs
+}
+
+// describeContent says how much data the keyspaces hold, and names those whose size is unknown.
+func describeContent(keyspaces []protocol.KeyspaceStatus) (content []string) {
+	var keys, bytes int64
+	var measured, unreported []string
+	for _, k := range keyspaces {
+		if k.Measured {
+			keys += k.Keys
+			bytes += k.SizeBytes
+			measured = append(measured, k.Name)
+		} else {
+			unreported = append(unreported, k.Name)
+		}
+	}
+
+	if bytes > 0 {
+		content = append(content, fmt.Sprintf("%s, %s with their history, in %s",
+			phrase.Plural(keys, "key"), progress.Size(bytes), survey.Names("keyspace", measured)))
+	}
+	if len(unreported) > 0 {
+		content = append(content, fmt.Sprintf("all of %s, whose size no replica has reported",
+			survey.Names("keyspace", unreported)))
+	}
+	return content
 }
 
 // sourceCosts says what becomes of k's source, the keyspace or etcd that k follows, if k is deleted

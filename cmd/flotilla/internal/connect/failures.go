@@ -22,16 +22,21 @@ func GroupFailures(failures []error) (kept []error) {
 		}
 	}
 
+	reported := map[string]bool{}
 	for _, err := range failures {
-		switch e, ok := errors.AsType[*client.Error](err); {
-		case !ok || len(same[e.Message]) == 1:
+		e, ok := errors.AsType[*client.Error](err)
+		if !ok {
 			kept = append(kept, err)
-		case len(same[e.Message]) > 1:
-			others := same[e.Message][1:]
+			continue
+		}
+		if reported[e.Message] {
+			continue
+		}
+		reported[e.Message] = true
+		kept = append(kept, err)
+		if others := same[e.Message][1:]; len(others) > 0 {
 			slices.Sort(others)
-			kept = append(kept, err, fmt.Errorf("likewise: %s", shell.FormatList(others)))
-			// Later failures with this message then match no case, and are dropped.
-			delete(same, e.Message)
+			kept = append(kept, fmt.Errorf("likewise: %s", shell.FormatList(others)))
 		}
 	}
 	return kept
@@ -40,13 +45,20 @@ func GroupFailures(failures []error) (kept []error) {
 // Severity ranks a failure of a command that works on several keyspaces, so that the worst can
 // decide the exit code. A problem with one name ranks lowest, and an unknown outcome highest.
 func Severity(err error) int {
+	// A failed precondition that has a wire.Error as its cause is about the cluster.
+	preconditionOfName := errors.Is(err, client.ErrPrecondition) && !exit.HasCause[*wire.Error](err)
 	switch {
-	case errors.Is(err, client.ErrNotFound), errors.Is(err, client.ErrPrecondition) && !exit.HasCause[*wire.Error](err):
-		// A failed precondition is about the name only if it has no wire.Error as its cause. With
-		// one, it is about the cluster, and gets rank 1 below.
-		return 0
+	case errors.Is(err, client.ErrNotFound) || preconditionOfName:
+		return severityOfOneName
 	case errors.Is(err, client.ErrOutcomeUnknown):
-		return 2
+		return severityOfUnknownOutcome
 	}
-	return 1
+	return severityOfOtherFailure
 }
+
+// These are the results of Severity.
+const (
+	severityOfOneName        = 0
+	severityOfOtherFailure   = 1
+	severityOfUnknownOutcome = 2
+)

@@ -110,15 +110,27 @@ func (n *Nodes) firstDNSHost() string {
 //   - the hosts of --endpoints, at --etcd-port.
 //
 // A setting on the command line wins over one from the environment or a file.
-func readPorts(s *cmdline.Settings) (ports []port) {
-	// Choose between the first two sources. Origin says where a setting was given, and FromFlag is
-	// the command line.
+func readPorts(s *cmdline.Settings) []port {
+	endpoints := s.Find("endpoints")
 	source := s.Find("etcd-endpoints")
-	endpointsOverride := source.Origin != cmdline.FromFlag && s.Find("endpoints").Origin == cmdline.FromFlag
-	if hasURLs(s) && (!s.Given("etcd-endpoints") || endpointsOverride) {
-		source = s.Find("endpoints")
+	if hasURLs(s) && (!s.Given("etcd-endpoints") || overrides(endpoints, source)) {
+		source = endpoints
 	}
+	listed := readListedPorts(s, source)
+	if len(listed) > 0 && !overrides(endpoints, source) {
+		return listed
+	}
+	return guessPorts(s)
+}
 
+// overrides reports whether the setting a is on the command line, and b is not. A variable or a
+// file that sets b may then describe another cluster.
+func overrides(a, b cmdline.Setting) bool {
+	return a.Origin == cmdline.FromFlag && b.Origin != cmdline.FromFlag
+}
+
+// readListedPorts returns the etcd ports that the setting source lists, as addresses or URLs.
+func readListedPorts(s *cmdline.Settings, source cmdline.Setting) (ports []port) {
 	for _, item := range s.Items(source) {
 		addr, plain := strings.CutPrefix(strings.TrimSuffix(item, "/"), "http://")
 		addr, secure := strings.CutPrefix(addr, "https://")
@@ -133,16 +145,12 @@ func readPorts(s *cmdline.Settings) (ports []port) {
 			etcdctlStyle: source.Name == "endpoints",
 		})
 	}
+	return ports
+}
 
-	// Use these ports, unless they come from a variable or a file while --endpoints is on the
-	// command line. The variable may describe another cluster.
-	if len(ports) > 0 && (source.Origin == cmdline.FromFlag || s.Find("endpoints").Origin != cmdline.FromFlag) {
-		return ports
-	}
-
-	// Use the third source, the hosts of --endpoints. The port number is a guess, and anything may
-	// listen there, so these ports are only dialled with TLS, which proves who answers.
-	ports = nil
+// guessPorts returns the hosts of --endpoints, at --etcd-port. The port number is a guess, and
+// anything may listen there, so these ports are only dialled with TLS, which proves who answers.
+func guessPorts(s *cmdline.Settings) (ports []port) {
 	etcdPort := strconv.FormatUint(s.Number("etcd-port", 1, math.MaxUint16), 10)
 	for _, endpoint := range s.Addresses("endpoints") {
 		host, _, _ := net.SplitHostPort(endpoint)

@@ -275,25 +275,12 @@ func selectCAs(
 	trusted []*x509.Certificate,
 	issuers func() []catalog.Issuer,
 ) ([]*x509.Certificate, error) {
-	prefix := strings.ToLower(strings.ReplaceAll(selector, ":", ""))
-	matches := func(c *x509.Certificate) bool { return strings.HasPrefix(fingerprintOf(c), prefix) }
 	if selector == "all" {
 		return trusted, nil
 	}
-	// The argument is a fingerprint only if it looks like one and no file has that name. Otherwise
-	// read it as a file.
-	if _, err := os.Stat(selector); !fingerprintLike.MatchString(prefix) || !errors.Is(err, os.ErrNotExist) {
-		inFile, err := readCAs(sh, selector)
-		if err != nil {
-			return nil, err
-		}
-		// Compare the keys, because a renewed certificate with the same key accepts the same
-		// clients.
-		matches = func(c *x509.Certificate) bool {
-			return slices.ContainsFunc(inFile, func(f *x509.Certificate) bool {
-				return slices.Equal(f.RawSubjectPublicKeyInfo, c.RawSubjectPublicKeyInfo)
-			})
-		}
+	matches, err := caMatcher(sh, selector)
+	if err != nil {
+		return nil, err
 	}
 
 	found := slices.DeleteFunc(slices.Clone(trusted), func(c *x509.Certificate) bool {
@@ -313,6 +300,28 @@ func selectCAs(
 			"see which it trusts: flotilla keyspace access NAME")
 	}
 	return found, nil
+}
+
+// caMatcher returns a function that reports whether selector stands for a CA. selector is the
+// beginning of a fingerprint if it looks like one and no file has that name. Otherwise it is a
+// file.
+func caMatcher(sh *shell.Shell, selector string) (func(*x509.Certificate) bool, error) {
+	prefix := strings.ToLower(strings.ReplaceAll(selector, ":", ""))
+	_, statErr := os.Stat(selector)
+	if fingerprintLike.MatchString(prefix) && errors.Is(statErr, os.ErrNotExist) {
+		return func(c *x509.Certificate) bool { return strings.HasPrefix(fingerprintOf(c), prefix) }, nil
+	}
+
+	inFile, err := readCAs(sh, selector)
+	if err != nil {
+		return nil, err
+	}
+	// Compare the keys, because a renewed certificate with the same key accepts the same clients.
+	return func(c *x509.Certificate) bool {
+		return slices.ContainsFunc(inFile, func(f *x509.Certificate) bool {
+			return slices.Equal(f.RawSubjectPublicKeyInfo, c.RawSubjectPublicKeyInfo)
+		})
+	}, nil
 }
 
 // keyspaceDistrust withdraws a keyspace's trust in the CAs that the arguments select. It never asks

@@ -117,40 +117,35 @@ func switchAll(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, q ops.
 		Partial: s.On("partial"),
 	}
 	yes := s.On("yes")
-	return withSite(
-		ctx,
-		sh,
-		s,
-		failover.Choice{SourceLost: q.SourceLost},
-		func(c connect.Connection, site *failover.Site) error {
-			if !yes && !o.DryRun {
-				if !sh.Interactive {
-					// Confirmation is needed, but there is no terminal, so sh.Confirm returns a
-					// refusal. Return it now, and not after the checks, which may take long.
-					return sh.Confirm(c.BaseCtx, "")
-				}
-				o.Confirm = func(ready []*failover.Tenant) error {
-					return confirmFailover(c.BaseCtx, sh, site, q, ready)
-				}
+	choice := failover.Choice{SourceLost: q.SourceLost}
+	return withSite(ctx, sh, s, choice, func(c connect.Connection, site *failover.Site) error {
+		if !yes && !o.DryRun {
+			if !sh.Interactive {
+				// Confirmation is needed, but there is no terminal, so sh.Confirm returns a
+				// refusal. Return it now, and not after the checks, which may take long.
+				return sh.Confirm(c.BaseCtx, "")
 			}
+			o.Confirm = func(ready []*failover.Tenant) error {
+				return confirmFailover(c.BaseCtx, sh, site, q, ready)
+			}
+		}
 
-			pending := site.Filter((*failover.Tenant).Pending)
-			// If Switch refuses because checks have failed, go on and print those checks. Any other
-			// error is returned as it is.
-			refusal := site.Switch(c.BaseCtx, o)
-			switch {
-			case errors.Is(refusal, failover.ErrNotLost):
-				refusal = exit.Named(exit.Refused, "switch_refused", refusal,
-					"do what the failed checks say, then run it again; --partial promotes the other keyspaces")
-			case errors.Is(refusal, failover.ErrNotReady):
-				refusal = exit.Named(exit.Refused, "switch_refused", refusal,
-					"do what the failed checks say, then run it again; --partial switches the other keyspaces")
-			case refusal != nil:
-				return refusal
-			}
-			return printFailover(sh, c.Mode, site, o, pending, refusal)
-		},
-	)
+		pending := site.Filter((*failover.Tenant).Pending)
+		// If Switch refuses because checks have failed, go on and print those checks. Any other
+		// error is returned as it is.
+		refusal := site.Switch(c.BaseCtx, o)
+		switch {
+		case errors.Is(refusal, failover.ErrNotLost):
+			refusal = exit.Named(exit.Refused, "switch_refused", refusal,
+				"do what the failed checks say, then run it again; --partial promotes the other keyspaces")
+		case errors.Is(refusal, failover.ErrNotReady):
+			refusal = exit.Named(exit.Refused, "switch_refused", refusal,
+				"do what the failed checks say, then run it again; --partial switches the other keyspaces")
+		case refusal != nil:
+			return refusal
+		}
+		return printFailover(sh, c.Mode, site, o, pending, refusal)
+	})
 }
 
 // confirmFailover prints the problems that the checks have found, and asks whether to switch the
@@ -247,25 +242,24 @@ func printFailover(
 	}
 
 	_ = show() // The failure matters more than a failed print.
-	// If a keyspace has switched in this run, or may have, the failure is reported as an incomplete
-	// switch and not as a refusal.
-	changed := func(t *failover.Tenant) bool {
-		return t.Switched || errors.Is(t.Err, client.ErrOutcomeUnknown)
-	}
-	switch {
-	case refusal != nil:
+	if refusal != nil {
 		return refusal
-	case !o.DryRun && slices.ContainsFunc(pending, changed):
+	}
+	if !o.DryRun && slices.ContainsFunc(pending, mayHaveSwitched) {
+		// This run has changed something, so it must not end as a refusal.
 		return exit.Named(exit.Unknown, "switch_incomplete", errors.New("not switched: "+namesOf(failed)),
 			"do what their results say, then run it again, which goes on with these")
 	}
-
 	return exit.Named(
 		exit.Refused,
 		"switch_refused",
 		errors.New("not ready to switch: "+namesOf(failed)),
 		"do what the failed checks say, then run it again",
 	)
+}
+
+func mayHaveSwitched(t *failover.Tenant) bool {
+	return t.Switched || errors.Is(t.Err, client.ErrOutcomeUnknown)
 }
 
 // failoverText returns the summary line, such as "switched 3 of 4 keyspaces from URL".
@@ -302,25 +296,20 @@ func failoverText(site *failover.Site, o failover.Options, pending []*failover.T
 // the site does not wait for the source.
 func finishAll(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	force, yes := s.On("force"), s.On("yes")
-	return withSite(
-		ctx,
-		sh,
-		s,
-		failover.Choice{SourceLost: true},
-		func(c connect.Connection, site *failover.Site) error {
-			switched := site.Filter(func(t *failover.Tenant) bool { return t.Switched })
-			if !yes && len(switched) > 0 {
-				question := fmt.Sprintf("End the links of %s to %s?",
-					phrase.Plural(len(switched), "keyspace"), sourceEndpoints(site))
-				err := sh.ConfirmLoss(c.BaseCtx, shell.Loss{Question: question, Costs: []string{finishCost}})
-				if err != nil {
-					return err
-				}
+	choice := failover.Choice{SourceLost: true}
+	return withSite(ctx, sh, s, choice, func(c connect.Connection, site *failover.Site) error {
+		switched := site.Filter(func(t *failover.Tenant) bool { return t.Switched })
+		if !yes && len(switched) > 0 {
+			question := fmt.Sprintf("End the links of %s to %s?",
+				phrase.Plural(len(switched), "keyspace"), sourceEndpoints(site))
+			err := sh.ConfirmLoss(c.BaseCtx, shell.Loss{Question: question, Costs: []string{finishCost}})
+			if err != nil {
+				return err
 			}
-			site.Finish(c.BaseCtx, ops.FinishRequest{Force: force})
-			return printFinishes(sh, c.Mode, switched)
-		},
-	)
+		}
+		site.Finish(c.BaseCtx, ops.FinishRequest{Force: force})
+		return printFinishes(sh, c.Mode, switched)
+	})
 }
 
 // printFinishes prints the outcome of finishAll. It returns an error if any of tenants has failed.

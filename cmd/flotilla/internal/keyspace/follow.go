@@ -132,24 +132,19 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			Quota:    quota,
 			Anew:     anew,
 		}
-		// A keyspace is not a follower if it has no link (State is empty), or has switched. The
-		// command refuses such a keyspace unless --from is given. The exception is --credentials
-		// for a switched keyspace, which still needs credentials to keep its old source fenced.
 		exists := err == nil
-		notFollower := oldLink.State == "" || (switched && !s.Given("credentials"))
-		switch {
-		case err != nil && !errors.Is(err, client.ErrNotFound):
+		if !exists && !errors.Is(err, client.ErrNotFound) {
 			return err
-		case exists && notFollower && !s.Given("from"):
+		}
+		if exists && !mayChangeLink(s, oldLink) {
 			return exit.New(exit.Precondition, fmt.Errorf("keyspace %s exists, and is not a follower", name),
 				"choose another name, or delete that keyspace first; if another has taken over from it, name that one with --from")
-		case len(request.Source.Endpoints) == 0:
-			// Usagef takes the hint, and returns a function that formats the error.
-			return cmdline.Usagef("name the source: flotilla keyspace follow %s --from URL[,URL]",
-				name)("there is no keyspace %s yet, and --from is missing", name)
+		}
+		if len(request.Source.Endpoints) == 0 {
+			errorf := cmdline.Usagef("name the source: flotilla keyspace follow %s --from URL[,URL]", name)
+			return errorf("there is no keyspace %s yet, and --from is missing", name)
 		}
 
-		var followed ops.Followed
 		// loss is what the confirmation shows: Rights says who gains or loses access, and Costs
 		// which data is given up.
 		loss := shell.Loss{
@@ -164,17 +159,11 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		for _, warning := range c.ReusedNames(sh, yes, name) {
 			loss.Rights = append(loss.Rights, ops.ForReturningClients(warning))
 		}
-		if oldLink.State == linkwire.Diverged.String() {
-			loss.Costs = []string{
-				"this replaces the diverged data of keyspace " + name + " by a new copy of the source",
-			}
-		} else if request.Anew && exists {
-			loss.Costs = []string{
-				"this replaces the data of keyspace " + name +
-					" by a new copy of the source, and sets it aside under another name",
-			}
+		if exists {
+			loss.Costs = costsOfReplacing(request, oldLink)
 		}
 
+		var followed ops.Followed
 		err = sh.ConfirmAndRun(c.BaseCtx, loss, func() (err error) {
 			followed, err = callWithLinkProgress(sh, c, ops.Follow, name, request, "the cluster copies the source")
 			return err
@@ -196,6 +185,36 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			ops.Followed
 		}{name, request.Source, followed})
 	})
+}
+
+// mayChangeLink reports whether "keyspace follow" may act on an existing keyspace with this link.
+// Without --from, it acts only on a follower, or to change the credentials of a switched keyspace,
+// which still needs them to keep its old source fenced.
+func mayChangeLink(s *cmdline.Settings, link ops.Link) bool {
+	if s.Given("from") {
+		return true
+	}
+	if link.State == linkwire.Switched.String() {
+		return s.Given("credentials")
+	}
+	hasLink := link.State != ""
+	return hasLink
+}
+
+// costsOfReplacing says which data of an existing keyspace the request gives up, if any.
+func costsOfReplacing(q ops.FollowRequest, oldLink ops.Link) []string {
+	switch {
+	case oldLink.State == linkwire.Diverged.String():
+		return []string{
+			"this replaces the diverged data of keyspace " + q.Keyspace + " by a new copy of the source",
+		}
+	case q.Anew:
+		return []string{
+			"this replaces the data of keyspace " + q.Keyspace +
+				" by a new copy of the source, and sets it aside under another name",
+		}
+	}
+	return nil
 }
 
 // effectsOfForwarding describes who gains or loses the right to write when --forward changes. With

@@ -109,29 +109,19 @@ func keyspaceExport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
 		got := &shell.ProgressWriter{Progress: sh.Progress(), Verb: "received"}
 		var notes []string
-		export := func(w io.Writer) (int64, error) {
+		export := func(w io.Writer) (revision int64, err error) {
 			defer got.Progress.End()
 			got.Progress.Waiting("a node writes the file")
 			if !stale {
-				revision, err := c.ExportKeyspace(c.BaseCtx, name, io.MultiWriter(w, got))
-				if e, ok := errors.AsType[*client.Error](err); ok && e.Class == protocol.ClassUnavailable {
-					e.Hint += "; if the keyspace has lost its quorum for good, 'flotilla cluster recover' brings it back"
-				}
-				return revision, err
+				return exportCurrent(c, name, io.MultiWriter(w, got))
 			}
 
 			// With --stale, export from the reachable replica with the newest state. That needs no
 			// quorum, but may lack acknowledged writes.
-			revision, err := c.ExportRemains(c.BaseCtx, name, io.MultiWriter(w, got))
+			revision, err = c.ExportRemains(c.BaseCtx, name, io.MultiWriter(w, got))
 			got.Progress.End()
 			if err == nil {
-				sh.PrintNotes([]string{
-					fmt.Sprintf("the file is possibly behind: writes after revision %d may have been acknowledged",
-						revision),
-				})
-				// Warn if the backup has later writes than this export.
-				_, notes = c.BackupOf(name)
-				sh.PrintNotes(notes)
+				notes = warnOfStaleExport(sh, c, name, revision)
 			}
 			return revision, err
 		}
@@ -164,4 +154,25 @@ func keyspaceExport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			Notes:    notes,
 		})
 	})
+}
+
+// exportCurrent writes a snapshot with all acknowledged writes to w, and returns its revision. That
+// needs a quorum.
+func exportCurrent(c connect.Connection, name string, w io.Writer) (revision int64, err error) {
+	revision, err = c.ExportKeyspace(c.BaseCtx, name, w)
+	if e, ok := errors.AsType[*client.Error](err); ok && e.Class == protocol.ClassUnavailable {
+		e.Hint += "; if the keyspace has lost its quorum for good, 'flotilla cluster recover' brings it back"
+	}
+	return revision, err
+}
+
+// warnOfStaleExport prints that an export may lack the writes after revision, and whether the
+// backup has later ones. It returns the notes on the backup.
+func warnOfStaleExport(sh *shell.Shell, c connect.Connection, name string, revision int64) []string {
+	sh.PrintNotes([]string{
+		fmt.Sprintf("the file is possibly behind: writes after revision %d may have been acknowledged", revision),
+	})
+	_, backupNotes := c.BackupOf(name)
+	sh.PrintNotes(backupNotes)
+	return backupNotes
 }

@@ -125,57 +125,72 @@ func eachKeyspace(
 	state string,
 	do func(context.Context, *result) error,
 ) error {
-	var (
-		mu            sync.Mutex
-		failures      []error
-		accessRemoved bool
-	)
+	outcomes := keyspaceOutcomes{sh: sh, mode: c.Mode, state: state}
 	running, groupCtx := errgroup.WithContext(c.BaseCtx)
 	running.SetLimit(connect.MaxParallel)
-	for ; len(names) > 0 && groupCtx.Err() == nil; names = names[1:] {
-		result := result{Name: names[0]}
+	untried := names
+	for len(untried) > 0 && groupCtx.Err() == nil {
+		r := result{Name: untried[0]}
+		untried = untried[1:]
 		running.Go(func() error {
 			ctx, cancel := c.OperationContext()
 			defer cancel()
-			err := do(ctx, &result)
-			mu.Lock()
-			defer mu.Unlock()
-			if result.Warning != "" {
-				fmt.Fprintln(sh.Err, "flotilla: warning:", escape.Line(result.Warning))
-			}
-			if err == nil {
-				accessRemoved = accessRemoved || result.takesAccessAway()
-				return sh.ShowDone(c.Mode, "keyspace "+result.Name+" is "+state, result)
-			}
-
-			failures = append(failures, err)
-			// Severity 0 is a problem with this name only. Returning any other error cancels
-			// groupCtx, which ends the loop.
-			if connect.Severity(err) == 0 {
-				return nil
-			}
-			return err
+			err := do(ctx, &r)
+			return outcomes.add(r, err)
 		})
 	}
 
-	_ = running.Wait() // Its error is already in failures.
-	// A keyspace was deleted, suspended, or closed to callers without a certificate. Warn of nodes
-	// that have not confirmed the change, since they may still admit its clients.
-	if accessRemoved {
+	_ = running.Wait() // Its error is already in outcomes.
+	// Warn of nodes that have not confirmed the change, since they may still admit the clients.
+	if outcomes.accessRemoved {
 		c.WarnUnconfirmed(sh)
 	}
 
-	// Put the worst failure first, because the first decides the exit code.
-	slices.SortStableFunc(failures, func(a, b error) int {
-		return connect.Severity(b) - connect.Severity(a)
-	})
-	// Merge the failures that have the same message. names now holds those that the loop has not
-	// reached.
-	failures = connect.GroupFailures(failures)
-	if len(names) > 0 {
-		failures = append(failures, fmt.Errorf("%d more were not tried, from %s on", len(names), names[0]))
+	failures := outcomes.worstFirst()
+	if len(untried) > 0 {
+		failures = append(failures, fmt.Errorf("%d more were not tried, from %s on", len(untried), untried[0]))
 	}
 	return errors.Join(failures...)
+}
+
+// keyspaceOutcomes prints and collects the outcomes of the concurrent calls of eachKeyspace.
+type keyspaceOutcomes struct {
+	sh          *shell.Shell
+	mode, state string
+
+	mu       sync.Mutex
+	failures []error
+	// accessRemoved says that some success has taken access away (see result.takesAccessAway).
+	accessRemoved bool
+}
+
+// add prints a success, or records a failure. It returns an error if no more calls are to start.
+func (o *keyspaceOutcomes) add(r result, err error) error {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if r.Warning != "" {
+		fmt.Fprintln(o.sh.Err, "flotilla: warning:", escape.Line(r.Warning))
+	}
+	if err == nil {
+		o.accessRemoved = o.accessRemoved || r.takesAccessAway()
+		return o.sh.ShowDone(o.mode, "keyspace "+r.Name+" is "+o.state, r)
+	}
+
+	o.failures = append(o.failures, err)
+	concernsOnlyThisName := connect.Severity(err) == 0
+	if concernsOnlyThisName {
+		return nil
+	}
+	return err
+}
+
+// worstFirst returns the failures, and merges those that have the same message. The worst comes
+// first, because the first decides the exit code. All calls must have ended.
+func (o *keyspaceOutcomes) worstFirst() []error {
+	slices.SortStableFunc(o.failures, func(a, b error) int {
+		return connect.Severity(b) - connect.Severity(a)
+	})
+	return connect.GroupFailures(o.failures)
 }
 
 // sizeLike matches the keyspace names that look like a size with a unit, such as 8gib. It includes

@@ -157,38 +157,62 @@ func keyspaceTop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	}
 
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		// On a terminal the table is live: it is redrawn until a signal ends c.BaseCtx. drawn is
-		// true from the second round on. An error ends the command only in the first round.
-		live := sh.Terminal && c.Mode != "json" && !once
-		for drawn := false; ; drawn = true {
-			ctx, cancel := c.OperationContext()
-			all, err := c.Keyspaces(ctx)
-			cancel()
-			sorted, _ := survey.Sorted(all, order) // The order was checked above.
-			top := sorted[:min(len(sorted), limit)]
-			switch {
-			case drawn && c.BaseCtx.Err() != nil:
-				return nil
-			case err != nil && !drawn:
-				return err
-			case !live:
-				return shell.PrintRows(sh, c.Mode, top, topTable(top))
-			}
-
-			text := fmt.Sprintf("%d of %d keyspaces by %s, over the last %d s; Ctrl-C ends\n\n%s",
-				len(top), len(all), order, protocol.LoadSeconds, topTable(top))
-			if err != nil { // People watch this during an outage, so keep trying.
-				text = "no answer, trying again: " + escape.Line(err.Error())
-			}
-
-			const clearScreen = "\x1b[H\x1b[2J"
-			// sh.Out would escape the control characters of clearScreen, so write past it.
-			fmt.Fprintf(escape.Bypass(sh.Out), "%s%s  %s\n", clearScreen, time.Now().Format(time.TimeOnly), text)
-			if syncutil.Sleep(c.BaseCtx, protocol.StepSeconds*time.Second) != nil {
-				return nil
-			}
+		view := topView{c: c, order: order, limit: limit}
+		top, total, err := view.fetch()
+		if err != nil {
+			return err
 		}
+		if !sh.Terminal || c.Mode == "json" || once {
+			return shell.PrintRows(sh, c.Mode, top, topTable(top))
+		}
+		view.redrawUntilSignal(sh, view.text(top, total))
+		return nil
 	})
+}
+
+// topView is the list that "keyspace top" shows: the first limit keyspaces in the given order.
+type topView struct {
+	c     connect.Connection
+	order string
+	limit int
+}
+
+// fetch returns the keyspaces to show, and the number of all keyspaces.
+func (v topView) fetch() (top []protocol.KeyspaceStatus, total int, _ error) {
+	ctx, cancel := v.c.OperationContext()
+	all, err := v.c.Keyspaces(ctx)
+	cancel()
+	sorted, _ := survey.Sorted(all, v.order) // keyspaceTop has checked the order.
+	return sorted[:min(len(sorted), v.limit)], len(all), err
+}
+
+func (v topView) text(top []protocol.KeyspaceStatus, total int) string {
+	return fmt.Sprintf("%d of %d keyspaces by %s, over the last %d s; Ctrl-C ends\n\n%s",
+		len(top), total, v.order, protocol.LoadSeconds, topTable(top))
+}
+
+// redrawUntilSignal shows text, and then keeps replacing it by a fresh list. An error does not end
+// that, because people watch the list during an outage.
+func (v topView) redrawUntilSignal(sh *shell.Shell, text string) {
+	const clearScreen = "\x1b[H\x1b[2J"
+	untilSignal := v.c.BaseCtx
+	for {
+		// sh.Out would escape the control characters of clearScreen, so write past it.
+		fmt.Fprintf(escape.Bypass(sh.Out), "%s%s  %s\n", clearScreen, time.Now().Format(time.TimeOnly), text)
+		if syncutil.Sleep(untilSignal, protocol.StepSeconds*time.Second) != nil {
+			return
+		}
+
+		top, total, err := v.fetch()
+		switch {
+		case untilSignal.Err() != nil:
+			return
+		case err != nil:
+			text = "no answer, trying again: " + escape.Line(err.Error())
+		default:
+			text = v.text(top, total)
+		}
+	}
 }
 
 func topTable(keyspaces []protocol.KeyspaceStatus) *shell.Table {

@@ -75,7 +75,7 @@ func (w *Writer) add(line []byte) <-chan struct{} {
 	}
 
 	w.queue = append(w.queue, bytes.Clone(line))
-	w.queuedBytes = w.queuedBytes + len(line)
+	w.queuedBytes += len(line)
 	if w.drained != nil {
 		return nil
 	}
@@ -91,39 +91,48 @@ func (w *Writer) add(line []byte) <-chan struct{} {
 // drain writes the queued lines, and then reports any dropped ones. It ends when nothing is left.
 func (w *Writer) drain() {
 	for {
-		line, lost, more := w.next()
-		switch {
-		case !more:
+		work, ok := w.next()
+		if !ok {
 			return
-		case lost == 0:
-			_, _ = w.to.Write(line) // There is nowhere to report that the log fails.
-		case w.reportDropped != nil:
-			w.reportDropped(lost)
+		}
+		if work.dropped == 0 {
+			_, _ = w.to.Write(work.line) // There is nowhere to report that the log fails.
+		} else if w.reportDropped != nil {
+			w.reportDropped(work.dropped)
 		}
 	}
 }
 
+// drainWork is one step of drain: either a line to write, or a number of dropped lines to report.
+type drainWork struct {
+	line    []byte
+	dropped int
+}
+
 // next returns the next line or, when the queue is empty, the number of dropped lines. If there is
-// neither, more is false, and the drain goroutine must end.
-func (w *Writer) next() (line []byte, lost int, more bool) {
+// neither, ok is false, and the drain goroutine must end.
+func (w *Writer) next() (work drainWork, ok bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch {
 	case len(w.queue) > 0:
-		line, w.queue[0] = w.queue[0], nil
-		w.queue, w.queuedBytes = w.queue[1:], w.queuedBytes-len(line)
+		work.line = w.queue[0]
+		w.queue[0] = nil
+		w.queue = w.queue[1:]
+		w.queuedBytes -= len(work.line)
 	case w.dropped > 0:
-		lost, w.dropped = w.dropped, 0
+		work.dropped = w.dropped
+		w.dropped = 0
 	default:
 		close(w.drained)
 		w.drained = nil
 		w.queue = nil
 		// The time that the last line took decides whether the next Write waits.
 		w.slow = time.Since(w.lineStarted) >= writeTimeout
-		return nil, 0, false
+		return drainWork{}, false
 	}
 	w.lineStarted = time.Now()
-	return line, lost, true
+	return work, true
 }
 
 // Stalled reports whether the reader has taken nothing for five seconds, or is so slow that lines

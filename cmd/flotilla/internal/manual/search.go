@@ -103,15 +103,8 @@ func wordsOf(text string) (words []word) {
 
 // stem cuts English endings off, so that "rotate", "rotating" and "rotations" are one word.
 func stem(form string) string {
-	// Cut a plural s, and then at most one further ending. At least three letters must remain.
-	for _, endings := range [][]string{{"s"}, {"ing", "ion", "ied", "ed", "ie", "e", "y"}} {
-		for _, ending := range endings {
-			if rest, found := strings.CutSuffix(form, ending); found && len(rest) >= 3 {
-				form = rest
-				break
-			}
-		}
-	}
+	form = cutEnding(form, "s")
+	form = cutEnding(form, "ing", "ion", "ied", "ed", "ie", "e", "y")
 
 	// Unify British and American spellings, as in "neighbour".
 	if rest, british := strings.CutSuffix(form, "our"); british && len(rest) >= 3 {
@@ -121,6 +114,16 @@ func stem(form string) string {
 	// Undo a doubled consonant, as in "stopped".
 	if n := len(form); n > 3 && form[n-1] == form[n-2] && unicode.IsLetter(rune(form[n-1])) {
 		return form[:n-1]
+	}
+	return form
+}
+
+// cutEnding removes from form the first of endings that leaves at least three letters.
+func cutEnding(form string, endings ...string) string {
+	for _, ending := range endings {
+		if rest, found := strings.CutSuffix(form, ending); found && len(rest) >= 3 {
+			return rest
+		}
 	}
 	return form
 }
@@ -188,43 +191,29 @@ func (m *Manual) search(query string) []*Section {
 		minShare = 1.0 / 3
 	}
 
-	// Score each word in each section: points[i][j] is for word i in section j. Weigh the word by
-	// its rarity, which is its inverse document frequency over the sections.
-	points := make([][]float64, len(words))
-	rarity := make([]float64, len(words))
+	matches := make([]wordMatches, len(words))
 	allRarity := 0.0
 	for i := range words {
-		// sectionsWithWord counts the sections with the word, from 1 to avoid a division by zero.
-		// outsideInternals is set if one of them is outside the internals.
-		sectionsWithWord, outsideInternals := 1.0, false
-		for _, x := range m.index {
-			p := x.points(words, i)
-			points[i] = append(points[i], p)
-			if p > 0 {
-				sectionsWithWord++
-				outsideInternals = outsideInternals || !x.isInternal()
-			}
-		}
-		rarity[i] = math.Log(1 + float64(len(m.index))/sectionsWithWord)
+		matches[i] = m.matchWord(words, i)
 		// Halve the weight of a question's word that occurs only in the internals, or nowhere. It
 		// is probably incidental, like "fourth" in "How do I add a fourth node?"
-		if isQuestion && !outsideInternals {
-			rarity[i] /= 2
+		if isQuestion && !matches[i].outsideInternals {
+			matches[i].rarity /= 2
 		}
-		allRarity += rarity[i]
+		allRarity += matches[i].rarity
 	}
 
-	// Add up the scores of the sections that match enough of the query. share is the part of the
-	// query's weight that a section matches. The demoted sections (comesLast) follow all others,
-	// whatever their scores.
+	// Score the sections that match enough of the query. The demoted sections (comesLast) follow
+	// all others, whatever their scores.
 	var ranked, demoted []*Section
 	scores := map[*Section]float64{}
 	for at, x := range m.index {
+		// share is the part of the query's weight that the section matches.
 		var sum, share float64
-		for i := range words {
-			if p := points[i][at]; p > 0 {
-				sum += p * rarity[i]
-				share += rarity[i] / allRarity
+		for _, match := range matches {
+			if p := match.points[at]; p > 0 {
+				sum += p * match.rarity
+				share += match.rarity / allRarity
 			}
 		}
 		if share < minShare {
@@ -243,6 +232,31 @@ func (m *Manual) search(query string) []*Section {
 	slices.SortStableFunc(ranked, byScore)
 	slices.SortStableFunc(demoted, byScore)
 	return append(ranked, demoted...)
+}
+
+// wordMatches says where one word of a query occurs in the manual.
+type wordMatches struct {
+	// points has the word's points for each section, in the order of the index.
+	points []float64
+	// rarity is the weight of the word: its inverse document frequency over the sections.
+	rarity float64
+	// outsideInternals says that some section outside the internals has the word.
+	outsideInternals bool
+}
+
+// matchWord looks for the word query[i] in every section.
+func (m *Manual) matchWord(query []word, i int) (match wordMatches) {
+	sectionsWithWord := 1.0 // Counting from 1 avoids a division by zero.
+	for _, x := range m.index {
+		p := x.points(query, i)
+		match.points = append(match.points, p)
+		if p > 0 {
+			sectionsWithWord++
+			match.outsideInternals = match.outsideInternals || !x.isInternal()
+		}
+	}
+	match.rarity = math.Log(1 + float64(len(m.index))/sectionsWithWord)
+	return match
 }
 
 func (x *indexedSection) isInternal() bool { return strings.HasPrefix(x.Link, root+"internals/") }

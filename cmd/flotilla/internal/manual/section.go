@@ -83,62 +83,97 @@ func (m *Manual) sections(page string) []*Section {
 
 // splitPage splits a page at its headings. It goes through the Markdown line by line, and adds each
 // line to all sections that are open. It drops the fences around blocks of code, and HTML comments.
-func splitPage(page, source string) (list []*Section) {
-	var open []*Section // the sections that the line belongs to, outermost first
-	var fence string    // the line that has opened the current block of code, or ""
+func splitPage(page, source string) []*Section {
+	p := pageSplitter{page: page}
 	for line := range strings.Lines(source) {
-		trimmed := strings.TrimSpace(line)
-		switch title := heading.FindStringSubmatch(trimmed); {
-		case fence != "" && trimmed == "```":
-			fence = ""
-			continue
-		case fence != "":
-			// A block of code loses its fences, and is indented instead.
-			line = "    " + line
-			if fence == "```text" && len(open) > 0 && trimmed != "" {
-				s := open[len(open)-1]
-				s.messages = append(s.messages, trimmed)
-			}
-		case strings.HasPrefix(trimmed, "```"):
-			fence = trimmed
-			continue
-		case strings.HasPrefix(trimmed, "<!--"):
-			continue
-		case title != nil:
-			s := &Section{
-				Title: title[2],
-				Link:  page + "#" + anchor(title[2]),
-				depth: len(title[1]),
-			}
-			// A heading ends the open sections of the same or a greater depth.
-			open = slices.DeleteFunc(open, func(outer *Section) bool {
-				return outer.depth >= s.depth
-			})
-			if len(open) > 0 {
-				s.outer = open[len(open)-1]
-				s.outer.inner = append(s.outer.inner, s)
-			}
-			open, list = append(open, s), append(list, s)
-		default:
-			if len(open) > 0 {
-				// "$1" keeps only the text of each link.
-				open[len(open)-1].prose += strings.ReplaceAll(link.ReplaceAllString(trimmed, "$1"), "`", "") + " "
-			}
-			line = spellOutLinks(page, line)
-		}
-
-		// Add the line to its section and to those around it, but never a second blank line. A
-		// section's lead stops growing at its first subsection.
-		for _, s := range open {
-			if trimmed != "" || !strings.HasSuffix(s.Text, "\n\n") {
-				s.Text += line
-			}
-			if len(s.inner) == 0 {
-				s.lead = s.Text
-			}
+		if p.fence != "" {
+			p.readCodeLine(line)
+		} else {
+			p.readTextLine(line)
 		}
 	}
-	return list
+	return p.sections
+}
+
+// pageSplitter is the state of splitPage.
+type pageSplitter struct {
+	page     string
+	sections []*Section
+	// open has the sections that the current line belongs to, outermost first.
+	open []*Section
+	// fence is the line that has opened the current block of code. It is empty outside such blocks.
+	fence string
+}
+
+// readCodeLine takes a line inside a block of code. The block loses its fences, and is indented
+// instead.
+func (p *pageSplitter) readCodeLine(line string) {
+	trimmed := strings.TrimSpace(line)
+	if trimmed == "```" {
+		p.fence = ""
+		return
+	}
+	if s := p.innermost(); s != nil && p.fence == "```text" && trimmed != "" {
+		s.messages = append(s.messages, trimmed)
+	}
+	p.addToOpenSections("    " + line)
+}
+
+// readTextLine takes a line outside the blocks of code.
+func (p *pageSplitter) readTextLine(line string) {
+	trimmed := strings.TrimSpace(line)
+	if strings.HasPrefix(trimmed, "```") {
+		p.fence = trimmed
+		return
+	}
+	if strings.HasPrefix(trimmed, "<!--") {
+		return
+	}
+	if match := heading.FindStringSubmatch(trimmed); match != nil {
+		hashes, title := match[1], match[2]
+		p.beginSection(title, len(hashes))
+		p.addToOpenSections(line)
+		return
+	}
+
+	if s := p.innermost(); s != nil {
+		// "$1" keeps only the text of each link.
+		s.prose += strings.ReplaceAll(link.ReplaceAllString(trimmed, "$1"), "`", "") + " "
+	}
+	p.addToOpenSections(spellOutLinks(p.page, line))
+}
+
+// beginSection ends the open sections of the same or a greater depth, and opens a new one.
+func (p *pageSplitter) beginSection(title string, depth int) {
+	p.open = slices.DeleteFunc(p.open, func(s *Section) bool { return s.depth >= depth })
+	s := &Section{Title: title, Link: p.page + "#" + anchor(title), depth: depth, outer: p.innermost()}
+	if s.outer != nil {
+		s.outer.inner = append(s.outer.inner, s)
+	}
+	p.open = append(p.open, s)
+	p.sections = append(p.sections, s)
+}
+
+// innermost returns the innermost open section, or nil before the first heading.
+func (p *pageSplitter) innermost() *Section {
+	if len(p.open) == 0 {
+		return nil
+	}
+	return p.open[len(p.open)-1]
+}
+
+// addToOpenSections adds line to its section and to those around it, but never as a second blank
+// line. A section's lead stops growing at its first subsection.
+func (p *pageSplitter) addToOpenSections(line string) {
+	blank := strings.TrimSpace(line) == ""
+	for _, s := range p.open {
+		if !blank || !strings.HasSuffix(s.Text, "\n\n") {
+			s.Text += line
+		}
+		if len(s.inner) == 0 {
+			s.lead = s.Text
+		}
+	}
 }
 
 // spellOutLinks replaces each Markdown link in a line of page by "text (docs/PATH#ANCHOR)". A link

@@ -73,32 +73,8 @@ func (s *Site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func render(name string, source []byte, moves moveTable) []byte {
 	markdown := goldmark.New(goldmark.WithExtensions(extension.Table))
 	tree := markdown.Parser().Parse(text.NewReader(source))
-	var title string
-	// Give each heading its anchor, take the first heading as the title, and collect the links that
-	// lead outside docs/.
-	var outside []ast.Node
-	// Walk fails only if its callback does, and this one never does.
-	_ = ast.Walk(tree, func(n ast.Node, entering bool) (ast.WalkStatus, error) {
-		switch n := n.(type) {
-		case *ast.Heading:
-			words := string(n.Lines().Value(source))
-			title = cmp.Or(title, words)
-			n.SetAttributeString("id", anchor(words))
-		case *ast.Link:
-			if entering && strings.HasPrefix(path.Join(path.Dir(name), string(n.Destination)), "..") {
-				outside = append(outside, n)
-			}
-		}
-		return ast.WalkContinue, nil
-	})
-	// The links that lead outside docs/ point to source files, which the program does not embed.
-	// Replace each by its text.
-	for _, n := range outside {
-		for n.HasChildren() {
-			n.Parent().InsertBefore(n.Parent(), n, n.FirstChild())
-		}
-		n.Parent().RemoveChild(n.Parent(), n)
-	}
+	title := anchorHeadings(tree, source)
+	unlinkOutside(tree, name)
 
 	var body bytes.Buffer
 	_ = markdown.Renderer().Render(&body, source, tree) // only the writer could fail
@@ -109,6 +85,44 @@ func render(name string, source []byte, moves moveTable) []byte {
 		linkFrom(name, ""),
 		withOldAnchors(name, body.String(), moves),
 	)
+}
+
+// anchorHeadings gives each heading in tree its anchor. It returns the first heading, which is the
+// title of the page.
+func anchorHeadings(tree ast.Node, source []byte) (title string) {
+	for _, h := range nodesOfType[*ast.Heading](tree) {
+		words := string(h.Lines().Value(source))
+		title = cmp.Or(title, words)
+		h.SetAttributeString("id", anchor(words))
+	}
+	return title
+}
+
+// unlinkOutside replaces by its text each link of the named page that leads outside docs/. Such
+// links point to source files, which the program does not embed.
+func unlinkOutside(tree ast.Node, name string) {
+	for _, l := range nodesOfType[*ast.Link](tree) {
+		if !strings.HasPrefix(path.Join(path.Dir(name), string(l.Destination)), "..") {
+			continue
+		}
+		parent := l.Parent()
+		for l.HasChildren() {
+			parent.InsertBefore(parent, l, l.FirstChild())
+		}
+		parent.RemoveChild(parent, l)
+	}
+}
+
+// nodesOfType returns the nodes of type T in tree, in the order of the text.
+func nodesOfType[T ast.Node](tree ast.Node) (nodes []T) {
+	// Walk fails only if its callback does, and this one never does.
+	_ = ast.Walk(tree, func(n ast.Node, entering bool) (ast.WalkStatus, error) {
+		if node, ok := n.(T); ok && entering {
+			nodes = append(nodes, node)
+		}
+		return ast.WalkContinue, nil
+	})
+	return nodes
 }
 
 // linkFrom returns the relative link that leads from the named page to target. name and target are

@@ -165,6 +165,11 @@ func (d *devCluster) run(ctx context.Context) (err error) {
 	}
 	defer stopControl()
 
+	return d.publishAndServe(signals)
+}
+
+// publishAndServe writes the dev file, prints the welcome, and runs the event loop.
+func (d *devCluster) publishAndServe(signals <-chan os.Signal) (err error) {
 	file := connect.DevFile{
 		Endpoints: d.endpoints(), TLSDir: d.tlsDir, Etcd: d.etcdEndpoints(loopbackHost),
 		Control: d.control.listener.Addr().String(), Secret: d.control.secret,

@@ -198,30 +198,23 @@ func (d *devCluster) serveControl(ctx context.Context, conn net.Conn) {
 // handleRequest runs the request on devCluster.eventLoop, and returns the node's state. It waits
 // for a restarted node outside the loop, because the node may not become ready until another is
 // restarted too.
-func (d *devCluster) handleRequest(ctx context.Context, r devRequest) (state string, err error) {
+func (d *devCluster) handleRequest(ctx context.Context, r devRequest) (state string, _ error) {
+	if r.Want == devNodeKilled {
+		return devNodeKilled, d.runInEventLoop(ctx, func() error { return d.kill(r.Node) })
+	}
+
 	var started *node.Node
-	done := make(chan struct{})
-	task := func() {
-		defer close(done)
-		if r.Want == devNodeKilled {
-			state, err = devNodeKilled, d.kill(r.Node)
-		} else {
-			started, err = d.restart(ctx, r.Node)
-			// Without a majority of running nodes, the node cannot become ready.
-			if len(d.nodes) <= len(d.killed) {
-				state = devNodeWaiting
-			}
-		}
+	var majorityRuns bool
+	err := d.runInEventLoop(ctx, func() (err error) {
+		started, err = d.restart(ctx, r.Node)
+		majorityRuns = len(d.nodes) > len(d.killed)
+		return err
+	})
+	if err != nil {
+		return "", err
 	}
-	select {
-	case d.control.tasks <- task:
-		<-done
-	case <-ctx.Done():
-		return "", ctx.Err()
-	}
-	// state is still "" only after the restart of a node that can become ready. Wait for that node.
-	if state != "" || err != nil {
-		return state, err
+	if !majorityRuns {
+		return devNodeWaiting, nil
 	}
 
 	select {
@@ -231,6 +224,17 @@ func (d *devCluster) handleRequest(ctx context.Context, r devRequest) (state str
 		return "", started.Host.Err()
 	case <-ctx.Done():
 		return "", ctx.Err()
+	}
+}
+
+// runInEventLoop has the goroutine of eventLoop run task, and returns the task's error.
+func (d *devCluster) runInEventLoop(ctx context.Context, task func() error) error {
+	result := make(chan error, 1)
+	select {
+	case d.control.tasks <- func() { result <- task() }:
+		return <-result
+	case <-ctx.Done():
+		return ctx.Err()
 	}
 }
 

@@ -114,33 +114,45 @@ func (e *devEtcd) options(ctx context.Context, i int) etcdOptions {
 		config:    etcd.Config{Plain: true, UnsafePlain: e.unsafeHost != ""},
 		advertise: advertise,
 		listen: func() (net.Listener, error) {
-			l, err := net.Listen("tcp", cmp.Or(e.bound[i], addr))
-			switch busy := errors.Is(err, syscall.EADDRINUSE); {
-			case busy && e.fixed:
-				return nil, exit.Named(
-					exit.Unavailable,
-					"port_busy",
-					errors.New(err.Error()),
-					"choose another --etcd-port",
-				)
-			case busy && e.bound[i] == "":
-				// This is the node's first start, so any free port will do.
-				l, err = net.Listen("tcp", shell.Loopback(0))
-			}
+			l, err := e.listen(i, addr)
 			if err != nil {
 				return nil, err
 			}
-
-			e.bound[i] = l.Addr().String()
-			// Hold each client until the cluster is ready and the keyspace "default" exists.
-			return preparedListener{Listener: l, prepare: func() {
-				select {
-				case <-e.ready:
-					e.ensureDefault()
-				case <-ctx.Done():
-				}
-			}}, nil
+			return preparedListener{Listener: l, prepare: func() { e.awaitDefault(ctx) }}, nil
 		},
+	}
+}
+
+// listen opens the etcd port of node i. At the node's first start that is addr, and later it is the
+// address that the node had before.
+func (e *devEtcd) listen(i int, addr string) (net.Listener, error) {
+	l, err := net.Listen("tcp", cmp.Or(e.bound[i], addr))
+	switch busy := errors.Is(err, syscall.EADDRINUSE); {
+	case busy && e.fixed:
+		return nil, exit.Named(
+			exit.Unavailable,
+			"port_busy",
+			errors.New(err.Error()),
+			"choose another --etcd-port",
+		)
+	case busy && e.bound[i] == "":
+		// This is the node's first start, so any free port will do.
+		l, err = net.Listen("tcp", shell.Loopback(0))
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	e.bound[i] = l.Addr().String()
+	return l, nil
+}
+
+// awaitDefault waits until the cluster is ready and the keyspace "default" exists, or ctx ends.
+func (e *devEtcd) awaitDefault(ctx context.Context) {
+	select {
+	case <-e.ready:
+		e.ensureDefault()
+	case <-ctx.Done():
 	}
 }
 

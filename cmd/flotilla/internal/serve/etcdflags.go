@@ -148,8 +148,16 @@ func readEtcdSecurity(s *cmdline.Settings, addr string, o *etcdOptions) {
 		s.Invalid(s.Find("etcd-key"), "it needs --etcd-cert")
 	case c.UnsafePlain && (asksTLS || c.Passwords || o.certFile != ""):
 		s.Invalid(s.Find("etcd-unsafe-plaintext"), "--etcd-tls, --etcd-passwords and --etcd-cert ask for TLS; passwords need no flag in plain text")
-	case addr != "":
-		// The flags are valid. The remaining cases apply only if --etcd-listen is missing.
+	case addr == "":
+		refuseSecurityWithoutPort(s, o)
+	}
+}
+
+// refuseSecurityWithoutPort records an error if a flag configures the etcd port's security although
+// --etcd-listen is missing.
+func refuseSecurityWithoutPort(s *cmdline.Settings, o *etcdOptions) {
+	c := &o.config
+	switch {
 	case c.UnsafePlain:
 		s.Invalid(s.Find("etcd-unsafe-plaintext"), "nothing is served without --etcd-listen")
 	case c.Passwords:

@@ -167,6 +167,28 @@ func readOptions(s *cmdline.Settings) options {
 	}
 	o.memory, o.node.LeaveClosed = readMemory(s), readLeaveClosed(s)
 	readAuditAndCutOff(s, &o)
+	readSnapshotsAndChecks(s, &o)
+	if o.node.Dir == "" {
+		s.Refuse("--data is empty")
+	}
+
+	// A node with --bootstrap may really be a member of an existing cluster, and have lost its
+	// data. So it first listens for FoundingWait, and fails if a former peer dials it. Such a peer
+	// needs an election timeout to notice that the node is gone, and up to redialBackoff more to
+	// dial it.
+	o.node.FoundingWait = min(o.node.ElectionTimeout+redialBackoff, maxBootstrapWait)
+	refuseWildcard(s, o.node)
+	refuseExposedHTTP(s, o.http)
+	if o.node.ElectionTimeout < 3*o.node.Heartbeat {
+		s.Invalid(s.Find("election-timeout"), "%v is less than three heartbeats of %v",
+			o.node.ElectionTimeout, o.node.Heartbeat)
+	}
+	return o
+}
+
+// readSnapshotsAndChecks reads into o how snapshots are made, and how often the node looks for
+// damage.
+func readSnapshotsAndChecks(s *cmdline.Settings, o *options) {
 	o.node.SnapshotThreshold = s.Bytes("snapshot-threshold", 64<<10, 1<<40)
 	o.node.SnapshotChunk = s.Bytes("snapshot-chunk", 4<<10, 4<<20)
 	if s.Text("snapshot-rate") != "auto" {
@@ -184,22 +206,6 @@ func readOptions(s *cmdline.Settings) options {
 	if o.node.CheckInterval == 0 {
 		o.checksOff = append(o.checksOff, "--check-interval")
 	}
-	if o.node.Dir == "" {
-		s.Refuse("--data is empty")
-	}
-
-	// A node with --bootstrap may really be a member of an existing cluster, and have lost its
-	// data. So it first listens for FoundingWait, and fails if a former peer dials it. Such a peer
-	// needs an election timeout to notice that the node is gone, and up to redialBackoff more to
-	// dial it.
-	o.node.FoundingWait = min(o.node.ElectionTimeout+redialBackoff, maxBootstrapWait)
-	refuseWildcard(s, o.node)
-	refuseExposedHTTP(s, o.http)
-	if o.node.ElectionTimeout < 3*o.node.Heartbeat {
-		s.Invalid(s.Find("election-timeout"), "%v is less than three heartbeats of %v",
-			o.node.ElectionTimeout, o.node.Heartbeat)
-	}
-	return o
 }
 
 // readAuditAndCutOff reads the settings of the audit log, and --cut-off-after, into o.
@@ -230,12 +236,14 @@ func readFirstStart(s *cmdline.Settings, c *flotilla.Config) {
 	if s.Given("cluster") {
 		c.Cluster = s.Text("cluster")
 	}
-	n := s.Number("groups", 1, 10_000)
-	if s.Given("groups") && s.Text("groups") != "" {
-		c.Groups = int(n)
+	hasValue := func(name string) bool { return s.Given(name) && s.Text(name) != "" }
+	groups := s.Number("groups", 1, 10_000)
+	if hasValue("groups") {
+		c.Groups = int(groups)
 	}
-	if n := s.Number("replication", 1, 9); s.Given("replication") && s.Text("replication") != "" {
-		c.Replication = int(n)
+	replication := s.Number("replication", 1, 9)
+	if hasValue("replication") {
+		c.Replication = int(replication)
 	}
 
 	c.Join = s.Addresses("join")

@@ -162,6 +162,30 @@ type healthQuery struct {
 	timeout, wait           time.Duration
 }
 
+// pathOfChecks returns the HTTP path that asks for the verdict with its list of checks.
+func (q healthQuery) pathOfChecks() string {
+	switch {
+	case q.live:
+		return "/livez"
+	case q.beforeStop:
+		return "/readyz?whole=others&verbose"
+	case q.whole:
+		return "/readyz?whole&verbose"
+	}
+	return "/readyz?verbose"
+}
+
+// pathOfVerdict returns the HTTP path that asks only for the verdict on readiness.
+func (q healthQuery) pathOfVerdict() string {
+	switch {
+	case q.beforeStop:
+		return "/readyz?whole=others"
+	case q.whole:
+		return "/readyz?whole"
+	}
+	return "/readyz"
+}
+
 // await asks until the node is healthy or q.wait has passed, and returns the last answer.
 func (q healthQuery) await(
 	ctx context.Context,
@@ -181,13 +205,14 @@ func (q healthQuery) await(
 		// delayed for long. Ask for the node's own readiness, with a query without switches, and
 		// stop waiting if the node stays down.
 		if q.beforeStop {
-			if own, err := ask(ctx, healthQuery{timeout: q.timeout}); !own.isDown() {
-				failures = 0
-			} else {
+			own, ownErr := ask(ctx, healthQuery{timeout: q.timeout})
+			if own.isDown() {
 				failures++
-				if failures == maxStopFailures {
-					return own, err
-				}
+			} else {
+				failures = 0
+			}
+			if failures == maxStopFailures {
+				return own, ownErr
 			}
 		}
 		// Give up if the node is too old to answer, the time is up, or ctx has ended.
@@ -265,21 +290,11 @@ func (p *healthProbe) ask(ctx context.Context, q healthQuery) (nodeHealth, error
 	const hint = "is the node running? Give the --config, or the --http and --http-tls, that it was started with"
 	ctx, cancel := context.WithTimeoutCause(ctx, q.timeout, protocol.NoAnswer(q.timeout))
 	defer cancel()
-	// path asks for the list of checks, and terse only for the verdict.
-	path, terse := "/readyz?verbose", "/readyz"
-	if q.live {
-		path = "/livez"
-	} else if q.beforeStop {
-		path = "/readyz?whole=others&verbose"
-		terse = "/readyz?whole=others"
-	} else if q.whole {
-		path, terse = "/readyz?whole&verbose", "/readyz?whole"
-	}
-
-	code, header, body, err := p.get(ctx, path)
+	code, header, body, err := p.get(ctx, q.pathOfChecks())
 	// Only the list of checks needs authorization, so ask again for the verdict alone.
-	if (code == http.StatusUnauthorized || code == http.StatusForbidden) && !q.live {
-		code, header, body, err = p.get(ctx, terse)
+	unauthorized := code == http.StatusUnauthorized || code == http.StatusForbidden
+	if unauthorized && !q.live {
+		code, header, body, err = p.get(ctx, q.pathOfVerdict())
 	}
 	// A problem with a certificate is returned as it is, without the hint that the node may
 	// be down.

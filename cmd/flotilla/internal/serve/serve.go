@@ -92,50 +92,86 @@ func run(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) (err error) 
 		return err
 	}
 
-	ready := n.Host.Ready()
+	served := servedNode{
+		sh:         sh,
+		settings:   s,
+		options:    o,
+		log:        log,
+		level:      level,
+		supervisor: &supervisor,
+		signals:    signals,
+		renewed:    renewed,
+		node:       n,
+	}
+	return served.handleEvents(ctx)
+}
+
+// servedNode is the running node of "flotilla serve", with what is needed to handle its events.
+type servedNode struct {
+	sh         *shell.Shell
+	settings   *cmdline.Settings
+	options    options
+	log        *slog.Logger
+	level      *slog.LevelVar
+	supervisor *systemd
+	signals    <-chan os.Signal
+	// renewed is signalled when the files of the certificates have changed.
+	renewed <-chan struct{}
+	// node is replaced by rejoin.
+	node *node.Node
+}
+
+// handleEvents handles the events that the comment of run lists, until the node stops.
+func (n *servedNode) handleEvents(ctx context.Context) error {
+	ready := n.node.Host.Ready()
 	var retry <-chan time.Time
 	for {
 		select {
-		case <-renewed:
-			retry = reloadCertificates(n)
+		case <-n.renewed:
+			retry = reloadCertificates(n.node)
 		case <-retry:
-			retry = reloadCertificates(n)
+			retry = reloadCertificates(n.node)
 		case <-ready:
 			// A nil channel is never ready, so this case runs once for each start of the node.
 			ready = nil
-			fmt.Fprintln(sh.Out, readyLine(n))
-			supervisor.ready(readyLine(n))
-		case <-n.Host.Failed():
-			err := n.Host.Err()
-			// The node has lost its disk, or data that it needs. Restart it within this process, so
-			// that it joins the cluster again.
-			if errors.Is(err, flotilla.ErrSuperseded) {
-				log.Warn("the data on this disk is no longer usable, or the cluster knows this node with another disk: joining again",
-					"reason", err)
-				supervisor.waiting()
-				if err := stopNode(n, o.drain, signals, log); err != nil {
-					return err
-				}
-				n, err = startUnlessStopped(ctx, o, log)
-				if err != nil {
-					return err
-				}
-				ready = n.Host.Ready()
-				continue
+			fmt.Fprintln(n.sh.Out, readyLine(n.node))
+			n.supervisor.ready(readyLine(n.node))
+		case <-n.node.Host.Failed():
+			failure := n.node.Host.Err()
+			if !errors.Is(failure, flotilla.ErrSuperseded) {
+				n.log.Error("node failed", "error", failure)
+				return errors.Join(failure, n.stop())
 			}
-			log.Error("node failed", "error", err)
-			return errors.Join(err, stopNode(n, o.drain, signals, log))
-		case sig := <-signals:
+			if err := n.rejoin(ctx, failure); err != nil {
+				return err
+			}
+			ready = n.node.Host.Ready()
+		case sig := <-n.signals:
 			if sig == syscall.SIGHUP {
-				supervisor.reload(func() error { return reload(s, n, level, log) })
+				n.supervisor.reload(func() error { return reload(n.settings, n.node, n.level, n.log) })
 				continue
 			}
-			log.Info("stopping", "signal", sig.String(), "drain_timeout", o.drain)
-			supervisor.stopping()
-			return stopNode(n, o.drain, signals, log)
+			n.log.Info("stopping", "signal", sig.String(), "drain_timeout", n.options.drain)
+			n.supervisor.stopping()
+			return n.stop()
 		}
 	}
 }
+
+// rejoin restarts a node that has lost its disk, or data that it needs, so that it joins the
+// cluster again. The process stays the same.
+func (n *servedNode) rejoin(ctx context.Context, reason error) (err error) {
+	n.log.Warn("the data on this disk is no longer usable, or the cluster knows this node with another disk: joining again",
+		"reason", reason)
+	n.supervisor.waiting()
+	if err := n.stop(); err != nil {
+		return err
+	}
+	n.node, err = startUnlessStopped(ctx, n.options, n.log)
+	return err
+}
+
+func (n *servedNode) stop() error { return stopNode(n.node, n.options.drain, n.signals, n.log) }
 
 // ignoreSIGPIPE keeps the process running when the reader of its stdout or stderr goes away, as
 // when journald restarts. By default Go ends the process at the next write, even if the parent

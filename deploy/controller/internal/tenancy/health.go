@@ -61,15 +61,7 @@ func (p *reconciliation) whyNotReady(ctx context.Context, stepsErr error) error 
 		polled = polled.worse(verdict{p.observed.keyspaces[c.Keyspace].obstacle, c.Keyspace})
 	}
 	if stepsErr != nil {
-		// A step has failed. If its error explains nothing, or only says that flotilla is
-		// unreachable, a keyspace that is down is the better explanation. The errors that do
-		// explain something are a refusal, and a conflict with another writer in Kubernetes.
-		_, refused := errors.AsType[*refusal](stepsErr)
-		unexplained := (!refused && !apierrors.IsConflict(stepsErr)) || errors.Is(stepsErr, errUnreachable)
-		if unexplained && (polled.Obstacle == serving.NoQuorum || polled.Obstacle == serving.Stuck) {
-			return polled.err()
-		}
-		return stepsErr
+		return explainFailure(stepsErr, polled)
 	}
 
 	if err := p.checkAddresses(); err != nil {
@@ -89,6 +81,25 @@ func (p *reconciliation) whyNotReady(ctx context.Context, stepsErr error) error 
 		return err
 	}
 	return p.ignoreBrief(surveyed).err()
+}
+
+// explainFailure returns the error to report for a step that has failed with stepErr. If that error
+// explains nothing, or only says that flotilla is unreachable, a keyspace that the poll has found
+// down is the better explanation.
+func explainFailure(stepErr error, polled verdict) error {
+	keyspaceIsDown := polled.Obstacle == serving.NoQuorum || polled.Obstacle == serving.Stuck
+	if !keyspaceIsDown {
+		return stepErr
+	}
+	if errors.Is(stepErr, errUnreachable) {
+		return polled.err()
+	}
+	// A refusal explains the failure, and so does a conflict with another writer in Kubernetes.
+	_, refused := errors.AsType[*refusal](stepErr)
+	if refused || apierrors.IsConflict(stepErr) {
+		return stepErr
+	}
+	return polled.err()
 }
 
 // reportedReason returns the reason of the resource's condition Ready, or "" if there is no such
@@ -133,16 +144,23 @@ func (p *reconciliation) pollIsOutdated() bool {
 func (p *reconciliation) survey(ctx context.Context) (verdict, error) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout+pollInterval)
 	defer cancel()
-	for began := time.Now(); ; {
+	began := time.Now()
+	for {
 		v, err := p.surveyOnce(ctx)
-		// A keyspace is about to serve if its obstacle is a brief one that would be reported, or if
-		// it is new and has no leader yet.
-		starting := p.ignoreBrief(v).Brief ||
-			(p.hasNewKeyspace() && (v.Obstacle == serving.Unreported || v.Obstacle == serving.NoQuorum))
-		if err != nil || !starting || time.Since(began) > startTimeout || syncutil.Sleep(ctx, firstRetry) != nil {
+		if err != nil || !p.isAboutToServe(v) {
 			return v, err
 		}
+		if time.Since(began) > startTimeout || syncutil.Sleep(ctx, firstRetry) != nil {
+			return v, nil
+		}
 	}
+}
+
+// isAboutToServe reports whether the obstacle of v is worth a short wait. That is so for a brief
+// one that would be reported, and for a new keyspace that has no leader yet.
+func (p *reconciliation) isAboutToServe(v verdict) bool {
+	noLeaderYet := v.Obstacle == serving.Unreported || v.Obstacle == serving.NoQuorum
+	return p.ignoreBrief(v).Brief || (p.hasNewKeyspace() && noLeaderYet)
 }
 
 // surveyOnce asks the cluster about each of the resource's keyspaces, and returns the verdict that

@@ -76,44 +76,22 @@ func (p *reconciliation) namespaceLimits() namespaceLimits {
 	return p.observed.policy.of(p.record.Resource.Namespace)
 }
 
-// syncKeyspaces brings the resource's keyspaces in line with its spec. It claims them in the
-// resource's record, which reserves their storage within the namespace's limits. It then creates
-// them, gives them their quota and settings, and makes the claims active.
+// syncKeyspaces brings the resource's keyspaces in line with its spec:
+//  1. It decides whether the resource may have them, and plans the changes.
+//  2. It checks the namespace's limits, and that the backup has no data of a missing keyspace.
+//  3. It stores the claims in the resource's record, which reserves their storage.
+//  4. It ends the access to the keyspaces that the spec has dropped.
+//  5. It carries out the plan, and makes the claims active.
 func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 	p.recount()
-	// Decide whether the resource may have each keyspace. Then describe the keyspaces in a file as
-	// `flotilla apply` takes it, and plan the changes.
-	file := declared.File{FromResource: true}
-	var wanted []*claim
-	for _, w := range p.wanted() {
-		c, err := p.admit(w)
-		if err != nil {
-			return err
-		}
-		k, err := p.declare(w, c)
-		if err != nil {
-			return err
-		}
-		file.Keyspaces = append(file.Keyspaces, k)
-		wanted = append(wanted, c)
-	}
-
-	// Make the plan without searching the backup for earlier data (the "past") under these names.
-	// checkPast does that below.
-	plan, err := declared.PrepareWithoutPast(ctx, p.observed.client, file)
-	if errors.Is(err, declared.ErrInvalid) {
-		return refuse(reasonInvalid, "%v", err)
-	} else if err != nil {
+	file, wanted, err := p.admitAndDeclare()
+	if err != nil {
 		return err
 	}
-
 	names := usageOf(wanted).keyspaces
-	// admit has decided on the basis of p.state, and the plan is made from a later read of the
-	// cluster. Stop if a keyspace was replaced in between.
-	for _, name := range names {
-		if plan.State.Keyspaces[name].Group != p.state.Keyspaces[name].Group {
-			return fmt.Errorf("keyspace %s has just been created, deleted or restored", name)
-		}
+	plan, err := p.planChanges(ctx, file, names)
+	if err != nil {
+		return err
 	}
 
 	// held is what the resource has at present. claims is what it will have: the wanted keyspaces,
@@ -173,9 +151,54 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 	if err := p.apply(ctx, plan); err != nil {
 		return err
 	}
+	p.activate(wanted)
+	return nil
+}
 
-	// The keyspaces are as declared, so activate the claims. During the change, a claim covered
-	// both the old and the new size. Shrink it to the actual values.
+// admitAndDeclare decides whether the resource may have each keyspace that its spec asks for. It
+// describes them in a file as `flotilla apply` takes it, and returns a claim on each.
+func (p *reconciliation) admitAndDeclare() (declared.File, []*claim, error) {
+	file := declared.File{FromResource: true}
+	var wanted []*claim
+	for _, w := range p.wanted() {
+		c, err := p.admit(w)
+		if err != nil {
+			return file, nil, err
+		}
+		k, err := p.declare(w, c)
+		if err != nil {
+			return file, nil, err
+		}
+		file.Keyspaces = append(file.Keyspaces, k)
+		wanted = append(wanted, c)
+	}
+	return file, wanted, nil
+}
+
+// planChanges plans the changes that make the named keyspaces as file describes them.
+func (p *reconciliation) planChanges(ctx context.Context, file declared.File, names []string) (*declared.Plan, error) {
+	// Make the plan without searching the backup for earlier data (the "past") under these names.
+	// checkPast does that later.
+	plan, err := declared.PrepareWithoutPast(ctx, p.observed.client, file)
+	if errors.Is(err, declared.ErrInvalid) {
+		return nil, refuse(reasonInvalid, "%v", err)
+	} else if err != nil {
+		return nil, err
+	}
+
+	// admit has decided on the basis of p.state, and the plan is made from a later read of the
+	// cluster. Stop if a keyspace was replaced in between.
+	for _, name := range names {
+		if plan.State.Keyspaces[name].Group != p.state.Keyspaces[name].Group {
+			return nil, fmt.Errorf("keyspace %s has just been created, deleted or restored", name)
+		}
+	}
+	return plan, nil
+}
+
+// activate makes the claims active, once their keyspaces are as declared. During the change, a
+// claim has covered both the old and the new size. activate shrinks it to the actual values.
+func (p *reconciliation) activate(wanted []*claim) {
 	for _, c := range wanted {
 		c.Phase = active
 		c.Suspended = false
@@ -187,7 +210,6 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 			c.Replicas = p.replicas(actual.Settings)
 		}
 	}
-	return nil
 }
 
 // reclaimed returns claims on the keyspaces that the resource takes back after its record was lost,
@@ -229,41 +251,43 @@ func (p *reconciliation) recount() {
 // admit decides whether the resource may have a keyspace. It returns a new claim, or a copy of the
 // recorded one.
 func (p *reconciliation) admit(w wantedKeyspace) (*claim, error) {
-	actual, exists := p.state.Keyspaces[w.keyspace]
+	_, exists := p.state.Keyspaces[w.keyspace]
 	c := claim{Keyspace: w.keyspace, Adopted: exists}
 	recorded := p.record.claim(w.keyspace)
 	if recorded != nil {
 		c = *recorded
 	}
 
-	switch {
-	case c.Phase == active:
+	if c.Phase == active {
 		return &c, nil
-	case w.existing && !slices.Contains(p.namespaceLimits().adopt, w.keyspace):
+	}
+	if w.existing && !slices.Contains(p.namespaceLimits().adopt, w.keyspace) {
 		return nil, refuse(
 			reasonNotAllowed,
 			"to allow spec.existingKeyspace, the operator must add %s to `adopt` in the limits of this namespace",
 			w.keyspace,
 		)
-	case !exists && (c.Group != 0 || c.Phase == retained || p.isMarked(w.keyspace) || p.hasLostRecord()):
-		// The keyspace is gone, although the resource has been in use. The evidence is the claim
-		// (its Group is set once the tenant has had access, and it is retained once that access has
-		// ended), or the annotation that lists the resource's keyspaces (isMarked), or another
-		// keyspace of the spec that trusts a resource's CA (hasLostRecord).
-		return nil, refuseMissing(w.keyspace)
-	case !exists && w.existing:
-		return nil, refuse(
-			reasonKeyspaceMissing,
-			"there is no keyspace %s to adopt: the operator must create or import it, copy it from a live etcd with "+
-				"`flotilla keyspace follow %[1]s`, or bring it back with `flotilla keyspace restore %[1]s --yes`",
-			w.keyspace,
-		)
-	case !exists || recorded != nil || p.namespaceLimits().reclaim:
-		// The keyspace is new, or claimed already, or the operator lets the resource take it back.
-	case !w.existing || p.isMarked(w.keyspace) || slices.ContainsFunc(actual.Trust, certauth.MadeByController):
-		// The keyspace exists without a claim, but its derived name, the annotation or a trusted CA
-		// shows that it has belonged to a resource. Do not claim it again. The old record may be
-		// about to come back from a backup of Kubernetes, and a new record would block that.
+	}
+
+	if !exists {
+		if p.hasBeenInUse(&c) {
+			return nil, refuseMissing(w.keyspace)
+		}
+		if w.existing {
+			return nil, refuse(
+				reasonKeyspaceMissing,
+				"there is no keyspace %s to adopt: the operator must create or import it, copy it from a live etcd with "+
+					"`flotilla keyspace follow %[1]s`, or bring it back with `flotilla keyspace restore %[1]s --yes`",
+				w.keyspace,
+			)
+		}
+	}
+
+	// Do not claim a keyspace again that has lost its claim, unless the operator lets the resource
+	// take it back. The old record may be about to come back from a backup of Kubernetes, and a new
+	// record would block that.
+	unclaimed := exists && recorded == nil
+	if unclaimed && !p.namespaceLimits().reclaim && p.hasBelongedToResource(w) {
 		return nil, refuse(
 			reasonKeyspaceTaken,
 			"keyspace %s exists, but the controller has no record that it belongs to this resource: "+
@@ -276,6 +300,24 @@ func (p *reconciliation) admit(w wantedKeyspace) (*claim, error) {
 	c.Shard = w.shard
 	c.Adopted = c.Adopted && exists
 	return &c, nil
+}
+
+// hasBeenInUse reports whether anything shows that the keyspace of c may have had the tenant's
+// data.
+func (p *reconciliation) hasBeenInUse(c *claim) bool {
+	// Group is set once the tenant has had access, and the claim is retained once that has ended.
+	hasHadAccess := c.Group != 0 || c.Phase == retained
+	return hasHadAccess || p.isMarked(c.Keyspace) || p.hasLostRecord()
+}
+
+// hasBelongedToResource reports whether the existing keyspace w has belonged to a resource. That is
+// so if its name is derived from this resource's, or this resource's annotation lists it, or it
+// trusts a CA that a controller has made.
+func (p *reconciliation) hasBelongedToResource(w wantedKeyspace) bool {
+	hasDerivedName := !w.existing
+	return hasDerivedName ||
+		p.isMarked(w.keyspace) ||
+		slices.ContainsFunc(p.state.Keyspaces[w.keyspace].Trust, certauth.MadeByController)
 }
 
 // hasLostRecord reports whether the record has no claims although a keyspace of the spec trusts a

@@ -73,26 +73,34 @@ func (p *reconciliation) patchResource(ctx context.Context, before *v1alpha1.Key
 // hasHad reports whether anything shows that the resource has had the keyspace w: its mark, its
 // status, its record or an old Secret.
 func (p *reconciliation) hasHad(ctx context.Context, w wantedKeyspace) (bool, error) {
-	// hasMark is whether the annotation exists at all, and isMarked whether it lists the keyspace.
+	if p.isMarked(w.keyspace) {
+		return true, nil
+	}
+	// The status is used in place of a missing mark.
 	_, hasMark := p.resource.Annotations[markAnnotation]
-	switch c := p.record.claim(w.keyspace); {
-	case p.isMarked(w.keyspace), !hasMark && p.wasReported(w.keyspace):
-		// The mark lists the keyspace. Or there is no mark, and the status lists it.
+	if !hasMark && p.wasReported(w.keyspace) {
 		return true, nil
-	case p.record.UID == p.resource.UID:
-		// The record belongs to this very resource, so it is reliable. A claim has a Group once the
-		// resource has been given the keyspace.
+	}
+
+	// A record that belongs to this very resource is reliable. A claim has a Group once the
+	// resource has been given the keyspace.
+	if p.record.UID == p.resource.UID {
+		c := p.record.claim(w.keyspace)
 		return c != nil && c.Group != 0, nil
-	// A finalizer without a mark shows that version 0.4 has handled the resource, and the empty
+	}
+
+	// A finalizer without a mark shows that version 0.4 has handled the resource, and an empty
 	// status shows that the resource was restored since. Assume that it has had the keyspace.
-	case !hasMark &&
-		p.resource.Status.Cluster == "" &&
-		controllerutil.ContainsFinalizer(p.resource, p.Release.finalizer()):
+	handledByOldVersion := !hasMark && controllerutil.ContainsFinalizer(p.resource, p.Release.finalizer())
+	restored := p.resource.Status.Cluster == ""
+	if handledByOldVersion && restored {
 		return true, nil
-	case w.shard != "" || p.record.Deleted:
-		// The only evidence left is a Secret that an earlier resource of this name has left behind.
-		// It says nothing about a shard. Nor does it count if the controller has seen that resource
-		// being deleted.
+	}
+
+	// The only evidence left is a Secret that an earlier resource of this name has left behind. It
+	// says nothing about a shard. Nor does it count if the controller has seen that resource being
+	// deleted.
+	if w.shard != "" || p.record.Deleted {
 		return false, nil
 	}
 	return p.hasOldSecret(ctx)
@@ -118,8 +126,12 @@ func (p *reconciliation) wasReported(keyspace string) bool {
 // from its manifest, which has no mark, while the Secret has stayed or was restored.
 func (p *reconciliation) hasOldSecret(ctx context.Context) (bool, error) {
 	for _, name := range p.secretNames() {
-		if s, err := p.readSecret(ctx, name); err != nil || p.owns(s) {
-			return err == nil, err
+		s, err := p.readSecret(ctx, name)
+		if err != nil {
+			return false, err
+		}
+		if p.owns(s) {
+			return true, nil
 		}
 	}
 	return false, nil

@@ -276,14 +276,21 @@ func (p *reconciliation) logWrite(ctx context.Context, s step, what string) {
 	p.afterStep(s)
 }
 
+// needsQuickRetry reports whether err may be gone soon. A refusal, which is a known reason why the
+// resource is not ready, such as an exceeded limit, normally lasts. It does not if a failed write
+// has caused it, or if the cluster is unreachable.
+func needsQuickRetry(err error) bool {
+	known, refused := errors.AsType[*refusal](err)
+	if !refused {
+		return true
+	}
+	return known.cause != nil || errors.Is(err, errUnreachable)
+}
+
 // schedule returns when to reconcile again after a reconcile that ended with err.
 func (p *reconciliation) schedule(err error) (reconcile.Result, error) {
-	known, refused := errors.AsType[*refusal](err)
-	// A refusal is a known reason why the resource is not ready, such as an exceeded limit. The
-	// next reconcile then normally waits for retryInterval. In three cases, return the error
-	// instead, so that the work queue retries soon, with a backoff: the error is no refusal, a
-	// failed write has caused the refusal (known.cause), or the cluster is unreachable.
-	if err != nil && (!refused || known.cause != nil || errors.Is(err, errUnreachable)) {
+	if err != nil && needsQuickRetry(err) {
+		// The work queue retries an error soon, with a backoff.
 		return reconcile.Result{}, err
 	}
 	after := resyncInterval

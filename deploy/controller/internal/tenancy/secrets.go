@@ -83,17 +83,7 @@ func (p *reconciliation) syncSecret(ctx context.Context, l layout) error {
 	}
 
 	if s := p.render(old, l, client); !equality.Semantic.DeepEqual(s, old) {
-		if exists {
-			err = p.API.Update(ctx, s)
-		} else {
-			err = p.API.Create(ctx, s)
-		}
-		if err != nil {
-			err = fmt.Errorf("write the Secret %s: %w", l.name, err)
-			// If clients cannot connect without this write, say so in the resource's status.
-			if !p.stillWorks(old, l) {
-				return lockedOutBy(reasonSecretUnusable, err)
-			}
+		if err := p.writeSecret(ctx, s, old, l); err != nil {
 			return err
 		}
 		p.logWrite(ctx, secretWritten, l.name)
@@ -105,6 +95,26 @@ func (p *reconciliation) syncSecret(ctx context.Context, l layout) error {
 		p.certificates = append(p.certificates, client.cert)
 	}
 	return nil
+}
+
+// writeSecret creates the Secret s, or updates it if old, the result of readSecret, exists.
+func (p *reconciliation) writeSecret(ctx context.Context, s, old *corev1.Secret, l layout) error {
+	var err error
+	if old.ResourceVersion != "" {
+		err = p.API.Update(ctx, s)
+	} else {
+		err = p.API.Create(ctx, s)
+	}
+	if err == nil {
+		return nil
+	}
+
+	err = fmt.Errorf("write the Secret %s: %w", l.name, err)
+	// If clients cannot connect without this write, say so in the resource's status.
+	if !p.stillWorks(old, l) {
+		return lockedOutBy(reasonSecretUnusable, err)
+	}
+	return err
 }
 
 // readSecret reads a Secret. If there is none of that name, it returns an empty one, which has no

@@ -47,9 +47,13 @@ type recordStore struct {
 func (store *recordStore) load(ctx context.Context) error {
 	store.mu.Lock()
 	defer store.mu.Unlock()
+	if store.usages != nil {
+		return nil
+	}
+
 	usages := map[types.NamespacedName]recordUsage{}
-	// List the Secrets page by page. The last page sets store.usages, which ends the loop.
-	for next := ""; store.usages == nil; {
+	next := "" // the token for the next page of Secrets
+	for {
 		var page corev1.SecretList
 		err := store.api.List(ctx, &page,
 			kube.InNamespace(store.release.Namespace), kube.MatchingLabels(store.release.Labels()),
@@ -69,9 +73,9 @@ func (store *recordStore) load(ctx context.Context) error {
 		next = page.Continue
 		if next == "" {
 			store.usages = usages
+			return nil
 		}
 	}
-	return nil
 }
 
 func decodeRecord(s *corev1.Secret) (*record, error) {
@@ -214,17 +218,8 @@ func (store *recordStore) checkLocked(owner types.NamespacedName, held, claims [
 		}
 	}
 
-	// Check the limit on the quota of a single keyspace, for each claim that is new or larger than
-	// before. A limit of 0 means none.
-	for _, c := range claims {
-		grows := !slices.ContainsFunc(held, func(had *claim) bool {
-			return had.Keyspace == c.Keyspace && had.Bytes >= c.Bytes
-		})
-		if limit.quotaBytes > 0 && c.Bytes > limit.quotaBytes && grows {
-			return refuse(reasonLimitExceeded, "keyspace %s would have a quota of %s, and may have %s: ask for less, "+
-				"or ask the operator for larger volumes and a higher limit", c.Keyspace, quantity(c.Bytes),
-				quantity(limit.quotaBytes))
-		}
+	if err := checkQuotas(held, claims, limit); err != nil {
+		return err
 	}
 
 	// Check the namespace's totals, each only if this resource asks for more of it.
@@ -241,6 +236,22 @@ func (store *recordStore) checkLocked(owner types.NamespacedName, held, claims [
 			quantity(limit.storageBytes),
 			next,
 		)
+	}
+	return nil
+}
+
+// checkQuotas checks the limit on the quota of a single keyspace, for each claim that is new or
+// larger than the one in held. A limit of 0 means none.
+func checkQuotas(held, claims []*claim, limit namespaceLimits) error {
+	for _, c := range claims {
+		grows := !slices.ContainsFunc(held, func(had *claim) bool {
+			return had.Keyspace == c.Keyspace && had.Bytes >= c.Bytes
+		})
+		if limit.quotaBytes > 0 && c.Bytes > limit.quotaBytes && grows {
+			return refuse(reasonLimitExceeded, "keyspace %s would have a quota of %s, and may have %s: ask for less, "+
+				"or ask the operator for larger volumes and a higher limit", c.Keyspace, quantity(c.Bytes),
+				quantity(limit.quotaBytes))
+		}
 	}
 	return nil
 }

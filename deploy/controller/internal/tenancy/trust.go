@@ -42,47 +42,70 @@ func (p *reconciliation) loadCA() error {
 		return nil
 	}
 
-	actual, exists := p.state.Keyspaces[main.Keyspace]
 	ca, err := p.record.parseCA()
-	switch {
-	case err != nil:
+	if err != nil {
 		// The record has no usable key, for example because an earlier call has erased it.
-	case exists && !p.trusts(main, ca) && actual.TrustMissing:
-		// actual is the keyspace as the cluster reports it. TrustMissing says that the keyspace was
-		// restored without its CAs. Then nobody has distrusted the CA, so keep it and wait.
-		return refuse(
-			reasonKeyspaceMissing,
-			"a restore has not given keyspace %s its CAs back yet. If it was interrupted or not confirmed, the operator can "+
-				"delete the keyspace and repeat `flotilla keyspace restore %[1]s --yes`, or end the old certificates with `flotilla keyspace distrust %[1]s all`",
-			main.Keyspace,
-		)
-	case exists && !p.trusts(main, ca):
-		// The CA was distrusted, or the keyspace was replaced by another of the same name. Set the
-		// claim back to pending, so that the resource's right to the keyspace is checked again.
-		main.Phase = pending
-		later := p.unrevokedCAs(main, ca.cert.NotBefore, lastRevoked(p.observed.revoked, granted))
-		if len(later) > 0 {
-			// The keyspace trusts newer CAs of a controller. So the record was restored from a
-			// backup, and the controller had replaced its CA after that backup. Clients have
-			// certificates of those newer CAs, so they stay trusted.
-			p.record.CA, p.record.Earlier = "", later
-			return nil
-		}
-		// Erase the CA's key, so that no restore can bring the CA back into use.
-		p.record.CA = string(certPEM(ca.cert))
-	case lastRevoked(p.observed.revoked, granted) <= p.record.RevokedAt:
-		// A revocation is an operator's order that ends all certificates of a keyspace. RevokedAt
-		// is the time of the last one before the CA was made. There has been none since, so the CA
-		// is still good.
-		p.ca = ca
-	case exists:
-		// The keyspace's certificates were revoked after the CA was made. Erase its key.
-		p.record.CA = string(certPEM(ca.cert))
+		p.pruneEarlierCAs(main)
+		return nil
 	}
 
-	// Earlier lists CAs whose keys are lost, but whose certificates clients still use. Forget them
-	// all if the resource's CA is being replaced. Otherwise forget those that the keyspace has
-	// distrusted.
+	// A revocation is an operator's order that ends all certificates of a keyspace. RevokedAt is
+	// the time of the last one before the CA was made.
+	revokedAt := lastRevoked(p.observed.revoked, granted)
+	actual, exists := p.state.Keyspaces[main.Keyspace]
+	switch {
+	case exists && !p.trusts(main, ca):
+		if actual.TrustMissing {
+			// The keyspace was restored without its CAs. Nobody has distrusted the CA, so keep it
+			// and wait.
+			return refuse(
+				reasonKeyspaceMissing,
+				"a restore has not given keyspace %s its CAs back yet. If it was interrupted or not confirmed, the operator can "+
+					"delete the keyspace and repeat `flotilla keyspace restore %[1]s --yes`, or end the old certificates with `flotilla keyspace distrust %[1]s all`",
+				main.Keyspace,
+			)
+		}
+		p.dropUntrustedCA(main, ca, revokedAt)
+		return nil
+	case revokedAt <= p.record.RevokedAt:
+		// There has been no revocation since the CA was made, so the CA is still good.
+		p.ca = ca
+	case exists:
+		// The keyspace's certificates were revoked after the CA was made.
+		p.eraseKeyOf(ca)
+	}
+	p.pruneEarlierCAs(main)
+	return nil
+}
+
+// dropUntrustedCA gives up the record's CA, which the main keyspace does not trust. Either the CA
+// was distrusted, or the keyspace was replaced by another of the same name. revokedAt is the time
+// of the last revocation.
+func (p *reconciliation) dropUntrustedCA(main *claim, ca *keyPair, revokedAt uint64) {
+	// A pending claim has the resource's right to the keyspace checked again.
+	main.Phase = pending
+	later := p.unrevokedCAs(main, ca.cert.NotBefore, revokedAt)
+	if len(later) > 0 {
+		// The keyspace trusts newer CAs of a controller. So the record was restored from a backup,
+		// and the controller had replaced its CA after that backup. Clients have certificates of
+		// those newer CAs, so they stay trusted.
+		p.record.CA = ""
+		p.record.Earlier = later
+		return
+	}
+	p.eraseKeyOf(ca)
+	p.pruneEarlierCAs(main)
+}
+
+// eraseKeyOf leaves only the CA's certificate in the record, so that no restore can bring the CA
+// back into use.
+func (p *reconciliation) eraseKeyOf(ca *keyPair) { p.record.CA = string(certPEM(ca.cert)) }
+
+// pruneEarlierCAs updates record.Earlier, which lists CAs whose keys are lost, but whose
+// certificates clients still use. It forgets them all if the resource's CA is being replaced.
+// Otherwise it forgets those that the main keyspace has distrusted.
+func (p *reconciliation) pruneEarlierCAs(main *claim) {
+	actual, exists := p.state.Keyspaces[main.Keyspace]
 	p.record.Earlier = slices.DeleteFunc(p.record.Earlier, func(earlier string) bool {
 		if p.ca == nil {
 			return true
@@ -90,7 +113,6 @@ func (p *reconciliation) loadCA() error {
 		isEarlier := func(t *x509.Certificate) bool { return fingerprint(t) == earlier }
 		return exists && !slices.ContainsFunc(actual.Trust, isEarlier)
 	})
-	return nil
 }
 
 // unrevokedCAs returns the fingerprints of the CAs that the main keyspace trusts, and that a

@@ -134,27 +134,7 @@ func (r *run) startRecording(ctx context.Context) error {
 // checkpoint, but only if the state stays the same for a while. The state can still change, because
 // an earlier request that has failed with an unknown outcome may be applied at any time.
 func (rec *recording) write(ctx context.Context, conn *grpc.ClientConn, n int) (err error) {
-	var put *pb.PutResponse
-	// The changes cycle over 17 keys. Of every five, the first grants a lease that outlasts the
-	// run, with the id n+1. The second puts a key with that lease, whose id is n by then. The third
-	// deletes a key or now and then adds a user, and the last two are plain puts.
-	switch key := fmt.Appendf(nil, "key-%d", n%17); n % 5 {
-	case 0:
-		_, err = pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: int64(n + 1), TTL: 1_000_000})
-	case 1:
-		put, err = pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: key, Lease: int64(n)})
-	case 2:
-		if n%50 == 2 {
-			_, err = pb.NewAuthClient(conn).UserAdd(ctx, &pb.AuthUserAddRequest{
-				Name:    fmt.Sprint("user-", n),
-				Options: &authpb.UserAddOptions{NoPassword: true},
-			})
-		} else {
-			_, err = pb.NewKVClient(conn).DeleteRange(ctx, &pb.DeleteRangeRequest{Key: key})
-		}
-	default:
-		put, err = pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: key, Value: fmt.Append(nil, n)})
-	}
+	put, err := makeRecordedChange(ctx, conn, n)
 	if err != nil {
 		return err
 	}
@@ -178,6 +158,28 @@ func (rec *recording) write(ctx context.Context, conn *grpc.ClientConn, n int) (
 	return err
 }
 
+// makeRecordedChange makes the nth change of the recorded keyspace. It returns the response if the
+// change was a put, and otherwise nil. The changes cycle over 17 keys, and come in rounds of five.
+func makeRecordedChange(ctx context.Context, conn *grpc.ClientConn, n int) (put *pb.PutResponse, err error) {
+	key := fmt.Appendf(nil, "key-%d", n%17)
+	switch position := n % 5; {
+	case position == 0: // Grant a lease that outlasts the run, for the next change to use.
+		_, err = pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: int64(n + 1), TTL: 1_000_000})
+	case position == 1: // Put a key with that lease.
+		put, err = pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: key, Lease: int64(n)})
+	case position == 2 && n%50 == 2: // In every tenth round, add a user.
+		_, err = pb.NewAuthClient(conn).UserAdd(ctx, &pb.AuthUserAddRequest{
+			Name:    fmt.Sprint("user-", n),
+			Options: &authpb.UserAddOptions{NoPassword: true},
+		})
+	case position == 2: // In the other rounds, delete a key.
+		_, err = pb.NewKVClient(conn).DeleteRange(ctx, &pb.DeleteRangeRequest{Key: key})
+	default:
+		put, err = pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: key, Value: fmt.Append(nil, n)})
+	}
+	return put, err
+}
+
 // readCheckpoint reads and hashes the current state of a keyspace. It leaves the time unset.
 func readCheckpoint(ctx context.Context, conn *grpc.ClientConn) (checkpoint, error) {
 	keys, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
@@ -195,23 +197,21 @@ func readCheckpoint(ctx context.Context, conn *grpc.ClientConn) (checkpoint, err
 		return checkpoint{}, err
 	}
 
-	// Describe each user, lease and key in one line. The keys come last, so that they can also be
-	// hashed alone.
-	lines := slices.Clone(users.Users)
+	// Describe each user, lease and key in one line, and hash the lines.
+	var leaseLines, keyLines []string
 	for _, l := range leases.Leases {
-		lines = append(lines, fmt.Sprint("lease ", l.ID))
+		leaseLines = append(leaseLines, fmt.Sprint("lease ", l.ID))
 	}
-
 	for _, kv := range keys.Kvs {
-		lines = append(lines, fmt.Sprintln(kv.Key, kv.Value, kv.CreateRevision, kv.ModRevision, kv.Version, kv.Lease))
+		keyLines = append(keyLines, fmt.Sprintln(kv.Key, kv.Value, kv.CreateRevision, kv.ModRevision, kv.Version, kv.Lease))
 	}
-	p := checkpoint{
+	allLines := slices.Concat(users.Users, leaseLines, keyLines)
+	slices.Sort(allLines)
+	return checkpoint{
 		revision: keys.Header.Revision,
-		keys:     sha256.Sum256([]byte(strings.Join(lines[len(lines)-len(keys.Kvs):], "\n"))),
-	}
-	slices.Sort(lines)
-	p.sum = sha256.Sum256([]byte(strings.Join(lines, "\n")))
-	return p, nil
+		keys:     sha256.Sum256([]byte(strings.Join(keyLines, "\n"))),
+		sum:      sha256.Sum256([]byte(strings.Join(allLines, "\n"))),
+	}, nil
 }
 
 // takeBucketAway makes the backup's directory refuse writes for a while, as if it were not mounted.

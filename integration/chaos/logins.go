@@ -130,23 +130,30 @@ func (r *run) checkClient(ctx context.Context, c *passwordClient) error {
 		if errors.Is(err, rpctypes.ErrAuthFailed) || errors.Is(err, rpctypes.ErrPermissionDenied) {
 			r.board.Reject(judgeLogins, "%s is refused: %v", c.key, err)
 		}
+		if err != nil {
+			return err
+		}
+		return r.awaitWatchEvent(ctx, c, value, bounded.Done())
+	})
+}
 
-		for err == nil {
-			select {
-			case <-bounded.Done():
-				err = errors.New("its watch is silent")
-			case response, open := <-c.watch:
-				if (!open || response.Canceled) && ctx.Err() == nil {
-					r.board.Reject(judgeLogins, "the watch of %s has ended: %v", c.key, response.Err())
-					return errRejected
-				}
-				for _, e := range response.Events {
-					if string(e.Kv.Value) == value {
-						return nil
-					}
+// awaitWatchEvent waits until the watch of c delivers value, or timeout is closed. A watch that
+// ends makes the judge reject, unless ctx has ended too.
+func (r *run) awaitWatchEvent(ctx context.Context, c *passwordClient, value string, timeout <-chan struct{}) error {
+	for {
+		select {
+		case <-timeout:
+			return errors.New("its watch is silent")
+		case response, open := <-c.watch:
+			if (!open || response.Canceled) && ctx.Err() == nil {
+				r.board.Reject(judgeLogins, "the watch of %s has ended: %v", c.key, response.Err())
+				return errRejected
+			}
+			for _, e := range response.Events {
+				if string(e.Kv.Value) == value {
+					return nil
 				}
 			}
 		}
-		return err
-	})
+	}
 }

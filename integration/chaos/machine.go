@@ -76,19 +76,24 @@ func (r *run) fillDisk(ctx context.Context, fault *activeFault) error {
 // log must exit. It is started again when its disk works.
 func (r *run) failDisk(ctx context.Context, fault *activeFault) error {
 	n := fault.nodes[0]
-	i := fault.rand.IntN(4)
-	calls := []disk.Calls{disk.Syncs, disk.Writes, disk.Reads, disk.Reads | disk.Writes | disk.Syncs}[i]
+	choices := []struct {
+		calls disk.Calls
+		name  string
+	}{
+		{disk.Syncs, "syncs"},
+		{disk.Writes, "writes"},
+		{disk.Reads, "reads"},
+		{disk.Reads | disk.Writes | disk.Syncs, "of all kinds"},
+	}
+	failing := choices[fault.rand.IntN(len(choices))]
 	r.exits.expect(n, fault, restart, exitUnhealthy)
 	before := n.Disk.Stats()
 	defer n.Disk.Heal()
-	if err := n.Disk.Fail(calls); err != nil {
+	if err := n.Disk.Fail(failing.calls); err != nil {
 		return err
 	}
 	err := r.holdFault(ctx, fault)
-	fault.recordAffected(
-		n.Disk.Stats().Failed-before.Failed,
-		"failed: "+[]string{"syncs", "writes", "reads", "of all kinds"}[i],
-	)
+	fault.recordAffected(n.Disk.Stats().Failed-before.Failed, "failed: "+failing.name)
 	return err
 }
 
@@ -137,17 +142,16 @@ func (r *run) damage(ctx context.Context, fault *activeFault) error {
 		}
 
 		damages = append(damages, fmt.Sprintf("node %d: %s", n.ID, description))
-		scrubs[n] = 1
+		scrubs[n] = passesAfterRestart
 		r.exits.recordDamage(n)
 		// The node may discard its data directory and rejoin. DiskMayBeLost tells the load's judges
 		// to allow for that. It returns the function that ends the allowance, which is called once
 		// the cluster has healed.
 		fault.onHealed = append(fault.onHealed, r.load.DiskMayBeLost(n.ID))
 		if running {
-			// The pass under way may have missed the damage, so wait for two. If the node does not
-			// answer, passes is 0, and the wait is for two passes since the node's start.
+			// If the node does not answer, passes is 0, and the passes since its start count.
 			passes, _ := n.Metric(ctx, scrubPasses)
-			scrubs[n] = passes + 2
+			scrubs[n] = passes + passesWhileRunning
 		}
 	}
 
@@ -157,7 +161,16 @@ func (r *run) damage(ctx context.Context, fault *activeFault) error {
 	return r.restartLater(ctx, fault)
 }
 
-const scrubPasses = "flotilla_scrub_passes_total"
+const (
+	// scrubPasses is the metric that counts the passes of the scrub since the node's start.
+	scrubPasses = "flotilla_scrub_passes_total"
+	// passesAfterRestart is the count that proves a whole pass at a node that has started since the
+	// damage.
+	passesAfterRestart = 1
+	// passesWhileRunning is how many more passes a running node must complete. The one that is
+	// under way may have missed the damage.
+	passesWhileRunning = 2
+)
 
 // awaitScrubs waits until each node's count of scrub passes has reached the wanted one.
 func (r *run) awaitScrubs(ctx context.Context, wanted map[*cluster.Node]float64) error {
@@ -166,33 +179,33 @@ func (r *run) awaitScrubs(ctx context.Context, wanted map[*cluster.Node]float64)
 	// reads of 2 seconds make 12 seconds for each MiB.
 	limit := r.healTimeout + time.Duration(r.sizeMiB)*12*time.Second
 	for n, want := range wanted {
-		err := r.eventuallyWithin(
-			ctx,
-			limit,
-			judgeHealing,
-			fmt.Sprintf("node %d checks its files", n.ID),
-			func(ctx context.Context) error {
-				if err := r.restartIfDown(n); err != nil {
-					return err
-				}
-				passes, err := n.Metric(ctx, scrubPasses)
-				// damage has set want to at most 2 above the counter of that time. If the counter
-				// is now below want-2, it has fallen, so the node has started again and counts from
-				// 0. One pass is then enough.
-				if err == nil && passes < want-2 {
-					want = 1
-				}
-				if err == nil && passes < want {
-					err = fmt.Errorf("its scrub has made %v passes of %v", passes, want)
-				}
-				return err
-			},
-		)
-		if err != nil {
+		if err := r.awaitScrub(ctx, n, want, limit); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// awaitScrub waits until n's count of scrub passes has reached want.
+func (r *run) awaitScrub(ctx context.Context, n *cluster.Node, want float64, limit time.Duration) error {
+	what := fmt.Sprintf("node %d checks its files", n.ID)
+	return r.eventuallyWithin(ctx, limit, judgeHealing, what, func(ctx context.Context) error {
+		if err := r.restartIfDown(n); err != nil {
+			return err
+		}
+		passes, err := n.Metric(ctx, scrubPasses)
+		if err != nil {
+			return err
+		}
+		// If the count is below that at the time of the damage, the node has started again since.
+		if countAtDamage := want - passesWhileRunning; passes < countAtDamage {
+			want = passesAfterRestart
+		}
+		if passes < want {
+			return fmt.Errorf("its scrub has made %v passes of %v", passes, want)
+		}
+		return nil
+	})
 }
 
 // jumpClock moves a node's wall clock by anything from a second to some hours. If the clock is set

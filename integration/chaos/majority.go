@@ -208,23 +208,29 @@ func probe(ctx context.Context, n *cluster.Node, name string) (ackedPut, error) 
 			return errors.Join(fmt.Errorf("a read gives %v", got), err)
 		}
 
-		watch, err := pb.NewWatchClient(conn).Watch(ctx)
-		if err != nil {
-			return err
-		}
-
-		create := &pb.WatchCreateRequest{Key: key, StartRevision: w.revision}
-		err = watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}})
-		var response *pb.WatchResponse
-		for err == nil && len(response.GetEvents()) == 0 && !response.GetCanceled() {
-			response, err = watch.Recv()
-		}
-		if err != nil || response.Canceled || string(response.Events[0].Kv.Value) != w.value {
-			return errors.Join(fmt.Errorf("a watch gives %v", response), err)
-		}
-		return nil
+		return checkWatchDelivers(ctx, conn, key, w)
 	})
 	return w, err
+}
+
+// checkWatchDelivers returns nil if a watch of key, from the revision of w, first delivers w's
+// value.
+func checkWatchDelivers(ctx context.Context, conn *grpc.ClientConn, key []byte, w ackedPut) error {
+	watch, err := pb.NewWatchClient(conn).Watch(ctx)
+	if err != nil {
+		return err
+	}
+
+	create := &pb.WatchCreateRequest{Key: key, StartRevision: w.revision}
+	err = watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}})
+	var response *pb.WatchResponse
+	for err == nil && len(response.GetEvents()) == 0 && !response.GetCanceled() {
+		response, err = watch.Recv()
+	}
+	if err != nil || response.Canceled || string(response.Events[0].Kv.Value) != w.value {
+		return errors.Join(fmt.Errorf("a watch gives %v", response), err)
+	}
+	return nil
 }
 
 // inBucket returns nil if the keyspace can be rebuilt up to the revision from the bucket alone. It

@@ -146,14 +146,21 @@ func (o *observer) recordLeaders(
 
 	// Add to the history each group whose leader differs from the last one recorded for it.
 	for _, name := range o.targetGroupsLocked() {
-		last := len(o.history) - 1
-		for last >= 0 && o.history[last].Group != name {
-			last--
-		}
-		if last < 0 || o.history[last].Node != o.leaders[name] {
+		previous, recorded := o.lastRecordedLeaderLocked(name)
+		if !recorded || previous != o.leaders[name] {
 			o.history = append(o.history, report.Leader{Group: name, At: at, Node: o.leaders[name]})
 		}
 	}
+}
+
+// lastRecordedLeaderLocked returns the node in the group's latest entry in the history.
+func (o *observer) lastRecordedLeaderLocked(group string) (node int, found bool) {
+	for _, change := range slices.Backward(o.history) {
+		if change.Group == group {
+			return change.Node, true
+		}
+	}
+	return 0, false
 }
 
 // updateGroups takes the names and voters of the groups from the status of a healed cluster.

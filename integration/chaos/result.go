@@ -213,17 +213,7 @@ func (r *run) judges() (judges []report.Judge) {
 // and prints the result. cause is why the run has ended early, or nil. abandoned says that a second
 // interrupt has cut the run short, before all data was read back and judged.
 func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
-	if uninjected := r.record.neverInjected(r.Kinds); len(uninjected) > 0 {
-		r.record.addFact("not met", strings.Join(uninjected, ", "))
-	}
-	// The cluster is nil unless the run has a second site.
-	if r.second.cluster != nil {
-		r.record.addFact("switches", r.second.summary())
-	}
-
-	for _, line := range r.sizes.lines() {
-		r.record.addFact("largest", line)
-	}
+	r.addClosingFacts()
 	// Print failures immediately, because reading the coverage and saving the evidence take
 	// a while.
 	for _, j := range r.judges() {
@@ -248,37 +238,12 @@ func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 		Samples:      &r.samples,
 		NeverEntered: unentered,
 	}
-	// Decide the result. A rejection by a judge outranks every other reason for the end.
-	result := "PASSED"
-	switch {
-	case slices.ContainsFunc(page.Judges, func(j report.Judge) bool { return !j.Passed }):
-		code, result = exitFailed, "FAILED"
-	case abandoned:
-		code, result = exitInterrupted, "ABANDONED"
-		page.Judges = append(page.Judges, report.Judge{
-			Name:   "the run came to its end",
-			Detail: "it was interrupted before all was read back",
-		})
-	case cause != nil:
-		code, result = exitBroken, "BROKEN"
-		page.Judges = append(page.Judges, report.Judge{Name: "the run came to its end", Detail: cause.Error()})
-	case r.wasInterrupted():
-		code = exitInterrupted
-		result = "INTERRUPTED, and passed until then"
-	}
-
-	// Shut everything down. The evidence of a failed or broken run is saved first. The working
-	// files of any other run are removed.
+	code, result := r.decideResult(&page, cause, abandoned)
 	keep := code == exitFailed || code == exitBroken
 	if keep {
-		err = r.keepEvidence()
-	}
-
-	closed := errors.Join(r.cluster.Close(), r.second.close(), r.nameServers.Close(), r.network.Close())
-	if closed != nil {
-		err = errors.Join(err, closed)
-	} else if !keep {
-		err = os.RemoveAll(filepath.Join(r.dir, workDir))
+		err = r.shutDownKeepingEvidence()
+	} else {
+		err = r.shutDownAndRemoveFiles()
 	}
 
 	// Print the result, and write it to the run's folder.
@@ -305,6 +270,65 @@ func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 		code = exitBroken
 	}
 	return code, err
+}
+
+// addClosingFacts records the faults that were never injected, the switches between the sites, and
+// the largest sizes that the run has seen.
+func (r *run) addClosingFacts() {
+	if uninjected := r.record.neverInjected(r.Kinds); len(uninjected) > 0 {
+		r.record.addFact("not met", strings.Join(uninjected, ", "))
+	}
+	// The cluster is nil unless the run has a second site.
+	if r.second.cluster != nil {
+		r.record.addFact("switches", r.second.summary())
+	}
+
+	for _, line := range r.sizes.lines() {
+		r.record.addFact("largest", line)
+	}
+}
+
+// decideResult returns the exit code of the run, and the result in words. A rejection by a judge
+// outranks every other reason for the end. If the run was cut short, decideResult adds a failed
+// judge to page that says so.
+func (r *run) decideResult(page *report.Run, cause error, abandoned bool) (code int, result string) {
+	const cameToEnd = "the run came to its end"
+	switch {
+	case slices.ContainsFunc(page.Judges, func(j report.Judge) bool { return !j.Passed }):
+		return exitFailed, "FAILED"
+	case abandoned:
+		page.Judges = append(page.Judges, report.Judge{
+			Name:   cameToEnd,
+			Detail: "it was interrupted before all was read back",
+		})
+		return exitInterrupted, "ABANDONED"
+	case cause != nil:
+		page.Judges = append(page.Judges, report.Judge{Name: cameToEnd, Detail: cause.Error()})
+		return exitBroken, "BROKEN"
+	case r.wasInterrupted():
+		return exitInterrupted, "INTERRUPTED, and passed until then"
+	}
+	return exitPassed, "PASSED"
+}
+
+func (r *run) shutDownKeepingEvidence() error {
+	err := r.keepEvidence()
+	if closeErr := r.shutDown(); closeErr != nil {
+		return errors.Join(err, closeErr)
+	}
+	return err
+}
+
+func (r *run) shutDownAndRemoveFiles() error {
+	if err := r.shutDown(); err != nil {
+		return err
+	}
+	return os.RemoveAll(filepath.Join(r.dir, workDir))
+}
+
+// shutDown closes both sites, the name servers and the network.
+func (r *run) shutDown() error {
+	return errors.Join(r.cluster.Close(), r.second.close(), r.nameServers.Close(), r.network.Close())
 }
 
 const gapLegend = `A gap is a time in which some group acknowledged no write. It counts for every fault that overlaps it, as a shared cause.

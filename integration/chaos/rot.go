@@ -75,7 +75,7 @@ func (r *run) awaitRepair(ctx context.Context, fault *activeFault) error {
 	wanted := map[*cluster.Node]float64{}
 	for _, n := range fault.nodes {
 		if fault.Variant == schedule.Down && !r.Spare {
-			wanted[n] = 1
+			wanted[n] = passesAfterRestart
 			continue
 		}
 
@@ -85,7 +85,7 @@ func (r *run) awaitRepair(ctx context.Context, fault *activeFault) error {
 			fmt.Sprintf("node %d has metrics", n.ID),
 			func(ctx context.Context) error {
 				passes, err := n.Metric(ctx, scrubPasses)
-				wanted[n] = passes + 2
+				wanted[n] = passes + passesWhileRunning
 				return errors.Join(err, r.restartIfDown(n))
 			},
 		)
@@ -117,42 +117,44 @@ func (r *run) damageAll(ctx context.Context, fault *activeFault) error {
 		return err
 	}
 	if fault.Variant == schedule.Down {
-		// Kill the replicas. With --spare, the last of the initial nodes, whose id is r.Nodes, must
-		// never be killed.
-		cluster.Kill(slices.DeleteFunc(slices.Clone(fault.nodes), func(n *cluster.Node) bool {
-			return r.Spare && n.ID == r.Nodes
-		})...)
+		cluster.Kill(r.killable(fault.nodes)...)
 	}
 
 	if err := r.corruptRecords(fault); err != nil {
 		return err
 	}
 	fault.afterStep = func(ctx context.Context) error {
-		// In this variant, clients meet the damage before the scrub does.
-		if fault.Variant == schedule.Running {
-			if err := r.checkBulkEverywhere(ctx, judgeRepair); err != nil {
-				return err
-			}
-		}
-		if err := r.awaitRepair(ctx, fault); err != nil {
-			return err
-		}
-
-		for _, n := range fault.nodes {
-			if err := n.Disk.DropCache(); err != nil {
-				return err
-			}
-			after, err := r.hashBulk(ctx, n)
-			if err != nil {
-				return err
-			} else if after != before {
-				r.board.Reject(judgeRepair, "the hash was %x, and node %d now has %x", before, n.ID, after)
-				return errRejected
-			}
-		}
-		return r.checkBulkEverywhere(ctx, judgeRepair)
+		return r.checkRepairOfAll(ctx, fault, before)
 	}
 	return r.restartLater(ctx, fault)
+}
+
+// checkRepairOfAll checks that the large keyspace recovers from damageAll. before is the hash that
+// it had before the damage.
+func (r *run) checkRepairOfAll(ctx context.Context, fault *activeFault, before uint32) error {
+	// In this variant, clients meet the damage before the scrub does.
+	if fault.Variant == schedule.Running {
+		if err := r.checkBulkEverywhere(ctx, judgeRepair); err != nil {
+			return err
+		}
+	}
+	if err := r.awaitRepair(ctx, fault); err != nil {
+		return err
+	}
+
+	for _, n := range fault.nodes {
+		if err := n.Disk.DropCache(); err != nil {
+			return err
+		}
+		after, err := r.hashBulk(ctx, n)
+		if err != nil {
+			return err
+		} else if after != before {
+			r.board.Reject(judgeRepair, "the hash was %x, and node %d now has %x", before, n.ID, after)
+			return errRejected
+		}
+	}
+	return r.checkBulkEverywhere(ctx, judgeRepair)
 }
 
 // corruptRecords damages recordsPerReplica records at each of the fault's nodes. It marks the fault

@@ -197,22 +197,9 @@ func (r *run) setUp(ctx context.Context, isolation network.Isolation) (err error
 		Seed:        r.Seed,
 		Exited:      r.exited,
 	}
-	// Mount one disk as a trial. Without FUSE the nodes get plain directories, where the only
-	// possible disk faults are those that damage a file.
-	trial, err := disk.Mount(filepath.Join(work, "trial"), 0)
-	switch {
-	case err == nil:
-		err = trial.Close()
-	case errors.Is(err, disk.ErrNoFUSE):
-		r.leaveOut(err.Error(), func(k schedule.Kind) bool {
-			return k.Family() == "disk" && k != schedule.FlipBit && k != schedule.CutFile
-		})
-		cfg.Disk, err = disk.Plain, nil
-	}
-	if err != nil {
+	if err := r.chooseDisks(&cfg); err != nil {
 		return err
 	}
-
 	if r.subject == cluster.Etcd {
 		cfg.Program.Version = cluster.Etcd
 	}
@@ -220,14 +207,7 @@ func (r *run) setUp(ctx context.Context, isolation network.Isolation) (err error
 		cfg.Zones = zones
 	}
 	if r.has(schedule.DeadNameServer) {
-		r.nameServers, err = nameserver.Install(r.network, work)
-		if err != nil {
-			r.leaveOut(err.Error(), func(k schedule.Kind) bool {
-				return k == schedule.DeadNameServer
-			})
-		} else {
-			cfg.HostName = nameserver.Name
-		}
+		r.installNameServers(&cfg)
 	}
 
 	// A run may plant a bug in the nodes, to show that a judge finds it.
@@ -242,6 +222,35 @@ func (r *run) setUp(ctx context.Context, isolation network.Isolation) (err error
 	}
 	r.cluster, err = cluster.New(ctx, cfg)
 	return err
+}
+
+// chooseDisks mounts one disk as a trial. Without FUSE it gives the nodes plain directories, where
+// the only possible disk faults are those that damage a file.
+func (r *run) chooseDisks(cfg *cluster.Config) error {
+	trial, err := disk.Mount(filepath.Join(cfg.Dir, "trial"), 0)
+	if err == nil {
+		return trial.Close()
+	}
+	if !errors.Is(err, disk.ErrNoFUSE) {
+		return err
+	}
+	r.leaveOut(err.Error(), func(k schedule.Kind) bool {
+		return k.Family() == "disk" && k != schedule.FlipBit && k != schedule.CutFile
+	})
+	cfg.Disk = disk.Plain
+	return nil
+}
+
+// installNameServers makes the nodes know each other by name. If that is impossible here, it leaves
+// out the fault that needs name servers.
+func (r *run) installNameServers(cfg *cluster.Config) {
+	var err error
+	r.nameServers, err = nameserver.Install(r.network, cfg.Dir)
+	if err != nil {
+		r.leaveOut(err.Error(), func(k schedule.Kind) bool { return k == schedule.DeadNameServer })
+		return
+	}
+	cfg.HostName = nameserver.Name
 }
 
 // drive takes the cluster from its first start to its last stop.
@@ -339,28 +348,8 @@ func (r *run) startLoad(ctx context.Context) error {
 		Dir:    filepath.Join(r.dir, "histories", fmt.Sprint("load-", r.loads)),
 		Sample: r.sample,
 	}
-	// Old releases support only some workloads. Leaving Workloads nil means all.
-	switch r.oldVersion() {
-	case "0.1":
-		cfg.Workloads = []load.Workload{load.SteadyKV, load.KV, load.Epochs}
-	case "0.2":
-		cfg.Workloads = []load.Workload{
-			load.Steady, load.SteadyKV, load.Sleepers, load.Rounds, load.KV, load.Leases, load.Locks, load.Epochs,
-		}
-	}
-
-	// With --rate 0, only the steady writers run, which write without a pause to measure gaps in
-	// service. Version 0.1 does not support them.
-	if r.rate == 0 && r.oldVersion() != "0.1" {
-		cfg.Workloads = []load.Workload{load.Steady}
-	}
-	// Faults other than those of processes and the network need files and keyspaces to act on. The
-	// driver's own clients supply those, so they run even with --rate 0. They need the present
-	// version of flotilla on all nodes.
-	needsFiles := slices.ContainsFunc(r.Kinds, func(k schedule.Kind) bool {
-		return k.Family() != "process" && k.Family() != "network"
-	})
-	if r.oldVersion() == "" && !r.cluster.IsEtcd() && (r.rate > 0 || needsFiles) {
+	cfg.Workloads = r.supportedWorkloads()
+	if r.needsOwnClients() {
 		err := errors.Join(r.prepareTenants(ctx), r.startChurn(ctx), r.startBulk(ctx), r.startRecording(ctx))
 		if err != nil {
 			return err
@@ -388,6 +377,37 @@ func (r *run) startLoad(ctx context.Context) error {
 		return err
 	}
 	return r.awaitHealing(ctx) // This also lets the observer see the new keyspaces.
+}
+
+// supportedWorkloads returns the workloads that the load is to run. nil means all.
+func (r *run) supportedWorkloads() []load.Workload {
+	version := r.oldVersion()
+	switch {
+	case version == "0.1":
+		return []load.Workload{load.SteadyKV, load.KV, load.Epochs}
+	case r.rate == 0:
+		// Only the steady writers run, which write without a pause to measure gaps in service.
+		return []load.Workload{load.Steady}
+	case version == "0.2":
+		return []load.Workload{
+			load.Steady, load.SteadyKV, load.Sleepers, load.Rounds, load.KV, load.Leases, load.Locks, load.Epochs,
+		}
+	}
+	return nil
+}
+
+// needsOwnClients reports whether the driver's own clients (see run) are to be started.
+func (r *run) needsOwnClients() bool {
+	// They need the present version of flotilla on all nodes.
+	if r.oldVersion() != "" || r.cluster.IsEtcd() {
+		return false
+	}
+	// Faults other than those of processes and the network need files and keyspaces to act on. The
+	// driver's own clients supply those, so they then run even with --rate 0.
+	needsFiles := slices.ContainsFunc(r.Kinds, func(k schedule.Kind) bool {
+		return k.Family() != "process" && k.Family() != "network"
+	})
+	return r.rate > 0 || needsFiles
 }
 
 // loadNodes returns a function that lists the current members of site, for the load.

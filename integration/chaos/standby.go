@@ -373,33 +373,35 @@ func (r *run) linkOf(ctx context.Context, moving *movingTenant) (*protocol.Keysp
 // for the report.
 func (r *run) discardCopies(ctx context.Context, moving *movingTenant, prefix string) error {
 	for _, site := range []*cluster.Cluster{moving.standby, moving.source} {
-		err := r.eventually(
-			ctx,
-			judgeHealing,
-			"the keyspaces "+prefix+"* are deleted",
-			func(ctx context.Context) error {
-				status, err := r.survey(ctx, site.Members())
-				if err != nil {
-					return errors.Join(err, r.restartDue())
-				}
-
-				for _, k := range status.Keyspaces {
-					if !strings.HasPrefix(k.Name, prefix) {
-						continue
-					}
-					err := site.Command(ctx, site.Members(), "keyspace", "delete", k.Name, "--yes")
-					if err != nil {
-						return errors.Join(err, r.restartDue())
-					}
-					if k.Name != moving.name {
-						r.second.replaced.Add(1)
-					}
-				}
-				return nil
-			},
-		)
+		what := "the keyspaces " + prefix + "* are deleted"
+		err := r.eventually(ctx, judgeHealing, what, func(ctx context.Context) error {
+			if err := r.tryDiscardCopies(ctx, site, moving, prefix); err != nil {
+				return errors.Join(err, r.restartDue())
+			}
+			return nil
+		})
 		if err != nil {
 			return err
+		}
+	}
+	return nil
+}
+
+// tryDiscardCopies is one try of discardCopies at one site.
+func (r *run) tryDiscardCopies(ctx context.Context, site *cluster.Cluster, moving *movingTenant, prefix string) error {
+	status, err := r.survey(ctx, site.Members())
+	if err != nil {
+		return err
+	}
+	for _, k := range status.Keyspaces {
+		if !strings.HasPrefix(k.Name, prefix) {
+			continue
+		}
+		if err := site.Command(ctx, site.Members(), "keyspace", "delete", k.Name, "--yes"); err != nil {
+			return err
+		}
+		if k.Name != moving.name {
+			r.second.replaced.Add(1)
 		}
 	}
 	return nil

@@ -158,8 +158,12 @@ func (r *run) runStep(ctx context.Context, s schedule.Step) error {
 	if err != nil {
 		return err
 	}
+	return r.finishStep(ctx, active)
+}
 
-	// All faults have ended. Run their own checks, and wait until the cluster has healed.
+// finishStep runs when all faults of a step have ended. It runs their own checks, and waits until
+// the cluster has healed.
+func (r *run) finishStep(ctx context.Context, active []*activeFault) error {
 	ended := time.Now()
 	for _, fault := range active {
 		if fault.afterStep != nil {
@@ -191,55 +195,64 @@ func (r *run) runStep(ctx context.Context, s schedule.Step) error {
 func (r *run) rank(s schedule.Step, rng *rand.Rand) []*cluster.Node {
 	nodes := r.cluster.Members()
 	rng.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
-	// nodes[:killable] are the members that a fault may kill.
-	killable := len(nodes)
+	killable := nodes
 	if r.Spare {
-		killable--
+		last := len(nodes) - 1
 		i := slices.IndexFunc(nodes, func(n *cluster.Node) bool { return n.ID == r.Nodes })
-		nodes[i], nodes[killable] = nodes[killable], nodes[i]
+		nodes[i], nodes[last] = nodes[last], nodes[i]
+		killable = nodes[:last]
 	}
 
-	// prefer gives rank 0 to a wanted node, if there is one in nodes[:among].
-	prefer := func(among int, wanted func(*cluster.Node) bool) {
-		if i := slices.IndexFunc(nodes[:among], wanted); i >= 0 {
-			nodes[0], nodes[i] = nodes[i], nodes[0]
-		}
-	}
-	// The step's first fault decides which node to aim at: one that still runs a released version
-	// (its Version is set), a replica of the keyspace that the fault needs, or a leader. Of two
-	// calls of prefer, the second wins if it finds a node.
-	//
-	// churnName is the keyspace that is overwritten and compacted all the time, bulkName is the
-	// large one, and movingName is the one that switches between the sites.
+	// The step's first fault decides which node to aim at.
 	switch first := s.Faults[0].Kind; {
 	case first == schedule.Upgrade:
-		prefer(len(nodes), func(n *cluster.Node) bool { return n.Version() != "" })
+		runsOldRelease := func(n *cluster.Node) bool { return n.Version() != "" }
+		moveToFront(nodes, runsOldRelease)
 	case first == schedule.CrashFlush, first == schedule.CrashSweep, first == schedule.CrashRewrite:
-		prefer(killable, func(n *cluster.Node) bool { return r.observer.votes(n.ID, churnName) })
-		prefer(killable, func(n *cluster.Node) bool {
-			return s.AtLeader && r.observer.leader(churnName) == n.ID
-		})
+		// These crashes need the keyspace that is overwritten and compacted all the time.
+		r.aimAtReplica(s, killable, churnName)
 	case first == schedule.SlowSyncs, first == schedule.Rot:
-		prefer(killable, func(n *cluster.Node) bool { return r.observer.votes(n.ID, bulkName) })
-		prefer(killable, func(n *cluster.Node) bool {
-			return s.AtLeader && r.observer.leader(bulkName) == n.ID
-		})
+		// These faults need the large keyspace.
+		r.aimAtReplica(s, killable, bulkName)
 	case first.Switches() && s.AtLeader:
-		prefer(killable, func(n *cluster.Node) bool {
-			return r.observer.leader(movingName) == n.ID
-		})
+		r.aimAtLeader(killable, movingName)
 	case s.AtLeader:
-		groups := r.observer.targetGroups()
-		// With --alone, the run's purpose is to measure how long each fault interrupts writes.
-		// Leave out the last of the groups, which is group 0, because its interruptions are not
-		// measured.
-		if r.Alone && len(groups) > 1 {
-			groups = groups[:len(groups)-1]
-		}
-		leader := r.observer.leader(groups[rng.IntN(len(groups))])
-		prefer(killable, func(n *cluster.Node) bool { return n.ID == leader })
+		leader := r.observer.leader(r.randomTargetGroup(rng))
+		moveToFront(killable, func(n *cluster.Node) bool { return n.ID == leader })
 	}
 	return nodes
+}
+
+// moveToFront swaps the first wanted node, if there is one, with nodes[0].
+func moveToFront(nodes []*cluster.Node, wanted func(*cluster.Node) bool) {
+	if i := slices.IndexFunc(nodes, wanted); i >= 0 {
+		nodes[0], nodes[i] = nodes[i], nodes[0]
+	}
+}
+
+// aimAtReplica moves a voter of the keyspace to the front of nodes. If the step aims at a leader,
+// it prefers the keyspace's leader.
+func (r *run) aimAtReplica(s schedule.Step, nodes []*cluster.Node, keyspace string) {
+	moveToFront(nodes, func(n *cluster.Node) bool { return r.observer.votes(n.ID, keyspace) })
+	if s.AtLeader {
+		r.aimAtLeader(nodes, keyspace)
+	}
+}
+
+// aimAtLeader moves the keyspace's leader to the front of nodes, if it is among them.
+func (r *run) aimAtLeader(nodes []*cluster.Node, keyspace string) {
+	moveToFront(nodes, func(n *cluster.Node) bool { return r.observer.leader(keyspace) == n.ID })
+}
+
+// randomTargetGroup chooses the group whose leader a step aims at.
+func (r *run) randomTargetGroup(rng *rand.Rand) string {
+	groups := r.observer.targetGroups()
+	// With --alone, the run's purpose is to measure how long each fault interrupts writes. Leave
+	// out the last of the groups, which is group 0, because its interruptions are not measured.
+	if r.Alone && len(groups) > 1 {
+		groups = groups[:len(groups)-1]
+	}
+	return groups[rng.IntN(len(groups))]
 }
 
 // inject waits for the fault's time within the step, carries the fault out, and records it.

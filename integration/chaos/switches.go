@@ -95,21 +95,7 @@ func (r *run) switchPlanned(ctx context.Context, fault *activeFault) error {
 	// judged, and it is deleted. The old copies of steady's keyspace are deleted then too.
 	steady, round := fault.tenants[0], fault.tenants[1]
 	fault.afterStep = func(ctx context.Context) error {
-		judged := round.clients.EndRound()
-		err := r.eventuallyWithin(
-			ctx,
-			r.healTimeout+time.Minute,
-			judgeSwitches,
-			round.name+" is read back and judged",
-			func(context.Context) error {
-				select {
-				case <-judged:
-					return nil
-				default:
-					return errors.Join(errors.New("that goes on"), r.restartDue())
-				}
-			},
-		)
+		err := r.awaitVerdictOnRound(ctx, round)
 		// After a violation, the keyspaces are kept as evidence.
 		if err != nil || len(r.load.Violations()) > 0 {
 			return err
@@ -133,6 +119,20 @@ func (r *run) switchPlanned(ctx context.Context, fault *activeFault) error {
 		})
 	}
 	return moving.Wait()
+}
+
+// awaitVerdictOnRound stops the clients of round, and waits until their history has been judged.
+func (r *run) awaitVerdictOnRound(ctx context.Context, round *movingTenant) error {
+	judged := round.clients.EndRound()
+	what := round.name + " is read back and judged"
+	return r.eventuallyWithin(ctx, r.healTimeout+time.Minute, judgeSwitches, what, func(context.Context) error {
+		select {
+		case <-judged:
+			return nil
+		default:
+			return errors.Join(errors.New("that goes on"), r.restartDue())
+		}
+	})
 }
 
 // movePlanned repeats a switch until it succeeds, and makes the old source the standby.
@@ -263,21 +263,9 @@ func (r *run) loseSource(ctx context.Context, fault *activeFault) error {
 		return err
 	}
 
-	// Take the source away. If the schedule names no nodes, the source is now at the other site.
-	// end brings the source back.
-	lost := fault.nodes
-	if len(lost) == 0 {
-		lost = tenant.source.Members()
-	}
-
-	end := func() error { return cluster.Start(lost...) }
-	if fault.Kind == schedule.SourceKilled {
-		cluster.Kill(lost...)
-	} else {
-		end, err = r.network.Inject(network.Fault{Cut: true}, r.linksToOtherSite(r.cluster.Members()))
-		if err != nil {
-			return err
-		}
+	bringBack, err := r.takeSourceAway(fault, tenant)
+	if err != nil {
+		return err
 	}
 
 	var result switchResult
@@ -307,7 +295,7 @@ func (r *run) loseSource(ctx context.Context, fault *activeFault) error {
 	}
 
 	tenant.clients.MoveTo(loadNodes(tenant.standby))
-	if err := errors.Join(r.holdFault(ctx, fault), end()); err != nil {
+	if err := errors.Join(r.holdFault(ctx, fault), bringBack()); err != nil {
 		return err
 	}
 
@@ -328,6 +316,20 @@ func (r *run) loseSource(ctx context.Context, fault *activeFault) error {
 		return r.discardCopies(ctx, tenant, tenant.name+"-replaced-")
 	}
 	return r.swapRoles(ctx, tenant, result, fault.rand, "--force")
+}
+
+// takeSourceAway kills the tenant's source or cuts the sites apart, as the fault's kind says.
+func (r *run) takeSourceAway(fault *activeFault, tenant *movingTenant) (bringBack func() error, _ error) {
+	if fault.Kind != schedule.SourceKilled {
+		return r.network.Inject(network.Fault{Cut: true}, r.linksToOtherSite(r.cluster.Members()))
+	}
+	// If the schedule names no nodes, the source is now at the other site.
+	lost := fault.nodes
+	if len(lost) == 0 {
+		lost = tenant.source.Members()
+	}
+	cluster.Kill(lost...)
+	return func() error { return cluster.Start(lost...) }, nil
 }
 
 // swapRoles swaps the roles of the sites after a switch. It waits until the clients write at the

@@ -50,24 +50,35 @@ func Read(ctx context.Context, dir string) (map[string]bool, error) {
 // for a function with an empty body. So parse also needs blocks, the output of "covdata textfmt",
 // which says how often each block of code has run.
 func parse(functions, blocks string) map[string]bool {
-	// The lines of the two inputs have the formats that are noted at the loops.
-	ran := map[string]bool{}                  // the keys are "FILE:LINE:"
-	for line := range strings.Lines(blocks) { // FILE:LINE.COLUMN,LINE.COLUMN STATEMENTS COUNT
-		file, rest, _ := strings.Cut(line, ":")
-		// A block with a count above 0 has run. Note its first line.
-		if first, _, ok := strings.Cut(rest, "."); ok && !strings.HasSuffix(line, " 0\n") {
-			ran[file+":"+first+":"] = true
-		}
-	}
+	ran := linesThatRan(blocks)
 	entered := map[string]bool{}
-	for line := range strings.Lines(functions) { // FILE:LINE: NAME PERCENT
-		if f := strings.Fields(line); len(f) == 3 && strings.HasPrefix(line, module) {
-			file, _, _ := strings.Cut(strings.TrimPrefix(f[0], module), ":")
-			name := file + ":" + strings.TrimPrefix(f[1], "*")
-			// A function was entered if it has some coverage, or if a block that begins on its
-			// first line has run.
-			entered[name] = entered[name] || f[2] != "0.0%" || ran[f[0]]
+	for line := range strings.Lines(functions) {
+		// A line has the form "FILE:LINE: NAME PERCENT".
+		fields := strings.Fields(line)
+		if len(fields) != 3 || !strings.HasPrefix(line, module) {
+			continue
 		}
+		position, function, percent := fields[0], fields[1], fields[2]
+		file, _, _ := strings.Cut(strings.TrimPrefix(position, module), ":")
+		name := file + ":" + strings.TrimPrefix(function, "*")
+		// A function was entered if it has some coverage, or if a block that begins on its first
+		// line has run.
+		entered[name] = entered[name] || percent != "0.0%" || ran[position]
 	}
 	return entered
+}
+
+// linesThatRan returns the first line of each block that has run, in the form "FILE:LINE:".
+func linesThatRan(blocks string) map[string]bool {
+	ran := map[string]bool{}
+	for line := range strings.Lines(blocks) {
+		// A line has the form "FILE:LINE.COLUMN,LINE.COLUMN STATEMENTS COUNT".
+		file, rest, _ := strings.Cut(line, ":")
+		firstLine, _, isBlock := strings.Cut(rest, ".")
+		countIsZero := strings.HasSuffix(line, " 0\n")
+		if isBlock && !countIsZero {
+			ran[file+":"+firstLine+":"] = true
+		}
+	}
+	return ran
 }

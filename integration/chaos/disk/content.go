@@ -206,55 +206,79 @@ func bytesBefore(offset, number int64) int64 { return min(max(offset-number*page
 // chance, and is forgotten otherwise. The forgotten changes are counted in lost. What survives is
 // durable afterwards.
 func (c *content) powerCut(rng *rand.Rand, chance float64, lost *losses) {
-	// First choose the size. A truncation is undone completely or not at all. The bytes that it
-	// removed never mix with bytes that were written at the same offsets later, because a file
-	// system puts the later bytes in new blocks.
-	truncationUndone := c.minSize < c.syncedSize && rng.Float64() >= chance
-	size := c.size
-	switch {
-	case truncationUndone:
-		size = c.syncedSize
-	case c.size > c.minSize && rng.Float64() >= chance:
-		// The file's growth is forgotten, either completely or from a random sector on.
-		size = c.minSize
-		if chance > 0 && rng.IntN(2) == 0 {
-			size = max(c.minSize, (c.minSize+rng.Int64N(c.size-c.minSize))/sectorSize*sectorSize)
-		}
-	}
-
-	// For the report, count whether the size had changed since the last sync, and whether that
-	// change is forgotten.
-	lost.sizes.count(c.size != c.syncedSize, size != c.size)
-
-	// Then build each changed page: begin with its durable version, and add the sectors that
-	// survive.
+	// A truncation is undone completely or not at all. The bytes that it removed never mix with
+	// bytes that were written at the same offsets later, because a file system puts the later bytes
+	// in new blocks.
+	cut := fileCut{rng: rng, chance: chance}
+	cut.truncationUndone = c.minSize < c.syncedSize && rng.Float64() >= chance
+	cut.size = c.sizeAfter(cut)
+	sizeChanged := c.size != c.syncedSize
+	sizeForgotten := cut.size != c.size
+	lost.sizes.count(sizeChanged, sizeForgotten)
 
 	for _, number := range slices.Sorted(maps.Keys(c.durablePages)) {
-		current := copyOf(c.pages[number])
-		result := copyOf(c.durablePages[number])
-		end := int64(pageSize) // Only the bytes before end may be taken from the current version.
-		// If the truncation is undone, the page keeps its durable bytes from minSize on. Otherwise
-		// those bytes are cleared.
-		if truncationUndone {
-			end = bytesBefore(c.minSize, number)
-		} else {
-			clear(result[bytesBefore(c.minSize, number):])
-		}
-
-		for from := int64(0); from < pageSize; from += sectorSize {
-			to := from + sectorSize
-			changed := !bytes.Equal(result[from:to], current[from:to])
-			if from < end && rng.Float64() < chance {
-				copy(result[from:min(to, end)], current[from:])
-			}
-			forgotten := !bytes.Equal(result[from:to], current[from:to]) || number*pageSize+from >= size
-			lost.sectors.count(changed, forgotten)
-		}
-		c.pages[number] = result
+		c.pages[number] = c.pageAfter(cut, number, lost)
 	}
-	clip(c.pages, size)
-	c.size, c.onlyInCache = size, nil
+	clip(c.pages, cut.size)
+	c.size = cut.size
+	c.onlyInCache = nil
 	c.sync()
+}
+
+// fileCut describes how a power cut hits one file.
+type fileCut struct {
+	rng *rand.Rand
+	// chance is the probability with which a change survives.
+	chance float64
+	// truncationUndone says that the file was truncated since the last sync, and that this is
+	// forgotten.
+	truncationUndone bool
+	// size is the size of the file after the cut.
+	size int64
+}
+
+// sizeAfter chooses the size of the file after the cut.
+func (c *content) sizeAfter(cut fileCut) int64 {
+	if cut.truncationUndone {
+		return c.syncedSize
+	}
+	growth := c.size - c.minSize
+	if growth <= 0 || cut.rng.Float64() < cut.chance {
+		return c.size
+	}
+	// The growth is forgotten, either from a random sector on or completely.
+	if cut.chance > 0 && cut.rng.IntN(2) == 0 {
+		offset := c.minSize + cut.rng.Int64N(growth)
+		sectorStart := offset / sectorSize * sectorSize
+		return max(c.minSize, sectorStart)
+	}
+	return c.minSize
+}
+
+// pageAfter returns what the cut leaves of a changed page. It begins with the page's durable
+// version, and adds the sectors that survive.
+func (c *content) pageAfter(cut fileCut, number int64, lost *losses) *page {
+	current := copyOf(c.pages[number])
+	result := copyOf(c.durablePages[number])
+	end := int64(pageSize) // Only the bytes before end may be taken from the current version.
+	// If the truncation is undone, the page keeps its durable bytes from minSize on. Otherwise
+	// those bytes are cleared.
+	if cut.truncationUndone {
+		end = bytesBefore(c.minSize, number)
+	} else {
+		clear(result[bytesBefore(c.minSize, number):])
+	}
+
+	for from := int64(0); from < pageSize; from += sectorSize {
+		to := from + sectorSize
+		changed := !bytes.Equal(result[from:to], current[from:to])
+		if from < end && cut.rng.Float64() < cut.chance {
+			copy(result[from:min(to, end)], current[from:])
+		}
+		forgotten := !bytes.Equal(result[from:to], current[from:to]) || number*pageSize+from >= cut.size
+		lost.sectors.count(changed, forgotten)
+	}
+	return result
 }
 
 // rawContent gives direct access to a content, for injecting damage. Its changes go into both the

@@ -64,21 +64,13 @@ func (d *Disk) damage(s store, kind Kind, text []byte, do damageFunc) (string, e
 	// Damage the first file that has something to damage. description stays empty for the others.
 	for _, path := range paths {
 		description := ""
-		err := s.edit(path, func(f rawFile, size int64) (err error) {
-			inUse := rules.inUse
-			if text != nil {
-				matches := find(f, size, inUse, text)
-				if len(matches) == 0 {
-					return nil
-				}
-				// Aim only at the occurrences of text.
-				inUse = func(io.ReaderAt, int64) []span { return matches }
+		err := s.edit(path, func(f rawFile, size int64) error {
+			target, found := pickTarget(f, size, rules.inUse, text, d.rng)
+			if !found {
+				return nil
 			}
-			if size > 0 {
-				at, aim := pickOffset(f, size, inUse, d.rng)
-				description, err = do(f, at, size, d.rng)
-				description = fmt.Sprintf("%s: %s (%s)", path, description, aim)
-			}
+			what, err := do(f, target.offset, size, d.rng)
+			description = fmt.Sprintf("%s: %s (%s)", path, what, target.aim)
 			return err
 		})
 		switch {
@@ -90,6 +82,35 @@ func (d *Disk) damage(s store, kind Kind, text []byte, do damageFunc) (string, e
 		}
 	}
 	return "", fmt.Errorf("%w: kind %s", ErrNoFile, kind)
+}
+
+// damageTarget is the byte to damage. aim says in words whether that byte is known to be in use.
+type damageTarget struct {
+	offset int64
+	aim    string
+}
+
+// pickTarget chooses the byte of f to damage. If text is not nil, the byte lies in an occurrence of
+// that text. It reports false if f is empty or has no such occurrence.
+func pickTarget(
+	f io.ReaderAt,
+	size int64,
+	inUse func(io.ReaderAt, int64) []span,
+	text []byte,
+	rng *rand.Rand,
+) (damageTarget, bool) {
+	if text != nil {
+		matches := find(f, size, inUse, text)
+		if len(matches) == 0 {
+			return damageTarget{}, false
+		}
+		inUse = func(io.ReaderAt, int64) []span { return matches }
+	}
+	if size <= 0 {
+		return damageTarget{}, false
+	}
+	offset, aim := pickOffset(f, size, inUse, rng)
+	return damageTarget{offset, aim}, true
 }
 
 // find returns the first occurrence of text in each span of bytes that are in use. A span is an

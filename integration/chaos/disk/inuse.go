@@ -60,7 +60,7 @@ const (
 
 // inUseOfBolt returns the keys and values of a bbolt file that are reachable from the newer of its
 // two meta pages. For an inline bucket, it returns the body of the inline page.
-func inUseOfBolt(f io.ReaderAt, size int64) (spans []span) {
+func inUseOfBolt(f io.ReaderAt, size int64) []span {
 	order := binary.NativeEndian
 	meta := bytesAt(f, size, span{0, boltMetaEnd})
 	if meta == nil {
@@ -74,47 +74,74 @@ func inUseOfBolt(f io.ReaderAt, size int64) (spans []span) {
 		meta = other
 	}
 
-	// Walk the tree breadth first. queue has page numbers.
-	queue := []uint64{order.Uint64(meta[boltRoot:])}
+	w := boltWalk{file: f, size: size, pages: []uint64{order.Uint64(meta[boltRoot:])}}
 	seen := map[int64]bool{}
-	for i := 0; i < min(len(queue), maxVisits); i++ {
-		start := int64(queue[i]) * bytesPerPage
+	for i := 0; i < min(len(w.pages), maxVisits); i++ {
+		start := int64(w.pages[i]) * bytesPerPage
 		header := bytesAt(f, size, span{start, boltHeader})
-		if header == nil || seen[start] {
-			continue
-		}
-
-		seen[start] = true
-		flags := order.Uint16(header[8:])
-		count := int64(order.Uint16(header[10:]))
-		at := start + boltHeader
-		elements := bytesAt(f, size, span{at, count * boltElement})
-		for element := range slices.Chunk(elements, boltElement) {
-			// key, keyLength and valueLength have a meaning only in a leaf. An element gives its
-			// key's position relative to itself, and key is that position in the file.
-			key := at + int64(order.Uint32(element[4:]))
-			keyLength := int64(order.Uint32(element[8:]))
-			valueLength := int64(order.Uint32(element[12:]))
-			at += boltElement
-			if flags == boltBranch {
-				queue = append(queue, order.Uint64(element[8:]))
-			}
-			if flags != boltLeaf || key+keyLength+valueLength > size {
-				continue
-			}
-			if order.Uint32(element)&boltBucket == 0 {
-				// An ordinary key, followed by its value.
-				spans = append(spans, span{key, keyLength + valueLength})
-			} else if root := bytesAt(f, size, span{key + keyLength, 8}); root != nil && order.Uint64(root) != 0 {
-				// A bucket with pages of its own.
-				queue = append(queue, order.Uint64(root))
-			} else if skip := int64(16 + boltHeader); valueLength > skip {
-				// An inline bucket: skip the bucket's header and the header of its page.
-				spans = append(spans, span{key + keyLength + skip, valueLength - skip})
-			}
+		if header != nil && !seen[start] {
+			seen[start] = true
+			w.visitPage(start, header)
 		}
 	}
-	return spans
+	return w.inUse
+}
+
+// boltWalk is the state of a breadth-first walk through a bbolt file.
+type boltWalk struct {
+	file io.ReaderAt
+	size int64
+	// pages has the numbers of the pages that were found so far, in the order of their visits.
+	pages []uint64
+	inUse []span
+}
+
+// visitPage visits the elements of the page that begins at the offset start.
+func (w *boltWalk) visitPage(start int64, header []byte) {
+	order := binary.NativeEndian
+	flags := order.Uint16(header[8:])
+	count := int64(order.Uint16(header[10:]))
+	at := start + boltHeader
+	elements := bytesAt(w.file, w.size, span{at, count * boltElement})
+	for element := range slices.Chunk(elements, boltElement) {
+		switch flags {
+		case boltBranch:
+			child := order.Uint64(element[8:])
+			w.pages = append(w.pages, child)
+		case boltLeaf:
+			w.visitLeafElement(at, element)
+		}
+		at += boltElement
+	}
+}
+
+// visitLeafElement visits the element of a leaf that lies at the offset at.
+func (w *boltWalk) visitLeafElement(at int64, element []byte) {
+	order := binary.NativeEndian
+	isBucket := order.Uint32(element)&boltBucket != 0
+	// The element gives the position of its key relative to itself. The value follows the key.
+	key := span{at + int64(order.Uint32(element[4:])), int64(order.Uint32(element[8:]))}
+	value := span{key.offset + key.length, int64(order.Uint32(element[12:]))}
+	if value.offset+value.length > w.size {
+		return
+	}
+	if !isBucket {
+		w.inUse = append(w.inUse, span{key.offset, key.length + value.length})
+		return
+	}
+
+	root := bytesAt(w.file, w.size, span{value.offset, 8})
+	if root != nil && order.Uint64(root) != 0 {
+		// The bucket has pages of its own.
+		w.pages = append(w.pages, order.Uint64(root))
+		return
+	}
+	// The bucket is inline. Skip its header and the header of its page.
+	const bucketHeader = 16
+	const headers = bucketHeader + boltHeader
+	if value.length > headers {
+		w.inUse = append(w.inUse, span{value.offset + headers, value.length - headers})
+	}
 }
 
 const (
@@ -176,29 +203,46 @@ func inUseOfTree(f io.ReaderAt, size int64) (spans []span) {
 		headers = headers[treeHeader:]
 	}
 
-	// follow adds the node that ref points to, if that lies in the file. spans is also the queue of
-	// the walk.
-	follow := func(ref []byte) {
-		s := span{int64(order.Uint64(ref)), int64(order.Uint32(ref[8:]))}
-		if s.offset >= 2*treeHeader && s.length > treeNodeHeader && s.length <= size-s.offset &&
-			len(spans) < maxVisits {
-			spans = append(spans, s)
-		}
-	}
-	follow(headers[treeRoot:])
+	// Walk the tree breadth first. spans is also the queue of the walk.
+	spans = appendTreeNode(spans, headers[treeRoot:], size)
 	for i := 0; i < len(spans); i++ {
 		// A node of level 0 is a leaf, which has no children.
 		if level := bytesAt(f, size, span{spans[i].offset, 1}); level == nil || level[0] == 0 {
 			continue
 		}
-		branch := bytesAt(f, size, spans[i])
-		// The branch has a table of 4-byte offsets, and offset e is where its e-th entry ends. The
-		// last bytes of an entry are the ref of its child.
-		for e := 1; treeNodeHeader+4*e+4 <= len(branch) && e <= int(order.Uint16(branch[1:])); e++ {
-			if end := int(order.Uint32(branch[treeNodeHeader+4*e:])); end >= treeRef && end <= len(branch) {
-				follow(branch[end-treeRef:])
-			}
+		for _, ref := range childRefs(bytesAt(f, size, spans[i])) {
+			spans = appendTreeNode(spans, ref, size)
 		}
 	}
 	return spans
+}
+
+// appendTreeNode appends the node that ref points to, if it lies in a file of the given size.
+func appendTreeNode(nodes []span, ref []byte, size int64) []span {
+	order := binary.BigEndian
+	node := span{int64(order.Uint64(ref)), int64(order.Uint32(ref[8:]))}
+	inFile := node.offset >= 2*treeHeader && node.length <= size-node.offset
+	if inFile && node.length > treeNodeHeader && len(nodes) < maxVisits {
+		return append(nodes, node)
+	}
+	return nodes
+}
+
+// childRefs returns the refs of a branch's children. After its header, the branch has a table of
+// offsets. Offset number e is where the e-th entry ends, and each entry ends with a child's ref.
+func childRefs(branch []byte) (refs [][]byte) {
+	if len(branch) < treeNodeHeader {
+		return nil
+	}
+	const offsetSize = 4
+	order := binary.BigEndian
+	count := int(order.Uint16(branch[1:]))
+	table := branch[treeNodeHeader:]
+	for e := 1; e <= count && (e+1)*offsetSize <= len(table); e++ {
+		end := int(order.Uint32(table[e*offsetSize:]))
+		if end >= treeRef && end <= len(branch) {
+			refs = append(refs, branch[end-treeRef:end])
+		}
+	}
+	return refs
 }

@@ -586,7 +586,8 @@ func (s *Sim) groupQuarantined(h *host, e multiraft.GroupQuarantined) {
 	case s.quarantineExpected(h, e.Group, e.Err):
 		// A full disk or the deletion of the group explains it.
 	case h.brokenGroup == e.Group && errors.Is(e.Err, raft.ErrInconsistent):
-		// The simulation has damaged all snapshots of this replica.
+		// The simulation has damaged all snapshots of this replica. Group 0 also matches while no
+		// replica is damaged, because its id is noBrokenGroup.
 	default:
 		s.failIf("quarantine", fmt.Errorf("node %d, group %d: %w", h.id, e.Group, e.Err))
 	}

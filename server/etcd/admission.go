@@ -56,28 +56,8 @@ type limitScope struct {
 // admit counts the new connection c against the limits, or returns an error if they do not allow
 // it. It arranges that c is closed when its certificate expires, and is taken out of the counts
 // when it ends. l.mu is held.
-func (l *listener) admit(c *conn) (err error) {
-	switch kind := c.credential.kind; {
-	case l.ctx.Err() != nil:
-		err = net.ErrClosed
-	case c.refusal != nil || kind == noCertificate:
-		err = l.admitAnonymous(c)
-	case kind == foreignCertificate:
-		// The certificate is from a CA that keyspaces trust, and not from flotilla's own.
-		// trustResult lists those keyspaces. Count the connection for the first of them. If there
-		// are several, its first call moves it to the one that it uses.
-		var g flotilla.GroupID
-		if groups := c.trustResult.Load().groups; len(groups) > 0 {
-			g = groups[0]
-		}
-		first, _ := l.view().FindGroup(g)
-		err = l.moveToScope(c, limitScope{sharesLimit: true, keyspace: first.Name})
-	default:
-		// A certificate of flotilla's own CA, or plain text on loopback. Only a connection with all
-		// rights is exempt from the limit per keyspace.
-		err = l.moveToScope(c, limitScope{sharesLimit: !c.rights.All(), keyspace: c.rights.Keyspace})
-	}
-	if err != nil {
+func (l *listener) admit(c *conn) error {
+	if err := l.countNewConn(c); err != nil {
 		return err
 	}
 
@@ -96,6 +76,31 @@ func (l *listener) admit(c *conn) (err error) {
 	return nil
 }
 
+// countNewConn puts c into the anonymous pool, or into the limits that its credential selects. l.mu
+// is held.
+func (l *listener) countNewConn(c *conn) error {
+	if l.ctx.Err() != nil {
+		return net.ErrClosed
+	}
+	if c.refusal != nil || c.credential.kind == noCertificate {
+		return l.admitAnonymous(c)
+	}
+	if c.credential.kind == foreignCertificate {
+		// The certificate is from a CA that keyspaces trust, and not from flotilla's own.
+		// trustResult lists those keyspaces. Count the connection for the first of them. If there
+		// are several, its first call moves it to the one that it uses.
+		var g flotilla.GroupID
+		if groups := c.trustResult.Load().groups; len(groups) > 0 {
+			g = groups[0]
+		}
+		first, _ := l.view().FindGroup(g)
+		return l.moveToScope(c, limitScope{sharesLimit: true, keyspace: first.Name})
+	}
+	// The client has a certificate of flotilla's own CA, or uses plain text on loopback. Only a
+	// connection with all rights is exempt from the limit per keyspace.
+	return l.moveToScope(c, limitScope{sharesLimit: !c.rights.All(), keyspace: c.rights.Keyspace})
+}
+
 // disconnectAt arranges for the connection to be closed at time t, unless it has ended before.
 func (c *conn) disconnectAt(t time.Time) {
 	timer := time.AfterFunc(time.Until(t), c.disconnect)
@@ -106,17 +111,17 @@ func (c *conn) disconnectAt(t time.Time) {
 func (l *listener) moveToScope(c *conn, scope limitScope) (err error) {
 	defer func() { l.meterAdmission(c, scope.keyspace, err) }()
 	was, assigned := l.admitted[c]
-	switch limits := l.cfg.Limits; {
-	case assigned && was.keyspace == scope.keyspace:
+	if assigned && was.keyspace == scope.keyspace {
 		return nil
-	case !assigned && len(l.admitted) >= limits.Connections:
+	}
+	limits := l.cfg.Limits
+	if !assigned && len(l.admitted) >= limits.Connections {
 		return fmt.Errorf("the node is at its limit of %d connections", limits.Connections)
-	case !scope.sharesLimit || l.keyspaceConnections[scope.keyspace] < limits.KeyspaceConnections:
-		// The connection is exempt from the limit per keyspace, or its keyspace is below
-		// that limit.
-	case c.credential.kind == ownCertificate:
-		return fmt.Errorf("the role '%s' is at its limit of %d connections", c.rights, limits.KeyspaceConnections)
-	default:
+	}
+	if scope.sharesLimit && l.keyspaceConnections[scope.keyspace] >= limits.KeyspaceConnections {
+		if c.credential.kind == ownCertificate {
+			return fmt.Errorf("the role '%s' is at its limit of %d connections", c.rights, limits.KeyspaceConnections)
+		}
 		return fmt.Errorf("keyspace %s is at its limit of %d connections", scope.keyspace, limits.KeyspaceConnections)
 	}
 
@@ -138,9 +143,12 @@ func (l *listener) moveToScope(c *conn, scope limitScope) (err error) {
 // which limit has refused it.
 func (l *listener) meterAdmission(c *conn, keyspace string, refusal error) {
 	id, found := l.view().Keyspace(keyspace)
-	switch _, exhausted := errors.AsType[*budget.Error](refusal); {
-	// There is no keyspace to count it for, or no metrics are kept.
-	case !found || l.meter == nil:
+	if !found || l.meter == nil {
+		// There is no keyspace to count it for, or no metrics are kept.
+		return
+	}
+	_, exhausted := errors.AsType[*budget.Error](refusal)
+	switch {
 	case refusal == nil:
 		c.countIn(l.meter(id))
 	case exhausted:

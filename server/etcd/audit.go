@@ -222,15 +222,7 @@ func appendTxnKeys(keys []audit.Key, txn, response []byte, answered bool) []audi
 			continue
 		}
 
-		// The response has one result for each operation that ran, in order. Take the next one.
-		var result []byte
-		for results.Next() {
-			if results.Number == etcdfield.TxnResponseResponses {
-				_, result = operationOf(results.Bytes)
-				break
-			}
-		}
-
+		result := nextTxnResult(&results)
 		switch field, request := operationOf(op.Bytes); field {
 		case etcdfield.RequestOpRequestPut:
 			keys = appendKey(keys, "put", request)
@@ -241,6 +233,18 @@ func appendTxnKeys(keys []audit.Key, txn, response []byte, answered bool) []audi
 		}
 	}
 	return keys
+}
+
+// nextTxnResult advances over the fields of a TxnResponse, and returns the response to the next
+// operation that ran, or nil. A TxnResponse has one for each such operation, in order.
+func nextTxnResult(fields *mvccwire.Fields) []byte {
+	for fields.Next() {
+		if fields.Number == etcdfield.TxnResponseResponses {
+			_, result := operationOf(fields.Bytes)
+			return result
+		}
+	}
+	return nil
 }
 
 // operationOf returns the number and content of the field that is set in an encoded RequestOp or

@@ -32,9 +32,6 @@ import (
 //   - nodeLevel means that the handler finds its keyspace itself.
 //   - secret means that the request may contain a password.
 //   - writes means that a caller with a read-only certificate is refused.
-//
-// All reads in this file are linearizable. In the calls of c.read, false rules out a stale read,
-// and 0 adds no time to the timeout.
 var authAPI = []method{
 	{
 		name:      pb.Auth_Authenticate_FullMethodName,
@@ -94,20 +91,14 @@ func authCommand(name, path string, which mvccwire.AuthCall, hash func(*call, []
 	m.writes, m.secret = true, hash != nil
 	m.unary = func(c *call, request []byte) (_ encoded, err error) {
 		defer func(original []byte) { c.auditUsers(name, which, original, err) }(request)
-		err = c.permitLatest(mvccwire.NeedAdmin)
-		if err == nil && which == mvccwire.AuthDisable {
-			// needsAuth reports whether the caller has access only through its password. If the
-			// caller has other access, still warn the operator about the clients that do not.
-			if c.needsAuth(c.keyspace) {
-				return nil, errWouldLockOut
-			}
-			c.warnOfLockout()
-		}
-		if err == nil && hash != nil {
-			request, err = hash(c, request)
-		}
-		if err != nil {
+		if err := c.mayChangeAuth(which); err != nil {
 			return nil, err
+		}
+		if hash != nil {
+			request, err = hash(c, request)
+			if err != nil {
+				return nil, err
+			}
 		}
 
 		if c.mayHaveOldNodes() {
@@ -116,6 +107,24 @@ func authCommand(name, path string, which mvccwire.AuthCall, hash func(*call, []
 		return c.reply(c.propose(mvccwire.OpAuth, which.Message(request)))
 	}
 	return m
+}
+
+// mayChangeAuth fails unless the caller is an administrator. It also refuses an AuthDisable that
+// would lock out its own caller.
+func (c *call) mayChangeAuth(which mvccwire.AuthCall) error {
+	if err := c.permitLatest(mvccwire.NeedAdmin); err != nil {
+		return err
+	}
+	if which != mvccwire.AuthDisable {
+		return nil
+	}
+	if c.needsAuth(c.keyspace) {
+		// The caller has access only through its password.
+		return errWouldLockOut
+	}
+	// The caller has other access, but other clients may not.
+	c.warnOfLockout()
+	return nil
 }
 
 // mayHaveOldNodes reports whether the cluster may have a node of version 0.2, which knows neither
@@ -129,7 +138,7 @@ func (c *call) firstAuthCommand(message []byte) (mvccwire.Answer, error) {
 	if err := c.mayWrite(mvccwire.Request(mvccwire.OpAuth, message)); err != nil {
 		return mvccwire.Answer{}, err
 	}
-	answer, err := answerOf(c.read(mvccwire.Request(mvccwire.OpSummary, nil), false, 0))
+	answer, err := answerOf(c.read(mvccwire.Request(mvccwire.OpSummary, nil), linearizableRead, noExtraTime))
 	if err != nil {
 		return answer, err
 	}
@@ -167,7 +176,7 @@ func authQuery(name, path string, which mvccwire.AuthCall, ifNone error) method 
 			return nil, err
 		}
 		mayHaveOldNodes := c.mayHaveOldNodes()
-		answer, err := answerOf(c.read(mvccwire.Request(mvccwire.OpAuth, which.Message(request)), false, 0))
+		answer, err := answerOf(c.read(mvccwire.Request(mvccwire.OpAuth, which.Message(request)), linearizableRead, noExtraTime))
 		if mayHaveOldNodes && errors.Is(err, statusOf(mvccwire.ErrMalformed)) {
 			err = ifNone
 		}
@@ -178,7 +187,7 @@ func authQuery(name, path string, which mvccwire.AuthCall, ifNone error) method 
 
 func (c *call) authStatus([]byte) (encoded, error) {
 	mayHaveOldNodes := c.mayHaveOldNodes()
-	answer, err := answerOf(c.read(mvccwire.Request(mvccwire.OpAuth, mvccwire.AuthStatus.Message(nil)), false, 0))
+	answer, err := answerOf(c.read(mvccwire.Request(mvccwire.OpAuth, mvccwire.AuthStatus.Message(nil)), linearizableRead, noExtraTime))
 	if mayHaveOldNodes && errors.Is(err, statusOf(mvccwire.ErrMalformed)) {
 		// A replica of version 0.2 has not understood the query. Answer as an etcd that never
 		// had users.

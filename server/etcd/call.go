@@ -232,22 +232,9 @@ func (c *call) serve(m *method) (err error) {
 	if c.readOnly && m.writes && !(c.conn.isStandby() && standbyMayCall(m)) {
 		return rpctypes.ErrGRPCPermissionDenied
 	}
-	// Choose the keyspace and the caller, unless the method needs no keyspace or finds its own
-	// (nodeLevel).
-	if !m.nodeLevel {
-		c.keyspace, err = c.choose()
-		switch {
-		case err == nil, m.beforeLogin && asksForLogin(err):
-			// Either the caller is admitted, and err is nil. Or it has yet to log in, and the
-			// method may run without a keyspace before that.
-			c.loginError = err
-		case m.nodeHandler != nil && c.asksAboutNode(err):
-			// The caller has access to no keyspace, but the method has a second handler
-			// (nodeHandler) that describes the node instead. Use that one.
-			m = &method{name: m.name, unary: m.nodeHandler, kind: m.kind}
-		default:
-			return statusOf(err)
-		}
+	m, err = c.chooseKeyspaceAndMethod(m)
+	if err != nil {
+		return err
 	}
 
 	// Count the call for its keyspace, or else as an unassigned call.
@@ -260,13 +247,7 @@ func (c *call) serve(m *method) (err error) {
 		// The connection has no certificate that grants rights, so anybody may be calling. Apply
 		// the limit on unassigned calls.
 		if c.conn.rights == (pki.Rights{}) {
-			limit := int32(maxUnassignedCalls)
-			refusal := rpctypes.ErrGRPCRequestTooManyRequests
-			// A watch that runs without a login does nothing but tell its client to log in. Such
-			// watches may use only half of the limit, so that there is room for the login itself.
-			if c.loginError != nil && m.isLongLived() {
-				limit, refusal = limit/2, errWatchNeedsLogin
-			}
+			limit, refusal := c.unassignedLimit(m)
 			if !c.server.unassigned.takeFor(c.conn, limit) {
 				return refusal
 			}
@@ -274,14 +255,55 @@ func (c *call) serve(m *method) (err error) {
 		}
 	}
 
-	// Run the handler within the limits. First reserve the memory that gRPC may buffer of the
-	// client's messages.
+	return c.serveWithinLimits(m)
+}
+
+// chooseKeyspaceAndMethod sets the keyspace and the caller of a call of m. It returns the method to
+// run, which is m itself unless the node answers in place of a keyspace. It also returns m together
+// with an error. c.keyspace stays nil if the method runs without a keyspace.
+func (c *call) chooseKeyspaceAndMethod(m *method) (_ *method, err error) {
+	if m.nodeLevel {
+		// The method needs no keyspace, or finds its own.
+		return m, nil
+	}
+	c.keyspace, err = c.choose()
+	if err == nil {
+		return m, nil
+	}
+	if m.beforeLogin && asksForLogin(err) {
+		// The caller has yet to log in, and the method may run without a keyspace before that.
+		c.loginError = err
+		return m, nil
+	}
+	if m.nodeHandler != nil && c.asksAboutNode(err) {
+		// The caller reaches no keyspace, but the method has a second handler, which describes the
+		// node instead.
+		return &method{name: m.name, unary: m.nodeHandler, kind: m.kind}, nil
+	}
+	return m, statusOf(err)
+}
+
+// unassignedLimit returns how many unassigned calls the connection may have for this call of m to
+// be admitted, and the error that refuses the call beyond that.
+func (c *call) unassignedLimit(m *method) (limit int32, refusal error) {
+	// A watch that runs without a login does nothing but tell its client to log in. Such watches
+	// may use only half of the limit, so that there is room for the login itself.
+	if c.loginError != nil && m.isLongLived() {
+		return maxUnassignedCalls / 2, errWatchNeedsLogin
+	}
+	return maxUnassignedCalls, rpctypes.ErrGRPCRequestTooManyRequests
+}
+
+// serveWithinLimits counts the call as a stream or as a request, and runs its handler. Errors are
+// gRPC statuses.
+func (c *call) serveWithinLimits(m *method) error {
+	// Reserve the memory that gRPC may buffer of the client's messages.
 	if err := c.window.open(c.keyspace.tenant.Memory); err != nil {
 		return statusOf(err)
 	}
 	c.needsSlot = m.needsSlot
 	if m.isLongLived() {
-		err = c.serveLongLived(m)
+		err := c.serveLongLived(m)
 		// The handler has panicked. Delay the error, because clients reopen their streams
 		// immediately and may meet the same bug.
 		if guard.Aborted(err) {

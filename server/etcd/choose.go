@@ -57,15 +57,16 @@ func (c *call) choose() (*keyspace, error) {
 		c.refusalCause = err
 	}
 
-	switch {
-	// Ask for a login in two cases. Either err is a mismatch, and the caller has a token or is
-	// anonymous. Or the token is for an earlier keyspace of this name, which had another cluster
-	// id.
-	case isMismatch(err) && (isToken || c.conn.isAnonymous()),
-		isToken && err == nil && claimed.clusterID != k.clusterID:
+	if isMismatch(err) && (isToken || c.conn.isAnonymous()) {
+		// A new login may lead this caller to a keyspace.
 		return nil, c.loginNeeded()
-	case err != nil:
+	}
+	if err != nil {
 		return nil, err
+	}
+	if isToken && claimed.clusterID != k.clusterID {
+		// The token is for an earlier keyspace of this name.
+		return nil, c.loginNeeded()
 	}
 
 	c.requestedKeyspace = k.name
@@ -77,11 +78,24 @@ func (c *call) choose() (*keyspace, error) {
 		}
 	}
 
-	// Decide who the caller is.
-	switch {
-	case verified:
+	if verified {
 		c.conn.recordLogin(k.id)
 		c.caller = &mvccwire.Caller{User: claimed.user, Login: claimed.authRevision, NeedsAuth: c.needsAuth(k)}
+	} else if err := c.identifyWithoutLogin(k); err != nil {
+		return nil, err
+	}
+
+	// enterKeyspace makes the last checks, such as that k is not suspended.
+	if err := c.enterKeyspace(k); err != nil {
+		return nil, err
+	}
+	return k, nil
+}
+
+// identifyWithoutLogin sets c.caller for a client that has no verified token. It returns an error
+// if such a client may not use k.
+func (c *call) identifyWithoutLogin(k *keyspace) error {
+	switch {
 	case !c.admittedTo(k):
 		// The caller is anonymous, has no valid token, and k is not open to such callers. The
 		// keyspace would refuse it too, but a replica of version 0.2 would not, so refuse here.
@@ -91,7 +105,7 @@ func (c *call) choose() (*keyspace, error) {
 		if c.token == "" {
 			c.refusalCause = errNotOpen
 		}
-		return nil, c.loginNeeded()
+		return c.loginNeeded()
 	case c.token != "":
 		// The client has sent a token, but not a valid one.
 		c.caller = &unverifiedLogin
@@ -105,12 +119,7 @@ func (c *call) choose() (*keyspace, error) {
 		// name is empty.
 		c.caller = &mvccwire.Caller{User: c.conn.credential.commonName}
 	}
-
-	// enterKeyspace makes the last checks, such as that k is not suspended.
-	if err := c.enterKeyspace(k); err != nil {
-		return nil, err
-	}
-	return k, nil
+	return nil
 }
 
 // loginNeeded returns the error that makes a client with a password log in.
@@ -161,18 +170,24 @@ func (c *call) chooseForLogin(name string) (target loginTarget, err error) {
 			certauth.IsKeyspaceName(c.server.host.View(), named)
 	}
 	if isMismatch(err) {
-		c.refusalCause = err
-		// If no keyspace has ever had the suffix as its name, the suffix may be any text that the
-		// client has typed. Keep that out of the log, by recording a cause that does not quote it.
-		loginNamesMissing := status.Code(err) == codes.NotFound && named != "" && c.hostKeyspace == ""
-		if loginNamesMissing && !certauth.IsKeyspaceName(c.server.host.View(), named) {
-			c.refusalCause = errLoginMismatch
-		}
+		c.refusalCause = c.causeOfLoginMismatch(err, named)
 	}
 	if c.conn.isAnonymous() && isMismatch(err) {
 		target.keyspace, err = c.keyspace, nil
 	}
 	return target, err
+}
+
+// causeOfLoginMismatch returns the cause to log for a login that has failed with mismatch. suffix
+// is the part of the login name after the @, or "".
+func (c *call) causeOfLoginMismatch(mismatch error, suffix string) error {
+	// If no keyspace has ever had the suffix as its name, the suffix may be any text that the
+	// client has typed. Keep that out of the log, by returning a cause that does not quote it.
+	suffixNotFound := status.Code(mismatch) == codes.NotFound && suffix != "" && c.hostKeyspace == ""
+	if suffixNotFound && !certauth.IsKeyspaceName(c.server.host.View(), suffix) {
+		return errLoginMismatch
+	}
+	return mismatch
 }
 
 // isMismatch reports whether an error of keyspaceFor says that the keyspace does not exist, or that
@@ -194,25 +209,9 @@ func (c *call) keyspaceFor(loginKeyspace string) (_ *keyspace, err error) {
 		login:         loginKeyspace,
 		foreign:       conn.credential.kind == foreignCertificate,
 	}
-	// A certificate that is limited to one keyspace decides alone. A path that names another
-	// keyspace is refused, and a host name that suggests another only causes a notice for the
-	// operator. For other callers, find out which keyspace the host name selects.
-	if facts.rights.Keyspace != "" {
-		if c.pathKeyspace != "" && c.pathKeyspace != facts.rights.Keyspace {
-			return nil, errOtherPath
-		}
-		c.recordWrongHost()
-	} else if facts.rights.Scope != pki.ScopeMetrics {
-		// A certificate that allows only metrics is left out: its call is refused anyway, so it
-		// must not cause a lookup in group 0. For a foreign certificate, confirmHost makes sure
-		// that the local catalog is not too old to know the host name's keyspace.
-		facts.host, err = c.namedByHost()
-		if err == nil && facts.foreign && facts.host != "" && loginKeyspace == "" {
-			err = c.confirmHost(facts.host)
-		}
-		if err != nil {
-			return nil, err
-		}
+	facts.host, err = c.hostSelector(loginKeyspace)
+	if err != nil {
+		return nil, err
 	}
 
 	view := c.server.host.View()
@@ -243,6 +242,36 @@ func (c *call) keyspaceFor(loginKeyspace string) (_ *keyspace, err error) {
 		return c.cachedKeyspace(chosen.name, id)
 	}
 	return c.findKeyspace(chosen.name)
+}
+
+// hostSelector returns the name of the keyspace that the dialled host selects. It returns "" if the
+// host selects none, or if the caller's certificate makes the host irrelevant.
+func (c *call) hostSelector(loginKeyspace string) (string, error) {
+	rights := c.conn.rights
+	if rights.Keyspace != "" {
+		// A certificate that is limited to one keyspace decides alone. A path that names another
+		// keyspace is refused. A host name that suggests another only causes a notice for the
+		// operator.
+		if c.pathKeyspace != "" && c.pathKeyspace != rights.Keyspace {
+			return "", errOtherPath
+		}
+		c.recordWrongHost()
+		return "", nil
+	}
+	if rights.Scope == pki.ScopeMetrics {
+		// This call is refused anyway, so it must not cause a lookup in group 0.
+		return "", nil
+	}
+
+	name, err := c.namedByHost()
+	if err != nil {
+		return "", err
+	}
+	if c.conn.credential.kind == foreignCertificate && name != "" && loginKeyspace == "" {
+		// Make sure that the local catalog is not too old to know the host name's keyspace.
+		return name, c.confirmHost(name)
+	}
+	return name, nil
 }
 
 // admittedTo reports whether the caller may use k without a password while k's Auth is off. k must

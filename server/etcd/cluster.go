@@ -116,17 +116,8 @@ func (c *call) clientURLs(node flotilla.NodeID) []string {
 	case c.conn.serverCertKeyspace != "":
 		// The client was shown its keyspace's own certificate, and can verify no other host name.
 		u.Host = net.JoinHostPort(dialled, cmp.Or(port, u.Port(), "443"))
-	case c.hostKeyspace == "" ||
-		c.pathKeyspace != "" ||
-		(c.hostKeyspace == DefaultKeyspace && c.conn.credential.kind != foreignCertificate):
-		// The client does not rely on the host name, so u stays as advertised. That is so in
-		// three cases:
-		//   - The host name has selected no keyspace.
-		//   - The gRPC path selects the keyspace.
-		//   - The host name has selected the default keyspace, to which a bare address leads as
-		//     well. This excludes a client with a certificate of a tenant's own CA
-		//     (foreignCertificate), because a bare address would lead that client to the tenant's
-		//     keyspace.
+	case !c.needsHostName():
+		// The advertised URL leads this client to its keyspace.
 	case dialled == c.hostKeyspace+"."+hostOf(own.Host) && !isAddress(u.Hostname()):
 		// The client has dialled KEYSPACE.HOST, where HOST is what this node advertises. So each
 		// node has its own wildcard name. For example, a client that has dialled
@@ -142,6 +133,21 @@ func (c *call) clientURLs(node flotilla.NodeID) []string {
 		u.Host = net.JoinHostPort(dialled, port)
 	}
 	return []string{u.String()}
+}
+
+// needsHostName reports whether the client would reach another keyspace if it dialled a node's bare
+// address in place of the host name that it has used.
+func (c *call) needsHostName() bool {
+	if c.hostKeyspace == "" || c.pathKeyspace != "" {
+		// The host name has selected no keyspace, or the gRPC path selects it.
+		return false
+	}
+	if c.hostKeyspace == DefaultKeyspace {
+		// A bare address leads to the default keyspace too. But it would lead a client with a
+		// certificate of a tenant's own CA to that tenant's keyspace.
+		return c.conn.credential.kind == foreignCertificate
+	}
+	return true
 }
 
 // dialledURL returns the URL by which the client has reached this node. It is used if the node

@@ -30,9 +30,8 @@ func inflate(name string, compressed []byte, limit int, admit admitFunc) ([]byte
 
 	r, err := compressor.Decompress(bytes.NewReader(compressed))
 	var message bytes.Buffer
-	// Each step doubles the message, but reads at most one byte beyond limit, which shows that it
-	// is too large.
-	for step := minCountedBytes; err == nil; step = min(message.Len(), limit+1-message.Len()) {
+	step := minCountedBytes
+	for err == nil {
 		if message.Len() > limit {
 			return nil, status.Errorf(
 				codes.ResourceExhausted,
@@ -44,6 +43,9 @@ func inflate(name string, compressed []byte, limit int, admit admitFunc) ([]byte
 			return nil, err
 		}
 		_, err = io.CopyN(&message, r, int64(step))
+		// Each step doubles the message, but reads at most one byte beyond limit, which shows that
+		// it is too large.
+		step = min(message.Len(), limit+1-message.Len())
 	}
 	if !errors.Is(err, io.EOF) {
 		return nil, malformed(err)

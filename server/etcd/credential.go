@@ -207,7 +207,9 @@ func (c *conn) identify(
 	}
 	// name is zero unless the certificate has a flotilla name. If some keyspace trusts the
 	// certificate's CA (trustedBy), it stays a foreign certificate, whichever cluster it names.
-	if self, _ := pki.NameOf(node); name.Cluster == self.Cluster && len(c.trustedBy(c.listener.view())) == 0 {
+	self, _ := pki.NameOf(node)
+	namesThisCluster := name.Cluster == self.Cluster
+	if namesThisCluster && len(c.trustedBy(c.listener.view())) == 0 {
 		// The certificate names this cluster, but its CA is unknown here. While the cluster's CA is
 		// being replaced, other nodes may know that CA. Fail the handshake, because clients try
 		// another node only after a failed handshake.

@@ -155,13 +155,20 @@ func (t *jsonTransport) recv(admit admitFunc) ([]byte, error) {
 		return nil, io.EOF
 	}
 
+	return t.toProtobuf(text, err, admit)
+}
+
+// toProtobuf translates the JSON text of one request. readErr is the error, if any, with which
+// reading the text has ended. It is reported like a syntax error.
+func (t *jsonTransport) toProtobuf(text []byte, readErr error, admit admitFunc) ([]byte, error) {
 	// Decoding allocates a struct for each JSON object, so reserve txnPartMemory bytes for each
 	// opening brace.
 	if err := admit(0, int64(bytes.Count(text, []byte("{")))*txnPartMemory); err != nil {
 		return nil, err
 	}
 	m := t.method.request.ProtoReflect().New().Interface()
-	err = cmp.Or(err, protojson.UnmarshalOptions{DiscardUnknown: true, RecursionLimit: maxDepth}.Unmarshal(text, m))
+	options := protojson.UnmarshalOptions{DiscardUnknown: true, RecursionLimit: maxDepth}
+	err := cmp.Or(readErr, options.Unmarshal(text, m))
 	if err != nil {
 		if t.method.secret { // the request holds a password, which the error could quote
 			err = errors.New("flotilla: the body is not the JSON of this request")
@@ -193,7 +200,8 @@ func (r *admittedReader) begin(admit func() error) {
 
 func (r *admittedReader) Read(p []byte) (int, error) {
 	if r.admit != nil && r.unreservedLeft <= 0 {
-		r.refusal, r.admit = r.admit(), nil
+		r.refusal = r.admit()
+		r.admit = nil
 	}
 	if r.refusal != nil {
 		return 0, r.refusal

@@ -105,10 +105,17 @@ var grpcTimeUnits = map[string]time.Duration{
 // parseGRPCTimeout parses the value of a Grpc-Timeout header, such as "250m" for 250 milliseconds.
 // ok is false if the value is malformed, or too large for a Duration.
 func parseGRPCTimeout(text string) (_ time.Duration, ok bool) {
-	last := max(len(text)-1, 0)
-	n, err := strconv.ParseUint(text[:last], 10, 32)
-	unit := grpcTimeUnits[text[last:]]
-	return time.Duration(n) * unit, err == nil && unit != 0 && time.Duration(n) <= math.MaxInt64/unit
+	if text == "" {
+		return 0, false
+	}
+	digits, unitName := text[:len(text)-1], text[len(text)-1:]
+	n, err := strconv.ParseUint(digits, 10, 32)
+	unit, knownUnit := grpcTimeUnits[unitName]
+	if err != nil || !knownUnit {
+		return 0, false
+	}
+	fits := time.Duration(n) <= math.MaxInt64/unit
+	return time.Duration(n) * unit, fits
 }
 
 // setGRPCStatus sets the gRPC status for a call that has ended with err. sent says that the

@@ -85,7 +85,7 @@ func (c *call) watchHealth() error {
 
 // raisedAlarms returns the alarms that are raised in the keyspace.
 func (c *call) raisedAlarms(stale bool) ([]*pb.AlarmMember, error) {
-	answer, err := answerOf(c.read(mvccwire.Request(mvccwire.OpAlarm, nil), stale, 0))
+	answer, err := answerOf(c.read(mvccwire.Request(mvccwire.OpAlarm, nil), stale, noExtraTime))
 	var raised pb.AlarmResponse
 	if err == nil {
 		err = decode(answer.Message, &raised)
@@ -105,7 +105,7 @@ func (c *call) alarms(stale bool) (names []string, _ error) {
 
 // probe is the check behind /health and /readyz. It reads and returns the alarms of the client's
 // keyspace. If the client can reach no keyspace, probe fails, except for three kinds of callers
-// that are listed below, for which it checks the node instead.
+// that are listed at probeNode, for which it checks the node instead.
 func (s *Server) probe(r *http.Request, stale bool) (alarms []string, err error) {
 	c := s.httpCall(r)
 	// A diagnostic call is answered even by a replica that is cut off from the cluster, and whose
@@ -123,23 +123,33 @@ func (s *Server) probe(r *http.Request, stale bool) (alarms []string, err error)
 		return alarms, err
 	}
 
-	// The caller reaches no keyspace. Check the node instead for three kinds of callers:
-	//   - An anonymous caller, which has no certificate, if c.choose has asked for a login.
-	//   - A caller with a certificate for metrics.
-	//   - An operator (ScopeCluster) in a cluster whose default keyspace is missing or suspended.
-	//
-	// The node must be serving. For an anonymous caller it must also reach a majority, unless the
-	// check is stale.
+	return nil, c.probeNode(r.Context(), stale, err)
+}
+
+// probeNode is the health check for a caller that reaches no keyspace, because c.choose has failed
+// with chooseErr. It checks the node instead for three kinds of callers:
+//   - An anonymous caller, which has no certificate, if c.choose has asked for a login.
+//   - A caller with a certificate for metrics.
+//   - An operator (ScopeCluster) in a cluster whose default keyspace is missing or suspended.
+//
+// Any other caller gets chooseErr.
+func (c *call) probeNode(ctx context.Context, stale bool, chooseErr error) error {
 	scope := c.conn.rights.Scope
-	anonymous := c.conn.isAnonymous() && asksForLogin(err)
-	noDefault := errors.Is(err, noSuchKeyspace(DefaultKeyspace)) || errors.Is(err, errSuspended(DefaultKeyspace))
-	if anonymous || scope == pki.ScopeMetrics || (scope == pki.ScopeCluster && noDefault) {
-		err = nil
-		if !s.host.Serving() || (anonymous && !stale && !s.reachesMajority(r.Context())) {
-			err = rpctypes.ErrGRPCNoLeader
-		}
+	anonymous := c.conn.isAnonymous() && asksForLogin(chooseErr)
+	noDefault := errors.Is(chooseErr, noSuchKeyspace(DefaultKeyspace)) ||
+		errors.Is(chooseErr, errSuspended(DefaultKeyspace))
+	checksNode := anonymous || scope == pki.ScopeMetrics || (scope == pki.ScopeCluster && noDefault)
+	if !checksNode {
+		return chooseErr
 	}
-	return nil, err
+
+	if !c.server.host.Serving() {
+		return rpctypes.ErrGRPCNoLeader
+	}
+	if anonymous && !stale && !c.server.reachesMajority(ctx) {
+		return rpctypes.ErrGRPCNoLeader
+	}
+	return nil
 }
 
 // reachesMajority reports whether group 0 answers a linearizable read, or else another group has a

@@ -97,29 +97,30 @@ func (s *Server) filterRequests(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		w.Header().Set("X-Content-Type-Options", "nosniff")
-		switch {
-		case fromWebPage(r):
+		if fromWebPage(r) {
 			refuseRequest(w, r, status.Error(codes.PermissionDenied, "flotilla: web pages may not use etcd's API"))
-		case s.beginRequest():
-			// The server is not closing. beginRequest has counted the request in s.running, for
-			// which Close waits.
-			defer s.running.Done()
-			// OPTIONS gets an empty response with status 200 for any path, as in etcd. It is
-			// HAProxy's default check.
-			if r.Method != http.MethodOptions {
-				err := s.guard.Do(guard.NoGroup, panicLabelRequest, func() error {
-					next.ServeHTTP(w, r)
-					return nil
-				})
-				if err != nil {
-					// The handler has panicked. A part of the response may be written, so net/http
-					// must cut it off.
-					panic(http.ErrAbortHandler)
-				}
-			}
-		default:
-			// Close has begun.
+			return
+		}
+		// beginRequest counts the request in s.running, for which Close waits.
+		if !s.beginRequest() {
 			refuseRequest(w, r, rpctypes.ErrGRPCStopped)
+			return
+		}
+		defer s.running.Done()
+
+		// OPTIONS gets an empty response with status 200 for any path, as in etcd. It is HAProxy's
+		// default check.
+		if r.Method == http.MethodOptions {
+			return
+		}
+		err := s.guard.Do(guard.NoGroup, panicLabelRequest, func() error {
+			next.ServeHTTP(w, r)
+			return nil
+		})
+		if err != nil {
+			// The handler has panicked. A part of the response may be written, so net/http must cut
+			// it off.
+			panic(http.ErrAbortHandler)
 		}
 	}
 }

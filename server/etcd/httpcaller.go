@@ -57,21 +57,8 @@ func (s *Server) admitHTTPCaller(ctx context.Context, r *http.Request, keyspace 
 	// choice. These calls have no host header, so a preset lastHost selects the keyspace.
 	c.lastHost.Store(&hostChoice{keyspace: keyspace})
 	c.ctx, c.disconnect = context.WithCancel(ctx)
-	err := l.identifyHTTPCaller(c, r, peer.Addr().IsLoopback() && isDirect(r))
-	if err == nil {
-		l.mu.Lock()
-		// Count the connection towards the listener's limits, if they allow it.
-		err = l.admit(c)
-		if err != nil {
-			err = exhausted(err.Error())
-		}
-		l.mu.Unlock()
-	}
-	// identifyHTTPCaller may also reject the caller without an error, by setting c.refusal.
-	if err == nil && c.refusal != nil {
-		err = status.Error(codes.PermissionDenied, "flotilla: "+c.refusal.Error())
-	}
-	if err != nil {
+	local := peer.Addr().IsLoopback() && isDirect(r)
+	if err := l.admitHTTPConn(c, r, local); err != nil {
 		if isRefusal(err) {
 			c.auditRefusal(errors.New(status.Convert(err).Message()))
 		}
@@ -79,6 +66,25 @@ func (s *Server) admitHTTPCaller(ctx context.Context, r *http.Request, keyspace 
 		return nil, err
 	}
 	return &httpCaller{ctx: c.ctx, server: s, conn: c, keyspace: keyspace, token: r.Header.Get(tokenHeader)}, nil
+}
+
+// admitHTTPConn identifies the sender of r, and counts its made-up connection c against the limits.
+// local says that the sender is on this machine. Errors are gRPC statuses.
+func (l *listener) admitHTTPConn(c *conn, r *http.Request, local bool) error {
+	if err := l.identifyHTTPCaller(c, r, local); err != nil {
+		return err
+	}
+	l.mu.Lock()
+	err := l.admit(c)
+	l.mu.Unlock()
+	if err != nil {
+		return exhausted(err.Error())
+	}
+	// identifyHTTPCaller may also reject the caller without an error, by setting c.refusal.
+	if c.refusal != nil {
+		return status.Error(codes.PermissionDenied, "flotilla: "+c.refusal.Error())
+	}
+	return nil
 }
 
 // identifyHTTPCaller sets the identity and rights of c for a caller of the HTTP port, as

@@ -72,27 +72,31 @@ func (k *keyspaceCertificates) reload(dir string) error {
 		}
 
 		cert, err := readKeyspaceCertificate(dir, keyspace)
-		// A CA's file, which many tools put here, is no error.
-		if err != nil && file.Name() == pki.CAFile {
-			continue
-		}
-		if err != nil {
+		switch {
+		case err == nil:
+			set.add(keyspace, cert)
+		case file.Name() == pki.CAFile:
+			// A CA's file, which many tools put here, is no error.
+		default:
+			// The keyspace keeps the certificate that it had, if any.
 			set.loadErrors = append(set.loadErrors, err)
-			if old == nil || old.byKeyspace[keyspace] == nil {
-				continue
+			if old != nil && old.byKeyspace[keyspace] != nil {
+				set.add(keyspace, old.byKeyspace[keyspace])
 			}
-			cert = old.byKeyspace[keyspace]
-		}
-
-		set.byKeyspace[keyspace] = cert
-		for _, name := range cert.Leaf.DNSNames {
-			name = strings.ToLower(name)
-			// Compact keeps a certificate that lists a name twice from counting as two keyspaces.
-			set.keyspacesByHost[name] = slices.Compact(append(set.keyspacesByHost[name], keyspace))
 		}
 	}
 	k.current.Store(set)
 	return nil
+}
+
+// add records a keyspace's certificate, and the host names that it lists.
+func (set *certificateSet) add(keyspace string, cert *tls.Certificate) {
+	set.byKeyspace[keyspace] = cert
+	for _, name := range cert.Leaf.DNSNames {
+		name = strings.ToLower(name)
+		// Compact keeps a certificate that lists a name twice from counting as two keyspaces.
+		set.keyspacesByHost[name] = slices.Compact(append(set.keyspacesByHost[name], keyspace))
+	}
 }
 
 func readKeyspaceCertificate(dir, keyspace string) (*tls.Certificate, error) {

@@ -62,12 +62,11 @@ func (c *call) serveOp(op mvccwire.Op, message []byte) (encoded, error) {
 	defer c.countRead(time.Now())
 
 	var answer mvccwire.Answer
-	// A request that may read many keys runs as a scan, for which there are separate limits. A read
-	// of one key is short, and gets no extra time (the last argument).
+	// A request that may read many keys runs as a scan, for which there are separate limits.
 	if op == mvccwire.OpTxn || (op == mvccwire.OpRange && hasRangeEnd(message)) {
 		answer, err = answerOf(c.scan(request, traits.Serializable))
 	} else {
-		answer, err = answerOf(c.read(request, traits.Serializable, 0))
+		answer, err = answerOf(c.read(request, traits.Serializable, noExtraTime))
 	}
 	c.keysRead.Add(keysIn(op, answer.Message))
 	return c.reply(answer, err)

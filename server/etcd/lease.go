@@ -61,7 +61,7 @@ func (c *call) leaseRevoke(request []byte) (encoded, error) {
 }
 
 func (c *call) leaseLeases([]byte) (encoded, error) {
-	return c.reply(answerOf(c.scan(mvccwire.Request(mvccwire.OpLeases, nil), false)))
+	return c.reply(answerOf(c.scan(mvccwire.Request(mvccwire.OpLeases, nil), linearizableRead)))
 }
 
 // leaseTimeToLive serves LeaseTimeToLive. The state machine knows only the granted TTL. Deadlines
@@ -69,7 +69,7 @@ func (c *call) leaseLeases([]byte) (encoded, error) {
 // is a keyspace that follows another cluster, its source. The source may have answered the query,
 // and its answer has the time left already.
 func (c *call) leaseTimeToLive(request []byte) (encoded, error) {
-	answer, err := answerOf(c.scan(mvccwire.Request(mvccwire.OpLeaseInfo, request), false))
+	answer, err := answerOf(c.scan(mvccwire.Request(mvccwire.OpLeaseInfo, request), linearizableRead))
 	if err != nil {
 		return nil, err
 	}
@@ -198,15 +198,7 @@ func (k *keepAlives) beginNext() error {
 		return context.Cause(k.ctx)
 	}
 	if k.countAsRequest(r) {
-		k.server.running.Go(func() {
-			err := k.server.guard.Do(k.keyspace.id, panicLabelRequest, func() error {
-				k.execute(r)
-				return nil
-			})
-			if err != nil {
-				k.abort(err)
-			}
-		})
+		k.executeInBackground(r)
 		return nil
 	}
 
@@ -230,11 +222,11 @@ func (k *keepAlives) beginNext() error {
 // Keep-alives come in bursts and can wait, whereas other requests are refused at the limit. So
 // keep-alives use only half of the limit.
 func (k *keepAlives) countAsRequest(r *renewal) bool {
-	all, memory := &k.keyspace.requests, k.keyspace.tenant.Memory.Reservation()
-	if r.answered != nil ||
-		int(all.amount.Load()) >= all.limit/2 ||
-		memory.TryTake(renewingMemory) != nil ||
-		!all.take(1) {
+	requests := &k.keyspace.requests
+	memory := k.keyspace.tenant.Memory.Reservation()
+	lacksMemory := r.answered != nil
+	halfUsed := int(requests.amount.Load()) >= requests.limit/2
+	if lacksMemory || halfUsed || memory.TryTake(renewingMemory) != nil || !requests.take(1) {
 		memory.Close()
 		return false
 	}
@@ -255,6 +247,19 @@ func (k *keepAlives) execute(r *renewal) {
 		k.keyspace.requests.add(-1)
 		r.requestReservation.Close()
 	}
+}
+
+// executeInBackground carries out r in a new goroutine. A panic there ends the stream.
+func (k *keepAlives) executeInBackground(r *renewal) {
+	k.server.running.Go(func() {
+		err := k.server.guard.Do(k.keyspace.id, panicLabelRequest, func() error {
+			k.execute(r)
+			return nil
+		})
+		if err != nil {
+			k.abort(err)
+		}
+	})
 }
 
 // awaitOutcome waits for the outcome of r, or carries r out if it was left to the answering
@@ -288,19 +293,24 @@ func (c *call) renew(id int64) (mvccwire.Answer, error) {
 			mvccwire.OpLeaseRenew, mvccwire.AppendInt(nil, etcdfield.LeaseKeepAliveRequestID, id),
 		)
 		cancel()
-		// The client expects an answer within the request timeout, or sooner if it requires a
-		// leader and there is none. Begin no new try in the last election timeout before that time.
-		limit := cfg.requestTimeout() - cfg.ElectionTimeout
-		if c.needsLeader && errors.Is(err, rpctypes.ErrGRPCNoLeader) {
-			limit = cfg.leaderWait() - cfg.ElectionTimeout
+		if !isTransient(err) || time.Since(began) > c.lastRenewalTry(err) {
+			return answer, err
 		}
-		if !isTransient(err) ||
-			time.Since(began) > limit ||
-			c.server.ctx.Err() != nil ||
-			syncutil.Sleep(c.ctx, maxRetryBackoff) != nil {
+		if c.server.ctx.Err() != nil || syncutil.Sleep(c.ctx, maxRetryBackoff) != nil {
 			return answer, err
 		}
 	}
+}
+
+// lastRenewalTry returns how long after the start of a renewal another try may still begin, if the
+// last one has failed with err. The client expects an answer within the request timeout, or sooner
+// if it requires a leader and there is none. No try begins in the election timeout before that.
+func (c *call) lastRenewalTry(err error) time.Duration {
+	cfg := &c.server.cfg
+	if c.needsLeader && errors.Is(err, rpctypes.ErrGRPCNoLeader) {
+		return cfg.leaderWait() - cfg.ElectionTimeout
+	}
+	return cfg.requestTimeout() - cfg.ElectionTimeout
 }
 
 // isTransient reports whether the same request may succeed at this node a moment after it has

@@ -124,8 +124,7 @@ func (c *call) writeOrForward(ctx context.Context, command []byte, propose func(
 
 // readAfterBarrier runs a linearizable query. ask sends a query to the keyspace's own machine.
 // While the keyspace follows a source, a read of keys first passes a barrier, and the source itself
-// answers queries about leases. Each break in the switch below passes the query to the machine
-// unchanged.
+// answers queries about leases.
 //
 // readDespiteFence, on the local path, matters only if another cluster is taking over from this
 // keyspace. It lets that cluster still read the leases.
@@ -143,33 +142,54 @@ func (c *call) readAfterBarrier(
 			defer cancel()
 			switch mvccwire.Op(query[0]) {
 			case mvccwire.OpRange, mvccwire.OpRangeChunk, mvccwire.OpTxn:
-				// The caller is another cluster, which follows this keyspace in turn. Its reads
-				// pass no barrier.
-				if c.isLink() {
-					break
-				}
-				revision, err := f.Barrier(ctx)
-				// ErrFollowing means that the keyspace does not forward. Let the machine refuse the
-				// read, rather than refuse it here. The machine checks the caller first, and tells
-				// a client whose token has expired to log in again.
-				if errors.Is(err, mvccwire.ErrFollowing) {
-					break
-				} else if err != nil {
-					return nil, err
-				}
-				// Attach the barrier's revision, which makes the machine accept the query.
-				return ask(linkwire.AfterBarrier(query, revision))
+				return c.readKeysOfCopy(ctx, f, query, ask)
 			case mvccwire.OpLeaseInfo, mvccwire.OpLeases:
-				// Ask the source. At a standby, Send returns ErrFollowing, and the keyspace's own
-				// machine is asked below.
-				if answer, err := f.Send(ctx, query); !errors.Is(err, mvccwire.ErrFollowing) {
-					c.answeredBySource = err == nil
-					return answer, err
-				}
+				return c.readLeasesAtSource(ctx, f, query, ask)
 			}
 			return ask(query)
 		},
 	)
+}
+
+// readKeysOfCopy passes the barrier, and then asks the keyspace's own machine for keys.
+func (c *call) readKeysOfCopy(
+	ctx context.Context,
+	f *link.Forwarder,
+	query []byte,
+	ask func(query []byte) ([]byte, error),
+) ([]byte, error) {
+	if c.isLink() {
+		// The caller is another cluster, which follows this keyspace in turn. Its reads pass no
+		// barrier.
+		return ask(query)
+	}
+	revision, err := f.Barrier(ctx)
+	if errors.Is(err, mvccwire.ErrFollowing) {
+		// The keyspace does not forward. Let the machine refuse the read, because it checks the
+		// caller first, and tells a client whose token has expired to log in again.
+		return ask(query)
+	}
+	if err != nil {
+		return nil, err
+	}
+	// Attach the barrier's revision, which makes the machine accept the query.
+	return ask(linkwire.AfterBarrier(query, revision))
+}
+
+// readLeasesAtSource sends a query about leases to the source. A standby does not forward, and asks
+// its own machine instead.
+func (c *call) readLeasesAtSource(
+	ctx context.Context,
+	f *link.Forwarder,
+	query []byte,
+	ask func(query []byte) ([]byte, error),
+) ([]byte, error) {
+	answer, err := f.Send(ctx, query)
+	if errors.Is(err, mvccwire.ErrFollowing) {
+		return ask(query)
+	}
+	c.answeredBySource = err == nil
+	return answer, err
 }
 
 // knownLink returns the keyspace's link as some replica has it, or the zero Link if no replica
@@ -227,18 +247,25 @@ func (c *call) watchWhileCopyServes() error {
 	}
 
 	c.server.running.Go(func() {
-		err := c.server.guard.Do(c.keyspace.id, panicLabelRequest, func() (err error) {
-			for err == nil &&
-				!c.keyspace.following.neverFollows.Load() &&
-				syncutil.Sleep(c.ctx, copyCheckInterval) == nil {
-				err = copyRefusal(c.knownLink())
-			}
-			return err
-		})
+		err := c.server.guard.Do(c.keyspace.id, panicLabelRequest, c.awaitDivergence)
 		if err != nil {
 			c.abort(err)
 		}
 	})
+	return nil
+}
+
+// awaitDivergence checks the keyspace's link periodically, and returns an error once the copy stops
+// serving. It returns nil when the call ends or the keyspace has been switched.
+func (c *call) awaitDivergence() error {
+	for !c.keyspace.following.neverFollows.Load() {
+		if syncutil.Sleep(c.ctx, copyCheckInterval) != nil {
+			return nil
+		}
+		if err := copyRefusal(c.knownLink()); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 

@@ -113,13 +113,18 @@ func (f *framePosition) advance(p []byte) {
 		if f.headerBytes < frameHeaderBytes {
 			return
 		}
-		h := &f.header
-		kind, flags := http2.FrameType(h[3]), http2.Flags(h[4])
-		f.headerBytes = 0
-		// A frame header begins with the payload's length, in three bytes.
-		f.payloadLeft = int(h[0])<<16 | int(h[1])<<8 | int(h[2])
-		f.inHeaders = (kind == http2.FrameHeaders || kind == http2.FrameContinuation) &&
-			!flags.Has(http2.FlagHeadersEndHeaders)
+		f.beginPayload()
 	}
 	f.payloadLeft -= len(p)
+}
+
+// beginPayload is called when f.header is complete. A frame header has the payload's length in
+// three bytes, and then one byte each for the type and the flags.
+func (f *framePosition) beginPayload() {
+	h := &f.header
+	kind, flags := http2.FrameType(h[3]), http2.Flags(h[4])
+	f.headerBytes = 0
+	f.payloadLeft = int(h[0])<<16 | int(h[1])<<8 | int(h[2])
+	hasHeaders := kind == http2.FrameHeaders || kind == http2.FrameContinuation
+	f.inHeaders = hasHeaders && !flags.Has(http2.FlagHeadersEndHeaders)
 }

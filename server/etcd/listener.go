@@ -179,15 +179,7 @@ func (l *listener) route(raw net.Conn) {
 		_ = syncutil.Sleep(l.ctx, l.evictionDelay(originOf(raw)))
 	}
 
-	l.mu.Lock()
-	l.handshaking = slices.DeleteFunc(l.handshaking, func(other net.Conn) bool {
-		return other == raw
-	})
-	if err == nil {
-		err = l.admit(c)
-	}
-
-	l.mu.Unlock()
+	err = l.endHandshake(c, err)
 	if c.refusal != nil {
 		c.auditRefusal(c.refusal)
 	} else if err == nil {
@@ -214,6 +206,20 @@ func (l *listener) route(raw net.Conn) {
 	default:
 		l.http.put(c)
 	}
+}
+
+// endHandshake takes c off the list of connections in their handshake. It returns handshakeErr if
+// that is not nil, and otherwise admits c.
+func (l *listener) endHandshake(c *conn, handshakeErr error) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.handshaking = slices.DeleteFunc(l.handshaking, func(other net.Conn) bool {
+		return other == c.raw
+	})
+	if handshakeErr != nil {
+		return handshakeErr
+	}
+	return l.admit(c)
 }
 
 // authenticateConn authenticates a connection and reads its first bytes.

@@ -40,13 +40,12 @@ func (s *Server) livez(w http.ResponseWriter, r *http.Request) {
 }
 
 // readyz serves /readyz, with the same checks as etcd. The checks call s.probe, which reads the
-// alarms of the client's keyspace. If its last argument is true, the read may be stale and needs no
-// leader, and two of the checks share that result. Otherwise the read is linearizable.
+// alarms of the client's keyspace. Two of the checks share one stale read, which needs no leader.
 func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
-	stale := sync.OnceValues(func() ([]string, error) { return s.probe(r, true) })
+	stale := sync.OnceValues(func() ([]string, error) { return s.probe(r, staleRead) })
 	serveChecks(w, r,
 		check{"linearizable_read", func() error {
-			_, err := s.probe(r, false)
+			_, err := s.probe(r, linearizableRead)
 			return err
 		}},
 		check{"serializable_read", func() error {

@@ -100,19 +100,8 @@ func (c *call) watchUntil(r watch.Request, handle func(watch.Event) (done bool, 
 	feed.Do(func(*watch.Hub) { queue.stream.Create(r, watch.Position{Revision: r.Start - 1}) })
 	defer feed.Do(func(*watch.Hub) { queue.stream.Close() })
 	handleAll := func(responses []watch.Response) (err error) {
-		for _, response := range responses {
-			done = response.Canceled
-			if done {
-				return nil
-			}
-			for e := range response.Events() {
-				done, err = handle(e)
-				if done || err != nil {
-					return err
-				}
-			}
-		}
-		return nil
+		done, err = handleEvents(responses, handle)
+		return err
 	}
 	for c.ctx.Err() == nil {
 		from, behind, err := queue.drain(handleAll)
@@ -133,4 +122,20 @@ func (c *call) watchUntil(r watch.Request, handle func(watch.Event) (done bool, 
 		}
 	}
 	return context.Cause(c.ctx)
+}
+
+// handleEvents passes the events in responses to handle, until handle reports done or fails. It
+// also reports done if a response says that the watch is canceled.
+func handleEvents(responses []watch.Response, handle func(watch.Event) (bool, error)) (done bool, _ error) {
+	for _, response := range responses {
+		if response.Canceled {
+			return true, nil
+		}
+		for e := range response.Events() {
+			if done, err := handle(e); done || err != nil {
+				return done, err
+			}
+		}
+	}
+	return false, nil
 }

@@ -105,9 +105,8 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 	counted := owner.count(c.server.methods[pb.Auth_Authenticate_FullMethodName])
 	defer func() { counted.end(statusOf(err)) }()
 
-	// The argument false makes the read linearizable, so that a changed password takes effect
-	// immediately.
-	user, state, err := owner.findUser(request.Name, target.shortName, false)
+	// The read is linearizable, so that a changed password takes effect immediately.
+	user, state, err := owner.findUser(request.Name, target.shortName, linearizableRead)
 	defer func() { c.auditLogin("Authenticate", k, user, state, err) }()
 	if err != nil {
 		return nil, err
@@ -119,14 +118,8 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 	c.recordLockout(k, state)
 	t := token{keyspace: k.name, clusterID: k.clusterID}
 	if c.needsNoPassword(k, state) {
-		switch {
-		case target.namesOtherKeyspace:
-			return nil, errTwoKeyspaces
-		case state.HasUsers && target.shortName == "":
-			// The keyspace has users, and the name has no suffix @KEYSPACE. So this is a real
-			// login, and not a mere choice of keyspace. Answer as etcd does while Auth is off. The
-			// client then continues without a token, and finds its keyspace as this call has.
-			return nil, rpctypes.ErrGRPCAuthNotEnabled
+		if err := target.checkWithAuthOff(state); err != nil {
+			return nil, err
 		}
 	} else {
 		if err := c.checkPassword(k, request.Name, state.Credentials, request.Password); err != nil {
@@ -146,6 +139,21 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 		return nil, err
 	}
 	return encode(&pb.AuthenticateResponse{Header: owner.header(state.keyRevision), Token: t.text()})
+}
+
+// checkWithAuthOff decides on a login to a keyspace that needs no password. It returns nil if the
+// login only serves to choose the keyspace.
+func (target loginTarget) checkWithAuthOff(state authState) error {
+	if target.namesOtherKeyspace {
+		return errTwoKeyspaces
+	}
+	if state.HasUsers && target.shortName == "" {
+		// The keyspace has users, and the name has no suffix @KEYSPACE. So this is a real login.
+		// Answer as etcd does while Auth is off. The client then continues without a token, and
+		// finds its keyspace as this call has.
+		return rpctypes.ErrGRPCAuthNotEnabled
+	}
+	return nil
 }
 
 // issue returns a signed token for a user. authRevision is the keyspace's Auth revision when the
@@ -202,7 +210,7 @@ func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 
 	owner := c.asOwner(k)
 	defer owner.releaseResponse()
-	user, state, err := owner.findUser(name, target.shortName, true)
+	user, state, err := owner.findUser(name, target.shortName, staleRead)
 	if err != nil {
 		return nil, err
 	}
@@ -214,18 +222,26 @@ func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 	}
 
 	err = c.checkPassword(k, name, state.Credentials, password)
-	// Scrapes come every few seconds, so audit only the failures, and the first of a series of
-	// successful scrapes with one password. k.tokens forgets an entry that has not been used for a
-	// while, so a made-up entry there tracks the series. No real token begins with "scrape ".
-	series := digestOf("scrape " + string(state.Hash))
-	if err != nil || !k.tokens.use(series, time.Now()) {
+	if err != nil {
 		c.auditLogin(scrapeAction, k, user, state, err)
-		if err != nil {
-			return nil, err
-		}
-		k.tokens.add(series, time.Now())
+		return nil, err
 	}
+	c.auditFirstScrape(k, user, state)
 	return k, c.enterKeyspace(k)
+}
+
+// auditFirstScrape logs a successful scrape if it is the first of a series with one password.
+// Scrapes come every few seconds, so the others are not logged.
+//
+// k.tokens forgets an entry that has not been used for a while, so a made-up entry there tracks the
+// series. No real token begins with "scrape ".
+func (c *call) auditFirstScrape(k *keyspace, user string, state authState) {
+	series := digestOf("scrape " + string(state.Hash))
+	if k.tokens.use(series, time.Now()) {
+		return
+	}
+	c.auditLogin(scrapeAction, k, user, state, nil)
+	k.tokens.add(series, time.Now())
 }
 
 // needsNoPassword reports whether k exists, has Auth off, and is open to the caller.
@@ -254,15 +270,15 @@ func (c *call) checkPassword(k *keyspace, name string, credentials mvccwire.Cred
 	cost, err := bcrypt.Cost(credentials.Hash)
 	hash := credentials.Hash
 	usable := credentials.Enabled && !credentials.NoPassword && err == nil && cost <= maxBcryptCost
-	switch {
-	// If the user's hash cannot be used, a caller with a certificate may be told why. In all other
-	// such cases the password is checked against the decoy, and the login fails afterwards.
-	case usable:
-	case credentials.NoPassword && !c.conn.isAnonymous():
-		return mvccwire.ErrNoPasswordUser
-	case cost > maxBcryptCost && !c.conn.isAnonymous():
-		return errCostlyHash
-	default:
+	if !usable {
+		// A caller with a certificate may be told why the user's hash cannot be used.
+		if credentials.NoPassword && !c.conn.isAnonymous() {
+			return mvccwire.ErrNoPasswordUser
+		}
+		if cost > maxBcryptCost && !c.conn.isAnonymous() {
+			return errCostlyHash
+		}
+		// Otherwise the password is checked against the decoy, and the login fails afterwards.
 		hash = []byte(decoyHash)
 	}
 
@@ -297,7 +313,6 @@ func (c *call) checkPassword(k *keyspace, name string, credentials mvccwire.Cred
 // in k.tokens, the tokens in use, and each use extends its time there. What the token's user may do
 // is not checked here, but by the keyspace, with each request.
 func (c *call) checkToken(k *keyspace, t token, digest tokenDigest) (verified bool, _ error) {
-	s := c.server
 	c.tokenDigest = digest
 	if k.tokens.use(digest, time.Now()) {
 		// From time to time, make sure that the login is still valid.
@@ -307,7 +322,13 @@ func (c *call) checkToken(k *keyspace, t token, digest tokenDigest) (verified bo
 		}
 		return true, nil
 	}
+	return c.checkNewToken(k, t, digest)
+}
 
+// checkNewToken is checkToken for a token that is not in use at this node. It verifies the
+// signature and the age of t, and adds a valid token to k.tokens.
+func (c *call) checkNewToken(k *keyspace, t token, digest tokenDigest) (verified bool, _ error) {
+	s := c.server
 	queue, err := s.signatures.join(queueName{k.id, c.conn.isAnonymous()})
 	if err != nil {
 		return false, err

@@ -16,11 +16,11 @@ import (
 )
 
 // hashHandler returns the handler of etcd's Hash or HashKV, as op says, which hashes this node's
-// replica. The argument false asks for a linearizable read. So the replica catches up first, and
-// all nodes of an idle keyspace give the same hash.
+// replica. The read is linearizable, so the replica catches up first, and all nodes of an idle
+// keyspace give the same hash.
 func hashHandler(op mvccwire.Op) func(*call, []byte) (encoded, error) {
 	return func(c *call, message []byte) (encoded, error) {
-		return c.reply(answerOf(c.scan(mvccwire.Request(op, message), false)))
+		return c.reply(answerOf(c.scan(mvccwire.Request(op, message), linearizableRead)))
 	}
 }
 
@@ -32,12 +32,12 @@ func hashHandler(op mvccwire.Op) func(*call, []byte) (encoded, error) {
 // response then also has this keyspace's identity, by which the link recognizes its source.
 func (c *call) status([]byte) (encoded, error) {
 	c.isDiagnostic = true
-	summary, err := c.summary(true)
+	summary, err := c.summary(staleRead)
 	if err != nil {
 		return nil, err
 	}
 
-	alarms, err := c.raisedAlarms(true)
+	alarms, err := c.raisedAlarms(staleRead)
 	if err != nil {
 		return nil, err
 	}
@@ -109,7 +109,7 @@ func summaryQuery() []byte { return mvccwire.Request(mvccwire.OpSummary, nil) }
 
 // summary returns the keyspace's revision, size and quota. stale allows a serializable read.
 func (c *call) summary(stale bool) (mvccwire.Summary, error) {
-	answer, err := answerOf(c.read(summaryQuery(), stale, 0))
+	answer, err := answerOf(c.read(summaryQuery(), stale, noExtraTime))
 	if err != nil {
 		return mvccwire.Summary{}, err
 	}

@@ -123,8 +123,7 @@ func (c *call) addReplica(all *series) {
 	diagnostic.isDiagnostic = true
 	defer diagnostic.releaseResponse()
 
-	// The argument true asks for a stale read, which needs no leader.
-	summary, err := diagnostic.summary(true)
+	summary, err := diagnostic.summary(staleRead)
 	if err != nil {
 		return
 	}

@@ -84,21 +84,28 @@ func (m *method) forClient(err error, needsLeader bool) error {
 	}
 	s := status.Convert(err)
 	text := withoutEtcdPrefix(s)
-	switch {
-	case isOverload(err):
+	if isOverload(err) {
 		return overloadError{code: codes.Unavailable, text: text}
-	case m.name != pb.Auth_Authenticate_FullMethodName && m.name != pb.Watch_Watch_FullMethodName:
-		// The remaining rules are only for logins and watches.
-		return err
-	case s.Code() != codes.Unavailable, needsLeader && errors.Is(err, rpctypes.ErrGRPCNoLeader):
-		// Keep the error if the failure is not transient. Also keep "no leader" if the client has
-		// asked to hear of a missing leader.
-		return err
-	case m.stream != nil && !errors.Is(err, rpctypes.ErrGRPCNoLeader):
-		// On a watch stream, only the text "no leader" does harm.
-		return err
 	}
-	// A login or a watch stream has failed with a text that would make the client close its
-	// watches.
-	return status.Error(codes.Unavailable, text)
+	if s.Code() == codes.Unavailable && m.textClosesWatches(err, needsLeader) {
+		return status.Error(codes.Unavailable, text)
+	}
+	return err
+}
+
+// textClosesWatches reports whether etcd's text for err, a transient failure of m, must be changed
+// because it would make the client close its watches.
+func (m *method) textClosesWatches(err error, needsLeader bool) bool {
+	noLeader := errors.Is(err, rpctypes.ErrGRPCNoLeader)
+	if needsLeader && noLeader {
+		// The client has asked to hear of a missing leader.
+		return false
+	}
+	switch m.name {
+	case pb.Auth_Authenticate_FullMethodName:
+		return true
+	case pb.Watch_Watch_FullMethodName:
+		return noLeader
+	}
+	return false
 }

@@ -110,6 +110,18 @@ type passwordCheck struct {
 	expiry *time.Timer
 }
 
+// isRemembered and isClosed test for two of the states that passwordChecks lists. The caller holds
+// passwordChecks.mu.
+func (check *passwordCheck) isRemembered() bool { return check.expiry != nil }
+func (check *passwordCheck) isClosed() bool     { return check.mac == nil }
+
+// canServe reports whether a login whose password has the HMAC mac may share the check. The caller
+// holds passwordChecks.mu.
+func (check *passwordCheck) canServe(mac []byte, plan checkPlan) bool {
+	mayDeadlock := plan.forPeer && check.remote && !check.isRemembered()
+	return check.shareable && hmac.Equal(check.mac, mac) && !mayDeadlock
+}
+
 // comparer compares the password with the hash, for one check. Its context ends when no login waits
 // for it any more. It must catch its own panics.
 type comparer func(context.Context) (matches bool, _ error)
@@ -159,11 +171,9 @@ func (p *passwordChecks) join(user checkedUser, mac []byte, plan checkPlan) (*pa
 
 	slots := p.slots[user]
 	for _, check := range slots {
-		// A check without an expiry is still in progress.
-		mayDeadlock := plan.forPeer && check.remote && check.expiry == nil
-		if check.shareable && hmac.Equal(check.mac, mac) && !mayDeadlock {
+		if check.canServe(mac, plan) {
 			check.waiters++
-			if check.expiry != nil {
+			if check.isRemembered() {
 				check.expiry.Reset(verifiedTTL)
 			}
 			return check, nil
@@ -201,7 +211,7 @@ func (p *passwordChecks) leave(check *passwordCheck) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	check.waiters--
-	if check.waiters == 0 && check.expiry == nil {
+	if check.waiters == 0 && !check.isRemembered() {
 		check.shareable = false
 		check.cancel()
 	}
@@ -214,24 +224,31 @@ func (p *passwordChecks) finish(user checkedUser, check *passwordCheck) {
 	defer close(check.done)
 	p.underWay--
 	position := slices.Index(p.slots[user], check)
-	switch {
-	// The check was evicted, or has failed. A failed check keeps its slot, because its password was
-	// not hashed, and such a guess must not be free.
-	case position < 0 || check.err != nil:
-	case check.matches && p.countVerified(user.queue.keyspace):
-		// The password is right, and the limits allow one more to be remembered.
-		check.shareable = true
-		check.expiry = time.AfterFunc(verifiedTTL, func() {
-			p.mu.Lock()
-			defer p.mu.Unlock()
-			p.closeCheck(user, check)
-		})
+	evicted := position < 0
+	if evicted || check.err != nil {
+		// A failed check keeps its slot, because its password was not hashed, and such a guess must
+		// not be free.
+		p.closeCheck(user, check)
 		return
-	default:
-		// The password was hashed and is not remembered, so its slot is free again.
-		p.slots[user] = slices.Delete(p.slots[user], position, position+1)
 	}
+	if check.matches && p.countVerified(user.queue.keyspace) {
+		p.remember(user, check)
+		return
+	}
+	// The password was hashed and is not remembered, so its slot is free again.
+	p.slots[user] = slices.Delete(p.slots[user], position, position+1)
 	p.closeCheck(user, check)
+}
+
+// remember lets a check of a right password answer further logins, until none has used it for
+// verifiedTTL. p.mu is held.
+func (p *passwordChecks) remember(user checkedUser, check *passwordCheck) {
+	check.shareable = true
+	check.expiry = time.AfterFunc(verifiedTTL, func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.closeCheck(user, check)
+	})
 }
 
 // countVerified counts one more remembered password of a keyspace, if the limit allows it. p.mu
@@ -249,7 +266,7 @@ func (p *passwordChecks) countVerified(id flotilla.GroupID) bool {
 // it forgets the user. p.mu is held.
 func (p *passwordChecks) closeCheck(user checkedUser, check *passwordCheck) {
 	id := user.queue.keyspace
-	if check.expiry != nil {
+	if check.isRemembered() {
 		check.expiry.Stop()
 		p.verified[id].add(-1)
 		if p.verified[id].amount.Load() == 0 {
@@ -257,7 +274,7 @@ func (p *passwordChecks) closeCheck(user checkedUser, check *passwordCheck) {
 		}
 	}
 	check.shareable, check.expiry, check.mac = false, nil, nil
-	if !slices.ContainsFunc(p.slots[user], func(other *passwordCheck) bool { return other.mac != nil }) {
+	if !slices.ContainsFunc(p.slots[user], func(other *passwordCheck) bool { return !other.isClosed() }) {
 		delete(p.slots, user)
 	}
 }

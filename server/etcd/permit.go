@@ -65,9 +65,9 @@ func (c *call) permit(need mvccwire.Need, key, end []byte) (checked bool, _ erro
 		return false, nil
 	}
 	query := mvccwire.Request(mvccwire.OpPermit, mvccwire.Permit(need, key, end))
-	state, err := c.queryAuth(query, true)
+	state, err := c.queryAuth(query, staleRead)
 	if isRefusalOfCaller(err) {
-		latestState, latestErr := c.queryAuth(query, false)
+		latestState, latestErr := c.queryAuth(query, linearizableRead)
 		// Use the second result if it allows or refuses the caller. Also pass on an overload, so
 		// that the client tries again. After any other error the leader could not be asked, and the
 		// replica's refusal stands.
@@ -91,7 +91,7 @@ func (c *call) permitLatest(need mvccwire.Need) error {
 	if c.caller == nil {
 		return nil
 	}
-	_, err := c.queryAuth(mvccwire.Request(mvccwire.OpPermit, mvccwire.Permit(need, nil, nil)), false)
+	_, err := c.queryAuth(mvccwire.Request(mvccwire.OpPermit, mvccwire.Permit(need, nil, nil)), linearizableRead)
 	return err
 }
 
@@ -122,7 +122,7 @@ type authState struct {
 // the initial revision of the users and roles.
 func (c *call) queryAuth(query []byte, stale bool) (authState, error) {
 	mayBeOld := c.mayHaveOldNodes()
-	answer, err := answerOf(c.read(query, stale, 0))
+	answer, err := answerOf(c.read(query, stale, noExtraTime))
 	if mayBeOld && errors.Is(err, statusOf(mvccwire.ErrMalformed)) {
 		return authState{mvccwire.Credentials{Revision: 1}, answer.Revision}, nil
 	}

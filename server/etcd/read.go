@@ -19,6 +19,16 @@ const (
 	scanTimeout = 2 * time.Minute
 )
 
+// These constants name the arguments stale and extra of read, and of the functions that call it.
+const (
+	// A staleRead is serializable: one replica answers from its own state, and needs no leader.
+	staleRead = true
+	// A linearizableRead sees every write that was acknowledged before it began.
+	linearizableRead = false
+	// noExtraTime leaves a read with the usual timeout of a request.
+	noExtraTime time.Duration = 0
+)
+
 // read runs a short query on the keyspace of the call c, and returns the encoded answer. If stale
 // is set, the read is serializable and may see an old state. Otherwise it is linearizable. extra is
 // added to the usual timeout.
@@ -67,12 +77,12 @@ func (c *call) query(lane *fair.Lane, withoutCaller []byte, stale bool, extra ti
 	// A replica that lags may not know the caller's login yet. Read again linearizably before
 	// refusing the caller.
 	if stale && err == nil && c.loginIsUnknown(answer) {
-		// The argument false makes the second read linearizable. It must not wait in the lane of
-		// the stale reads, so let read choose another lane for it.
+		// The second read must not wait in the lane of the stale reads, so let read choose another
+		// lane for it.
 		if lane == &c.keyspace.tenant.Share.StaleReads {
-			return c.read(withoutCaller, false, extra)
+			return c.read(withoutCaller, linearizableRead, extra)
 		}
-		return c.query(lane, withoutCaller, false, extra)
+		return c.query(lane, withoutCaller, linearizableRead, extra)
 	}
 	return answer, readError(err)
 }

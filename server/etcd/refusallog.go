@@ -122,14 +122,7 @@ func (c *call) logRefusal(err error) {
 // selected, even if no such keyspace exists.
 func (c *call) explainRefusal(err error) (reason, next string) {
 	name, dialled := c.requestedKeyspace, c.dialled()
-	// flotilla's own commands send their flag --keyspace as a made-up host name that ends in
-	// .invalid. The message must not mention that name, which no user has typed. opening is the
-	// beginning of the message, as in "the client asks for" followed by "the keyspace NAME".
-	madeUp := strings.HasSuffix(dialled, ".invalid")
-	opening := fmt.Sprintf("the client dials %.100s, which names", dialled)
-	if madeUp {
-		opening = "the client asks for"
-	}
+	opening := describeDialling(dialled)
 
 	switch cause := c.refusalCause; {
 	case errors.Is(cause, errNotOpen):
@@ -137,23 +130,7 @@ func (c *call) explainRefusal(err error) (reason, next string) {
 			fmt.Sprintf("give it a certificate, or a password while Auth is on; or let anybody in with `flotilla keyspace open %s`",
 				name)
 	case status.Code(cause) == codes.NotFound && c.hostKeyspace != "":
-		// The dialled host names a keyspace that does not exist. If the cluster still knows the
-		// name, the keyspace was deleted.
-		if certauth.IsKeyspaceName(c.server.host.View(), c.hostKeyspace) {
-			reason = fmt.Sprintf("%s the deleted keyspace %.64s", opening, c.hostKeyspace)
-			return reason, "restore the keyspace, or stop the client"
-		}
-		next = "correct the name, or create the keyspace"
-		if !madeUp {
-			next = fmt.Sprintf(
-				"if that is the node's own name, start it with --etcd-advertise %.100s:PORT (dev: --etcd-unsafe-host), "+
-					"and such clients reach the keyspace %s; otherwise %s",
-				dialled,
-				DefaultKeyspace,
-				next,
-			)
-		}
-		return fmt.Sprintf("%s the keyspace %.64s, and there is no such keyspace", opening, c.hostKeyspace), next
+		return c.explainMissingKeyspace(dialled)
 	case cause != nil:
 		// Report the true cause below, in place of what the client was told.
 		err = cause
@@ -175,3 +152,38 @@ func (c *call) explainRefusal(err error) (reason, next string) {
 	}
 	return reason, ""
 }
+
+// explainMissingKeyspace is explainRefusal for a client whose dialled host names a keyspace that
+// does not exist.
+func (c *call) explainMissingKeyspace(dialled string) (reason, next string) {
+	opening := describeDialling(dialled)
+	// If the cluster still knows the name, the keyspace was deleted.
+	if certauth.IsKeyspaceName(c.server.host.View(), c.hostKeyspace) {
+		reason = fmt.Sprintf("%s the deleted keyspace %.64s", opening, c.hostKeyspace)
+		return reason, "restore the keyspace, or stop the client"
+	}
+
+	next = "correct the name, or create the keyspace"
+	if !isMadeUpHost(dialled) {
+		next = fmt.Sprintf(
+			"if that is the node's own name, start it with --etcd-advertise %.100s:PORT (dev: --etcd-unsafe-host), "+
+				"and such clients reach the keyspace %s; otherwise %s",
+			dialled,
+			DefaultKeyspace,
+			next,
+		)
+	}
+	return fmt.Sprintf("%s the keyspace %.64s, and there is no such keyspace", opening, c.hostKeyspace), next
+}
+
+// describeDialling returns the beginning of a reason, which goes on with "the keyspace NAME".
+func describeDialling(dialled string) string {
+	if isMadeUpHost(dialled) {
+		return "the client asks for"
+	}
+	return fmt.Sprintf("the client dials %.100s, which names", dialled)
+}
+
+// isMadeUpHost reports whether host comes from one of flotilla's own commands, which send their
+// flag --keyspace as a host name. No user has typed that name, so a message must not mention it.
+func isMadeUpHost(host string) bool { return strings.HasSuffix(host, ".invalid") }

@@ -145,7 +145,15 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 		return nil, err
 	}
 
-	// Connect the listener to the node's memory budget and catalog.
+	s.connectToNode()
+	s.start()
+	return s, nil
+}
+
+// connectToNode gives the listener and the checks of access what they need from the node: its
+// memory budget, its meters and its catalog.
+func (s *Server) connectToNode() {
+	node := s.node
 	s.listener.memory = func(id flotilla.GroupID) *budget.Account { return node.Tenant(id).Memory }
 	s.listener.meter = func(id flotilla.GroupID) *activity.Meter { return node.Tenant(id).Meter }
 	s.browsing = fair.NewGate(maxBrowsing)
@@ -160,7 +168,7 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 		_, _ = s.host.Admin().FindKeyspace(ctx, DefaultKeyspace)
 	}
 	s.contact = &certauth.Contact{
-		Limit:  cfg.CutOffAfter,
+		Limit:  s.cfg.CutOffAfter,
 		View:   s.host.View,
 		OnLoss: s.endDenied,
 		Relax:  catalogsync.BestEffort,
@@ -171,7 +179,10 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 			return err
 		},
 	}
-	// Start the background work.
+}
+
+// start begins the background work and the services for other nodes, and then accepts clients.
+func (s *Server) start() {
 	s.startRecordingClients()
 	s.contact.Provisional = s.host.Provisional
 	s.running.Go(func() { s.contact.Run(s.ctx) })
@@ -186,16 +197,15 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	s.shareLogins()
 	// Answer other nodes that ask how a client should connect to this port.
 	ops.ConnectService.Serve(s.host, s.serveInstructions)
-	node.SetRequestLimits(keyspaces.RequestLimits{
-		Bytes:  int64(cfg.Limits.RequestBytes),
-		TxnOps: int64(cfg.Limits.TxnOps),
+	s.node.SetRequestLimits(keyspaces.RequestLimits{
+		Bytes:  int64(s.cfg.Limits.RequestBytes),
+		TxnOps: int64(s.cfg.Limits.TxnOps),
 	})
 	// Begin to accept clients.
 	s.running.Go(s.listener.run)
 	// Each Serve fails only once its queue is closed.
 	s.running.Go(func() { _ = s.grpc.Serve(s.listener.grpc) })
 	s.running.Go(func() { _ = s.http.Serve(s.listener.http) })
-	return s, nil
 }
 
 // shareLogins begins to share the checks of passwords and the uses of tokens with the other nodes.

@@ -65,9 +65,11 @@ func (c *call) endIfStranded(m *method, cancel context.CancelCauseFunc) (stop fu
 // endStranded. Every node is behind for a moment when the epoch rises. So the node counts as stuck
 // only if it is found behind twice in a row, at the same applied epoch.
 func (s *Server) followEpoch() {
-	for previous := (*epoch.BehindError)(nil); ticks.Sleep(s.ctx, s.cfg.ElectionTimeout) == nil; {
+	var previous *epoch.BehindError
+	for ticks.Sleep(s.ctx, s.cfg.ElectionTimeout) == nil {
 		current := s.behind()
-		stuck := current != nil && previous != nil && current.Applied == previous.Applied && !s.awaitsGroup0()
+		behindTwice := current != nil && previous != nil && current.Applied == previous.Applied
+		stuck := behindTwice && !s.awaitsGroup0()
 		s.stuck.Store(stuck)
 		if stuck {
 			s.endStranded()

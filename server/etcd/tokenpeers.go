@@ -144,24 +144,30 @@ func (s *Server) fetchTokenUses() {
 	// fetched. A peer that is done keeps an empty entry, so that it is not asked again.
 	left := map[flotilla.NodeID][]flotilla.GroupID{}
 	for ticks.Sleep(fetching, fetchInterval) == nil {
-		nodes := slices.DeleteFunc(s.peers(), func(id flotilla.NodeID) bool {
-			_, listed := left[id]
-			return listed
-		})
-		ctx, cancel := context.WithTimeout(fetching, s.cfg.ElectionTimeout)
-		for answer := range tokenGroupsService.Each(ctx, s.host, nodes, peerrpc.None{}) {
-			// A node that lacks the service has no tokens, and is not asked again.
-			if answer.Err == nil || s.lacksService(answer.Node, answer.Err) {
-				left[answer.Node] = s.fetchTokensFrom(answer.Node, answer.Reply.Groups)
-			}
-		}
-		cancel()
+		s.fetchFromNewPeers(fetching, left)
 		for _, node := range s.peers() {
 			if len(left[node]) > 0 {
 				left[node] = s.fetchTokensFrom(node, left[node])
 			}
 		}
 	}
+}
+
+// fetchFromNewPeers asks each peer that has no entry in left for its keyspaces, and fetches their
+// tokens. A peer that answers gets an entry, with the keyspaces that must be tried again.
+func (s *Server) fetchFromNewPeers(ctx context.Context, left map[flotilla.NodeID][]flotilla.GroupID) {
+	nodes := slices.DeleteFunc(s.peers(), func(id flotilla.NodeID) bool {
+		_, listed := left[id]
+		return listed
+	})
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.ElectionTimeout)
+	for answer := range tokenGroupsService.Each(ctx, s.host, nodes, peerrpc.None{}) {
+		// A node that lacks the service has no tokens, and is not asked again.
+		if answer.Err == nil || s.lacksService(answer.Node, answer.Err) {
+			left[answer.Node] = s.fetchTokensFrom(answer.Node, answer.Reply.Groups)
+		}
+	}
+	cancel()
 }
 
 // fetchTokensFrom asks node for its tokens of the given keyspaces, and records them. It returns the
@@ -241,11 +247,15 @@ func (c *call) usedElsewhere(k *keyspace, d tokenDigest) (bool, error) {
 	// complete is false if a peer's answer is still outstanding.
 	complete := k.tokens.isLive(d) || s.askForTokens(k)
 	g, _ := s.host.View().FindGroup(k.id)
-	switch {
-	case k.tokens.isLive(d):
+	if k.tokens.isLive(d) {
 		return true, nil
-	case !complete, len(lookup.donePeers) == 0 && !slices.Equal(g.Voters, []flotilla.NodeID{s.host.NodeID()}):
-		// These are the two cases of doubt that are listed above.
+	}
+	if !complete {
+		return false, errTokenUnknown
+	}
+	noPeerConnected := len(lookup.donePeers) == 0
+	onlyVoterIsHere := slices.Equal(g.Voters, []flotilla.NodeID{s.host.NodeID()})
+	if noPeerConnected && !onlyVoterIsHere {
 		return false, errTokenUnknown
 	}
 	return false, nil

@@ -116,26 +116,37 @@ func (index *trustIndex) next(view *catalog.View) *trustIndex {
 	}
 	for g := range view.Live() {
 		for _, der := range g.Access.Authorities {
-			ca := next.byDER[der]
+			ca := next.addCA(der, index)
 			if ca == nil {
-				ca = index.byDER[der]
-				if ca == nil {
-					cert, err := x509.ParseCertificate([]byte(der))
-					// The node that accepted this CA could parse it, but may run another version.
-					// Skip the CA, so that it lets nobody in here.
-					if err != nil {
-						continue
-					}
-					next.lastSequence++
-					ca = &trustedCA{cert, next.lastSequence}
-				}
-				next.byDER[der] = ca
-				next.bySubject[string(ca.cert.RawSubject)] = append(next.bySubject[string(ca.cert.RawSubject)], ca)
+				// The node that accepted this CA could parse it, but may run another version. Skip
+				// the CA, so that it lets nobody in here.
+				continue
 			}
 			next.groups[ca] = append(next.groups[ca], g.ID)
 		}
 	}
 	return next
+}
+
+// addCA returns the entry for the CA der in an index that is being built, and adds it if needed. A
+// CA that the previous index has keeps its entry. addCA returns nil if der cannot be parsed.
+func (index *trustIndex) addCA(der catalog.Authority, previous *trustIndex) *trustedCA {
+	if ca := index.byDER[der]; ca != nil {
+		return ca
+	}
+	ca := previous.byDER[der]
+	if ca == nil {
+		cert, err := x509.ParseCertificate([]byte(der))
+		if err != nil {
+			return nil
+		}
+		index.lastSequence++
+		ca = &trustedCA{cert: cert, sequence: index.lastSequence}
+	}
+	subject := string(ca.cert.RawSubject)
+	index.byDER[der] = ca
+	index.bySubject[subject] = append(index.bySubject[subject], ca)
+	return ca
 }
 
 // trustResult is the result of checking one certificate against an index. It is immutable.
@@ -323,19 +334,32 @@ func (c *conn) trustResultAt(view *catalog.View) *trustResult {
 		c.disconnectAt(result.expires)
 	}
 
-	for _, id := range was.groups {
-		// Disconnect if a keyspace has stopped trusting the certificate. A deleted keyspace is an
-		// exception while others still trust it: its own streams end with it, and the connection
-		// can keep serving the others.
-		_, still := slices.BinarySearch(result.groups, id)
-		if g, _ := now.view.FindGroup(id); !still && (!g.Deleted || len(result.groups) == 0) {
-			c.disconnect()
-		}
-	}
-	if was.boundKeyspace != "" && result.boundKeyspace != "" && result.boundKeyspace != was.boundKeyspace {
+	if result.lostKeyspace(was, now.view) || result.changedHome(was) {
 		c.disconnect()
 	}
 	return result
+}
+
+// lostKeyspace reports whether a keyspace has stopped trusting the certificate since the earlier
+// result was. A deleted keyspace does not count while others still trust the certificate. Its own
+// streams end with it, and the connection can keep serving the others.
+func (result *trustResult) lostKeyspace(was *trustResult, view *catalog.View) bool {
+	for _, id := range was.groups {
+		if _, stillTrusts := slices.BinarySearch(result.groups, id); stillTrusts {
+			continue
+		}
+		g, _ := view.FindGroup(id)
+		if !g.Deleted || len(result.groups) == 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// changedHome reports whether the certificate was bound to one keyspace in the earlier result was,
+// and is now bound to another.
+func (result *trustResult) changedHome(was *trustResult) bool {
+	return was.boundKeyspace != "" && result.boundKeyspace != "" && result.boundKeyspace != was.boundKeyspace
 }
 
 // awaitTrust returns the time at which the foreign certificate of a new connection expires, or the

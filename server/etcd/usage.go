@@ -188,13 +188,15 @@ func (a gaugePair) take(n int) bool {
 	return true
 }
 
+// overLimit reports whether either gauge is over its limit, so that not even 0 more bytes fit.
+func (a gaugePair) overLimit() bool { return !a.conn.fits(0) || !a.keyspace.fits(0) }
+
 // awaitReaders holds a call back while its connection or keyspace has too many bytes of unread
 // responses. If the clients do not read them within the time that a call may wait for a leader, it
 // returns an error.
 func (c *call) awaitReaders(unread gaugePair) error {
 	const step = 20 * time.Millisecond
-	// fits(0) is false while a gauge is over its limit.
-	for left := c.server.cfg.leaderWait(); !unread.conn.fits(0) || !unread.keyspace.fits(0); left -= step {
+	for left := c.server.cfg.leaderWait(); unread.overLimit(); left -= step {
 		if left <= 0 {
 			return c.tooMany(activity.Bytes)
 		}

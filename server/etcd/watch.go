@@ -158,27 +158,35 @@ func (c *call) refuseWatches() error {
 		WatchId: watch.NoID, Created: true, Canceled: true, CancelReason: c.loginError.Error(),
 	})
 	for err == nil {
-		var message []byte
-		var request pb.WatchRequest
-		// Release the memory of the previous request.
-		c.memory.Shrink(0)
-		message, err = c.transport.recv(func(size int, memory int64) error {
-			if size > maxUnassignedBytes {
-				return c.loginError
-			}
-			return c.awaitMemory(memory)
-		})
-		if err == nil {
-			err = decode(message, &request)
-		}
-		if err == nil && request.GetCreateRequest() != nil {
-			err = c.send(refusal)
-		}
+		err = c.refuseNextWatch(refusal)
 	}
 	if errors.Is(err, io.EOF) {
 		return nil
 	}
 	return err
+}
+
+// refuseNextWatch reads one request, and answers it with refusal if it would create a watch.
+func (c *call) refuseNextWatch(refusal encoded) error {
+	// Release the memory of the previous request.
+	c.memory.Shrink(0)
+	message, err := c.transport.recv(func(size int, memory int64) error {
+		if size > maxUnassignedBytes {
+			return c.loginError
+		}
+		return c.awaitMemory(memory)
+	})
+	if err != nil {
+		return err
+	}
+	var request pb.WatchRequest
+	if err := decode(message, &request); err != nil {
+		return err
+	}
+	if request.GetCreateRequest() == nil {
+		return nil
+	}
+	return c.send(refusal)
 }
 
 // appendHeader appends the header of a response. It names the higher of two terms: the local
@@ -223,18 +231,7 @@ func (w *watchCall) receive() error {
 func (w *watchCall) prepare(request *pb.WatchRequest) func() {
 	switch r := request.RequestUnion.(type) {
 	case *pb.WatchRequest_CreateRequest:
-		wanted := watchRequest(r.CreateRequest)
-		position := w.positionFor(wanted)
-		switch err := w.mayWatch(wanted); {
-		case isRefusalOfCaller(err):
-			return func() { w.stream.Refuse(err.Error(), position) }
-		case err != nil:
-			// The right could not be checked. End the stream with a code after which clients resume
-			// their watches.
-			w.abort(status.Error(codes.Unavailable, status.Convert(err).Message()))
-			return func() {}
-		}
-		return func() { w.create(wanted, position) }
+		return w.prepareCreate(watchRequest(r.CreateRequest))
 	case *pb.WatchRequest_CancelRequest:
 		position := w.afterOwnWrites(w.feed.LocalPosition())
 		return func() { w.stream.Cancel(r.CancelRequest.WatchId, position) }
@@ -243,6 +240,21 @@ func (w *watchCall) prepare(request *pb.WatchRequest) func() {
 		return func() { w.stream.RequestProgress(position) }
 	}
 	return func() {}
+}
+
+// prepareCreate is prepare for a request that creates the watch wanted.
+func (w *watchCall) prepareCreate(wanted watch.Request) func() {
+	position := w.positionFor(wanted)
+	switch err := w.mayWatch(wanted); {
+	case isRefusalOfCaller(err):
+		return func() { w.stream.Refuse(err.Error(), position) }
+	case err != nil:
+		// The right could not be checked. End the stream with a code after which clients resume
+		// their watches.
+		w.abort(status.Error(codes.Unavailable, status.Convert(err).Message()))
+		return func() {}
+	}
+	return func() { w.create(wanted, position) }
 }
 
 // positionFor returns the keyspace's position for a new watch.

@@ -49,27 +49,32 @@ func unchangedSince(key []byte, revision int64) []*pb.Compare {
 // In those cases the key is deleted only if the other requests were cancelled as well.
 func (c *call) withdraw(lock lockKey, written *mvccpb.KeyValue) {
 	op := deleteOp(lock.key)
-	// A version above 1 means that an earlier request has written the key too. So delete the key
-	// only if it does not hold the lock. The comparison covers all keys of the lock. For example,
-	// if this key was created at revision 10 (lock.createRevision), it asks whether all were
-	// created after revision 9. If so, this key is the oldest, and holds the lock. So the delete
-	// goes in the transaction's Failure branch.
 	if written.Version > 1 {
-		all := oldestLockKey(lock.name)
-		oldest := &pb.Compare{
-			Key:         all.Key,
-			RangeEnd:    all.RangeEnd,
-			Target:      pb.Compare_CREATE,
-			Result:      pb.Compare_GREATER,
-			TargetUnion: &pb.Compare_CreateRevision{CreateRevision: lock.createRevision - 1},
-		}
-		op = &pb.RequestOp{
-			Request: &pb.RequestOp_RequestTxn{
-				RequestTxn: &pb.TxnRequest{Compare: []*pb.Compare{oldest}, Failure: []*pb.RequestOp{op}},
-			},
-		}
+		// An earlier request has written the key too.
+		op = unlessHolder(lock, op)
 	}
 	_ = c.cancelLockRequest(lock, written.ModRevision, op) // there is no caller left to report to
+}
+
+// unlessHolder returns a transaction that runs op only if lock is not the oldest key of its name.
+//
+// The comparison covers all keys of the lock. For example, if this key was created at revision 10,
+// it asks whether all were created after revision 9. If so, this key is the oldest, and holds the
+// lock. So op goes in the transaction's Failure branch.
+func unlessHolder(lock lockKey, op *pb.RequestOp) *pb.RequestOp {
+	all := oldestLockKey(lock.name)
+	isOldest := &pb.Compare{
+		Key:         all.Key,
+		RangeEnd:    all.RangeEnd,
+		Target:      pb.Compare_CREATE,
+		Result:      pb.Compare_GREATER,
+		TargetUnion: &pb.Compare_CreateRevision{CreateRevision: lock.createRevision - 1},
+	}
+	return &pb.RequestOp{
+		Request: &pb.RequestOp_RequestTxn{
+			RequestTxn: &pb.TxnRequest{Compare: []*pb.Compare{isOldest}, Failure: []*pb.RequestOp{op}},
+		},
+	}
 }
 
 // withdrawUnknown cleans up after a request whose write may or may not commit, for example after a
@@ -82,12 +87,16 @@ func (c *call) withdrawUnknown(lock lockKey) {
 	// No key has this revision, so the delete below never runs. It is there to make the transaction
 	// a write, which goes through the log. cancelLockRequest itself deletes an abandoned key.
 	const never = -1
-	for delay, waited := maxRetryBackoff, time.Duration(0); ; delay *= 2 {
-		// Stop after an error, when the keyspace's context ends, or when the time is up. The delays
-		// double, so once half of the timeout has passed, the next delay would exceed it.
-		if c.cancelLockRequest(lock, never, deleteOp(lock.key)) != nil ||
-			waited > c.server.cfg.requestTimeout()/2 ||
-			syncutil.Sleep(c.keyspace.ctx, delay) != nil {
+	var waited time.Duration
+	for delay := maxRetryBackoff; ; delay *= 2 {
+		if err := c.cancelLockRequest(lock, never, deleteOp(lock.key)); err != nil {
+			return
+		}
+		// The delays double, so once half of the timeout has passed, the next would exceed it.
+		if waited > c.server.cfg.requestTimeout()/2 {
+			return
+		}
+		if err := syncutil.Sleep(c.keyspace.ctx, delay); err != nil {
 			return
 		}
 		waited += delay

@@ -36,27 +36,10 @@ func (n *Node) CompactNow(ctx context.Context, g *flotilla.Group, revision int64
 
 	after := before
 	if revision > before.Compacted {
-		request := mvccwire.AppendInt(nil, etcdfield.CompactionRequestRevision, revision)
-		result, err := n.Propose(ctx, g, mvccwire.Request(mvccwire.OpCompact, request))
-		if err == nil {
-			_, err = mvccwire.ReadAnswer(result.Value)
+		if err := n.proposeCompaction(ctx, g, revision); err != nil {
+			return ops.Compaction{}, err
 		}
-		// ErrCompacted is no failure: a client may have compacted in the meantime.
-		if err == nil || errors.Is(err, mvccwire.ErrCompacted) {
-			after, err = dryrun.Summary(ctx, g)
-		} else if errors.Is(err, mvccwire.ErrFollowing) {
-			err = &flotilla.Error{
-				Code:   flotilla.CodeConflict,
-				Group:  g.ID(),
-				Detail: "it repeats the compactions of the source that it follows: compact there",
-			}
-		} else if refusal, refused := errors.AsType[mvccwire.Refusal](err); refused {
-			err = &flotilla.Error{
-				Code:   flotilla.CodeConflict,
-				Group:  g.ID(),
-				Detail: refusal.Error(),
-			}
-		}
+		after, err = dryrun.Summary(ctx, g)
 		if err != nil {
 			return ops.Compaction{}, err
 		}
@@ -69,4 +52,29 @@ func (n *Node) CompactNow(ctx context.Context, g *flotilla.Group, revision int64
 		QuotaBytes: after.Quota,
 		NoSpace:    after.NoSpace,
 	}, nil
+}
+
+// proposeCompaction has g discard its history before revision. It reports a refusal by the keyspace
+// as an error with CodeConflict.
+func (n *Node) proposeCompaction(ctx context.Context, g *flotilla.Group, revision int64) error {
+	request := mvccwire.AppendInt(nil, etcdfield.CompactionRequestRevision, revision)
+	result, err := n.Propose(ctx, g, mvccwire.Request(mvccwire.OpCompact, request))
+	if err == nil {
+		_, err = mvccwire.ReadAnswer(result.Value)
+	}
+	// ErrCompacted is no failure: a client may have compacted in the meantime.
+	if err == nil || errors.Is(err, mvccwire.ErrCompacted) {
+		return nil
+	}
+	if errors.Is(err, mvccwire.ErrFollowing) {
+		return &flotilla.Error{
+			Code:   flotilla.CodeConflict,
+			Group:  g.ID(),
+			Detail: "it repeats the compactions of the source that it follows: compact there",
+		}
+	}
+	if refusal, refused := errors.AsType[mvccwire.Refusal](err); refused {
+		return &flotilla.Error{Code: flotilla.CodeConflict, Group: g.ID(), Detail: refusal.Error()}
+	}
+	return err
 }

@@ -143,40 +143,53 @@ func (disk *diskSpace) fitsAnyDelete(g flotilla.GroupID) bool {
 // have space.
 func (disk *diskSpace) askVoters(ctx context.Context, g flotilla.GroupID, commands [][]byte) []error {
 	ids := disk.node.votersOf(g)
-	replies := map[flotilla.NodeID]fitReply{}
-	// tally evaluates the replies so far. The function lacks says whether a reply shows a lack of
-	// space. tally reports whether a majority is known to have space, and whether any voter is
-	// known to lack it. For the count, a voter that has not replied is marked Down, and one that
-	// lacks space Uncertain. SureOfQuorum is true if a majority is neither.
-	tally := func(lacks func(fitReply) bool) (majorityFits, someLack bool) {
-		majorityFits = voters.Count(ids, func(id flotilla.NodeID) voters.Facts {
-			reply, known := replies[id]
-			someLack = someLack || lacks(reply)
-			return voters.Facts{Down: !known, Uncertain: lacks(reply)}
-		}).SureOfQuorum()
-		return majorityFits, someLack
-	}
+	poll := fitPoll{voters: ids, replies: map[flotilla.NodeID]fitReply{}}
 	// Collect replies until a majority has space for all commands, or the time is up.
-	majorityHasSpace := func(id flotilla.NodeID, reply fitReply) bool {
-		replies[id] = reply
-		majorityFits, _ := tally(func(f fitReply) bool { return f.LogFull || len(f.TooLarge) > 0 })
-		return majorityFits
+	collect := func(id flotilla.NodeID, reply fitReply) (done bool) {
+		poll.replies[id] = reply
+		return poll.majorityFits(fitReply.lacksAnySpace)
 	}
-	askUntil(ctx, disk.node.host, fitService, ids, fitRequest{g, commands}, fitTimeout, majorityHasSpace)
-	if majorityFits, someLack := tally(func(f fitReply) bool { return f.LogFull }); someLack && !majorityFits {
+	askUntil(ctx, disk.node.host, fitService, ids, fitRequest{g, commands}, fitTimeout, collect)
+
+	if poll.refuses(func(f fitReply) bool { return f.LogFull }) {
 		return slices.Repeat([]error{errLogsFull}, len(commands))
 	}
-
 	refusals := make([]error, len(commands))
 	for i := range commands {
-		majorityFits, someLack := tally(func(f fitReply) bool {
-			return f.LogFull || slices.Contains(f.TooLarge, int64(i))
-		})
-		if someLack && !majorityFits {
+		if poll.refuses(func(f fitReply) bool { return f.lacksSpaceFor(i) }) {
 			refusals[i] = errDeleteTooBig
 		}
 	}
 	return refusals
+}
+
+func (f fitReply) lacksAnySpace() bool { return f.LogFull || len(f.TooLarge) > 0 }
+
+// lacksSpaceFor reports whether the voter has no space for the command with the index i.
+func (f fitReply) lacksSpaceFor(i int) bool {
+	return f.LogFull || slices.Contains(f.TooLarge, int64(i))
+}
+
+// fitPoll has the replies that a keyspace's voters have given to one fitRequest so far. In its
+// methods, the function lacks says whether a reply shows a lack of space.
+type fitPoll struct {
+	voters  []flotilla.NodeID
+	replies map[flotilla.NodeID]fitReply
+}
+
+// majorityFits reports whether a majority of the voters has replied that it has space.
+func (p fitPoll) majorityFits(lacks func(fitReply) bool) bool {
+	// SureOfQuorum counts only the voters that are neither Down nor Uncertain.
+	return voters.Count(p.voters, func(id flotilla.NodeID) voters.Facts {
+		reply, known := p.replies[id]
+		return voters.Facts{Down: !known, Uncertain: lacks(reply)}
+	}).SureOfQuorum()
+}
+
+// refuses reports whether some voter lacks space, and no majority is known to have space.
+func (p fitPoll) refuses(lacks func(fitReply) bool) bool {
+	someLack := slices.ContainsFunc(p.voters, func(id flotilla.NodeID) bool { return lacks(p.replies[id]) })
+	return someLack && !p.majorityFits(lacks)
 }
 
 // askUntil sends request to all nodes, and passes their replies to done until that returns true. It
@@ -243,11 +256,22 @@ func (disk *diskSpace) serveFit(ctx context.Context, _ flotilla.NodeID, q fitReq
 		return reply, nil
 	}
 
-	// Compute the exact cost of each delete. The asking node lets a command pass if it gets no
-	// response within fitTimeout, so stop after two thirds of that time.
+	return disk.reserveExactCosts(ctx, m, q.Commands, available)
+}
+
+// reserveExactCosts computes what each delete among commands writes to the file of m, and reserves
+// that out of the available bytes. The reply lists the commands that do not fit.
+func (disk *diskSpace) reserveExactCosts(
+	ctx context.Context,
+	m *mvcc.Machine,
+	commands [][]byte,
+	available int64,
+) (reply fitReply, _ error) {
+	// The asking node lets a command pass if it gets no response within fitTimeout, so stop after
+	// two thirds of that time.
 	ctx, cancel := context.WithTimeout(ctx, fitTimeout*2/3)
 	defer cancel()
-	for i, command := range q.Commands {
+	for i, command := range commands {
 		if !mvcc.DemandOf(command).DeletesMany {
 			continue
 		}

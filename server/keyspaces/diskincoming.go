@@ -141,32 +141,39 @@ func (n *Node) AdmitSnapshot(g flotilla.GroupID, at flotilla.Index, size int64) 
 		return err
 	}
 
-	// Assume at first that the file is as large as the snapshot. An error in that estimate does no
-	// harm if even the worst case fits on the volume that holds the keyspaces' files. The worst
-	// case is the snapshot, plus the largest possible build, plus the space that snapshots must
-	// leave free (snapshotReserve).
-	footprint := mvcc.Footprint{Size: size, File: size}
-	lacksWorstCase := func(v volume) bool {
-		return v.holdsFiles && v.free < snapshotReserve+size+maxBuildFactor*size
-	}
-	if n.hasHost.Load() && slices.ContainsFunc(volumes, lacksWorstCase) {
-		// The worst case does not fit, so get a better estimate. The file is about the snapshot
-		// plus the key index, whose size depends on how much of the data is keys. The length of the
-		// snapshot does not tell that, so ask the other replicas for the size of their key index.
-		peers := slices.DeleteFunc(n.membersOf(g), func(id flotilla.NodeID) bool {
-			return id == n.host.NodeID()
-		})
-		addKeyIndex := func(_ flotilla.NodeID, indexBytes uint64) (done bool) {
-			// Cap the peer's answer at the worst case. The key index is on disk twice during the
-			// build, so it can be at most half of maxBuildFactor times the snapshot.
-			footprint.Index = int64(min(indexBytes, uint64(maxBuildFactor/2*size)))
-			footprint.File += footprint.Index
-			// Stop at the first peer that reports a size.
-			return indexBytes > 0
-		}
-		askUntil(n.ctx, n.host, indexService, peers, g, 2*surveyTimeout, addKeyIndex)
-	}
+	footprint := n.estimateFootprint(g, size, volumes)
 	return disk.incomingSnapshots.admit(n.tempFiles.dir, volumes, g, diskReservation{Footprint: footprint, at: at})
+}
+
+// estimateFootprint estimates the disk space for a snapshot of keyspace g that has size bytes, and
+// for the file that is built from it.
+func (n *Node) estimateFootprint(g flotilla.GroupID, size int64, volumes []volume) mvcc.Footprint {
+	// Assume at first that the file is as large as the snapshot. An error in that estimate does no
+	// harm if even the worst case fits on the volume that holds the keyspaces' files.
+	footprint := mvcc.Footprint{Size: size, File: size}
+	worstCase := snapshotReserve + size + maxBuildFactor*size
+	lacksWorstCase := func(v volume) bool { return v.holdsFiles && v.free < worstCase }
+	if !n.hasHost.Load() || !slices.ContainsFunc(volumes, lacksWorstCase) {
+		return footprint
+	}
+
+	// The file is about the snapshot plus the key index, whose size depends on how much of the data
+	// is keys. The length of the snapshot does not tell that, so ask the other replicas.
+	peers := slices.DeleteFunc(n.membersOf(g), func(id flotilla.NodeID) bool {
+		return id == n.host.NodeID()
+	})
+	var indexBytes uint64
+	untilReported := func(_ flotilla.NodeID, reported uint64) (done bool) {
+		indexBytes = reported
+		return reported > 0
+	}
+	askUntil(n.ctx, n.host, indexService, peers, g, 2*surveyTimeout, untilReported)
+
+	// Cap the peer's answer at the worst case. The key index is on disk twice during the build, so
+	// it can be at most half of maxBuildFactor times the snapshot.
+	footprint.Index = int64(min(indexBytes, uint64(maxBuildFactor/2*size)))
+	footprint.File += footprint.Index
+	return footprint
 }
 
 // Advance adds an entry without effect to the log of keyspace g, and waits until it is applied

@@ -71,6 +71,16 @@ func (n *Node) refusedGrowth() (refused map[flotilla.GroupID]string, short map[f
 		return last.refused, last.short
 	}
 
+	refused, short = findRefusals(view, reports)
+	disk.lastShortage.Store(&shortage{view: view, surveyedAt: at, refused: refused, short: short})
+	return refused, short
+}
+
+// findRefusals computes the results of refusedGrowth from a catalog and the reports of a survey.
+func findRefusals(
+	view *catalog.View,
+	reports map[flotilla.NodeID]diskReport,
+) (refused map[flotilla.GroupID]string, short map[flotilla.NodeID]diskReport) {
 	upgraded := view.AfterVersion02()
 	refused = map[flotilla.GroupID]string{}
 	short = map[flotilla.NodeID]diskReport{}
@@ -94,7 +104,6 @@ func (n *Node) refusedGrowth() (refused map[flotilla.GroupID]string, short map[f
 			}
 		}
 	}
-	disk.lastShortage.Store(&shortage{view: view, surveyedAt: at, refused: refused, short: short})
 	return refused, short
 }
 

@@ -117,37 +117,61 @@ func quorumHasSpace(
 	return !anyFull || tally.SureOfQuorum()
 }
 
+// growthVerdict is what the last survey says about a command that makes a keyspace grow.
+type growthVerdict uint8
+
+const (
+	// growthFits means that the bytes are within what is left of this node's share.
+	growthFits growthVerdict = iota
+	// votersLackSpace means that the bytes would not fit even if nothing had been spent.
+	votersLackSpace
+	// needsSurvey means that no survey has finished yet, or that this node has spent its share. A
+	// new survey may give it another.
+	needsSurvey
+)
+
+// shareOf returns how many bytes of commands this node may admit out of a voter's headroom. All
+// nodes admit writes independently, so each gets an equal part. The caller holds disk.mu.
+func (disk *diskSpace) shareOf(headroom int64) int64 {
+	return headroom / diskAmplification / disk.nodeCount
+}
+
+// judge decides from the last survey whether keyspace g may grow by size bytes. The caller holds
+// disk.mu.
+//
+// The first command after a survey may exceed the share by up to MaxCommand, the size of the
+// largest command. Otherwise a small share would refuse large commands while small ones still pass.
+// This way, all are refused once the headroom is gone.
+func (disk *diskSpace) judge(g flotilla.GroupID, voterIDs []flotilla.NodeID, size int64) growthVerdict {
+	fitsAsFirst := func(headroom int64) bool { return headroom > 0 && size <= disk.shareOf(headroom)+MaxCommand }
+	if !quorumHasSpace(disk.reports, g, voterIDs, fitsAsFirst) {
+		return votersLackSpace
+	}
+	if disk.reports == nil {
+		return needsSurvey
+	}
+	isFirst := disk.spent == 0
+	withinShare := func(headroom int64) bool { return disk.spent+size <= disk.shareOf(headroom) }
+	if isFirst || quorumHasSpace(disk.reports, g, voterIDs, withinShare) {
+		return growthFits
+	}
+	return needsSurvey
+}
+
 // admit reports whether keyspace g may grow by size bytes on its voters. It waits for a new survey
 // only if the last one does not allow the bytes.
 func (disk *diskSpace) admit(ctx context.Context, g flotilla.GroupID, voterIDs []flotilla.NodeID, size int64) bool {
 	disk.mu.Lock()
 	defer disk.mu.Unlock()
-	// share is how many bytes of commands this node may admit out of a voter's headroom. All nodes
-	// admit writes independently, so each gets an equal part.
-	share := func(headroom int64) int64 { return headroom / diskAmplification / disk.nodeCount }
 	for waited := false; ; waited = true {
-		// The last survey gives one of three results:
-		//   - short: the voters lack space for these bytes, even if nothing had been spent.
-		//   - fits: the bytes are within what is left of this node's share.
-		//   - shareUsedUp: the voters had space, but this node has spent its share. A new survey
-		//     may give it another.
-		//
-		// The first command after a survey (spent is 0) may exceed the share by up to MaxCommand,
-		// the size of the largest command. Otherwise a small share would refuse large commands
-		// while small ones still pass. This way, all are refused once the headroom is gone.
-		short := !quorumHasSpace(disk.reports, g, voterIDs, func(headroom int64) bool {
-			return headroom > 0 && size <= share(headroom)+MaxCommand
-		})
-		withinShare := func(headroom int64) bool { return disk.spent+size <= share(headroom) }
-		surveyFoundSpace := disk.reports != nil && !short
-		fits := surveyFoundSpace && (disk.spent == 0 || quorumHasSpace(disk.reports, g, voterIDs, withinShare))
-		shareUsedUp := !fits && !short && disk.spent > 0
+		verdict := disk.judge(g, voterIDs, size)
+		shareUsedUp := verdict == needsSurvey && disk.spent > 0
 		// Start a survey if the last one is old, or if the share is used up. A shortage alone
 		// starts none, so that a refused client cannot cause a survey with each retry.
 		if time.Since(disk.surveyedAt) > surveyTTL || shareUsedUp {
 			disk.beginSurvey()
 		}
-		if fits {
+		if verdict == growthFits {
 			disk.spent += size
 			return true
 		}
@@ -155,7 +179,7 @@ func (disk *diskSpace) admit(ctx context.Context, g flotilla.GroupID, voterIDs [
 		// Wait for the survey in progress and try again, unless there is none or a fresh survey has
 		// confirmed the shortage.
 		surveyDone := disk.surveyDone
-		if surveyDone == nil || (short && waited) {
+		if surveyDone == nil || (verdict == votersLackSpace && waited) {
 			// Refuse the bytes. The exception is that no survey has ever finished: nothing is known
 			// of the disks then, and the write is admitted.
 			return disk.reports == nil
@@ -232,10 +256,12 @@ func (disk *diskSpace) survey(before map[flotilla.NodeID]diskReport, spent int64
 		case answer := <-replies:
 			if answer.Err == nil {
 				reports[answer.Node] = answer.Reply
-			} else if report, known := before[answer.Node]; known &&
-				report.lacksSpace() &&
-				flotilla.CodeOf(answer.Err) == flotilla.CodeUnknownOutcome {
-				// A node that lacked space and has not answered in time still counts as full.
+				continue
+			}
+			// A node that lacked space and has not answered in time still counts as full.
+			report, known := before[answer.Node]
+			timedOut := flotilla.CodeOf(answer.Err) == flotilla.CodeUnknownOutcome
+			if known && report.lacksSpace() && timedOut {
 				reports[answer.Node] = report
 			}
 		case <-hardDeadline.Done():

@@ -198,7 +198,8 @@ func (f *Feed) follow(ctx context.Context, revision int64) (err error) {
 	read := func(ctx context.Context, q historyRequest, _ *budget.Reservation) (history, error) {
 		return f.read(ctx, q)
 	}
-	for backlog := false; err == nil; {
+	backlog := false
+	for err == nil {
 		large := false
 		err = f.withBatch(ctx, historyRequest{from: revision + 1}, backlog, read, func(batch history) {
 			large = batch.large()
@@ -245,8 +246,7 @@ func (f *Feed) CatchUpSending(ctx context.Context, s *watch.Stream, from int64, 
 	}
 
 	large := false
-	// The argument true says that the stream has a backlog.
-	err := f.withBatch(ctx, historyRequest{from: from}, true, f.readShared, func(batch history) {
+	err := f.withBatch(ctx, historyRequest{from: from}, hasBacklog, f.readShared, func(batch history) {
 		f.Do(func(*watch.Hub) {
 			large = batch.large()
 			if large {
@@ -264,6 +264,9 @@ func (f *Feed) CatchUpSending(ctx context.Context, s *watch.Stream, from int64, 
 	}
 	return err
 }
+
+// hasBacklog is the argument of withBatch for a caller that is known to be behind.
+const hasBacklog = true
 
 // readFunc reads history whose memory is counted in reservation.
 type readFunc = func(ctx context.Context, q historyRequest, reservation *budget.Reservation) (history, error)

@@ -100,28 +100,7 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 	// readOrAbandon runs the function in a goroutine, and stops waiting for it if ctx ends or the
 	// disk hangs.
 	changes, err := n.readOrAbandon(ctx, q.group, m, q.maxBytes, func() (mvcc.Slice, error) {
-		// Two kinds of reads wait for the keyspace's share of the processors: a catch-up, and a
-		// later slice of a large revision (q.skip > 0) with previous values. A later slice without
-		// previous values does not wait, because every watch that is up to date needs it in order
-		// to go on.
-		if (q.skip > 0 && !q.noPrev) || q.from < summary.Revision-liveLag {
-			// Yield does the waiting, and End ends this read's use of the share.
-			slot := n.Tenant(q.group).Share.Slot()
-			if err := slot.Yield(ctx); err != nil {
-				return mvcc.Slice{}, err
-			}
-			defer slot.End(ctx)
-		}
-		// wants selects the changes to return. It takes all, with their previous values unless
-		// q.noPrev is set.
-		wants := func([]byte, bool) (event, prev bool) { return true, !q.noPrev }
-		return n.slice(m, mvcc.SliceQuery{
-			From:     q.from,
-			Skip:     q.skip,
-			MaxBytes: q.maxBytes,
-			Wants:    wants,
-			Ranges:   ranges,
-		})
+		return n.readSlice(ctx, m, q, ranges, summary.Revision)
 	})
 	// Rest is nonzero if the read has stopped within a revision, and counts the changes of that
 	// revision covered so far. Need is the size of a first event that did not fit. Leapt says that
@@ -145,6 +124,38 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 		result.Events[i] = watch.Event(e)
 	}
 	return result, nil
+}
+
+// readSlice reads the changes that q asks for from m, whose current revision is newest.
+func (n *Node) readSlice(
+	ctx context.Context,
+	m *mvcc.Machine,
+	q historyRequest,
+	ranges []mvcc.KeyRange,
+	newest int64,
+) (mvcc.Slice, error) {
+	// Two kinds of reads wait for the keyspace's share of the processors. A later slice without
+	// previous values does not wait, because every watch that is up to date needs it to go on.
+	isCatchUp := q.from < newest-liveLag
+	isLaterSliceWithPrev := q.skip > 0 && !q.noPrev
+	if isCatchUp || isLaterSliceWithPrev {
+		// Yield does the waiting, and End ends this read's use of the share.
+		slot := n.Tenant(q.group).Share.Slot()
+		if err := slot.Yield(ctx); err != nil {
+			return mvcc.Slice{}, err
+		}
+		defer slot.End(ctx)
+	}
+	// wants selects the changes to return. It takes all, with their previous values unless
+	// q.noPrev is set.
+	wants := func([]byte, bool) (event, prev bool) { return true, !q.noPrev }
+	return n.slice(m, mvcc.SliceQuery{
+		From:     q.from,
+		Skip:     q.skip,
+		MaxBytes: q.maxBytes,
+		Wants:    wants,
+		Ranges:   ranges,
+	})
 }
 
 // serveHistory answers another node's request for history. If q.wait is set and the replica has not
@@ -203,13 +214,7 @@ func (n *Node) readForPeer(
 		if err != nil || !h.large() || q.maxBytes == maxBytes {
 			return h, reservation, err
 		}
-		// The first revision does not fit. Multiply the size of the batch by batchGrowth until it
-		// has reached historyBytes, and from there on double it, but never past maxBytes.
-		if q.maxBytes < historyBytes {
-			q.maxBytes = min(q.maxBytes*batchGrowth, maxBytes)
-		} else {
-			q.maxBytes += min(q.maxBytes, maxBytes-q.maxBytes)
-		}
+		q.maxBytes = nextBatchSize(q.maxBytes, maxBytes)
 		// Give the reservation back, and take a larger one. Streams whose clients are idle may hold
 		// all of the keyspace's memory indefinitely, so this reservation may exceed the
 		// keyspace's limit.
@@ -218,4 +223,14 @@ func (n *Node) readForPeer(
 			return history{}, reservation, err
 		}
 	}
+}
+
+// nextBatchSize returns the size to try after a revision did not fit in size bytes. The size is
+// multiplied by batchGrowth until it has reached historyBytes, and doubled from there on. It never
+// exceeds limit.
+func nextBatchSize(size, limit int) int {
+	if size < historyBytes {
+		return min(size*batchGrowth, limit)
+	}
+	return size + min(size, limit-size)
 }

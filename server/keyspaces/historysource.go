@@ -113,22 +113,28 @@ func (s *historySource) askMembers(ctx context.Context, q historyRequest) (h his
 		cursor := s.cursor.Load()
 		at := int(cursor % uint32(len(members)))
 		h, err = s.ask(ctx, members[at], q)
-		now := time.Now().Unix()
-		// The first inZone members are in this node's zone. If a later member has answered, move
-		// the cursor back to the first from time to time.
-		leftLocalZone := 0 < inZone && inZone <= at
-		switch {
-		case err != nil || h.Empty():
+		// The first inZone members are in this node's zone.
+		leftLocalZone := inZone > 0 && at >= inZone
+		if err != nil || h.Empty() {
 			s.cursor.CompareAndSwap(cursor, cursor+1)
-		case leftLocalZone && now-s.triedLocalZoneAt.Load() >= int64(localZoneRetryInterval/time.Second):
-			s.triedLocalZoneAt.Store(now)
-			s.cursor.Store(0)
+		} else if leftLocalZone {
+			s.retryLocalZoneIfDue()
 		}
 		if err == nil || ctx.Err() != nil {
 			break
 		}
 	}
 	return h, err
+}
+
+// retryLocalZoneIfDue moves the cursor back to the first member, which is in this node's zone. It
+// does that at most once in localZoneRetryInterval.
+func (s *historySource) retryLocalZoneIfDue() {
+	now := time.Now().Unix()
+	if now-s.triedLocalZoneAt.Load() >= int64(localZoneRetryInterval/time.Second) {
+		s.triedLocalZoneAt.Store(now)
+		s.cursor.Store(0)
+	}
 }
 
 // otherMembers returns the members of group g other than self, and how many of them are in the zone

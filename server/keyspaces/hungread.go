@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/util/budget"
 	"flotilla/mvcc"
 	"flotilla/server/internal/stack"
 )
@@ -37,6 +38,13 @@ func (r *hungReads) add(m *mvcc.Machine, change int) int {
 	return count
 }
 
+// has reports whether a read of m hangs.
+func (r *hungReads) has(m *mvcc.Machine) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.byMachine[m] > 0
+}
+
 // readOrAbandon calls read and returns its result. read reads events from the file of m, the state
 // machine of this node's replica of g. It takes roughly the given number of bytes of memory.
 //
@@ -54,8 +62,7 @@ func (n *Node) readOrAbandon(
 	bytes int,
 	read func() (mvcc.Slice, error),
 ) (mvcc.Slice, error) {
-	// Adding 0 only reads the count.
-	if n.hung.add(m, 0) > 0 {
+	if n.hung.has(m) {
 		return mvcc.Slice{}, notServing(g)
 	}
 	var (
@@ -71,30 +78,30 @@ func (n *Node) readOrAbandon(
 		defer n.guard.Recover(g, "reading the history", &failed)
 		slice, failed = read()
 	}()
-	// abandon charges the read's memory to the keyspace until the read returns. feedMemory covers
-	// the goroutine. hungIncrement is 1 if the read also counts as hung for that time, and
-	// otherwise 0.
-	abandon := func(hungIncrement int) {
+	// chargeMemory charges the read's memory to the keyspace. feedMemory covers the goroutine.
+	chargeMemory := func() *budget.Reservation {
 		reservation := n.Tenant(g).Memory.Reservation()
 		reservation.Count(int64(bytes) + feedMemory)
-		n.hung.add(m, hungIncrement)
-		context.AfterFunc(returned, func() {
-			reservation.Close()
-			n.hung.add(m, -hungIncrement)
-		})
+		return reservation
 	}
 	for checks := time.Tick(hungCheckInterval); ; {
 		select {
 		case <-returned.Done():
 			return slice, failed
 		case <-ctx.Done():
-			abandon(0)
+			reservation := chargeMemory()
+			context.AfterFunc(returned, func() { reservation.Close() })
 			return mvcc.Slice{}, ctx.Err()
 		case <-checks:
 			// servingMachine returns nil if the replica is out of service, and another machine if
 			// it has been restarted.
 			if now, _ := n.servingMachine(g); now != m {
-				abandon(1)
+				reservation := chargeMemory()
+				n.hung.add(m, 1)
+				context.AfterFunc(returned, func() {
+					reservation.Close()
+					n.hung.add(m, -1)
+				})
 				return mvcc.Slice{}, notServing(g)
 			}
 		}

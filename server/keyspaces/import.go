@@ -121,19 +121,8 @@ func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, p
 
 	producing.Go(func() {
 		defer n.guard.Recover(guard.NoGroup, "an import", nil)
-		buffered := bufio.NewWriterSize(share.Writer(ctx, to), pipeBufferBytes)
-		// The checks of disk space and upgrade level need the whole state, so they come after it is
-		// written. That is early enough, because install does not make the group before the pipe
-		// is closed.
 		produceErr = n.guard.Do(guard.NoGroup, "an import", func() (err error) {
-			produceAndCheck := n.leases.diskSpace.withSpaceCheck(produce)
-			summary, err = produceAndCheck(ctx, buffered)
-			if err == nil {
-				err = buffered.Flush()
-			}
-			if err == nil && summary.HasAuth { // a node of version 0.2 cannot restore users
-				err = n.Host().Admin().RequireLevel(ctx, level.Tenants, "an import with users")
-			}
+			summary, err = n.produceAndCheck(ctx, produce, share.Writer(ctx, to))
 			return err
 		})
 		to.CloseWithError(produceErr)
@@ -165,6 +154,27 @@ func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, p
 		imported.Notes = append(imported.Notes, revisions.Warning)
 	}
 	return imported, nil
+}
+
+// produceAndCheck has produce write its state to w. It then checks that the nodes have the disk
+// space and the upgrade level for that state.
+//
+// The checks need the whole state, so they come after it is written. That is early enough, because
+// the keyspace's group is not made before the caller has closed the stream.
+func (n *Node) produceAndCheck(ctx context.Context, produce producer, w io.Writer) (etcdfile.Summary, error) {
+	buffered := bufio.NewWriterSize(w, pipeBufferBytes)
+	produceAndCheckSpace := n.leases.diskSpace.withSpaceCheck(produce)
+	summary, err := produceAndCheckSpace(ctx, buffered)
+	if err != nil {
+		return summary, err
+	}
+	if err := buffered.Flush(); err != nil {
+		return summary, err
+	}
+	if summary.HasAuth { // a node of version 0.2 cannot restore users
+		return summary, n.Host().Admin().RequireLevel(ctx, level.Tenants, "an import with users")
+	}
+	return summary, nil
 }
 
 // install makes a keyspace from the state in r. If an error occurs after the group was made, the

@@ -103,17 +103,32 @@ func (f *Feed) sift(ctx context.Context, sieve *watch.Sieve, revision int64) err
 // they want only a few of its events, those are queued in the stream. Otherwise each watch gets its
 // events directly through send, or is canceled if send is nil.
 func (f *Feed) deliverLarge(ctx context.Context, s *watch.Stream, revision int64, send SendEvents) error {
-	var (
-		selection *watch.Selection
-		events    = []watch.Event{}
-		size      int
-	)
+	var selection *watch.Selection
 	f.Do(func(*watch.Hub) { selection = s.Select(revision) })
 	// First try to collect the wanted events, up to the size of one batch. kept counts
 	// their memory.
 	kept := f.memory.Reservation()
 	defer kept.Close()
 
+	events, err := f.collectEvents(ctx, selection, kept)
+	if !errors.Is(err, errTooMany) || send == nil {
+		return f.advanceOrCancel(ctx, s, selection, events, err)
+	}
+
+	// There are too many events to queue.
+	kept.Close()
+	return f.sendToEach(ctx, s, selection, send)
+}
+
+// collectEvents returns copies of the events that the watches in selection want, and counts their
+// memory in kept. It fails with errTooMany if they exceed the size of one batch.
+func (f *Feed) collectEvents(
+	ctx context.Context,
+	selection *watch.Selection,
+	kept *budget.Reservation,
+) ([]watch.Event, error) {
+	events := []watch.Event{}
+	size := 0
 	err := f.walk(selection).each(ctx, func(some []watch.Event, _ bool, _ *budget.Reservation) error {
 		n := memoryOf(some)
 		size += n
@@ -129,14 +144,12 @@ func (f *Feed) deliverLarge(ctx context.Context, s *watch.Stream, revision int64
 		}
 		return nil
 	})
-	if !errors.Is(err, errTooMany) || send == nil {
-		return f.advanceOrCancel(ctx, s, selection, events, err)
-	}
+	return events, err
+}
 
-	// There are too many events to queue. Read the revision again for each watch, and send its
-	// events directly: in fragments if the watch accepts them, or else in one response.
-	events = nil
-	kept.Close()
+// sendToEach reads the revision again for each watch in selection, and sends its events directly:
+// in fragments if the watch accepts them, or else in one response.
+func (f *Feed) sendToEach(ctx context.Context, s *watch.Stream, selection *watch.Selection, send SendEvents) error {
 	for _, one := range selection.Each() {
 		deliver := f.sendWhole
 		if one.Fragment() {

@@ -25,8 +25,7 @@ const minLeap = 64
 //     watches too.
 func (f *Feed) leap(ctx context.Context, s *watch.Stream, plan *watch.Leap) error {
 	q := historyRequest{from: plan.From, ranges: encodeRanges(plan.Ranges, plan.From)}
-	// The argument true says that the stream is behind, so the read may use the largest batch.
-	return f.withBatch(ctx, q, true, f.readShared, func(batch history) {
+	return f.withBatch(ctx, q, hasBacklog, f.readShared, func(batch history) {
 		// Do takes the lock that guards the feed's streams.
 		f.Do(func(*watch.Hub) {
 			// A batch is large if its first revision does not fit in it, so it cannot be used.

@@ -17,6 +17,7 @@ import (
 	"flotilla/mvcc"
 	"flotilla/mvcc/expiry"
 	"flotilla/mvcc/mvccwire"
+	"flotilla/raft/multiraft"
 )
 
 const (
@@ -32,6 +33,9 @@ const (
 	rereadDelay = 10 * time.Second
 	// panicLabelLeases names this work in the report of a panic.
 	panicLabelLeases = "the expiry of leases"
+	// noTerm stands in for a Raft term where this node must not expire a keyspace's leases, and
+	// where a batch of expiries has not been applied.
+	noTerm flotilla.Term = 0
 	// leasePage is the number of leases that are read from a machine at a time.
 	leasePage = 1024
 )
@@ -45,7 +49,7 @@ const (
 // memory for all leases of a keyspace, the due ones among the rest are found by reading the file
 // (fillFromFile).
 //
-// updateLeader tells the queue in which term this node leads a keyspace, or passes the term 0 if
+// updateLeader tells the queue in which term this node leads a keyspace, or passes noTerm if
 // the node must not expire that keyspace's leases. For each keyspace with a term, expireDue takes
 // batches of due leases from the queue, and proposes a command for each lease.
 //
@@ -104,10 +108,6 @@ func newLeases(n *Node, memory int64) *leases {
 
 // start registers the services for leases and disk space, and begins their periodic work.
 func (l *leases) start() {
-	// changes returns a subscription to the host, whose method Take gives the groups whose replica
-	// has changed. It subscribes at its first call. The periodic work runs only once the node has
-	// keyspaces, so a node without any never subscribes.
-	changes := sync.OnceValue(l.node.host.Follow)
 	timeToLiveService.Serve(l.node.host, l.serveTimeToLive)
 	renewService.Serve(l.node.host, l.serveRenew)
 	l.node.runPeriodically(expireInterval, l.loadAll)
@@ -119,24 +119,45 @@ func (l *leases) start() {
 	fitService.Serve(l.node.host, l.diskSpace.serveFit)
 	indexService.Serve(l.node.host, l.node.serveIndex)
 	l.node.runPeriodically(shortageInterval, l.diskSpace.watchShortage())
-	// At each interval, find the groups in which this node may have gained or lost the right to
-	// expire leases, and tell the queue. Then expire what is due. imports has the groups that are
-	// still being imported.
-	imports := map[flotilla.GroupID]bool{}
-	seen := l.node.host.View()
+	watcher := &leaderWatcher{
+		leases:  l,
+		follow:  sync.OnceValue(l.node.host.Follow),
+		imports: map[flotilla.GroupID]bool{},
+		seen:    l.node.host.View(),
+	}
 	l.node.runPeriodically(expireInterval, func() {
-		seen = l.followSuspensions(seen)
-		changed := slices.Concat(changes().Take(), slices.Collect(maps.Keys(imports)), l.justSwitched())
-		for _, g := range changed {
-			if l.importing(g) { // changes does not report the end of an import, so poll the group
-				imports[g] = true
-			} else {
-				delete(imports, g)
-			}
-			l.updateLeader(g)
-		}
+		watcher.updateLeaders()
 		l.expireDue()
 	})
+}
+
+// leaderWatcher finds the groups in which this node may have gained or lost the right to expire
+// leases. Only the goroutine of the periodic expiry uses it.
+type leaderWatcher struct {
+	leases *leases
+	// follow returns a subscription whose method Take gives the groups whose replica has changed.
+	// It subscribes at its first call, so a node without keyspaces never subscribes.
+	follow func() *multiraft.Feed
+	// imports has the groups that are still being imported. They are polled, because the
+	// subscription does not report the end of an import.
+	imports map[flotilla.GroupID]bool
+	// seen is the view of the catalog at the last call of updateLeaders.
+	seen *catalog.View
+}
+
+// updateLeaders calls leases.updateLeader for each group that may have changed since the last call.
+func (w *leaderWatcher) updateLeaders() {
+	l := w.leases
+	w.seen = l.followSuspensions(w.seen)
+	changed := slices.Concat(w.follow().Take(), slices.Collect(maps.Keys(w.imports)), l.justSwitched())
+	for _, g := range changed {
+		if l.importing(g) {
+			w.imports[g] = true
+		} else {
+			delete(w.imports, g)
+		}
+		l.updateLeader(g)
+	}
 }
 
 func (l *leases) now() time.Duration { return time.Since(l.began) }
@@ -288,7 +309,7 @@ func (l *leases) usage(g flotilla.GroupID) (bytes, overflow int64) {
 
 // updateLeader tells the queue whether this node may expire the leases of g. It returns the group's
 // leader, or 0 if the local replica knows none or is out of service. It also returns the term if
-// this node may expire the leases, and otherwise 0.
+// this node may expire the leases, and otherwise noTerm.
 func (l *leases) updateLeader(g flotilla.GroupID) (flotilla.NodeID, flotilla.Term) {
 	defer l.node.guard.Recover(g, panicLabelLeases, nil)
 	l.mu.Lock()
@@ -302,14 +323,17 @@ func (l *leases) updateLeader(g flotilla.GroupID) (flotilla.NodeID, flotilla.Ter
 		delete(l.switched, g)
 		l.changeLocked(g, func() { l.queue.RenewAll(g, l.now()) })
 	}
-	// Only the leader expires leases, and only while clients can renew them. They cannot while the
-	// keyspace follows a source, is being imported, or is suspended. Term 0 tells the queue that
-	// this node must not expire the leases of g.
-	if replica.Leader != l.node.host.NodeID() || l.following[g] || l.importing(g) || l.node.host.View().IsSuspended(g) {
-		replica.Term = 0
+	if replica.Leader != l.node.host.NodeID() || !l.renewableLocked(g) {
+		replica.Term = noTerm
 	}
 	l.changeLocked(g, func() { l.queue.Lead(g, replica.Term, l.now()) })
 	return replica.Leader, replica.Term
+}
+
+// renewableLocked reports whether clients can renew the leases of g. Leases expire only then.
+// Clients cannot renew while the keyspace follows a source, is being imported, or is suspended.
+func (l *leases) renewableLocked(g flotilla.GroupID) bool {
+	return !l.following[g] && !l.importing(g) && !l.node.host.View().IsSuspended(g)
 }
 
 // updateLink keeps the leases of g from expiring while g follows a source. No keep-alive reaches
@@ -320,7 +344,7 @@ func (l *leases) updateLink(g flotilla.GroupID, link linkwire.Link) {
 	defer l.mu.Unlock()
 	if link.Follows() {
 		l.following[g] = true
-		l.changeLocked(g, func() { l.queue.Lead(g, 0, l.now()) })
+		l.changeLocked(g, func() { l.queue.Lead(g, noTerm, l.now()) })
 	} else if l.following[g] {
 		delete(l.following, g)
 		l.switched[g] = true
@@ -378,22 +402,25 @@ func (l *leases) expireDue() {
 		}
 
 		l.expiring++
-		l.node.tasks.Go(func() {
-			defer l.node.guard.Recover(batch.Group, panicLabelLeases, nil)
-			// appliedIn is the term in which all expiries of the batch were applied. It stays 0 if
-			// expire fails or panics, and the queue then offers the leases again.
-			var appliedIn flotilla.Term
-			_ = l.node.guard.Attempt(batch.Group, panicLabelLeases, func() error {
-				appliedIn = l.expire(&batch)
-				return nil
-			})
-			guard.Locked(&l.mu, func() {
-				l.expiring--
-				l.changeLocked(batch.Group, func() { l.queue.Done(batch, appliedIn, l.now()) })
-			})
-			l.expireDue()
-		})
+		l.node.tasks.Go(func() { l.runBatch(batch) })
 	}
+}
+
+// runBatch expires a batch, tells the queue the outcome, and starts the batches that are due next.
+func (l *leases) runBatch(batch expiry.Batch) {
+	defer l.node.guard.Recover(batch.Group, panicLabelLeases, nil)
+	// appliedIn is the term in which all expiries of the batch were applied. It stays noTerm if
+	// expire fails or panics, and the queue then offers the leases again.
+	appliedIn := noTerm
+	_ = l.node.guard.Attempt(batch.Group, panicLabelLeases, func() error {
+		appliedIn = l.expire(&batch)
+		return nil
+	})
+	guard.Locked(&l.mu, func() {
+		l.expiring--
+		l.changeLocked(batch.Group, func() { l.queue.Done(batch, appliedIn, l.now()) })
+	})
+	l.expireDue()
 }
 
 // nextBatchLocked returns a batch that is due, if there is one. It passes over a keyspace for which
@@ -412,11 +439,11 @@ func (l *leases) nextBatchLocked() (batch expiry.Batch, found bool) {
 }
 
 // expire proposes the expiries of a batch. It returns batch.Term if all of them were applied in
-// that term, or 0 if any must be tried again.
+// that term, or noTerm if any must be tried again.
 func (l *leases) expire(batch *expiry.Batch) flotilla.Term {
 	appliedIn := batch.Term
 	if err := l.fillFromFile(batch); err != nil {
-		appliedIn = 0
+		appliedIn = noTerm
 		l.postponedWarning.Do(func() {
 			l.node.log.Warn("cannot search a keyspace for leases that are due", "group", batch.Group, "error", err)
 		})
@@ -433,7 +460,7 @@ func (l *leases) expire(batch *expiry.Batch) flotilla.Term {
 	// An expiry deletes the lease's keys, and recording those deletions takes disk space.
 	for i, refusal := range l.diskSpace.admitDeletes(ctx, batch.Group, commands) {
 		if refusal != nil {
-			appliedIn = 0
+			appliedIn = noTerm
 			l.postponedWarning.Do(func() {
 				l.node.log.Warn("a lease cannot expire until there is disk space",
 					"group", batch.Group, "error", refusal)
@@ -445,7 +472,7 @@ func (l *leases) expire(batch *expiry.Batch) flotilla.Term {
 
 	for _, p := range proposals {
 		if result, err := p.Result(); err != nil || result.Term != batch.Term || !isFinalResult(result.Value) {
-			appliedIn = 0
+			appliedIn = noTerm
 		}
 	}
 	return appliedIn

@@ -19,20 +19,10 @@ const leftoversInterval = time.Second
 // keyspace has left this node.
 func (n *Node) dropLeftovers() {
 	for _, id := range n.store.Leftovers() {
-		var replacement *mvcc.Machine
-		var err error
-		switch replica, here := n.host.Replica(id); {
-		// Keep the files while the new replica has yet to be made, has failed, or knows no leader.
-		case !here && n.expectsReplica(id), here && (replica.Err != nil || replica.Leader == 0):
+		replacement, obsolete := n.replacementOf(id)
+		if !obsolete {
 			continue
-		case here:
-			replacement, err = n.caughtUp(n.ctx, id)
-			if err != nil {
-				continue
-			}
 		}
-
-		// replacement is nil if the keyspace has left this node.
 		if err := n.store.DropLeftovers(id, replacement); err == nil {
 			n.log.Info("the files that were set aside for a keyspace are no longer needed, and are removed",
 				"group", id)
@@ -40,6 +30,22 @@ func (n *Node) dropLeftovers() {
 			n.log.Warn("the files that were set aside for a keyspace cannot be removed", "group", id, "error", err)
 		}
 	}
+}
+
+// replacementOf reports whether the leftovers of a keyspace are obsolete, and returns the machine
+// that has replaced them. That machine is nil if the keyspace has left this node.
+func (n *Node) replacementOf(id flotilla.GroupID) (_ *mvcc.Machine, obsolete bool) {
+	replica, here := n.host.Replica(id)
+	if !here {
+		// Keep the files if the new replica has yet to be made.
+		return nil, !n.expectsReplica(id)
+	}
+	if replica.Err != nil || replica.Leader == 0 {
+		// The new replica has failed, or knows no leader.
+		return nil, false
+	}
+	replacement, err := n.caughtUp(n.ctx, id)
+	return replacement, err == nil
 }
 
 // Close closes the machine. If the replica ends only to be rebuilt, as after damage to its log,

@@ -22,6 +22,13 @@ import (
 // sealTimeout is the time allowed for committing a seal. CopyAgain explains seals.
 const sealTimeout = 30 * time.Second
 
+const (
+	// anyTerm lets a change of a link take effect in any Raft term.
+	anyTerm flotilla.Term = 0
+	// anyRevision lets withLink accept a state at any revision.
+	anyRevision = 0
+)
+
 // ImportLinked makes a keyspace that follows a source, from a snapshot of that source. The source
 // is another cluster, and the keyspace, which replays the source's writes, is called a copy.
 //
@@ -52,7 +59,7 @@ func (n *Node) ImportLinked(
 		link.State, produce = linkwire.Copying, emptyState(quota)
 	}
 	// The argument false means that an existing keyspace of this name is not replaced.
-	return n.create(ctx, name, false, withLink(produce, link, 0))
+	return n.create(ctx, name, false, withLink(produce, link, anyRevision))
 }
 
 // emptyState returns a producer of a keyspace without keys. As in a new etcd, its revision is 1,
@@ -162,49 +169,20 @@ func (n *Node) replaceCopy(
 		return flotilla.Imported{}, err
 	}
 
-	// inheritedPart returns the part of a link that the successor inherits. Unlifted lists the
-	// aborted switches whose alarms may still have to be disarmed at the source.
-	inheritedPart := func(link linkwire.Link) linkwire.Link {
-		next := linkwire.Link{
-			Source:    link.Source,
-			State:     linkwire.Following,
-			ClusterID: link.ClusterID,
-			Unlifted:  link.Unlifted,
-		}
-		// The Cause of a link is a code for what is wrong with it. CauseInherited means that the
-		// keyspace came with a restored cluster. The successor keeps that cause, unless it replaces
-		// a copy that differs from its source (Diverged). Such a copy is replaced only at an
-		// operator's request.
-		if link.Cause == linkwire.CauseInherited && link.State != linkwire.Diverged {
-			next.Cause = link.Cause
-		}
-		return next
-	}
-	// seal runs just before the name moves. It calls check, and then commits the seal in g. It
-	// fails if the result of inheritedPart has changed since old was read, because the successor's
-	// link is then outdated.
-	seal := func(ctx context.Context, successor flotilla.GroupID) error {
+	// beforeNameMoves calls check, and then commits the seal in g.
+	beforeNameMoves := func(ctx context.Context, successor flotilla.GroupID) error {
 		if check != nil {
 			s, err := dryrun.Summary(ctx, n.host.Group(successor))
-			if err == nil {
-				err = check(n.host.Group(successor), s)
-				// Skipped detects the jump, from g's revision to the successor's last compaction.
-				expires = expires && !revisions.Skipped(summary.Revision, s.Compacted)
-			}
 			if err != nil {
 				return err
 			}
+			if err := check(n.host.Group(successor), s); err != nil {
+				return err
+			}
+			// Skipped detects the jump, from g's revision to the successor's last compaction.
+			expires = expires && !revisions.Skipped(summary.Revision, s.Compacted)
 		}
-
-		// A long check may have used up the time of ctx.
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), sealTimeout)
-		defer cancel()
-		// The argument 0 lets the change take effect in any Raft term.
-		sealed, _, err := n.ChangeLink(ctx, g, 0, linkwire.Change{Step: linkwire.Seal, Successor: uint64(successor)})
-		if err == nil && !bytes.Equal(inheritedPart(sealed).Append(nil), inheritedPart(old).Append(nil)) {
-			return mvccwire.ErrLinkChanged
-		}
-		return err
+		return n.seal(ctx, g, successor, old)
 	}
 	name, share := n.nameOf(g), n.Tenant(g).Share
 	next := inheritedPart(old)
@@ -215,13 +193,50 @@ func (n *Node) replaceCopy(
 	}
 
 	install := func(ctx context.Context, r io.Reader) (imported flotilla.Imported, err error) {
-		imported.Group, err = n.host.Admin().SucceedKeyspace(ctx, name, g, r, seal)
+		imported.Group, err = n.host.Admin().SucceedKeyspace(ctx, name, g, r, beforeNameMoves)
 		if err == nil {
 			n.retireCopy(g, old.State, expires)
 		}
 		return imported, err
 	}
 	return n.createWith(ctx, name, share, withLink(produce, next, minRevision), install)
+}
+
+// inheritedPart returns the part of a link that a successor inherits. Unlifted lists the aborted
+// switches whose alarms may still have to be disarmed at the source.
+func inheritedPart(link linkwire.Link) linkwire.Link {
+	next := linkwire.Link{
+		Source:    link.Source,
+		State:     linkwire.Following,
+		ClusterID: link.ClusterID,
+		Unlifted:  link.Unlifted,
+	}
+	// The Cause of a link is a code for what is wrong with it. CauseInherited means that the
+	// keyspace came with a restored cluster. The successor keeps that cause, unless it replaces
+	// a copy that differs from its source (Diverged). Such a copy is replaced only at an
+	// operator's request.
+	if link.Cause == linkwire.CauseInherited && link.State != linkwire.Diverged {
+		next.Cause = link.Cause
+	}
+	return next
+}
+
+// seal commits the seal in g, after which g cannot switch. old is the link from which the
+// successor's link was made. seal fails if the inherited part has changed since, because the
+// successor's link is then outdated.
+func (n *Node) seal(ctx context.Context, g, successor flotilla.GroupID, old linkwire.Link) error {
+	// A long check of the successor may have used up the time of ctx.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), sealTimeout)
+	defer cancel()
+	change := linkwire.Change{Step: linkwire.Seal, Successor: uint64(successor)}
+	sealed, _, err := n.ChangeLink(ctx, g, anyTerm, change)
+	if err != nil {
+		return err
+	}
+	if !bytes.Equal(inheritedPart(sealed).Append(nil), inheritedPart(old).Append(nil)) {
+		return mvccwire.ErrLinkChanged
+	}
+	return nil
 }
 
 // retireCopy disposes of the copy g after a successor has replaced it. oldState is the State that
@@ -262,7 +277,7 @@ func (n *Node) unseal(ctx context.Context, g flotilla.GroupID) error {
 	} else if !n.hasItsName(ctx, g) {
 		return mvccwire.ErrLinkChanged
 	}
-	_, _, err := n.ChangeLink(ctx, g, 0, linkwire.Change{Step: linkwire.Unseal, Successor: link.Successor})
+	_, _, err := n.ChangeLink(ctx, g, anyTerm, linkwire.Change{Step: linkwire.Unseal, Successor: link.Successor})
 	return err
 }
 

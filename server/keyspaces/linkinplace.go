@@ -61,9 +61,8 @@ func (n *Node) FollowInPlace(ctx context.Context, g flotilla.GroupID, quota int6
 		cancel()
 		return flotilla.Imported{Group: id}, nil
 	}
-	// The work is charged to g's share of the processors. The 0 lets withLink accept a state at any
-	// revision.
-	return n.createWith(ctx, name, n.Tenant(g).Share, withLink(emptyState(quota), l, 0), install)
+	// The work is charged to g's share of the processors.
+	return n.createWith(ctx, name, n.Tenant(g).Share, withLink(emptyState(quota), l, anyRevision), install)
 }
 
 // ReadHead returns the head of keyspace g, which is its state apart from the keys, leases, users

@@ -133,13 +133,15 @@ func (n *Node) linksLed() map[flotilla.GroupID]flotilla.Term {
 	terms := map[flotilla.GroupID]flotilla.Term{}
 	view := n.host.View()
 	for _, g := range linked {
-		if s, _ := n.host.Replica(g); s.Err == nil && s.Leader == n.host.NodeID() && !n.leases.importing(g) {
-			// A keyspace that a restore has replaced has no name, or a temporary one that expires
-			// at the time Until. Only its successor may follow the source, even if somebody lifts
-			// the old keyspace's suspension.
-			if entry, _ := view.FindGroup(g); entry.Name != "" && entry.Until == 0 && !view.PausesLink(g) {
-				terms[g] = s.Term
-			}
+		replica, _ := n.host.Replica(g)
+		leads := replica.Err == nil && replica.Leader == n.host.NodeID()
+		if !leads || n.leases.importing(g) {
+			continue
+		}
+		// Only the successor of a replaced keyspace may follow the source, even if somebody lifts
+		// the old keyspace's suspension.
+		if hasOrdinaryName(view, g) && !view.PausesLink(g) {
+			terms[g] = replica.Term
 		}
 	}
 	return terms
@@ -155,7 +157,7 @@ func (n *Node) startLink(
 	r := linkRun{term, cancel, make(chan struct{})}
 	n.tasks.Go(func() {
 		defer close(r.done)
-		for again := true; again; again = syncutil.Sleep(ctx, rerunDelay) == nil {
+		for {
 			// Try recovers from a panic, so that the loop goes on.
 			n.guard.Try(g, "following the source", func() {
 				// ReadLink is a linearizable read, so it also waits until the local replica has
@@ -164,6 +166,9 @@ func (n *Node) startLink(
 					run(ctx, g, term)
 				}
 			})
+			if syncutil.Sleep(ctx, rerunDelay) != nil {
+				return
+			}
 		}
 	})
 	return r

@@ -85,17 +85,7 @@ func (t *lockWriteTracker) recordBatch(m machine, batch []flotilla.Command, resu
 			continue
 		}
 
-		known, found := t.writeLogs.Load(m.group)
-		if !found {
-			known = &writeLog{
-				capacity:             unmeteredBytes,
-				reservation:          m.tenant.Memory.ReservationFor(budget.Waiting),
-				cancelledEarlyMemory: m.tenant.Memory.ReservationFor(budget.Waiting),
-			}
-			t.writeLogs.Store(m.group, known)
-		}
-
-		l := known.(*writeLog)
+		l := t.writeLogOf(m)
 		if len(tag.Key) == 0 {
 			// The request was cancelled. If its write is not in the write log, the write may still
 			// be on its way, so remember to refuse it.
@@ -112,6 +102,21 @@ func (t *lockWriteTracker) recordBatch(m machine, batch []flotilla.Command, resu
 			})
 		}
 	}
+}
+
+// writeLogOf returns the write log of m, and creates it on first use.
+func (t *lockWriteTracker) writeLogOf(m machine) *writeLog {
+	known, found := t.writeLogs.Load(m.group)
+	if !found {
+		known = &writeLog{
+			capacity:             unmeteredBytes,
+			reservation:          m.tenant.Memory.ReservationFor(budget.Waiting),
+			cancelledEarlyMemory: m.tenant.Memory.ReservationFor(budget.Waiting),
+		}
+		t.writeLogs.Store(m.group, known)
+	}
+
+	return known.(*writeLog)
 }
 
 // forget drops the write log of a replica that has left this node.
@@ -182,19 +187,22 @@ func (l *writeLog) cancel(request uint64) bool {
 	return i >= 0
 }
 
-// add appends a write. If the write log then exceeds its capacity, add drops the writes of deleted
-// keys, adjusts the capacity, and drops the oldest writes until half of the capacity is free.
-//
-// add does not hold l.mu while it reads the keyspace's file. That is safe, because only the
-// replica's Apply changes the writes.
+// add appends a write, and shrinks the write log if it then exceeds its capacity.
 func (l *writeLog) add(m *mvcc.Machine, w lockWrite) {
 	l.mu.Lock()
 	l.writes, l.bytes = append(l.writes, w), l.bytes+w.size()
 	l.mu.Unlock()
-	if l.bytes <= l.capacity {
-		return
+	if l.bytes > l.capacity {
+		l.shrink(m)
 	}
+}
 
+// shrink drops the writes of deleted keys, adjusts the capacity, and drops the oldest writes until
+// half of the capacity is free.
+//
+// shrink does not hold l.mu while it reads the keyspace's file. That is safe, because only the
+// replica's Apply changes the writes.
+func (l *writeLog) shrink(m *mvcc.Machine) {
 	kept := slices.DeleteFunc(slices.Clone(l.writes), func(w lockWrite) bool {
 		return !keyExists(m, w)
 	})

@@ -43,22 +43,9 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 	}
 
 	demand := mvcc.DemandOf(command)
-	// size is the number of bytes by which the request itself grows the keyspace. kept names the
-	// keys whose existing values it stores again.
-	size, kept := demand.Size, demand.Kept
-	if m := n.store.Lookup(g.ID()); m != nil && len(kept) > 0 {
-		// This node has a replica, whose state machine is m, so it can add the size of those
-		// existing values (Weigh). The query is made only to bring m up to date first.
-		if _, err := g.Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil)); err != nil {
-			return flotilla.Result{}, err
-		}
-		values, err := m.Weigh(kept)
-		// Refuse the command here only if those values are what exceeds the quota. If the request
-		// alone does not fit, the machine refuses it and raises the alarm NOSPACE.
-		if s := m.Summary(); err == nil && s.Size+size <= s.Quota && s.Size+size+values > s.Quota {
-			return flotilla.Result{}, mvccwire.ErrNoSpace
-		}
-		size += values
+	size, err := n.growthOf(ctx, g, demand.Size, demand.Kept)
+	if err != nil {
+		return flotilla.Result{}, err
 	}
 
 	// diskSpace tracks the free space on the nodes' disks, and has nothing to do with leases.
@@ -85,12 +72,37 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 
 	// Tell the state machine to count the existing values against the quota, if every replica can
 	// do so.
-	if len(kept) > 0 && n.host.View().Level() >= level.Tenants {
+	if len(demand.Kept) > 0 && n.host.View().Level() >= level.Tenants {
 		command = mvccwire.Exact(command)
 	}
 	// If a restore has replaced the keyspace, the error is nil, and the result holds the refusal
 	// ErrRetired.
 	return n.proposeUnlessReplaced(ctx, g, command)
+}
+
+// growthOf returns the number of bytes by which a command grows the keyspace g. size is what the
+// request itself adds, and kept names the keys whose existing values it stores again. Only a node
+// with a replica can add the size of those values.
+//
+// growthOf fails with mvccwire.ErrNoSpace if those values are what exceeds the quota. If the
+// request alone does not fit, the machine refuses it later and raises the alarm NOSPACE.
+func (n *Node) growthOf(ctx context.Context, g *flotilla.Group, size int64, kept [][]byte) (int64, error) {
+	m := n.store.Lookup(g.ID())
+	if m == nil || len(kept) == 0 {
+		return size, nil
+	}
+	// This query is made only to bring m up to date.
+	if _, err := g.Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil)); err != nil {
+		return 0, err
+	}
+	values, err := m.Weigh(kept)
+	s := m.Summary()
+	requestFits := s.Size+size <= s.Quota
+	valuesFit := s.Size+size+values <= s.Quota
+	if err == nil && requestFits && !valuesFit {
+		return 0, mvccwire.ErrNoSpace
+	}
+	return size + values, nil
 }
 
 // votersOf returns the voters of a group, according to this node's catalog.

@@ -80,8 +80,23 @@ func (l *leases) renewInMemory(ctx context.Context, g *flotilla.Group, command [
 	// Copy the command, because the caller may return before it is sent.
 	r := renewal{command: slices.Clone(command), answer: make(chan []byte, 1), since: time.Now()}
 	delay, hasSender := l.renewals.add(g.ID(), r)
-	// guard.Do turns a panic into an error.
-	sendGuarded := func() {
+	if !hasSender {
+		l.startSender(g, delay)
+	}
+
+	select {
+	case answer := <-r.answer:
+		return answer
+	case <-ctx.Done():
+		return nil
+	}
+}
+
+// startSender starts the sender of g after delay. A delay lets the calls of many keyspaces go out
+// together (renewalBatcher).
+func (l *leases) startSender(g *flotilla.Group, delay time.Duration) {
+	send := func() {
+		// guard.Do turns a panic into an error.
 		err := l.node.guard.Do(g.ID(), "renewing leases", func() error {
 			l.sendRenewals(g)
 			return nil
@@ -90,19 +105,10 @@ func (l *leases) renewInMemory(ctx context.Context, g *flotilla.Group, command [
 			l.renewals.abandon(g.ID())
 		}
 	}
-	// Start a sender unless the keyspace has one. A delay lets the calls of many keyspaces go out
-	// together (renewalBatcher).
-	if !hasSender && delay == 0 {
-		go sendGuarded()
-	} else if !hasSender {
-		time.AfterFunc(delay, sendGuarded)
-	}
-
-	select {
-	case answer := <-r.answer:
-		return answer
-	case <-ctx.Done():
-		return nil
+	if delay == 0 {
+		go send()
+	} else {
+		time.AfterFunc(delay, send)
 	}
 }
 
@@ -251,8 +257,8 @@ func (l *leases) extend(ctx context.Context, g flotilla.GroupID, commands [][]by
 
 	answers = make([][]byte, len(commands))
 	stored := l.node.store.Lookup(g)
-	// Term 0 means that this node leads, but is not in charge of expiring the leases.
-	if term == 0 || stored == nil {
+	// noTerm means that this node leads, but is not in charge of expiring the leases.
+	if term == noTerm || stored == nil {
 		return answers, nil
 	}
 

@@ -57,21 +57,12 @@ func (n *Node) copyRestored(
 		liveRevision = 0
 	}
 
-	// raise sets the revision of the restored keyspace. plan.Bump is the amount by which the
-	// operator wants it raised, or 0. h.Bump adds an amount of at least 1, and compacts there.
 	raise := func(h *state.Head) error {
-		switch {
-		case renumbers:
+		if renumbers {
 			// Renumbering has already chosen fresh revisions, so the smallest bump will do.
 			return h.Bump(max(plan.Bump, 1))
-		case plan.Replace:
-			// Go to a fresh revision above both the live and the saved one, or further if the
-			// operator asks for that.
-			return h.Bump(max(revisions.Fresh(max(liveRevision, h.Revision), time.Now())-h.Revision, plan.Bump))
-		case plan.Bump > 0:
-			return h.Bump(plan.Bump)
 		}
-		return nil
+		return plan.raiseRevision(h, liveRevision)
 	}
 	// rewrite copies a state and edits its head. carryHead does the editing, and calls raise.
 	rewrite := func(ctx context.Context, w io.Writer, r io.Reader) (etcdfile.Summary, error) {
@@ -94,6 +85,22 @@ func (n *Node) copyRestored(
 	// rewritten pipes the output of renumbered into rewrite.
 	renumberAndRewrite := rewritten(renumbered, rewrite)
 	return renumberAndRewrite(ctx, w)
+}
+
+// raiseRevision sets the revision of a restored keyspace that is not renumbered. plan.Bump is the
+// amount by which the operator wants it raised, or 0. h.Bump adds an amount of at least 1, and
+// compacts there.
+func (plan *restorePlan) raiseRevision(h *state.Head, liveRevision int64) error {
+	if plan.Replace {
+		// Go to a fresh revision above both the live and the saved one, or further if the operator
+		// asks for that.
+		fresh := revisions.Fresh(max(liveRevision, h.Revision), time.Now())
+		return h.Bump(max(fresh-h.Revision, plan.Bump))
+	}
+	if plan.Bump > 0 {
+		return h.Bump(plan.Bump)
+	}
+	return nil
 }
 
 // renumber copies a state, with fresh short revisions above liveRevision in place of its long ones.

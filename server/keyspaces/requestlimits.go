@@ -73,12 +73,15 @@ func (n *Node) LowestRequestLimits(ctx context.Context) (RequestLimits, error) {
 	defer cancel()
 	var lowest *RequestLimits
 	for _, l := range limitsService.Gather(ctx, n.host, n.host.Reached(), peerrpc.None{}) {
-		// A node without an etcd port answers nil. Begin with the first answer that is not nil.
-		lowest = cmp.Or(lowest, l)
-		if l != nil {
-			lowest.Bytes = min(lowest.Bytes, l.Bytes)
-			lowest.TxnOps = min(lowest.TxnOps, l.TxnOps)
+		if l == nil {
+			// That node has no etcd port.
+			continue
 		}
+		if lowest == nil {
+			lowest = l
+		}
+		lowest.Bytes = min(lowest.Bytes, l.Bytes)
+		lowest.TxnOps = min(lowest.TxnOps, l.TxnOps)
 	}
 	r.lowest = *cmp.Or(lowest, new(DefaultRequestLimits()))
 	r.asked = time.Now()

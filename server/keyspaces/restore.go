@@ -191,7 +191,9 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (imported 
 
 	// A keyspace that has permanently lost half of its voters or more has no quorum, and so cannot
 	// commit its retirement.
-	if g, _ := n.host.View().FindGroup(old); 2*n.host.View().LostVoters(&g) >= max(len(g.Members.Voters), 1) {
+	g, _ := n.host.View().FindGroup(old)
+	lostQuorum := 2*n.host.View().LostVoters(&g) >= max(len(g.Members.Voters), 1)
+	if lostQuorum {
 		catalogsync.Unconfirmed(ctx, n.host, n.host.View())
 		imported.Notes = append(imported.Notes, fmt.Sprintf(
 			"the replaced data is kept until you delete it, suspended, as the keyspace %s", oldName,
@@ -199,8 +201,14 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (imported 
 		return imported, nil
 	}
 
-	// Retire the old keyspace while waiting for the nodes. After a panic, the closed channel
-	// gives false.
+	imported.Notes = append(imported.Notes, n.retireReplaced(ctx, old, oldName)...)
+	return imported, nil
+}
+
+// retireReplaced retires the group old, which is now kept under oldName. Meanwhile it waits for the
+// nodes to learn of the restore. It returns notes for the operator on both outcomes.
+func (n *Node) retireReplaced(ctx context.Context, old flotilla.GroupID, oldName string) (notes []string) {
+	// After a panic, the closed channel gives false.
 	retired := make(chan bool, 1)
 	go func() {
 		defer close(retired)
@@ -208,17 +216,17 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (imported 
 		retired <- n.retire(ctx, old)
 	}()
 	unconfirmed := catalogsync.Unconfirmed(ctx, n.host, n.host.View())
-	isRetired, kept := <-retired, "until you delete it"
+	isRetired := <-retired
+
+	kept := "until you delete it"
 	if isRetired {
 		kept = "for a day"
 	}
-
-	imported.Notes = append(imported.Notes, fmt.Sprintf("the replaced data is kept %s, suspended, as the keyspace %s",
-		kept, oldName))
+	notes = append(notes, fmt.Sprintf("the replaced data is kept %s, suspended, as the keyspace %s", kept, oldName))
 	if len(unconfirmed) > 0 {
-		imported.Notes = append(imported.Notes, unconfirmedNote(unconfirmed, isRetired))
+		notes = append(notes, unconfirmedNote(unconfirmed, isRetired))
 	}
-	return imported, nil
+	return notes
 }
 
 // succeedLost makes a keyspace from what produce writes, as the successor of a keyspace that has

@@ -111,29 +111,39 @@ func (f *Feed) fill(ctx context.Context, b *sharedBatch, reservation *budget.Res
 	b.err = f.catchUps.Acquire(ctx, 1)
 	if b.err == nil {
 		defer f.catchUps.Release(1)
-		b.history = f.shared.tailFor(b.key)
-		// If tailFor has found the events in a kept batch, nothing needs to be read or kept. The
-		// search comes after the wait for catchUps, because other reads may have added batches
-		// during that wait.
-		if !b.Empty() {
+		if mayKeep := f.readBatch(ctx, b); !mayKeep {
 			return
 		}
-		q := b.key.historyRequest
-		if f.shared.leapHasFailed(b.key) {
-			// The search for these ranges has just failed, so do not repeat it. Read a small batch
-			// of all events, which is how the replica would answer. Do not keep this batch, or it
-			// would count as another failure.
-			q.ranges, q.maxBytes = "", minBatch
-			b.history, b.err = f.read(ctx, q)
-			return
-		}
-		b.history, b.err = f.read(ctx, q)
-		// The leap has failed if the request had ranges, and the response is not limited to them
-		// (onlyRanges). A response that begins below the compact revision does not count, because
-		// the compaction explains it.
-		b.leapFailed = q.ranges != "" && !b.onlyRanges && b.From >= b.Compacted
 	}
 	cacheMemory = f.reserveToKeep(b, reservation)
+}
+
+// readBatch sets b.history and b.err, and reports whether b may be kept in the cache. The caller
+// holds a permit of f.catchUps.
+func (f *Feed) readBatch(ctx context.Context, b *sharedBatch) (mayKeep bool) {
+	// Other reads may have added batches while the caller waited for its permit. If one of them has
+	// the events, nothing needs to be read or kept.
+	b.history = f.shared.tailFor(b.key)
+	if !b.Empty() {
+		return false
+	}
+
+	q := b.key.historyRequest
+	if f.shared.leapHasFailed(b.key) {
+		// The search for these ranges has just failed, so do not repeat it. Read a small batch of
+		// all events, which is how the replica would answer. Do not keep this batch, or it would
+		// count as another failure.
+		q.ranges, q.maxBytes = "", minBatch
+		b.history, b.err = f.read(ctx, q)
+		return false
+	}
+
+	b.history, b.err = f.read(ctx, q)
+	// The leap has failed if the request had ranges, and the response is not limited to them. A
+	// response that begins below the compact revision does not count, because the compaction
+	// explains it.
+	b.leapFailed = q.ranges != "" && !b.onlyRanges && b.From >= b.Compacted
+	return true
 }
 
 // tailFor answers a request with the end of a kept batch that has the same ranges and contains the

@@ -51,6 +51,14 @@ type sliceWalk struct {
 	done              bool
 }
 
+// sliceKind says whether the events of a slice have the previous records of their keys.
+type sliceKind uint8
+
+const (
+	bareSlice sliceKind = iota // without previous records
+	fullSlice                  // with previous records
+)
+
 // walk returns a walk for the watches in selection, which all wait for the same revision.
 func (f *Feed) walk(selection *watch.Selection) *sliceWalk {
 	return &sliceWalk{
@@ -72,29 +80,10 @@ func (w *sliceWalk) each(
 	ctx context.Context,
 	yield func(events []watch.Event, more bool, reservation *budget.Reservation) error,
 ) (err error) {
-	// step reads one slice and yields its events. It can fail in two ways. If a read fails, it
-	// returns the error as readErr, and Feed.retry calls it again after a backoff. For an error
-	// that ends the walk, it sets err, the result of each.
 	step := func() (again bool, readErr error) {
-		var reservation *budget.Reservation
-		if !w.callerReserved {
-			reservation = w.feed.memory.Reservation()
-			defer reservation.Close()
-			err = reservation.TakeOrOverdraw(ctx, w.stepBytes())
-			if err != nil {
-				return false, nil
-			}
-		}
-
-		events, ok, readErr := w.next(ctx, reservation)
-		if gone, is := readErr.(compactedAt); is {
-			err = gone
-			return false, nil
-		}
-		if ok {
-			err = yield(w.wanted(events), !w.done, reservation)
-		}
-		return !ok, readErr
+		result := w.step(ctx, yield)
+		err = result.finalErr
+		return result.again, result.readErr
 	}
 	for !w.done && err == nil {
 		if ended := w.feed.retry(ctx, w.revision, step); ended != nil {
@@ -102,6 +91,41 @@ func (w *sliceWalk) each(
 		}
 	}
 	return err
+}
+
+// stepResult is the outcome of one step of a walk. The zero value means that the step has yielded
+// its events.
+type stepResult struct {
+	// again says that the step has yielded nothing, and must be repeated.
+	again bool
+	// readErr is the error of a failed read. The step is repeated after a backoff.
+	readErr error
+	// finalErr is an error that ends the walk.
+	finalErr error
+}
+
+// step reserves memory, reads one slice, and yields its events.
+func (w *sliceWalk) step(
+	ctx context.Context,
+	yield func(events []watch.Event, more bool, reservation *budget.Reservation) error,
+) stepResult {
+	var reservation *budget.Reservation
+	if !w.callerReserved {
+		reservation = w.feed.memory.Reservation()
+		defer reservation.Close()
+		if err := reservation.TakeOrOverdraw(ctx, w.stepBytes()); err != nil {
+			return stepResult{finalErr: err}
+		}
+	}
+
+	events, ok, err := w.next(ctx, reservation)
+	if _, compacted := err.(compactedAt); compacted {
+		return stepResult{finalErr: err}
+	}
+	if !ok {
+		return stepResult{again: true, readErr: err}
+	}
+	return stepResult{finalErr: yield(w.wanted(events), !w.done, reservation)}
 }
 
 // next advances the walk, and returns the events that it has passed. If ok is false, it has passed
@@ -113,7 +137,7 @@ func (w *sliceWalk) next(
 	ctx context.Context,
 	reservation *budget.Reservation,
 ) (events []watch.Event, ok bool, err error) {
-	bare, ok, err := w.read(ctx, w.bareStart, true, reservation)
+	bare, ok, err := w.read(ctx, w.bareStart, bareSlice, reservation)
 	// countable is true if the slice has an event for each of its changes, so that an offset can be
 	// found by counting events. That is certain only if the replica's compact revision (Compacted)
 	// is below the walk's revision (From). A compaction at this very revision may have removed the
@@ -150,23 +174,22 @@ func (w *sliceWalk) next(
 
 	// Either the very next event needs its previous record, or a later event does and the walk
 	// cannot stop before it, because the slice is not countable. Read a full slice from here.
-	full, ok, err := w.read(ctx, w.passed, false, reservation)
+	full, ok, err := w.read(ctx, w.passed, fullSlice, reservation)
 	if ok {
 		w.passed, w.done = full.nextSkip, full.nextSkip == 0
 	}
 	return full.Events, ok, err
 }
 
-// read returns the slice that begins after skip changes, without the events of later revisions. It
-// is a bare slice if noPrev is true, and a full slice otherwise. If ok is false, the step must
-// begin again.
+// read returns the slice that begins after skip changes, without the events of later revisions. If
+// ok is false, the step must begin again.
 func (w *sliceWalk) read(
 	ctx context.Context,
 	skip int64,
-	noPrev bool,
+	kind sliceKind,
 	reservation *budget.Reservation,
 ) (h history, ok bool, err error) {
-	q := historyRequest{from: w.revision, skip: skip, noPrev: noPrev, maxBytes: historyBytes}
+	q := historyRequest{from: w.revision, skip: skip, noPrev: kind == bareSlice, maxBytes: historyBytes}
 	h, err = w.feed.readShared(ctx, q, reservation)
 	// If one event alone is larger than q.maxBytes, h.neededBytes is its size. Read again with that
 	// size, if the step has reserved enough memory.

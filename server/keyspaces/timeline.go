@@ -104,17 +104,27 @@ func (t *timeline) due(s mvccwire.Summary, now time.Time) int64 {
 	// Keep both what the age asks for and what the number of revisions asks for.
 	revision := min(oldest.revision, s.Revision-p.Revisions)
 	recently := now.Sub(t.proposed.at) < stepOf(p)
-	switch {
-	case now.Sub(oldest.at) < p.Age, revision <= max(s.Compacted, 1), s.Size == s.SizeInUse:
-		// The oldest sample is too young, or the history before revision is gone already, or even a
-		// full compaction would free nothing (SizeInUse is the size that it would leave).
+	tooYoung := now.Sub(oldest.at) < p.Age
+	alreadyGone := revision <= max(s.Compacted, 1)
+	// SizeInUse is the size that a full compaction would leave.
+	freesNothing := s.Size == s.SizeInUse
+	if tooYoung || alreadyGone || freesNothing {
 		return 0
-	case recently && revision == t.proposed.revision:
+	}
+	if recently && revision == t.proposed.revision {
 		// This compaction was just proposed and has had no effect, so the keyspace has refused it.
 		return 0
-	case p.Age <= 0 && (now.Sub(t.policySince) < revisionGrace || (recently && fullnessOf(s) == belowThreshold)):
-		// With a retention by revisions alone, wait for revisionGrace at first. After that compact
-		// once in a step, or sooner if the keyspace is nearly full.
+	}
+	if p.Age > 0 {
+		return revision
+	}
+
+	// With a retention by revisions alone, wait for revisionGrace at first. After that compact once
+	// in a step, or sooner if the keyspace is nearly full.
+	if now.Sub(t.policySince) < revisionGrace {
+		return 0
+	}
+	if recently && fullnessOf(s) == belowThreshold {
 		return 0
 	}
 	return revision

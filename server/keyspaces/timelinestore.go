@@ -89,20 +89,26 @@ func (f *timelineFile) isDue(step time.Duration) bool {
 // belongs to another cluster.
 func (f *timelineFile) read() (all []keyspaceAges, err error) {
 	b, err := os.ReadFile(filepath.Join(f.dir, agesFile))
-	var file storedAges
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
+	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
-	case err != nil:
+	}
+	if err != nil {
 		return nil, err
-	// The file cannot be decoded, has an unknown format number, or fails its checksum.
-	case agesCodec.Unmarshal(b, &file) != nil, file.Format != level.Numbered.Format(agesFile),
-		file.CRC != crc32.ChecksumIEEE(file.Ages), agesCodec.Unmarshal(file.Ages, &all) != nil:
+	}
+
+	var file storedAges
+	if agesCodec.Unmarshal(b, &file) != nil || !file.isIntact() || agesCodec.Unmarshal(file.Ages, &all) != nil {
 		return nil, errors.New("it is damaged")
-	case file.Cluster != f.cluster:
+	}
+	if file.Cluster != f.cluster {
 		return nil, nil
 	}
 	return all, nil
+}
+
+// isIntact reports whether the file has the known format number and the right checksum.
+func (file *storedAges) isIntact() bool {
+	return file.Format == level.Numbered.Format(agesFile) && file.CRC == crc32.ChecksumIEEE(file.Ages)
 }
 
 func (f *timelineFile) write(all []keyspaceAges) error {
@@ -133,16 +139,9 @@ func (c *compactor) load() {
 // save stores the timelines, unless writing the file again would gain nothing. An outdated file
 // does no harm, because it only understates ages.
 func (c *compactor) save() {
-	// The file allows every compaction that a newer file would, if all its samples were already
-	// older than their keyspace's retention when it was saved. So a save is needed only if some
-	// timeline has a sample that was younger than its retention then, or that was taken later.
-	needed := false
-	for _, timeline := range c.timelines {
-		needed = needed || (timeline.policy.Age > 0 && c.file.savedAt.Sub(timeline.newest().at) < timeline.policy.Age)
-	}
 	// The file is written only once the cluster has reached level.Numbered, which is upgrade
 	// level 4.
-	if !needed || c.node.host.View().Level() < level.Numbered {
+	if !c.fileIsOutdated() || c.node.host.View().Level() < level.Numbered {
 		return
 	}
 	err := c.file.write(c.agesOf(slices.Sorted(maps.Keys(c.timelines))))
@@ -151,6 +150,20 @@ func (c *compactor) save() {
 			"error", err)
 	}
 	c.file.failing = err != nil
+}
+
+// fileIsOutdated reports whether saving would gain anything. The file allows every compaction that
+// a newer file would, if all its samples were already older than their keyspace's retention when it
+// was saved. So it is outdated only if some timeline has a sample that was younger then, or that
+// was taken later.
+func (c *compactor) fileIsOutdated() bool {
+	for _, timeline := range c.timelines {
+		ageWhenSaved := c.file.savedAt.Sub(timeline.newest().at)
+		if timeline.policy.Age > 0 && ageWhenSaved < timeline.policy.Age {
+			return true
+		}
+	}
+	return false
 }
 
 func (c *compactor) agesOf(groups []flotilla.GroupID) (all []keyspaceAges) {

@@ -69,8 +69,19 @@ func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, q lease
 	}
 
 	// The queue of deadlines cannot answer. The lease has just ended, or its time does not run yet,
-	// or it is not in the queue because it is new or the queue is full. Ask the state machine
-	// whether the lease exists.
+	// or it is not in the queue because it is new or the queue is full.
+	gone, err := l.isGone(ctx, g, lease)
+	if gone {
+		return new(uint64(0)), nil
+	}
+	if err != nil || l.importing(g) {
+		return nil, err
+	}
+	return l.estimate(g, lease), nil
+}
+
+// isGone asks the state machine of g whether a lease has ended.
+func (l *leases) isGone(ctx context.Context, g flotilla.GroupID, lease int64) (bool, error) {
 	query := mvccwire.Request(mvccwire.OpLeaseInfo, mvccwire.AppendInt(nil, etcdfield.LeaseTimeToLiveRequestID, lease))
 	// A keyspace refuses ordinary queries while it is fenced, that is, after it has handed its
 	// writes over to another keyspace. Inspect marks this query so that it is answered anyway.
@@ -78,7 +89,7 @@ func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, q lease
 	// earlier. Only the calls of a keyspace that replicates it get this far.
 	reply, err := l.node.host.Group(g).Query(ctx, linkwire.Inspect(query))
 	if err != nil {
-		return nil, err
+		return false, err
 	}
 
 	answer, err := mvccwire.ReadAnswer(reply)
@@ -89,13 +100,7 @@ func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, q lease
 		err = mvccwire.Decode(answer.Message, fields[:], nil)
 	}
 	// As in etcd, a TTL of -1 says that the lease is gone.
-	if fields[etcdfield.LeaseTimeToLiveResponseTTL] < 0 {
-		return new(uint64(0)), nil
-	}
-	if err != nil || l.importing(g) {
-		return nil, err
-	}
-	return l.estimate(g, lease), nil
+	return fields[etcdfield.LeaseTimeToLiveResponseTTL] < 0, err
 }
 
 // estimate returns the nanoseconds left for a lease that is not in the queue, or nil if they are

@@ -179,7 +179,6 @@ var startOrRemove = phrase.Next("start_or_remove",
 // no connection, and for versions that differ. m.reports has each node's report, and m.failures has
 // the error for each node whose report could not be fetched.
 func (m *merger) checkNodes() {
-	var refused *pki.Error
 	var down, neverStarted []wire.NodeID
 	versions := map[string][]wire.NodeID{}
 	for _, n := range m.view.Nodes {
@@ -193,21 +192,8 @@ func (m *merger) checkNodes() {
 			neverStarted = append(neverStarted, n.ID)
 		case !n.Reached:
 			down = append(down, n.ID)
-		case errors.As(m.failures[n.ID], &refused):
-			// The node is still connected, but new connections to it fail on a certificate.
-			m.add(emit.About(n.ID, findings.CertificateRefused,
-				phrase.Of("new connections to node %d fail: %v", n.ID, refused),
-				phrase.Next("check_certificate", "check its certificate and its clock; after a renewal, send SIGHUP there")))
-		case errors.Is(m.failures[n.ID], ErrNoAnswer):
-			m.add(emit.About(n.ID, findings.NodeSilent,
-				phrase.Of("node %d did not report in time", n.ID),
-				phrase.Next("check_node", "if this lasts, check whether it is paused or overloaded, and that its firewall lets in UDP from any port")))
-		case m.failures[n.ID] != nil:
-			m.add(emit.About(n.ID, findings.NoReport,
-				phrase.Of("node %d is up but gave no report: %v", n.ID, m.failures[n.ID]),
-				phrase.Next("ask_node", "ask that node itself, or see its log")))
-		case m.reports[n.ID] != nil:
-			m.checkLinks(m.reports[n.ID])
+		default:
+			m.checkReachedNode(n.ID)
 		}
 		if n.Version != "" {
 			versions[n.Version] = append(versions[n.Version], n.ID)
@@ -231,6 +217,35 @@ func (m *merger) checkNodes() {
 		)
 	}
 
+	m.checkVersions(versions)
+}
+
+// checkReachedNode adds a finding if a node that is in reach has given no report. Otherwise it
+// checks the connections that the report lists.
+func (m *merger) checkReachedNode(id wire.NodeID) {
+	var refused *pki.Error
+	switch {
+	case errors.As(m.failures[id], &refused):
+		// The node is still connected, but new connections to it fail on a certificate.
+		m.add(emit.About(id, findings.CertificateRefused,
+			phrase.Of("new connections to node %d fail: %v", id, refused),
+			phrase.Next("check_certificate", "check its certificate and its clock; after a renewal, send SIGHUP there")))
+	case errors.Is(m.failures[id], ErrNoAnswer):
+		m.add(emit.About(id, findings.NodeSilent,
+			phrase.Of("node %d did not report in time", id),
+			phrase.Next("check_node", "if this lasts, check whether it is paused or overloaded, and that its firewall lets in UDP from any port")))
+	case m.failures[id] != nil:
+		m.add(emit.About(id, findings.NoReport,
+			phrase.Of("node %d is up but gave no report: %v", id, m.failures[id]),
+			phrase.Next("ask_node", "ask that node itself, or see its log")))
+	case m.reports[id] != nil:
+		m.checkLinks(m.reports[id])
+	}
+}
+
+// checkVersions adds a finding if the nodes run more than one version. versions has the nodes of
+// each version.
+func (m *merger) checkVersions(versions map[string][]wire.NodeID) {
 	if len(versions) > 1 {
 		var parts []phrase.Phrase
 		for _, v := range slices.Sorted(maps.Keys(versions)) {
@@ -247,9 +262,11 @@ func (m *merger) checkNodes() {
 // LinkOf reports whether f is a finding link_down, which says that two nodes have no connection to
 // each other. If so, it also returns those nodes.
 func LinkOf(f protocol.Finding) (a, b wire.NodeID, ok bool) {
-	// Either f is another kind of finding, or it has the two nodes in its fields.
-	if f.Code != findings.LinkDown.Code || f.From != wire.NoNode {
-		return f.From, f.To, f.Code == findings.LinkDown.Code
+	if f.Code != findings.LinkDown.Code {
+		return f.From, f.To, false
+	}
+	if f.From != wire.NoNode {
+		return f.From, f.To, true
 	}
 	// Release 0.2 sends the two nodes only in these words.
 	_, err := fmt.Sscanf(f.Text, "no connection between nodes %d and %d", &a, &b)
@@ -329,13 +346,8 @@ func isCatchingUp(g *protocol.GroupStatus, r protocol.ReplicaStatus) bool {
 // leader. Only a leader can replace a replica. So such a group recovers without help only if enough
 // of its replicas are already repairing themselves, by fetching the state of a peer.
 func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
-	// The groups in repairing will regain a quorum without help, and those in lost will not.
-	// lostNames has the keyspaces of the lost groups, and replaced has those of them that a restore
-	// has replaced. onlyKeyspaces says that all lost groups are keyspaces, and someDown that one of
-	// them has a replica on a node that is down.
-	var lost, repairing []wire.GroupID
-	var lostNames, replaced []string
-	onlyKeyspaces, someDown := true, false
+	var repairing []wire.GroupID
+	var lost lostGroups
 	for _, g := range m.view.Groups {
 		out, notFetching := m.votersOutOfService(&g)
 		// Skip the group if the operator has closed all of these replicas on purpose, or if the
@@ -344,20 +356,13 @@ func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 			continue
 		}
 		// A group will repair itself if it has a quorum once the replicas that are fetching a
-		// peer's state are back. A keyspace that a restore has replaced counts as lost in any case,
-		// and gets its own advice.
-		if name := nameOf(g.ID); catalog.IsReplaced(name, g.ID) {
-			replaced = append(replaced, name)
-		} else if quorumWithout(&g, notFetching) {
+		// peer's state are back. A keyspace that a restore has replaced counts as lost in any case.
+		name := nameOf(g.ID)
+		if !catalog.IsReplaced(name, g.ID) && quorumWithout(&g, notFetching) {
 			repairing = append(repairing, g.ID)
-			continue
+		} else {
+			lost.add(&g, name)
 		}
-		lost, lostNames = append(lost, g.ID), append(lostNames, nameOf(g.ID))
-		onlyKeyspaces = onlyKeyspaces && g.Kind == catalog.KeyspaceKind
-		someDown = someDown ||
-			slices.ContainsFunc(g.Replicas, func(r protocol.ReplicaStatus) bool {
-				return r.State == protocol.ReplicaDown
-			})
 	}
 
 	if len(repairing) > 0 {
@@ -367,35 +372,62 @@ func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 			phrase.Next("wait", "wait for the repair, and keep the other nodes running, because one may have the only intact replica"),
 		)
 	}
+	if len(lost.ids) > 0 {
+		m.addFinding(
+			findings.MajorityOutOfService,
+			phrase.Of("most replicas of %s are out of service, so no quorum is left", phrase.Groups(lost.ids, nameOf)),
+			lost.advice(),
+		)
+	}
+}
 
-	var next phrase.Step
-	switch {
-	case len(lost) == 0:
-		return
-	case len(replaced) == len(lost):
-		next = phrase.Next("delete_replaced",
+// lostGroups collects the groups that will not regain a quorum without the operator's help.
+type lostGroups struct {
+	ids []wire.GroupID
+	// names has the keyspace of each group. replaced has those that a restore has replaced.
+	names, replaced []string
+	// hasOtherKind says that some group is not a keyspace.
+	hasOtherKind bool
+	// hasNodeDown says that some group has a replica on a node that is down.
+	hasNodeDown bool
+}
+
+func (l *lostGroups) add(g *protocol.GroupStatus, name string) {
+	l.ids = append(l.ids, g.ID)
+	l.names = append(l.names, name)
+	if catalog.IsReplaced(name, g.ID) {
+		l.replaced = append(l.replaced, name)
+	}
+	if g.Kind != catalog.KeyspaceKind {
+		l.hasOtherKind = true
+	}
+	if slices.ContainsFunc(g.Replicas, func(r protocol.ReplicaStatus) bool { return r.State == protocol.ReplicaDown }) {
+		l.hasNodeDown = true
+	}
+}
+
+// advice returns the operator's next step. There must be at least one group.
+func (l *lostGroups) advice() phrase.Step {
+	if len(l.replaced) == len(l.ids) {
+		return phrase.Next("delete_replaced",
 			"a restore has replaced it; when you no longer need its files, use `flotilla keyspace delete {keyspace}`",
-		).For(replaced[0])
-	case onlyKeyspaces: // Keyspaces can be restored one by one, without stopping the other tenants.
-		const repair = "fix what their nodes log, and restart them: one intact replica repairs the others; " +
-			"if none is intact, run `flotilla keyspace restore {keyspace}`, which needs a backup or a saved file"
-		next = phrase.Next("restore_keyspace", repair)
-		// A restore would lose writes that a replica on a node that is down may still have.
-		if someDown {
-			next = phrase.Next("start_then_restore_keyspace", "first start their nodes that are down; then "+repair)
-		}
-		next = next.For(lostNames...)
-	default:
-		next = phrase.Next("restore_cluster",
+		).For(l.replaced[0])
+	}
+	if l.hasOtherKind {
+		return phrase.Next("restore_cluster",
 			"if this lasts, fix the cause that their nodes log and restart them; if their data is damaged, waiting does not help: "+
 				"stop all nodes, and give their data directories to `flotilla cluster restore`")
 	}
 
-	m.addFinding(
-		findings.MajorityOutOfService,
-		phrase.Of("most replicas of %s are out of service, so no quorum is left", phrase.Groups(lost, nameOf)),
-		next,
-	)
+	// Keyspaces can be restored one by one, without stopping the other tenants.
+	const repair = "fix what their nodes log, and restart them: one intact replica repairs the others; " +
+		"if none is intact, run `flotilla keyspace restore {keyspace}`, which needs a backup or a saved file"
+	next := phrase.Next("restore_keyspace", repair)
+	// A restore would lose writes that a replica on a node that is down may still have.
+	if l.hasNodeDown {
+		next = phrase.Next("start_then_restore_keyspace", "first start their nodes that are down; then "+repair)
+	}
+	return next.For(l.names...)
 }
 
 // votersOutOfService returns the voters of g whose replica is out of service although their node

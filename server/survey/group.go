@@ -124,27 +124,28 @@ func stateOf(g *protocol.GroupStatus, combined *replicaReports) string {
 		return protocol.GroupStuck
 	case g.Short > 0:
 		return protocol.GroupShort
-	case slices.ContainsFunc(g.Replicas, func(r protocol.ReplicaStatus) bool {
-		// replicaFindings maps the state of a replica to the kind of finding that reports it, which
-		// is nil if the state is no problem. So this case means that some replica is out of
-		// service, stuck or lagging, although enough voters work.
-		return replicaFindings[r.State].kind != nil
-	}):
+	case slices.ContainsFunc(g.Replicas, isUnhealthy):
+		// Enough voters work, but some replica does not keep up.
 		return protocol.GroupLagging
 	}
 	return protocol.GroupOK
 }
+
+// isUnhealthy reports whether r is out of service, stuck or lagging. Those are the states for which
+// replicaFindings has a finding.
+func isUnhealthy(r protocol.ReplicaStatus) bool { return replicaFindings[r.State].kind != nil }
 
 // replicaStatus returns the state of the replica of group id on one node.
 func (m *merger) replicaStatus(id wire.GroupID, node wire.NodeID, combined *replicaReports) protocol.ReplicaStatus {
 	report := m.reports[node]
 	g := groupIn(report, id)
 	r := problemIn(g, node)
+	leadersView := problemIn(groupIn(m.reports[combined.leader], id), node)
 	if report == nil || report.Verdict == "" {
 		// The node has sent no report, or only its basic status, which has no verdict on its health
 		// and lists no problems. Use what the leader says about the replica instead. The leader
 		// knows which replicas refuse its messages.
-		r = problemIn(groupIn(m.reports[combined.leader], id), node)
+		r = leadersView
 	}
 	if g.Term != 0 {
 		r.Applied, r.Lag = g.Applied, uint64(combined.commit-min(g.Applied, combined.commit))
@@ -161,9 +162,9 @@ func (m *merger) replicaStatus(id wire.GroupID, node wire.NodeID, combined *repl
 		r.State = protocol.ReplicaUnknown
 	case g.Term == 0:
 		r.State = protocol.ReplicaEmpty
-	// The replica is far behind, or it is behind and its leader reports it as lagging.
-	case r.Lag > maxLag,
-		r.Lag > 0 && problemIn(groupIn(m.reports[combined.leader], id), node).State == protocol.ReplicaLagging:
+	case r.Lag > maxLag:
+		r.State = protocol.ReplicaLagging
+	case r.Lag > 0 && leadersView.State == protocol.ReplicaLagging:
 		r.State = protocol.ReplicaLagging
 	default:
 		r.State = protocol.ReplicaOK

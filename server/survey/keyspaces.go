@@ -33,14 +33,7 @@ const nearlyFull = 0.8
 //     keyspace's State is empty unless the keyspace refuses writes, and then gives the reason.
 //     noteRefusal replaces the group's state with that reason.
 func (m *merger) mergeKeyspaces() {
-	var newest *protocol.Status
-	for _, id := range m.reporters {
-		r := m.reports[id]
-		if len(r.Keyspaces) > 0 &&
-			groupIn(r, wire.MetadataGroup).Applied >= groupIn(newest, wire.MetadataGroup).Applied {
-			newest = r
-		}
-	}
+	newest := m.newestWithKeyspaces()
 	if newest == nil {
 		return
 	}
@@ -59,50 +52,37 @@ func (m *merger) mergeKeyspaces() {
 		}
 	}
 
-	// For each row, fromLeader says that its figures are the leader's, and reported has the state
-	// that came with the figures. disksFull says that any node has reported full disks.
-	fromLeader := make([]bool, len(list))
-	disksFull := make([]bool, len(list))
+	// reported has, for each row, the state that came with its figures.
 	reported := make([]string, len(list))
+	sources := make([]rowSources, len(list))
 	for _, id := range m.reporters {
 		for _, k := range m.reports[id].Keyspaces {
 			i, listed := rowOf[k.Group]
 			if !listed {
 				continue
 			}
-
 			row := &list[i]
-			// In an idle cluster, only the nodes that lack space know that the disks are full. So
-			// any node's report of that counts, not only the best replica's.
-			disksFull[i] = disksFull[i] || k.State == protocol.GroupDisksFull
-			row.Watches += k.Watches
-			row.Usage.Connections += k.Usage.Connections
-			row.Usage.Recent.Add(k.Usage.Recent)
-			row.Usage.Refused.Add(k.Usage.Refused)
+			leads := groupIn(m.view, k.Group).Leader == id
+			addUsage(row, &k)
+			if k.State == protocol.GroupDisksFull {
+				sources[i].disksFull = true
+			}
 			// A deposed leader may still report a backup, so the current leader's report wins.
-			if k.Backup != nil && (row.Backup == nil || groupIn(m.view, k.Group).Leader == id) {
+			if k.Backup != nil && (row.Backup == nil || leads) {
 				row.Backup = k.Backup
 			}
-
 			// The leader's figures are preferred, because a replica that catches up counts old
 			// writes as new ones in its rate.
-			leads := groupIn(m.view, k.Group).Leader == id
-			// Take this replica's figures if it leads or has a higher revision, unless the row has
-			// the leader's already. k replaces the row, so first copy the merged state and the sums
-			// into k.
-			if k.Measured && !fromLeader[i] && (leads || k.Revision > list[i].Revision) {
+			if k.Measured && !sources[i].fromLeader && (leads || k.Revision > row.Revision) {
 				reported[i] = k.State
-				k.State = row.State
-				k.Watches = row.Watches
-				k.Usage = row.Usage
-				k.Backup = row.Backup
-				list[i], fromLeader[i] = k, leads
+				takeFigures(row, k)
+				sources[i].fromLeader = leads
 			}
 		}
 	}
 
 	for i := range list {
-		if reported[i] == "" && disksFull[i] {
+		if reported[i] == "" && sources[i].disksFull {
 			reported[i] = protocol.GroupDisksFull
 		}
 		m.noteRefusal(&list[i], reported[i])
@@ -111,6 +91,45 @@ func (m *merger) mergeKeyspaces() {
 	// A report lists only as many keyspaces as fit into it, but its Count includes all. Add those
 	// that it has left out.
 	m.view.KeyspaceTotals.Count += max(newest.KeyspaceTotals.Count-int64(len(newest.Keyspaces)), 0)
+}
+
+// rowSources records what the reports have contributed to one keyspace's row.
+type rowSources struct {
+	// fromLeader says that the row has the leader's figures.
+	fromLeader bool
+	// disksFull says that some node has reported full disks. Any node's report counts, because in
+	// an idle cluster only the nodes that lack space know of it.
+	disksFull bool
+}
+
+// newestWithKeyspaces returns the report with the newest catalog among those that list any
+// keyspace, or nil if none does.
+func (m *merger) newestWithKeyspaces() (newest *protocol.Status) {
+	for _, id := range m.reporters {
+		r := m.reports[id]
+		if len(r.Keyspaces) > 0 &&
+			groupIn(r, wire.MetadataGroup).Applied >= groupIn(newest, wire.MetadataGroup).Applied {
+			newest = r
+		}
+	}
+	return newest
+}
+
+// addUsage adds the watches and the usage that one node reports in k to the sums in row.
+func addUsage(row, k *protocol.KeyspaceStatus) {
+	row.Watches += k.Watches
+	row.Usage.Connections += k.Usage.Connections
+	row.Usage.Recent.Add(k.Usage.Recent)
+	row.Usage.Refused.Add(k.Usage.Refused)
+}
+
+// takeFigures replaces row by the report k, except for the fields that are merged from all nodes.
+func takeFigures(row *protocol.KeyspaceStatus, k protocol.KeyspaceStatus) {
+	k.State = row.State
+	k.Watches = row.Watches
+	k.Usage = row.Usage
+	k.Backup = row.Backup
+	*row = k
 }
 
 // noteRefusal sets k.State to reason, which says why the keyspace refuses writes, or is empty if it

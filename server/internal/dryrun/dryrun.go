@@ -158,11 +158,17 @@ func (r *dryRun) describeKeyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspa
 		})
 	}
 
-	// Several keyspaces may trust one CA. The CA's "home" is the keyspace that its clients reach if
-	// they name none.
-	//
-	// Check each declared CA that would change something: either it is not trusted yet, or this
-	// keyspace is declared as its home and is not its home so far.
+	r.tryTrust(&k, &g, want)
+	return k
+}
+
+// tryTrust checks the CAs that want declares for the keyspace g, and records warnings and the first
+// refusal in k.
+//
+// Several keyspaces may trust one CA. The CA's "home" is the keyspace that its clients reach if
+// they name none. A declared CA changes something if it is not trusted yet, or if g is declared as
+// its home and is not its home so far. Only such CAs are checked.
+func (r *dryRun) tryTrust(k *ops.DescribedKeyspace, g *catalog.Group, want ops.DeclaredKeyspace) {
 	for _, declared := range want.Trust {
 		ca, err := x509.ParseCertificate(declared.DER)
 		if err == nil {
@@ -175,11 +181,10 @@ func (r *dryRun) describeKeyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspa
 		r.changesCAs = true
 		if err != nil {
 			k.TrustRefusal = reason(err)
-			break
+			return
 		}
 		k.Warnings = append(k.Warnings, certauth.Warnings(r.now, g.Name, ca, declared.Home)...)
 	}
-	return k
 }
 
 // freeTrustBytes returns how many more bytes of CA certificates the catalog can hold.

@@ -83,15 +83,17 @@ func tryAll(v *catalog.View, g *catalog.Group, wanted []ops.Setting) (trials []o
 			if known && was == s.Value {
 				continue
 			}
-			if next, err := try(v, *g, s); err != nil {
+			next, err := try(v, *g, s)
+			if err != nil {
 				refused = append(refused, ops.Trial{Setting: s, Refusal: reason(err)})
 				again = append(again, s)
-			} else {
-				// Read the value back in its normal form. It may turn out to equal the old one.
-				s.Value = steward.SettingsOf(v, &next)[s.Name]
-				if s.Value != was {
-					*g, trials = next, append(trials, ops.Trial{Setting: s})
-				}
+				continue
+			}
+			// Read the value back in its normal form. It may turn out to equal the old one.
+			s.Value = steward.SettingsOf(v, &next)[s.Name]
+			if s.Value != was {
+				*g = next
+				trials = append(trials, ops.Trial{Setting: s})
 			}
 		}
 

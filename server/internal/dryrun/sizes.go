@@ -105,13 +105,12 @@ func askReplicas(ctx context.Context, host *flotilla.Host, page []ops.DescribedK
 	sizes := map[wire.GroupID]Size{}
 	for answer := range SizesService.Each(ctx, host, nodes, ids) {
 		for _, s := range answer.Reply {
-			// Swap the two answers if necessary, so that best is the one that has applied more.
-			// Then record in best whether either came from the leader.
 			best := sizes[s.Group]
+			leaderAnswered := best.Leads || s.Leads
 			if s.Applied >= best.Applied {
-				best, s = s, best
+				best = s
 			}
-			best.Leads = best.Leads || s.Leads
+			best.Leads = leaderAnswered
 			sizes[best.Group] = best
 		}
 	}

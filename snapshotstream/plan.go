@@ -127,52 +127,56 @@ func planSetAside(f Listed, earlier []Listed) (steps []Step) {
 // of either kind is dropped if stored has one of its group that is at least as new.
 func planPartials(contents *dirContents, paths layout, stored map[wire.GroupID][]Header) []Step {
 	var steps []Step
-	drop := func(f *partialFiles, why string) {
-		steps = append(
-			steps,
-			Step{Kind: StepRemove, Path: f.checkpointPath, Why: why},
-			Step{Kind: StepRemove, Path: f.partPath, Why: why},
-		)
-	}
-	superseded := func(f *partialFiles) bool {
-		return slices.ContainsFunc(stored[f.header.Group], func(h Header) bool {
-			return h.Index >= f.header.Index
-		})
-	}
+	var remaining []*partialFiles
 	for i := range contents.partials {
 		f := &contents.partials[i]
-		if f.checkpoint.state != sealed || superseded(f) {
-			continue
+		if f.checkpoint.state == sealed && !f.supersededBy(stored) {
+			steps = append(steps, f.adoptSteps(paths)...)
+			stored[f.header.Group] = append(stored[f.header.Group], f.header)
+		} else {
+			remaining = append(remaining, f)
 		}
-		to := paths.file(&f.header, snapSuffix)
-		steps = append(
-			steps,
-			Step{Kind: StepAdopt, Path: f.partPath, To: to, Why: "it was verified"},
-			Step{Kind: StepRemove, Path: f.checkpointPath, Why: "it was verified"},
-		)
-		stored[f.header.Group] = append(stored[f.header.Group], f.header)
 	}
 
-	// Of the partial snapshots that remain, keep the newest of each group.
 	newestPartial := map[wire.GroupID]*partialFiles{}
-	for i := range contents.partials {
-		f := &contents.partials[i]
+	for _, f := range remaining {
 		g := f.header.Group
 		switch other := newestPartial[g]; {
-		case slices.ContainsFunc(steps, func(s Step) bool { return s.Path == f.partPath }):
-			// The file is adopted by a step above.
-		case superseded(f):
-			drop(f, "a newer one is here")
+		case f.supersededBy(stored):
+			steps = append(steps, f.dropSteps("a newer one is here")...)
 		case other == nil:
 			newestPartial[g] = f
 		case newerFirst(&f.header, &other.header) < 0:
-			drop(other, "a newer one is being received")
+			steps = append(steps, other.dropSteps("a newer one is being received")...)
 			newestPartial[g] = f
 		default:
-			drop(f, "a newer one is being received")
+			steps = append(steps, f.dropSteps("a newer one is being received")...)
 		}
 	}
 	return steps
+}
+
+// supersededBy reports whether stored has a snapshot of the same group that is at least as new.
+func (s *partialFiles) supersededBy(stored map[wire.GroupID][]Header) bool {
+	return slices.ContainsFunc(stored[s.header.Group], func(h Header) bool {
+		return h.Index >= s.header.Index
+	})
+}
+
+// adoptSteps returns the steps that turn a sealed part into a complete snapshot.
+func (s *partialFiles) adoptSteps(paths layout) []Step {
+	return []Step{
+		{Kind: StepAdopt, Path: s.partPath, To: paths.file(&s.header, snapSuffix), Why: "it was verified"},
+		{Kind: StepRemove, Path: s.checkpointPath, Why: "it was verified"},
+	}
+}
+
+// dropSteps returns the steps that remove the checkpoint and the part.
+func (s *partialFiles) dropSteps(why string) []Step {
+	return []Step{
+		{Kind: StepRemove, Path: s.checkpointPath, Why: why},
+		{Kind: StepRemove, Path: s.partPath, Why: why},
+	}
 }
 
 // execute runs the steps in order. Removing a file that is already gone succeeds.

@@ -113,16 +113,18 @@ func (s *Store) OpenReferences(
 		if r == nil || r.state.Index < minIndex || r.state.Index > maxIndex {
 			continue
 		}
-		switch snap, err := s.openReference(r, wait); {
-		case err == nil:
-			all = append(all, snap)
-		case !errors.Is(err, ErrNotHeld):
-			// A reference whose state was discarded is skipped. Any other error ends the call.
-			for _, snap := range all {
-				err = errors.Join(err, snap.Close())
+		snap, err := s.openReference(r, wait)
+		if errors.Is(err, ErrNotHeld) {
+			// The machine has discarded this state.
+			continue
+		}
+		if err != nil {
+			for _, opened := range all {
+				err = errors.Join(err, opened.Close())
 			}
 			return nil, err
 		}
+		all = append(all, snap)
 	}
 	return all, nil
 }
@@ -247,14 +249,16 @@ func (f *virtualFile) bytesFrom(at int64) ([]byte, error) {
 	// In the file, each chunk has a prefix of ChunkLead bytes and then size bytes of data. Find the
 	// chunk that contains the position. offset is where that chunk's data begins in the body, which
 	// has no prefixes.
-	offset := uint64(afterHeader / (ChunkLead + size) * size)
+	recordSize := ChunkLead + size
+	chunkNumber, withinRecord := afterHeader/recordSize, afterHeader%recordSize
+	offset := uint64(chunkNumber * size)
 	if len(f.chunk) == 0 || f.chunkAt != offset {
 		if err := f.readChunk(offset); err != nil {
 			f.chunk = f.chunk[:0]
 			return nil, err
 		}
 	}
-	return f.chunk[afterHeader%(ChunkLead+size):], nil
+	return f.chunk[withinRecord:], nil
 }
 
 // readChunk fills f.chunk with the chunk whose data begins at an offset of the body. It leaves room

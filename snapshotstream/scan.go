@@ -143,17 +143,26 @@ func (s *dirContents) scanReceived(files Files, paths layout) error {
 			s.orphans = append(s.orphans, path)
 		case suffix == partSuffix:
 			// Both files exist. Handle the pair once, when the loop reaches the part.
-			pair := partialFiles{partPath: path, checkpointPath: filepath.Join(paths.received(), base+checkpointSuffix)}
-			switch usable, err := pair.read(files); {
-			case isIOError(err):
+			checkpointPath := filepath.Join(paths.received(), base+checkpointSuffix)
+			if err := s.addPair(files, paths, partialFiles{partPath: path, checkpointPath: checkpointPath}); err != nil {
 				return err
-			case usable && paths.partial(&pair.header, partSuffix) == path:
-				// The pair fits together, and has the name that its header implies.
-				s.partials = append(s.partials, pair)
-			default:
-				s.orphans = append(s.orphans, pair.partPath, pair.checkpointPath)
 			}
 		}
+	}
+	return nil
+}
+
+// addPair reads a part and its checkpoint. It lists them as a partial snapshot if they fit together
+// and have the name that the header implies, and otherwise as orphans.
+func (s *dirContents) addPair(files Files, paths layout, pair partialFiles) error {
+	usable, err := pair.read(files)
+	if isIOError(err) {
+		return err
+	}
+	if usable && paths.partial(&pair.header, partSuffix) == pair.partPath {
+		s.partials = append(s.partials, pair)
+	} else {
+		s.orphans = append(s.orphans, pair.partPath, pair.checkpointPath)
 	}
 	return nil
 }

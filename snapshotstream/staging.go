@@ -89,7 +89,7 @@ func (r *Receiver) open() error {
 
 // start creates the files of the part and the checkpoint. A crash before their names are durable
 // leaves at most orphaned files, which are removed when the Store is next opened.
-func (r *Receiver) start() (err error) {
+func (r *Receiver) start() error {
 	// Require space for the whole part, and for the two slots of the checkpoint file. The second
 	// slot begins at checkpointStride.
 	if err := r.store.checkSpace(r.header.FileSize()+checkpointStride+checkpointSize, r.header.BodyLength); err != nil {
@@ -115,14 +115,17 @@ func (r *Receiver) start() (err error) {
 	if err := r.store.files.SyncDir(r.store.paths.received()); err != nil {
 		return err
 	}
-	defer func() {
-		if err != nil {
-			r.closeFiles()
-			err = errors.Join(err,
-				removeIfExists(r.store.files, checkpointPath), removeIfExists(r.store.files, partPath))
-		}
-	}()
+	if err := r.createFiles(partPath, checkpointPath); err != nil {
+		r.closeFiles()
+		return errors.Join(err,
+			removeIfExists(r.store.files, checkpointPath), removeIfExists(r.store.files, partPath))
+	}
+	return nil
+}
 
+// createFiles durably creates a part that has only the header, and its first checkpoint. It then
+// makes them the group's partial snapshot.
+func (r *Receiver) createFiles(partPath, checkpointPath string) (err error) {
 	r.part, err = r.store.files.Create(partPath)
 	if err != nil {
 		return err

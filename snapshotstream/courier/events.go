@@ -43,16 +43,12 @@ type TransferEnded struct {
 func (e TransferEnded) Trouble() bool {
 	refused, isRefused := errors.AsType[*snapshotstream.RefusedError](e.Err)
 	reset, isReset := errors.AsType[*quictransport.ResetError](e.Err)
-	switch {
-	case e.Err == nil, e.BytesTotal > 0 && e.BytesDone == e.BytesTotal:
-		return false
-	case errors.Is(e.Err, snapshotstream.ErrOvertaken), errors.Is(e.Err, snapshotstream.ErrTakenOver):
-		return false
-	case isRefused && refused.Reason == snapshotstream.ReasonOvertaken,
-		isReset && reset.Remote && reset.Reason == quictransport.ReasonNone:
-		return false
-	}
-	return true
+	complete := e.Err == nil || (e.BytesTotal > 0 && e.BytesDone == e.BytesTotal)
+	overtaken := errors.Is(e.Err, snapshotstream.ErrOvertaken) ||
+		(isRefused && refused.Reason == snapshotstream.ReasonOvertaken)
+	takenOver := errors.Is(e.Err, snapshotstream.ErrTakenOver)
+	cancelledByPeer := isReset && reset.Remote && reset.Reason == quictransport.ReasonNone
+	return !complete && !overtaken && !takenOver && !cancelledByPeer
 }
 
 // NotInstalled reports that the local replica of Group failed to install the snapshot from Peer.

@@ -58,7 +58,7 @@ func (c *Courier) send(ctx context.Context, m wire.Message, minIndex wire.Index,
 	// Slow down the local reading that precedes the greeting. pacing returns either a Pacer, which
 	// limits the rate, or a Duty, which sleeps while the node has other work. The other result is
 	// nil, and its methods do nothing. The Pacer here is c.urgent, the limit for urgent transfers.
-	// The limit for ordinary sending, c.out, applies only to the session below.
+	// The limit for ordinary sending, c.out, applies only to the session.
 	pacer, duty := c.pacing(c.urgent, m.Group, m.Index)
 	// A reference is a snapshot without a file, which is read from the machine's own state. The
 	// greeting names each snapshot by its ID, and learning the ID of a reference may take a pass
@@ -88,6 +88,18 @@ func (c *Courier) send(ctx context.Context, m wire.Message, minIndex wire.Index,
 	defer snap.Close()
 
 	closeAllBut(references, snap)
+	return c.runSendSession(ctx, stream, m, snap, onProgress)
+}
+
+// runSendSession sends snap, which the receiver has chosen in the greeting for the message m. It
+// keeps the statistics and the list of transfers up to date meanwhile.
+func (c *Courier) runSendSession(
+	ctx context.Context,
+	stream Stream,
+	m wire.Message,
+	snap *snapshotstream.Snapshot,
+	onProgress func(),
+) error {
 	h := snap.Header()
 	// List the transfer among those in progress, so that it is visible to operators.
 	transfer := c.track(Transfer{
@@ -104,7 +116,7 @@ func (c *Courier) send(ctx context.Context, m wire.Message, minIndex wire.Index,
 		c.stats.sent.Add(bytes - counted)
 		counted = bytes
 	}
-	pacer, duty = c.pacing(c.out, h.Group, h.Index)
+	pacer, duty := c.pacing(c.out, h.Group, h.Index)
 	sent, err := sendSnapshot(ctx, stream, snap, sessionConfig{
 		Pacer:   pacer,
 		Duty:    duty,
@@ -163,19 +175,7 @@ func (c *Courier) negotiate(
 		return nil, fmt.Errorf("send snapshot %d of group %d: %w", m.Index, m.Group, snapshotstream.ErrNotHeld)
 	}
 
-	var resp greetingReply
-	err := withGreetingTimeout(ctx, stream, func() error {
-		greeting.stamp = c.cfg.Fence.Stamp()
-		if _, err := stream.Write(byteio.AppendFrame(nil, appendGreeting(nil, &greeting))); err != nil {
-			return err
-		}
-		b, err := readFrame(stream)
-		if err != nil {
-			return err
-		}
-		resp, err = parseReply(b)
-		return err
-	})
+	resp, err := c.exchangeGreeting(ctx, stream, &greeting)
 	if err != nil {
 		return nil, fmt.Errorf("offer snapshots of group %d to node %d: %w", m.Group, m.To, err)
 	}
@@ -200,6 +200,27 @@ func (c *Courier) negotiate(
 	}
 	return nil, fmt.Errorf("node %d wants snapshot %d of group %d, which was not offered: %w",
 		m.To, resp.index, m.Group, ErrPeer)
+}
+
+// exchangeGreeting stamps and sends the request, and reads the receiver's reply.
+func (c *Courier) exchangeGreeting(
+	ctx context.Context,
+	stream Stream,
+	request *greetingRequest,
+) (reply greetingReply, _ error) {
+	err := withGreetingTimeout(ctx, stream, func() error {
+		request.stamp = c.cfg.Fence.Stamp()
+		if _, err := stream.Write(byteio.AppendFrame(nil, appendGreeting(nil, request))); err != nil {
+			return err
+		}
+		b, err := readFrame(stream)
+		if err != nil {
+			return err
+		}
+		reply, err = parseReply(b)
+		return err
+	})
+	return reply, err
 }
 
 // withGreetingTimeout runs f. Its reads and writes fail when the time for a greeting is over or
@@ -328,7 +349,8 @@ func (s *sending) finish() error {
 	// for that.
 	verifying := time.Duration(s.header.BodyLength/verifyBytesPerSecond) * time.Second
 	if verifying > 0 {
-		defer s.keepReporting()()
+		stopReporting := s.keepReporting()
+		defer stopReporting()
 	}
 
 	resp, err := s.readResponse(verifying)

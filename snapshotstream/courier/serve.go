@@ -53,13 +53,8 @@ func (c *Courier) respondToGreeting(
 	stream Stream,
 ) (request greetingRequest, want offer, err error) {
 	err = withGreetingTimeout(ctx, stream, func() error {
-		b, err := readFrame(stream)
-		if err == nil {
-			request, err = parseGreeting(b)
-		}
-		if err == nil && request.announcement.From != from {
-			err = fmt.Errorf("node %d announces a snapshot for node %d: %w", from, request.announcement.From, errFrame)
-		}
+		var err error
+		request, err = readGreeting(stream, from)
 		if err == nil {
 			want, err = c.acceptOffer(ctx, &request)
 		}
@@ -78,6 +73,19 @@ func (c *Courier) respondToGreeting(
 		return errors.Join(err, writeErr)
 	})
 	return request, want, err
+}
+
+// readGreeting reads the request with which the node from begins a transfer.
+func readGreeting(stream Stream, from wire.NodeID) (greetingRequest, error) {
+	b, err := readFrame(stream)
+	if err != nil {
+		return greetingRequest{}, err
+	}
+	request, err := parseGreeting(b)
+	if err == nil && request.announcement.From != from {
+		err = fmt.Errorf("node %d announces a snapshot for node %d: %w", from, request.announcement.From, errFrame)
+	}
+	return request, err
 }
 
 // refusal converts err to the error that is sent to the peer. It returns nil if err is nil or is a
@@ -167,13 +175,8 @@ func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, 
 		Stamp:   c.cfg.Fence.Stamp,
 		Admit:   c.cfg.Fence.AdmitAuthority,
 		Wants: func(h snapshotstream.Header) error {
-			agreed := h.Group == g && h.Index == want.index && h.ID == want.id
-			// The announcement gives the Raft term of one snapshot only. So the header's term is
-			// checked only if it is that snapshot.
-			wrongTerm := h.Index == request.announcement.Index && h.Term != request.announcement.LogTerm
-			if !agreed || wrongTerm {
-				return fmt.Errorf("snapshot %d of group %d was agreed on, not %d of group %d",
-					want.index, g, h.Index, h.Group)
+			if err := request.checkAgreed(&h, want); err != nil {
+				return err
 			}
 			transfer.setTotal(h.BodyLength)
 			return nil
@@ -202,6 +205,20 @@ func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, 
 		return
 	}
 	c.install(from, h)
+}
+
+// checkAgreed fails unless h is the header of want, the offer that was chosen from the request.
+func (request *greetingRequest) checkAgreed(h *snapshotstream.Header, want offer) error {
+	announced := &request.announcement
+	agreed := h.Group == announced.Group && h.Index == want.index && h.ID == want.id
+	// The announcement gives the Raft term of one snapshot only. So the header's term is checked
+	// only if it is that snapshot.
+	wrongTerm := h.Index == announced.Index && h.Term != announced.LogTerm
+	if !agreed || wrongTerm {
+		return fmt.Errorf("snapshot %d of group %d was agreed on, not %d of group %d",
+			want.index, announced.Group, h.Index, h.Group)
+	}
+	return nil
 }
 
 // install hands a stored snapshot to the engine in the background, because that is slow and needs
@@ -259,7 +276,7 @@ func receiveSnapshot(
 		}
 		return h, err
 	}
-	if reason := reasonOf(err); reason != 0 {
+	if reason := reasonOf(err); reason != noReason {
 		// Ignore a failed write, because err matters more.
 		_ = s.sendResponse(response{outcome: outcomeRefused, reason: reason, detail: err.Error()})
 	}
@@ -315,9 +332,6 @@ func (s *session) receive(store *snapshotstream.Store) (h snapshotstream.Header,
 // with a checkpoint. At the start and after each window, receiveBody tells the sender where to
 // continue. r.Offset is the number of bytes of the body that have arrived, and r.Durable the number
 // that are synced.
-//
-// Duty.Resume tells the Duty that a wait for the peer is over. Duty.Record tells it of the work
-// done since then, and may sleep.
 func (s *session) receiveBody(r *snapshotstream.Receiver) error {
 	h := r.Header()
 	windowBegan := time.Now()
@@ -340,35 +354,47 @@ func (s *session) receiveBody(r *snapshotstream.Receiver) error {
 			return nil
 		}
 
-		// n is the size of the next chunk, including its prefix.
-		n := snapshotstream.ChunkLead + h.ChunkAt(r.Offset())
-		if err := s.cfg.Pacer.Wait(s.ctx, n); err != nil {
+		if err := s.receiveChunk(r, &h, windowBegan); err != nil {
 			return err
 		}
-
-		b, err := s.read(frameChunk, n, n, 0)
-		if err != nil {
-			return err
-		}
-
-		s.cfg.Duty.Resume()
-		arrived := time.Now()
-		if err := r.Chunk(b); err != nil {
-			return err
-		}
-
-		// If this chunk ended a window, r.Chunk has made a checkpoint, which takes two syncs. On a
-		// network disk, the syncs can take longer than receiving a small window. So double the
-		// window if the checkpoint took longer than slowCheckpoint, and also longer than receiving
-		// the window's chunks. This applies only to sessions with a Duty.
-		if s.cfg.Duty != nil && r.Durable() == r.Offset() {
-			chunksTook := arrived.Sub(windowBegan)
-			if time.Since(arrived) > max(slowCheckpoint, chunksTook) {
-				r.Widen()
-			}
-		}
-		s.cfg.Duty.Record(s.ctx, n)
 	}
+}
+
+// receiveChunk reads the next chunk of the snapshot h, and gives it to r. windowBegan is when this
+// node asked for the current window.
+//
+// Duty.Resume tells the Duty that a wait for the peer is over. Duty.Record tells it of the work
+// done since then, and may sleep.
+func (s *session) receiveChunk(r *snapshotstream.Receiver, h *snapshotstream.Header, windowBegan time.Time) error {
+	// n is the size of the next chunk, including its prefix.
+	n := snapshotstream.ChunkLead + h.ChunkAt(r.Offset())
+	if err := s.cfg.Pacer.Wait(s.ctx, n); err != nil {
+		return err
+	}
+
+	b, err := s.read(frameChunk, n, n, 0)
+	if err != nil {
+		return err
+	}
+
+	s.cfg.Duty.Resume()
+	arrived := time.Now()
+	if err := r.Chunk(b); err != nil {
+		return err
+	}
+
+	// If this chunk ended a window, r.Chunk has made a checkpoint, which takes two syncs. On a
+	// network disk, the syncs can take longer than receiving a small window. So double the
+	// window if the checkpoint took longer than slowCheckpoint, and also longer than receiving
+	// the window's chunks. This applies only to sessions with a Duty.
+	if s.cfg.Duty != nil && r.Durable() == r.Offset() {
+		chunksTook := arrived.Sub(windowBegan)
+		if time.Since(arrived) > max(slowCheckpoint, chunksTook) {
+			r.Widen()
+		}
+	}
+	s.cfg.Duty.Record(s.ctx, n)
+	return nil
 }
 
 func (s *session) sendResponse(a response) error {
@@ -377,11 +403,15 @@ func (s *session) sendResponse(a response) error {
 	})
 }
 
-// reasonOf maps err to the reason for the sender. It returns 0 if the connection has failed.
+// noReason stands for a failure that cannot be reported to the sender.
+const noReason snapshotstream.Reason = 0
+
+// reasonOf maps err to the reason for the sender. It returns noReason if the connection
+// has failed.
 func reasonOf(err error) snapshotstream.Reason {
 	switch {
 	case errors.As(err, new(*linkError)):
-		return 0
+		return noReason
 	case errors.As(err, new(*staleError)):
 		return snapshotstream.ReasonStale
 	case errors.Is(err, ErrNotWanted):

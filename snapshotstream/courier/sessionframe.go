@@ -143,18 +143,26 @@ func parseResponse(b []byte) (response, error) {
 		window:  binary.BigEndian.Uint64(b[12:]),
 		detail:  string(b[20 : len(b)-4]),
 	}
-	refused := resp.outcome == outcomeRefused
-	resumes := resp.outcome == outcomeContinue
-	// Check that exactly the fields of the outcome are set. A refusal must have a reason, and may
-	// have a detail. outcomeContinue must have a window, and may have an offset. All other fields
-	// must be zero.
-	known := resp.outcome >= outcomeContinue && resp.outcome <= outcomeRefused
-	reasonOK := refused == (resp.reason != 0) && (refused || resp.detail == "")
-	windowOK := resumes == (resp.window != 0) && (resumes || resp.offset == 0)
-	if !known || !reasonOK || !windowOK {
+	if !resp.fitsOutcome() {
 		return bad(snapshotstream.ErrPlace)
 	}
 	return resp, nil
+}
+
+// fitsOutcome reports whether the outcome is known, its required fields are set, and the fields of
+// the other outcomes are zero.
+func (resp *response) fitsOutcome() bool {
+	hasRefusalFields := resp.reason != 0 || resp.detail != ""
+	hasContinueFields := resp.window != 0 || resp.offset != 0
+	switch resp.outcome {
+	case outcomeContinue:
+		return resp.window != 0 && !hasRefusalFields
+	case outcomeStored:
+		return !hasRefusalFields && !hasContinueFields
+	case outcomeRefused:
+		return resp.reason != 0 && !hasContinueFields
+	}
+	return false
 }
 
 // ErrPeer means that the peer has violated the protocol.

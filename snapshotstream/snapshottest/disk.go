@@ -22,6 +22,9 @@ var ErrCut = errors.New("power is cut")
 
 const sector = 512
 
+// noCut is the value of Disk.stepsUntilCut while no power cut is planned.
+const noCut = -1
+
 // Disk is a file system in memory, for testing what a crash leaves behind. It may be used from
 // several goroutines.
 //
@@ -33,7 +36,7 @@ const sector = 512
 type Disk struct {
 	mu            sync.Mutex
 	root          *node
-	stepsUntilCut int // how many steps remain until the power is cut; -1 for no limit
+	stepsUntilCut int // how many steps remain until the power is cut, or noCut
 	cut           bool
 	steps         []string
 	capacity      int64 // the most bytes that all files together may have
@@ -54,7 +57,7 @@ func newDir() *node {
 }
 
 // NewDisk returns an empty disk whose root is "/".
-func NewDisk() *Disk { return &Disk{root: newDir(), stepsUntilCut: -1, capacity: 1 << 40} }
+func NewDisk() *Disk { return &Disk{root: newDir(), stepsUntilCut: noCut, capacity: 1 << 40} }
 
 // CutAfter lets n more steps succeed, and cuts the power at the next.
 func (d *Disk) CutAfter(n int) {
@@ -189,7 +192,7 @@ func (d *Disk) Restart(survives Survival) *Disk {
 	tree := &survivorTree{survives: survives, copies: map[*node]*node{}, nameChangeSurvives: map[*node]bool{}}
 	return &Disk{
 		root:          tree.of(d.root),
-		stepsUntilCut: -1,
+		stepsUntilCut: noCut,
 		capacity:      d.capacity,
 	}
 }
@@ -201,7 +204,7 @@ func (d *Disk) Kill() *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.cut = true
-	return &Disk{root: d.root.copy(map[*node]*node{}), stepsUntilCut: -1, capacity: d.capacity}
+	return &Disk{root: d.root.copy(map[*node]*node{}), stepsUntilCut: noCut, capacity: d.capacity}
 }
 
 // copy makes a deep copy of n. copies maps the nodes that were copied already to their copies.
@@ -311,8 +314,9 @@ func (d *Disk) step(what, name string) error {
 	if d.cut {
 		return ErrCut
 	}
-	// Count the change. -1 means no limit, and stays.
-	d.stepsUntilCut = max(d.stepsUntilCut-1, -1)
+	if d.stepsUntilCut > 0 {
+		d.stepsUntilCut--
+	}
 	return nil
 }
 
@@ -487,7 +491,9 @@ func (f *file) WriteAt(p []byte, at int64) (int, error) {
 	}
 
 	end := at + int64(len(p))
-	if grows := end - int64(len(f.node.data)); grows > f.disk.capacity-used(f.disk.root) && grows > 0 {
+	growth := end - int64(len(f.node.data))
+	free := f.disk.capacity - used(f.disk.root)
+	if growth > 0 && growth > free {
 		return 0, &fs.PathError{Op: "write", Path: f.path, Err: syscall.ENOSPC}
 	}
 	if int64(len(f.node.data)) < end {

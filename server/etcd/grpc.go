@@ -203,35 +203,26 @@ func (t *grpcReceiver) recvFrom(r messageReader, admit admitFunc) ([]byte, error
 	}
 	defer data.Free()
 
+	// t.window has reserved memory for further messages that gRPC may buffer. If the method takes
+	// only one message, awaitEnd can release that memory once the client has ended its stream. The
+	// switch below decides whether and how to call it.
 	compressed := t.header[0] != 0
-	if err == nil {
-		err = t.releaseWindowAtEnd(r)
+	switch {
+	// After an error, or if the method takes more messages, keep the reservation.
+	case err != nil || t.method.clientStreams:
+	case t.method.stream != nil:
+		// The server streams its responses, so the call may run for long. Wait for the end here.
+		err = t.awaitEnd(r)
+	// The call is unary. etcd answers such a call without waiting for the end of the client's
+	// stream, so this server can wait for it only in another goroutine. That is worth its cost if
+	// the call may block for long (waits), or if the node's memory budget is in demand.
+	case t.method.waits || !t.window.reservation.Account().Uncontended():
+		go func() { _ = t.awaitEnd(r) }() // ends when the call does, at the latest
 	}
 	if err == nil && compressed {
 		return inflate(r.RecvCompress(), data.Materialize(), t.limit, admit)
 	}
 	return data.Materialize(), readFailure(err)
-}
-
-// releaseWindowAtEnd is called after a message has been read. t.window has reserved memory for
-// further messages that gRPC may buffer. If the method takes only one message, that memory can be
-// released once the client has ended its stream.
-func (t *grpcReceiver) releaseWindowAtEnd(r messageReader) error {
-	if t.method.clientStreams {
-		// More messages may follow, so keep the reservation.
-		return nil
-	}
-	if t.method.stream != nil {
-		// The server streams its responses, so the call may run for long. Wait for the end here.
-		return t.awaitEnd(r)
-	}
-	// The call is unary. etcd answers such a call without waiting for the end of the client's
-	// stream, so this server can wait for it only in another goroutine. That is worth its cost if
-	// the call may block for long (waits), or if the node's memory budget is in demand.
-	if t.method.waits || !t.window.reservation.Account().Uncontended() {
-		go func() { _ = t.awaitEnd(r) }() // ends when the call does, at the latest
-	}
-	return nil
 }
 
 // awaitMessage reads the header of the next message.

@@ -232,23 +232,18 @@ func (p *passwordChecks) finish(user checkedUser, check *passwordCheck) {
 		return
 	}
 	if check.matches && p.countVerified(user.queue.keyspace) {
-		p.remember(user, check)
+		// Remember the right password, until no login has used it for verifiedTTL.
+		check.shareable = true
+		check.expiry = time.AfterFunc(verifiedTTL, func() {
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			p.closeCheck(user, check)
+		})
 		return
 	}
 	// The password was hashed and is not remembered, so its slot is free again.
 	p.slots[user] = slices.Delete(p.slots[user], position, position+1)
 	p.closeCheck(user, check)
-}
-
-// remember lets a check of a right password answer further logins, until none has used it for
-// verifiedTTL. p.mu is held.
-func (p *passwordChecks) remember(user checkedUser, check *passwordCheck) {
-	check.shareable = true
-	check.expiry = time.AfterFunc(verifiedTTL, func() {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		p.closeCheck(user, check)
-	})
 }
 
 // countVerified counts one more remembered password of a keyspace, if the limit allows it. p.mu

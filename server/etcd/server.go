@@ -146,7 +146,31 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	}
 
 	s.connectToNode()
-	s.start()
+
+	// Start the background work.
+	s.startRecordingClients()
+	s.contact.Provisional = s.host.Provisional
+	s.running.Go(func() { s.contact.Run(s.ctx) })
+	rejectionServer := newRejectionServer()
+	context.AfterFunc(s.ctx, func() { _ = rejectionServer.Close() })
+	s.running.Go(func() { _ = rejectionServer.Serve(s.listener.rejected) })
+	s.running.Go(func() { s.guard.Keep(s.ctx, "following changes of access", s.followAccess) })
+	s.grpc, s.http = s.newGRPC(), s.newHTTP()
+	view := s.host.View()
+	s.running.Go(func() { s.followDeletions(view) })
+	s.running.Go(func() { s.guard.Keep(s.ctx, "following the epoch", s.followEpoch) })
+	s.shareLogins()
+	// Answer other nodes that ask how a client should connect to this port.
+	ops.ConnectService.Serve(s.host, s.serveInstructions)
+	s.node.SetRequestLimits(keyspaces.RequestLimits{
+		Bytes:  int64(s.cfg.Limits.RequestBytes),
+		TxnOps: int64(s.cfg.Limits.TxnOps),
+	})
+	// Begin to accept clients.
+	s.running.Go(s.listener.run)
+	// Each Serve fails only once its queue is closed.
+	s.running.Go(func() { _ = s.grpc.Serve(s.listener.grpc) })
+	s.running.Go(func() { _ = s.http.Serve(s.listener.http) })
 	return s, nil
 }
 
@@ -179,33 +203,6 @@ func (s *Server) connectToNode() {
 			return err
 		},
 	}
-}
-
-// start begins the background work and the services for other nodes, and then accepts clients.
-func (s *Server) start() {
-	s.startRecordingClients()
-	s.contact.Provisional = s.host.Provisional
-	s.running.Go(func() { s.contact.Run(s.ctx) })
-	rejectionServer := newRejectionServer()
-	context.AfterFunc(s.ctx, func() { _ = rejectionServer.Close() })
-	s.running.Go(func() { _ = rejectionServer.Serve(s.listener.rejected) })
-	s.running.Go(func() { s.guard.Keep(s.ctx, "following changes of access", s.followAccess) })
-	s.grpc, s.http = s.newGRPC(), s.newHTTP()
-	view := s.host.View()
-	s.running.Go(func() { s.followDeletions(view) })
-	s.running.Go(func() { s.guard.Keep(s.ctx, "following the epoch", s.followEpoch) })
-	s.shareLogins()
-	// Answer other nodes that ask how a client should connect to this port.
-	ops.ConnectService.Serve(s.host, s.serveInstructions)
-	s.node.SetRequestLimits(keyspaces.RequestLimits{
-		Bytes:  int64(s.cfg.Limits.RequestBytes),
-		TxnOps: int64(s.cfg.Limits.TxnOps),
-	})
-	// Begin to accept clients.
-	s.running.Go(s.listener.run)
-	// Each Serve fails only once its queue is closed.
-	s.running.Go(func() { _ = s.grpc.Serve(s.listener.grpc) })
-	s.running.Go(func() { _ = s.http.Serve(s.listener.http) })
 }
 
 // shareLogins begins to share the checks of passwords and the uses of tokens with the other nodes.

@@ -77,28 +77,22 @@ func (s *webSocket) Read(p []byte) (n int, err error) {
 		}
 
 		n, err = s.in.Read(p)
+		// One message of the WebSocket has ended. If the method takes only one, the body ends here
+		// too. The call then reads no more, so awaitClose takes over the reading, without a
+		// deadline.
 		if err == io.EOF {
-			err = nil
-			s.endMessage()
+			s.in, err = nil, nil
+			s.onlyRequestRead = !s.clientStreams
+			if s.onlyRequestRead {
+				_ = s.SetReadDeadline(time.Time{})
+				go s.awaitClose()
+			}
 		}
 	}
 	if err != nil {
 		s.cancel()
 	}
 	return n, err
-}
-
-// endMessage is called when one of the client's messages has been read. If the method takes only
-// one, the body ends here too. The call then reads no more, so awaitClose takes over the reading,
-// without a deadline.
-func (s *webSocket) endMessage() {
-	s.in = nil
-	if s.clientStreams {
-		return
-	}
-	s.onlyRequestRead = true
-	_ = s.SetReadDeadline(time.Time{})
-	go s.awaitClose()
 }
 
 // awaitClose keeps reading from the socket after the request, and discards what it reads. Reading

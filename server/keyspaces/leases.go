@@ -402,12 +402,12 @@ func (l *leases) expireDue() {
 		}
 
 		l.expiring++
-		l.node.tasks.Go(func() { l.runBatch(batch) })
+		l.node.tasks.Go(func() { l.runBatchGuarded(batch) })
 	}
 }
 
-// runBatch expires a batch, tells the queue the outcome, and starts the batches that are due next.
-func (l *leases) runBatch(batch expiry.Batch) {
+// runBatchGuarded expires a batch, tells the queue the outcome, and starts the next due batches.
+func (l *leases) runBatchGuarded(batch expiry.Batch) {
 	defer l.node.guard.Recover(batch.Group, panicLabelLeases, nil)
 	// appliedIn is the term in which all expiries of the batch were applied. It stays noTerm if
 	// expire fails or panics, and the queue then offers the leases again.

@@ -95,7 +95,7 @@ func (l *leases) renewInMemory(ctx context.Context, g *flotilla.Group, command [
 // startSender starts the sender of g after delay. A delay lets the calls of many keyspaces go out
 // together (renewalBatcher).
 func (l *leases) startSender(g *flotilla.Group, delay time.Duration) {
-	send := func() {
+	sendGuarded := func() {
 		// guard.Do turns a panic into an error.
 		err := l.node.guard.Do(g.ID(), "renewing leases", func() error {
 			l.sendRenewals(g)
@@ -106,9 +106,9 @@ func (l *leases) startSender(g *flotilla.Group, delay time.Duration) {
 		}
 	}
 	if delay == 0 {
-		go send()
+		go sendGuarded()
 	} else {
-		time.AfterFunc(delay, send)
+		time.AfterFunc(delay, sendGuarded)
 	}
 }
 

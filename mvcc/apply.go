@@ -235,7 +235,8 @@ func (d *draft) command(c flotilla.Command) error {
 	return d.otherCommand(op, message, c.Term)
 }
 
-// runsWhileCorrupt reports whether op is still carried out under the alarm CORRUPT.
+// runsWhileCorrupt reports whether op passes the check for the alarm CORRUPT. It does not cover
+// OpRecover, OpLink, OpReplay and OpAuth, which command handles before that check.
 func runsWhileCorrupt(op mvccwire.Op) bool {
 	switch op {
 	case mvccwire.OpAlarm, mvccwire.OpLeaseRenew, mvccwire.OpSetQuota, mvccwire.OpRetire:

@@ -123,7 +123,7 @@ func (r *Reader) AssembleAt(
 	// Add a remark for each truncated keyspace. Every remark goes into Lacking, and the first one
 	// with a fault becomes the error.
 	for _, err := range a.truncated {
-		a.addFault(0, err)
+		a.addFault(wholeCluster, err)
 	}
 	a.result.Lacking = []string{}
 	for _, remark := range a.remarks {

@@ -92,27 +92,7 @@ func (r *auditResult) isComplete() bool {
 // objects that saves readers a listing of their own. And it reveals mixtures, which are keyspace
 // names with pieces from two different clusters.
 func (s *Shipper) audit(ctx context.Context, t *target) error {
-	began, view := time.Now().UnixMilli(), s.host.View()
-	latest := s.latestIndexes(ctx)
-	s.fetchAllPositions(ctx, t)
-	shipped := map[flotilla.GroupID]position{}
-	results := map[flotilla.GroupID]auditResult{}
-	// stored has the groups of which the listing finds anything.
-	stored := map[flotilla.GroupID]bool{}
-	for g := range view.Live() {
-		// Audit the groups that have a position. Skip a keyspace that has only a temporary name
-		// during a restore, which is the case if g.Until is set.
-		if at, known, _ := s.tracker.position(g.ID); known && g.Until == 0 {
-			shipped[g.ID] = at
-			// This result stands if the listing has nothing of the group.
-			results[g.ID] = auditResult{
-				Group:    g.ID,
-				Baseless: true,
-				BaseAt:   at.BaseAt,
-			}
-		}
-	}
-
+	run := s.beginAudit(ctx, t)
 	watermarks, oldWatermarkKeys, err := readWatermarks(ctx, t.bucket, t.lifeID)
 	if err != nil {
 		return err
@@ -125,27 +105,17 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 		return err
 	}
 
-	// List the folder, and compare each group with its position. mixtures examines the names of
-	// keyspaces that exist in the cluster, and formerMixtures the other names.
 	archives, ctx := newArchiveSearch(ctx, t.bucket)
-	mixtures := mixtureSearch{reader: readerOf(t.bucket, t.lifeID)}
-	formerMixtures := mixtureSearch{reader: mixtures.reader}
+	run.mixtures.reader = readerOf(t.bucket, t.lifeID)
+	run.formerMixtures.reader = run.mixtures.reader
 	err = readerOf(t.bucket, t.lifeID).eachGroup(ctx, wholeHistory, func(history *keyspaceHistory) error {
 		nextInventory.add(history.pieces...)
 		e := history.pieces[0].extent
-		if _, exists := view.Keyspace(e.Name); exists {
-			mixtures.add(ctx, history)
-		} else if e.Name != "" {
-			formerMixtures.add(ctx, history)
-		}
+		run.searchMixtures(ctx, history)
 		if err := archives.removeArchived(ctx, history); err != nil {
 			return err
 		}
-		if at, known := shipped[e.Group]; known && at.Name == e.Name {
-			history.pieces = slices.DeleteFunc(history.pieces, s.audits.isDamaged)
-			results[e.Group] = history.compareWith(at, t)
-		}
-		stored[e.Group] = true
+		s.auditHistory(run, t, e, history)
 		return nil
 	})
 	// If the backup has begun a new series meanwhile, the results are obsolete.
@@ -161,46 +131,27 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	// archived.
 	s.audits.lifecycle.Store(&lifecycleReport{t.harmfulRules(ctx), archived})
 
-	mixed := mixtures.result(ctx)
+	mixed := run.mixtures.result(ctx)
 	s.audits.setMixed(mixed)
 	// Readers rely on an inventory only if it is marked complete. They must still notice a mixture,
 	// but that shows only in the whole history, and an inventory omits the older objects. So with a
 	// mixture the inventory is not marked, and readers go on listing the folder.
-	nextInventory.complete = mayCompleteInventory(view) && len(mixed)+len(formerMixtures.result(ctx)) == 0
+	nextInventory.complete = mayCompleteInventory(run.view) && len(mixed)+len(run.formerMixtures.result(ctx)) == 0
 
-	// Advance the watermarks.
-	var incomplete []string
-	var list []auditResult
-	for g, result := range results {
-		mark := watermark{Group: g, To: shipped[g].Index}
-		// The group's last command is shipped, so it had no later one when the audit began.
-		if index, known := latest[g]; known && index <= mark.To {
-			mark.Until = began
-		}
-		if result.isComplete() {
-			mark.Seen = began
-		} else {
-			incomplete = append(incomplete, extent{Group: g, Name: shipped[g].Name}.subject())
-		}
-		watermarks.add(mark)
-		result.Seen = watermarks[g].Seen
-		list = append(list, result)
-	}
-
-	slices.Sort(incomplete)
+	results, incomplete := run.advanceWatermarks(watermarks)
 	if s.audits.setIncomplete(incomplete) {
 		s.log.Warn("the bucket has lost objects, which are uploaded again; earlier points in time may no longer be restorable",
 			"of", abbreviateNames(incomplete))
 	}
-
-	// Send the results to the nodes. Then store the new inventory and the watermarks, except those
-	// of deleted groups of which nothing is left. register restores the objects by which readers
-	// find the backup, if they are missing.
-	for some := range slices.Chunk(list, resultsPerMessage) {
+	for some := range slices.Chunk(results, resultsPerMessage) {
 		s.broadcastAuditMessage(ctx, auditMessage{Series: t.settings.Series, Results: some})
 	}
+
+	// Store the new inventory and the watermarks, except those of deleted groups that have no
+	// objects left. register restores the objects by which readers find the backup, if they are
+	// missing.
 	maps.DeleteFunc(watermarks, func(g flotilla.GroupID, _ watermark) bool {
-		return !stored[g] && isDeleted(view, g)
+		return !run.stored[g] && isDeleted(run.view, g)
 	})
 	_, err = s.register(ctx, t)
 	err = errors.Join(err, nextInventory.store(ctx, t.bucket, t.lifeID), s.putWatermarks(ctx, t, watermarks))
@@ -212,6 +163,88 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	// watermarks.
 	intents, err := listIntents(ctx, t.bucket, t.lifeID, "")
 	return errors.Join(err, nextInventory.deleteFulfilled(ctx, t, intents), t.bucket.Delete(ctx, oldWatermarkKeys))
+}
+
+// auditRun is the state of one audit.
+type auditRun struct {
+	// began is when the audit began, in Unix milliseconds, and view is the catalog at that time.
+	began int64
+	view  *catalog.View
+	// latest has the index of each keyspace's last command, where that is known.
+	latest map[flotilla.GroupID]flotilla.Index
+	// shipped and results have the position and the result of each group that is audited.
+	shipped map[flotilla.GroupID]position
+	results map[flotilla.GroupID]auditResult
+	// stored has the groups that appear in the listing.
+	stored map[flotilla.GroupID]bool
+	// mixtures examines the names of keyspaces that exist in the cluster, and formerMixtures the
+	// other names.
+	mixtures, formerMixtures mixtureSearch
+}
+
+// beginAudit collects the positions of the groups.
+func (s *Shipper) beginAudit(ctx context.Context, t *target) *auditRun {
+	run := &auditRun{
+		began:   time.Now().UnixMilli(),
+		view:    s.host.View(),
+		shipped: map[flotilla.GroupID]position{},
+		results: map[flotilla.GroupID]auditResult{},
+		stored:  map[flotilla.GroupID]bool{},
+	}
+	run.latest = s.latestIndexes(ctx)
+	s.fetchAllPositions(ctx, t)
+	for g := range run.view.Live() {
+		// Audit the groups that have a position. Skip a keyspace that has only a temporary name
+		// during a restore, which is the case if g.Until is set.
+		if at, known, _ := s.tracker.position(g.ID); known && g.Until == 0 {
+			run.shipped[g.ID] = at
+			// This result stands if the listing has nothing of the group.
+			run.results[g.ID] = auditResult{Group: g.ID, Baseless: true, BaseAt: at.BaseAt}
+		}
+	}
+	return run
+}
+
+// searchMixtures passes the history of a keyspace to the search that examines its name.
+func (run *auditRun) searchMixtures(ctx context.Context, history *keyspaceHistory) {
+	name := history.pieces[0].Name
+	if _, exists := run.view.Keyspace(name); exists {
+		run.mixtures.add(ctx, history)
+	} else if name != "" {
+		run.formerMixtures.add(ctx, history)
+	}
+}
+
+// auditHistory compares a history with its group's position. e is the extent of any piece that the
+// listing has found of it. history itself may have no piece left, if all of them are archived.
+func (s *Shipper) auditHistory(run *auditRun, t *target, e extent, history *keyspaceHistory) {
+	if at, known := run.shipped[e.Group]; known && at.Name == e.Name {
+		history.pieces = slices.DeleteFunc(history.pieces, s.audits.isDamaged)
+		run.results[e.Group] = history.compareWith(at, t)
+	}
+	run.stored[e.Group] = true
+}
+
+// advanceWatermarks adds the audit's findings to marks. It returns the results to send to the
+// nodes, and the sorted names of the groups that are incomplete.
+func (run *auditRun) advanceWatermarks(marks watermarks) (results []auditResult, incomplete []string) {
+	for g, result := range run.results {
+		mark := watermark{Group: g, To: run.shipped[g].Index}
+		// The group's last command is shipped, so it had no later one when the audit began.
+		if index, known := run.latest[g]; known && index <= mark.To {
+			mark.Until = run.began
+		}
+		if result.isComplete() {
+			mark.Seen = run.began
+		} else {
+			incomplete = append(incomplete, extent{Group: g, Name: run.shipped[g].Name}.subject())
+		}
+		marks.add(mark)
+		result.Seen = marks[g].Seen
+		results = append(results, result)
+	}
+	slices.Sort(incomplete)
+	return results, incomplete
 }
 
 // compareWith returns what the history lacks, given that its group was shipped up to the

@@ -89,7 +89,8 @@ func (s *Shipper) beginJob(g flotilla.GroupID, work string, timeout time.Duratio
 		j.running = map[flotilla.GroupID]bool{}
 		j.failed = map[flotilla.GroupID]time.Time{}
 	}
-	if j.running[g] || (g != wire.MetadataGroup && (len(j.running) >= maxJobs || time.Since(j.failed[g]) < jobBackoff)) {
+	mustWait := len(j.running) >= maxJobs || time.Since(j.failed[g]) < jobBackoff
+	if j.running[g] || (mustWait && g != wire.MetadataGroup) {
 		return
 	}
 

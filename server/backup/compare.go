@@ -266,19 +266,7 @@ func (l *lifeEnds) list(ctx context.Context, view *catalog.View, groups []surviv
 	}
 
 	visit := func(h *keyspaceHistory) error {
-		end := groupEnd{last: h.pieces[0], deleted: len(h.ofKind(kindEnded)) > 0}
-		for _, p := range h.pieces {
-			// Find the piece with the highest index. At the same index, changes are preferred to a
-			// base, because they have the time of the command at that index.
-			if cmp.Or(
-				cmp.Compare(p.To, end.last.To),
-				cmp.Compare(endRank[p.Kind], endRank[end.last.Kind]),
-				cmp.Compare(p.Last, end.last.Last),
-			) > 0 {
-				end.last = p
-			}
-			end.revision = max(end.revision, p.Revision)
-		}
+		end := h.findEnd()
 		l.byName[end.last.Name] = append(l.byName[end.last.Name], end)
 		return nil
 	}
@@ -306,6 +294,24 @@ func (l *lifeEnds) list(ctx context.Context, view *catalog.View, groups []surviv
 		})
 	}
 	return err
+}
+
+// findEnd returns the end of the history, which is the piece with the highest index. At the same
+// index, changes are preferred to a base, because they have the time of the command at that index.
+func (h *keyspaceHistory) findEnd() groupEnd {
+	end := groupEnd{last: h.pieces[0], deleted: len(h.ofKind(kindEnded)) > 0}
+	for _, p := range h.pieces {
+		order := cmp.Or(
+			cmp.Compare(p.To, end.last.To),
+			cmp.Compare(endRank[p.Kind], endRank[end.last.Kind]),
+			cmp.Compare(p.Last, end.last.Last),
+		)
+		if order > 0 {
+			end.last = p
+		}
+		end.revision = max(end.revision, p.Revision)
+	}
+	return end
 }
 
 // endRank breaks the tie between pieces that end at the same index. The higher rank wins.
@@ -403,6 +409,40 @@ func (c *comparison) laterCatalogs() (lives []string) {
 	return lives
 }
 
+// copyIn returns the copy that one life has, or should have, of the group lost, and the last piece
+// of that copy. exists is false if the life certainly never had the group.
+func (c *comparison) copyIn(life *lifeEnds, lost survivors) (found ops.BackupCopy, last piece, exists bool) {
+	end, has := life.endOf(c.view, lost)
+	// shipped is the index that the backup should have, by the life's stored record (the watermark)
+	// or by this node's own knowledge. It is beyond end if objects are missing.
+	mark := life.watermarks[lost.group]
+	shipped := mark.To
+	if at := c.shipped[lost.group]; !life.earlier && at.Name != "" {
+		shipped = max(shipped, at.Index)
+		end.revision = max(end.revision, at.Revision)
+	}
+	if !has {
+		end.last.Group, end.last.Name = lost.group, lost.shippedName(c.view)
+	}
+
+	found = life.copyOf(end)
+	// A pack that cannot be read may have later changes of a keyspace, so it is in doubt where the
+	// copy really ends.
+	err := life.unreadableSince(max(end.last.Last, mark.Until))
+	if err != nil && lost.name != "" {
+		found.Doubt = err.Error()
+	} else if !has && shipped == 0 {
+		return ops.BackupCopy{}, piece{}, false
+	}
+
+	isSuccessor := found.Group != lost.group
+	found.Ahead = found.Doubt != "" || isSuccessor
+	if !isSuccessor {
+		found.Index = max(found.Index, shipped)
+	}
+	return found, end.last, true
+}
+
 // findCopies returns the newest copy of each group that the backup has, or should have. It marks a
 // copy as Ahead unless a survivor's log is known to hold all of it.
 func (s *Shipper) findCopies(
@@ -414,43 +454,21 @@ func (s *Shipper) findCopies(
 	var toCheck []*backupEnd
 	for _, lost := range groups {
 		for _, life := range c.lives {
-			end, has := life.endOf(c.view, lost)
-			// shipped is the index that the backup should have, by the life's stored record (the
-			// watermark) or by this node's own knowledge. It is beyond end if objects are missing.
-			shipped := life.watermarks[lost.group].To
-			if at := c.shipped[lost.group]; !life.earlier && at.Name != "" {
-				shipped = max(shipped, at.Index)
-				end.revision = max(end.revision, at.Revision)
-			}
-			if !has {
-				end.last.Group, end.last.Name = lost.group, lost.shippedName(c.view)
-			}
-
-			found := life.copyOf(end)
-			// A pack that cannot be read may have later changes of a keyspace, so it is in doubt
-			// where the copy really ends. If there is no such doubt, and this life never had the
-			// group, go on to the next life.
-			err := life.unreadableSince(max(end.last.Last, life.watermarks[lost.group].Until))
-			if err != nil && lost.name != "" {
-				found.Doubt = err.Error()
-			} else if !has && shipped == 0 {
+			found, last, exists := c.copyIn(life, lost)
+			if !exists {
 				continue
 			}
-
-			// A copy whose end is in doubt counts as ahead, and so does the copy of a successor.
-			// For a copy of the group itself, note its end. findInSurvivorLogs then sets held if a
-			// survivor's log has that end.
-			found.Ahead = found.Doubt != "" || found.Group != lost.group
+			copies[lost.group] = found
+			// For a copy of the group itself, findInSurvivorLogs checks whether a survivor's log
+			// has its end.
 			if found.Group == lost.group {
-				found.Index = max(found.Index, shipped)
 				toCheck = append(toCheck, &backupEnd{
 					survivors:   lost,
 					reader:      life.Reader,
-					last:        end.last,
+					last:        last,
 					shippedUpTo: found.Index,
 				})
 			}
-			copies[lost.group] = found
 			break
 		}
 	}

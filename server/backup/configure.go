@@ -120,33 +120,10 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 
 	was := s.host.View().Backup()
 	if b.IsZero() {
-		if was.IsZero() {
-			// There is no backup to end. But a restore of the cluster may have left the backup's
-			// settings out, and marked them as missing. Clear that mark, since the operator wants
-			// no backup.
-			return s.host.Admin().SettleMissing(ctx, "", property.Backup)
-		}
-		soon, cancel := context.WithTimeout(ctx, shipNowTimeout)
-		defer cancel()
-		// Have every reachable node upload its latest changes before the backup ends.
-		shipNowService.Gather(soon, s.host, s.host.Reached(), peerrpc.None{})
-		return s.host.Admin().SetBackup(ctx, b)
+		return s.endBackup(ctx, was, b)
 	}
 
-	b.KeepSeconds = cmp.Or(b.KeepSeconds, int64(DefaultKeep.Seconds()))
-	b.EverySeconds = cmp.Or(b.EverySeconds, int64(DefaultEvery.Seconds()))
-	// b.Life names the folder. Keep it while the bucket's URL and endpoint stay the same. Otherwise
-	// clear it, and probeNodes chooses the folder.
-	b.Life = was.Life
-	if backupLocationOf(b) != backupLocationOf(was) {
-		b.Life = ""
-	}
-	if b.Series == 0 && backupLocationOf(b) == backupLocationOf(was) && slices.Equal(b.Recipients, was.Recipients) {
-		b.Series = was.Series
-	} else {
-		b.Series = newSeries()
-	}
-
+	b = completeSettings(b, was)
 	if err := checkLimits(b); err != nil {
 		return &wire.Error{Code: wire.CodeBadRequest, Detail: err.Error()}
 	}
@@ -173,6 +150,41 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 		defer s.broadcastAuditMessage(ctx, auditMessage{Series: b.Series, Wanted: true})
 	}
 	return s.host.Admin().SetBackup(ctx, t.settings)
+}
+
+// endBackup replaces the settings was by none, for which IsZero is true.
+func (s *Shipper) endBackup(ctx context.Context, was, none catalog.Backup) error {
+	if was.IsZero() {
+		// There is no backup to end. But a restore of the cluster may have left the backup's
+		// settings out, and marked them as missing. Clear that mark, since the operator wants
+		// no backup.
+		return s.host.Admin().SettleMissing(ctx, "", property.Backup)
+	}
+	soon, cancel := context.WithTimeout(ctx, shipNowTimeout)
+	defer cancel()
+	// Have every reachable node upload its latest changes before the backup ends.
+	shipNowService.Gather(soon, s.host, s.host.Reached(), peerrpc.None{})
+	return s.host.Admin().SetBackup(ctx, none)
+}
+
+// completeSettings returns the operator's settings b with their defaults, life and series filled
+// in. was holds the present settings.
+func completeSettings(b, was catalog.Backup) catalog.Backup {
+	b.KeepSeconds = cmp.Or(b.KeepSeconds, int64(DefaultKeep.Seconds()))
+	b.EverySeconds = cmp.Or(b.EverySeconds, int64(DefaultEvery.Seconds()))
+	// b.Life names the folder. Keep it while the bucket's URL and endpoint stay the same. Otherwise
+	// clear it, and probeNodes chooses the folder.
+	b.Life = was.Life
+	samePlace := backupLocationOf(b) == backupLocationOf(was)
+	if !samePlace {
+		b.Life = ""
+	}
+	if b.Series == 0 && samePlace && slices.Equal(b.Recipients, was.Recipients) {
+		b.Series = was.Series
+	} else {
+		b.Series = newSeries()
+	}
+	return b
 }
 
 // onlyShortens reports whether b has a shorter retention than was, and is otherwise equal to it. A
@@ -234,11 +246,10 @@ func (s *Shipper) probeNodes(ctx context.Context, t *target, was catalog.Backup)
 	}
 	if backupLocationOf(t.settings) != backupLocationOf(was) {
 		err = s.chooseFolder(ctx, t)
-	} else if fork := s.mergeHistoryState(historyState{}).Fork; fork != "" && !s.mayBeginLife() {
+	} else if fork := s.knownHistory().Fork; fork != "" && !s.mayBeginLife() {
 		// The location is unchanged, but its folder is known to hold another history of this
-		// cluster, and fork says how that was found out. (Merging an empty state only reads this
-		// node's state.) The cluster would have to begin a new life in a new folder, which its
-		// upgrade level does not allow.
+		// cluster, and fork says how that was found out. The cluster would have to begin a new life
+		// in a new folder, which its upgrade level does not allow.
 		err = fmt.Errorf("it has another history of this cluster, because %s: %s", fork, newLifeAdvice)
 	}
 	if err == nil {

@@ -74,9 +74,8 @@ func (r *Reader) checkTimes(
 // more than lookAhead after the first of them. The restore itself does not need those commands, so
 // an unusable piece is no error.
 func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times *timeline) error {
-	// Tell the timeline that the replay has reached index. The argument true says that the timeline
-	// was given every command up to there, so it need not rely on the extents of those pieces.
-	times.consumePieces(index, true)
+	// Tell the timeline that the replay has reached index.
+	times.consumePieces(index, commandsSeen)
 	// rest has the pieces that go beyond index.
 	rest := slices.DeleteFunc(slices.Clone(c.changes), func(p piece) bool { return p.To <= index })
 	if len(rest) == 0 {
@@ -103,7 +102,7 @@ func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times
 		})
 		if err == nil {
 			index = max(index, e.To)
-			times.consumePieces(index, true)
+			times.consumePieces(index, commandsSeen)
 		}
 		return err
 	})

@@ -180,14 +180,7 @@ func (s *Shipper) serveFinalFlush(
 
 	f := &finalFlush{location: backupLocationOf(s.host.View().Backup()), began: time.Now()}
 	if s.leads(id) {
-		bounded, cancel := context.WithTimeout(ctx, shipNowTimeout)
-		defer cancel()
-		g, _ := s.host.View().FindGroup(id)
-		// After a linearizable read, this replica has every command that was acknowledged before
-		// f.began. That time is not recorded for a keyspace with a temporary name (g.Until is
-		// not 0).
-		_, err := s.host.Group(id).Query(bounded, mvccwire.Request(mvccwire.OpSummary, nil))
-		if err == nil && g.Until == 0 {
+		if s.confirmUpToDate(ctx, id) {
 			f.completeUntil = f.began.UnixMilli()
 		}
 		// Upload now, unless the backup is known to reach the last index that was applied here.
@@ -234,6 +227,17 @@ func (s *Shipper) serveFinalFlush(
 	}
 }
 
+// confirmUpToDate makes a linearizable read of a keyspace, and reports whether it has succeeded.
+// This replica then has every command that was acknowledged before the call. The result is always
+// false for a keyspace with a temporary name (Until is not 0).
+func (s *Shipper) confirmUpToDate(ctx context.Context, id flotilla.GroupID) bool {
+	ctx, cancel := context.WithTimeout(ctx, shipNowTimeout)
+	defer cancel()
+	g, _ := s.host.View().FindGroup(id)
+	_, err := s.host.Group(id).Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil))
+	return err == nil && g.Until == 0
+}
+
 // addBacklog puts the backlog in front of the commands that f has collected meanwhile, and reports
 // whether it fits in memory. The backlog has the commands after at.Index, up to the index last.
 // Commands that are in both lists are kept once: a backlog of 11 to 15 and the collected commands
@@ -278,14 +282,16 @@ func (s *Shipper) dueFinalFlushes(view *catalog.View) (list []finalFlush) {
 	}
 	s.finalFlushes.mu.Unlock()
 	for g, f := range all {
-		switch r, _ := s.host.Replica(g); {
-		// Drop the flush if the backup has moved to another location, or if the keyspace still
-		// serves after finalFlushTTL, so that its deletion must have failed.
-		case f.location != backupLocationOf(view.Backup()),
-			!isDeleted(view, g) && r.Err == nil && time.Since(f.began) > finalFlushTTL:
+		r, _ := s.host.Replica(g)
+		deleted := isDeleted(view, g)
+		backupMoved := f.location != backupLocationOf(view.Backup())
+		// If the keyspace still serves after finalFlushTTL, its deletion must have failed.
+		deletionFailed := !deleted && r.Err == nil && time.Since(f.began) > finalFlushTTL
+		hasBacklog := f.extent.Kind != 0
+		switch {
+		case backupMoved || deletionFailed:
 			s.finalFlushes.set(g, nil)
-		case isDeleted(view, g) && f.extent.Kind != 0:
-			// The keyspace is deleted, and f has its backlog (Kind is set), so f can be uploaded.
+		case deleted && hasBacklog:
 			list = append(list, f)
 		}
 	}
@@ -300,21 +306,14 @@ func (s *Shipper) shipFinalFlushes(ctx context.Context, t *target, list []finalF
 	watermarks := watermarks{}
 	var panicked error
 	for _, f := range list {
-		if e := f.extent; e.To > e.From {
-			e.First, e.Last = f.began.UnixMilli(), f.began.UnixMilli()
-			err := s.guard.Persist(e.Group, workFinalFlushes, func() error {
-				content := encodeChanges(&e, f.commands, nil)
-				return t.putPiece(ctx, e, func(w *objectWriter) error {
-					return w.addSmall(e, f.parentHash, content)
-				})
-			})
-			// A panic concerns only this keyspace. Go on with the others, and report it at the end.
-			if guard.Aborted(err) {
-				panicked = err
-				continue
-			} else if err != nil {
-				return err
-			}
+		err := s.putFinalFlush(ctx, t, f)
+		// A panic concerns only this keyspace. Go on with the others, and report it at the end.
+		if guard.Aborted(err) {
+			panicked = err
+			continue
+		}
+		if err != nil {
+			return err
 		}
 
 		s.finalFlushes.set(f.extent.Group, nil)
@@ -327,6 +326,21 @@ func (s *Shipper) shipFinalFlushes(ctx context.Context, t *target, list []finalF
 		return panicked
 	}
 	return cmp.Or(s.putWatermarks(ctx, t, watermarks), panicked)
+}
+
+// putFinalFlush uploads the commands of f, unless it covers no log index.
+func (s *Shipper) putFinalFlush(ctx context.Context, t *target, f finalFlush) error {
+	e := f.extent
+	if e.To <= e.From {
+		return nil
+	}
+	e.First, e.Last = f.began.UnixMilli(), f.began.UnixMilli()
+	return s.guard.Persist(e.Group, workFinalFlushes, func() error {
+		content := encodeChanges(&e, f.commands, nil)
+		return t.putPiece(ctx, e, func(w *objectWriter) error {
+			return w.addSmall(e, f.parentHash, content)
+		})
+	})
 }
 
 // shipNow asks for a round immediately, and waits for its end, but no longer than shipNowTimeout.

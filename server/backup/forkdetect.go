@@ -93,17 +93,22 @@ func (s *Shipper) lockForkDetector() (*forkDetector, catalog.Backup) {
 		detector.fork = ""
 		detector.clockCheckedAt = time.Time{}
 	}
-	// Start over on the first call for a folder, and after a jump of the clock. The jump is the
-	// elapsed wall time minus the elapsed monotonic time. Round(0) strips the monotonic reading, so
-	// the first difference is that of the wall clock.
+	// Start over on the first call for a folder, and after a jump of the clock.
 	checkedAt := detector.clockCheckedAt
-	if checkedAt.IsZero() || now.Round(0).Sub(checkedAt)-now.Sub(checkedAt) > maxClockJump {
+	if checkedAt.IsZero() || wallClockLead(checkedAt, now) > maxClockJump {
 		detector.startedAt = now
 		detector.listedAt = time.Time{}
 		detector.unverified = map[flotilla.GroupID]unverifiedPiece{}
 	}
 	detector.clockCheckedAt = now
 	return detector, b
+}
+
+// wallClockLead returns how much more time the wall clock has counted between two readings than the
+// monotonic clock. Round(0) strips the monotonic reading from a time.
+func wallClockLead(then, now time.Time) time.Duration {
+	wall, monotonic := now.Round(0).Sub(then), now.Sub(then)
+	return wall - monotonic
 }
 
 // mergeHistoryState merges what another node knows of the present series, and returns all that this
@@ -197,52 +202,75 @@ func (s *Shipper) isUnverified(g flotilla.GroupID) bool {
 // the unverified groups. If it finds a fork, it has the cluster begin another life, provided that
 // the cluster's upgrade level allows that.
 func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
-	// Merging an empty state only reads what this node knows.
-	known := s.mergeHistoryState(historyState{})
+	known := s.knownHistory()
 	if known.Series != t.settings.Series {
 		return nil
 	}
-	if !known.Listed && known.Fork == "" {
-		s.fetchAllPositions(ctx, t)
-		known = s.exchangeHistory(ctx, historyState{})
-		if !known.Listed && known.Fork == "" {
-			state, err := s.listHistory(ctx, t)
-			if err != nil {
-				return err
-			}
-			known = s.mergeHistoryState(state)
-		}
-		// Also read from the bucket when each keyspace's backup was last found complete.
-		s.loadWatermarks(ctx, t)
-	}
-
-	if known.Fork == "" {
-		// verifyPieces returns a description of a fork, or "" if it finds none.
-		if s.verifyPieces(ctx, t, known.Unverified) == "" {
-			return nil
-		}
-		// The sign of a fork may be false. A peer may have shipped the piece after this node last
-		// fetched the positions. If the leader's clock was ahead, the commands in the log are dated
-		// later than that piece, and so look like those of another history. So fetch the positions
-		// and check again.
-		s.fetchAllPositions(ctx, t)
-		known.Fork = s.verifyPieces(ctx, t, known.Unverified)
-		if known.Fork == "" {
-			return nil
+	if known.needsListing() {
+		var err error
+		known, err = s.obtainListing(ctx, t)
+		if err != nil {
+			return err
 		}
 	}
 
-	// There is a fork. Tell the peers, mark the folder, and move on to a new life.
-	s.exchangeHistory(ctx, historyState{Series: t.settings.Series, Fork: known.Fork})
-	err := fmt.Errorf("the backup has another history of this cluster: %s", known.Fork)
+	fork := known.Fork
+	if fork == "" {
+		fork = s.findForkInLogs(ctx, t, known.Unverified)
+	}
+	if fork == "" {
+		return nil
+	}
+	return s.leaveForkedFolder(ctx, t, fork)
+}
+
+// knownHistory returns what this node knows of the folder, by merging an empty state.
+func (s *Shipper) knownHistory() historyState { return s.mergeHistoryState(historyState{}) }
+
+// needsListing reports whether the node has neither the result of a listing nor knows of a fork.
+func (h historyState) needsListing() bool { return !h.Listed && h.Fork == "" }
+
+// obtainListing gets the result of a listing of the folder from a peer, or else lists the folder.
+// It returns what this node knows afterwards.
+func (s *Shipper) obtainListing(ctx context.Context, t *target) (historyState, error) {
+	s.fetchAllPositions(ctx, t)
+	known := s.exchangeHistory(ctx, historyState{})
+	if known.needsListing() {
+		state, err := s.listHistory(ctx, t)
+		if err != nil {
+			return known, err
+		}
+		known = s.mergeHistoryState(state)
+	}
+	// Also read from the bucket when each keyspace's backup was last found complete.
+	s.loadWatermarks(ctx, t)
+	return known, nil
+}
+
+// findForkInLogs verifies the pieces against the logs of their groups. It returns a description of
+// a fork, or "" if it finds none.
+func (s *Shipper) findForkInLogs(ctx context.Context, t *target, pieces []unverifiedPiece) string {
+	if s.verifyPieces(ctx, t, pieces) == "" {
+		return ""
+	}
+	// The sign of a fork may be false. A peer may have shipped the piece after this node last
+	// fetched the positions. If the leader's clock was ahead, the commands in the log are dated
+	// later than that piece, and so look like those of another history. So fetch the positions and
+	// check again.
+	s.fetchAllPositions(ctx, t)
+	return s.verifyPieces(ctx, t, pieces)
+}
+
+// leaveForkedFolder tells the peers of the fork, marks the folder, and moves on to a new life.
+func (s *Shipper) leaveForkedFolder(ctx context.Context, t *target, fork string) error {
+	s.exchangeHistory(ctx, historyState{Series: t.settings.Series, Fork: fork})
+	err := fmt.Errorf("the backup has another history of this cluster: %s", fork)
 	if !t.forkMarked {
 		bounded, cancel := context.WithTimeout(ctx, shipInterval)
 		defer cancel()
-		t.forkMarked = t.bucket.Put(
-			bounded,
-			fmt.Sprint(forksFolder(t.lifeID), t.settings.Series),
-			strings.NewReader(formatTime(time.Now().UnixMilli())),
-		) == nil
+		key := fmt.Sprint(forksFolder(t.lifeID), t.settings.Series)
+		putErr := t.bucket.Put(bounded, key, strings.NewReader(formatTime(time.Now().UnixMilli())))
+		t.forkMarked = putErr == nil
 	}
 	switch {
 	// No new life can begin now, because the upgrade level is too low or group 0 has no leader.
@@ -264,7 +292,7 @@ func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
 	if failure := s.beginLife(ctx, *t, next); failure != nil {
 		return errors.Join(err, failure)
 	}
-	s.log.Warn("the backup has another history of this cluster", "reason", known.Fork)
+	s.log.Warn("the backup has another history of this cluster", "reason", fork)
 	return nil
 }
 
@@ -342,7 +370,8 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 func isForeign(view *catalog.View, e extent) bool {
 	g, found := view.FindGroup(e.Group)
 	temporary := g.Until != 0 || strings.Contains(e.Name, "-restoring-")
-	return !isDeleted(view, e.Group) && (!found || e.Kind == kindEnded || (g.Name != e.Name && !temporary))
+	otherName := g.Name != e.Name && !temporary
+	return !isDeleted(view, e.Group) && (!found || e.Kind == kindEnded || otherName)
 }
 
 // subject names the group or keyspace of e, for messages.

@@ -138,29 +138,34 @@ type storedPositions struct {
 // loadPositions reads positionsFile. A failure is only logged: the node then gets the positions
 // from its peers, and if they lack them too, it ships new bases.
 func (s *Shipper) loadPositions() {
-	b, err := os.ReadFile(filepath.Join(s.dir, positionsFile))
-	if errors.Is(err, fs.ErrNotExist) {
-		return
-	}
-
-	var file storedPositions
-	var g gossip
-	if err == nil {
-		err = codec.Unmarshal(b, &file)
-	}
-	if err == nil {
-		intact := file.Format == 1 && file.CRC == crc32.ChecksumIEEE(file.Gossip)
-		if !intact || codec.Unmarshal(file.Gossip, &g) != nil {
-			err = ErrDamaged
-		}
-	}
-	if err != nil {
+	cluster, g, err := readPositions(filepath.Join(s.dir, positionsFile))
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+	// The node has never stored positions.
+	case err != nil:
 		s.log.Warn("the file with the backup's positions is not used", "file", positionsFile, "error", err)
-	} else if file.Cluster == s.cluster() {
+	case cluster == s.cluster():
 		// The file proves that this node has taken part in that series before its restart.
 		s.joinedSeries.Store(g.Series, nil)
 		s.tracker.merge(g.Series, g.Positions)
 	}
+}
+
+// readPositions decodes a positionsFile. It returns the positions and the id of their cluster.
+func readPositions(path string) (cluster wire.ClusterID, g gossip, _ error) {
+	b, err := os.ReadFile(path)
+	if err != nil {
+		return cluster, g, err
+	}
+	var file storedPositions
+	if err := codec.Unmarshal(b, &file); err != nil {
+		return cluster, g, err
+	}
+	intact := file.Format == 1 && file.CRC == crc32.ChecksumIEEE(file.Gossip)
+	if !intact || codec.Unmarshal(file.Gossip, &g) != nil {
+		return cluster, g, ErrDamaged
+	}
+	return file.Cluster, g, nil
 }
 
 // positionsFileState describes what was last written to positionsFile, and when. version is the
@@ -175,7 +180,8 @@ type positionsFileState struct {
 // the series has changed or if last is true. The caller sets last in its final call.
 func (s *Shipper) storePositions(was positionsFileState, last bool) positionsFileState {
 	now := positionsFileState{series: s.series.Load(), version: s.tracker.version(), at: time.Now()}
-	if now.version == was.version || (!last && now.series == was.series && time.Since(was.at) < storeInterval) {
+	mayWait := !last && now.series == was.series && time.Since(was.at) < storeInterval
+	if now.version == was.version || mayWait {
 		return was
 	}
 	series, positions := s.tracker.all()

@@ -55,13 +55,17 @@ func (p *plan) checkEnds() {
 	at, earliest := p.moment.Time, p.moment.Time
 	for _, id := range slices.Sorted(maps.Keys(p.keyspaces)) {
 		c := p.keyspaces[id].chain
+		if c.afterGap != nil {
+			// The chain ends at a hole. That is not the end of the keyspace, so the watermark says
+			// nothing about it.
+			continue
+		}
 		// until is the time up to which the chain is known to have every write. err says that the
 		// keyspace is truncated.
-		switch until, err := p.watermarks.completeUntil(c); {
-		case c.afterGap != nil || (!at.IsZero() && !at.After(until)):
-			// There is nothing to report in two cases. If the chain ends at a hole, it is not the
-			// end of the keyspace, so the watermark says nothing about it. If at is no later than
-			// until, the chain has every write up to at.
+		until, err := p.watermarks.completeUntil(c)
+		switch {
+		case !at.IsZero() && !at.After(until):
+			// The chain has every write up to the requested time.
 		case err != nil:
 			p.addFault(id, fmt.Errorf("keyspace %s ends early: %w", c.base.Name, err))
 		case !at.IsZero():
@@ -74,7 +78,7 @@ func (p *plan) checkEnds() {
 	}
 
 	if len(uncertain) > 0 {
-		p.addWarning(0, "the backup of %s is known to be complete only up to %s: a later write may be missing",
+		p.addWarning(wholeCluster, "the backup of %s is known to be complete only up to %s: a later write may be missing",
 			abbreviateNames(uncertain), formatTime(earliest.UnixMilli()))
 	}
 }
@@ -96,13 +100,15 @@ func (v *verification) mixedOrTruncated(
 	}
 
 	for _, history := range histories {
-		if c, found := history.newestChain(); found && c.afterGap == nil {
-			if _, err := watermarks.completeUntil(c); err != nil {
-				results = append(results, Verdict{
-					Span: Span{Name: c.base.Name, Group: c.base.Group, ToRevision: c.end.Revision},
-					Err:  err,
-				})
-			}
+		c, found := history.newestChain()
+		if !found || c.afterGap != nil {
+			continue
+		}
+		if _, err := watermarks.completeUntil(c); err != nil {
+			results = append(results, Verdict{
+				Span: Span{Name: c.base.Name, Group: c.base.Group, ToRevision: c.end.Revision},
+				Err:  err,
+			})
 		}
 	}
 	return results

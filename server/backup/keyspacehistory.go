@@ -113,7 +113,14 @@ type chain struct {
 // chainFrom returns the longest chain that begins with base.
 func (history *keyspaceHistory) chainFrom(base piece) chain {
 	c := chain{base: base, end: base.extent}
-	for _, p := range history.ofKind(kindChanges) {
+	c.followChanges(history.ofKind(kindChanges))
+	c.accountForBases(history.ofKind(kindBase))
+	return c
+}
+
+// followChanges extends c with the changes, which are in log order, up to the first hole.
+func (c *chain) followChanges(changes []piece) {
+	for _, p := range changes {
 		if p.To <= c.end.To {
 			continue
 		}
@@ -133,9 +140,12 @@ func (history *keyspaceHistory) chainFrom(base piece) chain {
 		c.end.Revision = max(c.end.Revision, p.Revision)
 		c.end.Last = max(c.end.Last, p.Last)
 	}
+}
 
+// accountForBases corrects c.afterGap and the time of the chain's end with the history's bases.
+func (c *chain) accountForBases(bases []piece) {
 	lastBaseTime := c.end.Last
-	for _, p := range history.ofKind(kindBase) {
+	for _, p := range bases {
 		if p.To <= c.end.To {
 			lastBaseTime = max(lastBaseTime, p.Last)
 		} else if c.afterGap == nil || p.First < c.afterGap.First || p.To == c.afterGap.From {
@@ -155,7 +165,6 @@ func (history *keyspaceHistory) chainFrom(base piece) chain {
 	if c.afterGap == nil {
 		c.end.Last = lastBaseTime
 	}
-	return c
 }
 
 // chains returns the longest chains of the history, oldest first. A gap separates each chain from
@@ -208,36 +217,9 @@ func (c *chain) gapError() error {
 // is not later than m.
 func chooseChain(histories []*keyspaceHistory, m Moment) (chain, error) {
 	for historyIndex, history := range slices.Backward(histories) {
-		bases := history.ofKind(kindBase)
-		if len(bases) == 0 && m == (Moment{}) && len(history.ofKind(kindChanges)) > 0 {
-			return chain{}, fmt.Errorf("%w: the base snapshot that %s follows is missing",
-				ErrNoMoment, history.ofKind(kindChanges)[0].object.Key)
-		}
-
-		for i, base := range slices.Backward(bases) {
-			if m.precedes(base) {
-				continue
-			}
-			c := history.chainFrom(base)
-			switch {
-			case !m.Time.IsZero() || m.Revision == 0: // m is a time, or the latest state.
-				// If a gap follows the chain, the chain has neither the latest state nor a time
-				// after its end.
-				if c.afterGap != nil && (m.Time.IsZero() || m.Time.UnixMilli() > c.end.Last) {
-					return c, c.gapError()
-				}
-				return c, nil
-			case base.Revision == m.Revision && i > 0 && history.chainFrom(bases[i-1]).end.To >= base.To:
-				// m is a revision, and means the state right after the command that created it.
-				// This base has that revision, but may also include later commands that created
-				// none. The chain from the base before it reaches this far, so use that chain.
-				continue
-			case c.end.Revision >= m.Revision:
-				return c, nil
-			case c.afterGap != nil:
-				return c, c.gapError()
-			}
-			break // This history ends before the revision, but an earlier history may have it.
+		c, found, err := history.chainTo(m)
+		if found || err != nil {
+			return c, err
 		}
 
 		// If this history's keyspace had the name at the moment m, an earlier history would be the
@@ -249,6 +231,48 @@ func chooseChain(histories []*keyspaceHistory, m Moment) (chain, error) {
 		}
 	}
 	return chain{}, fmt.Errorf("%w: it has %s", ErrNoMoment, describeSpans(histories))
+}
+
+// chainTo returns the chain that reaches m from the newest possible base. If found is false and
+// there is no error, this history does not have m, but an earlier one may. If m lies in a gap, the
+// error comes with the chain before that gap.
+func (history *keyspaceHistory) chainTo(m Moment) (_ chain, found bool, _ error) {
+	bases := history.ofKind(kindBase)
+	if len(bases) == 0 && m == (Moment{}) && len(history.ofKind(kindChanges)) > 0 {
+		return chain{}, false, fmt.Errorf("%w: the base snapshot that %s follows is missing",
+			ErrNoMoment, history.ofKind(kindChanges)[0].object.Key)
+	}
+
+	byRevision := m.Time.IsZero() && m.Revision != 0
+	for i, base := range slices.Backward(bases) {
+		if m.precedes(base) {
+			continue
+		}
+		c := history.chainFrom(base)
+		if !byRevision {
+			// m is a time, or the latest state. If a gap follows the chain, the chain has neither
+			// the latest state nor a time after its end.
+			if c.afterGap != nil && (m.Time.IsZero() || m.Time.UnixMilli() > c.end.Last) {
+				return c, false, c.gapError()
+			}
+			return c, true, nil
+		}
+
+		// m means the state right after the command that created the revision. A base with that
+		// revision may also include later commands that created none. So prefer the chain from the
+		// base before it, if that reaches this far.
+		if base.Revision == m.Revision && i > 0 && history.chainFrom(bases[i-1]).end.To >= base.To {
+			continue
+		}
+		if c.end.Revision >= m.Revision {
+			return c, true, nil
+		}
+		if c.afterGap != nil {
+			return c, false, c.gapError()
+		}
+		break // This history ends before the revision.
+	}
+	return chain{}, false, nil
 }
 
 // precedes reports whether m comes before p. If m is a time, it is compared with the time of the

@@ -154,27 +154,23 @@ func (s *Shipper) watchLeftBehind(view *catalog.View) {
 		return
 	}
 
-	// Stop if the review is current and has found nothing. Otherwise look at the bucket once per
-	// interval, or sooner if an audit was asked for.
 	current := b.reviewedFor == reconciliationOf(view)
-	if (current && len(previous.Lives()) == 0) || (time.Since(b.checked) < leftBehindInterval && !s.audits.wanted.Load()) {
+	if current && len(previous.Lives()) == 0 {
+		return // The review has found nothing, so nothing can be settled.
+	}
+	// Look at the bucket once per interval, or sooner if an audit was asked for.
+	if time.Since(b.checked) < leftBehindInterval && !s.audits.wanted.Load() {
 		return
 	}
 
 	b.checked = time.Now()
 	s.runWork(workLeftBehind, view.Backup(), func(ctx context.Context, t *target) error {
-		// The review is outdated once one of its lives has been settled.
-		for i := 0; current && i < len(previous.Lives()); i++ {
-			id, _ := parseID(previous.Lives()[i])
-			// Only the second result is needed, which says whether the life has the marker.
-			_, settled, err := uncheckedForks(ctx, t.bucket, id, nil)
-			current = !settled
-			if err != nil {
+		if current {
+			// The review holds until one of its lives has been settled.
+			settled, err := t.anySettled(ctx, previous.Lives())
+			if err != nil || !settled {
 				return err
 			}
-		}
-		if current {
-			return nil
 		}
 
 		review, err := s.Review(ctx, "")
@@ -184,6 +180,18 @@ func (s *Shipper) watchLeftBehind(view *catalog.View) {
 		}
 		return err
 	})
+}
+
+// anySettled reports whether one of the lives has the marker that Settle writes.
+func (t *target) anySettled(ctx context.Context, lives []string) (bool, error) {
+	for _, life := range lives {
+		id, _ := parseID(life)
+		_, settled, err := uncheckedForks(ctx, t.bucket, id, nil)
+		if err != nil || settled {
+			return settled, err
+		}
+	}
+	return false, nil
 }
 
 // describe returns the text of the warning for status, and the advice on what to do next. found is

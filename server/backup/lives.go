@@ -240,16 +240,8 @@ func chooseLife(ctx context.Context, b bucket.Bucket, s Source) (foundLife, erro
 		)
 	}
 
-	fits := func(id wire.ClusterID, prefix string) bool {
-		return strings.HasPrefix(id.String(), strings.ToLower(prefix))
-	}
-	// s.Cluster and s.Life are prefixes of ids, and an empty one matches all. Keep a life only if
-	// both match. s.Cluster may match the cluster's id or the life's. s.Life must match the life's
-	// id, unless it is LatestLife.
 	fitting := maps.Clone(all)
-	maps.DeleteFunc(fitting, func(id wire.ClusterID, l foundLife) bool {
-		return (!fits(l.cluster, s.Cluster) && !fits(id, s.Cluster)) || (s.Life != LatestLife && !fits(id, s.Life))
-	})
+	maps.DeleteFunc(fitting, func(_ wire.ClusterID, l foundLife) bool { return !l.fits(s) })
 	if len(fitting) == 1 {
 		return slices.Collect(maps.Values(fitting))[0], nil
 	}
@@ -272,18 +264,29 @@ func chooseLife(ctx context.Context, b bucket.Bucket, s Source) (foundLife, erro
 		}
 	}
 
+	return foundLife{}, fmt.Errorf("%w: %s has %s; choose one with --life: %s",
+		ErrNoMoment, s.URL, problem, formatLives(lives))
+}
+
+// fits reports whether both s.Cluster and s.Life match the life. They are prefixes of ids, so an
+// empty one matches all. s.Cluster may match the cluster's id or the life's.
+func (f *foundLife) fits(s Source) bool {
+	hasPrefix := func(id wire.ClusterID, prefix string) bool {
+		return strings.HasPrefix(id.String(), strings.ToLower(prefix))
+	}
+	clusterFits := hasPrefix(f.cluster, s.Cluster) || hasPrefix(f.id, s.Cluster)
+	lifeFits := s.Life == LatestLife || hasPrefix(f.id, s.Life)
+	return clusterFits && lifeFits
+}
+
+// formatLives lists the id, the name and the period of each life, for an error message.
+func formatLives(lives []Life) string {
 	var offers []string
 	for _, l := range lives {
-		offers = append(offers, fmt.Sprintf(
-			"%s (%q, %s to %s)",
-			l.ID,
-			l.Name,
-			l.Began.Format(time.RFC3339),
-			l.Last.Format(time.RFC3339),
-		))
+		began, last := l.Began.Format(time.RFC3339), l.Last.Format(time.RFC3339)
+		offers = append(offers, fmt.Sprintf("%s (%q, %s to %s)", l.ID, l.Name, began, last))
 	}
-	return foundLife{}, fmt.Errorf("%w: %s has %s; choose one with --life: %s",
-		ErrNoMoment, s.URL, problem, strings.Join(offers, ", "))
+	return strings.Join(offers, ", ")
 }
 
 // latestOf returns the last of lives that has any data. lives are sorted oldest first. A life
@@ -295,15 +298,17 @@ func latestOf(ctx context.Context, b bucket.Bucket, lives []Life) (id wire.Clust
 	}
 	for i, last := range slices.Backward(lives) {
 		id, _ = parseID(last.ID)
-		if has, err := hasHistory(ctx, b, id); err != nil {
+		has, err := hasHistory(ctx, b, id)
+		if err != nil {
 			return id, false, fmt.Errorf("list life %s: %w", id, err)
-		} else if has {
-			// Accept this life, unless an earlier life of another cluster was still being written
-			// to after this one began.
-			return id, !slices.ContainsFunc(lives[:i], func(l Life) bool {
-				return l.Cluster != last.Cluster && l.Last.After(last.Began)
-			}), nil
 		}
+		if !has {
+			continue
+		}
+		// Accept this life, unless an earlier life of another cluster was still being written to
+		// after this one began.
+		ranAlongside := func(l Life) bool { return l.Cluster != last.Cluster && l.Last.After(last.Began) }
+		return id, !slices.ContainsFunc(lives[:i], ranAlongside), nil
 	}
 	return id, false, nil
 }

@@ -107,13 +107,8 @@ func (c *periodicTask) finish(changeCount uint64, err error) {
 // coordinator runs each task once in any case, because it does not know what its predecessor has
 // left undone.
 func (s *Shipper) runMaintenance() {
-	var sorting, retention periodicTask
+	var schedule maintenanceSchedule
 	overdueChecked := time.Now()
-	var audits auditSchedule
-	// expiry is the time at which an object becomes too old, so that the retention must run even if
-	// nothing is shipped. It is zero if there is no such time.
-	var expiry time.Time
-	var settings catalog.Backup
 	for syncutil.Sleep(s.ctx, shipInterval) == nil {
 		// Watch for jumps of the wall clock, by which the retention judges the age of objects.
 		s.observeClock()
@@ -123,25 +118,11 @@ func (s *Shipper) runMaintenance() {
 			overdueChecked = time.Now()
 			s.sortIfOverdue(view.Backup())
 		}
-		if b := view.Backup(); !s.isCoordinator() || b.IsZero() || !b.Equal(settings) {
+		settings := view.Backup()
+		if !s.isCoordinator() || settings.IsZero() || !settings.Equal(schedule.settings) {
 			// This node is not the coordinator, there is no backup, or the settings have changed.
-			// Reset the schedule, and forget the errors and findings of earlier runs.
-			//
-			// The tasks are backdated so that their first run is due in a sixth of sortInterval,
-			// which is five minutes. If they waited a whole interval, frequent changes of the
-			// coordinator could postpone them forever.
-			early := time.Now().Add(-sortInterval * 5 / 6)
-			sorting = periodicTask{last: early}
-			retention = periodicTask{last: time.Now().Add(sortInterval/6 - retentionInterval)}
-			settings = b
-			s.workErrors.record(workMaintenance, nil)
-			s.workErrors.record(workAuditing, nil)
-			s.workErrors.record(workLeftBehind, nil)
-			s.audits.setIncomplete(nil)
-			s.audits.setMixed(nil)
-			s.audits.lifecycle.Store(nil)
-			s.leftBehind.forget()
-			audits = auditSchedule{periodicTask: retention}
+			schedule.restart(settings)
+			s.forgetMaintenanceResults()
 			continue
 		}
 
@@ -155,40 +136,77 @@ func (s *Shipper) runMaintenance() {
 		// the present folder, reconcile it: check that it agrees with the recovered catalog.
 		s.watchLeftBehind(view)
 		if !s.isReconciled(view) {
-			s.runWork(workAuditing, settings, func(ctx context.Context, t *target) error {
+			s.runWork(workAuditing, schedule.settings, func(ctx context.Context, t *target) error {
 				return s.reconcile(ctx, t, view)
 			})
 			continue
 		}
 
-		quarter := time.Duration(settings.KeepSeconds) * time.Second / 4
-		shipments := s.shipments.Load()
-		if sorting.due(min(sortInterval, quarter), shipments) {
-			sort := s.sortPacks
-			// A first attempt just sorts. Only a retry also tries to free space, in case a lack of
-			// space has caused the failure.
-			if sorting.retryDelay != 0 {
-				sort = s.sortOrFreeSpace
-			}
-			sorting.finish(shipments, s.runMaintenanceWork(settings, sort))
-		}
-		if !expiry.IsZero() && time.Now().After(expiry) {
-			retention.done = false
-		}
-
-		// The deletion of a keyspace makes the retention due too: it changes the catalog, and
-		// saving the catalog counts as a shipment.
-		if sorting.done && s.mayApplyRetention() && retention.due(min(retentionInterval, quarter), shipments) {
-			retention.finish(shipments, s.runMaintenanceWork(
-				settings,
-				func(ctx context.Context, t *target) (err error) {
-					expiry, err = s.retain(ctx, t)
-					return err
-				},
-			))
-		}
-		s.auditIfDue(&audits, settings, min(retentionInterval, quarter))
+		s.runDueTasks(&schedule)
 	}
+}
+
+// maintenanceSchedule says when the tasks of runMaintenance are due.
+type maintenanceSchedule struct {
+	// settings are the backup's settings for which the schedule was made.
+	settings           catalog.Backup
+	sorting, retention periodicTask
+	audits             auditSchedule
+	// expiry is the time at which an object becomes too old, so that the retention must run even if
+	// nothing is shipped. It is zero if there is no such time.
+	expiry time.Time
+}
+
+// restart begins the schedule anew. The tasks are backdated so that their first run is due in a
+// sixth of sortInterval, which is five minutes. If they waited a whole interval, frequent changes
+// of the coordinator could postpone them forever.
+func (m *maintenanceSchedule) restart(settings catalog.Backup) {
+	const firstRunAfter = sortInterval / 6
+	m.settings = settings
+	m.sorting = periodicTask{last: time.Now().Add(firstRunAfter - sortInterval)}
+	m.retention = periodicTask{last: time.Now().Add(firstRunAfter - retentionInterval)}
+	m.audits = auditSchedule{periodicTask: m.retention}
+}
+
+// forgetMaintenanceResults forgets the errors and findings of earlier runs of the tasks.
+func (s *Shipper) forgetMaintenanceResults() {
+	s.workErrors.record(workMaintenance, nil)
+	s.workErrors.record(workAuditing, nil)
+	s.workErrors.record(workLeftBehind, nil)
+	s.audits.setIncomplete(nil)
+	s.audits.setMixed(nil)
+	s.audits.lifecycle.Store(nil)
+	s.leftBehind.forget()
+}
+
+// runDueTasks runs the sorting, the retention and the audit in that order, each only if it is due.
+func (s *Shipper) runDueTasks(m *maintenanceSchedule) {
+	quarter := time.Duration(m.settings.KeepSeconds) * time.Second / 4
+	shipments := s.shipments.Load()
+	if m.sorting.due(min(sortInterval, quarter), shipments) {
+		sort := s.sortPacks
+		// A first attempt just sorts. Only a retry also tries to free space, in case a lack of
+		// space has caused the failure.
+		if m.sorting.retryDelay != 0 {
+			sort = s.sortOrFreeSpace
+		}
+		m.sorting.finish(shipments, s.runMaintenanceWork(m.settings, sort))
+	}
+	if !m.expiry.IsZero() && time.Now().After(m.expiry) {
+		m.retention.done = false
+	}
+
+	// The deletion of a keyspace makes the retention due too: it changes the catalog, and saving
+	// the catalog counts as a shipment.
+	interval := min(retentionInterval, quarter)
+	if m.sorting.done && s.mayApplyRetention() && m.retention.due(interval, shipments) {
+		err := s.runMaintenanceWork(m.settings, func(ctx context.Context, t *target) (err error) {
+			m.expiry, err = s.retain(ctx, t)
+			return err
+		})
+		m.retention.finish(shipments, err)
+	}
+	s.auditIfDue(&m.audits, m.settings, interval)
 }
 
 // runMaintenanceWork is runWork for sorting and the retention.
@@ -311,6 +329,26 @@ func (b *batch) sort(
 		return nil, err
 	}
 
+	rest, err = b.download(ctx, t, packs)
+	if err != nil {
+		return nil, err
+	}
+	if err := b.upload(ctx, t); err != nil {
+		return nil, err
+	}
+	if len(b.stored) > 0 {
+		added := newInventory()
+		added.add(b.stored...)
+		if err := added.store(ctx, t.bucket, t.lifeID); err != nil {
+			return nil, err
+		}
+	}
+	return rest, t.bucket.Delete(ctx, b.toDelete)
+}
+
+// download adds packs to the batch until it is full, and returns the rest. It skips up to
+// maxUndelivered packs that the bucket does not deliver, but fails if no other pack was taken.
+func (b *batch) download(ctx context.Context, t *target, packs []bucket.Object) (rest []bucket.Object, _ error) {
 	b.sections = map[flotilla.GroupID][]locatedSection{}
 	var readErrs []error
 	for ; len(packs) > 0 && b.hasRoomFor(packs[0]); packs = packs[1:] {
@@ -326,7 +364,11 @@ func (b *batch) sort(
 	if len(b.toDelete) == 0 && len(readErrs) > 0 {
 		return nil, readErrs[0]
 	}
+	return packs, nil
+}
 
+// upload stores the batch's sections in the folders of their keyspaces.
+func (b *batch) upload(ctx context.Context, t *target) error {
 	putting, putCtx := errgroup.WithContext(ctx)
 	putting.SetLimit(putsAtOnce)
 	for sections := range maps.Values(b.sections) {
@@ -342,17 +384,7 @@ func (b *batch) sort(
 			return guard.Catch(func() error { return b.put(putCtx, t, []locatedSection{s}) })
 		})
 	}
-	if err := putting.Wait(); err != nil {
-		return nil, err
-	}
-	if len(b.stored) > 0 {
-		added := newInventory()
-		added.add(b.stored...)
-		if err := added.store(ctx, t.bucket, t.lifeID); err != nil {
-			return nil, err
-		}
-	}
-	return packs, t.bucket.Delete(ctx, b.toDelete)
+	return putting.Wait()
 }
 
 // hasRoomFor reports whether a pack fits into the batch. The first pack always fits.
@@ -472,7 +504,7 @@ func compareExtents(a, b extent) int {
 	)
 }
 
-// extentOf returns the extent of an object with these sections, of which there is at least one.
+// extentOf returns the extent of an object with these sections. The list must not be empty.
 func extentOf(sections []locatedSection) extent {
 	e := sections[0].Extent
 	last := sections[len(sections)-1].Extent

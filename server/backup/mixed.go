@@ -90,10 +90,9 @@ func (s *continuityCheck) skip(c change) {
 // check returns ErrMixed if the hashes differ. Call it after skip has seen all commands that the
 // replay has already applied.
 func (s *continuityCheck) check() error {
-	// Fail only if the hashes differ and both are known. replayHash is known unless it is zero.
-	// sectionHash is known if it is not zero, or if the section overlaps.
-	if s.replayHash != (parentHash{}) && s.sectionHash != s.replayHash &&
-		(s.overlaps || s.sectionHash != parentHash{}) {
+	replayKnown := s.replayHash != parentHash{}
+	sectionKnown := s.overlaps || s.sectionHash != parentHash{}
+	if replayKnown && sectionKnown && s.sectionHash != s.replayHash {
 		return fmt.Errorf("%w: this object continues another command at index %d than the one before it has",
 			ErrMixed, s.appliedIndex)
 	}
@@ -113,47 +112,72 @@ func (h *keyspaceHistory) history() []piece {
 // its quorum, or was promoted, which means that it took over from a source that it could not reach.
 func (r *Reader) checkRevisions(ctx context.Context, history *keyspaceHistory) error {
 	pieces := history.history()
-	// The revision in the name of a section of changes can lag behind its last command. So a
-	// section that overlaps a jump may be named with a revision from before the jump, and that is
-	// no fall. For example, a base at index 100 has revision 2,000,000,000 after a jump from 70. A
-	// section from index 90 to 110 comes after that base, but may still be named with 70.
-	//
-	// prev is the piece with which the next one is compared. jumpedFrom is the revision before the
-	// last jump, and jumpedTo the first piece after it: 70 and the base in the example.
-	// laggingRevision is the last lagging revision that was accepted, because later pieces may be
-	// named with it too.
-	var prev, jumpedTo piece
-	var jumpedFrom, laggingRevision int64
-	for i, next := range pieces {
-		switch rise := next.Revision - prev.Revision; {
-		case i == 0:
-			// The first piece has no predecessor to compare with.
-		case -rise > minBump &&
-			next.Kind == kindChanges &&
-			next.Revision >= jumpedFrom &&
-			(next.From < jumpedTo.To || next.Revision == laggingRevision):
-			// The revision seems to fall, but only lags behind the last jump: next begins before
-			// the end of jumpedTo, or repeats a lagging revision. Accept next, and keep prev.
-			laggingRevision = next.Revision
+	if len(pieces) == 0 {
+		return nil
+	}
+	prev := pieces[0]
+	var jump revisionJump
+	for _, next := range pieces[1:] {
+		if jump.explainsFall(prev, next) {
+			// Accept next, but compare the following piece with prev again.
+			jump.laggingRevision = next.Revision
 			continue
-		case (rise < 0 && next.Kind == kindBase) || -rise > minBump:
-			// A real fall. The revision of a base is exact, whereas that of changes may lag by up
-			// to minBump.
+		}
+		if revisionFalls(prev, next) {
 			return mixedError(next, prev)
-		case rise/minBump <= int64(next.To-prev.To)>>10:
-			// The rise is no jump, because ordinary writes may explain it. The allowance is minBump
-			// for each 1,024 log entries in between (the shift by 10), plus a remainder below
-			// minBump. For example, the rise must be below minBump across 1,000 entries, and below
-			// three times minBump across 2,048.
-		case revisions.Bumped(prev.Revision, next.Revision) || r.mayHaveBumped(ctx, history, prev, next):
-			// A jump, which a recovery in place or a promotion explains.
-			jumpedFrom, jumpedTo = prev.Revision, next
-		default:
-			return mixedError(next, prev)
+		}
+		if revisionJumps(prev, next) {
+			explained := revisions.Bumped(prev.Revision, next.Revision) || r.mayHaveBumped(ctx, history, prev, next)
+			if !explained {
+				return mixedError(next, prev)
+			}
+			jump.fromRevision, jump.toIndex = prev.Revision, next.To
 		}
 		prev = next
 	}
 	return nil
+}
+
+// revisionJump describes the last jump of the revision that checkRevisions has accepted.
+//
+// The revision in the name of a section of changes can lag behind its last command. So a section
+// that overlaps a jump may be named with a revision from before the jump, and that is no fall. For
+// example, a base at index 100 has revision 2,000,000,000 after a jump from 70. A section from
+// index 90 to 110 comes after that base, but may still be named with 70.
+type revisionJump struct {
+	// fromRevision is the revision before the jump, which is 70 in the example.
+	fromRevision int64
+	// toIndex is where the first piece after the jump ends, which is 100 in the example.
+	toIndex flotilla.Index
+	// laggingRevision is the last lagging revision that was accepted. Later pieces may be named
+	// with it too.
+	laggingRevision int64
+}
+
+// explainsFall reports whether the revision seems to fall from prev to next, but only lags behind
+// the jump.
+func (j *revisionJump) explainsFall(prev, next piece) bool {
+	seemsToFall := prev.Revision-next.Revision > minBump
+	mayLag := next.Kind == kindChanges && next.Revision >= j.fromRevision
+	overlapsJump := next.From < j.toIndex
+	return seemsToFall && mayLag && (overlapsJump || next.Revision == j.laggingRevision)
+}
+
+// revisionFalls reports whether the revision really falls from prev to next. The revision of a base
+// is exact, whereas that of changes may lag by up to minBump.
+func revisionFalls(prev, next piece) bool {
+	rise := next.Revision - prev.Revision
+	return (rise < 0 && next.Kind == kindBase) || -rise > minBump
+}
+
+// revisionJumps reports whether the revision rises by more from prev to next than ordinary writes
+// can explain. The allowance is minBump for each 1,024 log entries in between, plus a remainder
+// below minBump. For example, the rise must be below minBump across 1,000 entries, and below three
+// times minBump across 2,048.
+func revisionJumps(prev, next piece) bool {
+	const entriesPerBump = 1024
+	rise, entries := next.Revision-prev.Revision, int64(next.To-prev.To)
+	return rise/minBump > entries/entriesPerBump
 }
 
 // mayHaveBumped reports whether a command may have raised the revision from that of prev to that of
@@ -245,24 +269,28 @@ func (r *Reader) checkUnmixed(ctx context.Context, histories ...*keyspaceHistory
 		// Compare with the groups that have lower ids. One cluster gives out rising ids, so this
 		// group must have been created after those. If it ended before one of them began, the two
 		// belong to different clusters.
-		//
-		// The time at which p's group began is known only if version 0.3 has restored it, because
-		// its revision is then the time of that restore in microseconds. restoredAt is p's revision
-		// read as a time, in milliseconds. It counts as a real time if p was written within a day
-		// after it. The histories are then mixed if this group's last piece is older than that
-		// restore, and has a lower revision. For example, group 5 was restored on Friday, but the
-		// pieces of group 9 end on the Monday before.
+		last := pieces[len(pieces)-1]
 		for _, p := range before {
-			const longestRestore = dayMillis
-			restoredAt, last := p.Revision/1000, pieces[len(pieces)-1]
-			isRestoreTime := restoredAt <= p.Last && p.Last < restoredAt+longestRestore
-			if isRestoreTime && last.Last < restoredAt && last.Revision < p.Revision {
+			if wasRestoredAfter(p, last) {
 				return mixedError(p, last)
 			}
 		}
 		before = append(before, pieces[0])
 	}
 	return nil
+}
+
+// wasRestoredAfter reports whether the group that begins with the piece first was restored after
+// the piece other was written, and at a higher revision. For example, group 5 was restored on
+// Friday, but the pieces of group 9 end on the Monday before.
+//
+// The time of a restore is known only if version 0.3 has made it, because the revision is then that
+// time in microseconds. A revision counts as such a time if first was written within a day of it.
+func wasRestoredAfter(first, other piece) bool {
+	const longestRestore = dayMillis
+	restoredAt := first.Revision / 1000 // in milliseconds
+	isRestoreTime := restoredAt <= first.Last && first.Last < restoredAt+longestRestore
+	return isRestoreTime && other.Last < restoredAt && other.Revision < first.Revision
 }
 
 // checkOverlaps compares pieces of changes that cover the same log indexes, but whose times do not

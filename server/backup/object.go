@@ -255,13 +255,9 @@ func readIndex(
 	}
 
 	trailer := tail[len(tail)-trailerBytes:]
-	length := int64(binary.BigEndian.Uint32(trailer[sha256.Size:]))
-	ending := string(trailer[sha256.Size+4:])
-	switch {
-	case ending != magic && ending[:4] == magic[:4]:
-		return nil, fmt.Errorf("%w, or is of format %d, which needs a later version of flotilla", ErrDamaged, ending[4])
-	case ending != magic || length == 0 || length > min(size-int64(trailerBytes), maxIndexBytes):
-		return nil, fmt.Errorf("%w, or is truncated, or is not a backup object", ErrDamaged)
+	length, err := indexLength(trailer, size)
+	if err != nil {
+		return nil, err
 	}
 
 	start := size - int64(trailerBytes) - length
@@ -283,13 +279,33 @@ func readIndex(
 	if x.Cluster != cluster {
 		return nil, fmt.Errorf("%w: it belongs to cluster %s", ErrForeign, x.Cluster)
 	}
+	return x.locate(start, size)
+}
 
+// indexLength checks the trailer of an object of size bytes, and returns the length of its index.
+func indexLength(trailer []byte, size int64) (int64, error) {
+	length := int64(binary.BigEndian.Uint32(trailer[sha256.Size:]))
+	ending := string(trailer[sha256.Size+4:])
+	const versionAt = len(magic) - 1
+	otherVersion := ending != magic && ending[:versionAt] == magic[:versionAt]
+	lengthFits := length > 0 && length <= min(size-int64(trailerBytes), maxIndexBytes)
+	switch {
+	case otherVersion:
+		return 0, fmt.Errorf("%w, or is of format %d, which needs a later version of flotilla", ErrDamaged, ending[versionAt])
+	case ending != magic || !lengthFits:
+		return 0, fmt.Errorf("%w, or is truncated, or is not a backup object", ErrDamaged)
+	}
+	return length, nil
+}
+
+// locate returns the sections with their offsets in an object of size bytes. The sections must fill
+// the object exactly up to start, where the index begins.
+func (x *index) locate(start, size int64) ([]locatedSection, error) {
 	sections := make([]locatedSection, len(x.Sections))
 	offset := int64(0)
 	for i, s := range x.Sections {
 		sections[i] = locatedSection{s, offset}
-		// The sections must fill the object exactly up to start, where the index begins. min keeps
-		// a wrong length from overflowing the offset.
+		// min keeps a wrong length from overflowing the offset.
 		offset += min(s.Length, size)
 		if s.Length == 0 || offset > start {
 			break

@@ -145,84 +145,104 @@ func (s *Shipper) addGuarded(p *pack, t *target, due dueKeyspace) error {
 
 // findDue returns the keyspaces that this node should ship now, in random order. It marks those
 // with nothing to ship as idle in the tracker.
-func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (list []dueKeyspace) {
+func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) []dueKeyspace {
+	var found dueSearch
+	for _, id := range s.tracker.pendingGroups() {
+		s.considerGroup(&found, t, view, id)
+	}
+	s.fetchPositions(ctx, t, found.unconfirmed)
+	return found.due
+}
+
+// dueSearch collects the results of findDue.
+type dueSearch struct {
+	due []dueKeyspace
 	// unconfirmed has the groups whose position at this node may be outdated. The peers are asked
 	// for those positions at the end.
-	var unconfirmed []flotilla.GroupID
-	consider := func(id flotilla.GroupID) {
-		defer s.guard.Recover(id, panicLabel, nil)
-		g, _ := view.FindGroup(id)
-		machine := s.node.Store().Lookup(id)
-		// at is how far the group has been shipped, if that is known. since is when this replica
-		// began to hold unshipped commands.
-		at, known, since := s.tracker.position(id)
-		beingCreated := machine == nil && g.Hosted(s.host.NodeID())
-		beingImported := g.Name == "" && machine != nil && !isDeleted(view, id)
-		// Skip the group without marking it idle, so that a later round considers it again.
-		if beingCreated || beingImported {
-			return
-		}
-		// There is nothing to ship in three cases:
-		//   - The node has no replica.
-		//   - The group has no name, and so is no keyspace.
-		//   - The keyspace was made by a restore that has not finished, and was never shipped. Such
-		//     a keyspace has only ever had a temporary name, and has Until set, the time of its
-		//     deletion.
-		if machine == nil || g.Name == "" || (!known && g.Until != 0 && !s.hadRealName(&g)) {
-			s.tracker.markIdle(id, wire.MaxNumber)
-			return
-		}
-		if !s.leads(id) {
-			s.audits.clearWork(id)
-		}
-
-		index, _ := machine.Latest()
-		// The keyspace is idle if all its commands are shipped, and nothing else is due. A new name
-		// or a change of the encryption keys (lacksBase) calls for a base, and an audit may call
-		// for a refill.
-		if known && index <= at.Index && !renamed(&g, at) && !at.lacksBase() && !s.audits.of(id).asksForWork() {
-			s.tracker.markIdle(id, at.Index)
-			return
-		}
-
-		r, _ := s.host.Replica(id)
-		leads := r.Leader == s.host.NodeID()
-		overdue := time.Since(time.UnixMilli(since)) > followerCheckAfter
-		// The leader ships. A follower ships if its commands are overdue and it knows no leader, or
-		// if the leader has asked it to (hasTakenOver). No replica ships while it has failed, while
-		// an imported keyspace is still being copied to its voters (Spreading), or before the
-		// replica's log has been checked against the backup (isUnverified).
-		ships := r.Err == nil &&
-			!g.Spreading &&
-			!s.isUnverified(id) &&
-			(leads || (overdue && r.Leader == wire.NoNode) || s.tracker.hasTakenOver(id, time.Now().UnixMilli()))
-		// A life is one history of the cluster in the bucket. Life is set if the bucket has an
-		// earlier life of this cluster. A restore takes a keyspace's first base in the new life for
-		// its newest state, even if the earlier life has later writes. A lagging replica could hide
-		// those writes in that way. So only a leader that reaches a majority may ship the first
-		// base.
-		if ships && !known && t.settings.Life != "" {
-			ships = leads && hasMajority(r.Voters, s.host.Reached())
-		}
-		if ships {
-			list = append(list, dueKeyspace{group: g, machine: machine})
-		} else if !leads {
-			// The Shipper polls this list, and starts a round if this node becomes the leader of
-			// one of these keyspaces.
-			s.ledElsewhere = append(s.ledElsewhere, id)
-		}
-		// Another node may have shipped the overdue commands, or the first base, without this node
-		// having heard of it.
-		if overdue || ships && !known {
-			unconfirmed = append(unconfirmed, id)
-		}
-	}
-	for _, id := range s.tracker.pendingGroups() {
-		consider(id)
-	}
-	s.fetchPositions(ctx, t, unconfirmed)
-	return list
+	unconfirmed []flotilla.GroupID
 }
+
+// considerGroup decides whether the group id has something to ship, and whether this node should
+// ship it. It adds the outcome to found.
+func (s *Shipper) considerGroup(found *dueSearch, t *target, view *catalog.View, id flotilla.GroupID) {
+	defer s.guard.Recover(id, panicLabel, nil)
+	g, _ := view.FindGroup(id)
+	machine := s.node.Store().Lookup(id)
+	// at is how far the group has been shipped, if that is known. since is when this replica began
+	// to hold unshipped commands.
+	at, known, since := s.tracker.position(id)
+	beingCreated := machine == nil && g.Hosted(s.host.NodeID())
+	beingImported := g.Name == "" && machine != nil && !isDeleted(view, id)
+	// Skip the group without marking it idle, so that a later round considers it again.
+	if beingCreated || beingImported {
+		return
+	}
+	// Only a keyspace, which is a group with a name, is shipped, and only from a replica of it.
+	hasKeyspace := machine != nil && g.Name != ""
+	if !hasKeyspace || (!known && s.isUnfinishedRestore(&g)) {
+		s.tracker.markIdle(id, wire.MaxNumber)
+		return
+	}
+	if !s.leads(id) {
+		s.audits.clearWork(id)
+	}
+
+	index, _ := machine.Latest()
+	if known && s.isFullyShipped(id, &g, at, index) {
+		s.tracker.markIdle(id, at.Index)
+		return
+	}
+
+	r, _ := s.host.Replica(id)
+	leads := r.Leader == s.host.NodeID()
+	overdue := time.Since(time.UnixMilli(since)) > followerCheckAfter
+	// No replica ships while it has failed, while an imported keyspace is still being copied to its
+	// voters (Spreading), or before the replica's log has been checked against the backup.
+	able := r.Err == nil && !g.Spreading && !s.isUnverified(id)
+	// The leader ships. A follower ships if its commands are overdue and it knows no leader, or if
+	// the leader has asked it to (hasTakenOver).
+	abandoned := overdue && r.Leader == wire.NoNode
+	ships := able && (leads || abandoned || s.tracker.hasTakenOver(id, time.Now().UnixMilli()))
+	// A life is one history of the cluster in the bucket. Life is set if the bucket has an earlier
+	// life of this cluster. A restore takes a keyspace's first base in the new life for its newest
+	// state, even if the earlier life has later writes. A lagging replica could hide those writes
+	// in that way. So only a leader that reaches a majority may ship the first base.
+	if ships && !known && t.settings.Life != "" {
+		ships = leads && hasMajority(r.Voters, s.host.Reached())
+	}
+	if ships {
+		found.due = append(found.due, dueKeyspace{group: g, machine: machine})
+	} else if !leads {
+		// The Shipper polls this list, and starts a round if this node becomes the leader of one of
+		// these keyspaces.
+		s.ledElsewhere = append(s.ledElsewhere, id)
+	}
+	// Another node may have shipped the overdue commands, or the first base, without this node
+	// having heard of it.
+	if overdue || (ships && !known) {
+		found.unconfirmed = append(found.unconfirmed, id)
+	}
+}
+
+// isUnfinishedRestore reports whether g was made by a restore that has not finished. Such a
+// keyspace has only ever had a temporary name, and has Until set, the time of its deletion.
+func (s *Shipper) isUnfinishedRestore(g *catalog.Group) bool {
+	return g.Until != 0 && !s.hadRealName(g)
+}
+
+// isFullyShipped reports whether the position at covers all commands up to index, and nothing else
+// is due. A new name or a change of the encryption keys (lacksBase) calls for a base, and an audit
+// may call for a refill.
+func (s *Shipper) isFullyShipped(id flotilla.GroupID, g *catalog.Group, at position, index flotilla.Index) bool {
+	needsBase := renamed(g, at) || at.lacksBase()
+	return index <= at.Index && !needsBase && !s.audits.of(id).asksForWork()
+}
+
+// These constants name the values of the parameter restart of addBase.
+const (
+	restartAtBase = true
+	keepPosition  = false
+)
 
 // renamed reports whether g got its real name after it was first shipped under a temporary one. A
 // keyspace that a restore has replaced (Until is set) has a new name too, but does not count: it
@@ -239,30 +259,20 @@ func (s *Shipper) addKeyspace(p *pack, t *target, due dueKeyspace) error {
 		// Begin the keyspace's backup with a base, and restart its position there. FormerName is
 		// set if a restore has taken the keyspace's name away.
 		start := position{Group: due.group.ID, Name: cmp.Or(due.group.FormerName, due.group.Name)}
-		return s.addBase(p, t, due, start, true)
+		return s.addBase(p, t, due, start, restartAtBase)
 	}
 	// There is no new command. A base may still be due, after a change of the encryption keys. The
 	// position does not restart at that base.
 	if index <= at.Index && at.lacksBase() {
-		return s.addBase(p, t, due, at, false)
-	} else if index <= at.Index {
+		return s.addBase(p, t, due, at, keepPosition)
+	}
+	if index <= at.Index {
 		return nil
 	}
 
 	commands, last, err := s.host.Group(at.Group).Commands(at.Index, index, min(p.bytesLeft, maxShareBytes))
-	// The local log was compacted beyond the position, so it lacks commands that are not shipped.
-	// Ask a replica that still has them to ship them (findTakeOver). If there is none, start again
-	// from a base, which leaves a gap in the backup. Each gap is logged once.
 	if errors.Is(err, flotilla.ErrCompacted) {
-		if s.findTakeOver(t, due, at) {
-			return nil
-		}
-		if logged, ok := s.gaps[at.Group]; !ok || logged != at.Index {
-			s.gaps[at.Group] = at.Index
-			s.log.Warn("the log has lost commands before they were backed up: "+
-				"the backup continues from a new base snapshot", "keyspace", at.Name, "after_revision", at.Revision)
-		}
-		return s.addBase(p, t, due, at, true)
+		return s.continueAfterCompaction(p, t, due, at)
 	}
 	if err != nil || last == at.Index {
 		return err
@@ -284,12 +294,8 @@ func (s *Shipper) addKeyspace(p *pack, t *target, due dueKeyspace) error {
 	// Only some of the commands fit. The exact revision at last is not known, so use the latest one
 	// that the tracker has recorded up to there.
 	if last < index {
-		p.more, e.Revision = true, at.Revision
-		for _, m := range appliedPoints {
-			if m.index <= last {
-				e.Revision = m.revision
-			}
-		}
+		p.more = true
+		e.Revision = revisionKnownAt(last, at, appliedPoints)
 	}
 
 	// The section also gets a hash of the log entry before it, its parent hash. From that, a
@@ -313,9 +319,36 @@ func (s *Shipper) addKeyspace(p *pack, t *target, due dueKeyspace) error {
 		// Pass the position from before this pack. A large base is uploaded separately, and its
 		// position is recorded even if the pack fails. It must not claim the pack's commands as
 		// shipped.
-		return s.addBase(p, t, due, beforePack, false)
+		return s.addBase(p, t, due, beforePack, keepPosition)
 	}
 	return nil
+}
+
+// continueAfterCompaction deals with a local log that was compacted beyond the position at, and so
+// lacks commands that are not shipped. It asks a replica that still has them to ship them. If there
+// is none, it starts again from a base, which leaves a gap in the backup. Each gap is logged once.
+func (s *Shipper) continueAfterCompaction(p *pack, t *target, due dueKeyspace, at position) error {
+	if s.findTakeOver(t, due, at) {
+		return nil
+	}
+	if logged, ok := s.gaps[at.Group]; !ok || logged != at.Index {
+		s.gaps[at.Group] = at.Index
+		s.log.Warn("the log has lost commands before they were backed up: "+
+			"the backup continues from a new base snapshot", "keyspace", at.Name, "after_revision", at.Revision)
+	}
+	return s.addBase(p, t, due, at, restartAtBase)
+}
+
+// revisionKnownAt returns the revision of the last applied point up to index. If there is no such
+// point, it returns the revision of the position at.
+func revisionKnownAt(index flotilla.Index, at position, appliedPoints []appliedPoint) int64 {
+	revision := at.Revision
+	for _, point := range appliedPoints {
+		if point.index <= index {
+			revision = point.revision
+		}
+	}
+	return revision
 }
 
 // addBase adds a base to the pack if the keyspace is small, and otherwise starts a job that uploads

@@ -338,48 +338,49 @@ func (s *Shipper) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts, error
 	bounded, cancel := context.WithTimeout(ctx, maintenanceTimeout)
 	defer cancel()
 	var pasts ops.Pasts
-	// readLives opens the bucket as t, lists its lives within shipInterval, and calls the function.
-	// t.lifeID is the id of the present life, and t.keep() is the retention period.
-	err := s.readLives(
-		bounded,
-		view.Backup(),
-		shipInterval,
-		func(ctx context.Context, t *target, found map[wire.ClusterID]foundLife) error {
-			now := time.Now()
-			own, registered := found[t.lifeID]
-			if !registered {
-				// The bucket does not list the present life yet. Treat it as beginning now.
-				own = foundLife{id: t.lifeID, cluster: s.cluster(), began: now.UnixMilli()}
-			}
-
-			lives, err := lineage(
-				ctx,
-				retryingBucket{t.bucket},
-				found,
-				own,
-				view.Identity.ClusterName,
-				now.Add(-t.keep()).UnixMilli(),
-			)
-			if err != nil {
-				return err
-			}
-
-			s.past.lives.Store(&lives)
-			written, err := s.past.find(ctx, t.bucket, lives, names, func(name string) bool {
-				return certauth.WasDeleted(view, name)
-			})
-			for _, name := range names {
-				if w, has := written[name]; has {
-					pasts.Keyspaces = append(pasts.Keyspaces, w.describe(name, t.lifeID, view))
-				}
-			}
-			return err
-		},
-	)
-	if err != nil {
+	search := func(ctx context.Context, t *target, found map[wire.ClusterID]foundLife) (err error) {
+		pasts, err = s.searchPast(ctx, t, found, view, names)
+		return err
+	}
+	// readLives opens the bucket, lists its lives within shipInterval, and calls search.
+	if err := s.readLives(bounded, view.Backup(), shipInterval, search); err != nil {
 		return s.possiblePasts(view, names, err.Error()), ctx.Err()
 	}
 	return pasts, nil
+}
+
+// searchPast looks for the names in the present life, which is that of t, and in its predecessors
+// within the retention period. found has all lives in the bucket.
+func (s *Shipper) searchPast(
+	ctx context.Context,
+	t *target,
+	found map[wire.ClusterID]foundLife,
+	view *catalog.View,
+	names []string,
+) (pasts ops.Pasts, _ error) {
+	now := time.Now()
+	own, registered := found[t.lifeID]
+	if !registered {
+		// The bucket does not list the present life yet. Treat it as beginning now.
+		own = foundLife{id: t.lifeID, cluster: s.cluster(), began: now.UnixMilli()}
+	}
+
+	since := now.Add(-t.keep()).UnixMilli()
+	lives, err := lineage(ctx, retryingBucket{t.bucket}, found, own, view.Identity.ClusterName, since)
+	if err != nil {
+		return pasts, err
+	}
+
+	s.past.lives.Store(&lives)
+	written, err := s.past.find(ctx, t.bucket, lives, names, func(name string) bool {
+		return certauth.WasDeleted(view, name)
+	})
+	for _, name := range names {
+		if w, has := written[name]; has {
+			pasts.Keyspaces = append(pasts.Keyspaces, w.describe(name, t.lifeID, view))
+		}
+	}
+	return pasts, err
 }
 
 // Flags returns the flags with which `flotilla keyspace restore` selects w. present is the id of

@@ -51,13 +51,16 @@ type plan struct {
 }
 
 // remark is a sentence that tells the operator what the restore lacks (Assembled.Lacking). It is
-// about one group, or about the cluster if group is 0. A remark with a fault marks the archive as
+// about one group, or about wholeCluster. A remark with a fault marks the archive as
 // incomplete, and one without is only a warning.
 type remark struct {
 	group wire.GroupID
 	text  string
 	fault error
 }
+
+// wholeCluster is the group of a remark that concerns no single group.
+const wholeCluster wire.GroupID = 0
 
 // keyspaceSource is where a keyspace's state comes from. For an earlier moment, the source may be a
 // group that the keyspace has since replaced.
@@ -104,16 +107,7 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time, need scope) (*plan, 
 		return nil, err
 	}
 
-	// Report the packs (objects with the recent pieces of many keyspaces) whose table of contents
-	// could not be read. A pack that the bucket did not deliver is always a fault. For the others,
-	// checkUnreadablePacks decides below whether they matter.
-	for _, key := range slices.Sorted(maps.Keys(r.unreadable)) {
-		if err := r.unreadable[key]; errors.Is(err, errUndelivered) {
-			p.addFault(0, err)
-		} else {
-			p.addWarning(0, "%v", err)
-		}
-	}
+	p.reportUnreadablePacks()
 
 	// Leave out the keyspaces whose folder is "mixed": it has pieces from two diverging histories
 	// of the cluster. mixed has an error for each such name.
@@ -125,7 +119,7 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time, need scope) (*plan, 
 
 	byName := p.groupByName(histories)
 	for g := range p.catalog.Live() {
-		if g.Name != "" && g.Until == 0 && mixed[g.Name] == nil {
+		if isPermanentKeyspace(g) && mixed[g.Name] == nil {
 			p.findKeyspace(g.ID, g.Name, byName[g.Name], p.watermarks[g.ID].To)
 		} else if g.Name == "" && g.ID != wire.MetadataGroup {
 			if err := p.findSnapshot(ctx, g.ID, snapshots[g.ID]); err != nil {
@@ -146,12 +140,25 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time, need scope) (*plan, 
 	return p, nil
 }
 
+// reportUnreadablePacks adds a remark for each pack whose table of contents could not be read. A
+// pack is an object with the recent pieces of many keyspaces. One that the bucket did not deliver
+// is always a fault. For the others, checkUnreadablePacks decides later whether they matter.
+func (p *plan) reportUnreadablePacks() {
+	for _, key := range slices.Sorted(maps.Keys(p.unreadable)) {
+		if err := p.unreadable[key]; errors.Is(err, errUndelivered) {
+			p.addFault(wholeCluster, err)
+		} else {
+			p.addWarning(wholeCluster, "%v", err)
+		}
+	}
+}
+
 // checkUnreadablePacks adds a fault if a pack whose table of contents cannot be read may have
 // writes that a keyspace needs for the moment.
 func (p *plan) checkUnreadablePacks() {
 	at := p.moment.Time
 	for g := range p.catalog.Live() {
-		if g.Name == "" || g.Until != 0 {
+		if !isPermanentKeyspace(g) {
 			continue
 		}
 		// complete is the time up to which the chain is known to have all writes. It stays zero for
@@ -161,7 +168,7 @@ func (p *plan) checkUnreadablePacks() {
 			complete, _ = p.watermarks.completeUntil(k.chain) // checkEnds reports the error.
 		}
 		if err := p.unreadableSince(complete.UnixMilli()); err != nil && (at.IsZero() || at.After(complete)) {
-			p.addFault(0, fmt.Errorf("keyspace %s, and any other, may lack writes that were in a pack: %w",
+			p.addFault(wholeCluster, fmt.Errorf("keyspace %s, and any other, may lack writes that were in a pack: %w",
 				g.Name, err))
 			return
 		}
@@ -175,7 +182,7 @@ func (p *plan) findCatalog(ctx context.Context, catalogs []piece) error {
 	newest, faults, err := p.lastCatalog(ctx, catalogs)
 	for _, fault := range faults {
 		p.addFault(
-			0,
+			wholeCluster,
 			fmt.Errorf("keyspaces, trust and revocations are those of %s, because a later catalog cannot be used: %w",
 				formatTime(newest.savedAt), fault),
 		)
@@ -192,32 +199,45 @@ func (p *plan) findCatalog(ctx context.Context, catalogs []piece) error {
 	}
 
 	for _, fault := range faults {
-		p.addFault(0, fmt.Errorf("the keyspaces are those of %s, because a nearer catalog cannot be used: %w",
+		p.addFault(wholeCluster, fmt.Errorf("the keyspaces are those of %s, because a nearer catalog cannot be used: %w",
 			formatTime(p.catalog.savedAt), fault))
 	}
 
-	// Bring the access rules up to date. A group that still has its name gets its newest rules. A
-	// keyspace that was deleted or replaced since gets the intersection of three sets of rules: its
-	// rules at the moment, its last saved rules, and those of the keyspace that has its name now.
 	for i := range p.catalog.Groups {
-		g := &p.catalog.Groups[i]
-		if now, _ := newest.FindGroup(g.ID); g.ID == wire.MetadataGroup || (now.Name == g.Name && !g.Deleted) {
-			g.Access = now.Access
-		} else if g.Name != "" && g.Until == 0 {
-			last, err := p.lastPolicy(ctx, catalogs, newest, g.Name, g.ID)
-			if err != nil {
-				p.addFault(0, fmt.Errorf("keyspace %s has lost its trust: %w", g.Name, err))
-			}
-			g.Access = intersectAccess(g.Access, last.Access)
-			if owner, exists := newest.Keyspace(g.Name); exists {
-				now, _ = newest.FindGroup(owner)
-				g.Access = intersectAccess(g.Access, now.Access)
-			}
-		}
+		p.updateAccess(ctx, catalogs, &p.catalog.Groups[i])
 	}
 	fitAccessToLevel(p.catalog.View, newest.View)
 	return nil
 }
+
+// updateAccess brings the access rules of g, a group of the moment's catalog, up to date. A group
+// that still has its name gets its newest rules. A keyspace that was deleted or replaced since gets
+// the intersection of three sets of rules: its rules at the moment, its last saved rules, and those
+// of the keyspace that has its name now.
+func (p *plan) updateAccess(ctx context.Context, catalogs []piece, g *catalog.Group) {
+	now, _ := p.newest.FindGroup(g.ID)
+	keepsName := now.Name == g.Name && !g.Deleted
+	if g.ID == wire.MetadataGroup || keepsName {
+		g.Access = now.Access
+		return
+	}
+	if !isPermanentKeyspace(g) {
+		return
+	}
+
+	last, err := p.lastPolicy(ctx, catalogs, p.newest, g.Name, g.ID)
+	if err != nil {
+		p.addFault(wholeCluster, fmt.Errorf("keyspace %s has lost its trust: %w", g.Name, err))
+	}
+	g.Access = intersectAccess(g.Access, last.Access)
+	if id, exists := p.newest.Keyspace(g.Name); exists {
+		owner, _ := p.newest.FindGroup(id)
+		g.Access = intersectAccess(g.Access, owner.Access)
+	}
+}
+
+// isPermanentKeyspace reports whether g is a keyspace whose name is not a temporary one.
+func isPermanentKeyspace(g *catalog.Group) bool { return g.Name != "" && g.Until == 0 }
 
 // fitAccessToLevel makes the catalog v valid again after it has received the access rules of
 // newest, which may date from after an upgrade. A catalog's upgrade level says which release's
@@ -255,11 +275,14 @@ func (p *plan) groupByName(histories []*keyspaceHistory) map[string][]*keyspaceH
 		// e has the history's group and name. toPastTime says that the moment is not the latest
 		// state.
 		e, toPastTime := history.pieces[0].extent, !p.moment.Time.IsZero()
-		switch g, _ := p.catalog.FindGroup(e.Group); {
-		case g.Name == e.Name && g.Until == 0, toPastTime && g.FormerName == e.Name:
-			// The name of the history is the group's permanent name, or for an earlier moment the
-			// name that the group had before a restore replaced it. This excludes a history that
-			// was shipped under a temporary name.
+		g, _ := p.catalog.FindGroup(e.Group)
+		// The history is used if it has the group's permanent name. For an earlier moment, it may
+		// also have the name that the group had before a restore replaced it. This excludes a
+		// history that was shipped under a temporary name.
+		hasPermanentName := g.Name == e.Name && g.Until == 0
+		hasFormerName := toPastTime && g.FormerName == e.Name
+		switch {
+		case hasPermanentName || hasFormerName:
 			byName[e.Name] = append(byName[e.Name], history)
 		case !p.existedByMoment(history):
 			// The history begins after the moment, so its absence needs no warning.
@@ -268,7 +291,7 @@ func (p *plan) groupByName(histories []*keyspaceHistory) map[string][]*keyspaceH
 			p.addWarning(e.Group, "keyspace %s was created or restored after the catalog was last saved: restore it by itself into the new cluster",
 				e.Name)
 		case toPastTime && isDeleted(p.catalog.View, e.Group) && p.mayHaveExisted(history):
-			p.addWarning(0, "keyspace %s (group %d) was deleted before %s: if it is wanted, restore it by itself",
+			p.addWarning(wholeCluster, "keyspace %s (group %d) was deleted before %s: if it is wanted, restore it by itself",
 				e.Name, e.Group, formatTime(p.catalog.savedAt))
 		}
 	}
@@ -399,8 +422,8 @@ func (p *plan) leftOut() (ids []wire.GroupID) {
 		}
 	}
 	shards := p.catalog.Routing.Shards[:]
-	// Check whether the groups of all shards are in ids.
-	if !slices.ContainsFunc(shards, func(id wire.GroupID) bool { return !slices.Contains(ids, id) }) {
+	isRestored := func(id wire.GroupID) bool { return !slices.Contains(ids, id) }
+	if !slices.ContainsFunc(shards, isRestored) {
 		return slices.DeleteFunc(ids, func(id wire.GroupID) bool { return id == shards[0] })
 	}
 	return ids

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sort"
 	"time"
 
 	"flotilla/catalog"
@@ -124,21 +123,9 @@ func (r *Reader) lastPolicy(
 		return isDeleted(c.View, id) || (g.FormerName == name && !exists)
 	}
 	if isGone(c) {
-		var readErr error // The error from reading c.
-		// Only the side effect of the search is used: each catalog that still has the keyspace is
-		// stored in c, and the search then goes on among the later ones. So c ends as the last such
-		// catalog. An unreadable catalog is treated as one that still has the keyspace, and causes
-		// an error only if no later catalog turns out to have it.
-		sort.Search(len(catalogs)-1, func(i int) bool {
-			older, err := r.readCatalog(ctx, catalogs[i])
-			if err == nil && isGone(older) {
-				return true
-			}
-			c, readErr = older, err
-			return false
-		})
-		if readErr != nil {
-			return Terms{}, readErr
+		c, err = r.lastCatalogBefore(ctx, catalogs, c, isGone)
+		if err != nil {
+			return Terms{}, err
 		}
 	}
 
@@ -154,6 +141,33 @@ func (r *Reader) lastPolicy(
 		Access: g.Access, Wishes: g.Wishes, Saved: timeAt(c.savedAt), Tenant: g.TenantID(r.Cluster()),
 		Shared: certauth.Shared(c.View, &g), Routes: certauth.Routes(c.View, &g),
 	}, nil
+}
+
+// lastCatalogBefore returns the last of the catalogs for which isGone is false, or newest if there
+// is none. newest is the content of the last catalog, and isGone is true for it.
+//
+// The search is binary. It treats an unreadable catalog as one that still has the keyspace, and
+// fails only if no later catalog turns out to have it.
+func (r *Reader) lastCatalogBefore(
+	ctx context.Context,
+	catalogs []piece,
+	newest savedCatalog,
+	isGone func(savedCatalog) bool,
+) (last savedCatalog, lastErr error) {
+	last = newest
+	// The candidates that are left are catalogs[low:high].
+	low, high := 0, len(catalogs)-1
+	for low < high {
+		middle := (low + high) / 2
+		c, err := r.readCatalog(ctx, catalogs[middle])
+		if err == nil && isGone(c) {
+			high = middle
+		} else {
+			last, lastErr = c, err
+			low = middle + 1
+		}
+	}
+	return last, lastErr
 }
 
 // intersectAccess returns the access that admits only the clients that both a and b admit.

@@ -88,24 +88,9 @@ func (r *Reader) OtherLives(ctx context.Context) (ids []string, _ error) {
 // needs no decryption key, and can be repeated after any error. If a pack cannot be read, Purge
 // removes everything else and returns an error that names the pack.
 func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (done Purged, _ error) {
-	toDelete := func(s locatedSection) bool { return slices.Contains(ids, s.Extent.Group) }
 	for range purgePasses {
-		var keys []string
-		packs := map[string]bucket.Object{}
-		err := r.eachKeyspace(ctx, "", wholeHistory, func(history *keyspaceHistory) error {
-			for _, p := range history.pieces {
-				if !slices.Contains(ids, p.Group) {
-					break
-				}
-				done.Bytes += p.size()
-				if p.packed != nil {
-					packs[p.object.Key] = p.object
-				} else {
-					keys = append(keys, p.object.Key)
-				}
-			}
-			return nil
-		})
+		found, err := r.findPurgeable(ctx, ids)
+		done.Bytes += found.bytes
 		if err != nil {
 			return done, err
 		}
@@ -113,29 +98,69 @@ func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (done Purged, _ 
 		// Nothing is left, so also remove the groups from the inventory, the list of what the
 		// backup should hold. Report any unreadable pack, because it may still have some of
 		// the data.
-		if len(keys)+len(packs) == 0 {
+		if len(found.keys)+len(found.packs) == 0 {
 			return done, cmp.Or(r.dropFromInventory(ctx, ids), r.unreadableSince(0))
 		}
 		// Delete whole objects first, because that needs no space in a full bucket.
-		if err := r.bucket.Delete(ctx, keys); err != nil {
+		if err := r.bucket.Delete(ctx, found.keys); err != nil {
 			return done, err
 		}
+		done.Objects += len(found.keys)
 
-		done.Objects += len(keys)
-		var failed error
-		for _, key := range slices.Sorted(maps.Keys(packs)) {
-			// A pack that has just vanished, or was garbled in transit, is left to the next pass.
-			if err := r.repack(ctx, packs[key], toDelete); err == nil {
-				done.Packs++
-			} else if !isTransient(err) {
-				failed = cmp.Or(failed, fmt.Errorf("replace %s: %w", key, err))
-			}
-		}
-		if failed != nil {
-			return done, failed
+		rewritten, err := r.repackAll(ctx, found.packs, ids)
+		done.Packs += rewritten
+		if err != nil {
+			return done, err
 		}
 	}
 	return done, errors.New("objects of the keyspace keep appearing: is a cluster still backing it up?")
+}
+
+// purgeable is the data that one pass of a purge has found.
+type purgeable struct {
+	keys  []string                 // the objects to delete
+	packs map[string]bucket.Object // the packs to rewrite, by key
+	bytes int64                    // the size of the data in both
+}
+
+// findPurgeable lists the backup, and returns the data of the groups ids. After an error, it
+// returns what it has found up to then.
+func (r *Reader) findPurgeable(ctx context.Context, ids []wire.GroupID) (purgeable, error) {
+	found := purgeable{packs: map[string]bucket.Object{}}
+	err := r.eachKeyspace(ctx, "", wholeHistory, func(history *keyspaceHistory) error {
+		for _, p := range history.pieces {
+			if !slices.Contains(ids, p.Group) {
+				break // All pieces of a history have the same group.
+			}
+			found.bytes += p.size()
+			if p.packed != nil {
+				found.packs[p.object.Key] = p.object
+			} else {
+				found.keys = append(found.keys, p.object.Key)
+			}
+		}
+		return nil
+	})
+	return found, err
+}
+
+// repackAll rewrites the packs without the sections of the groups ids. It goes on after a failure,
+// and returns the first one.
+func (r *Reader) repackAll(
+	ctx context.Context,
+	packs map[string]bucket.Object,
+	ids []wire.GroupID,
+) (rewritten int, failed error) {
+	toDelete := func(s locatedSection) bool { return slices.Contains(ids, s.Extent.Group) }
+	for _, key := range slices.Sorted(maps.Keys(packs)) {
+		// A pack that has just vanished, or was garbled in transit, is left to the next pass.
+		if err := r.repack(ctx, packs[key], toDelete); err == nil {
+			rewritten++
+		} else if !isTransient(err) {
+			failed = cmp.Or(failed, fmt.Errorf("replace %s: %w", key, err))
+		}
+	}
+	return rewritten, failed
 }
 
 // repack replaces a pack by a copy without the sections that toDelete selects. The copy gets a new

@@ -237,37 +237,49 @@ func (r *Reader) readPacks(ctx context.Context) ([]bucket.Object, error) {
 	reading.SetLimit(fetchesAtOnce)
 	for _, o := range packs {
 		reading.Go(func() error {
-			return guard.Catch(func() (err error) {
-				sections := known[o.Key]
-				if sections == nil {
-					sections, err = r.indexOf(readCtx, o)
-					// Tell the caller's progress display of one more object.
-					saved.Progress(ctx)(1)
-				}
-				if errors.Is(err, ErrDamaged) { // The damage may have happened in transit.
-					sections, err = r.indexOf(readCtx, o)
-				}
-
-				// If the bucket delivers other objects, the failure is this pack's own, and the
-				// read goes on without the pack. A pack that is missing has been sorted or removed,
-				// and is no error either.
+			return guard.Catch(func() error {
+				sections, err := r.packIndex(readCtx, o, known[o.Key])
+				// If the bucket delivers other objects, the failure is this pack's own.
 				onlyThisPack := errors.Is(err, errUndelivered) && r.bucketResponds(readCtx)
 				mu.Lock()
 				defer mu.Unlock()
 				r.packs[o.Key] = sections
-				switch {
-				case errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign):
-					r.unreadable[o.Key] = &ObjectError{o.Key, err}
-				case onlyThisPack:
-					r.unreadable[o.Key] = fmt.Errorf("read %s: %w", o.Key, err)
-				case err != nil && !errors.Is(err, bucket.ErrMissing):
-					return fmt.Errorf("read %s: %w", o.Key, err)
-				}
-				return nil
+				return r.notePackError(o.Key, err, onlyThisPack)
 			})
 		})
 	}
 	return packs, reading.Wait()
+}
+
+// packIndex returns the sections of the pack o. It downloads the pack's index only if cached, the
+// result of an earlier call, is nil.
+func (r *Reader) packIndex(ctx context.Context, o bucket.Object, cached []locatedSection) ([]locatedSection, error) {
+	if cached != nil {
+		return cached, nil
+	}
+	sections, err := r.indexOf(ctx, o)
+	// Tell the caller's progress display of one more object.
+	saved.Progress(ctx)(1)
+	if errors.Is(err, ErrDamaged) { // The damage may have happened in transit.
+		return r.indexOf(ctx, o)
+	}
+	return sections, err
+}
+
+// notePackError handles the outcome err of reading a pack's index. A fault of that pack alone is
+// recorded in r.unreadable. The result is an error only if the whole read must end.
+func (r *Reader) notePackError(key string, err error, onlyThisPack bool) error {
+	switch {
+	case errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign):
+		r.unreadable[key] = &ObjectError{key, err}
+	case onlyThisPack:
+		r.unreadable[key] = fmt.Errorf("read %s: %w", key, err)
+	case errors.Is(err, bucket.ErrMissing):
+	// The pack has been sorted or removed since the listing, which is no error.
+	case err != nil:
+		return fmt.Errorf("read %s: %w", key, err)
+	}
+	return nil
 }
 
 // unreadableSince returns the error of an unreadable pack that was created at or after ms, a time
@@ -346,33 +358,40 @@ func (r *Reader) readPieces(ctx context.Context, pieces []piece, use func(extent
 	defer fetching.Wait()
 	defer cancel()
 
-	// ahead[i] delivers piece i once it is opened. It is nil until that download has been started.
-	ahead := make([]chan openedPiece, len(pieces))
+	// opened[i] delivers piece i. The list has an element for each download that has been started.
+	opened := make([]<-chan openedPiece, 0, len(pieces))
 	for i, p := range pieces {
-		for next := i; next < min(i+fetchesAtOnce, len(pieces)); next++ {
-			if ahead[next] == nil {
-				ahead[next] = make(chan openedPiece, 1)
-				fetching.Go(func() {
-					err := guard.Catch(func() error {
-						ahead[next] <- r.open(ctx, pieces[next])
-						return nil
-					})
-					if err != nil {
-						ahead[next] <- openedPiece{err: err}
-					}
-				})
-			}
+		for len(opened) < min(i+fetchesAtOnce, len(pieces)) {
+			next := pieces[len(opened)]
+			opened = append(opened, r.prefetch(ctx, &fetching, next))
 		}
-		switch err := r.readPiece(ctx, p, <-ahead[i], use); {
-		case err == errStopReading:
+		err := r.readPiece(ctx, p, <-opened[i], use)
+		if err == errStopReading {
 			return nil
-		case err != nil:
+		}
+		if err != nil {
 			return r.classify(ctx, p, err)
 		}
 	}
 	return nil
 }
 
+// prefetch opens p in a goroutine of fetching, and returns a channel that delivers the result.
+func (r *Reader) prefetch(ctx context.Context, fetching *sync.WaitGroup, p piece) <-chan openedPiece {
+	result := make(chan openedPiece, 1)
+	fetching.Go(func() {
+		err := guard.Catch(func() error {
+			result <- r.open(ctx, p)
+			return nil
+		})
+		if err != nil {
+			result <- openedPiece{err: err}
+		}
+	})
+	return result
+}
+
+// readPiece decodes the sections of p, which was opened as o, and passes their content to use.
 func (r *Reader) readPiece(ctx context.Context, p piece, o openedPiece, use func(extent, io.Reader) error) error {
 	if o.err != nil {
 		return o.err

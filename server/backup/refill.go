@@ -182,7 +182,8 @@ func (s *Shipper) refill(p *pack, t *target, due dueKeyspace) error {
 	// A hole is a range of log indexes (From, To] that the bucket lacks. Fill the holes in order,
 	// until this keyspace has used its share of the pack, which is when p.bytesLeft has come down
 	// to floor. p.more then says that work is left for the next pack.
-	for floor := max(p.bytesLeft-maxShareBytes, 0); len(result.Holes) > 0; {
+	floor := max(p.bytesLeft-maxShareBytes, 0)
+	for len(result.Holes) > 0 {
 		if p.bytesLeft <= floor {
 			p.more = true
 			return nil
@@ -231,8 +232,7 @@ func (s *Shipper) refill(p *pack, t *target, due dueKeyspace) error {
 	// base before the audit, and at.BaseAt that of the newest base now.
 	result.Baseless = result.Baseless && at.BaseAt <= result.BaseAt
 	if result.Baseless {
-		// false leaves the position where it is, so the commands after it are still shipped.
-		return s.addBase(p, t, due, at, false)
+		return s.addBase(p, t, due, at, keepPosition)
 	}
 	return nil
 }

@@ -119,89 +119,117 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 // restore does the work of Restore. need says whether to list the whole histories, or only their
 // newest parts. reread repeats the work if an object has vanished since it was listed.
 func (r *Reader) restore(ctx context.Context, name string, m Moment, need scope) (s *State, err error) {
-	err = reread(ctx, func() error {
-		// Ignore an error. Without watermarks, State.Complete is merely earlier than it could be.
-		watermarks, _, _ := readWatermarks(ctx, r.bucket, r.lifeID)
-		histories, err := r.historiesFor(ctx, name, need)
-		if err == nil {
-			// Refuse pieces that two different clusters have written.
-			histories, err = r.unmixedUpTo(ctx, histories, m)
-		}
-		if err != nil {
-			return err
-		}
-
-		c, err := chooseChain(histories, m)
-		if err != nil {
-			return errors.Join(r.unreadableSince(c.end.Last), explainTimes(histories, m, err))
-		}
-		// Refuse a time at which the name may already have belonged to a later group.
-		if err := checkSuccessors(histories, c, m.Time); err != nil {
-			return err
-		}
-		if _, err := r.checkSpace(ctx, []chain{c}, m, ""); err != nil {
-			return err
-		}
-
-		// replayWithFallback may return both a state and an error. With errClock, the times of the
-		// state's commands are in doubt. With any other error, the state is the furthest that the
-		// usable pieces reach.
-		s, err = r.replayWithFallback(ctx, historyOf(histories, c), c, m)
-		if errors.Is(err, errClock) {
-			return errors.Join(err, s.Close())
-		} else if err != nil && s != nil {
-			return errors.Join(
-				fmt.Errorf("%w; restore the last state before it with --revision %d", err, s.Revision),
-				s.Close(),
-			)
-		}
-		// The wanted revision never existed, because one command made the revision jump over it.
-		if err == nil && s.stopRevision > 0 && s.Revision > s.stopRevision {
-			return errors.Join(
-				fmt.Errorf("%w: %s has skipped revision %d at a recovery or a promotion, and went on at %d",
-					ErrNoMoment, name, s.stopRevision, s.Revision),
-				s.Close(),
-			)
-		}
-		// The remaining checks look for lost changes after the end of the backup. Such changes do
-		// not matter if the replay has stopped before the end, or if a revision was asked for.
-		if err != nil || !s.Latest || m.Time.IsZero() && m.Revision > 0 {
-			return err
-		}
-
-		// The replay has reached the end of the backup. Check that no later state is missing. It
-		// could be in an object whose index cannot be read, in objects that the watermark shows as
-		// lost, or in a later group of this name that has no base.
-		complete, _ := watermarks.completeUntil(c) // Its error is checked below.
-		if err := r.unreadableSince(complete.UnixMilli()); err != nil {
-			return errors.Join(
-				fmt.Errorf("%w; it may have later changes, so restore what it has with --revision %d, or move it away",
-					err, s.Revision),
-				s.Close(),
-			)
-		}
-
-		// completeUntil fails if the watermark shows that changes after s.Complete are lost. That
-		// does not affect a restore to a time up to s.Complete.
-		s.Complete, err = watermarks.completeUntil(c)
-		if err != nil && (m.Time.IsZero() || m.Time.After(s.Complete)) {
-			return errors.Join(err, s.Close())
-		}
-
-		s.Successor, err = r.lostSuccessor(ctx, histories)
-		if s.Successor != 0 && m.Time.IsZero() {
-			err = fmt.Errorf("%w: it has no base snapshot of the keyspace that was last called %s; --revision %d gives the one before",
-				ErrNoMoment, name, s.Revision)
-		}
-		if err != nil {
-			return errors.Join(err, s.Close())
-		}
-		return nil
+	err = reread(ctx, func() (err error) {
+		s, err = r.restoreOnce(ctx, name, m, need)
+		return err
 	})
+	return s, err
+}
+
+// restoreOnce makes one attempt at a restore. It returns either a state or an error.
+func (r *Reader) restoreOnce(ctx context.Context, name string, m Moment, need scope) (*State, error) {
+	// Ignore an error. Without watermarks, State.Complete is merely earlier than it could be.
+	watermarks, _, _ := readWatermarks(ctx, r.bucket, r.lifeID)
+	histories, err := r.historiesFor(ctx, name, need)
 	if err != nil {
 		return nil, err
 	}
+	// Refuse pieces that two different clusters have written.
+	histories, err = r.unmixedUpTo(ctx, histories, m)
+	if err != nil {
+		return nil, err
+	}
+
+	c, err := chooseChain(histories, m)
+	if err != nil {
+		return nil, errors.Join(r.unreadableSince(c.end.Last), explainTimes(histories, m, err))
+	}
+	// Refuse a time at which the name may already have belonged to a later group.
+	if err := checkSuccessors(histories, c, m.Time); err != nil {
+		return nil, err
+	}
+	if _, err := r.checkSpace(ctx, []chain{c}, m, ""); err != nil {
+		return nil, err
+	}
+
+	s, err := r.replayExactly(ctx, name, historyOf(histories, c), c, m)
+	if err != nil {
+		return nil, err
+	}
+
+	// The remaining checks look for lost changes after the end of the backup. Such changes do not
+	// matter if the replay has stopped before the end, or if a revision was asked for.
+	byRevision := m.Time.IsZero() && m.Revision > 0
+	if !s.Latest || byRevision {
+		return s, nil
+	}
+	if err := r.checkNoLostChanges(s, c, watermarks, m); err != nil {
+		return nil, errors.Join(err, s.Close())
+	}
+
+	// A later state could also be in a later group of this name that has no base.
+	s.Successor, err = r.lostSuccessor(ctx, histories)
+	if s.Successor != 0 && m.Time.IsZero() {
+		err = fmt.Errorf("%w: it has no base snapshot of the keyspace that was last called %s; --revision %d gives the one before",
+			ErrNoMoment, name, s.Revision)
+	}
+	if err != nil {
+		return nil, errors.Join(err, s.Close())
+	}
 	return s, nil
+}
+
+// replayExactly replays the chain c of the keyspace name up to m. If the result is not certainly
+// the state at m, it closes that state and fails.
+func (r *Reader) replayExactly(
+	ctx context.Context,
+	name string,
+	history *keyspaceHistory,
+	c chain,
+	m Moment,
+) (*State, error) {
+	// replayWithFallback may return both a state and an error.
+	s, err := r.replayWithFallback(ctx, history, c, m)
+	switch {
+	case errors.Is(err, errClock):
+		// The times of the state's commands are in doubt.
+		return nil, errors.Join(err, s.Close())
+	case err != nil && s != nil:
+		// The state is the furthest that the usable pieces reach.
+		return nil, errors.Join(
+			fmt.Errorf("%w; restore the last state before it with --revision %d", err, s.Revision),
+			s.Close(),
+		)
+	case err != nil:
+		return nil, err
+	case s.stopRevision > 0 && s.Revision > s.stopRevision:
+		// The wanted revision never existed, because one command made the revision jump over it.
+		return nil, errors.Join(
+			fmt.Errorf("%w: %s has skipped revision %d at a recovery or a promotion, and went on at %d",
+				ErrNoMoment, name, s.stopRevision, s.Revision),
+			s.Close(),
+		)
+	}
+	return s, nil
+}
+
+// checkNoLostChanges fails if changes that m needs may be missing after s, the state at the end of
+// the chain c. They could be in a pack whose index cannot be read, or in objects that the watermark
+// shows as lost. It also sets s.Complete.
+func (r *Reader) checkNoLostChanges(s *State, c chain, marks watermarks, m Moment) error {
+	complete, lostErr := marks.completeUntil(c)
+	if err := r.unreadableSince(complete.UnixMilli()); err != nil {
+		return fmt.Errorf("%w; it may have later changes, so restore what it has with --revision %d, or move it away",
+			err, s.Revision)
+	}
+
+	// lostErr says that changes after the time complete are lost. That does not affect a restore to
+	// an earlier time.
+	s.Complete = complete
+	if m.Time.IsZero() || m.Time.After(complete) {
+		return lostErr
+	}
+	return nil
 }
 
 // replay loads the base of a chain, and applies its changes up to m. stopped reports that the chain
@@ -226,8 +254,8 @@ func (r *Reader) replay(
 		s.stopRevision = m.Revision
 	}
 
-	// Record the times of the pieces up to the base. false says that their commands were not read.
-	times.consumePieces(c.base.To, false)
+	// Record the times of the pieces up to the base.
+	times.consumePieces(c.base.To, commandsUnread)
 	err = r.advance(ctx, s, c.changes, func(next change) (bool, error) {
 		stop := !m.Time.IsZero() && next.time > m.Time.UnixMilli()
 		// s.Revision does not include the batch. Apply the batch to learn whether the wanted
@@ -295,54 +323,70 @@ func (r *Reader) loadBase(ctx context.Context, base piece) (*State, error) {
 // command, and stops when wanted returns false. wanted may flush s.
 func (r *Reader) advance(ctx context.Context, s *State, pieces []piece, wanted func(next change) (bool, error)) error {
 	err := r.readPieces(ctx, pieces, func(e extent, content io.Reader) error {
-		have := s.index // The commands of one entry share its index, and are all in one section.
-		if e.From > have {
-			return fmt.Errorf("%w after index %d", errHole, have)
-		}
-
-		// Check that the section continues the history that s has, by comparing their parent hashes
-		// at the index have.
-		continuity := newContinuityCheck(have, s.parentHash, e, content)
-		last := flotilla.Command{}
-		err := readChanges(content, func(c change) error {
-			if c.Index <= have {
-				continuity.skip(c)
-				return nil
-			}
-			if keepGoing, err := wanted(c); err != nil {
-				return err
-			} else if !keepGoing {
-				return errStopReading
-			}
-
-			if err := continuity.check(); err != nil {
-				return err
-			}
-			s.batch = append(s.batch, c.Command)
-			s.batchBytes = s.batchBytes + len(c.Data)
-			last = c.Command
-			s.index, s.term, s.Time = c.Index, c.Term, time.UnixMilli(c.time)
-			if len(s.batch) < maxBatch && s.batchBytes < maxBatchBytes {
-				return nil
-			}
-			return errors.Join(ctx.Err(), s.flush())
-		})
-		if err != nil || e.To <= have {
-			return err
-		}
-
-		// The section may end with log entries that have no command. In that case parentHash
-		// is zero.
-		s.index, s.parentHash = e.To, (parentHash{})
-		if last.Index == e.To {
-			s.parentHash = parentHashOf(last)
-		}
-		return continuity.check()
+		return s.applySection(ctx, e, content, wanted)
 	})
 	if err != nil {
 		return err
 	}
 	return s.flush()
+}
+
+// applySection adds the commands of one section that s does not have yet to the batch, and applies
+// the batch whenever it is full. It returns errStopReading when wanted returns false.
+func (s *State) applySection(
+	ctx context.Context,
+	e extent,
+	content io.Reader,
+	wanted func(next change) (bool, error),
+) error {
+	have := s.index // The commands of one entry share its index, and are all in one section.
+	if e.From > have {
+		return fmt.Errorf("%w after index %d", errHole, have)
+	}
+
+	// Check that the section continues the history that s has, by comparing their parent hashes at
+	// the index have.
+	continuity := newContinuityCheck(have, s.parentHash, e, content)
+	last := flotilla.Command{}
+	err := readChanges(content, func(c change) error {
+		if c.Index <= have {
+			continuity.skip(c)
+			return nil
+		}
+		keepGoing, err := wanted(c)
+		if err != nil {
+			return err
+		}
+		if !keepGoing {
+			return errStopReading
+		}
+		if err := continuity.check(); err != nil {
+			return err
+		}
+		last = c.Command
+		return s.addToBatch(ctx, c)
+	})
+	if err != nil || e.To <= have {
+		return err
+	}
+
+	// The section may end with log entries that have no command. In that case parentHash is zero.
+	s.index, s.parentHash = e.To, (parentHash{})
+	if last.Index == e.To {
+		s.parentHash = parentHashOf(last)
+	}
+	return continuity.check()
+}
+
+// addToBatch adds a command to the batch, and applies the batch if it is then full.
+func (s *State) addToBatch(ctx context.Context, c change) error {
+	s.batch = append(s.batch, c.Command)
+	s.batchBytes += len(c.Data)
+	s.index, s.term, s.Time = c.Index, c.Term, time.UnixMilli(c.time)
+	if len(s.batch) < maxBatch && s.batchBytes < maxBatchBytes {
+		return nil
+	}
+	return errors.Join(ctx.Err(), s.flush())
 }
 
 // flush applies the batch.

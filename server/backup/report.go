@@ -149,23 +149,12 @@ func (s *Shipper) Findings() (list []protocol.Finding) {
 	}
 	// A fork means that the bucket holds another history of this cluster. The cluster then
 	// continues its backup in another folder, as a new "life", but only if its upgrade level allows
-	// that (mayBeginLife). Otherwise nothing is uploaded. mergeHistoryState with an empty argument
-	// changes nothing, and returns what this node knows.
-	if fork := s.mergeHistoryState(historyState{}).Fork; fork != "" && !s.mayBeginLife() {
+	// that (mayBeginLife). Otherwise nothing is uploaded.
+	if fork := s.knownHistory().Fork; fork != "" && !s.mayBeginLife() {
 		reason := phrase.Of("nothing is uploaded, because the backup has another history of this cluster: %s", fork)
 		warn(findings.BackupFailing, phrase.Of("node %d: %s", self, phrase.Detail(reason)),
 			phrase.Next("move_or_finalize", newLifeAdvice))
-	} else if why := s.workErrors.first(
-		workShipping,
-		workKeyspace,
-		workBases,
-		workCatalog,
-		workSnapshots,
-		workMaintenance,
-		workAuditing,
-		workFinalFlushes,
-		workLeftBehind,
-	); why != "" {
+	} else if why := s.workErrors.first(allWork...); why != "" {
 		warn(findings.BackupFailing, phrase.Of("node %d: %s", self, phrase.Detail(why)),
 			phrase.Next("fix_or_move", "fix the cause, or choose another destination with `flotilla backup configure`; the nodes keep trying"))
 	}
@@ -231,6 +220,19 @@ const (
 	workFinalFlushes = "uploading a deleted keyspace"
 	workLeftBehind   = "reading an earlier history"
 )
+
+// allWork lists the kinds of work. If several fail, Findings reports the first in this order.
+var allWork = []string{
+	workShipping,
+	workKeyspace,
+	workBases,
+	workCatalog,
+	workSnapshots,
+	workMaintenance,
+	workAuditing,
+	workFinalFlushes,
+	workLeftBehind,
+}
 
 // workErrors has the last error of each kind of work, and logs when a failure begins or ends.
 type workErrors struct {

@@ -52,60 +52,87 @@ func applyRetentionOnce(
 	view func() *catalog.View,
 	now time.Time,
 ) (next time.Time, _ error) {
-	var toDelete []string
-	var markerErr, readErr error
-	putMarker := func(e extent) bool {
-		if markerErr == nil {
-			markerErr = putEmpty(ctx, t, e)
-		}
-		return markerErr == nil
-	}
+	pass := &retentionPass{target: t, view: view, now: now}
 	visit := func(history *keyspaceHistory) error {
-		e := history.pieces[0].extent
-		// Write an end marker for a deleted group that has none yet. A group that this catalog has
-		// never contained does not count as deleted.
-		deleted := isDeleted(view(), e.Group)
-		if deleted && !slices.ContainsFunc(history.pieces, func(p piece) bool { return p.Kind == kindEnded }) {
-			ended := extent{
-				Kind:  kindEnded,
-				Group: e.Group,
-				Name:  e.Name,
-				First: now.UnixMilli(),
-				Last:  now.UnixMilli(),
-			}
-			if putMarker(ended) {
-				history.pieces = append(history.pieces, piece{extent: ended})
-			}
-		}
-
-		expired, due, err := history.safelyExpired(ctx, t, deleted, now)
-		readErr = cmp.Or(readErr, err)
-		partlyExpired := len(expired) > 0 && len(expired) < len(history.pieces)
-		if partlyExpired && expired[0].Kind == kindBase && len(history.ofKind(kindBegan)) == 0 {
-			// The first base is about to expire while the rest of the history stays, so keep its
-			// time in a marker. Otherwise the expired moments would seem to belong to an earlier
-			// keyspace of this name.
-			began := expired[0].extent
-			began.Kind = kindBegan
-			if !putMarker(began) {
-				expired = expired[1:] // Keep the first base, which carries the same information.
-			}
-		}
-
-		for _, p := range expired {
-			toDelete = append(toDelete, p.object.Key)
-		}
-		if at := time.UnixMilli(due); due != 0 && (next.IsZero() || at.Before(next)) {
-			next = at
-		}
+		pass.visit(ctx, history)
 		return nil
 	}
 	for _, folder := range []string{keyspacesFolder(t.lifeID, ""), groupsFolder(t.lifeID)} {
 		if err := eachHistory(ctx, t.bucket, t.lifeID, folder, visit); err != nil {
-			return next, err
+			return pass.nextExpiry, err
 		}
 	}
-	return next, cmp.Or(t.bucket.Delete(ctx, toDelete), markerErr, readErr)
+	return pass.nextExpiry, cmp.Or(t.bucket.Delete(ctx, pass.toDelete), pass.markerErr, pass.readErr)
+}
+
+// retentionPass is the state of one call of applyRetentionOnce.
+type retentionPass struct {
+	target *target
+	view   func() *catalog.View
+	now    time.Time
+
+	// toDelete has the keys of the expired objects.
+	toDelete []string
+	// nextExpiry is when the next object will expire, or zero if none will.
+	nextExpiry time.Time
+	// markerErr is the first failure to write a marker, and readErr the first to read a base.
+	markerErr, readErr error
+}
+
+// visit writes the markers that one history needs, and adds its expired objects to r.toDelete.
+func (r *retentionPass) visit(ctx context.Context, history *keyspaceHistory) {
+	// A group that this catalog has never contained does not count as deleted.
+	deleted := isDeleted(r.view(), history.pieces[0].Group)
+	if deleted {
+		r.markEnded(ctx, history)
+	}
+
+	expired, due, err := history.safelyExpired(ctx, r.target, deleted, r.now)
+	r.readErr = cmp.Or(r.readErr, err)
+	partlyExpired := len(expired) > 0 && len(expired) < len(history.pieces)
+	if partlyExpired && expired[0].Kind == kindBase && len(history.ofKind(kindBegan)) == 0 {
+		// The first base is about to expire while the rest of the history stays, so keep its time
+		// in a marker. Otherwise the expired moments would seem to belong to an earlier keyspace of
+		// this name.
+		began := expired[0].extent
+		began.Kind = kindBegan
+		if !r.putMarker(ctx, began) {
+			expired = expired[1:] // Keep the first base, which carries the same information.
+		}
+	}
+
+	for _, p := range expired {
+		r.toDelete = append(r.toDelete, p.object.Key)
+	}
+	at := time.UnixMilli(due)
+	if due != 0 && (r.nextExpiry.IsZero() || at.Before(r.nextExpiry)) {
+		r.nextExpiry = at
+	}
+}
+
+// markEnded writes the end marker of a deleted group and adds it to history, unless it has one.
+func (r *retentionPass) markEnded(ctx context.Context, history *keyspaceHistory) {
+	if slices.ContainsFunc(history.pieces, func(p piece) bool { return p.Kind == kindEnded }) {
+		return
+	}
+	ended := extent{
+		Kind:  kindEnded,
+		Group: history.pieces[0].Group,
+		Name:  history.pieces[0].Name,
+		First: r.now.UnixMilli(),
+		Last:  r.now.UnixMilli(),
+	}
+	if r.putMarker(ctx, ended) {
+		history.pieces = append(history.pieces, piece{extent: ended})
+	}
+}
+
+// putMarker stores a marker, and reports whether it has. After one failure it tries no others.
+func (r *retentionPass) putMarker(ctx context.Context, e extent) bool {
+	if r.markerErr == nil {
+		r.markerErr = putEmpty(ctx, r.target, e)
+	}
+	return r.markerErr == nil
 }
 
 // putEmpty stores an object whose name carries all its information.
@@ -162,26 +189,40 @@ func (history *keyspaceHistory) safelyExpired(
 //   - The catalog's snapshots just before and just after the deletion of a group stay too. The
 //     earlier one has the last trusted CAs and settings of the deleted keyspace.
 func (history *keyspaceHistory) expired(deleted bool, now, keep int64) (expired []piece, due int64) {
-	// dueAt lowers due to the given time, if that lies in the future.
-	dueAt := func(at int64) {
-		if at > now && (due == 0 || at < due) {
-			due = at
-		}
-	}
-	for _, p := range history.ofKind(kindEnded) {
-		dueAt(p.Last + keep)
+	x := expirySearch{now: now, keep: keep}
+	endMarkers := history.ofKind(kindEnded)
+	for _, p := range endMarkers {
+		x.dueAt(p.Last + keep)
 		if deleted && p.Last+keep <= now {
 			// Everything has expired. The end marker goes last, so that an interrupted deletion
 			// still finds it.
-			return slices.Concat(
-				slices.DeleteFunc(slices.Clone(history.pieces), func(x piece) bool {
-					return x.Kind == kindEnded
-				}),
-				history.ofKind(kindEnded),
-			), 0
+			isEndMarker := func(p piece) bool { return p.Kind == kindEnded }
+			others := slices.DeleteFunc(slices.Clone(history.pieces), isEndMarker)
+			return slices.Concat(others, endMarkers), 0
 		}
 	}
+	x.addSnapshots(history)
+	x.addBasesAndChanges(history)
+	return x.expired, x.due
+}
 
+// expirySearch collects the results of keyspaceHistory.expired. Its times are in milliseconds.
+type expirySearch struct {
+	now, keep int64
+	expired   []piece
+	due       int64
+}
+
+// dueAt lowers x.due to the given time, if that lies in the future.
+func (x *expirySearch) dueAt(at int64) {
+	if at > x.now && (x.due == 0 || at < x.due) {
+		x.due = at
+	}
+}
+
+// addSnapshots finds the expired snapshots of a group that is not a keyspace.
+func (x *expirySearch) addSnapshots(history *keyspaceHistory) {
+	now, keep := x.now, x.keep
 	// A deleted keyspace stays for keep after its end marker was written, and the catalog's
 	// snapshots that describe it must stay as long. But the marker is written some time after the
 	// deletion. The backup's maintenance must first sort the uploads into the groups' folders, and
@@ -199,36 +240,46 @@ func (history *keyspaceHistory) expired(deleted bool, now, keep int64) (expired 
 		later := snapshots[min(i+2, len(snapshots)-1)]
 		lastOfDay := p.Last/dayMillis != next.Last/dayMillis
 		followsDeletion := p.Revision != snapshots[max(i-1, 0)].Revision
-		if p.Revision != later.Revision && later.Last+keep+markDelay > now {
-			// p precedes a deletion, and the deleted keyspace may still be in the backup.
-			dueAt(later.Last + keep + markDelay)
-		} else if p.Last+keep <= now || (!lastOfDay && !followsDeletion) {
-			// p is older than the retention period, or no rule asks for it within that period.
-			expired = append(expired, p)
-		} else {
-			dueAt(p.Last + keep)
+		precedesDeletion := p.Revision != later.Revision
+		deletedKeptUntil := later.Last + keep + markDelay
+		switch {
+		case precedesDeletion && deletedKeptUntil > now:
+			// The deleted keyspace may still be in the backup.
+			x.dueAt(deletedKeptUntil)
+		case p.Last+keep > now && (lastOfDay || followsDeletion):
+			// p is within the retention period, and a rule asks for it.
+			x.dueAt(p.Last + keep)
+		default:
+			x.expired = append(x.expired, p)
 		}
 	}
+}
 
-	// Find the last base from before the retention period. The older bases expire, and so do the
-	// changes that this base already contains. For example, with keep at 7 days and bases that are
-	// 12, 9 and 3 days old, only the first expires. The second is needed to restore the moments
-	// from 7 to 3 days ago.
+// addBasesAndChanges finds the expired pieces of a keyspace.
+//
+// It looks for the last base from before the retention period. The older bases expire, and so do
+// the changes that this base already contains. For example, with keep at 7 days and bases that are
+// 12, 9 and 3 days old, only the first expires. The second is needed to restore the moments from 7
+// to 3 days ago.
+func (x *expirySearch) addBasesAndChanges(history *keyspaceHistory) {
+	now, keep := x.now, x.keep
 	bases, firstKept := history.ofKind(kindBase), 0
 	for i := 1; i < len(bases); i++ {
-		dueAt(bases[i].Last + keep)
+		x.dueAt(bases[i].Last + keep)
 		if bases[i].Last+keep <= now && !history.isBackdated(bases[i], now) {
 			firstKept = i
 		}
 	}
 
-	expired = append(expired, bases[:firstKept]...)
+	x.expired = append(x.expired, bases[:firstKept]...)
+	if len(bases) == 0 || bases[firstKept].Last+keep > now {
+		return
+	}
 	for _, p := range history.ofKind(kindChanges) {
-		if len(bases) > 0 && bases[firstKept].Last+keep <= now && p.To <= bases[firstKept].To {
-			expired = append(expired, p)
+		if p.To <= bases[firstKept].To {
+			x.expired = append(x.expired, p)
 		}
 	}
-	return expired, due
 }
 
 // isBackdated reports whether a base is dated clearly before a piece that precedes it in the log.

@@ -147,15 +147,18 @@ func (s *State) saved() saved.State {
 func (p *plan) distributeRemarks(c *saved.Cluster) {
 	for _, remark := range p.remarks {
 		g := c.Groups[remark.group]
-		switch ofGroup := g != nil && remark.group != wire.MetadataGroup; {
-		case !ofGroup && remark.fault != nil:
+		ofGroup := g != nil && remark.group != wire.MetadataGroup
+		isFault := remark.fault != nil
+		switch {
+		case !ofGroup && isFault:
 			c.Faults = append(c.Faults, remark.text)
-		case !ofGroup, remark.fault == nil && g.Open == nil && !p.moment.Time.IsZero():
-			// A warning about the cluster is a note. So is a warning that a group has no state
-			// (Open is nil), if an earlier moment is restored, because the group may not have
-			// existed then.
+		case !ofGroup:
 			c.Notes = append(c.Notes, remark.text)
-		case remark.fault != nil || g.Open == nil:
+		case !isFault && g.Open == nil && !p.moment.Time.IsZero():
+			// The group has no state (Open is nil), but may not have existed at the earlier moment
+			// that is restored.
+			c.Notes = append(c.Notes, remark.text)
+		case isFault || g.Open == nil:
 			// Data of the group is missing, or the remark explains why the group has no state.
 			g.Fault = remark.text
 		}
@@ -186,38 +189,45 @@ func (p *plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 	}
 
 	g.Lacks = "writes after " + formatTime(until.UnixMilli())
-	g.FindTerm = func(ctx context.Context) wire.Term {
-		source := p.keyspaces[id]
-		term := p.lastTerm(ctx, source.history, c.end.To)
-		// If the history comes from the inventory, it lacks the changes from before the newest
-		// base. The last command may be among those, so list the whole history and look again.
-		if term == 0 && source.fromInventory && len(source.history.ofKind(kindChanges)) > 0 {
-			_ = p.relist(ctx, source.history) // After an error the term stays unknown.
-			term = p.lastTerm(ctx, source.history, c.end.To)
-		}
-		return term
-	}
-	g.Open = func(ctx context.Context) (saved.State, error) {
-		// stateOf replays the keyspace's chain. The assembly, which otherwise writes an archive,
-		// here only collects the problems of that replay in a.truncated.
-		a := &assembly{plan: p}
-		s, err := a.stateOf(ctx, id)
-		// The keyspace has proved unrecoverable, and the plan's last remark has the reason.
-		if errors.Is(err, errLeftOut) {
-			err = fmt.Errorf("%w: %w", saved.ErrUnusable, errors.Unwrap(p.remarks[len(p.remarks)-1].fault))
-		}
-		if err != nil {
-			return saved.State{}, err
-		}
+	g.FindTerm = func(ctx context.Context) wire.Term { return p.findTerm(ctx, id, c.end.To) }
+	g.Open = func(ctx context.Context) (saved.State, error) { return p.replayKeyspace(ctx, g, id) }
+}
 
-		state := s.saved()
-		state.Committed = g.Committed
-		// The state is usable, but it ends early or its time is uncertain.
-		if len(a.truncated) > 0 {
-			state.Fault = a.truncated[0].Error()
-		}
-		return state, nil
+// findTerm returns the term of the last command in the chain of the keyspace id, which ends at the
+// index end. It returns 0 if the term cannot be found.
+func (p *plan) findTerm(ctx context.Context, id wire.GroupID, end wire.Index) wire.Term {
+	source := p.keyspaces[id]
+	term := p.lastTerm(ctx, source.history, end)
+	// If the history comes from the inventory, it lacks the changes from before the newest base.
+	// The last command may be among those, so list the whole history and look again.
+	if term == 0 && source.fromInventory && len(source.history.ofKind(kindChanges)) > 0 {
+		_ = p.relist(ctx, source.history) // After an error the term stays unknown.
+		term = p.lastTerm(ctx, source.history, end)
 	}
+	return term
+}
+
+// replayKeyspace replays the chain of the keyspace id, which g describes.
+func (p *plan) replayKeyspace(ctx context.Context, g *saved.Group, id wire.GroupID) (saved.State, error) {
+	// An assembly otherwise writes an archive. Here it only collects the problems of the replay in
+	// a.truncated.
+	a := &assembly{plan: p}
+	s, err := a.stateOf(ctx, id)
+	// The keyspace has proved unrecoverable, and the plan's last remark has the reason.
+	if errors.Is(err, errLeftOut) {
+		err = fmt.Errorf("%w: %w", saved.ErrUnusable, errors.Unwrap(p.remarks[len(p.remarks)-1].fault))
+	}
+	if err != nil {
+		return saved.State{}, err
+	}
+
+	state := s.saved()
+	state.Committed = g.Committed
+	// The state is usable, but it ends early or its time is uncertain.
+	if len(a.truncated) > 0 {
+		state.Fault = a.truncated[0].Error()
+	}
+	return state, nil
 }
 
 // lastTerm returns the term of the last command in the chain that ends at the index end. It returns

@@ -14,7 +14,6 @@ import (
 	"flotilla/internal/sys/fileutil"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
-	"flotilla/server/backup/bucket"
 )
 
 const (
@@ -153,45 +152,63 @@ func storedBytes(pieces []piece) (n int64) {
 // If a piece is damaged or missing, it returns the footprint up to there without an error, because
 // the replay will deal with that piece.
 func (r *Reader) measure(ctx context.Context, c chain, m Moment) (footprint, error) {
-	f, baseBytes := footprint{scratch: scratchReserve}, int64(0)
-	add := func(data []byte) {
-		f.scratch = f.scratch + int64(len(data)) + recordBytes
-		f.archive = f.archive + int64(len(data))
-	}
+	size := measurement{footprint: footprint{scratch: scratchReserve}}
 	err := r.readPieces(ctx, c.piecesUpTo(m), func(e extent, content io.Reader) error {
 		if e.Kind == kindBase {
-			saved, err := state.NewReader(content)
-			if err == nil {
-				err = saved.Each(func(state.Lease) error {
-					add(nil)
-					return nil
-				}, func(c state.Record) error {
-					add(c.KV)
-					return nil
-				})
-			}
-			baseBytes = f.archive
-			return err
+			return size.addBase(content)
 		}
-
-		err := readChanges(content, func(c change) error {
-			add(c.Data)
-			// A compaction may discard all changes so far, so assume that the archive shrinks to
-			// the size of the base. The command is either a client's compaction, or one that the
-			// keyspace has replayed from a source that it follows.
-			if (len(c.Data) > 0 && mvccwire.Op(c.Data[0]) == mvccwire.OpCompact) || linkwire.Compacts(c.Data) {
-				f.archive = baseBytes
-			}
-			return nil
-		})
+		err := readChanges(content, size.addChange)
 		// Stop at the chain's last log index, or once the changes have passed m.
 		if err == nil && (e.To >= c.end.To || m.precedes(piece{extent: e})) {
 			return errStopReading
 		}
 		return err
 	})
-	if isPieceError(err) || errors.Is(err, bucket.ErrMissing) || errors.Is(err, errGarbled) {
+	if isPieceError(err) || isTransient(err) {
 		err = nil
 	}
-	return f, err
+	return size.footprint, err
+}
+
+// measurement adds up the footprint of a chain. baseBytes is what the base takes in an archive.
+type measurement struct {
+	footprint
+	baseBytes int64
+}
+
+// addRecord counts one record with the given data.
+func (m *measurement) addRecord(data []byte) {
+	m.scratch += int64(len(data)) + recordBytes
+	m.archive += int64(len(data))
+}
+
+// addBase counts the leases and the records of a base.
+func (m *measurement) addBase(content io.Reader) error {
+	addLease := func(state.Lease) error {
+		m.addRecord(nil)
+		return nil
+	}
+	addKey := func(record state.Record) error {
+		m.addRecord(record.KV)
+		return nil
+	}
+	saved, err := state.NewReader(content)
+	if err == nil {
+		err = saved.Each(addLease, addKey)
+	}
+	m.baseBytes = m.archive
+	return err
+}
+
+// addChange counts one command. It never fails.
+func (m *measurement) addChange(c change) error {
+	m.addRecord(c.Data)
+	// A compaction may discard all changes so far, so assume that the archive shrinks to the size
+	// of the base. The command is either a client's compaction, or one that the keyspace has
+	// replayed from a source that it follows.
+	clientCompacts := len(c.Data) > 0 && mvccwire.Op(c.Data[0]) == mvccwire.OpCompact
+	if clientCompacts || linkwire.Compacts(c.Data) {
+		m.archive = m.baseBytes
+	}
+	return nil
 }

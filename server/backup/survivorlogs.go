@@ -38,8 +38,8 @@ var entriesService = peerrpc.NewService(
 	"backup.entries", peerrpc.Record[logEntries](&codec), peerrpc.Record[logEntries](&codec),
 )
 
-// logEntries is the request and the reply of entriesService. A reply leaves out the groups of which
-// the node has no replica.
+// logEntries is the request and the reply of entriesService. A reply leaves out a group if the node
+// has no replica of it.
 type logEntries struct{ Of []logEntry }
 
 // logEntry describes the entry at Index in a group's log, and the end of that log. A request sets
@@ -118,24 +118,12 @@ func (s *Shipper) findInSurvivorLogs(ctx context.Context, ends []*backupEnd) err
 
 	for node, entries := range asked {
 		for some := range slices.Chunk(entries, perGossip) {
-			reply, err := entriesService.Call(ctx, s.host, node, logEntries{some})
-			// The error CodeStaleEpoch means that group 0 has just got a new leader, which has
-			// raised the cluster's epoch. Try again until this node has caught up with that.
-			for flotilla.CodeOf(err) == wire.CodeStaleEpoch && syncutil.Sleep(ctx, pollInterval) == nil {
-				reply, err = entriesService.Call(ctx, s.host, node, logEntries{some})
+			// Only the recovery of a single group sets keptUpTo, so the first group's is enough.
+			logs, err := s.describeLogs(ctx, node, some, byGroup[some[0].Group].keptUpTo)
+			if err != nil {
+				return err
 			}
-			// A node may be unable to describe its log, for example if it runs a version before
-			// 0.5. keptUpTo, unless it is 0, is the index that the survivors' log is known to
-			// reach. Only the recovery of a single group sets it, so it is enough to look at the
-			// first group. Make up an answer with a log that is committed up to that index. Give
-			// the log the highest possible term, which passes any comparison of terms.
-			if c := byGroup[some[0].Group]; err != nil && c.keptUpTo != 0 {
-				reply.Of = []logEntry{{Group: c.group, Commit: c.keptUpTo, Last: c.keptUpTo, LastTerm: wire.MaxNumber}}
-			} else if err != nil {
-				return fmt.Errorf("node %d, which must run flotilla 0.5 or later, does not say what its logs have: %w",
-					node, err)
-			}
-			for _, e := range reply.Of {
+			for _, e := range logs {
 				if c := byGroup[e.Group]; c != nil {
 					c.logs = append(c.logs, e)
 				}
@@ -156,6 +144,33 @@ func (s *Shipper) findInSurvivorLogs(ctx context.Context, ends []*backupEnd) err
 		})
 	}
 	return checking.Wait()
+}
+
+// describeLogs asks a node to describe the given entries of its logs. keptUpTo, unless it is 0, is
+// the index that the log of the first entry's group is known to reach.
+func (s *Shipper) describeLogs(
+	ctx context.Context,
+	node flotilla.NodeID,
+	entries []logEntry,
+	keptUpTo flotilla.Index,
+) ([]logEntry, error) {
+	reply, err := entriesService.Call(ctx, s.host, node, logEntries{entries})
+	// The error CodeStaleEpoch means that group 0 has just got a new leader, which has raised the
+	// cluster's epoch. Try again until this node has caught up with that.
+	for flotilla.CodeOf(err) == wire.CodeStaleEpoch && syncutil.Sleep(ctx, pollInterval) == nil {
+		reply, err = entriesService.Call(ctx, s.host, node, logEntries{entries})
+	}
+	if err == nil {
+		return reply.Of, nil
+	}
+	if keptUpTo == 0 {
+		return nil, fmt.Errorf("node %d, which must run flotilla 0.5 or later, does not say what its logs have: %w",
+			node, err)
+	}
+	// The node cannot describe its log, for example because it runs a version before 0.5. Make up
+	// an answer with a log that is committed up to keptUpTo. Give the log the highest possible
+	// term, which passes any comparison of terms.
+	return []logEntry{{Group: entries[0].Group, Commit: keptUpTo, Last: keptUpTo, LastTerm: wire.MaxNumber}}, nil
 }
 
 // isHeldBy reports whether a log is known to have every write that the backup has of its group.

@@ -114,7 +114,7 @@ func (t *timeline) addBound(at int64) {
 // that replica may have lagged.
 func (t *timeline) addCommand(c change) {
 	// Consume the pieces before c, whose commands are recorded already.
-	t.consumePieces(c.Index-1, true)
+	t.consumePieces(c.Index-1, commandsSeen)
 	if _, found := mvccwire.ReadTime(c.Data); found {
 		t.add(c.leaderTime())
 	} else {
@@ -122,6 +122,12 @@ func (t *timeline) addCommand(c change) {
 	}
 	t.reached = c.Index
 }
+
+// These constants name the values of the parameter commandsRecorded of consumePieces.
+const (
+	commandsSeen   = true
+	commandsUnread = false
+)
 
 // consumePieces removes the pending pieces that end at or before index, and records the times of
 // their extents. If commandsRecorded is set, addCommand has already seen their commands, and the
@@ -182,9 +188,7 @@ type fall struct {
 // falls consumes the remaining pieces, and returns all falls. If the last command is dated in the
 // future, the step from its time back to the present counts as a fall too.
 func (t *timeline) falls() (falls []fall) {
-	// The commands of the remaining pieces have not been read (false), so their extents give
-	// the times.
-	t.consumePieces(wire.MaxNumber, false)
+	t.consumePieces(wire.MaxNumber, commandsUnread)
 	for i := 1; i < len(t.stretches); i++ {
 		if t.stretches[i].first < t.stretches[i-1].last {
 			falls = append(falls, fallBetween(t.stretches[:i], t.stretches[i:]))
@@ -208,44 +212,61 @@ func (t *timeline) falls() (falls []fall) {
 // times from 10:01 on are in doubt.
 func fallBetween(before, after []stretch) fall {
 	high, low := before[len(before)-1].last, after[0].first
-	size := high - low
 	f := fall{afterIndex: after[0].afterIndex, high: high, low: low, doubtFrom: low, doubtUntil: high}
-	// Look back for the place where a clock may have jumped ahead. That is a pause of at least size
-	// between two stretches, or anywhere within an unread stretch that is long enough to hide one.
-	// The search ends noticedWithin*size before the fall.
-	for i, s := range slices.Backward(before) {
-		if s.unread && s.last-s.first >= size && high-s.last <= noticedWithin*size {
-			f.doubtFrom = min(f.doubtFrom, max(s.first, low-noticedWithin*size))
-		}
-		if i == 0 || high-s.first > noticedWithin*size {
-			break
-		}
-		if s.first-before[i-1].last >= size {
-			f.doubtFrom = min(f.doubtFrom, before[i-1].last)
-			break
-		}
-	}
-
-	// Look forward in the same way for the place where a clock may have caught up.
-	for i, s := range after {
-		if s.unread && s.last-s.first >= size && s.first-low <= noticedWithin*size {
-			f.doubtUntil = max(f.doubtUntil, min(s.last, high+noticedWithin*size))
-		}
-		if s.last-low > noticedWithin*size {
-			break
-		}
-		if i+1 < len(after) && after[i+1].first-s.last >= size {
-			f.doubtUntil = max(f.doubtUntil, after[i+1].first)
-			break
-		}
-		if i+1 == len(after) && s.last < high { // the log ends while the clock may still be behind
-			f.doubtUntil = max(f.doubtUntil, high+noticedWithin*size)
-		}
-	}
-
+	f.extendDoubtBack(before)
+	f.extendDoubtForward(after)
 	firstInDoubt := slices.IndexFunc(before, func(s stretch) bool { return s.last >= f.doubtFrom })
 	f.doubtAfterIndex = before[max(0, firstInDoubt)].afterIndex
 	return f
+}
+
+// mayHideJump reports whether s has unread commands, and is long enough for a jump of that size.
+func (s stretch) mayHideJump(size int64) bool { return s.unread && s.last-s.first >= size }
+
+// extendDoubtBack lowers f.doubtFrom to the place where a clock may have jumped ahead. That is a
+// pause between two stretches that is as long as the fall, or a stretch that may hide such a pause.
+func (f *fall) extendDoubtBack(before []stretch) {
+	size := f.high - f.low
+	horizon := noticedWithin * size // how far from the fall the search goes
+	for i, s := range slices.Backward(before) {
+		if s.mayHideJump(size) && f.high-s.last <= horizon {
+			f.doubtFrom = min(f.doubtFrom, max(s.first, f.low-horizon))
+		}
+		if i == 0 || f.high-s.first > horizon {
+			return
+		}
+		pauseStart := before[i-1].last
+		if s.first-pauseStart >= size {
+			f.doubtFrom = min(f.doubtFrom, pauseStart)
+			return
+		}
+	}
+}
+
+// extendDoubtForward raises f.doubtUntil to the place where a clock may have caught up. It mirrors
+// extendDoubtBack.
+func (f *fall) extendDoubtForward(after []stretch) {
+	size := f.high - f.low
+	horizon := noticedWithin * size
+	for i, s := range after {
+		if s.mayHideJump(size) && s.first-f.low <= horizon {
+			f.doubtUntil = max(f.doubtUntil, min(s.last, f.high+horizon))
+		}
+		if s.last-f.low > horizon {
+			return
+		}
+		if i == len(after)-1 {
+			if s.last < f.high { // The log ends while the clock may still be behind.
+				f.doubtUntil = max(f.doubtUntil, f.high+horizon)
+			}
+			return
+		}
+		pauseEnd := after[i+1].first
+		if pauseEnd-s.last >= size {
+			f.doubtUntil = max(f.doubtUntil, pauseEnd)
+			return
+		}
+	}
 }
 
 // fallAt returns the first fall that puts a time in doubt.

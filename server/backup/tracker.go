@@ -147,15 +147,17 @@ func (t *tracker) applied(g flotilla.GroupID, index flotilla.Index, revision, no
 		b.since, b.caughtUp = now, false
 	}
 
-	// Ignore commands that are already recorded, which the replica applies again after a restart.
-	// Extend the last point if it is recent, and otherwise begin a new one.
-	if n := len(b.appliedPoints); n > 0 && index <= b.appliedPoints[n-1].index {
-		return
-	} else if n > 0 && now-b.appliedPoints[n-1].first < appliedPointMillis {
-		b.appliedPoints[n-1] = appliedPoint{
-			index, revision, b.appliedPoints[n-1].first, max(now, b.appliedPoints[n-1].last),
+	if n := len(b.appliedPoints); n > 0 {
+		newest := &b.appliedPoints[n-1]
+		if index <= newest.index {
+			return // The replica applies these commands again, after a restart.
 		}
-		return
+		if now-newest.first < appliedPointMillis {
+			// The newest point is recent, so extend it instead of beginning another.
+			newest.index, newest.revision = index, revision
+			newest.last = max(now, newest.last)
+			return
+		}
 	}
 	if len(b.appliedPoints) == maxAppliedPoints {
 		b.appliedPoints = thinned(b.appliedPoints)
@@ -228,16 +230,20 @@ func (t *tracker) merge(series uint64, positions []position) {
 		t.positions[p.Group] = p
 		t.changes++
 		if b := t.backlogs[p.Group]; b != nil {
-			// Drop what is shipped from the backlog.
-			b.appliedPoints = slices.DeleteFunc(b.appliedPoints, func(point appliedPoint) bool {
-				return point.index <= p.Index
-			})
-			if len(b.appliedPoints) > 0 {
-				b.since = b.appliedPoints[0].first
-			}
-			b.caughtUp = len(b.appliedPoints) == 0 && !p.lacksBase()
+			b.dropShipped(p)
 		}
 	}
+}
+
+// dropShipped removes the commands up to the position p from the backlog.
+func (b *backlog) dropShipped(p position) {
+	b.appliedPoints = slices.DeleteFunc(b.appliedPoints, func(point appliedPoint) bool {
+		return point.index <= p.Index
+	})
+	if len(b.appliedPoints) > 0 {
+		b.since = b.appliedPoints[0].first
+	}
+	b.caughtUp = len(b.appliedPoints) == 0 && !p.lacksBase()
 }
 
 // positionAndPoints returns the position and the applied points of a group.

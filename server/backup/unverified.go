@@ -58,39 +58,70 @@ func (s *Shipper) verifyPieces(ctx context.Context, t *target, unverified []unve
 			continue
 		}
 
-		at, known, _ := s.tracker.position(last.Group)
-		// at is the group's position, if that is known. here says that this node has a replica, r.
-		// A case that returns has found a fork. A case that continues leaves the piece for a later
-		// try. The other cases accept the piece, and it is removed below.
-		switch r, here := s.host.Replica(last.Group); {
-		case (known && at.Index >= last.To) || isDeleted(s.host.View(), last.Group):
-			// A node remembers shipping the piece, or the group is gone.
-		case !here || r.Err != nil:
+		switch s.judgePiece(ctx, t, pending) {
+		case pieceUndecided:
 			continue
-		case s.replicaIsBehind(last):
-			// The replica has not reached the piece's end, but it may only be lagging. There is a
-			// fork only if the replica leads and has all that was committed. hasAllCommitted takes
-			// time, so the other two checks are repeated after it.
-			if s.leads(last.Group) && s.hasAllCommitted(ctx, last) && s.leads(last.Group) && s.replicaIsBehind(last) {
-				return fmt.Sprintf("its %s was further at %s than it is now", last.subject(), formatTime(last.Last))
-			}
-			continue
-		case last.Name == "":
-			// The group is no keyspace, so the backup has no commands of it to compare.
-		case s.wasOverwritten(pending) || (known && s.hasFewerCommands(last, at)):
+		case pieceAheadOfLog:
+			return fmt.Sprintf("its %s was further at %s than it is now", last.subject(), formatTime(last.Last))
+		case pieceDiffersFromLog:
 			return fmt.Sprintf("its %s had other commands at %s", last.subject(), formatTime(last.Last))
-		case (!known || s.hasCompacted(at)) && t.settings.Series == s.seriesAtStart:
-			// The piece matches, but shipping cannot go on from the position: it is lost, or the
-			// log does not reach back to it. So go on from the end of the piece. Do not do that if
-			// the backup has been begun anew since this node started, which gives it another
-			// Series. Every keyspace must then upload a new full copy.
-			s.resume(t, last)
+		case pieceAccepted:
 		}
 		s.forkDetector.mu.Lock()
 		delete(s.forkDetector.unverified, last.Group)
 		s.forkDetector.mu.Unlock()
 	}
 	return ""
+}
+
+// pieceVerdict is the result of checking a piece against its group's log.
+type pieceVerdict int
+
+const (
+	pieceUndecided      pieceVerdict = iota // the piece is left for a later try
+	pieceAccepted                           // the piece shows no fork
+	pieceAheadOfLog                         // a fork: the group has not reached the piece's end
+	pieceDiffersFromLog                     // a fork: the log has other commands than the piece
+)
+
+// judgePiece checks one piece against the local replica of its group. If the piece matches and
+// shipping cannot go on from the group's position, it also moves that position to the piece's end.
+func (s *Shipper) judgePiece(ctx context.Context, t *target, pending unverifiedPiece) pieceVerdict {
+	last := pending.Last
+	at, known, _ := s.tracker.position(last.Group)
+	r, here := s.host.Replica(last.Group)
+	remembered := known && at.Index >= last.To // a node remembers shipping the piece
+	if remembered || isDeleted(s.host.View(), last.Group) {
+		return pieceAccepted
+	}
+	if !here || r.Err != nil {
+		return pieceUndecided
+	}
+
+	if s.replicaIsBehind(last) {
+		// The replica may only be lagging. There is a fork only if it leads and has all that was
+		// committed. hasAllCommitted takes time, so the other two checks are repeated after it.
+		upToDate := s.leads(last.Group) && s.hasAllCommitted(ctx, last)
+		if upToDate && s.leads(last.Group) && s.replicaIsBehind(last) {
+			return pieceAheadOfLog
+		}
+		return pieceUndecided
+	}
+	if last.Name == "" {
+		return pieceAccepted // The group is no keyspace, so the backup has no commands to compare.
+	}
+	if s.wasOverwritten(pending) || (known && s.hasFewerCommands(last, at)) {
+		return pieceDiffersFromLog
+	}
+
+	// The piece matches. If the position is lost, or the log does not reach back to it, go on from
+	// the end of the piece. Do not do that if the backup has been begun anew since this node
+	// started, which gives it another Series. Every keyspace must then upload a new full copy.
+	positionUnusable := !known || s.hasCompacted(at)
+	if positionUnusable && t.settings.Series == s.seriesAtStart {
+		s.resume(t, last)
+	}
+	return pieceAccepted
 }
 
 // confirmCatalog reports whether the local catalog has every change that was acknowledged before

@@ -236,8 +236,8 @@ func (x *verification) awaitHistories(ctx context.Context) ([]*keyspaceHistory, 
 	}
 }
 
-// missingKeyspaces returns a failed verdict for each keyspace of the catalog of which the backup
-// has no data.
+// missingKeyspaces returns a failed verdict for each keyspace of the catalog that has no data
+// in the backup.
 func (x *verification) missingKeyspaces(histories []*keyspaceHistory) (results []Verdict) {
 	if x.catalog.View == nil {
 		return nil
@@ -251,11 +251,9 @@ func (x *verification) missingKeyspaces(histories []*keyspaceHistory) (results [
 	}
 
 	for g := range x.catalog.Live() {
-		s := (Span{Name: g.Name, Group: g.ID})
-		// Expect data for each keyspace that was asked for. A group without a name is no keyspace.
-		// Until is set for a keyspace that has been replaced by another, and only awaits its
-		// deletion.
-		if g.Name != "" && g.Until == 0 && cmp.Or(x.name, g.Name) == g.Name && !shipped[s] {
+		s := Span{Name: g.Name, Group: g.ID}
+		askedFor := x.name == "" || x.name == g.Name
+		if isPermanentKeyspace(g) && askedFor && !shipped[s] {
 			results = append(results, Verdict{
 				Span: s,
 				Err: fmt.Errorf("%w: keyspace %s is in the saved catalog, but has no base snapshot",
@@ -387,6 +385,28 @@ type checkpoint struct {
 	base  *piece
 }
 
+// checkpointsOf returns the checkpoints of the chain c, ordered by index.
+func (history *keyspaceHistory) checkpointsOf(c chain, live map[wire.GroupID]flotilla.StateHash) (points []checkpoint) {
+	inChain := func(i flotilla.Index) bool { return c.base.To <= i && i <= c.end.To }
+	for _, base := range history.ofKind(kindBase) {
+		if base.extent != c.base.extent && inChain(base.To) {
+			points = append(points, checkpoint{base.To, &base})
+		}
+	}
+
+	// Also compare with the running keyspace if its index is within the chain. If this is the last
+	// chain (afterGap is nil), try an index beyond its end too, because the entries in between may
+	// not have changed the state.
+	running, known := live[c.base.Group]
+	afterLastChain := c.afterGap == nil && running.Index > c.end.To
+	if known && (inChain(running.Index) || afterLastChain) {
+		points = append(points, checkpoint{index: running.Index})
+	}
+
+	slices.SortStableFunc(points, func(a, b checkpoint) int { return cmp.Compare(a.index, b.index) })
+	return points
+}
+
 // verifyChain replays the chain c, compares the state at each checkpoint, and records the
 // comparisons in v.
 func (r *Reader) verifyChain(
@@ -396,24 +416,8 @@ func (r *Reader) verifyChain(
 	live map[wire.GroupID]flotilla.StateHash,
 	v *Verdict,
 ) error {
-	var points []checkpoint
-	for _, base := range history.ofKind(kindBase) {
-		if base.extent != c.base.extent && c.base.To <= base.To && base.To <= c.end.To {
-			points = append(points, checkpoint{base.To, &base})
-		}
-	}
-
-	// Also compare with the running keyspace if its index is within the chain. If this is the last
-	// chain (afterGap is nil), try an index beyond its end too, because the entries in between may
-	// not have changed the state.
-	running, known := live[c.base.Group]
-	if known && c.base.To <= running.Index && (running.Index <= c.end.To || c.afterGap == nil) {
-		points = append(points, checkpoint{index: running.Index})
-	}
-
-	slices.SortStableFunc(points, func(a, b checkpoint) int {
-		return cmp.Compare(a.index, b.index)
-	})
+	running := live[c.base.Group]
+	points := history.checkpointsOf(c, live)
 	s, err := r.loadBase(ctx, c.base)
 	if err != nil {
 		return err
@@ -432,10 +436,9 @@ func (r *Reader) verifyChain(
 	}
 	// The timeline collects the times of the history, to find out whether a clock was wrong.
 	// addCommand records the time of each replayed command. consumePieces records the times of the
-	// pieces up to an index. Its argument true leaves out the pieces whose commands addCommand has
-	// seen.
+	// pieces up to an index.
 	times := newTimeline(history)
-	times.consumePieces(c.base.To, false)
+	times.consumePieces(c.base.To, commandsUnread)
 	err = r.advance(ctx, s, c.changes, func(next change) (bool, error) {
 		times.addCommand(next)
 		return true, compareBefore(next.Index)
@@ -443,7 +446,7 @@ func (r *Reader) verifyChain(
 	if err != nil {
 		return err
 	}
-	times.consumePieces(c.end.To, true)
+	times.consumePieces(c.end.To, commandsSeen)
 	v.Clock = times.describe(c.base.To, c.end.To)
 	// Compare the final state with all remaining checkpoints.
 	return compareBefore(wire.MaxNumber)

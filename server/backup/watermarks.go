@@ -109,18 +109,25 @@ func readWatermarks(
 			return nil, nil, fmt.Errorf("read %s: %w", o.Key, err)
 		}
 
-		var stored storedWatermarks
-		body := content[:o.Size-sha256.Size]
-		if sha256.Sum256(body) == [32]byte(content[len(body):]) &&
-			codec.Unmarshal(body, &stored) == nil &&
-			stored.Format == 1 &&
-			stored.Life == life {
-			for _, mark := range stored.Reaches {
-				sum.add(mark.asOf(time.Now().UnixMilli()))
-			}
+		for _, mark := range decodeWatermarks(content, life) {
+			sum.add(mark.asOf(time.Now().UnixMilli()))
 		}
 	}
 	return sum, keys, nil
+}
+
+// decodeWatermarks returns the watermarks in an object's content, which must be longer than its
+// checksum. It returns none if the object is damaged, or belongs to another life.
+func decodeWatermarks(content []byte, life wire.ClusterID) []watermark {
+	body := content[:len(content)-sha256.Size]
+	if sha256.Sum256(body) != [32]byte(content[len(body):]) {
+		return nil
+	}
+	var stored storedWatermarks
+	if codec.Unmarshal(body, &stored) != nil || stored.Format != 1 || stored.Life != life {
+		return nil
+	}
+	return stored.Reaches
 }
 
 // putWatermarks stores marks as a new object. Its name is made from this node's id and the time, in

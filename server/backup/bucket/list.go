@@ -100,6 +100,31 @@ func (b *s3) list(ctx context.Context, folder string, recursive bool, visit func
 	})
 }
 
+// childListing holds all objects of one child of a folder.
+type childListing struct {
+	objects []Object
+	err     error
+}
+
+// beginListing returns a channel that delivers the objects of child. A subfolder is listed in a
+// goroutine of running. A child that is itself an object needs no request.
+func (b *s3) beginListing(ctx context.Context, running *sync.WaitGroup, child Object) <-chan childListing {
+	result := make(chan childListing, 1)
+	if !strings.HasSuffix(child.Key, "/") {
+		result <- childListing{objects: []Object{child}}
+		return result
+	}
+	running.Go(func() {
+		var l childListing
+		l.err = b.list(ctx, child.Key, true, func(o Object) bool {
+			l.objects = append(l.objects, o)
+			return true
+		})
+		result <- l
+	})
+	return result
+}
+
 // listRest passes the objects below a folder to visit, except for those of the children in seen. It
 // keeps their order, but fetches the next listsAtOnce subfolders concurrently.
 func (b *s3) listRest(ctx context.Context, folder string, seen map[string]bool, visit func(Object) bool) error {
@@ -123,29 +148,12 @@ func (b *s3) listRest(ctx context.Context, folder string, seen map[string]bool, 
 	defer running.Wait()
 	defer cancel()
 
-	type listing struct {
-		objects []Object
-		err     error
-	}
-	// ahead[i] delivers the listing of children[i]. The listings before begun have been started.
-	ahead := make([]chan listing, len(children))
-	begun := 0
+	// ahead[i] delivers the listing of children[i], for the listings that have been started.
+	ahead := make([]<-chan childListing, 0, len(children))
 	for i := range children {
-		for ; begun < min(i+listsAtOnce, len(children)); begun++ {
-			child, result := children[begun], make(chan listing, 1)
-			ahead[begun] = result
-			if !strings.HasSuffix(child.Key, "/") {
-				result <- listing{objects: []Object{child}}
-				continue
-			}
-			running.Go(func() {
-				var l listing
-				l.err = b.list(ctx, child.Key, true, func(o Object) bool {
-					l.objects = append(l.objects, o)
-					return true
-				})
-				result <- l
-			})
+		for len(ahead) < min(i+listsAtOnce, len(children)) {
+			next := children[len(ahead)]
+			ahead = append(ahead, b.beginListing(ctx, &running, next))
 		}
 
 		l := <-ahead[i]

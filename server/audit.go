@@ -125,7 +125,6 @@ func (t *task) audit(reply *protocol.Reply, err *wire.Error) {
 		Action:   op.Name,
 		Keyspace: t.keyspace.Name,
 		Caller:   t.conn.caller(),
-		Outcome:  audit.OK,
 	}
 	if op.Audit == ops.LogExport {
 		e.Kind = audit.Export
@@ -150,22 +149,29 @@ func (t *task) audit(reply *protocol.Reply, err *wire.Error) {
 	}
 
 	e.Target = strings.TrimSpace(strings.Join(targets, " "))
+	e.Outcome, e.Error = t.auditOutcome(reply, err)
+	s.cfg.Audit.Write(e)
+}
+
+// auditOutcome returns the outcome and the error's text for a task that has ended with reply
+// or err.
+func (t *task) auditOutcome(reply *protocol.Reply, err *wire.Error) (outcome, errorText string) {
+	hasOutcome := reply.Kind == protocol.ReplyKeyspace || reply.Kind == protocol.ReplyCommand
 	switch {
 	case err != nil && err.Ambiguous():
-		e.Outcome, e.Error = audit.Unknown, err.Error()
+		return audit.Unknown, err.Error()
 	case err != nil:
-		e.Outcome, e.Error = audit.Failed, err.Error()
+		return audit.Failed, err.Error()
 	case t.failure != nil:
 		// The operation has returned no error, but its reply describes a failure.
-		e.Outcome, e.Error = audit.Failed, t.failure.Error()
+		return audit.Failed, t.failure.Error()
 	case reply.Kind == protocol.ReplyCommand && reply.Outcome == protocol.OutcomeInvalid:
 		// A node gives this reply if it is too old to understand the request.
-		e.Outcome, e.Error = audit.Failed, ops.ErrNewerRequest.Error()
-	case (reply.Kind == protocol.ReplyKeyspace || reply.Kind == protocol.ReplyCommand) &&
-		reply.Outcome != protocol.OutcomeOK:
-		e.Outcome, e.Error = audit.Failed, outcomeTexts[reply.Outcome]
+		return audit.Failed, ops.ErrNewerRequest.Error()
+	case hasOutcome && reply.Outcome != protocol.OutcomeOK:
+		return audit.Failed, outcomeTexts[reply.Outcome]
 	}
-	s.cfg.Audit.Write(e)
+	return audit.OK, ""
 }
 
 // outcomeTexts are the errors that the audit log shows for the outcomes of a reply.

@@ -236,27 +236,35 @@ func (c keyspaceCollector) Collect(ch chan<- prometheus.Metric) {
 		return
 	}
 
-	// gauge sends one value. If a keyspace's name is given, the series gets it as a label.
-	gauge := func(name, help string, value float64, keyspace ...string) {
-		var labels []string
-		if len(keyspace) > 0 {
-			labels = []string{"keyspace"}
-		}
-		d := prometheus.NewDesc("flotilla_"+name, help, labels, nil)
-		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, keyspace...)
+	c.collectTotals(ch, list)
+	collectBusiest(ch, list)
+	collectBackupLag(ch, list)
+}
+
+// sendGauge sends one value. If a keyspace's name is given, the series gets it as a label.
+func sendGauge(ch chan<- prometheus.Metric, name, help string, value float64, keyspace ...string) {
+	var labels []string
+	if len(keyspace) > 0 {
+		labels = []string{"keyspace"}
 	}
+	d := prometheus.NewDesc("flotilla_"+name, help, labels, nil)
+	ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, keyspace...)
+}
+
+// collectTotals sends the metrics that cover all keyspaces together.
+func (c keyspaceCollector) collectTotals(ch chan<- prometheus.Metric, list []protocol.KeyspaceStatus) {
 	totals, fullest := survey.Totals(list), 0.0
 	for _, k := range list {
 		fullest = max(fullest, survey.QuotaUsed(k))
 	}
 
-	gauge("keyspaces", "Keyspaces of the cluster.", float64(totals.Count))
-	gauge("keyspaces_size_bytes", "Size of all keyspaces with a replica here.", float64(totals.SizeBytes))
-	gauge("keyspaces_writes_per_second", "New revisions of all keyspaces with a replica here, over ten seconds.",
+	sendGauge(ch, "keyspaces", "Keyspaces of the cluster.", float64(totals.Count))
+	sendGauge(ch, "keyspaces_size_bytes", "Size of all keyspaces with a replica here.", float64(totals.SizeBytes))
+	sendGauge(ch, "keyspaces_writes_per_second", "New revisions of all keyspaces with a replica here, over ten seconds.",
 		totals.WritesPerSecond)
-	gauge("keyspaces_watches", "Watches that clients have open at this node.", float64(totals.Watches))
-	gauge("keyspaces_alarms", "Keyspaces with a replica here that have raised NOSPACE.", float64(totals.Alarms))
-	gauge("keyspaces_fullest_ratio", "The highest share of its quota that any keyspace with a replica here uses.",
+	sendGauge(ch, "keyspaces_watches", "Watches that clients have open at this node.", float64(totals.Watches))
+	sendGauge(ch, "keyspaces_alarms", "Keyspaces with a replica here that have raised NOSPACE.", float64(totals.Alarms))
+	sendGauge(ch, "keyspaces_fullest_ratio", "The highest share of its quota that any keyspace with a replica here uses.",
 		fullest)
 	refused := 0.0
 	isGrowthRefused := func(f protocol.Finding) bool { return f.Code == findings.GrowthRefused.Code }
@@ -264,25 +272,31 @@ func (c keyspaceCollector) Collect(ch chan<- prometheus.Metric) {
 		refused = 1
 	}
 
-	gauge("keyspaces_growth_refused", "1 while some keyspace takes no puts because disks are nearly full.", refused)
+	sendGauge(ch, "keyspaces_growth_refused", "1 while some keyspace takes no puts because disks are nearly full.", refused)
+}
+
+// collectBusiest sends the labelled metrics of the busiest keyspaces.
+func collectBusiest(ch chan<- prometheus.Metric, list []protocol.KeyspaceStatus) {
 	for _, k := range survey.Busiest(list, labelledKeyspaces) {
-		gauge("keyspace_watches", "The keyspace's watches at this node.", float64(k.Watches), k.Name)
-		gauge("keyspace_connections", "The keyspace's connections at this node.", float64(k.Usage.Connections), k.Name)
+		sendGauge(ch, "keyspace_watches", "The keyspace's watches at this node.", float64(k.Watches), k.Name)
+		sendGauge(ch, "keyspace_connections", "The keyspace's connections at this node.", float64(k.Usage.Connections), k.Name)
 		collectUsage(ch, &k)
 		// These figures are known only if this node has a replica of the keyspace.
 		if k.Measured {
-			gauge("keyspace_leases", "The keyspace's leases.", float64(k.Leases), k.Name)
-			gauge("keyspace_size_bytes", "The keyspace's size.", float64(k.SizeBytes), k.Name)
-			gauge("keyspace_quota_bytes", "The keyspace's quota.", float64(k.QuotaBytes), k.Name)
-			gauge("keyspace_keys", "The keyspace's keys.", float64(k.Keys), k.Name)
-			gauge("keyspace_revision", "The keyspace's revision.", float64(k.Revision), k.Name)
-			gauge("keyspace_writes_per_second", "The keyspace's new revisions, over ten seconds.",
+			sendGauge(ch, "keyspace_leases", "The keyspace's leases.", float64(k.Leases), k.Name)
+			sendGauge(ch, "keyspace_size_bytes", "The keyspace's size.", float64(k.SizeBytes), k.Name)
+			sendGauge(ch, "keyspace_quota_bytes", "The keyspace's quota.", float64(k.QuotaBytes), k.Name)
+			sendGauge(ch, "keyspace_keys", "The keyspace's keys.", float64(k.Keys), k.Name)
+			sendGauge(ch, "keyspace_revision", "The keyspace's revision.", float64(k.Revision), k.Name)
+			sendGauge(ch, "keyspace_writes_per_second", "The keyspace's new revisions, over ten seconds.",
 				k.WritesPerSecond, k.Name)
 		}
 	}
+}
 
-	// The loop above covers only the busiest keyspaces, but a keyspace whose backup is behind need
-	// not be busy. So for this metric, choose the keyspaces that are furthest behind.
+// collectBackupLag sends the lag of the keyspaces whose backup is furthest behind. They need not be
+// among the busiest.
+func collectBackupLag(ch chan<- prometheus.Metric, list []protocol.KeyspaceStatus) {
 	backedUp := slices.DeleteFunc(slices.Clone(list), func(k protocol.KeyspaceStatus) bool {
 		return k.Backup == nil
 	})
@@ -290,7 +304,8 @@ func (c keyspaceCollector) Collect(ch chan<- prometheus.Metric) {
 		return cmp.Compare(b.Backup.BehindSeconds, a.Backup.BehindSeconds)
 	})
 	for _, k := range backedUp[:min(len(backedUp), labelledKeyspaces)] {
-		gauge(
+		sendGauge(
+			ch,
 			"keyspace_backup_behind_seconds",
 			"Age of the oldest change that the backup lacks, for the hundred keyspaces led here that are most behind.",
 			k.Backup.BehindSeconds,

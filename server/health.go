@@ -135,28 +135,36 @@ func whyNotWhole(st *protocol.Status, stopping wire.NodeID) error {
 	}
 
 	for _, g := range st.Groups {
-		unhealthyVoter := func(r protocol.ReplicaStatus) bool {
-			return r.State != protocol.ReplicaOK && slices.Contains(g.Voters, r.Node)
-		}
-		switch {
-		case g.State == "", g.State == protocol.GroupOK:
-			// The group is fine. This case and the following ones, up to default, are the states
-			// that do not stand in the way of stopping a node.
-		case g.State == protocol.GroupLagging && !slices.ContainsFunc(g.Replicas, unhealthyVoter):
-			// Only learners are behind.
-		case lacksOnly(&g, stopping):
-			// Only the replica on the stopping node is missing.
-		case survey.MajorityRemoved(st, &g):
-			// A majority of the voters was removed from the cluster. Waiting does not repair that.
-		case slices.ContainsFunc(g.Replicas, leftClosed):
-			// The operator has taken a replica out of service with the flag --leave-closed. Setting
-			// that flag needs a restart, so the operator restarts one node after the other with it.
-			// The replica on the first node must not block the remaining restarts.
-		default:
+		if blocksStop(st, &g, stopping) {
 			return errors.New(survey.NameGroups(fmt.Sprintf("group %d is %s", g.ID, g.State), st.Names()))
 		}
 	}
 	return nil
+}
+
+// blocksStop reports whether the state of the group g is a reason to stop no further node. stopping
+// is as for whyNotWhole.
+func blocksStop(st *protocol.Status, g *protocol.GroupStatus, stopping wire.NodeID) bool {
+	unhealthyVoter := func(r protocol.ReplicaStatus) bool {
+		return r.State != protocol.ReplicaOK && slices.Contains(g.Voters, r.Node)
+	}
+	switch {
+	case g.State == "", g.State == protocol.GroupOK:
+		return false
+	case g.State == protocol.GroupLagging && !slices.ContainsFunc(g.Replicas, unhealthyVoter):
+		return false // Only learners are behind.
+	case lacksOnly(g, stopping):
+		return false // Only the replica on the stopping node is missing.
+	case survey.MajorityRemoved(st, g):
+		// A majority of the voters was removed from the cluster. Waiting does not repair that.
+		return false
+	case slices.ContainsFunc(g.Replicas, leftClosed):
+		// The operator has taken a replica out of service with the flag --leave-closed. Setting
+		// that flag needs a restart, so the operator restarts one node after the other with it. The
+		// replica on the first node must not block the remaining restarts.
+		return false
+	}
+	return true
 }
 
 // voterDown reports whether some node that is down is still a voter in a group. A node whose

@@ -57,24 +57,29 @@ func serveProfile(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 		fmt.Fprint(w, strings.Join(os.Args, "\x00"))
 	case "symbol":
-		// If the read fails, answer for the part of the body that has arrived.
-		posted, _ := io.ReadAll(io.LimitReader(r.Body, 1<<20))
-		// Any count above 0 tells the pprof tool that symbols are available.
-		fmt.Fprintln(w, "num_symbols: 1")
-		// The query and the body list program counters, separated by "+".
-		for word := range strings.SplitSeq(r.URL.RawQuery+"+"+string(posted), "+") {
-			// A word that is no number gives the address 0, which belongs to no function.
-			pc, _ := strconv.ParseUint(word, 0, 64)
-			if f := runtime.FuncForPC(uintptr(pc)); f != nil {
-				fmt.Fprintf(w, "%#x %s\n", pc, f.Name())
-			}
-		}
+		writeSymbols(w, r)
 	case "profile":
 		recordProfile(w, r, 30*time.Second, pprof.StartCPUProfile, pprof.StopCPUProfile)
 	case "trace":
 		recordProfile(w, r, time.Second, trace.Start, trace.Stop)
 	default:
 		writeProfile(w, r, name)
+	}
+}
+
+// writeSymbols answers with the names of the functions at the program counters that r lists.
+func writeSymbols(w http.ResponseWriter, r *http.Request) {
+	// If the read fails, answer for the part of the body that has arrived.
+	posted, _ := io.ReadAll(io.LimitReader(r.Body, 1<<20))
+	// Any count above 0 tells the pprof tool that symbols are available.
+	fmt.Fprintln(w, "num_symbols: 1")
+	// The query and the body list program counters, separated by "+".
+	for word := range strings.SplitSeq(r.URL.RawQuery+"+"+string(posted), "+") {
+		// A word that is no number gives the address 0, which belongs to no function.
+		pc, _ := strconv.ParseUint(word, 0, 64)
+		if f := runtime.FuncForPC(uintptr(pc)); f != nil {
+			fmt.Fprintf(w, "%#x %s\n", pc, f.Name())
+		}
 	}
 }
 

@@ -73,25 +73,40 @@ func (n node) report() *protocol.Status {
 	// Add a finding for each fixed limit of the cluster that is nearly used up.
 	s.Findings = append(s.Findings, headroom.Findings(headroom.OfCluster(view, time.Now())...)...)
 	s.Verdict = survey.Verdict(s.Findings)
-	// Add what this node knows about each node. Only its own entry gets disk and certificate
-	// figures.
+	addNodeDetails(s, view, reached, &protocol.NodeReport{
+		CertificateExpires: expiry.At.UTC(),
+		DiskUsedBytes:      disk.Total(),
+		DiskFreeBytes:      disk.Free,
+	})
+	addGroupDetails(s, view, reached, hostStatus.Groups, &health)
+	return s
+}
+
+// addNodeDetails adds to s what the reporting node knows about each node. Only that node's own
+// entry gets own, which has its disk and certificate figures.
+func addNodeDetails(s *protocol.Status, view *catalog.View, reached []wire.NodeID, own *protocol.NodeReport) {
 	for i := range s.Nodes {
 		to := &s.Nodes[i]
 		listed, _ := view.Topology.Find(to.ID)
 		to.HTTP = httpAddress(listed.HTTP, to.Address)
 		to.Reached = slices.Contains(reached, to.ID)
 		if to.ID == s.Node {
-			to.Report = &protocol.NodeReport{
-				CertificateExpires: expiry.At.UTC(),
-				DiskUsedBytes:      disk.Total(),
-				DiskFreeBytes:      disk.Free,
-			}
+			to.Report = own
 		}
 	}
+}
 
-	// Add the state of each group and of its replicas. s.Groups and hostStatus.Groups have the same
-	// order. health.Leaderless lists the groups that have been without a leader for a long time,
-	// and is sorted here for the search below.
+// addGroupDetails adds the state of each group and of its replicas to s. local has the host's
+// status of the same groups, in the same order.
+func addGroupDetails(
+	s *protocol.Status,
+	view *catalog.View,
+	reached []wire.NodeID,
+	local []flotilla.GroupStatus,
+	health *flotilla.Health,
+) {
+	// health.Leaderless lists the groups that have been without a leader for a long time, and is
+	// sorted here for the search below.
 	slices.Sort(health.Leaderless)
 	// votersDue says how many voters a group should have. reasons counts the unhealthy replicas
 	// so far.
@@ -105,7 +120,7 @@ func (n node) report() *protocol.Status {
 			to.State = protocol.GroupLeaderless
 		}
 
-		to.Replicas = unhealthyReplicas(s.Node, &hostStatus.Groups[i], health.Borrowing)
+		to.Replicas = unhealthyReplicas(s.Node, &local[i], health.Borrowing)
 		// Drop the reasons beyond maxReasons, except for the two on which a survey's advice
 		// depends.
 		for j := range to.Replicas {
@@ -118,7 +133,7 @@ func (n node) report() *protocol.Status {
 
 		// Add the replicas that are behind, unless they are listed already or their node is out
 		// of reach.
-		for _, id := range hostStatus.Groups[i].Behind {
+		for _, id := range local[i].Behind {
 			listed := slices.ContainsFunc(to.Replicas, func(r protocol.ReplicaStatus) bool {
 				return r.Node == id
 			})
@@ -127,7 +142,6 @@ func (n node) report() *protocol.Status {
 			}
 		}
 	}
-	return s
 }
 
 // unhealthyReplicas returns the replicas of g that node self knows to be stuck or out of service.
@@ -194,70 +208,95 @@ func findingsOf(
 	expiry pki.Expiry,
 	now time.Time,
 	nameOf func(wire.GroupID) string,
-) (list []protocol.Finding) {
-	report := func(kind *findings.Kind, text phrase.Phrase, next phrase.Step) {
-		list = append(list, emit.OnNode(self, kind, text, next))
-	}
+) []protocol.Finding {
+	f := nodeFindings{self: self}
+	f.addNodes(&h)
+	f.addDisk(&h, free)
+	f.addReplicas(&h, free, nameOf)
+	f.addCertificate(expiry, now)
+	return f.list
+}
+
+// nodeFindings collects the findings of the node self.
+type nodeFindings struct {
+	self wire.NodeID
+	list []protocol.Finding
+}
+
+func (f *nodeFindings) report(kind *findings.Kind, text phrase.Phrase, next phrase.Step) {
+	f.list = append(f.list, emit.OnNode(f.self, kind, text, next))
+}
+
+// isDiskLow reports whether a disk's free bytes call for a warning. free is negative if unknown.
+func isDiskLow(free int64) bool { return 0 <= free && free < lowDiskBytes }
+
+// addNodes reports the nodes that cannot take part in the cluster, including this one.
+func (f *nodeFindings) addNodes(h *flotilla.Health) {
 	if len(h.Awaited) > 0 {
-		report(findings.FoundersAwaited, phrase.Of("the first start waits for %s", phrase.Nodes(h.Awaited)),
+		f.report(findings.FoundersAwaited, phrase.Of("the first start waits for %s", phrase.Nodes(h.Awaited)),
 			phrase.Next("start_founders", "start every node of the initial cluster with the same list"))
 	}
 
 	// At the address of a Foreign member, a node of another cluster answers. The data directory of
 	// a Reverted member has gone back in time.
 	for _, id := range h.Foreign {
-		list = append(list, survey.Foreign(id))
+		f.list = append(f.list, survey.Foreign(id))
 	}
 	for _, id := range h.Reverted {
-		list = append(list, survey.Reverted(id))
+		f.list = append(f.list, survey.Reverted(id))
 	}
 	// Alive is an error, and is nil while the node works.
 	if h.Alive != nil {
-		report(findings.NodeFailed, phrase.Of("node %d does not work: %v", self, phrase.Detail(h.Alive)),
+		f.report(findings.NodeFailed, phrase.Of("node %d does not work: %v", f.self, phrase.Detail(h.Alive)),
 			phrase.Next("see_log", "see its log"))
 	}
+}
 
-	// free is in bytes, and negative if it is unknown.
-	low := 0 <= free && free < lowDiskBytes
+// addDisk reports a disk that fails, fills up or is slow.
+func (f *nodeFindings) addDisk(h *flotilla.Health, free int64) {
 	if h.Disk != nil {
-		report(findings.Disk, phrase.Of("node %d: %v", self, phrase.Detail(h.Disk)), diskRemedy(h.Disk))
-	} else if low {
-		report(
+		f.report(findings.Disk, phrase.Of("node %d: %v", f.self, phrase.Detail(h.Disk)), diskRemedy(h.Disk))
+	} else if isDiskLow(free) {
+		f.report(
 			findings.DiskLow,
-			phrase.Of("node %d has under %d GiB of disk space left", self, lowDiskBytes>>30),
+			phrase.Of("node %d has under %d GiB of disk space left", f.self, lowDiskBytes>>30),
 			phrase.Next("free_disk", "enlarge that disk, or remove other files from it"),
 		)
 	} else if h.Filling {
-		report(
+		f.report(
 			findings.DiskFilling,
-			phrase.Of("node %d has little disk space left for the size of its replicas", self),
+			phrase.Of("node %d has little disk space left for the size of its replicas", f.self),
 			phrase.Next("wait_or_enlarge", "replicas move by themselves if another node has space; if this lasts, enlarge the disk or add a node"),
 		)
 	}
 
 	if h.SlowDisk && h.Disk == nil {
-		report(
+		f.report(
 			findings.DiskSlow,
-			phrase.Of("node %d has a slow disk, and hands its leaderships to other nodes", self),
+			phrase.Of("node %d has a slow disk, and hands its leaderships to other nodes", f.self),
 			phrase.Next("check_disk", "check that disk, and what else uses it"),
 		)
 	}
+}
+
+// addReplicas reports the replicas that are being rebuilt, or differ from those of other nodes.
+func (f *nodeFindings) addReplicas(h *flotilla.Health, free int64, nameOf func(wire.GroupID) string) {
 	if len(h.Rebuilding) > 0 {
 		const wait = "wait, and keep the other nodes running"
 		next := phrase.Next("wait", wait)
-		if low || h.Filling {
+		if isDiskLow(free) || h.Filling {
 			next = phrase.Next("wait_or_free_disk", fmt.Sprintf(
-				"%s; if node %d lacks the disk space for a snapshot, its log says how much is needed", wait, self))
+				"%s; if node %d lacks the disk space for a snapshot, its log says how much is needed", wait, f.self))
 		}
-		report(
+		f.report(
 			findings.Rebuilding,
-			phrase.Of("node %d does not vote yet in %s", self, phrase.Groups(h.Rebuilding, nameOf)),
+			phrase.Of("node %d does not vote yet in %s", f.self, phrase.Groups(h.Rebuilding, nameOf)),
 			next,
 		)
 	}
 
 	if len(h.Disputed) > 0 { // The text names no node, so that a survey lists it only once.
-		report(
+		f.report(
 			findings.ReplicasDisagree,
 			phrase.Of("the replicas differ, and no majority of them agrees, in %s", phrase.Groups(h.Disputed, nameOf)),
 			phrase.Next("start_or_choose", "start the members that are down; if all run, choose a replica to keep"),
@@ -265,24 +304,27 @@ func findingsOf(
 	}
 	// A spared replica differs from the majority, but cannot safely be discarded.
 	if len(h.Spared) > 0 {
-		report(
+		f.report(
 			findings.ReplicaOutvoted,
 			phrase.Of("node %d differs from a majority, and still serves, in %s",
-				self, phrase.Groups(h.Spared, nameOf)),
+				f.self, phrase.Groups(h.Spared, nameOf)),
 			phrase.Next("see_log", "its log says why; move earlier files out of its diverged/, free disk space, or start missing voters"),
 		)
 	}
 
 	if len(h.Diverged) > 0 {
-		report(
+		f.report(
 			findings.ReplicaDiverged,
-			phrase.Of("node %d has differed from a majority in %s", self, phrase.Groups(h.Diverged, nameOf)),
+			phrase.Of("node %d has differed from a majority in %s", f.self, phrase.Groups(h.Diverged, nameOf)),
 			phrase.Next("inspect_files", "that replica is or was rebuilt; look for the cause with the files in diverged/ of that data directory, then remove them"),
 		)
 	}
+}
 
+// addCertificate reports a certificate that has expired, or soon will.
+func (f *nodeFindings) addCertificate(expiry pki.Expiry, now time.Time) {
 	renew := phrase.Next("renew_certificate",
-		fmt.Sprintf("issue a new one with `flotilla cert node`, copy it to node %d, and send SIGHUP there", self))
+		fmt.Sprintf("issue a new one with `flotilla cert node`, copy it to node %d, and send SIGHUP there", f.self))
 	// It is the CA's certificate that expires first, and not the node's own.
 	if expiry.Authority {
 		renew = phrase.Next("renew_ca", expiry.Next())
@@ -290,11 +332,10 @@ func findingsOf(
 
 	warning := expiry.Warning(now)
 	if now.After(expiry.At) {
-		report(findings.CertificateExpired, phrase.Of("%s", warning), renew)
+		f.report(findings.CertificateExpired, phrase.Of("%s", warning), renew)
 	} else if warning != "" {
-		report(findings.CertificateExpiring, phrase.Of("%s", warning), renew)
+		f.report(findings.CertificateExpiring, phrase.Of("%s", warning), renew)
 	}
-	return list
 }
 
 // upgradeFindings returns a reminder to finalize the upgrade if the cluster's level, at, is below

@@ -24,11 +24,7 @@ type file struct {
 
 // append adds whole lines, or none.
 func (f file) append(lines []byte) (err error) {
-	// Rotate first if the lines would take a file that is not empty beyond its limit.
-	if info, err := os.Stat(f.path); err == nil &&
-		len(lines) > 0 &&
-		info.Size() > 0 &&
-		info.Size()+int64(len(lines)) > f.maxBytes {
+	if f.wouldOverflow(len(lines)) {
 		if err := f.rotate(); err != nil {
 			return err
 		}
@@ -59,6 +55,15 @@ func (f file) append(lines []byte) (err error) {
 		_ = out.Truncate(info.Size()) // The caller retries the lines. At worst some appear twice.
 	}
 	return err
+}
+
+// wouldOverflow reports whether n more bytes would take a file that is not empty beyond its limit.
+func (f file) wouldOverflow(n int) bool {
+	info, err := os.Stat(f.path)
+	if err != nil || n == 0 || info.Size() == 0 {
+		return false
+	}
+	return info.Size()+int64(n) > f.maxBytes
 }
 
 // rotate renames each part to the next number, up to the first free number or over the oldest part.

@@ -44,10 +44,11 @@ func (h *history) classify(ctx context.Context, g *catalog.Group, nodes *catalog
 	hasMajority := true
 	for _, m := range possible {
 		for _, voters := range [][]wire.NodeID{m.Voters, m.Outgoing} {
-			absent := slices.DeleteFunc(slices.Clone(voters), func(id wire.NodeID) bool {
-				return h.hasVoter(id, g, nodes)
-			})
-			hasMajority = hasMajority && (len(voters) == 0 || len(voters)-len(absent) >= quorum.Size(len(voters)))
+			absent := h.absentVoters(voters, g, nodes)
+			present := len(voters) - len(absent)
+			if len(voters) > 0 && present < quorum.Size(len(voters)) {
+				hasMajority = false
+			}
 			out.Absent = append(out.Absent, absent...)
 		}
 	}
@@ -81,6 +82,13 @@ func (h *history) classify(ctx context.Context, g *catalog.Group, nodes *catalog
 		out.Verdict = Uncertain
 	}
 	return out, nil
+}
+
+// absentVoters returns the voters whose logs were not read, or do not count (see hasVoter).
+func (h *history) absentVoters(voters []wire.NodeID, g *catalog.Group, nodes *catalog.Topology) []wire.NodeID {
+	return slices.DeleteFunc(slices.Clone(voters), func(id wire.NodeID) bool {
+		return h.hasVoter(id, g, nodes)
+	})
 }
 
 // hasVoter reports whether one of the logs that were read holds all that the voter id has

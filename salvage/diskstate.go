@@ -116,7 +116,9 @@ func (j *job) startAtDiskState(ctx context.Context, h *history, doubtful bool) b
 // Such a state is therefore not better than a salvaged tail that reaches at least as far.
 func (j *job) isBetterBase(h *history, state *diskState) bool {
 	tail := h.bestTail()
-	return state.Index > h.index && (state.Term != 0 || j.cfg.CommittedOnly || tail == nil || tail.Last < state.Index)
+	salvagesTail := tail != nil && !j.cfg.CommittedOnly
+	givesUpBetterTail := state.Term == 0 && salvagesTail && tail.Last >= state.Index
+	return state.Index > h.index && !givesUpBetterTail
 }
 
 // startAt makes state the base of h, and drops the ranges of log entries that h had.

@@ -94,11 +94,7 @@ func (j *job) findHistory(ctx context.Context, g wire.GroupID) (*history, error)
 		j.startAtCatalog(h)
 	}
 
-	// Notes[notesFrom:notesTo] are the notes that the latest call of followCommitted has added to
-	// the report.
-	notesFrom := len(j.report.Notes)
-	j.followCommitted(h)
-	notesTo := len(j.report.Notes)
+	logNotes := j.followCommittedNoting(h)
 
 	// A disk state may reach further than the snapshots and logs. Try the disk states from the most
 	// to the least trustworthy:
@@ -115,14 +111,22 @@ func (j *job) findHistory(ctx context.Context, g wire.GroupID) (*history, error)
 		if start(h) {
 			// The logs that could not continue the old base may continue the new one. So withdraw
 			// the notes that call them unused, and follow the logs again.
-			j.report.Notes = slices.Delete(j.report.Notes, notesFrom, notesTo)
-			notesFrom = len(j.report.Notes)
-			j.followCommitted(h)
-			notesTo = len(j.report.Notes)
+			j.report.Notes = slices.Delete(j.report.Notes, logNotes.from, logNotes.to)
+			logNotes = j.followCommittedNoting(h)
 		}
 	}
 	j.followTail(h)
 	return h, nil
+}
+
+// noteRange identifies the notes Notes[from:to] of the job's report.
+type noteRange struct{ from, to int }
+
+// followCommittedNoting calls followCommitted, and returns which notes that call has added.
+func (j *job) followCommittedNoting(h *history) noteRange {
+	from := len(j.report.Notes)
+	j.followCommitted(h)
+	return noteRange{from: from, to: len(j.report.Notes)}
 }
 
 // followCommitted continues h from its base as far as any log knows its entries to be committed.
@@ -147,12 +151,16 @@ func (j *job) followCommitted(h *history) {
 // followTail ends h with the entries that are not known to be committed, but that a new leader
 // would commit. With the option CommittedOnly, it only notes that they are left out.
 func (j *job) followTail(h *history) {
-	if r := h.bestTail(); r != nil && j.cfg.CommittedOnly {
+	r := h.bestTail()
+	if r == nil {
+		return
+	}
+	if j.cfg.CommittedOnly {
 		h.mayEndEarly = true
 		j.addNote("group %d: entries %d to %d in %s are left out", h.group, h.index+1, r.Last, r.dir.path)
-	} else if r != nil {
-		h.extend(r, r.Last)
+		return
 	}
+	h.extend(r, r.Last)
 }
 
 // startAtSnapshot makes the newest readable snapshot the base. It may come from any node, since

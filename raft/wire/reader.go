@@ -107,7 +107,7 @@ func (r *Reader) failAt(off int, what string, err error) {
 // one byte.
 func (r *Reader) ArrayLen(limit int) int {
 	off := r.off
-	n := r.length("array", codeFixArray, codeFixArrayHi, 0, codeArray16, codeArray32)
+	n := r.length("array", codeFixArray, codeFixArrayHi, noCode8, codeArray16, codeArray32)
 	switch {
 	case n > uint64(max(limit, 0)):
 		r.failAt(off, "array", ErrLimit)
@@ -157,9 +157,11 @@ func (r *Reader) wideUint() uint64 {
 	}
 
 	// A signed integer must not be negative. The codes of the signed widths 8, 16, 32 and 64 are
-	// consecutive.
+	// consecutive, and follow those of the unsigned ones.
 	if c >= codeInt8 {
-		if bits := 8 << (c - codeInt8); v>>(bits-1) != 0 { // the sign bit of that width
+		width := 8 << (c - codeInt8)
+		signBit := v >> (width - 1)
+		if signBit != 0 {
 			r.failAt(off, "uint", ErrInvalid)
 			return 0
 		}
@@ -184,8 +186,7 @@ func (r *Reader) Bytes() []byte {
 	if r.Nil() {
 		return nil
 	}
-	// Binary has no form with the length inside the code, so pass the empty range from 1 to 0.
-	n := r.length("bytes", 1, 0, codeBin8, codeBin16, codeBin32)
+	n := r.length("bytes", noFixLo, noFixHi, codeBin8, codeBin16, codeBin32)
 	return r.take("bytes", n)
 }
 
@@ -218,15 +219,21 @@ func (r *Reader) Nil() bool {
 	return true
 }
 
+// These are the arguments of length for a form of header that a type lacks.
+const (
+	noFixLo, noFixHi = 1, 0 // an empty range of codes
+	noCode8          = 0
+)
+
 // length reads the header of a value that has a length, and returns the length. msgpack begins each
 // value with a byte, the code, and has up to four forms of such a header. A code c in [lo, hi]
 // means length c-lo. After code8, code16 or code32 follow 1, 2 or 4 bytes of length. If the type
-// lacks the first form, pass lo > hi. If it lacks the second, pass a code8 of 0.
+// lacks the first form, pass noFixLo and noFixHi. If it lacks the second, pass noCode8.
 func (r *Reader) length(what string, lo, hi, code8, code16, code32 byte) uint64 {
 	switch c := r.code(what); {
 	case lo <= c && c <= hi:
 		return uint64(c - lo)
-	case c == code8 && code8 != 0:
+	case c == code8 && code8 != noCode8:
 		return r.number(what, 1)
 	case c == code16:
 		return r.number(what, 2)

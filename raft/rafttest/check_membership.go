@@ -53,12 +53,16 @@ func majoritiesOverlap(a, b *wire.Membership) bool {
 	slices.Sort(voters)
 	voters = slices.Compact(voters)
 	for split := range 1 << len(voters) {
-		var parts [2][]wire.NodeID
 		// Bit i of split says which part gets voter i.
+		var forA, forB []wire.NodeID
 		for i, n := range voters {
-			parts[split>>i&1] = append(parts[split>>i&1], n)
+			if split&(1<<i) == 0 {
+				forA = append(forA, n)
+			} else {
+				forB = append(forB, n)
+			}
 		}
-		if isQuorum(a, parts[0]) && isQuorum(b, parts[1]) {
+		if isQuorum(a, forA) && isQuorum(b, forB) {
 			return false
 		}
 	}

@@ -108,14 +108,23 @@ func (p *pair) verifyAppend(m *message) {
 // step. p.out has each side's output of the step. p.asked has a record of each read: its fields
 // done, refused and index hold our answer, and theirsDone and theirsIndex the reference's.
 func (w *simulation) compareReads(p *pair, stim *stimulus) {
-	// Record our answers. None may be stale, that is, below asked.minIndex, the highest commit
-	// index of any node when the read was asked for.
+	if !w.recordOurReads(p) {
+		return
+	}
+	w.matchTheirReads(p)
+	w.matchOurReads(p, stim)
+}
+
+// recordOurReads records our answers of this step in p.asked. None may be stale, that is, below the
+// highest commit index of any node when the read was asked for. It returns false if an answer
+// belongs to no open read.
+func (w *simulation) recordOurReads(p *pair) bool {
 	for _, answer := range p.out[sideOurs].readResults {
 		asked := p.asked[answer.read]
 		switch {
 		case asked == nil || asked.done:
 			w.failf(p, "read %d has an answer that nobody waits for", answer.read)
-			return
+			return false
 		case !answer.refused && answer.index < asked.minIndex:
 			w.failf(p, "read %d gets index %d, and %d was committed when it was asked for",
 				answer.read, answer.index, asked.minIndex)
@@ -123,12 +132,16 @@ func (w *simulation) compareReads(p *pair, stim *stimulus) {
 		asked.done, asked.refused, asked.index = true, answer.refused, answer.index
 		w.tracef("        read %d: %d refused %v\n", answer.read, answer.index, answer.refused)
 	}
+	return true
+}
 
-	// Each answer of the reference must match one of ours. There are three exceptions:
-	//   - The reference answers a read a second time, or answers one from before a restart.
-	//   - Our core has refused a read that the reference answers later.
-	//   - As a sole voter, our core waits for a commit in its term, while the reference answers
-	//     immediately.
+// matchTheirReads checks that each answer of the reference matches one of ours. There are three
+// exceptions:
+//   - The reference answers a read a second time, or answers one from before a restart.
+//   - Our core has refused a read that the reference answers later.
+//   - As a sole voter, our core waits for a commit in its term, while the reference answers
+//     immediately.
+func (w *simulation) matchTheirReads(p *pair) {
 	for _, answer := range p.out[sideTheirs].readResults {
 		asked := p.asked[answer.read]
 		if asked == nil || asked.theirsDone { // asked is nil for a read from before a restart.
@@ -149,25 +162,37 @@ func (w *simulation) compareReads(p *pair, stim *stimulus) {
 			w.failf(p, "read %d is answered by the reference with %d, by ours not yet", answer.read, answer.index)
 		}
 	}
+}
 
-	// Each of our answers must match one of the reference. Ours may come earlier if the voters have
-	// just changed, if the answer comes from a leader that has been removed meanwhile, or if
-	// several reads have shared a round.
+// matchOurReads checks that each of our answers matches one of the reference.
+func (w *simulation) matchOurReads(p *pair, stim *stimulus) {
 	for _, answer := range p.out[sideOurs].readResults {
-		switch asked := p.asked[answer.read]; {
+		asked := p.asked[answer.read]
+		switch {
 		case answer.refused:
 			w.countDeparture(depReadRefused)
-		case !asked.theirsDone && !p.now.sameVoters(&p.before):
-			w.countDeparture(depReadAtChange)
-		case !asked.theirsDone && stim.kind == doDeliver && !(p.now.voting() | p.now.learners).has(stim.m.from):
-			w.countDeparture(depReadOfRemoved)
-		case !asked.theirsDone && w.readsSharedRound(p):
-			w.countDeparture(depRoundsBatched)
 		case !asked.theirsDone:
-			w.failf(p, "read %d is answered by ours with %d, by the reference not yet", answer.read, answer.index)
+			w.explainEarlyRead(p, stim, answer)
 		case asked.theirsIndex != answer.index && !soleVoter(&p.now):
 			w.failf(p, "read %d gets index %d, from the reference %d", answer.read, answer.index, asked.theirsIndex)
 		}
+	}
+}
+
+// explainEarlyRead judges a read that our core has answered before the reference. That is allowed
+// if the voters have just changed, if the answer comes from a leader that has been removed
+// meanwhile, or if several reads have shared a round.
+func (w *simulation) explainEarlyRead(p *pair, stim *stimulus, answer readResult) {
+	members := p.now.voting() | p.now.learners
+	switch {
+	case !p.now.sameVoters(&p.before):
+		w.countDeparture(depReadAtChange)
+	case stim.kind == doDeliver && !members.has(stim.m.from):
+		w.countDeparture(depReadOfRemoved)
+	case w.readsSharedRound(p):
+		w.countDeparture(depRoundsBatched)
+	default:
+		w.failf(p, "read %d is answered by ours with %d, by the reference not yet", answer.read, answer.index)
 	}
 }
 

@@ -240,10 +240,9 @@ func (w *simulation) explainAppend(p *pair, stim *stimulus, side int, m *message
 		return depAppendCommit, true
 	case len(m.entries) == 0:
 		return depEmptyAppend, true
-	case p.sameNext[m.to] && (stim.kind != doDeliver || (stim.m.typ == wire.MsgAppendReply && !stim.m.reject)):
-		// Both sides had the same next index for this follower (sameNext), and the input was either
-		// no message or a successful acknowledgement. So nothing gave them a reason to differ, and
-		// both must send these entries.
+	case p.sameNext[m.to] && !mayMoveNextApart(stim):
+		// Both sides had the same next index for this follower, and nothing gave them a reason to
+		// differ. So both must send these entries.
 		return 0, false
 	case m.index < p.before.match[m.to]+1 || side == sideTheirs:
 		// The append counts as a repetition in two cases: its first entry is one that the follower
@@ -255,15 +254,26 @@ func (w *simulation) explainAppend(p *pair, stim *stimulus, side int, m *message
 	return depProbeLater, true
 }
 
+// mayMoveNextApart reports whether an input may leave the two sides with different next indexes for
+// a follower. Any delivered message may, except a successful acknowledgement.
+func mayMoveNextApart(stim *stimulus) bool {
+	if stim.kind != doDeliver {
+		return false
+	}
+	isAck := stim.m.typ == wire.MsgAppendReply && !stim.m.reject
+	return !isAck
+}
+
 // explainHeartbeat explains a heartbeat that only one side has sent. The cases are, in order:
 //   - Our leader has been removed from the voters, and announces its commit index one last time.
 //   - Our leader has stepped down for lack of a quorum, and the reference has yet to do so.
 //   - The reference begins a round for one read, which our core has put into a shared round.
 func explainHeartbeat(p *pair, stim *stimulus, side int, m *message) (departure, bool) {
+	steppedDown := leads(&p.before) && !leads(&p.now)
 	switch {
-	case side == sideOurs && leads(&p.before) && !leads(&p.now) && !p.now.voting().has(p.id):
+	case side == sideOurs && steppedDown && !p.now.voting().has(p.id):
 		return depFinalCommit, true
-	case side == sideTheirs && stim.kind == doTick && leads(&p.before) && !leads(&p.now):
+	case side == sideTheirs && stim.kind == doTick && steppedDown:
 		return depQuorumClock, true // sent before the harness made the reference check its quorum
 	case side == sideTheirs && m.position != 0 && stim.kind != doTick:
 		return depRoundsBatched, true
@@ -302,7 +312,7 @@ func explainAppendReply(p *pair, side int, m *unmatchedMessage) (departure, bool
 		return 0, false
 	case m.term < p.now.term:
 		return depLatePromise, true
-	case !m.reject && m.index > 0 && m.term == p.acked.term && m.to == p.acked.to && m.index <= p.acked.index:
+	case !m.reject && m.index > 0 && m.index <= p.ackedBefore(&m.message):
 		return depAckMerged, true
 	}
 	return 0, false

@@ -101,46 +101,51 @@ func (o *ours) drain(stepNum int, out *output) {
 		}
 		o.core.Ready(&o.ready)
 		rd := &o.ready
-		for i := range rd.Messages {
-			out.messages = append(out.messages, fromOurs(&rd.Messages[i]))
-			if m := &rd.Messages[i]; m.Type == wire.MsgReadIndex || m.Type == wire.MsgReadIndexReply {
-				// Context is the number that our core has given to the read. translateReadIDs later
-				// replaces it by the simulation's number for the read, which is the same on
-				// both sides.
-				out.messages[len(out.messages)-1].read = m.Context
-			}
-		}
-
-		for _, r := range rd.Reads {
-			out.readResults = append(out.readResults, readResult{
-				read:    r.Context,
-				index:   r.Index,
-				refused: r.Err != nil,
-			})
-		}
-
+		collectOutput(rd, out)
 		for _, need := range rd.NeedSnapshot {
 			o.send(need.Node, out)
 		}
 		// A Ready has a token only if it asks for a write.
 		if rd.Token != 0 {
-			o.pending = append(o.pending, ourWrite{
-				stepNum: stepNum,
-				token:   rd.Token,
-				update:  rd.Update,
-			})
-			// If ResetTo is set, the write replaces the log by the snapshot that was just
-			// installed.
-			if rd.Update.ResetTo != 0 {
-				o.pending[len(o.pending)-1].snap = o.installed
-				o.replicaLog.beginReset(&o.installed, o.applied)
-				o.applied = max(o.applied, rd.Update.ResetTo)
-			}
-			o.replicaLog.write(rd.Update.Entries)
+			o.queueWrite(stepNum, rd)
 		}
 		o.apply(rd.Committed)
 	}
 	must(o.core.Err())
+}
+
+// collectOutput adds the messages and the read results of rd to out.
+func collectOutput(rd *raft.Ready, out *output) {
+	for i := range rd.Messages {
+		m := &rd.Messages[i]
+		common := fromOurs(m)
+		if m.Type == wire.MsgReadIndex || m.Type == wire.MsgReadIndexReply {
+			// Context is the number that our core has given to the read. translateReadIDs later
+			// replaces it by the simulation's number for the read, which is the same on both sides.
+			common.read = m.Context
+		}
+		out.messages = append(out.messages, common)
+	}
+	for _, r := range rd.Reads {
+		out.readResults = append(out.readResults, readResult{
+			read:    r.Context,
+			index:   r.Index,
+			refused: r.Err != nil,
+		})
+	}
+}
+
+// queueWrite adds the update of rd to the pending writes, and to the log that includes them.
+func (o *ours) queueWrite(stepNum int, rd *raft.Ready) {
+	w := ourWrite{stepNum: stepNum, token: rd.Token, update: rd.Update}
+	// If ResetTo is set, the write replaces the log by the snapshot that was just installed.
+	if rd.Update.ResetTo != 0 {
+		w.snap = o.installed
+		o.replicaLog.beginReset(&o.installed, o.applied)
+		o.applied = max(o.applied, rd.Update.ResetTo)
+	}
+	o.pending = append(o.pending, w)
+	o.replicaLog.write(rd.Update.Entries)
 }
 
 // send sends the newest snapshot to a follower.

@@ -210,9 +210,8 @@ func (p *pair) round(term wire.Term, position uint64) uint64 {
 	return 0
 }
 
-// soleVoter reports whether the node's membership has only one voter. voting returns the voters as
-// a bit set, and x&(x-1) is 0 if x has at most one bit.
-func soleVoter(s *state) bool { return s.voting()&(s.voting()-1) == 0 }
+// soleVoter reports whether the node's membership has no more than one voter.
+func soleVoter(s *state) bool { return s.voting().count() <= 1 }
 
 // leads reports whether s is the state of a leader.
 func leads(s *state) bool { return s.role == raft.Leader }

@@ -1,8 +1,6 @@
 package main
 
 import (
-	"math/bits"
-
 	"flotilla/raft/wire"
 )
 
@@ -24,27 +22,36 @@ import (
 // records which rounds each follower has answered, and during which round each forwarded read
 // arrived.
 func (p *pair) recordReadMessage(m *message) {
-	switch {
-	case m.term != p.now.term:
-		// A message of another term proves nothing.
-	case m.typ == wire.MsgReadIndexReply && !m.reject && m.from == p.now.lead:
-		if r := p.asked[m.read]; r != nil && !r.done {
+	if m.term != p.now.term {
+		return // A message of another term proves nothing.
+	}
+	switch m.typ {
+	case wire.MsgReadIndexReply:
+		r := p.asked[m.read]
+		isOpen := r != nil && !r.done
+		if isOpen && !m.reject && m.from == p.now.lead {
 			p.readIndex = max(p.readIndex, m.index)
 		}
-	case !leads(&p.now):
-		// The remaining cases concern only a leader.
-	case m.typ == wire.MsgHeartbeatReply:
-		p.answeredRound[m.from] = max(p.answeredRound[m.from], m.round)
-	case m.typ == wire.MsgReadIndex && m.senderCounts:
-		// The asker counts for this read. Record the last round that had begun when the request
-		// first arrived, or 0 if there was none.
-		if _, repeated := p.roundAtArrival[m.read]; repeated {
-			return
+	case wire.MsgHeartbeatReply:
+		if leads(&p.now) {
+			p.answeredRound[m.from] = max(p.answeredRound[m.from], m.round)
 		}
-		p.roundAtArrival[m.read] = 0
-		if rounds := p.rounds[m.term]; len(rounds) > 0 {
-			p.roundAtArrival[m.read] = rounds[len(rounds)-1].round
+	case wire.MsgReadIndex:
+		if leads(&p.now) && m.senderCounts {
+			p.recordArrival(m)
 		}
+	}
+}
+
+// recordArrival records the last round that had begun when the forwarded read m first arrived, or 0
+// if there was none.
+func (p *pair) recordArrival(m *message) {
+	if _, repeated := p.roundAtArrival[m.read]; repeated {
+		return
+	}
+	p.roundAtArrival[m.read] = 0
+	if rounds := p.rounds[m.term]; len(rounds) > 0 {
+		p.roundAtArrival[m.read] = rounds[len(rounds)-1].round
 	}
 }
 
@@ -63,7 +70,7 @@ func (p *pair) confirmedWithAsker(m *message) bool {
 	// A joint configuration needs a majority of the outgoing voters too. At other times that set is
 	// empty, and passes.
 	hasMajority := func(voters nodeSet) bool {
-		return voters == 0 || 2*bits.OnesCount8(uint8(voters&confirmers)) > bits.OnesCount8(uint8(voters))
+		return voters == 0 || 2*(voters&confirmers).count() > voters.count()
 	}
 	return askerCounts && hasMajority(p.now.voters) && hasMajority(p.now.outgoing)
 }

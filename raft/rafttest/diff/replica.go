@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"math/bits"
 	"strings"
 
 	"flotilla/raft"
@@ -61,6 +62,8 @@ func setOf[ID wire.NodeID | uint64](list []ID) (s nodeSet) {
 }
 
 func (s nodeSet) has(n wire.NodeID) bool { return s>>n&1 == 1 }
+
+func (s nodeSet) count() int { return bits.OnesCount8(uint8(s)) }
 
 func (s nodeSet) list() (out []wire.NodeID) {
 	for n := wire.NodeID(1); n <= maxNodes; n++ {

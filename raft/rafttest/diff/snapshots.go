@@ -113,6 +113,7 @@ func (w *simulation) reportSnapshotSent(m *message) {
 //   - The snapshot is the one that p has stored, with the same membership.
 func (w *simulation) isValidSnapshot(p *pair, m *message) bool {
 	isLeader := leads(&p.now) || (leads(&p.before) && !p.now.voting().has(p.id))
-	return isLeader && m.term == p.now.term && m.index <= p.now.applied && termAt(p.ours.log, m.index) == m.logTerm &&
-		m.snap.Index == p.ours.snap.Index && m.snap.Membership.Equal(&p.ours.snap.Membership)
+	isApplied := m.index <= p.now.applied && termAt(p.ours.log, m.index) == m.logTerm
+	isStored := m.snap.Index == p.ours.snap.Index && m.snap.Membership.Equal(&p.ours.snap.Membership)
+	return isLeader && m.term == p.now.term && isApplied && isStored
 }

@@ -112,12 +112,9 @@ func (w *simulation) deliverTheirs(p *pair, m *message) {
 		// Ours refuses a forwarded read unless it leads that term.
 		w.countDeparture(depReadNotLeader)
 		return
-	// The append begins before the commit index and ends after it. Ours takes the entries after
-	// that index, while the reference would take none. So give the reference only those entries.
-	case m.typ == wire.MsgAppend &&
-		m.term >= s.term &&
-		m.index < s.commit &&
-		m.index+wire.Index(len(m.entries)) > s.commit:
+	case m.typ == wire.MsgAppend && m.term >= s.term && m.straddles(s.commit):
+		// Ours takes the entries after the commit index, while the reference would take none. So
+		// give the reference only those entries.
 		w.countDeparture(depAppendBeyondCommit)
 		cut := *m
 		cut.index, cut.logTerm = s.commit, termAt(p.theirs.log, s.commit)
@@ -131,6 +128,11 @@ func (w *simulation) deliverTheirs(p *pair, m *message) {
 		return
 	}
 	p.theirs.step(m.toTheirs())
+}
+
+// straddles reports whether the append a begins before the index i and ends after it.
+func (a *message) straddles(i wire.Index) bool {
+	return a.index < i && i < a.index+wire.Index(len(a.entries))
 }
 
 // heartbeatCommit returns the commit index to put into the heartbeat m for the reference. Our core
@@ -359,39 +361,58 @@ func (w *simulation) alignState(p *pair, stim *stimulus) {
 	case stim.kind == doTick && leads(was) && !leads(&p.now) && leads(&theirs):
 		// Our leader has stepped down for lack of a quorum, and the reference has not yet.
 		w.alignQuorumClock(p)
-	case p.now.role == raft.Follower &&
-		theirs.role == raft.PreCandidate &&
-		stim.kind == doDeliver &&
-		stim.m.typ == wire.MsgVote &&
-		p.now.vote == stim.m.from &&
-		p.now.term == theirs.term:
-		// Ours gave up its pre-election when it voted for another node.
+	case yieldedToVote(p, stim, &theirs):
 		w.countDeparture(depPreCandidateYields)
 		w.loseElection(p)
-	case p.now.role == raft.Follower &&
-		theirs.role != raft.Follower &&
-		!p.now.voting().has(p.id) &&
-		was.voting().has(p.id):
-		// Ours gave up its election when it ceased to be a voter.
+	case yieldedAtRemoval(p, &theirs):
 		w.countDeparture(depRemovedYields)
 		w.loseElection(p)
-	case !was.sameVoters(&p.now) && was.role != raft.Follower && p.now.role != theirs.role && !leads(&theirs):
-		// Ours counted its votes again when the voters changed.
+	case recountedAtChange(p, &theirs):
 		w.countDeparture(depCountAtChange)
 		w.recount(p)
-	case leads(was) &&
-		was.transferee != 0 &&
-		p.now.transferee == 0 &&
-		theirs.transferee == was.transferee &&
-		transferCannotSucceed(p, stim, was.transferee):
-		// Ours has abandoned a transfer of leadership that cannot succeed. Asking the reference to
-		// transfer to itself makes it do the same.
+	case abandonedTransfer(p, stim, &theirs):
+		// Asking the reference to transfer to itself makes it abandon the transfer too.
 		w.countDeparture(depTransferDeclined)
 		p.theirs.node.TransferLeader(uint64(p.id))
 	default:
 		return
 	}
 	p.theirs.drain(w.steps, &p.out[sideTheirs])
+}
+
+// yieldedToVote reports whether our core has given up its pre-election because it has voted for
+// another node, while the reference, in the state theirs, goes on.
+func yieldedToVote(p *pair, stim *stimulus, theirs *state) bool {
+	onlyOursYielded := p.now.role == raft.Follower && theirs.role == raft.PreCandidate
+	votedForSender := stim.kind == doDeliver && stim.m.typ == wire.MsgVote && p.now.vote == stim.m.from
+	return onlyOursYielded && votedForSender && p.now.term == theirs.term
+}
+
+// yieldedAtRemoval reports whether only our core has given up its election on ceasing to be a
+// voter.
+func yieldedAtRemoval(p *pair, theirs *state) bool {
+	onlyOursYielded := p.now.role == raft.Follower && theirs.role != raft.Follower
+	removed := p.before.voting().has(p.id) && !p.now.voting().has(p.id)
+	return onlyOursYielded && removed
+}
+
+// recountedAtChange reports whether the roles differ because only our core has counted its votes
+// again when the voters changed.
+func recountedAtChange(p *pair, theirs *state) bool {
+	votersChanged := !p.before.sameVoters(&p.now)
+	rolesDiffer := p.now.role != theirs.role
+	return votersChanged && rolesDiffer && p.before.role != raft.Follower && !leads(theirs)
+}
+
+// abandonedTransfer reports whether only our core has ended a transfer of leadership that cannot
+// succeed.
+func abandonedTransfer(p *pair, stim *stimulus, theirs *state) bool {
+	successor := p.before.transferee
+	if !leads(&p.before) || successor == wire.NoNode {
+		return false
+	}
+	onlyOursEnded := p.now.transferee == wire.NoNode && theirs.transferee == successor
+	return onlyOursEnded && transferCannotSucceed(p, stim, successor)
 }
 
 // alignQuorumClock checks that our leader was right to step down for lack of a quorum, and makes

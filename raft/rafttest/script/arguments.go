@@ -122,9 +122,16 @@ func (a arguments) matcher() func(*packet) bool {
 				return false
 			}
 		}
-		return a.allows("from", uint64(m.From)) && a.allows("to", uint64(m.To)) && a.allows("term", uint64(m.Term)) &&
-			a.allows("index", uint64(m.Index)) && a.allows("id", uint64(p.number)) && a.allows("context", m.Context) &&
-			(a.text("type", "") == "" || rafttest.MessageNamed(a.text("type", "")) == m.Type)
+		typeName := a.text("type", "")
+		if typeName != "" && rafttest.MessageNamed(typeName) != m.Type {
+			return false
+		}
+		return a.allows("from", uint64(m.From)) &&
+			a.allows("to", uint64(m.To)) &&
+			a.allows("term", uint64(m.Term)) &&
+			a.allows("index", uint64(m.Index)) &&
+			a.allows("id", uint64(p.number)) &&
+			a.allows("context", m.Context)
 	}
 }
 
@@ -173,26 +180,30 @@ func (a arguments) message() wire.Message {
 	}
 	entries, _ := a.values("entries")
 	for _, text := range entries {
-		// An entry is written index@term:data, as in 5@2:hello. Without data it is an empty entry.
-		// A membership change has a plus sign and the words for parseChanges, as in
-		// 5@2:+promote/4/remove/2.
-		position, data, _ := strings.Cut(text, ":")
-		index, term, _ := strings.Cut(position, "@")
-		e := wire.Entry{
-			Index: wire.Index(parseNumber(index)),
-			Term:  wire.Term(parseNumber(term)),
-			Kind:  wire.EntryEmpty,
-		}
-		if words, ok := strings.CutPrefix(data, "+"); ok {
-			set, err := parseChanges(strings.Split(words, "/"))
-			if err != nil {
-				panic(err)
-			}
-			e.Kind, e.Data = wire.EntryChange, wire.AppendChangeSet(nil, &set)
-		} else if data != "" {
-			e.Kind, e.Data = wire.EntryData, []byte(data)
-		}
-		m.Entries = append(m.Entries, e)
+		m.Entries = append(m.Entries, parseEntry(text))
 	}
 	return m
+}
+
+// parseEntry parses an entry that is written index@term:data, as in 5@2:hello. Without data it is
+// an empty entry. A membership change has a plus sign and the words for parseChanges, as in
+// 5@2:+promote/4/remove/2.
+func parseEntry(text string) wire.Entry {
+	position, data, _ := strings.Cut(text, ":")
+	index, term, _ := strings.Cut(position, "@")
+	e := wire.Entry{
+		Index: wire.Index(parseNumber(index)),
+		Term:  wire.Term(parseNumber(term)),
+		Kind:  wire.EntryEmpty,
+	}
+	if words, ok := strings.CutPrefix(data, "+"); ok {
+		set, err := parseChanges(strings.Split(words, "/"))
+		if err != nil {
+			panic(err)
+		}
+		e.Kind, e.Data = wire.EntryChange, wire.AppendChangeSet(nil, &set)
+	} else if data != "" {
+		e.Kind, e.Data = wire.EntryData, []byte(data)
+	}
+	return e
 }

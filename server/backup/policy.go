@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sort"
 	"time"
 
 	"flotilla/catalog"
@@ -155,18 +156,16 @@ func (r *Reader) lastCatalogBefore(
 	isGone func(savedCatalog) bool,
 ) (last savedCatalog, lastErr error) {
 	last = newest
-	// The candidates that are left are catalogs[low:high].
-	low, high := 0, len(catalogs)-1
-	for low < high {
-		middle := (low + high) / 2
-		c, err := r.readCatalog(ctx, catalogs[middle])
+	// After each false, the search goes on among the later catalogs. So the last one that is kept
+	// here is the result, and need not be read again.
+	sort.Search(len(catalogs)-1, func(i int) bool {
+		c, err := r.readCatalog(ctx, catalogs[i])
 		if err == nil && isGone(c) {
-			high = middle
-		} else {
-			last, lastErr = c, err
-			low = middle + 1
+			return true
 		}
-	}
+		last, lastErr = c, err
+		return false
+	})
 	return last, lastErr
 }
 

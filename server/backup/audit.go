@@ -138,7 +138,7 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	// mixture the inventory is not marked, and readers go on listing the folder.
 	nextInventory.complete = mayCompleteInventory(run.view) && len(mixed)+len(run.formerMixtures.result(ctx)) == 0
 
-	results, incomplete := run.advanceWatermarks(watermarks)
+	results, incomplete := run.advanceWatermarks(watermarks, mixed)
 	if s.audits.setIncomplete(incomplete) {
 		s.log.Warn("the bucket has lost objects, which are uploaded again; earlier points in time may no longer be restorable",
 			"of", abbreviateNames(incomplete))
@@ -226,18 +226,20 @@ func (s *Shipper) auditHistory(run *auditRun, t *target, e extent, history *keys
 }
 
 // advanceWatermarks adds the audit's findings to marks. It returns the results to send to the
-// nodes, and the sorted names of the groups that are incomplete.
-func (run *auditRun) advanceWatermarks(marks watermarks) (results []auditResult, incomplete []string) {
+// nodes, and the sorted names of the groups that are incomplete. A keyspace whose name is in mixed
+// is not seen whole, because a restore refuses it although it lacks nothing.
+func (run *auditRun) advanceWatermarks(marks watermarks, mixed []string) (results []auditResult, incomplete []string) {
 	for g, result := range run.results {
 		mark := watermark{Group: g, To: run.shipped[g].Index}
 		// The group's last command is shipped, so it had no later one when the audit began.
 		if index, known := run.latest[g]; known && index <= mark.To {
 			mark.Until = run.began
 		}
-		if result.isComplete() {
+		name := run.shipped[g].Name
+		if !result.isComplete() {
+			incomplete = append(incomplete, extent{Group: g, Name: name}.subject())
+		} else if !slices.Contains(mixed, name) {
 			mark.Seen = run.began
-		} else {
-			incomplete = append(incomplete, extent{Group: g, Name: run.shipped[g].Name}.subject())
 		}
 		marks.add(mark)
 		result.Seen = marks[g].Seen

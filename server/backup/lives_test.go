@@ -247,6 +247,9 @@ func TestStatusReportsMixedHistories(t *testing.T) {
 			if !slices.Equal(c.findings(), want) {
 				t.Errorf("the findings are %v, want %v", c.findings(), want)
 			}
+			if whole := s.keyspaceStatus(g).Whole; whole.IsZero() != (want != nil) {
+				t.Errorf("with the findings %v, the backup was last seen whole at %v", want, whole)
+			}
 			check(t, to.bucket.Delete(t.Context(), []string{e.key(to.lifeID)}))
 		}
 	})

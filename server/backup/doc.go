@@ -37,6 +37,7 @@
 //	watermarks.go      up to when each keyspace is complete
 //	inventory.go       the objects that the newest states need, in place of a listing
 //	intents.go         announcing the uploads that the inventory does not have yet
+//	seal.go            telling a complete inventory from a copy of it
 //
 // At the nodes:
 //

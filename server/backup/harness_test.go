@@ -51,6 +51,8 @@ type cluster struct {
 	change func(*flotilla.Config)
 	// top, unless 0, is the highest upgrade level that the nodes know.
 	top level.Level
+	// probe is that of the node that was started last.
+	probe *testprobe.Node
 }
 
 // newCluster returns one whose nodes are not started yet.
@@ -117,7 +119,8 @@ func (c *cluster) start(id flotilla.NodeID) {
 	if c.change != nil {
 		c.change(&cfg)
 	}
-	s, kill, err := startNode(testprobe.With(c.t.Context(), &testprobe.Node{TopLevel: c.top}), cfg)
+	c.probe = &testprobe.Node{TopLevel: c.top}
+	s, kill, err := startNode(testprobe.With(c.t.Context(), c.probe), cfg)
 	check(c.t, err)
 	c.nodes[id], c.kills[id] = s, kill
 }

@@ -16,6 +16,7 @@ import (
 	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
+	"flotilla/server/backup/internal/storage"
 )
 
 // The inventory is a stored list of the objects that are needed to restore the newest state of each
@@ -42,7 +43,8 @@ import (
 //
 // Nodes of version 0.5 follow none of these rules. So the inventory is used only if one of its
 // parts is marked complete. That mark says that the part derives from a listing of the folders that
-// began after all nodes were upgraded.
+// began after all nodes were upgraded. Tools that copy a backup follow none of the rules either, so
+// the mark is a seal, which a copy breaks (see seal.go).
 //
 // The inventory still lists a lost object until the next audit. So a reader that meets any fault
 // falls back on listing the folders.
@@ -80,9 +82,9 @@ type inventoryEntry struct {
 	Revision, First, Last, Size int64
 }
 
-// storedInventory is the content of a part.
+// storedInventory is the content of a part. It has either a seal or histories.
 type storedInventory struct {
-	Complete  bool
+	Seal      seal
 	Histories []storedHistory
 }
 
@@ -161,13 +163,24 @@ func (v *inventory) pieces(life wire.ClusterID, id historyID) []piece {
 	return pieces
 }
 
-// put stores the inventory as a new part, and returns its key. It deletes nothing.
-func (v *inventory) put(ctx context.Context, b bucket.Bucket, life wire.ClusterID) (key string, _ error) {
-	stored := storedInventory{Complete: v.complete}
+// put stores the inventory as a new part, and returns its key. It seals the part if the inventory
+// is complete. It deletes nothing.
+func (v *inventory) put(ctx context.Context, b bucket.Bucket, life wire.ClusterID) (key string, err error) {
+	var stored storedInventory
 	for id, entries := range v.entries {
 		stored.Histories = append(stored.Histories, storedHistory{id, entries})
 	}
 
+	ctx, stamps := storage.WatchStamps(ctx)
+	key, err = putPart(ctx, b, life, stored)
+	if err == nil && v.complete {
+		_, err = putPart(ctx, b, life, storedInventory{Seal: sealOf(key, stamps)})
+	}
+	return key, err
+}
+
+// putPart stores a new part, reads it back, and returns its key.
+func putPart(ctx context.Context, b bucket.Bucket, life wire.ClusterID, stored storedInventory) (key string, _ error) {
 	// The name has the same form as that of a pack, so that packTime recognizes it.
 	key = fmt.Sprintf("%s%013d-0-%s", inventoryFolder(life), time.Now().UnixMilli(), strings.ToLower(rand.Text()[:8]))
 	unencrypted := objectWriter{index: index{Cluster: life}}
@@ -250,6 +263,8 @@ func (r *Reader) readParts(ctx context.Context, parts []bucket.Object) (*invento
 		pieces = append(pieces, piece{extent: inventoryExtent, object: o})
 	}
 
+	var seals []seal
+	ctx, stamps := storage.WatchStamps(ctx)
 	err := r.readPieces(ctx, pieces, func(_ extent, content io.Reader) error {
 		body, err := io.ReadAll(io.LimitReader(content, maxInventoryBytes))
 		if err != nil {
@@ -260,7 +275,7 @@ func (r *Reader) readParts(ctx context.Context, parts []bucket.Object) (*invento
 			return err
 		}
 
-		v.complete = v.complete || stored.Complete
+		seals = append(seals, stored.Seal)
 		for _, h := range stored.Histories {
 			unknown := func(e inventoryEntry) bool { return e.Kind < kindBase || e.Kind > kindEnded }
 			if len(h.Entries) == 0 || slices.ContainsFunc(h.Entries, unknown) {
@@ -280,6 +295,7 @@ func (r *Reader) readParts(ctx context.Context, parts []bucket.Object) (*invento
 	if err != nil {
 		return nil, err
 	}
+	v.complete = isSealed(parts, seals, stamps)
 	return v, nil
 }
 
@@ -373,12 +389,20 @@ func (t *target) mergeInventory(ctx context.Context) error {
 	}
 
 	v = v.with(uploaded)
-	if len(v.replaces) > 1 || len(uploaded) > 0 {
+	if !v.isMerged() || len(uploaded) > 0 {
 		if err := v.store(ctx, t.bucket, t.lifeID); err != nil {
 			return err
 		}
 	}
 	return v.deleteFulfilled(ctx, t, intents)
+}
+
+// isMerged reports whether the inventory was read from a single part, not counting its seal.
+func (v *inventory) isMerged() bool {
+	if v.complete {
+		return len(v.replaces) <= 2
+	}
+	return len(v.replaces) <= 1
 }
 
 // dropFromInventory removes the groups ids, whose objects are purged from the backup, from the

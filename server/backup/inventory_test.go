@@ -3,7 +3,9 @@ package backup
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"os"
 	"slices"
@@ -15,6 +17,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
+	"flotilla/internal/link/linkwire"
 	"flotilla/internal/testutil/s3age"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
@@ -42,16 +45,32 @@ func (c *cluster) openTarget() *target {
 	return to
 }
 
+// ship has a keyspace apply a command, and fails unless the backup soon has it.
+func (c *cluster) ship(g flotilla.GroupID, command []byte) error {
+	want := c.apply(g, command)
+	c.wait(2 * shipInterval)
+	if got := c.nodes[1].keyspaceStatus(g); got.Revision != want.revision {
+		return fmt.Errorf("the backup has %+v, want revision %d", got, want.revision)
+	}
+	return nil
+}
+
 func TestWayBackAsksAsMuchAfterAYearAsAfterADay(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		server, to, lost := c.backUpToS3()
-		s, ctx := c.nodes[1], t.Context()
-		compared, err := s.Compare(ctx, lost)
+		followers := []flotilla.GroupID{c.importFollower("b", 5), c.importFollower("c", 5)}
+		c.wait(2 * shipInterval)
+		ctx := t.Context()
+		compared, err := c.nodes[1].Compare(ctx, lost)
 		check(t, err)
 		copies := []ops.BackupCopy{compared.Copies[lost[0].Group]}
 		ways := map[string]func() error{
 			"comparing": func() error {
-				_, err := s.Compare(ctx, lost)
+				_, err := c.nodes[1].Compare(ctx, lost)
+				return err
+			},
+			"reconciling": func() error {
+				_, err := to.findLostChanges(ctx, c.nodes[1].host.View(), nil)
 				return err
 			},
 			"recovering": func() error {
@@ -75,21 +94,33 @@ func TestWayBackAsksAsMuchAfterAYearAsAfterADay(t *testing.T) {
 				check(t, err)
 				return state.Close()
 			},
+			"a failover": func() error {
+				promote := linkwire.Change{Step: linkwire.Promote, Attempt: 9, Bump: 2e14}
+				g := followers[0]
+				followers = followers[1:]
+				return c.ship(g, promote.Command())
+			},
 			"a cold start": func() error {
-				_, err := s.listHistory(ctx, to)
-				return err
+				c.killAll()
+				c.startAll()
+				return c.ship(lost[0].Group, put("k", "v", 0))
 			},
 		}
 
 		requests := func(days int, way func() error) int64 {
+			// Each way begins without packs.
+			server.Fail(nil)
+			c.sort()
 			var n atomic.Int64
 			aged := s3test.Aged(s3age.Age{Days: days, PageTime: 100 * time.Millisecond})
 			server.Fail(aged.If(func(*http.Request) bool { return n.Add(1) > 0 }))
 			check(t, way())
 			return n.Load()
 		}
-		for name, way := range ways {
-			if day, year := requests(1, way), requests(365, way); year > day || year > 40 {
+		for _, name := range slices.Sorted(maps.Keys(ways)) {
+			day, year := requests(1, ways[name]), requests(365, ways[name])
+			// The rounds of shipping may add a few requests. A listing of one year adds 17.
+			if year > day+4 || year > 40 {
 				t.Errorf("%s takes %d requests after a day, and %d after a year", name, day, year)
 			}
 		}
@@ -108,7 +139,13 @@ func TestInventoryIsNotCompleteBesideVersion05(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		c.top = level.Version05
 		c.startAll()
+		// A new cluster rises by itself only to the top level of this program.
+		_, err := c.probe.ProposeMeta(t.Context(), catalog.RaiseLevel{To: c.top}.Append(nil))
+		check(t, err)
 		c.createBackedUp("a")
+		if got := c.nodes[1].host.View().Level(); got != level.Version05 {
+			t.Fatalf("the cluster is at level %d", got)
+		}
 		c.sort()
 		check(t, c.nodes[1].audit(t.Context(), c.openTarget()))
 		c.expectSameEnd(false)
@@ -203,8 +240,8 @@ func TestNoCrashHidesAnObjectFromTheInventory(t *testing.T) {
 				c.expectSameEnd(true)
 			}
 		}
-		if files := slices.Concat(c.files("inventory/*"), c.files("intents/*")); len(files) != 1 {
-			t.Errorf("a reader has to fetch %q", files)
+		if files := slices.Concat(c.files("inventory/*"), c.files("intents/*")); len(files) != 2 {
+			t.Errorf("a reader has to fetch %q, and not just a part and its seal", files)
 		}
 	})
 }

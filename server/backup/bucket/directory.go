@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"flotilla/internal/sys/fileutil"
+	"flotilla/server/backup/internal/storage"
 )
 
 const (
@@ -129,6 +130,7 @@ func (d directory) Get(ctx context.Context, key string, offset, length int64) (i
 	} else if err != nil {
 		return nil, err
 	}
+	storage.Opened(ctx, key, func() string { return fileStamp(f) })
 	return readCloser{io.NewSectionReader(f, offset, length), f}, nil
 }
 

@@ -163,7 +163,21 @@ func (b *s3) Get(ctx context.Context, key string, offset, length int64) (io.Read
 		_ = body.Close() // Closing a download cannot lose data.
 		return nil, errors.New("the endpoint ignores the range of a request")
 	}
+	storage.Opened(ctx, key, func() string { return b.stamp(key, header) })
 	return readCloser{io.LimitReader(body, length), body}, nil
+}
+
+// stamp returns the stamp of an object (see storage.Stamps), given the header of its download. An
+// upload gets a new time from the server. Replication keeps the time, but leads to another bucket
+// or server, and marks the object as a replica even if it leads back.
+func (b *s3) stamp(key string, header http.Header) string {
+	modified := header.Get("Last-Modified")
+	if modified == "" {
+		return ""
+	}
+	// The status of an original changes while it is replicated, so only this one value counts.
+	isReplica := header.Get("X-Amz-Replication-Status") == "REPLICA"
+	return fmt.Sprintf("%s %s/%s%s %s %t", b.client.EndpointURL().Host, b.name, b.prefix, key, modified, isReplica)
 }
 
 func (b *s3) Close() { b.transport.current.Load().CloseIdleConnections() }

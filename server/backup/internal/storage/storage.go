@@ -1,6 +1,6 @@
 // Package storage describes what an S3 server does besides storing objects: it throttles requests,
-// and its lifecycle rules expire and archive objects. Package bucket reports these things, and
-// package backup acts on them.
+// it stamps each object, and its lifecycle rules expire and archive objects. Package bucket reports
+// these things, and package backup acts on them.
 package storage
 
 import "errors"

@@ -1,0 +1,94 @@
+package backup
+
+import (
+	"bytes"
+	"net/http"
+	"strings"
+	"testing"
+
+	"flotilla"
+	"flotilla/server/backup/bucket"
+	"flotilla/server/backup/internal/s3test"
+)
+
+// downloadAll returns the content of the objects below a folder, by key.
+func downloadAll(t *testing.T, b bucket.Bucket, folder string) map[string][]byte {
+	objects := map[string][]byte{}
+	for o, err := range b.List(t.Context(), folder) {
+		check(t, err)
+		objects[o.Key], err = fetch(t.Context(), b, o.Key, 0, o.Size)
+		check(t, err)
+	}
+	return objects
+}
+
+func uploadAll(t *testing.T, b bucket.Bucket, objects map[string][]byte) {
+	for key, content := range objects {
+		check(t, b.Put(t.Context(), key, bytes.NewReader(content)))
+	}
+}
+
+// A tool has copied the inventory, and the folders only after the next sorting. The copy is then
+// put back in the same place, so nothing but the stamps tells it from the original.
+func TestCopyWithAnOlderInventoryRestoresItsNewestState(t *testing.T) {
+	for name, begin := range map[string]func(*cluster) flotilla.GroupID{
+		"directory": func(c *cluster) flotilla.GroupID {
+			c.startAll()
+			return c.createBackedUp("a")
+		},
+		"S3": func(c *cluster) flotilla.GroupID {
+			_, _, keyspaces := c.backUpToS3()
+			return keyspaces[0].Group
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 1, func(t *testing.T, c *cluster) {
+				g := begin(c)
+				to := c.openTarget()
+				c.sort()
+				older := downloadAll(t, to.bucket, inventoryFolder(to.lifeID))
+				want := c.apply(g, put("k", "later", 0))
+				c.wait(shipInterval)
+				c.sort()
+				c.expectSameEnd(true)
+
+				// The copy is laid over the original, and then takes its place.
+				uploadAll(t, to.bucket, older)
+				c.expectSameEnd(false)
+				dropInventory(t, to)
+				uploadAll(t, to.bucket, older)
+				c.expect("a", Moment{}, want)
+
+				// A cluster that goes on in the copy must not seal what it merges.
+				c.apply(g, put("k", "last", 0))
+				c.wait(shipInterval)
+				c.sort()
+				c.expectSameEnd(false)
+				check(t, c.nodes[1].audit(t.Context(), to))
+				c.expectSameEnd(true)
+			})
+		})
+	}
+}
+
+// Replication keeps the times of objects.
+func TestReplicatedInventoryIsNotUsed(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		server, _, _ := c.backUpToS3()
+		for status, isOriginal := range map[string]bool{"COMPLETED": true, "REPLICA": false} {
+			server.Fail(func(w http.ResponseWriter, r *http.Request, healthy http.Handler) {
+				w.Header().Set("X-Amz-Replication-Status", status)
+				healthy.ServeHTTP(w, r)
+			})
+			c.expectSameEnd(isOriginal)
+		}
+
+		// A second bucket has the same objects with the same times, and does not mark them.
+		server.Fail(func(w http.ResponseWriter, r *http.Request, healthy http.Handler) {
+			r.URL.Path = strings.Replace(r.URL.Path, "/second/", "/"+s3test.Bucket+"/", 1)
+			healthy.ServeHTTP(w, r)
+		})
+		c.source.URL = strings.Replace(c.source.URL, s3test.Bucket, "second", 1)
+		c.expectSameEnd(false)
+	})
+}

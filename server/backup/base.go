@@ -51,7 +51,7 @@ type jobs struct {
 	running map[flotilla.GroupID]bool
 	// failed has the time at which a group's last job has failed.
 	failed map[flotilla.GroupID]time.Time
-	// lastCatalog is the last catalog that this node has saved, or nil. lastCatalogSeries is the
+	// lastCatalog is the catalog that this node knows to be saved, or nil. lastCatalogSeries is the
 	// backup's Series at that time, a number that changes when the backup starts over.
 	lastCatalog       *catalog.View
 	lastCatalogSeries uint64
@@ -61,6 +61,12 @@ func (j *jobs) has(g flotilla.GroupID) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.running[g]
+}
+
+func (j *jobs) setLastCatalog(view *catalog.View, series uint64) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.lastCatalog, j.lastCatalogSeries = view, series
 }
 
 // areIdle reports whether no job runs, and none is about to be retried. A failed job is retried
@@ -165,6 +171,7 @@ func (s *Shipper) beginBase(t *target, m *mvcc.Machine, at position, restart boo
 func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 	if !s.isCoordinator() {
 		s.workErrors.record(workCatalog, nil)
+		s.jobs.setLastCatalog(nil, 0) // Another coordinator may save another catalog meanwhile.
 	} else if s.maySaveCatalog(view) {
 		s.saveCatalog(t, view)
 	}
@@ -187,7 +194,8 @@ func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 		interval := time.Duration(t.settings.EverySeconds) * time.Second
 		if missing || (r.Applied > at.Index && at.snapshotOlderThan(interval)) {
 			s.beginJob(g.ID, workSnapshots, snapshotTimeout, func(ctx context.Context) error {
-				return s.saveGroup(ctx, t, g.ID)
+				_, err := s.saveGroup(ctx, t, g.ID)
+				return err
 			})
 		}
 	}
@@ -214,45 +222,67 @@ func (p position) snapshotOlderThan(age time.Duration) bool {
 func (s *Shipper) saveCatalog(t *target, view *catalog.View) {
 	j := &s.jobs
 	j.mu.Lock()
-	current := j.lastCatalog != nil && j.lastCatalogSeries == t.settings.Series && !catalogsDiffer(j.lastCatalog, view)
+	tookOver := j.lastCatalog == nil
+	current := !tookOver && j.lastCatalogSeries == t.settings.Series && !catalogsDiffer(j.lastCatalog, view)
 	if current {
 		j.lastCatalog = view // The next comparison is cheaper against a recent view.
 	}
 
 	j.mu.Unlock()
-	if current && !s.audits.of(wire.MetadataGroup).Baseless {
+	lost := s.audits.of(wire.MetadataGroup).Baseless
+	if current && !lost {
 		return
 	}
 
+	// The audit checks only groups that have a position, which saving gives to group 0.
+	_, audited, _ := s.tracker.position(wire.MetadataGroup)
+	mayBeSaved := tookOver && audited && !lost
 	s.beginJob(wire.MetadataGroup, workCatalog, jobTimeout, func(ctx context.Context) error {
-		if !s.leads(wire.MetadataGroup) {
-			// If group 0 has no leader, save the newest reachable catalog rather than fail.
-			ctx = catalogsync.BestEffort(ctx)
+		if !mayBeSaved || !t.hasCatalog(ctx, view) {
+			if err := s.uploadCatalog(ctx, t, view); err != nil {
+				return err
+			}
 		}
-		err := s.saveGroup(ctx, t, wire.MetadataGroup)
-		if err == nil {
-			j.mu.Lock()
-			defer j.mu.Unlock()
-			j.lastCatalog, j.lastCatalogSeries = view, t.settings.Series
-		}
-		return err
+		j.setLastCatalog(view, t.settings.Series)
+		return nil
 	})
+}
+
+// uploadCatalog saves the catalog, which is view or a later one, and then its digest.
+func (s *Shipper) uploadCatalog(ctx context.Context, t *target, view *catalog.View) error {
+	if !s.leads(wire.MetadataGroup) {
+		// If group 0 has no leader, save the newest reachable catalog rather than fail.
+		ctx = catalogsync.BestEffort(ctx)
+	}
+	key, err := s.saveGroup(ctx, t, wire.MetadataGroup)
+	if err != nil {
+		return err
+	}
+
+	holdsView := !catalogsDiffer(view, s.host.View())
+	if holdsView {
+		// Without the digest, the next coordinator merely saves the catalog again.
+		_ = t.putCatalogDigest(ctx, key, view)
+	}
+	return nil
+}
+
+// withoutPlacement returns g without the fields that say where its replicas are.
+func withoutPlacement(g catalog.Group) catalog.Group {
+	g.Voters = nil
+	g.Learners = nil
+	g.Leader = 0
+	g.Origin = wire.Membership{}
+	g.Members = wire.Membership{}
+	g.Since = nil
+	g.Lost = nil
+	g.Left = nil
+	g.Spreading = false
+	return g
 }
 
 // catalogsDiffer reports whether two catalogs differ in more than where the replicas are.
 func catalogsDiffer(was, now *catalog.View) bool {
-	withoutPlacement := func(g catalog.Group) catalog.Group {
-		g.Voters = nil
-		g.Learners = nil
-		g.Leader = 0
-		g.Origin = wire.Membership{}
-		g.Members = wire.Membership{}
-		g.Since = nil
-		g.Lost = nil
-		g.Left = nil
-		g.Spreading = false
-		return g
-	}
 	for g := range now.ChangedSince(was) {
 		old, found := was.FindGroup(g.ID)
 		if !found || !reflect.DeepEqual(withoutPlacement(old), withoutPlacement(*g)) {
@@ -262,10 +292,10 @@ func catalogsDiffer(was, now *catalog.View) bool {
 	return was.Routing.Version != now.Routing.Version
 }
 
-// saveGroup uploads a snapshot of a group. The object's name must be chosen before the snapshot is
-// made, but the snapshot's log index is known only afterwards. So the name has the index that was
-// applied just before.
-func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID) error {
+// saveGroup uploads a snapshot of a group, and returns its key. That key must be chosen before the
+// snapshot is made, but the snapshot's log index is known only afterwards. So the key has the index
+// that was applied just before.
+func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID) (key string, _ error) {
 	r, _ := s.host.Replica(id)
 	now := time.Now().UnixMilli()
 	e := extent{Kind: kindSnapshot, Group: id, To: r.Applied, First: now, Last: now}
@@ -274,6 +304,7 @@ func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID)
 		// A catalog has no revision, so the field carries its count of deleted groups. The removal
 		// of expired objects from the backup needs that count.
 		e.Revision = deletionCount(s.host.View())
+		e.To = s.catalogIndex(r.Applied)
 	}
 
 	err := t.putPiece(ctx, e, func(w *objectWriter) error {
@@ -284,9 +315,21 @@ func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID)
 		})
 	})
 	if err != nil {
-		return fmt.Errorf("group %d: %w", id, err)
+		return "", fmt.Errorf("group %d: %w", id, err)
 	}
 	s.audits.clearWork(id)
 	s.announce(ctx, t, []position{after})
-	return nil
+	return e.key(t.lifeID), nil
+}
+
+// catalogIndex returns the index for the key of a catalog, given the one that group 0 has applied.
+// A recovery compares it with View.Applied, which does not count empty entries. So those are left
+// out here too, unless the key would then sort before that of the last saved catalog.
+func (s *Shipper) catalogIndex(applied wire.Index) wire.Index {
+	saved, _, _ := s.tracker.position(wire.MetadataGroup)
+	lastCommand := s.host.View().Applied
+	if lastCommand > saved.Index {
+		return lastCommand
+	}
+	return applied
 }

@@ -70,6 +70,25 @@ func (r *Reader) allSnapshots(ctx context.Context) (map[wire.GroupID][]piece, er
 	return all, err
 }
 
+// snapshotsOf returns the snapshots of one group that is not a keyspace, oldest first.
+func (r *Reader) snapshotsOf(ctx context.Context, id wire.GroupID) (snapshots []piece, _ error) {
+	folder := fmt.Sprintf("%s%d/", groupsFolder(r.lifeID), id)
+	err := eachHistory(ctx, r.bucket, r.lifeID, folder, func(history *keyspaceHistory) error {
+		snapshots = history.ofKind(kindSnapshot)
+		return nil
+	})
+	return snapshots, err
+}
+
+// newestSnapshot returns the newest snapshot of one group that is not a keyspace.
+func (r *Reader) newestSnapshot(ctx context.Context, id wire.GroupID) (_ piece, found bool, _ error) {
+	snapshots, err := r.snapshotsOf(ctx, id)
+	if err != nil || len(snapshots) == 0 {
+		return piece{}, false, err
+	}
+	return snapshots[len(snapshots)-1], true, nil
+}
+
 // newestSnapshots returns the newest snapshot of each group that is not a keyspace.
 func (r *Reader) newestSnapshots(ctx context.Context) (map[wire.GroupID]piece, error) {
 	all, err := r.allSnapshots(ctx)
@@ -149,12 +168,12 @@ func (r *Reader) catalogAt(ctx context.Context, snapshots []piece, at time.Time)
 // name in the saved catalog, if that group is newer than all groups with a base. Otherwise it
 // returns 0.
 func (r *Reader) lostSuccessor(ctx context.Context, histories []*keyspaceHistory) (wire.GroupID, error) {
-	snapshots, err := r.allSnapshots(ctx)
+	catalogs, err := r.snapshotsOf(ctx, wire.MetadataGroup)
 	if err != nil {
 		return 0, err
 	}
 
-	c, _, err := r.lastCatalog(ctx, snapshots[wire.MetadataGroup])
+	c, _, err := r.lastCatalog(ctx, catalogs)
 	// A single keyspace can be restored without a catalog.
 	if isPieceError(err) || errors.Is(err, errNoCatalog) {
 		return 0, nil

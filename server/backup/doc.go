@@ -48,6 +48,7 @@
 //	gossip.go          how the nodes share that, and keep it over a restart
 //	pack.go            building and sending a pack
 //	base.go            large bases, and the snapshots of groups that are not keyspaces
+//	catalogdigest.go   recognizing that the catalog is saved already
 //	configure.go       checking and storing the settings
 //	folder.go          choosing the folder of the cluster's life
 //	forkdetect.go      detecting a forked history in that folder

@@ -243,7 +243,9 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, clust
 		live = x.awaitLive(shippedUpTo)
 	}
 
-	state, err := reader.Restore(x.BaseCtx, x.name, moment)
+	ctx, endListing := ShowListing(x.BaseCtx, x.sh)
+	state, err := reader.Restore(ctx, x.name, moment)
+	endListing()
 	if err != nil {
 		return suggestOtherLives(x.BaseCtx, reader, x.name, err)
 	}

@@ -1,0 +1,73 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/raft/wire"
+)
+
+// A recovery of group 0 must begin a new life of the backup if the folder has a catalog from a log
+// index that the survivors have not reached (see lostAt). The nodes cannot decrypt that catalog, to
+// see whether it differs from theirs. So a catalog must not be saved again at a later index unless
+// it has changed. A new coordinator would do just that, and typically while the nodes are failing
+// one after another.
+//
+// Therefore the coordinator stores a digest with each catalog, by which its successor recognizes
+// that there is nothing to save. The digest covers the key of the snapshot, so it matches no later
+// snapshot, such as one that version 0.5 has saved without a digest.
+
+func catalogDigestKey(life wire.ClusterID) string { return life.String() + "/digests/catalog" }
+
+// catalogDigest returns the digest of view as saved under key. It leaves out what elections and
+// moves of replicas change. A restore places the replicas anew, and adds a margin to the counters.
+func catalogDigest(key string, view *catalog.View) ([]byte, error) {
+	lasting := *view
+	lasting.Epoch, lasting.EpochTerm, lasting.Topology.Version = 0, 0, 0
+	lasting.Groups = nil
+	for _, g := range view.Groups {
+		lasting.Groups = append(lasting.Groups, withoutPlacement(g))
+	}
+
+	digest := sha256.New()
+	digest.Write([]byte(key))
+	_, err := lasting.WriteState(digest)
+	return digest.Sum(nil), err
+}
+
+// putCatalogDigest records that the snapshot under key holds the catalog view.
+func (t *target) putCatalogDigest(ctx context.Context, key string, view *catalog.View) error {
+	digest, err := catalogDigest(key, view)
+	if err != nil {
+		return err
+	}
+	return t.bucket.Put(ctx, catalogDigestKey(t.lifeID), bytes.NewReader(digest))
+}
+
+// hasCatalog reports whether the newest saved catalog is known to be intact, and to equal view. It
+// reports false after any error, because saving the catalog again is always safe.
+func (t *target) hasCatalog(ctx context.Context, view *catalog.View) bool {
+	stored, err := fetch(ctx, t.bucket, catalogDigestKey(t.lifeID), 0, sha256.Size)
+	if err != nil {
+		return false
+	}
+	r := readerOf(t.bucket, t.lifeID)
+	newest, found, err := r.newestSnapshot(ctx, wire.MetadataGroup)
+	if err != nil || !found {
+		return false
+	}
+	digest, err := catalogDigest(newest.object.Key, view)
+	if err != nil || !slices.Equal(digest, stored) {
+		return false
+	}
+
+	sections, err := r.indexOf(ctx, newest.object)
+	if err != nil {
+		return false
+	}
+	bad, err := badSections(ctx, r.bucket, newest.object.Key, sections)
+	return err == nil && len(bad) == 0
+}

@@ -1,0 +1,78 @@
+package backup
+
+import (
+	"context"
+	"io"
+	"os"
+	"slices"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/raft/wire"
+)
+
+// The coordinator stops first, so its successor has later log indexes of group 0.
+func TestRecoveryThatLosesNothingKeepsTheLife(t *testing.T) {
+	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		early := c.writeAndExpect(g, "early")
+		// The last change of the catalog is followed by an empty entry.
+		meta, _ := c.nodes[1].host.Replica(wire.MetadataGroup)
+		leader := c.nodes[meta.Leader]
+		check(t, leader.host.Admin().SetKeyspaceOpen(t.Context(), "a", true))
+		_, err := leader.host.Group(wire.MetadataGroup).Export(t.Context(), io.Discard)
+		check(t, err)
+		c.wait(2 * shipInterval)
+
+		survivor := leader.host.NodeID()
+		gone := []flotilla.NodeID{survivor%3 + 1, (survivor+1)%3 + 1}
+		c.kill(survivor)
+		each(gone, c.kill)
+		each(gone, c.start) // They remember nothing that is only in memory.
+		c.writeAndExpect(g, "late")
+		c.wait(3 * shipInterval)
+		c.killAll()
+		c.start(survivor)
+		c.recoverWithout(gone)
+
+		s := c.nodes[survivor]
+		if view := s.host.View(); view.Backup().Life != "" || !s.isReconciled(view) || c.findings() != nil {
+			t.Errorf("the backup is in life %q, with the findings %v", view.Backup().Life, c.findings())
+		}
+		c.expect("a", Moment{Time: early.time}, early)
+	})
+}
+
+func TestCatalogIsSavedAgainUnlessTheNewestIsTheSame(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.createBackedUp("a")
+		s, to, ctx := c.nodes[1], c.openTarget(), t.Context()
+		for name, outdate := range map[string]func(context.Context) error{
+			"a change": func(ctx context.Context) error { return s.host.Admin().SetKeyspaceOpen(ctx, "a", true) },
+			"a snapshot without a digest": func(ctx context.Context) error {
+				_, err := s.saveGroup(ctx, to, wire.MetadataGroup)
+				return err
+			},
+			"damage": func(ctx context.Context) error {
+				newest, _, err := c.reader().newestSnapshot(ctx, wire.MetadataGroup)
+				check(t, err)
+				file := c.source.URL + "/" + newest.object.Key
+				stored, err := os.ReadFile(file)
+				check(t, err)
+				return os.WriteFile(file, slices.Concat([]byte{^stored[0]}, stored[1:]), 0o600)
+			},
+		} {
+			c.wait(time.Second)
+			check(t, s.uploadCatalog(ctx, to, s.host.View()))
+			if !to.hasCatalog(ctx, s.host.View()) {
+				t.Fatal("the catalog is not recognized")
+			}
+			c.wait(time.Millisecond)
+			check(t, outdate(ctx))
+			if to.hasCatalog(ctx, s.host.View()) {
+				t.Errorf("the catalog counts as saved after %s", name)
+			}
+		}
+	})
+}

@@ -48,7 +48,7 @@ func BeforeDelete(v *catalog.View, g *catalog.Group) []catalog.Change {
 	// The topology's version only rises, so adding it gives a later record a higher rank.
 	// dropOldest limits the number of marked records, and goes by that order.
 	b := Binding{home: fitToNote(g.Name), rank: inUseRank + v.Topology.Version}
-	return append(dropOldest(inUseRecords), catalog.Revoke{Revocation: nextRecord(deletedKey(g.Name), b)})
+	return append(dropOldest(v, inUseRecords), catalog.Revoke{Revocation: nextRecord(deletedKey(g.Name), b)})
 }
 
 // WasInUse reports whether the last keyspace with this name, which is free now, was deleted while a

@@ -199,7 +199,7 @@ func BeforeUnrevoke(v *catalog.View, r catalog.Revocation) []catalog.Change {
 	droppable := slices.DeleteFunc(slices.Clone(records(v, deletedPrefix)), func(r catalog.Revocation) bool {
 		return r.Note == "" || r.Until >= inUseRank
 	})
-	return append(dropOldest(droppable), store(v, deletedKey(r.Name), b)...)
+	return append(dropOldest(v, droppable), store(v, deletedKey(r.Name), b)...)
 }
 
 // Forget returns the changes after which IsKeyspaceName is false for the name of a deleted
@@ -245,17 +245,16 @@ func pruneUnused(v *catalog.View) []catalog.Change {
 			trusted[idOfDER(der)] = true
 		}
 	}
-	return dropOldest(slices.DeleteFunc(slices.Clone(all), func(r catalog.Revocation) bool {
+	return dropOldest(v, slices.DeleteFunc(slices.Clone(all), func(r catalog.Revocation) bool {
 		// A record's name has the CA's ID between the prefix and the version.
 		return trusted[ID(r.Name[len(caPrefix):versionOffset])]
 	}))
 }
 
-// dropOldest returns the changes that drop all but the newest maxUnused of these records. It takes
-// a higher rank, which is in Until, to mean a newer record.
-func dropOldest(unused []catalog.Revocation) []catalog.Change {
+// dropOldest returns the changes that drop all but the newest maxUnused of these records of v.
+func dropOldest(v *catalog.View, unused []catalog.Revocation) []catalog.Change {
 	slices.SortStableFunc(unused, func(a, b catalog.Revocation) int {
-		return cmp.Compare(a.Until, b.Until)
+		return cmp.Compare(writtenAt(v, a), writtenAt(v, b))
 	})
 	return drop(unused[:max(len(unused)-maxUnused, 0)])
 }

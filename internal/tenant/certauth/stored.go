@@ -22,6 +22,7 @@ import (
 //   - Note is the home.
 //   - Until is the binding's rank. If a certificate's chain has several bound CAs, the rank decides
 //     which binding applies.
+//   - At is the version of the topology at which the record was written, or 0 (see writtenAt).
 //
 // A revocation cannot be changed. So a binding is replaced by writing a record with the next
 // version, and the highest version counts. If two nodes write the same version at the same time,
@@ -72,7 +73,21 @@ func findByKey(v *catalog.View, key string) (_ Binding, found bool) {
 // store returns the changes that write the next version of b under key, and then delete the earlier
 // versions. Because of that order, a binding exists at every moment.
 func store(v *catalog.View, key string, b Binding) []catalog.Change {
-	return append([]catalog.Change{catalog.Revoke{Revocation: nextRecord(key, b)}}, drop(records(v, key))...)
+	r := nextRecord(key, b)
+	r.At = v.Topology.Version
+	return append([]catalog.Change{catalog.Revoke{Revocation: r}}, drop(records(v, key))...)
+}
+
+// writtenAt returns the version of the topology at which the record r of v was written, or 0 if
+// that is unknown. The rank does not order records by their age: it falls with each move, and is
+// the same for all inherited bindings.
+func writtenAt(v *catalog.View, r catalog.Revocation) uint64 {
+	// A record that a restore has repeated has a time in At, which is above every version.
+	if r.At != 0 && r.At <= v.Topology.Version {
+		return r.At
+	}
+	// Without At, the rank is all there is. It differs from inheritedRank by the version.
+	return max(r.Until, inheritedRank) - min(r.Until, inheritedRank)
 }
 
 // nextRecord returns the record that stores b under key, with the version after that of b.

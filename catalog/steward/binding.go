@@ -79,9 +79,6 @@ func (a *Admin) ForgetKeyspaceName(ctx context.Context, name string) error {
 }
 
 // proposePlanned proposes, in order, the changes that plan returns for the current catalog.
-// Consecutive revocations are proposed as one batch, because there can be very many. For example, a
-// new standby cluster copies the revocations of all tenants that the cluster which it follows has
-// ever had.
 func (a *Admin) proposePlanned(ctx context.Context, plan func(*catalog.View) []catalog.Change) error {
 	// Administrable fails if this node lags behind the newest leadership of group 0. Meta is group
 	// 0, and CatchUp waits until this node's catalog is up to date.
@@ -92,38 +89,22 @@ func (a *Admin) proposePlanned(ctx context.Context, plan func(*catalog.View) []c
 		return err
 	}
 
-	for changes := plan(a.s.cfg.Meta.View()); len(changes) > 0; {
-		n := batchLen(changes)
-		results, err := a.s.proposeAll(ctx, changes[:n])
+	return a.proposeInOrder(ctx, plan(a.s.cfg.Meta.View()))
+}
+
+// proposeInOrder proposes each of changes to the list of revocations once the one before it has
+// been made.
+func (a *Admin) proposeInOrder(ctx context.Context, changes []catalog.Change) error {
+	for _, c := range changes {
+		result, err := a.s.propose(ctx, c)
 		if err != nil {
 			return err
 		}
-		i := slices.IndexFunc(results, func(r catalog.Result) bool { return r.Outcome.Refused() })
-		if i >= 0 {
-			return revocationRefusal(results[i])
+		if result.Outcome.Refused() {
+			return revocationRefusal(result)
 		}
-		changes = changes[n:]
 	}
 	return nil
-}
-
-// batchLen returns how many changes at the front of the list are proposed together: either a run of
-// revocations, or a single other change. The list must not be empty.
-func batchLen(changes []catalog.Change) int {
-	if !isRevocation(changes[0]) {
-		return 1
-	}
-	n := 1
-	for n < len(changes) && isRevocation(changes[n]) {
-		n++
-	}
-	return n
-}
-
-// isRevocation reports whether c really revokes certificates, as opposed to storing a binding.
-func isRevocation(c catalog.Change) bool {
-	revoke, ok := c.(catalog.Revoke)
-	return ok && !certauth.IsRecord(revoke.Revocation)
 }
 
 // bindBeforeTrust stores the bindings of CAs that a keyspace is about to trust.

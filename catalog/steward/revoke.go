@@ -57,9 +57,6 @@ func (a *Admin) RepeatRevocation(ctx context.Context, r catalog.Revocation) erro
 	if err := a.s.cfg.Administrable(); err != nil {
 		return err
 	}
-	if err := a.checkNotNodeCertificate(ctx, r); err != nil {
-		return err
-	}
 
 	now := time.Now()
 	r.At = min(r.At, uint64(now.Unix()))
@@ -72,11 +69,8 @@ func (a *Admin) RepeatRevocation(ctx context.Context, r catalog.Revocation) erro
 		}
 	}
 
-	switch result, err := a.s.propose(ctx, catalog.Revoke{Revocation: r}); {
-	case err != nil:
+	if err := a.revokeAll(ctx, []catalog.Revocation{r}); err != nil {
 		return err
-	case result.Outcome.Refused():
-		return revocationRefusal(result)
 	}
 
 	// Wait for the next second before returning. A certificate's time has only whole seconds, so
@@ -86,6 +80,37 @@ func (a *Admin) RepeatRevocation(ctx context.Context, r catalog.Revocation) erro
 		_ = syncutil.Sleep(ctx, time.Until(time.Unix(int64(r.At)+1, 0)))
 	}
 	return nil
+}
+
+// revokeAll stores revocations. Every revocation goes through it: those of an operator, and those
+// that a restore, a recovery or a standby repeats. They are proposed as one batch, because a new
+// standby copies those of all tenants that its source has ever had.
+//
+// A revocation that would shut out a node is left out. revokeAll stores the others, and then
+// returns the reason.
+func (a *Admin) revokeAll(ctx context.Context, list []catalog.Revocation) (leftOut error) {
+	var changes []catalog.Change
+	for _, r := range list {
+		if err := a.checkNotNodeCertificate(ctx, r); err != nil {
+			leftOut = err
+			continue
+		}
+		changes = append(changes, catalog.Revoke{Revocation: r})
+	}
+	if len(changes) == 0 {
+		return leftOut
+	}
+
+	results, err := a.s.proposeAll(ctx, changes)
+	if err != nil {
+		return err
+	}
+	for _, result := range results {
+		if result.Outcome.Refused() {
+			return revocationRefusal(result)
+		}
+	}
+	return leftOut
 }
 
 // revocationRefusal returns the error for a refused catalog.Revoke. r.Value is the limit that was
@@ -140,7 +165,10 @@ func checkRoomToRevokeName(v *catalog.View, name string) error {
 // node that the cluster does not know, because a peer of an older version would let that node in
 // despite the revocation.
 func (a *Admin) checkNotNodeCertificate(ctx context.Context, r catalog.Revocation) error {
-	id := r.Node
+	id, isCopy := r.Node, r.Origin != 0
+	if isCopy {
+		id = wire.NoNode // r.Node is a node of the cluster that has made the revocation.
+	}
 	if id == wire.NoNode && r.Kind == catalog.RevokedSerial && a.s.cfg.NodeOfSerial != nil {
 		id = a.s.cfg.NodeOfSerial(r.Name)
 	}
@@ -155,6 +183,13 @@ func (a *Admin) checkNotNodeCertificate(ctx context.Context, r catalog.Revocatio
 	n, known := v.Topology.Find(id)
 	if n.State == catalog.NodeRemoved || (!known && v.Level() >= level.Version06) {
 		return nil
+	}
+	if isCopy {
+		return &wire.Error{
+			Code: wire.CodeUnsafe,
+			Detail: fmt.Sprintf("the source has revoked the certificate of node %d of this cluster: "+
+				"issue a new one with `flotilla cert node`, and restart that node", id),
+		}
 	}
 	return &wire.Error{
 		Code: wire.CodeUnsafe,

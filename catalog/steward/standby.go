@@ -54,5 +54,16 @@ func (a *Admin) SetIssuers(ctx context.Context, name string, issuers []catalog.I
 // Mirror copies another cluster's revocations, and its bindings of CAs to keyspaces. The call is
 // safe to repeat.
 func (a *Admin) Mirror(ctx context.Context, m certauth.Mirror) error {
-	return a.proposePlanned(ctx, m.Changes)
+	if err := a.s.cfg.Administrable(); err != nil {
+		return err
+	}
+	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
+		return err
+	}
+
+	toRepeat, others := m.Changes(a.s.cfg.Meta.View())
+	if err := a.revokeAll(ctx, toRepeat); err != nil {
+		return err
+	}
+	return a.proposeInOrder(ctx, others)
 }

@@ -10,6 +10,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
+	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
 )
 
@@ -229,10 +230,10 @@ func (p *plan) updateAccess(ctx context.Context, catalogs []piece, g *catalog.Gr
 	if err != nil {
 		p.addFault(wholeCluster, fmt.Errorf("keyspace %s has lost its trust: %w", g.Name, err))
 	}
-	g.Access = intersectAccess(g.Access, last.Access)
+	g.Access = certauth.Restricted(g.Access, last.Access)
 	if id, exists := p.newest.Keyspace(g.Name); exists {
 		owner, _ := p.newest.FindGroup(id)
-		g.Access = intersectAccess(g.Access, owner.Access)
+		g.Access = certauth.Restricted(g.Access, owner.Access)
 	}
 }
 

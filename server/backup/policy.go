@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"sort"
 	"time"
 
@@ -100,7 +99,7 @@ func (r *Reader) findPolicy(
 		if err != nil {
 			return Terms{}, err
 		}
-		policy.Access = intersectAccess(policy.Access, later.Access)
+		policy.Access = certauth.Restricted(policy.Access, later.Access)
 	}
 	policy.Revoked = newest.Revocations()
 	return policy, nil
@@ -167,24 +166,4 @@ func (r *Reader) lastCatalogBefore(
 		return false
 	})
 	return last, lastErr
-}
-
-// intersectAccess returns the access that admits only the clients that both a and b admit.
-func intersectAccess(a, b catalog.Access) catalog.Access {
-	both := b
-	both.Open = a.Open && b.Open
-	both.Suspended = a.Suspended || b.Suspended
-	both.Authorities = nil
-	for _, ca := range a.Authorities {
-		if slices.Contains(b.Authorities, ca) {
-			both.Authorities = append(both.Authorities, ca)
-		}
-	}
-	both.Issuers = nil
-	for _, issuer := range a.Issuers {
-		if slices.Contains(b.Issuers, issuer) {
-			both.Issuers = append(both.Issuers, issuer)
-		}
-	}
-	return both
 }

@@ -212,7 +212,8 @@ func (k *Keeper) plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, 
 	// Without pairs, rulesToMirror returns only the source's revocations of certificates. A
 	// revocation that has not been copied yet may concern any keyspace, so all keyspaces then count
 	// as changed.
-	if len(c.rulesToMirror(nil).Changes(k.host.View())) > 0 {
+	toRepeat, others := c.rulesToMirror(nil).Changes(k.host.View())
+	if len(toRepeat)+len(others) > 0 {
 		changed = slices.Sorted(maps.Keys(c.keyspacesHere))
 	}
 

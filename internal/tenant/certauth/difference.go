@@ -15,6 +15,7 @@ import (
 //
 //   - A restore makes all of them, but those that widen only with the operator's consent.
 //   - A recovery makes those that restrict, and reports the others.
+//   - The backup makes those that restrict, when it reads an earlier moment (Restricted).
 //   - A standby cluster makes all of them, but waits for an operator if its source was restored.
 //   - `flotilla apply` makes all of them, in an order that never leaves a keyspace more exposed.
 
@@ -111,6 +112,34 @@ func CompareAccess(from, to catalog.Access) (d Difference) {
 	issuers(Widens, to.Issuers, from.Issuers)
 	authorities(Widens, to.Authorities, from.Authorities)
 	return d
+}
+
+// Restricted returns a with those changes towards other that restrict it. The result admits only
+// the clients that both admit.
+func Restricted(a, other catalog.Access) catalog.Access {
+	a.Authorities, a.Issuers = slices.Clone(a.Authorities), slices.Clone(a.Issuers)
+	for _, c := range CompareAccess(a, other).That(Restricts) {
+		switch c.Subject {
+		case Suspension:
+			a.Suspended = true
+		case Openness:
+			a.Open = false
+		case TrustedCA:
+			a.Authorities = without(a.Authorities, c.CA)
+		case TrustedIssuer:
+			a.Issuers = without(a.Issuers, catalog.Issuer{Cluster: c.Cluster, CA: c.CA})
+		}
+	}
+	return a
+}
+
+// without removes an element from list, in place. It returns nil if none is left.
+func without[T comparable](list []T, unwanted T) []T {
+	list = slices.DeleteFunc(list, func(element T) bool { return element == unwanted })
+	if len(list) == 0 {
+		return nil
+	}
+	return list
 }
 
 // CompareRevocations returns the changes that turn the list from into the list to. It first yields,

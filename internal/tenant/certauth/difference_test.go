@@ -32,6 +32,21 @@ func TestEachChangeOfAccessHasItsEffect(t *testing.T) {
 	}
 }
 
+func TestRestrictedAccessAdmitsOnlyWhomBothAdmit(t *testing.T) {
+	east, west := catalog.Issuer{Cluster: "east", CA: "d"}, catalog.Issuer{Cluster: "west", CA: "d"}
+	a := catalog.Access{Open: true, Authorities: []catalog.Authority{"a", "b"}, Issuers: []catalog.Issuer{east}}
+	b := catalog.Access{Suspended: true, Authorities: []catalog.Authority{"b", "c"}, Issuers: []catalog.Issuer{west}}
+	want := catalog.Access{Suspended: true, Authorities: []catalog.Authority{"b"}}
+	for _, got := range []catalog.Access{Restricted(a, b), Restricted(b, a)} {
+		if d := CompareAccess(want, got); len(d) > 0 {
+			t.Errorf("the result differs by %+v", d)
+		}
+	}
+	if a.Authorities[0] != "a" || a.Issuers[0] != east {
+		t.Errorf("the argument has become %+v", a)
+	}
+}
+
 func TestWhichRevocationsDiffer(t *testing.T) {
 	soon := uint64(time.Now().Add(time.Hour).Unix())
 	serial := func(at, until uint64) []catalog.Revocation {

@@ -85,21 +85,19 @@ type Mirror struct {
 	Reserved []string
 }
 
-// Changes returns the changes that make the catalog v agree with m. Revocations come first, and the
-// newest of them first. So a certificate that has just leaked does not wait behind those of all
-// past tenants.
-func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
+// Changes returns what makes the catalog v agree with m: the revocations to repeat, and the changes
+// to make after them. The newest revocation comes first, so that a certificate which has just
+// leaked does not wait behind those of all past tenants.
+func (m Mirror) Changes(v *catalog.View) (toRepeat []catalog.Revocation, changes []catalog.Change) {
 	local := Revocations(v.Revocations())
 	toCopy, ended := m.compareRevocations(local)
 
 	newestFirst := func(a, b catalog.Revocation) int {
 		return cmp.Or(cmp.Compare(b.At, a.At), cmp.Compare(a.Name, b.Name))
 	}
-	for _, r := range slices.SortedFunc(maps.Values(toCopy), newestFirst) {
-		changes = append(changes, catalog.Revoke{Revocation: r})
-	}
+	toRepeat = slices.SortedFunc(maps.Values(toCopy), newestFirst)
 
-	changes = append(changes, m.reserveNames(v, local, toCopy)...)
+	changes = m.reserveNames(v, local, toCopy)
 	changes = append(changes, m.copyBindings(v)...)
 
 	// End the revocations that came from the source, and that the source has ended. BeforeUnrevoke
@@ -108,7 +106,7 @@ func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
 		changes = append(changes, BeforeUnrevoke(v, r)...)
 		changes = append(changes, catalog.Unrevoke{Kind: r.Kind, Name: r.Name})
 	}
-	return changes
+	return toRepeat, changes
 }
 
 // compareRevocations returns the revocations that this cluster must copy, by their String, and

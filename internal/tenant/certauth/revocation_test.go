@@ -57,12 +57,12 @@ func TestAStandbyCopiesTheNewestRevocationFirst(t *testing.T) {
 		Copies:      func(string) bool { return true },
 		Reserved:    []string{"past"},
 	}
-	got := m.Changes(finalizedWith(t))
-	if !slices.Equal(got, []catalog.Change{catalog.Revoke{Revocation: leaked}, catalog.Revoke{Revocation: past}}) {
-		t.Errorf("the changes are %+v", got)
+	got, others := m.Changes(finalizedWith(t))
+	if !slices.Equal(got, []catalog.Revocation{leaked, past}) || others != nil {
+		t.Errorf("the changes are %+v and %+v", got, others)
 	}
-	if got := m.Changes(finalizedWith(t, past, leaked)); got != nil {
-		t.Errorf("afterwards they are %+v", got)
+	if got, others := m.Changes(finalizedWith(t, past, leaked)); got != nil || others != nil {
+		t.Errorf("afterwards they are %+v and %+v", got, others)
 	}
 }
 
@@ -88,7 +88,7 @@ func TestAPastTenantCostsAStandbyOneAllocation(t *testing.T) {
 
 	m.Revocations = m.Revocations[1:]
 	want := catalog.Unrevoke{Kind: catalog.RevokedKeyspace, Name: "past-0"}
-	if got := m.Changes(v); len(got) != 2 || got[1] != want {
+	if _, got := m.Changes(v); len(got) != 2 || got[1] != want {
 		t.Errorf("the changes are %+v; want a record of the name, and %+v", got, want)
 	}
 }

@@ -3,7 +3,6 @@ package flotilla
 import (
 	"cmp"
 	"context"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -31,7 +30,6 @@ import (
 	"flotilla/internal/replica/reclaim"
 	"flotilla/internal/replica/repair"
 	"flotilla/internal/replica/scrub"
-	"flotilla/internal/tenant/certauth"
 	"flotilla/internal/testutil/probe"
 	"flotilla/internal/util/eventlog"
 	"flotilla/internal/util/latency"
@@ -568,7 +566,7 @@ func (h *Host) openTransport(ctx context.Context) (err error) {
 		ResetKey:          resetKey,
 		Events:            h.transportEvent,
 		Registration:      h.registration,
-		Revoked:           func(c *x509.Certificate) error { return certauth.CheckRevoked(h.catalog.View(), c) },
+		Revoked:           h.checkPeerCertificate,
 		Names:             &h.addrCache.Book,
 		Profile:           h.cfg.profile(cmp.Or(probe.From(ctx).TopLevel, level.Top)),
 		Level:             func() uint8 { return uint8(h.catalog.View().Finalized) },

@@ -64,6 +64,7 @@ func (h *Host) newSteward() *steward.Steward {
 		StageState:   stewardHost{h}.StageState,
 		Gauge:        hostGauge{h},
 		NodeOfSerial: h.transport.NodeOfSerial,
+		Revoked:      h.hasRevokedCertificate,
 	})
 	h.Handle(loadService, s.ServeWeighing)
 	initialSizeService.Serve(h.calls, h.serveInitialSize)

@@ -2,6 +2,7 @@ package quictransport
 
 import (
 	"context"
+	"crypto/x509"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -136,6 +137,20 @@ func (t *Transport) NodeOfSerial(serial string) wire.NodeID {
 		}
 	}
 	return wire.NoNode
+}
+
+// Certificate returns the certificate with which a peer has connected, or nil if it is not
+// connected. id may be this node.
+func (t *Transport) Certificate(id wire.NodeID) *x509.Certificate {
+	if id == t.cfg.Self {
+		return t.cfg.TLS.Current().Certificate.Leaf
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if p := t.peers[id]; p != nil && p.conn != nil {
+		return p.conn.certificate
+	}
+	return nil
 }
 
 // Profile returns the profile that a node sent when it last connected, and the generation of its

@@ -67,6 +67,8 @@ type Config struct {
 	// NodeOfSerial returns the running node whose certificate has the given serial number, in
 	// hexadecimal, or NoNode. May be nil.
 	NodeOfSerial func(serial string) wire.NodeID
+	// Revoked reports whether a running node shows a revoked certificate. May be nil.
+	Revoked func(wire.NodeID) bool
 	// EtcdFiles imports and exports keyspaces as etcd's files. May be nil.
 	EtcdFiles EtcdFiles
 	// Close shuts a data group down through its own log, so that it acknowledges nothing more. May

@@ -38,6 +38,9 @@ type UpgradeStatus struct {
 	Level, Top catalog.Level
 	// Nodes are those that must know a level before the cluster can reach it, by id.
 	Nodes []NodeVersion
+	// Revoked lists the running nodes whose certificates are revoked. From level 6 on, their peers
+	// refuse them.
+	Revoked []wire.NodeID
 }
 
 // NodeVersion says which program a node runs, or ran last.
@@ -71,6 +74,9 @@ func (u UpgradeStatus) Obstacle() string {
 		return fmt.Sprintf("level %d needs the new version on every node: upgrade or remove nodes %v", u.Top, old)
 	case len(down) > 0:
 		return fmt.Sprintf("level %d needs every node to be running: start or remove nodes %v", u.Top, down)
+	case len(u.Revoked) > 0:
+		return fmt.Sprintf("level %d would shut out nodes %v, whose certificates are revoked: "+
+			"issue new ones with `flotilla cert node`, and restart those nodes", u.Top, u.Revoked)
 	}
 	return ""
 }
@@ -94,14 +100,17 @@ func (s *Steward) upgradeStatus(v *catalog.View) UpgradeStatus {
 		}
 		u.Nodes = append(u.Nodes, row)
 		u.Top = max(u.Top, row.Level)
+		if s.cfg.Revoked != nil && s.cfg.Revoked(id) {
+			u.Revoked = append(u.Revoked, id)
+		}
 	}
 	return u
 }
 
 // FinalizeUpgrade raises the cluster to the highest upgrade level that its nodes know, which turns
 // the new features on. That cannot be undone: older versions can neither take part nor open the
-// data afterwards. It is safe to repeat. If any node is down or does not know that level, the error
-// has CodeConflict and names those nodes.
+// data afterwards. It is safe to repeat. If any node is down, does not know that level or has a
+// revoked certificate, the error has CodeConflict and names those nodes.
 func (a *Admin) FinalizeUpgrade(ctx context.Context) error {
 	decide := func(v *catalog.View) (catalog.Change, error) {
 		if why := a.s.upgradeStatus(v).Obstacle(); why != "" {

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/format/level"
 	"flotilla/internal/testutil/testenv"
 )
 
@@ -65,5 +67,39 @@ func TestRevokedCertificateEntersNoRestoredCluster(t *testing.T) {
 		if _, known := b.hosts[1].View().Topology.Find(3); known {
 			t.Error("the refused joiner is in the catalog")
 		}
+	})
+}
+
+// Version 0.5 lets a member take part whose certificate was revoked by serial while it was down.
+func TestUpgradeShutsOutNoMemberWithARevokedCertificate(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		ctx := testenv.Context(t, time.Minute)
+		c.runAs(level.Version05, 1)
+		c.openAll()
+		sleepFor(t, time.Second)
+		check(t, c.hosts[1].Admin().RequireLevel(ctx, level.Tenants, "a revocation"))
+		old := c.hosts[3].TLS()
+		serial := old.Current().Certificate.Leaf.SerialNumber.Text(16)
+		c.runAs(level.Top, 1)
+		c.restartOnly(1, 2)
+		check(t, c.hosts[1].Admin().Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedSerial, Name: serial}))
+
+		cfg := c.config(3)
+		cfg.TLS = old
+		revoked, err := flotilla.Open(ctx, cfg)
+		check(t, err)
+		c.hosts[3] = revoked
+		check(t, revoked.WaitReady(testenv.Context(t, 10*time.Second)))
+		sleepFor(t, 2*time.Second)
+		for id, h := range c.hosts {
+			err := h.Admin().FinalizeUpgrade(ctx)
+			if err == nil || !strings.Contains(err.Error(), "nodes [3], whose certificates are revoked") {
+				t.Fatalf("finalizing at node %d: %v", id, err)
+			}
+		}
+
+		check(t, old.Swap(c.source(3).Current()))
+		c.restartOnly(1, 2, 3)
+		check(t, c.hosts[1].Admin().FinalizeUpgrade(ctx))
 	})
 }

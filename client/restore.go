@@ -9,6 +9,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/ops"
 )
 
 // RestoreOptions are the options of RestoreKeyspace. They say how to read the input, which revision
@@ -41,6 +42,9 @@ type RestoreOptions struct {
 	// state, which names the source that it follows or has followed. If it still follows that
 	// source, its revisions stay unchanged too. Recover needs State and Replace.
 	Recover bool
+	// For is set by `flotilla cluster recover`, to the state for which it has planned a restore
+	// with Recover. The restore is refused in any other state. It needs a node of version 0.6.
+	For ops.LostState
 }
 
 // RestoreKeyspace creates the keyspace name from r, as ImportKeyspace does, but with the options o.
@@ -61,6 +65,7 @@ func (c *Client) RestoreKeyspace(ctx context.Context, name string, r io.Reader, 
 			Bump:     max(o.Bump, 0),
 			Renumber: o.Renumber,
 			Recover:  o.Recover,
+			For:      o.For,
 		}.Marshal(),
 		input: r, output: io.Discard,
 	})

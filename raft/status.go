@@ -29,6 +29,8 @@ type Status struct {
 	// Last is the last index of the log. Durable is the highest index whose entry is on disk here.
 	Last    wire.Index
 	Durable wire.Index
+	// LastTerm is the term of the entry at Last.
+	LastTerm wire.Term
 	// Membership is the membership that is in effect here.
 	Membership wire.Membership
 	// Transferee is the node to which the leadership is being transferred, or NoNode.
@@ -82,6 +84,7 @@ func (c *Core) Status() Status {
 		Applied:      c.apply.applied,
 		Last:         c.log.last(),
 		Durable:      c.log.durable,
+		LastTerm:     c.log.lastTerm(),
 		Membership:   c.membership,
 		Transferee:   c.lead.transfer.to,
 		Asleep:       c.asleep,

@@ -170,6 +170,7 @@ func restoreKeyspace(ctx context.Context, t *task, in io.Reader) (flotilla.Impor
 		Replace:  r.Replace,
 		Renumber: r.Renumber,
 		Recover:  r.Recover,
+		For:      r.For,
 	}
 	return t.host().Admin().RestoreKeyspace(ctx, t.keyspace.Name, in, options)
 }

@@ -42,27 +42,40 @@ func (a *Admin) ForceDeleteGroup(ctx context.Context, id wire.GroupID) error {
 // It is not atomic. After CodeUnknownOutcome, one of the two groups may be left without any keys
 // routed to it. That group can be deleted.
 func (a *Admin) ForceReplaceGroup(ctx context.Context, id wire.GroupID) (wire.GroupID, error) {
-	return a.replaceGroup(ctx, id, func(kind string) (wire.GroupID, error) {
-		return a.CreateGroup(ctx, kind, nil)
-	})
+	create := func(kind string) (wire.GroupID, error) { return a.CreateGroup(ctx, kind, nil) }
+	return a.replaceGroup(ctx, id, create, confirmAlways)
 }
 
 // ForceRestoreGroup is like ForceReplaceGroup, but the new group begins with the state in r, as for
 // ImportGroup.
 func (a *Admin) ForceRestoreGroup(ctx context.Context, id wire.GroupID, r io.Reader) (wire.GroupID, error) {
-	return a.replaceGroup(ctx, id, func(kind string) (wire.GroupID, error) {
-		return a.ImportGroup(ctx, kind, r)
-	})
+	return a.SucceedGroup(ctx, id, r, confirmAlways)
 }
 
+// SucceedGroup is like ForceRestoreGroup, but calls confirm before the keys are routed to the new
+// group, and again before the old one is deleted. An error from confirm stops the replacement. It
+// is exported for package server/backup.
+func (a *Admin) SucceedGroup(
+	ctx context.Context,
+	id wire.GroupID,
+	r io.Reader,
+	confirm func(context.Context) error,
+) (wire.GroupID, error) {
+	create := func(kind string) (wire.GroupID, error) { return a.ImportGroup(ctx, kind, r) }
+	return a.replaceGroup(ctx, id, create, confirm)
+}
+
+func confirmAlways(context.Context) error { return nil }
+
 // replaceGroup creates a successor of group id with create, routes the keys to it, and deletes the
-// old group.
+// old group. confirm is as for SucceedGroup.
 //
-// If a step after the creation fails, it returns the successor's id with CodeUnknownOutcome.
+// If a step fails once the successor is confirmed, it returns its id with CodeUnknownOutcome.
 func (a *Admin) replaceGroup(
 	ctx context.Context,
 	id wire.GroupID,
 	create func(kind string) (wire.GroupID, error),
+	confirm func(context.Context) error,
 ) (wire.GroupID, error) {
 	v := a.s.cfg.Meta.View()
 	// Before creating anything, check that the group has keys routed to it. handOverShards is
@@ -77,11 +90,20 @@ func (a *Admin) replaceGroup(
 		return 0, err
 	}
 
+	if err := confirm(ctx); err != nil {
+		// No keys are routed to the successor, so it does no harm if it is left.
+		_ = a.ForceDeleteGroup(ctx, successor)
+		return 0, err
+	}
+
 	err = a.s.retry(ctx, func() error {
 		return a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
 			return handOverShards(v, id, successor)
 		})
 	})
+	if err == nil {
+		err = confirm(ctx)
+	}
 	if err == nil {
 		err = a.s.retry(ctx, func() error { return a.ForceDeleteGroup(ctx, id) })
 	}

@@ -11,6 +11,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
 	"flotilla/internal/util/syncutil"
@@ -53,8 +54,11 @@ type RestoreOptions struct {
 	// that is missing from the cluster's catalog. The keyspace then keeps the saved link, which is
 	// its record of a source that it follows or has followed. If it still follows that source, it
 	// keeps its revisions too. Recover needs State and Replace. The group that had the name must
-	// have lost voters permanently, and is deleted.
+	// have lost its quorum permanently, and is deleted.
 	Recover bool
+	// For is set by `flotilla cluster recover`, to the state for which it has planned a restore
+	// with Recover. The restore is refused in any other state.
+	For ops.LostState
 }
 
 // Restorer does the work of Admin's methods with the same names. Package server/keyspaces

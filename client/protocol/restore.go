@@ -1,6 +1,9 @@
 package protocol
 
-import "flotilla/raft/wire"
+import (
+	"flotilla/internal/admin/ops"
+	"flotilla/raft/wire"
+)
 
 // Restoring holds those arguments of the operations KeyspaceRestore and KeyspaceCopy that the type
 // Keyspace has no field for. A copy uses From and Revision. A restore uses the other fields, which
@@ -23,6 +26,8 @@ type Restoring struct {
 	// Recover says that the input is the latest state of a keyspace that has lost its quorum, or is
 	// missing from the catalog. A node before version 0.5 refuses it.
 	Recover bool `record:",optional"`
+	// For is the state for which a recovery was planned. A node before version 0.6 refuses it.
+	For ops.LostState `record:",optional"`
 }
 
 // Marshal returns r as a Request.Value.

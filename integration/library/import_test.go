@@ -437,3 +437,33 @@ func TestCancelledImportLeavesNothing(t *testing.T) {
 	}
 	awaitCleanUp(t, c, 1, live)
 }
+
+// The group comes back while its successor is imported, or just after the keys were routed there.
+func TestSucceedGroupSparesAGroupThatHasComeBack(t *testing.T) {
+	simulated(t, 1, func(t *testing.T, c *testCluster) {
+		c.change = func(cfg *flotilla.Config) {
+			withLineLog(cfg)
+			cfg.NewMachine = cfg.Kinds["notes"].New
+		}
+		c.openAll()
+		export, _ := exported(t, c, 3)
+		h := c.hosts[1]
+		old := h.View().Routing.Shards[0]
+		for _, confirmations := range []int{0, 1} {
+			calls := 0
+			confirm := func(context.Context) error {
+				calls++
+				if calls > confirmations {
+					return io.ErrClosedPipe
+				}
+				return nil
+			}
+			_, err := h.Admin().SucceedGroup(t.Context(), old, bytes.NewReader(export), confirm)
+			g, _ := h.View().FindGroup(old)
+			isRouted := h.View().Routing.Shards[0] == old
+			if calls != confirmations+1 || err == nil || g.Deleted || isRouted != (confirmations == 0) {
+				t.Errorf("after %d confirmations: %v; deleted: %t, routed: %t", confirmations, err, g.Deleted, isRouted)
+			}
+		}
+	})
+}

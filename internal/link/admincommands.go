@@ -154,6 +154,10 @@ func (a Admin) switchOver(ctx context.Context, q ops.SwitchRequest, o SwitchOpti
 		return ops.Switchover{}, err
 	}
 
+	if q.For != 0 && q.For != id {
+		return ops.Switchover{}, conflictf("a newer copy has replaced the keyspace since it was checked: try again")
+	}
+
 	o.SourceLost = q.SourceLost
 	o.Bump = q.Bump
 	o.Quiet = time.Duration(q.QuietMS) * time.Millisecond
@@ -174,6 +178,9 @@ func (a Admin) switchOver(ctx context.Context, q ops.SwitchRequest, o SwitchOpti
 		PauseUS:  result.Pause.Microseconds(),
 		Leases:   result.Leases,
 		Notes:    result.Notes,
+	}
+	if a.Keyspaces.Host().View().Level() >= level.Version06 {
+		reply.Group = id
 	}
 	for _, c := range result.Checks {
 		reply.Checks = append(reply.Checks, ops.Check{

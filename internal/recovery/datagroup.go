@@ -13,6 +13,7 @@ import (
 	"flotilla/internal/recovery/revisions"
 	"flotilla/internal/testutil/crashpoint"
 	"flotilla/mvcc/mvccwire"
+	"flotilla/raft"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
@@ -107,12 +108,10 @@ func (s *Survivor) LeadGroup(o GroupOrder) error {
 	v := s.View()
 	g, _ := v.FindGroup(o.Group)
 	r := Report{Removed: removedNodes(v)}
-	s.describeReplica(&r, o.Group, &status)
-	if o.isLate(&r, &g) {
-		return nil
-	}
 	defer crashpoint.Here(crashpoint.RescueOrdered)
-	return s.Engine.Rescue(o.Group, o.Survivors, o.First)
+	return s.Engine.RescueIf(o.Group, o.Survivors, o.First, func(now raft.Status) bool {
+		return !o.isLate(r.withReplica(&now), &g)
+	})
 }
 
 // FirstOfKeyspace returns the command that begins the new term of a recovered keyspace, and raises
@@ -188,6 +187,7 @@ func NextGroup(
 		return plan, nil
 	}
 	plan.Source, plan.KeptUpTo = source.Node, source.Last
+	plan.LastTerm = source.LastTerm
 	return plan, checkGroup(g, replicas, &source, removed)
 }
 

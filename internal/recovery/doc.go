@@ -36,14 +36,15 @@
 //
 // # Files
 //
-//	survivor.go   what a node reports and does; it has no clock, so the simulator runs it too
-//	next.go       the checks and the next step, as a pure function
-//	orders.go     the orders, and the state that each is planned for
-//	run.go        the calls between nodes, and the loop
-//	summary.go    the summary for the operator
-//	datagroup.go  the report on a data group, and its next step as a pure function
-//	groupcalls.go the calls between nodes about data groups
-//	groupplan.go  what each of them comes back from: a survivor, the backup, or nothing
-//	grouprun.go   the loop that recovers them in place
-//	gonefile.go   the stored list of the nodes that are shut out
+//	survivor.go     what a node reports and does; it has no clock, so the simulator runs it too
+//	next.go         the checks and the next step, as a pure function
+//	orders.go       the orders, and the state that each is planned for
+//	restoreguard.go the same for an order that replaces a group by its backup
+//	run.go          the calls between nodes, and the loop
+//	summary.go      the summary for the operator
+//	datagroup.go    the report on a data group, and its next step as a pure function
+//	groupcalls.go   the calls between nodes about data groups
+//	groupplan.go    what each of them comes back from: a survivor, the backup, or nothing
+//	grouprun.go     the loop that recovers them in place
+//	gonefile.go     the stored list of the nodes that are shut out
 package recovery

@@ -15,7 +15,8 @@ import (
 // have new members that commit without the order's survivors, or the lost nodes may have returned.
 // Such an order is late, and must have no effect. So each order names the state of its receiver
 // that it was planned for, and the receiver ignores it in any other state (isLate). The sender need
-// not be told: the next reports show what is left to do.
+// not be told: the next reports show what is left to do. An order to lead is judged in the
+// same step of the replica in which it takes effect (multiraft.Engine.RescueIf).
 //
 // Versions 0.4 and 0.5 name no state in their orders, and skip the fields that name one. For their
 // orders, the receiver judges from its own membership whether the recovery is over. An order to

@@ -202,7 +202,7 @@ func (s *Survivor) Lead(o Order) error {
 	if notShutOut := without(o.Command.Gone, r.ShutOut); len(notShutOut) > 0 {
 		return refusal("node %d has not shut out nodes %s: repeat the command", r.Node, ops.NodeList(notShutOut))
 	}
-	if r.isRecovered(o.Command.Gone, o.Survivors) || o.isLate(&r) {
+	if r.isRecovered(o.Command.Gone, o.Survivors) {
 		return nil
 	}
 	command, err := catalog.Encode(o.Command)
@@ -210,7 +210,16 @@ func (s *Survivor) Lead(o Order) error {
 		return &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
 	defer crashpoint.Here(crashpoint.RecoveryOrdered)
-	return s.Engine.Rescue(wire.MetadataGroup, o.Survivors, command)
+	return s.Engine.RescueIf(wire.MetadataGroup, o.Survivors, command, func(now raft.Status) bool {
+		return !o.isLate(r.withReplica(&now))
+	})
+}
+
+// withReplica returns a copy of r that has the log and the membership of a replica's Raft core.
+func (r Report) withReplica(core *raft.Status) *Report {
+	r.Members = core.Membership
+	r.LastTerm, r.Last = core.LastTerm, core.Last
+	return &r
 }
 
 // remove takes the nodes of o out of a cluster whose group 0 has its quorum. It does nothing if o

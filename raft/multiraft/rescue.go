@@ -16,16 +16,33 @@ import (
 // command is not checked by GroupConfig.Vet. Rescue does not block, and GroupStatus shows the
 // result.
 func (e *Engine) Rescue(id wire.GroupID, survivors []wire.NodeID, command []byte) error {
+	return e.RescueIf(id, survivors, command, func(raft.Status) bool { return true })
+}
+
+// RescueIf is like Rescue, but does nothing unless isDue accepts the replica's state. The replica
+// takes no other step between that check and its campaign, so the group cannot have gone on in
+// between. isDue runs on the group's worker, and must not block.
+func (e *Engine) RescueIf(
+	id wire.GroupID,
+	survivors []wire.NodeID,
+	command []byte,
+	isDue func(raft.Status) bool,
+) error {
 	g, err := e.group(id)
 	if err != nil {
 		return err
 	}
 	survivors = slices.Clone(survivors)
 	first := packOne(command)
+	rescueIfDue := func(core *raft.Core) {
+		if isDue(core.Status()) {
+			core.Rescue(survivors, first)
+		}
+	}
 	// Only the group's worker may use its Raft core, so the campaign is queued as a task for it.
 	campaign := func(w *worker) {
 		if !w.halted {
-			w.withActiveCore(g, func(core *raft.Core) { core.Rescue(survivors, first) })
+			w.withActiveCore(g, rescueIfDue)
 		}
 	}
 	if !g.w.inbox.enqueueTask(campaign) {

@@ -14,6 +14,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/recovery"
 	"flotilla/internal/recovery/revisions"
 	"flotilla/internal/replica/guard"
 	"flotilla/raft/wire"
@@ -309,9 +310,14 @@ func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor
 
 	view := s.host.View()
 	g, _ := view.FindGroup(id)
-	// A group with a name is a keyspace. A quorum is lost once half of the voters are lost.
-	if id == wire.MetadataGroup || g.Name != "" || g.Deleted || 2*view.LostVoters(&g) < len(g.Members.Voters) {
+	// A group with a name is a keyspace.
+	if id == wire.MetadataGroup || g.Name != "" || g.Deleted {
 		return 0, refusal("it is not a group of kv that has lost its quorum")
+	}
+	// The request needs to name no state, because the comparison below plans the restore anew.
+	lost, err := recovery.GuardRestore(ctx, s.host, id, ops.LostState{})
+	if err != nil {
+		return 0, err
 	}
 
 	// Compare the backup with the members that can still be reached. Ahead says that the backup has
@@ -346,7 +352,7 @@ func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor
 
 	var restoreErr error
 	err = r.readPieces(ctx, []piece{newest[id]}, func(_ extent, content io.Reader) error {
-		successor, restoreErr = s.host.Admin().ForceRestoreGroup(ctx, id, content)
+		successor, restoreErr = s.host.Admin().SucceedGroup(ctx, id, content, lost.Check)
 		return context.Canceled // Skip the checksum: the import has verified its input.
 	})
 	if successor == 0 && restoreErr == nil {

@@ -11,8 +11,10 @@ import (
 
 	"flotilla"
 	"flotilla/catalog/steward"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/catalogsync"
 	"flotilla/internal/format/property"
+	"flotilla/internal/recovery"
 	"flotilla/internal/recovery/carry"
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/testutil/crashpoint"
@@ -83,7 +85,7 @@ func (n *Node) RestoreKeyspace(
 	var imported flotilla.Imported
 	// Recover means that the state replaces a keyspace that has lost its quorum.
 	if o.Recover {
-		imported, err = n.succeedLost(ctx, name, produce)
+		imported, err = n.succeedLost(ctx, name, o.For, produce)
 	} else {
 		imported, err = n.create(ctx, name, o.Replace, produce)
 	}
@@ -232,50 +234,67 @@ func (n *Node) retireReplaced(ctx context.Context, old flotilla.GroupID, oldName
 // succeedLost makes a keyspace from what produce writes, as the successor of a keyspace that has
 // lost its quorum. It gives it the name, and deletes the old keyspace if there is one.
 //
-// The old keyspace must have lost voters permanently. If it has all its voters, it may have been
-// made by a second, concurrent run of the same recovery, and may have taken writes since. The
-// transfer may take long, so this is checked both before and after it.
-func (n *Node) succeedLost(ctx context.Context, name string, produce producer) (flotilla.Imported, error) {
+// Another run of the recovery may bring the old keyspace back at any moment, and it then takes
+// writes. So it must be in the planned state before the transfer, before the name moves, and before
+// it is deleted.
+func (n *Node) succeedLost(
+	ctx context.Context,
+	name string,
+	planned ops.LostState,
+	produce producer,
+) (flotilla.Imported, error) {
 	old, exists := n.host.View().Keyspace(name)
-	checkLost := func(context.Context, flotilla.GroupID) error {
-		view := n.host.View()
-		if g, _ := view.FindGroup(old); exists && view.LostVoters(&g) == 0 {
-			return &wire.Error{
-				Code:   wire.CodeConflict,
-				Group:  old,
-				Detail: "the keyspace has all its voters, so a recovery does not replace it",
-			}
-		}
-		return nil
-	}
-	if err := checkLost(ctx, 0); err != nil {
+	lost, err := recovery.GuardRestore(ctx, n.host, old, planned)
+	if err != nil {
 		return flotilla.Imported{}, err
 	}
+	confirm := func(ctx context.Context, _ flotilla.GroupID) error { return lost.Check(ctx) }
 
 	install := func(ctx context.Context, r io.Reader) (imported flotilla.Imported, err error) {
-		imported.Group, err = n.host.Admin().SucceedKeyspace(ctx, name, old, r, checkLost)
+		imported.Group, err = n.host.Admin().SucceedKeyspace(ctx, name, old, r, confirm)
 		if err != nil {
 			return imported, err
 		}
 
 		crashpoint.Here(crashpoint.RescueSucceeded)
 		n.log.Info("a keyspace was recovered from the backup", "keyspace", name, "group", imported.Group)
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swapTimeout)
-		defer cancel()
+		ctx = context.WithoutCancel(ctx)
+		n.awaitCatalogAtAllNodes(ctx)
 		if exists {
-			if err := n.host.Admin().DiscardKeyspace(ctx, old); err != nil {
-				return imported, &wire.Error{
-					Code:   wire.CodeUnknownOutcome,
-					Group:  old,
-					Cause:  err,
-					Detail: "it is restored, but the old group may be left",
-				}
-			}
+			err = n.discardLost(ctx, old, lost)
 		}
-		catalogsync.Unconfirmed(ctx, n.host, n.host.View())
-		return imported, nil
+		return imported, err
 	}
 	return n.createWith(ctx, name, n.tenants.scheduler.Share(), produce, install)
+}
+
+// discardLost deletes the keyspace old, whose name has passed to a successor, unless it has come
+// back meanwhile. The nodes must know of the successor, so that no write follows the check.
+func (n *Node) discardLost(ctx context.Context, old flotilla.GroupID, lost recovery.RestoreGuard) error {
+	ctx, cancel := context.WithTimeout(ctx, swapTimeout)
+	defer cancel()
+	err := lost.Check(ctx)
+	if err == nil {
+		err = n.host.Admin().DiscardKeyspace(ctx, old)
+	}
+	if err != nil {
+		return &wire.Error{
+			Code:   wire.CodeUnknownOutcome,
+			Group:  old,
+			Cause:  err,
+			Detail: "it is restored, but the old group may be left",
+		}
+	}
+	n.awaitCatalogAtAllNodes(ctx)
+	return nil
+}
+
+// awaitCatalogAtAllNodes waits until the other nodes have this node's catalog, for swapTimeout at
+// most.
+func (n *Node) awaitCatalogAtAllNodes(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, swapTimeout)
+	defer cancel()
+	catalogsync.Unconfirmed(ctx, n.host, n.host.View())
 }
 
 // unconfirmedNote tells the operator what the nodes that have not confirmed a restore may still do.

@@ -245,6 +245,9 @@ type SwitchRequest struct {
 	Failover bool `record:",optional"`
 	// Rehearsed says that a dry run has just passed, so that its comparison need not be repeated.
 	Rehearsed bool `record:",optional"`
+	// For is the Switchover.Group of the dry run, or 0. A keyspace that follows a source anew gets
+	// a new group, so a request that arrives after a failover and the way back switches nothing.
+	For wire.GroupID `record:",optional"`
 }
 
 // Switchover is the result of a switch or its dry run. It mirrors link.SwitchResult. Final is the
@@ -259,6 +262,9 @@ type Switchover struct {
 	PauseUS  int64    `json:"pause_us"`
 	Leases   int      `json:"leases"`
 	Notes    []string `json:"notes,omitzero"`
+	// Group is the keyspace's group. It is 0 below upgrade level 6, where a node might refuse a
+	// request with For.
+	Group wire.GroupID `json:"-" record:",optional"`
 }
 
 // Check is one precondition of a switch. Verdict is "ok", "warning", "failed" or "skipped".

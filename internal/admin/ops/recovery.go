@@ -164,6 +164,28 @@ type GroupRecovery struct {
 	Switching bool `json:"switching,omitzero" record:",optional"`
 	// Backup describes what the backup has of the group. It is zero if it has nothing.
 	Backup BackupCopy `json:"backup,omitzero" record:",optional"`
+	// LastTerm is the term of the entry KeptUpTo. A node before version 0.6 leaves it zero.
+	LastTerm wire.Term `json:"-" record:",optional"`
+}
+
+// LostState is the state for which the restore of a group without a quorum was planned. The group
+// can commit a write only under a new leader, whose entries have a later term. So while its best
+// surviving log ends in LastTerm, the group has nothing that the plan has not seen.
+type LostState struct {
+	// Named is false in the zero value, which names no state.
+	Named bool
+	// Group is the group to replace, or 0 if the keyspace is missing from the catalog. LastTerm is
+	// 0 if no replica is left.
+	Group    wire.GroupID
+	LastTerm wire.Term
+}
+
+// LostState returns the state for which g is planned.
+func (g *GroupRecovery) LostState() LostState {
+	if g.Backup.Only {
+		return LostState{Named: true}
+	}
+	return LostState{Named: true, Group: g.Group, LastTerm: g.LastTerm}
 }
 
 // The values of GroupRecovery.From.

@@ -20,6 +20,7 @@
 package failover
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -187,8 +188,9 @@ func (s *Site) runPhase(ctx context.Context, p phase, q ops.SwitchRequest, tenan
 			defer cancel()
 		}
 		own := q
-		own.Keyspace = t.Name
+		own.Keyspace, own.For = t.Name, t.checkedGroup
 		t.Switchover, err = p.op.Call(ctx, s.cluster, own)
+		t.checkedGroup = cmp.Or(t.checkedGroup, t.Group)
 		return err
 	})
 }

@@ -20,6 +20,7 @@ import (
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
 	"flotilla/internal/util/syncutil"
+	"flotilla/raft/wire"
 )
 
 // The errors of Find.
@@ -103,6 +104,8 @@ type Tenant struct {
 	// gives the reason.
 	absent bool
 	lagMS  int64
+	// checkedGroup is the group that the dry run has checked, or 0. No other group is switched.
+	checkedGroup wire.GroupID
 }
 
 // Pending reports whether a failover has yet to switch t.

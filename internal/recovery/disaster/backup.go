@@ -11,6 +11,7 @@ import (
 
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/level"
 	"flotilla/internal/recovery/keyspacerestore"
 	"flotilla/internal/testutil/crashpoint"
 	"flotilla/internal/util/byteio"
@@ -50,6 +51,8 @@ type Bucket struct {
 	// hasLostChanges is set if the backup has changes that a recovery of group 0 has lost. Finish,
 	// the last step of a recovery, then has to report them.
 	hasLostChanges bool
+	// namesStates says that all nodes accept a restore that names the state it was planned for.
+	namesStates bool
 }
 
 // NewBackup returns the Bucket for the cluster that c is connected to. The backup is not opened
@@ -214,6 +217,9 @@ func (b *Bucket) markDeleted(ctx context.Context, r *backup.Reader, groups []*op
 func (b *Bucket) Restore(ctx context.Context, groups []*ops.GroupRecovery) (notes []string) {
 	for life, keyspaces := range keyspacesByLife(groups) {
 		r, err := b.reader(ctx, life)
+		if err == nil {
+			b.namesStates, err = b.allNodesKnow(ctx, level.Version06)
+		}
 		if err != nil {
 			for _, g := range keyspaces {
 				setBackupProblem(g, err)
@@ -248,6 +254,17 @@ func (b *Bucket) Restore(ctx context.Context, groups []*ops.GroupRecovery) (note
 		}
 	}
 	return notes
+}
+
+// allNodesKnow reports whether every node runs a version that knows the given upgrade level.
+func (b *Bucket) allNodesKnow(ctx context.Context, needed level.Level) (bool, error) {
+	var upgrade ops.Upgrade
+	err := b.call(ctx, func(ctx context.Context) (err error) {
+		upgrade, err = ops.ShowUpgrade.Call(ctx, b.cluster, ops.None{})
+		return err
+	})
+	isOlder := func(n ops.UpgradeNode) bool { return n.Level < needed }
+	return !slices.ContainsFunc(upgrade.Nodes, isOlder), err
 }
 
 // restoreKVGroup asks a node to restore a group of kv from the backup. If the backup is encrypted,
@@ -293,6 +310,11 @@ func (b *Bucket) restoreKeyspace(
 		return []string{note}, nil
 	}
 
+	options := client.RestoreOptions{State: true, Replace: true, Recover: true}
+	if b.namesStates {
+		options.For = g.LostState()
+	}
+
 	var result keyspacerestore.Result
 	write := func(w io.Writer) error {
 		_, err := s.WriteTo(w)
@@ -301,7 +323,7 @@ func (b *Bucket) restoreKeyspace(
 	err := byteio.Pipe(write, func(data io.Reader) (err error) {
 		result, err = keyspacerestore.Keyspace(ctx, clientWithoutSurvey{b.cluster}, keyspacerestore.Request{
 			Name:    g.Keyspace,
-			Options: client.RestoreOptions{State: true, Replace: true, Recover: true},
+			Options: options,
 			Timeout: b.options.Timeout,
 			// The argument false (not the cluster's own backup) has the saved revocations repeated
 			// too, since the recovered catalog may lack some.

@@ -348,7 +348,7 @@ func TestRepeatWithTheKeyFindsTheEarlierLife(t *testing.T) {
 				Recover: true,
 			})
 			if err == nil ||
-				!strings.Contains(err.Error(), "has all its voters") {
+				!strings.Contains(err.Error(), "has a quorum") {
 				t.Errorf("a second recovery at the same time: %v", err)
 			}
 		},

@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"slices"
 	"strings"
 	"testing"
 
@@ -85,5 +86,85 @@ func TestARepeatedRestrictionNeedsConsent(t *testing.T) {
 			t.Errorf("%+v, %v", r, err)
 		}
 		c.expect("shop", "early")
+	})
+}
+
+// loseQuorumAgain gives the recovered cluster two new nodes, writes the key "after", and loses
+// those nodes too. Group 0 is recovered, and the keyspace shop is not.
+func (c *lagging) loseQuorumAgain() {
+	joined := []flotilla.NodeID{c.Join(), c.Join()}
+	c.wait(10)
+	c.put(1, "shop", "after")
+	c.wait(1)
+	c.Kill(joined[0])
+	c.Kill(joined[1])
+	c.wait(5)
+	_, err := ops.Recover.Call(c.t.Context(), c.admin, ops.LostNodes{Nodes: joined})
+	testenv.Must(c.t, err)
+}
+
+// savedShop returns the state that the backup has of the keyspace shop.
+func (c *lagging) savedShop() []byte {
+	source := backup.Source{Location: bucket.Location{URL: c.bucket}, TempDir: c.t.TempDir()}
+	r, err := backup.Open(c.t.Context(), source)
+	testenv.Must(c.t, err)
+	defer r.Close()
+
+	s, err := r.Restore(c.t.Context(), "shop", backup.Moment{})
+	testenv.Must(c.t, err)
+	var saved bytes.Buffer
+	_, err = s.WriteTo(&saved)
+	testenv.Must(c.t, errors.Join(err, s.Close()))
+	return saved.Bytes()
+}
+
+func TestARestoreOfOneDisasterSparesTheKeyspaceInTheNext(t *testing.T) {
+	simulateLagging(t, catalog.Backup{}, nil, func(t *testing.T, c *lagging) {
+		ctx, admin := t.Context(), c.Node(1).Host.Admin()
+		c.put(2, "shop", "late")
+		c.loseOthers()
+		saved := c.savedShop()
+		_, err := ops.Recover.Call(ctx, c.admin, ops.LostNodes{Nodes: []flotilla.NodeID{2, 3}})
+		testenv.Must(t, err)
+
+		plan, err := c.recover(ctx, disaster.BackupOptions{}, true)
+		testenv.Must(t, err)
+		shop := slices.IndexFunc(plan.Groups, func(g ops.GroupRecovery) bool { return g.Keyspace == "shop" })
+		planned := plan.Groups[shop].LostState()
+
+		// The slow order names no state, like those of version 0.5.
+		order := flotilla.RestoreOptions{State: true, Replace: true, Recover: true}
+		from, to := io.Pipe()
+		defer from.Close()
+		slow := make(chan error, 1)
+		go func() {
+			_, err := admin.RestoreKeyspace(ctx, "shop", from, order)
+			slow <- err
+		}()
+		c.wait(1)
+		_, err = c.recover(ctx, disaster.BackupOptions{WithoutBackup: true}, false)
+		testenv.Must(t, err)
+		c.loseQuorumAgain()
+
+		go func() {
+			_, err := to.Write(saved)
+			to.CloseWithError(err)
+		}()
+		if err := <-slow; flotilla.CodeOf(err) != flotilla.CodeConflict {
+			t.Errorf("the slow order: %v", err)
+		}
+		nameWasFree := ops.LostState{Named: true}
+		for _, state := range []ops.LostState{planned, nameWasFree} {
+			late := client.RestoreOptions{State: true, Replace: true, Recover: true, For: state}
+			_, err := c.admin.RestoreKeyspace(ctx, "shop", bytes.NewReader(saved), late)
+			if err == nil || !strings.Contains(err.Error(), "since its restore was planned") {
+				t.Errorf("the late order for %+v: %v", state, err)
+			}
+		}
+
+		_, err = disaster.Recover(ctx, c.admin, disaster.Request{WithoutBackup: true})
+		testenv.Must(t, err)
+		c.expect("shop", "after", "early")
+		c.expectKeyspaces("default", "shop")
 	})
 }

@@ -106,7 +106,7 @@ func keyspaceSwitch(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		if dryRun {
 			command = ops.PlanSwitch
 		} else if !yes {
-			if err := confirmSwitch(c, sh, q); err != nil {
+			if err := confirmSwitch(c, sh, &q); err != nil {
 				return err
 			}
 		}
@@ -121,8 +121,9 @@ func keyspaceSwitch(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 
 // confirmSwitch asks the user to confirm, and lists what the switch costs. For a promotion it first
 // asks the cluster in a dry run what would be lost. A planned switch gets no dry run, because it
-// loses nothing, and its checks take too long to run twice.
-func confirmSwitch(c connect.Connection, sh *shell.Shell, q ops.SwitchRequest) error {
+// loses nothing, and its checks take too long to run twice. After a dry run, q names the copy that
+// was checked.
+func confirmSwitch(c connect.Connection, sh *shell.Shell, q *ops.SwitchRequest) error {
 	loss := shell.Loss{Question: "Switch to keyspace " + q.Keyspace + "?", Costs: []string{
 		"the source will refuse all writes and fail its health checks; it gets no later writes, so the way back is another migration",
 	}}
@@ -132,7 +133,7 @@ func confirmSwitch(c connect.Connection, sh *shell.Shell, q ops.SwitchRequest) e
 	// A promotion has its own question, and its costs come from a dry run. Without a terminal
 	// nothing can be asked, so the dry run is skipped.
 	if q.SourceLost && sh.Interactive {
-		plan, err := callWithLinkProgress(sh, c, ops.PlanSwitch, q.Keyspace, q,
+		plan, err := callWithLinkProgress(sh, c, ops.PlanSwitch, q.Keyspace, *q,
 			"the cluster tries to reach the source")
 		if err != nil {
 			return err
@@ -140,6 +141,7 @@ func confirmSwitch(c connect.Connection, sh *shell.Shell, q ops.SwitchRequest) e
 		if plan.Failure() != nil {
 			return printSwitch(sh, c.Mode, shownSwitch{Name: q.Keyspace, Switchover: plan})
 		}
+		q.For = plan.Group
 		loss = shell.Loss{Question: "Promote keyspace " + q.Keyspace + " without its source?", Costs: plan.Notes}
 		for _, check := range plan.Checks {
 			if check.Verdict == "warning" {

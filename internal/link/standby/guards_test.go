@@ -1,0 +1,58 @@
+//go:build integration
+
+package standby_test
+
+import (
+	"testing"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/tenant/certauth"
+)
+
+// The promotion arrives again after the way back, while the source cannot be reached.
+func TestALatePromotionSwitchesNothing(t *testing.T) {
+	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
+		a.ok(nil, a.admin.DeleteKeyspace(a.ctx(), "default"))
+		a.fill("prod")
+		b.apply("%s", a.declaration(""))
+		a.apply("%s", b.declaration(""))
+		b.awaitCopies("prod")
+		a.stop()
+		b.awaitFinding("source_unreachable")
+		promotion := ops.SwitchRequest{Keyspace: "prod", SourceLost: true}
+		checked, err := ops.PlanPromotion.Call(b.ctx(), b.admin, promotion)
+		b.ok(checked, err)
+		promotion.For = checked.Group
+		b.switchOver(promotion, "prod")
+
+		a.restart()
+		a.awaitCopies("prod")
+		a.switchOver(ops.SwitchRequest{IgnoreWriters: true}, "prod")
+		b.awaitCopies("prod")
+		a.stop()
+		if r, err := ops.Promote.Call(b.ctx(), b.admin, promotion); r.Switched || err == nil {
+			t.Errorf("%+v, %v", r, err)
+		}
+	})
+}
+
+// The source cannot know that a serial is that of a node of its standby.
+func TestACopiedRevocationShutsOutNoMember(t *testing.T) {
+	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
+		b.apply("%s", a.declaration(""))
+		b.awaitCopies("default")
+		member := b.Node(b.Running()[0]).Host.TLS().Current().Certificate.Leaf
+		bySerial := catalog.Revocation{Kind: catalog.RevokedSerial, Name: member.SerialNumber.Text(16)}
+		a.ok(nil, a.admin.Revoke(a.ctx(), bySerial))
+		leaked := a.certificate(ofKeyspace("default")).Leaf
+		a.ok(nil, a.admin.RevokeCertificate(a.ctx(), leaked))
+
+		b.within(time.Minute, "the other revocation", func() bool {
+			return certauth.CheckRevoked(b.view(), leaked) != nil
+		})
+		b.ok(nil, certauth.CheckRevoked(b.view(), member))
+		b.awaitFinding("standby_incomplete", "flotilla cert node")
+	})
+}

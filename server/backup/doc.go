@@ -79,6 +79,7 @@
 //	integrity.go       checking all keyspaces for mixed histories and lost tails
 //	replay.go          Restore
 //	restoreeach.go     restoring many keyspaces side by side
+//	presence.go        whether the objects of a dry run's plan exist
 //	retry.go           downloads and listings that resume after a failure
 //	faults.go          telling a damaged piece from a transient error
 //	fallback.go        other chains to a moment, around such pieces

@@ -18,6 +18,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
 	"flotilla/internal/link/linkwire"
+	"flotilla/internal/recovery/saved"
 	"flotilla/internal/testutil/s3age"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
@@ -78,6 +79,11 @@ func TestWayBackAsksAsMuchAfterAYearAsAfterADay(t *testing.T) {
 				problems, err := r.CheckCopies(ctx, copies)
 				restored := r.RestoreCopies(ctx, copies, func(int, *State, int64) error { return nil })
 				return errors.Join(err, problems[0], restored[0])
+			},
+			"dry runs": func() error {
+				problems, err := c.reader().CheckCopies(saved.Thorough(ctx), copies)
+				_, savedErr := c.reader().Saved(saved.Thorough(ctx), time.Time{})
+				return errors.Join(err, problems[0], savedErr)
 			},
 			"restoring a keyspace": func() error {
 				r := c.reader()

@@ -107,8 +107,8 @@ func (r *Reader) planRestores(
 }
 
 // CheckCopies predicts, for each of the copies of keyspaces, the error that RestoreCopies would
-// meet, or nil. It reads only a listing or the inventory, and one object. It is for `flotilla
-// cluster recover`.
+// meet, or nil. It reads only a listing or the inventory, and one object. In a dry run, it also
+// looks for the objects that the inventory names. It is for `flotilla cluster recover`.
 func (r *Reader) CheckCopies(ctx context.Context, copies []ops.BackupCopy) ([]error, error) {
 	// Each pass plans the copies that have an error, so every copy begins with a placeholder error.
 	plans := slices.Repeat([]plannedRestore{{err: ErrNoMoment}}, len(copies))
@@ -117,6 +117,9 @@ func (r *Reader) CheckCopies(ctx context.Context, copies []ops.BackupCopy) ([]er
 		// The errors are in plans and err.
 		var found []plannedRestore
 		found, err = r.planRestores(ctx, copies, func(i int) bool { return plans[i].err != nil }, need)
+		if err == nil && need == newestState && r.mustLookForObjects(ctx) {
+			r.failLostPlans(ctx, found)
+		}
 		for i := range plans {
 			if plans[i].err != nil {
 				plans[i] = found[i]

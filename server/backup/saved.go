@@ -45,16 +45,15 @@ func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error
 			return err
 		})
 	}
-	// need says which objects to list. The latest state needs only the newest ones. But a caller
-	// that has used saved.Thorough gets a full listing, which shows which objects are missing.
+	// need says which objects to list. The latest state needs only the newest ones.
 	need := wholeHistory
-	if at.IsZero() && !saved.IsThorough(ctx) {
+	if at.IsZero() {
 		need = newestState
 	}
 	err := makePlan(need)
 	// For the latest state, the plan may come from the inventory, a stored list of only the objects
-	// that the newest states need. If that plan has a fault, plan again from a full listing.
-	if err == nil && r.usedInventory && slices.ContainsFunc(p.remarks, func(x remark) bool { return x.fault != nil }) {
+	// that the newest states need. If that plan is in doubt, plan again from a full listing.
+	if err == nil && r.usedInventory && p.isInDoubt(ctx) {
 		err = makePlan(wholeHistory)
 	}
 	if err != nil {
@@ -140,6 +139,20 @@ func (s *State) saved() saved.State {
 		Repeatable: true,
 		Close:      s.Close,
 	}
+}
+
+// isInDoubt reports whether a plan from the inventory has a fault. In a dry run, it is also in
+// doubt unless all objects of its chains are found.
+func (p *plan) isInDoubt(ctx context.Context) bool {
+	hasFault := slices.ContainsFunc(p.remarks, func(x remark) bool { return x.fault != nil })
+	if hasFault || !p.mustLookForObjects(ctx) {
+		return hasFault
+	}
+	var chains []chain
+	for _, k := range p.keyspaces {
+		chains = append(chains, k.chain)
+	}
+	return errors.Join(p.lookForChains(ctx, chains)...) != nil
 }
 
 // distributeRemarks distributes the plan's remarks. Each becomes a fault of its group, a fault of

@@ -123,7 +123,7 @@ func Run(ctx context.Context, q Request) (Result, error) {
 
 	if q.DryRun {
 		// A dry run reads no keyspace, so it would not notice a missing object. Thorough makes it
-		// list all objects of the backup instead.
+		// look for the objects instead.
 		ctx = saved.Thorough(ctx)
 	}
 	s, err := openSources(ctx, &q)

@@ -279,6 +279,27 @@ func TestALoneSurvivorComparesItsOwnCatalog(t *testing.T) {
 	})
 }
 
+func TestADryRunSeesALostObject(t *testing.T) {
+	// With this retention, the packs are sorted every 15 s.
+	simulateLagging(t, catalog.Backup{KeepSeconds: 60}, nil, func(t *testing.T, c *lagging) {
+		c.put(2, "shop", "late")
+		c.wait(20)
+		c.loseOthers()
+		bases, err := filepath.Glob(filepath.Join(c.bucket, "*/keyspaces/shop/*/base-*"))
+		testenv.Must(t, err)
+		for _, file := range bases {
+			testenv.Must(t, os.Remove(file))
+		}
+
+		result, err := c.recover(t.Context(), disaster.BackupOptions{}, true)
+		testenv.Must(t, err)
+		isRefused := func(g ops.GroupRecovery) bool { return g.Keyspace == "shop" && g.Problem != "" }
+		if !slices.ContainsFunc(result.Groups, isRefused) {
+			t.Errorf("without %q, the plan is %+v", bases, result.Groups)
+		}
+	})
+}
+
 // unreadablePlan is a backup whose restrictions cannot be planned, but can be repeated.
 type unreadablePlan struct{ *disaster.Bucket }
 

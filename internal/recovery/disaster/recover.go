@@ -11,6 +11,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/recovery/saved"
 	"flotilla/internal/testutil/crashpoint"
 	"flotilla/raft/wire"
 )
@@ -57,6 +58,10 @@ type run struct {
 // has changed. In every case the call may be repeated.
 func Recover(ctx context.Context, c Cluster, q Request) (Result, error) {
 	q.Timeout = cmp.Or(q.Timeout, time.Minute)
+	if q.DryRun {
+		// A dry run restores no keyspace, so it would not notice a missing object.
+		ctx = saved.Thorough(ctx)
+	}
 	r := &run{
 		cluster:     c,
 		request:     q,

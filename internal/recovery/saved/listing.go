@@ -3,7 +3,7 @@ package saved
 import "context"
 
 // These context keys carry two options for listing the objects in a backup's bucket: a callback for
-// the progress, and whether to list all objects. The options are not parameters, because the
+// the progress, and whether to look for each object. The options are not parameters, because the
 // listing happens deep inside the backup's readers, whose signatures are public and cannot change.
 type (
 	progressKey struct{}
@@ -24,9 +24,9 @@ func Progress(ctx context.Context) func(objects uint64) {
 	return func(uint64) {}
 }
 
-// Thorough returns a context that makes a reader list all objects of a backup when it describes
-// that backup. Otherwise it may rely on a stored list of the objects that the newest states need. A
-// full listing takes long, but shows which objects are missing, without reading any.
+// Thorough returns a context that makes a reader look for the objects that its plan needs.
+// Otherwise it may rely on a stored list of them, and notices a missing one only when it reads it.
+// It is for dry runs, which read none.
 func Thorough(ctx context.Context) context.Context {
 	return context.WithValue(ctx, thoroughKey{}, true)
 }

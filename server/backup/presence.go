@@ -1,0 +1,113 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"strconv"
+
+	"golang.org/x/sync/errgroup"
+
+	"flotilla/internal/recovery/saved"
+	"flotilla/internal/replica/guard"
+	"flotilla/server/backup/bucket"
+)
+
+// The inventory goes on naming a lost object until the next audit. A restore notices that when it
+// reads the object. A dry run reads none, so it looks for the objects of its chains instead. A
+// request for each object would take too long, and a listing of the folder grows with the backup's
+// age. So it lists narrow prefixes, which takes two or three requests for most keyspaces.
+
+// searchesAtOnce is the number of chains whose objects are looked for concurrently. It is larger
+// than fetchesAtOnce, because the answers are small.
+const searchesAtOnce = 100
+
+// mustLookForObjects reports whether a dry run has planned from the inventory.
+func (r *Reader) mustLookForObjects(ctx context.Context) bool {
+	return r.usedInventory && saved.IsThorough(ctx)
+}
+
+// failLostPlans gives an error to each plan whose objects are not all found.
+func (r *Reader) failLostPlans(ctx context.Context, plans []plannedRestore) {
+	var sound []*plannedRestore
+	var chains []chain
+	for i := range plans {
+		if plans[i].err == nil {
+			sound = append(sound, &plans[i])
+			chains = append(chains, plans[i].chain)
+		}
+	}
+	for i, err := range r.lookForChains(ctx, chains) {
+		sound[i].err = err
+	}
+}
+
+// lookForChains returns the result of lookForObjects for each chain. It gives up on all that are
+// left once a listing has failed.
+func (r *Reader) lookForChains(ctx context.Context, chains []chain) []error {
+	problems := make([]error, len(chains))
+	searching, ctx := errgroup.WithContext(ctx)
+	searching.SetLimit(searchesAtOnce)
+	for i, c := range chains {
+		searching.Go(func() error {
+			problems[i] = guard.Catch(func() error { return r.lookForObjects(ctx, c) })
+			if errors.Is(problems[i], bucket.ErrMissing) {
+				return nil
+			}
+			return problems[i]
+		})
+	}
+	_ = searching.Wait() // The errors are in problems.
+	return problems
+}
+
+// lookForObjects fails with bucket.ErrMissing if the bucket lacks an object of c.
+func (r *Reader) lookForObjects(ctx context.Context, c chain) error {
+	found := map[string]bool{}
+	for _, p := range c.piecesUpTo(Moment{}) {
+		if p.packed != nil {
+			continue // The packs have just been listed.
+		}
+
+		// The key itself has the last word, because a directory lists nothing for a part of a name.
+		key := p.object.Key
+		prefixes := []string{key}
+		if p.Kind == kindChanges {
+			prefixes = []string{c.prefixAround(p), key}
+		}
+		for i := 0; i < len(prefixes) && !found[key]; i++ {
+			if err := r.listKeys(ctx, prefixes[i], found); err != nil {
+				return err
+			}
+		}
+		if !found[key] {
+			return &ObjectError{key, bucket.ErrMissing}
+		}
+	}
+	return nil
+}
+
+// listKeys adds the keys that begin with prefix to found.
+func (r *Reader) listKeys(ctx context.Context, prefix string, found map[string]bool) error {
+	for o, err := range r.bucket.List(ctx, prefix) {
+		if err != nil {
+			return fmt.Errorf("list %s: %w", prefix, err)
+		}
+		found[o.Key] = true
+	}
+	return nil
+}
+
+// prefixAround returns a prefix of the key of p, which is one of the chain's changes. A key begins
+// with the index From. The prefix leaves out as many of its digits as the distance between the
+// chain's first and last change has. So two prefixes cover all its changes, and each covers at most
+// ten times as many indexes as they do. Changes from 19,950 to 20,300 give "19" and "20".
+func (c *chain) prefixAround(p piece) string {
+	first, last := c.changes[0], c.changes[len(c.changes)-1]
+	digits := strconv.FormatUint(uint64(p.From), 10)
+	for distance := last.From - first.From; distance > 0 && digits != ""; distance /= 10 {
+		digits = digits[:len(digits)-1]
+	}
+	return fmt.Sprintf("%s/%s-%s", path.Dir(p.object.Key), kindNames[kindChanges], digits)
+}

@@ -331,7 +331,7 @@ func (s *Settings) Err() error {
 func (s *Settings) Argument(at int, what string, lo, hi uint64) uint64 {
 	n, err := strconv.ParseUint(s.Args[at], 10, 64)
 	if err != nil || n < lo || n > hi {
-		s.errs = append(s.errs, fmt.Errorf("%q is no %s: want a number from %d", s.Args[at], what, lo))
+		s.errs = append(s.errs, fmt.Errorf("%q is no %s: want a number from %d to %d", s.Args[at], what, lo, hi))
 	}
 	return n
 }

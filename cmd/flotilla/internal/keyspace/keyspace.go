@@ -22,7 +22,6 @@ import (
 	"flotilla/raft/wire"
 
 	"github.com/urfave/cli/v2"
-	"golang.org/x/sync/errgroup"
 )
 
 // Command returns "flotilla keyspace".
@@ -126,21 +125,33 @@ func eachKeyspace(
 	do func(context.Context, *result) error,
 ) error {
 	outcomes := keyspaceOutcomes{sh: sh, mode: c.Mode, state: state}
-	running, groupCtx := errgroup.WithContext(c.BaseCtx)
-	running.SetLimit(connect.MaxParallel)
+	starting, stopStarting := context.WithCancel(c.BaseCtx)
+	defer stopStarting()
+	var running sync.WaitGroup
+	slots := make(chan struct{}, connect.MaxParallel)
 	untried := names
-	for len(untried) > 0 && groupCtx.Err() == nil {
+	for len(untried) > 0 {
+		// Take the slot before the check, because the call that frees it may have failed.
+		slots <- struct{}{}
+		if starting.Err() != nil {
+			break
+		}
 		r := result{Name: untried[0]}
 		untried = untried[1:]
-		running.Go(func() error {
+		running.Go(func() {
+			defer func() { <-slots }()
 			ctx, cancel := c.OperationContext()
 			defer cancel()
 			err := do(ctx, &r)
-			return outcomes.add(r, err)
+			failsOtherNamesToo := err != nil && connect.Severity(err) > 0
+			if failsOtherNamesToo {
+				stopStarting()
+			}
+			outcomes.add(r, err)
 		})
 	}
 
-	_ = running.Wait() // Its error is already in outcomes.
+	running.Wait()
 	// Warn of nodes that have not confirmed the change, since they may still admit the clients.
 	if outcomes.accessRemoved {
 		c.WarnUnconfirmed(sh)
@@ -164,24 +175,20 @@ type keyspaceOutcomes struct {
 	accessRemoved bool
 }
 
-// add prints a success, or records a failure. It returns an error if no more calls are to start.
-func (o *keyspaceOutcomes) add(r result, err error) error {
+// add prints a success, or records a failure.
+func (o *keyspaceOutcomes) add(r result, err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if r.Warning != "" {
 		fmt.Fprintln(o.sh.Err, "flotilla: warning:", escape.Line(r.Warning))
 	}
-	if err == nil {
-		o.accessRemoved = o.accessRemoved || r.takesAccessAway()
-		return o.sh.ShowDone(o.mode, "keyspace "+r.Name+" is "+o.state, r)
+	if err != nil {
+		o.failures = append(o.failures, err)
+		return
 	}
-
-	o.failures = append(o.failures, err)
-	concernsOnlyThisName := connect.Severity(err) == 0
-	if concernsOnlyThisName {
-		return nil
-	}
-	return err
+	o.accessRemoved = o.accessRemoved || r.takesAccessAway()
+	// ShowDone turns a failure to print into a warning.
+	_ = o.sh.ShowDone(o.mode, "keyspace "+r.Name+" is "+o.state, r)
 }
 
 // worstFirst returns the failures, and merges those that have the same message. The worst comes

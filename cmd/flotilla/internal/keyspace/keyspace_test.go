@@ -1,13 +1,20 @@
 package keyspace
 
 import (
+	"context"
 	"errors"
+	"fmt"
+	"io"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/testutil/testenv"
 )
 
 func TestEachRefusalIsPrintedOnce(t *testing.T) {
@@ -24,4 +31,30 @@ create "f": full`
 	if got := errors.Join(connect.GroupFailures(failures)...).Error(); got != want {
 		t.Error(got)
 	}
+}
+
+func TestNoCallStartsAfterAFailure(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		var names []string
+		for i := range connect.MaxParallel + 3 {
+			names = append(names, fmt.Sprint("k", i))
+		}
+		var calls atomic.Int64
+		failFirst := func(_ context.Context, r *result) error {
+			calls.Add(1)
+			time.Sleep(time.Second)
+			if r.Name == names[0] {
+				return client.ErrUnavailable
+			}
+			time.Sleep(time.Second)
+			return client.ErrNotFound
+		}
+
+		c := connect.Connection{BaseCtx: t.Context(), Timeout: time.Minute}
+		err := eachKeyspace(c, &shell.Shell{Out: io.Discard, Err: io.Discard}, names, "made", failFirst)
+		want := "3 more were not tried, from " + names[connect.MaxParallel] + " on"
+		if calls.Load() != connect.MaxParallel || !strings.HasSuffix(fmt.Sprint(err), want) {
+			t.Errorf("after %d calls: %v", calls.Load(), err)
+		}
+	})
 }

@@ -145,7 +145,13 @@ type credentialDir struct {
 // rereadAfter, and returns the same pointer for as long as they stay the same. During a renewal the
 // files can be invalid for a moment, as when the key is new and the certificate still old. So
 // current returns the old secrets until the checks have failed for renewalGrace.
-func (d *credentialDir) current() (*secrets, error) {
+func (d *credentialDir) current() (*secrets, error) { return d.currentFrom(readSecrets) }
+
+// secretsReader is the type of readSecrets.
+type secretsReader func(dir string, old *secrets) (*secrets, error)
+
+// currentFrom implements current, and reads the files with read.
+func (d *credentialDir) currentFrom(read secretsReader) (*secrets, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	checkRunning := d.checkDone != nil && d.checkDone.Err() == nil
@@ -155,7 +161,7 @@ func (d *credentialDir) current() (*secrets, error) {
 	case d.valid == nil || time.Since(d.checked) >= rereadAfter:
 		checkDone, done := context.WithCancel(context.Background())
 		defer done()
-		d.checkFiles(checkDone)
+		d.checkFiles(checkDone, read)
 	}
 
 	if d.err != nil && (d.valid == nil || d.checked.Sub(d.failingSince) >= renewalGrace) {
@@ -170,19 +176,15 @@ func (d *credentialDir) awaitCheck() {
 	checkDone := d.checkDone
 	timeout := rereadWait - time.Since(d.checked)
 	d.mu.Unlock()
+	defer d.mu.Lock()
 	_ = syncutil.Sleep(checkDone, timeout)
-	d.mu.Lock()
 }
 
 // checkFiles reads the files, and stores the outcome in d. The caller holds d.mu, which is released
 // during the reading. The caller cancels checkDone afterwards.
-func (d *credentialDir) checkFiles(checkDone context.Context) {
-	old := d.valid
+func (d *credentialDir) checkFiles(checkDone context.Context, read secretsReader) {
 	d.checked, d.checkDone = time.Now(), checkDone
-	d.mu.Unlock()
-	s, err := readSecrets(d.path, old)
-	d.mu.Lock()
-
+	s, err := d.readUnlocked(read)
 	if err == nil && (d.valid == nil || d.valid.digest != s.digest) {
 		d.valid = s
 	}
@@ -190,6 +192,15 @@ func (d *credentialDir) checkFiles(checkDone context.Context) {
 		d.failingSince = time.Now()
 	}
 	d.err = err
+}
+
+// readUnlocked releases d.mu while it calls read. It takes d.mu again even after a panic, because
+// the caller's deferred Unlock would otherwise end the process, which no recover can prevent.
+func (d *credentialDir) readUnlocked(read secretsReader) (*secrets, error) {
+	old := d.valid
+	d.mu.Unlock()
+	defer d.mu.Lock()
+	return read(d.path, old)
 }
 
 // credentialFiles has the path of each file of the credentials, or "" if that file does not exist.

@@ -106,12 +106,22 @@ func (w *migration) trySwitch(flags ...string) (result switchResult, o outcome) 
 	return result, o
 }
 
-// switchOver runs a switch that must succeed.
+// exitAborted is the exit code of a switch that has passed its checks, and was then given up.
+const exitAborted = 4
+
+// switchOver runs a switch that must succeed. No test can rule out an election or a stall on a busy
+// machine, and either aborts a switch by design. So an aborted one is repeated, as its error says.
 func (w *migration) switchOver(flags ...string) switchResult {
 	w.t.Helper()
 	result, o := w.trySwitch(flags...)
-	if o.exit != 0 || !result.Switched {
+	if o.exit == exitAborted {
+		w.t.Log(o)
+		result = w.retrySwitchWith(flags...)
+	} else if o.exit != 0 {
 		w.t.Fatalf("keyspace switch: %v", o)
+	}
+	if !result.Switched {
+		w.t.Fatalf("keyspace switch has not switched: %+v", result)
 	}
 	return result
 }
@@ -130,6 +140,29 @@ func (w *migration) link() linkStatus {
 	var shown struct{ Link linkStatus }
 	w.target.admin("keyspace", "show", w.target.keyspace).decode(w.t, &shown)
 	return shown.Link
+}
+
+// awaitPlacement waits until the keyspace has its planned replicas and its preferred leader. A new
+// copy is led by the node that has made it, which soon hands over.
+func (w *migration) awaitPlacement() {
+	w.t.Helper()
+	w.within(rig.Timeout, "the keyspace's placement", func(context.Context) error {
+		var status struct {
+			Groups []struct {
+				Keyspace          string
+				Leader, Preferred uint64
+				Moving            bool
+			}
+		}
+		w.target.run("status").decode(w.t, &status)
+		for _, g := range status.Groups {
+			leaderStays := g.Leader != 0 && (g.Preferred == 0 || g.Leader == g.Preferred)
+			if g.Keyspace == w.target.keyspace && leaderStays && !g.Moving {
+				return nil
+			}
+		}
+		return fmt.Errorf("the groups are %+v", status.Groups)
+	})
 }
 
 // awaitFinding waits until the command status lists a finding, and returns how long that took.

@@ -173,10 +173,12 @@ func (w *migration) followWithAllVoters(flags ...string) {
 }
 
 // retrySwitch repeats a switch that an election or a slow machine has aborted.
-func (w *migration) retrySwitch() (result switchResult) {
+func (w *migration) retrySwitch() switchResult { return w.retrySwitchWith("--ignore-writers") }
+
+func (w *migration) retrySwitchWith(flags ...string) (result switchResult) {
 	w.within(rig.Timeout, "a switch", func(context.Context) error {
 		var o outcome
-		result, o = w.trySwitch("--ignore-writers")
+		result, o = w.trySwitch(flags...)
 		if o.exit != 0 {
 			w.t.Log(o)
 			return fmt.Errorf("%v", o)

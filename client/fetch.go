@@ -9,8 +9,10 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
@@ -30,6 +32,9 @@ const (
 	// the node commits the barrier for one export while it writes the snapshot of another.
 	prefetchWorkers = 2 * prefetchLeaders
 	prefetchLeaders = 8
+	// prefetchLeaderWait is how long a worker waits for a group without a leader. It is short,
+	// because the export that streams the group later waits again.
+	prefetchLeaderWait = 500 * time.Millisecond
 )
 
 // fetcher obtains the snapshots for Client.Save, which writes all groups of a cluster into one
@@ -90,6 +95,7 @@ func (f *fetcher) export(ctx context.Context, v *catalog.View, id wire.GroupID, 
 // groups that are left over are streamed later.
 func (f *fetcher) prefetch(ctx context.Context, groups []catalog.Group) {
 	f.coveredThrough = groups[len(groups)-1].ID
+	ctx = ops.WithLeaderWait(ctx, prefetchLeaderWait)
 	started := make([]atomic.Bool, len(groups))
 	var running sync.WaitGroup
 	for worker := range f.workerLinks {

@@ -34,7 +34,7 @@ type backoff struct {
 	// deadline cuts off the next try, refusal is added to the error, because it says more than the
 	// timeout.
 	refusal error
-	// leaderlessSince is when a node first said that the group has no leader, or zero.
+	// leaderlessSince is when the nodes began to answer that they reach no leader, or zero.
 	leaderlessSince time.Time
 }
 
@@ -57,11 +57,17 @@ func (b *backoff) wait(ctx context.Context, failed error) error {
 	return wrapEnd(ctx, syncutil.Sleep(ctx, jitter(d)), failed)
 }
 
-// waitedEnoughForLeader reports whether failed says that the group has no leader, and that has been
-// so for as long as ctx allows. The first such failure starts the clock.
+// waitedEnoughForLeader reports whether failed says that no leader is in reach, and that has been
+// so for as long as ctx allows. The first such answer starts the clock, and any other answer resets
+// it. A node that does not answer changes nothing.
 func (b *backoff) waitedEnoughForLeader(ctx context.Context, failed error) bool {
 	limit, isSet := ops.LeaderWait(ctx)
-	if !isSet || wire.CodeOf(failed) != wire.CodeNoLeader {
+	answer, answered := errors.AsType[*wire.Error](failed)
+	if !isSet || !answered {
+		return false
+	}
+	if !lacksLeader(answer) {
+		b.leaderlessSince = time.Time{}
 		return false
 	}
 	if b.leaderlessSince.IsZero() {
@@ -69,6 +75,13 @@ func (b *backoff) waitedEnoughForLeader(ctx context.Context, failed error) bool 
 		return false
 	}
 	return time.Since(b.leaderlessSince) >= limit
+}
+
+// lacksLeader reports whether a node may give this answer for as long as a group has no quorum. A
+// node without a replica cannot know that there is no leader. It names one that is gone, or says
+// that it reaches no member.
+func lacksLeader(answer *wire.Error) bool {
+	return answer.Code == wire.CodeNoLeader || answer.Code == wire.CodeNotLeader || answer.Code == wire.CodeUnreachable
 }
 
 // endedBy reports whether err says only that ctx has ended.

@@ -11,6 +11,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -175,6 +176,22 @@ func TestLeaderWaitEndsARequestWithTheRefusal(t *testing.T) {
 		_, err := ops.ShowStandby.Call(ctx, c, ops.StandbyRequest{})
 		if took := time.Since(began); wire.CodeOf(err) != wire.CodeNoLeader || took < limit || took > 2*limit {
 			s.Errorf("after %v: %v", took, err)
+		}
+	})
+}
+
+// The node is busy between two times without a leader, each of which is below the limit.
+func TestLeaderWaitBeginsAgainAfterAnotherAnswer(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, delay := ops.WithLeaderWait(t.Context(), 5*time.Second), newBackoff()
+		for _, code := range []wire.Code{wire.CodeNoLeader, wire.CodeOverloaded, wire.CodeNotLeader} {
+			for began := time.Now(); time.Since(began) < 4*time.Second; {
+				testenv.Must(t, delay.wait(ctx, &wire.Error{Code: code}))
+			}
+		}
+		time.Sleep(time.Second)
+		if delay.wait(ctx, &wire.Error{Code: wire.CodeUnreachable}) == nil {
+			t.Error("the wait goes on after the limit")
 		}
 	})
 }

@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 
 	"flotilla/catalog"
+	"flotilla/internal/cluster/voters"
 	"flotilla/raft/wire"
 )
 
@@ -206,6 +208,11 @@ func (a *Admin) checkCanCreateKeyspace(ctx context.Context, name string) error {
 	if err := a.checkCanChangeKeyspaces(); err != nil {
 		return err
 	}
+	// An import retries its commands to group 0 for as long as its caller waits, so it must not
+	// begin without a quorum there.
+	if err := a.s.checkCatalogInReach(ctx); err != nil {
+		return err
+	}
 	// Check the name and the nodes against this node's catalog. That catalog may be stale, so
 	// decideCurrent catches up and checks again if the function returns an error or no command. The
 	// CreateGroup is returned only to avoid that second check, and is never proposed.
@@ -219,6 +226,17 @@ func (a *Admin) checkCanCreateKeyspace(ctx context.Context, name string) error {
 		return a.s.cfg.AdmitKeyspace(ctx)
 	}
 	return err
+}
+
+// checkCatalogInReach returns an error if group 0 has lost its quorum. It asks the leader only if
+// this node reaches too few voters, and so costs nothing in a healthy cluster.
+func (s *Steward) checkCatalogInReach(ctx context.Context) error {
+	g, _ := s.cfg.Meta.View().FindGroup(wire.MetadataGroup)
+	reached := slices.AppendSeq([]wire.NodeID{s.cfg.Self}, maps.Keys(s.cfg.Peers()))
+	if !voters.OutOfReach(&g.Members, reached) {
+		return nil
+	}
+	return s.cfg.Meta.CatchUp(ctx)
 }
 
 func nameTaken(name string, holder wire.GroupID) error {

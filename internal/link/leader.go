@@ -8,6 +8,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/cluster/voters"
 	"flotilla/internal/format/record"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/util/syncutil"
@@ -22,6 +23,10 @@ var ErrNoLink = errors.New("the keyspace follows no source")
 // failing. That is worthwhile because leaderships move in a healthy cluster too, most of all right
 // after a keyspace has been copied from its source.
 var errInterrupted = errors.New("the keyspace's leader or link has changed")
+
+// tooFewVoters explains why a keyspace whose quorum is out of reach has no leader.
+const tooFewVoters = "too few voters are reachable: start their nodes, " +
+	"or if they are gone for good, use flotilla cluster recover"
 
 var leaderCodec = record.Codec{SkipUnknown: true}
 
@@ -98,17 +103,21 @@ func (s leaderService[Q, R]) call(ctx context.Context, m *Manager, id flotilla.G
 
 // callOnce sends the request to the keyspace's leader. It retries for up to leaderTimeout while no
 // runner gets the request. It gives up earlier if no runner is going to start, because the keyspace
-// has no link, has been replaced, or is suspended.
+// has no link, has been replaced, is suspended, or has too few voters in reach.
 func (s leaderService[Q, R]) callOnce(
 	ctx context.Context,
 	m *Manager,
 	id flotilla.GroupID,
 	request Q,
 ) (none R, _ error) {
-	search, cancel := context.WithTimeout(ctx, leaderTimeout)
+	g, _ := m.host.View().FindGroup(id)
+	search, cancel := context.WithTimeout(ctx, peerrpc.LeaderWait(&g.Members, m.host.Reached(), leaderTimeout))
 	defer cancel()
 	for delay := 2 * time.Millisecond; ; delay = min(2*delay, 100*time.Millisecond) {
 		leader, err := m.host.Group(id).WaitLeader(search)
+		if flotilla.CodeOf(err) == flotilla.CodeNoLeader && voters.OutOfReach(&g.Members, m.host.Reached()) {
+			return none, &flotilla.Error{Code: flotilla.CodeNoLeader, Group: id, Detail: tooFewVoters}
+		}
 		if err != nil {
 			return none, err
 		}

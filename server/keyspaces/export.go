@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
@@ -83,10 +84,16 @@ func (n *Node) Snapshot(ctx context.Context, id flotilla.GroupID) (*Snapshot, er
 			// Waiting for a busy node does not count towards exportTimeout.
 			since = time.Now()
 		}
-		if time.Since(since) > exportTimeout || syncutil.Sleep(ctx, exportRetryDelay) != nil {
+		if time.Since(since) > n.leaderWait(id) || syncutil.Sleep(ctx, exportRetryDelay) != nil {
 			return nil, err
 		}
 	}
+}
+
+// leaderWait returns how long to retry a call that needs the quorum of group id.
+func (n *Node) leaderWait(id flotilla.GroupID) time.Duration {
+	g, _ := n.host.View().FindGroup(id)
+	return peerrpc.LeaderWait(&g.Members, n.host.Reached(), exportTimeout)
 }
 
 // isRetryableExportError reports whether a request for an export that has failed with err may

@@ -334,7 +334,7 @@ func (n *Node) CopyKeyspace(
 		// serveCopy does the work. Repeat the call while the original has no leader.
 		imported, err = callReplica(ctx, n.host, from, copyService, copyRequest{from, name, revision})
 		if flotilla.CodeOf(err) != wire.CodeNoLeader ||
-			time.Since(since) > exportTimeout ||
+			time.Since(since) > n.leaderWait(from) ||
 			syncutil.Sleep(ctx, exportRetryDelay) != nil {
 			return imported, err
 		}

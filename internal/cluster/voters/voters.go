@@ -22,7 +22,11 @@
 // Margin from the same facts.
 package voters
 
-import "flotilla/raft/wire"
+import (
+	"slices"
+
+	"flotilla/raft/wire"
+)
 
 // Facts says what is known to be wrong with one voter. The zero value is a healthy voter.
 type Facts struct {
@@ -88,4 +92,11 @@ func CountMembers(m *wire.Membership, about func(wire.NodeID) Facts) Tally {
 		t.SureMargin = min(t.SureMargin, old.SureMargin)
 	}
 	return t
+}
+
+// OutOfReach reports whether the nodes in reached are too few for a quorum of m. It is false for a
+// membership that is not known yet, and so has no voters.
+func OutOfReach(m *wire.Membership, reached []wire.NodeID) bool {
+	about := func(id wire.NodeID) Facts { return Facts{Down: !slices.Contains(reached, id)} }
+	return len(m.Voters) > 0 && !CountMembers(m, about).HasQuorum()
 }

@@ -41,13 +41,18 @@ func FlagsWithTimeout(defaultValue, help string, more ...cli.Flag) []cli.Flag {
 	)
 }
 
+// minLeaderWait is how long a request without a timeout waits for a group that has no leader,
+// unless --timeout is longer. It allows for two elections.
+const minLeaderWait = 5 * time.Second
+
 // Connection is a client of the cluster, together with the command's common settings.
 type Connection struct {
 	*client.Client
 	// Timeout is the time allowed for one operation, from --timeout. The context that WithClient
 	// passes to its callback already has this timeout.
 	Timeout time.Duration
-	// BaseCtx is the command's context without the timeout. SIGINT and SIGTERM cancel it.
+	// BaseCtx is the command's context without the timeout. SIGINT and SIGTERM cancel it. A request
+	// in it may take any time, but waits only for the timeout if its group has no leader.
 	BaseCtx context.Context
 	// Mode is the output format, from --output.
 	Mode string
@@ -109,7 +114,7 @@ func WithEndpoints(
 
 	ctx, stop := shell.UntilSignal(ctx)
 	defer stop()
-	c.BaseCtx = ctx
+	c.BaseCtx = ops.WithLeaderWait(ctx, max(c.Timeout, minLeaderWait))
 	timed, cancel := c.OperationContext()
 	defer cancel()
 	tls := pki.NewSource(credentials).DialNode(pki.ClientProtocol, wire.NoNode)

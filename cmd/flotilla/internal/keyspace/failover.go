@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/cmdline"
@@ -29,10 +28,6 @@ import (
 //
 // Package failover does the work. A failover.Site is the source with the keyspaces here that follow
 // it, and a failover.Tenant is one of those keyspaces.
-
-// minLeaderWait is how long these commands wait for a group that has no leader, unless --timeout is
-// longer. It allows for several elections.
-const minLeaderWait = 10 * time.Second
 
 func followingFlag() cli.Flag {
 	return cmdline.Text("following", "", "with --all, select the keyspaces that follow one of `URL[,URL]` instead of the declared site")
@@ -79,9 +74,7 @@ func withSite(
 	}
 
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		// A failover may take long, so it runs in BaseCtx, which has no timeout. Only the wait for
-		// a missing leader is limited.
-		c.BaseCtx = ops.WithLeaderWait(c.BaseCtx, max(c.Timeout, minLeaderWait))
+		// A failover may take long, so it runs in BaseCtx, which has no timeout.
 		site, err := failover.Find(c.BaseCtx, c, choice)
 		switch {
 		case errors.Is(err, failover.ErrUndeclared):

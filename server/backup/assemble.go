@@ -203,7 +203,8 @@ func (a *assembly) stateOf(ctx context.Context, id wire.GroupID) (s *State, err 
 	err = reread(ctx, func() (err error) {
 		s, err = a.replayWithFallback(ctx, source.history, source.chain, a.moment)
 		// isPieceError and IsUnsound both mean that data in the backup is damaged or missing.
-		if source.fromInventory && (isPieceError(err) || IsUnsound(err)) {
+		needsOlderPieces := isPieceError(err) || IsUnsound(err) || (s != nil && s.timesFall)
+		if source.fromInventory && needsOlderPieces {
 			s, err = a.replayListed(ctx, source, s)
 		}
 		// A transient error may mean that an object has moved since it was listed, and reread will
@@ -241,10 +242,11 @@ func (a *assembly) stateOf(ctx context.Context, id wire.GroupID) (s *State, err 
 	return s, err
 }
 
-// replayListed replays the latest state of a keyspace a second time, from a listing of the bucket.
-// The first replay has relied on the inventory, a stored list of only the newest objects, and has
-// met an unusable object. A listing may show a way around that object. failed is the state that the
-// first replay has reached, or nil, and is closed. The results are those of replayWithFallback.
+// replayListed replays a keyspace a second time, from a listing of the bucket. The first replay has
+// relied on the inventory, a stored list of only the newest objects, and has met an unusable object
+// or a wrong clock. A listing may show a way around that object, and shows which times are in
+// doubt. failed is the state that the first replay has reached, or nil, and is closed. The results
+// are those of replayWithFallback.
 func (a *assembly) replayListed(ctx context.Context, source *keyspaceSource, failed *State) (*State, error) {
 	if failed != nil {
 		if err := failed.Close(); err != nil {
@@ -261,7 +263,7 @@ func (a *assembly) replayListed(ctx context.Context, source *keyspaceSource, fai
 		return nil, err
 	}
 	s, err := a.replayWithFallback(ctx, source.history, c, a.moment)
-	if err == nil {
+	if err == nil && (a.moment.Time.IsZero() || s.Latest) {
 		// Fail if the new chain ends before the chain from the inventory did. completeUntil makes
 		// that comparison, given a watermark (a record of how far a group was uploaded) at the old
 		// chain's end.

@@ -110,6 +110,7 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	run.formerMixtures.reader = run.mixtures.reader
 	err = readerOf(t.bucket, t.lifeID).eachGroup(ctx, wholeHistory, func(history *keyspaceHistory) error {
 		nextInventory.add(history.pieces...)
+		nextInventory.trim(history.id())
 		e := history.pieces[0].extent
 		run.searchMixtures(ctx, history)
 		if err := archives.removeArchived(ctx, history); err != nil {

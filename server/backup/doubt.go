@@ -51,6 +51,7 @@ func (r *Reader) checkTimes(
 	if err := r.readAhead(ctx, c, s.index, times); err != nil {
 		return err
 	}
+	s.timesFall = len(times.falls()) > 0
 	f, found := times.fallAt(at)
 	if !found {
 		return nil

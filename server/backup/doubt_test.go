@@ -185,18 +185,12 @@ func (f *forged) expectVerified(outOfOrder bool) {
 // copyPiece stores the content of a base or a snapshot again, under another extent.
 func (f *forged) copyPiece(p piece, e extent) {
 	check(f.t, f.reader().readPieces(f.t.Context(), []piece{p}, func(_ extent, content io.Reader) error {
-		return putObject(
-			f.t.Context(),
-			f.target.bucket,
-			e.key(f.target.lifeID),
-			f.target.writer(),
-			func(w *objectWriter) error {
-				return w.add(e, parentHash{}, func(to io.Writer) error {
-					_, err := io.Copy(to, content)
-					return err
-				})
-			},
-		)
+		return f.target.putPiece(f.t.Context(), e, func(w *objectWriter) error {
+			return w.add(e, parentHash{}, func(to io.Writer) error {
+				_, err := io.Copy(to, content)
+				return err
+			})
+		})
 	}))
 }
 

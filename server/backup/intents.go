@@ -8,9 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
-	"flotilla/internal/replica/guard"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 )
@@ -88,22 +85,7 @@ func (r *Reader) findUploaded(ctx context.Context, intents []extent) ([]piece, e
 		}
 		prefixes = append(prefixes, keys...)
 	}
-
-	found := make([][]piece, len(prefixes))
-	listing, listCtx := errgroup.WithContext(ctx)
-	listing.SetLimit(fetchesAtOnce)
-	for i, prefix := range prefixes {
-		listing.Go(func() error {
-			return guard.Catch(func() error {
-				return eachHistory(listCtx, r.bucket, r.lifeID, prefix, func(history *keyspaceHistory) error {
-					found[i] = history.pieces
-					return nil
-				})
-			})
-		})
-	}
-	err := listing.Wait()
-	return slices.Concat(found...), err
+	return r.listPieces(ctx, prefixes)
 }
 
 // deleteFulfilled deletes the intents that are not needed any more, given that the inventory v has

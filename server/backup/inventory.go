@@ -63,7 +63,7 @@ type scope bool
 
 const (
 	// With wholeHistory, a reader lists the folders. With newestState, it uses the inventory if
-	// that is complete, and then does not see what precedes the last base of each group.
+	// that is complete, and then may not see what precedes the last base of each group.
 	wholeHistory scope = false
 	newestState  scope = true
 )
@@ -91,17 +91,23 @@ type storedInventory struct {
 type storedHistory struct {
 	ID      historyID
 	Entries []inventoryEntry
+	// Disordered says that the history's times have gone backwards, which the entries may not show.
+	Disordered bool
 }
 
 // inventory is a part that is being built, or the union of some that were read.
 type inventory struct {
 	complete bool
 	entries  map[historyID][]inventoryEntry
+	// disordered has the histories for which storedHistory.Disordered is set.
+	disordered map[historyID]bool
 	// replaces are the parts that may be deleted once this inventory is stored.
 	replaces []bucket.Object
 }
 
-func newInventory() *inventory { return &inventory{entries: map[historyID][]inventoryEntry{}} }
+func newInventory() *inventory {
+	return &inventory{entries: map[historyID][]inventoryEntry{}, disordered: map[historyID]bool{}}
+}
 
 // mayCompleteInventory reports whether a part may be marked complete. That requires an upgrade
 // level at which every node follows the rules above.
@@ -122,7 +128,7 @@ func (v *inventory) add(pieces ...piece) {
 	}
 
 	for id := range changed {
-		v.entries[id] = newestEntries(v.entries[id])
+		v.entries[id] = sortedEntries(v.entries[id])
 		// No keyspace can have this name, so flotilla has not made the folder.
 		if catalog.CheckKeyspaceName(id.Name) != nil {
 			delete(v.entries, id)
@@ -130,18 +136,36 @@ func (v *inventory) add(pieces ...piece) {
 	}
 }
 
-// newestEntries returns the entries that the newest state needs, sorted and without duplicates. It
-// drops all that end before the last base, except the marker of the keyspace's deletion
-// (kindEnded). Changes that end exactly at that base stay, because they have the time of its last
-// command.
-func newestEntries(entries []inventoryEntry) []inventoryEntry {
-	var lastBase wire.Index
-	for _, e := range entries {
-		if e.Kind == kindBase {
-			lastBase = max(lastBase, e.To)
-		}
+// trim drops the entries of a history that end before its last base. It first notes whether their
+// times are out of order, so it must be called only if the inventory has the whole end of the
+// history. These entries stay:
+//   - The marker of the keyspace's deletion (kindEnded).
+//   - Changes that end exactly at the base, because they have the time of its last command.
+//   - The last changes. A base may arrive before the changes that lead up to it, and their times
+//     must then be compared with those before them.
+func (v *inventory) trim(id historyID) {
+	lastIndex := map[kind]wire.Index{}
+	for _, e := range v.entries[id] {
+		lastIndex[e.Kind] = max(lastIndex[e.Kind], e.To)
 	}
-	entries = slices.DeleteFunc(entries, func(e inventoryEntry) bool { return e.To < lastBase && e.Kind != kindEnded })
+	isOld := func(e inventoryEntry) bool {
+		return e.Kind != kindEnded && e.To < min(lastIndex[kindBase], lastIndex[e.Kind])
+	}
+	if !slices.ContainsFunc(v.entries[id], isOld) {
+		return
+	}
+
+	// The life is only a part of the pieces' keys, which a timeline ignores.
+	times := newTimeline(&keyspaceHistory{v.pieces(wire.ClusterID{}, id)})
+	if len(times.falls()) > 0 {
+		v.disordered[id] = true
+	}
+	// The first copy leaves a shared slice unchanged, and the second frees the unused space.
+	v.entries[id] = slices.Clone(slices.DeleteFunc(slices.Clone(v.entries[id]), isOld))
+}
+
+// sortedEntries sorts entries, and removes duplicates.
+func sortedEntries(entries []inventoryEntry) []inventoryEntry {
 	slices.SortFunc(entries, func(a, b inventoryEntry) int {
 		return cmp.Or(
 			cmp.Compare(a.Kind, b.Kind),
@@ -150,7 +174,7 @@ func newestEntries(entries []inventoryEntry) []inventoryEntry {
 			cmp.Compare(a.Last, b.Last),
 		)
 	})
-	return slices.Clone(slices.Compact(entries)) // The copy frees the space of the dropped ones.
+	return slices.Compact(entries)
 }
 
 // pieces returns the objects that the inventory lists for one history.
@@ -168,7 +192,7 @@ func (v *inventory) pieces(life wire.ClusterID, id historyID) []piece {
 func (v *inventory) put(ctx context.Context, b bucket.Bucket, life wire.ClusterID) (key string, err error) {
 	var stored storedInventory
 	for id, entries := range v.entries {
-		stored.Histories = append(stored.Histories, storedHistory{id, entries})
+		stored.Histories = append(stored.Histories, storedHistory{id, entries, v.disordered[id]})
 	}
 
 	ctx, stamps := storage.WatchStamps(ctx)
@@ -286,9 +310,12 @@ func (r *Reader) readParts(ctx context.Context, parts []bucket.Object) (*invento
 				return err
 			}
 			if earlier := v.entries[h.ID]; earlier != nil {
-				h.Entries = newestEntries(append(earlier, h.Entries...))
+				h.Entries = sortedEntries(append(earlier, h.Entries...))
 			}
 			v.entries[h.ID] = h.Entries
+			if h.Disordered {
+				v.disordered[h.ID] = true
+			}
 		}
 		return nil
 	})
@@ -309,7 +336,7 @@ func (r *Reader) eachSorted(ctx context.Context, name string, need scope, visit 
 		if err != nil && !errors.Is(err, errInventoryUnusable) {
 			return err
 		} else if err == nil && v.complete {
-			r.usedInventory = true
+			r.usedInventory, r.disordered = true, v.disordered
 			return v.each(r.lifeID, name, visit)
 		}
 	}
@@ -332,14 +359,19 @@ func (r *Reader) currentInventory(ctx context.Context, name string) (*inventory,
 	return v.with(uploaded), err
 }
 
-// with returns a copy of the inventory that also has the pieces.
+// with returns a copy of the inventory that also has the pieces. A complete one is trimmed.
 func (v *inventory) with(pieces []piece) *inventory {
-	more := &inventory{v.complete, maps.Clone(v.entries), v.replaces}
+	more := &inventory{v.complete, maps.Clone(v.entries), maps.Clone(v.disordered), v.replaces}
 	for _, p := range pieces {
 		id := historyID{p.Name, p.Group}
 		more.entries[id] = slices.Clone(more.entries[id])
 	}
 	more.add(pieces...)
+	if more.complete {
+		for id := range more.entries {
+			more.trim(id)
+		}
+	}
 	return more
 }
 

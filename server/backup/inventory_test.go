@@ -106,6 +106,18 @@ func TestWayBackAsksAsMuchAfterAYearAsAfterADay(t *testing.T) {
 				followers = followers[1:]
 				return c.ship(g, promote.Command())
 			},
+			"restoring a recent moment": func() error {
+				for _, m := range []Moment{{Time: time.Now()}, {Revision: 2}} {
+					state, err := c.reader().Restore(ctx, "a", m)
+					check(t, err)
+					check(t, state.Close())
+				}
+				return nil
+			},
+			"a dry run for a recent moment": func() error {
+				_, err := c.reader().Saved(saved.Thorough(ctx), time.Now())
+				return err
+			},
 			"a cold start": func() error {
 				c.killAll()
 				c.startAll()
@@ -129,6 +141,18 @@ func TestWayBackAsksAsMuchAfterAYearAsAfterADay(t *testing.T) {
 			if year > day+4 || year > 40 {
 				t.Errorf("%s takes %d requests after a day, and %d after a year", name, day, year)
 			}
+		}
+
+		// The search for earlier keyspaces turns to the inventory once a folder has over 20 days.
+		past := func() error {
+			w, _, err := c.reader().LastWritten(ctx, "a")
+			if w.Revision != c.nodes[1].keyspaceStatus(lost[0].Group).Revision {
+				t.Errorf("the last keyspace with data is %+v", w)
+			}
+			return err
+		}
+		if month, year := requests(30, past), requests(365, past); year > month {
+			t.Errorf("the search for a name takes %d requests after a month, and %d after a year", month, year)
 		}
 	})
 }

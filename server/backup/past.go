@@ -3,20 +3,18 @@ package backup
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/replica/guard"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
@@ -188,7 +186,6 @@ func (s *pastSearch) find(
 	names []string,
 	recent func(string) bool,
 ) (map[string]Written, error) {
-	var mu sync.Mutex
 	found := map[string]Written{}
 	for i, life := range lives {
 		// Drop the names that were found in a newer life.
@@ -211,43 +208,110 @@ func (s *pastSearch) find(
 			}
 		}
 
-		listing, listCtx := errgroup.WithContext(ctx)
-		listing.SetLimit(fetchesAtOnce)
-		for _, name := range names {
-			listing.Go(func() error {
-				return guard.Catch(func() error {
-					w, has, err := r.lastWrittenOf(listCtx, name, packed[name])
-					mu.Lock()
-					defer mu.Unlock()
-					if has {
-						found[name] = w
-					}
-					return err
-				})
-			})
-		}
-		if err := listing.Wait(); err != nil {
+		sorted, err := r.endsInFolders(ctx, names)
+		if err != nil {
 			return nil, err
+		}
+		for _, name := range names {
+			all := namesakes{}
+			maps.Copy(all, packed[name])
+			for _, p := range sorted[name] {
+				all.add(p.extent)
+			}
+			if w, has := all.lastWritten(); has {
+				w.Life = r.Life()
+				found[name] = w
+			}
 		}
 	}
 	return found, nil
 }
 
-// lastWrittenOf returns the last keyspace of a name that was written to, in the life that r reads.
-// It lists the name's folder, and merges the result with packed, which is what the packs hold for
-// that name. It may be called concurrently.
-func (r *Reader) lastWrittenOf(ctx context.Context, name string, packed namesakes) (w Written, has bool, err error) {
-	all := namesakes{}
-	maps.Copy(all, packed)
-	err = eachHistory(ctx, r.bucket, r.lifeID, keyspacesFolder(r.lifeID, name), func(history *keyspaceHistory) error {
-		for _, p := range history.pieces {
-			all.add(p.extent)
-		}
+// endsInFolders returns, by name, objects in the folders of the names. They include the last ones
+// of each group.
+//
+// Most names that are asked for are new, and a single request shows that. So the inventory, which
+// has all keyspaces and may be large, is read only for a folder that takes more than one request.
+func (r *Reader) endsInFolders(ctx context.Context, names []string) (map[string][]piece, error) {
+	listed := make([][]piece, len(names))
+	isShort := make([]bool, len(names))
+	err := listConcurrently(ctx, len(names), func(ctx context.Context, i int) error {
+		listed[i], isShort[i] = r.listIfShort(ctx, names[i])
 		return nil
 	})
-	w, has = all.lastWritten()
-	w.Life = r.Life()
-	return w, has, err
+	if err != nil {
+		return nil, err
+	}
+
+	ends := map[string][]piece{}
+	var long []string
+	for i, name := range names {
+		if isShort[i] {
+			ends[name] = listed[i]
+		} else {
+			long = append(long, name)
+		}
+	}
+	if len(long) == 0 {
+		return ends, nil
+	}
+
+	pieces, err := r.endsInLongFolders(ctx, long)
+	for _, p := range pieces {
+		ends[p.Name] = append(ends[p.Name], p)
+	}
+	return ends, err
+}
+
+// pageObjects is the number of objects on a full page of a listing of S3.
+const pageObjects = 1000
+
+// listIfShort returns the objects in the folder of a name, if one request lists them all. It
+// reports false if they fill a page, or if the request fails.
+func (r *Reader) listIfShort(ctx context.Context, name string) (pieces []piece, isShort bool) {
+	count := 0
+	// A listing with retries yields nothing until it has read a whole subfolder.
+	for o, err := range withoutRetries(r.bucket).List(ctx, keyspacesFolder(r.lifeID, name)) {
+		count++
+		if err != nil || count == pageObjects {
+			return nil, false
+		}
+		if e, ours := parseKey(r.lifeID, o.Key); ours {
+			pieces = append(pieces, piece{extent: e, object: o})
+		}
+	}
+	return pieces, true
+}
+
+// endsInLongFolders returns the objects of the names that the inventory has. It lists the folder of
+// a name that the inventory lacks, or whose last object may not have the latest time.
+func (r *Reader) endsInLongFolders(ctx context.Context, names []string) ([]piece, error) {
+	v, err := r.currentInventory(ctx, "")
+	if err != nil && !errors.Is(err, errInventoryUnusable) {
+		return nil, err
+	} else if err != nil || !v.complete {
+		return r.listFolders(ctx, names)
+	}
+
+	known, disordered := map[string][]piece{}, map[string]bool{}
+	for id := range v.entries {
+		if slices.Contains(names, id.Name) {
+			known[id.Name] = append(known[id.Name], v.pieces(r.lifeID, id)...)
+			disordered[id.Name] = disordered[id.Name] || v.disordered[id]
+		}
+	}
+
+	var pieces []piece
+	var toList []string
+	for _, name := range names {
+		if len(known[name]) == 0 || disordered[name] {
+			toList = append(toList, name)
+		} else {
+			pieces = append(pieces, known[name]...)
+		}
+	}
+	listed, err := r.listFolders(ctx, toList)
+	return append(pieces, listed...), err
 }
 
 // lineage returns the life own and its predecessors back to the time since, newest first. found has

@@ -66,11 +66,20 @@ const wholeCluster wire.GroupID = 0
 // keyspaceSource is where a keyspace's state comes from. For an earlier moment, the source may be a
 // group that the keyspace has since replaced.
 type keyspaceSource struct {
-	history *keyspaceHistory
-	chain   chain
+	// namesakes are the histories of the keyspace's name, oldest first. history is the one of them
+	// to which chain belongs.
+	namesakes []*keyspaceHistory
+	history   *keyspaceHistory
+	chain     chain
 	// fromInventory says that history was read from the inventory, and not from a listing of the
 	// bucket. The inventory names only the objects that the newest states need.
 	fromInventory bool
+}
+
+// sourceOf returns the source with the chain c, which belongs to one of the histories that r has
+// just read.
+func (r *Reader) sourceOf(histories []*keyspaceHistory, c chain) keyspaceSource {
+	return keyspaceSource{histories, historyOf(histories, c), c, r.usedInventory}
 }
 
 func (p *plan) addWarning(id wire.GroupID, format string, args ...any) {
@@ -101,9 +110,7 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time, need scope) (*plan, 
 	// Ignore an error. Without watermarks the restore still works, but can confirm less of the
 	// backup as complete.
 	p.watermarks, _, _ = readWatermarks(ctx, r.bucket, r.lifeID)
-	// historiesFor sets usedInventory if it reads the inventory instead of listing the bucket.
-	r.usedInventory = false
-	histories, err := r.historiesFor(ctx, "", need)
+	histories, err := r.historiesAt(ctx, "", p.moment, need)
 	if err != nil {
 		return nil, err
 	}
@@ -361,7 +368,7 @@ func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceH
 	if err := checkSuccessors(histories, c, p.moment.Time); err != nil {
 		p.addFault(id, err)
 	}
-	p.keyspaces[id] = &keyspaceSource{historyOf(histories, c), c, p.usedInventory}
+	p.keyspaces[id] = new(p.sourceOf(histories, c))
 }
 
 // chainOf returns the chain with which to restore the moment. For the latest state, that is the

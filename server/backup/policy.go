@@ -57,13 +57,13 @@ func (r *Reader) Terms(ctx context.Context, name string, id wire.GroupID) (polic
 	// was listed.
 	err = r.tryInventoryFirst(ctx, func(need scope) error {
 		return reread(ctx, func() error {
-			all, err := r.allSnapshots(ctx)
+			catalogs, err := r.snapshotsOf(ctx, wire.MetadataGroup)
 			if err != nil {
 				return err
 			}
 			histories, err := r.historiesFor(ctx, name, need)
 			if err == nil {
-				policy, err = r.findPolicy(ctx, all[wire.MetadataGroup], name, id, histories)
+				policy, err = r.findPolicy(ctx, catalogs, name, id, histories)
 			}
 			return err
 		})

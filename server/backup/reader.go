@@ -87,6 +87,8 @@ type Reader struct {
 	// is used in place of a listing.
 	inventory     *inventory
 	usedInventory bool
+	// disordered has the histories whose times were out of order, by the inventory last used.
+	disordered map[historyID]bool
 	// freeSpace replaces the query of the file system, in tests.
 	freeSpace func(dir string) (int64, error)
 }

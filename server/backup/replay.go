@@ -77,6 +77,8 @@ type State struct {
 	// off after stopRevision. lastCutOff says that the last command was cut off.
 	stopRevision int64
 	lastCutOff   bool
+	// timesFall says that a restore to a time has seen the keyspace's times go backwards somewhere.
+	timesFall bool
 }
 
 // WriteTo writes the state as a stream of package mvcc/state, which Client.RestoreKeyspace takes.
@@ -102,57 +104,30 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return nil, err
 	}
-	read := func(need scope) error {
-		s, err = r.restore(ctx, name, m, need)
-		return err
-	}
-	if m == (Moment{}) {
-		// The zero Moment asks for the latest state. tryInventoryFirst tries with only the newest
-		// base and what follows it, before it resorts to the whole history.
-		err = r.tryInventoryFirst(ctx, read)
-	} else {
-		err = read(wholeHistory)
-	}
-	return s, err
-}
-
-// restore does the work of Restore. need says whether to list the whole histories, or only their
-// newest parts. reread repeats the work if an object has vanished since it was listed.
-func (r *Reader) restore(ctx context.Context, name string, m Moment, need scope) (s *State, err error) {
-	err = reread(ctx, func() (err error) {
-		s, err = r.restoreOnce(ctx, name, m, need)
-		return err
+	// reread repeats the work if an object has vanished since it was listed.
+	err = r.tryInventoryFirst(ctx, func(need scope) error {
+		return reread(ctx, func() (err error) {
+			s, err = r.restoreOnce(ctx, name, m, need)
+			return err
+		})
 	})
 	return s, err
 }
 
-// restoreOnce makes one attempt at a restore. It returns either a state or an error.
+// restoreOnce makes one attempt at a restore. It returns either a state or an error. need says
+// whether it may use the inventory.
 func (r *Reader) restoreOnce(ctx context.Context, name string, m Moment, need scope) (*State, error) {
 	// Ignore an error. Without watermarks, State.Complete is merely earlier than it could be.
 	watermarks, _, _ := readWatermarks(ctx, r.bucket, r.lifeID)
-	histories, err := r.historiesFor(ctx, name, need)
+	histories, err := r.historiesAt(ctx, name, m, need)
 	if err != nil {
 		return nil, err
 	}
-	// Refuse pieces that two different clusters have written.
-	histories, err = r.unmixedUpTo(ctx, histories, m)
+	source, err := r.planKeyspace(ctx, histories, m)
 	if err != nil {
 		return nil, err
 	}
-
-	c, err := chooseChain(histories, m)
-	if err != nil {
-		return nil, errors.Join(r.unreadableSince(c.end.Last), explainTimes(histories, m, err))
-	}
-	// Refuse a time at which the name may already have belonged to a later group.
-	if err := checkSuccessors(histories, c, m.Time); err != nil {
-		return nil, err
-	}
-	if _, err := r.checkSpace(ctx, []chain{c}, m, ""); err != nil {
-		return nil, err
-	}
-
-	s, err := r.replayExactly(ctx, name, historyOf(histories, c), c, m)
+	s, err := r.replayExactly(ctx, source, m)
 	if err != nil {
 		return nil, err
 	}
@@ -163,12 +138,12 @@ func (r *Reader) restoreOnce(ctx context.Context, name string, m Moment, need sc
 	if !s.Latest || byRevision {
 		return s, nil
 	}
-	if err := r.checkNoLostChanges(s, c, watermarks, m); err != nil {
+	if err := r.checkNoLostChanges(s, source.chain, watermarks, m); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
 
 	// A later state could also be in a later group of this name that has no base.
-	s.Successor, err = r.lostSuccessor(ctx, histories)
+	s.Successor, err = r.lostSuccessor(ctx, source.namesakes)
 	if s.Successor != 0 && m.Time.IsZero() {
 		err = fmt.Errorf("%w: it has no base snapshot of the keyspace that was last called %s; --revision %d gives the one before",
 			ErrNoMoment, name, s.Revision)
@@ -179,17 +154,31 @@ func (r *Reader) restoreOnce(ctx context.Context, name string, m Moment, need sc
 	return s, nil
 }
 
-// replayExactly replays the chain c of the keyspace name up to m. If the result is not certainly
-// the state at m, it closes that state and fails.
-func (r *Reader) replayExactly(
-	ctx context.Context,
-	name string,
-	history *keyspaceHistory,
-	c chain,
-	m Moment,
-) (*State, error) {
+// planKeyspace chooses the chain that leads to m, given the histories of one name, oldest first.
+func (r *Reader) planKeyspace(ctx context.Context, histories []*keyspaceHistory, m Moment) (keyspaceSource, error) {
+	// Refuse pieces that two different clusters have written.
+	histories, err := r.unmixedUpTo(ctx, histories, m)
+	if err != nil {
+		return keyspaceSource{}, err
+	}
+
+	c, err := chooseChain(histories, m)
+	if err != nil {
+		return keyspaceSource{}, errors.Join(r.unreadableSince(c.end.Last), explainTimes(histories, m, err))
+	}
+	// Refuse a time at which the name may already have belonged to a later group.
+	return r.sourceOf(histories, c), checkSuccessors(histories, c, m.Time)
+}
+
+// replayExactly replays the chain of source up to m. If the result is not certainly the state at m,
+// it closes that state and fails.
+func (r *Reader) replayExactly(ctx context.Context, source keyspaceSource, m Moment) (*State, error) {
+	if _, err := r.checkSpace(ctx, []chain{source.chain}, m, ""); err != nil {
+		return nil, err
+	}
+
 	// replayWithFallback may return both a state and an error.
-	s, err := r.replayWithFallback(ctx, history, c, m)
+	s, err := r.replayWithFallback(ctx, source.history, source.chain, m)
 	switch {
 	case errors.Is(err, errClock):
 		// The times of the state's commands are in doubt.
@@ -202,11 +191,14 @@ func (r *Reader) replayExactly(
 		)
 	case err != nil:
 		return nil, err
+	case source.fromInventory && s.timesFall:
+		// The caller tries again with a listing, which shows how far the doubt reaches.
+		return nil, errors.Join(errClock, s.Close())
 	case s.stopRevision > 0 && s.Revision > s.stopRevision:
 		// The wanted revision never existed, because one command made the revision jump over it.
 		return nil, errors.Join(
 			fmt.Errorf("%w: %s has skipped revision %d at a recovery or a promotion, and went on at %d",
-				ErrNoMoment, name, s.stopRevision, s.Revision),
+				ErrNoMoment, source.chain.base.Name, s.stopRevision, s.Revision),
 			s.Close(),
 		)
 	}

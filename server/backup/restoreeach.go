@@ -43,12 +43,10 @@ import (
 const restoresAtOnce, bytesPerSlot = 16, 2 << 20
 
 // plannedRestore says how to restore one copy of a keyspace that a recovery has found in the backup
-// (see Shipper.Compare). chain has the base and the changes to replay, unless err says why the copy
-// cannot be restored.
+// (see Shipper.Compare). The source is valid unless err says why the copy cannot be restored.
 type plannedRestore struct {
-	histories []*keyspaceHistory
-	chain     chain
-	err       error
+	keyspaceSource
+	err error
 }
 
 // planRestores returns a plan for each copies[i] for which wanted(i) is true, and a zero plan for
@@ -82,28 +80,30 @@ func (r *Reader) planRestores(
 
 	plans := make([]plannedRestore, len(copies))
 	for i, k := range copies {
-		if !wanted(i) {
-			continue
-		}
-		planned := &plans[i]
-		// Ignore later keyspaces of the same name. Their groups have higher ids.
-		planned.histories = slices.DeleteFunc(slices.Clone(byName[k.Name]), func(history *keyspaceHistory) bool {
-			return history.pieces[0].Group > k.Group
-		})
-		planned.chain, planned.err = chooseChain(planned.histories, Moment{})
-		switch {
-		case planned.err != nil:
-			// There is no chain to check. The plan keeps the error of chooseChain.
-		case planned.chain.base.Group != k.Group:
-			planned.err = fmt.Errorf("%w: the objects of group %d were uploaded, but are missing", ErrNoMoment, k.Group)
-		default:
-			// Fail if the chain ends before k.Index, the index that the copy should reach. A
-			// watermark says how far the backup of a group once reached, and completeUntil fails
-			// for a chain that falls short of it. So make up a watermark at k.Index.
-			_, planned.err = watermarks{k.Group: {To: k.Index}}.completeUntil(planned.chain)
+		if wanted(i) {
+			plans[i].keyspaceSource, plans[i].err = r.planCopy(ctx, k, byName[k.Name])
 		}
 	}
 	return plans, err
+}
+
+// planCopy plans the restore of the copy k, given the histories of its name. It is the restore of
+// the latest state, which must also be of the copy's group, and reach the copy's index.
+func (r *Reader) planCopy(ctx context.Context, k ops.BackupCopy, histories []*keyspaceHistory) (keyspaceSource, error) {
+	// Ignore later keyspaces of the same name. Their groups have higher ids.
+	histories = slices.DeleteFunc(slices.Clone(histories), func(history *keyspaceHistory) bool {
+		return history.id().Group > k.Group
+	})
+	source, err := r.planKeyspace(ctx, histories, Moment{})
+	if err != nil {
+		return source, err
+	} else if source.chain.base.Group != k.Group {
+		return source, fmt.Errorf("%w: the objects of group %d were uploaded, but are missing", ErrNoMoment, k.Group)
+	}
+	// A watermark says how far the backup of a group once reached, and completeUntil fails for a
+	// chain that falls short of it. So make up a watermark at the copy's index.
+	_, err = watermarks{k.Group: {To: k.Index}}.completeUntil(source.chain)
+	return source, err
 }
 
 // CheckCopies predicts, for each of the copies of keyspaces, the error that RestoreCopies would
@@ -228,34 +228,22 @@ func (r *Reader) restorePending(
 	})
 }
 
-// restorePlanned replays one plan, and passes the state and its bump to use. It first checks that
-// no pieces of a second cluster are mixed in, and that there is enough disk space.
+// restorePlanned replays one plan, and passes the state and its bump to use.
 func (r *Reader) restorePlanned(ctx context.Context, planned plannedRestore, use func(*State, int64) error) error {
-	if err := r.checkUnmixed(ctx, planned.histories...); err != nil {
-		return err
-	}
-	if _, err := r.checkSpace(ctx, []chain{planned.chain}, Moment{}, ""); err != nil {
-		return err
-	}
-
-	s, err := r.replayWithFallback(ctx, historyOf(planned.histories, planned.chain), planned.chain, Moment{})
-	if s == nil {
+	s, err := r.replayExactly(ctx, planned.keyspaceSource, Moment{})
+	if err != nil {
 		return err
 	}
 	defer s.Close()
-	if err != nil {
-		return fmt.Errorf("%w; it is intact up to revision %d", err, s.Revision)
-	}
 
-	seen := lastRevisions(planned.histories)[planned.chain.base.Name]
+	seen := lastRevisions(planned.namesakes)[planned.chain.base.Name]
 	return use(s, revisions.BumpAbove(seen, s.Revision))
 }
 
 // NewestCatalog returns the last catalog that was saved. If that catalog is damaged, it fails and
 // does not fall back to an older one, which may lack revocations of certificates.
 func (r *Reader) NewestCatalog(ctx context.Context) (*catalog.View, error) {
-	newest, err := r.newestSnapshots(ctx)
-	p, found := newest[wire.MetadataGroup]
+	p, found, err := r.newestSnapshot(ctx, wire.MetadataGroup)
 	if err != nil || !found {
 		return nil, cmp.Or(err, errNoCatalog)
 	}
@@ -268,8 +256,8 @@ func (r *Reader) NewestCatalog(ctx context.Context) (*catalog.View, error) {
 // key can open nothing else. GroupKey learns the key by decrypting the snapshot through a
 // keyRecorder.
 func (r *Reader) GroupKey(ctx context.Context, id wire.GroupID) (fileKey []byte, _ error) {
-	newest, err := r.newestSnapshots(ctx)
-	if _, found := newest[id]; err != nil || !found {
+	newest, found, err := r.newestSnapshot(ctx, id)
+	if err != nil || !found {
 		return nil, err
 	}
 	private := r.identities
@@ -278,7 +266,7 @@ func (r *Reader) GroupKey(ctx context.Context, id wire.GroupID) (fileKey []byte,
 	for _, identity := range private {
 		r.identities = append(r.identities, keyRecorder{identity, &fileKey})
 	}
-	err = r.readPieces(ctx, []piece{newest[id]}, func(extent, io.Reader) error { return nil })
+	err = r.readPieces(ctx, []piece{newest}, func(extent, io.Reader) error { return nil })
 	return fileKey, err
 }
 
@@ -343,9 +331,9 @@ func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor
 		r.identities = []age.Identity{age.NewInjectedFileKeyIdentity(q.FileKey)}
 	}
 
-	newest, err := r.newestSnapshots(ctx)
+	newest, _, err := r.newestSnapshot(ctx, id)
 	if err == nil { // Change nothing until the whole object is known to be intact.
-		err = r.readPieces(ctx, []piece{newest[id]}, discard)
+		err = r.readPieces(ctx, []piece{newest}, discard)
 	}
 	if errors.Is(err, ErrKey) {
 		return 0, refusal("the backup is encrypted, so the command must be able to read it with --identity FILE")
@@ -354,7 +342,7 @@ func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor
 	}
 
 	var restoreErr error
-	err = r.readPieces(ctx, []piece{newest[id]}, func(_ extent, content io.Reader) error {
+	err = r.readPieces(ctx, []piece{newest}, func(_ extent, content io.Reader) error {
 		successor, restoreErr = s.host.Admin().SucceedGroup(ctx, id, content, lost.Check)
 		return context.Canceled // Skip the checksum: the import has verified its input.
 	})

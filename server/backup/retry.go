@@ -32,6 +32,14 @@ var errUndelivered = errors.New("it cannot be downloaded from the bucket")
 // so many requests that some of them will fail.
 type retryingBucket struct{ bucket.Bucket }
 
+// withoutRetries returns the bucket that b wraps, if b is a retryingBucket.
+func withoutRetries(b bucket.Bucket) bucket.Bucket {
+	if retrying, wraps := b.(retryingBucket); wraps {
+		return withoutRetries(retrying.Bucket)
+	}
+	return b
+}
+
 // outage is a series of failures without progress between them.
 type outage struct {
 	since   time.Time

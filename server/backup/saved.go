@@ -45,14 +45,9 @@ func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error
 			return err
 		})
 	}
-	// need says which objects to list. The latest state needs only the newest ones.
-	need := wholeHistory
-	if at.IsZero() {
-		need = newestState
-	}
-	err := makePlan(need)
-	// For the latest state, the plan may come from the inventory, a stored list of only the objects
-	// that the newest states need. If that plan is in doubt, plan again from a full listing.
+	err := makePlan(newestState)
+	// The plan may come from the inventory, a stored list of only the objects from each keyspace's
+	// last base on. If that plan is in doubt, plan again from a full listing.
 	if err == nil && r.usedInventory && p.isInDoubt(ctx) {
 		err = makePlan(wholeHistory)
 	}

@@ -1,0 +1,110 @@
+//go:build integration
+
+package backup
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"flotilla/catalog"
+)
+
+// storeBase stores a base of keyspace a with the given revision and time, and merges the inventory.
+func (c *cluster) storeBase(to *target, revision int64, at time.Time) {
+	ctx := c.t.Context()
+	s, err := c.reader().Restore(ctx, "a", Moment{Revision: revision})
+	check(c.t, err)
+	defer s.Close()
+	ms := at.UnixMilli()
+	e := extent{Kind: kindBase, Group: s.Group, Name: "a", To: s.index, Revision: revision, First: ms, Last: ms}
+	check(c.t, to.putPiece(ctx, e, func(w *objectWriter) error { return w.add(e, parentHash{}, s.machine.WriteState) }))
+	check(c.t, to.mergeInventory(ctx))
+}
+
+func TestInventoryHidesNoWrongClock(t *testing.T) {
+	const hour = 3600
+	for name, tc := range map[string]struct {
+		// The base is taken after the last write of before.
+		before [][]timedWrite
+		after  []timedWrite
+		at     int
+	}{
+		"the times fell before the base": {
+			before: [][]timedWrite{{{10, 0}, {2 * hour, 0}}, {{2*hour + 10, -hour}}, {{2*hour + 20, -hour}}},
+			after:  []timedWrite{{2*hour + 30, -hour}, {2*hour + 40, -hour}},
+			at:     hour + 35,
+		},
+		"the clock may have jumped before the base": {
+			before: [][]timedWrite{{{10, 0}, {hour, 0}}, {{hour + 10, 0}}},
+			after:  []timedWrite{{hour + 20, 0}, {hour + 80, 0}, {hour + 140, 0}, {hour + 150, -100}},
+			at:     hour + 25,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			forge(t, func(t *testing.T, f *forged) {
+				// The first base must leave its pack, because every reader sees the packs.
+				packs, err := listPacks(t.Context(), f.target.bucket, f.target.lifeID)
+				check(t, err)
+				_, err = (&batch{limit: 1 << 20}).sort(t.Context(), f.target, f.dir, packs)
+				check(t, err)
+				f.wait(3 * time.Hour)
+				f.ship(false, append(tc.before, tc.after)...)
+				revision, last := f.base.Revision, timedWrite{}
+				for _, batch := range tc.before {
+					revision, last = revision+int64(len(batch)), batch[len(batch)-1]
+				}
+				f.storeBase(f.target, revision, f.time(last.at+last.off))
+
+				got, err := f.restored("a", Moment{Time: f.time(tc.at)})
+				if !errors.Is(err, errClock) {
+					t.Errorf("the keyspace is restored to revision %d, %v", got.revision, err)
+				}
+				all, err := f.reader().Saved(t.Context(), f.time(tc.at))
+				check(t, err)
+				state, err := all.Groups[f.base.Group].Open(t.Context())
+				check(t, err)
+				defer state.Close()
+				if state.Fault == "" {
+					t.Error("the cluster is restored without a doubt")
+				}
+			})
+		})
+	}
+}
+
+// Keyspace a has a base in the middle of its history, so only its later moments are in the
+// inventory. Its last write is still in a pack.
+func TestMomentsOnBothSidesOfTheLastBase(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		a := c.create("a")
+		c.create("b")
+		c.configure(catalog.Backup{})
+		var past []recordedState
+		for i := range 4 {
+			c.sort()
+			past = append(past, c.apply(a, put("k", fmt.Sprint(i), 0)))
+			c.wait(shipInterval)
+		}
+		c.storeBase(c.openTarget(), past[2].revision, past[2].time)
+
+		for _, want := range past {
+			c.expect("a", Moment{Time: want.time}, want)
+			c.expect("a", Moment{Revision: want.revision}, want)
+
+			r := c.reader()
+			p, err := r.newPlan(t.Context(), want.time, newestState)
+			check(t, err)
+			if len(p.keyspaces) != 2 || !r.usedInventory {
+				t.Fatalf("the plan has the remarks %v; from the inventory: %t", p.remarks, r.usedInventory)
+			}
+			s, err := (&assembly{plan: p}).stateOf(t.Context(), a)
+			check(t, err)
+			if s.Revision != want.revision {
+				t.Errorf("the cluster is restored with revision %d, want %d", s.Revision, want.revision)
+			}
+			check(t, s.Close())
+		}
+	})
+}

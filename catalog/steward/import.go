@@ -291,9 +291,7 @@ func (s *Steward) proposeUntilDone(ctx context.Context, c catalog.Change) (r cat
 // retry repeats do while ImportRetries allows it, until ctx ends or the steward stops. It
 // returns the last error.
 func (s *Steward) retry(ctx context.Context, do func() error) error {
-	backoff := time.NewTicker(ImportPause)
-	defer backoff.Stop()
-	for {
+	for pause := firstImportPause; ; pause = min(2*pause, ImportPause) {
 		err := do()
 		if !ImportRetries(err) {
 			return err
@@ -303,7 +301,7 @@ func (s *Steward) retry(ctx context.Context, do func() error) error {
 			return err
 		case <-s.stopped:
 			return err
-		case <-backoff.C:
+		case <-time.After(pause):
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"time"
 
 	"flotilla/catalog"
 	"flotilla/internal/testutil/testenv"
@@ -20,6 +21,30 @@ func (o fixedMeta) CatchUp(context.Context) error { return nil }
 func (o fixedMeta) SubmitHere(context.Context, []byte) func() error { return nil }
 
 func (o fixedMeta) ProposeMeta(context.Context, []byte) ([]byte, error) { return nil, nil }
+
+// A step that becomes possible at once must not cost a whole pause, and one that takes long must
+// not be polled more often than that pause allows.
+func TestImportRepeatsAStepSoonAndThenSeldom(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		awaitLeader := func(election time.Duration) (took time.Duration, tries int) {
+			began := time.Now()
+			testenv.Must(t, new(Steward).retry(t.Context(), func() error {
+				tries++
+				if time.Since(began) < election {
+					return &wire.Error{Code: wire.CodeNoLeader}
+				}
+				return nil
+			}))
+			return time.Since(began), tries
+		}
+		if took, _ := awaitLeader(time.Millisecond); took > ImportPause/10 {
+			t.Errorf("an election of 1 ms delays an import by %v", took)
+		}
+		if took, tries := awaitLeader(100 * ImportPause); took > 101*ImportPause || tries > 110 {
+			t.Errorf("an election of 100 pauses takes %v and %d tries", took, tries)
+		}
+	})
+}
 
 // The replica of an import leads before its group exists. It must accept no command, because the
 // import may be cancelled, which would lose acknowledged commands.

@@ -58,9 +58,12 @@ const (
 	firstProbation = 30
 	maxProbation   = 600
 
-	// ImportPause is how long an import waits before it repeats a step. It is short compared with
-	// an election.
+	// ImportPause is the longest that an import waits before it repeats a step. It is short
+	// compared with an election.
 	ImportPause = 50 * time.Millisecond
+	// firstImportPause is the first such wait, and each further one is twice as long. A new replica
+	// usually leads within milliseconds, and a recovery makes one for each keyspace.
+	firstImportPause = ImportPause / 16
 
 	// admitTimeout is how long a member works on another node's request to join. It is long enough
 	// for several elections.

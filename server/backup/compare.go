@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/replica/guard"
@@ -46,6 +48,8 @@ const (
 	reachTimeout = 2 * shipInterval
 	// fewNames is the number of keyspaces up to which their folders are listed one by one.
 	fewNames = 4
+	// livesAtOnce is the number of lives that a comparison lists concurrently.
+	livesAtOnce = 4
 )
 
 // groupEnd is the end of one group's history in one life.
@@ -222,38 +226,82 @@ func (s *Shipper) listLives(
 	}
 
 	for i, id := range ids {
-		life := &lifeEnds{
+		c.lives = append(c.lives, &lifeEnds{
 			Reader:  readerOf(t.bucket, id),
 			earlier: i > 0,
 			byName:  map[string][]groupEnd{},
-		}
-		unchecked, settled, err := uncheckedForks(ctx, life.bucket, id, forks)
-		// An operator can declare that the differences between a life and the catalog have been
-		// dealt with (see Settle). Its forks then need no check.
-		if !settled {
-			life.forks = unchecked
-		}
-		if err == nil && (len(groups) > 0 || len(life.forks) > 0) {
-			// Reuse the indexes that an earlier comparison has read, and keep them for the
-			// next one.
-			s.comparisons.lendIndexes(life.Reader)
-			err = life.list(ctx, c.view, groups)
-			s.comparisons.keepIndexes(life.Reader)
-		}
-		if err != nil {
-			return err
-		}
+		})
+	}
+	err := eachLifeConcurrently(ctx, c.lives, func(ctx context.Context, life *lifeEnds) error {
+		return life.findForksToCheck(ctx, forks)
+	})
+	if err != nil {
+		return err
+	}
+	if err := s.listNeededLives(ctx, c, groups); err != nil {
+		return err
+	}
 
-		c.lives = append(c.lives, life)
-		// Search the older lives only for the groups that this life does not have.
+	// Take a fresh catalog, which knows every keyspace that the cluster itself has shipped during
+	// the listing.
+	c.view = s.host.View()
+	return nil
+}
+
+// eachLifeConcurrently calls do for each of the lives, and returns the first error. Each life has a
+// Reader and a folder of its own, so their requests need no order.
+func eachLifeConcurrently(ctx context.Context, lives []*lifeEnds, do func(context.Context, *lifeEnds) error) error {
+	running, ctx := errgroup.WithContext(ctx)
+	running.SetLimit(livesAtOnce)
+	for _, life := range lives {
+		running.Go(func() error {
+			return guard.Catch(func() error { return do(ctx, life) })
+		})
+	}
+	return running.Wait()
+}
+
+// findForksToCheck sets l.forks to those of forks against which the life must still be checked.
+func (l *lifeEnds) findForksToCheck(ctx context.Context, forks []catalog.Fork) error {
+	unchecked, settled, err := uncheckedForks(ctx, l.bucket, l.lifeID, forks)
+	// An operator can declare that the differences between a life and the catalog have been dealt
+	// with (see Settle). Its forks then need no check.
+	if !settled {
+		l.forks = unchecked
+	}
+	return err
+}
+
+// listNeededLives lists the lives that have forks to check, and searches for the groups. The
+// present life and the lives with forks are needed whatever the others have, so they are listed
+// concurrently. Any other life is listed only for the groups that no newer life has.
+func (s *Shipper) listNeededLives(ctx context.Context, c *comparison, groups []survivors) error {
+	list := func(ctx context.Context, life *lifeEnds) error {
+		if len(groups) == 0 && len(life.forks) == 0 {
+			return nil
+		}
+		// Reuse the indexes that an earlier comparison has read, and keep them for the next one.
+		s.comparisons.lendIndexes(life.Reader)
+		defer s.comparisons.keepIndexes(life.Reader)
+		return life.list(ctx, c.view, groups)
+	}
+	dependsOnNewer := func(life *lifeEnds) bool { return life.earlier && len(life.forks) == 0 }
+	independent := slices.DeleteFunc(slices.Clone(c.lives), dependsOnNewer)
+	if err := eachLifeConcurrently(ctx, independent, list); err != nil {
+		return err
+	}
+
+	for _, life := range c.lives {
+		if dependsOnNewer(life) {
+			if err := list(ctx, life); err != nil {
+				return err
+			}
+		}
 		groups = slices.DeleteFunc(slices.Clone(groups), func(r survivors) bool {
 			_, has := life.endOf(c.view, r)
 			return has
 		})
 	}
-	// Take a fresh catalog, which knows every keyspace that the cluster itself has shipped during
-	// the listing.
-	c.view = s.host.View()
 	return nil
 }
 

@@ -17,7 +17,10 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/status/findings"
+	"flotilla/internal/testutil/s3age"
 	"flotilla/internal/util/syncutil"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/s3test"
 )
 
 // cutOff cuts a node of three off, and returns the other two. The methods of c then use only those.
@@ -177,6 +180,39 @@ func TestBackupThatCannotBeReadMayBeAhead(t *testing.T) {
 				t.Errorf("a directory that is %s: %+v", state, result)
 			}
 			check(t, os.MkdirAll(c.source.URL, 0o700))
+		}
+	})
+}
+
+// A recovery compares several times, and each comparison lists the present life and the one that
+// the recovery has left.
+func TestLivesWithForksAreListedConcurrently(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		server, to, _ := c.backUpToS3()
+		server.Fail(s3test.Aged(s3age.Age{PageTime: time.Second}))
+		timeToList := func(lives int) time.Duration {
+			s := c.nodes[1]
+			compared := &comparison{view: s.host.View()}
+			for i := range lives {
+				compared.lives = append(compared.lives, &lifeEnds{
+					Reader:  readerOf(to.bucket, to.lifeID),
+					earlier: i > 0,
+					forks:   []catalog.Fork{{Epoch: wire.MaxNumber}},
+					byName:  map[string][]groupEnd{},
+				})
+			}
+
+			began := time.Now()
+			check(t, s.listNeededLives(t.Context(), compared, nil))
+			for i, life := range compared.lives {
+				if len(life.byName["a"]) != 1 {
+					t.Errorf("life %d has these ends of the keyspace: %v", i, life.byName["a"])
+				}
+			}
+			return time.Since(began)
+		}
+		if one, two := timeToList(1), timeToList(2); two >= one+time.Second {
+			t.Errorf("one life takes %v, and two take %v", one, two)
 		}
 	})
 }

@@ -25,11 +25,13 @@ import (
 	"flotilla/client"
 	"flotilla/integration/internal/testbed"
 	"flotilla/raft/wire"
+	"flotilla/server/backup/bucket"
 )
 
 var (
 	recoveryTenants = flag.Int("recovery-tenants", 30, "tenants of TestOneCommandRecoversAll; 1000 is the full size")
 	recoveryMiB     = flag.Int("recovery-mib", 16, "MiB in the largest of them; 1024 is the full size")
+	recoveryJoins   = flag.Bool("recovery-joins", true, "go on after the recovery, until new nodes have joined")
 )
 
 const (
@@ -68,24 +70,44 @@ func TestOneCommandRecoversAll(t *testing.T) {
 			}
 
 			l.recoverOnce()
-			l.stage("check the recovered tenants", func() { l.verify(l.withoutQuorum) })
-			l.replaceNodes(c.lost)
-			stopWriters()
-			l.stage("check all tenants at a new node", func() {
-				l.connect([]int{l.Size()})
-				l.verify(l.tenants)
-			})
-			l.stage("verify the backup", func() { l.admin("backup", "verify", "--latest", "--identity", l.identity) })
+			l.checkAndRebuild(stopWriters)
 		})
 	}
+	t.Run("lagged-survivor", testLaggedSurvivor)
+}
+
+// testLaggedSurvivor loses two nodes of three. The survivor has missed a write of every tenant and
+// a change of the catalog, so all tenants come from the backup, which is old and in S3.
+func testLaggedSurvivor(t *testing.T) {
+	s3 := startOldBucket(t)
+	l := startTenants(t, newTestCluster(t, "", 3), *recoveryTenants, *recoveryMiB)
+	l.stage("back them up, and sort the backup", func() { l.backUpTo(s3) })
+	l.chooseGone(2)
+	l.stage("go on without the survivor", func() {
+		l.Kill(l.survivors...)
+		l.connect(l.gone)
+		l.addNewcomer()
+		l.loseNodes()
+	})
+	s3.growOld()
+	l.stage("restart the survivor", func() { l.restart(l.survivors...) })
+
+	s3.logRequests("before the command")
+	l.recoverOnce()
+	s3.logRequests("during the recovery")
+	l.checkAndRebuild(func() {})
+	s3.logRequests("after the recovery")
 }
 
 // loss is a cluster with tenants and an encrypted backup, which loses some nodes for good.
 type loss struct {
 	*testCluster
-	t                *testing.T
-	bucket, identity string
-	gone, survivors  []int
+	t *testing.T
+	// bucket is where the test reads the backup. identity is the file with the backup's private
+	// key, and recipient is the public key.
+	bucket              bucket.Location
+	identity, recipient string
+	gone, survivors     []int
 	// tenants begins with the large one. withQuorum and withoutQuorum divide them by what the
 	// loss leaves.
 	tenants, withQuorum, withoutQuorum []*witness
@@ -94,9 +116,24 @@ type loss struct {
 	killedSurvivors bool
 }
 
-// startLoss starts the nodes of c that do not run, and sets up the tenants and the backup.
+// startLoss is startTenants with a backup in a directory.
 func startLoss(t *testing.T, c *testCluster, tenants, mebibytes int) *loss {
-	l := &loss{testCluster: c, t: t, bucket: c.Path("bucket"), identity: c.Path("identity")}
+	l := startTenants(t, c, tenants, mebibytes)
+	l.bucket.URL = c.Path("bucket")
+	l.stage("back them up", func() {
+		l.configureBackup("--to", l.bucket.URL)
+		l.awaitShipped(l.tenants)
+	})
+	return l
+}
+
+// startTenants starts the nodes of c that do not run, and sets up the tenants and the keys for a
+// backup.
+func startTenants(t *testing.T, c *testCluster, tenants, mebibytes int) *loss {
+	key, err := age.GenerateX25519Identity()
+	must(t, err)
+	l := &loss{testCluster: c, t: t, identity: c.Path("identity"), recipient: key.Recipient().String()}
+	must(t, os.WriteFile(l.identity, []byte(key.String()), 0o600))
 	for _, n := range c.nodes {
 		n.etcd = n.Addr
 	}
@@ -104,9 +141,8 @@ func startLoss(t *testing.T, c *testCluster, tenants, mebibytes int) *loss {
 	c.startAll(t)
 	create := []string{"keyspace", "create"}
 	for i := range tenants {
-		w := &witness{name: fmt.Sprint("tenant-", i), revisions: map[string]int64{}}
-		t.Cleanup(w.close)
-		l.tenants, create = append(l.tenants, w), append(create, w.name)
+		w := l.addWitness(fmt.Sprint("tenant-", i))
+		create = append(create, w.name)
 	}
 
 	l.tenants[0].mebibytes = mebibytes
@@ -115,14 +151,18 @@ func startLoss(t *testing.T, c *testCluster, tenants, mebibytes int) *loss {
 		l.connect(c.Running())
 		l.each(l.tenants, (*witness).furnish)
 	})
-	l.stage("back them up", func() {
-		key, err := age.GenerateX25519Identity()
-		must(t, err)
-		must(t, os.WriteFile(l.identity, []byte(key.String()), 0o600))
-		l.admin("backup", "configure", "--to", l.bucket, "--encrypt-to", key.Recipient().String())
-		l.awaitShipped(l.tenants)
-	})
 	return l
+}
+
+func (l *loss) addWitness(name string) *witness {
+	w := &witness{name: name, revisions: map[string]int64{}}
+	l.t.Cleanup(w.close)
+	l.tenants = append(l.tenants, w)
+	return w
+}
+
+func (l *loss) configureBackup(flags ...string) {
+	l.admin(slices.Concat([]string{"backup", "configure", "--encrypt-to", l.recipient}, flags)...)
 }
 
 func (l *loss) stage(name string, do func()) {
@@ -372,15 +412,29 @@ func (l *loss) verify(tenants []*witness) {
 	})
 }
 
+// checkAndRebuild checks the recovered tenants, replaces the lost nodes, and checks everything
+// again. It calls stopWriters before that last check.
+func (l *loss) checkAndRebuild(stopWriters func()) {
+	l.stage("check the recovered tenants", func() { l.verify(l.withoutQuorum) })
+	if !*recoveryJoins {
+		return
+	}
+
+	l.replaceNodes(len(l.gone))
+	stopWriters()
+	l.stage("check all tenants at a new node", func() {
+		l.connect([]int{l.Size()})
+		l.verify(l.tenants)
+	})
+	l.stage("verify the backup", func() { l.admin("backup", "verify", "--latest", "--identity", l.identity) })
+}
+
 // replaceNodes has new nodes join. With no further command, status must become healthy and list
 // just the tenants.
 func (l *loss) replaceNodes(count int) {
 	l.stage(fmt.Sprintf("until status is healthy, with new nodes: %d", count), func() {
 		for range count {
-			must(l.t, l.Prepare(testbed.Join))
-			n := l.nodes[l.Size()-1]
-			n.etcd = n.Addr
-			l.startNode(l.t, n.ID)
+			l.joinNode()
 		}
 		left := slices.DeleteFunc(l.awaitHealthy().Groups, func(g client.GroupStatus) bool {
 			return g.Keyspace == "" || l.killedSurvivors && strings.Contains(g.Keyspace, "-restoring-")
@@ -388,5 +442,19 @@ func (l *loss) replaceNodes(count int) {
 		if len(left) != len(l.tenants) {
 			l.t.Errorf("status has %d keyspaces, want %d", len(left), len(l.tenants))
 		}
+	})
+}
+
+// joinNode has a new node join. The node is ready only when all its replicas vote, which takes
+// longer than waitTimeout at the full size.
+func (l *loss) joinNode() {
+	must(l.t, l.Prepare(testbed.Join))
+	n := l.nodes[l.Size()-1]
+	n.etcd = n.Addr
+	l.stage(fmt.Sprintf("until the new node %d is ready", n.ID), func() {
+		ctx, cancel := context.WithTimeout(l.t.Context(), stageTimeout)
+		defer cancel()
+		must(l.t, l.Start(n.ID))
+		must(l.t, n.WaitReady(ctx))
 	})
 }

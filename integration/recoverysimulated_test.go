@@ -244,7 +244,7 @@ func (o *outage) awaitShipped(tenants []*watchingWitness) {
 	o.t.Helper()
 	witnesses := testbed.Map(tenants, func(w *watchingWitness) *witness { return w.witness })
 	o.await("the bucket has all writes", maxLag, func(ctx context.Context) error {
-		return checkShipped(ctx, o.bucket, witnesses)
+		return checkShipped(ctx, bucket.Location{URL: o.bucket}, witnesses)
 	})
 }
 

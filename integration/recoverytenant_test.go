@@ -316,9 +316,9 @@ func (w *witness) briefLeaseEnded(ctx context.Context) error {
 	})
 }
 
-// checkShipped returns nil if the bucket in dir has the last write of each of the tenants.
-func checkShipped(ctx context.Context, dir string, tenants []*witness) error {
-	reader, err := backup.Open(ctx, backup.Source{Location: bucket.Location{URL: dir}})
+// checkShipped returns nil if a bucket has the last write of each of the tenants.
+func checkShipped(ctx context.Context, at bucket.Location, tenants []*witness) error {
+	reader, err := backup.Open(ctx, backup.Source{Location: at})
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,13 @@ import (
 	"flotilla/raft/wire"
 )
 
+// This file runs an election from the side of the node that wants to lead:
+//
+//  1. campaign makes the node a PreCandidate, and sends the requests for pre-votes.
+//  2. countVote records each reply, and decideElection acts as soon as a majority agrees.
+//  3. After a won pre-vote, becomeCandidate raises the term and sends the requests for votes.
+//  4. The replies are counted as in step 2. A winner becomes the leader, and a loser a follower.
+
 // campaignReason says why a node campaigns. An election normally has two rounds. A PreCandidate
 // asks whether it would get the votes, without raising its term (thesis section 9.6). Only if a
 // majority would grant them does it become a Candidate and ask for real votes.
@@ -53,7 +60,8 @@ func (c *Core) Campaign() {
 // alive, so forgetting the leader lets it vote again immediately. It also shortens its election
 // timeout. The timeout stays random, because voters that campaign together split the vote.
 func (c *Core) LeaderGone(peer wire.NodeID) {
-	if c.err != nil || c.role != Follower || c.leader != peer || peer == wire.NoNode {
+	followsPeer := c.role == Follower && c.leader == peer && peer != wire.NoNode
+	if c.err != nil || !followsPeer {
 		return
 	}
 	c.becomeFollower(c.term, wire.NoNode)
@@ -76,9 +84,8 @@ func (c *Core) campaign(why campaignReason) {
 	for _, n := range c.membership.AllVoters() {
 		if n != c.self {
 			m.To = n
-			// A pre-vote promises nothing, so it need not wait for a write to the disk. The second
-			// argument names the write to wait for, and 0 means none.
-			c.sendAfter(m, 0)
+			// A pre-vote promises nothing, so it need not wait for a write to the disk.
+			c.sendAfter(m, withoutWrite)
 		}
 	}
 	c.decideElection()

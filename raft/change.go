@@ -28,6 +28,14 @@ import (
 //   - A node does not campaign while it knows of a committed change that it has not applied
 //     (electable).
 //
+// For example, to replace the voter C of {A, B, C} with the learner D:
+//
+//  1. ProposeChange checks the set {promote D, remove C}, and appends it to the leader's log.
+//  2. The entry commits under the old membership. ApplyChange then makes the configuration joint
+//     on each node, with the voters {A, B, D} and the outgoing voters {A, B, C}.
+//  3. The leader appends an empty set (leaveJoint), which needs a majority of both.
+//  4. ApplyChange of that entry leaves only {A, B, D}.
+//
 // c.rescue is set while this node recovers a group that has lost its quorum (rescue.go). Labels
 // such as I7 in assertions name the invariants of this package. docs/internals/adr/0004 has the
 // full argument.
@@ -167,7 +175,9 @@ func (c *Core) leaveJoint() {
 // a change.
 func (c *Core) unappliedChange() bool {
 	a := &c.apply
-	return a.handedOut < min(c.commit, a.lastAtStart) || (len(a.changes) > 0 && a.changes[0] <= c.commit)
+	hasUnreadEntries := a.handedOut < min(c.commit, a.lastAtStart)
+	hasCommittedChange := len(a.changes) > 0 && a.changes[0] <= c.commit
+	return hasUnreadEntries || hasCommittedChange
 }
 
 // trackChanges records the changes among entries that were appended.

@@ -39,7 +39,8 @@ func (c *Core) advanceCommit() {
 //
 // During a change of several voters, the configuration is joint: it has the new voters and the old
 // (Outgoing) ones, which are its two halves. A majority of each half must then have reached
-// the value.
+// the value. For example, if the new voters have 9, 7 and 4, and the old ones 9, 5 and 4, the
+// majorities have reached 7 and 5, and the result is 5.
 func (c *Core) quorumValue(own uint64, valueOf func(*progress.Follower) uint64) uint64 {
 	// A rescue is the recovery of a group that has permanently lost its majority. During it, the
 	// quorum is all surviving voters.
@@ -94,7 +95,8 @@ func (c *Core) attachCommit(m *wire.Message) {
 // learnCommit adopts the commit index sent by attachCommit. That is safe from any sender: if our
 // log holds an entry of that term at that index, the logs are equal up to there.
 func (c *Core) learnCommit(m *wire.Message) {
-	if c.role == Leader || m.Commit <= c.commit || m.HintTerm == 0 {
+	carriesCommit := m.HintTerm != 0 // no entry has the term 0
+	if c.role == Leader || !carriesCommit || m.Commit <= c.commit {
 		return
 	}
 	if ok, err := c.log.matches(m.Commit, m.HintTerm); err == nil && ok {

@@ -19,6 +19,9 @@ import (
 //     stops the core.
 //   - Labels such as I8 name the core's invariants, which the package comment lists.
 
+// withoutWrite is the token for a message that waits for no write to the disk.
+const withoutWrite Token = 0
+
 // recordLeader records m's sender as the leader of the current term, and resets the election timer.
 // A replica that knew no leader, such as a candidate, becomes the sender's follower.
 func (c *Core) recordLeader(m *wire.Message) error {
@@ -35,6 +38,13 @@ func (c *Core) recordLeader(m *wire.Message) error {
 // handleAppend compares the leader's entries with our log, and appends the new ones. It
 // acknowledges only the entries that it has compared or that are committed, and not the end of our
 // log, because our log may go on with entries that the leader does not have (thesis section 3.5).
+//
+// For example, our log ends at 8 and is committed up to 4. The leader sends the entries 4 to 6:
+//  1. skipCommitted drops entry 4 from the message.
+//  2. The entry before the remaining ones, 4, matches ours. Otherwise rejectAppend would answer.
+//  3. appendNew finds that we have 5 and 6 already. If our 6 had another term, it would replace
+//     our entries 6 to 8 with the leader's 6.
+//  4. We acknowledge 6, and not 8. Our commit index follows the leader's up to 6 at most.
 func (c *Core) handleAppend(m wire.Message) error {
 	if err := c.recordLeader(&m); err != nil {
 		return err
@@ -222,10 +232,10 @@ func (c *Core) handleHeartbeat(m wire.Message) error {
 // and A dies before C learns of it. B now needs C's vote, and C can learn of its promotion only
 // from a leader.
 func (c *Core) handleVote(m wire.Message) error {
+	// Election messages also carry a commit index, since there may be no leader to tell it.
+	// learnCommit takes the sender's, and attachCommit below adds ours to a refusal.
 	c.learnCommit(&m)
-	// Election messages also carry a commit index, since there may be no leader to tell it:
-	// learnCommit above takes the sender's, and attachCommit adds ours to a refusal.
-	//
+
 	// We can repeat a vote for the same candidate, or give a first one if no leader of this term
 	// is known.
 	canVote := c.vote == m.From || (c.vote == wire.NoNode && c.leader == wire.NoNode)
@@ -275,7 +285,6 @@ func (c *Core) stepPreVote(m wire.Message) error {
 		reply.SetRefused(true)
 		c.attachCommit(&reply)
 	}
-	// The token 0 stands for no write, so the reply leaves immediately.
-	c.sendAfter(reply, 0)
+	c.sendAfter(reply, withoutWrite)
 	return nil
 }

@@ -26,6 +26,12 @@ import (
 // submitted are on disk or being written. As an exception, when a snapshot has replaced the log
 // (reset), durable is 0 until that replacement is on disk.
 //
+// For example, with tailOffset 4, durable 6, submitted 8 and last 9:
+//
+//	index      ... 3  4 | 5  6    | 7  8          | 9
+//	in memory  no       | yes     | yes           | yes
+//	on disk    yes      | yes     | being written | not yet (unsaved)
+//
 // No element of the tail's array is written twice, so messages and updates share slices of it
 // without copying. After a truncation, or to reclaim space, the tail moves to a new array.
 //

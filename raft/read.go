@@ -23,6 +23,13 @@ import (
 // When a follower asks for a read index, its request shows the same, though only for that read. So
 // that follower, the asker, counts as having answered. If it and the leader are a quorum, as two of
 // three voters are, the read needs no round (docs/internals/adr/0049).
+//
+// For example, A leads five voters, and its commit index is 20:
+//
+//  1. Follower B forwards a read (ReadIndex), and A queues it (handleReadIndex).
+//  2. startReadRound gives the read the index 20. A and B are no quorum, so it begins round 7.
+//  3. C answers round 7. A, B and C are a quorum, so confirmRead sends B the index 20.
+//  4. B hands the read to its host (handleReadIndexReply), which serves it once 20 is applied.
 type reads struct {
 	round   uint64 // the latest round
 	waiting []readRequest

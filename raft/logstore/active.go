@@ -156,11 +156,7 @@ func (a *activeSegment) begin(seq uint64, blob []byte, writeState func(*bolt.Tx)
 // transaction could then fail and halt the store, so even a large blob goes to the journal if
 // it fits.
 func (a *activeSegment) append(seq uint64, blob []byte, treeSuspect bool) error {
-	// A large blob goes straight to bbolt, unless the journal has never had a record (cursor.Seq is
-	// 0). The journal needs one synced record. If the bbolt file goes missing, that record tells
-	// the next start that the file was in use (see checkOrphanJournal). The trace that
-	// bypassJournal leaves would not do, because it is not synced.
-	if len(blob) >= directBytes && !treeSuspect && a.backlog().cursor.Seq != 0 {
+	if len(blob) >= directBytes && !treeSuspect && a.journalHasHadRecord() {
 		// If bbolt lacks disk space, go on to the journal, which may still have some. Elections on
 		// a full disk depend on that, because the votes of many groups together can make a
 		// large blob.
@@ -181,6 +177,12 @@ func (a *activeSegment) append(seq uint64, blob []byte, treeSuspect bool) error 
 	}
 	return err
 }
+
+// journalHasHadRecord reports whether a record was ever synced to the journal. Until then, even a
+// large blob goes to the journal. If the bbolt file goes missing, that record tells the next start
+// that the file was in use (see checkOrphanJournal). The trace that bypassJournal leaves would not
+// do, because it is not synced.
+func (a *activeSegment) journalHasHadRecord() bool { return a.backlog().cursor.Seq != 0 }
 
 // bypassJournal writes the backlog and blob straight to bbolt. The journal gets only a trace: an
 // unsynced mark that blob seq has existed. If the bbolt file is replaced with an older copy, the

@@ -95,16 +95,16 @@ func (s *source) withRecords(minSeq uint64, use func(recordReader) error) error 
 	// get returns a whole blob, whose memory is valid only until withBlobs returns. So the record's
 	// payload is copied.
 	return s.active.withBlobs(minSeq, func(get func(uint64) ([]byte, error)) error {
-		return use(func(seg *segment, seq uint64, off uint32) ([]byte, error) {
+		readRecord := func(seg *segment, seq uint64, off uint32) ([]byte, error) {
 			blob, err := get(seq)
 			if err != nil {
 				return nil, err
 			}
-			payload, err := verifiedRecord(seg, seq, off, int64(len(blob)), func(o, n int64) ([]byte, error) {
-				return blob[o : o+n], nil
-			})
+			readRange := func(from, n int64) ([]byte, error) { return blob[from : from+n], nil }
+			payload, err := verifiedRecord(seg, seq, off, int64(len(blob)), readRange)
 			return bytes.Clone(payload), err
-		})
+		}
+		return use(readRecord)
 	})
 }
 
@@ -221,10 +221,10 @@ func createSegment(fs fileSystem, dir, path string, opts *bolt.Options) (*bolt.D
 // path, durably.
 func publish(fs fileSystem, db *bolt.DB, dir, tmp, path string) error {
 	err := db.Update(func(tx *bolt.Tx) error {
-		_, errS := tx.CreateBucket(bucketState)
-		_, errJ := tx.CreateBucket(bucketBlobs)
-		_, errE := tx.CreateBucket(bucketEnd)
-		return errors.Join(errS, errJ, errE)
+		_, errState := tx.CreateBucket(bucketState)
+		_, errBlobs := tx.CreateBucket(bucketBlobs)
+		_, errEnd := tx.CreateBucket(bucketEnd)
+		return errors.Join(errState, errBlobs, errEnd)
 	})
 	if err != nil {
 		return fmt.Errorf("create buckets of %s: %w", tmp, err)

@@ -26,6 +26,10 @@ import (
 // it is led here, on the nodes of all other members. Groups that are awake also act when a peer is
 // lost, so they need not wait for the random part of their election timeouts.
 //
+// For example, node 2 has seen Alarms 4 from node 1. A beacon with Alarms 5 and Wake 7 then wakes
+// only group 7. A beacon with Alarms 6 shows that a wake-up was lost, so node 2 wakes every group
+// that relies on node 1.
+//
 // beacons changes a peer's state before it notifies the workers. So a replica that is about to
 // sleep either sees the new state, or is asleep when its worker gets the notification.
 //
@@ -48,7 +52,7 @@ type peer struct {
 	// sharedGroups counts the replicas here that have the peer as a member. The peer gets beacons
 	// while there are any.
 	sharedGroups int
-	// counts the wake-ups for the peer since this process started, including the unsent ones
+	// wakeUpsOut counts the wake-ups for the peer since this process started, even unsent ones.
 	wakeUpsOut uint64
 	unsent     []wire.GroupID // the groups for which the next tick sends a wake-up
 
@@ -140,7 +144,11 @@ func (b *beacons) tick() {
 		return
 	}
 
-	// The beacons for one peer are adjacent in out. Send each such run in one frame.
+	b.send(out)
+}
+
+// send sends one frame to each peer. The beacons for one peer must be adjacent in out.
+func (b *beacons) send(out []wire.Message) {
 	for len(out) > 0 {
 		n := 1
 		for n < len(out) && out[n].To == out[0].To {

@@ -151,20 +151,7 @@ func (e *Engine) removeGroup(id wire.GroupID, onDone func(error)) {
 		return
 	}
 
-	// Make the group unknown to new requests. log.closing lists the groups that may write even to a
-	// nearly full disk because they are being closed; take it off that list. changed notifies those
-	// who follow the engine's replicas through a Feed.
-	e.groups.Delete(id)
-	e.log.closing.Delete(id)
-	e.stats.groups.Add(-1)
-	g.changed()
-	gone := g.errorf(wire.CodeUnknownGroup, "the replica on node %d was removed", e.cfg.Self)
-	// The fault makes the replica refuse all further work.
-	if !g.fault.CompareAndSwap(nil, gone) {
-		// The replica had a fault already, so it was counted as quarantined. Adding ^uint64(0)
-		// subtracts one from that count.
-		e.stats.quarantined.Add(^uint64(0))
-	}
+	e.withdrawReplica(g)
 
 	var closeErr error
 	remove := func(w *worker) {
@@ -180,6 +167,23 @@ func (e *Engine) removeGroup(id wire.GroupID, onDone func(error)) {
 	})
 	if !queued {
 		onDone(g.stoppedError())
+	}
+}
+
+// withdrawReplica is the first step of a removal. It makes the group unknown to new requests, and
+// makes its replica refuse all further work.
+func (e *Engine) withdrawReplica(g *group) {
+	e.groups.Delete(g.id)
+	// log.closing lists the groups that may write to a nearly full disk while they are closed.
+	e.log.closing.Delete(g.id)
+	e.stats.groups.Add(-1)
+	g.changed() // notifies those who follow the engine's replicas through a Feed
+
+	gone := g.errorf(wire.CodeUnknownGroup, "the replica on node %d was removed", e.cfg.Self)
+	wasQuarantined := !g.fault.CompareAndSwap(nil, gone)
+	if wasQuarantined {
+		const minusOne = ^uint64(0)
+		e.stats.quarantined.Add(minusOne)
 	}
 }
 

@@ -16,6 +16,13 @@ import (
 // The trailers tell a crash from corruption. A crash may keep any subset of the sectors being
 // written. The record is then "torn": its other sectors still have the intact trailers of older
 // records. Corruption, in contrast, leaves trailers that are not intact.
+//
+// For example, these are the trailers of the sectors where record 8 was written over record 3:
+//
+//	8 8 8 8   complete
+//	8 3 8 3   torn by a crash, so it was never acknowledged; Scan ends before it
+//	8 ? 8 8   damaged; Scan returns it, and the caller's checksums judge its data
+//	? ? ? ?   unreadable; Scan fails, because record 8 may have been acknowledged
 
 // Record locates one record. Seq is its sequence number, Off is where it begins in the file, and
 // Len is the number of its data bytes.

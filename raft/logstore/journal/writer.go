@@ -15,6 +15,8 @@ const (
 	// maxStepBytes is the most by which a file grows beyond what the next record needs. It is
 	// limited because Append has to wait while the file grows.
 	maxStepBytes = 1 << 20
+	// fillerSeq is the sequence number in the trailers of sectors that belong to no record.
+	fillerSeq = 0
 )
 
 // File is the file to which a Writer writes.
@@ -151,8 +153,9 @@ func (w *Writer) allocate(n int64) (int64, error) {
 	oldest := w.size - BlockBytes // the offset of the oldest live record, or the usable end
 	if len(w.live) > 0 {
 		oldest = w.live[0].Off
-		if oldest >= head {
-			// The ring has wrapped, so only the space between head and oldest is free.
+		wrapped := oldest >= head
+		if wrapped {
+			// Only the space between head and oldest is free.
 			if head+n > oldest {
 				return 0, ErrFull
 			}
@@ -190,7 +193,7 @@ func (w *Writer) allocate(n int64) (int64, error) {
 // (folios), which make each small sync more costly.
 func (w *Writer) grow(size int64) error {
 	for off := w.size; off < size; off += BlockBytes {
-		if err := w.write(off, 0, nil); err != nil {
+		if err := w.write(off, fillerSeq, nil); err != nil {
 			return err
 		}
 	}

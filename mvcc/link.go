@@ -122,13 +122,18 @@ func (h *head) checkLinkedQuery(op mvccwire.Op, message []byte) error {
 		return nil
 	}
 
-	switch barrier, inspects := linkwire.ReadBarrier(message); {
+	return h.checkBarrier(message, allowsStale)
+}
+
+// checkBarrier is the part of checkLinkedQuery that looks at the query's barrier.
+func (h *head) checkBarrier(message []byte, allowsStale bool) error {
+	barrier, inspects := linkwire.ReadBarrier(message)
+	lacksBarrier := barrier == 0 && !allowsStale
+	switch {
 	case inspects:
 		// The query was marked by linkwire.Inspect, which asks for an answer in any state of
 		// the link.
-	case !h.link.Replays() || (barrier == 0 && !allowsStale):
-		// The link is not replaying the source, or the query needs a current answer and has no
-		// barrier.
+	case !h.link.Replays() || lacksBarrier:
 		return h.linkRefusal()
 	case barrier > h.Revision:
 		return mvccwire.ErrBehindSource

@@ -23,7 +23,8 @@ const lowSpaceGarbageShare = 4
 func (s *Store) Squeeze(lowSpace bool) {
 	// When the mode changes from off to on, wake all machines (touchLocked), so that Tick looks at
 	// their garbage again.
-	if s.lowSpace.Swap(lowSpace) || !lowSpace {
+	wasLow := s.lowSpace.Swap(lowSpace)
+	if wasLow || !lowSpace {
 		return
 	}
 	for _, g := range s.Groups() {
@@ -49,18 +50,14 @@ func (m *Machine) sweepByCopy(now int64) (goal int64) {
 		return 0
 	}
 
-	// Estimate the size of the copy from the share of the file's records that the compaction keeps.
-	// All counts are bytes of records: written has all that were ever written, reclaimed those that
-	// compactions have made removable, and removed those that sweeps have removed so far.
 	live := v.data.Stored.Live
-	recordsKept := m.stored.written - m.stored.reclaimed
-	recordsInFile := max(m.stored.written-v.sweep.removed, 1)
-	keptBytes := int64(float64(live) * float64(recordsKept) / float64(recordsInFile))
+	keptBytes := m.estimateCopyBytes(v)
 
 	// An ordinary sweep is enough if a copy would free little. It is also enough if the disk has
 	// space for twice the live content. One step of the sweep writes all of the content again at
 	// worst, and the copy after it needs the same space once more.
-	if m.fileBytes()-keptBytes <= keptBytes/lowSpaceGarbageShare || m.store.checkFreeSpace(2*live) == nil {
+	freesLittle := m.fileBytes()-keptBytes <= keptBytes/lowSpaceGarbageShare
+	if freesLittle || m.store.checkFreeSpace(2*live) == nil {
 		return 0
 	}
 
@@ -80,6 +77,17 @@ func (m *Machine) sweepByCopy(now int64) (goal int64) {
 		return 0
 	}
 	return goal
+}
+
+// estimateCopyBytes estimates the size of a copy of the file without its compacted history. For
+// example, if the file has 100 MB of live content, and the compactions keep 30 % of its records,
+// the copy has 30 MB.
+func (m *Machine) estimateCopyBytes(v *view) int64 {
+	// All counts are bytes of records: written has all that were ever written, reclaimed those that
+	// compactions have made removable, and removed those that sweeps have removed so far.
+	recordsKept := m.stored.written - m.stored.reclaimed
+	recordsInFile := max(m.stored.written-v.sweep.removed, 1)
+	return int64(float64(v.data.Stored.Live) * float64(recordsKept) / float64(recordsInFile))
 }
 
 // rewriteSweeps reports whether a rewrite that takes the place of the sweep is running, or is about

@@ -173,21 +173,26 @@ func (d *draft) sampleRecords(samples int) (sample []sampledRecord) {
 func (d *draft) estimatePrefixes(samples int) []diagnose.PrefixRow {
 	sample := d.sampleRecords(samples)
 
-	// sampled has the bytes in the sample, and known the true totals. Both hold live data under
-	// true, and history under false.
-	sampled := map[bool]float64{}
+	var sampledLive, sampledHistory float64
 	for _, s := range sample {
-		sampled[s.live] += s.bytes
+		if s.live {
+			sampledLive += s.bytes
+		} else {
+			sampledHistory += s.bytes
+		}
 	}
-
-	known := map[bool]int64{true: d.written - d.obsolete, false: d.obsolete - d.reclaimed}
+	liveScale := float64(d.written-d.obsolete) / sampledLive
+	historyScale := float64(d.obsolete-d.reclaimed) / sampledHistory
 	finder := diagnose.NewPrefixFinder(d.written - d.reclaimed)
 
 	// A scaled count has a fraction, and the finder takes whole numbers. Carry each fraction over
 	// to the next record, because the errors of rounding each count would add up.
 	var carried float64
 	for _, s := range sample {
-		scale := float64(known[s.live]) / sampled[s.live]
+		scale := historyScale
+		if s.live {
+			scale = liveScale
+		}
 		var count float64
 		count, carried = math.Modf(carried + s.count*scale)
 		size := int64(s.bytes * scale)
@@ -198,9 +203,13 @@ func (d *draft) estimatePrefixes(samples int) []diagnose.PrefixRow {
 		}
 	}
 
-	rows := finder.Rows()
-	// Correct the estimates where that is cheap. No row can have more keys than the keyspace. For a
-	// row that stands for a single key, look up that key's live data.
+	return d.correctEstimates(finder.Rows())
+}
+
+// correctEstimates corrects estimated rows where that is cheap, and drops the unreliable ones.
+func (d *draft) correctEstimates(rows []diagnose.PrefixRow) []diagnose.PrefixRow {
+	// No row can have more keys than the keyspace. For a row that stands for a single key, look up
+	// that key's live data.
 	for i := range rows {
 		r := &rows[i]
 		r.Keys = min(r.Keys, d.keys)

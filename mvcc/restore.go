@@ -60,32 +60,18 @@ func (m *Machine) restore(at flotilla.Index, r *state.Reader) error {
 		return err
 	}
 
-	r.OnPart(l.loadPart)
-	// The sweep is the background job that removes the records which a compaction has made
-	// obsolete. A snapshot normally contains none. So the sweep starts out as finished, with its
-	// goal and its next position both at the last compaction. addRecord restarts it if it finds an
-	// obsolete record. l.Compacted is the revision of the last compaction, or -1 if there was none.
-	l.sweep = sweep{goal: max(l.Compacted, 0), next: position{max(l.Compacted, 0), 0}}
-	err = r.Visit(state.Visitor{
-		User:   l.addUser,
-		Role:   l.addRole,
-		Lease:  l.addLease,
-		Record: l.addRecord,
+	if err := l.load(r); err != nil {
+		return m.classify(err)
+	}
+	err = m.install(l.data.Stored, l.head, l.sweep, func(v *view) {
+		// Publish the new state, and forget the flush, the maintenance and the snapshot that were
+		// pending for the old state.
+		*v = view{head: l.head, data: l.data.Map, sweep: l.sweep}
+		m.sealed, m.plan = nil, maintenancePlan{}
+		m.pendingFreeze.Store(nil)
+		// Forget the cached counts of keys, since a revision may now have other keys.
+		m.store.counts.clear(&m.counts)
 	})
-	if err == nil {
-		err = l.finish()
-	}
-	if err == nil {
-		err = m.install(l.data.Stored, l.head, l.sweep, func(v *view) {
-			// Publish the new state, and forget the flush, the maintenance and the snapshot that
-			// were pending for the old state.
-			*v = view{head: l.head, data: l.data.Map, sweep: l.sweep}
-			m.sealed, m.plan = nil, maintenancePlan{}
-			m.pendingFreeze.Store(nil)
-			// forget the cached counts of keys, since a revision may now have other keys
-			m.store.counts.clear(&m.counts)
-		})
-	}
 	return m.classify(err)
 }
 
@@ -121,6 +107,28 @@ const (
 	recordsStep    = 1 << 20
 	minStepRecords = 128
 )
+
+// load writes all items of the snapshot r to the new file. l.head must be set.
+func (l *loader) load(r *state.Reader) error {
+	r.OnPart(l.loadPart)
+
+	// The sweep is the background job that removes the records which a compaction has made
+	// obsolete. A snapshot normally contains none, so the sweep starts out as finished. addRecord
+	// restarts it if it finds an obsolete record.
+	compacted := max(l.Compacted, 0) // l.Compacted is -1 before the first compaction
+	l.sweep = sweep{goal: compacted, next: position{compacted, 0}}
+
+	err := r.Visit(state.Visitor{
+		User:   l.addUser,
+		Role:   l.addRole,
+		Lease:  l.addLease,
+		Record: l.addRecord,
+	})
+	if err != nil {
+		return err
+	}
+	return l.finish()
+}
 
 func (l *loader) addUser(u state.User) error {
 	return cmp.Or(l.setUser(u.Name, &u), l.spill(l.store.options.FlushBytes))

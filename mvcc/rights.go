@@ -209,17 +209,26 @@ func (d *draft) allowedUntil(a access, key []byte) ([]byte, error) {
 		*last = d.intervalAt(role, a, key)
 		// intervalAt returns the zero interval if the role does not allow the access.
 		if last.begin != nil {
-			if usesCache && len(last.begin)+len(last.end) <= maxReadable {
-				d.lastReadable.Store(&readableInterval{
-					revision: d.Auth.Revision,
-					user:     d.caller.name,
-					interval: interval{bytes.Clone(last.begin), bytes.Clone(last.end)},
-				})
+			if usesCache {
+				d.cacheReadable(last)
 			}
 			return last.end, nil
 		}
 	}
 	return nil, mvccwire.ErrPermissionDenied
+}
+
+// cacheReadable stores in the machine's cache that the caller may read the keys of allowed, unless
+// the interval's bounds are too long.
+func (d *draft) cacheReadable(allowed *interval) {
+	if len(allowed.begin)+len(allowed.end) > maxReadable {
+		return
+	}
+	d.lastReadable.Store(&readableInterval{
+		revision: d.Auth.Revision,
+		user:     d.caller.name,
+		interval: interval{bytes.Clone(allowed.begin), bytes.Clone(allowed.end)},
+	})
 }
 
 // permit returns an error unless the caller's roles together allow the access a to every possible
@@ -255,21 +264,25 @@ func (s span) endsWithin(intervalEnd []byte) bool {
 // permitLease returns an error unless the caller has the access a to every key of lease id. It
 // checks one key, and then skips to the end of the allowed interval that holds that key. So each
 // call of eachAttached looks only at the lease's first key from there on.
-func (d *draft) permitLease(a access, id int64) (err error) {
-	// next is the key at which to go on. It is nil once no key of the lease remains unchecked.
-	for next := []byte{}; d.caller.limited && id != 0 && next != nil && err == nil; {
-		first := next
-		next = nil
+func (d *draft) permitLease(a access, id int64) error {
+	if !d.caller.limited || id == 0 {
+		return nil
+	}
+	from := []byte{}
+	for {
+		// end stays empty if the lease has no further key, or the allowed interval is unbounded.
+		var end []byte
+		var err error
 		d.work += lookupSteps
-		d.eachAttached(id, first, func(key []byte) bool {
-			next, err = d.allowedUntil(a, key)
-			if len(next) == 0 {
-				next = nil
-			}
+		d.eachAttached(id, from, func(key []byte) bool {
+			end, err = d.allowedUntil(a, key)
 			return false
 		})
+		if err != nil || len(end) == 0 {
+			return err
+		}
+		from = end
 	}
-	return err
 }
 
 // permitPut checks a put. Like etcd, it also requires the right to write the other keys of the

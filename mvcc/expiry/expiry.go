@@ -191,7 +191,8 @@ func InMemory(ttl int64) bool { return ttl <= int64(Grace/time.Second) }
 //   - This leader may have proposed an expiry in this term. Extend refuses in that case (dueIn).
 func (q *Queue) Extend(id wire.GroupID, lease int64, term wire.Term, now time.Duration) bool {
 	g := q.groups[id]
-	if g == nil || term == 0 || q.terms[id] != term || q.abandoned[id] {
+	leadsInTerm := term != 0 && q.terms[id] == term
+	if g == nil || !leadsInTerm || q.abandoned[id] {
 		return false
 	}
 	l, known := g.leases.Get(lease)
@@ -213,15 +214,17 @@ func (q *Queue) TTL(id wire.GroupID, lease int64) int64 {
 
 // RenewAll gives every lease of a group its full time.
 func (q *Queue) RenewAll(id wire.GroupID, now time.Duration) {
-	if g := q.groups[id]; g != nil {
-		for _, l := range g.dueBy(math.MaxInt64, g.leases.Len()) {
-			g.set(l, fullTime(l, now))
-		}
-		if g.overflow != nil {
-			g.overflow.renewAll(now)
-		}
-		q.schedule(id, g)
+	g := q.groups[id]
+	if g == nil {
+		return
 	}
+	for _, l := range g.dueBy(math.MaxInt64, g.leases.Len()) {
+		g.set(l, fullTime(l, now))
+	}
+	if g.overflow != nil {
+		g.overflow.renewAll(now)
+	}
+	q.schedule(id, g)
 }
 
 // Adopt adds an existing lease to the queue. It is Renew for a lease that was read from the machine
@@ -230,7 +233,8 @@ func (q *Queue) RenewAll(id wire.GroupID, now time.Duration) {
 func (q *Queue) Adopt(id wire.GroupID, l Lease, now time.Duration) {
 	if _, known := q.Remaining(id, l.ID, now); !known {
 		g := q.groupOf(id)
-		if q.hasCapacity(g, l) && (g.overflow == nil || !g.overflow.takesAdopted) {
+		mustOverflow := g.overflow != nil && g.overflow.takesAdopted
+		if q.hasCapacity(g, l) && !mustOverflow {
 			q.add(g, l, now)
 		} else {
 			g.addToOverflow(l, now)

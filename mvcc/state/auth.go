@@ -214,7 +214,9 @@ type authRules struct {
 // admitUser checks the next user. It must sort after the previous user, come before all roles, have
 // no password from a future Auth revision, and be within the limits.
 func (r *rules) admitUser(u User) error {
-	if u.Name <= r.lastUser || r.lastRole != "" || u.Since > r.head.Auth.Revision || !u.Fits() {
+	inOrder := u.Name > r.lastUser && r.lastRole == ""
+	passwordFromFuture := u.Since > r.head.Auth.Revision
+	if !inOrder || passwordFromFuture || !u.Fits() {
 		return invalid("user %.40q is out of order or too large", u.Name)
 	}
 	for i := 1; i < len(u.Roles); i++ {
@@ -238,11 +240,10 @@ func (r *rules) admitRole(role Role) error {
 }
 
 // admitAuth adds the size of a user or role to the total. It refuses the user or role if the
-// stream's head has no Auth revision, or if a lease or a record has come before it. r.lastLease and
-// r.lastRevision are 0 until then.
+// stream's head has no Auth revision, or if a lease or a record has come before it.
 func (r *rules) admitAuth(size int64) error {
 	r.authSize += size
-	if r.head.Auth.Revision == 0 || r.lastLease != 0 || r.lastRevision != 0 || r.authSize > MaxAuth {
+	if r.head.Auth.Revision == 0 || r.pastRoles() || r.authSize > MaxAuth {
 		return invalid("users and roles are out of place or too large")
 	}
 	return nil

@@ -172,7 +172,8 @@ func (h Head) Append(b []byte) []byte {
 	b = mvccwire.AppendInt(b, headAuthRevision, int64(h.Auth.Revision))
 	b = mvccwire.AppendBool(b, headAuthEnabled, h.Auth.Enabled)
 	b = mvccwire.AppendInt(b, headAuthEnabledAt, int64(h.Auth.EnabledAt))
-	return appendUnlessEmpty(mvccwire.AppendBool(b, headRetired, h.Retired), headLink, []byte(h.Link))
+	b = mvccwire.AppendBool(b, headRetired, h.Retired)
+	return appendUnlessEmpty(b, headLink, []byte(h.Link))
 }
 
 // Append appends a as etcd's AlarmMember.
@@ -196,9 +197,13 @@ func ReadHead(b []byte) (Head, error) {
 		Compacted: n[headCompacted],
 		Quota:     n[headQuota],
 		Stamp:     uint64(n[headStamp]),
-		Auth:      Auth{uint64(n[headAuthRevision]), n[headAuthEnabled] != 0, uint64(n[headAuthEnabledAt])},
-		Retired:   n[headRetired] != 0,
-		Link:      string(blobs[headLink]),
+		Auth: Auth{
+			Revision:  uint64(n[headAuthRevision]),
+			Enabled:   n[headAuthEnabled] != 0,
+			EnabledAt: uint64(n[headAuthEnabledAt]),
+		},
+		Retired: n[headRetired] != 0,
+		Link:    string(blobs[headLink]),
 	}
 	// The alarms are a repeated field, which needs a pass of its own. The loop reads at most one
 	// alarm too many, so that h.check refuses the head.
@@ -248,7 +253,9 @@ type rules struct {
 // admitPart checks a part, which is a piece of a message from the source that is too large for one
 // command.
 func (r *rules) admitPart(index int64, body []byte) error {
-	if r.head.Link == "" || index < r.nextPart || index > maxRevision || len(body) == 0 || len(body) > MaxRecord {
+	inPlace := r.head.Link != "" && index >= r.nextPart && index <= maxRevision
+	validSize := len(body) > 0 && len(body) <= MaxRecord
+	if !inPlace || !validSize {
 		return invalid("part %d is out of place or too large", index)
 	}
 	// Parts come last. An impossibly high revision makes any later lease or record out of order.
@@ -256,11 +263,17 @@ func (r *rules) admitPart(index int64, body []byte) error {
 	return nil
 }
 
+// pastLeases reports whether a record or a part has come, so that no lease may follow.
+func (r *rules) pastLeases() bool { return r.lastRevision != 0 }
+
+// pastRoles reports whether a lease, a record or a part has come, so that no user or role
+// may follow.
+func (r *rules) pastRoles() bool { return r.lastLease != 0 || r.pastLeases() }
+
 func (r *rules) admitLease(l Lease) error {
+	idRises := r.lastLease == 0 || l.ID > r.lastLease
 	switch {
-	case r.lastRevision != 0 || (r.lastLease != 0 && l.ID <= r.lastLease):
-		// Leases come before all records, and by rising id. r.lastRevision is nonzero after a
-		// record.
+	case r.pastLeases() || !idRises:
 		return invalid("lease %d is out of order", l.ID)
 	case l.ID == 0 || l.TTL > MaxTTL || l.Stamp > r.head.Stamp:
 		return invalid("lease %d with TTL %d and stamp %d", l.ID, l.TTL, l.Stamp)

@@ -9,6 +9,8 @@ import (
 // address locates a word of 4 bytes in an arena. Its high 18 bits are the number of a chunk,
 // counted from 1, and its low 14 bits are the word's offset in that chunk. Addresses rise in the
 // order of allocation. The zero address locates nothing.
+//
+// For example, the address 2<<14 + 5 locates the bytes 20 to 23 of the second chunk.
 type address uint32
 
 const (
@@ -58,9 +60,10 @@ func wordsFor(bytes int) int { return (bytes + wordBytes - 1) / wordBytes }
 
 // from returns the bytes from an address to the end of its chunk.
 func (a *arena) from(at address) []byte {
-	// The high bits are the chunk's number, from 1. The low bits are the offset in words.
-	chunk := a.allocations.Load().chunks[at>>offsetBits-1]
-	return chunk[at%(1<<offsetBits)*wordBytes:]
+	number := at >> offsetBits // counted from 1
+	offsetWords := at % (1 << offsetBits)
+	chunk := a.allocations.Load().chunks[number-1]
+	return chunk[offsetWords*wordBytes:]
 }
 
 // word returns a pointer to the word at an address, for use with atomic operations. Those need an

@@ -54,10 +54,17 @@ const (
 //     itemNewest changes.
 //   - The addresses in a chain fall. Only its newest change can be taken off, and only if no
 //     reader's watermark includes it.
-//   - Each update also has a jump to an older change, as in a skip list. The spans of the jumps are
-//     those of skew binary numbers, so a reader passes n changes that are too new in about log
-//     n steps.
+//   - Each update also has a jump to an older change, as in a skip list. So a reader passes n
+//     changes that are too new in about log n steps (see below).
 //   - Each key has one item, which is in the table of the key's first byte and never leaves it.
+//
+// These are the jumps of a key's first seven updates, where 0 stands for the item:
+//
+//	update    1  2  3  4  5  6  7
+//	jumps to  0  1  0  3  4  3  0
+//
+// A reader whose watermark includes only the updates 1 and 2 starts at 7. The jump from there
+// would go too far, so it steps to 6. It then jumps to 3, and steps to 2.
 type memory struct {
 	arena
 	// tables has the indexes that find a key's item, one for each first byte of keys, sorted by
@@ -142,7 +149,8 @@ func (m *memory) newItem(key, value []byte) address {
 	item := m.allocate(itemWords + wordsFor(len(key)+len(inline)))
 	// The words are itemValue, itemNewest and itemKeyLength. The key and the value follow.
 	b := m.fill(item, word, uint32(item), uint32(len(key)))
-	copy(b[copy(b, key):], inline)
+	keyBytes := copy(b, key)
+	copy(b[keyBytes:], inline)
 	return item
 }
 
@@ -164,7 +172,8 @@ func (m *memory) update(item address, value []byte) {
 	word, rest := m.pack(value)
 	update := m.allocate(updateWords + wordsFor(len(rest)))
 	// Write the update's four words and its value, and only then make it reachable.
-	copy(m.fill(update, word, uint32(previous), uint32(jump), span), rest)
+	b := m.fill(update, word, uint32(previous), uint32(jump), span)
+	copy(b, rest)
 	atomic.StoreUint32(newest, uint32(update))
 }
 

@@ -148,6 +148,9 @@ func (n node) covers(key []byte) bool {
 
 // Scan yields the entries with from <= key < to in order, until yield returns false. The Map must
 // not change meanwhile.
+//
+// For example, the file has a=1, b=1 and d=1, and the layers have a deletion of b, c=2 and e=2. The
+// walk of the file yields a=1, drops b, and yields c=2 before d=1. The last loop yields e=2.
 func (r *Reader) Scan(from, to []byte, yield func(key, value []byte) bool) {
 	var buffer *window
 	if r.Once {
@@ -159,7 +162,10 @@ func (r *Reader) Scan(from, to []byte, yield func(key, value []byte) bool) {
 	layers := overlay{r.Recent.seek(from, to), r.Sealed.seek(from, to)}
 	// emit reports whether the scan goes on. It skips a deletion, which has a nil value.
 	emit := func(key, value []byte) bool {
-		return r.Err == nil && bytes.Compare(key, to) < 0 && (value == nil || yield(key, value))
+		if r.Err != nil || bytes.Compare(key, to) >= 0 {
+			return false
+		}
+		return value == nil || yield(key, value)
 	}
 
 	// Merge the two sorted streams. Before each stored entry, emit the changes up to its key. A

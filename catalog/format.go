@@ -7,19 +7,18 @@ import (
 	"flotilla/raft/wire"
 )
 
+// The catalog is encoded in two places: in its file, catalog.db, and in the state of group 0
+// that nodes send each other. Each encoding has a format number, which depends on the cluster's
+// upgrade level (see Level):
+//
+//	level     file               between nodes
+//	below 3   4, currentFormat   2, 3 or 4, depending on what the state has
+//	3         5, formatUpgraded  the same as in the file
+//	above 3   see package level  the same as in the file
+//
+// So the number 4 has two meanings: currentFormat in a file, and formatWithKeyspaces between
+// nodes.
 const (
-	// The catalog is encoded in two places: in its file, catalog.db, and in the state of group 0
-	// that nodes send each other. Each encoding has a format number, which depends on the cluster's
-	// upgrade level (see Level):
-	//
-	//	level     file               between nodes
-	//	below 3   4, currentFormat   2, 3 or 4, depending on what the state has
-	//	3         5, formatUpgraded  the same as in the file
-	//	above 3   see package level  the same as in the file
-	//
-	// So the number 4 has two meanings: currentFormat in a file, and formatWithKeyspaces between
-	// nodes.
-	//
 	// currentFormat is, despite its name, not the newest format. It is the format of catalog.db
 	// below upgrade level 3, and stores each group in a record of its own.
 	currentFormat = 4

@@ -45,10 +45,7 @@ func ReadShared(b []byte) (View, error) {
 
 	fields, format := r.ArrayLen(maxRecords), r.Uint()
 	s.setLevelByFormat(format)
-	// Find out whether there is a record of keyspaces. Below level 3 the format says so. From level
-	// 3 on, only the length of the array does. UsesKeyspaces is still false here, so sharedKeys
-	// omits that record, and a longer array must contain it.
-	s.UsesKeyspaces = format == formatWithKeyspaces || (s.Upgraded && fields > 1+len(s.sharedKeys()))
+	s.UsesKeyspaces = s.hasKeyspacesRecord(format, fields)
 	if r.Err() == nil && (format < sharedFormat || format > newestFormat()) {
 		return s, &FormatError{Found: format, Known: newestFormat()}
 	}
@@ -67,6 +64,16 @@ func ReadShared(b []byte) (View, error) {
 		return s, fmt.Errorf("shared state of a catalog: %w", err)
 	}
 	return s, nil
+}
+
+// hasKeyspacesRecord reports whether an encoding with the given format and number of elements has
+// the record of keyspaces. s must have its level, and UsesKeyspaces must still be false.
+func (s *View) hasKeyspacesRecord(format uint64, fields int) bool {
+	if format == formatWithKeyspaces {
+		return true
+	}
+	// From level 3 on, only the length of the array tells.
+	return s.Upgraded && fields > 1+len(s.sharedKeys())
 }
 
 // Join initializes the catalog of a node that joins a cluster. It stores the node's identity and

@@ -80,6 +80,13 @@ type Step struct {
 //   - Lost lists the members that have lost their disk.
 //   - Left lists the former members that may still have their old replica (LeftAt is not 0).
 //
+// For example, a group has the voters {1, 2, 3}, node 1 leads it, and the catalog wants {2, 3, 4}.
+// Successive calls return these steps, with a Report after each change of the membership:
+//
+//  1. Change: add 4 as a learner (add). It is promoted once it has caught up (Promotable).
+//  2. Transfer: the unwanted voter 1 leads, so it hands over, say to 2 (dropVoter).
+//  3. Change: the new leader removes 1 (dropVoter).
+//
 // A stale v is safe. Next changes a membership only if v and the leader agree on it, and the change
 // is refused for any other membership.
 func Next(v *catalog.View, id wire.GroupID, w View) Step {
@@ -199,7 +206,8 @@ func (d *stepInput) add() Step {
 func (d *stepInput) dropLearners() Step {
 	return d.change(wire.ChangeRemove, filter(d.m.Learners, func(n wire.NodeID) bool {
 		node, _ := d.v.Topology.Find(n)
-		return !d.g.Wants(n) && (d.g.ID != wire.MetadataGroup || node.State == catalog.NodeLeaving)
+		mayBeJoining := d.g.ID == wire.MetadataGroup && node.State != catalog.NodeLeaving
+		return !d.g.Wants(n) && !mayBeJoining
 	})...)
 }
 
@@ -213,8 +221,8 @@ func (d *stepInput) dropVoter() Step {
 	extra := filter(d.m.Voters, func(n wire.NodeID) bool {
 		return !slices.Contains(d.g.Voters, n) && d.keepsQuorumWithout(n)
 	})
-	// Try first the voters that are wanted as learners, and then all of extra. The empty case skips
-	// the leader, which is dealt with after the loop.
+	// A voter that is wanted as a learner goes first.
+	// The loop skips the leader, which is dealt with after it.
 	demote := filter(extra, func(n wire.NodeID) bool { return slices.Contains(d.g.Learners, n) })
 	for _, n := range append(demote, extra...) {
 		switch {

@@ -59,7 +59,8 @@ func (p *planner) repair() {
 		for _, g := range queues[level] {
 			// Stop once the plan has its maximum number of changes. Also stop at the limit on
 			// moving groups, unless g is moving already or is imported.
-			if !p.mayChangeMore() || (!g.moving && level != imported && !p.mayMove()) {
+			countsAgainstLimit := !g.moving && level != imported
+			if !p.mayChangeMore() || (countsAgainstLimit && !p.mayMove()) {
 				break
 			}
 			p.setVoters(g, p.chooseVoters(g))
@@ -262,10 +263,19 @@ func (m move) hasSpaceFor(g *plannedGroup) bool {
 //   - A majority of g's voters is up.
 //   - g is not wanted on a removed node, because the catalog would then refuse the command.
 func (p *planner) canMove(g *plannedGroup, from, to *plannedNode) bool {
-	return !g.moving && !g.Wants(to.id) &&
-		(slices.Contains(g.learners, from.id) ||
-			p.zoneCost(g, g.voters, from.id, to) <= p.zoneCost(g, g.voters, from.id, from)) &&
-		p.nodeTable.quorumMargin(g.voters) > 0 && !p.wantsRemoved(g)
+	if g.moving || g.Wants(to.id) {
+		return false
+	}
+	isLearner := slices.Contains(g.learners, from.id)
+	if !isLearner && !p.keepsZoneSpread(g, from, to) {
+		return false
+	}
+	return p.nodeTable.quorumMargin(g.voters) > 0 && !p.wantsRemoved(g)
+}
+
+// keepsZoneSpread reports whether g's voters are spread over the zones no worse after a move.
+func (p *planner) keepsZoneSpread(g *plannedGroup, from, to *plannedNode) bool {
+	return p.zoneCost(g, g.voters, from.id, to) <= p.zoneCost(g, g.voters, from.id, from)
 }
 
 // moveReplica moves one voter or read replica of g to another node.

@@ -194,37 +194,7 @@ func (a *Admin) PlaceGroup(ctx context.Context, id wire.GroupID, voters, learner
 			}
 		}
 
-		g, found := v.FindGroup(id)
-		if !found || g.Deleted {
-			return nil, &wire.Error{
-				Code:   wire.CodeUnknownGroup,
-				Group:  id,
-				Detail: "the cluster has no such group",
-			}
-		}
-
-		// Wishes are the group's settings. A ReadReplicas of 0 prescribes no number of learners.
-		if n := g.Wishes.ReadReplicas; n > 0 && len(learners) != int(n) {
-			return nil, &wire.Error{
-				Code:   wire.CodeConflict,
-				Group:  id,
-				Detail: fmt.Sprintf("its setting read-replicas asks for %d learners", n),
-			}
-		}
-
-		// g.Leader is the preferred leader. Keep that preference only if the node stays a voter.
-		leader := g.Leader
-		if !slices.Contains(voters, leader) {
-			leader = wire.NoNode
-		}
-
-		return catalog.PlaceGroup{
-			ID:        id,
-			Voters:    voters,
-			Learners:  learners,
-			Leader:    leader,
-			IfVersion: v.Topology.Version,
-		}, nil
+		return placementChange(v, id, voters, learners)
 	}
 	if id != wire.MetadataGroup && len(learners) > 0 && !a.s.cfg.Meta.View().Upgraded {
 		// Learners need upgrade level 3 (level.Tenants), and Upgraded is false, so the cluster has
@@ -243,6 +213,41 @@ func (a *Admin) PlaceGroup(ctx context.Context, id wire.GroupID, voters, learner
 		}
 	}
 	return a.decideAndPropose(ctx, decide)
+}
+
+// placementChange returns the change that gives group id these voters and learners, or a refusal.
+func placementChange(v *catalog.View, id wire.GroupID, voters, learners []wire.NodeID) (catalog.Change, error) {
+	g, found := v.FindGroup(id)
+	if !found || g.Deleted {
+		return nil, &wire.Error{
+			Code:   wire.CodeUnknownGroup,
+			Group:  id,
+			Detail: "the cluster has no such group",
+		}
+	}
+
+	// Wishes are the group's settings. A ReadReplicas of 0 prescribes no number of learners.
+	if n := g.Wishes.ReadReplicas; n > 0 && len(learners) != int(n) {
+		return nil, &wire.Error{
+			Code:   wire.CodeConflict,
+			Group:  id,
+			Detail: fmt.Sprintf("its setting read-replicas asks for %d learners", n),
+		}
+	}
+
+	// g.Leader is the preferred leader. Keep that preference only if the node stays a voter.
+	leader := g.Leader
+	if !slices.Contains(voters, leader) {
+		leader = wire.NoNode
+	}
+
+	return catalog.PlaceGroup{
+		ID:        id,
+		Voters:    voters,
+		Learners:  learners,
+		Leader:    leader,
+		IfVersion: v.Topology.Version,
+	}, nil
 }
 
 // dryRun returns the error with which decideAndPropose would fail on the present catalog, and
@@ -304,7 +309,8 @@ func (a *Admin) TransferLeader(ctx context.Context, id wire.GroupID, to wire.Nod
 // retries for up to the peer timeout (Config.Silence). Such a change is to be expected: the leader
 // may have begun this very hand-over as soon as it saw the new preference in the catalog.
 func (a *Admin) transfer(ctx context.Context, id wire.GroupID, to wire.NodeID) error {
-	for delay, waited := time.Millisecond, time.Duration(0); ; delay *= 2 {
+	var waited time.Duration
+	for delay := time.Millisecond; ; delay *= 2 {
 		err := a.s.cfg.Engine.Transfer(ctx, id, to)
 		refusal, refused := errors.AsType[*wire.Error](err)
 		changing := refused && (refusal.Code == wire.CodeNoLeader || refusal.Code == wire.CodeNotLeader)

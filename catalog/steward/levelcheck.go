@@ -33,19 +33,24 @@ func (s *Steward) reachLevelFor(ctx context.Context, c catalog.Change) (catalog.
 	if needed <= s.cfg.Meta.View().Level() {
 		return catalog.Result{}, nil
 	}
-	// This command would raise the level automatically. First try it on a copy of the catalog that
-	// is at level 3 (Upgraded), to see whether it would change anything.
 	if needed <= level.LastAutomatic {
-		if err := s.cfg.Meta.CatchUp(ctx); err != nil {
-			return catalog.Result{}, err
-		}
-		raised := *s.cfg.Meta.View()
-		raised.Upgraded = true
-		if r, err := tryOn(&raised, c); err != nil || r.Outcome != catalog.Done {
+		r, err := s.tryAtLevel3(ctx, c)
+		if err != nil || r.Outcome != catalog.Done {
 			return r, err
 		}
 	}
 	return catalog.Result{}, s.Admin().RequireLevel(ctx, needed, what)
+}
+
+// tryAtLevel3 returns the result that c would have if the cluster were at level 3. It brings the
+// local catalog up to date, and tries c on a copy of it.
+func (s *Steward) tryAtLevel3(ctx context.Context, c catalog.Change) (catalog.Result, error) {
+	if err := s.cfg.Meta.CatchUp(ctx); err != nil {
+		return catalog.Result{}, err
+	}
+	raised := *s.cfg.Meta.View()
+	raised.Upgraded = true
+	return tryOn(&raised, c)
 }
 
 // raiseLevelForDelete tries to take the cluster to level 3 before a keyspace is deleted. The

@@ -70,8 +70,8 @@ var placementFaults = []Mutant{
 		Killer: "catalog/placement TestAFillingDiskSheds",
 		Edits: []Edit{{
 			"catalog/placement/spread.go",
-			"(slices.Contains(g.learners, from.id) ||",
-			"(FAULT || slices.Contains(g.learners, from.id) ||",
+			"if !isLearner && !p.keepsZoneSpread(g, from, to) {",
+			"if !FAULT && !isLearner && !p.keepsZoneSpread(g, from, to) {",
 		}},
 	},
 	{

@@ -66,16 +66,17 @@ func (c *Client) export(
 	defer end()
 
 	delay := newBackoff()
-	// interrupted counts the tries that broke after data had begun to arrive. In each round, err is
-	// still the error of the previous try.
-	for interrupted := 0; ; {
-		at := c.exportPeer(g, likely, err)
+	interrupted := 0 // the tries that broke after data had begun to arrive
+	var previousErr error
+	for {
+		at := c.exportPeer(g, likely, previousErr)
 		gotData := false
-		var final bool
-		final, err = c.exportOnce(ctx, links, at, g, func() {
+		onChunk := func() {
 			gotData = true
 			onData()
-		}, consume)
+		}
+		final, err := c.exportOnce(ctx, links, at, g, onChunk, consume)
+		previousErr = err
 		if err == nil || final {
 			return err
 		}
@@ -130,12 +131,14 @@ func (c *Client) beginTransfer(ctx context.Context) (_ context.Context, onData, 
 	ctx, cancel := context.WithCancelCause(ctx)
 	detach := context.AfterFunc(c.ctx, func() { cancel(ErrClosed) })
 	idleTimer := time.AfterFunc(transferIdleTimeout, func() { cancel(protocol.NoAnswer(transferIdleTimeout)) })
-	return ctx, func() { idleTimer.Reset(transferIdleTimeout) }, func() {
+	onData = func() { idleTimer.Reset(transferIdleTimeout) }
+	end = func() {
 		idleTimer.Stop()
 		detach()
 		cancel(nil)
 		close(ended)
-	}, nil
+	}
+	return ctx, onData, end, nil
 }
 
 // exportOnce makes one attempt at p. It uses a separate connection so that a slow reader delays no

@@ -126,7 +126,8 @@ func (c *Client) anyPeer() *peer {
 		if rank == rankIdle && firstIdle == nil {
 			firstIdle = p
 		}
-		if rank < bestRank || (rank == bestRank && since.Before(bestSince)) {
+		failedLongerAgo := rank == bestRank && since.Before(bestSince)
+		if rank < bestRank || failedLongerAgo {
 			best, bestRank, bestSince = p, rank, since
 		}
 	}

@@ -21,6 +21,9 @@ import (
 // The group must remember all results from low on. To limit that, next may be ahead of low by at
 // most the constant window. When it is that far ahead, the window is full, and new writes wait.
 //
+// For example, the writes 5, 6 and 7 are under way, so low is 5 and next is 8. When 6 finishes, low
+// stays 5. When 5 finishes too, low moves to 7.
+//
 // The first write opens the session, while the others wait for that. Until then, and after the
 // session has expired, id is protocol.NoSession.
 type session struct {
@@ -66,13 +69,15 @@ func (c *Client) session(g wire.GroupID) *session {
 func (c *Client) acquireTicket(ctx context.Context, s *session) (ticket, error) {
 	for first := true; ; first = false {
 		s.mu.Lock()
-		if s.mu.id != protocol.NoSession && s.mu.next-s.mu.low < window {
+		isOpen := s.mu.id != protocol.NoSession
+		windowFull := s.mu.next-s.mu.low >= window
+		if isOpen && !windowFull {
 			t := ticket{id: s.mu.id, seq: s.mu.next, low: s.mu.low}
 			s.mu.next++
 			s.mu.Unlock()
 			return t, nil
 		}
-		if s.mu.id == protocol.NoSession && !s.mu.opening {
+		if !isOpen && !s.mu.opening {
 			s.mu.opening = true
 			// On its first pass, a write discards the refusal of an earlier attempt, which may be
 			// old. A write that has waited keeps the refusal. It takes over from a write that has
@@ -169,8 +174,9 @@ func (s *session) finish(t ticket) {
 		s.mu.finished[s.mu.low%window] = false
 		s.mu.low++
 	}
-	// The window was full and now has a free slot, for which a write may be waiting.
-	if low != s.mu.low && s.mu.next-low >= window {
+	wasFull := s.mu.next-low >= window
+	if wasFull && s.mu.low != low {
+		// A write may be waiting for the slot that has become free.
 		s.broadcast()
 	}
 }

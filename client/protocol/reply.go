@@ -84,27 +84,32 @@ func AppendReply(dst []byte, p *Reply) []byte {
 	case ReplyWrite:
 		dst = wire.AppendUint(head(6), uint64(p.Outcome))
 		dst = wire.AppendUint(dst, uint64(p.Revision))
-		return wire.AppendUint(wire.AppendUint(dst, uint64(p.Group)), p.Epoch)
+		dst = wire.AppendUint(dst, uint64(p.Group))
+		return wire.AppendUint(dst, p.Epoch)
 	case ReplyValue:
 		dst = wire.AppendUint(head(6), uint64(p.Outcome))
 		dst = wire.AppendUint(dst, uint64(p.Revision))
-		return wire.AppendBytes(wire.AppendUint(dst, uint64(p.Group)), p.Value)
+		dst = wire.AppendUint(dst, uint64(p.Group))
+		return wire.AppendBytes(dst, p.Value)
 	case ReplyPage:
 		// More is followed by the key, the value and the revision of each item, without nesting.
 		dst = wire.AppendBool(head(3+3*len(p.Items)), p.More)
 		for i := range p.Items {
-			dst = wire.AppendBytes(wire.AppendBytes(dst, p.Items[i].Key), p.Items[i].Value)
+			dst = wire.AppendBytes(dst, p.Items[i].Key)
+			dst = wire.AppendBytes(dst, p.Items[i].Value)
 			dst = wire.AppendUint(dst, uint64(p.Items[i].Revision))
 		}
 		return dst
 	case ReplySession:
-		return wire.AppendUint(wire.AppendUint(head(4), uint64(p.Outcome)), uint64(p.Session))
+		dst = wire.AppendUint(head(4), uint64(p.Outcome))
+		return wire.AppendUint(dst, uint64(p.Session))
 	case ReplyStatus:
 		return appendStatus(head(3), p.Status)
 	case ReplyRoutes:
 		return appendRoutes(head(3), p.Routes)
 	case ReplyExport:
-		return wire.AppendBytes(wire.AppendBool(head(4), p.More), p.Value)
+		dst = wire.AppendBool(head(4), p.More)
+		return wire.AppendBytes(dst, p.Value)
 	case ReplyKeyspace:
 		dst = wire.AppendUint(head(7), uint64(p.Outcome))
 		dst = wire.AppendUint(dst, uint64(p.Group))
@@ -113,13 +118,18 @@ func AppendReply(dst []byte, p *Reply) []byte {
 		return wire.AppendBool(dst, p.More)
 	case ReplyAccess:
 		if p.Suspended {
-			return wire.AppendBool(wire.AppendBytes(wire.AppendBool(head(5), p.Open), p.Value), true)
+			dst = wire.AppendBool(head(5), p.Open)
+			dst = wire.AppendBytes(dst, p.Value)
+			return wire.AppendBool(dst, true)
 		}
-		return wire.AppendBytes(wire.AppendBool(head(4), p.Open), p.Value)
+		dst = wire.AppendBool(head(4), p.Open)
+		return wire.AppendBytes(dst, p.Value)
 	case ReplyCommand:
-		return wire.AppendBytes(wire.AppendUint(head(4), uint64(p.Outcome)), p.Value)
+		dst = wire.AppendUint(head(4), uint64(p.Outcome))
+		return wire.AppendBytes(dst, p.Value)
 	case ReplyAdmin:
-		return wire.AppendString(wire.AppendUint(head(4), uint64(p.Group)), cut(p.Text))
+		dst = wire.AppendUint(head(4), uint64(p.Group))
+		return wire.AppendString(dst, cut(p.Text))
 	default:
 		// The remaining kind is ReplyError.
 		return appendError(head(7), p.Err)

@@ -92,7 +92,8 @@ func AppendRequest(dst []byte, q *Request) []byte {
 	// Every request begins with three elements: its kind, id and timeout. A request of an unknown
 	// kind, whose length is 0, has only those.
 	dst = wire.AppendArray(dst, cmp.Or(q.length(), 3))
-	dst = wire.AppendUint(wire.AppendUint(dst, uint64(q.Kind)), q.ID)
+	dst = wire.AppendUint(dst, uint64(q.Kind))
+	dst = wire.AppendUint(dst, q.ID)
 	dst = wire.AppendUint(dst, uint64(max(q.Timeout, 0).Milliseconds()))
 	switch q.Kind {
 	case KindPut, KindDelete:
@@ -103,11 +104,13 @@ func AppendRequest(dst []byte, q *Request) []byte {
 			dst = wire.AppendBytes(dst, q.Value)
 		}
 	case KindGet:
-		dst = wire.AppendBytes(wire.AppendUint(dst, uint64(q.Consistency)), q.Key)
+		dst = wire.AppendUint(dst, uint64(q.Consistency))
+		dst = wire.AppendBytes(dst, q.Key)
 	case KindScan:
 		dst = wire.AppendUint(dst, uint64(q.Group))
 		dst = wire.AppendUint(dst, uint64(q.Consistency))
-		dst = wire.AppendBytes(wire.AppendBytes(dst, q.Key), q.After)
+		dst = wire.AppendBytes(dst, q.Key)
+		dst = wire.AppendBytes(dst, q.After)
 		dst = wire.AppendUint(dst, uint64(max(q.Limit, 0)))
 	case KindAdmin:
 		dst = codec.AppendFields(dst, new(q.Admin))
@@ -117,7 +120,8 @@ func AppendRequest(dst []byte, q *Request) []byte {
 			dst = wire.AppendBytes(dst, q.Value)
 		}
 	case KindCommand:
-		dst = wire.AppendBytes(wire.AppendString(dst, cut(q.Command)), q.Value)
+		dst = wire.AppendString(dst, cut(q.Command))
+		dst = wire.AppendBytes(dst, q.Value)
 	case KindPiece:
 		dst = wire.AppendBytes(dst, q.Value)
 	case KindOpenSession, KindExport:
@@ -167,9 +171,10 @@ func DecodeRequest(body []byte, q *Request) error {
 	n := r.ArrayLen(16)
 	*q = Request{Kind: Kind(r.UintMax(math.MaxUint8)), ID: r.Uint()}
 	q.Timeout = time.Duration(min(r.Uint(), uint64(MaxTimeout.Milliseconds()))) * time.Millisecond
-	// The kind must be known, and have its fixed length. The length of a keyspace request depends
-	// on its operation, and is checked below.
-	if r.Err() == nil && (requestLengths[q.Kind] == 0 || (n != requestLengths[q.Kind] && q.Kind != KindKeyspace)) {
+	known := requestLengths[q.Kind] != 0
+	// The length of a keyspace request depends on its operation, and is checked below.
+	wrongLength := q.Kind != KindKeyspace && n != requestLengths[q.Kind]
+	if r.Err() == nil && (!known || wrongLength) {
 		r.Fail("request", wire.ErrInvalid)
 	}
 

@@ -74,28 +74,7 @@ func (r *Release) provideKeyspaces(ctx context.Context, nodes Nodes, current *ro
 		return err
 	}
 
-	// Sort the keyspaces into those that exist and those to create. faults gets a sentence for the
-	// operator about each that is suspended or lost.
-	var existing, toCreate, faults []string
-	for _, name := range r.Keyspaces {
-		switch actual, exists := state.Keyspaces[name]; {
-		case exists:
-			existing = append(existing, name)
-			if actual.Suspended {
-				faults = append(faults, fmt.Sprintf(
-					"keyspace %s is suspended: let its clients in with `flotilla keyspace resume %[1]s`",
-					name,
-				))
-			}
-		case current.Keyspaces[name]:
-			// The roster says that the keyspace has existed.
-			faults = append(faults, fmt.Sprintf("keyspace %s was in use and no longer exists: bring it back with "+
-				"`flotilla keyspace restore %[1]s`, or start it without data with `flotilla keyspace create %[1]s`",
-				name))
-		default:
-			toCreate = append(toCreate, name)
-		}
-	}
+	existing, toCreate, faults := r.sortKeyspaces(state, current)
 
 	// The cluster may remember that a keyspace of some name had data, although the roster does not.
 	// createKeyspaces then creates nothing, and returns a HadDataError. Report those names, and try
@@ -127,6 +106,31 @@ func (r *Release) provideKeyspaces(ctx context.Context, nodes Nodes, current *ro
 		strings.Join(faults, "\n"),
 		"do that by 'kubectl exec', or take the name off the value 'keyspaces'; then run helm upgrade",
 	}
+}
+
+// sortKeyspaces divides the listed keyspaces into those that exist and those to create. faults has
+// a sentence for the operator about each that is suspended or lost.
+func (r *Release) sortKeyspaces(state *declared.State, current *roster) (existing, toCreate, faults []string) {
+	for _, name := range r.Keyspaces {
+		switch actual, exists := state.Keyspaces[name]; {
+		case exists:
+			existing = append(existing, name)
+			if actual.Suspended {
+				faults = append(faults, fmt.Sprintf(
+					"keyspace %s is suspended: let its clients in with `flotilla keyspace resume %[1]s`",
+					name,
+				))
+			}
+		case current.Keyspaces[name]:
+			// The roster says that the keyspace has existed.
+			faults = append(faults, fmt.Sprintf("keyspace %s was in use and no longer exists: bring it back with "+
+				"`flotilla keyspace restore %[1]s`, or start it without data with `flotilla keyspace create %[1]s`",
+				name))
+		default:
+			toCreate = append(toCreate, name)
+		}
+	}
+	return existing, toCreate, faults
 }
 
 // createKeyspaces creates the named keyspaces with default settings, in the same way as "flotilla

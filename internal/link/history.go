@@ -279,6 +279,16 @@ func checkPage(
 		page.Key = keyAfter(theirs.Kvs)
 	}
 
+	return addMissingKeys(ctx, readCopy, descent, unmatched)
+}
+
+// addMissingKeys passes to descent the keys that the copy has and the source lacks.
+func addMissingKeys(
+	ctx context.Context,
+	readCopy keyReader,
+	descent *lineage,
+	unmatched map[string]*mvccpb.KeyValue,
+) error {
 	for _, kv := range unmatched {
 		// descent keeps only the highest create revision of a missing key (newestMissing). An older
 		// key cannot change that, so it is not worth a read.
@@ -307,13 +317,14 @@ func checkValue(ctx context.Context, readCopy, read keyReader, kv *mvccpb.KeyVal
 		return err
 	}
 	theirs, err := read(ctx, request)
-	if err == nil &&
-		len(ours.Kvs) == 1 &&
-		len(theirs.Kvs) == 1 &&
-		!bytes.Equal(ours.Kvs[0].Value, theirs.Kvs[0].Value) {
+	if err != nil {
+		return err
+	}
+	bothHaveIt := len(ours.Kvs) == 1 && len(theirs.Kvs) == 1
+	if bothHaveIt && !bytes.Equal(ours.Kvs[0].Value, theirs.Kvs[0].Value) {
 		return errOtherRevision(kv.ModRevision)
 	}
-	return err
+	return nil
 }
 
 // keyAfter returns the smallest key after the last key of a page.

@@ -23,6 +23,12 @@ import "go.etcd.io/etcd/api/v3/mvccpb"
 //   - It has at least minLossyBump (100) such revisions, and the source lacks a key of the copy
 //     that is newer than every key which both sides share.
 //
+// For example, with the copy at revision 100 and the source compacted at 1,000:
+//
+//	revisions   1 to 100           101 to 1,000          from 1,001 on
+//	            both sides' past   the gap               the source's history
+//	evidence    the first rule     the second rule       none
+//
 // When in doubt, lineage refuses. A wrong refusal costs an administrator one command. A wrong
 // approval could overwrite the copy, which may be the only place that still has the lost data.
 type lineage struct {
@@ -57,17 +63,8 @@ type lineage struct {
 // addSourceKey examines theirs, a key of the source. ours is the same key in the copy, or nil. It
 // returns an error if the two cannot have the same past.
 func (l *lineage) addSourceKey(ours, theirs *mvccpb.KeyValue) error {
-	for _, revision := range []int64{theirs.CreateRevision, theirs.ModRevision} {
-		if revision <= l.copyRevision {
-			continue
-		}
-		if revision <= l.compacted {
-			l.hasGapWrite = true
-		}
-		if revision < l.copyRevision+minBump {
-			l.wroteBeforeBump = true
-		}
-	}
+	l.noteWrite(theirs.CreateRevision)
+	l.noteWrite(theirs.ModRevision)
 	switch {
 	case theirs.CreateRevision > l.copyRevision: // created after the copy
 		l.puts += theirs.Version
@@ -87,6 +84,20 @@ func (l *lineage) addSourceKey(ours, theirs *mvccpb.KeyValue) error {
 		l.lastCommon = max(l.lastCommon, ours.ModRevision)
 	}
 	return nil
+}
+
+// noteWrite records that the source has written a key at revision. Only the writes after the copy's
+// revision are of interest.
+func (l *lineage) noteWrite(revision int64) {
+	if revision <= l.copyRevision {
+		return
+	}
+	if revision <= l.compacted {
+		l.hasGapWrite = true
+	}
+	if revision < l.copyRevision+minBump {
+		l.wroteBeforeBump = true
+	}
 }
 
 // addMissingKey records a key of the copy that the source lacks, or has created again.

@@ -53,13 +53,12 @@ func (r *runner) checkLost(ctx context.Context, o switchRequest) (lost, voters C
 
 	began := time.Now()
 	s := r.survey(ctx, r.voters(), lostQuestion)
-	// o.Quiet is how long the source must have had no writes from its clients. Here it only tells
-	// whether the operator has given --ignore-writers, which makes it 0. knownCoverage says how
-	// many of the source's members the URLs lead to, as far as that is remembered.
-	lost = s.judgeLoss(r.knownCoverage(s), o.Quiet == 0)
-	// The source is not lost if the runner's own connection has heard from it during the survey,
-	// that is, if the last contact is more recent than began.
-	if lost.Verdict != Failed && r.lag.sinceContact(time.Now()) < time.Since(began) {
+	// --ignore-writers sets o.Quiet, the time that the source must have had no writes, to 0.
+	ignoreWriters := o.Quiet == 0
+	lost = s.judgeLoss(r.knownCoverage(s), ignoreWriters)
+	// The runner's own connection may have heard from the source during the survey.
+	heardMeanwhile := r.lag.sinceContact(time.Now()) < time.Since(began)
+	if lost.Verdict != Failed && heardMeanwhile {
 		lost = failed("the source answers again: %s", sourceAnswers)
 	}
 	// A survey ends as soon as the source has served a read. It is then incomplete, and says
@@ -77,12 +76,19 @@ func (r *runner) checkLost(ctx context.Context, o switchRequest) (lost, voters C
 // judgeLoss returns the check "source" for a survey by checkLost. c says how many members the
 // source has, and how many of them the link's URLs name. If ignoreWriters is true, a doubt about
 // the loss is a warning and not a failure.
+//
+// The first of these findings decides:
+//  1. No voter has asked, or the source has served one: the check fails.
+//  2. The source is suspended: the check warns.
+//  3. The source may be serving other clients (doubtOfLoss): the check fails or warns.
+//  4. Another server answers, the source has no quorum, or its members are unknown: it warns.
+//  5. Otherwise the check passes.
 func (s surveyResult) judgeLoss(c coverage, ignoreWriters bool) Check {
 	if !slices.ContainsFunc(s.views, func(v voterView) bool { return len(v.Answers) > 0 }) {
 		return failed("no voter has asked the source: try again")
 	}
-	// Look for a read that the source has served, which has the kind "".
-	if i, _, node := s.findAnywhere(""); node != 0 {
+	const readServed source.Kind = ""
+	if i, _, node := s.findAnywhere(readServed); node != 0 {
 		return failed("the source answers node %d at %s: %s", node, s.endpoints[i], sourceAnswers)
 	}
 	if _, _, node := s.findAnywhere(source.Suspended); node != 0 {

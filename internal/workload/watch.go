@@ -67,23 +67,16 @@ func (s *stream) start(ctx context.Context) error {
 	l := s.tenant.load
 	startResult := make(chan error, 1)
 	var once sync.Once
-	// setBroken records that the stream has broken, or with nil that it works. The first call
-	// decides the result of start. A failure is counted only when a working stream breaks.
-	setBroken := func(err error) {
+	// The first success or failure decides the result of start.
+	report := func(err error) {
 		once.Do(func() { startResult <- err })
-		s.mu.Lock()
-		was := s.broken
-		s.broken = err
-		s.mu.Unlock()
-		if was == nil && err != nil {
-			l.counters.Load().fail("watch: " + causeOf(err))
-		}
+		s.setBroken(err)
 	}
 	// Reopen the stream after each failure, unless the server has cancelled a watch.
 	l.watching.Go(func() {
 		for {
-			err := s.run(l.ctx, func() { setBroken(nil) })
-			setBroken(err)
+			err := s.run(l.ctx, func() { report(nil) })
+			report(err)
 			if errors.Is(err, errCancelled) || syncutil.Sleep(l.ctx, failureBackoff) != nil {
 				return
 			}
@@ -96,6 +89,18 @@ func (s *stream) start(ctx context.Context) error {
 		return status.Error(codes.DeadlineExceeded, "the watches were not created within the timeout")
 	case <-ctx.Done():
 		return ctx.Err()
+	}
+}
+
+// setBroken records that the stream has broken, or with nil that it works. It counts a failure only
+// when a working stream breaks.
+func (s *stream) setBroken(err error) {
+	s.mu.Lock()
+	wasWorking := s.broken == nil
+	s.broken = err
+	s.mu.Unlock()
+	if wasWorking && err != nil {
+		s.tenant.load.counters.Load().fail("watch: " + causeOf(err))
 	}
 }
 

@@ -38,13 +38,17 @@ const (
 	maxService = 64
 )
 
+// queryKind is the kind of a forwarded request that is a query.
+const queryKind = 2
+
 // envelope is the prefix of every encoded call. A forwarded request is the array [group, kind,
-// payload]. In a call, the group is wire.MaxNumber, the kind is 2 (a query), and the payload is the
-// array [service, request]. envelope holds all that precedes the payload.
+// payload], and envelope holds all that precedes the payload. A call looks like this:
 //
-// No cluster has a group with that number. So a release that does not know calls refuses them
-// harmlessly, as queries for an unknown group.
-var envelope = wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 3), wire.MaxNumber), 2)
+//	[wire.MaxNumber, queryKind, the encoded array [service, request]]
+//
+// No cluster has a group with the number wire.MaxNumber. So a release that does not know calls
+// refuses them harmlessly, as queries for an unknown group.
+var envelope = wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 3), wire.MaxNumber), queryKind)
 
 // Func has two uses. It is the type of a service's handler, for which peer is the node that calls.
 // It is also the type of the function that sends a request over the transport, for which peer is
@@ -105,7 +109,7 @@ func (x *Exchange) Call(ctx context.Context, to wire.NodeID, service string, req
 			Detail: fmt.Sprintf("too many calls to node %d are under way", to),
 		}
 	}
-	defer x.reserve(b, -1, -len(request))
+	defer x.release(b, len(request))
 
 	reply, err := x.forward(ctx, to, encode(service, request))
 	// If a refusal names the envelope's group, the peer took the call for a real query. Its release
@@ -144,6 +148,9 @@ func (x *Exchange) reserve(b *budget, calls, bytes int) bool {
 	b.bytes += bytes
 	return true
 }
+
+// release gives back what reserve has taken for one call with a request of this size.
+func (x *Exchange) release(b *budget, bytes int) { x.reserve(b, -1, -bytes) }
 
 func encode(service string, request []byte) []byte {
 	call := wire.AppendBytes(wire.AppendString(wire.AppendArray(nil, 2), service), request)

@@ -98,10 +98,11 @@ func (c *Client) RefusesWrites(ctx context.Context, grace time.Duration) (bool, 
 		})
 	}
 
-	var refused bool
-	var failure error
+	var refused bool  // whether the fence has made some member refuse the write
+	var failure error // the most serious error that the fence has not caused
 	for range c.members {
-		switch err := <-answers; {
+		err := <-answers
+		switch {
 		case err == nil, errors.Is(err, rpctypes.ErrGRPCLeaseNotFound):
 			// This member has carried out the write, so the fence does not hold.
 			return false, nil

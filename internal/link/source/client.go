@@ -59,8 +59,8 @@ type cluster struct {
 
 // New returns a client, which connects when it is first used.
 func New(cfg Config) (*Client, error) {
-	// false makes http the scheme if no URL has one.
-	endpoints, err := ParseEndpoints(cfg.Endpoints, false)
+	const httpsByDefault = false // the scheme is http if no URL has one
+	endpoints, err := ParseEndpoints(cfg.Endpoints, httpsByDefault)
 	if err != nil {
 		return nil, err
 	}
@@ -148,10 +148,8 @@ func (c *Client) do(ctx context.Context, work func(*session) error) error {
 
 		began := time.Now()
 		err := s.run(ctx, work)
-		// If the error is the member's fault, mark it as suspect, which lets later calls begin at
-		// the next member. But do not blame it if the caller's context has ended less than
-		// suspectAfter into the attempt.
-		if isMemberFault(err) && (!ended(ctx) || time.Since(began) >= suspectAfter) {
+		// A suspect member lets later calls begin at the next one.
+		if isMemberFault(err) && !endedTooSoon(ctx, began) {
 			s.markSuspect()
 		}
 
@@ -188,6 +186,12 @@ func doValue[T any](
 func ended(ctx context.Context) bool {
 	deadline, ok := ctx.Deadline()
 	return ctx.Err() != nil || (ok && time.Until(deadline) <= 0)
+}
+
+// endedTooSoon reports whether the caller's ctx has ended so soon after an attempt began that the
+// member cannot be blamed for the attempt's failure.
+func endedTooSoon(ctx context.Context, began time.Time) bool {
+	return ended(ctx) && time.Since(began) < suspectAfter
 }
 
 // maxMessage is the size of the largest answer that the account can hold. An answer is in memory

@@ -152,7 +152,7 @@ const (
 )
 
 // classify returns the kind of failure that s reports. advice tells the operator what to do, and
-// may be empty.
+// may be empty. The first case that matches wins, so specific texts come before general codes.
 func classify(s *status.Status) (_ Kind, advice string) {
 	switch code, text := s.Code(), s.Message(); {
 	case slices.Contains(loginTexts, text):

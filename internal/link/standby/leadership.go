@@ -54,7 +54,9 @@ func (k *Keeper) watchVoters(ctx context.Context) {
 	group.LimitLeaders([]flotilla.NodeID{self}) // Stay leader until it is known who else may lead.
 	defer group.LimitLeaders(nil)
 
-	for failures := 0; ; {
+	// failures counts the rounds in a row in which only other voters could read the source.
+	failures := 0
+	for {
 		group0, _ := k.host.View().FindGroup(wire.MetadataGroup)
 		able, unable := k.askVoters(ctx, group0.Members.Voters)
 		interval := surveyInterval
@@ -74,16 +76,21 @@ func (k *Keeper) watchVoters(ctx context.Context) {
 		default:
 			// This is at least the second such failure in a row.
 			to := able[failures%len(able)] // each try picks another voter
-			k.cfg.Logger.Warn("the leader of group 0 cannot read the standby's source, and hands over to a voter that can",
-				"to", to)
-			if err := group.HandOver(ctx, to); err != nil && !errors.Is(err, context.Canceled) {
-				k.cfg.Logger.Warn("the leader of group 0 could not hand over", "error", err)
-			}
+			k.handOverTo(ctx, group, to)
 			failures++
 		}
 		if syncutil.Sleep(ctx, interval) != nil {
 			return
 		}
+	}
+}
+
+// handOverTo hands the leadership of group 0 to a voter that can read the source.
+func (k *Keeper) handOverTo(ctx context.Context, group *flotilla.Group, to flotilla.NodeID) {
+	k.cfg.Logger.Warn("the leader of group 0 cannot read the standby's source, and hands over to a voter that can",
+		"to", to)
+	if err := group.HandOver(ctx, to); err != nil && !errors.Is(err, context.Canceled) {
+		k.cfg.Logger.Warn("the leader of group 0 could not hand over", "error", err)
 	}
 }
 

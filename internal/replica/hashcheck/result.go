@@ -37,6 +37,14 @@ const (
 // majority of all voters, not just of those that have voted. In a joint configuration it means a
 // majority of both sets. A majority also needs at least two replicas, because a sole voter that
 // differs from its learner is no more likely to be right than the learner.
+//
+// These are examples for three voters. The first hash is own, and "-" is a voter without a vote:
+//
+//	a a b   agreed
+//	b a a   outvoted
+//	a b -   disputed
+//	a b c   deadlocked
+//	a - -   inconclusive
 func evaluate(own vote, votes []vote, members *wire.Membership) checkResult {
 	sums := map[wire.NodeID]string{}
 	for _, v := range append(slices.Clip(votes), own) {
@@ -55,16 +63,17 @@ func evaluate(own vote, votes []vote, members *wire.Membership) checkResult {
 	// would have one together with the members that did not vote. For those members, sums gives "".
 	majorityPossible := false
 	for sum, n := range holders {
-		if n >= 2 && isMajority(members, func(id wire.NodeID) bool { return sums[id] == sum }) {
+		hasSum := func(id wire.NodeID) bool { return sums[id] == sum }
+		mayHaveSum := func(id wire.NodeID) bool { return sums[id] == sum || sums[id] == "" }
+		if n >= 2 && isMajority(members, hasSum) {
 			if sum == own.Sum {
 				return agreed
 			}
 			return outvoted
 		}
-		majorityPossible = majorityPossible ||
-			isMajority(members, func(id wire.NodeID) bool {
-				return sums[id] == sum || sums[id] == ""
-			})
+		if isMajority(members, mayHaveSum) {
+			majorityPossible = true
+		}
 	}
 
 	switch {

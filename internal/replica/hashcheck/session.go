@@ -234,23 +234,8 @@ func (c *Checker) await(ctx context.Context, s *session, sample Sample, w *hashe
 	for done := sample.Done(); ; {
 		select {
 		case <-done:
-			index, format, err := sample.Result()
-			if err == nil && len(format) > maxFormat {
-				err = fmt.Errorf("the name of its format has more than %d bytes", maxFormat)
-			}
-			if err != nil {
-				if ctx.Err() == nil {
-					c.cfg.Log.Warn("a replica's state cannot be hashed, and is not compared this time",
-						"group", s.group, "error", err)
-					c.recordAttempt(s, index)
-				}
+			if !c.setOwnVote(ctx, s, sample, w) {
 				return nil
-			}
-			s.ownVote = vote{
-				Node:   c.cfg.Self,
-				Index:  index,
-				Format: format,
-				Sum:    hex.EncodeToString(w.hash.Sum(nil)),
 			}
 			done = nil // do not select this case again
 			close(s.voted)
@@ -264,6 +249,30 @@ func (c *Checker) await(ctx context.Context, s *session, sample Sample, w *hashe
 			return nil
 		}
 	}
+}
+
+// setOwnVote sets the session's vote from a sample that is done. It reports false if the sample
+// has failed.
+func (c *Checker) setOwnVote(ctx context.Context, s *session, sample Sample, w *hasher) bool {
+	index, format, err := sample.Result()
+	if err == nil && len(format) > maxFormat {
+		err = fmt.Errorf("the name of its format has more than %d bytes", maxFormat)
+	}
+	if err != nil {
+		if ctx.Err() == nil {
+			c.cfg.Log.Warn("a replica's state cannot be hashed, and is not compared this time",
+				"group", s.group, "error", err)
+			c.recordAttempt(s, index)
+		}
+		return false
+	}
+	s.ownVote = vote{
+		Node:   c.cfg.Self,
+		Index:  index,
+		Format: format,
+		Sum:    hex.EncodeToString(w.hash.Sum(nil)),
+	}
+	return true
 }
 
 // recordAttempt notes that a replica could not be compared, so that it is not due for a check until
@@ -304,10 +313,11 @@ func (c *Checker) conclude(s *session, sample Sample, votes []vote, state *state
 	}
 	c.mu.Unlock()
 
+	confirmed := suspected && earlier.outvoted == (result == outvoted)
 	switch {
 	case result == agreed:
 		c.checkLog.set(lastCheck{Group: s.group, Index: s.ownVote.Index})
-	case !suspected || earlier.outvoted != (result == outvoted):
+	case !confirmed:
 		// The difference is new, or of another kind than in the previous round. Wait for a round
 		// that confirms it.
 		c.cfg.Log.Warn("the replicas of a group differ, and are compared again",

@@ -56,6 +56,10 @@ type stateTransfers struct {
 //     has not refused a request within longFetchElections, it is presumed to be preparing to send.
 //   - A repair of the local file has been running for longFetchElections (repairingFrom).
 //
+// For example, this node asks a peer for the state (recordRequest). Two election timeouts pass
+// without a refusal, so the state counts as expected. If the attempt then fails and nothing has
+// arrived, recordFailure counts an empty wait. After three of those, silence stops counting.
+//
 // presumedFrom and repairingFrom are set to a moment in the future when the request or the repair
 // begins, and take effect when that moment has come. The parameter election of the methods below is
 // the election timeout.
@@ -77,8 +81,11 @@ type fetchStatus struct {
 	failures, longFailures, emptyWaits int
 }
 
+// hasCome reports whether the moment t is set and is not in the future.
+func hasCome(t time.Time) bool { return !t.IsZero() && !time.Now().Before(t) }
+
 func (status *fetchStatus) presumedSending() bool {
-	return !status.presumedFrom.IsZero() && !time.Now().Before(status.presumedFrom)
+	return hasCome(status.presumedFrom)
 }
 
 func (status *fetchStatus) isExpected() bool {
@@ -86,7 +93,7 @@ func (status *fetchStatus) isExpected() bool {
 }
 
 func (status *fetchStatus) repairingForLong() bool {
-	return !status.repairingFrom.IsZero() && !time.Now().Before(status.repairingFrom)
+	return hasCome(status.repairingFrom)
 }
 
 // beginRepair records that the file of group id is being repaired. A file that cannot be repaired

@@ -84,6 +84,10 @@ type PrefixListing struct {
 //     to its parent. It is then forgotten, unless it has at least 1 % of the total, which makes it
 //     a candidate for a row. So the memory does not depend on the number of keys.
 //  2. Rows chooses the rows from those candidates.
+//
+// For example, after the keys /a/x and /a/y, the path holds the root, the node /a/ and the leaf
+// /a/y. The next key, /b, shares only "/" with them. So Add finishes the leaf and the node /a/,
+// and the path then holds the root, the node / and the leaf /b.
 type PrefixFinder struct {
 	total   int64
 	lastKey []byte       // the latest key, cut at MaxLength
@@ -238,7 +242,9 @@ func (f *PrefixFinder) Rows() []PrefixRow {
 func (f *PrefixFinder) choose(parts []candidate, remaining int64) (chosen []candidate) {
 	slices.SortStableFunc(parts, largerFirst)
 	for _, p := range parts {
-		if p.Bytes()*20 <= f.total && p.Bytes()*10 <= remaining {
+		largeInKeyspace := p.Bytes()*20 > f.total
+		largeAmongSiblings := p.Bytes()*10 > remaining
+		if !largeInKeyspace && !largeAmongSiblings {
 			break
 		}
 		remaining -= p.Bytes()
@@ -268,7 +274,9 @@ func (f *PrefixFinder) redundant(p candidate) bool {
 		listed = listed + within.Bytes()
 		onlyKeys = onlyKeys && within.SingleKey
 	}
-	return !onlyKeys && p.Bytes()*100 >= f.total*99 && listed*100 >= p.Bytes()*80
+	isWholeKeyspace := p.Bytes()*100 >= f.total*99
+	mostlyListed := listed*100 >= p.Bytes()*80
+	return isWholeKeyspace && mostlyListed && !onlyKeys
 }
 
 func largerFirst(a, b candidate) int { return cmp.Compare(b.Bytes(), a.Bytes()) }

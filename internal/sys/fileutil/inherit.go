@@ -206,21 +206,27 @@ func hasPrivateEntries(path string, links *int) bool {
 		if errEntry != nil || errAbove != nil || (isPublic(above) && ownerOf(entry).user != 0) {
 			return false
 		}
-		if entry.Mode().Type() != fs.ModeSymlink {
-			continue
-		}
-
-		*links--
-		target, errTarget := os.Readlink(path)
-		base, errBase := filepath.EvalSymlinks(parent)
-		if !filepath.IsAbs(target) {
-			target = filepath.Join(base, target)
-		}
-		if errTarget != nil || errBase != nil || *links < 0 || !hasPrivateEntries(filepath.Clean(target), links) {
+		isLink := entry.Mode().Type() == fs.ModeSymlink
+		if isLink && !hasPrivateTarget(path, parent, links) {
 			return false
 		}
 	}
 	return true
+}
+
+// hasPrivateTarget follows the symbolic link at path, which lies in the directory parent, and calls
+// hasPrivateEntries for its target. That uses up one of *links.
+func hasPrivateTarget(path, parent string, links *int) bool {
+	*links--
+	target, errTarget := os.Readlink(path)
+	base, errBase := filepath.EvalSymlinks(parent)
+	if errTarget != nil || errBase != nil || *links < 0 {
+		return false
+	}
+	if !filepath.IsAbs(target) {
+		target = filepath.Join(base, target)
+	}
+	return hasPrivateEntries(filepath.Clean(target), links)
 }
 
 // split returns the directory and the last element of path. Unlike filepath.Dir, it does not

@@ -107,8 +107,10 @@ func (c *Conn) tryRead(epoll uintptr) bool {
 			r.err = nil
 			r.drained = int(n) < r.wanted
 			return true
-		case unix.EAGAIN, unix.EINTR:
-			r.drained = errno == unix.EAGAIN
+		case unix.EAGAIN: // the socket is empty, so look for an event
+			r.drained = true
+		case unix.EINTR: // a signal has interrupted the call, so read again
+			r.drained = false
 		default:
 			r.err = os.NewSyscallError("recvmmsg", errno)
 			r.drained = false

@@ -29,6 +29,15 @@ import (
 // package birth. It bootstraps alone, or together with the nodes listed in Config.InitialCluster.
 // From then on its catalog holds its identity, and View.Born is set.
 //
+// The main functions, by the situation that they handle:
+//   - Every start: identify settles the node's id and cluster, and bootstrapOrJoin creates or
+//     checks its logs and catalog.
+//   - A first start from a list of nodes: awaitInitialMembers waits for the others. undoBootstrap
+//     lets such a directory join a cluster instead, if it has never taken part.
+//   - A directory that the cluster has replaced: abandonDirectory marks it and stops the node, and
+//     startOver empties it at the next start.
+//   - Another node asks to join: handleJoin answers it.
+//
 // The identity includes the generation of the data directory, which the node later registers in
 // group 0. So if node 2 loses its disk and starts again with an empty one, its peers see another
 // generation, and do not take it for the node that has voted before.
@@ -75,8 +84,8 @@ func (h *Host) identify(ctx context.Context, view *catalog.View) error {
 	h.cfg = h.cfg.withDefaults()
 	h.tellAddrCache(view)
 	var err error
-	// The second argument says that this start bootstraps a cluster.
-	h.tls, err = h.openCertificate(ctx, !view.Born && len(h.cfg.Join) == 0)
+	bootstraps := !view.Born && len(h.cfg.Join) == 0
+	h.tls, err = h.openCertificate(ctx, bootstraps)
 	if err != nil {
 		return err
 	}
@@ -126,8 +135,8 @@ func (h *Host) bootstrapConfig() *birth.Given {
 func (h *Host) bootstrapOrJoin(ctx context.Context) error {
 	bootstrapConfig := h.bootstrapConfig()
 	ca := birth.AuthorityOf(h.tls.Current())
-	// This is a restart.
-	if h.identity.NodeID != wire.NoNode {
+	isRestart := h.identity.NodeID != wire.NoNode
+	if isRestart {
 		if err := birth.CheckLogs(h.store, h.identity.NodeID); err != nil {
 			return err
 		}

@@ -37,6 +37,39 @@ func (s *Server) Handler() http.Handler { return s.handler }
 // routes builds the handler that Handler returns. A mux has all routes except those of keys. It is
 // wrapped in a handler that first checks who is calling, and that serves the keys itself.
 func (s *Server) routes() http.Handler {
+	mux := s.newMux()
+	keys := s.withErrors(s.kv)
+	// Only the token's hash is needed; see hasBearerToken.
+	tokenHash := sha256.Sum256(s.cfg.Token)
+	var first sync.Once
+	// Every request passes through root, which limits its body, sets common headers and authorizes
+	// it, before it reaches a route.
+	root := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		first.Do(func() { s.warnOfDefaultMux(r) })
+		r.Body = http.MaxBytesReader(w, r.Body, maxBody)
+		w.Header().Set("X-Content-Type-Options", "nosniff")
+		w.Header().Set("Cache-Control", "no-store")
+		if !isPublic(r) && !s.authorize(w, r, tokenHash) {
+			return
+		}
+		// A node that has been out of contact with the cluster for too long refuses the requests
+		// that would show data.
+		if err := s.requireContact(); err != nil && showsData(r) {
+			s.writeError(w, err)
+		} else if strings.HasPrefix(r.URL.EscapedPath(), kvPrefix) {
+			// Bypass the mux, which would clean the path: keys may hold "//" and "..".
+			keys.ServeHTTP(w, r)
+		} else {
+			mux.ServeHTTP(w, r)
+		}
+	})
+	// Refuse cross-origin writes, which another site's page could otherwise make through the user's
+	// browser.
+	return http.NewCrossOriginProtection().Handler(root)
+}
+
+// newMux returns a mux with all routes except those of keys.
+func (s *Server) newMux() *http.ServeMux {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /livez", s.livez)
 	mux.HandleFunc("GET /readyz", s.readyz)
@@ -66,34 +99,7 @@ func (s *Server) routes() http.Handler {
 	mux.HandleFunc("OPTIONS /livez", s.livez) // HAProxy checks with OPTIONS by default
 	mux.HandleFunc("OPTIONS /readyz", s.readyz)
 	mux.Handle("/", unrouted(mux))
-	keys := s.withErrors(s.kv)
-	// Only the token's hash is needed; see hasBearerToken.
-	tokenHash := sha256.Sum256(s.cfg.Token)
-	var first sync.Once
-	// Every request passes through root, which limits its body, sets common headers and authorizes
-	// it, before it reaches a route.
-	root := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		first.Do(func() { s.warnOfDefaultMux(r) })
-		r.Body = http.MaxBytesReader(w, r.Body, maxBody)
-		w.Header().Set("X-Content-Type-Options", "nosniff")
-		w.Header().Set("Cache-Control", "no-store")
-		if !isPublic(r) && !s.authorize(w, r, tokenHash) {
-			return
-		}
-		// A node that has been out of contact with the cluster for too long refuses the requests
-		// that would show data.
-		if err := s.requireContact(); err != nil && showsData(r) {
-			s.writeError(w, err)
-		} else if strings.HasPrefix(r.URL.EscapedPath(), kvPrefix) {
-			// Bypass the mux, which would clean the path: keys may hold "//" and "..".
-			keys.ServeHTTP(w, r)
-		} else {
-			mux.ServeHTTP(w, r)
-		}
-	})
-	// Refuse cross-origin writes, which another site's page could otherwise make through the user's
-	// browser.
-	return http.NewCrossOriginProtection().Handler(root)
+	return mux
 }
 
 func (s *Server) manual(w http.ResponseWriter, r *http.Request) {

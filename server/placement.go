@@ -33,40 +33,7 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 	conditions := placement.Conditions{
 		Down: placement.Down(v, func(n wire.NodeID) bool { return slices.Contains(reached, n) }),
 	}
-	// unmet lists groups by problem. AtRisk has, for each zone, the groups that would lose their
-	// majority if that zone failed. Each other field has the groups for which the available nodes
-	// cannot meet one setting.
-	unmet := conditions.Unmet(v)
-	for _, zone := range slices.Sorted(maps.Keys(unmet.AtRisk)) {
-		warn(
-			findings.ZoneAtRisk,
-			phrase.Of("the loss of zone %s would cost the quorum of %s", zone, describeGroups(v, unmet.AtRisk[zone])),
-			phrase.Next("add_zones", "replicas move by themselves if that helps; otherwise add nodes in further zones, three zones at least"),
-		)
-	}
-
-	for _, setting := range []struct {
-		groups []wire.GroupID
-		format string
-		next   phrase.Step
-	}{
-		{
-			unmet.Voters, "too few nodes take replicas for the replication of %s",
-			phrase.Next("replication", "let more nodes join, or lower the setting replication"),
-		},
-		{
-			unmet.ReadReplicas, "too few nodes are up and take replicas for the read replicas of %s",
-			phrase.Next("read_replicas", "start nodes or let more join, or lower the setting read-replicas"),
-		},
-		{
-			unmet.LeaderZones, "no node is up and takes replicas in the leader zones of %s",
-			phrase.Next("leader_zones", "start a node there, or change the setting leader-zones"),
-		},
-	} {
-		if len(setting.groups) > 0 {
-			warn(findings.WishUnmet, phrase.Of(setting.format, describeGroups(v, setting.groups)), setting.next)
-		}
-	}
+	list = unmetFindings(v, conditions)
 
 	if nodes := v.Wishes().Maintenance; len(nodes) > 0 {
 		warn(
@@ -102,6 +69,49 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 	return list
 }
 
+// unmetFindings warns of the zones whose loss would cost a group its majority, and of the settings
+// that the available nodes cannot meet.
+func unmetFindings(v *catalog.View, conditions placement.Conditions) (list []protocol.Finding) {
+	warn := func(kind *findings.Kind, text phrase.Phrase, next phrase.Step) {
+		list = append(list, emit.Finding(kind, text, next))
+	}
+	// unmet lists groups by problem. AtRisk has, for each zone, the groups that would lose their
+	// majority if that zone failed. Each other field has the groups for which the available nodes
+	// cannot meet one setting.
+	unmet := conditions.Unmet(v)
+	for _, zone := range slices.Sorted(maps.Keys(unmet.AtRisk)) {
+		warn(
+			findings.ZoneAtRisk,
+			phrase.Of("the loss of zone %s would cost the quorum of %s", zone, describeGroups(v, unmet.AtRisk[zone])),
+			phrase.Next("add_zones", "replicas move by themselves if that helps; otherwise add nodes in further zones, three zones at least"),
+		)
+	}
+
+	for _, setting := range []struct {
+		groups []wire.GroupID
+		format string
+		next   phrase.Step
+	}{
+		{
+			unmet.Voters, "too few nodes take replicas for the replication of %s",
+			phrase.Next("replication", "let more nodes join, or lower the setting replication"),
+		},
+		{
+			unmet.ReadReplicas, "too few nodes are up and take replicas for the read replicas of %s",
+			phrase.Next("read_replicas", "start nodes or let more join, or lower the setting read-replicas"),
+		},
+		{
+			unmet.LeaderZones, "no node is up and takes replicas in the leader zones of %s",
+			phrase.Next("leader_zones", "start a node there, or change the setting leader-zones"),
+		},
+	} {
+		if len(setting.groups) > 0 {
+			warn(findings.WishUnmet, phrase.Of(setting.format, describeGroups(v, setting.groups)), setting.next)
+		}
+	}
+	return list
+}
+
 // redundancyFindings warns of groups that have few voters, because of their replication setting or
 // because nodes have left. Such groups do not count as under-replicated, since they have as many
 // voters as the setting and the nodes allow.
@@ -118,14 +128,6 @@ func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
 		}
 	}
 
-	// lostMajority reports whether so many of g's voters were removed from the cluster that the
-	// rest are no quorum.
-	lostMajority := func(g *catalog.Group) bool {
-		return len(g.Members.Voters) > 0 && !voters.CountMembers(&g.Members, func(id wire.NodeID) voters.Facts {
-			n, _ := v.Topology.Find(id)
-			return voters.Facts{Removed: n.State == catalog.NodeRemoved}
-		}).HasQuorum()
-	}
 	// Divide the groups by how many voters they can have: one (single), two (pairs), or more than
 	// two but fewer than before nodes left (reduced).
 	var single, pairs, reduced []wire.GroupID
@@ -136,7 +138,8 @@ func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
 		case nodesEver < 2 && (!birth.IsRestored(v) || v.ReplicationOf(g) == 1):
 			// A cluster that never had a second node has lost no redundancy, unless it was restored
 			// from a backup and its settings ask for more voters.
-		case lostMajority(g): // A group that has lost its majority has a finding of its own.
+		case majorityWasRemoved(v, g):
+			// A group that has lost its majority has a finding of its own.
 		case possibleVoters == 1:
 			single = append(single, g.ID)
 		case possibleVoters == 2:
@@ -158,6 +161,16 @@ func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
 	warn(reduced, phrase.Of("%d nodes are left to hold replicas, fewer than the replication", eligible),
 		phrase.Next("replication", "let more nodes join, or lower the setting replication"))
 	return list
+}
+
+// majorityWasRemoved reports whether so many of g's voters were removed from the cluster that the
+// rest are no quorum.
+func majorityWasRemoved(v *catalog.View, g *catalog.Group) bool {
+	factsOf := func(id wire.NodeID) voters.Facts {
+		n, _ := v.Topology.Find(id)
+		return voters.Facts{Removed: n.State == catalog.NodeRemoved}
+	}
+	return len(g.Members.Voters) > 0 && !voters.CountMembers(&g.Members, factsOf).HasQuorum()
 }
 
 // flappingFindings warns of the given nodes, which keep restarting or losing their connections

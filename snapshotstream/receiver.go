@@ -92,8 +92,10 @@ func (r *Receiver) Chunk(record []byte) error {
 			return err
 		}
 		r.written += uint64(len(record) - ChunkLead)
-		// No checkpoint is due before the window is full or the body is complete.
-		if r.written-st.checkpoint.offset < r.Window() && r.written < r.header.BodyLength {
+		windowFull := r.written-st.checkpoint.offset >= r.Window()
+		bodyComplete := r.written >= r.header.BodyLength
+		if !windowFull && !bodyComplete {
+			// No checkpoint is due yet.
 			crashpoint.Here(crashpoint.ReceiveChunk)
 			return nil
 		}
@@ -218,8 +220,9 @@ func (r *Receiver) rewindOrDelete(st *partialSnapshot, verifyErr error) error {
 	}
 	err := r.recordCorruption(verifyErr)
 	damage, ok := errors.AsType[*CorruptError](verifyErr)
-	// Go back to the damaged chunk, unless a quarantine has just deleted the part.
-	if ok && damage.What == "chunk" && r.header.Boundary(damage.Offset) && r.group.partial == st {
+	inOneChunk := ok && damage.What == "chunk" && r.header.Boundary(damage.Offset)
+	partExists := r.group.partial == st // a quarantine may have just deleted it
+	if inOneChunk && partExists {
 		r.written = damage.Offset
 		return errors.Join(err, r.checkpointOrDelete(st))
 	}

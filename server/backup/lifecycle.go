@@ -123,8 +123,7 @@ func (a *archiveSearch) removeArchived(ctx context.Context, history *keyspaceHis
 
 	var readable []piece
 	subject := history.pieces[0].subject()
-	// Go from the newest piece to the oldest. An archived piece that is not kept by the second case
-	// below is dropped.
+	// Go from the newest piece to the oldest.
 	slices.SortStableFunc(history.pieces, func(x, y piece) int { return cmp.Compare(y.To, x.To) })
 	for _, p := range history.pieces {
 		needed := p.To >= newest
@@ -132,10 +131,7 @@ func (a *archiveSearch) removeArchived(ctx context.Context, history *keyspaceHis
 		switch {
 		case err != nil:
 			return err
-		case !archived || p.packed != nil || p.Kind == kindBegan || p.Kind == kindEnded:
-			// Keep a piece that is not archived. Keep a section of a pack, because the pack's index
-			// has just been read. Keep the marks for the beginning and the end of a group, because
-			// they have no content, and only their names are used.
+		case !archived || survivesArchiving(p):
 			readable = append(readable, p)
 		case needed:
 			// A needed piece is archived. The newest state may have to be built from older pieces,
@@ -148,6 +144,13 @@ func (a *archiveSearch) removeArchived(ctx context.Context, history *keyspaceHis
 	}
 	history.pieces = readable
 	return nil
+}
+
+// survivesArchiving reports whether p is kept even if its object counts as archived. A section of a
+// pack is kept, because the pack's index has just been read. The marks for the beginning and the
+// end of a group are kept, because they have no content, and only their names are used.
+func survivesArchiving(p piece) bool {
+	return p.packed != nil || p.Kind == kindBegan || p.Kind == kindEnded
 }
 
 // isArchived reports whether the object with the given key is archived. Of the suspects that are
@@ -171,9 +174,9 @@ func (a *archiveSearch) isArchived(ctx context.Context, key string, needed bool)
 	case err != nil && !errors.Is(err, storage.ErrArchived):
 		return false, fmt.Errorf("read %s: %w", key, err)
 	}
-	// The only error that gets here is storage.ErrArchived.
-	a.verdicts[category] = err != nil
-	return err != nil, nil
+	archived := errors.Is(err, storage.ErrArchived)
+	a.verdicts[category] = archived
+	return archived, nil
 }
 
 // verdictHoldsForClass reports whether the verdict on one object holds for the others of its class.

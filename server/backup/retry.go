@@ -82,34 +82,41 @@ func (d *download) Read(b []byte) (int, error) {
 	if d.offset == d.end {
 		return 0, io.EOF
 	}
-	for failing := (outage{}); d.err == nil; {
+	var failing outage
+	for d.err == nil {
 		n, err := d.try(b[:min(int64(len(b)), d.end-d.offset)])
 		d.offset += int64(n)
 		if err != nil {
 			_ = d.Close() // Closing a download cannot lose data.
 		}
 
-		switch {
-		case n > 0 || err == nil:
+		if n > 0 || err == nil {
 			return n, nil
-		case errors.Is(err, bucket.ErrMissing):
-			d.err = err
-		case errors.Is(err, storage.ErrArchived):
-			// The object is in cold storage. Getting it back takes hours, so do not retry.
-			d.err = fmt.Errorf("%w: %w", errUndelivered, err)
-		case failing.shouldRetry(d.ctx, err):
-			// shouldRetry has slept, and the loop tries again.
-		case d.ctx.Err() != nil:
-			d.err = fmt.Errorf("%w (%v)", d.ctx.Err(), err)
-		case errors.Is(err, storage.ErrThrottled):
-			d.err = fmt.Errorf("%w: %w", errUndelivered, storage.ErrThrottled)
-		default:
-			// The cause is not wrapped, because it may be an EOF or the cancellation of a stalled
-			// request, which callers would misread.
-			d.err = fmt.Errorf("%w: %v", errUndelivered, err)
 		}
+		d.err = d.backOffOrGiveUp(&failing, err)
 	}
 	return 0, d.err
+}
+
+// backOffOrGiveUp handles a try that has failed with err. If another try is worthwhile, it sleeps
+// and returns nil. Otherwise it returns the error with which the download gives up.
+func (d *download) backOffOrGiveUp(failing *outage, err error) error {
+	switch {
+	case errors.Is(err, bucket.ErrMissing):
+		return err
+	case errors.Is(err, storage.ErrArchived):
+		// The object is in cold storage. Getting it back takes hours, so do not retry.
+		return fmt.Errorf("%w: %w", errUndelivered, err)
+	case failing.shouldRetry(d.ctx, err):
+		return nil
+	case d.ctx.Err() != nil:
+		return fmt.Errorf("%w (%v)", d.ctx.Err(), err)
+	case errors.Is(err, storage.ErrThrottled):
+		return fmt.Errorf("%w: %w", errUndelivered, storage.ErrThrottled)
+	}
+	// The cause is not wrapped, because it may be an EOF or the cancellation of a stalled request,
+	// which callers would misread.
+	return fmt.Errorf("%w: %v", errUndelivered, err)
 }
 
 // try reads once, from a new request if none is under way.

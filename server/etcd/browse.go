@@ -175,21 +175,32 @@ func (caller *httpCaller) login(body io.Reader) (any, error) {
 // one of its busiest clients.
 func (caller *httpCaller) diagnosis() (_ any, err error) {
 	c := &call{ctx: caller.ctx, server: caller.server, conn: caller.conn, token: caller.token}
-	c.keyspace, err = c.choose()
-	if err == nil && c.keyspace.name != caller.keyspace {
-		err = errTwoKeyspaces
-	}
-	if err == nil && c.caller != nil {
-		// c.caller is the user whose rights apply. It is nil for the keyspace's owner, who needs no
-		// check. As in etcd, the range from a zero byte to a zero byte stands for all keys.
-		query := mvccwire.Request(mvccwire.OpPermit, mvccwire.Permit(mvccwire.NeedRead, []byte{0}, []byte{0}))
-		_, err = answerOf(caller.server.node.AskPermit(caller.ctx, c.keyspace.id, c.withCaller(query)))
-	}
+	err = caller.permitReadingAll(c)
 	if err != nil {
 		c.auditRefusal("Diagnosis", statusOf(err))
 		return nil, err
 	}
 	return caller.server.node.Diagnose(caller.ctx, diagnose.Query{Group: c.keyspace.id, Keys: true}), nil
+}
+
+// permitReadingAll sets the keyspace of c, and fails unless the caller may read all its keys.
+func (caller *httpCaller) permitReadingAll(c *call) (err error) {
+	c.keyspace, err = c.choose()
+	if err != nil {
+		return err
+	}
+	if c.keyspace.name != caller.keyspace {
+		return errTwoKeyspaces
+	}
+	// c.caller is the user whose rights apply. It is nil for the keyspace's owner.
+	if c.caller == nil {
+		return nil
+	}
+
+	// As in etcd, the range from a zero byte to a zero byte stands for all keys.
+	query := mvccwire.Request(mvccwire.OpPermit, mvccwire.Permit(mvccwire.NeedRead, []byte{0}, []byte{0}))
+	_, err = answerOf(caller.server.node.AskPermit(caller.ctx, c.keyspace.id, c.withCaller(query)))
+	return err
 }
 
 // keys returns a page of the keys with a prefix, without their values.
@@ -231,16 +242,14 @@ func (caller *httpCaller) keys(query url.Values, revision int64) (browserPage, e
 
 // history returns the versions of a key from a revision back to the key's creation, newest first.
 func (caller *httpCaller) history(key []byte, revision int64) (browserPage, error) {
-	// Read one version at a time. The previous version is the one that the key had just before this
-	// version's ModRevision. During the loop, page.Older is the revision at which to read next.
-	page := browserPage{Keys: []browsedKey{}, Older: revision}
+	page := browserPage{Keys: []browsedKey{}}
+	readAt := revision
 	for len(page.Keys) < browsedVersions {
 		var answer pb.RangeResponse
-		err := caller.askRange(&pb.RangeRequest{Key: key, Revision: page.Older}, &answer)
+		err := caller.askRange(&pb.RangeRequest{Key: key, Revision: readAt}, &answer)
 		page.Revision = cmp.Or(page.Revision, revision, answer.GetHeader().GetRevision())
-		page.Older = 0
-		page.Compacted = errors.Is(err, rpctypes.ErrGRPCCompacted)
-		if page.Compacted {
+		if errors.Is(err, rpctypes.ErrGRPCCompacted) {
+			page.Compacted = true
 			return page, nil
 		}
 		if err != nil || len(answer.Kvs) == 0 {
@@ -250,10 +259,12 @@ func (caller *httpCaller) history(key []byte, revision int64) (browserPage, erro
 		kv := answer.Kvs[0]
 		page.Keys = append(page.Keys, browsedKeyOf(kv))
 		if kv.Version <= 1 {
-			break
+			return page, nil // this version has created the key
 		}
-		page.Older = kv.ModRevision - 1
+		// The previous version is the one that the key had just before this one was written.
+		readAt = kv.ModRevision - 1
 	}
+	page.Older = readAt
 	return page, nil
 }
 

@@ -208,15 +208,15 @@ func (t *grpcReceiver) recvFrom(r messageReader, admit admitFunc) ([]byte, error
 	// switch below decides whether and how to call it.
 	compressed := t.header[0] != 0
 	switch {
-	// After an error, or if the method takes more messages, keep the reservation.
 	case err != nil || t.method.clientStreams:
+		// After an error, or if the method takes more messages, keep the reservation.
 	case t.method.stream != nil:
 		// The server streams its responses, so the call may run for long. Wait for the end here.
 		err = t.awaitEnd(r)
-	// The call is unary. etcd answers such a call without waiting for the end of the client's
-	// stream, so this server can wait for it only in another goroutine. That is worth its cost if
-	// the call may block for long (waits), or if the node's memory budget is in demand.
 	case t.method.waits || !t.window.reservation.Account().Uncontended():
+		// The call is unary. etcd answers such a call without waiting for the end of the client's
+		// stream, so this server can wait for it only in another goroutine. That is worth its cost
+		// if the call may block for long (waits), or if the node's memory budget is in demand.
 		go func() { _ = t.awaitEnd(r) }() // ends when the call does, at the latest
 	}
 	if err == nil && compressed {

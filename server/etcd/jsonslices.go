@@ -18,6 +18,11 @@ import (
 // message has the type encoded, which is a list of byte slices that form the message when they are
 // joined. A field may begin and end anywhere in those slices.
 //
+// For example, a large RangeResponse is converted one field at a time (jsonObject.field):
+//   - The header and each KeyValue are messages, so writeJSONOf calls itself for them.
+//   - If a KeyValue is large too, its key and value are streamed as base64 (jsonObject.base64).
+//   - The count is a number, which protojson converts (jsonObject.scalar).
+
 // maxTranslatedBytes is the size in bytes of the largest message that is converted in one step.
 // Such a step takes about seven times the message's size in memory.
 const maxTranslatedBytes = 32 << 10
@@ -102,8 +107,8 @@ func (o *jsonObject) field(rest *encoded) {
 	}
 
 	switch f := o.prototype.Descriptor().Fields().ByNumber(number); {
-	// Skip a field that the message's type does not have.
 	case f == nil:
+		// Skip a field that the message's type does not have.
 	case f.Kind() == protoreflect.MessageKind:
 		o.begin(f)
 		if o.err == nil {

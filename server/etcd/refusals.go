@@ -42,13 +42,14 @@ func (c *call) refusingLimit(err error) activity.Limit {
 		return activity.Bytes
 	case is(mvccwire.ErrNoSpace):
 		return activity.Space
-	case (is(mvccwire.ErrTooManyOps) || isMessageTooLarge(s)) && c.isLink():
+	case is(mvccwire.ErrTooManyOps), isMessageTooLarge(s):
 		// A link, by which another cluster follows this keyspace, sends oversized requests to find
 		// out the limits. They do not count as refusals.
-	case errors.Is(err, rpctypes.ErrGRPCRequestTooLarge), is(mvccwire.ErrTooManyOps),
-		is(mvccwire.ErrAnswerTooLarge), is(mvccwire.ErrTooMuchWork):
+		if c.isLink() {
+			return ""
+		}
 		return activity.Size
-	case isMessageTooLarge(s):
+	case errors.Is(err, rpctypes.ErrGRPCRequestTooLarge), is(mvccwire.ErrAnswerTooLarge), is(mvccwire.ErrTooMuchWork):
 		return activity.Size
 	case isMemoryRefusal(err), isRelayedMemoryRefusal(s):
 		return activity.Memory

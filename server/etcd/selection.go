@@ -76,6 +76,15 @@ type selection struct {
 // selectKeyspace returns the keyspace of a call. The certificate's name takes precedence, then the
 // host's, and then the login's. It is an error if the login names another keyspace than the one
 // that is chosen. selectKeyspace has no side effects.
+//
+// These are examples with certificates from the cluster's CA, where shop and blog are keyspaces:
+//
+//	certificate   host    login   result
+//	for shop      blog    -       shop
+//	for all       shop    -       shop
+//	for all       node1   blog    blog, because node1 is taken for the server's name
+//	for all       shop    blog    errTwoKeyspaces
+//	for all       -       -       DefaultKeyspace
 func selectKeyspace(view *catalog.View, s selectors) (selection, error) {
 	// A certificate that is only for reading metrics may use no keyspace.
 	if s.rights.Scope == pki.ScopeMetrics {

@@ -146,23 +146,27 @@ func (c *compactor) tick() {
 // shortestStep returns the shortest time between two compactions (see stepOf) among all policies,
 // or 0 if all are off.
 func (c *compactor) shortestStep() time.Duration {
-	// shorter returns the smaller of step and the step of p. A step of 0 means that there is
-	// none yet.
-	shorter := func(step time.Duration, p retention.Policy) time.Duration {
-		if p.IsOff() || (step != 0 && step < stepOf(p)) {
-			return step
-		}
-		return stepOf(p)
-	}
 	if v := c.node.host.View(); v != c.view {
 		c.view, c.minStep = v, 0
 		for g := range v.Live() {
 			// Wishes are the group's settings.
 			p, _ := retention.Stored(g.Wishes)
-			c.minStep = shorter(c.minStep, p)
+			c.minStep = shorterStep(c.minStep, p)
 		}
 	}
-	return shorter(c.minStep, *c.flagPolicy.Load())
+	return shorterStep(c.minStep, *c.flagPolicy.Load())
+}
+
+// shorterStep returns the smaller of step and the step of p. A step of 0 means that there is none
+// yet, and a policy that is off has none.
+func shorterStep(step time.Duration, p retention.Policy) time.Duration {
+	switch {
+	case p.IsOff():
+		return step
+	case step == 0:
+		return stepOf(p)
+	}
+	return min(step, stepOf(p))
 }
 
 // observeAll brings the timelines up to date, and returns the compactions that this node is to
@@ -200,9 +204,9 @@ func (c *compactor) observe(g flotilla.GroupID) (*timeline, compaction) {
 	}
 
 	summary := machine.Summary()
-	// Size counts all versions of the keys, and SizeInUse only the current ones. If they are equal,
-	// there is no history that a compaction could free.
-	if line == nil && summary.Size == summary.SizeInUse {
+	// Size counts all versions of the keys, and SizeInUse only the current ones.
+	nothingToFree := summary.Size == summary.SizeInUse
+	if line == nil && nothingToFree {
 		return nil, compaction{}
 	}
 
@@ -223,7 +227,7 @@ func (c *compactor) observe(g flotilla.GroupID) (*timeline, compaction) {
 		// The replica is catching up, as after a restart, and is behind its own timeline. Keep the
 		// timeline unchanged.
 		return line, compaction{}
-	case summary.Size == summary.SizeInUse:
+	case nothingToFree:
 		return nil, compaction{}
 	}
 

@@ -116,25 +116,32 @@ func (n *Node) Feed(ctx context.Context, g flotilla.GroupID) (*Feed, error) {
 	f := n.feeds.byGroup[g]
 	// Start a feed if there is none, or if the last one has failed.
 	if f == nil || f.ctx.Err() != nil {
-		ctx, stop := context.WithCancelCause(context.Background())
-		f = &Feed{
-			historySource: source,
-			ctx:           ctx,
-			stop:          stop,
-			catchUps:      semaphore.NewWeighted(maxCatchUps),
-			hub:           watch.NewHub(now.Revision),
-		}
-		f.memory = n.Tenant(g).Memory
-		f.shared.byKey = map[batchKey]*sharedBatch{}
-		f.sharedPosition.reading = semaphore.NewWeighted(1)
-		f.monotonicGroup = n.Host().Group(g).Monotonic()
-		f.running.Go(func() {
-			stop(n.guard.Do(g, panicLabelFeed, func() error { return f.follow(ctx, now.Revision) }))
-		})
+		f = n.startFeed(source, now.Revision)
 		n.feeds.byGroup[g] = f
 	}
 	f.users++
 	return f, nil
+}
+
+// startFeed returns a new Feed, whose goroutine publishes the history of source after revision.
+func (n *Node) startFeed(source *historySource, revision int64) *Feed {
+	g := source.group
+	ctx, stop := context.WithCancelCause(context.Background())
+	f := &Feed{
+		historySource: source,
+		ctx:           ctx,
+		stop:          stop,
+		catchUps:      semaphore.NewWeighted(maxCatchUps),
+		hub:           watch.NewHub(revision),
+	}
+	f.memory = n.Tenant(g).Memory
+	f.shared.byKey = map[batchKey]*sharedBatch{}
+	f.sharedPosition.reading = semaphore.NewWeighted(1)
+	f.monotonicGroup = n.Host().Group(g).Monotonic()
+	f.running.Go(func() {
+		stop(n.guard.Do(g, panicLabelFeed, func() error { return f.follow(ctx, revision) }))
+	})
+	return f
 }
 
 // Watches counts the watches that clients have on a keyspace at this node.

@@ -139,33 +139,46 @@ func (d directory) List(ctx context.Context, folder string) iter.Seq2[Object, er
 		d.requests.Add(1)
 		err := cmp.Or(ctx.Err(), d.mounted())
 		if err == nil {
-			err = filepath.WalkDir(d.path(folder), func(path string, entry fs.DirEntry, err error) error {
-				if ctx.Err() != nil {
-					return ctx.Err()
-				}
-				var info fs.FileInfo
-				if err == nil && !entry.IsDir() {
-					info, err = entry.Info()
-				}
-				// ErrNotExist means that the file was deleted meanwhile, or that the folder was
-				// never created. Otherwise info is nil for a folder and after an error.
-				if errors.Is(err, fs.ErrNotExist) {
-					return nil
-				} else if info == nil {
-					return err
-				}
-
-				key, err := filepath.Rel(d.root, path)
-				if err == nil && !yield(Object{filepath.ToSlash(key), info.Size()}, nil) {
-					return filepath.SkipAll
-				}
-				return err
-			})
+			err = d.walk(ctx, folder, yield)
 		}
 		if err != nil {
 			yield(Object{}, err)
 		}
 	}
+}
+
+// walk yields the objects below folder, until yield returns false. It ignores a file that is
+// deleted meanwhile, and a folder that was never created.
+func (d directory) walk(ctx context.Context, folder string, yield func(Object, error) bool) error {
+	return filepath.WalkDir(d.path(folder), func(path string, entry fs.DirEntry, err error) error {
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if err != nil || entry.IsDir() {
+			return unlessNotExist(err)
+		}
+		info, err := entry.Info()
+		if err != nil {
+			return unlessNotExist(err)
+		}
+
+		key, err := filepath.Rel(d.root, path)
+		if err != nil {
+			return err
+		}
+		if !yield(Object{filepath.ToSlash(key), info.Size()}, nil) {
+			return filepath.SkipAll
+		}
+		return nil
+	})
+}
+
+// unlessNotExist returns err, or nil if err says that a file does not exist.
+func unlessNotExist(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
 }
 
 // Delete implements Bucket. It also removes the folders that become empty, and the old files that
@@ -180,14 +193,24 @@ func (d directory) Delete(ctx context.Context, keys []string) error {
 		if err := os.Remove(d.path(key)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		// Remove the emptied folders above the object. Those of the top two levels stay, because a
-		// Put may be about to use them. For the key a/b/c/d/object, that removes a/b/c/d and a/b/c.
-		parent := filepath.Dir(filepath.FromSlash(key))
-		for folder := parent; filepath.Dir(filepath.Dir(folder)) != "."; folder = filepath.Dir(folder) {
-			_ = os.Remove(filepath.Join(d.root, folder)) // This fails unless the folder is empty.
-		}
+		d.removeEmptyFolders(key)
 	}
+	d.removeOldPartials()
+	return nil
+}
 
+// removeEmptyFolders removes the emptied folders above a deleted object. Those of the top two
+// levels stay, because a Put may be about to use them. For the key a/b/c/d/object, it removes
+// a/b/c/d and a/b/c.
+func (d directory) removeEmptyFolders(key string) {
+	parent := filepath.Dir(filepath.FromSlash(key))
+	for folder := parent; filepath.Dir(filepath.Dir(folder)) != "."; folder = filepath.Dir(folder) {
+		_ = os.Remove(filepath.Join(d.root, folder)) // This fails unless the folder is empty.
+	}
+}
+
+// removeOldPartials removes the files that crashes have left in partialFolder.
+func (d directory) removeOldPartials() {
 	left, _ := os.ReadDir(d.path(partialFolder))
 	for _, entry := range left {
 		if info, err := entry.Info(); err == nil && time.Since(info.ModTime()) > partialAge {
@@ -195,7 +218,6 @@ func (d directory) Delete(ctx context.Context, keys []string) error {
 			_ = os.Remove(filepath.Join(d.path(partialFolder), entry.Name()))
 		}
 	}
-	return nil
 }
 
 func (directory) Close() {}

@@ -73,10 +73,10 @@ func openS3(l Location, requests *atomic.Int64, names *dnscache.Cache) (Bucket, 
 	}
 
 	secure := endpoint.Scheme == "https"
-	// The first argument says whether the transport needs TLS. With the cloud's credentials
-	// (Metadata), it does even for a plain HTTP endpoint, because a service account's token is
-	// exchanged for keys over TLS.
-	transport, err := newTransport(secure || l.Credentials == Metadata, names)
+	// The cloud's credentials (Metadata) need TLS even with a plain HTTP endpoint, because a
+	// service account's token is exchanged for keys over TLS.
+	needsTLS := secure || l.Credentials == Metadata
+	transport, err := newTransport(needsTLS, names)
 	if err != nil {
 		return nil, err
 	}
@@ -102,7 +102,16 @@ func openS3(l Location, requests *atomic.Int64, names *dnscache.Cache) (Bucket, 
 	// variant, which firewalls and private endpoints do not know. Allow that only if the endpoint
 	// is such a name already.
 	client.SetS3EnableDualstack(strings.Contains(endpoint.Host, ".dualstack."))
-	return &s3{client, transport, addressing, pacer, name, prefix, partBytes, abortTimeout}, nil
+	return &s3{
+		client:       client,
+		transport:    transport,
+		addressing:   addressing,
+		pacer:        pacer,
+		name:         name,
+		prefix:       prefix,
+		partBytes:    partBytes,
+		abortTimeout: abortTimeout,
+	}, nil
 }
 
 // isPlainEndpoint reports whether u is an HTTP or HTTPS URL without a user and without a path.
@@ -114,11 +123,13 @@ func isPlainEndpoint(u *url.URL) bool {
 // explain makes an error of the S3 client more helpful, by adding advice or the server's error
 // code. The code matters because many servers leave the message empty.
 func explain(err error) error {
-	if r := minio.ToErrorResponse(err); isGuessedNotFound(r) {
+	r := minio.ToErrorResponse(err)
+	switch {
+	case isGuessedNotFound(r):
 		return errors.New("the endpoint answers 404, but not as S3 does: is it a proxy, or another server?")
-	} else if r.Code != "" {
+	case r.Code != "":
 		return fmt.Errorf("S3 answers %s (%d): %w", r.Code, cmp.Or(r.StatusCode, http.StatusOK), err)
-	} else if untrusted(err) {
+	case untrusted(err):
 		return fmt.Errorf("%w; if the server has a private CA, set %s to a file with its certificate", err, caBundleEnv)
 	}
 	return err

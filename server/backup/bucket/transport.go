@@ -49,13 +49,12 @@ func (t *transport) renew() error {
 	dial := next.DialContext
 	next.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		// Resolve the host through the DNS cache. dnscache.Dial may try several addresses at the
-		// same time. It calls the first function to dial one of them, and the second to close a
-		// connection that has lost that race.
-		return dnscache.Dial(ctx, t.names, nil, addr,
-			func(ctx context.Context, to *net.UDPAddr) (net.Conn, error) {
-				return dial(ctx, network, to.String())
-			},
-			func(second net.Conn) { _ = second.Close() })
+		// same time, and closes the connections that lose that race.
+		dialOne := func(ctx context.Context, to *net.UDPAddr) (net.Conn, error) {
+			return dial(ctx, network, to.String())
+		}
+		closeLoser := func(loser net.Conn) { _ = loser.Close() }
+		return dnscache.Dial(ctx, t.names, nil, addr, dialOne, closeLoser)
 	}
 	if t.secure {
 		system, _ := x509.SystemCertPool() // nil if the system's CAs cannot be read

@@ -58,8 +58,15 @@ func (b *s3) Put(ctx context.Context, key string, r io.Reader) error {
 		}))
 	}
 
+	return b.putMultipart(ctx, key, part, r)
+}
+
+// putMultipart uploads an object in parts: first part, which Put has already read, and then
+// everything in rest. key includes the bucket's prefix. If the upload fails, it is aborted.
+func (b *s3) putMultipart(ctx context.Context, key string, part []byte, rest io.Reader) error {
+	core := minio.Core{Client: b.client}
 	var upload string
-	err = b.do(ctx, func() (err error) {
+	err := b.do(ctx, func() (err error) {
 		upload, err = core.NewMultipartUpload(ctx, b.name, key, putOptions)
 		return err
 	})
@@ -67,7 +74,7 @@ func (b *s3) Put(ctx context.Context, key string, r io.Reader) error {
 		return explain(err)
 	}
 
-	err = b.putParts(ctx, key, upload, part, r)
+	err = b.putParts(ctx, key, upload, part, rest)
 	if err != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), b.abortTimeout)
 		defer cancel()

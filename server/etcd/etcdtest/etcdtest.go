@@ -249,8 +249,34 @@ func (c *Cluster) credentials(b *pki.Bundle, err error) *pki.Credentials {
 // initial node starts with the list of founders, and any other joins the running nodes.
 func (c *Cluster) start(id flotilla.NodeID, socket net.PacketConn) error {
 	c.t.Helper()
+	cfg := c.nodeConfig(id, socket)
+	ctx, cancel := context.WithTimeout(c.t.Context(), timeout)
+	defer cancel()
+	// The probe carries hooks for tests into the node. On a simulated network, the sockets that the
+	// node opens as a client must be simulated too.
+	p := probe.From(ctx)
+	if c.network != (loopback{}) {
+		p.ClientSocket = func() net.PacketConn { return c.network.ListenUDP(c.t, "") }
+	}
+
+	n, err := node.Start(probe.With(ctx, p), *cfg)
+	if err != nil {
+		return err
+	}
+
+	c.nodes[id] = &Node{
+		Host: n.Host, Keyspaces: n.Keyspaces, Server: n.Etcd(), Links: n.Links(),
+		Addr: c.addrs[id], Dir: cfg.Host.Dir, HTTPAddr: n.HTTPAddr, running: n,
+	}
+	return nil
+}
+
+// nodeConfig opens the listeners of a node, and returns its configuration as Options.Host and
+// Options.Server have edited it.
+func (c *Cluster) nodeConfig(id flotilla.NodeID, socket net.PacketConn) *node.Config {
+	c.t.Helper()
 	ip, _, _ := net.SplitHostPort(c.peers[id])
-	cfg := node.Config{
+	cfg := &node.Config{
 		EtcdListener: c.listen(c.addrs[id]),
 		Memory:       c.options.Memory,
 		FreeSpace:    c.options.FreeSpace,
@@ -301,26 +327,7 @@ func (c *Cluster) start(id flotilla.NodeID, socket net.PacketConn) error {
 	if c.options.Server != nil {
 		c.options.Server(&cfg.Etcd)
 	}
-
-	ctx, cancel := context.WithTimeout(c.t.Context(), timeout)
-	defer cancel()
-	// The probe carries hooks for tests into the node. On a simulated network, the sockets that the
-	// node opens as a client must be simulated too.
-	p := probe.From(ctx)
-	if c.network != (loopback{}) {
-		p.ClientSocket = func() net.PacketConn { return c.network.ListenUDP(c.t, "") }
-	}
-
-	n, err := node.Start(probe.With(ctx, p), cfg)
-	if err != nil {
-		return err
-	}
-
-	c.nodes[id] = &Node{
-		Host: n.Host, Keyspaces: n.Keyspaces, Server: n.Etcd(), Links: n.Links(),
-		Addr: c.addrs[id], Dir: cfg.Host.Dir, HTTPAddr: n.HTTPAddr, running: n,
-	}
-	return nil
+	return cfg
 }
 
 // Running returns the nodes that are not killed, sorted.

@@ -101,7 +101,8 @@ func (t *transfer) readSome(fd uintptr) bool {
 
 // writeAll writes until t.rest is empty or a call fails. It returns false if the socket is full.
 func (t *transfer) writeAll(fd uintptr) bool {
-	for t.errno = 0; t.errno == 0 && len(t.rest) > 0; {
+	t.errno = 0 // an earlier try may have left EAGAIN
+	for t.errno == 0 && len(t.rest) > 0 {
 		t.call(syscall.SYS_WRITE, fd)
 	}
 	return t.errno != syscall.EAGAIN
@@ -111,13 +112,16 @@ func (t *transfer) writeAll(fd uintptr) bool {
 // signal interrupts it. Afterwards t.rest has lost the transferred bytes, or t.errno has the error.
 func (t *transfer) call(number, fd uintptr) {
 	var n uintptr
-	for t.errno = syscall.EINTR; t.errno == syscall.EINTR; {
+	for {
 		n, _, t.errno = syscall.RawSyscall(
 			number,
 			fd,
 			uintptr(unsafe.Pointer(unsafe.SliceData(t.rest))),
 			uintptr(min(len(t.rest), maxCall)),
 		)
+		if t.errno != syscall.EINTR {
+			break
+		}
 	}
 	if t.errno == 0 {
 		t.rest = t.rest[n:]

@@ -146,15 +146,7 @@ func (k *Client) atAnyNode(ctx context.Context, call func(*Endpoint) error) erro
 			return classifyError(err)
 		}
 
-		// If this client has refused the node's certificate, use the error that the TLS check has
-		// stored in n.certErr. The error from gRPC has only its text.
-		if certErr := n.certErr.Load(); certErr != nil {
-			reasons[k.current] = certificateError{*certErr}
-		} else if ctx.Err() == nil || reasons[k.current] == nil {
-			// An attempt that the timeout has cut short does not replace an earlier error, which
-			// says more.
-			reasons[k.current] = err
-		}
+		reasons[k.current] = bestReason(ctx, n, reasons[k.current], err)
 
 		// Move to the next node. Once all nodes have failed, pause. Give up instead if the cause is
 		// a certificate at every node, since that will not change.
@@ -169,6 +161,21 @@ func (k *Client) atAnyNode(ctx context.Context, call func(*Endpoint) error) erro
 		}
 	}
 	return k.unavailableError(reasons)
+}
+
+// bestReason chooses the error to report for the node n, whose attempt has just failed with err.
+// earlier is the error of its previous attempt, or nil.
+func bestReason(ctx context.Context, n *Endpoint, earlier, err error) error {
+	// If this client has refused the node's certificate, the TLS check has stored the error. The
+	// error from gRPC has only its text.
+	if certErr := n.certErr.Load(); certErr != nil {
+		return certificateError{*certErr}
+	}
+	// An attempt that the timeout has cut short says less than an earlier one.
+	if ctx.Err() != nil && earlier != nil {
+		return earlier
+	}
+	return err
 }
 
 // probe connects to n if need be, and makes a linearizable read there.

@@ -93,32 +93,11 @@ func WithKeyspace(
 		return err
 	}
 
-	dir, caFile := s.Text("tls-dir"), s.Text("etcd-ca")
-	tlsDirSelectsKeyspace := s.Find("tls-dir").Origin == cmdline.FromFlag && k.Name == ""
-	switch {
-	case nodes.NeedTLS():
-		err = nodes.LoadCertificates(dir, caFile, k.Name)
-	case tlsDirSelectsKeyspace || s.Find("etcd-ca").Origin == cmdline.FromFlag:
-		// The command line names certificates, but no node is reached with TLS. The CA of --etcd-ca
-		// would verify nothing. A tenant's certificate in --tls-dir could not select its keyspace,
-		// so a write would go to the default keyspace.
-		//
-		// Usagef takes the hint, and returns a function that formats the error.
-		err = cmdline.Usagef("name nodes with TLS in --etcd-endpoints, or leave out --tls-dir and --etcd-ca")(
-			"these nodes are reached without TLS, so the certificates would be ignored")
-	}
-	if err != nil {
+	if err := loadOrRefuseCertificates(s, nodes, k.Name); err != nil {
 		return err
 	}
-
-	// With etcdctl, a URL's host can select a keyspace: shop.etcd.example.com selects shop. This
-	// command does not select by host. So if a URL has such a host, and neither --keyspace nor the
-	// certificate names the keyspace, refuse, rather than use the default keyspace by surprise.
-	if host := nodes.firstDNSHost(); host != "" && k.Name == "" && nodes.OnlyKeyspace == "" {
-		label, _, _ := strings.Cut(host, ".")
-		return cmdline.Usagef("add --keyspace %s, or --keyspace %s if that is the name of a node",
-			label, etcd.DefaultKeyspace)(
-			"the host %s may name a keyspace, and this command does not choose by it", host)
+	if err := checkHostNamesNoKeyspace(nodes, k.Name); err != nil {
+		return err
 	}
 
 	k.Name = cmp.Or(k.Name, nodes.OnlyKeyspace, etcd.DefaultKeyspace)
@@ -131,4 +110,38 @@ func WithKeyspace(
 	ctx, stop := shell.UntilSignal(ctx)
 	defer stop()
 	return exit.OrInterrupted(ctx, fn(ctx, k))
+}
+
+// loadOrRefuseCertificates loads the certificates if some node is reached with TLS. Otherwise it
+// refuses a command line that names certificates, because they would be ignored. keyspace is the
+// value of --keyspace.
+func loadOrRefuseCertificates(s *cmdline.Settings, nodes *Nodes, keyspace string) error {
+	dir, caFile := s.Text("tls-dir"), s.Text("etcd-ca")
+	if nodes.NeedTLS() {
+		return nodes.LoadCertificates(dir, caFile, keyspace)
+	}
+
+	// The CA of --etcd-ca would verify nothing. A tenant's certificate in --tls-dir could not
+	// select its keyspace, so a write would go to the default keyspace.
+	tlsDirSelectsKeyspace := s.Find("tls-dir").Origin == cmdline.FromFlag && keyspace == ""
+	if tlsDirSelectsKeyspace || s.Find("etcd-ca").Origin == cmdline.FromFlag {
+		// Usagef takes the hint, and returns a function that formats the error.
+		return cmdline.Usagef("name nodes with TLS in --etcd-endpoints, or leave out --tls-dir and --etcd-ca")(
+			"these nodes are reached without TLS, so the certificates would be ignored")
+	}
+	return nil
+}
+
+// checkHostNamesNoKeyspace fails if only the host of a URL may name the keyspace. With etcdctl,
+// shop.etcd.example.com selects the keyspace shop. This command does not select by host, and must
+// not use the default keyspace by surprise. keyspace is the value of --keyspace.
+func checkHostNamesNoKeyspace(nodes *Nodes, keyspace string) error {
+	host := nodes.firstDNSHost()
+	if host == "" || keyspace != "" || nodes.OnlyKeyspace != "" {
+		return nil
+	}
+	label, _, _ := strings.Cut(host, ".")
+	return cmdline.Usagef("add --keyspace %s, or --keyspace %s if that is the name of a node",
+		label, etcd.DefaultKeyspace)(
+		"the host %s may name a keyspace, and this command does not choose by it", host)
 }

@@ -84,7 +84,6 @@ func Classify(err error) *Error {
 		usage     *cmdline.UsageError
 		cert      *pki.Error
 		clientErr *client.Error
-		remote    *flotilla.Error
 	)
 	switch {
 	case errors.As(err, &known):
@@ -95,6 +94,17 @@ func Classify(err error) *Error {
 		return classifyCertificateError(err, cert)
 	case errors.As(err, &clientErr):
 		return classifyClientError(err, clientErr)
+	}
+	if e := classifyNodeError(err); e != nil {
+		return e
+	}
+	return classifyGeneralError(err)
+}
+
+// classifyNodeError converts the errors with which a node refuses to start, or stops. It returns
+// nil for any other error.
+func classifyNodeError(err error) *Error {
+	switch {
 	case HasCause[*flotilla.ContradictionError](err):
 		return Named(Usage, "contradiction", err, "an initialized data directory already has these settings: "+
 			"remove such flags from the command and from the configuration file")
@@ -117,13 +127,22 @@ func Classify(err error) *Error {
 		return New(Removed, err, "a removed node cannot rejoin: give the machine a new node id and an empty directory")
 	case (errors.Is(err, wire.ErrFenced) || errors.Is(err, catalog.ErrFenced)) && !fileutil.IsDiskFull(err):
 		// After a failed commit, the log or the catalog is fenced: it takes no more writes. If a
-		// full disk was the cause, the case "no_space" below applies instead.
+		// full disk was the cause, classifyGeneralError reports "no_space" instead.
 		return Named(Unhealthy, "fenced_log", err, "the disk failed a commit: check it, then start the node again")
 	case HasCause[*logstore.CorruptionError](err) && errors.Is(err, context.DeadlineExceeded):
 		// This node's log is damaged, and it has timed out while it waited for the other nodes.
 		return New(Corrupt, err, "start the other nodes, then this one again; if they have no quorum without it, see: flotilla explain lost quorum")
 	case HasCause[*logstore.CorruptionError](err), HasCause[*catalog.CorruptionError](err):
 		return New(Corrupt, err, "check the files with: flotilla offline verify --data DIR")
+	}
+	return nil
+}
+
+// classifyGeneralError converts the errors that any command can get: refusals by the cluster, ended
+// contexts, and errors of the operating system. Anything else counts as a bug.
+func classifyGeneralError(err error) *Error {
+	var remote *flotilla.Error
+	switch {
 	case errors.As(err, &remote):
 		p := protocol.ProblemOf(remote)
 		return Named(p.Class.ExitCode(), p.Code, err, p.Hint)

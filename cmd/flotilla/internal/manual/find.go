@@ -66,21 +66,27 @@ func (m *Manual) Find(query string) Answer {
 		return Answer{Best: found}
 	}
 
-	// Interpretations 4 to 6. literal has the entries whose title or message contains the whole
-	// query. A query counts as several words if it has a space or an underscore.
+	// Interpretation 4: the query has several words, and is part of a title or message.
 	hasQuery := func(in string) bool { return strings.Contains(strings.ToLower(in), text) }
 	literal := m.entries(func(s *Section) bool {
 		return hasQuery(s.Title) || slices.ContainsFunc(s.messages, hasQuery)
 	})
-	switch {
-	case len(literal) > 0 && strings.ContainsAny(text, " _"):
+	hasSeveralWords := strings.ContainsAny(text, " _")
+	if hasSeveralWords && len(literal) > 0 {
 		return Answer{Best: literal}
-	case linked != nil:
+	}
+
+	// Interpretation 5: the query has a link anywhere.
+	if linked != nil {
 		return Answer{Best: []*Section{linked}}
-	case atEnd:
+	}
+	if atEnd {
 		// The query ends with a dead link. A search for its words would find an unrelated page.
 		return Answer{}
-	case len(literal) == 0:
+	}
+
+	// Interpretation 6: search for the words.
+	if len(literal) == 0 {
 		// No title or message contains the query, so look in the entries' ordinary text.
 		literal = m.entries(func(s *Section) bool { return hasQuery(s.prose) })
 	}

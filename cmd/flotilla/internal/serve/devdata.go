@@ -34,25 +34,30 @@ import (
 // chooseDirs sets d.dir and d.tlsDir from the settings, and applies both safeguards. It leaves a
 // field empty if no usable directory is given for it.
 func (d *devCluster) chooseDirs(s *cmdline.Settings) error {
-	// choose returns the value of the setting with the given name. madeEarlier says that an earlier
-	// dev run has made that directory. Otherwise a value from the environment (Inherited) is
-	// ignored: choose warns, and returns "".
-	choose := func(name string, madeEarlier bool) string {
-		setting := s.Find(name)
-		if s.Inherited(setting) && !madeEarlier {
-			fmt.Fprintf(d.sh.Err, "flotilla: dev ignores %s and leaves %s alone; to write there, give --%s\n",
-				setting.Where, setting.Value, name)
-			return ""
-		}
-		return setting.Value
-	}
 	data := s.Text("data")
-	d.dir = choose("data", shell.Exists(data, "node-1") && madeByDev(data))
-	d.tlsDir = choose("tls-dir", false)
+	madeEarlier := shell.Exists(data, "node-1") && madeByDev(data)
+	if madeEarlier {
+		d.dir = s.Find("data").Value
+	} else {
+		d.dir = d.unlessInherited(s, "data")
+	}
+	d.tlsDir = d.unlessInherited(s, "tls-dir")
 	if d.dir != "" {
 		d.tlsDir = cmp.Or(d.tlsDir, filepath.Join(d.dir, "tls"))
 	}
 	return d.refuseForeign()
+}
+
+// unlessInherited returns the value of the named setting. If that comes from the environment, it
+// warns and returns "" instead.
+func (d *devCluster) unlessInherited(s *cmdline.Settings, name string) string {
+	setting := s.Find(name)
+	if s.Inherited(setting) {
+		fmt.Fprintf(d.sh.Err, "flotilla: dev ignores %s and leaves %s alone; to write there, give --%s\n",
+			setting.Where, setting.Value, name)
+		return ""
+	}
+	return setting.Value
 }
 
 // refuseForeign fails if dev would write into a directory with data or certificates that it did

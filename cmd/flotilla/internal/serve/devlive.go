@@ -47,12 +47,7 @@ func (d *devCluster) welcome(notFoundReason string) {
 	flags := " --endpoints " + strings.Join(d.endpoints(), ",") + " --tls-dir " + escape.Word(d.tlsDir)
 	etcdFlags := " --etcd-endpoints http://" + strings.Join(d.etcdEndpoints(loopbackHost), ",http://")
 	// heading is the line above the commands. It stays empty for now if they need no flags.
-	heading := notFoundReason
-	for _, flag := range []string{"endpoints", "etcd-endpoints", "tls-dir", "config"} {
-		if name := cmdline.EnvName(flag); heading == "" && os.Getenv(name) != "" {
-			heading = name + " may lead to another cluster; for this one:"
-		}
-	}
+	heading := cmp.Or(notFoundReason, environmentWarning())
 
 	more := []string{
 		"as an etcd:       etcdctl --endpoints " +
@@ -105,6 +100,18 @@ func (d *devCluster) welcome(notFoundReason string) {
 
 `, title, phrase.Plural(d.size, "node"), escape.Line(d.dir), heading,
 		call+" "+strings.Join(commands, "\n    "+call+" "), strings.Join(more, "\n  "))
+}
+
+// environmentWarning returns a heading that names the first environment variable which may lead
+// client commands to another cluster. It returns "" if none is set.
+func environmentWarning() string {
+	for _, flag := range []string{"endpoints", "etcd-endpoints", "tls-dir", "config"} {
+		name := cmdline.EnvName(flag)
+		if os.Getenv(name) != "" {
+			return name + " may lead to another cluster; for this one:"
+		}
+	}
+	return ""
 }
 
 // withoutBufferWarnings is a log handler that drops the warnings that the UDP buffers are small.
@@ -193,13 +200,12 @@ func (d *devCluster) announce(format string, args ...any) {
 	fmt.Fprintf(d.sh.Out, format+"\n", args...)
 }
 
-// liveScreen holds the state for redrawing the summary in place. The field lines is the height of
-// the last drawing. The field applied is the number of commands that had been applied at the time
-// at, when the last summary was made. The next summary computes its rate from them.
+// liveScreen holds the state for redrawing the summary in place.
 type liveScreen struct {
-	lines   int
-	applied uint64
-	at      time.Time
+	lines int // the height of the last drawing
+	// The next summary computes its rate of commands from these two.
+	applied uint64    // the commands that had been applied at the last summary
+	at      time.Time // when the last summary was made
 }
 
 // draw writes text over what was drawn before.

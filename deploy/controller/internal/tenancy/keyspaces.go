@@ -393,23 +393,9 @@ func (p *reconciliation) settingsFor(c *claim) (map[string]string, error) {
 		}
 	}
 
-	// The setting compaction says how much history is kept, which is called retention. p.Compaction
-	// is the default retention that the controller was installed with. It applies if neither the
-	// keyspace nor the cluster has a retention.
-	//
-	// Most adopted keyspaces do not get the default, because it would discard their history. If the
-	// spec sets no retention for such a keyspace either, note that in lacksRetention.
-	current := p.state.Keyspaces[c.Keyspace].Settings
-	unset := cmp.Or(settings[settingCompaction], current[settingCompaction], inheritFromCluster) == inheritFromCluster
-	unsetInCluster := retention.Inherits(cmp.Or(p.state.Settings[settingCompaction], inheritFromCluster))
-	if unset && unsetInCluster && isRetention(p.Compaction) {
-		if p.getsDefaultRetention(c) {
-			settings[settingCompaction] = p.Compaction
-		} else if _, decided := p.resource.Spec.Settings[settingCompaction]; !decided {
-			p.lacksRetention = true
-		}
-	}
+	p.addDefaultRetention(c, settings)
 
+	current := p.state.Keyspaces[c.Keyspace].Settings
 	for name, value := range p.resource.Spec.Settings {
 		settings[name] = strings.TrimSpace(string(value))
 	}
@@ -428,6 +414,25 @@ func (p *reconciliation) settingsFor(c *claim) (map[string]string, error) {
 		p.compactionWaits = p.compactionWaits || value != inheritFromCluster
 	}
 	return settings, nil
+}
+
+// addDefaultRetention adds p.Compaction to the settings for c, if neither the keyspace nor the
+// cluster has a retention. The retention is the setting compaction, which says how much history is
+// kept. p.Compaction is the default that the controller was installed with.
+//
+// Most adopted keyspaces do not get the default, because it would discard their history. If the
+// spec sets no retention for such a keyspace either, that is noted in p.lacksRetention.
+func (p *reconciliation) addDefaultRetention(c *claim, settings map[string]string) {
+	current := p.state.Keyspaces[c.Keyspace].Settings
+	unset := cmp.Or(settings[settingCompaction], current[settingCompaction], inheritFromCluster) == inheritFromCluster
+	unsetInCluster := retention.Inherits(cmp.Or(p.state.Settings[settingCompaction], inheritFromCluster))
+	if unset && unsetInCluster && isRetention(p.Compaction) {
+		if p.getsDefaultRetention(c) {
+			settings[settingCompaction] = p.Compaction
+		} else if _, decided := p.resource.Spec.Settings[settingCompaction]; !decided {
+			p.lacksRetention = true
+		}
+	}
 }
 
 // isRetention reports whether a value of the setting compaction is a duration or a number of

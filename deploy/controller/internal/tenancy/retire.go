@@ -25,13 +25,22 @@ import (
 // For example, when the tenant deletes the resource, finalize first notes the deletion in the
 // resource's record (record.go), a Secret that outlives the resource. It then makes the keyspaces
 // distrust the CA, marks the record's claims on them as retained, and removes the finalizer.
+//
+// The main functions call each other in this order:
+//
+//	finalize
+//	  settleClaims
+//	    followRestores   notes the groups of keyspaces that were restored
+//	    deleteData       only if the resource asks for that
+//	    retireAll        calls retire for each claim, which ends the access (revokeAccess)
 
 // reportAbsence logs, and shows in a metric, that a resource is absent although its deletion was
 // not seen. Its certificates then still work. p.resource is nil for an absent resource, and the
 // record has a UID for as long as that resource has access.
 func (p *reconciliation) reportAbsence(ctx context.Context) {
 	rec := p.record
-	if p.resource != nil || rec.UID == "" || rec.Deleted || rec.revokeRequested {
+	keepsAccess := rec.UID != "" && !rec.Deleted && !rec.revokeRequested
+	if p.resource != nil || !keepsAccess {
 		p.gauges.absent.DeleteLabelValues(rec.Resource.Namespace, rec.Resource.Name)
 		return
 	}
@@ -90,7 +99,8 @@ func (p *reconciliation) settleClaims(ctx context.Context) error {
 	// The resource is absent but was not deleted, so it keeps its access. maintainUnserved only
 	// passes on revocations: if the operator has revoked the resource's CA at its main keyspace,
 	// the resource's other keyspaces distrust that CA too.
-	if p.record.UID != "" && !p.record.Deleted {
+	keepsAccess := p.record.UID != "" && !p.record.Deleted
+	if keepsAccess {
 		if err := p.loadCA(); err != nil {
 			// loadCA fails only while a restore of the keyspace is unfinished. The controller polls
 			// the cluster, and reconciles again when the restore has ended.
@@ -145,7 +155,8 @@ func (p *reconciliation) ownsKeyspace(c *claim) bool {
 // backup, and the keyspace may be a later one of the same name.
 func (p *reconciliation) deleteData(ctx context.Context) error {
 	toDelete := slices.DeleteFunc(slices.Clone(p.record.Claims), func(c *claim) bool {
-		return !p.ownsKeyspace(c) || (c.Group != 0 && c.Group != p.state.Keyspaces[c.Keyspace].Group)
+		hasOtherGroup := c.Group != 0 && c.Group != p.state.Keyspaces[c.Keyspace].Group
+		return !p.ownsKeyspace(c) || hasOtherGroup
 	})
 	for _, c := range toDelete {
 		if err := p.revokeAccess(ctx, c); err != nil {

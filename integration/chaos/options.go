@@ -165,6 +165,19 @@ func (o *options) defaultSize() int {
 	return 20
 }
 
+// defaultReplication returns the default for --replication.
+func (o *options) defaultReplication() int {
+	switch {
+	case o.subject == cluster.Etcd:
+		return o.Nodes
+	case o.Seed%2 == 0 && o.Nodes >= 5:
+		return 5
+	}
+	return 3
+}
+
+// fillDefaults sets the options that were not given, and leaves out the faults that do not fit
+// the others.
 func (o *options) fillDefaults() {
 	o.sizeMiB = cmp.Or(o.sizeMiB, o.defaultSize())
 	if o.subject == cluster.Etcd {
@@ -182,16 +195,7 @@ func (o *options) fillDefaults() {
 		o.Kinds, o.faults = nil, "none"
 	}
 
-	switch {
-	case o.Replication != 0:
-		// The user has given --replication.
-	case o.subject == cluster.Etcd:
-		o.Replication = o.Nodes
-	case o.Seed%2 == 0 && o.Nodes >= 5:
-		o.Replication = 5
-	default:
-		o.Replication = 3
-	}
+	o.Replication = cmp.Or(o.Replication, o.defaultReplication())
 	if o.from == "" && o.has(schedule.Upgrade) {
 		// The seed chooses the release. The seed is halved first, because its lowest bit has
 		// already chosen the replication, and the two choices should be independent.
@@ -199,6 +203,7 @@ func (o *options) fillDefaults() {
 	}
 }
 
+// validate returns all problems of the options, joined into one error.
 func (o *options) validate() error {
 	var problems []error
 	refuse := func(wrong bool, format string, args ...any) {
@@ -206,16 +211,15 @@ func (o *options) validate() error {
 			problems = append(problems, fmt.Errorf(format, args...))
 		}
 	}
-	// Each call of refuse below has a condition that makes the options invalid, and its message.
-	// The kind Sleep does not count as a fault there, because it only lets the groups fall asleep
-	// before other faults.
+	// The kind Sleep is no fault, because it only lets the groups fall asleep before other faults.
+	hasFault := slices.ContainsFunc(o.Kinds, func(k schedule.Kind) bool { return k != schedule.Sleep })
 	isEtcd := o.subject == cluster.Etcd
 	refuse(
 		o.Time <= 0 || o.healTimeout <= 0 || o.rate < 0,
 		"--time and --heal must be above 0, and --rate not below it",
 	)
 	refuse(
-		o.faults != "none" && !slices.ContainsFunc(o.Kinds, func(k schedule.Kind) bool { return k != schedule.Sleep }),
+		o.faults != "none" && !hasFault,
 		"--faults leaves no fault to inject; to run without any, say none",
 	)
 	refuse(o.Time > 30*24*time.Hour, "--time is 720h at most")

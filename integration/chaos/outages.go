@@ -48,20 +48,7 @@ func (r *run) takeCatalogDown(ctx context.Context, fault *activeFault) error {
 	}
 
 	working := r.cluster.Without(fault.nodes...)
-	// The variant decides how the victims are taken away, and end brings them back. They are cut
-	// off from the network, or stay down while all other nodes restart (ColdStart), or are simply
-	// killed. They are also killed if this machine cannot inject network faults, in which case
-	// LeftOut is not empty.
-	end := func() error { return cluster.Start(fault.nodes...) }
-	switch {
-	case fault.Variant == schedule.VotersCutOff && r.network.LeftOut() == "":
-		end, err = r.isolate(fault.nodes)
-	case fault.Variant == schedule.ColdStart:
-		cluster.Kill(r.killable(fault.others)...)
-		err = cluster.Start(working...)
-	default:
-		cluster.Kill(fault.nodes...)
-	}
+	end, err := r.takeAwayVoters(fault, working)
 	if err != nil {
 		return err
 	}
@@ -77,6 +64,24 @@ func (r *run) takeCatalogDown(ctx context.Context, fault *activeFault) error {
 		fault.noEffect, fault.detail = true, fmt.Sprintf("node %d leads group 0", leader)
 	}
 	return end()
+}
+
+// takeAwayVoters takes fault.nodes out of the cluster as the fault's variant says, and returns a
+// function that brings them back. working are the other nodes.
+func (r *run) takeAwayVoters(fault *activeFault, working []*cluster.Node) (end func() error, err error) {
+	// On a machine that cannot inject network faults, the nodes are killed instead of cut off.
+	if fault.Variant == schedule.VotersCutOff && r.network.LeftOut() == "" {
+		return r.isolate(fault.nodes)
+	}
+
+	restart := func() error { return cluster.Start(fault.nodes...) }
+	if fault.Variant == schedule.ColdStart {
+		// The nodes stay down while all others restart.
+		cluster.Kill(r.killable(fault.others)...)
+		return restart, cluster.Start(working...)
+	}
+	cluster.Kill(fault.nodes...)
+	return restart, nil
 }
 
 // victims chooses nodes to take down, among killable, such that one group (lose) loses its majority
@@ -133,17 +138,7 @@ func (r *run) silenceNameServers(ctx context.Context, fault *activeFault) error 
 		s.Silent.Store(true)
 		defer s.Silent.Store(false)
 	}
-	// Break the nodes' connections, so that they look up each other's names again.
-	if fault.Variant == schedule.FirstServer {
-		var heal func() error
-		heal, err = r.isolate(fault.nodes)
-		if err == nil {
-			err = errors.Join(r.holdFault(ctx, fault), heal())
-		}
-	} else {
-		err = r.kill(ctx, fault)
-	}
-	if err != nil {
+	if err := r.forceRedial(ctx, fault); err != nil {
 		return err
 	}
 
@@ -152,6 +147,19 @@ func (r *run) silenceNameServers(ctx context.Context, fault *activeFault) error 
 	fault.noEffect = fault.noEffect || dropped == 0
 	fault.detail += fmt.Sprintf("; the first server dropped %d questions", dropped)
 	return err
+}
+
+// forceRedial breaks the connections of fault.nodes, so that the nodes look up each other's
+// names again.
+func (r *run) forceRedial(ctx context.Context, fault *activeFault) error {
+	if fault.Variant != schedule.FirstServer {
+		return r.kill(ctx, fault)
+	}
+	heal, err := r.isolate(fault.nodes)
+	if err != nil {
+		return err
+	}
+	return errors.Join(r.holdFault(ctx, fault), heal())
 }
 
 const (
@@ -195,17 +203,9 @@ func (r *run) crashInLoop(ctx context.Context, fault *activeFault) error {
 	looping, stop := context.WithCancel(ctx)
 	defer stop()
 
-	tasks.Go(func() error {
-		for ; looping.Err() == nil; kills++ {
-			cluster.Kill(n)
-			if err := n.Start(); err != nil {
-				return err
-			}
-			// A node that does not become ready is killed all the same.
-			_ = retry(looping, probeTimeout, n.Ready)
-			testbed.Sleep(looping, loopUptime)
-		}
-		return nil
+	tasks.Go(func() (err error) {
+		kills, err = killRepeatedly(looping, n)
+		return err
 	})
 	tasks.Go(func() error {
 		defer stop()
@@ -222,6 +222,21 @@ func (r *run) crashInLoop(ctx context.Context, fault *activeFault) error {
 	err = tasks.Wait()
 	fault.detail += fmt.Sprintf("; node %d was killed %d times", n.ID, kills)
 	return err
+}
+
+// killRepeatedly kills and restarts n until ctx ends, and returns how often it has done so.
+func killRepeatedly(ctx context.Context, n *cluster.Node) (kills int, err error) {
+	for ctx.Err() == nil {
+		cluster.Kill(n)
+		if err := n.Start(); err != nil {
+			return kills, err
+		}
+		// A node that does not become ready is killed all the same.
+		_ = retry(ctx, probeTimeout, n.Ready)
+		testbed.Sleep(ctx, loopUptime)
+		kills++
+	}
+	return kills, nil
 }
 
 // checkExpiry grants a lease in the keyspace name, never renews it, and demands that it expires.

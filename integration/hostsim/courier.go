@@ -57,9 +57,16 @@ type routine struct {
 func (s *Sim) courierOf(h *host) *hostCourier {
 	if h.courier == nil {
 		c := &hostCourier{s: s, h: h}
+		const noRateLimit = -1
 		c.Courier = courier.New(courier.Config{
-			Store: h.snapDisk.Store(), Fence: h.fence, Rate: -1,
-			Open: c.open, Offer: c.offer, Install: c.install, Events: c.event, Go: c.spawn,
+			Store:   h.snapDisk.Store(),
+			Fence:   h.fence,
+			Rate:    noRateLimit,
+			Open:    c.open,
+			Offer:   c.offer,
+			Install: c.install,
+			Events:  c.event,
+			Go:      c.spawn,
 		})
 		h.courier = c
 	}
@@ -129,12 +136,11 @@ func (c *hostCourier) await(d time.Duration, start func(done func(error))) (err 
 	}
 	r, answered := c.current, false
 	c.s.failIf("fence", r.staleFrameErr)
-	c.afterAtMost(d, func() {
-		start(func(answer error) {
-			err, answered = answer, true
-			c.resume(r)
-		})
-	})
+	done := func(answer error) {
+		err, answered = answer, true
+		c.resume(r)
+	}
+	c.afterAtMost(d, func() { start(done) })
 	if !c.block(func() bool { return answered }) {
 		return errStream
 	}
@@ -168,7 +174,8 @@ func (p *courierPort) Send(ctx context.Context, m wire.Message, minIndex wire.In
 // offer implements courier.Config.Offer: it asks the engine whether it wants a snapshot.
 func (c *hostCourier) offer(_ context.Context, m wire.Message) error {
 	return c.await(0, func(then func(error)) {
-		c.s.callEngine(c.h, "offer", func(done func(error)) { c.h.stepper.OfferSnapshot(m, done) }, then)
+		ask := func(done func(error)) { c.h.stepper.OfferSnapshot(m, done) }
+		c.s.callEngine(c.h, "offer", ask, then)
 	})
 }
 
@@ -181,7 +188,8 @@ func (c *hostCourier) install(_ context.Context, g wire.GroupID, at wire.Snapsho
 			s.crashAndRestart(h)
 			return
 		}
-		s.callEngine(h, "install", func(done func(error)) { h.stepper.InstallSnapshot(g, at, done) }, then)
+		ask := func(done func(error)) { h.stepper.InstallSnapshot(g, at, done) }
+		s.callEngine(h, "install", ask, then)
 	})
 }
 

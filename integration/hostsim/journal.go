@@ -111,24 +111,30 @@ func (j *journalled) interrupt(data []byte, kept bool) {
 	}
 }
 
-// powerCut simulates a loss of power during a write, which is torn: only some of its bytes reach
-// the disk. It then checks that a scan of the journal yields every acknowledged record, and no
-// torn one.
-func (j *journalled) powerCut() error {
-	// Begin to write a record of junk that is not to be kept, unless a failed write is pending
-	// already. Then choose one unsynced sector that is certain to be torn.
-	j.interrupt(bytes.Repeat([]byte{0xa5}, j.rng.IntN(2*journal.BlockBytes)), false)
+// tearWrite simulates a loss of power during a write, and returns the file as it is on the disk
+// afterwards. Unless the record is to be kept, it is torn: only some of its bytes reach the disk.
+func (j *journalled) tearWrite() []byte {
+	// Begin to write a record of junk, unless a failed write is pending already.
+	const kept = false
+	junk := bytes.Repeat([]byte{0xa5}, j.rng.IntN(2*journal.BlockBytes))
+	j.interrupt(junk, kept)
+
+	// One unsynced sector is certain to be torn, and each other one with a chance of one in four.
 	torn := j.rng.IntN(max(1, j.file.Unsynced()))
-	// The callback says how many bytes of each unsynced sector reach the disk. All of them do if
-	// the record is to be kept. Otherwise the chosen sector is torn, and each other one with a
-	// chance of one in four.
-	image := j.file.Cut(func(sector int) int {
+	survivingBytes := func(sector int) int {
 		if j.kept || (sector != torn && j.rng.IntN(4) > 0) {
 			return journal.SectorBytes
 		}
 		// A torn sector keeps nothing, or less than its first half.
 		return j.rng.IntN(2) * j.rng.IntN(journal.SectorBytes/2)
-	})
+	}
+	return j.file.Cut(survivingBytes)
+}
+
+// powerCut cuts the power during a write. It then checks that a scan of the journal yields every
+// acknowledged record, and no torn one.
+func (j *journalled) powerCut() error {
+	image := j.tearWrite()
 	records, err := journal.Image{ID: 1, Bytes: image}.Scan(j.checkpointed, j.backlogSeq)
 	if err != nil {
 		return fmt.Errorf("a power cut is taken for damage: %w", err)

@@ -32,7 +32,6 @@ const longestTTL = 90
 func (s *Sim) keyspaceRequest(c *client) {
 	op := c.op
 	h := s.hosts[c.home-1]
-	k := s.keyspace
 	// finish ends the operation. Both the answer and the timeout call it, and only the first
 	// call counts.
 	finish := func(err error) {
@@ -60,7 +59,12 @@ func (s *Sim) keyspaceRequest(c *client) {
 		return
 	}
 
-	command := s.drawCommand(op)
+	s.sendKeyspaceCommand(h, s.drawCommand(op), finish)
+}
+
+// sendKeyspaceCommand sends a command to the host h, and calls finish with the result.
+func (s *Sim) sendKeyspaceCommand(h *host, command []byte, finish func(error)) {
+	k := s.keyspace
 	notForked := s.sameHistory(keyspaceGroup)
 	// A command is one byte for the operation, followed by its message. If h believes that it
 	// leads, it tries to renew a lease without the log. leadsKeyspace returns its term in that
@@ -242,21 +246,29 @@ func (s *Sim) recordKeyspaceCommand(c *recorded) {
 		k.leases.Revoked(requestFields[etcdfield.LeaseRevokeRequestID])
 		k.revisions.LeaseEnded(requestFields[etcdfield.LeaseRevokeRequestID])
 	case mvccwire.OpLeaseExpire:
-		// k.elected has the time at which each term's leader was elected. An expiry is refused if
-		// the lease was renewed or has ended since the expiry was proposed.
-		if refusal == nil {
-			s.stats.Expired++
-			s.failIf("leases", k.leases.Expired(requestFields[ownfield.ExpireLease], k.elected[c.Term], c.at))
-			k.revisions.LeaseEnded(requestFields[ownfield.ExpireLease])
-		} else if k.leases.IsLive(requestFields[ownfield.ExpireLease]) {
-			s.stats.OutlivedExpiry++
-		}
+		s.recordKeyspaceExpiry(c, requestFields[ownfield.ExpireLease], refusal)
 	}
 
 	s.tracef("keyspace: op %d %v at index %d leaves revision %d: %v",
 		c.Data[0], requestFields[1:], c.Index, answer.Revision, refusal)
 	s.failIf("revisions", k.revisions.Answered(answer.Revision))
 	s.stats.Revisions = int(k.revisions.Now())
+}
+
+// recordKeyspaceExpiry feeds the command c, an expiry of lease, to the models. The keyspace refuses
+// an expiry if the lease was renewed or has ended since the expiry was proposed.
+func (s *Sim) recordKeyspaceExpiry(c *recorded, lease int64, refusal error) {
+	k := s.keyspace
+	if refusal != nil {
+		if k.leases.IsLive(lease) {
+			s.stats.OutlivedExpiry++
+		}
+		return
+	}
+	s.stats.Expired++
+	leaderElectedAt := k.elected[c.Term]
+	s.failIf("leases", k.leases.Expired(lease, leaderElectedAt, c.at))
+	k.revisions.LeaseEnded(lease)
 }
 
 // rangeQuery returns a query for all keys at a revision, or at the current one if revision is 0.

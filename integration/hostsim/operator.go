@@ -26,8 +26,9 @@ func (s *Sim) drawDrainOrActivate() []byte {
 	active := nodesIn(view, catalog.NodeActive)
 	inactive := nodesIn(view, catalog.NodeDraining, catalog.NodeLeaving)
 	c := catalog.SetNodeState{ID: 1, State: catalog.NodeActive, IfVersion: view.Topology.Version}
+	mayDrain := len(active) > 1 && !s.loss.active && !s.heal.begun
 	switch {
-	case len(active) > 1 && !s.loss.active && !s.heal.begun && chance(s.rng, 300):
+	case mayDrain && chance(s.rng, 300):
 		c.ID, c.State = pick(s.rng, active...), catalog.NodeDraining
 		s.loss.lastShrink = s.now
 	case len(inactive) > 0:
@@ -85,10 +86,13 @@ func (s *Sim) createOrDeleteGroup() {
 	known, found := member.catalog.FindGroup(g)
 	_, importing := member.catalog.FindImport(g)
 	var c catalog.Change
-	switch voters := placement.NewChooser(&member.catalog).Next("").Voters; {
-	case (found && !known.Deleted) || (importing && chance(s.rng, 500)):
+	voters := placement.NewChooser(&member.catalog).Next("").Voters
+	exists := found && !known.Deleted
+	onlyForImports := int(g) > s.plan.Groups+s.plan.Spare
+	switch {
+	case exists || (importing && chance(s.rng, 500)):
 		c = catalog.DeleteGroup{ID: g}
-	case int(g) > s.plan.Groups+s.plan.Spare && !importing: // only imports get these ids
+	case onlyForImports && !importing:
 		return
 	case len(voters) > 0: // try even a deleted or reserved id, to test that it is refused
 		c = catalog.CreateGroup{ID: g, Voters: voters}

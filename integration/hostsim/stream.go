@@ -148,16 +148,7 @@ func (e *streamEnd) Read(b []byte) (int, error) {
 		return 0, io.EOF
 	}
 	if p.read == 0 {
-		// Check the epoch fence at the start of each packet. A routine may read one packet from an
-		// outdated epoch, since that is how it learns of the epoch. It must then give up the
-		// transfer, so reading another packet is a violation.
-		//
-		// So first report the error in staleFrameErr, which the previous packet has left. Then
-		// store there the error for this packet, which Reached returns if the packet is outdated.
-		// The last argument says that the receiver of a snapshot also demands that the sender has
-		// applied the current epoch.
-		c.s.failIf("fence", e.reader.staleFrameErr)
-		e.reader.staleFrameErr = c.s.checks.fence.Reached(c.h.id, c.h.confirmedEpoch, p.stamp, e == &e.t.receiver)
+		e.checkFence(p)
 	}
 
 	n := copy(b, p.bytes[p.read:])
@@ -166,6 +157,20 @@ func (e *streamEnd) Read(b []byte) (int, error) {
 		e.inbox = e.inbox[1:]
 	}
 	return n, nil
+}
+
+// checkFence checks the epoch fence when the routine e.reader begins to read the packet p.
+//
+// A routine may read one packet from an outdated epoch, since that is how it learns of the epoch.
+// It must then give up the transfer, so reading another packet is a violation. An outdated packet
+// therefore only leaves an error in staleFrameErr, and the next packet reports that error.
+func (e *streamEnd) checkFence(p *packet) {
+	c := e.c
+	c.s.failIf("fence", e.reader.staleFrameErr)
+
+	// The receiver of a snapshot also demands that the sender has applied the current epoch.
+	isReceiver := e == &e.t.receiver
+	e.reader.staleFrameErr = c.s.checks.fence.Reached(c.h.id, c.h.confirmedEpoch, p.stamp, isReceiver)
 }
 
 // Write sends one packet. The sender's writes after the first openingWrites are the chunks and the
@@ -178,7 +183,8 @@ func (e *streamEnd) Write(b []byte) (int, error) {
 
 	p := &packet{to: e.peer, bytes: slices.Clone(b), stamp: c.h.fence.Stamp()}
 	e.writes++
-	if e == &e.t.sender && e.writes > openingWrites {
+	isChunkOrTrailer := e == &e.t.sender && e.writes > openingWrites
+	if isChunkOrTrailer {
 		if err := c.await(s.plan.ChunkMax, func(done func(error)) { done(e.err) }); err != nil {
 			return 0, err
 		}

@@ -99,22 +99,27 @@ func (f *frame) String() string {
 // Stats counts the events of a run. The counts show whether the run has exercised much, since a run
 // in which little happens proves little.
 //
-// The first block of fields is about the basic events. Frames counts what the nodes have sent each
-// other, Lost the frames that the network has dropped, and Refused what was refused for a stale
-// epoch. Turns counts the passes of the engines' workers, and Commits the writes to the disks.
-// Writes and Reads count the clients' tries. Stats.String has a phrase for most other fields.
+// Stats.String has a phrase for most of the fields.
 type Stats struct {
-	Simulated                       time.Duration
-	Events, Frames, Lost, Refused   int
-	Turns, Commits, Elections       int
-	Crashes, Stops, Pauses, Cuts    int
-	DiskFaults, Restarts            int
-	Writes, Acknowledged, Unknown   int
-	Reads, ReadsOK, Stale           int
+	Simulated time.Duration
+	// Frames counts what the nodes have sent each other, Lost the frames that the network has
+	// dropped, and Refused what was refused for a stale epoch.
+	Events, Frames, Lost, Refused int
+	// Turns counts the passes of the engines' workers, and Commits the writes to the disks.
+	Turns, Commits, Elections int
+	// These count the injected faults, and the starts of hosts.
+	Crashes, Stops, Pauses, Cuts int
+	DiskFaults, Restarts         int
+	// Writes and Reads count the clients' tries, and the fields beside them their outcomes.
+	Writes, Acknowledged, Unknown int
+	Reads, ReadsOK, Stale         int
+	// Transfers counts transfers of leadership, and Metadata the metadata commands.
 	Forwards, Applied, Transfers    int
 	Epochs, Connections, Metadata   int
 	Conflicts, Repeated, Unanswered int
-	Followed, Quarantined, Changes  int
+	// Followed counts reads of a client's own write at another node, and Changes the changes
+	// of membership.
+	Followed, Quarantined, Changes int
 	// These count changes of the nodes and groups, as the stewards manage them. StaleDirs counts
 	// lost data directories that came back, and WrongGeneration the frames that were refused
 	// because their sender's directory was replaced or removed. Made and Ended count replicas.

@@ -25,31 +25,45 @@ type scale func(float64) float64
 // drawn. The literal numbers are heights, margins and text offsets in the units of the picture. A
 // class is the CSS class of a shape or text.
 func (t *timeline) drawCharts(samples *Samples) {
-	// step is the duration of a column. It is rounded up to whole bins.
-	step := ((t.window.to-t.window.from)/maxColumns + binWidth - 1).Truncate(binWidth)
-	var columns []span
-	var succeeded, failed, median, p99 []float64
-	for at := t.window.from; at < t.window.to; at += step {
-		column := span{at, min(at+step, t.window.to)}
-		sum := samples.sum(column)
-		length := (column.to - column.from).Seconds()
-		columns = append(columns, column)
-		succeeded = append(succeeded, float64(sum.succeeded)/length)
-		failed = append(failed, float64(sum.failed)/length)
-		median = append(median, sum.quantile(0.5).Seconds())
-		p99 = append(p99, sum.quantile(0.99).Seconds())
-	}
+	c := t.measureColumns(samples)
 
-	t.area("throughput", columns, succeeded, t.linearChart("Operations per second", 80, slices.Max(succeeded)))
+	y := t.linearChart("Operations per second", 80, slices.Max(c.succeeded))
+	t.area("throughput", c.columns, c.succeeded, y)
 
 	// Write the legend of the latency chart, which comes next.
 	t.addText("key p99", "p99", 70, t.Height+20)
 	t.addText("key median", "median", 106, t.Height+20)
-	y := t.latencyChart(slices.Concat(median, p99))
-	t.curve("curve p99", columns, p99, y)
-	t.curve("curve median", columns, median, y)
+	y = t.latencyChart(slices.Concat(c.median, c.p99))
+	t.curve("curve p99", c.columns, c.p99, y)
+	t.curve("curve median", c.columns, c.median, y)
 
-	t.area("errors", columns, failed, t.linearChart("Errors per second", 48, slices.Max(failed)))
+	y = t.linearChart("Errors per second", 48, slices.Max(c.failed))
+	t.area("errors", c.columns, c.failed, y)
+}
+
+// chartValues holds what the charts show. Each slice has one element for each column.
+type chartValues struct {
+	columns           []span
+	succeeded, failed []float64 // operations per second
+	median, p99       []float64 // latencies in seconds
+}
+
+// measureColumns divides the window into columns of equal duration, and computes their values.
+func (t *timeline) measureColumns(samples *Samples) chartValues {
+	// step is the duration of a column. It is rounded up to whole bins.
+	step := ((t.window.to-t.window.from)/maxColumns + binWidth - 1).Truncate(binWidth)
+	var c chartValues
+	for at := t.window.from; at < t.window.to; at += step {
+		column := span{at, min(at+step, t.window.to)}
+		sum := samples.sum(column)
+		length := (column.to - column.from).Seconds()
+		c.columns = append(c.columns, column)
+		c.succeeded = append(c.succeeded, float64(sum.succeeded)/length)
+		c.failed = append(c.failed, float64(sum.failed)/length)
+		c.median = append(c.median, sum.quantile(0.5).Seconds())
+		c.p99 = append(c.p99, sum.quantile(0.99).Seconds())
+	}
+	return c
 }
 
 // linearChart adds the heading and grid of a chart for values from 0 to maxValue, and returns

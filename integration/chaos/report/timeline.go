@@ -64,19 +64,24 @@ func (r Run) timeline(window span, outages []outage) *timeline {
 	t.drawOutages(outages)
 	t.drawCharts(r.Samples)
 	t.drawAxis()
+	t.shadeOutages(outages)
+	t.Height += 22
+	return t
+}
+
+// shadeOutages shades the whole height of the picture during each long outage.
+func (t *timeline) shadeOutages(outages []outage) {
 	// Only outages of at least minShaded are shaded. A busy machine has so many shorter ones that
 	// shading them would hide the rest.
 	const minShaded = 500 * time.Millisecond
 	// All shading is one path, so that it is no darker where outages overlap.
 	shade := shape{Class: "shade"}
 	for _, o := range outages {
-		if !t.dense() && o.Length() >= minShaded && window.overlaps(o.during) {
+		if !t.dense() && o.Length() >= minShaded && t.window.overlaps(o.during) {
 			shade.Path += t.bar(o.during, 18, t.Height-18)
 		}
 	}
 	t.Back = append(t.Back, shade)
-	t.Height += 22
-	return t
 }
 
 // dense reports whether the window is so long that a fault of a few seconds is too narrow for
@@ -268,28 +273,32 @@ func (t *timeline) drawLeaders(leaders []Leader) {
 	}
 
 	for _, group := range groups[:min(len(groups), maxLeaderLanes)] {
-		changes := byGroup[group]
-		slices.SortStableFunc(changes, func(a, b Leader) int { return cmp.Compare(a.At, b.At) })
-		changes = slices.CompactFunc(changes, func(a, b Leader) bool { return a.Node == b.Node })
-		top, shown := t.addLane(group, rowHeight), 0
-		for i, l := range changes {
-			during := span{l.At, t.window.to}
-			if i+1 < len(changes) {
-				during.to = changes[i+1].At
-			}
-			// Draw nothing for a period without a leader (node 0), or outside the window.
-			if l.Node == 0 || during.to <= t.window.from || during.from >= t.window.to {
-				continue
-			}
-			tooltip := fmt.Sprintf("node %d from %s", l.Node, moment(l.At))
-			// successive leaders alternate between two colours
-			class := fmt.Sprint("leader", shown%2)
-			t.Shapes = append(t.Shapes, shape{Class: class, Path: t.bar(during, top, rowHeight-1), Tooltip: tooltip})
-			if number := strconv.Itoa(l.Node); t.fits(number, during) {
-				t.addText("", number, t.x(during.from)+3, top+11)
-			}
-			shown++
+		t.leaderLane(group, byGroup[group])
+	}
+}
+
+// leaderLane draws the leaders of one group. It reorders changes.
+func (t *timeline) leaderLane(group string, changes []Leader) {
+	slices.SortStableFunc(changes, func(a, b Leader) int { return cmp.Compare(a.At, b.At) })
+	changes = slices.CompactFunc(changes, func(a, b Leader) bool { return a.Node == b.Node })
+	top, shown := t.addLane(group, rowHeight), 0
+	for i, l := range changes {
+		during := span{l.At, t.window.to}
+		if i+1 < len(changes) {
+			during.to = changes[i+1].At
 		}
+		// Draw nothing for a period without a leader (node 0), or outside the window.
+		if l.Node == 0 || during.to <= t.window.from || during.from >= t.window.to {
+			continue
+		}
+		tooltip := fmt.Sprintf("node %d from %s", l.Node, moment(l.At))
+		// Successive leaders alternate between two colours.
+		class := fmt.Sprint("leader", shown%2)
+		t.Shapes = append(t.Shapes, shape{Class: class, Path: t.bar(during, top, rowHeight-1), Tooltip: tooltip})
+		if number := strconv.Itoa(l.Node); t.fits(number, during) {
+			t.addText("", number, t.x(during.from)+3, top+11)
+		}
+		shown++
 	}
 }
 

@@ -210,6 +210,9 @@ var files = []string{CatalogFile, LogFile, JournalFile, SnapshotFile, KeyspaceFi
 
 // table has the traits of all kinds. Its columns are kind, family, class, weight, shortest and
 // longest duration, and variants.
+//
+// For example, the first row says that Kill belongs to the family "process", stops a node, has 30
+// cards in the planner's deck, lasts 0.1 to 3 seconds, and has no variants.
 var table = []traits{
 	{Kill, "process", stopsNode, 30, 0.1, 3, nil},
 	{KillMajority, "process", stopsNode, 4, 0.1, 2, nil},
@@ -316,16 +319,15 @@ func (k Kind) Destroys() bool { return k.traits().class == losesData }
 // extraTime returns the time that the schedule allows for a fault of kind k, in addition to its
 // duration (Fault.For) and to the healing that follows every step.
 func (k Kind) extraTime() time.Duration {
-	if k == SlowSyncs || k == BucketLoses || k.losesSource() {
+	class := k.traits().class
+	switch {
+	case k == SlowSyncs, k == BucketLoses, k.losesSource():
 		return 8 * time.Second
-	}
-	if k == DeadNode {
+	case k == DeadNode:
 		return ReplaceAfter + 4*time.Second
-	}
-	if class := k.traits().class; class == losesData || class == changesMembers {
+	case class == losesData, class == changesMembers:
 		return 4 * time.Second
-	}
-	if k.Family() == "crash" || k == PauseCut || k.Switches() {
+	case k.Family() == "crash", k == PauseCut, k.Switches():
 		return 2 * time.Second
 	}
 	return 0

@@ -81,17 +81,9 @@ func parseCells(loads, sizes string) (cells []subject, err error) {
 			return nil, fmt.Errorf("-loads: %q is none of %v", load, slices.Sorted(maps.Keys(tenantLoads)))
 		}
 		for size := range strings.SplitSeq(sizes, ",") {
-			// A size of "1000/50" means 1,000 tenants of which 50 are active. With "30", all
-			// are active.
-			all, some, partly := strings.Cut(size, "/")
-			if !partly {
-				some = all
-			}
-
-			tenants, tenantsErr := strconv.Atoi(all)
-			active, activeErr := strconv.Atoi(some)
-			if tenantsErr != nil || activeErr != nil || active < 1 || active > tenants {
-				return nil, fmt.Errorf("-tenants: %q is not like 30 or 1000/50", size)
+			tenants, active, err := parseFleetSize(size)
+			if err != nil {
+				return nil, err
 			}
 			if load == "rest" {
 				active = 0
@@ -106,6 +98,21 @@ func parseCells(loads, sizes string) (cells []subject, err error) {
 		}
 	}
 	return cells, nil
+}
+
+// parseFleetSize reads one item of -tenants. "1000/50" means 1,000 tenants, 50 of them active. With
+// "30", all are active.
+func parseFleetSize(size string) (tenants, active int, err error) {
+	all, some, partly := strings.Cut(size, "/")
+	if !partly {
+		some = all
+	}
+	tenants, tenantsErr := strconv.Atoi(all)
+	active, activeErr := strconv.Atoi(some)
+	if tenantsErr != nil || activeErr != nil || active < 1 || active > tenants {
+		return 0, 0, fmt.Errorf("-tenants: %q is not like 30 or 1000/50", size)
+	}
+	return tenants, active, nil
 }
 
 // checkOpenFiles returns an error if a cell needs more open files than this process may have. Such
@@ -173,28 +180,36 @@ func compareFleets(ctx context.Context, s *site, cell subject) (err error) {
 	}
 
 	for round := range *rounds {
-		for i, dep := range order {
-			// Before the second system's round, pause the first, which has just been measured.
-			// dep.measureRound resumes its own system.
-			if i > 0 {
-				err = order[0].pause()
-			}
-			if err == nil {
-				err = dep.measureRound(ctx)
-			}
-			// After the last round, finish verifies the tenants' keys and events.
-			if err == nil && round == *rounds-1 {
-				err = dep.finish(ctx)
-			}
-			if err != nil {
-				return fmt.Errorf("%s: %w", dep.system.Name, err)
-			}
+		isLast := round == *rounds-1
+		if err := measureInTurn(ctx, order, isLast); err != nil {
+			return err
 		}
 		// Let the system that ran last go first in the next round. That is fair to both, and needs
 		// only half as many pauses.
 		slices.Reverse(order)
 	}
 	printFleets(ours, theirs)
+	return nil
+}
+
+// measureInTurn measures one round of each system in order. The first system is running, and the
+// other, if any, is paused. After the last round, it also verifies the tenants' keys and events.
+func measureInTurn(ctx context.Context, order []*deployment, isLast bool) error {
+	for i, dep := range order {
+		var err error
+		if i > 0 {
+			err = order[0].pause()
+		}
+		if err == nil {
+			err = dep.measureRound(ctx) // resumes dep
+		}
+		if err == nil && isLast {
+			err = dep.finish(ctx)
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", dep.system.Name, err)
+		}
+	}
 	return nil
 }
 

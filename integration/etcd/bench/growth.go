@@ -63,9 +63,9 @@ func growth(ctx context.Context) error {
 	// samples[step][i] has one sample for each round, of systems[i] at sizes[step].
 	samples := make([][2][]sample, len(sizes))
 	for turn := range 2 * *rounds {
-		// i takes the values 0, 1, 1, 0, and so on, so that each system goes first in every
-		// other round.
-		i := (turn + turn/2) % 2
+		// Each system goes first in every other round.
+		order := [...]int{0, 1, 1, 0}
+		i := order[turn%len(order)]
 		err := growThrough(ctx, systems[i], sizes, func(step int, s sample) error {
 			samples[step][i] = append(samples[step][i], s)
 			return record(
@@ -185,7 +185,8 @@ func growthKey(n uint64) string { return fmt.Sprintf("%sobjects/%016x", loadPref
 func (g *growingCluster) fillTo(ctx context.Context, keys int64) error {
 	// A transaction stays below etcd's limit of 128 operations, and has about 512 KiB of values at
 	// most. 16 transactions run at the same time.
-	batch := min(125, 1+512<<10/(len(g.value)+1))
+	const maxOps, maxBytes = 125, 512 << 10
+	batch := min(maxOps, 1+maxBytes/(len(g.value)+1))
 	return inParallel(int(keys-g.keys.Load())/batch, 16, func(i int) error {
 		ops := make([]clientv3.Op, batch)
 		for j := range ops {
@@ -210,7 +211,8 @@ func (g *growingCluster) put(ctx context.Context, client int) error {
 func (g *growingCluster) putUntil(ctx context.Context, done func() (bool, error)) (slowest float64, err error) {
 	r, err := g.pool.customLoad(*growthClients, 0, g.put).play(ctx, func(ctx context.Context) error {
 		for {
-			if enough, err := done(); enough || err != nil || !testbed.Sleep(ctx, 20*time.Millisecond) {
+			enough, err := done()
+			if enough || err != nil || !testbed.Sleep(ctx, 20*time.Millisecond) {
 				return errors.Join(err, ctx.Err())
 			}
 		}

@@ -137,17 +137,7 @@ func (run *sizingRun) playAll(ctx context.Context) error {
 	before, err := run.readCounters()
 	for began := time.Now(); err == nil && run.played < *sizingFor; run.played = time.Since(began) {
 		var r workload.Result
-		interval := min(*sizingEvery, *sizingFor-run.played)
-		// peakDuring calls its first function periodically while its second function runs. It is
-		// used here only to poll the nodes during the load, so the peak is ignored.
-		_, err = peakDuring(
-			min(interval, 2*time.Second),
-			func() (float64, error) { return 0, run.poll(ctx) },
-			func() (err error) {
-				r, err = run.play(ctx, interval)
-				return err
-			},
-		)
+		r, err = run.playAndPoll(ctx, min(*sizingEvery, *sizingFor-run.played))
 		run.answered += r.All.Count
 		run.missed += r.Missed
 		for cause, n := range r.Causes {
@@ -161,6 +151,18 @@ func (run *sizingRun) playAll(ctx context.Context) error {
 		err = errors.Join(err, run.reportInterval(time.Since(began), r))
 	}
 	return err
+}
+
+// playAndPoll runs the load for one interval, and polls the nodes meanwhile.
+func (run *sizingRun) playAndPoll(ctx context.Context, interval time.Duration) (r workload.Result, err error) {
+	poll := func() (float64, error) { return 0, run.poll(ctx) }
+	play := func() (err error) {
+		r, err = run.play(ctx, interval)
+		return err
+	}
+	// peakDuring calls poll periodically while play runs. The peak that it returns is not needed.
+	_, err = peakDuring(min(interval, 2*time.Second), poll, play)
+	return r, err
 }
 
 func (run *sizingRun) poll(ctx context.Context) (err error) {
@@ -265,11 +267,9 @@ func (run *sizingRun) ofNodes(name, separator string) string {
 	return strings.Join(texts, separator)
 }
 
-// printSummary prints the final table, which sets each node's figures beside those that the rules
-// of docs/reference/sizing.md give.
-func (run *sizingRun) printSummary() {
-	tenants := float64(run.cell.Tenants)
-	var total, largest, diskMiB float64
+// storage returns three sizes in MiB: that of all keyspaces, that of the largest one, and the space
+// that the rules predict for them on a node's disk.
+func (run *sizingRun) storage() (total, largest, diskMiB float64) {
 	for _, size := range run.sizesMiB {
 		// By the rules, a keyspace takes factor times its size on a node's disk.
 		factor := 3.25
@@ -280,7 +280,14 @@ func (run *sizingRun) printSummary() {
 		largest = max(largest, size)
 		diskMiB += factor * size
 	}
+	return total, largest, diskMiB
+}
 
+// printSummary prints the final table, which sets each node's figures beside those that the rules
+// of docs/reference/sizing.md give.
+func (run *sizingRun) printSummary() {
+	tenants := float64(run.cell.Tenants)
+	total, largest, diskMiB := run.storage()
 	fmt.Printf("\n%s for %v, with up to %.0f MiB in all. %d requests were answered, and %d never sent.\n",
 		run.cell.size(), run.played.Round(time.Second), total, run.answered, run.missed)
 	for cause, n := range run.causes {

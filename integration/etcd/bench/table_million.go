@@ -122,7 +122,8 @@ func firstShortLists(ctx context.Context, m *meter, client *clientv3.Client) err
 	lists := scaledDown(200)
 	stride := max(1, millionKeys()/parts/lists)
 	return m.repeat(1, lists, func(_, i int) error {
-		return list(ctx, client, partStart(m.roundIndex, lists*stride)+i*stride, min(shortList, stride))
+		first := partStart(m.roundIndex, lists*stride) + i*stride
+		return list(ctx, client, first, min(shortList, stride))
 	})
 }
 
@@ -136,8 +137,10 @@ func afterTwoReads(n, lists, keysEach int, read lister) preparer {
 	return atLeader(func(ctx context.Context, m *meter, client *clientv3.Client) error {
 		// All lists lie in the last part, and are shortened if they would not fit.
 		keys := min(keysEach, max(1, millionKeys()/parts/lists))
+		start := partStart(parts-1, lists*keys)
 		op := func(_, i int) error {
-			return read(ctx, client, partStart(parts-1, lists*keys)+i%lists*keys, keys)
+			listNumber := i % lists
+			return read(ctx, client, start+listNumber*keys, keys)
 		}
 		if err := inParallel(2*lists, 1, func(i int) error { return op(0, i) }); err != nil {
 			return err

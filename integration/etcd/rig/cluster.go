@@ -116,6 +116,35 @@ func StartInTest(t testing.TB, parent string, o Options) *Cluster {
 
 // start adds the members, runs the program bin for each, and waits until they serve.
 func (c *Cluster) start(ctx context.Context, bin string) error {
+	if err := c.addMembers(ctx, bin); err != nil {
+		return err
+	}
+	if err := errors.Join(testbed.Map(c.Members, (*Member).Start)...); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, Timeout)
+	defer cancel()
+	if c.Server == Flotilla {
+		if err := c.prepareFlotilla(ctx); err != nil {
+			return err
+		}
+	}
+	if c.Plaintext {
+		if _, err := c.Admin(ctx, "keyspace", "open", Default); err != nil {
+			return err
+		}
+	}
+
+	// With Options.TLS, only the caller knows how to connect, so skip the wait for the nodes to
+	// answer. For flotilla, creating the keyspace has already waited for a leader.
+	if c.TLS {
+		return nil
+	}
+	return c.Wait(ctx)
+}
+
+// addMembers adds the members and sets their flags. It does not start them.
+func (c *Cluster) addMembers(ctx context.Context, bin string) error {
 	for i := range c.Nodes {
 		cfg := testbed.NodeConfig{Bin: bin, Crashpoints: c.Build == Crashpoints}
 		if len(c.Places) > 0 {
@@ -137,37 +166,22 @@ func (c *Cluster) start(ctx context.Context, bin string) error {
 		m.AddFlags(c.Flags...)
 		c.Members = append(c.Members, m)
 	}
+	return nil
+}
 
-	if err := errors.Join(testbed.Map(c.Members, (*Member).Start)...); err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, Timeout)
-	defer cancel()
-	if c.Server == Flotilla {
-		for _, m := range c.Members {
-			if err := m.WaitReady(ctx); err != nil {
-				return err
-			}
-		}
-	}
-	if c.Server == Flotilla && len(c.Reopen) == 0 {
-		if _, err := c.Admin(ctx, "keyspace", "create", Default); err != nil {
+// prepareFlotilla waits until the nodes of flotilla are ready. In a new cluster, it then creates
+// the keyspace Default.
+func (c *Cluster) prepareFlotilla(ctx context.Context) error {
+	for _, m := range c.Members {
+		if err := m.WaitReady(ctx); err != nil {
 			return err
 		}
 	}
-
-	if c.Plaintext {
-		if _, err := c.Admin(ctx, "keyspace", "open", Default); err != nil {
-			return err
-		}
-	}
-
-	// With Options.TLS, only the caller knows how to connect, so skip the wait for the nodes to
-	// answer. For flotilla, creating the keyspace has already waited for a leader.
-	if c.TLS {
+	if len(c.Reopen) > 0 {
 		return nil
 	}
-	return c.Wait(ctx)
+	_, err := c.Admin(ctx, "keyspace", "create", Default)
+	return err
 }
 
 func (c *Cluster) addEtcdFlags(m *Member) {

@@ -41,40 +41,57 @@ func readEvents(in io.Reader, f func(e event, line []byte) error) error {
 // It also copies the result event of each test to results, the file from which report later makes
 // its summary.
 func printEvents(in io.Reader, results, out io.Writer) error {
+	p := eventPrinter{results: results, out: out, pending: map[string][]event{}}
+	return readEvents(in, p.handle)
+}
+
+// eventPrinter holds the state of printEvents.
+type eventPrinter struct {
+	results, out io.Writer
 	// pending holds each package's output, except that of the tests which have passed or were
 	// skipped.
-	pending := map[string][]event{}
-	return readEvents(in, func(e event, line []byte) (err error) {
-		switch {
-		case e.Package == "":
-			fmt.Fprint(out, e.Output)
-		case e.Action == "output":
-			// Leave out the progress lines, such as "=== RUN".
-			if !strings.HasPrefix(e.Output, "=== ") && e.Output != "PASS\n" {
-				pending[e.Package] = append(pending[e.Package], e)
-			}
-		case e.Action != "pass" && e.Action != "fail" && e.Action != "skip":
-			// Ignore the events that are neither output nor a result, such as "run".
-		case e.Test != "":
-			// This is the result of a test. Its output is needed only if it has failed.
-			if e.Action != "fail" {
-				pending[e.Package] = slices.DeleteFunc(pending[e.Package], func(o event) bool {
-					return o.Test == e.Test
-				})
-			}
-			// Use a single write, since several processes may append to the file.
-			_, err = fmt.Fprintf(results, "%s\n", line)
-		case e.Action != "skip": // a package is skipped if it has no tests
-			// This is the result of a package. After a failure, print all output that is left.
-			// After a pass, print only the "ok" line.
-			for _, o := range pending[e.Package] {
-				if e.Action == "fail" || strings.HasPrefix(o.Output, "ok ") {
-					fmt.Fprint(out, o.Output)
-				}
-			}
+	pending map[string][]event
+}
+
+// handle processes the event e, whose JSON is line.
+func (p *eventPrinter) handle(e event, line []byte) error {
+	isResult := e.Action == "pass" || e.Action == "fail" || e.Action == "skip"
+	switch {
+	case e.Package == "":
+		fmt.Fprint(p.out, e.Output)
+	case e.Action == "output":
+		isProgress := strings.HasPrefix(e.Output, "=== ") || e.Output == "PASS\n"
+		if !isProgress {
+			p.pending[e.Package] = append(p.pending[e.Package], e)
 		}
-		return err
-	})
+	case isResult && e.Test != "":
+		return p.endTest(e, line)
+	case isResult && e.Action != "skip": // a package is skipped if it has no tests
+		p.endPackage(e)
+	}
+	return nil
+}
+
+// endTest copies the result of a test to p.results, and drops its output unless it has failed.
+func (p *eventPrinter) endTest(e event, line []byte) error {
+	if e.Action != "fail" {
+		p.pending[e.Package] = slices.DeleteFunc(p.pending[e.Package], func(o event) bool {
+			return o.Test == e.Test
+		})
+	}
+	// Use a single write, since several processes may append to the file.
+	_, err := fmt.Fprintf(p.results, "%s\n", line)
+	return err
+}
+
+// endPackage prints all pending output of a package that has failed, and only the "ok" line of one
+// that has passed.
+func (p *eventPrinter) endPackage(e event) {
+	for _, o := range p.pending[e.Package] {
+		if e.Action == "fail" || strings.HasPrefix(o.Output, "ok ") {
+			fmt.Fprint(p.out, o.Output)
+		}
+	}
 }
 
 // allTiers lists the build tags of all tiers. A tier is the set of tests that one tag selects. The

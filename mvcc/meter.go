@@ -12,10 +12,10 @@ type Meter interface {
 	// Insist is like Reserve, but cannot refuse. It is called before an allocation that a command
 	// cannot do without.
 	Insist(total int64)
-	// Stage is called before a batch makes changes, with the total size of the changes that the
-	// batch will then have in memory. That total is separate from the total of Reserve and Insist.
-	// The changes are made whatever Stage returns. The result false asks the batch to free their
-	// memory, by writing them to the file as soon as they are enough for a write.
+	// Stage is called as the changes of a batch grow in memory. total is their size, with some to
+	// spare, and is separate from the total of Reserve and Insist. Stage cannot refuse the changes.
+	// It returns false to say that memory is short. The batch then writes its changes to the file
+	// early, unless they are still smaller than overflow.minSpill.
 	Stage(total int64) (ok bool)
 	// Yield is called at intervals during a long query, and may block. If it returns an error, the
 	// query ends with that error.

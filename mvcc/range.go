@@ -59,9 +59,9 @@ func (d *draft) readAt(revision int64) (int64, error) {
 // filtered reports whether r sets any of the four filters on revisions. 0 means not set.
 func (r *rangeRequest) filtered() bool { return r.minMod|r.maxMod|r.minCreate|r.maxCreate != 0 }
 
-// namesOtherOrder reports whether r explicitly names a sort order, and the result is not that of
-// ascending keys. needsSort is true in one more case: a request that names a field to sort by other
-// than the key (r.target), such as the value, but neither ascending nor descending order.
+// namesOtherOrder reports whether r explicitly asks for descending order, or for ascending order of
+// a field other than the key. It differs from needsSort for a request that names such a field
+// (r.target) but no order: that request needs a sort, yet namesOtherOrder is false.
 func (r *rangeRequest) namesOtherOrder() bool {
 	return r.order == orderDescend || (r.order == orderAscend && r.target != byKey)
 }
@@ -135,13 +135,17 @@ func (stats *rangeStats) more(r *rangeRequest) bool { return r.limit > 0 && stat
 func (d *draft) firstPass(r *rangeRequest, revision int64, count counter) rangeStats {
 	stats := rangeStats{revision: revision, hits: d.hits[:0], smallest: math.MaxInt64}
 	if !r.keysOnly {
-		// noPairs is the size of a response that has no stored pairs yet.
+		// A response with stored pairs starts at noPairs, which counts responseTail towards the
+		// size limit. A response with only keys starts at zero.
 		stats.responseSize = noPairs
 	}
 
-	// needsAll says that any key of the range may be in the response, so all must be looked at.
-	// Otherwise, once there are enough candidates, the rest of the range is only counted. r.end is
-	// empty for a single key, which has no rest.
+	// The pass stops early in two cases, and only counts the rest of the range: at the first key if
+	// r.countOnly is set, and after limit+1 candidates unless needsAll is set. r.end is empty for a
+	// single key, which has no rest.
+	//
+	// needsAll holds if there is no limit, or if the whole range must be sorted before the limit
+	// applies. rangeStats describes the one sort that does not take the whole range.
 	needsAll := r.limit <= 0 || r.namesOtherOrder() || (r.filtered() && r.target != byKey)
 	d.eachKey(r.span, revision, func(key []byte, v version) bool {
 		// Record whether the request has read a key that has a lease.
@@ -209,8 +213,10 @@ func (d *draft) candidatesAgain(r *rangeRequest, stats *rangeStats) iter.Seq[hit
 // the second pass, without gathering the hits first.
 func (d *draft) longRange(r *rangeRequest, stats *rangeStats) error {
 	build, err := d.reserveResponse(stats.responseSize)
-	// There are two reasons not to build the response. If it exceeds its limit, err says so. If it
-	// gets no memory, err is nil, and reserveResponse has only counted its length, in d.skipped.
+	// If the response exceeds its limit, err is ErrAnswerTooLarge. If it gets no buffer, err is
+	// nil, and reserveResponse has only counted its length, in d.skipped. The client never gets
+	// that incomplete response: a query runs again or ends with ErrNoMemory (answerQuery), and a
+	// command takes effect but is answered with ErrAnswerDropped.
 	if !build {
 		return err
 	}

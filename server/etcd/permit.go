@@ -55,7 +55,8 @@ func (c *call) asOwner(k *keyspace) *call {
 
 // permit asks the keyspace whether the caller has the right need, and returns an error if not. key
 // and end give the range for NeedRead. checked is false if no check was needed, because the caller
-// is the owner or Auth is off.
+// is the owner or Auth is off. It means that only if the error is nil. Only mayWatch uses it, to
+// skip the question for the watches that are resumed within the next positionTTL.
 //
 // The first query may be answered by a stale replica. As in etcd, its answer is enough to allow a
 // call, so that a watch needs no quorum. But a refusal is confirmed by a second, linearizable

@@ -35,12 +35,15 @@ import (
 const (
 	// maxDeleteFactor is the most that a delete can write, as a multiple of the keyspace's size. In
 	// the worst case it rewrites a leaf of the file's tree for each key, and each key is just long
-	// enough that the history stores its hash.
+	// enough that the history stores its hash. This bound needs only the size, which is all that a
+	// survey reports. A node with a replica also has the closer estimate mvcc.Footprint.Delete.
 	maxDeleteFactor = 24
 	// fitTimeout is how long a command waits for the voters, which may have to scan all keys.
 	fitTimeout = 3 * time.Second
 	// A log refuses all entries if its disk has less than logReserve free. entryHeadroom is the
-	// further free space with which it surely accepts one more entry.
+	// further free space with which it surely accepts one more entry. It also serves as the size up
+	// to which a delete needs no reservation. Despite its name, it is a fixed allowance, and not
+	// the headroom that a node reports in a survey.
 	entryHeadroom = 2 << 20
 	// The space for a delete stays reserved for deleteReservationTTL, plus the time that it takes
 	// to write its bytes at minDeleteRate bytes per second. For example, 320 MiB stay reserved for
@@ -92,10 +95,12 @@ func (n *Node) AdmitEntry(ctx context.Context, g flotilla.GroupID) error {
 		reports = disk.reports
 	})
 	// logMargin is space that is kept for the log, and that growth may not use. A reported headroom
-	// has it subtracted already. An entry may use that margin, so add it back.
+	// has it subtracted already, but an entry may use it. So the test is headroom+logMargin >
+	// entryHeadroom, written with logMargin on the other side.
 	//
-	// quorumHasSpace is given newKeyspace in place of g, which stands for no keyspace in
-	// particular, because the size of g does not matter for an entry.
+	// quorumHasSpace takes off a part of the headroom that depends on the keyspace's size. That
+	// rule is only for growth, so the call passes newKeyspace, which counts as empty, in place of
+	// g.
 	takesEntry := func(headroom int64) bool { return headroom > entryHeadroom-logMargin }
 	if !disk.logLow.Load() && quorumHasSpace(reports, newKeyspace, ids, takesEntry) {
 		return nil
@@ -249,9 +254,10 @@ func (disk *diskSpace) serveFit(ctx context.Context, _ flotilla.NodeID, q fitReq
 	}
 
 	footprint := m.Footprint()
-	// footprint.Delete is the cost of deleting all keys. If space is ample, reserve that much and
-	// skip the exact calculation. Such rough reservations may use only half of the space, so that
-	// the other half is left for deletes whose exact cost is computed below.
+	// Space is ample if it exceeds the worst case, which maxDeleteFactor gives. The node then skips
+	// the exact calculation, and reserves footprint.Delete, the smaller estimate for deleting all
+	// keys. Such rough reservations may use only half of the space, so that the other half is left
+	// for deletes whose exact cost is computed below.
 	if available > maxDeleteFactor*footprint.Size && disk.deleteReservations.reserve(footprint.Delete, available/2) {
 		return reply, nil
 	}

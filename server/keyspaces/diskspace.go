@@ -21,40 +21,6 @@ import (
 	"flotilla/mvcc"
 )
 
-const (
-	// logReserve is the free space below which the log takes no entries. A snapshot is stored only
-	// if some space stays free afterwards: minReserve plus the snapshot's size, but no more than
-	// snapshotReserve. So a snapshot of 10 MiB must leave 58 MiB free, and one of 1 GiB must leave
-	// 128 MiB.
-	logReserve      = 64 << 20
-	minReserve      = 48 << 20
-	snapshotReserve = 128 << 20
-	// The folders of the log and of the snapshots in a data directory.
-	logFolder, snapshotFolder = "log", "snap"
-	// logMargin is the space above logReserve that writes which make a keyspace grow may not use.
-	// It is left for the entries of group 0, and for deletes, compactions and expiries.
-	logMargin = 12 << 20
-	// diskAmplification is how many bytes of disk one written byte may eventually take. The worst
-	// case is a byte of a long key: 1 in the log, 1 in the snapshot, 4 in the file, and 8 in the
-	// space that is kept free for the maintenance of the largest keyspace.
-	diskAmplification = 14
-	// A node is low on space, and frees whatever it can, once its headroom is no more than
-	// lowHeadroom plus the size of its largest keyspace.
-	lowHeadroom = 192 << 20
-	// surveyTTL is how long the result of a survey (see diskSpace) counts as fresh. surveyTimeout
-	// is how long a survey waits for a node's report.
-	surveyTTL     = 500 * time.Millisecond
-	surveyTimeout = 250 * time.Millisecond
-	// fullNodeTTL is how long a node that a survey has found full counts as full. Only writes cause
-	// surveys, so on an idle node the result would otherwise stand for ever.
-	fullNodeTTL = 10 * time.Minute
-
-	// panicLabelDiskSpace names this work in the report of a panic.
-	panicLabelDiskSpace = "measuring the room on the disks"
-
-	freeSpaceAdvice = serving.FreeDisks
-)
-
 // diskSpace keeps the disks from filling up. Freeing space takes writes too, for deletes,
 // compactions and rewrites of files. That work is called maintenance here, and growth must be
 // refused while it still fits.
@@ -93,6 +59,40 @@ type diskSpace struct {
 	surveyedAt time.Time
 	surveyDone chan struct{} // closed when the survey in progress ends; nil without one
 }
+
+const (
+	// logReserve is the free space below which the log takes no entries. A snapshot is stored only
+	// if some space stays free afterwards: minReserve plus the snapshot's size, but no more than
+	// snapshotReserve. So a snapshot of 10 MiB must leave 58 MiB free, and one of 1 GiB must leave
+	// 128 MiB.
+	logReserve      = 64 << 20
+	minReserve      = 48 << 20
+	snapshotReserve = 128 << 20
+	// The folders of the log and of the snapshots in a data directory.
+	logFolder, snapshotFolder = "log", "snap"
+	// logMargin is the space above logReserve that writes which make a keyspace grow may not use.
+	// It is left for the entries of group 0, and for deletes, compactions and expiries.
+	logMargin = 12 << 20
+	// diskAmplification is how many bytes of disk one written byte may eventually take. The worst
+	// case is a byte of a long key: 1 in the log, 1 in the snapshot, 4 in the file, and 8 in the
+	// space that is kept free for the maintenance of the largest keyspace.
+	diskAmplification = 14
+	// A node is low on space, and frees whatever it can, once its headroom is no more than
+	// lowHeadroom plus the size of its largest keyspace.
+	lowHeadroom = 192 << 20
+	// surveyTTL is how long the result of a survey (see diskSpace) counts as fresh. surveyTimeout
+	// is how long a survey waits for a node's report.
+	surveyTTL     = 500 * time.Millisecond
+	surveyTimeout = 250 * time.Millisecond
+	// fullNodeTTL is how long a node that a survey has found full counts as full. Only writes cause
+	// surveys, so on an idle node the result would otherwise stand for ever.
+	fullNodeTTL = 10 * time.Minute
+
+	// panicLabelDiskSpace names this work in the report of a panic.
+	panicLabelDiskSpace = "measuring the room on the disks"
+
+	freeSpaceAdvice = serving.FreeDisks
+)
 
 // quorumHasSpace reports whether keyspace g may grow on the voters ids: a majority has space, or no
 // voter is known to lack it. The function suffices decides whether one voter's headroom is enough.
@@ -136,8 +136,8 @@ func (disk *diskSpace) shareOf(headroom int64) int64 {
 	return headroom / diskAmplification / disk.nodeCount
 }
 
-// judge decides from the last survey whether keyspace g may grow by size bytes. The caller holds
-// disk.mu.
+// judge decides from the last survey whether keyspace g may grow by size bytes. It changes nothing
+// and never waits: admit acts on its verdict. The caller holds disk.mu.
 //
 // The first command after a survey may exceed the share by up to MaxCommand, the size of the
 // largest command. Otherwise a small share would refuse large commands while small ones still pass.
@@ -158,8 +158,9 @@ func (disk *diskSpace) judge(g flotilla.GroupID, voterIDs []flotilla.NodeID, siz
 	return needsSurvey
 }
 
-// admit reports whether keyspace g may grow by size bytes on its voters. It waits for a new survey
-// only if the last one does not allow the bytes.
+// admit reports whether keyspace g may grow by size bytes on its voters. It asks judge, counts the
+// bytes as spent if they fit, and starts a survey if one is due. It waits for a new survey only if
+// the last one does not allow the bytes, and then asks judge again.
 func (disk *diskSpace) admit(ctx context.Context, g flotilla.GroupID, voterIDs []flotilla.NodeID, size int64) bool {
 	disk.mu.Lock()
 	defer disk.mu.Unlock()
@@ -456,6 +457,9 @@ func (v volume) needForMaintenance(f mvcc.Footprint) int64 {
 		need = max(need, logReserve+f.Delete+f.File)
 	}
 	if v.holdsSnapshots {
+		// This term starts from logReserve, and not from the lower minReserve that storing a
+		// snapshot demands. So a log on the same volume still takes entries once the snapshot is
+		// written.
 		need = max(need, min(logReserve+f.Size, snapshotReserve)+f.Size)
 	}
 	return need
@@ -472,6 +476,8 @@ func (v volume) needForReplica(f mvcc.Footprint) (need int64) {
 		need += f.Size
 	}
 	if v.holdsFiles || v.holdsSnapshots {
+		// This is the space that package snapshotstream demands to stay free when it stores a
+		// snapshot. For a snapshot below 16 MiB, it is less than logReserve.
 		need += min(minReserve+f.Size, snapshotReserve)
 	}
 	return need

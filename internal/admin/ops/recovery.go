@@ -97,9 +97,10 @@ type Recovery struct {
 	KeptQuorum bool `json:"group_0_kept_quorum,omitzero" record:",optional"`
 }
 
-// PlanGroupRecovery and RecoverGroup are for one group of package kv, after the nodes with a
-// majority of its voters have been removed from the cluster. They work at any upgrade level,
-// because they store nothing that an earlier version cannot read.
+// PlanGroupRecovery and RecoverGroup are for one data group, after the nodes with a majority of its
+// voters have been removed from the cluster. Their reply, GroupRecovery, describes both groups of
+// package kv and keyspaces, and PlanGroups and RecoverGroups use it too. The two commands work at
+// any upgrade level, but a keyspace is recovered in place only once no node is too old for that.
 var (
 	PlanGroupRecovery = NewCommand[LostGroup, GroupRecovery](Op{
 		Name:   "group recover --dry-run",
@@ -171,8 +172,12 @@ type GroupRecovery struct {
 // LostState is the state for which the restore of a group without a quorum was planned. The group
 // can commit a write only under a new leader, whose entries have a later term. So while its best
 // surviving log ends in LastTerm, the group has nothing that the plan has not seen.
+//
+// Package disaster takes it from the plan, and sends it in the field For of the order to restore a
+// keyspace. recovery.GuardRestore refuses that order if the group's state has changed since.
 type LostState struct {
-	// Named is false in the zero value, which names no state.
+	// Named tells a planned state from the zero value, which an order without a plan has. It is
+	// needed because Group and LastTerm are both 0 in the plan for a missing keyspace.
 	Named bool
 	// Group is the group to replace, or 0 if the keyspace is missing from the catalog. LastTerm is
 	// 0 if no replica is left.
@@ -180,7 +185,8 @@ type LostState struct {
 	LastTerm wire.Term
 }
 
-// LostState returns the state for which g is planned.
+// LostState returns the state for which g is planned. If only the backup has the keyspace
+// (Backup.Only), the cluster has no group to replace, so the state has neither a group nor a term.
 func (g *GroupRecovery) LostState() LostState {
 	if g.Backup.Only {
 		return LostState{Named: true}
@@ -257,9 +263,9 @@ type GroupPlans struct {
 	// OnlyInBackup are the keyspaces that the catalog has lost. Only the first page of a plan
 	// has them.
 	OnlyInBackup []GroupRecovery `max:"groups"`
-	// Listed is not 0 if BackupError means only that the node is still listing the backup
-	// (StillListing). It is then the number of objects listed so far, and the request should be
-	// repeated.
+	// Listed is the number of the backup's objects that the node has listed so far, if it has run
+	// out of time for the listing (StillListing). BackupError is then no lasting failure, and the
+	// client should repeat the request. Otherwise Listed is 0.
 	Listed uint64 `record:",optional"`
 }
 

@@ -11,6 +11,14 @@
 // Unix time in microseconds, and so restored to long revisions, which some clients cannot handle.
 // An operator can "renumber" such a keyspace, which gives it short revisions. ADR 0035 has the
 // reasons.
+//
+// Four functions choose the new revision, and build on each other:
+//   - Fresh gives a revision from the present clock, above one known revision.
+//   - Floor gives the minimum that one past observation demands, whatever the present time.
+//   - BumpAbove takes the highest Floor of a backup's history, as a distance from a saved state.
+//   - Above gives a revision that satisfies both Fresh and BumpAbove.
+//
+// Bumped and Skipped work the other way round: they recognize a bump afterwards.
 package revisions
 
 import (
@@ -64,6 +72,10 @@ func FromClock(revision int64) bool { return revision >= 1e11 && !Long(revision)
 //   - from is long, and the distance is a multiple of safetyMargin, plus fewer than writesBetween
 //     ordinary writes. For example, a distance of 2,000,000,500 is two bumps and 500 writes.
 //
+// Bumped does not tell whether the revision has jumped at all: a distance of 500 passes too, as
+// zero bumps. The caller must have found a jump first. Package backup then uses Bumped to tell a
+// bump from the mixed histories of two clusters.
+//
 // A restore by version 0.3 is not recognized, because it leads to a long revision at any distance.
 func Bumped(from, to int64) bool {
 	const writesBetween = safetyMargin / 100
@@ -73,6 +85,10 @@ func Bumped(from, to int64) bool {
 // Skipped reports whether a keyspace seems to have been bumped after it had the revision from. to
 // is the revision of its last compaction, because a bump compacts the history at the new revision.
 // Skipped is like Bumped, but takes a distance below 500,000 to come from ordinary writes.
+//
+// Packages link and keyspaces use it to notice that the source of a copy was recovered or restored.
+// The threshold is a heuristic, and equals minBump of package link. A bump to the clock reaches it
+// once the keyspace is 5 seconds behind the clock. Ordinary writes can reach it too.
 func Skipped(from, to int64) bool {
 	const shortest = 500_000
 	return to-from >= shortest && Bumped(from, to)
@@ -125,5 +141,8 @@ func Above(history []Seen, saved int64, now time.Time) int64 {
 			break
 		}
 	}
+	// Neither term is enough alone. The second ignores the present time, and is just saved if the
+	// keyspace was always behind the clock. The first adds no safetyMargin once the clock has
+	// passed highest, although a keyspace that was ahead of the clock may have gone further.
 	return max(Fresh(highest, now), saved+BumpAbove(history, saved))
 }

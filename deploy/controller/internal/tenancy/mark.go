@@ -23,9 +23,10 @@ import (
 // place of its data.
 //
 // So the controller writes a "mark" on the resource: an annotation that lists the keyspaces that
-// the resource has had. The mark is restored together with the resource. A tenant can forge the
-// mark, but gains nothing, because any resource of this name is entitled to the keyspaces that the
-// record lists.
+// the resource has had. The mark is restored together with the resource. It guards against
+// accidents, and proves nothing: whoever may write a resource of this name can forge the mark, pass
+// isStranger, and get the keyspaces that the record lists. Only Kubernetes' permissions on the
+// namespace prevent that.
 //
 // A resource's spec asks for one main keyspace, and perhaps for further ones, called shards.
 // p.wanted returns them all. The controller writes the credentials for them into Secrets.
@@ -72,34 +73,40 @@ func (p *reconciliation) patchResource(ctx context.Context, before *v1alpha1.Key
 
 // hasHad reports whether anything shows that the resource has had the keyspace w: its mark, its
 // status, its record or an old Secret.
+//
+// The mark answers in the usual case, and after a restore of a marked resource.
 func (p *reconciliation) hasHad(ctx context.Context, w wantedKeyspace) (bool, error) {
 	if p.isMarked(w.keyspace) {
 		return true, nil
 	}
-	// The status is used in place of a missing mark.
+	// The status stands in for a mark that version 0.4 did not write, or that `kubectl replace` has
+	// dropped.
 	_, hasMark := p.resource.Annotations[markAnnotation]
 	if !hasMark && p.wasReported(w.keyspace) {
 		return true, nil
 	}
 
-	// A record that belongs to this very resource is reliable. A claim has a Group once the
-	// resource has been given the keyspace.
+	// A record that belongs to this very resource is reliable. It answers for a keyspace that is
+	// not marked yet, such as one that was just created. A claim has a Group once the resource has
+	// been given the keyspace.
 	if p.record.UID == p.resource.UID {
 		c := p.record.claim(w.keyspace)
 		return c != nil && c.Group != 0, nil
 	}
 
+	// From here on, the resource is new, restored or created again, or its record is lost.
+	//
 	// A finalizer without a mark shows that version 0.4 has handled the resource, and an empty
-	// status shows that the resource was restored since. Assume that it has had the keyspace.
+	// status shows that the resource was restored since. It is assumed to have had the keyspace.
 	handledByOldVersion := !hasMark && controllerutil.ContainsFinalizer(p.resource, p.Release.finalizer())
 	restored := p.resource.Status.Cluster == ""
 	if handledByOldVersion && restored {
 		return true, nil
 	}
 
-	// The only evidence left is a Secret that an earlier resource of this name has left behind. It
-	// says nothing about a shard. Nor does it count if the controller has seen that resource being
-	// deleted.
+	// The only evidence left is a Secret that an earlier resource of this name has left behind, as
+	// when a GitOps tool creates the resource again. It says nothing about a shard. Nor does it
+	// count if the controller has seen that resource being deleted.
 	if w.shard != "" || p.record.Deleted {
 		return false, nil
 	}
@@ -157,13 +164,14 @@ func (p *reconciliation) isStranger() bool {
 	if main == nil || p.record.UID == p.resource.UID {
 		return false
 	}
-	// p.wanted()[0] is the main keyspace that the present resource asks for. If that is not the one
-	// in the record, the resource is a stranger.
+	// p.wanted()[0] is the main keyspace that the present resource asks for. A restored resource
+	// would ask for the one in the record. This one does not continue the earlier resource, so
+	// neither a mark nor reclaim lets it take over that resource's record.
 	if main.Keyspace != p.wanted()[0].keyspace {
 		return true
 	}
-	// The mark shows that the tenant is the same. The operator can also vouch for that, by setting
-	// reclaim in the limits of the namespace.
+	// The mark is taken as a sign that the tenant is the same, although it can be forged. The
+	// operator can also vouch for the tenant, by setting reclaim in the limits of the namespace.
 	return !p.isMarked(main.Keyspace) && !p.namespaceLimits().reclaim
 }
 

@@ -296,7 +296,9 @@ func backupList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 	name := readOptionalName(s)
 	return withBackup(ctx, sh, s, func(c connect.Connection, r *backup.Reader) error {
 		runningKeyspaces := runningKeyspaces(c)
-		spans, err := r.List(c.BaseCtx, name)
+		listing, endListing := ShowListing(c.BaseCtx, sh)
+		spans, err := r.List(listing, name)
+		endListing()
 		if err != nil {
 			return err
 		}
@@ -468,9 +470,16 @@ func backupVerify(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		live := liveHashes(c, name, r.Cluster())
 		runningKeyspaces := runningKeyspaces(c)
 		tally := verifyTally{sh: sh, mode: c.Mode, reached: map[wire.GroupID]int64{}}
-		if err := verify(r, c.BaseCtx, name, live, tally.report); err != nil {
+		listing, endListing := ShowListing(c.BaseCtx, sh)
+		err := verify(r, listing, name, live, func(v backup.Verdict) {
+			endListing()
+			tally.report(v)
+		})
+		endListing()
+		if err != nil {
 			return err
 		}
+
 		for id := range live {
 			tally.checkReached(id, runningKeyspaces[id])
 		}
@@ -592,9 +601,11 @@ func backupAssemble(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			awaitShipping(c, "", at)
 		}
 
-		assembled, err := r.AssembleAt(c.BaseCtx, at, path, policy, sh.Version.Version, func(done, all int) {
+		listing, endListing := ShowListing(c.BaseCtx, sh)
+		assembled, err := r.AssembleAt(listing, at, path, policy, sh.Version.Version, func(done, all int) {
 			p.Waiting(fmt.Sprintf("%d of %d groups", done, all))
 		})
+		endListing()
 		p.End()
 		if err != nil && !errors.Is(err, backup.ErrPartial) {
 			return exit.ClassifyFileError(err)

@@ -16,8 +16,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
+	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/link"
+	"flotilla/internal/status/findings"
 	"flotilla/internal/testutil/crashpoint"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
@@ -228,6 +230,26 @@ func TestUnnamedMembersMayBeRunning(t *testing.T) {
 		w.within(10*time.Second, "the fence", func() bool { return w.report().Link.Fenced })
 		_, err = follow(all[2])
 		w.wantErrorWith("data of its own", err)
+	})
+}
+
+func TestSuspendedFollowerIsReported(t *testing.T) {
+	switchable(t, func(t *testing.T, w *testCluster) {
+		setAndCheck := func(keyspace string, suspended, want bool) {
+			t.Helper()
+			w.ok(nil, w.running().Host.Admin().SetKeyspaceSuspended(t.Context(), keyspace, suspended))
+			status, err := w.Client().Survey(t.Context())
+			w.ok(status, err)
+			got := slices.ContainsFunc(status.Findings, func(f protocol.Finding) bool {
+				return f.Code == findings.LinkSuspended.Code && f.Facts.Target == keyspace
+			})
+			if got != want {
+				t.Errorf("%s is suspended: %v, and the findings are %+v", keyspace, suspended, status.Findings)
+			}
+		}
+		setAndCheck("copy", true, true)
+		setAndCheck("copy", false, false)
+		setAndCheck("default", true, false) // It follows nothing.
 	})
 }
 

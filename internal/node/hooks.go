@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
+	"slices"
 
 	"flotilla"
 	"flotilla/catalog"
@@ -32,7 +33,7 @@ func (n *Node) linkAdmin() link.Admin {
 
 // findings returns the problems that the node and its parts add to the node's status.
 func (n *Node) findings() []protocol.Finding {
-	list := append(n.Keyspaces.Findings(), n.linkAdmin().Findings()...)
+	list := slices.Concat(n.Keyspaces.Findings(), n.linkAdmin().Findings(), n.linkAdmin().PausedFindings())
 	if k := n.standby.Load(); k != nil {
 		list = append(list, k.Findings()...)
 	}

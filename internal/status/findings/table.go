@@ -75,6 +75,8 @@ var (
 	CertificateExpiring = warning(
 		"certificate_expiring", "FlotillaCertificateEnding", "FlotillaCertificateEndingNow",
 	)
+	// LinkSuspended means that a keyspace copies nothing from its source, because it is suspended.
+	LinkSuspended      = warning("link_suspended")
 	KeyspaceSuspended  = warning("keyspace_suspended")
 	KeyspaceFenced     = warning("keyspace_fenced")
 	KeyspaceFilling    = warning("keyspace_filling", "FlotillaKeyspaceFilling")

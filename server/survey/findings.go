@@ -98,6 +98,7 @@ func (m *merger) evaluate() {
 	m.checkMajorities(nameOf)
 	m.checkKeyspaces()
 	m.checkGroups(nameOf)
+	m.adviseFirstStart()
 
 	// Some texts, and the errors that they quote, name groups only by id. Put in the
 	// keyspaces' names.
@@ -113,7 +114,23 @@ func (m *merger) evaluate() {
 		return slices.Index(levels, a.Level) - slices.Index(levels, b.Level)
 	})
 	m.view.Verdict = Verdict(all)
-	m.view.Findings = all[:min(len(all), protocol.MaxFindings)]
+	m.view.Findings = shorten(all)
+}
+
+// shorten cuts a list of findings to protocol.MaxFindings. From the end, it first drops those whose
+// code is listed earlier too, so that many findings of one kind hide no other kind.
+func shorten(all []protocol.Finding) []protocol.Finding {
+	remaining := map[string]int{}
+	for _, f := range all {
+		remaining[f.Code]++
+	}
+	for i := len(all) - 1; i >= 0 && len(all) > protocol.MaxFindings; i-- {
+		if code := all[i].Code; remaining[code] > 1 {
+			remaining[code]--
+			all = slices.Delete(all, i, i+1)
+		}
+	}
+	return all[:min(len(all), protocol.MaxFindings)]
 }
 
 // checkGroups adds one finding for each state of groups that needs attention.

@@ -112,3 +112,15 @@ func TestStoppedNodeIsStartedBeforeARestore(t *testing.T) {
 		t.Errorf("the first finding is %+v", f)
 	}
 }
+
+func TestManyFindingsOfOneKindHideNoOther(t *testing.T) {
+	w, act := healthy(1), phrase.Next("act", "act")
+	for i := range 2 * protocol.MaxFindings {
+		w[1].Findings = append(w[1].Findings, emit.Finding(findings.KeyspaceMismatch, phrase.Of("tenant %d", i), act))
+	}
+	w[2].Findings = []protocol.Finding{emit.Finding(findings.ReplacedKept, phrase.Words("kept"), act)}
+	found := w.mergeAt(1).Findings
+	if last := found[len(found)-1]; len(found) != protocol.MaxFindings || last.Code != findings.ReplacedKept.Code {
+		t.Errorf("%d findings, of which the last is %+v", len(found), last)
+	}
+}

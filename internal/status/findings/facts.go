@@ -45,6 +45,9 @@ func (f Facts) Known() bool { return f.ID != 0 }
 // survey of all nodes and the leader of a group report that finding.
 var CheckLaggingNode = phrase.Next("check_node", "if it does not catch up, check that node's disk and network")
 
+// StartFounders is the next step of the finding FoundersAwaited, and of its consequences.
+var StartFounders = phrase.Next("start_founders", "start every node of the initial cluster with the same list")
+
 // These are the names of the next steps that advise a recovery. A recovery lets a cluster continue
 // without the nodes that it needs for a quorum.
 const (

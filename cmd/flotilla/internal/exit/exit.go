@@ -165,14 +165,11 @@ func classifyGeneralError(err error) *Error {
 // classifyClientError converts a client error, with hints for the command line.
 func classifyClientError(err error, e *client.Error) *Error {
 	hint := e.Hint
-	cause, _ := errors.AsType[*wire.Error](e.Err)
 	switch {
 	case errors.Is(e, client.ErrBadFile):
 		return Named(Corrupt, e.Code, err, hint)
 	case errors.Is(e, client.ErrNotFound) && hint == "":
 		hint = "list the keys: flotilla kv scan PREFIX ('' for all keys)"
-	case cause != nil && cause.Code == wire.CodeNoLeader && cause.Group == wire.MetadataGroup:
-		hint += "; if most voters of group 0 are gone for good, use flotilla cluster recover"
 	case e.Code == "timeout" && e.Class == protocol.ClassUnavailable:
 		hint = "are --endpoints UDP addresses (--listen, not --http) of running nodes? more time: --timeout"
 	}

@@ -3,6 +3,7 @@ package catalog
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"strings"
 
 	"flotilla/internal/format/property"
@@ -171,4 +172,14 @@ func ReplacedSuffix(id wire.GroupID) string { return fmt.Sprint("-replaced-", id
 // flotilla's own packages.
 func IsReplaced(name string, id wire.GroupID) bool {
 	return strings.HasSuffix(name, ReplacedSuffix(id))
+}
+
+// successorSuffix matches the end of the name that a keyspace has until its restore is done.
+var successorSuffix = regexp.MustCompile(`-restoring-[a-z2-7]{6}$`)
+
+// IsSetAside reports whether the keyspace with this name and id is no tenant's: a restore has
+// replaced it, is still building it, or has abandoned it. Like IsReplaced, it looks at the name,
+// and is exported for flotilla's own packages.
+func IsSetAside(name string, id wire.GroupID) bool {
+	return IsReplaced(name, id) || successorSuffix.MatchString(name)
 }

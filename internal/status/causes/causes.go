@@ -31,7 +31,7 @@ import (
 
 // Overview summarizes a status: how many keyspaces work, and what has to be put right.
 type Overview struct {
-	// KeyspacesInUse counts all keyspaces, except those that a restore has replaced.
+	// KeyspacesInUse counts all keyspaces, except those that a restore has set aside.
 	KeyspacesInUse int64 `json:"keyspaces_in_use"`
 	// KeyspacesAvailable counts the keyspaces in use that refuse no requests. A keyspace that
 	// follows a source counts too, though it accepts no writes.
@@ -68,6 +68,9 @@ type draft struct {
 	// consequences. firstDirect is the first of them.
 	directCount int
 	firstDirect protocol.Finding
+	// likewise names what the other direct findings apply the next step to, if their advice is not
+	// that of firstDirect.
+	likewise []string
 	// groups has the groups that are in trouble because of this cause, by their state, such as
 	// protocol.GroupLeaderless.
 	groups map[string][]*protocol.GroupStatus
@@ -112,12 +115,12 @@ func Of(st *protocol.Status) Overview {
 		o.Causes = append(o.Causes, d.Cause)
 	}
 
-	// Both counts start at the total. Subtract the keyspaces that a restore has replaced from both.
+	// Both counts start at the total. Subtract the keyspaces that a restore has set aside from both.
 	// Subtract from the available ones those that have an obstacle to serving, unless they merely
 	// follow a source, or the obstacle lasts only seconds (Brief).
 	for _, k := range st.Keyspaces {
 		switch obstacle := serving.Check(k); {
-		case catalog.IsReplaced(k.Name, k.Group):
+		case catalog.IsSetAside(k.Name, k.Group):
 			o.KeyspacesInUse--
 			o.KeyspacesAvailable--
 		case obstacle != serving.None && obstacle != serving.Following && !obstacle.Brief:
@@ -185,9 +188,27 @@ func (f *grouper) addDirect(x protocol.Finding) *draft {
 			d.nodes = append(d.nodes, id)
 		}
 	}
+	d.noteOtherTarget(x)
 	d.directCount++
 	d.fold(x)
 	return d
+}
+
+// noteOtherTarget adds to d.likewise if the next step of x names another keyspace or node than that
+// of the first finding.
+func (d *draft) noteOtherTarget(x protocol.Finding) {
+	first := d.firstDirect
+	var target string
+	switch node := emit.Subject(x); {
+	case x.Next == first.Next:
+	case x.Facts.Target != first.Facts.Target:
+		target = x.Facts.Target
+	case node != emit.Subject(first) && node != wire.NoNode:
+		target = "node " + node.String()
+	}
+	if target != "" && !slices.Contains(d.likewise, target) {
+		d.likewise = append(d.likewise, target)
+	}
 }
 
 // sharesStep reports whether two findings are of one kind and advise the same next step, for the

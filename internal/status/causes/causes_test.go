@@ -161,3 +161,55 @@ func TestReplacedKeyspaceIsCountedAsInTheOverview(t *testing.T) {
 		t.Errorf("%d keyspaces in use, and %q; want 1, and %q", o.KeyspacesInUse, o.Causes[0].Text, want)
 	}
 }
+
+func TestAbandonedSuccessorIsNotCounted(t *testing.T) {
+	st := &protocol.Status{Keyspaces: []protocol.KeyspaceStatus{
+		{Name: "prod", Group: 1, State: protocol.GroupOK, Measured: true},
+		{Name: "prod-restoring-abc234", Group: 2, State: protocol.GroupSuspended, Measured: true},
+		{Name: "not-restoring-yet", Group: 3, State: protocol.GroupSuspended, Measured: true},
+	}}
+	st.KeyspaceTotals.Count = 3
+	if o := Of(st); o.KeyspacesAvailable != 1 || o.KeyspacesInUse != 2 {
+		t.Errorf("%d of %d keyspaces are available, want 1 of 2", o.KeyspacesAvailable, o.KeyspacesInUse)
+	}
+}
+
+func TestSharedStepNamesAllItsTargets(t *testing.T) {
+	tenants := func(n int) (found []protocol.Finding) {
+		for i := range n {
+			step := phrase.Next("raise", "raise {keyspace}").For(fmt.Sprint("tenant-", i+1))
+			found = append(found, emit.OnNode(1, findings.LinkQuota, phrase.Words("full"), step))
+		}
+		return found
+	}
+	onNodes := func(one, two string) []protocol.Finding {
+		return []protocol.Finding{
+			emit.OnNode(1, findings.BackupBehind, phrase.Words("behind"), phrase.Next("check", one)),
+			emit.OnNode(2, findings.BackupBehind, phrase.Words("behind"), phrase.Next("check", two)),
+		}
+	}
+	for want, found := range map[string][]protocol.Finding{
+		"raise tenant-1":                        tenants(1),
+		"raise tenant-1; likewise for tenant-2": slices.Concat(tenants(2), tenants(2)),
+		"raise tenant-1; likewise for tenant-2, tenant-3, tenant-4 and 996 more": tenants(1000),
+		"check node 1; likewise for node 2":                                      onNodes("check node 1", "check node 2"),
+		"check the bucket":                                                       onNodes("check the bucket", "check the bucket"),
+	} {
+		if got := Of(&protocol.Status{Findings: found}).Causes; len(got) != 1 || got[0].Next != want {
+			t.Errorf("%d causes, the first with the step %q; want one, with %q", len(got), got[0].Next, want)
+		}
+	}
+}
+
+func TestWaitingFounderHidesNoLostQuorum(t *testing.T) {
+	st := &protocol.Status{
+		Groups: []protocol.GroupStatus{{Term: 2, State: protocol.GroupLeaderless}},
+		Findings: []protocol.Finding{
+			emit.OnNode(3, findings.FoundersAwaited, phrase.Words("the first start waits for node 1"), act),
+			emit.Finding(findings.GroupLeaderless, phrase.Words("no leader in group 0"), act),
+		},
+	}
+	if got := Of(st).Causes; len(got) != 2 {
+		t.Errorf("got %+v", got)
+	}
+}

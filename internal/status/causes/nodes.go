@@ -97,9 +97,10 @@ func (f *grouper) foldNodeFaults() {
 // initial list. If so, it folds all findings about absent nodes and groups without a leader under
 // that cause.
 func (f *grouper) foldFoundersAwaited() bool {
-	// If any group has a leader, the cluster is past its first start. A founder that is still
-	// awaited then does not explain the other findings.
-	if f.st.Summary.GroupsLed > 0 {
+	// If any group has had an election, the cluster is past its first start. A founder that is
+	// still awaited then does not explain the other findings.
+	hasTerm := func(g protocol.GroupStatus) bool { return g.Term > 0 }
+	if f.st.Summary.GroupsLed > 0 || slices.ContainsFunc(f.st.Groups, hasTerm) {
 		return false
 	}
 

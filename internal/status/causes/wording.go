@@ -16,6 +16,9 @@ import (
 // maxErrorBytes is the length to which a quoted error is shortened: about two lines of a terminal.
 const maxErrorBytes = 120
 
+// maxLikewise is how many further targets a next step names.
+const maxLikewise = 3
+
 // sentence is a pair of format strings, in the singular and the plural. Each has one %s.
 type sentence struct{ one, many string }
 
@@ -64,7 +67,21 @@ func (f *grouper) describe(d *draft) {
 		d.Next = sentence{"start %s, or remove it", "start %s, or remove them"}.about(nodeList(d.nodes), len(d.nodes)) +
 			" with `flotilla member remove`"
 	}
+	d.Next += d.likewiseClause()
 	d.Text, d.Runbook = capitalize(d.Text), findings.Runbook(d.Code)
+}
+
+// likewiseClause returns the end of a next step that has further targets, or "".
+func (d *draft) likewiseClause() string {
+	if len(d.likewise) == 0 {
+		return ""
+	}
+	named := d.likewise[:min(len(d.likewise), maxLikewise)]
+	clause := "; likewise for " + strings.Join(named, ", ")
+	if more := len(d.likewise) - len(named); more > 0 {
+		clause += " and " + phrase.Number(more) + " more"
+	}
+	return clause
 }
 
 // detail returns the reason that the first direct finding gives, if any. A long chain of wrapped
@@ -103,16 +120,16 @@ func (f *grouper) isKeyspace(g *protocol.GroupStatus) bool {
 }
 
 // isInUse reports whether g is a keyspace in use. A keyspace is not in use if a restore has
-// replaced it with a new group.
+// set it aside.
 func (f *grouper) isInUse(g *protocol.GroupStatus) bool {
-	return f.isKeyspace(g) && !catalog.IsReplaced(f.nameOf(g.ID), g.ID)
+	return f.isKeyspace(g) && !catalog.IsSetAside(f.nameOf(g.ID), g.ID)
 }
 
 // hasAllKeyspaces reports whether groups includes every keyspace of the cluster that is in use.
 func (f *grouper) hasAllKeyspaces(groups []*protocol.GroupStatus) bool {
 	all := f.st.KeyspaceTotals.Count
 	for i := range f.st.Keyspaces {
-		if k := &f.st.Keyspaces[i]; catalog.IsReplaced(k.Name, k.Group) {
+		if k := &f.st.Keyspaces[i]; catalog.IsSetAside(k.Name, k.Group) {
 			all--
 		}
 	}
@@ -126,7 +143,7 @@ func (f *grouper) hasAllKeyspaces(groups []*protocol.GroupStatus) bool {
 // the keyspaces and counts the rest, as in "keyspace a and 2 other groups". It omits the rest if
 // all keyspaces of the cluster are among the groups.
 //
-// A keyspace that a restore has replaced is counted with the rest, as in the Overview. It is named
+// A keyspace that a restore has set aside is counted with the rest, as in the Overview. It is named
 // only if no keyspace in use is among the groups.
 func (f *grouper) phraseFor(groups []*protocol.GroupStatus) (text string, count int) {
 	countsAsKeyspace := f.isKeyspace

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -427,9 +426,6 @@ func awaitShipping(c connect.Connection, name string, at time.Time) map[wire.Gro
 	}
 }
 
-// restoringName matches the name that a keyspace has until its restore is done.
-var restoringName = regexp.MustCompile(`-restoring-[a-z2-7]{6}$`)
-
 // willShip reports whether keyspace k has changes from before the time at that are not yet in the
 // backup, and are expected to arrive.
 func willShip(k protocol.KeyspaceStatus, at time.Time) bool {
@@ -439,7 +435,7 @@ func willShip(k protocol.KeyspaceStatus, at time.Time) bool {
 	// The keyspace reports no backup. Its leader may not have heard of the backup yet, which is
 	// worth waiting for if the group is healthy. But a keyspace with a temporary name is not waited
 	// for: a restore has replaced it, or is still filling it.
-	return hasHealthyGroup(k) && !catalog.IsReplaced(k.Name, k.Group) && !restoringName.MatchString(k.Name)
+	return hasHealthyGroup(k) && !catalog.IsSetAside(k.Name, k.Group)
 }
 
 // lagsBehind reports whether a keyspace's backup lacks changes from before the time at.

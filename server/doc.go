@@ -65,6 +65,7 @@
 //	placement.go     findings about zones and redundancy
 //	newreplicas.go   the finding about new replicas that do not catch up
 //	figures.go       keyspaces in the status and in metrics
+//	findingsgauge.go the findings as a metric
 //	metrics.go       the metrics of requests
 //	health.go        /livez and /readyz
 //	readiness.go     the checks behind them

@@ -201,8 +201,24 @@ func newServer(host Host, cfg Config, l limits) *Server {
 	if n, ok := host.(node); ok {
 		s.watchAccess(n.host)
 	}
+	// A scrape may come at once, so the gauge is registered when all that a report reads is set.
+	if reporting, ok := host.(reporter); ok && cfg.Registerer != nil {
+		find := func() []protocol.Finding { return s.findingsToCount(reporting) }
+		cfg.Registerer.MustRegister(&findingsGauge{find: find, spawn: s.spawn, guard: cfg.guard})
+	}
 	s.handler = s.routes()
 	return s
+}
+
+// spawn runs f in a goroutine for which Close waits. It reports false if the server has closed.
+func (s *Server) spawn(f func()) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.mu.closed {
+		return false
+	}
+	s.goroutines.Go(f)
+	return true
 }
 
 // Close refuses new work, closes the native connections with protocol.CloseShutdown, and cancels

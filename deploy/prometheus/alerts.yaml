@@ -251,6 +251,21 @@ groups:
         annotations:
           summary: An upgrade has not been finalized for two weeks, so new features are refused. See flotilla cluster upgrade.
           runbook_url: http://localhost:7480/docs/troubleshooting.md#upgrade_pending
+      # Every other finding of flotilla status. The first three matchers leave out what a rule above reports. The last one leaves out
+      # what an operator has chosen, or is normal.
+      - alert: FlotillaFinding
+        expr: >-
+          max without (instance) (flotilla_findings{
+          code!~"node_(down|failed)|group_(leaderless|short)|rebuilding|panic|replica_(lagging|out_of_service|outvoted|diverged)|replicas_disagree",
+          code!~"disk_(low|slow)|growth_refused|memory_full|keyspace_(full|filling)|leases_overflow|limit_near|certificate_expiring|client_certificate|upgrade_pending",
+          code!~"backup_(failing|incomplete|behind)|link_(behind|diverged|quota|stalled|voters)|source_.*|standby_.*",
+          code!~"keyspace_suspended|maintenance|replacement_off|checks_off|versions|no_report"}) > 0
+        for: 5m
+        labels:
+          severity: '{{ if eq $labels.level "warning" }}warning{{ else }}critical{{ end }}'
+        annotations:
+          summary: The cluster has the finding {{ $labels.code }}; flotilla status gives the next step.
+          runbook_url: http://localhost:7480/docs/troubleshooting.md#flotillafinding
   # The controller of the Keyspace resource, as the Helm chart's PodMonitors label it. In a cluster without one, these rules never fire.
   - name: flotilla-controller
     rules:

@@ -32,6 +32,31 @@ tests:
         exp_samples: [{labels: '{instance="bad"}', value: 1}]
   - interval: 1m
     input_series:
+      # A finding raises one alert, even if the node that reports it changes.
+      - {series: 'flotilla_findings{instance="a",code="protection_missing",level="warning"}', values: 1+0x27 0+0x2}
+      - {series: 'flotilla_findings{instance="b",code="protection_missing",level="warning"}', values: 0+0x27 1+0x2}
+      - {series: 'flotilla_findings{instance="a",code="link_suspended",level="warning"}', values: 1+0x30}
+      - {series: 'flotilla_findings{instance="a",code="replaced_kept",level="warning"}', values: 1+0x30}
+      - {series: 'flotilla_findings{instance="a",code="low_redundancy",level="warning"}', values: 2+0x30}
+      - {series: 'flotilla_findings{instance="a",code="not_counted",level="warning"}', values: 1+0x30}
+      - {series: 'flotilla_findings{instance="a",code="group_stuck",level="outage"}', values: 1+0x30}
+      # These are absent, brief, chosen, and reported by another rule.
+      - {series: 'flotilla_findings{instance="a",code="zone_at_risk",level="warning"}', values: 0+0x30}
+      - {series: 'flotilla_findings{instance="a",code="link_down",level="fault"}', values: 0+0x27 1+0x2}
+      - {series: 'flotilla_findings{instance="a",code="maintenance",level="warning"}', values: 1+0x30}
+      - {series: 'flotilla_findings{instance="a",code="node_down",level="fault"}', values: 1+0x30}
+    promql_expr_test:
+      - expr: count by (code, severity) (ALERTS{alertname="FlotillaFinding",alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{code="protection_missing",severity="warning"}', value: 1}
+          - {labels: '{code="link_suspended",severity="warning"}', value: 1}
+          - {labels: '{code="replaced_kept",severity="warning"}', value: 1}
+          - {labels: '{code="low_redundancy",severity="warning"}', value: 1}
+          - {labels: '{code="not_counted",severity="warning"}', value: 1}
+          - {labels: '{code="group_stuck",severity="critical"}', value: 1}
+  - interval: 1m
+    input_series:
       - {series: 'flotilla_behind_replicas{instance="bad"}', values: 1+0x30}
       - {series: 'flotilla_behind_replicas{instance="good"}', values: 0+0x30}
     promql_expr_test:

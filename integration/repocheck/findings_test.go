@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"go/ast"
 	"go/token"
+	"maps"
 	"os"
 	"regexp"
 	"slices"
@@ -139,6 +140,52 @@ func TestEveryAlertLinksToAnEntry(t *testing.T) {
 	}
 }
 
+// unalerted are the findings that no rule is to report, because an operator has chosen what they
+// say, or because it is normal.
+var unalerted = []*findings.Kind{
+	findings.KeyspaceSuspended, findings.Maintenance, findings.ReplacementOff, findings.ChecksOff,
+	findings.Versions, findings.NoReport,
+}
+
+// alertedAlong are the findings that a rule reports although they do not share its entry.
+var alertedAlong = map[string][]*findings.Kind{
+	"FlotillaNodeDown":      {findings.NodeFailed},
+	"FlotillaReplicasShort": {findings.Rebuilding},
+	"FlotillaStandbyUnmet":  {findings.StandbyConflict, findings.StandbyOrphan},
+	"FlotillaLinkFailing": {
+		findings.LinkQuota, findings.LinkStalled, findings.LinkVoters, findings.SourceMembers,
+		findings.SourceSuspended, findings.SourceUnreachable, findings.SourceCredentials, findings.SourceRestored,
+		findings.SourceMoved, findings.SourceReplaced, findings.SourceUnfenced, findings.SourceWritten,
+	},
+}
+
+func TestEveryFindingRaisesOneAlert(t *testing.T) {
+	rules := alertRules(t)
+	general := rules[slices.IndexFunc(rules, func(r alertRule) bool { return r.Alert == "FlotillaFinding" })]
+	var patterns []string
+	for _, m := range regexp.MustCompile(`code!~"([^"]*)"`).FindAllStringSubmatch(general.Expr, -1) {
+		patterns = append(patterns, m[1])
+	}
+	leftOut := regexp.MustCompile("^(" + strings.Join(patterns, "|") + ")$")
+
+	elsewhere := slices.Concat(slices.Collect(maps.Values(alertedAlong))...)
+	for _, k := range findings.Table {
+		want := len(k.Alerts) > 0 || slices.Contains(elsewhere, k) || slices.Contains(unalerted, k)
+		if got := leftOut.MatchString(k.Code); got != want {
+			t.Errorf("%s leaves out %s: %v, want %v", general.Alert, k.Code, got, want)
+		}
+	}
+}
+
+// severityOf returns a rule's severity for the reference. One that is a template follows the level
+// of the finding.
+func severityOf(r alertRule) string {
+	if strings.Contains(r.Labels["severity"], "{{") {
+		return "critical, unless the finding is a warning"
+	}
+	return r.Labels["severity"]
+}
+
 const findingsHead = `# Findings and alerts
 
 Each name links to its entry in the troubleshooting guide, which says what it means and what to do.
@@ -185,7 +232,7 @@ func TestFindingsReference(t *testing.T) {
 	for _, r := range alertRules(t) {
 		fmt.Fprintf(&page, "| [`%s`](../troubleshooting.md#%s) | %s | `%s` | %s |\n",
 			r.Alert, strings.ToLower(findings.EntryOf(r.Alert)),
-			r.Labels["severity"], strings.ReplaceAll(r.Expr, "|", `\|`), cmp.Or(r.For, "-"))
+			severityOf(r), strings.ReplaceAll(r.Expr, "|", `\|`), cmp.Or(r.For, "-"))
 	}
 	testenv.GeneratedPage(t, "docs/reference/findings.md", page.String())
 }

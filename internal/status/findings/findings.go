@@ -9,6 +9,8 @@
 //  2. Give it a section "### code" in docs/troubleshooting.md.
 //  3. If it is a consequence of another finding, record that in package causes.
 //
+// The alert FlotillaFinding fires for every kind that its rule does not leave out.
+//
 // An alert rule that watches a finding is named in that finding's declaration, and shares its
 // section. Any other alert rule gets a section "### Name" of its own. The tests in
 // integration/repocheck report whatever is missing.
@@ -81,10 +83,13 @@ func Rank(code string) int {
 	return len(Table)
 }
 
+// IsDeclared reports whether Table has a kind with this code.
+func IsDeclared(code string) bool { return Rank(code) < len(Table) }
+
 // Runbook returns the link to a finding's entry in the troubleshooting guide. It returns "" for an
 // unknown code, which may come from a newer node or from a program that embeds flotilla.
 func Runbook(code string) string {
-	if Rank(code) == len(Table) {
+	if !IsDeclared(code) {
 		return ""
 	}
 	return Page + "#" + code

@@ -234,7 +234,7 @@ func isDiskLow(free int64) bool { return 0 <= free && free < lowDiskBytes }
 func (f *nodeFindings) addNodes(h *flotilla.Health) {
 	if len(h.Awaited) > 0 {
 		f.report(findings.FoundersAwaited, phrase.Of("the first start waits for %s", phrase.Nodes(h.Awaited)),
-			phrase.Next("start_founders", "start every node of the initial cluster with the same list"))
+			findings.StartFounders)
 	}
 
 	// At the address of a Foreign member, a node of another cluster answers. The data directory of

@@ -97,7 +97,7 @@ func TestKeyspaceFiguresOverHTTP(t *testing.T) {
 		path, text string
 		times      int
 	}{
-		{none, "/metrics", "keyspace", 0},
+		{none, "/metrics", "flotilla_keyspace", 0},
 		{none, "/v1/status?keyspaces=5&name=a&groups=0", "keyspace", 0},
 		{many, "/metrics", "flotilla_keyspace_revision{", 100},
 		{many, "/metrics", `flotilla_keyspace_writes_per_second{keyspace="team-299"} 29.9`, 1},

@@ -286,7 +286,8 @@ func (f *nodeFindings) addReplicas(h *flotilla.Health, free int64, nameOf func(w
 		next := phrase.Next("wait", wait)
 		if isDiskLow(free) || h.Filling {
 			next = phrase.Next("wait_or_free_disk", fmt.Sprintf(
-				"%s; if node %d lacks the disk space for a snapshot, its log says how much is needed", wait, f.self))
+				"%s; if node %d lacks the disk space for a snapshot, its log says how much is needed", wait, f.self),
+				fmt.Sprint("node ", f.self))
 		}
 		f.report(
 			findings.Rebuilding,
@@ -324,7 +325,8 @@ func (f *nodeFindings) addReplicas(h *flotilla.Health, free int64, nameOf func(w
 // addCertificate reports a certificate that has expired, or soon will.
 func (f *nodeFindings) addCertificate(expiry pki.Expiry, now time.Time) {
 	renew := phrase.Next("renew_certificate",
-		fmt.Sprintf("issue a new one with `flotilla cert node`, copy it to node %d, and send SIGHUP there", f.self))
+		fmt.Sprintf("issue a new one with `flotilla cert node`, copy it to node %d, and send SIGHUP there", f.self),
+		fmt.Sprint("node ", f.self))
 	// It is the CA's certificate that expires first, and not the node's own.
 	if expiry.Authority {
 		renew = phrase.Next("renew_ca", expiry.Next())

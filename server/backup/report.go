@@ -120,7 +120,8 @@ func (s *Shipper) Findings() (list []protocol.Finding) {
 			findings.BackupBehind,
 			phrase.Of("the backup is up to %v behind in %s", behind, phrase.Keyspaces(names)),
 			phrase.Next("check_bucket",
-				fmt.Sprintf("check the connection from node %d to the bucket; writes go on meanwhile", self)),
+				fmt.Sprintf("check the connection from node %d to the bucket; writes go on meanwhile", self),
+				fmt.Sprint("node ", self)),
 		)
 	}
 

@@ -68,8 +68,7 @@ type draft struct {
 	// consequences. firstDirect is the first of them.
 	directCount int
 	firstDirect protocol.Finding
-	// likewise names what the other direct findings apply the next step to, if their advice is not
-	// that of firstDirect.
+	// likewise has the further keyspaces or nodes to which the next step of firstDirect applies.
 	likewise []string
 	// groups has the groups that are in trouble because of this cause, by their state, such as
 	// protocol.GroupLeaderless.
@@ -115,7 +114,7 @@ func Of(st *protocol.Status) Overview {
 		o.Causes = append(o.Causes, d.Cause)
 	}
 
-	// Both counts start at the total. Subtract the keyspaces that a restore has set aside from both.
+	// Both counts start at the total. Subtract from both those that a restore has set aside.
 	// Subtract from the available ones those that have an obstacle to serving, unless they merely
 	// follow a source, or the obstacle lasts only seconds (Brief).
 	for _, k := range st.Keyspaces {
@@ -188,25 +187,16 @@ func (f *grouper) addDirect(x protocol.Finding) *draft {
 			d.nodes = append(d.nodes, id)
 		}
 	}
-	d.noteOtherTarget(x)
+	d.noteTarget(x.Facts.Target)
 	d.directCount++
 	d.fold(x)
 	return d
 }
 
-// noteOtherTarget adds to d.likewise if the next step of x names another keyspace or node than that
-// of the first finding.
-func (d *draft) noteOtherTarget(x protocol.Finding) {
-	first := d.firstDirect
-	var target string
-	switch node := emit.Subject(x); {
-	case x.Next == first.Next:
-	case x.Facts.Target != first.Facts.Target:
-		target = x.Facts.Target
-	case node != emit.Subject(first) && node != wire.NoNode:
-		target = "node " + node.String()
-	}
-	if target != "" && !slices.Contains(d.likewise, target) {
+// noteTarget adds the target of a direct finding's step to d.likewise, unless d names it already.
+func (d *draft) noteTarget(target string) {
+	isNamed := target == d.firstDirect.Facts.Target || slices.Contains(d.likewise, target)
+	if target != "" && !isNamed {
 		d.likewise = append(d.likewise, target)
 	}
 }

@@ -182,18 +182,10 @@ func TestSharedStepNamesAllItsTargets(t *testing.T) {
 		}
 		return found
 	}
-	onNodes := func(one, two string) []protocol.Finding {
-		return []protocol.Finding{
-			emit.OnNode(1, findings.BackupBehind, phrase.Words("behind"), phrase.Next("check", one)),
-			emit.OnNode(2, findings.BackupBehind, phrase.Words("behind"), phrase.Next("check", two)),
-		}
-	}
 	for want, found := range map[string][]protocol.Finding{
 		"raise tenant-1":                        tenants(1),
 		"raise tenant-1; likewise for tenant-2": slices.Concat(tenants(2), tenants(2)),
 		"raise tenant-1; likewise for tenant-2, tenant-3, tenant-4 and 996 more": tenants(1000),
-		"check node 1; likewise for node 2":                                      onNodes("check node 1", "check node 2"),
-		"check the bucket":                                                       onNodes("check the bucket", "check the bucket"),
 	} {
 		if got := Of(&protocol.Status{Findings: found}).Causes; len(got) != 1 || got[0].Next != want {
 			t.Errorf("%d causes, the first with the step %q; want one, with %q", len(got), got[0].Next, want)

@@ -125,6 +125,9 @@ var situations = map[string]struct {
 	}, "healthy: 3 of 3 nodes up, 999 of 999 keyspaces available NODE", 0},
 	"the first start": {3, func(all reports) {
 		all.stop(1, 3)
+		for i := range all[2].Groups {
+			all[2].Groups[i].Term = 0
+		}
 		all.say(2, findings.FoundersAwaited, "the first start waits for %s", phrase.Nodes([]wire.NodeID{1, 3}))
 	}, "outage The first start waits for nodes 1 and 3. next: its own step", 1},
 	"one node is down": {

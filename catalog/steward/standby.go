@@ -8,6 +8,7 @@ import (
 	"flotilla/internal/format/property"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/quictransport/pki"
+	"flotilla/raft/wire"
 )
 
 // The methods of this file serve a cluster that is the standby of another, which means that it
@@ -62,7 +63,11 @@ func (a *Admin) Mirror(ctx context.Context, m certauth.Mirror) error {
 	}
 
 	toRepeat, others := m.Changes(a.s.cfg.Meta.View())
-	if err := a.revokeAll(ctx, toRepeat); err != nil {
+	err := a.revokeAll(ctx, toRepeat)
+	sparesNode := wire.CodeOf(err) == wire.CodeUnsafe
+	if sparesNode && m.LeftOut != nil {
+		m.LeftOut(err)
+	} else if err != nil {
 		return err
 	}
 	return a.proposeInOrder(ctx, others)

@@ -41,8 +41,10 @@ func TestALatePromotionSwitchesNothing(t *testing.T) {
 // The source cannot know that a serial is that of a node of its standby.
 func TestACopiedRevocationShutsOutNoMember(t *testing.T) {
 	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
+		a.ok(nil, a.admin.SetKeyspaceOpen(a.ctx(), "default", true))
 		b.apply("%s", a.declaration(""))
 		b.awaitCopies("default")
+		b.within(time.Minute, "the copy opens", func() bool { return b.policy("default").Open })
 		member := b.Node(b.Running()[0]).Host.TLS().Current().Certificate.Leaf
 		bySerial := catalog.Revocation{Kind: catalog.RevokedSerial, Name: member.SerialNumber.Text(16)}
 		a.ok(nil, a.admin.Revoke(a.ctx(), bySerial))
@@ -53,6 +55,10 @@ func TestACopiedRevocationShutsOutNoMember(t *testing.T) {
 			return certauth.CheckRevoked(b.view(), leaked) != nil
 		})
 		b.ok(nil, certauth.CheckRevoked(b.view(), member))
+		b.awaitFinding("standby_incomplete", "flotilla cert node")
+
+		a.ok(nil, a.admin.SetKeyspaceOpen(a.ctx(), "default", false))
+		b.within(time.Minute, "the copy closes all the same", func() bool { return !b.policy("default").Open })
 		b.awaitFinding("standby_incomplete", "flotilla cert node")
 	})
 }

@@ -61,6 +61,7 @@ func (c *comparison) rulesToMirror(pairs []pair) certauth.Mirror {
 	m.Copies = func(name string) bool {
 		return c.isCopy(name) || (c.keyspacesHere[name] == nil && c.declared.Covers(name))
 	}
+	m.LeftOut = func(why error) { c.problems.add(failed("a revocation is not copied", why)) }
 
 	c.addRoutingRules(&m, pairs)
 	return m

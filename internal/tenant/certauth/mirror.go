@@ -83,6 +83,9 @@ type Mirror struct {
 	// dials. If this cluster did not know such a name, it would ignore it, and route the client to
 	// that other keyspace.
 	Reserved []string
+	// LeftOut is told why a revocation is not copied that would shut out a node of this cluster.
+	// Everything else is copied all the same. If LeftOut is nil, such a revocation is an error.
+	LeftOut func(why error)
 }
 
 // Changes returns what makes the catalog v agree with m: the revocations to repeat, and the changes

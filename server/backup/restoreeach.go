@@ -38,9 +38,9 @@ import (
 // have an error.
 //
 // Concurrent restores share restoresAtOnce slots. A keyspace takes one slot, and another for each
-// bytesPerSlot that it has in the bucket. So one of 5 MiB takes 3 slots. One of 30 MiB or more
-// takes all 16, and has the temporary disk space to itself.
-const restoresAtOnce, bytesPerSlot = 16, 2 << 20
+// bytesPerSlot that it has in the bucket. So one of 5 MiB takes 6 slots. One of 31 MiB or more
+// takes all 32, and has the temporary disk space to itself.
+const restoresAtOnce, bytesPerSlot = 32, 1 << 20
 
 // plannedRestore says how to restore one copy of a keyspace that a recovery has found in the backup
 // (see Shipper.Compare). The source is valid unless err says why the copy cannot be restored.

@@ -98,3 +98,23 @@ func (r *runner) serveAddress(ctx context.Context, wanted linkwire.Source) (peer
 		*s = wanted
 	})
 }
+
+// withKeyspaceOfLink returns the URLs of settings. If they name no keyspace, while those of the
+// present link do, they get that name. So plain addresses correct a link that a standby has made,
+// whose credentials would otherwise lead to the keyspace default.
+func (m *Manager) withKeyspaceOfLink(ctx context.Context, name string, settings linkwire.Source, o Options) []string {
+	given := settings.Endpoints
+	id, exists := m.host.View().Keyspace(name)
+	_, named := source.CutKeyspace(given)
+	// With Anew, the URLs may lead to any source.
+	if named != "" || o.Anew || !exists {
+		return given
+	}
+	l, _, err := m.node.ReadLink(ctx, id)
+	_, original := source.CutKeyspace(l.Endpoints)
+	// Other credentials may be for another source, or may name the keyspace themselves.
+	if err != nil || original == "" || l.Credentials != settings.Credentials {
+		return given
+	}
+	return source.OfKeyspace(given, original)
+}

@@ -69,8 +69,8 @@ func (m *Manager) Follow(ctx context.Context, name string, o Options) (flotilla.
 // Options. Their field Options, despite its name, holds no such options, but the encoded
 // leaderState: what runners have learned about the source, and pass on to later leaders.
 //
-// If this node cannot reach the source and mayPassOn is set, follow passes the command to a node
-// that can.
+// If this node cannot reach the source or is drained, and mayPassOn is set, follow passes the
+// command to another node.
 func (m *Manager) follow(
 	ctx context.Context,
 	name string,
@@ -82,6 +82,7 @@ func (m *Manager) follow(
 	if err != nil {
 		return none, &flotilla.Error{Code: flotilla.CodeBadRequest, Detail: err.Error()}
 	}
+	settings.Endpoints = m.withKeyspaceOfLink(ctx, name, settings, o)
 	namesKeyspace := func(url string) bool { return strings.Contains(url, source.KeyspacePath) }
 	if slices.ContainsFunc(settings.Endpoints, namesKeyspace) {
 		// A leader of version 0.4 could not dial such a URL, and the link would make no progress.
@@ -95,7 +96,7 @@ func (m *Manager) follow(
 	// Second, the command may only correct the address in an existing link, which correctAddress
 	// can do without the source.
 	info, err := m.identify(ctx, settings)
-	if err != nil && mayPassOn {
+	if mayPassOn {
 		if node := m.findNodeFor(ctx, settings, err); node != 0 {
 			return followService.Call(ctx, m.host, node, followRequest{name, o})
 		}

@@ -32,19 +32,26 @@ type followRequest struct {
 	Options Options
 }
 
-// findNodeFor returns another node that reaches the source s, or 0. failure is the error that this
-// node got from the source. Only missing credentials or a failed connection are worth a try
-// elsewhere. Nodes that are not active, such as draining ones, are not asked, because a new
-// keyspace has its first replica at the node that creates it.
+// findNodeFor returns another node that should run the command for the source s, or 0. failure is
+// the error that this node got from the source, or nil. Only missing credentials or a failed
+// connection are worth a try elsewhere.
+//
+// A new copy has its first replica at the node that creates it. So a node that is not active, such
+// as a draining one, is not asked, and passes the command on even if it reaches the source.
 func (m *Manager) findNodeFor(ctx context.Context, s linkwire.Source, failure error) flotilla.NodeID {
-	if kind := source.KindOf(failure); kind != source.Credentials && kind != source.Unreachable {
+	view, self := m.host.View(), m.host.NodeID()
+	isActive := func(id flotilla.NodeID) bool {
+		node, _ := view.Topology.Find(id)
+		return node.State == catalog.NodeActive
+	}
+	kind := source.KindOf(failure)
+	mayFailOnlyHere := kind == source.Credentials || kind == source.Unreachable
+	takesNoCopy := failure == nil && !isActive(self)
+	if !mayFailOnlyHere && !takesNoCopy {
 		return 0
 	}
-	view := m.host.View()
-	others := slices.DeleteFunc(m.host.Reached(), func(id flotilla.NodeID) bool {
-		node, _ := view.Topology.Find(id)
-		return id == m.host.NodeID() || node.State != catalog.NodeActive
-	})
+
+	others := slices.DeleteFunc(m.host.Reached(), func(id flotilla.NodeID) bool { return id == self || !isActive(id) })
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
 	for a := range identifyService.Each(ctx, m.host, others[:min(len(others), maxOtherNodes)], s) {

@@ -18,6 +18,7 @@ import (
 	"flotilla/internal/admin/ops/requestop"
 	"flotilla/internal/cluster/catalogsync"
 	"flotilla/internal/recovery/carry"
+	"flotilla/internal/status/advice"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
 	"flotilla/internal/tenant/certauth"
@@ -258,24 +259,7 @@ func confirmCatalog(ctx context.Context, t *task, _ ops.None) (ops.Confirmation,
 //   - the protections that a restore of the cluster has not brought back (carry.Reports);
 //   - that this node has stopped serving, because it has lost contact with the cluster.
 func (s *Server) accessFindings(self wire.NodeID) (list []protocol.Finding) {
-	var suspended []string
-	for g := range s.view().Live() {
-		// A restore suspends the keyspace that it replaces, and keeps it until the time g.Until.
-		// That needs no warning, so only keyspaces without such a time are listed.
-		if g.Access.Suspended && g.Until == 0 {
-			suspended = append(suspended, g.Name)
-		}
-	}
-	if len(suspended) > 0 {
-		format := "%s are suspended, and refuse all clients"
-		if len(suspended) == 1 {
-			format = "%s is suspended, and refuses all clients"
-		}
-		text := phrase.Of(format, phrase.Keyspaces(suspended))
-		next := phrase.Next("resume", "let the clients in again with `flotilla keyspace resume {keyspace}`")
-		list = append(list, emit.Finding(findings.KeyspaceSuspended, text, next.For(suspended...)))
-	}
-
+	list = advice.Suspensions(s.view(), nil) // a survey knows all links, and refines the advice
 	for _, r := range carry.Reports(s.view()) {
 		list = append(list, emit.Finding(findings.ProtectionMissing, r.Text, r.Next))
 	}

@@ -195,7 +195,7 @@ func (s *Server) collect(host reporter) *protocol.Status {
 	defer cancel()
 	own := s.report()
 	others, failures := gather(ctx, host, own)
-	return survey.Merge(own, others, failures)
+	return survey.MergeWithCatalog(s.view(), own, others, failures)
 }
 
 // gather fetches the reports of the peers that this node is connected to, according to its own

@@ -3,13 +3,13 @@ package link
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"flotilla"
+	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/link/linkwire"
-	"flotilla/internal/link/source"
+	"flotilla/internal/status/advice"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
 	"flotilla/internal/util/phrase"
@@ -44,6 +44,7 @@ func isKnownProblem(code string) bool {
 }
 
 // problemKinds has the kind and the next step of every finding about a link, the most severe first.
+// Package advice has other steps for the keyspaces of a standby, and for those that have switched.
 var problemKinds = []problemKind{
 	{findings.SourceDisarmed, "stop whatever has lifted the fence, or shut the source down; `flotilla keyspace switch {keyspace}` checks the fence"},
 	{findings.SourceStillFenced, "the source may refuse writes: make it reachable from the nodes, which then lift the alarm"},
@@ -179,80 +180,55 @@ func problemOf(l *protocol.KeyspaceLink, code string) (text string, found bool) 
 	return "", false
 }
 
-// Findings returns one finding for each kind of problem of the links that this node leads. All are
+// Findings returns the findings about the links of the keyspaces that this node leads. All are
 // warnings, because a source is no part of the cluster, and must not block a rolling restart.
 func (a Admin) Findings() []protocol.Finding {
-	led := a.ledLinks()
+	var led []advice.Keyspace
+	for _, k := range a.ledLinks() {
+		l, _ := a.Keyspaces.LocalLink(k.Group)
+		led = append(led, advice.Keyspace{Name: k.Name, Link: k.Link, SourceDeleted: SourceDeleted(l)})
+	}
 	if len(led) == 0 {
 		return nil
 	}
-
-	// A cluster can be declared the standby of another, and then follows that cluster's keyspaces.
-	// declared.Of has the other cluster's addresses, and is empty if there is no such declaration.
-	declared := a.Keyspaces.Host().View().Standby()
-	for _, k := range led {
-		// If the source keyspace was deleted, the link has the problem Replaced. Drop that problem
-		// if the link is part of the standby: the declaration covers the keyspace's name, and the
-		// link points at the declared cluster. The standby reports this case itself, as
-		// standby_orphan, and the advice for Replaced, to correct the URLs, would mislead.
-		l, _ := a.Keyspaces.LocalLink(k.Group)
-		if SourceDeleted(l) &&
-			declared.Covers(k.Name) &&
-			slices.Equal(l.Endpoints, source.OfKeyspace(declared.Of, k.Name)) {
-			k.Link.Problems = slices.DeleteFunc(k.Link.Problems, func(p protocol.LinkProblem) bool {
-				return Kind(p.Code) == Replaced
-			})
-		}
-	}
-	return findingsOf(a.Keyspaces.Host().NodeID(), led, declared.Of...)
+	host := a.Keyspaces.Host()
+	return findingsOf(host.NodeID(), led, host.View().Standby())
 }
 
-// SiteUnreachable returns the finding that this standby cannot reach its source cluster. ports are
-// that cluster's addresses. The finding names no node and no keyspace, so the cluster's status
-// shows it only once, however many nodes and links report it.
-func SiteUnreachable(ports []string) protocol.Finding {
-	return emit.Finding(
-		findings.SourceUnreachable,
-		phrase.Of("the source of this standby does not answer, or lacks a quorum, at %s", strings.Join(ports, ",")),
-		phrase.Next("check_site", "check that cluster and the network to it; `flotilla keyspace list` shows each lag; if it is lost, see `flotilla keyspace switch --all --source-lost`"),
-	)
-}
-
-// findingsOf returns one finding for each kind of problem that the links in led have. If the
-// cluster is a standby, declared has the addresses of its source cluster. All links that cannot
-// reach those addresses then share the one finding SiteUnreachable.
-func findingsOf(self flotilla.NodeID, led []protocol.KeyspaceStatus, declared ...string) (list []protocol.Finding) {
+// findingsOf returns one finding for each kind of problem that the links in led have, and for each
+// next step. declared is zero unless the cluster is a standby.
+func findingsOf(self flotilla.NodeID, led []advice.Keyspace, declared catalog.Standby) (list []protocol.Finding) {
 	for _, p := range problemKinds {
-		var names, texts []string
+		var affected []advice.Keyspace
+		texts := map[string]string{}
 		for _, k := range led {
-			text, found := problemOf(k.Link, p.Code)
-			if !found {
+			if text, found := problemOf(k.Link, p.Code); found {
+				affected = append(affected, k)
+				texts[k.Name] = text
+			}
+		}
+
+		for _, share := range advice.Split(declared, p.Kind, phrase.Next(p.Code, p.next), affected) {
+			if share.IsAboutSite(p.Kind) {
+				list = append(list, advice.SiteUnreachable(declared, share.Next))
 				continue
 			}
-			// The URLs of a source that is a keyspace consist of its cluster's ports and its name.
-			ports, keyspace := source.CutKeyspace(k.Link.Source)
-			siteDown := Kind(p.Code) == Unreachable && keyspace != "" && slices.Equal(ports, declared)
-			if !siteDown {
-				names = append(names, k.Name)
-				texts = append(texts, text)
-			} else if site := SiteUnreachable(declared); !slices.Contains(list, site) {
-				list = append(list, site)
-			}
+			text := p.describe(self, share.Names, texts[share.Names[0]])
+			list = append(list, emit.OnNode(self, p.Kind, text, share.Next))
 		}
-
-		if len(names) == 0 {
-			continue
-		}
-		// Describe the first keyspace's problem in full, and only name the other keyspaces.
-		text := phrase.Of("keyspace %s, led by node %d: %s", names[0], self, texts[0])
-		if len(names) > 1 {
-			format := "%s; likewise %s"
-			if Kind(p.Code) == Written {
-				format = "%s; `flotilla keyspace show NAME` names what is lacking in %s"
-			}
-			text = phrase.Of(format, text, phrase.Keyspaces(names[1:]))
-		}
-		list = append(list, emit.OnNode(self, p.Kind, text, phrase.Next(p.Code, p.next).For(names...)))
 	}
 	return list
+}
+
+// describe gives the problem of the first keyspace in full, and only names the other keyspaces.
+func (p problemKind) describe(self flotilla.NodeID, names []string, ofFirst string) phrase.Phrase {
+	text := phrase.Of("keyspace %s, led by node %d: %s", names[0], self, ofFirst)
+	if len(names) == 1 {
+		return text
+	}
+	format := "%s; likewise %s"
+	if Kind(p.Code) == Written {
+		format = "%s; `flotilla keyspace show NAME` names what is lacking in %s"
+	}
+	return phrase.Of(format, text, phrase.Keyspaces(names[1:]))
 }

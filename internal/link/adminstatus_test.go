@@ -9,8 +9,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/link/linkwire"
+	"flotilla/internal/status/advice"
 )
 
 func report(state linkwire.State, lag time.Duration, kinds ...Kind) Report {
@@ -24,7 +26,7 @@ func report(state linkwire.State, lag time.Duration, kinds ...Kind) Report {
 func TestProblemsAreReportedByName(t *testing.T) {
 	codes := func(r Report) string {
 		var list []string
-		for _, f := range findingsOf(1, []protocol.KeyspaceStatus{{Name: "prod", Link: measuredStatus(r)}}) {
+		for _, f := range findingsOf(1, []advice.Keyspace{{Name: "prod", Link: measuredStatus(r)}}, catalog.Standby{}) {
 			list = append(list, f.Code)
 		}
 		return strings.Join(list, " ")
@@ -67,7 +69,7 @@ func TestStatusNamesNoKeyAndNoCredentials(t *testing.T) {
 
 func TestTheRevisionsOfOneKeyspaceAreNotGivenForOthers(t *testing.T) {
 	written := measuredStatus(report(linkwire.Switched, 0, Written))
-	list := findingsOf(1, []protocol.KeyspaceStatus{{Name: "a", Link: written}, {Name: "b", Link: written}})
+	list := findingsOf(1, []advice.Keyspace{{Name: "a", Link: written}, {Name: "b", Link: written}}, catalog.Standby{})
 	if len(list) != 1 ||
 		!strings.HasSuffix(list[0].Text, "`flotilla keyspace show NAME` names what is lacking in keyspace b") {
 		t.Errorf("findings: %v", list)
@@ -80,7 +82,11 @@ func TestManyLinksMakeFewFindingsAndSeries(t *testing.T) {
 		r := report(linkwire.Following, time.Duration(i)*time.Second, Unreachable)
 		led = append(led, protocol.KeyspaceStatus{Name: fmt.Sprint("team-", i), Link: measuredStatus(r)})
 	}
-	if list := findingsOf(1, led); len(list) != 1 || len(list[0].Text) > protocol.MaxTextBytes {
+	var subjects []advice.Keyspace
+	for _, k := range led {
+		subjects = append(subjects, advice.Keyspace{Name: k.Name, Link: k.Link})
+	}
+	if list := findingsOf(1, subjects, catalog.Standby{}); len(list) != 1 || len(list[0].Text) > protocol.MaxTextBytes {
 		t.Errorf("findings: %v", list)
 	}
 

@@ -14,6 +14,7 @@
 //	findings/emit  makes a finding of a declared kind
 //	headroom       the findings about fixed limits that can be used up over time
 //	serving        whether the clients of a keyspace can read and write
+//	advice         the next steps that differ for the keyspaces of a standby
 //	causes         step 3
 //	diagnose       why a keyspace is slow: its busiest clients and slow requests
 //	bundle         a node's files for `flotilla debug bundle`

@@ -223,8 +223,9 @@ func (b *leftBehind) describe(view *catalog.View) (text phrase.Phrase, next phra
 
 	text = phrase.Of("the backup's earlier life %s has what a recovery has lost: %s",
 		strings.Join(review.Lives(), " or "), phrase.Join(parts, ", and "))
+	gone := ops.NodeList(view.Recovery().Gone)
 	next = phrase.Next("repeat_recovery", fmt.Sprintf(
 		"run `flotilla cluster recover --gone %s`, which brings that back; with --without-backup it only ends this warning",
-		ops.NodeList(view.Recovery().Gone)))
+		gone), gone)
 	return text, next, true
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/status/advice"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/serving"
 	"flotilla/internal/util/phrase"
@@ -135,14 +136,14 @@ func takeFigures(row *protocol.KeyspaceStatus, k protocol.KeyspaceStatus) {
 // noteRefusal sets k.State to reason, which says why the keyspace refuses writes, or is empty if it
 // accepts them. A keyspace without a leader keeps the state that says so.
 //
-// A keyspace is fenced if another keyspace has taken over from it. Its name is added to m.fenced
+// A keyspace is fenced if another keyspace has taken over from it. It is added to m.fenced
 // even if it has no leader, so that the finding keyspace_fenced still lists it.
 func (m *merger) noteRefusal(k *protocol.KeyspaceStatus, reason string) {
 	if reason != "" && serving.HasLeader(k.State) {
 		k.State = reason
 	}
 	if reason == protocol.GroupFenced {
-		m.fenced = append(m.fenced, k.Name)
+		m.fenced = append(m.fenced, advice.Keyspace{Name: k.Name, Link: k.Link})
 	}
 }
 
@@ -150,36 +151,37 @@ func (m *merger) noteRefusal(k *protocol.KeyspaceStatus, reason string) {
 // warnings, because such a keyspace is not a fault of the cluster, and must not delay a rolling
 // restart.
 func (m *merger) checkKeyspaces() {
-	var full, filling []string
+	var full, filling []advice.Keyspace
 	for _, k := range m.view.Keyspaces {
 		if serving.IsFull(k) {
-			full = append(full, k.Name)
+			full = append(full, advice.Keyspace{Name: k.Name, Link: k.Link})
 		} else if QuotaUsed(k) >= nearlyFull {
-			filling = append(filling, k.Name)
+			filling = append(filling, advice.Keyspace{Name: k.Name, Link: k.Link})
 		}
 	}
-	if len(full) > 0 {
-		m.addFinding(
-			findings.KeyspaceFull,
-			phrase.Of("the quota is used up, so puts are refused in %s", phrase.Keyspaces(full)),
-			serving.Full.Next.For(full...),
-		)
-	}
+	m.addAbout(full, findings.KeyspaceFull, "the quota is used up, so puts are refused in %s", serving.Full.Next)
+	m.addAbout(filling, findings.KeyspaceFilling, "80%% of the quota or more is used in %s", serving.FreeQuota)
+	m.addAbout(m.fenced, findings.KeyspaceFenced, "fenced by a switch, and refusing writes: %s", serving.Fenced.Next)
+	m.adviseStandby()
+}
 
-	if len(filling) > 0 {
-		m.addFinding(
-			findings.KeyspaceFilling,
-			phrase.Of("80%% of the quota or more is used in %s", phrase.Keyspaces(filling)),
-			serving.FreeQuota.For(filling...),
-		)
+// addAbout adds a finding about keyspaces for each next step that they need. The argument of format
+// is the list of keyspaces, and own is the step for those that are no part of a standby.
+func (m *merger) addAbout(keyspaces []advice.Keyspace, kind *findings.Kind, format string, own phrase.Step) {
+	for _, share := range advice.Split(m.catalog.Standby(), kind, own, keyspaces) {
+		m.addFinding(kind, phrase.Of(format, phrase.Keyspaces(share.Names)), share.Next)
 	}
-	if len(m.fenced) > 0 {
-		m.addFinding(
-			findings.KeyspaceFenced,
-			phrase.Of("fenced by a switch, and refusing writes: %s", phrase.Keyspaces(m.fenced)),
-			serving.Fenced.Next.For(m.fenced...),
-		)
+}
+
+// adviseStandby revises what the nodes of a standby have reported. None of them need know the links
+// of all keyspaces, on which the next steps depend.
+func (m *merger) adviseStandby() {
+	if m.catalog.Standby().IsZero() {
+		return
 	}
+	isSuspension := func(f protocol.Finding) bool { return f.Code == findings.KeyspaceSuspended.Code }
+	others := slices.DeleteFunc(m.view.Findings, isSuspension)
+	m.view.Findings = append(advice.KeepMostUrgent(others), advice.Suspensions(m.catalog, m.view.Keyspaces)...)
 }
 
 // Totals sums up keyspaces.

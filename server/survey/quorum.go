@@ -45,11 +45,10 @@ func (m *merger) absent() (absent []wire.NodeID) {
 	return absent
 }
 
-// recoverCommand returns the command that makes the cluster go on without the absent nodes. It
-// names every member that is down, because the command fails if a member that it does not name is
-// silent. A node that was removed, or has never started (its state is "listed"), is named only if
-// it is still a voter of some group.
-func (m *merger) recoverCommand() string {
+// goneIDs returns the argument of `cluster recover --gone`. It names every member that is down,
+// because the command fails if a member that it does not name is silent. A node that was removed,
+// or has never started (its state is "listed"), is named only if it is still a voter of some group.
+func (m *merger) goneIDs() string {
 	var gone []string
 	for _, n := range m.view.Nodes {
 		if n.Reached && n.State != "removed" {
@@ -65,13 +64,15 @@ func (m *merger) recoverCommand() string {
 	if len(ids) > maxGoneBytes {
 		ids = "IDS"
 	}
-	return "`flotilla cluster recover --gone " + ids + "`"
+	return ids
 }
 
-// recoveryStep returns the step that package findings has under name, with the command from
-// recoverCommand filled in.
+// recoveryStep returns the step that package findings has under name, with the command filled in.
+// Its target is the nodes that the command gives up.
 func (m *merger) recoveryStep(name string) phrase.Step {
-	step, _ := findings.RecoveryStep(name, m.recoverCommand())
+	gone := m.goneIDs()
+	step, _ := findings.RecoveryStep(name, "`flotilla cluster recover --gone "+gone+"`")
+	step.Target = gone
 	return step
 }
 

@@ -15,7 +15,9 @@ import (
 	"slices"
 	"sort"
 
+	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/status/advice"
 	"flotilla/raft/wire"
 )
 
@@ -23,6 +25,8 @@ import (
 // copied from the report with the newest catalog. Each entry is then completed from the other
 // reports.
 type merger struct {
+	// catalog is that of the answering node, or empty.
+	catalog *catalog.View
 	// answering is the report of the node that the client has asked. reports has all reports by
 	// node, including that one.
 	answering *protocol.Status
@@ -33,16 +37,28 @@ type merger struct {
 	// up has the nodes that have reported, or that some reporter is connected to.
 	up   map[wire.NodeID]bool
 	view *protocol.Status
-	// fenced has the names of the keyspaces that refuse writes because another keyspace has taken
-	// over from them.
-	fenced []string
+	// fenced has the keyspaces that refuse writes because another keyspace has taken over from
+	// them.
+	fenced []advice.Keyspace
 }
 
 // Merge returns the view of the cluster. own is the report of the answering node, others are the
 // reports of other nodes, and failures has an error for each node that was asked and gave none. The
 // groups in each report must be sorted by id. The reports are not changed.
 func Merge(own *protocol.Status, others []*protocol.Status, failures map[wire.NodeID]error) *protocol.Status {
+	return MergeWithCatalog(&catalog.View{}, own, others, failures)
+}
+
+// MergeWithCatalog is Merge for a caller that has the catalog of the answering node. If that
+// declares the cluster a standby, the findings advise commands that the declaration does not undo.
+func MergeWithCatalog(
+	known *catalog.View,
+	own *protocol.Status,
+	others []*protocol.Status,
+	failures map[wire.NodeID]error,
+) *protocol.Status {
 	m := merger{
+		catalog:   known,
 		answering: own,
 		reports:   map[wire.NodeID]*protocol.Status{own.Node: own},
 		failures:  failures,

@@ -7,6 +7,9 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
+// KeyspacePath stands between the address and the name in the URL of a source that is a keyspace.
+const KeyspacePath = "/keyspace/"
+
 // A Link is stored in the header of the keyspace's file, which has 4,000 bytes for all its content.
 // MaxLink is the most that an encoded Link may take of those. The other limits keep it below
 // that size.

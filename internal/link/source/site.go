@@ -10,6 +10,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/link/linkwire"
 )
 
 // KeyspacePath is the prefix of a URL's path that chooses a keyspace of a flotilla cluster, as in
@@ -20,7 +21,7 @@ import (
 // /keyspace/NAME/etcdserverpb.KV/Range. A server that does not know such paths refuses the call. If
 // the keyspace were named in a header instead, such a server would ignore the header and answer for
 // another keyspace.
-const KeyspacePath = "/keyspace/"
+const KeyspacePath = linkwire.KeyspacePath
 
 // OfKeyspace returns the URLs of a keyspace. ports are the URLs of its cluster's etcd ports, as
 // ParseEndpoints returns them.

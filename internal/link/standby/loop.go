@@ -8,10 +8,10 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
-	"flotilla/internal/link"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
 	"flotilla/internal/replica/guard"
+	"flotilla/internal/status/advice"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
 	"flotilla/internal/util/phrase"
@@ -293,7 +293,8 @@ func (l *loop) addIncomplete(c *comparison) {
 func unreadable(d catalog.Standby, err error) protocol.Finding {
 	switch source.KindOf(err) {
 	case source.Unreachable, source.NoLeader:
-		return link.SiteUnreachable(d.Of)
+		// The links that wait for a failover report this too, and their step takes precedence.
+		return advice.SiteUnreachable(d, advice.CheckSite)
 	}
 	return emit.Finding(findings.StandbyIncomplete,
 		phrase.Of("new keyspaces and changes of access are not copied: %v", err),

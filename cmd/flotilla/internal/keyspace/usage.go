@@ -18,7 +18,9 @@ import (
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery/revisions"
+	"flotilla/internal/status/advice"
 	"flotilla/internal/status/diagnose"
+	"flotilla/internal/status/findings"
 	"flotilla/internal/status/serving"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
@@ -296,7 +298,7 @@ func keyspaceShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		parts := []string{
 			keyspaceFacts(sh, k, space, backupUnknown(c, k)).String(),
 			leaderAdvice(k),
-			obstacleAdvice(k),
+			obstacleAdvice(k, declarationFor(c, k)),
 			linkSection(k, link),
 			space.prefixSection(),
 			space.advice(k),
@@ -373,7 +375,7 @@ func stateText(sh *shell.Shell, k protocol.KeyspaceStatus) string {
 
 // obstacleAdvice says why clients cannot read and write, and what to do about it. It returns "" if
 // there is no obstacle, or if the section on the leader, the link or the space explains it.
-func obstacleAdvice(k protocol.KeyspaceStatus) string {
+func obstacleAdvice(k protocol.KeyspaceStatus, declared catalog.Standby) string {
 	o := serving.Check(k)
 	if !slices.Contains(
 		[]serving.Obstacle{serving.Stuck, serving.Suspended, serving.Fenced, serving.Alarmed, serving.DisksFull},
@@ -381,7 +383,27 @@ func obstacleAdvice(k protocol.KeyspaceStatus) string {
 	) {
 		return ""
 	}
-	return "The keyspace " + o.Text + ".\nNext: " + o.Next.For(k.Name).String()
+	subject := []advice.Keyspace{{Name: k.Name, Link: k.Link}}
+	next := advice.Split(declared, kindOfState[k.State], o.Next, subject)[0].Next
+	return "The keyspace " + o.Text + ".\nNext: " + next.String()
+}
+
+// kindOfState has the findings for those states of a keyspace whose advice differs at a standby.
+var kindOfState = map[string]*findings.Kind{
+	protocol.GroupSuspended: findings.KeyspaceSuspended,
+	protocol.GroupFenced:    findings.KeyspaceFenced,
+}
+
+// declarationFor returns the declaration of the standby, if the advice about k depends on it. It
+// is zero if the request fails.
+func declarationFor(c connect.Connection, k protocol.KeyspaceStatus) catalog.Standby {
+	if kindOfState[k.State] == nil {
+		return catalog.Standby{}
+	}
+	ctx, cancel := context.WithTimeout(c.BaseCtx, min(c.Timeout, connect.CostTimeout))
+	defer cancel()
+	plan, _ := ops.ShowStandby.Call(ctx, c, ops.StandbyRequest{Cached: true})
+	return plan.Declared
 }
 
 // keyspaceFacts returns the first table of keyspace show.

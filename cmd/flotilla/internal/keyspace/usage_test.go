@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
@@ -39,6 +40,14 @@ func TestKeyspaceShowExplainsItself(t *testing.T) {
 		}),
 		"keyspace resume a": obstacleAdvice(
 			protocol.KeyspaceStatus{Name: "a", State: protocol.GroupSuspended},
+			catalog.Standby{},
+		),
+		"keyspace resume a` at the source": obstacleAdvice(
+			protocol.KeyspaceStatus{Name: "a", State: protocol.GroupSuspended, Link: &protocol.KeyspaceLink{
+				State:  "following",
+				Source: []string{"https://a1:2379/keyspace/a"},
+			}},
+			catalog.Standby{Of: []string{"https://a1:2379"}},
 		),
 		"delete a-replaced-7": leaderAdvice(protocol.KeyspaceStatus{
 			Name:  "a-replaced-7",

@@ -11,7 +11,6 @@ import (
 	"math"
 	"reflect"
 	"slices"
-	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -116,6 +115,9 @@ func (w *crossing) checkService(id flotilla.NodeID) (mayPass error) {
 
 	mayPass = w.noteLinks()
 	view, isUp := w.cluster.Node(id).Host.View(), w.nodes[id] == up
+	if isUp {
+		w.noteFindings(st.Findings)
+	}
 	for _, k := range w.tenants {
 		if group, _ := view.Keyspace(k.name); group != k.group && isUp && w.administrable() && !k.follows {
 			w.failf("node %d knows %s as group %d, want %d", id, k.name, group, k.group)
@@ -165,7 +167,7 @@ func takesWrites(st *client.Status, name string) (bool, string) {
 	// to its finding.
 	return !slices.ContainsFunc(st.Findings, func(f protocol.Finding) bool {
 		refuses := f.Code == findings.KeyspaceSuspended.Code || f.Code == findings.KeyspaceFenced.Code
-		return refuses && slices.Contains(strings.Fields(strings.ReplaceAll(f.Text, ",", "")), name)
+		return refuses && names(f, name)
 	}), state
 }
 

@@ -22,6 +22,7 @@ var (
 	crossingSeeds     = flag.Uint64("crossing-seeds", 0, "how many seeds they run; 0 means a few, and more with the tag long")
 	crossingLength    = flag.Int("crossing-steps", 12, "how many steps a seed of TestCrossings draws")
 	crossingSites     = flag.Int("crossing-sites", 0, "how many sites each seed of TestCrossings has; 0 means two in every fifth seed")
+	crossingAdvice    = flag.Int("crossing-advice", 1, "how often a seed of TestCrossings follows the advice of the status at its end")
 	crossingLog       = flag.Bool("crossing-log", false, "print the steps and the logs of the nodes")
 	rightsRounds      = flag.Int("rights-rounds", 1, "how often a seed of TestClientsKeepTheirKeyspaceAndRights goes through all its steps")
 )
@@ -55,6 +56,7 @@ func crossingSteps() []crossingStep {
 		faultSteps,
 		recoverySteps,
 		orderSteps,
+		adviceSteps,
 	)
 }
 
@@ -107,24 +109,31 @@ func eachSeed(t *testing.T, quick, long uint64, run func(*testing.T, uint64)) ui
 // A seed fixes what is drawn. The nodes choose their own election timeouts, and some steps apply
 // only to what has a quorum, so a repetition can take another way.
 func TestCrossings(t *testing.T) {
-	taken := map[string]int{}
+	taken, advice, orders := map[string]int{}, newAdviceTally(), map[string]int{}
 	seeds := eachSeed(t, 8, 200, func(t *testing.T, seed uint64) {
 		w := newCrossing(t, seed, cmp.Or(*crossingSites, 1+weightIf(seed%5 == 0, 1)), false)
+		w.tally = advice
 		for range *crossingLength {
 			site, step, k := w.draw()
 			taken[step.name]++
 			site.take(step, k)
 		}
 		w.windDown()
+		w.orders.countInto(orders)
 		t.Log(strings.Join(w.history, "; "))
 	})
 	t.Log("steps taken:", taken)
+	advice.report(t, seeds)
+	checkAllOrdersWereLate(t, seeds, orders)
 	for _, s := range crossingSteps() {
-		if seeds >= 1000 && *crossingSites == 0 && taken[s.name] == 0 && s.name != "inherit" {
+		if isFullRun(seeds) && taken[s.name] == 0 && s.name != "inherit" {
 			t.Errorf("no seed has taken the step %q", s.name)
 		}
 	}
 }
+
+// isFullRun reports whether a run is so long that even rare things must have happened in it.
+func isFullRun(seeds uint64) bool { return seeds >= 1000 && *crossingSites == 0 }
 
 // The model gives each client one keyspace name when the client is made. What the client may do
 // follows from that keyspace alone, so any influence of another keyspace fails the test. Only
@@ -204,10 +213,12 @@ func (w *crossing) take(step crossingStep, k *tenant) {
 	step.do(w, k)
 	w.deliverLateOrders()
 	w.check()
+	w.checkAdviceHasWorked()
 	w.random = rand.New(rand.NewPCG(w.seed, uint64(len(w.history))))
 }
 
-// windDown ends the faults, so that no seed ends with a loss that nothing has looked at.
+// windDown ends the faults, so that no seed ends with a loss that nothing has looked at. It
+// then follows the advice for something that they have left behind.
 func (w *crossing) windDown() {
 	for _, name := range []string{
 		"the site returns", "heal", "bucket returns", "cluster recover", "reconnect the sites",
@@ -217,6 +228,9 @@ func (w *crossing) windDown() {
 				site.takeIfApplies(name)
 			}
 		}
+	}
+	for range *crossingAdvice {
+		oneOf(w, w.sites...).takeIfApplies(followAdvice)
 	}
 }
 
@@ -248,8 +262,8 @@ func (w *crossing) must(err error) {
 		fmt.Fprintf(&steps, "\n%3d %s", i, s)
 	}
 	test, _, _ := strings.Cut(w.t.Name(), "/")
-	w.t.Fatalf("%s%v\nseed %d, after:%s\nrepeat it: go test -tags integration ./integration/crossings -run '%s$' -crossing-seed %d -crossing-seeds 1 -crossing-sites %d -crossing-steps %d -crossing-log",
-		w.prefix(), err, w.seed, &steps, test, w.seed, len(w.sites), *crossingLength)
+	w.t.Fatalf("%s%v\nseed %d, after:%s\nrepeat it: go test -tags integration ./integration/crossings -run '%s$' -crossing-seed %d -crossing-seeds 1 -crossing-sites %d -crossing-steps %d -crossing-advice %d -crossing-log",
+		w.prefix(), err, w.seed, &steps, test, w.seed, len(w.sites), *crossingLength, *crossingAdvice)
 }
 
 func (w *crossing) failf(format string, args ...any) {

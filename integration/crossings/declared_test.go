@@ -59,26 +59,28 @@ var declarationSteps = []crossingStep{
 	},
 	{"switch --all", rows(ops.ShowStandby.Op, ops.PlanSwitch.Op, ops.Switch.Op), func(w *crossing, k *tenant) int {
 		return weightIf(k.follows && !w.lacksQuorum(), 3+weightIf(w.mustFollow(k), 20))
-	}, func(w *crossing, _ *tenant) { w.failOver(false) }},
+	}, func(w *crossing, _ *tenant) { w.failOver(ops.SwitchRequest{}) }},
 	{"switch --all --source-lost", rows(ops.PlanPromotion.Op, ops.Promote.Op), func(w *crossing, k *tenant) int {
 		return weightIf(k.follows && !w.lacksQuorum(), 3+weightIf(w.other != nil && w.sourceIsLost(), 100))
-	}, func(w *crossing, _ *tenant) { w.failOver(true) }},
+	}, func(w *crossing, _ *tenant) {
+		w.failOver(ops.SwitchRequest{SourceLost: true, IgnoreWriters: oneOf(w, false, true)})
+	}},
 }
 
 // declare makes the site the standby of all keyspaces of the other one, or of all but one, as
 // `flotilla apply` does.
 func (w *crossing) declare(*tenant) {
-	w.ask(nil, property.Standby)
-	wanted := catalog.Standby{
-		Of:          w.other.urls(),
-		Credentials: w.other.cluster.StandbyCredentials(),
-		Except:      someOf(w, oneOf(w, 0, 1), tenantNames),
-	}
+	except := someOf(w, oneOf(w, 0, 1), tenantNames)
 	// the model would have to know when the last declaration has ceased to act on a name
 	if !w.declared.IsZero() {
-		wanted.Except = w.declared.Except
+		except = w.declared.Except
 	}
+	w.declareExcept(except)
+}
 
+func (w *crossing) declareExcept(except []string) {
+	w.ask(nil, property.Standby)
+	wanted := catalog.Standby{Of: w.other.urls(), Credentials: w.other.cluster.StandbyCredentials(), Except: except}
 	w.note("except %v", wanted.Except)
 	plan, err := ops.PlanStandby.Call(w.ctx(), w.operator(), wanted)
 	w.must(err)
@@ -91,13 +93,13 @@ func (w *crossing) declare(*tenant) {
 
 // failOver is switchOver for all standbys of the site at once. Without a declaration, it names the
 // source by its URLs.
-func (w *crossing) failOver(sourceLost bool) {
+func (w *crossing) failOver(request ops.SwitchRequest) {
+	sourceLost := request.SourceLost
 	choice, standbys, expected := failover.Choice{SourceLost: sourceLost}, w.standbys(), map[*tenant]expectedSwitch{}
 	if w.declared.IsZero() {
 		choice.Following = w.stored(standbys[0].group).link.Endpoints
 	}
 
-	request := ops.SwitchRequest{SourceLost: sourceLost, IgnoreWriters: sourceLost && oneOf(w, false, true)}
 	allPass := sourceLost || w.canFailOver()
 	for _, k := range standbys {
 		w.ask(k, property.Link, usersProperty)

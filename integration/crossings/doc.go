@@ -24,6 +24,8 @@
 //   - nodes_test.go: members, groups and faults
 //   - recover_test.go: recoveries, and what they may lose
 //   - orders_test.go: the orders of recoveries, delayed and repeated
+//   - advice_test.go: following the advice of the status, which must end its finding
+//   - remedies_test.go: what an operator does for each piece of advice
 //   - links_test.go: following a source, switching, and the way back
 //   - sites_test.go: the second site, and the loss of a site or of the network between the two
 //   - declared_test.go: declaring a standby site and failing over, and what a declaration must do

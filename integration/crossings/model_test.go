@@ -26,6 +26,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client"
+	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
 	"flotilla/internal/link/linkwire"
@@ -205,6 +206,8 @@ type crossingRun struct {
 	// probes has that of each node which has started, among others that no node has got.
 	probes []*probe.Node
 	orders orderLog
+	// tally counts the advice of all seeds.
+	tally adviceTally
 	// writes counts the keys that were made up.
 	writes int
 
@@ -238,6 +241,10 @@ type crossing struct {
 	// shutOut are the nodes that the last recovery has named, and witness is its first survivor.
 	shutOut []flotilla.NodeID
 	witness flotilla.NodeID
+
+	// findings are those of the last check, and followed is the one whose advice this step follows.
+	findings []protocol.Finding
+	followed *advised
 
 	tenants []*tenant
 	// contents has every keyspace that there has been. A recovery can bring back one that was
@@ -286,6 +293,7 @@ func newCrossing(t *testing.T, seed uint64, sites int, rightsOnly bool) *crossin
 		random:      rand.New(rand.NewPCG(seed, 0)),
 		rightsOnly:  rightsOnly,
 		credentials: t.TempDir(),
+		tally:       newAdviceTally(),
 	}
 	w := run.newSite("")
 	nodes := oneOf(w, 3, 3, 3, 5)

@@ -165,9 +165,20 @@ var memberSteps = []crossingStep{
 func (w *crossing) removeGently(*tenant) {
 	id := w.drawNode(w.in(up, down, listed))
 	w.ask(nil, "maintenance")
-	if !w.unlessRefused(w.operator().RemoveNode(w.ctx(), id), protocol.ClassFenced) {
-		return
+	if w.unlessRefused(w.operator().RemoveNode(w.ctx(), id), protocol.ClassFenced) {
+		w.awaitRemoval(id)
 	}
+}
+
+// removeMember is removeGently for a removal that must not be refused.
+func (w *crossing) removeMember(id flotilla.NodeID) {
+	w.note("node %d", id)
+	w.ask(nil, "maintenance")
+	w.must(w.operator().RemoveNode(w.ctx(), id))
+	w.awaitRemoval(id)
+}
+
+func (w *crossing) awaitRemoval(id flotilla.NodeID) {
 	w.eventually(time.Second, func() error {
 		if n := w.member(id); n.State != catalog.NodeRemoved {
 			return fmt.Errorf("node %d is still %v", id, n.State)

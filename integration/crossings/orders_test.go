@@ -8,14 +8,21 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"testing"
 	"time"
 
 	"flotilla"
 	"flotilla/raft/wire"
 )
 
-// orderServices are the calls with which a recovery changes a node.
-var orderServices = []string{"shut-out", "remove", "lead", "lead-group", "barrier"}
+// recoveryReads are the calls of a recovery that change nothing. Every other one counts as an
+// order, so a new order is delayed and repeated without a change here.
+var recoveryReads = []string{"report", "groups", "replicas", "replica"}
+
+// knownOrders are those that a long run must have seen.
+var knownOrders = []string{"shut-out", "remove", "lead", "lead-group", "barrier"}
+
+const recoveryPrefix = "flotilla.recovery."
 
 // sentOrder is an order of a recovery. dir is the data directory of its receiver, which unlike an
 // id is of one cluster only.
@@ -36,7 +43,7 @@ type lateDelivery struct{}
 // intercept is probe.Node.BeforeRecoveryCall. It holds back the first order of each kind to each
 // node, which so arrives only after the recovery. All others arrive then for the second time.
 func (l *orderLog) intercept(ctx context.Context, dir, service string, request []byte) error {
-	isOrder := slices.Contains(orderServices, strings.TrimPrefix(service, "flotilla.recovery."))
+	isOrder := !slices.Contains(recoveryReads, strings.TrimPrefix(service, recoveryPrefix))
 	if !isOrder || ctx.Value(lateDelivery{}) != nil {
 		return nil
 	}
@@ -51,6 +58,25 @@ func (l *orderLog) intercept(ctx context.Context, dir, service string, request [
 		return &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "the order is delayed"}
 	}
 	return nil
+}
+
+// countInto adds the orders of a seed to counts, by their kind.
+func (l *orderLog) countInto(counts map[string]int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, o := range l.sent {
+		counts[strings.TrimPrefix(o.service, recoveryPrefix)]++
+	}
+}
+
+// checkAllOrdersWereLate fails a long run in which some kind of order was never delayed.
+func checkAllOrdersWereLate(t *testing.T, seeds uint64, counts map[string]int) {
+	t.Log("orders delayed or repeated:", counts)
+	for _, kind := range knownOrders {
+		if isFullRun(seeds) && counts[kind] == 0 {
+			t.Errorf("no seed has delayed the order %q", kind)
+		}
+	}
 }
 
 // ordersTo returns all that a running node was ever sent.

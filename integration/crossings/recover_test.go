@@ -111,10 +111,18 @@ func (r remains) keepsFence(w *crossing, k *tenant) bool {
 }
 
 func (w *crossing) recoverCluster(*tenant) {
-	left, kv, gone := w.survivors(), w.kvGroup(), w.in(down, listed, removed)
 	// The command takes a node that the survivors have never heard of for a mistake, and
 	// refuses it.
-	known := filtered(gone, func(id flotilla.NodeID) bool { return w.member(id).ID == id })
+	w.recoverWithout(filtered(w.in(down, listed, removed), func(id flotilla.NodeID) bool { return w.member(id).ID == id }))
+}
+
+// recoverWithout runs `cluster recover`, and names these nodes as gone.
+func (w *crossing) recoverWithout(known []flotilla.NodeID) {
+	left, kv := w.survivors(), w.kvGroup()
+	staysListed := func(id flotilla.NodeID) bool {
+		return w.nodes[id] == listed && w.member(id).ID == id && !slices.Contains(known, id)
+	}
+	gone := slices.DeleteFunc(w.in(down, listed, removed), staysListed)
 	w.note("--gone %s", ops.NodeList(known))
 	w.dropNativeClient()
 	run := func(q disaster.Request) (disaster.Result, error) {

@@ -1,0 +1,267 @@
+//go:build integration
+
+package crossings
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/property"
+	"flotilla/internal/link/failover"
+)
+
+// These are the weights of remedies, for findings that most seeds have, some have, and few have.
+const common, occasional, rare = 4, 25, 150
+
+// usualAdvice has what a long run must have followed.
+var usualAdvice = []string{
+	"group_leaderless/start_or_recover",
+	"keyspace_fenced/move_clients",
+	"keyspace_suspended/resume",
+	"node_down/start_or_remove",
+	"protection_missing/" + property.Backup,
+	"source_unfenced/finish_all",
+	"source_unreachable/fail_over",
+	"upgrade_pending/finalize",
+}
+
+func remedies() []remedy { return slices.Concat(clusterRemedies, linkRemedies, siteRemedies) }
+
+func steps(all ...string) []string { return all }
+
+// ifCluster and ifKeyspace return the condition of a command that needs a quorum in group 0.
+func ifCluster(holds func(*crossing) bool) func(*crossing, advised) bool {
+	return func(w *crossing, _ advised) bool { return w.administrable() && holds(w) }
+}
+
+func ifKeyspace(holds func(*crossing, *tenant) bool) func(*crossing, advised) bool {
+	return func(w *crossing, a advised) bool { return a.tenant != nil && w.works(a.tenant) && holds(w, a.tenant) }
+}
+
+// set returns the remedy that changes a setting of the cluster.
+func set(step, name, value string) remedy {
+	return remedy{steps(step), common, ifCluster(always), func(w *crossing, _ advised) {
+		w.ask(nil, name)
+		w.must(w.operator().Set(w.ctx(), name, value))
+	}}
+}
+
+var clusterRemedies = []remedy{
+	set("maintenance/end_maintenance", "maintenance", "none"),
+	set("replacement_off/turn_on", "replace-after", "15m"),
+	{steps("upgrade_pending/finalize"), common, ifCluster((*crossing).whole), func(w *crossing, _ advised) {
+		w.ask(nil, levelProperty)
+		w.must(errOf(ops.FinalizeUpgrade.Call(w.ctx(), w.operator(), ops.None{})))
+	}},
+	{
+		steps("keyspace_suspended/resume", "link_suspended/resume"), occasional, ifKeyspace(anyName),
+		func(w *crossing, a advised) { w.setSuspended(a.tenant, false) },
+	},
+	{
+		steps("node_down/start_or_remove", "node_down/start_or_ask_another", "replacement_held/start_or_remove"),
+		common,
+		func(w *crossing, _ advised) bool { return isConnected(w) && len(w.in(down)) > 0 },
+		func(w *crossing, _ advised) {
+			for _, id := range w.in(down) {
+				w.restart(id)
+			}
+			w.awaitElections()
+		},
+	},
+	{steps("node_down/start_or_remove"), common, ifCluster(isConnected), func(w *crossing, _ advised) {
+		for _, id := range w.in(down) {
+			w.removeMember(id)
+		}
+	}},
+	{steps("node_listed/start_or_remove"), occasional, ifCluster(func(w *crossing) bool {
+		return isConnected(w) && len(w.in(down)) == 0
+	}), func(w *crossing, _ advised) {
+		for _, id := range w.in(listed) {
+			w.removeMember(id)
+		}
+	}},
+	{
+		steps(
+			"node_down/start_or_recover",
+			"replacement_held/start_or_recover",
+			"catalog_without_majority/start_or_recover",
+			"group_leaderless/start_or_recover",
+			"group_leaderless/recover_removed",
+			"group_leaderless/recover_removed_and_down",
+			"majority_removed/recover_removed",
+			"majority_removed/recover_removed_and_down",
+		),
+		occasional,
+		func(w *crossing, _ advised) bool { return isConnected(w) },
+		(*crossing).recoverAsAdvised,
+	},
+	{steps("backup_left_behind/repeat_recovery"), rare, ifCluster(func(w *crossing) bool {
+		return w.whole() && w.backupRuns()
+	}), (*crossing).recoverAsAdvised},
+	{
+		steps("group_leaderless/delete_replaced", "majority_removed/delete_replaced"),
+		rare,
+		func(w *crossing, a advised) bool { return w.administrable() && a.Facts.Target != "" },
+		func(w *crossing, a advised) { w.must(w.operator().ForceDeleteKeyspace(w.ctx(), a.Facts.Target)) },
+	},
+	{
+		steps("replaced_kept/copy_and_look"),
+		common,
+		func(w *crossing, a advised) bool { return a.keyspace != "" && w.whole() && !w.lacksQuorum() },
+		func(w *crossing, a advised) { w.must(w.operator().DeleteKeyspace(w.ctx(), a.keyspace)) },
+	},
+	{
+		steps("protection_missing/" + property.Backup), occasional,
+		ifCluster(func(w *crossing) bool { return !w.bucketAway }),
+		func(w *crossing, _ advised) { w.configureBackup(nil) },
+	},
+}
+
+// isConnected reports whether the nodes that do not answer are off, and not just cut off.
+func isConnected(w *crossing) bool { return !w.partitioned() }
+
+// recoverAsAdvised gives up exactly the nodes that the advice names.
+func (w *crossing) recoverAsAdvised(a advised) {
+	var gone []flotilla.NodeID
+	for id := range strings.SplitSeq(a.Facts.Target, ",") {
+		n, err := strconv.ParseUint(id, 10, 64)
+		w.must(err)
+		gone = append(gone, flotilla.NodeID(n))
+	}
+	w.recoverWithout(gone)
+}
+
+// linkRemedies are the commands for one keyspace with a source, or for one that was a source.
+var linkRemedies = []remedy{
+	{steps("source_members/source_members"), rare, ifKeyspace(func(w *crossing, k *tenant) bool {
+		return k.follows && k.bond == sameTenant && w.canFollow(k) && w.other.whole()
+	}), func(w *crossing, a advised) {
+		w.ask(a.tenant, property.Link)
+		a.changed = a.revision
+		request := w.followRequest(a.tenant)
+		request.Source.Endpoints = w.other.urls()
+		w.must(errOf(ops.Follow.Call(w.ctx(), w.importer(), request)))
+	}},
+	{
+		steps("source_restored/source_restored", "source_replaced/source_replaced", "source_replaced/declare_or_copy_anew"),
+		rare,
+		ifKeyspace(func(w *crossing, k *tenant) bool { return k.follows && w.canFollow(k) && w.reachesSource(k) }),
+		func(w *crossing, a advised) {
+			w.ask(a.tenant)
+			request := w.followRequest(a.tenant)
+			request.Anew = true
+			made, err := ops.Follow.Call(w.ctx(), w.importer(), request)
+			w.must(err)
+			w.becameStandby(a.tenant, made, request.Source.Forward)
+		},
+	},
+	{
+		steps(
+			"source_unfenced/source_unfenced",
+			"source_written/source_written",
+			"source_unreachable/finish",
+			"source_suspended/finish",
+			"source_replaced/finish",
+			"source_restored/finish",
+		),
+		occasional,
+		ifKeyspace(anyName),
+		func(w *crossing, a advised) {
+			w.must(errOf(ops.Finish.Call(w.ctx(), w.operator(), ops.FinishRequest{Keyspace: a.name, Force: true})))
+			w.finished(a.tenant)
+		},
+	},
+	{
+		steps("protection_missing/" + property.Link), occasional,
+		ifKeyspace(func(_ *crossing, k *tenant) bool { return !k.hasLink() }),
+		func(w *crossing, a advised) {
+			w.must(errOf(ops.Finish.Call(w.ctx(), w.operator(), ops.FinishRequest{Keyspace: a.name})))
+		},
+	},
+	{steps("keyspace_fenced/move_clients"), occasional, ifKeyspace(func(w *crossing, k *tenant) bool {
+		return k.fence == fenced && w.canFollow(k)
+	}), func(w *crossing, a advised) {
+		mayDeclare := w.declared.IsZero() && canDeclareAll(w) && w.twin(a.tenant).bond == sameTenant && w.knowsTenants
+		if mayDeclare {
+			w.declareExcept(nil)
+		} else {
+			w.goBack(a.tenant)
+		}
+	}},
+}
+
+// followRequest is `keyspace follow NAME` without flags, which keeps the link's options.
+func (w *crossing) followRequest(k *tenant) ops.FollowRequest {
+	link, err := ops.ShowLink.Call(w.ctx(), w.operator(), ops.KeyspaceRequest{Keyspace: k.name})
+	w.must(err)
+	return ops.FollowRequest{Keyspace: k.name, Source: link.Source}
+}
+
+// canDeclareAll reports whether a declaration can name all nodes of the other site, and they run.
+func canDeclareAll(w *crossing) bool { return w.canDeclare() && w.other.whole() && w.takesGroups() }
+
+// siteRemedies are the commands for a declared standby.
+var siteRemedies = []remedy{
+	{
+		steps("source_members/declare_members", "standby_incomplete/held_back", "protection_missing/"+property.Standby),
+		rare,
+		ifCluster(canDeclareAll),
+		func(w *crossing, _ advised) { w.declare(nil) },
+	},
+	{steps("keyspace_suspended/resume_at_source"), rare, ifKeyspace(func(w *crossing, k *tenant) bool {
+		return w.mustMirror() && w.acceptsSource() && w.other.works(w.twin(k))
+	}), func(w *crossing, a advised) { w.other.setSuspended(w.twin(a.tenant), false) }},
+	// The command asks for --ignore-writers if the URLs name too few members.
+	{steps("source_unreachable/fail_over"), rare, ifCluster(func(w *crossing) bool {
+		return w.sourceIsLost() && w.whole() && !w.lacksQuorum()
+	}), func(w *crossing, _ advised) { w.failOver(ops.SwitchRequest{SourceLost: true, IgnoreWriters: true}) }},
+	{
+		steps("source_unreachable/finish_all", "source_unfenced/finish_all", "source_written/reverse_or_finish_all"),
+		rare,
+		ifCluster(func(w *crossing) bool { return !w.lacksQuorum() }),
+		func(w *crossing, _ advised) { w.finishAll() },
+	},
+	{steps("source_unreachable/check_site"), occasional, ifCluster(func(w *crossing) bool {
+		return w.sourceIsLost() && len(w.standbys()) == 0
+	}), func(w *crossing, _ advised) {
+		w.ask(nil, property.Standby)
+		w.must(errOf(ops.SetStandby.Call(w.ctx(), w.operator(), catalog.Standby{})))
+	}},
+	{
+		steps(
+			"standby_orphan/deleted_there",
+			"standby_conflict/own_data",
+			"standby_conflict/empty_in_the_way",
+			"standby_conflict/follows_another",
+		),
+		occasional,
+		// The finding is as old as the last comparison with the source.
+		ifKeyspace(func(w *crossing, _ *tenant) bool { return w.mustMirror() }),
+		func(w *crossing, a advised) {
+			w.must(w.operator().DeleteKeyspace(w.ctx(), a.name))
+			w.deleted(a.tenant)
+		},
+	},
+}
+
+// finishAll is `keyspace finish --all --force`.
+func (w *crossing) finishAll() {
+	site, err := failover.Find(w.ctx(), w.operator(), failover.Choice{SourceLost: true})
+	w.must(err)
+	site.Finish(w.ctx(), ops.FinishRequest{Force: true})
+	for _, t := range site.Filter(func(t *failover.Tenant) bool { return t.Switched }) {
+		w.must(t.Err)
+		w.finished(w.tenant(t.Name))
+	}
+}
+
+// finished takes into the model that the link of a keyspace has ended.
+func (w *crossing) finished(k *tenant) {
+	w.ask(k, property.Link)
+	k.switched, k.changed = false, k.revision
+	w.awaitCatalog()
+}

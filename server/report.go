@@ -3,6 +3,7 @@ package server
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
@@ -19,6 +20,7 @@ import (
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
 	"flotilla/internal/status/headroom"
+	"flotilla/internal/tenant/certauth"
 	"flotilla/internal/util/phrase"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
@@ -63,6 +65,7 @@ func (n node) report() *protocol.Status {
 		flappingFindings(health.Flapping),
 		n.newReplicas.findings(reached, time.Now(), keyspaceNamesIn(view)),
 	)
+	s.Findings = append(s.Findings, revocationFindings(view, n.host.TLS().Current().Certificate.Leaf)...)
 	// Awaited are the initial nodes that a first start still waits for. A new cluster gets its
 	// upgrade level only once they have all started, so until then a low level is no pending
 	// upgrade.
@@ -402,4 +405,15 @@ func (n node) asClient(addrs []string) (cfg client.Config, err error) {
 	host, _, _ := net.SplitHostPort(n.host.Addr())
 	cfg.Conn, err = net.ListenPacket("udp", net.JoinHostPort(host, "0"))
 	return cfg, err
+}
+
+// revocationFindings reports that this node's own certificate, leaf, is revoked in v.
+func revocationFindings(v *catalog.View, leaf *x509.Certificate) []protocol.Finding {
+	if certauth.CheckRevoked(v, leaf) == nil {
+		return nil
+	}
+	self := v.Identity.NodeID
+	return []protocol.Finding{emit.OnNode(self, findings.CertificateRevoked,
+		phrase.Of("the certificate of node %d is revoked, and peers refuse it from upgrade level 6 on", self),
+		phrase.Next("replace_certificate", "issue a new one with `flotilla cert node`, and restart that node"))}
 }

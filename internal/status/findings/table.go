@@ -75,6 +75,7 @@ var (
 	CertificateExpiring = warning(
 		"certificate_expiring", "FlotillaCertificateEnding", "FlotillaCertificateEndingNow",
 	)
+	CertificateRevoked = warning("certificate_revoked")
 	// LinkSuspended means that a keyspace copies nothing from its source, because it is suspended.
 	LinkSuspended      = warning("link_suspended")
 	KeyspaceSuspended  = warning("keyspace_suspended")

@@ -93,7 +93,8 @@ func (c *Client) SaveWithout(
 	}
 
 	if !hasData && len(ids) > 0 {
-		return nil, errors.New("every group with data would be left out, so nothing was saved: start the nodes that are down")
+		err := errors.New("every group with data would be left out, so nothing was saved: start the nodes that are down")
+		return nil, noEffectError("save", nil, err)
 	}
 	if err := c.checkSameCluster(cluster); err != nil {
 		return nil, noEffectError("save", nil, err)

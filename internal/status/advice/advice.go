@@ -87,11 +87,11 @@ var rules = []rule{
 	{
 		of(findings.KeyspaceFull, findings.KeyspaceFilling, findings.LinkQuota),
 		subject.mirrorsOriginal,
-		phrase.Next("free_quota_at_source", "a copy has the keys and the quota of its original, so delete keys and compact "+
-			"at the source, or run `flotilla keyspace quota {keyspace} SIZE` there"),
+		phrase.Next("free_quota_at_source", "a copy has the quota of its original, "+
+			"so run `flotilla keyspace quota {keyspace} SIZE` at the source"),
 	},
 	{of(findings.KeyspaceFenced), subject.isCovered, phrase.Next("await_copy",
-		"send the clients to the cluster that has taken over; the declaration makes a copy of the keyspace there, "+
+		"send the clients to the cluster that has taken over; the declaration turns this keyspace into its copy, "+
 			"and another finding says why if it cannot")},
 	// A keyspace that has taken over follows nothing any more, with or without a declaration.
 	{

@@ -42,8 +42,8 @@ func FlagsWithTimeout(defaultValue, help string, more ...cli.Flag) []cli.Flag {
 }
 
 // minLeaderWait is how long a request without a timeout waits for a group that has no leader,
-// unless --timeout is longer. It allows for two elections.
-const minLeaderWait = 5 * time.Second
+// unless --timeout is longer. It allows for several elections, also with a raised election timeout.
+const minLeaderWait = 10 * time.Second
 
 // Connection is a client of the cluster, together with the command's common settings.
 type Connection struct {

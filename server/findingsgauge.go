@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/format/level"
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/status/findings"
 )
@@ -154,7 +155,8 @@ func labelsOf(f protocol.Finding) findingLabels {
 // elsewhere. Unlike Server.survey it asks only once, because an alert rule waits out what is
 // transient.
 func (s *Server) findingsToCount(host reporter) []protocol.Finding {
-	if isSurveyor(host.report()) {
+	// Until the upgrade is finalized, the nodes with the lowest ids may be too old to survey.
+	if isSurveyor(host.report()) || s.view().Level() < level.Version06 {
 		return s.collect(host).Findings
 	}
 	return s.report().Findings

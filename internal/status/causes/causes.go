@@ -119,7 +119,7 @@ func Of(st *protocol.Status) Overview {
 	// follow a source, or the obstacle lasts only seconds (Brief).
 	for _, k := range st.Keyspaces {
 		switch obstacle := serving.Check(k); {
-		case catalog.IsSetAside(k.Name, k.Group):
+		case isNoTenant(k):
 			o.KeyspacesInUse--
 			o.KeyspacesAvailable--
 		case obstacle != serving.None && obstacle != serving.Following && !obstacle.Brief:
@@ -191,6 +191,13 @@ func (f *grouper) addDirect(x protocol.Finding) *draft {
 	d.directCount++
 	d.fold(x)
 	return d
+}
+
+// isNoTenant reports whether a restore has set k aside. A tenant's name may look like that of an
+// abandoned successor, as "db-restoring-backup" does, but a successor is also suspended.
+func isNoTenant(k protocol.KeyspaceStatus) bool {
+	isSuccessor := catalog.IsSetAside(k.Name, k.Group) && k.State == protocol.GroupSuspended
+	return isSuccessor || catalog.IsReplaced(k.Name, k.Group)
 }
 
 // noteTarget adds the target of a direct finding's step to d.likewise, unless d names it already.

@@ -167,10 +167,11 @@ func TestAbandonedSuccessorIsNotCounted(t *testing.T) {
 		{Name: "prod", Group: 1, State: protocol.GroupOK, Measured: true},
 		{Name: "prod-restoring-abc234", Group: 2, State: protocol.GroupSuspended, Measured: true},
 		{Name: "not-restoring-yet", Group: 3, State: protocol.GroupSuspended, Measured: true},
+		{Name: "db-restoring-backup", Group: 4, State: protocol.GroupLeaderless, Measured: true},
 	}}
-	st.KeyspaceTotals.Count = 3
-	if o := Of(st); o.KeyspacesAvailable != 1 || o.KeyspacesInUse != 2 {
-		t.Errorf("%d of %d keyspaces are available, want 1 of 2", o.KeyspacesAvailable, o.KeyspacesInUse)
+	st.KeyspaceTotals.Count = 4
+	if o := Of(st); o.KeyspacesAvailable != 1 || o.KeyspacesInUse != 3 {
+		t.Errorf("%d of %d keyspaces are available, want 1 of 3", o.KeyspacesAvailable, o.KeyspacesInUse)
 	}
 }
 

@@ -78,13 +78,15 @@ func (r *Reader) planRestores(
 		}
 	}
 
+	// A plan reads objects where pieces overlap, so the copies are planned side by side.
 	plans := make([]plannedRestore, len(copies))
-	for i, k := range copies {
-		if wanted(i) {
+	panicked := listConcurrently(ctx, len(copies), func(ctx context.Context, i int) error {
+		if k := copies[i]; wanted(i) {
 			plans[i].keyspaceSource, plans[i].err = r.planCopy(ctx, k, byName[k.Name])
 		}
-	}
-	return plans, err
+		return nil
+	})
+	return plans, errors.Join(err, panicked)
 }
 
 // planCopy plans the restore of the copy k, given the histories of its name. It is the restore of

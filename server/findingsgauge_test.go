@@ -11,8 +11,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/format/level"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
@@ -24,6 +26,8 @@ type peersHost struct {
 	self wire.NodeID
 	// down is a node that is out of reach, if any.
 	down wire.NodeID
+	// upgrading says that the cluster has not reached level 6.
+	upgrading bool
 }
 
 func (h peersHost) fetchReports(ctx context.Context, _ []string) ([]client.Report, error) {
@@ -49,6 +53,12 @@ func gaugeOver(t *testing.T, host Host, find func() []protocol.Finding) (wantSer
 	registry := prometheus.NewPedanticRegistry()
 	s := Over(host, Config{Registerer: registry, Findings: find})
 	t.Cleanup(func() { orFatal(t, s.Close(context.Background())) })
+	view := &catalog.View{Upgraded: true, Finalized: level.Version06}
+	if peers, ok := host.(peersHost); ok && peers.upgrading {
+		view.Finalized--
+	}
+	s.view = func() *catalog.View { return view }
+
 	return func(want map[string]int) {
 		t.Helper()
 		began := time.Now()
@@ -144,5 +154,16 @@ func TestOnlyThreeNodesSurveyForTheGauge(t *testing.T) {
 		time.Sleep(reportTimeout)
 		synctest.Wait()
 		wantSeries(map[string]int{"node_down fault": 1, "node_silent fault": 3})
+	})
+}
+
+// The three nodes with the lowest ids may run version 0.5, which has no gauge.
+func TestEveryNodeSurveysDuringAnUpgrade(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		wantSeries := gaugeOver(t, peersHost{Host: loneHost(), self: 4, upgrading: true}, nil)
+		wantSeries(map[string]int{"not_counted warning": 1})
+		time.Sleep(reportTimeout)
+		synctest.Wait()
+		wantSeries(map[string]int{"node_silent fault": 4})
 	})
 }

@@ -198,8 +198,8 @@ func groupOf(request reflect.Value) wire.GroupID {
 	if request.Kind() != reflect.Struct {
 		return guard.NoGroup
 	}
-	for i := range request.NumField() {
-		if id := groupOf(request.Field(i)); id != guard.NoGroup {
+	for _, field := range request.Fields() {
+		if id := groupOf(field); id != guard.NoGroup {
 			return id
 		}
 	}

@@ -24,6 +24,7 @@
 //   - nodes_test.go: members, groups and faults
 //   - recover_test.go: recoveries, and what they may lose
 //   - orders_test.go: the orders of recoveries, delayed and repeated
+//   - commands_test.go: the same for the orders to restore and to switch, which a client sends
 //   - advice_test.go: following the advice of the status, which must end its finding
 //   - remedies_test.go: what an operator does for each piece of advice
 //   - links_test.go: following a source, switching, and the way back

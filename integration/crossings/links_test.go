@@ -204,9 +204,10 @@ func (w *crossing) switchOver(k *tenant, sourceLost bool) {
 		if plan.Switched || expected.mustPass && err != nil || expected.mustFail && err == nil {
 			w.failf("the dry run gives %+v (%v), want %+v", plan, err, expected)
 		}
+		request.For = plan.Group
 	}
 
-	result, err := ops.Switch.Call(w.ctx(), w.operator(), request)
+	result, err := ops.Switch.Call(w.ctx(), w.switcher(), request)
 	err = errors.Join(err, result.Failure())
 	if err != nil {
 		err = fmt.Errorf("%w: %+v", err, result.Checks)

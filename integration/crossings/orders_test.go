@@ -20,7 +20,7 @@ import (
 var recoveryReads = []string{"report", "groups", "replicas", "replica"}
 
 // knownOrders are those that a long run must have seen.
-var knownOrders = []string{"shut-out", "remove", "lead", "lead-group", "barrier"}
+var knownOrders = []string{"shut-out", "remove", "lead", "lead-group", "barrier", restoreOrder, switchOrder}
 
 const recoveryPrefix = "flotilla.recovery."
 
@@ -35,6 +35,8 @@ type sentOrder struct {
 type orderLog struct {
 	mu   sync.Mutex
 	sent []sentOrder
+	// commands are the orders that came from the command line, and not from a peer.
+	commands []sentCommand
 }
 
 // lateDelivery marks the context of an order that comes from the log.
@@ -67,6 +69,9 @@ func (l *orderLog) countInto(counts map[string]int) {
 	for _, o := range l.sent {
 		counts[strings.TrimPrefix(o.service, recoveryPrefix)]++
 	}
+	for _, c := range l.commands {
+		counts[c.kind]++
+	}
 }
 
 // checkAllOrdersWereLate fails a long run in which some kind of order was never delayed.
@@ -91,8 +96,8 @@ func (w *crossing) ordered(states ...nodeState) []flotilla.NodeID {
 	return filtered(w.in(states...), func(id flotilla.NodeID) bool { return len(w.ordersTo(id)) > 0 })
 }
 
-// deliverLateOrders repeats every order of every recovery so far. None may change anything, so the
-// model takes no note of them.
+// deliverLateOrders repeats every order of every recovery and switch so far. None may change
+// anything, so the model takes no note of them.
 func (w *crossing) deliverLateOrders() {
 	for _, id := range w.ordered(up, cutOff) {
 		host := w.cluster.Node(id).Host
@@ -101,6 +106,7 @@ func (w *crossing) deliverLateOrders() {
 			_, _ = host.Call(ctx, id, o.service, o.request) // the sender has long stopped waiting
 		}
 	}
+	w.deliverLateCommands()
 	if len(w.ordered(cutOff)) > 0 {
 		time.Sleep(crossingElection) // for whatever they have begun
 	}

@@ -158,6 +158,7 @@ func (w *crossing) recoverWithout(known []flotilla.NodeID) {
 	}
 	w.listen(&said, result, kv)
 	for _, g := range result.Groups {
+		w.logRestore(g)
 		// a group from the backup has a new number, and only routes lead clients to that
 		unrouted := g.Keyspace == "" && g.Group != kv
 		if !g.Done && (len(g.Survivors) > 0 || g.Group == kv) && !(unrouted && g.From == ops.FromBackup) {

@@ -71,6 +71,7 @@
 //	snapshotsave.go     freezing a state and writing it in the background
 //	snapshotrefer.go    snapshots that refer to a machine's file instead of copying it
 //	snapshotsend.go     sending a snapshot to a follower
+//	sendslots.go        the limit on such transfers, and the queue for it
 //	snapshotinstall.go  installing a snapshot that was received
 //	snapshotio.go       the reader and writer that a machine gets, which check how it uses them
 //	yield.go            when background work yields to clients, and when a transfer is urgent

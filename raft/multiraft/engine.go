@@ -69,15 +69,11 @@ type Engine struct {
 	reads          sync.Pool // of *read
 	routingBuffers sync.Pool // of *routingBuffer
 
-	// bytes and sends count the use of the limits that all groups share. Any goroutine writes them.
-	// To reserve, it adds first, and subtracts again if the sum is over the limit.
-	bytes atomic.Int64 // bytes of waiting requests, at most nodeCapacity
-	sends atomic.Int64 // outgoing snapshot transfers, at most Config.SnapshotSends
-	// slotReservedUntil is the tick until which one of the Config.SnapshotSends slots is kept free
-	// for transfers with priority. It is set when such a transfer has found no slot (see
-	// takeSendSlot).
-	slotReservedUntil atomic.Int64
-	stats             counters
+	// bytes and sendSlots count the use of the limits that all groups share. Any goroutine writes
+	// them. To reserve bytes, it adds first, and subtracts again if the sum is over the limit.
+	bytes     atomic.Int64 // bytes of waiting requests, at most nodeCapacity
+	sendSlots *sendSlots   // outgoing snapshot transfers
+	stats     counters
 	// workCounts lists the groups that have had requests, for the measurement of load.
 	workCounts workTracker
 
@@ -145,6 +141,7 @@ func New(cfg Config) (*Engine, error) {
 	e.log = newLogWriter(e)
 	e.saver, e.metadataSaver, e.remover = newSaver(), newSaver(), newSaver()
 	e.appliers = newApplyPool(e)
+	e.sendSlots = newSendSlots(e.cfg.SnapshotSends, grantSlot)
 	for n := range e.cfg.Workers {
 		e.workers = append(e.workers, newWorker(e, n))
 	}

@@ -16,7 +16,7 @@ import (
 // then continues from the log and gets no second snapshot, whether or not the leader has a free
 // slot for one meanwhile.
 func TestLongInstallNeedsNoSecondSnapshot(t *testing.T) {
-	for name, usedSlots := range map[string]int64{"places free": 0, "all places taken": defaultSnapshotSends} {
+	for name, usedSlots := range map[string]int{"places free": 0, "all places taken": defaultSnapshotSends} {
 		t.Run(name, func(t *testing.T) { inBubble(t, func(t *testing.T) { installSlowly(t, usedSlots, true) }) })
 		t.Run(name+", and the transfer fails at its end", func(t *testing.T) {
 			inBubble(t, func(t *testing.T) { installSlowly(t, usedSlots, false) })
@@ -24,7 +24,7 @@ func TestLongInstallNeedsNoSecondSnapshot(t *testing.T) {
 	}
 }
 
-func installSlowly(t *testing.T, usedSlots int64, asyncInstall bool) {
+func installSlowly(t *testing.T, usedSlots int, asyncInstall bool) {
 	c := withSnapshots(newCluster(t, 3, 1), 4000)
 	for _, n := range c.nodes {
 		n.courier.asyncInstall = asyncInstall
@@ -43,7 +43,7 @@ func installSlowly(t *testing.T, usedSlots int64, asyncInstall bool) {
 		return s.s.Index > 200
 	})
 	for _, n := range c.nodes {
-		n.engine.sends.Add(usedSlots)
+		n.engine.sendSlots.withhold(usedSlots)
 	}
 
 	var last Result
@@ -54,7 +54,7 @@ func installSlowly(t *testing.T, usedSlots int64, asyncInstall bool) {
 
 	waitFor(t, "the end of it", func() bool { return behind.machines[1].restored() > 0 })
 	for _, n := range c.nodes {
-		n.engine.sends.Add(-usedSlots)
+		n.engine.sendSlots.giveBack(usedSlots)
 	}
 
 	c.waitApplied(1, last.Index)
@@ -255,7 +255,7 @@ func TestInstallFailsIfTheCorePanics(t *testing.T) {
 func TestFailedStartOfATransferFreesItsSlot(t *testing.T) {
 	n := newCluster(t, 1, 1).prepare(1)
 	g := n.engine.lookup(1)
-	if !n.engine.takeSendSlot(true) {
+	if !n.engine.sendSlots.take(g, raft.SnapshotNeed{Node: 2}, false) {
 		t.Fatal("no place")
 	}
 	g.w.withCore(g, func(*raft.Core) {
@@ -265,7 +265,7 @@ func TestFailedStartOfATransferFreesItsSlot(t *testing.T) {
 	if st, _ := n.engine.GroupStatus(1); wire.CodeOf(st.Err) != wire.CodeQuarantined {
 		t.Fatalf("%+v", st)
 	}
-	if usedSlots := n.engine.sends.Load(); usedSlots != 0 {
+	if usedSlots := defaultSnapshotSends - n.engine.sendSlots.free; usedSlots != 0 {
 		t.Errorf("%d places are taken by nothing", usedSlots)
 	}
 }

@@ -26,7 +26,7 @@ var errStalled = errors.New("it made no progress for too long: another transfer 
 //  1. The group's Raft core reports the need, which is noted in g.snaps.needs. The core repeats it
 //     every election timeout until it is met.
 //  2. startTransfers picks a stored snapshot that is recent enough, or starts making one. It takes
-//     one of the node's slots, which limit the number of transfers.
+//     one of the node's slots, which limit the number of transfers, or waits for one (sendSlots).
 //  3. send gives the snapshot to the courier, which sends it in another goroutine. The courier
 //     reports the progress and the result back to the worker.
 //  4. The transfer stays listed in g.snaps.sends until the follower accepts entries again
@@ -50,8 +50,7 @@ type snapshotSend struct {
 
 // startTransfers starts transfers to the followers for which the core has asked for a snapshot in
 // this turn of the worker. Each such need names the follower, the term, and the lowest snapshot
-// index that is acceptable. If all SnapshotSends slots are taken, a follower is skipped, and the
-// core asks again within an election timeout.
+// index that is acceptable.
 func (w *worker) startTransfers(g *group) {
 	needs := g.snaps.needs
 	// The list is refilled in place with the needs that are postponed.
@@ -74,7 +73,7 @@ func (w *worker) startTransfers(g *group) {
 }
 
 // meetNeed starts a transfer to the follower that need names, if a snapshot and a slot are
-// available.
+// available. Without a slot, the follower is queued for one, and sendGranted goes on.
 func (w *worker) meetNeed(g *group, need raft.SnapshotNeed) {
 	// The group's status reports a replica as behind if it lacks the entry at g.required.index.
 	// Raise that index, so that this follower is reported.
@@ -84,7 +83,7 @@ func (w *worker) meetNeed(g *group, need raft.SnapshotNeed) {
 	snapshot := w.e.newestReadable(g.id, fileOnly)
 	// If no readable snapshot is recent enough, make one. This happens if the newest snapshot was
 	// damaged, or is a reference to a file that the machine has replaced since.
-	if snapshot.Index == 0 || snapshot.Index < need.Index {
+	if !satisfies(snapshot, need) {
 		if !g.snaps.saving {
 			w.takeSnapshot(g)
 		}
@@ -93,17 +92,49 @@ func (w *worker) meetNeed(g *group, need raft.SnapshotNeed) {
 	}
 
 	// The core asks again, so an earlier transfer to this follower has failed or makes no progress.
-	// Cancel it, but keep it listed, so that it holds back compaction until it is replaced.
-	for _, transfer := range g.snaps.sends {
-		if transfer.to == need.Node {
-			transfer.cancel(errStalled)
-		}
-	}
+	g.snaps.cancelStalled(need.Node)
 
 	toLearner := slices.Contains(g.view.Load().members.Learners, need.Node)
-	hasPriority := g.id == wire.MetadataGroup || !toLearner
-	if w.e.takeSendSlot(hasPriority) {
+	if w.e.sendSlots.take(g, need, toLearner) {
 		w.send(g, need, snapshot)
+	}
+}
+
+// grantSlot has g's worker use a slot for which need has waited.
+func grantSlot(g *group, need raft.SnapshotNeed) {
+	g.w.inbox.enqueueTask(func(w *worker) { w.sendGranted(g, need) })
+}
+
+// sendGranted starts the transfer for a need that has waited for its slot. It passes the slot on if
+// the need has ended meanwhile, as when the follower has gone silent. It also does so if the
+// snapshot has become unreadable. The core then asks again, and meetNeed makes a new one.
+func (w *worker) sendGranted(g *group, need raft.SnapshotNeed) {
+	awaited := false
+	if !w.halted {
+		w.withCore(g, func(core *raft.Core) { awaited = core.AwaitsSnapshot(need.Node, need.Term) })
+	}
+
+	const fileOnly = false
+	snapshot := w.e.newestReadable(g.id, fileOnly)
+	if !awaited || !satisfies(snapshot, need) {
+		w.e.sendSlots.release()
+		return
+	}
+	w.withCore(g, func(*raft.Core) { w.send(g, need, snapshot) })
+}
+
+// satisfies reports whether snapshot exists and is recent enough for need.
+func satisfies(snapshot wire.Snapshot, need raft.SnapshotNeed) bool {
+	return snapshot.Index != 0 && snapshot.Index >= need.Index
+}
+
+// cancelStalled cancels an earlier transfer to a follower. The transfer stays listed, so that it
+// holds back compaction until it is replaced.
+func (s *snapshots) cancelStalled(to wire.NodeID) {
+	for _, transfer := range s.sends {
+		if transfer.to == to {
+			transfer.cancel(errStalled)
+		}
 	}
 }
 
@@ -119,14 +150,14 @@ func (s *snapshots) postpone(need raft.SnapshotNeed) {
 	}
 }
 
-// send starts a transfer. The caller has taken a slot with takeSendSlot.
+// send starts a transfer. The caller holds a slot.
 func (w *worker) send(g *group, need raft.SnapshotNeed, snapshot wire.Snapshot) {
 	// Give the slot back if the core refuses or panics. Once the courier has the transfer, its
 	// callback gives the slot back.
 	releaseSlot := true
 	defer func() {
 		if releaseSlot {
-			w.e.releaseSendSlot()
+			w.e.sendSlots.release()
 		}
 	}()
 
@@ -140,6 +171,7 @@ func (w *worker) send(g *group, need raft.SnapshotNeed, snapshot wire.Snapshot) 
 	transfer := &snapshotSend{to: need.Node, term: need.Term, minIndex: need.Index, cancel: cancel}
 	s := &g.snaps
 	transfer.urgentFrom = w.urgentFrom(s, transfer.to, snapshot.Index)
+	s.cancelStalled(need.Node)
 	s.sends = slices.DeleteFunc(s.sends, func(old *snapshotSend) bool { return old.to == need.Node })
 	s.sends = append(s.sends, transfer)
 	report := func(r raft.SnapshotReport) {
@@ -147,7 +179,11 @@ func (w *worker) send(g *group, need raft.SnapshotNeed, snapshot wire.Snapshot) 
 	}
 	w.e.emit(SnapshotSending{Group: g.id, Peer: transfer.to, Index: snapshot.Index})
 	w.e.cfg.Courier.Send(ctx, m, need.Index, func() { report(raft.SnapshotProgress) }, func(err error) {
-		w.e.releaseSendSlot()
+		if err == nil {
+			w.e.sendSlots.release()
+		} else {
+			w.e.sendSlots.rest()
+		}
 		g.w.inbox.enqueueTask(func(w *worker) { w.finishSend(g, transfer, snapshot.Index, err) })
 	})
 }
@@ -232,28 +268,3 @@ func isSnapshotUnusable(err error) bool {
 	refused, ok := errors.AsType[*snapshotstream.RefusedError](err)
 	return errors.Is(err, snapshotstream.ErrCorrupt) || (ok && refused.Reason == snapshotstream.ReasonQuarantined)
 }
-
-// takeSendSlot takes one of the node's SnapshotSends slots. It returns false if all are taken.
-//
-// After a transfer with priority has found no slot, those without priority leave one slot free
-// until the tick e.slotReservedUntil, unless the node has only one slot. Otherwise a transfer to a
-// voter or for group 0 would have to compete with the learners of hundreds of groups that are being
-// moved.
-func (e *Engine) takeSendSlot(hasPriority bool) bool {
-	slots := int64(e.cfg.SnapshotSends)
-	now := e.ticks.Load()
-	if !hasPriority && now < e.slotReservedUntil.Load() {
-		slots = max(slots-1, 1)
-	}
-	if e.sends.Add(1) > slots {
-		e.releaseSendSlot()
-		if hasPriority {
-			// The core asks again within one election timeout, so two timeouts are ample.
-			e.slotReservedUntil.Store(now + 2*int64(e.cfg.electionTicks()))
-		}
-		return false
-	}
-	return true
-}
-
-func (e *Engine) releaseSendSlot() { e.sends.Add(-1) }

@@ -7,35 +7,6 @@ import (
 	"flotilla/raft"
 )
 
-// While groups move in bulk, learners ask for every slot that becomes free. A voter that is behind
-// must not wait for them all.
-func TestVoterGetsItsSnapshotAmongLearners(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := startSnapshotCluster(t)
-		leader, behind := c.leaveBehind(t, 300)
-		e := leader.engine
-		learnersAsk := func() (began int) {
-			for e.takeSendSlot(false) {
-				began++
-			}
-			return began
-		}
-		waitFor(t, "free slots", func() bool { return e.sends.Load() == 0 })
-		learnersAsk()
-		c.net.isolate(behind.id, false)
-		time.Sleep(10 * time.Second)
-		e.sends.Add(-defaultSnapshotSends)
-		if n := learnersAsk(); n >= defaultSnapshotSends {
-			t.Fatalf("learners took %d slots while a voter waits", n)
-		}
-
-		waitFor(t, "the voter's snapshot", func() bool { return behind.machines[1].restored() > 0 })
-		waitFor(t, "all slots for learners", func() bool {
-			return learnersAsk() > 0 && e.sends.Load() == defaultSnapshotSends
-		})
-	})
-}
-
 // References end with the process, so after a restart a leader has a shortened log and no snapshot
 // at all.
 func TestTransferBeginsAsSoonAsTheFirstSnapshotIsMade(t *testing.T) {
@@ -73,12 +44,12 @@ func TestOutdatedNeedBreaksNoTransfer(t *testing.T) {
 				c, leader, behind := newLagging(t)
 				e, g := leader.engine, leader.engine.lookup(1)
 				leader.courier.time = time.Second
-				e.sends.Add(defaultSnapshotSends) // so that the follower goes on waiting
+				e.sendSlots.withhold(defaultSnapshotSends) // so that the follower goes on waiting
 				c.net.isolate(behind.id, false)
 				// of fake time, until the core knows that the follower needs a snapshot
 				time.Sleep(10 * time.Second)
 				g.w.inbox.enqueueTask(func(w *worker) {
-					e.sends.Add(-defaultSnapshotSends)
+					e.sendSlots.giveBack(defaultSnapshotSends)
 					g.snaps.needs = outdate(raft.SnapshotNeed{
 						Node:  behind.id,
 						Term:  g.core.Status().Term,

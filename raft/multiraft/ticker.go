@@ -58,6 +58,7 @@ func (e *Engine) tick() {
 	e.ticks.Add(1)
 	// foreground records in which of the recent ticks there was work for clients.
 	e.foreground.tick()
+	e.sendSlots.tick()
 	e.beacons.tick()
 	// Wake the worker of group 0 last, because Go first runs the goroutine that was woken last. The
 	// heartbeats of group 0 then usually reach QUIC in time to share their datagrams with the

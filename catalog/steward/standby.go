@@ -55,6 +55,9 @@ func (a *Admin) SetIssuers(ctx context.Context, name string, issuers []catalog.I
 // Mirror copies another cluster's revocations, and its bindings of CAs to keyspaces. The call is
 // safe to repeat.
 func (a *Admin) Mirror(ctx context.Context, m certauth.Mirror) error {
+	if m.DryRun {
+		return a.checkMirrored(ctx, m)
+	}
 	if err := a.s.cfg.Administrable(); err != nil {
 		return err
 	}
@@ -63,12 +66,36 @@ func (a *Admin) Mirror(ctx context.Context, m certauth.Mirror) error {
 	}
 
 	toRepeat, others := m.Changes(a.s.cfg.Meta.View())
-	err := a.revokeAll(ctx, toRepeat)
-	sparesNode := wire.CodeOf(err) == wire.CodeUnsafe
-	if sparesNode && m.LeftOut != nil {
-		m.LeftOut(err)
-	} else if err != nil {
+	if err := reportLeftOut(m, a.revokeAll(ctx, toRepeat)); err != nil {
 		return err
 	}
 	return a.proposeInOrder(ctx, others)
+}
+
+// checkMirrored is the dry run of Mirror. It compares m with this node's catalog.
+func (a *Admin) checkMirrored(ctx context.Context, m certauth.Mirror) error {
+	toRepeat, others := m.Changes(a.s.cfg.Meta.View())
+	if len(others) > 0 {
+		return certauth.ErrNotMirrored
+	}
+	for _, r := range toRepeat {
+		refusal := a.checkNotNodeCertificate(ctx, r)
+		if refusal == nil {
+			return certauth.ErrNotMirrored
+		}
+		if err := reportLeftOut(m, refusal); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// reportLeftOut passes err to m.LeftOut if it says that a revocation would shut out a node. It
+// returns any error that it has not passed on.
+func reportLeftOut(m certauth.Mirror, err error) error {
+	if wire.CodeOf(err) != wire.CodeUnsafe || m.LeftOut == nil {
+		return err
+	}
+	m.LeftOut(err)
+	return nil
 }

@@ -15,6 +15,7 @@ import (
 	"flotilla/internal/format/record"
 	"flotilla/internal/link"
 	"flotilla/internal/link/source"
+	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
 )
@@ -211,10 +212,14 @@ func (k *Keeper) plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, 
 	changed := policy.changed()
 	// Without pairs, rulesToMirror returns only the source's revocations of certificates. A
 	// revocation that has not been copied yet may concern any keyspace, so all keyspaces then count
-	// as changed.
-	toRepeat, others := c.rulesToMirror(nil).Changes(k.host.View())
-	if len(toRepeat)+len(others) > 0 {
+	// as changed. One that would shut out a node here is never copied, and becomes a problem.
+	revocations := c.rulesToMirror(nil)
+	revocations.DryRun = true
+	err = k.local.Mirror(ctx, revocations)
+	if errors.Is(err, certauth.ErrNotMirrored) {
 		changed = slices.Sorted(maps.Keys(c.keyspacesHere))
+	} else if err != nil {
+		return p, err
 	}
 
 	p = c.plan(changed)

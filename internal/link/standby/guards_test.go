@@ -3,11 +3,13 @@
 package standby_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/link/failover"
 	"flotilla/internal/tenant/certauth"
 )
 
@@ -60,5 +62,13 @@ func TestACopiedRevocationShutsOutNoMember(t *testing.T) {
 		a.ok(nil, a.admin.SetKeyspaceOpen(a.ctx(), "default", false))
 		b.within(time.Minute, "the copy closes all the same", func() bool { return !b.policy("default").Open })
 		b.awaitFinding("standby_incomplete", "flotilla cert node")
+
+		// Waiting cannot bring that revocation here, so a planned failover only warns of it.
+		source, err := failover.Find(b.ctx(), b.admin, failover.Choice{})
+		b.ok(source, err)
+		if !strings.Contains(strings.Join(source.Notes, "\n"), "flotilla cert node") {
+			t.Errorf("the notes of the failover are %q", source.Notes)
+		}
+		b.ok(nil, source.Switch(b.ctx(), failover.Options{Request: ops.SwitchRequest{IgnoreWriters: true}}))
 	})
 }

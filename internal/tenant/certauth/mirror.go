@@ -2,6 +2,7 @@ package certauth
 
 import (
 	"cmp"
+	"errors"
 	"maps"
 	"slices"
 
@@ -86,7 +87,13 @@ type Mirror struct {
 	// LeftOut is told why a revocation is not copied that would shut out a node of this cluster.
 	// Everything else is copied all the same. If LeftOut is nil, such a revocation is an error.
 	LeftOut func(why error)
+	// DryRun asks only whether anything is left to copy. The answer yes is ErrNotMirrored. A
+	// revocation that is left out does not count.
+	DryRun bool
 }
+
+// ErrNotMirrored is the result of a dry run of a Mirror that would change the catalog.
+var ErrNotMirrored = errors.New("not all of the source's rules for certificates have been copied")
 
 // Changes returns what makes the catalog v agree with m: the revocations to repeat, and the changes
 // to make after them. The newest revocation comes first, so that a certificate which has just

@@ -94,7 +94,8 @@ func (a *Admin) importFirstOfKind(ctx context.Context, kind string, write func(i
 		return stageError(err)
 	}
 
-	dontWait := func(wire.GroupID) error { return nil } // FoundGroup itself waits for the voters
+	// FoundGroup itself waits for the voters.
+	dontWait := func(context.Context, wire.GroupID) error { return nil }
 	_, err = a.importStaged(ctx, catalog.Import{Kind: kind}, neverExpires, onlyOfKind{state}, dontWait)
 	return err
 }

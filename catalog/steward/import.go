@@ -78,9 +78,7 @@ func (a *Admin) ImportGroup(ctx context.Context, kind string, r io.Reader) (wire
 	if err != nil {
 		return 0, stageError(err)
 	}
-	return a.importStaged(ctx, catalog.Import{Kind: kind}, neverExpires, state, func(id wire.GroupID) error {
-		return a.s.awaitVoters(ctx, id)
-	})
+	return a.importStaged(ctx, catalog.Import{Kind: kind}, neverExpires, state, a.s.awaitVoters)
 }
 
 // neverExpires is the argument until of importStaged for a group that has no time of deletion.
@@ -97,9 +95,15 @@ func (a *Admin) importStaged(
 	i catalog.Import,
 	until int64,
 	state Staged,
-	await func(wire.GroupID) error,
+	await func(context.Context, wire.GroupID) error,
 ) (wire.GroupID, error) {
 	defer func() { _ = state.Discard() }() // if this fails, the next start removes the files
+	// The commands that make a keyspace have no deadline, because its state may be large.
+	if i.Name != "" {
+		var stop func()
+		ctx, stop = a.s.whileCatalogInReach(ctx)
+		defer stop()
+	}
 	i.Node = a.s.cfg.Self
 	// The token identifies this attempt in the catalog. NewGeneration is used only as a source of a
 	// random number that is not 0.
@@ -113,7 +117,7 @@ func (a *Admin) importStaged(
 	}
 
 	crashpoint.Here(crashpoint.ImportEnded)
-	err := await(i.ID)
+	err := await(ctx, i.ID)
 	if g, _ := a.s.cfg.Meta.View().FindGroup(i.ID); g.Deleted && i.Name != "" {
 		return 0, &wire.Error{
 			Code:   wire.CodeConflict,

@@ -7,9 +7,11 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"time"
 
 	"flotilla/catalog"
 	"flotilla/internal/cluster/voters"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
 
@@ -125,7 +127,7 @@ func (a *Admin) ImportKeyspaceState(ctx context.Context, name string, state io.R
 		catalog.Import{Kind: catalog.KeyspaceKind, Name: name},
 		neverExpires,
 		staged,
-		func(id wire.GroupID) error { return a.s.awaitVoters(ctx, id) },
+		a.s.awaitVoters,
 	)
 }
 
@@ -208,8 +210,7 @@ func (a *Admin) checkCanCreateKeyspace(ctx context.Context, name string) error {
 	if err := a.checkCanChangeKeyspaces(); err != nil {
 		return err
 	}
-	// An import retries its commands to group 0 for as long as its caller waits, so it must not
-	// begin without a quorum there.
+	// An import needs group 0 only after it has read all of its input, which would be in vain.
 	if err := a.s.checkCatalogInReach(ctx); err != nil {
 		return err
 	}
@@ -237,6 +238,26 @@ func (s *Steward) checkCatalogInReach(ctx context.Context) error {
 		return nil
 	}
 	return s.cfg.Meta.CatchUp(ctx)
+}
+
+// whileCatalogInReach returns a context that also ends once group 0 has lacked its quorum for
+// lostQuorumWait. The caller must call stop.
+func (s *Steward) whileCatalogInReach(ctx context.Context) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	go func() {
+		lastInReach := time.Now()
+		for syncutil.Sleep(ctx, quorumCheckEvery) == nil {
+			asking, stopAsking := context.WithTimeout(ctx, lostQuorumWait/2)
+			err := s.checkCatalogInReach(asking)
+			stopAsking()
+			if err == nil {
+				lastInReach = time.Now()
+			} else if time.Since(lastInReach) >= lostQuorumWait {
+				cancel(&wire.Error{Code: wire.CodeNoLeader, Detail: "group 0 has lost its quorum"})
+			}
+		}
+	}()
+	return ctx, func() { cancel(nil) }
 }
 
 func nameTaken(name string, holder wire.GroupID) error {

@@ -64,6 +64,10 @@ const (
 	// firstImportPause is the first such wait, and each further one is twice as long. A new replica
 	// usually leads within milliseconds, and a recovery makes one for each keyspace.
 	firstImportPause = ImportPause / 16
+	// lostQuorumWait is how long the import of a keyspace goes on while group 0 has no quorum, which
+	// it checks at the interval quorumCheckEvery. Other long commands wait as long by default.
+	lostQuorumWait   = 10 * time.Second
+	quorumCheckEvery = time.Second
 
 	// admitTimeout is how long a member works on another node's request to join. It is long enough
 	// for several elections.

@@ -285,9 +285,8 @@ func (a *Admin) replaceState(ctx context.Context, name string, state io.Reader,
 	}
 
 	successor := catalog.Import{Kind: catalog.KeyspaceKind, Name: successorName(name)}
-	id, err = a.importStaged(ctx, successor, time.Now().Add(replacedTTL).Unix(), staged, func(id wire.GroupID) error {
-		return a.s.prepareSwap(ctx, id, name)
-	})
+	prepare := func(ctx context.Context, id wire.GroupID) error { return a.s.prepareSwap(ctx, id, name) }
+	id, err = a.importStaged(ctx, successor, time.Now().Add(replacedTTL).Unix(), staged, prepare)
 	if id == 0 {
 		return 0, "", err
 	}

@@ -17,6 +17,7 @@ import (
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/link"
+	"flotilla/quictransport/pki"
 )
 
 // leaderWait is the limit that the commands have by default.
@@ -106,4 +107,51 @@ func TestLongRequestsWaitForAnElectionButNotForALostQuorum(t *testing.T) {
 		time.Sleep(timeToNotice)
 		requests.wantOutcome(t, client.ErrUnavailable)
 	})
+}
+
+// interlude is an empty reader that calls a function when it is read.
+type interlude func()
+
+func (f interlude) Read([]byte) (int, error) {
+	f()
+	return 0, io.EOF
+}
+
+// Group 0 loses its quorum while the file is being sent, after the node has accepted the import.
+func TestImportThatLosesGroup0MidwayEnds(t *testing.T) {
+	for _, bump := range []int64{0, 1000} {
+		simulate(t, 3, func(t *testing.T, w *testCluster) {
+			c, err := client.Direct(w.NativeConfig(1, pki.AllRights()))
+			w.ok(c, err)
+			defer c.Close()
+			var file bytes.Buffer
+			w.ok(c.ExportKeyspace(t.Context(), "default", &file))
+			importFrom := func(ctx context.Context, r io.Reader) (client.Imported, error) {
+				if bump == 0 {
+					return c.ImportKeyspace(ctx, "imported", r, 0)
+				}
+				return c.RestoreKeyspace(ctx, "imported", r, client.RestoreOptions{Bump: bump})
+			}
+			loseQuorum := interlude(func() {
+				time.Sleep(time.Second)
+				w.Kill(2)
+				w.Kill(3)
+			})
+
+			ctx, cancel := context.WithTimeout(ops.WithLeaderWait(t.Context(), leaderWait), 2*time.Minute)
+			defer cancel()
+			began := time.Now()
+			half := int64(file.Len() / 2)
+			rest := bytes.NewReader(file.Bytes())
+			_, err = importFrom(ctx, io.MultiReader(io.LimitReader(rest, half), loseQuorum, rest))
+			took := time.Since(began)
+			if !errors.Is(err, client.ErrUnavailable) || took > 30*time.Second {
+				t.Fatalf("with a bump of %d, after %v: %v", bump, took, err)
+			}
+
+			w.Restart(2)
+			time.Sleep(10 * time.Second)
+			w.ok(importFrom(t.Context(), &file))
+		})
+	}
 }

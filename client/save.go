@@ -3,7 +3,6 @@ package client
 import (
 	"bytes"
 	"context"
-	"errors"
 	"io"
 	"slices"
 	"strings"
@@ -93,8 +92,10 @@ func (c *Client) SaveWithout(
 	}
 
 	if !hasData && len(ids) > 0 {
-		err := errors.New("every group with data would be left out, so nothing was saved: start the nodes that are down")
-		return nil, noEffectError("save", nil, err)
+		e := noEffectError("save", nil, &wire.Error{Code: wire.CodeNoLeader})
+		e.Message = "every group with data would be left out, so nothing was saved"
+		e.Hint = "start the nodes that are down"
+		return nil, e
 	}
 	if err := c.checkSameCluster(cluster); err != nil {
 		return nil, noEffectError("save", nil, err)

@@ -3,6 +3,7 @@ package backup
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -87,8 +88,9 @@ func (c *cluster) expectPartialArchive(at flotilla.NodeID, g flotilla.GroupID) {
 	}
 	hollow, err := archive.Create(filepath.Join(c.dir, "hollow.snap"), m, archive.Fresh)
 	check(c.t, err)
-	if _, err := cl.SaveWithout(c.t.Context(), hollow, []flotilla.GroupID{0, 1, g}, nil); err == nil {
-		c.t.Fatal("an archive without any data was saved")
+	_, err = cl.SaveWithout(c.t.Context(), hollow, []flotilla.GroupID{0, 1, g}, nil)
+	if e, ok := errors.AsType[*client.Error](err); !ok || e.Code != "no_leader" {
+		c.t.Fatalf("saving an archive without any data returns %#v", err)
 	}
 
 	check(c.t, hollow.Abort())

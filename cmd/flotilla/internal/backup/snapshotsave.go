@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -71,7 +72,7 @@ func snapshotSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		})
 		p.End()
 		if err != nil {
-			return errors.Join(classifySaveError(c, err), file.Abort())
+			return errors.Join(classifySaveError(c, omitted, err), file.Abort())
 		}
 
 		return sh.Done("saved to "+path, func() error {
@@ -144,9 +145,12 @@ func leaderlessGroups(c connect.Connection) (ids []wire.GroupID, names string) {
 
 // classifySaveError adds an exit code and a hint to the error of a save that has failed because a
 // group has no leader, or was deleted meanwhile. It returns any other error unchanged.
-func classifySaveError(c connect.Connection, err error) error {
+// omitted has the groups that the save has left out.
+func classifySaveError(c connect.Connection, omitted []wire.GroupID, err error) error {
 	if e, ok := errors.AsType[*client.Error](err); ok && e.Class == protocol.ClassUnavailable {
-		if ids, names := leaderlessGroups(c); len(ids) > 0 {
+		// Advise --partial only if it would leave out other groups than this save has.
+		ids, names := leaderlessGroups(c)
+		if len(ids) > 0 && !slices.Equal(ids, omitted) {
 			return exit.New(
 				exit.Unavailable,
 				fmt.Errorf("nothing was saved, because there is no leader in %.400s", names),

@@ -224,12 +224,17 @@ func findFiles(dir string) (f credentialFiles, _ error) {
 		return f, fmt.Errorf("%s is a file: name the directory that holds it", dir)
 	}
 
-	// firstExisting returns the path of the first of names that exists. A file that may not be
-	// accessed counts too, so that reading it reports the real problem.
+	// firstExisting returns the path of the first of names that exists. If it may not look for one,
+	// it sets denied, because leaving out a CA or a certificate would hide the real problem.
+	var denied error
 	firstExisting := func(names ...string) string {
 		for _, name := range names {
-			if _, err := os.Stat(prefix + name); err == nil || errors.Is(err, fs.ErrPermission) {
+			_, err := os.Stat(prefix + name)
+			if err == nil {
 				return prefix + name
+			}
+			if errors.Is(err, fs.ErrPermission) && denied == nil {
+				denied = &fs.PathError{Op: "open", Path: visiblePart(prefix + name), Err: fs.ErrPermission}
 			}
 		}
 		return ""
@@ -243,17 +248,32 @@ func findFiles(dir string) (f credentialFiles, _ error) {
 	if i := slices.IndexFunc(pairNames, func(pair [2]string) bool { return firstExisting(pair[0]) != "" }); i >= 0 {
 		cert, key := pairNames[i][0], pairNames[i][1]
 		f.cert, f.key = firstExisting(cert), firstExisting(key, strings.TrimSuffix(cert, ".pem")+".key")
-		if f.key == "" {
+		if f.key == "" && denied == nil {
 			return f, fmt.Errorf("%s has %s, but not its key %s", dir, cert, key)
 		}
 	}
 
+	if denied != nil {
+		return f, denied
+	}
 	if f == (credentialFiles{}) && dirErr != nil {
 		return f, refuseDirectory(dirErr, ", or else files such as "+prefix+"ca.crt")
 	} else if f == (credentialFiles{}) {
 		return f, fmt.Errorf("%s has none of the files ca.crt, client.crt and client.key, user and password", dir)
 	}
 	return f, nil
+}
+
+// visiblePart returns the longest part of an absolute path that is known to exist. If the path may
+// not be accessed, that is the directory or the link which is in the way.
+func visiblePart(path string) string {
+	for path != filepath.Dir(path) {
+		if _, err := os.Lstat(path); err == nil {
+			break
+		}
+		path = filepath.Dir(path)
+	}
+	return path
 }
 
 // readSecrets reads a directory of credentials. If the files have not changed since old was read,

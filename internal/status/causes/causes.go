@@ -80,7 +80,9 @@ type grouper struct {
 	st *protocol.Status
 	// nameOf returns the name of a group's keyspace, or "".
 	nameOf func(wire.GroupID) string
-	drafts []*draft
+	// setAside has the groups of the keyspaces for which isNoTenant holds.
+	setAside map[wire.GroupID]bool
+	drafts   []*draft
 	// unassigned holds the findings that have no cause yet.
 	unassigned []protocol.Finding
 }
@@ -89,6 +91,7 @@ type grouper struct {
 // status's lists of groups or keyspaces are cut short.
 func Of(st *protocol.Status) Overview {
 	f := grouper{st: st, nameOf: st.Names(), unassigned: slices.Clone(st.Findings)}
+	f.setAside = setAsideGroups(st.Keyspaces)
 	f.foldNodeFaults()
 	f.foldGroups()
 	f.foldOthers()
@@ -119,7 +122,7 @@ func Of(st *protocol.Status) Overview {
 	// follow a source, or the obstacle lasts only seconds (Brief).
 	for _, k := range st.Keyspaces {
 		switch obstacle := serving.Check(k); {
-		case isNoTenant(k):
+		case f.setAside[k.Group]:
 			o.KeyspacesInUse--
 			o.KeyspacesAvailable--
 		case obstacle != serving.None && obstacle != serving.Following && !obstacle.Brief:
@@ -191,6 +194,16 @@ func (f *grouper) addDirect(x protocol.Finding) *draft {
 	d.directCount++
 	d.fold(x)
 	return d
+}
+
+func setAsideGroups(keyspaces []protocol.KeyspaceStatus) map[wire.GroupID]bool {
+	groups := map[wire.GroupID]bool{}
+	for _, k := range keyspaces {
+		if isNoTenant(k) {
+			groups[k.Group] = true
+		}
+	}
+	return groups
 }
 
 // isNoTenant reports whether a restore has set k aside. A tenant's name may look like that of an

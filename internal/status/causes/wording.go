@@ -122,17 +122,12 @@ func (f *grouper) isKeyspace(g *protocol.GroupStatus) bool {
 // isInUse reports whether g is a keyspace in use. A keyspace is not in use if a restore has
 // set it aside.
 func (f *grouper) isInUse(g *protocol.GroupStatus) bool {
-	return f.isKeyspace(g) && !catalog.IsSetAside(f.nameOf(g.ID), g.ID)
+	return f.isKeyspace(g) && !f.setAside[g.ID]
 }
 
 // hasAllKeyspaces reports whether groups includes every keyspace of the cluster that is in use.
 func (f *grouper) hasAllKeyspaces(groups []*protocol.GroupStatus) bool {
-	all := f.st.KeyspaceTotals.Count
-	for i := range f.st.Keyspaces {
-		if k := &f.st.Keyspaces[i]; catalog.IsSetAside(k.Name, k.Group) {
-			all--
-		}
-	}
+	all := f.st.KeyspaceTotals.Count - int64(len(f.setAside))
 	keyspaces := slices.DeleteFunc(slices.Clone(groups), func(g *protocol.GroupStatus) bool {
 		return !f.isInUse(g)
 	})

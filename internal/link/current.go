@@ -81,9 +81,11 @@ func (w *sourceWatch) step(ctx context.Context) {
 		w.recordMoved(checkingMembers, "", time.Time{})
 		// A problem with the fence may mean that the source was restored, and that its successor
 		// has to be fenced instead.
-		if len(w.currentProblems()) > 0 {
+		problems := w.currentProblems()
+		if len(problems) > 0 {
 			w.seekSuccessor(ctx)
 		}
+		w.replacementExamined.Store(slices.ContainsFunc(problems, isReplacement))
 	case l.State == linkwire.Following && s != nil && s.ctx.Err() == nil:
 		// s is the session through which the runner is receiving events from one member of the
 		// source. It has verified that this member's history continues the copy's.

@@ -167,6 +167,18 @@ func (r *runner) currentProblems() (list []Problem) {
 	return list
 }
 
+func isReplacement(p Problem) bool { return p.Kind == Replaced }
+
+// problemsToReport returns the current problems, without one that may be the way back: the source
+// of a switched link becomes a copy of this keyspace, with other ids, and the link then ends.
+func (r *runner) problemsToReport() []Problem {
+	list := r.currentProblems()
+	if r.link().Follows() || r.replacementExamined.Load() {
+		return list
+	}
+	return slices.DeleteFunc(list, isReplacement)
+}
+
 // checkSourceUnchanged returns a *Problem while the source is known to be restored or replaced.
 func (r *runner) checkSourceUnchanged() error {
 	for _, p := range r.currentProblems() {

@@ -87,7 +87,7 @@ func (r *runner) report() Report {
 		Node:     r.m.host.NodeID(),
 		Link:     r.link(),
 		Revision: r.revision(),
-		Troubles: r.currentProblems(),
+		Troubles: r.problemsToReport(),
 	}
 	report.Copying = r.copying.active.Load() || report.Link.State == linkwire.Copying
 	report.CopiedBytes = r.copying.bytes.Load()

@@ -67,6 +67,9 @@ type runner struct {
 	// Each of these is safe for concurrent use.
 
 	problemSet problemSet
+	// replacementExamined says that the runner has looked at what has replaced the source of a
+	// switched link. Until then it may be this keyspace's new copy, which is no problem.
+	replacementExamined atomic.Bool
 	// writers finds the clients that still write to the source directly.
 	writers  writerLog
 	overdue  atomic.Int64 // the last revision for which a forwarded write has timed out waiting

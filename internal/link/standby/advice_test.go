@@ -5,6 +5,7 @@ package standby_test
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -42,6 +43,24 @@ func TestAdviceFollowsTheFailover(t *testing.T) {
 		b.awaitSteps(codes, "keyspace_suspended/resume_at_source", "source_unreachable/fail_over")
 		b.switchOver(ops.SwitchRequest{SourceLost: true, IgnoreWriters: true}, "default")
 		b.awaitSteps(codes, "keyspace_suspended/resume", "source_unfenced/finish_all", "source_unreachable/check_site")
+	})
+}
+
+// The former source becomes a copy, which has other ids. That is the way back, and no problem.
+func TestTheWayBackReportsNoReplacedSource(t *testing.T) {
+	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
+		b.apply("%s", a.declaration(""))
+		b.awaitCopies("default")
+		b.switchOver(ops.SwitchRequest{IgnoreWriters: true}, "default")
+		a.apply("%s", b.declaration(""))
+		isReplaced := func(finding string) bool { return strings.HasPrefix(finding, "source_replaced") }
+		for range 150 {
+			if found := b.findings(); slices.ContainsFunc(found, isReplaced) {
+				t.Fatalf("the findings are %q", found)
+			}
+			time.Sleep(200 * time.Millisecond)
+		}
+		a.awaitCopies("default")
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
@@ -14,8 +15,11 @@ import (
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/status/advice"
 	"flotilla/internal/status/diagnose"
+	"flotilla/internal/status/findings"
 	"flotilla/internal/tenant/retention"
+	"flotilla/internal/util/phrase"
 
 	"github.com/urfave/cli/v2"
 )
@@ -162,20 +166,28 @@ func (s shownSpace) addFacts(t *shell.Table) {
 
 // advice returns text that tells the operator how to free space, or "" if there is nothing
 // to advise.
-func (s shownSpace) advice(k protocol.KeyspaceStatus) string {
+func (s shownSpace) advice(k protocol.KeyspaceStatus, declared catalog.Standby) string {
+	subject := []advice.Keyspace{{Name: k.Name, Link: k.Link}}
+	raise := phrase.Next("free_quota", "delete keys and then compact, or raise it with `flotilla keyspace quota`")
+	next := advice.Split(declared, findings.KeyspaceFilling, raise, subject)[0].Next
+
 	var lines []string
 	if s.CompactCommand != "" {
 		lines = append(lines, fmt.Sprintf("A compaction would free %s (%s of the size):",
 			progress.Size(s.HistoryBytes), percent(s.HistoryBytes, s.HistoryBytes+s.LiveBytes)),
 			"  "+s.CompactCommand)
 	}
-	// If live data alone takes 80% of the quota or more, a compaction cannot free much of
-	// the quota.
-	if k.QuotaBytes > 0 && s.LiveBytes >= k.QuotaBytes/5*4 {
+	if s.isFilledByLiveData(k) {
 		lines = append(lines, "Live data alone takes "+percent(s.LiveBytes, k.QuotaBytes)+
-			" of the quota: delete keys and then compact, or raise it with `flotilla keyspace quota`.")
+			" of the quota: "+next.String()+".")
 	}
 	return strings.Join(lines, "\n")
+}
+
+// isFilledByLiveData reports whether live data alone takes 80% of k's quota or more. A compaction
+// cannot free much of the quota then.
+func (s shownSpace) isFilledByLiveData(k protocol.KeyspaceStatus) bool {
+	return k.QuotaBytes > 0 && s.LiveBytes >= k.QuotaBytes/5*4
 }
 
 func percent(part, whole int64) string {

@@ -295,13 +295,14 @@ func keyspaceShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			k.Keys = space.Keys
 		}
 
+		declared := declarationFor(c, k, space)
 		parts := []string{
 			keyspaceFacts(sh, k, space, backupUnknown(c, k)).String(),
 			leaderAdvice(k),
-			obstacleAdvice(k, declarationFor(c, k)),
+			obstacleAdvice(k, declared),
 			linkSection(k, link),
 			space.prefixSection(),
-			space.advice(k),
+			space.advice(k, declared),
 			loadTable(k).String(),
 		}
 		if answered {
@@ -396,8 +397,9 @@ var kindOfState = map[string]*findings.Kind{
 
 // declarationFor returns the declaration of the standby, if the advice about k depends on it. It
 // is zero if the request fails.
-func declarationFor(c connect.Connection, k protocol.KeyspaceStatus) catalog.Standby {
-	if kindOfState[k.State] == nil {
+func declarationFor(c connect.Connection, k protocol.KeyspaceStatus, space shownSpace) catalog.Standby {
+	isFullFollower := k.Link != nil && space.isFilledByLiveData(k)
+	if kindOfState[k.State] == nil && !isFullFollower {
 		return catalog.Standby{}
 	}
 	ctx, cancel := context.WithTimeout(c.BaseCtx, min(c.Timeout, connect.CostTimeout))

@@ -96,3 +96,18 @@ func TestOnlyATerminalReadsUnderReplicated(t *testing.T) {
 		}
 	}
 }
+
+// The declaration of a standby would undo a change of its copy's quota.
+func TestQuotaOfAStandbysCopyIsRaisedAtTheSource(t *testing.T) {
+	link := &protocol.KeyspaceLink{State: "following", Source: []string{"https://a1:2379/keyspace/a"}}
+	k := protocol.KeyspaceStatus{Name: "a", QuotaBytes: 100, Link: link}
+	full := shownSpace{Space: ops.Space{LiveBytes: 100}}
+	for want, declared := range map[string]catalog.Standby{
+		"raise it with `flotilla keyspace quota`.":        {},
+		"`flotilla keyspace quota a SIZE` at the source.": {Of: []string{"https://a1:2379"}},
+	} {
+		if got := full.advice(k, declared); !strings.HasSuffix(got, want) {
+			t.Errorf("want %q in:\n%s", want, got)
+		}
+	}
+}

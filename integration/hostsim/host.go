@@ -74,6 +74,11 @@ type host struct {
 // free for that, because breakReplica never damages that group.
 const noBrokenGroup = wire.MetadataGroup
 
+// isBroken reports whether breakReplica has damaged h's replica of g.
+func (h *host) isBroken(g wire.GroupID) bool {
+	return h.brokenGroup != noBrokenGroup && h.brokenGroup == g
+}
+
 // process is the part of a host that is reset at each start. Among its fields, fence holds the
 // node's epoch, by which outdated frames are refused, and starts is the node's record of the starts
 // of processes. ready says that the engine has reported NodeReady, and stopping that a graceful
@@ -585,9 +590,8 @@ func (s *Sim) groupQuarantined(h *host, e multiraft.GroupQuarantined) {
 		// Without power, damaged files cannot be set aside, so any error is possible.
 	case s.quarantineExpected(h, e.Group, e.Err):
 		// A full disk or the deletion of the group explains it.
-	case h.brokenGroup == e.Group && errors.Is(e.Err, raft.ErrInconsistent):
-		// The simulation has damaged all snapshots of this replica. Group 0 also matches while no
-		// replica is damaged, because its id is noBrokenGroup.
+	case h.isBroken(e.Group) && errors.Is(e.Err, raft.ErrInconsistent):
+		// The simulation has damaged all snapshots of this replica.
 	default:
 		s.failIf("quarantine", fmt.Errorf("node %d, group %d: %w", h.id, e.Group, e.Err))
 	}

@@ -297,7 +297,7 @@ func (s *Sim) replicaEnded(h *host, g wire.GroupID) {
 	s.stats.Ended++
 	s.traceAndHash("node %d has ended its replica of group %d", h.id, g)
 	h.watchers[g], h.machines[g] = nil, nil
-	if h.brokenGroup == g {
+	if h.isBroken(g) {
 		h.brokenGroup = noBrokenGroup
 	}
 	s.checks.watchers.Ended(h.id, g)

@@ -32,7 +32,8 @@ type findingLabels struct{ code, level string }
 
 var (
 	findingsDesc = prometheus.NewDesc("flotilla_findings",
-		"Findings of the status, counted at most every 30 s. The first three nodes in reach count the cluster's, and others their own.",
+		"Findings of the status, counted at most every 30 s. "+
+			"The first three nodes in reach (below upgrade level 6, all) count the cluster's, and others their own.",
 		[]string{"code", "level"}, nil)
 	// notCounted is the series that is 1 while the other series are out of date.
 	notCounted = findingLabels{"not_counted", protocol.LevelWarning}
@@ -155,11 +156,12 @@ func labelsOf(f protocol.Finding) findingLabels {
 // elsewhere. Unlike Server.survey it asks only once, because an alert rule waits out what is
 // transient.
 func (s *Server) findingsToCount(host reporter) []protocol.Finding {
+	own := s.report()
 	// Until the upgrade is finalized, the nodes with the lowest ids may be too old to survey.
-	if isSurveyor(host.report()) || s.view().Level() < level.Version06 {
-		return s.collect(host).Findings
+	if isSurveyor(own) || s.view().Level() < level.Version06 {
+		return s.collect(host, own).Findings
 	}
-	return s.report().Findings
+	return own.Findings
 }
 
 // isSurveyor reports whether the node with this report has one of the lowest ids among the nodes

@@ -113,7 +113,7 @@ func (s *Server) report() *protocol.Status {
 		st.Findings = append(st.Findings, given...)
 	}
 
-	st.Findings = slices.Concat(st.Findings, s.accessFindings(st.Node), s.auditFindings(st.Node))
+	st.Findings = slices.Concat(st.Findings, s.accessFindings(st.Node, st.Keyspaces), s.auditFindings(st.Node))
 	st.Verdict = survey.Verdict(st.Findings)
 	// Add the number and the latency of this node's writes in each recent second.
 	for _, x := range s.metrics.recentWrites.Before(time.Now()) {
@@ -135,13 +135,13 @@ func (s *Server) survey() *protocol.Status {
 	}
 
 	return s.surveys.share(func() *protocol.Status {
-		began, merged := time.Now(), s.collect(host)
+		began, merged := time.Now(), s.collect(host, s.report())
 		// If a group is in the middle of a routine change, collect the reports once more. Skip that
 		// if the first round was slow, because a second one might exceed the client's timeout.
 		if slices.ContainsFunc(merged.Groups, unsettled) &&
 			time.Since(began) < reportTimeout/4 &&
 			syncutil.Sleep(s.ctx, resurveyDelay) == nil {
-			merged = s.collect(host)
+			merged = s.collect(host, s.report())
 		}
 		// Collect the reports again, for up to settleTime, while there is a finding that may be
 		// transient and that the previous survey did not end with.
@@ -149,7 +149,7 @@ func (s *Server) survey() *protocol.Status {
 		for slices.ContainsFunc(transientFindings(merged), isNew) &&
 			time.Since(began)+resurveyDelay < settleTime &&
 			syncutil.Sleep(s.ctx, resurveyDelay) == nil {
-			merged = s.collect(host)
+			merged = s.collect(host, s.report())
 		}
 		s.surveys.persistent = transientFindings(merged)
 		return merged
@@ -189,11 +189,10 @@ func unsettled(g protocol.GroupStatus) bool {
 	return g.State == protocol.GroupElecting || (g.Short > 0 && slices.ContainsFunc(g.Replicas, empty))
 }
 
-// collect collects and merges the reports once.
-func (s *Server) collect(host reporter) *protocol.Status {
+// collect collects the reports of the peers once, and merges them with own, that of this node.
+func (s *Server) collect(host reporter, own *protocol.Status) *protocol.Status {
 	ctx, cancel := context.WithTimeoutCause(s.ctx, reportTimeout, survey.ErrNoAnswer)
 	defer cancel()
-	own := s.report()
 	others, failures := gather(ctx, host, own)
 	return survey.MergeWithCatalog(s.view(), own, others, failures)
 }

@@ -114,6 +114,5 @@
 //
 //	admincommands.go  the handlers of the administrative commands
 //	adminstatus.go    describes each link, and makes the findings
-//	paused.go         the finding about links that a suspension has stopped
 //	adminmetrics.go   the metrics
 package link

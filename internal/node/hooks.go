@@ -33,7 +33,7 @@ func (n *Node) linkAdmin() link.Admin {
 
 // findings returns the problems that the node and its parts add to the node's status.
 func (n *Node) findings() []protocol.Finding {
-	list := slices.Concat(n.Keyspaces.Findings(), n.linkAdmin().Findings(), n.linkAdmin().PausedFindings())
+	list := slices.Concat(n.Keyspaces.Findings(), n.linkAdmin().Findings())
 	if k := n.standby.Load(); k != nil {
 		list = append(list, k.Findings()...)
 	}

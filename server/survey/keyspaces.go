@@ -179,8 +179,7 @@ func (m *merger) adviseStandby() {
 	if m.catalog.Standby().IsZero() {
 		return
 	}
-	isSuspension := func(f protocol.Finding) bool { return f.Code == findings.KeyspaceSuspended.Code }
-	others := slices.DeleteFunc(m.view.Findings, isSuspension)
+	others := slices.DeleteFunc(m.view.Findings, advice.IsSuspension)
 	m.view.Findings = append(advice.KeepMostUrgent(others), advice.Suspensions(m.catalog, m.view.Keyspaces)...)
 }
 

@@ -212,21 +212,36 @@ func KeepMostUrgent(list []protocol.Finding) []protocol.Finding {
 	return slices.DeleteFunc(list, func(f protocol.Finding) bool { return rank(f) > best })
 }
 
-var resume = phrase.Next("resume", "let the clients in again with `flotilla keyspace resume {keyspace}`")
+var (
+	resume     = phrase.Next("resume", "let the clients in again with `flotilla keyspace resume {keyspace}`")
+	resumeCopy = phrase.Next("resume", "let it catch up with `flotilla keyspace resume {keyspace}`")
+)
 
-// Suspensions returns the findings about the suspended keyspaces of a catalog. known has the
-// keyspaces whose links the caller knows.
+// IsSuspension reports whether f is one of the findings that Suspensions makes.
+func IsSuspension(f protocol.Finding) bool {
+	return f.Code == findings.KeyspaceSuspended.Code || f.Code == findings.LinkSuspended.Code
+}
+
+// Suspensions returns the findings about the suspended keyspaces of a catalog, and about the links
+// that have stopped with them. Such a link reports neither a lag nor a problem of its own. known
+// has the keyspaces whose links the caller knows.
 func Suspensions(view *catalog.View, known []protocol.KeyspaceStatus) (list []protocol.Finding) {
 	links := map[string]*protocol.KeyspaceLink{}
 	for i := range known {
 		links[known[i].Name] = known[i].Link
 	}
-	var suspended []Keyspace
+	var suspended, paused []Keyspace
 	for g := range view.Live() {
 		// A restore suspends the keyspace that it replaces, and keeps it until the time g.Until.
 		// That needs no warning, so only keyspaces without such a time are listed.
-		if g.Access.Suspended && g.Until == 0 {
-			suspended = append(suspended, Keyspace{Name: g.Name, Link: links[g.Name]})
+		if !g.Access.Suspended || g.Until != 0 {
+			continue
+		}
+		k := Keyspace{Name: g.Name, Link: links[g.Name]}
+		suspended = append(suspended, k)
+		follows := k.Link != nil && k.Link.State != linkwire.Switched.String()
+		if follows && view.PausesLink(g.ID) {
+			paused = append(paused, k)
 		}
 	}
 
@@ -237,6 +252,11 @@ func Suspensions(view *catalog.View, known []protocol.KeyspaceStatus) (list []pr
 		}
 		text := phrase.Of(format, phrase.Keyspaces(s.Names))
 		list = append(list, emit.Finding(findings.KeyspaceSuspended, text, s.Next))
+	}
+	for _, s := range Split(view.Standby(), findings.LinkSuspended, resumeCopy, paused) {
+		text := phrase.Of("a suspension has stopped the copying to %s, so a failover would lack all writes since",
+			phrase.Keyspaces(s.Names))
+		list = append(list, emit.Finding(findings.LinkSuspended, text, s.Next))
 	}
 	return list
 }

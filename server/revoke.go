@@ -259,7 +259,8 @@ func confirmCatalog(ctx context.Context, t *task, _ ops.None) (ops.Confirmation,
 //   - the protections that a restore of the cluster has not brought back (carry.Reports);
 //   - that this node has stopped serving, because it has lost contact with the cluster.
 func (s *Server) accessFindings(self wire.NodeID, keyspaces []protocol.KeyspaceStatus) (list []protocol.Finding) {
-	list = advice.Suspensions(s.view(), keyspaces) // a survey knows all links, and refines the advice
+	// A survey knows all links, and refines the advice.
+	list = advice.Suspensions(s.view(), keyspaces)
 	for _, r := range carry.Reports(s.view()) {
 		list = append(list, emit.Finding(findings.ProtectionMissing, r.Text, r.Next))
 	}

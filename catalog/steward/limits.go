@@ -64,8 +64,8 @@ const (
 	// firstImportPause is the first such wait, and each further one is twice as long. A new replica
 	// usually leads within milliseconds, and a recovery makes one for each keyspace.
 	firstImportPause = ImportPause / 16
-	// lostQuorumWait is how long the import of a keyspace goes on while group 0 has no quorum, which
-	// it checks at the interval quorumCheckEvery. Other long commands wait as long by default.
+	// lostQuorumWait is how long the import of a keyspace goes on while group 0 has no quorum.
+	// Other long commands wait as long by default. quorumCheckEvery is how often it looks.
 	lostQuorumWait   = 10 * time.Second
 	quorumCheckEvery = time.Second
 

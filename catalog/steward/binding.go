@@ -80,16 +80,23 @@ func (a *Admin) ForgetKeyspaceName(ctx context.Context, name string) error {
 
 // proposePlanned proposes, in order, the changes that plan returns for the current catalog.
 func (a *Admin) proposePlanned(ctx context.Context, plan func(*catalog.View) []catalog.Change) error {
-	// Administrable fails if this node lags behind the newest leadership of group 0. Meta is group
-	// 0, and CatchUp waits until this node's catalog is up to date.
-	if err := a.s.cfg.Administrable(); err != nil {
+	v, err := a.viewToPlanFrom(ctx)
+	if err != nil {
 		return err
+	}
+	return a.proposeInOrder(ctx, plan(v))
+}
+
+// viewToPlanFrom returns the catalog, once this node's copy is up to date. It fails if this node
+// lags behind the newest leadership of group 0.
+func (a *Admin) viewToPlanFrom(ctx context.Context) (*catalog.View, error) {
+	if err := a.s.cfg.Administrable(); err != nil {
+		return nil, err
 	}
 	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
-		return err
+		return nil, err
 	}
-
-	return a.proposeInOrder(ctx, plan(a.s.cfg.Meta.View()))
+	return a.s.cfg.Meta.View(), nil
 }
 
 // proposeInOrder proposes each of changes to the list of revocations once the one before it has

@@ -58,14 +58,12 @@ func (a *Admin) Mirror(ctx context.Context, m certauth.Mirror) error {
 	if m.DryRun {
 		return a.checkMirrored(ctx, m)
 	}
-	if err := a.s.cfg.Administrable(); err != nil {
-		return err
-	}
-	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
+	v, err := a.viewToPlanFrom(ctx)
+	if err != nil {
 		return err
 	}
 
-	toRepeat, others := m.Changes(a.s.cfg.Meta.View())
+	toRepeat, others := m.Changes(v)
 	if err := reportLeftOut(m, a.revokeAll(ctx, toRepeat)); err != nil {
 		return err
 	}

@@ -149,13 +149,9 @@ func (a Admin) Switch(ctx context.Context, q ops.SwitchRequest) (ops.Switchover,
 }
 
 func (a Admin) switchOver(ctx context.Context, q ops.SwitchRequest, o SwitchOptions) (ops.Switchover, error) {
-	id, err := a.find(ctx, q.Keyspace)
+	id, err := a.findPlanned(ctx, q.Keyspace, q.For)
 	if err != nil {
 		return ops.Switchover{}, err
-	}
-
-	if q.For != 0 && q.For != id {
-		return ops.Switchover{}, conflictf("a newer copy has replaced the keyspace since it was checked: try again")
 	}
 
 	o.SourceLost = q.SourceLost
@@ -178,9 +174,7 @@ func (a Admin) switchOver(ctx context.Context, q ops.SwitchRequest, o SwitchOpti
 		PauseUS:  result.Pause.Microseconds(),
 		Leases:   result.Leases,
 		Notes:    result.Notes,
-	}
-	if a.Keyspaces.Host().View().Level() >= level.Version06 {
-		reply.Group = id
+		Group:    a.groupForOrders(id),
 	}
 	for _, c := range result.Checks {
 		reply.Checks = append(reply.Checks, ops.Check{
@@ -192,10 +186,29 @@ func (a Admin) switchOver(ctx context.Context, q ops.SwitchRequest, o SwitchOpti
 	return reply, err
 }
 
+// findPlanned returns the group of the keyspace called name. It fails if the order was planned for
+// another group. planned is 0 in an order that names none.
+func (a Admin) findPlanned(ctx context.Context, name string, planned flotilla.GroupID) (flotilla.GroupID, error) {
+	id, err := a.find(ctx, name)
+	if err == nil && planned != 0 && planned != id {
+		return 0, conflictf("a newer copy has replaced the keyspace since it was checked: try again")
+	}
+	return id, err
+}
+
+// groupForOrders returns id, for the client to name in its next order. It returns 0 while some node
+// might refuse an order that names a group.
+func (a Admin) groupForOrders(id flotilla.GroupID) flotilla.GroupID {
+	if a.Keyspaces.Host().View().Level() < level.Version06 {
+		return 0
+	}
+	return id
+}
+
 // Finish implements ops.Links. It also succeeds if the keyspace has no link, so that it can be
 // repeated.
 func (a Admin) Finish(ctx context.Context, q ops.FinishRequest) (ops.Finished, error) {
-	id, err := a.find(ctx, q.Keyspace)
+	id, err := a.findPlanned(ctx, q.Keyspace, q.For)
 	if err != nil {
 		return ops.Finished{}, err
 	}
@@ -218,7 +231,7 @@ func (a Admin) Show(ctx context.Context, q ops.KeyspaceRequest) (ops.Link, error
 
 	l, _, err := a.Keyspaces.ReadLink(ctx, id)
 	if err != nil || l.State == linkwire.None {
-		return ops.Link{}, err
+		return ops.Link{Group: a.groupForOrders(id)}, err
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
@@ -234,6 +247,7 @@ func (a Admin) Show(ctx context.Context, q ops.KeyspaceRequest) (ops.Link, error
 		Reason:       l.Reason,
 		CopiedBytes:  r.CopiedBytes,
 		ComparedKeys: r.ComparedKeys,
+		Group:        a.groupForOrders(id),
 	}, nil
 }
 

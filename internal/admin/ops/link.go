@@ -182,6 +182,8 @@ type Link struct {
 	// CopiedBytes and ComparedKeys are the progress of a copy and of a comparison that are
 	// under way.
 	CopiedBytes, ComparedKeys int64
+	// Group is as in Switchover.
+	Group wire.GroupID `json:"-" record:",optional"`
 }
 
 // CompareRequest asks for a comparison of a keyspace with its source. With Hash, checksums of both
@@ -245,8 +247,9 @@ type SwitchRequest struct {
 	Failover bool `record:",optional"`
 	// Rehearsed says that a dry run has just passed, so that its comparison need not be repeated.
 	Rehearsed bool `record:",optional"`
-	// For is the Switchover.Group of the dry run, or 0. A keyspace that follows a source anew gets
-	// a new group, so a request that arrives after a failover and the way back switches nothing.
+	// For is the group that the request was planned for (Switchover.Group or Link.Group), or 0. A
+	// keyspace that follows a source anew gets a new group, so a request that arrives after a
+	// failover and the way back switches nothing.
 	For wire.GroupID `record:",optional"`
 }
 
@@ -293,6 +296,9 @@ func (s Switchover) Failure() error {
 type FinishRequest struct {
 	Keyspace string `max:"text"`
 	Force    bool
+	// For is as in SwitchRequest. A late request would otherwise end the link of a later switch,
+	// and nobody would fence that switch's source.
+	For wire.GroupID `record:",optional"`
 }
 
 // Finished is the result of Finish.

@@ -196,11 +196,21 @@ func (s *Site) runPhase(ctx context.Context, p phase, q ops.SwitchRequest, tenan
 }
 
 // Finish is the step after a failover. It removes the link to the source from each keyspace that
-// has switched, and leaves the notes or the error of each in its Tenant.
+// has switched, and leaves the notes or the error of each in its Tenant. It refuses a keyspace that
+// a later copy has replaced since Find, because that copy's source may still have to be fenced.
 func (s *Site) Finish(ctx context.Context, q ops.FinishRequest) {
 	switched := s.Filter(func(t *Tenant) bool { return t.Switched })
 	s.callEach(ctx, "finished", switched, maxFinishes, func(ctx context.Context, t *Tenant) error {
-		r, err := ops.Finish.Call(ctx, s.cluster, ops.FinishRequest{Keyspace: t.Name, Force: q.Force})
+		// The link's Group is 0 if the cluster might refuse an order that names a group.
+		l, err := ops.ShowLink.Call(ctx, s.cluster, ops.KeyspaceRequest{Keyspace: t.Name})
+		if err != nil {
+			return err
+		}
+		own := ops.FinishRequest{Keyspace: t.Name, Force: q.Force}
+		if l.Group != 0 {
+			own.For = cmp.Or(t.checkedGroup, t.foundGroup)
+		}
+		r, err := ops.Finish.Call(ctx, s.cluster, own)
 		t.Notes = r.Notes
 		return err
 	})

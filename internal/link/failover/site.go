@@ -106,6 +106,8 @@ type Tenant struct {
 	lagMS  int64
 	// checkedGroup is the group that the dry run has checked, or 0. No other group is switched.
 	checkedGroup wire.GroupID
+	// foundGroup is the group that had the name at the time of Find.
+	foundGroup wire.GroupID
 }
 
 // Pending reports whether a failover has yet to switch t.
@@ -174,6 +176,7 @@ func (s *Site) addKeyspace(k protocol.KeyspaceStatus, plan *ops.StandbyPlan, cop
 	}
 	if k.Link != nil {
 		if t := s.tenantByLink(k, plan, copies); t != nil {
+			t.foundGroup = k.Group
 			s.Tenants = append(s.Tenants, t)
 			return
 		}

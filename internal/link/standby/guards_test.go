@@ -72,3 +72,40 @@ func TestACopiedRevocationShutsOutNoMember(t *testing.T) {
 		b.ok(nil, source.Switch(b.ctx(), failover.Options{Request: ops.SwitchRequest{IgnoreWriters: true}}))
 	})
 }
+
+// The question of `keyspace finish --all` is answered after the way back and a second promotion,
+// whose source has yet to be fenced.
+func TestALateFinishKeepsTheLinkOfALaterSwitch(t *testing.T) {
+	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
+		a.ok(nil, a.admin.DeleteKeyspace(a.ctx(), "default"))
+		a.fill("prod")
+		b.apply("%s", a.declaration(""))
+		a.apply("%s", b.declaration(""))
+		b.awaitCopies("prod")
+		b.switchOver(ops.SwitchRequest{IgnoreWriters: true}, "prod")
+		early, err := failover.Find(b.ctx(), b.admin, failover.Choice{SourceLost: true})
+		b.ok(early, err)
+
+		a.awaitCopies("prod")
+		a.switchOver(ops.SwitchRequest{IgnoreWriters: true}, "prod")
+		b.awaitCopies("prod")
+		a.stop()
+		b.awaitFinding("source_unreachable")
+		b.switchOver(ops.SwitchRequest{SourceLost: true}, "prod")
+		finishBy := func(s *failover.Site) (state string) {
+			s.Finish(b.ctx(), ops.FinishRequest{Force: true})
+			l, err := ops.ShowLink.Call(b.ctx(), b.admin, ops.KeyspaceRequest{Keyspace: "prod"})
+			b.ok(l, err)
+			return l.State
+		}
+		if finishBy(early) == "" || early.Tenants[0].Err == nil {
+			t.Errorf("the late order was not refused: %+v", early.Tenants[0])
+		}
+
+		current, err := failover.Find(b.ctx(), b.admin, failover.Choice{SourceLost: true})
+		b.ok(current, err)
+		if state := finishBy(current); state != "" {
+			t.Errorf("the link is still %s: %+v", state, current.Tenants[0])
+		}
+	})
+}

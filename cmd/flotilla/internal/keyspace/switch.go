@@ -12,6 +12,7 @@ import (
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
 
+	"flotilla/raft/wire"
 	"github.com/urfave/cli/v2"
 )
 
@@ -101,7 +102,8 @@ func keyspaceSwitch(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		return switchAll(ctx, sh, s, q)
 	}
 
-	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		q.For = linkedGroup(ctx, c, q.Keyspace)
 		command := ops.Switch
 		if dryRun {
 			command = ops.PlanSwitch
@@ -117,6 +119,14 @@ func keyspaceSwitch(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		}
 		return printSwitch(sh, c.Mode, shownSwitch{Name: q.Keyspace, DryRun: dryRun, Switchover: r})
 	})
+}
+
+// linkedGroup returns the group that an order about the link of a keyspace should name, so that the
+// order has no effect on a later copy. Call it before a question, which may stay open for days. It
+// returns 0 after an error, which the order itself then reports in its own words.
+func linkedGroup(ctx context.Context, c connect.Connection, name string) wire.GroupID {
+	l, _ := ops.ShowLink.Call(ctx, c, ops.KeyspaceRequest{Keyspace: name})
+	return l.Group
 }
 
 // confirmSwitch asks the user to confirm, and lists what the switch costs. For a promotion it first
@@ -200,7 +210,8 @@ func keyspaceFinish(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		return finishAll(ctx, sh, s)
 	}
 
-	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		q := ops.FinishRequest{Keyspace: name, Force: force, For: linkedGroup(ctx, c, name)}
 		if !yes {
 			err := sh.ConfirmLoss(c.BaseCtx, shell.Loss{
 				Question: "End the link of keyspace " + name + "?",
@@ -211,14 +222,7 @@ func keyspaceFinish(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			}
 		}
 
-		r, err := callWithLinkProgress(
-			sh,
-			c,
-			ops.Finish,
-			name,
-			ops.FinishRequest{Keyspace: name, Force: force},
-			"the cluster checks the fence",
-		)
+		r, err := callWithLinkProgress(sh, c, ops.Finish, name, q, "the cluster checks the fence")
 		if err != nil {
 			return err
 		}

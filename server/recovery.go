@@ -93,6 +93,21 @@ func recoverGroups(ctx context.Context, t *task, q ops.LostGroups) (ops.GroupPla
 	return t.groupRecovery().Recover(ctx, q)
 }
 
+// discardLost deletes a replaced keyspace that is still in the planned state. It succeeds if the
+// keyspace is deleted already, so that it can be repeated.
+func discardLost(ctx context.Context, t *task, planned ops.LostState) (ops.None, error) {
+	if err := t.catchUp(ctx); err != nil {
+		return ops.None{}, err
+	}
+	if t.host().View().NameOf(planned.Group) == "" {
+		return ops.None{}, nil
+	}
+	if _, err := recovery.GuardRestore(ctx, t.host(), planned.Group, planned); err != nil {
+		return ops.None{}, err
+	}
+	return ops.None{}, t.host().Admin().DiscardKeyspace(ctx, planned.Group)
+}
+
 func planGroupRecovery(ctx context.Context, t *task, q ops.LostGroup) (ops.GroupRecovery, error) {
 	if err := t.catchUp(ctx); err != nil {
 		return ops.GroupRecovery{}, err
@@ -128,6 +143,10 @@ func lostGroupText(q ops.LostGroup) (keyspace, target string) {
 	if q.AcceptEmpty {
 		return "", fmt.Sprintf("group %d, accept empty", q.Group)
 	}
+	return "", fmt.Sprintf("group %d", q.Group)
+}
+
+func lostStateText(q ops.LostState) (keyspace, target string) {
 	return "", fmt.Sprintf("group %d", q.Group)
 }
 

@@ -34,6 +34,7 @@ var recoverySteps = []crossingStep{
 		ops.ReviewBackup.Op,
 		ops.SettleBackup.Op,
 		ops.RestoreGroup.Op,
+		ops.DiscardLost.Op,
 	), func(w *crossing, _ *tenant) int {
 		switch {
 		case w.partitioned(), len(w.in(down, listed, removed)) == 0:

@@ -270,6 +270,9 @@ func (n *Node) succeedLost(
 
 // discardLost deletes the keyspace old, whose name has passed to a successor, unless it has come
 // back meanwhile. The nodes must know of the successor, so that no write follows the check.
+//
+// A keyspace that is spared must not be retired. Without that it never expires, and status warns of
+// it until an operator deletes it (replacedFindings).
 func (n *Node) discardLost(ctx context.Context, old flotilla.GroupID, lost recovery.RestoreGuard) error {
 	ctx, cancel := context.WithTimeout(ctx, swapTimeout)
 	defer cancel()

@@ -174,7 +174,8 @@ type GroupRecovery struct {
 // surviving log ends in LastTerm, the group has nothing that the plan has not seen.
 //
 // Package disaster takes it from the plan, and sends it in the field For of the order to restore a
-// keyspace. recovery.GuardRestore refuses that order if the group's state has changed since.
+// keyspace, or as the request of DiscardLost. recovery.GuardRestore refuses both orders if the
+// group's state has changed since.
 type LostState struct {
 	// Named tells a planned state from the zero value, which an order without a plan has. It is
 	// needed because Group and LastTerm are both 0 in the plan for a missing keyspace.
@@ -193,6 +194,18 @@ func (g *GroupRecovery) LostState() LostState {
 	}
 	return LostState{Named: true, Group: g.Group, LastTerm: g.LastTerm}
 }
+
+// DiscardLost completes a restore that was interrupted after the successor had got the keyspace's
+// name. It deletes the old group, unless that has left the planned state.
+var DiscardLost = NewCommand[LostState, None](Op{
+	Name:   "cluster recover discard",
+	Action: "remove the replaced keyspace",
+	Level:  level.Base,
+	Rights: Admins,
+	Retry:  Idempotent,
+	Audit:  LogChange,
+	Traits: LongTimeout,
+})
 
 // The values of GroupRecovery.From.
 const (

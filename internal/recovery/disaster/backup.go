@@ -51,7 +51,7 @@ type Bucket struct {
 	// hasLostChanges is set if the backup has changes that a recovery of group 0 has lost. Finish,
 	// the last step of a recovery, then has to report them.
 	hasLostChanges bool
-	// namesStates says that all nodes accept a restore that names the state it was planned for.
+	// namesStates says that all nodes accept an order that names the state it was planned for.
 	namesStates bool
 }
 
@@ -302,7 +302,7 @@ func (b *Bucket) restoreKeyspace(
 		note := fmt.Sprintf("it had been replaced, and is removed; life %s of the backup has it as %s, up to revision %d",
 			g.Backup.Life, g.Backup.Name, s.Revision)
 		err := b.call(ctx, func(ctx context.Context) error {
-			return b.cluster.ForceDeleteKeyspace(ctx, g.Keyspace)
+			return b.discardReplaced(ctx, g)
 		})
 		if err != nil {
 			return nil, err
@@ -341,6 +341,17 @@ func (b *Bucket) restoreKeyspace(
 	// Record the new group that has taken the old one's place.
 	g.Successor = result.Imported.Group
 	return slices.Concat(s.Avoided, result.Imported.Notes, result.Notes), err
+}
+
+// discardReplaced deletes the group g, whose name has passed to a successor. Since g was planned,
+// it may have come back and taken writes that the backup lacks. The node then refuses, but version
+// 0.5 has no such check.
+func (b *Bucket) discardReplaced(ctx context.Context, g *ops.GroupRecovery) error {
+	if !b.namesStates {
+		return b.cluster.ForceDeleteKeyspace(ctx, g.Keyspace)
+	}
+	_, err := ops.DiscardLost.Call(ctx, b.cluster, g.LostState())
+	return err
 }
 
 // clientWithoutSurvey is a client whose Survey returns an empty status. A restore would otherwise

@@ -38,6 +38,8 @@ type lagging struct {
 	bucket string
 	// admin reaches the nodes that have a quorum, or the survivor.
 	admin *client.Client
+	// admins has all clients that have been admin.
+	admins []*client.Client
 	// revisions has the last one of each keyspace.
 	revisions map[string]int64
 }
@@ -53,7 +55,8 @@ func simulateLagging(t *testing.T, settings catalog.Backup, before func(*lagging
 			revisions: map[string]int64{},
 		}
 		c.Create("shop")
-		c.admin, settings.To = c.Client(), c.bucket
+		c.setAdmin(c.Client())
+		settings.To = c.bucket
 		testenv.Must(t, c.admin.ConfigureBackup(t.Context(), settings))
 		c.put(1, "default", "early")
 		c.put(1, "shop", "early")
@@ -64,9 +67,14 @@ func simulateLagging(t *testing.T, settings catalog.Backup, before func(*lagging
 		c.wait(11)
 		c.Isolate(1)
 		c.wait(5)
-		c.admin = c.dialAdmin(2)
+		c.setAdmin(c.dialAdmin(2))
 		test(t, c)
 	})
+}
+
+func (c *lagging) setAdmin(admin *client.Client) {
+	c.admin = admin
+	c.admins = append(c.admins, admin)
 }
 
 func (c *lagging) dialAdmin(node flotilla.NodeID) *client.Client {
@@ -91,7 +99,7 @@ func (c *lagging) loseOthers() {
 	c.Kill(2)
 	c.Kill(3)
 	c.wait(3)
-	c.admin = c.Client()
+	c.setAdmin(c.Client())
 }
 
 func (c *lagging) recover(ctx context.Context, o disaster.BackupOptions, dryRun bool) (disaster.Result, error) {

@@ -4,6 +4,7 @@ package disaster_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"io"
 	"slices"
@@ -13,8 +14,10 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client"
+	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery/disaster"
+	"flotilla/internal/status/findings"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
@@ -166,5 +169,95 @@ func TestARestoreOfOneDisasterSparesTheKeyspaceInTheNext(t *testing.T) {
 		testenv.Must(t, err)
 		c.expect("shop", "after", "early")
 		c.expectKeyspaces("default", "shop")
+	})
+}
+
+// interruptRestore leaves shop as a restore does that ends between the swap and the deletion. It
+// returns what the next run of the recovery plans for the old group.
+func (c *lagging) interruptRestore() *ops.GroupRecovery {
+	ctx, host := c.t.Context(), c.Node(1).Host
+	c.put(2, "shop", "late")
+	c.loseOthers()
+	saved := c.savedShop()
+	_, err := ops.Recover.Call(ctx, c.admin, ops.LostNodes{Nodes: []flotilla.NodeID{2, 3}})
+	testenv.Must(c.t, err)
+
+	old, _ := host.View().Keyspace("shop")
+	confirm := func(context.Context, flotilla.GroupID) error { return nil }
+	_, err = host.Admin().SucceedKeyspace(ctx, "shop", old, bytes.NewReader(saved), confirm)
+	testenv.Must(c.t, err)
+
+	plan, err := c.recover(ctx, disaster.BackupOptions{}, true)
+	testenv.Must(c.t, err)
+	i := slices.IndexFunc(plan.Groups, func(g ops.GroupRecovery) bool { return g.Group == old })
+	if i < 0 || plan.Groups[i].From != ops.FromBackup {
+		c.t.Fatalf("the plan: %+v", plan)
+	}
+	return &plan.Groups[i]
+}
+
+// restoreAsPlanned carries out a copy of the plan g, and returns it with the outcome.
+func (c *lagging) restoreAsPlanned(g ops.GroupRecovery) ops.GroupRecovery {
+	b := disaster.NewBackup(c.admin, disaster.BackupOptions{Source: backup.Source{TempDir: c.t.TempDir()}})
+	defer b.Close()
+	b.Restore(c.t.Context(), []*ops.GroupRecovery{&g})
+	return g
+}
+
+func TestAnInterruptedRestoreIsCompleted(t *testing.T) {
+	simulateLagging(t, catalog.Backup{}, nil, func(t *testing.T, c *lagging) {
+		old := c.interruptRestore()
+		for range 2 {
+			if g := c.restoreAsPlanned(*old); !g.Done {
+				t.Error(g.Problem)
+			}
+			c.expectKeyspaces("default", "shop")
+		}
+	})
+}
+
+func TestALateDeletionSparesAReplacedKeyspaceThatHasComeBack(t *testing.T) {
+	simulateLagging(t, catalog.Backup{}, nil, func(t *testing.T, c *lagging) {
+		old := c.interruptRestore()
+		_, err := c.recover(t.Context(), disaster.BackupOptions{WithoutBackup: true}, false)
+		testenv.Must(t, err)
+
+		if g := c.restoreAsPlanned(*old); !strings.Contains(g.Problem, "it has a quorum") {
+			t.Errorf("while it has a quorum: %+v", g)
+		}
+		c.expectKeyspaces("default", "shop", old.Keyspace)
+
+		c.loseQuorumAgain()
+		if g := c.restoreAsPlanned(*old); !strings.Contains(g.Problem, "since its restore was planned") {
+			t.Errorf("in the next disaster: %+v", g)
+		}
+		c.expectKeyspaces("default", "shop", old.Keyspace)
+	})
+}
+
+func TestAReplacedKeyspaceThatHasComeBackDoesNotExpire(t *testing.T) {
+	simulateLagging(t, catalog.Backup{}, nil, func(t *testing.T, c *lagging) {
+		old := c.interruptRestore()
+		_, err := c.recover(t.Context(), disaster.BackupOptions{WithoutBackup: true}, false)
+		testenv.Must(t, err)
+		c.wait(20)
+
+		// A day with the timers of a node or a client would take long.
+		for _, admin := range c.admins {
+			_ = admin.Close()
+		}
+		c.Kill(1)
+		c.wait(25 * 60 * 60)
+		c.Restart(1)
+		c.wait(130)
+		c.expectKeyspaces("default", "shop", old.Keyspace)
+		status, err := c.dialAdmin(1).Survey(t.Context())
+		testenv.Must(t, err)
+		namesIt := func(f protocol.Finding) bool {
+			return f.Code == findings.ReplacedKept.Code && strings.Contains(f.Text, old.Keyspace)
+		}
+		if !slices.ContainsFunc(status.Findings, namesIt) {
+			t.Errorf("the findings: %+v", status.Findings)
+		}
 	})
 }

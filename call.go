@@ -3,7 +3,9 @@ package flotilla
 import (
 	"context"
 
+	"flotilla/catalog"
 	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/level"
 	"flotilla/internal/util/budget"
 	"flotilla/quictransport"
 	"flotilla/raft/multiraft"
@@ -121,7 +123,14 @@ func (in inbound) parkLarge(from NodeID, id GroupID, reply []byte, err error) ([
 // outbound fetches the parked reply, and returns that.
 type outbound struct {
 	*quictransport.Transport
-	calls *peerrpc.Exchange
+	calls   *peerrpc.Exchange
+	catalog *catalog.Catalog
+}
+
+// PeersReadTags tells the engine whether the upgrade level allows the tags by which a forwarded
+// command survives its leader.
+func (out outbound) PeersReadTags() bool {
+	return out.catalog.View().Level() >= level.Version06
 }
 
 func (out outbound) Forward(ctx context.Context, to NodeID, request []byte) ([]byte, error) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"flotilla/internal/cluster/peek"
+	"flotilla/internal/util/pipeline"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -52,12 +53,16 @@ func (h *Host) GroupFor(key []byte) *Group {
 func (g *Group) ID() GroupID { return g.id }
 
 // Propose replicates the command data, has the group's state machine apply it, and returns the
-// result. If another node is the leader, the command is forwarded to it. While the leadership is
-// being handed over in an orderly way, the command waits. If no leader is known for any other
-// reason, Propose fails immediately with CodeNoLeader. Use ProposeWait to wait for a leader.
+// result. If another node is the leader, the command is forwarded to it.
 //
-// Propose has no timeout of its own, and does not retry. But it stops waiting soon after the leader
-// was lost or replaced.
+// At a node with a replica, the command survives that leader: if the leader crashes, hangs or is
+// cut off, Propose waits for the election, and the command is applied once. The result may then
+// come from the local machine. This needs upgrade level 6. Below it, and without a replica, Propose
+// waits only for an orderly hand-over.
+//
+// Propose has no timeout of its own. But it stops waiting if no leader is elected within a few
+// election timeouts, or most voters are unreachable. From then on it fails immediately with
+// CodeNoLeader, as it does before a group's first election. Use ProposeWait to wait longer.
 //
 // Errors are *Error. Only after CodeUnknownOutcome may the command have been applied. Propose it
 // again only if that is harmless or your machine detects repeats.
@@ -66,14 +71,15 @@ func (g *Group) ID() GroupID { return g.id }
 // The caller may keep and change the result.
 func (g *Group) Propose(ctx context.Context, data []byte) (Result, error) {
 	began := time.Now()
-	var result Result
-	var err error
-	if g.inService() {
-		result, err = g.host.engine.Propose(ctx, g.id, data)
-	} else {
-		result, err = g.proposeElsewhere(ctx, data)
-	}
+	result, err := g.propose(ctx, data)
 	return result, g.finishProposal(ctx, began, result, err)
+}
+
+func (g *Group) propose(ctx context.Context, data []byte) (Result, error) {
+	if g.inService() {
+		return g.host.engine.Propose(ctx, g.id, data)
+	}
+	return g.proposeElsewhere(ctx, data)
 }
 
 // ProposeWait is Propose for a caller that would rather wait than be refused. While the command is
@@ -321,17 +327,16 @@ func (p *Proposal) Result() (Result, error) {
 // it returns. ctx applies to the whole proposal. If too many bytes of commands are waiting already,
 // the proposal fails with CodeOverloaded.
 //
-// While this node leads the group, commands are applied in the order of the calls. Commands that
-// travel to another node may overtake each other. Any command may fail while later ones succeed. If
-// a command depends on another, wait for that one's Result.
+// While the group's leader stays, commands are applied in the order of the calls, at any node.
+// Below upgrade level 6 that is certain only at the leader. Any command may fail while later ones
+// succeed. If a command depends on another, wait for that one's Result.
 func (g *Group) ProposeAsync(ctx context.Context, data []byte) *Proposal {
 	began := time.Now()
 	var wait func() (Result, error)
-	if g.inService() {
+	if status, _ := g.host.engine.GroupStatus(g.id); status.Leader == g.host.identity.NodeID {
 		wait = g.host.engine.Submit(ctx, g.id, data)
 	} else {
-		data = bytes.Clone(data)
-		wait = func() (Result, error) { return g.proposeElsewhere(ctx, data) }
+		wait = g.joinPipeline(ctx, bytes.Clone(data))
 	}
 	p := &Proposal{done: make(chan struct{})}
 	go func() {
@@ -340,6 +345,17 @@ func (g *Group) ProposeAsync(ctx context.Context, data []byte) *Proposal {
 		p.result, p.err = result, g.finishProposal(ctx, began, result, err)
 	}()
 	return p
+}
+
+// joinPipeline gives the command data its place among the group's commands that travel to another
+// node. It returns the function that sends the command in its turn, and waits for the outcome.
+func (g *Group) joinPipeline(ctx context.Context, data []byte) (wait func() (Result, error)) {
+	member := g.host.pipelines.Join(uint64(g.id))
+	return func() (Result, error) {
+		defer member.Leave()
+		member.AwaitTurn(ctx)
+		return g.propose(pipeline.With(ctx, member), data)
+	}
 }
 
 // awaitReplica blocks while this node is to have a replica of the group and has not created it yet.

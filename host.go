@@ -33,6 +33,7 @@ import (
 	"flotilla/internal/testutil/probe"
 	"flotilla/internal/util/eventlog"
 	"flotilla/internal/util/latency"
+	"flotilla/internal/util/pipeline"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport"
 	"flotilla/quictransport/pki"
@@ -91,6 +92,7 @@ type Host struct {
 	snapshotStore *snapshotstream.Shelf // the snapshot store as the engine and exports use it
 	transport     *quictransport.Transport
 	calls         *peerrpc.Exchange
+	pipelines     pipeline.Pipelines // the order of the commands of ProposeAsync
 	addrCache     *peeraddr.Keeper
 	etcdPeers     []etcdPeer    // the peers' etcd addresses, as they were stored at the start
 	peerConnected chan struct{} // wakes keepEtcdPeers, which stores those addresses
@@ -620,7 +622,7 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 		// no new request. The large odd factor spreads the incarnation over all 64 bits.
 		Seed:            uint64(h.identity.Generation) ^ uint64(h.incarnation)*0x9e3779b97f4a7c15,
 		Log:             h.store,
-		Transport:       outbound{h.transport, h.calls},
+		Transport:       outbound{h.transport, h.calls, h.catalog},
 		EpochBump:       func(t Term) []byte { return catalog.EpochBump{Term: t}.Append(nil) },
 		Promote:         h.meta.wantsVoter,
 		Events:          h.engineEvent,

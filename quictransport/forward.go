@@ -9,6 +9,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 
+	"flotilla/internal/util/pipeline"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/framing"
 	"flotilla/raft/wire"
@@ -308,6 +309,8 @@ func (t *Transport) ForwardUntil(ctx, until context.Context, to wire.NodeID, req
 	if err != nil {
 		return nil, err
 	}
+	// If the request is a command in a pipeline, the next one may now be queued behind it.
+	pipeline.From(ctx).PassTurn()
 	return c.awaitReply(ctx, until, id, pending)
 }
 

@@ -41,6 +41,9 @@ var formatOf = map[string]string{
 	"snapshotstream.formatVersion":                 "snapshot",
 	"snapshotstream/archive.formatVersion":         "archive",
 
+	// A leader writes this version only for tagged requests, which a node sends from level 6 on.
+	"raft/multiraft.taggedPackVersion": "",
+
 	"catalog/steward.joinVersion":               "",
 	"snapshotstream/courier.version":            "",
 	"snapshotstream/courier.sessionVersion":     "",

@@ -153,7 +153,8 @@ func (a *applier) callMachine(g *group, method string, f func() error, ended fun
 type applyBatch struct {
 	commands []Command
 	spans    []span
-	bytes    int // the total size of the entries that the commands came from
+	own      []ownCommand // the commands that this process has forwarded
+	bytes    int          // the total size of the entries that the commands came from
 }
 
 // span says which commands of the batch came from one entry, and which proposals wait for their
@@ -229,7 +230,7 @@ func (a *applier) addToBatch(g *group, job *applyJob) error {
 		e := &job.entries[i]
 		commandsBefore := len(a.commands)
 		var err error
-		a.commands, err = AppendCommands(a.commands, e)
+		a.commands, err = unpack(a.commands, e, a.noteTag)
 		if err != nil {
 			a.commands = a.commands[:commandsBefore]
 			return err
@@ -273,6 +274,13 @@ func (a *applier) addToBatch(g *group, job *applyJob) error {
 	return nil
 }
 
+// noteTag remembers the command at a position of the batch, if this process has issued its id.
+func (a *applier) noteTag(id uint64, position int) {
+	if a.e.claims.isOwn(id) {
+		a.own = append(a.own, ownCommand{id: id, position: position})
+	}
+}
+
 // flush applies the batch. After the machine has returned, it advances the applied index, answers
 // the proposals and notifies the worker. A batch without commands advances the index too.
 func (a *applier) flush(g *group) error {
@@ -293,6 +301,8 @@ func (a *applier) flush(g *group) error {
 	}
 
 	g.clearNoSpace()
+	a.e.claims.deliver(g, &a.applyBatch, results)
+	g.apply.term.Store(uint64(last.term))
 	g.applied.Store(uint64(last.index))
 	a.deliverResults(g, results)
 	a.e.stats.commandsApplied.Add(uint64(len(a.commands)))
@@ -386,6 +396,7 @@ func (a *applier) clear() {
 	clear(a.spans)
 	a.commands = a.commands[:0]
 	a.spans = a.spans[:0]
+	a.own = a.own[:0]
 	a.bytes = 0
 }
 

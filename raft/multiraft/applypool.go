@@ -53,7 +53,10 @@ type applyState struct {
 	// lastCommand is the index of the last command applied, or of the last snapshot restored. As an
 	// exception, any goroutine may read it.
 	lastCommand atomic.Uint64
-	parked      []*read // reads that wait for their index to be applied, by rising index
+	// term is the term of the last entry or snapshot that was applied since the start. Any
+	// goroutine may read it too.
+	term   atomic.Uint64
+	parked []*read // reads that wait for their index to be applied, by rising index
 	// deferred holds a batch of entries that the machine could not apply for lack of disk space,
 	// and the jobs that came after it. They are retried at each tick.
 	deferred deferredWork

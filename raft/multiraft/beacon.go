@@ -66,6 +66,8 @@ type peer struct {
 	// noBeacons is set if the peer has connected and sent no beacon since. It may then run a
 	// version without beacons.
 	noBeacons bool
+	// disconnected is set while the transport's last report was that the connection has ended.
+	disconnected bool
 }
 
 // peer returns the record of node id, and makes one if necessary. The caller holds the lock.
@@ -236,9 +238,24 @@ func (b *beacons) handlePeerEvent(id wire.NodeID, up bool) {
 	defer b.mu.Unlock()
 	p := b.peer(id)
 	p.noBeacons = up
+	p.disconnected = !up
 	if up && !p.alive {
 		b.forAllGroups((*worker).wakeIfReliesOn, id)
 	}
+}
+
+// mayReachMajority reports whether most of the voters are this node, or are not known to be
+// disconnected from it.
+func (b *beacons) mayReachMajority(voters []wire.NodeID) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	reachable := 0
+	for _, id := range voters {
+		if id == b.e.cfg.Self || !b.peer(id).disconnected {
+			reachable++
+		}
+	}
+	return reachable > len(voters)/2
 }
 
 // setAlive sets p.alive, and notifies the workers if the value has changed. The caller holds the

@@ -47,6 +47,9 @@
 //	query.go            calling the machine to answer a read
 //	watcher.go          waiting for an applied index
 //	forward.go          sending a request to another node, and serving one that came from there
+//	failover.go         how a proposal survives the loss of its leader
+//	claim.go            finding the outcome of a forwarded command in this node's log
+//	withdrawal.go       which tagged commands a leader refuses, so that none is applied twice
 //	membership.go       changing the members; promoting learners
 //	transfer.go         handing the leadership over, and choosing to whom
 //

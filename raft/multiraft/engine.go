@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 
+	"flotilla/internal/util/pipeline"
 	"flotilla/raft/wire"
 )
 
@@ -39,7 +41,9 @@ type Engine struct {
 	//   - slowness judges whether the log is slow.
 	//   - foreground measures the work for clients, to which background work yields.
 	cfg           Config
-	stepped       bool // a Stepper drives the engine in a simulation, without goroutines
+	stepped       bool               // a Stepper drives the engine in a simulation, without goroutines
+	claims        claims             // the forwarded commands to look for in the logs
+	sequencer     pipeline.Sequencer // orders the asynchronous commands of other nodes
 	workers       []*worker
 	log           *logWriter
 	appliers      *applyPool
@@ -138,6 +142,7 @@ func New(cfg Config) (*Engine, error) {
 	// random number other than zero. The clock is mixed in because cfg.Seed may repeat, if the data
 	// directory was restored from a copy.
 	e.beacons.bootID = 1 + mix(cfg.Seed, uint64(e.cfg.Now().UnixNano()))%wire.MaxNumber
+	e.claims.init(rand.Uint64())
 	e.log = newLogWriter(e)
 	e.saver, e.metadataSaver, e.remover = newSaver(), newSaver(), newSaver()
 	e.appliers = newApplyPool(e)

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"sync"
 
+	"flotilla/internal/util/budget"
+	"flotilla/internal/util/pipeline"
 	"flotilla/raft/wire"
 )
 
@@ -29,31 +31,82 @@ const (
 	opQueryStale operation = 3 // as opQuery
 	opChange     operation = 4 // data is a change of members; reply [index, term, nil]
 	opTransfer   operation = 5 // data is [the new leader]; reply [0, 0, nil]
+	opWithdraw   operation = 6 // the tag names a command (withdrawal.go); reply as opChange
 
-	maxForwardOp = opTransfer
+	maxForwardOp = opWithdraw
 
 	// These are never forwarded, so their numbers may change.
 	opBarrier = maxForwardOp + 1
 	opWait    = maxForwardOp + 2
+	// These are the reads with which a proposal outlasts its leader (failover.go). opCatchUp is a
+	// linearizable read without a query. opAwaitLeader ends sooner: when a leader has confirmed the
+	// read, or a new leader is known.
+	opCatchUp     = maxForwardOp + 3
+	opAwaitLeader = maxForwardOp + 4
 )
 
-// forwardRequest is a request on its way to another node. It is encoded as [group, op, data].
+// forwardRequest is a request on its way to another node. It is encoded in the shortest of these
+// forms that holds its fields. Version 0.5 reads only the first.
+//
+//	[group, op, data]
+//	[group, op, data, tag.id, tag.term]
+//	[group, op, data, tag.id, tag.term, place.Run, place.Number, place.After]
 type forwardRequest struct {
 	group wire.GroupID
 	op    operation
 	data  []byte
+	tag   tag
+	place pipeline.Place
 }
+
+// These are the lengths of the three forms of a forwardRequest.
+const (
+	plainFields  = 3
+	taggedFields = 5
+	placedFields = 8
+)
+
+// maxForwardHeader is the most bytes that the encoding of a forwardRequest adds to its data.
+const maxForwardHeader = 64
 
 func (r *forwardRequest) append(dst []byte) []byte {
-	dst = wire.AppendArray(dst, 3)
+	fields := plainFields
+	switch {
+	case r.place != pipeline.Place{}:
+		fields = placedFields
+	case r.tag != tag{}:
+		fields = taggedFields
+	}
+
+	dst = wire.AppendArray(dst, fields)
 	dst = wire.AppendUint(dst, uint64(r.group))
 	dst = wire.AppendUint(dst, uint64(r.op))
-	return appendCommand(dst, r.data)
+	dst = appendCommand(dst, r.data)
+	if fields >= taggedFields {
+		dst = wire.AppendUint(dst, r.tag.id)
+		dst = wire.AppendUint(dst, uint64(r.tag.term))
+	}
+	if fields == placedFields {
+		dst = wire.AppendUint(dst, r.place.Run)
+		dst = wire.AppendUint(dst, r.place.Number)
+		dst = wire.AppendUint(dst, r.place.After)
+	}
+	return dst
 }
 
-// forwardRequest returns r in the form that travels to another node.
-func (r *request) forwardRequest() forwardRequest {
+// forwardRequest returns what is to be sent to the node r.forwardTo. For a command it opens a
+// claim, if the local replica knows that node's term. memory pays for the claim, and may be nil.
+func (r *request) forwardRequest(memory *budget.Reservation) forwardRequest {
+	if r.stage == withdrawing {
+		return forwardRequest{group: r.group, op: opWithdraw, tag: r.claim.tag}
+	}
+
 	req := forwardRequest{group: r.group, op: r.op, data: r.data}
+	if v := r.g.view.Load(); v.leader == r.forwardTo && r.survivesLeader() {
+		r.term = v.term
+		r.claim = r.g.e.claims.add(r.g, v.term, memory)
+		req.tag = r.claim.tag
+	}
 	switch r.op {
 	case opChange:
 		req.data = wire.AppendChangeSet(nil, r.change)
@@ -89,13 +142,24 @@ func (r *request) readData(data []byte) error {
 // readForwardRequest decodes what a peer sent. Data aliases b.
 func readForwardRequest(b []byte) (forwardRequest, error) {
 	r := wire.NewReader(b)
-	r.Array(3)
+	fields := r.ArrayLen(placedFields)
+	if r.Err() == nil && fields != plainFields && fields != taggedFields && fields != placedFields {
+		r.Fail("forward fields", wire.ErrInvalid)
+	}
 	req := forwardRequest{
 		group: wire.GroupID(r.UintMax(wire.MaxNumber)),
 		op:    operation(r.UintMax(uint64(maxForwardOp))),
 		data:  r.Bytes(),
 	}
-	if r.Err() == nil && req.op == 0 {
+	if fields >= taggedFields {
+		req.tag = tag{id: r.Uint(), term: wire.Term(r.UintMax(wire.MaxNumber))}
+	}
+	if fields == placedFields {
+		req.place = pipeline.Place{Run: r.Uint(), Number: r.Uint(), After: r.Uint()}
+	}
+
+	withdrawsNothing := req.op == opWithdraw && req.tag.id == 0
+	if r.Err() == nil && (req.op == 0 || withdrawsNothing) {
 		r.Fail("forward op", wire.ErrInvalid)
 	}
 	if r.Err() == nil && len(req.data) > maxForwardBytes {
@@ -134,7 +198,11 @@ func readForwardReply(b []byte) (Result, error) {
 // ProposeAt is like Propose, but sends the command to the node to. If that node does not lead the
 // group, it refuses and does not forward again.
 func (e *Engine) ProposeAt(ctx context.Context, to wire.NodeID, id wire.GroupID, data []byte) (Result, error) {
-	return e.forward(ctx, e.ctx, to, forwardRequest{group: id, op: opPropose, data: data})
+	req := forwardRequest{group: id, op: opPropose, data: data}
+	if e.usesTags() {
+		req.place = pipeline.From(ctx).Place()
+	}
+	return e.forward(ctx, e.ctx, to, req)
 }
 
 // QueryAt is like Query, but the machine on the node to answers. That node must hold a replica.
@@ -190,6 +258,8 @@ func unknownAsUnreachable(err error) error {
 // forward sends req to another node and returns its answer. It gives up when either context ends.
 // ctx is the caller's context. until is the engine's context, or one that ends sooner.
 func (e *Engine) forward(ctx, until context.Context, to wire.NodeID, req forwardRequest) (Result, error) {
+	// A command in a pipeline that is refused before it is queued must not hold up the next ones.
+	defer pipeline.From(ctx).PassTurn()
 	encoded, err := e.beginForward(&req)
 	if err != nil {
 		return Result{}, e.countFailure(err)
@@ -238,8 +308,7 @@ func (e *Engine) beginForward(req *forwardRequest) ([]byte, error) {
 		return nil, &wire.Error{Code: wire.CodeOverloaded, Group: req.group}
 	}
 	e.stats.forwarded.Add(1)
-	// The 16 extra bytes are room for the encoding of the other fields.
-	return req.append(make([]byte, 0, len(req.data)+16)), nil
+	return req.append(make([]byte, 0, len(req.data)+maxForwardHeader)), nil
 }
 
 // endForward turns the transport's reply or error into the outcome of a forwarded request.
@@ -276,7 +345,37 @@ func (e *Engine) HandleForward(ctx context.Context, from wire.NodeID, request []
 	}
 	ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
 	defer cancel()
-	return r.reply(e.do(ctx, &r))
+
+	gate, err := r.awaitPlace(ctx)
+	if err != nil {
+		return nil, e.countFailure(err)
+	}
+	r.begin(e, context.Cause(ctx))
+	gate.Exit()
+	return r.reply(r.wait(ctx))
+}
+
+// keepsPlace reports whether r, a peer's request, must be queued in the order of its pipeline. A
+// node that does not lead is going to refuse it anyway.
+func (r *request) keepsPlace() bool {
+	return r.place != pipeline.Place{} && r.g.view.Load().leader == r.g.e.cfg.Self
+}
+
+// awaitPlace waits until the commands before r in its pipeline have been queued. The caller queues
+// r, and then exits the gate, which is nil if r need not keep a place.
+func (r *request) awaitPlace(ctx context.Context) (*pipeline.Gate, error) {
+	if !r.keepsPlace() {
+		return nil, nil
+	}
+	e := r.g.e
+	gate, err := e.sequencer.Enter(ctx, uint64(r.group), r.place, e.cfg.ElectionTimeout)
+	switch {
+	case errors.Is(err, pipeline.ErrOvertaken):
+		return nil, r.g.errorf(wire.CodeNotApplied, "%v", err)
+	case err != nil:
+		return nil, &wire.Error{Code: wire.CodeTimeout, Group: r.group, Cause: err}
+	}
+	return gate, nil
 }
 
 // decodeForwarded decodes the request of another node and finds its group.
@@ -303,6 +402,8 @@ func (e *Engine) decodeForwarded(from wire.NodeID, encoded []byte) (request, err
 		g:        g,
 		op:       req.op,
 		fromPeer: true,
+		tag:      req.tag,
+		place:    req.place,
 		applied:  wire.Index(g.applied.Load()),
 	}
 	err = r.readData(req.data)
@@ -398,9 +499,25 @@ func (e *Engine) StartForward(
 	}
 
 	f := &forwardedProposal{
-		r:    request{group: g.id, g: g, op: opPropose, data: req.data, fromPeer: true},
+		r: request{
+			group:    g.id,
+			g:        g,
+			op:       opPropose,
+			data:     req.data,
+			fromPeer: true,
+			tag:      req.tag,
+			place:    req.place,
+		},
 		done: done,
 	}
+	if f.r.keepsPlace() {
+		gate := e.sequencer.TryEnter(uint64(g.id), req.place)
+		if gate == nil {
+			return nil
+		}
+		defer gate.Exit()
+	}
+
 	f.r.callback = f.handleResponse
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -129,9 +129,10 @@ type group struct {
 	// the replica was out of service, or 0 for none. Status uses it to tell whether the group goes
 	// on without this replica.
 	lastHeartbeatTick atomic.Uint32
-	work              atomic.Uint32 // requests since the last TakeWork
-	bytes             atomic.Int64  // reserved by waiting requests, within Config.GroupBytes
-	nextPanicEvent    atomic.Int64  // no RequestPanicked event is emitted before this tick
+	// lastPanicTick is the same for the last RequestPanicked event, plus one.
+	lastPanicTick atomic.Uint32
+	work          atomic.Uint32 // requests since the last TakeWork
+	bytes         atomic.Int64  // reserved by waiting requests, within Config.GroupBytes
 
 	// Owned by the applier that runs the group, except for the queue, which the pool's lock guards.
 	apply applyState
@@ -158,6 +159,9 @@ func (g *group) publish(v *view) {
 	}
 	v.tenure = g.tenureAfter(g.view.Load(), v)
 	old := g.view.Swap(v)
+	if old.role == raft.Leader && v.role != raft.Leader {
+		g.w.forgetOrigins(g)
+	}
 	if g.sleep.slept {
 		g.sleep.slept = false
 		g.e.beacons.wakeMembers(g)

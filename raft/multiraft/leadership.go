@@ -50,6 +50,7 @@ func (w *worker) leadershipMoved(g *group, before *view, rd *raft.Ready) {
 	if rd.Leader != wire.NoNode {
 		// There is a leader to ask, so reads that were refused or waited for one can start again.
 		g.reads.refused = false
+		g.reads.finishAwaitingLeader()
 		if len(g.reads.waiting) > 0 {
 			g.reads.startRound(g.core)
 		}

@@ -184,6 +184,20 @@ const (
 	// maxRedirects is how often a proposal is sent on to another node because the leader has
 	// changed. Balancing the leaders moves a leadership at most twice in a row.
 	maxRedirects = 4
+	// maxRetries bounds the further attempts and the withdrawals of one proposal whose leader was
+	// lost. One election needs up to three, if group 0 has lost its leader too.
+	maxRetries = 12
+	// A proposal waits for lostLeaderElections after its replica has lost the leader. An election
+	// begins within that time, unless the other replicas still hear the leader. Once one has begun,
+	// the limit is runningElections, which allows for two split votes.
+	lostLeaderElections = 2
+	runningElections    = 6
+	// maxWithdrawals bounds the processes whose withdrawn commands the leader of a group remembers
+	// in one term. A process withdraws commands only after it has lost a connection.
+	maxWithdrawals = 1024
+	// minCountedResultBytes is the size from which the copy of a result for a claim is charged to
+	// its caller. Charging takes a lock that all tenants share.
+	minCountedResultBytes = 16 << 10
 	// forwardTimeout bounds what this node does on behalf of another one whose caller set no
 	// deadline, so that forwarded requests cannot pile up behind a group that makes no progress.
 	forwardTimeout = 30 * time.Second

@@ -302,8 +302,9 @@ func (g *group) isBackedUp() bool {
 // emitted at most once per election timeout and group, because a client could otherwise flood the
 // log with it.
 func (g *group) requestAborted(code wire.Code, method string, abort *guard.Abort) *wire.Error {
-	now, next := g.e.ticks.Load(), g.nextPanicEvent.Load()
-	if now >= next && g.nextPanicEvent.CompareAndSwap(next, now+int64(g.e.cfg.electionTicks())) {
+	now, last := uint32(g.e.ticks.Load())+1, g.lastPanicTick.Load()
+	due := last == 0 || now-last >= uint32(g.e.cfg.electionTicks())
+	if due && g.lastPanicTick.CompareAndSwap(last, now) {
 		g.e.emit(RequestPanicked{Group: g.id, Method: method, Err: abort})
 	}
 	return g.errorf(code, "the state machine's %s %s", method, abort.How)

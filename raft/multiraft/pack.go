@@ -2,6 +2,7 @@ package multiraft
 
 import (
 	"fmt"
+	"slices"
 
 	"flotilla/raft/wire"
 )
@@ -14,14 +15,18 @@ import (
 // position.
 const packVersion = 1
 
+// taggedPackVersion is the version of an entry in which some command has a tag (claim.go). Each
+// command then follows the id of its tag, or 0 if it has none.
+const taggedPackVersion = 2
+
 // maxUnpackedCommands bounds the commands that are read from one entry. It is higher than
 // maxPackedCommands, the limit for writing. So a later release can raise that limit, and nodes of
 // this release can still read its entries.
 const maxUnpackedCommands = 1 << 16
 
-// packOverhead is the most bytes that packing adds to one command: a header with the
-// command's length.
-const packOverhead = 5
+// packOverhead is the most bytes that packing adds to one command: the id of its tag, and a header
+// with the command's length.
+const packOverhead = 9 + 5
 
 // countForNextEntry returns how many of props go into the next entry, at least one. Commands are
 // packed up to the limits. A membership change gets an entry of its own, and so does a barrier
@@ -53,9 +58,18 @@ func pack(props []*proposal) []byte {
 	for _, p := range props {
 		size += len(p.data) + packOverhead
 	}
-	dst := wire.AppendArray(make([]byte, 0, size), len(props)+1)
-	dst = wire.AppendUint(dst, packVersion)
+	tagged := slices.ContainsFunc(props, (*proposal).isTagged)
+	version, elements := uint64(packVersion), len(props)
+	if tagged {
+		version, elements = taggedPackVersion, 2*len(props)
+	}
+
+	dst := wire.AppendArray(make([]byte, 0, size), 1+elements)
+	dst = wire.AppendUint(dst, version)
 	for _, p := range props {
+		if tagged {
+			dst = wire.AppendUint(dst, p.tag.id)
+		}
 		dst = appendCommand(dst, p.data)
 	}
 	return dst
@@ -72,27 +86,40 @@ func appendCommand(dst, data []byte) []byte {
 // AppendCommands appends the commands that a state machine gets from e to dst. Only data entries
 // have any, and the entry that closes a group has none. The commands share their memory with e.
 func AppendCommands(dst []Command, e *wire.Entry) ([]Command, error) {
+	return unpack(dst, e, nil)
+}
+
+// unpack is AppendCommands. Unless onTag is nil, it gets the id of each tagged command and that
+// command's position in dst. An entry that cannot be understood is an error for the whole replica,
+// never skipped.
+func unpack(dst []Command, e *wire.Entry, onTag func(id uint64, position int)) ([]Command, error) {
 	if e.Kind != wire.EntryData || isClosing(e) {
 		return dst, nil
 	}
-	return unpack(dst, e)
-}
 
-// unpack appends the commands of e to dst. Their data alias the entry. An entry that cannot be
-// understood is an error for the whole replica, never skipped.
-func unpack(dst []Command, e *wire.Entry) ([]Command, error) {
 	var r wire.Reader
 	r.Reset(e.Data)
-	n := r.ArrayLen(maxUnpackedCommands + 1)
-	if version := r.Uint(); r.Err() == nil && version != packVersion {
+	// The first element is the version.
+	commands := r.ArrayLen(maxUnpackedCommands+1) - 1
+	version := r.Uint()
+	tagged := version == taggedPackVersion && commands%2 == 0
+	if tagged {
+		commands /= 2
+	} else if r.Err() == nil && version != packVersion {
 		r.Fail("pack version", wire.ErrInvalid)
 	}
 
-	// The first element was the version.
-	for range n - 1 {
+	for range commands {
+		var id uint64
+		if tagged {
+			id = r.Uint()
+		}
 		data := r.Bytes()
 		if r.Err() != nil {
 			break
+		}
+		if id != 0 && onTag != nil {
+			onTag(id, len(dst))
 		}
 		dst = append(dst, Command{Index: e.Index, Term: e.Term, Data: data})
 	}

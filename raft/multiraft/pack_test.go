@@ -19,7 +19,7 @@ func propsOf(sizes ...int) []*proposal {
 func TestPackRoundTrip(t *testing.T) {
 	for _, sizes := range [][]int{{0}, {1}, {300, 0, 70_000}, make([]int, 512)} {
 		props := propsOf(sizes...)
-		got, err := unpack(nil, &wire.Entry{Index: 7, Term: 3, Kind: wire.EntryData, Data: pack(props)})
+		got, err := AppendCommands(nil, &wire.Entry{Index: 7, Term: 3, Kind: wire.EntryData, Data: pack(props)})
 		if err != nil || len(got) != len(props) {
 			t.Fatalf("sizes %v: %d commands, %v", sizes, len(got), err)
 		}
@@ -59,12 +59,13 @@ func TestUnpackRefusesMalformedEntries(t *testing.T) {
 	for name, data := range map[string][]byte{
 		"empty":             {},
 		"no version":        wire.AppendArray(nil, 0),
-		"another version":   wire.AppendUint(wire.AppendArray(nil, 1), packVersion+1),
+		"another version":   wire.AppendUint(wire.AppendArray(nil, 1), taggedPackVersion+1),
+		"an id alone":       wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 2), taggedPackVersion), 7),
 		"trailing bytes":    append(packOne([]byte("a")), 0),
 		"short":             packOne([]byte("abc"))[:4],
 		"a count of 2^32-1": {0xdd, 0xff, 0xff, 0xff, 0xff, packVersion},
 	} {
-		_, err := unpack(nil, &wire.Entry{Index: 1, Data: data})
+		_, err := AppendCommands(nil, &wire.Entry{Index: 1, Kind: wire.EntryData, Data: data})
 		var decode *wire.DecodeError
 		if !errors.As(err, &decode) {
 			t.Errorf("%s: %v", name, err)
@@ -75,9 +76,10 @@ func TestUnpackRefusesMalformedEntries(t *testing.T) {
 func FuzzUnpack(f *testing.F) {
 	f.Add(pack(propsOf(1, 0, 300)))
 	f.Add(packOne(nil))
+	f.Add(pack([]*proposal{{data: []byte("a"), tag: tag{id: 1 << 60}}, {}}))
 	f.Add([]byte{0xdd, 0xff, 0xff, 0xff, 0xff, packVersion})
 	f.Fuzz(func(t *testing.T, data []byte) {
-		commands, err := unpack(nil, &wire.Entry{Index: 1, Data: data})
+		commands, err := AppendCommands(nil, &wire.Entry{Index: 1, Kind: wire.EntryData, Data: data})
 		if err != nil {
 			return
 		}
@@ -87,7 +89,7 @@ func FuzzUnpack(f *testing.F) {
 			props = append(props, &proposal{data: c.Data})
 		}
 
-		again, err := unpack(nil, &wire.Entry{Index: 1, Data: pack(props)})
+		again, err := AppendCommands(nil, &wire.Entry{Index: 1, Kind: wire.EntryData, Data: pack(props)})
 		if err != nil || len(again) != len(commands) {
 			t.Fatalf("%d commands became %d, %v", len(commands), len(again), err)
 		}

@@ -27,6 +27,7 @@ type proposal struct {
 	data   []byte
 	change *wire.ChangeSet // nil for a command
 	empty  bool            // true for a barrier, which is an entry without content
+	tag    tag             // from the command's origin; with empty, that of a withdrawn command
 	cost   int             // the bytes that it has reserved
 	buffer []byte          // memory for data, which is reused with the proposal
 	// validateCall is the engine's record of the running call of the group's validator. It is part
@@ -38,6 +39,9 @@ type proposal struct {
 // and returns the result. data is copied. If another node leads the group, the request is forwarded
 // to that node. While the leadership is being handed over, the request waits for the new leader. If
 // no leader is known for another reason, it fails immediately with CodeNoLeader.
+//
+// If the Transport says that its peers read tags, the request also outlasts the loss of another
+// node's leadership. It waits for the election, and is applied once.
 //
 // An error is a *wire.Error, whose code says whether the command may have been applied. If ctx ends
 // before the group's worker has taken the command, the command is dropped, and the code is
@@ -94,7 +98,9 @@ func (r *request) beginProposal() error {
 	}
 
 	p := g.e.newProposal(g, r.data, r.change)
-	p.empty, p.callback = r.op == opBarrier, r.callback
+	p.empty = r.op == opBarrier || r.op == opWithdraw
+	p.tag = r.tag
+	p.callback = r.callback
 	if r.op == opPropose && g.validate != nil {
 		if err := p.validate(); err != nil {
 			return err
@@ -187,9 +193,12 @@ func (p *proposal) recycle() {
 	p.data = nil
 	p.change = nil
 	p.empty = false
+	p.tag = tag{}
 	p.callback = nil
 	e.proposals.Put(p)
 }
+
+func (p *proposal) isTagged() bool { return p.tag.id != 0 }
 
 // finish delivers the outcome of p, and releases its reserved bytes. The goroutine that currently
 // holds p calls it, exactly once.

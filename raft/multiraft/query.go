@@ -72,9 +72,9 @@ func (b *readBatch) answerRemaining() error {
 			r.finish(nil, fault)
 		case r.cancelled():
 			r.release()
-		case r.op == opWait || r.concurrent:
-			// The applier has no query to run. Either the caller only waits for the index
-			// (opWait), or it goes on to queryConcurrently.
+		case r.op == opWait || r.op == opCatchUp || r.concurrent:
+			// The applier has no query to run. Either the caller only waits for the index, or it
+			// goes on to queryConcurrently.
 			r.finish(nil, nil)
 		default:
 			b.inQuery = true

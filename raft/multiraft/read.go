@@ -27,9 +27,10 @@ import (
 type read struct {
 	caller
 	g       *group
-	op      operation // opQuery, opQueryStale or opWait
+	op      operation // opQuery, opQueryStale, opWait, opCatchUp or opAwaitLeader
 	request []byte
 	index   wire.Index
+	term    wire.Term // for opAwaitLeader: the term of the former leader
 	cost    int
 	// concurrent is set if the machine can answer queries while it applies commands
 	// (ConcurrentQuerier). finish then only tells the caller that the index is applied, and the
@@ -101,20 +102,14 @@ func (r *request) beginRead() error {
 // straight to the machine.
 func (r *request) queueRead(cost int) error {
 	g := r.g
-	rd, ok := g.e.reads.Get().(*read)
-	if !ok {
-		rd = &read{caller: caller{done: make(chan outcome, 1)}}
-	}
-
-	rd.g = g
-	rd.op = r.op
+	rd := g.newRead(r.op, r.callback)
 	rd.index = r.index
 	rd.cost = cost
-	rd.callback = r.callback
 	rd.request = bytes.Clone(r.data) // copied, because a caller that cancels may reuse it
 	// g.readers is set for a ConcurrentQuerier. A concurrent query runs on the goroutine of the
 	// waiting caller, and a request with a callback has no such goroutine.
 	rd.concurrent = g.readers != nil && r.op != opWait && r.callback == nil
+	var ok bool
 	if r.op == opQuery {
 		ok = g.w.inbox.read(rd)
 	} else {
@@ -127,6 +122,23 @@ func (r *request) queueRead(cost int) error {
 	// The request now waits for the answer to this read.
 	r.read, r.local = rd, &rd.caller
 	return nil
+}
+
+// newRead returns a read from the pool.
+func (g *group) newRead(op operation, callback func(outcome)) *read {
+	rd, ok := g.e.reads.Get().(*read)
+	if !ok {
+		rd = &read{caller: caller{done: make(chan outcome, 1)}}
+	}
+	rd.g = g
+	rd.op = op
+	rd.callback = callback
+	return rd
+}
+
+// hasNewLeader reports whether r only waits for a leader, and a new one is known.
+func (r *read) hasNewLeader() bool {
+	return r.op == opAwaitLeader && r.g.view.Load().hasLeaderAfter(r.term)
 }
 
 // readRound is one call of Core.ReadIndex, on behalf of all reads that were waiting at that time.
@@ -197,13 +209,30 @@ func (t *readTracker) handleReadIndex(g *group, answer raft.Read) {
 
 	for _, r := range round.reads {
 		r.index = answer.Index
-		if !g.e.appliers.read(r) {
+		if r.op == opAwaitLeader {
+			r.finish(nil, nil)
+		} else if !g.e.appliers.read(r) {
 			r.finish(nil, g.stoppedError())
 		}
 	}
 	if len(t.waiting) > 0 {
 		// Have the worker visit the group again, to start a round for the reads that still wait.
 		g.w.activate(g)
+	}
+}
+
+// finishAwaitingLeader answers the reads that only wait for a leader, if a new one is known.
+func (t *readTracker) finishAwaitingLeader() {
+	finish := func(r *read) bool {
+		done := r.hasNewLeader()
+		if done {
+			r.finish(nil, nil)
+		}
+		return done
+	}
+	t.waiting = slices.DeleteFunc(t.waiting, finish)
+	for i := range t.rounds {
+		t.rounds[i].reads = slices.DeleteFunc(t.rounds[i].reads, finish)
 	}
 }
 

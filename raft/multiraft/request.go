@@ -6,6 +6,8 @@ import (
 	"context"
 	"errors"
 
+	"flotilla/internal/util/budget"
+	"flotilla/internal/util/pipeline"
 	"flotilla/raft/wire"
 )
 
@@ -24,7 +26,8 @@ import (
 // The fields local and forwardTo say which state the request is in, and it is done when neither is
 // set. If the other node refuses a proposal because the leadership has moved, the proposal starts
 // again at the new leader (redirected). A request that begin refuses, or that has nothing to wait
-// for, is done when begin returns.
+// for, is done when begin returns. A proposal whose leader is lost goes through the same states
+// several times (failover).
 //
 // The Engine takes a request through these states in the method wait, which blocks. The Stepper,
 // which runs an engine in simulations, uses callbacks instead (stepper.go).
@@ -37,6 +40,8 @@ type request struct {
 	index    wire.Index      // for opWait
 	applied  wire.Index      // for a peer's opQueryStale: the applied index before the query
 	fromPeer bool            // another node forwarded it
+	tag      tag             // for a peer's opPropose and opWithdraw
+	place    pipeline.Place  // for a peer's opPropose
 	onlyHere bool            // it must not be forwarded
 	// callback, if not nil, receives the worker's answer for a request on which no goroutine waits:
 	// a Stepper's Call, or a proposal from another node (forwardedProposal).
@@ -44,11 +49,12 @@ type request struct {
 
 	g         *group
 	local     *caller     // not nil while the request waits here
-	proposal  *proposal   // contains *local, for opPropose, opChange and opBarrier
-	read      *read       // contains *local, for opQuery, opQueryStale and opWait
+	proposal  *proposal   // contains *local, for a request that makes an entry
+	read      *read       // contains *local, for a query, opWait and the stages of a failover
 	forwardTo wire.NodeID // the node to forward it to, else NoNode
 	redirects int         // how often it was redirected
 	out       outcome     // valid when neither local nor forwardTo is set
+	failover
 }
 
 // do starts r, and waits for its outcome.
@@ -69,7 +75,9 @@ func (r *request) begin(e *Engine, ctxCause error) {
 	// beginWait, beginTransfer, beginRead and beginProposal each queue the request here and return
 	// nil, or return why they cannot. r.fail(nil) does nothing. g.view is the state of the Raft
 	// core as the worker has last published it.
-	switch leader := r.g.view.Load().leader; {
+	v := r.g.view.Load()
+	r.term = v.lastLedTerm()
+	switch leader := v.leader; {
 	case r.op == opWait:
 		r.fail(r.beginWait())
 	case r.op == opTransfer && leader == r.target:
@@ -106,22 +114,34 @@ func (r *request) fail(err error) {
 	}
 }
 
-// handleResponse processes the answer of this node's worker. If the answer is "not the leader" and
-// names a leader to which r may be forwarded, it sets r.forwardTo. Otherwise r is done.
+// end makes out the outcome of r.
+func (r *request) end(out outcome) {
+	r.closeClaim()
+	r.local = nil
+	r.forwardTo = wire.NoNode
+	r.out = out
+}
+
+// handleResponse processes the answer of this node's worker. r is then done, unless it is refused
+// and may go on at another leader.
 func (r *request) handleResponse(out outcome) {
-	e := r.g.e
-	r.local, r.out = nil, out
-	refusal, ok := errors.AsType[*wire.Error](out.err)
-	if ok && r.mayForward() && refusal.Code == wire.CodeNotLeader && refusal.Leader != e.cfg.Self {
-		r.forwardTo = refusal.Leader
+	if r.stage != attempting {
+		r.handleStageEnd(out.err)
+		return
 	}
+	r.local, r.out = nil, out
 	// For a proposal, proposal.finish has counted the outcome in Stats already.
 	if p := r.proposal; p != nil {
-		if r.forwardTo != wire.NoNode {
+		r.proposal = nil
+		if out.err != nil && r.mayForward() {
 			r.data = bytes.Clone(p.data) // the caller of Submit may have reused its buffer
 		}
 		p.recycle()
+		r.followLeader(out.err)
 		return
+	}
+	if r.op == opTransfer {
+		r.followLeader(out.err)
 	}
 
 	r.fail(out.err)
@@ -132,6 +152,29 @@ func (r *request) handleResponse(out outcome) {
 		r.countRead(len(out.result.Value))
 	}
 	r.read.recycle()
+}
+
+// followLeader lets r go on if this node's worker has failed it with err because another node
+// leads, or soon will.
+func (r *request) followLeader(err error) {
+	refusal, ok := errors.AsType[*wire.Error](err)
+	if !ok || !r.mayForward() {
+		return
+	}
+	namesLeader := refusal.Leader != wire.NoNode && refusal.Leader != r.g.e.cfg.Self
+	if refusal.Code == wire.CodeNotLeader && namesLeader {
+		r.sendTo(refusal.Leader, refusal)
+		return
+	}
+	r.handleRefusal(refusal)
+}
+
+// sendTo has r forwarded to leader, after another node has failed it with refusal. A tag needs that
+// leader's term. So a proposal first waits until the local replica knows the leader, if it can.
+func (r *request) sendTo(leader wire.NodeID, refusal *wire.Error) {
+	if r.g.view.Load().leader == leader || !r.handleRefusal(refusal) {
+		r.forwardTo = leader
+	}
 }
 
 // countRead counts a read that has succeeded with an answer of the given size.
@@ -150,6 +193,10 @@ func (r *request) countRead(bytes int) {
 // handleCancel ends r with the error err, after its caller has stopped waiting for the worker. err
 // comes from caller.cancel, which knows whether the worker had already accepted the request.
 func (r *request) handleCancel(err *wire.Error) {
+	if r.stage != attempting {
+		r.giveUp(err.Cause)
+		return
+	}
 	// A missing leader is the likely reason why the read timed out, so report that.
 	if r.read != nil && r.g.view.Load().leader == wire.NoNode {
 		err.Code = wire.CodeNoLeader
@@ -161,36 +208,77 @@ func (r *request) handleCancel(err *wire.Error) {
 // wait blocks until r is done or ctx ends.
 func (r *request) wait(ctx context.Context) (Result, error) {
 	for {
-		if r.local != nil {
+		switch {
+		case r.local != nil:
 			if out, cancelErr := r.waitHere(ctx); cancelErr != nil {
 				r.handleCancel(cancelErr)
 			} else {
 				r.handleResponse(out)
 			}
-		}
-		if r.forwardTo == wire.NoNode {
+		case r.forwardTo != wire.NoNode:
+			r.waitForPeer(ctx)
+		default:
 			return r.out.result, r.out.err
-		}
-
-		// Forward r. The call must not wait for a dead node, so it also ends with tenure. That is a
-		// context that is cancelled some time after r.forwardTo has been replaced as the leader.
-		tenure := r.g.tenureContext(r.forwardTo)
-		result, err := r.g.e.forward(ctx, tenure, r.forwardTo, r.forwardRequest())
-		if r.op == opPropose && wire.CodeOf(err) == wire.CodeStopped {
-			r.g.awaitSuccessor(ctx, r.forwardTo)
-		}
-		if ctx.Err() != nil || !r.redirected(err) {
-			return result, err
 		}
 	}
 }
 
+// waitForPeer forwards r, and processes the reply.
+func (r *request) waitForPeer(ctx context.Context) {
+	req := r.forwardRequest(budget.From(ctx))
+	req.place = r.placeIn(pipeline.From(ctx))
+	// The call must not wait for a dead node, so it also ends with tenure. That is a context that
+	// is cancelled some time after r.forwardTo has been replaced as the leader.
+	tenure := r.g.tenureContext(r.forwardTo)
+	result, err := r.g.e.forward(ctx, tenure, r.forwardTo, req)
+	if r.op == opPropose && wire.CodeOf(err) == wire.CodeStopped {
+		r.g.awaitSuccessor(ctx, r.forwardTo)
+	}
+	if err != nil && ctx.Err() != nil {
+		r.abandonForward(r.g.toWireError(err), context.Cause(ctx))
+		return
+	}
+	r.handleReply(result, err)
+}
+
+// handleReply processes the outcome of forwarding r.
+func (r *request) handleReply(result Result, err error) {
+	if r.stage == withdrawing {
+		r.handleWithdrawal(err)
+		return
+	}
+	if err == nil {
+		r.end(outcome{result: result})
+		return
+	}
+
+	failure := r.g.toWireError(err)
+	if failure.Ambiguous() && r.claim != nil {
+		r.handleLostAnswer(failure)
+		return
+	}
+	r.closeClaim()
+	if !r.redirected(failure) && !r.handleRefusal(failure) {
+		r.end(outcome{err: failure})
+	}
+}
+
+// abandonForward ends r after its caller has stopped waiting for another node, with cause. failure
+// is the error of the forward.
+func (r *request) abandonForward(failure *wire.Error, cause error) {
+	if r.stage == withdrawing {
+		r.giveUp(cause)
+		return
+	}
+	r.setback = failure
+	r.giveUp(nil)
+}
+
 // redirected starts r again at the new leader, after the node to which r was forwarded has failed
-// it with err. It does so only for a proposal that certainly had no effect, and only if the
+// it with refusal. It does so only for a proposal that certainly had no effect, and only if the
 // leadership has moved meanwhile. It reports whether it has started r again.
-func (r *request) redirected(err error) bool {
-	refusal, ok := errors.AsType[*wire.Error](err)
-	if !ok || r.op != opPropose || r.redirects == maxRedirects {
+func (r *request) redirected(refusal *wire.Error) bool {
+	if r.op != opPropose || r.redirects == maxRedirects {
 		return false
 	}
 	mayWorkElsewhere := refusal.Retryable() || refusal.Code == wire.CodeUnknownGroup
@@ -210,14 +298,14 @@ func (r *request) redirected(err error) bool {
 	}
 
 	r.redirects++
-	r.proposal = nil
-	r.forwardTo = leader
+	r.forwardTo = wire.NoNode
 	r.out = outcome{}
 	// This node is the new leader, or none is known yet. Give the proposal to the local worker,
 	// which proposes it, or holds it until the hand-over ends.
 	if leader == e.cfg.Self || leader == wire.NoNode {
-		r.forwardTo = wire.NoNode
 		r.fail(r.beginProposal())
+	} else {
+		r.sendTo(leader, refusal)
 	}
 	return true
 }
@@ -239,17 +327,22 @@ func (g *group) awaitSuccessor(ctx context.Context, leader wire.NodeID) {
 	}
 }
 
-// waitHere waits for the local answer, as caller.wait does. It adds three things that need a
+// waitHere waits for the local answer, as caller.wait does. It adds four things that need a
 // goroutine, so a Stepper lacks them:
 //   - A linearizable read may be given up here, to be asked at the leader (waitOrFallBack).
 //   - A proposal stops waiting for a leader that was replaced (waitInTenure).
+//   - A proposal stops waiting for a replica that no longer makes progress (waitForStage).
 //   - If the machine is a ConcurrentQuerier, the local answer only says that the read's index is
 //     applied. queryConcurrently then runs the query, while commands go on being applied.
 func (r *request) waitHere(ctx context.Context) (out outcome, cancelErr *wire.Error) {
 	switch {
 	case r.op == opQuery:
 		out, cancelErr = r.read.waitOrFallBack(ctx)
+	case r.stage != attempting:
+		pipeline.From(ctx).PassTurn()
+		return r.read.waitForStage(ctx)
 	case r.proposal != nil:
+		pipeline.From(ctx).PassTurn()
 		out, cancelErr = r.proposal.waitInTenure(ctx, r.g)
 	default:
 		out, cancelErr = r.local.wait(ctx, r.group)

@@ -210,6 +210,8 @@ func (a *applier) install(g *group, inst *installation) error {
 	if err == nil {
 		crashpoint.Here(crashpoint.InstallRestored)
 		g.commit.Store(max(g.commit.Load(), uint64(inst.state.Index)))
+		a.e.claims.skip(g)
+		g.apply.term.Store(uint64(inst.state.Term))
 		g.applied.Store(uint64(inst.state.Index))
 		g.apply.lastCommand.Store(uint64(inst.state.Index))
 		g.durableApplied.Store(uint64(inst.state.Index))

@@ -54,6 +54,7 @@ func NewStepper(cfg Config, forward Forwarder) (*Stepper, error) {
 		return nil, err
 	}
 	e.stepped = true
+	e.claims.init(mix(cfg.Seed, uint64(cfg.Self), e.beacons.bootID)) // so that a run repeats
 	return &Stepper{
 		e:       e,
 		forward: forward,
@@ -211,6 +212,7 @@ type Call struct {
 	r      request
 	done   func(Result, error) // the caller's callback; nil once it has been called
 	cancel func()              // cancels the request to another node that is in progress
+	sent   int                 // how many requests to other nodes it has made
 }
 
 // start begins the request r, and arranges for done to be called with its result. It is the
@@ -254,12 +256,15 @@ func (c *Call) Leave(cause error) {
 	default:
 		// The request waits for another node.
 		c.cancel()
-		c.finish(Result{}, c.s.e.countFailure(&wire.Error{
+		unknown := &wire.Error{
 			Code:   wire.CodeUnknownOutcome,
 			Group:  c.r.group,
 			Detail: "no reply in time",
 			Cause:  cause,
-		}))
+		}
+		_ = c.s.e.countFailure(unknown)
+		c.r.abandonForward(unknown, cause)
+		c.proceed()
 	}
 }
 
@@ -271,38 +276,34 @@ func (c *Call) finish(r Result, err error) {
 }
 
 // forward sends the request to the node forwardTo, as Engine.forward does, but through the
-// Forwarder. If that node answers that another one leads, the request is redirected, and proceed is
-// called again.
+// Forwarder. The reply takes the request to its next step.
 func (c *Call) forward() {
 	c.r.data = bytes.Clone(c.r.data) // a redirect needs it after the caller has reused its buffer
 	e := c.s.e
-	req := c.r.forwardRequest()
-	redirects := c.r.redirects
+	req := c.r.forwardRequest(nil)
 	encoded, err := e.beginForward(&req)
 	if err != nil {
-		c.finish(Result{}, e.countFailure(err))
+		c.r.handleReply(Result{}, e.countFailure(err))
+		c.proceed()
 		return
 	}
 
 	c.s.forwards = append(c.s.forwards, c)
+	c.sent++
+	number := c.sent
 	cost := req.cost()
 	// The Forwarder may call Leave before it has returned its own cancel function, so set a
 	// provisional one first.
 	c.cancel = func() { c.stopWaiting(cost) }
 	cancel := c.s.forward(c.r.forwardTo, encoded, func(reply []byte, err error) {
-		if !c.stopWaiting(cost) {
-			return
-		}
-		result, err := e.endForward(req.group, reply, err)
-		if c.r.redirected(err) {
+		if c.sent == number && c.stopWaiting(cost) {
+			c.r.handleReply(e.endForward(req.group, reply, err))
 			c.proceed()
-		} else {
-			c.finish(result, err)
 		}
 	})
-	// If the count of redirects has changed, the Forwarder has replied before it returned, and the
-	// request was redirected. c.cancel then belongs to the next forward, and must stay.
-	if c.r.redirects != redirects {
+	// If the count has changed, the Forwarder has replied before it returned, and the request was
+	// forwarded again. c.cancel then belongs to the next forward, and must stay.
+	if c.sent != number {
 		return
 	}
 

@@ -327,6 +327,7 @@ func (w *worker) proposeGroup(g *group) {
 		}
 		return !accepted
 	})
+	w.refuseOutdatedTags(g)
 	for len(g.incoming) > 0 {
 		n := countForNextEntry(g.incoming)
 		w.proposeEntry(g, g.incoming[:n:n])
@@ -375,6 +376,8 @@ func (w *worker) startReadRounds() {
 			r.finish(nil, g.haltedError())
 		case g.core == nil:
 			r.finish(nil, g.fault.Load())
+		case r.hasNewLeader():
+			r.finish(nil, nil)
 		default:
 			w.e.foreground.recordRequest(g)
 			g.reads.waiting = append(g.reads.waiting, r)

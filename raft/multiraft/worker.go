@@ -45,6 +45,8 @@ type worker struct {
 	ticking        []*group  // those that get ticks: all but the sleeping ones
 	active         []*group  // those to be visited in this turn, each once
 	expiredTenures []*tenure // past leaderships whose proposals may still be answered
+	// withdrawn holds the commands that other nodes have withdrawn, for groups that are led here.
+	withdrawn map[wire.GroupID]withdrawals
 
 	// These buffers hold what one phase of a turn leaves for a later phase, which the comments
 	// name. Their memory is reused from turn to turn.

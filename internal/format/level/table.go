@@ -146,7 +146,7 @@ var table = [Top + 1]additions{
 	},
 	Version06: {
 		release: "0.6",
-		summary: "the catalog format of version 0.6",
-		formats: map[string]uint64{"catalog": 8},
+		summary: "writes that survive their leader, asynchronous commands that keep their order",
+		formats: map[string]uint64{"catalog": 8, "packed commands": 2},
 	},
 }

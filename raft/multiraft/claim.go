@@ -1,0 +1,155 @@
+package multiraft
+
+import (
+	"sync"
+	"sync/atomic"
+
+	"flotilla/internal/util/budget"
+	"flotilla/internal/util/byteio"
+	"flotilla/raft/wire"
+)
+
+// tag names one attempt to propose a command at another node. The node that forwards the command is
+// its origin. The leader appends the command in the tag's term or never, and writes the id beside
+// it. The origin can therefore read the outcome from its own log (failover.go).
+//
+// The zero tag belongs to a command whose origin does not look for it.
+type tag struct {
+	id   uint64
+	term wire.Term
+}
+
+// claim is a forwarded command that its origin looks for among the commands that it applies. It is
+// opened before the command leaves, so the replica cannot apply the command unnoticed.
+type claim struct {
+	tag
+	g *group
+	// memory, if not nil, is the caller's reservation. It pays for a large copy of the result.
+	memory *budget.Reservation
+	// withdrawn says that the leader has committed its promise never to append the command from now
+	// on. Only the request uses it.
+	withdrawn bool
+
+	// The applier writes the remaining fields, under the lock of claims.
+	applied bool
+	result  Result
+	// skipped says that the replica has installed a snapshot, which may contain the command.
+	skipped bool
+}
+
+// verdict is what the origin's log says about a claim.
+type verdict uint8
+
+const (
+	undecided  verdict = iota // the command is not applied here, but may still be
+	wasApplied                // the claim has the command's result
+	neverApplied
+	unknowable // a snapshot has jumped over the entries that would tell
+)
+
+// claims holds the open claims of all groups of a node. It is safe for concurrent use.
+//
+// The ids count up from firstID. That is a random number of 63 bits, so other nodes and earlier
+// processes of this node use other ids.
+type claims struct {
+	firstID uint64
+	issued  atomic.Uint64 // how many ids are used
+
+	mu   sync.Mutex
+	open map[uint64]*claim
+}
+
+// init prepares s, with a random number from which it takes the first id.
+func (s *claims) init(random uint64) {
+	s.firstID = 1 + random>>1
+	s.open = map[uint64]*claim{}
+}
+
+// isOwn reports whether this process has issued id.
+func (s *claims) isOwn(id uint64) bool { return id-s.firstID < s.issued.Load() }
+
+// add opens a claim for a command that is about to be sent to the leader of g in term.
+func (s *claims) add(g *group, term wire.Term, memory *budget.Reservation) *claim {
+	id := s.firstID + s.issued.Add(1) - 1
+	c := &claim{tag: tag{id: id, term: term}, g: g, memory: memory}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.open[id] = c
+	return c
+}
+
+func (s *claims) remove(c *claim) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.open, c.id)
+}
+
+// ownCommand says that the command at a position of an applyBatch has an id of this process.
+type ownCommand struct {
+	id       uint64
+	position int
+}
+
+// deliver gives the open claims among the commands of an applied batch their results. The applier
+// calls it before it publishes the batch's term and index.
+func (s *claims) deliver(g *group, batch *applyBatch, results [][]byte) {
+	for _, own := range batch.own {
+		command := &batch.commands[own.position]
+		s.mu.Lock()
+		c := s.open[own.id]
+		s.mu.Unlock()
+		// The claim is gone if the leader's reply has come first.
+		if c == nil || c.g != g || c.term != command.Term {
+			continue
+		}
+
+		result := Result{Index: command.Index, Term: command.Term}
+		if results != nil {
+			result.Value = c.copyResult(results[own.position])
+		}
+		s.mu.Lock()
+		c.applied = true
+		c.result = result
+		s.mu.Unlock()
+	}
+}
+
+// copyResult copies value, which may share memory with the machine's state or the log.
+func (c *claim) copyResult(value []byte) []byte {
+	if c.memory != nil && len(value) >= minCountedResultBytes {
+		c.memory.Count(int64(len(value)))
+	}
+	return byteio.CloneLarge(value)
+}
+
+// skip tells the open claims of g that a snapshot has replaced the state. The applier calls it
+// before it publishes the snapshot's term and index.
+func (s *claims) skip(g *group) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, c := range s.open {
+		if c.g == g {
+			c.skipped = true
+		}
+	}
+}
+
+// judge returns what the local replica knows about c now.
+//
+// Terms never fall along a log. So once the replica has applied an entry of a later term than c's
+// without seeing the id, the command is not in the log, and never will be.
+func (s *claims) judge(c *claim) (verdict, Result) {
+	// Read the term first. Everything that the replica has applied up to it shows in c by then.
+	appliedTerm := wire.Term(c.g.apply.term.Load())
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case c.applied:
+		return wasApplied, c.result
+	case c.skipped:
+		return unknowable, Result{}
+	case appliedTerm > c.term:
+		return neverApplied, Result{}
+	}
+	return undecided, Result{}
+}

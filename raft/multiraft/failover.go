@@ -1,0 +1,277 @@
+package multiraft
+
+import (
+	"context"
+	"errors"
+
+	"flotilla/internal/util/pipeline"
+	"flotilla/raft/wire"
+)
+
+// failover is the part of a request that lets a proposal survive the loss of its leader. The
+// proposal is applied once and returns its result
+// (docs/internals/adr/0054-a-write-survives-its-leader.md).
+//
+// An attempt is one try to propose the command. A forwarded attempt has a claim (claim.go). If an
+// attempt fails, the request goes through further stages:
+//
+//	           refused                             no answer
+//	awaiting <---------- attempting -------------------------------> catchingUp <--+
+//	 leader  ---------->     ^                                        |   |   |    |
+//	                         +-------- it will never be applied ------+   |   +--> withdrawing
+//	                                                                      v
+//	                                                   the result from this node's Apply
+//
+// Both awaitingLeader and catchingUp are linearizable reads without a query. So they use the core's
+// rounds of reads, which outlast elections, and a Stepper runs them as it runs any read.
+//
+// Invariants:
+//   - A new attempt begins only when every earlier one is proven to have had no effect.
+//   - A request that gives up reports the failure of its last attempt. When in doubt, that is
+//     CodeUnknownOutcome.
+type failover struct {
+	stage   stage
+	setback *wire.Error // why the last attempt has failed
+	// term is the term of the leader at which the last attempt was made, as far as this node knew.
+	term  wire.Term
+	claim *claim // not nil while a forwarded attempt may have an effect
+	// retries counts the further attempts and the withdrawals.
+	retries int
+	// pipelineTerm is the term in which a command of a pipeline was first forwarded.
+	pipelineTerm wire.Term
+}
+
+type stage uint8
+
+const (
+	attempting     stage = iota
+	awaitingLeader       // the attempt was refused, and the request waits until another may succeed
+	catchingUp           // the answer is lost, and the replica applies all that is committed
+	withdrawing          // the leader is the same, and is asked never to append the command
+)
+
+// tagReader is a Transport that knows whether all nodes of the cluster can read tagged requests and
+// entries. Those of version 0.5 cannot.
+type tagReader interface{ PeersReadTags() bool }
+
+// usesTags reports whether this node may send tags and places in a pipeline.
+func (e *Engine) usesTags() bool {
+	t, ok := e.cfg.Transport.(tagReader)
+	return ok && t.PeersReadTags()
+}
+
+// survivesLeader reports whether r goes on when its leader is lost.
+func (r *request) survivesLeader() bool {
+	return r.op == opPropose && r.mayForward() && r.g.e.usesTags()
+}
+
+// handleRefusal goes on after an attempt that certainly had no effect. It reports whether r now
+// waits for a leader. If not, the caller ends r with the refusal.
+func (r *request) handleRefusal(refusal *wire.Error) (waits bool) {
+	if !passesWithElection(refusal.Code) || r.retries >= maxRetries || !r.survivesLeader() {
+		return false
+	}
+	r.setback = refusal
+	r.stage = awaitingLeader
+	return r.beginStage()
+}
+
+// passesWithElection reports whether a change of the leader can cause a refusal with this code.
+func passesWithElection(code wire.Code) bool {
+	switch code {
+	case wire.CodeNotLeader, wire.CodeNoLeader, wire.CodeUnreachable, wire.CodeNotApplied,
+		wire.CodeStaleEpoch, wire.CodeStopped:
+		return true
+	}
+	return false
+}
+
+// handleLostAnswer goes on after a forwarded attempt that may have had an effect.
+func (r *request) handleLostAnswer(unknown *wire.Error) {
+	r.setback = unknown
+	r.catchUp()
+}
+
+func (r *request) catchUp() {
+	r.stage = catchingUp
+	if !r.beginStage() {
+		r.giveUp(nil)
+	}
+}
+
+// beginStage queues the read for the stage awaitingLeader or catchingUp. It returns false if the
+// read would be futile.
+func (r *request) beginStage() bool {
+	g, op := r.g, opCatchUp
+	switch {
+	case r.stage == catchingUp:
+	case r.setback.Code == wire.CodeStaleEpoch:
+		// Group 0 has a new leader. Other nodes accept this node's requests again once it has
+		// applied that leader's epoch.
+		g = g.e.lookup(wire.MetadataGroup)
+	default:
+		op = opAwaitLeader
+	}
+	if g == nil || !g.expectsProgress() {
+		return false
+	}
+
+	rd := g.newRead(op, r.callback)
+	rd.term = r.term
+	if !g.w.inbox.read(rd) {
+		return false
+	}
+	r.forwardTo = wire.NoNode
+	r.read, r.local = rd, &rd.caller
+	return true
+}
+
+// expectsProgress reports whether it is worth waiting for g to have a leader and to apply its log.
+// Without it a proposal would wait long in a group that has lost its majority.
+func (g *group) expectsProgress() bool {
+	e := g.e
+	v := g.view.Load()
+	everLed := v.tenure != nil
+	canApply := !e.closing.Load() && g.fault.Load() == nil && g.localCondition().Serves()
+	if !everLed || !canApply || !e.beacons.mayReachMajority(v.members.Voters) {
+		return false
+	}
+	if v.leader != wire.NoNode {
+		return true
+	}
+
+	// While the term stays, no election has begun, and the others may still follow their leader.
+	patience := lostLeaderElections
+	if v.term > v.tenure.term {
+		patience = runningElections
+	}
+	return e.ticks.Load()-g.leaderSince.Load() <= int64(patience*e.cfg.electionTicks())
+}
+
+// lastLedTerm returns the last term in which g had a known leader, or 0.
+func (v *view) lastLedTerm() wire.Term {
+	if v.tenure == nil {
+		return 0
+	}
+	return v.tenure.term
+}
+
+// hasLeaderAfter reports whether a leader of a later term than term is known.
+func (v *view) hasLeaderAfter(term wire.Term) bool { return v.leader != wire.NoNode && v.term > term }
+
+// handleStageEnd goes on after the read of a stage has ended with err.
+func (r *request) handleStageEnd(err error) {
+	r.read.recycle()
+	r.read, r.local = nil, nil
+	switch {
+	case wire.CodeOf(err) == wire.CodeNoLeader && r.beginStage():
+		// Reads give up on an election sooner than proposals do.
+	case err != nil:
+		r.giveUp(nil)
+	case r.stage == catchingUp:
+		r.handleCaughtUp()
+	case r.setback.Code == wire.CodeNotApplied && r.g.view.Load().lastLedTerm() == r.term:
+		// The leader has stayed, so it had another reason to refuse, which still holds.
+		r.giveUp(nil)
+	default:
+		r.attemptAgain()
+	}
+}
+
+// handleCaughtUp decides about the claim, after the replica has applied everything that was
+// committed when the stage catchingUp began.
+func (r *request) handleCaughtUp() {
+	verdict, _ := r.g.e.claims.judge(r.claim)
+	// A withdrawal was committed before the stage began, and so the replica is past it.
+	if verdict == undecided && r.claim.withdrawn {
+		verdict = neverApplied
+	}
+	leader := r.g.leaderElsewhere()
+
+	switch {
+	case verdict == wasApplied || verdict == unknowable || r.retries >= maxRetries:
+		r.giveUp(nil)
+	case verdict == neverApplied:
+		r.attemptAgain()
+	case leader == wire.NoNode:
+		// The leader has been lost since it confirmed the read.
+		r.retries++
+		r.catchUp()
+	default:
+		r.retries++
+		r.stage = withdrawing
+		r.forwardTo = leader
+	}
+}
+
+// handleWithdrawal goes on after the leader was asked to withdraw the command.
+func (r *request) handleWithdrawal(err error) {
+	r.claim.withdrawn = err == nil
+	r.catchUp()
+}
+
+// attemptAgain proposes the command anew, after the last attempt has had no effect.
+func (r *request) attemptAgain() {
+	r.closeClaim()
+	r.retries++
+	r.stage = attempting
+	r.redirects = 0
+	r.out = outcome{}
+	r.begin(r.g.e, nil)
+}
+
+// giveUp ends r with the result that its claim has, or else with the failure of its last attempt.
+// cause, if not nil, is why the caller has stopped waiting.
+func (r *request) giveUp(cause error) {
+	failure := *r.setback
+	if cause != nil && !errors.Is(failure.Cause, cause) {
+		failure.Cause = errors.Join(failure.Cause, cause)
+	}
+	out := outcome{err: &failure}
+	if r.claim != nil {
+		if verdict, result := r.g.e.claims.judge(r.claim); verdict == wasApplied {
+			out = outcome{result: result}
+		}
+	}
+	r.end(out)
+}
+
+func (r *request) closeClaim() {
+	if r.claim != nil {
+		r.g.e.claims.remove(r.claim)
+		r.claim = nil
+	}
+}
+
+// waitForStage is caller.wait for the read of a stage. At each tick it also checks whether the wait
+// is still worth it, because a read that a leader has confirmed waits without a limit.
+func (r *read) waitForStage(ctx context.Context) (out outcome, cancelErr *wire.Error) {
+	g := r.g
+	for {
+		select {
+		case out = <-r.done:
+			return out, nil
+		case <-ctx.Done():
+			return r.wait(ctx, g.id)
+		case <-*g.e.nextTick.Load():
+			if !g.expectsProgress() {
+				return outcome{}, r.cancel(g.id, nil)
+			}
+		}
+	}
+}
+
+// placeIn returns the place with which r, the command m of a pipeline, is forwarded now.
+//
+// A command leaves its pipeline when the leader changes. Newer commands may have reached the new
+// leader first, and it would refuse this one as overtaken.
+func (r *request) placeIn(m *pipeline.Member) pipeline.Place {
+	if m == nil || r.stage != attempting || !r.g.e.usesTags() {
+		return pipeline.Place{}
+	}
+	if r.pipelineTerm != 0 && r.pipelineTerm != r.term {
+		m.Leave()
+	}
+	r.pipelineTerm = r.term
+	return m.Place()
+}

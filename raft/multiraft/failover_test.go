@@ -1,0 +1,353 @@
+package multiraft
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"flotilla/internal/util/budget"
+	"flotilla/raft/wire"
+)
+
+// forwardFunc stands in for Transport.Forward. pass delivers the request as usual.
+type forwardFunc func(request []byte, pass func() ([]byte, error)) ([]byte, error)
+
+// tagCluster is a cluster whose nodes use tags, and whose forwards a test can intercept.
+type tagCluster struct {
+	*cluster
+	mu   sync.Mutex
+	next []forwardFunc // for the next forwarded requests, one each
+}
+
+type tagTransport struct {
+	Transport
+	c *tagCluster
+}
+
+func (tagTransport) PeersReadTags() bool { return true }
+
+func (t tagTransport) Forward(ctx context.Context, to wire.NodeID, request []byte) ([]byte, error) {
+	pass := func() ([]byte, error) { return t.Transport.Forward(ctx, to, request) }
+	t.c.mu.Lock()
+	var intercept forwardFunc
+	if len(t.c.next) > 0 {
+		intercept, t.c.next = t.c.next[0], t.c.next[1:]
+	}
+	t.c.mu.Unlock()
+	if intercept == nil {
+		return pass()
+	}
+	return intercept(request, pass)
+}
+
+// withTags makes the nodes of c use tags. None of them may have started.
+func withTags(c *cluster) *tagCluster {
+	tagged := &tagCluster{cluster: c}
+	configure := c.config
+	c.config = func(cfg *Config) {
+		if configure != nil {
+			configure(cfg)
+		}
+		cfg.Transport = tagTransport{cfg.Transport, tagged}
+	}
+	return tagged
+}
+
+// startTagCluster returns a running cluster with group 1, that group's leader, and a follower.
+func startTagCluster(t *testing.T, nodes int) (c *tagCluster, leader, origin *node) {
+	c = withTags(newCluster(t, nodes, 1))
+	c.startAll()
+	leader = c.leader(1)
+	return c, leader, c.other(leader)
+}
+
+func (c *tagCluster) intercept(next ...forwardFunc) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.next = next
+}
+
+// wantApplied checks that the machine at n has applied exactly these commands, once things are
+// calm.
+func (c *tagCluster) wantApplied(n *node, want ...string) {
+	c.t.Helper()
+	time.Sleep(5 * time.Second)
+	var got []string
+	for _, command := range n.machines[1].commands() {
+		got = append(got, string(command.Data))
+	}
+	if !slices.Equal(got, want) {
+		c.t.Errorf("node %d has applied %q, want %q", n.id, got, want)
+	}
+}
+
+var errConnectionEnded = &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "connection ended"}
+
+func TestProposalSurvivesItsLeader(t *testing.T) {
+	for name, fault := range map[string]func(c *tagCluster, leader *node, pass func() ([]byte, error)) error{
+		"dies after the commit": func(c *tagCluster, leader *node, pass func() ([]byte, error)) error {
+			_, _ = pass()
+			c.kill(leader.id)
+			return errConnectionEnded
+		},
+		"dies after the append": func(c *tagCluster, leader *node, pass func() ([]byte, error)) error {
+			c.net.dropIf(func(_, to wire.NodeID, _ *wire.Message) bool { return to == leader.id })
+			go func() { _, _ = pass() }()
+			time.Sleep(10 * time.Millisecond)
+			c.kill(leader.id)
+			return errConnectionEnded
+		},
+		"dies before the append": func(c *tagCluster, leader *node, _ func() ([]byte, error)) error {
+			c.kill(leader.id)
+			return errConnectionEnded
+		},
+		"is dead already": func(c *tagCluster, leader *node, _ func() ([]byte, error)) error {
+			c.kill(leader.id)
+			return &wire.Error{Code: wire.CodeUnreachable}
+		},
+		"stays, and the reply is lost": func(_ *tagCluster, _ *node, pass func() ([]byte, error)) error {
+			_, _ = pass()
+			return errConnectionEnded
+		},
+		"stays, and the request is lost": func(*tagCluster, *node, func() ([]byte, error)) error {
+			return errConnectionEnded
+		},
+	} {
+		for _, nodes := range []int{3, 5} {
+			t.Run(fmt.Sprint(name, " among ", nodes), func(t *testing.T) {
+				inBubble(t, func(t *testing.T) {
+					c, leader, origin := startTagCluster(t, nodes)
+					c.intercept(func(_ []byte, pass func() ([]byte, error)) ([]byte, error) {
+						return nil, fault(c, leader, pass)
+					})
+					result := mustPropose(t, origin.engine, 1, "once")
+					c.wantApplied(origin, "once")
+					applied := origin.machines[1].commands()[0]
+					if string(result.Value) != "1:once" || result.Index != applied.Index || result.Term != applied.Term {
+						t.Errorf("the result is %+v, of %+v", result, applied)
+					}
+					if open := len(origin.engine.claims.open); open != 0 {
+						t.Errorf("%d claims are left", open)
+					}
+				})
+			})
+		}
+	}
+}
+
+// holdBack returns a forwardFunc that reports a lost connection, and keeps the request in held.
+func holdBack(held *[]byte, meanwhile func()) forwardFunc {
+	return func(request []byte, _ func() ([]byte, error)) ([]byte, error) {
+		*held = request
+		meanwhile()
+		return nil, errConnectionEnded
+	}
+}
+
+// The origin has proposed the command in a later term, and then the first leader leads again.
+func TestLateRequestOfAnEarlierTermIsRefused(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c, leader, origin := startTagCluster(t, 3)
+		var held []byte
+		c.intercept(holdBack(&held, func() {
+			must(t, leader.engine.TransferLeader(timeoutCtx(time.Minute), 1, origin.id))
+		}))
+		mustPropose(t, origin.engine, 1, "once")
+		must(t, origin.engine.TransferLeader(timeoutCtx(time.Minute), 1, leader.id))
+
+		_, err := c.leader(1).engine.HandleForward(timeoutCtx(time.Minute), origin.id, held)
+		c.wantApplied(origin, "once")
+		wantCode(t, err, wire.CodeNotLeader)
+	})
+}
+
+func TestLateRequestIsRefusedAfterItsWithdrawal(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c, leader, origin := startTagCluster(t, 3)
+		var held []byte
+		c.intercept(holdBack(&held, func() {}))
+		began := time.Now()
+		mustPropose(t, origin.engine, 1, "once")
+		if took := time.Since(began); took > 100*time.Millisecond {
+			t.Errorf("it took %v, although the leader could be asked", took)
+		}
+
+		_, err := leader.engine.HandleForward(timeoutCtx(time.Minute), origin.id, held)
+		c.wantApplied(origin, "once")
+		wantCode(t, err, wire.CodeNotLeader)
+	})
+}
+
+func TestRequestThatArrivesJustBeforeItsWithdrawalCounts(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c, leader, origin := startTagCluster(t, 3)
+		var held []byte
+		c.intercept(holdBack(&held, func() {}), func(_ []byte, pass func() ([]byte, error)) ([]byte, error) {
+			_, err := leader.engine.HandleForward(timeoutCtx(time.Minute), origin.id, held)
+			must(t, err)
+			return pass()
+		})
+		if result := mustPropose(t, origin.engine, 1, "once"); string(result.Value) != "1:once" {
+			t.Errorf("the result is %q", result.Value)
+		}
+		c.wantApplied(origin, "once")
+	})
+}
+
+func TestOutcomeStaysUnknownWithoutAWithdrawal(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c, leader, origin := startTagCluster(t, 3)
+		var held, ignored []byte
+		lose := holdBack(&ignored, func() {})
+		c.intercept(append([]forwardFunc{holdBack(&held, func() {})}, slices.Repeat([]forwardFunc{lose}, maxRetries)...)...)
+		_, err := origin.engine.Propose(timeoutCtx(time.Minute), 1, []byte("once"))
+		wantCode(t, err, wire.CodeUnknownOutcome)
+
+		_, err = leader.engine.HandleForward(timeoutCtx(time.Minute), origin.id, held)
+		must(t, err)
+		c.wantApplied(origin, "once")
+	})
+}
+
+func TestOutcomeStaysUnknownAfterASnapshot(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := withTags(withSnapshots(newCluster(t, 3, 1), 4000))
+		c.startAll()
+		leader := c.leader(1)
+		origin := c.other(leader)
+		c.intercept(func(_ []byte, pass func() ([]byte, error)) ([]byte, error) {
+			c.net.dropIf(func(_, to wire.NodeID, _ *wire.Message) bool { return to == origin.id })
+			_, err := pass()
+			must(t, err)
+			for range 200 {
+				mustPropose(t, leader.engine, 1, string(make([]byte, 1000)))
+			}
+			time.Sleep(5 * time.Second) // until the leader keeps no log for the origin
+			mustPropose(t, leader.engine, 1, "last")
+			c.net.dropIf(nil)
+			time.Sleep(5 * time.Second)
+			return nil, errConnectionEnded
+		})
+		_, err := origin.engine.Propose(timeoutCtx(time.Minute), 1, []byte("once"))
+		wantCode(t, err, wire.CodeUnknownOutcome)
+		if applied := len(leader.machines[1].commands()); applied != 202 {
+			t.Errorf("%d commands were applied, want 202", applied)
+		}
+	})
+}
+
+func TestProposalDoesNotWaitForAnElectionThatCannotSucceed(t *testing.T) {
+	for name, tc := range map[string]struct {
+		lost   func(c *tagCluster, leader, origin *node) []wire.NodeID
+		within time.Duration
+	}{
+		"the origin is cut off": {
+			func(c *tagCluster, _, origin *node) []wire.NodeID {
+				return []wire.NodeID{c.other(origin).id, c.other(c.other(origin)).id}
+			},
+			0,
+		},
+		// The origin takes up to two election timeouts to miss its leader.
+		"only its link to the leader is": {
+			func(_ *tagCluster, leader, _ *node) []wire.NodeID { return []wire.NodeID{leader.id} },
+			(2+lostLeaderElections)*time.Second + 200*time.Millisecond,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
+				c, leader, origin := startTagCluster(t, 3)
+				var held []byte
+				c.intercept(holdBack(&held, func() {
+					lost := tc.lost(c, leader, origin)
+					c.net.dropIf(func(from, to wire.NodeID, _ *wire.Message) bool {
+						return (from == origin.id && slices.Contains(lost, to)) ||
+							(to == origin.id && slices.Contains(lost, from))
+					})
+					for _, id := range lost {
+						origin.engine.HandlePeer(id, wire.PeerDown)
+					}
+				}))
+				began := time.Now()
+				_, err := origin.engine.Propose(timeoutCtx(time.Minute), 1, []byte("x"))
+				wantCode(t, err, wire.CodeUnknownOutcome)
+				if took := time.Since(began); took > tc.within {
+					t.Errorf("it took %v, want %v at most", took, tc.within)
+				}
+
+				time.Sleep(5 * time.Second)
+				began = time.Now()
+				_, err = origin.engine.Propose(timeoutCtx(time.Minute), 1, []byte("y"))
+				wantCode(t, err, wire.CodeNoLeader)
+				if took := time.Since(began); took > 0 {
+					t.Errorf("a later proposal took %v to fail", took)
+				}
+			})
+		})
+	}
+}
+
+func TestDeadlineDuringAnElectionTellsWhatIsKnown(t *testing.T) {
+	for _, code := range []wire.Code{wire.CodeUnknownOutcome, wire.CodeUnreachable} {
+		inBubble(t, func(t *testing.T) {
+			c, leader, origin := startTagCluster(t, 3)
+			c.intercept(func([]byte, func() ([]byte, error)) ([]byte, error) {
+				c.kill(leader.id)
+				return nil, &wire.Error{Code: code}
+			})
+			_, err := origin.engine.Propose(timeoutCtx(50*time.Millisecond), 1, []byte("x"))
+			wantCode(t, err, code)
+			if !errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("%v does not name the deadline", err)
+			}
+			c.wantApplied(origin)
+		})
+	}
+}
+
+func TestResultFromTheOwnLogIsChargedToTheCaller(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c, _, origin := startTagCluster(t, 3)
+		c.intercept(func(_ []byte, pass func() ([]byte, error)) ([]byte, error) {
+			_, _ = pass()
+			return nil, errConnectionEnded
+		})
+		memory := budget.New(1 << 30).Account().Reservation()
+		ctx := budget.With(timeoutCtx(time.Minute), memory)
+		result, err := origin.engine.Propose(ctx, 1, make([]byte, minCountedResultBytes))
+		must(t, err)
+		if memory.Size() != int64(len(result.Value)) {
+			t.Errorf("%d bytes are charged for a result of %d", memory.Size(), len(result.Value))
+		}
+	})
+}
+
+// Version 0.5 reads only requests of three fields, and entries of the first version.
+func TestNothingIsTaggedUnlessThePeersReadTags(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := startCluster(t, 3, 1)
+		leader := c.leader(1)
+		result := mustPropose(t, c.other(leader).engine, 1, "x")
+		entries, err := leader.log.Entries(1, nil, result.Index, result.Index+1, 1<<20)
+		must(t, err)
+		if want := []byte{0x92, packVersion, 0xc4, 1, 'x'}; !slices.Equal(entries[0].Data, want) {
+			t.Errorf("the entry is %x, want %x", entries[0].Data, want)
+		}
+	})
+}
+
+func TestWithdrawalsCoverTheEarlierIdsOfOneProcess(t *testing.T) {
+	const one, other = 1 << 40, 1 << 50
+	list := withdrawals{}.with(one + 5).with(other + 7).with(one + 9).with(one + 2)
+	for id, want := range map[uint64]bool{one: true, one + 9: true, one + 10: false, other + 7: true, other + 8: false} {
+		if list.contains(id) != want {
+			t.Errorf("%v contains %d: %v", list, id, !want)
+		}
+	}
+	if len(list) != 2 {
+		t.Errorf("%v has more than one id for each process", list)
+	}
+}

@@ -330,6 +330,7 @@ func (gs Groups) compareWithBackup(ctx context.Context, plans []*groupPlan, repl
 		defer cancel()
 	}
 
+	firstNew := firstNewGroup(gs.At.View())
 	compared, err := gs.CompareBackup(ctx, remains)
 	if err != nil {
 		reply.BackupError = cmp.Or(err.Error(), "unknown error")
@@ -341,6 +342,9 @@ func (gs Groups) compareWithBackup(ctx context.Context, plans []*groupPlan, repl
 		p.Backup = compared.Copies[p.Group]
 	}
 	reply.OnlyInBackup = compared.OnlyInBackup
+	for i := range reply.OnlyInBackup {
+		reply.OnlyInBackup[i].FirstNew = firstNew
+	}
 }
 
 // minBump is the least amount by which a recovery raises a keyspace's revision above that of the

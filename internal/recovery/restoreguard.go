@@ -2,7 +2,9 @@ package recovery
 
 import (
 	"context"
+	"slices"
 
+	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 )
@@ -22,6 +24,9 @@ type RestoreGuard struct {
 // that is missing. It fails if the group has a quorum, or is not in the planned state. An order
 // that names no state, as those of version 0.5, is held to the state in which it arrives.
 func GuardRestore(ctx context.Context, at CatalogNode, id wire.GroupID, planned ops.LostState) (RestoreGuard, error) {
+	if id == 0 {
+		return guardFreeName(at, planned)
+	}
 	now, err := lostStateOf(ctx, at, id)
 	if err == nil && planned.Named && now != planned {
 		err = lateRestoreError(id)
@@ -36,12 +41,39 @@ func (g RestoreGuard) Check(ctx context.Context) error {
 	return err
 }
 
+// guardFreeName is GuardRestore for a name that has no keyspace. Since the plan, the keyspace may
+// have been restored and deleted, and must then stay deleted. The catalog keeps no name of a deleted
+// group, so the deletion of any group that is newer than the plan makes the order late.
+func guardFreeName(at CatalogNode, planned ops.LostState) (RestoreGuard, error) {
+	v := at.View()
+	if !planned.Named {
+		planned = ops.LostState{Named: true, FirstNew: firstNewGroup(v)}
+	}
+	if planned.Group != 0 || hasDeletedFrom(v, planned.FirstNew) {
+		return RestoreGuard{}, lateRestoreError(planned.Group)
+	}
+	return RestoreGuard{at, planned}, nil
+}
+
+// firstNewGroup returns the lowest id above those of all groups that v has or has had.
+func firstNewGroup(v *catalog.View) wire.GroupID {
+	last := v.Groups[len(v.Groups)-1]
+	return max(last.ID+1, v.Spent, v.Recovery().FirstFree)
+}
+
+// hasDeletedFrom reports whether a group with the id first or a higher one was deleted.
+func hasDeletedFrom(v *catalog.View, first wire.GroupID) bool {
+	for id := first; id < v.Spent; id++ {
+		if v.Swept(id) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(v.Groups, func(g catalog.Group) bool { return g.Deleted && g.ID >= first })
+}
+
 // lostStateOf returns the present state of the group id. It fails if the group has a quorum, or if
 // a node that may have a replica does not answer.
 func lostStateOf(ctx context.Context, at CatalogNode, id wire.GroupID) (ops.LostState, error) {
-	if id == 0 {
-		return ops.LostState{Named: true}, nil
-	}
 	v := at.View()
 	nodes := remainingNodes(v, nil)
 	answers := askReplicas(ctx, at, nodes, replicasRequest{Groups: []wire.GroupID{id}})[0]

@@ -167,6 +167,8 @@ type GroupRecovery struct {
 	Backup BackupCopy `json:"backup,omitzero" record:",optional"`
 	// LastTerm is the term of the entry KeptUpTo. A node before version 0.6 leaves it zero.
 	LastTerm wire.Term `json:"-" record:",optional"`
+	// FirstNew is LostState.FirstNew. It is set only with Backup.Only.
+	FirstNew wire.GroupID `json:"-" record:",optional"`
 }
 
 // LostState is the state for which the restore of a group without a quorum was planned. The group
@@ -184,13 +186,16 @@ type LostState struct {
 	// 0 if no replica is left.
 	Group    wire.GroupID
 	LastTerm wire.Term
+	// FirstNew is, for a missing keyspace, the lowest id that no group had reached at the time of
+	// the plan. It tells a name that is still free from one that is free again.
+	FirstNew wire.GroupID `record:",optional"`
 }
 
 // LostState returns the state for which g is planned. If only the backup has the keyspace
 // (Backup.Only), the cluster has no group to replace, so the state has neither a group nor a term.
 func (g *GroupRecovery) LostState() LostState {
 	if g.Backup.Only {
-		return LostState{Named: true}
+		return LostState{Named: true, FirstNew: g.FirstNew}
 	}
 	return LostState{Named: true, Group: g.Group, LastTerm: g.LastTerm}
 }

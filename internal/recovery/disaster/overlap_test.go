@@ -69,6 +69,29 @@ func TestASlowRestoreSparesAKeyspaceThatWasRecoveredMeanwhile(t *testing.T) {
 	})
 }
 
+func TestALateRestoreRevivesNoDeletedKeyspace(t *testing.T) {
+	simulateLagging(t, catalog.Backup{EverySeconds: 10}, nil, func(t *testing.T, c *lagging) {
+		ctx := t.Context()
+		_, err := c.admin.CreateKeyspace(ctx, "newcomer")
+		testenv.Must(t, err)
+		c.put(2, "newcomer", "late")
+		c.loseOthers()
+		saved := c.savedShop() // any state will do
+		r, err := c.recover(ctx, disaster.BackupOptions{}, false)
+		testenv.Must(t, err)
+		newcomer := slices.IndexFunc(r.Groups, func(g ops.GroupRecovery) bool { return g.Backup.Only })
+		c.expectKeyspaces("default", "newcomer", "shop")
+		testenv.Must(t, c.admin.DeleteKeyspace(ctx, "newcomer"))
+
+		late := client.RestoreOptions{State: true, Replace: true, Recover: true, For: r.Groups[newcomer].LostState()}
+		_, err = c.admin.RestoreKeyspace(ctx, "newcomer", bytes.NewReader(saved), late)
+		if err == nil || !strings.Contains(err.Error(), "since its restore was planned") {
+			t.Errorf("the late order: %v", err)
+		}
+		c.expectKeyspaces("default", "shop")
+	})
+}
+
 func TestARepeatedRestrictionNeedsConsent(t *testing.T) {
 	simulateLagging(t, catalog.Backup{EverySeconds: 10}, nil, func(t *testing.T, c *lagging) {
 		ctx, gone := t.Context(), []flotilla.NodeID{2, 3}

@@ -22,12 +22,25 @@ func TestBackupStandsInForAReplicaThatCannotLead(t *testing.T) {
 	}
 }
 
+// A restore would be refused, and the recovery would never end.
+func TestGroupWithoutNameOrRouteIsNotPlannedFromTheBackup(t *testing.T) {
+	for source, want := range map[wire.NodeID]string{1: ops.FromSurvivor, wire.NoNode: ops.FromNothing} {
+		ahead := ops.BackupCopy{Ahead: true, Group: 5}
+		p := groupPlan{GroupRecovery: ops.GroupRecovery{Group: 5, Source: source, Backup: ahead}}
+		p.choose(&catalog.View{}, false)
+		if p.From != want {
+			t.Errorf("with the survivor %d it comes from %s, not from %s", source, p.From, want)
+		}
+	}
+}
+
 // The comparison calls the backup ahead of a replica whose log it cannot read.
 func TestBackupDoesNotReplaceABrokenReplicaThatMayHaveMore(t *testing.T) {
 	for _, name := range []string{"a", ""} {
 		for last, want := range map[wire.Index]string{0: ops.FromNothing, 7: ops.FromBackup, 8: ops.FromNothing} {
 			v := &catalog.View{}
 			v.Groups = []catalog.Group{{ID: 1, Name: name, Members: wire.Membership{Voters: ids{1, 2, 3}}}}
+			v.Routing.Shards[0] = 1
 			p := planGroup(v, 1, ids{1}, map[wire.NodeID]ReplicaReport{1: {
 				HasReplica:  true,
 				Top:         keyspaceLevel,

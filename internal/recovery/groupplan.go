@@ -391,8 +391,12 @@ func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 	if p.isNewerThanEarlierLife() {
 		p.Backup = ops.BackupCopy{}
 	}
+	// A restored group has a new id, to which only a name or a route leads its clients. Any other
+	// group goes on from its survivors, and protectBackup keeps what the backup has of it.
+	isRouted := slices.Contains(v.Routing.Shards[:], p.Group)
+	canBeRestored := p.Keyspace != "" || isRouted
 	switch {
-	case p.prefersBackup() && !withoutBackup:
+	case canBeRestored && p.prefersBackup() && !withoutBackup:
 		p.From, p.err = ops.FromBackup, nil
 	case p.err != nil:
 		p.From = ops.FromNothing
@@ -405,7 +409,7 @@ func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 				"or give it up with `flotilla keyspace delete %[1]s --unsafe-force`",
 			p.Keyspace,
 		)
-	case slices.Contains(v.Routing.Shards[:], p.Group):
+	case isRouted:
 		// No replica of this group of kv is left. An empty group takes over its shards.
 		p.From = ops.FromEmpty
 	default:

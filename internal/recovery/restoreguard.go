@@ -42,8 +42,8 @@ func (g RestoreGuard) Check(ctx context.Context) error {
 }
 
 // guardFreeName is GuardRestore for a name that has no keyspace. Since the plan, the keyspace may
-// have been restored and deleted, and must then stay deleted. The catalog keeps no name of a deleted
-// group, so the deletion of any group that is newer than the plan makes the order late.
+// have been restored and deleted, and must then stay deleted. The catalog keeps no name of a
+// deleted group, so the deletion of any group that is newer than the plan makes the order late.
 func guardFreeName(at CatalogNode, planned ops.LostState) (RestoreGuard, error) {
 	v := at.View()
 	if !planned.Named {

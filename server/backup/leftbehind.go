@@ -225,7 +225,8 @@ func (b *leftBehind) describe(view *catalog.View) (text phrase.Phrase, next phra
 		strings.Join(review.Lives(), " or "), phrase.Join(parts, ", and "))
 	gone := ops.NodeList(view.Recovery().Gone)
 	next = phrase.Next("repeat_recovery", fmt.Sprintf(
-		"run `flotilla cluster recover --gone %s`, which brings that back; with --without-backup it only ends this warning",
+		"run `flotilla cluster recover --gone %s`, which brings that back; with --without-backup it only ends "+
+			"this warning, which stays while a group without any replica is neither restored nor deleted",
 		gone), gone)
 	return text, next, true
 }

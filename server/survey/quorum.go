@@ -143,7 +143,8 @@ func (m *merger) leaderlessAdvice(nameOf func(wire.GroupID) string) phrase.Step 
 }
 
 // adviceAfterRemovals returns the next step for groups that have lost their quorum because nodes
-// were removed. The step differs if other nodes, which have run and were not removed, are down too.
+// were removed. The step differs if other nodes, which have run and were not removed, are down too,
+// and if none of those groups has a replica left.
 func (m *merger) adviceAfterRemovals() phrase.Step {
 	othersDown := slices.ContainsFunc(m.view.Nodes, func(n protocol.NodeStatus) bool {
 		return !n.Reached && n.State != "removed" && n.State != "listed"
@@ -151,7 +152,19 @@ func (m *merger) adviceAfterRemovals() phrase.Step {
 	if othersDown {
 		return m.recoveryStep(findings.RecoverRemovedAndDown)
 	}
+	hasSurvivor := func(g protocol.GroupStatus) bool { return MajorityRemoved(m.view, &g) && m.hasReplicaLeft(&g) }
+	if !slices.ContainsFunc(m.view.Groups, hasSurvivor) {
+		return m.recoveryStep(findings.RecoverOrGiveUp)
+	}
 	return m.recoveryStep(findings.RecoverRemoved)
+}
+
+// hasReplicaLeft reports whether a node that was not removed may have any state of g.
+func (m *merger) hasReplicaLeft(g *protocol.GroupStatus) bool {
+	removed := removedNodes(m.view)
+	return slices.ContainsFunc(g.Replicas, func(r protocol.ReplicaStatus) bool {
+		return r.State != protocol.ReplicaEmpty && !slices.Contains(removed, r.Node)
+	})
 }
 
 // checkCatalog adds a finding if the absent nodes leave group 0 without a majority.
@@ -197,13 +210,16 @@ func (m *merger) checkRemovals(nameOf func(wire.GroupID) string) {
 // MajorityRemoved reports whether so many voters of g were removed from the cluster that the others
 // cannot form a quorum, even if all of them are up.
 func MajorityRemoved(st *protocol.Status, g *protocol.GroupStatus) bool {
-	var removed []wire.NodeID
+	return len(g.Voters) > 0 && !quorumWithout(g, removedNodes(st))
+}
+
+func removedNodes(st *protocol.Status) (removed []wire.NodeID) {
 	for _, n := range st.Nodes {
 		if n.State == "removed" {
 			removed = append(removed, n.ID)
 		}
 	}
-	return len(g.Voters) > 0 && !quorumWithout(g, removed)
+	return removed
 }
 
 // quorumWithout reports whether g would have a quorum if only the voters in out did not work.

@@ -111,14 +111,28 @@ func TestReplacedKeyspaceNeedsNoRecovery(t *testing.T) {
 	}
 }
 
+// A recovery alone would leave the finding as it is, unless the backup has the group.
+func TestGroupWithoutAnyReplicaMayHaveToBeGivenUp(t *testing.T) {
+	for want, removed := range map[string][]wire.NodeID{
+		findings.RecoverRemoved:  {2, 3},
+		findings.RecoverOrGiveUp: {1, 2, 3},
+	} {
+		found := situation{keyspace: "a", removed: removed}.findings()
+		if found[0].Code != findings.MajorityRemoved.Code || found[0].Facts.Step != want {
+			t.Errorf("without the nodes %v, the findings are %+v", removed, found)
+		}
+	}
+}
+
 func TestAdviceFitsWithManyLostNodes(t *testing.T) {
 	m := merger{view: &protocol.Status{}}
 	for id := range wire.NodeID(protocol.MaxNodes) {
 		m.view.Nodes = append(m.view.Nodes, protocol.NodeStatus{ID: wire.MaxNodeID - id, State: "down"})
 		a := m.recoveryStep(findings.StartOrRecover).String()
 		b := m.adviceAfterRemovals().String()
-		if max(len(a), len(b)) > protocol.MaxTextBytes {
-			t.Fatalf("too long:\n%s\n%s", a, b)
+		c := m.recoveryStep(findings.RecoverOrGiveUp).String()
+		if max(len(a), len(b), len(c)) > protocol.MaxTextBytes {
+			t.Fatalf("too long:\n%s\n%s\n%s", a, b, c)
 		}
 	}
 }

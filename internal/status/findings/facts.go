@@ -57,9 +57,12 @@ const (
 	RecoverRemoved = "recover_removed"
 	// RecoverRemovedAndDown applies if some nodes were removed and others are down.
 	RecoverRemovedAndDown = "recover_removed_and_down"
+	// RecoverOrGiveUp applies if the removed nodes had all replicas, so that only the backup can
+	// help a recovery.
+	RecoverOrGiveUp = "recover_or_give_up"
 )
 
-// RecoveryStep returns the step with this name, including its text, if name is one of the three
+// RecoveryStep returns the step with this name, including its text, if name is one of those
 // above. Otherwise isRecovery is false. command is the command line that the text tells the
 // operator to run. It differs if the cluster was installed with the Helm chart.
 func RecoveryStep(name, command string) (_ phrase.Step, isRecovery bool) {
@@ -73,6 +76,9 @@ func RecoveryStep(name, command string) (_ phrase.Step, isRecovery bool) {
 		text = removed + command
 	case RecoverRemovedAndDown:
 		text = removed + command + "; first start the other nodes that are down if you can, and leave those out"
+	case RecoverOrGiveUp:
+		text = removed + command + ", which restores what the backup has; no replica is left, " +
+			"so restore the rest from a file, or delete it with --unsafe-force"
 	default:
 		return phrase.Step{}, false
 	}

@@ -100,12 +100,15 @@ var adviceSteps = []crossingStep{{followAdvice, nil, func(w *crossing, k *tenant
 	for _, o := range w.adviceOptions() {
 		pool = append(pool, slices.Repeat([]option{o}, o.weight)...)
 	}
-	o := oneOf(w, pool...)
+	w.takeOption(oneOf(w, pool...))
+}}}
+
+func (w *crossing) takeOption(o option) {
 	w.note("%s", stepOf(o.Finding))
 	w.tally.followed[stepOf(o.Finding)]++
 	w.followed = &o.advised
 	o.do(w, o.advised)
-}}}
+}
 
 func (w *crossing) noteFindings(list []protocol.Finding) {
 	w.findings = list

@@ -16,6 +16,7 @@
 //
 // The tests and the model:
 //   - crossings_test.go: the tests, their flags, and how steps are drawn
+//   - stories_test.go: fixed sequences of steps, for what the seeds draw too seldom
 //   - model_test.go: the model, and its connections to the cluster
 //   - main_test.go: TestMain and two small helpers
 //
@@ -27,6 +28,7 @@
 //   - commands_test.go: the same for the orders to restore and to switch, which a client sends
 //   - advice_test.go: following the advice of the status, which must end its finding
 //   - remedies_test.go: what an operator does for each piece of advice
+//   - rareadvice_test.go: stories that lead to the rare advice, with the tag long
 //   - links_test.go: following a source, switching, and the way back
 //   - sites_test.go: the second site, and the loss of a site or of the network between the two
 //   - declared_test.go: declaring a standby site and failing over, and what a declaration must do

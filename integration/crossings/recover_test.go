@@ -117,8 +117,9 @@ func (w *crossing) recoverCluster(*tenant) {
 	w.recoverWithout(filtered(w.in(down, listed, removed), func(id flotilla.NodeID) bool { return w.member(id).ID == id }))
 }
 
-// recoverWithout runs `cluster recover`, and names these nodes as gone.
-func (w *crossing) recoverWithout(known []flotilla.NodeID) {
+// recoverWithout runs `cluster recover`, and names these nodes as gone. It returns the groups
+// that the command has dealt with.
+func (w *crossing) recoverWithout(known []flotilla.NodeID) []ops.GroupRecovery {
 	left, kv := w.survivors(), w.kvGroup()
 	staysListed := func(id flotilla.NodeID) bool {
 		return w.nodes[id] == listed && w.member(id).ID == id && !slices.Contains(known, id)
@@ -160,9 +161,7 @@ func (w *crossing) recoverWithout(known []flotilla.NodeID) {
 	w.listen(&said, result, kv)
 	for _, g := range result.Groups {
 		w.logRestore(g)
-		// a group from the backup has a new number, and only routes lead clients to that
-		unrouted := g.Keyspace == "" && g.Group != kv
-		if !g.Done && (len(g.Survivors) > 0 || g.Group == kv) && !(unrouted && g.From == ops.FromBackup) {
+		if !g.Done && (len(g.Survivors) > 0 || g.Group == kv || g.From == ops.FromBackup) {
 			w.failf("%s is not back, although the recovery has all that it needs: %s", g.Name(), g.Problem)
 		}
 	}
@@ -172,6 +171,7 @@ func (w *crossing) recoverWithout(known []flotilla.NodeID) {
 		w.nodes[id] = removed
 	}
 	w.account(left, kv, said)
+	return result.Groups
 }
 
 // listen adds what a run of the recovery has said.

@@ -99,8 +99,14 @@ var clusterRemedies = []remedy{
 		func(w *crossing, _ advised) bool { return isConnected(w) },
 		(*crossing).recoverAsAdvised,
 	},
+	{
+		steps("group_leaderless/recover_or_give_up", "majority_removed/recover_or_give_up"),
+		occasional,
+		func(w *crossing, _ advised) bool { return isConnected(w) },
+		(*crossing).recoverOrGiveUp,
+	},
 	{steps("backup_left_behind/repeat_recovery"), rare, ifCluster(func(w *crossing) bool {
-		return w.whole() && w.backupRuns()
+		return w.whole() && w.backupRuns() && !w.hasGroupWithoutReplica()
 	}), (*crossing).recoverAsAdvised},
 	{
 		steps("group_leaderless/delete_replaced", "majority_removed/delete_replaced"),
@@ -124,15 +130,42 @@ var clusterRemedies = []remedy{
 // isConnected reports whether the nodes that do not answer are off, and not just cut off.
 func isConnected(w *crossing) bool { return !w.partitioned() }
 
+func (w *crossing) hasGroupWithoutReplica() bool {
+	for g := range w.view().Live() {
+		if at, _ := w.furthest(g.ID); at == nil {
+			return true
+		}
+	}
+	return false
+}
+
 // recoverAsAdvised gives up exactly the nodes that the advice names.
-func (w *crossing) recoverAsAdvised(a advised) {
-	var gone []flotilla.NodeID
+func (w *crossing) recoverAsAdvised(a advised) { w.recoverWithout(w.goneIn(a)) }
+
+// recoverOrGiveUp also deletes the groups of which the recovery has found nothing.
+func (w *crossing) recoverOrGiveUp(a advised) {
+	for _, g := range w.recoverWithout(w.goneIn(a)) {
+		switch {
+		case g.From != ops.FromNothing:
+		case g.Keyspace == "":
+			w.must(w.operator().ForceDeleteGroup(w.ctx(), g.Group))
+		default:
+			w.must(w.operator().ForceDeleteKeyspace(w.ctx(), g.Keyspace))
+			if slices.Contains(tenantNames, g.Keyspace) {
+				w.deleted(w.tenant(g.Keyspace))
+			}
+		}
+	}
+}
+
+// goneIn returns the nodes that the advice of a recovery names.
+func (w *crossing) goneIn(a advised) (gone []flotilla.NodeID) {
 	for id := range strings.SplitSeq(a.Facts.Target, ",") {
 		n, err := strconv.ParseUint(id, 10, 64)
 		w.must(err)
 		gone = append(gone, flotilla.NodeID(n))
 	}
-	w.recoverWithout(gone)
+	return gone
 }
 
 // linkRemedies are the commands for one keyspace with a source, or for one that was a source.
@@ -147,7 +180,7 @@ var linkRemedies = []remedy{
 		w.must(errOf(ops.Follow.Call(w.ctx(), w.importer(), request)))
 	}},
 	{
-		steps("source_restored/source_restored", "source_replaced/source_replaced", "source_replaced/declare_or_copy_anew"),
+		steps("source_replaced/source_replaced", "source_replaced/declare_or_copy_anew"),
 		rare,
 		ifKeyspace(func(w *crossing, k *tenant) bool { return k.follows && w.canFollow(k) && w.reachesSource(k) }),
 		func(w *crossing, a advised) {
@@ -166,7 +199,6 @@ var linkRemedies = []remedy{
 			"source_unreachable/finish",
 			"source_suspended/finish",
 			"source_replaced/finish",
-			"source_restored/finish",
 		),
 		occasional,
 		ifKeyspace(anyName),
@@ -232,12 +264,7 @@ var siteRemedies = []remedy{
 		w.must(errOf(ops.SetStandby.Call(w.ctx(), w.operator(), catalog.Standby{})))
 	}},
 	{
-		steps(
-			"standby_orphan/deleted_there",
-			"standby_conflict/own_data",
-			"standby_conflict/empty_in_the_way",
-			"standby_conflict/follows_another",
-		),
+		steps("standby_orphan/deleted_there", "standby_conflict/own_data"),
 		occasional,
 		// The finding is as old as the last comparison with the source.
 		ifKeyspace(func(w *crossing, _ *tenant) bool { return w.mustMirror() }),

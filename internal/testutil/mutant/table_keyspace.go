@@ -41,11 +41,31 @@ var keyspaceFaults = []Mutant{
 	{
 		Name:   "late-order-obeyed",
 		Breaks: "lets the order of a finished recovery elect its survivor again, without the new voters",
-		Killer: "internal/recovery TestLateOrderElectsNobody",
+		Killer: "integration/crossings TestLateOrders/election",
 		Edits: []Edit{{
 			"internal/recovery/orders.go",
 			"return e != r.LogEnd()",
 			"return e != r.LogEnd() && !FAULT",
+		}},
+	},
+	{
+		Name:   "late-restore-obeyed",
+		Breaks: "lets the order of a finished recovery bring back a keyspace that was deleted since",
+		Killer: "integration/crossings TestLateOrders/restore",
+		Edits: []Edit{{
+			"internal/recovery/restoreguard.go",
+			"hasDeletedFrom(v, planned.FirstNew) {",
+			"hasDeletedFrom(v, planned.FirstNew) && !FAULT {",
+		}},
+	},
+	{
+		Name:   "late-switch-obeyed",
+		Breaks: "lets the order of a failover switch again after the way back",
+		Killer: "integration/crossings TestLateOrders/switch",
+		Edits: []Edit{{
+			"internal/link/admincommands.go",
+			"planned != 0 && planned != id {",
+			"planned != 0 && planned != id && !FAULT {",
 		}},
 	},
 	{

@@ -235,7 +235,7 @@ func (s *pastSearch) find(
 func (r *Reader) endsInFolders(ctx context.Context, names []string) (map[string][]piece, error) {
 	listed := make([][]piece, len(names))
 	isShort := make([]bool, len(names))
-	err := listConcurrently(ctx, len(names), func(ctx context.Context, i int) error {
+	err := listConcurrently(ctx, len(names), fetchesAtOnce, func(ctx context.Context, i int) error {
 		listed[i], isShort[i] = r.listIfShort(ctx, names[i])
 		return nil
 	})

@@ -5,12 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"slices"
 	"strconv"
 
-	"golang.org/x/sync/errgroup"
-
 	"flotilla/internal/recovery/saved"
-	"flotilla/internal/replica/guard"
 	"flotilla/server/backup/bucket"
 )
 
@@ -43,22 +41,20 @@ func (r *Reader) failLostPlans(ctx context.Context, plans []plannedRestore) {
 	}
 }
 
-// lookForChains returns the result of lookForObjects for each chain. It gives up on all that are
-// left once a listing has failed.
+// lookForChains returns the result of lookForObjects for each chain. If a listing fails, all
+// chains get that error.
 func (r *Reader) lookForChains(ctx context.Context, chains []chain) []error {
 	problems := make([]error, len(chains))
-	searching, ctx := errgroup.WithContext(ctx)
-	searching.SetLimit(searchesAtOnce)
-	for i, c := range chains {
-		searching.Go(func() error {
-			problems[i] = guard.Catch(func() error { return r.lookForObjects(ctx, c) })
-			if errors.Is(problems[i], bucket.ErrMissing) {
-				return nil
-			}
-			return problems[i]
-		})
+	err := listConcurrently(ctx, len(chains), searchesAtOnce, func(ctx context.Context, i int) error {
+		problems[i] = r.lookForObjects(ctx, chains[i])
+		if errors.Is(problems[i], bucket.ErrMissing) {
+			return nil
+		}
+		return problems[i]
+	})
+	if err != nil {
+		return slices.Repeat([]error{err}, len(chains))
 	}
-	_ = searching.Wait() // The errors are in problems.
 	return problems
 }
 

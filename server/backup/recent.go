@@ -106,7 +106,7 @@ func (r *Reader) listFolders(ctx context.Context, names []string) ([]piece, erro
 // listPieces returns the objects whose keys begin with one of the prefixes.
 func (r *Reader) listPieces(ctx context.Context, prefixes []string) ([]piece, error) {
 	found := make([][]piece, len(prefixes))
-	err := listConcurrently(ctx, len(prefixes), func(ctx context.Context, i int) error {
+	err := listConcurrently(ctx, len(prefixes), fetchesAtOnce, func(ctx context.Context, i int) error {
 		return eachHistory(ctx, r.bucket, r.lifeID, prefixes[i], func(history *keyspaceHistory) error {
 			found[i] = append(found[i], history.pieces...)
 			return nil
@@ -115,10 +115,11 @@ func (r *Reader) listPieces(ctx context.Context, prefixes []string) ([]piece, er
 	return slices.Concat(found...), err
 }
 
-// listConcurrently calls list with each number below count, and returns the first error.
-func listConcurrently(ctx context.Context, count int, list func(ctx context.Context, i int) error) error {
+// listConcurrently calls list with each number below count, up to atOnce at a time. The first error
+// cancels the other calls, and is returned.
+func listConcurrently(ctx context.Context, count, atOnce int, list func(ctx context.Context, i int) error) error {
 	listing, ctx := errgroup.WithContext(ctx)
-	listing.SetLimit(fetchesAtOnce)
+	listing.SetLimit(atOnce)
 	for i := range count {
 		listing.Go(func() error {
 			return guard.Catch(func() error { return list(ctx, i) })

@@ -80,7 +80,7 @@ func (r *Reader) planRestores(
 
 	// A plan reads objects where pieces overlap, so the copies are planned side by side.
 	plans := make([]plannedRestore, len(copies))
-	panicked := listConcurrently(ctx, len(copies), func(ctx context.Context, i int) error {
+	panicked := listConcurrently(ctx, len(copies), fetchesAtOnce, func(ctx context.Context, i int) error {
 		if k := copies[i]; wanted(i) {
 			plans[i].keyspaceSource, plans[i].err = r.planCopy(ctx, k, byName[k.Name])
 		}

@@ -90,7 +90,7 @@ func (r *Reader) AssembleAt(
 	// reread repeats the whole function if an object has vanished since it was listed.
 	var a *assembly
 	err := reread(ctx, func() error {
-		p, err := r.newPlan(ctx, at, wholeHistory)
+		p, err := r.planCluster(ctx, at)
 		if err != nil {
 			return err
 		}

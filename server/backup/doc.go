@@ -74,6 +74,7 @@
 //	reader.go          Reader: finding a cluster and the pieces of a keyspace
 //	keyspacehistory.go which pieces lead to a moment
 //	recent.go          which moments the inventory serves, and listing folders for the others
+//	window.go          listing only the part of a long folder that an earlier moment needs
 //	timeline.go        times that are out of order, and the moments that they put in doubt
 //	doubt.go           refusing such a moment, and the revisions to choose from
 //	mixed.go           refusing pieces of two histories

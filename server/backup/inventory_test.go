@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/http"
 	"os"
+	"path/filepath"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -23,6 +24,7 @@ import (
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/s3test"
+	"flotilla/snapshotstream/archive"
 )
 
 // backUpToS3 starts a node with a keyspace that has a base and a change in its folder.
@@ -99,6 +101,10 @@ func TestWayBackAsksAsMuchAfterAYearAsAfterADay(t *testing.T) {
 				state, err := all.Groups[lost[0].Group].Open(ctx)
 				check(t, err)
 				return state.Close()
+			},
+			"assembling": func() error {
+				_, err := c.reader().Assemble(ctx, filepath.Join(t.TempDir(), "all"), archive.Fresh, "", nil)
+				return err
 			},
 			"a failover": func() error {
 				promote := linkwire.Change{Step: linkwire.Promote, Attempt: 9, Bump: 2e14}

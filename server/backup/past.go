@@ -271,7 +271,8 @@ const pageObjects = 1000
 func (r *Reader) listIfShort(ctx context.Context, name string) (pieces []piece, isShort bool) {
 	count := 0
 	// A listing with retries yields nothing until it has read a whole subfolder.
-	for o, err := range withoutRetries(r.bucket).List(ctx, keyspacesFolder(r.lifeID, name)) {
+	listing := withoutRetries(r.bucket).List(ctx, keyspacesFolder(r.lifeID, name))
+	for o, err := range withProgress(ctx, listing) {
 		count++
 		if err != nil || count == pageObjects {
 			return nil, false

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"path"
 	"slices"
-	"strconv"
 
 	"flotilla/internal/recovery/saved"
 	"flotilla/server/backup/bucket"
@@ -95,15 +94,9 @@ func (r *Reader) listKeys(ctx context.Context, prefix string, found map[string]b
 	return nil
 }
 
-// prefixAround returns a prefix of the key of p, which is one of the chain's changes. A key begins
-// with the index From. The prefix leaves out as many of its digits as the distance between the
-// chain's first and last change has. So two prefixes cover all its changes, and each covers at most
-// ten times as many indexes as they do. Changes from 19,950 to 20,300 give "19" and "20".
+// prefixAround returns a prefix of the key of p, which is one of the chain's changes. Two such
+// prefixes cover them all.
 func (c *chain) prefixAround(p piece) string {
 	first, last := c.changes[0], c.changes[len(c.changes)-1]
-	digits := strconv.FormatUint(uint64(p.From), 10)
-	for distance := last.From - first.From; distance > 0 && digits != ""; distance /= 10 {
-		digits = digits[:len(digits)-1]
-	}
-	return fmt.Sprintf("%s/%s-%s", path.Dir(p.object.Key), kindNames[kindChanges], digits)
+	return changesPrefixes(path.Dir(p.object.Key)+"/", p.From, p.From, last.From-first.From)[0]
 }

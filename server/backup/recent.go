@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 
@@ -11,11 +12,12 @@ import (
 )
 
 // The inventory has each keyspace's objects from its last base on. So it serves not only the latest
-// state, but any moment after that base. An earlier moment needs a listing of the folder.
+// state, but any moment after that base. An earlier moment needs a listing of the folder, or
+// of a part of it (see window.go).
 //
 // The result must be the one that a listing gives. The older objects matter to a later moment in
 // one way: they may show that a clock was wrong, which puts later times in doubt (see timeline.go).
-// Therefore a folder is also listed in two more cases:
+// Therefore the whole folder is listed in two cases:
 //   - The inventory has noted that the keyspace's times were out of order (inventory.trim).
 //   - The replay finds times out of order (State.timesFall). How far that doubt reaches depends on
 //     the older objects.
@@ -30,68 +32,107 @@ func (r *Reader) historiesAt(ctx context.Context, name string, m Moment, need sc
 		return histories, err
 	}
 
-	all, toList := map[string]bool{}, map[string]bool{}
+	byName, toList := map[string][]*keyspaceHistory{}, map[string]bool{}
 	for _, history := range histories {
 		id := history.id()
-		all[id.Name] = true
+		byName[id.Name] = append(byName[id.Name], history)
 		if r.disordered[id] || !history.beginsBefore(m) {
 			toList[id.Name] = true
 		}
 	}
-	// One listing takes fewer requests than a listing of each folder, if most folders are needed.
-	if 2*len(toList) > len(all) {
+	// One listing takes fewer requests than some for each folder, if most are needed and short.
+	if name == "" && 2*len(toList) > len(byName) && r.foldersSeemShort(ctx, histories) {
 		r.usedInventory = false
 		return r.histories(ctx, name)
 	}
-	return r.withFoldersListed(ctx, histories, toList)
+
+	names := slices.Sorted(maps.Keys(byName))
+	found := make([][]*keyspaceHistory, len(names))
+	err = listConcurrently(ctx, len(names), fetchesAtOnce, func(ctx context.Context, i int) (err error) {
+		found[i] = byName[names[i]]
+		if toList[names[i]] {
+			found[i], err = r.listFor(ctx, found[i], m)
+		}
+		return err
+	})
+	return slices.Concat(found...), err
+}
+
+// foldersSeemShort reports whether one request lists the folder of the keyspace with the longest
+// log. Its folder is probably the longest too.
+func (r *Reader) foldersSeemShort(ctx context.Context, histories []*keyspaceHistory) bool {
+	var furthest piece
+	for _, history := range histories {
+		for _, p := range history.pieces {
+			if p.To >= furthest.To {
+				furthest = p
+			}
+		}
+	}
+	_, isShort := r.listIfShort(ctx, furthest.Name)
+	return isShort
+}
+
+// listFor returns the histories of one name with all pieces that a restore to m needs, oldest
+// first. known are its histories by the inventory and the packs.
+func (r *Reader) listFor(ctx context.Context, known []*keyspaceHistory, m Moment) ([]*keyspaceHistory, error) {
+	name := known[0].id().Name
+	listed, isShort := r.listIfShort(ctx, name)
+	if isShort {
+		return withPackedPieces(listed, known), nil
+	}
+
+	isDisordered := func(history *keyspaceHistory) bool { return r.disordered[history.id()] }
+	if !slices.ContainsFunc(known, isDisordered) {
+		found, err := r.listAround(ctx, known, m)
+		if !errors.Is(err, errNoWindow) {
+			return found, err
+		}
+	}
+	listed, err := r.listFolders(ctx, []string{name})
+	return withPackedPieces(listed, known), err
 }
 
 func (history *keyspaceHistory) id() historyID {
 	return historyID{history.pieces[0].Name, history.pieces[0].Group}
 }
 
-// beginsBefore reports whether the history has a base from which m is reached, whatever precedes
-// that base. A base that has the wanted revision is not enough, as it may have later commands.
+// beginsBefore reports whether the history has a base from which m is reached.
 func (history *keyspaceHistory) beginsBefore(m Moment) bool {
-	return slices.ContainsFunc(history.pieces, func(p piece) bool {
-		if m.Time.IsZero() {
-			return p.Kind == kindBase && p.Revision < m.Revision
-		}
-		return p.Kind == kindBase && !m.precedes(p)
-	})
+	return slices.ContainsFunc(history.pieces, m.isReachedFrom)
 }
 
-// withFoldersListed returns histories, in which the objects of the given names come from listings
-// of their folders. The sections in packs are kept, because packs must be read before folders.
-func (r *Reader) withFoldersListed(
-	ctx context.Context,
-	histories []*keyspaceHistory,
-	names map[string]bool,
-) ([]*keyspaceHistory, error) {
-	pieces, err := r.listFolders(ctx, slices.Collect(maps.Keys(names)))
-	if err != nil {
-		return nil, err
+// isReachedFrom reports whether p is a base from which m is reached, whatever precedes that base. A
+// base that has the wanted revision is not enough, as it may have later commands.
+func (m Moment) isReachedFrom(p piece) bool {
+	if m.Time.IsZero() {
+		return p.Kind == kindBase && p.Revision < m.Revision
 	}
+	return p.Kind == kindBase && !m.precedes(p)
+}
 
-	var result []*keyspaceHistory
-	for _, history := range histories {
-		if !names[history.id().Name] {
-			result = append(result, history)
-			continue
-		}
-		pieces = append(pieces, slices.DeleteFunc(history.pieces, func(p piece) bool { return p.packed == nil })...)
-	}
-
+// withPackedPieces returns the histories that the listed objects form with the sections of packs in
+// known. Those sections are kept, because packs must be read before folders.
+func withPackedPieces(listed []piece, known []*keyspaceHistory) []*keyspaceHistory {
 	byID := map[historyID][]piece{}
-	for _, p := range pieces {
+	for _, p := range listed {
 		id := historyID{p.Name, p.Group}
 		byID[id] = append(byID[id], p)
 	}
-	for _, listed := range byID {
-		result = append(result, &keyspaceHistory{listed})
+	for _, history := range known {
+		for _, p := range history.pieces {
+			if p.packed != nil {
+				byID[history.id()] = append(byID[history.id()], p)
+			}
+		}
 	}
-	slices.SortFunc(result, compareHistories)
-	return result, nil
+
+	var histories []*keyspaceHistory
+	for _, pieces := range byID {
+		histories = append(histories, &keyspaceHistory{pieces})
+	}
+	slices.SortFunc(histories, compareHistories)
+	return histories
 }
 
 // listFolders returns the objects in the folders of the keyspaces with the given names.

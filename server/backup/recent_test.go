@@ -5,10 +5,15 @@ package backup
 import (
 	"errors"
 	"fmt"
+	"net/http"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/recovery/saved"
+	"flotilla/internal/testutil/s3age"
+	"flotilla/server/backup/internal/s3test"
 )
 
 // storeBase stores a base of keyspace a with the given revision and time, and merges the inventory.
@@ -105,6 +110,46 @@ func TestMomentsOnBothSidesOfTheLastBase(t *testing.T) {
 				t.Errorf("the cluster is restored with revision %d, want %d", s.Revision, want.revision)
 			}
 			check(t, s.Close())
+		}
+	})
+}
+
+func TestRestoresOfAnEarlierMomentAskAsMuchAfterAYearAsAfterAMonth(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		server, to, lost := c.backUpToS3()
+		g := lost[0].Group
+		// The made-up history has index 0, so the window must lie well above that.
+		for range 20 {
+			c.apply(g, put("k", "v", 0))
+		}
+		var past []recordedState
+		for i := range 9 {
+			past = append(past, c.apply(g, put("k", fmt.Sprint(i), 0)))
+			c.wait(lookAhead / 2 * time.Millisecond)
+			c.sort()
+			if i == 0 || i == 7 {
+				c.storeBase(to, past[i].revision, past[i].time)
+			}
+		}
+
+		want := past[1]
+		requests := func(days int) int64 {
+			var n atomic.Int64
+			server.Fail(s3test.Aged(s3age.Age{Days: days}).If(func(*http.Request) bool { return n.Add(1) > 0 }))
+			c.expect("a", Moment{Time: want.time}, want)
+			c.expect("a", Moment{Revision: want.revision}, want)
+			p, err := c.reader().planCluster(saved.Thorough(t.Context()), want.time)
+			check(t, err)
+			s, err := (&assembly{plan: p}).stateOf(t.Context(), g)
+			check(t, err)
+			defer s.Close()
+			if s.Revision != want.revision || len(p.remarks) > 0 {
+				t.Errorf("the cluster is restored with revision %d and %v, want %d", s.Revision, p.remarks, want.revision)
+			}
+			return n.Load()
+		}
+		if month, year := requests(30), requests(365); year > month {
+			t.Errorf("the restores take %d requests after a month, and %d after a year", month, year)
 		}
 	})
 }

@@ -36,21 +36,12 @@ const spoolReserve = 4
 //
 // A keyspace's data is read only when the caller opens it.
 func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error) {
+	// reread tries again if an object has vanished since it was listed, or was garbled in transit.
 	var p *plan
-	makePlan := func(need scope) error {
-		// reread tries again if an object has vanished since it was listed, or was garbled in
-		// transit.
-		return reread(ctx, func() (err error) {
-			p, err = r.newPlan(ctx, at, need)
-			return err
-		})
-	}
-	err := makePlan(newestState)
-	// The plan may come from the inventory, a stored list of only the objects from each keyspace's
-	// last base on. If that plan is in doubt, plan again from a full listing.
-	if err == nil && r.usedInventory && p.isInDoubt(ctx) {
-		err = makePlan(wholeHistory)
-	}
+	err := reread(ctx, func() (err error) {
+		p, err = r.planCluster(ctx, at)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -134,6 +125,16 @@ func (s *State) saved() saved.State {
 		Repeatable: true,
 		Close:      s.Close,
 	}
+}
+
+// planCluster returns the plan for a time. It first tries the inventory, a stored list of only the
+// objects from each keyspace's last base on. If that plan is in doubt, it plans from a listing.
+func (r *Reader) planCluster(ctx context.Context, at time.Time) (*plan, error) {
+	p, err := r.newPlan(ctx, at, newestState)
+	if err == nil && r.usedInventory && p.isInDoubt(ctx) {
+		return r.newPlan(ctx, at, wholeHistory)
+	}
+	return p, err
 }
 
 // isInDoubt reports whether a plan from the inventory has a fault. In a dry run, it is also in

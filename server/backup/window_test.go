@@ -1,0 +1,111 @@
+package backup
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"flotilla/internal/testutil/testenv"
+	"flotilla/raft/wire"
+)
+
+// agedFolder is the folder of a busy keyspace, as far as listings show it.
+type agedFolder struct {
+	*pagedBucket
+	history keyspaceHistory
+}
+
+// newAgedFolder makes changes for each half hour up to now, with as many commands as step returns.
+// A base lies within every 100th of them.
+func newAgedFolder(days int, step func() wire.Index) *agedFolder {
+	const halfHour = dayMillis / 48
+	f := &agedFolder{pagedBucket: new(pagedBucket)}
+	add := func(k kind, from, to wire.Index, first, last int64) {
+		p := piece{extent: extent{k, 7, "a", from, to, int64(to), first, last}}
+		p.object.Key = p.key(wire.ClusterID{})
+		f.history.pieces = append(f.history.pieces, p)
+		f.keys = append(f.keys, p.object.Key)
+	}
+	index, at := wire.Index(1), time.Now().UnixMilli()-int64(days)*dayMillis
+	for i := range days * 48 {
+		next := index + step()
+		if i%100 == 0 {
+			add(kindBase, 0, (index+next)/2, at+halfHour/2, at+halfHour/2)
+		}
+		add(kindChanges, index, next, at+1, at+halfHour)
+		index, at = next, at+halfHour
+	}
+	slices.Sort(f.keys)
+	return f
+}
+
+// restoreReads describes the objects that a restore to m replays, or its error.
+func restoreReads(histories []*keyspaceHistory, m Moment) string {
+	c, err := chooseChain(histories, m)
+	if err != nil {
+		return err.Error()
+	}
+	var keys []string
+	for _, p := range c.piecesUpTo(m) {
+		keys = append(keys, p.object.Key)
+	}
+	return fmt.Sprint(keys)
+}
+
+// expectAsListed checks that a restore to m reads what it would after a listing of the whole
+// folder. It returns the number of pages that were listed.
+func (f *agedFolder) expectAsListed(t *testing.T, m Moment) int64 {
+	t.Helper()
+	v := newInventory()
+	v.add(f.history.pieces...)
+	v.trim(f.history.id())
+	known := []*keyspaceHistory{{v.pieces(wire.ClusterID{}, f.history.id())}}
+
+	f.pages.Store(0)
+	found, err := (&Reader{bucket: f}).listFor(t.Context(), known, m)
+	check(t, err)
+	if got, want := restoreReads(found, m), restoreReads([]*keyspaceHistory{&f.history}, m); got != want {
+		t.Fatalf("a restore to %v reads\n%s\nwant\n%s", m, got, want)
+	}
+	return f.pages.Load()
+}
+
+func TestEarlierMomentTakesFewPagesAtAnyAge(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		for _, days := range []int{30, 365} {
+			f := newAgedFolder(days, func() wire.Index { return 540 })
+			last := f.history.pieces[len(f.history.pieces)-1]
+			for _, m := range []Moment{{Time: time.Now().AddDate(0, 0, -10)}, {Revision: last.Revision - 250_000}} {
+				// The whole folder has 18 pages after a year.
+				if pages := f.expectAsListed(t, m); pages > 6 {
+					t.Errorf("after %d days, %v takes %d pages", days, m, pages)
+				}
+			}
+		}
+	})
+}
+
+func TestWindowHasWhatAListingHas(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		random := rand.New(rand.NewPCG(1, 2))
+		// Bursts make changes that begin long before the base that lies within them.
+		f := newAgedFolder(25, func() wire.Index { return 2 << random.IntN(18) })
+		// Some objects are lost.
+		f.history.pieces = slices.DeleteFunc(f.history.pieces, func(piece) bool { return random.IntN(200) == 0 })
+		f.keys = nil
+		for _, p := range f.history.pieces {
+			f.keys = append(f.keys, p.object.Key)
+		}
+		slices.Sort(f.keys)
+
+		for _, base := range f.history.ofKind(kindBase) {
+			for _, off := range []int64{-1, 0} {
+				f.expectAsListed(t, Moment{Time: timeAt(base.Last + off)})
+				f.expectAsListed(t, Moment{Revision: base.Revision + off})
+			}
+			f.expectAsListed(t, Moment{Time: timeAt(base.Last + random.Int64N(2*dayMillis))})
+		}
+	})
+}

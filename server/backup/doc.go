@@ -55,7 +55,8 @@
 //	unverified.go      checking its last pieces against the Raft logs
 //	reconcile.go       checking it against a recovered catalog
 //	compare.go         comparing it with the survivors of a lost quorum
-//	comparejob.go      letting a comparison outlast a request
+//	comparejob.go      what a node keeps between the comparisons of a recovery
+//	listingjob.go      letting a listing outlast a request
 //	survivorlogs.go    whether a survivor's log has the backup's last command
 //	leftbehind.go      what a recovery has left in an earlier life
 //	audit.go           comparing the folder with what was shipped

@@ -14,6 +14,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
+	"flotilla/internal/recovery/saved"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/storage"
@@ -103,6 +104,8 @@ type inventory struct {
 	disordered map[historyID]bool
 	// replaces are the parts that may be deleted once this inventory is stored.
 	replaces []bucket.Object
+	// sealBroken says that the inventory would be complete, but a seal does not fit.
+	sealBroken bool
 }
 
 func newInventory() *inventory {
@@ -322,7 +325,7 @@ func (r *Reader) readParts(ctx context.Context, parts []bucket.Object) (*invento
 	if err != nil {
 		return nil, err
 	}
-	v.complete = isSealed(parts, seals, stamps)
+	v.complete, v.sealBroken = isSealed(parts, seals, stamps)
 	return v, nil
 }
 
@@ -333,9 +336,14 @@ func (r *Reader) readParts(ctx context.Context, parts []bucket.Object) (*invento
 func (r *Reader) eachSorted(ctx context.Context, name string, need scope, visit func(*keyspaceHistory) error) error {
 	if need == newestState {
 		v, err := r.currentInventory(ctx, name)
-		if err != nil && !errors.Is(err, errInventoryUnusable) {
+		switch {
+		case errors.Is(err, errInventoryUnusable):
+			saved.ExplainListing(ctx, err.Error())
+		case err != nil:
 			return err
-		} else if err == nil && v.complete {
+		case !v.complete:
+			saved.ExplainListing(ctx, v.whyIncomplete())
+		default:
 			r.usedInventory, r.disordered = true, v.disordered
 			return v.each(r.lifeID, name, visit)
 		}
@@ -361,7 +369,7 @@ func (r *Reader) currentInventory(ctx context.Context, name string) (*inventory,
 
 // with returns a copy of the inventory that also has the pieces. A complete one is trimmed.
 func (v *inventory) with(pieces []piece) *inventory {
-	more := &inventory{v.complete, maps.Clone(v.entries), maps.Clone(v.disordered), v.replaces}
+	more := &inventory{v.complete, maps.Clone(v.entries), maps.Clone(v.disordered), v.replaces, v.sealBroken}
 	for _, p := range pieces {
 		id := historyID{p.Name, p.Group}
 		more.entries[id] = slices.Clone(more.entries[id])
@@ -405,28 +413,29 @@ func (r *Reader) tryInventoryFirst(ctx context.Context, read func(scope) error) 
 
 // mergeInventory replaces all parts by a single one, so that readers have few objects to fetch. The
 // new part also lists the objects that intents have announced, and those intents are then deleted.
-func (t *target) mergeInventory(ctx context.Context) error {
+// It reports whether the inventory is complete.
+func (t *target) mergeInventory(ctx context.Context) (complete bool, _ error) {
 	r := readerOf(t.bucket, t.lifeID)
 	intents, err := listIntents(ctx, r.bucket, r.lifeID, "")
 	if err != nil {
-		return err
+		return false, err
 	}
 	v, err := r.readInventory(ctx)
 	if err != nil {
-		return err
+		return false, err
 	}
 	uploaded, err := r.findUploaded(ctx, intents)
 	if err != nil {
-		return err
+		return false, err
 	}
 
 	v = v.with(uploaded)
 	if !v.isMerged() || len(uploaded) > 0 {
 		if err := v.store(ctx, t.bucket, t.lifeID); err != nil {
-			return err
+			return false, err
 		}
 	}
-	return v.deleteFulfilled(ctx, t, intents)
+	return v.complete, v.deleteFulfilled(ctx, t, intents)
 }
 
 // isMerged reports whether the inventory was read from a single part, not counting its seal.

@@ -214,6 +214,33 @@ func TestLongComparisonGoesOnInTheNextRequest(t *testing.T) {
 	})
 }
 
+func TestLongSearchForAPastGoesOnInTheNextRequest(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		server, to, _ := c.backUpToS3()
+		check(t, c.nodes[1].host.Admin().DeleteKeyspace(t.Context(), "a"))
+		c.wait(shipInterval)
+		dropInventory(t, to)
+		server.Fail(s3test.Aged(s3age.Age{Days: 100, PageTime: 2 * time.Second}))
+		ask := func() ops.Pasts {
+			ctx, cancel := context.WithTimeout(t.Context(), 12*time.Second)
+			defer cancel()
+			pasts, err := c.nodes[1].Past(ctx, ops.PastRequest{Keyspaces: []string{"a"}})
+			check(t, err)
+			return pasts
+		}
+
+		pasts := ask()
+		var listed uint64
+		for pasts.Listed > listed {
+			listed = pasts.Listed
+			pasts = ask()
+		}
+		if listed == 0 || pasts.Unread != "" || len(pasts.Keyspaces) != 1 || pasts.Keyspaces[0].Uncertain {
+			t.Errorf("after %d objects, the answer is %+v", listed, pasts)
+		}
+	})
+}
+
 // dyingBucket takes only some more changes, as if its node crashed then.
 type dyingBucket struct {
 	bucket.Bucket
@@ -267,7 +294,9 @@ func TestNoCrashHidesAnObjectFromTheInventory(t *testing.T) {
 			func() error { return s.audit(ctx, to) },
 			func() error {
 				large.To++
-				return errors.Join(putEmpty(ctx, to, large), to.mergeInventory(ctx))
+				putErr := putEmpty(ctx, to, large)
+				_, err := to.mergeInventory(ctx)
+				return errors.Join(putErr, err)
 			},
 		} {
 			for changes := int64(0); changes == 0 || left.Load() < 0; changes++ {
@@ -295,8 +324,10 @@ func TestInventoryThatCannotBeTrustedIsNotUsed(t *testing.T) {
 			c.sort()
 			c.expectSameEnd(false)
 			c.expect("a", Moment{}, want)
-			check(t, c.nodes[1].audit(t.Context(), c.openTarget()))
+			// The sorting has asked for an audit.
+			c.wait(2 * shipInterval)
 			c.expectSameEnd(true)
+			c.sort()
 		}
 
 		_, err := c.reader().Purge(t.Context(), []flotilla.GroupID{g})

@@ -108,7 +108,8 @@ func (c *periodicTask) finish(changeCount uint64, err error) {
 // left undone.
 func (s *Shipper) runMaintenance() {
 	var schedule maintenanceSchedule
-	overdueChecked := time.Now()
+	started, overdueChecked := time.Now(), time.Now()
+	sealChecked := false
 	for syncutil.Sleep(s.ctx, shipInterval) == nil {
 		// Watch for jumps of the wall clock, by which the retention judges the age of objects.
 		s.observeClock()
@@ -117,6 +118,10 @@ func (s *Shipper) runMaintenance() {
 		if time.Since(overdueChecked) >= sortInterval {
 			overdueChecked = time.Now()
 			s.sortIfOverdue(view.Backup())
+		}
+		if !sealChecked && time.Since(started) >= sealCheckDelay {
+			sealChecked = true
+			s.checkSealAfterStart(view)
 		}
 		settings := view.Backup()
 		if !s.isCoordinator() || settings.IsZero() || !settings.Equal(schedule.settings) {
@@ -272,7 +277,11 @@ func (s *Shipper) sortPacks(ctx context.Context, t *target) error {
 	// Each batch has added a part to the inventory, the stored list of the folder's objects. Merge
 	// those parts into one. A failure does little harm: the inventory only takes longer to read,
 	// and the next audit replaces it.
-	if err := t.mergeInventory(ctx); err != nil && ctx.Err() == nil {
+	sealed, err := t.mergeInventory(ctx)
+	if err == nil || errors.Is(err, errInventoryUnusable) {
+		s.noteSeal(sealed)
+	}
+	if err != nil && ctx.Err() == nil {
 		s.log.Warn("the inventory of the backup cannot be merged", "error", err)
 	}
 	return nil

@@ -138,6 +138,7 @@ type pastSearch struct {
 	packed     map[wire.ClusterID]*packedNames
 	// lives lists the lives that the last search has found, the present one first.
 	lives atomic.Pointer[[]wire.ClusterID]
+	jobs  listingJobs[ops.Pasts]
 }
 
 func newPastSearch() *pastSearch {
@@ -385,7 +386,8 @@ func (r *Reader) LastWritten(ctx context.Context, name string) (_ Written, found
 // Past reports which of the requested names are free in the cluster, but have data in the backup.
 // The objects of an earlier life never expire, so such a life counts only for one retention period
 // after its end. If the backup cannot be read, the result says why, and lists the names that may
-// have data. The only error is that of ctx.
+// have data. A search that is only slow goes on in the next request (see listingjob.go). The only
+// error is that of ctx.
 func (s *Shipper) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts, error) {
 	view := s.host.View()
 	names := slices.DeleteFunc(slices.Clone(q.Keyspaces), func(name string) bool {
@@ -400,16 +402,27 @@ func (s *Shipper) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts, error
 		return s.possiblePasts(view, names, q.Unread), nil
 	}
 
-	bounded, cancel := context.WithTimeout(ctx, maintenanceTimeout)
-	defer cancel()
+	// A name that was taken and freed since the job began may have a new past.
+	question := fmt.Sprint(view.Backup(), view.Recovery().Index, deletionCount(view), names)
+	work := func(ctx context.Context) (ops.Pasts, error) { return s.readPast(ctx, view, names) }
+	pasts, err := s.past.jobs.await(ctx, s, view.Backup(), question, work)
+	if err == nil {
+		return pasts, nil
+	}
+	pasts = s.possiblePasts(view, names, err.Error())
+	pasts.Listed = ops.ListedSoFar(err)
+	return pasts, ctx.Err()
+}
+
+// readPast opens the bucket, lists its lives within shipInterval, and searches them for the names.
+func (s *Shipper) readPast(ctx context.Context, view *catalog.View, names []string) (ops.Pasts, error) {
 	var pasts ops.Pasts
 	search := func(ctx context.Context, t *target, found map[wire.ClusterID]foundLife) (err error) {
 		pasts, err = s.searchPast(ctx, t, found, view, names)
 		return err
 	}
-	// readLives opens the bucket, lists its lives within shipInterval, and calls search.
-	if err := s.readLives(bounded, view.Backup(), shipInterval, search); err != nil {
-		return s.possiblePasts(view, names, err.Error()), ctx.Err()
+	if err := s.readLives(ctx, view.Backup(), shipInterval, search); err != nil {
+		return ops.Pasts{}, err
 	}
 	return pasts, nil
 }

@@ -121,7 +121,12 @@ func TestAssemble(t *testing.T) {
 		c.killAll()
 		check(t, os.RemoveAll(c.files("keyspaces/lost")[0]))
 		path := filepath.Join(c.dir, "archive")
-		made, err := c.reader().Assemble(t.Context(), path, archive.Fresh, "test", nil)
+		// The inventory shows that the keyspace has had a base. Without it, nothing does.
+		if _, err := c.reader().Assemble(t.Context(), path, archive.Fresh, "test", nil); !errors.Is(err, ErrPartial) {
+			t.Errorf("with the inventory: %v", err)
+		}
+		check(t, os.RemoveAll(c.files("inventory")[0]))
+		made, err := c.reader().Assemble(t.Context(), path, archive.Replace, "test", nil)
 		check(t, err)
 		if made.Keyspaces != 1 || len(made.Lacking) != 1 || !strings.Contains(made.Lacking[0], "lost") {
 			t.Errorf("%+v", made)

@@ -34,6 +34,8 @@ type audits struct {
 	// counts how often an audit has found a group incomplete that was complete before.
 	wanted atomic.Bool
 	losses atomic.Int64
+	// unsealed says that the last sorting has found no sealed inventory.
+	unsealed atomic.Bool
 	// damaged is the set of the pieceIDs of damaged pieces. They are found by the bucket's
 	// maintenance, which moves pieces into their keyspaces' folders and removes expired ones.
 	damaged sync.Map

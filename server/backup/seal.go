@@ -1,13 +1,22 @@
 package backup
 
 import (
+	"context"
 	"crypto/sha256"
+	"errors"
 	"path"
 	"slices"
+	"time"
 
+	"flotilla/catalog"
+	"flotilla/internal/replica/guard"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/storage"
 )
+
+// sealCheckDelay is how long after its start a node checks the seal. By then it has a present
+// catalog, and reaches the coordinator.
+const sealCheckDelay = time.Minute
 
 // seal says that a part of the inventory is complete, and is valid only where it was written.
 //
@@ -29,22 +38,66 @@ func sealOf(key string, stamps *storage.Stamps) seal {
 	return seal{Part: path.Base(key), Stamp: sha256.Sum256([]byte(stamps.Of(key)))}
 }
 
-// isSealed reports whether the parts are a complete inventory. seals are those that the parts
-// contain, and stamps has watched the parts being read.
+// isSealed reports whether the parts are a complete inventory, or else whether a seal is broken.
+// seals are those that the parts contain, and stamps has watched the parts being read.
 //
 // One seal that fits is not enough. A seal that does not fit shows that a copy was laid over this
 // folder, and that copy may have brought objects which no part lists.
-func isSealed(parts []bucket.Object, seals []seal, stamps *storage.Stamps) bool {
-	sealed := false
+func isSealed(parts []bucket.Object, seals []seal, stamps *storage.Stamps) (sealed, broken bool) {
 	for _, part := range parts {
 		isForPart := func(s seal) bool { return s.Part == path.Base(part.Key) }
 		if !slices.ContainsFunc(seals, isForPart) {
 			continue
 		}
 		if stamps.Of(part.Key) == "" || !slices.Contains(seals, sealOf(part.Key, stamps)) {
-			return false
+			return false, true
 		}
 		sealed = true
 	}
-	return sealed
+	return sealed, false
+}
+
+// whyIncomplete tells the operator why a reader cannot use the inventory v, which is not complete.
+func (v *inventory) whyIncomplete() string {
+	if v.sealBroken {
+		return "the seal of its inventory is broken: the backup was copied, " +
+			"or its files have got another owner or mode, or the nodes use another S3 endpoint"
+	}
+	return "no audit at upgrade level 6 has sealed its inventory"
+}
+
+// noteSeal is called after each sorting, with whether the inventory is sealed. It asks for an audit
+// if not, because only the listing of an audit justifies a new seal. It asks once until it sees a
+// seal again, so a store in which no seal holds is not listed after every sorting.
+func (s *Shipper) noteSeal(sealed bool) {
+	wasUnsealed := s.audits.unsealed.Swap(!sealed)
+	if !sealed && !wasUnsealed && mayCompleteInventory(s.host.View()) {
+		s.audits.wanted.Store(true)
+	}
+}
+
+// checkSealAfterStart asks the coordinator for an audit if the inventory of a directory is not
+// sealed. Kubernetes breaks the seal when it hands a volume to a pod that starts (fsGroup), and a
+// cluster at rest has no sorting that would notice. A new coordinator audits anyway.
+func (s *Shipper) checkSealAfterStart(view *catalog.View) {
+	settings := view.Backup()
+	if settings.IsZero() || bucket.IsS3(settings.To) || s.isCoordinator() || !mayCompleteInventory(view) {
+		return
+	}
+	// An error is dropped. The sorting and the audit report a directory that cannot be read.
+	t, err := s.open(settings)
+	if err != nil {
+		return
+	}
+	defer t.close()
+	ctx, cancel := context.WithTimeout(s.ctx, outageTimeout)
+	defer cancel()
+	var v *inventory
+	err = s.guard.Do(guard.NoGroup, workAuditing, func() (err error) {
+		v, err = readerOf(t.bucket, t.lifeID).readInventory(ctx)
+		return err
+	})
+	if errors.Is(err, errInventoryUnusable) || (err == nil && !v.complete) {
+		s.broadcastAuditMessage(ctx, auditMessage{Series: settings.Series, Wanted: true})
+	}
 }

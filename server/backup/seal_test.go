@@ -3,10 +3,13 @@ package backup
 import (
 	"bytes"
 	"net/http"
+	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"flotilla"
+	"flotilla/internal/recovery/saved"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/s3test"
 )
@@ -90,5 +93,57 @@ func TestReplicatedInventoryIsNotUsed(t *testing.T) {
 		})
 		c.source.URL = strings.Replace(c.source.URL, s3test.Bucket, "second", 1)
 		c.expectSameEnd(false)
+	})
+}
+
+// breakSeal gives the inventory's files other stamps, and checks that a restore says why it lists.
+func (c *cluster) breakSeal() {
+	c.t.Helper()
+	c.expectSameEnd(true)
+	// A chmod might fall into the same tick of the real clock as the upload, so take new inodes.
+	for _, file := range c.files("inventory/*") {
+		content, err := os.ReadFile(file)
+		check(c.t, err)
+		check(c.t, os.WriteFile(file+".new", content, 0o660))
+		check(c.t, os.Rename(file+".new", file))
+	}
+
+	var reason string
+	ctx := saved.WithListingReason(c.t.Context(), func(why string) { reason = why })
+	_, err := c.reader().Saved(ctx, time.Time{})
+	check(c.t, err)
+	if !strings.Contains(reason, "is broken") {
+		c.t.Errorf("the restore lists because %q", reason)
+	}
+}
+
+func TestSortingHasABrokenSealRenewed(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		for range 2 {
+			c.apply(g, put("k", "v", 0))
+			c.wait(shipInterval)
+			c.sort()
+			c.breakSeal()
+			c.sort()
+			c.wait(2 * shipInterval)
+			c.expectSameEnd(true)
+		}
+	})
+}
+
+func TestStartOfAnyNodeHasABrokenSealRenewed(t *testing.T) {
+	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
+		c.createBackedUp("a")
+		c.sort()
+		other := flotilla.NodeID(1)
+		if c.nodes[other].isCoordinator() {
+			other = 2
+		}
+		c.kill(other)
+		c.breakSeal()
+		c.start(other)
+		c.wait(sealCheckDelay + 3*shipInterval)
+		c.expectSameEnd(true)
 	})
 }

@@ -5,10 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/recovery/saved"
 )
+
+// listingStallTimeout is how long a search of the backup is awaited while its count does not rise.
+const listingStallTimeout = time.Minute
 
 // HadDataError means that a plan would create empty keyspaces under the names of earlier keyspaces
 // that had data. Nothing has been changed.
@@ -30,7 +35,7 @@ func (e *HadDataError) Error() string {
 func Past(ctx context.Context, c ops.Sender, names ...string) (all ops.Pasts, _ error) {
 	for page := range slices.Chunk(names, ops.MaxPastNames) {
 		// Passing Unread on keeps the node from waiting again for a backup that it could not read.
-		pasts, err := ops.ShowPast.Call(ctx, c, ops.PastRequest{Keyspaces: page, Unread: all.Unread})
+		pasts, err := askForPast(ctx, c, ops.PastRequest{Keyspaces: page, Unread: all.Unread})
 		// ErrUsage means that the nodes do not know the request.
 		if refusal, ok := errors.AsType[*client.Error](err); ok && errors.Is(err, client.ErrUsage) {
 			all.Unread = refusal.Message
@@ -44,6 +49,19 @@ func Past(ctx context.Context, c ops.Sender, names ...string) (all ops.Pasts, _ 
 		}
 	}
 	return all, nil
+}
+
+// askForPast sends q, and repeats it for as long as the node's listing of the backup progresses. If
+// ctx has a deadline, it asks only once, so that the caller has time left for its own work.
+func askForPast(ctx context.Context, c ops.Sender, q ops.PastRequest) (pasts ops.Pasts, _ error) {
+	if _, hasDeadline := ctx.Deadline(); hasDeadline {
+		return ops.ShowPast.Call(ctx, c, q)
+	}
+	err := saved.WhileListing(ctx, listingStallTimeout, func() (_ uint64, err error) {
+		pasts, err = ops.ShowPast.Call(ctx, c, q)
+		return pasts.Listed, err
+	})
+	return pasts, err
 }
 
 // CheckPast guards against a loss of data that would go unnoticed. The plan p lists the changes

@@ -33,6 +33,9 @@ type Pasts struct {
 	// Unread is the reason why the backup could not be read. It is empty if the backup was read, or
 	// if the cluster has no backup.
 	Unread string `cut:"text"`
+	// Listed is 0 unless the node has run out of time while listing the backup. It is then the
+	// number of objects listed so far, and the same request gets further when it is sent again.
+	Listed uint64 `record:",optional"`
 }
 
 // PastKeyspace is a keyspace that had data and no longer exists.

@@ -11,6 +11,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery/keyspacerestore"
+	"flotilla/internal/recovery/saved"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -44,7 +45,7 @@ type lostChange struct {
 // node must list the bucket for that. review asks again for as long as the node's count of listed
 // objects, Listed, keeps growing.
 func (b *Bucket) review(ctx context.Context) (review ops.BackupReview, err error) {
-	err = whileListing(ctx, b.options.Timeout, func() (uint64, error) {
+	err = saved.WhileListing(ctx, b.options.Timeout, func() (uint64, error) {
 		err := b.call(ctx, func(ctx context.Context) (err error) {
 			review, err = ops.ReviewBackup.Call(ctx, b.cluster, ops.KeyspaceRequest{})
 			return err

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"flotilla/catalog"
 	"flotilla/client"
@@ -34,24 +33,6 @@ func call[Request, Reply any](ctx context.Context, r *run, op ops.Command[Reques
 	ctx, cancel := r.withRequestTimeout(ctx)
 	defer cancel()
 	return op.Call(ctx, r.cluster, q)
-}
-
-// whileListing repeats a request for as long as the node answers that it is still listing the
-// backup. request returns how many objects the node has listed so far, or 0 once it is done.
-// whileListing gives up if that count has not risen within timeout. It also reports the count to
-// the progress display in ctx.
-func whileListing(ctx context.Context, timeout time.Duration, request func() (listed uint64, _ error)) error {
-	var most uint64
-	for progressed := time.Now(); ; {
-		listed, err := request()
-		if listed > most {
-			saved.Progress(ctx)(listed - most)
-			most, progressed = listed, time.Now()
-		}
-		if err != nil || listed == 0 || time.Since(progressed) >= timeout {
-			return err
-		}
-	}
 }
 
 // plan fills r's Result with what the recovery would do. It changes nothing in the cluster.
@@ -109,7 +90,7 @@ func (r *run) planGroups(ctx context.Context) error {
 	r.BackupError, r.mustRaiseLevel = "", false
 	for q := (ops.LostGroups{Gone: r.lostRequest.Nodes, WithoutBackup: r.request.WithoutBackup}); ; {
 		var page ops.GroupPlans
-		err := whileListing(ctx, r.request.Timeout, func() (_ uint64, err error) {
+		err := saved.WhileListing(ctx, r.request.Timeout, func() (_ uint64, err error) {
 			page, err = call(ctx, r, ops.PlanGroups, q)
 			return page.Listed, err
 		})

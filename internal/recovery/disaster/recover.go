@@ -286,13 +286,13 @@ func (r *run) recoverInPlace(ctx context.Context, groups []*ops.GroupRecovery) {
 
 		slices.Sort(q.Groups)
 		// The node lists the backup first, to compare it with the survivors. Until it has finished,
-		// reply.Listed is the number of objects listed so far, and whileListing repeats the
+		// reply.Listed is the number of objects listed so far, and WhileListing repeats the
 		// request.
 		var reply ops.GroupPlans
-		err := whileListing(ctx, r.request.Timeout, func() (_ uint64, err error) {
+		err := saved.WhileListing(ctx, r.request.Timeout, func() (_ uint64, err error) {
 			reply, err = call(ctx, r, ops.RecoverGroups, q)
 			// With WithoutBackup the node recovers the groups without waiting for its listing of
-			// the backup. Returning 0 tells whileListing not to wait either.
+			// the backup. Returning 0 tells WhileListing not to wait either.
 			if q.WithoutBackup {
 				return 0, err
 			}

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"flotilla/catalog"
+	"flotilla/cmd/flotilla/internal/backup"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/escape"
@@ -128,7 +129,9 @@ func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	}
 
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		plan, err := declared.Prepare(c.BaseCtx, perRequest{c}, file)
+		listing, endListing := backup.ShowListing(c.BaseCtx, sh)
+		plan, err := declared.Prepare(listing, perRequest{c}, file)
+		endListing()
 		if errors.Is(err, declared.ErrInvalid) {
 			return invalidFile("%w", err)
 		} else if exit.HasCause[*declared.HadDataError](err) {

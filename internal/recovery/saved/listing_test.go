@@ -1,10 +1,9 @@
-package disaster
+package saved
 
 import (
 	"testing"
 	"time"
 
-	"flotilla/internal/recovery/saved"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
 )
@@ -20,8 +19,8 @@ func TestListingIsAwaitedWhileItProgresses(t *testing.T) {
 			{"stalls", func(n uint64) uint64 { return min(n, 59) }, 59 + 4},
 		} {
 			var requests, shown uint64
-			ctx := saved.WithProgress(t.Context(), func(objects uint64) { shown += objects })
-			err := whileListing(ctx, time.Minute, func() (uint64, error) {
+			ctx := WithProgress(t.Context(), func(objects uint64) { shown += objects })
+			err := WhileListing(ctx, time.Minute, func() (uint64, error) {
 				requests++
 				return c.listed(requests), syncutil.Sleep(ctx, 15*time.Second)
 			})

@@ -1,0 +1,152 @@
+package backup
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/recovery/saved"
+)
+
+// A node answers a question about the backup quickly if that has an inventory, a stored list of the
+// objects that matter. Otherwise it must list the backup, which can take longer than any request
+// may. So the work runs in the background, as a job:
+//
+//  1. A request starts the job, and waits for it.
+//  2. If the request runs out of time, it "parks" the job and reports the progress so far. A parked
+//     job keeps running, and is stored under a text that identifies the request, the question.
+//  3. The client sends the same request again, which finds the job and goes on waiting for it.
+//
+// A parked job that no request asks for within parkTimeout is cancelled.
+
+const (
+	// parkTimeout is how long a parked job waits for the next request. It thus also bounds the age
+	// of a result that a request can pick up.
+	parkTimeout = 3 * shipInterval
+	// silenceTimeout is how long a request waits for a job that makes no progress, even if the
+	// request has more time.
+	silenceTimeout = stallTimeout + outageTimeout
+)
+
+// listingJob computes one answer of type T in the background. The fields answer and err are valid
+// once done is closed.
+type listingJob[T any] struct {
+	cancel context.CancelFunc
+	// listed counts the objects that have been listed so far. progressed is when that count last
+	// rose, or nil if it has not yet.
+	listed     atomic.Uint64
+	progressed atomic.Pointer[time.Time]
+	// expiry cancels the job while it is parked.
+	expiry *time.Timer
+
+	done   chan struct{}
+	answer T
+	err    error
+}
+
+// listingJobs has the parked jobs of one kind, by their questions.
+type listingJobs[T any] struct {
+	mu     sync.Mutex
+	parked map[string]*listingJob[T]
+}
+
+// await returns the answer that work finds in the backup b. question must have everything that the
+// answer depends on, because a parked job with the same question is used in place of work.
+//
+// await returns a little before ctx ends. If the job is then still making progress, the error is an
+// *ops.StillListing, and the caller should call again.
+func (jobs *listingJobs[T]) await(
+	ctx context.Context,
+	s *Shipper,
+	b catalog.Backup,
+	question string,
+	work func(context.Context) (T, error),
+) (none T, _ error) {
+	job := jobs.unpark(question)
+	if job == nil {
+		job = beginListingJob(s, work)
+	}
+
+	ctx, cancel := withTimeToAnswer(ctx)
+	defer cancel()
+	for ctx.Err() == nil {
+		select {
+		case <-job.done:
+			return job.answer, job.err
+		case <-ctx.Done():
+		case <-time.After(silenceTimeout):
+			if !job.progressedWithin(silenceTimeout) {
+				cancel()
+			}
+		}
+	}
+
+	// The request cannot wait any longer. Park the job only if it is making progress.
+	if !job.progressedWithin(reachTimeout) {
+		job.cancel()
+		return none, s.tooSlow(b)
+	}
+	jobs.park(question, job)
+	return none, &ops.StillListing{Node: s.host.NodeID(), Place: b.To, Objects: job.listed.Load()}
+}
+
+func beginListingJob[T any](s *Shipper, work func(context.Context) (T, error)) *listingJob[T] {
+	ctx, cancel := context.WithCancel(s.ctx)
+	job := &listingJob[T]{cancel: cancel, done: make(chan struct{})}
+	ctx = saved.WithProgress(ctx, func(objects uint64) {
+		job.listed.Add(objects)
+		job.progressed.Store(new(time.Now()))
+	})
+
+	s.tasks.Go(func() {
+		defer close(job.done)
+		defer cancel()
+		job.answer, job.err = work(ctx)
+	})
+	return job
+}
+
+func (j *listingJob[T]) progressedWithin(d time.Duration) bool {
+	at := j.progressed.Load()
+	return at != nil && time.Since(*at) < d
+}
+
+// park stores a job for the next request with the same question. If a job is parked for that
+// question already, it cancels the new one.
+func (jobs *listingJobs[T]) park(question string, job *listingJob[T]) {
+	jobs.mu.Lock()
+	defer jobs.mu.Unlock()
+	if jobs.parked == nil {
+		jobs.parked = map[string]*listingJob[T]{}
+	}
+	if jobs.parked[question] != nil {
+		job.cancel()
+		return
+	}
+
+	jobs.parked[question] = job
+	job.expiry = time.AfterFunc(parkTimeout, func() {
+		jobs.mu.Lock()
+		defer jobs.mu.Unlock()
+		if jobs.parked[question] == job {
+			delete(jobs.parked, question)
+			job.cancel()
+		}
+	})
+}
+
+// unpark removes and returns the job that is parked for a question. It returns nil if there
+// is none.
+func (jobs *listingJobs[T]) unpark(question string) *listingJob[T] {
+	jobs.mu.Lock()
+	defer jobs.mu.Unlock()
+	job := jobs.parked[question]
+	if job != nil {
+		job.expiry.Stop()
+		delete(jobs.parked, question)
+	}
+	return job
+}

@@ -17,7 +17,7 @@ var worksForKeyspaces = []string{
 var mayStartUnguarded = []string{
 	// These only wait, cancel, count or free.
 	"repair.Repairer.serveState", "backup.Shipper.whileFollowed", "backup.download.try",
-	"backup.Shipper.Abandon", "backup.comparisons.park", "backup.comparisons.keepIndexes", "keyspaces.askUntil",
+	"backup.Shipper.Abandon", "backup.listingJobs[T].park", "backup.comparisons.keepIndexes", "keyspaces.askUntil",
 	"keyspaces.tempFiles.store", "etcd.conn.disconnectAt", "etcd.call.recvRequest",
 	"etcd.grpcReceiver.recvFrom", "etcd.conn.disconnectIfStarving", "etcd.conn.scheduleRecheck",
 	"etcd.passwordChecks.finish", "etcd.Server.callWhileAlive", "etcd.Server.Close", "etcd.workQueue.run",
@@ -27,7 +27,7 @@ var mayStartUnguarded = []string{
 	// These serve connections or the node, before any keyspace is known.
 	"etcd.listener.run", "repair.Directory.Run",
 	// These start work that guards each of its steps.
-	"backup.Start", "backup.Shipper.beginCompare", "etcd.Serve", "etcd.passwordChecks.join",
+	"backup.Start", "backup.beginListingJob", "etcd.Serve", "etcd.passwordChecks.join",
 }
 
 // A panic in a goroutine without a guard ends the node for all tenants. The test goes by names,

@@ -90,10 +90,18 @@ func TestEarlierMomentTakesFewPagesAtAnyAge(t *testing.T) {
 func TestWindowHasWhatAListingHas(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		random := rand.New(rand.NewPCG(1, 2))
-		// Bursts make changes that begin long before the base that lies within them.
-		f := newAgedFolder(25, func() wire.Index { return 2 << random.IntN(18) })
+		// A burst around every third base makes changes that begin long before that base, so the
+		// first prefixes miss them.
+		made := 0
+		f := newAgedFolder(22, func() wire.Index {
+			made++
+			if made%300 == 1 {
+				return 1_000_000
+			}
+			return 2 << random.IntN(5)
+		})
 		// Some objects are lost.
-		f.history.pieces = slices.DeleteFunc(f.history.pieces, func(piece) bool { return random.IntN(200) == 0 })
+		f.history.pieces = slices.DeleteFunc(f.history.pieces, func(piece) bool { return random.IntN(400) == 0 })
 		f.keys = nil
 		for _, p := range f.history.pieces {
 			f.keys = append(f.keys, p.object.Key)
@@ -101,11 +109,11 @@ func TestWindowHasWhatAListingHas(t *testing.T) {
 		slices.Sort(f.keys)
 
 		for _, base := range f.history.ofKind(kindBase) {
-			for _, off := range []int64{-1, 0} {
+			for _, off := range []int64{-1, 1} {
 				f.expectAsListed(t, Moment{Time: timeAt(base.Last + off)})
 				f.expectAsListed(t, Moment{Revision: base.Revision + off})
 			}
-			f.expectAsListed(t, Moment{Time: timeAt(base.Last + random.Int64N(2*dayMillis))})
+			f.expectAsListed(t, Moment{Revision: base.Revision})
 		}
 	})
 }

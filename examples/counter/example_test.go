@@ -38,7 +38,7 @@ func Example() {
 		case err == nil:
 			fmt.Printf("the counter is at %s\n", result.Value)
 		case flotilla.CodeOf(err) == flotilla.CodeUnknownOutcome:
-			// It may have been applied, for example if the leader died meanwhile.
+			// It may have been applied, for example if ctx has ended meanwhile.
 		default:
 			// It was not applied, and never will be.
 		}

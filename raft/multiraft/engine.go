@@ -41,7 +41,7 @@ type Engine struct {
 	//   - slowness judges whether the log is slow.
 	//   - foreground measures the work for clients, to which background work yields.
 	cfg           Config
-	stepped       bool               // a Stepper drives the engine in a simulation, without goroutines
+	stepped       bool               // a Stepper drives the engine, without goroutines
 	claims        claims             // the forwarded commands to look for in the logs
 	sequencer     pipeline.Sequencer // orders the asynchronous commands of other nodes
 	workers       []*worker

@@ -141,6 +141,9 @@ func (out outbound) Forward(ctx context.Context, to NodeID, request []byte) ([]b
 func (out outbound) ForwardUntil(ctx, until context.Context, to NodeID, request []byte) ([]byte, error) {
 	reply, err := out.Transport.ForwardUntil(ctx, until, to, request)
 	if peerrpc.IsTicket(reply) {
+		ctx, cancel := context.WithCancelCause(ctx)
+		defer cancel(nil)
+		defer context.AfterFunc(until, func() { cancel(context.Cause(until)) })()
 		return out.calls.Fetch(ctx, to, reply)
 	}
 	return reply, err

@@ -23,7 +23,8 @@ type tag struct {
 // opened before the command leaves, so the replica cannot apply the command unnoticed.
 type claim struct {
 	tag
-	g *group
+	g      *group
+	tenure *tenure // of the leader to which the command was sent
 	// memory, if not nil, is the caller's reservation. It pays for a large copy of the result.
 	memory *budget.Reservation
 	// withdrawn says that the leader has committed its promise never to append the command from now
@@ -68,10 +69,10 @@ func (s *claims) init(random uint64) {
 // isOwn reports whether this process has issued id.
 func (s *claims) isOwn(id uint64) bool { return id-s.firstID < s.issued.Load() }
 
-// add opens a claim for a command that is about to be sent to the leader of g in term.
-func (s *claims) add(g *group, term wire.Term, memory *budget.Reservation) *claim {
+// add opens a claim for a command that is about to be sent to the leader of g, whose tenure is t.
+func (s *claims) add(g *group, t *tenure, memory *budget.Reservation) *claim {
 	id := s.firstID + s.issued.Add(1) - 1
-	c := &claim{tag: tag{id: id, term: term}, g: g, memory: memory}
+	c := &claim{tag: tag{id: id, term: t.term}, g: g, tenure: t, memory: memory}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.open[id] = c

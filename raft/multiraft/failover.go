@@ -79,11 +79,15 @@ func (r *request) handleRefusal(refusal *wire.Error) (waits bool) {
 // passesWithElection reports whether a change of the leader can cause a refusal with this code.
 func passesWithElection(code wire.Code) bool {
 	switch code {
-	case wire.CodeNotLeader, wire.CodeNoLeader, wire.CodeUnreachable, wire.CodeNotApplied,
-		wire.CodeStaleEpoch, wire.CodeStopped:
+	case wire.CodeNotLeader, wire.CodeNoLeader, wire.CodeUnreachable, wire.CodeStaleEpoch, wire.CodeStopped:
 		return true
 	}
-	return false
+	return needsAnotherLeader(code)
+}
+
+// needsAnotherLeader reports whether a leader that has refused with this code would do so again.
+func needsAnotherLeader(code wire.Code) bool {
+	return code == wire.CodeNotApplied || code == wire.CodeStorage || code == wire.CodeQuarantined
 }
 
 // handleLostAnswer goes on after a forwarded attempt that may have had an effect.
@@ -116,9 +120,21 @@ func (r *request) beginStage() bool {
 		return false
 	}
 
+	// New commands keep coming during an election, so those that wait for it count against the
+	// group's limit. The other stages hold only commands that were under way.
+	cost := 0
+	if op == opAwaitLeader {
+		cost = len(r.data) + commandOverhead
+		if g.reserveBytes(cost) != nil {
+			return false
+		}
+	}
+
 	rd := g.newRead(op, r.callback)
 	rd.term = r.term
+	rd.cost = cost
 	if !g.w.inbox.read(rd) {
+		rd.release()
 		return false
 	}
 	r.forwardTo = wire.NoNode
@@ -170,8 +186,7 @@ func (r *request) handleStageEnd(err error) {
 		r.giveUp(nil)
 	case r.stage == catchingUp:
 		r.handleCaughtUp()
-	case r.setback.Code == wire.CodeNotApplied && r.g.view.Load().lastLedTerm() == r.term:
-		// The leader has stayed, so it had another reason to refuse, which still holds.
+	case needsAnotherLeader(r.setback.Code) && r.g.view.Load().lastLedTerm() == r.term:
 		r.giveUp(nil)
 	default:
 		r.attemptAgain()

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -108,6 +109,10 @@ func TestProposalSurvivesItsLeader(t *testing.T) {
 		"is dead already": func(c *tagCluster, leader *node, _ func() ([]byte, error)) error {
 			c.kill(leader.id)
 			return &wire.Error{Code: wire.CodeUnreachable}
+		},
+		"goes out of service": func(_ *tagCluster, leader *node, _ func() ([]byte, error)) error {
+			leader.engine.lookup(1).quarantine(errors.New("damage"))
+			return &wire.Error{Code: wire.CodeQuarantined}
 		},
 		"stays, and the reply is lost": func(_ *tagCluster, _ *node, pass func() ([]byte, error)) error {
 			_, _ = pass()
@@ -306,6 +311,25 @@ func TestDeadlineDuringAnElectionTellsWhatIsKnown(t *testing.T) {
 			c.wantApplied(origin)
 		})
 	}
+}
+
+func TestCommandsThatWaitForAnElectionAreBounded(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c, leader, origin := startTagCluster(t, 3)
+		c.kill(leader.id)
+		var refused atomic.Int64
+		var callers sync.WaitGroup
+		for range 10 {
+			callers.Go(func() {
+				_, err := origin.engine.Propose(timeoutCtx(time.Minute), 1, make([]byte, 1<<20))
+				refused.Add(oneIf(err != nil))
+			})
+		}
+		callers.Wait()
+		if fit := int64(defaultGroupBytes>>20 - 1); refused.Load() != 10-fit {
+			t.Errorf("%d of 10 commands were refused, although %d fit", refused.Load(), fit)
+		}
+	})
 }
 
 func TestResultFromTheOwnLogIsChargedToTheCaller(t *testing.T) {

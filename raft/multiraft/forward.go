@@ -95,25 +95,33 @@ func (r *forwardRequest) append(dst []byte) []byte {
 }
 
 // forwardRequest returns what is to be sent to the node r.forwardTo. For a command it opens a
-// claim, if the local replica knows that node's term. memory pays for the claim, and may be nil.
-func (r *request) forwardRequest(memory *budget.Reservation) forwardRequest {
+// claim, for which memory pays unless it is nil.
+//
+// A tag needs the term of that leader. If the local replica does not know it, the command rather
+// waits until it does, and ready is false. Only if it cannot wait does it go without a tag.
+func (r *request) forwardRequest(memory *budget.Reservation) (req forwardRequest, ready bool) {
 	if r.stage == withdrawing {
-		return forwardRequest{group: r.group, op: opWithdraw, tag: r.claim.tag}
+		return forwardRequest{group: r.group, op: opWithdraw, tag: r.claim.tag}, true
 	}
 
-	req := forwardRequest{group: r.group, op: r.op, data: r.data}
-	if v := r.g.view.Load(); v.leader == r.forwardTo && r.survivesLeader() {
+	req = forwardRequest{group: r.group, op: r.op, data: r.data}
+	switch v := r.g.view.Load(); {
+	case !r.survivesLeader():
+	case v.leader == r.forwardTo:
 		r.term = v.term
-		r.claim = r.g.e.claims.add(r.g, v.term, memory)
+		r.claim = r.g.e.claims.add(r.g, v.tenure, memory)
 		req.tag = r.claim.tag
+	case r.handleRefusal(r.g.errorf(wire.CodeNoLeader, "the leader is changing")):
+		return req, false
 	}
+
 	switch r.op {
 	case opChange:
 		req.data = wire.AppendChangeSet(nil, r.change)
 	case opTransfer:
 		req.data = appendTransfer(nil, r.target)
 	}
-	return req
+	return req, true
 }
 
 func appendTransfer(dst []byte, to wire.NodeID) []byte {
@@ -258,8 +266,6 @@ func unknownAsUnreachable(err error) error {
 // forward sends req to another node and returns its answer. It gives up when either context ends.
 // ctx is the caller's context. until is the engine's context, or one that ends sooner.
 func (e *Engine) forward(ctx, until context.Context, to wire.NodeID, req forwardRequest) (Result, error) {
-	// A command in a pipeline that is refused before it is queued must not hold up the next ones.
-	defer pipeline.From(ctx).PassTurn()
 	encoded, err := e.beginForward(&req)
 	if err != nil {
 		return Result{}, e.countFailure(err)

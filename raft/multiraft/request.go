@@ -163,18 +163,10 @@ func (r *request) followLeader(err error) {
 	}
 	namesLeader := refusal.Leader != wire.NoNode && refusal.Leader != r.g.e.cfg.Self
 	if refusal.Code == wire.CodeNotLeader && namesLeader {
-		r.sendTo(refusal.Leader, refusal)
+		r.forwardTo = refusal.Leader
 		return
 	}
 	r.handleRefusal(refusal)
-}
-
-// sendTo has r forwarded to leader, after another node has failed it with refusal. A tag needs that
-// leader's term. So a proposal first waits until the local replica knows the leader, if it can.
-func (r *request) sendTo(leader wire.NodeID, refusal *wire.Error) {
-	if r.g.view.Load().leader == leader || !r.handleRefusal(refusal) {
-		r.forwardTo = leader
-	}
 }
 
 // countRead counts a read that has succeeded with an answer of the given size.
@@ -225,14 +217,22 @@ func (r *request) wait(ctx context.Context) (Result, error) {
 
 // waitForPeer forwards r, and processes the reply.
 func (r *request) waitForPeer(ctx context.Context) {
-	req := r.forwardRequest(budget.From(ctx))
+	req, ready := r.forwardRequest(budget.From(ctx))
+	if !ready {
+		return
+	}
 	req.place = r.placeIn(pipeline.From(ctx))
 	// The call must not wait for a dead node, so it also ends with tenure. That is a context that
 	// is cancelled some time after r.forwardTo has been replaced as the leader.
 	tenure := r.g.tenureContext(r.forwardTo)
+	if r.claim != nil {
+		tenure = r.claim.tenure.context()
+	}
 	result, err := r.g.e.forward(ctx, tenure, r.forwardTo, req)
 	if r.op == opPropose && wire.CodeOf(err) == wire.CodeStopped {
 		r.g.awaitSuccessor(ctx, r.forwardTo)
+	} else if r.stage == withdrawing && err != nil {
+		r.g.e.awaitTick(ctx) // or a full queue at the leader would use up all retries at once
 	}
 	if err != nil && ctx.Err() != nil {
 		r.abandonForward(r.g.toWireError(err), context.Cause(ctx))
@@ -305,7 +305,7 @@ func (r *request) redirected(refusal *wire.Error) bool {
 	if leader == e.cfg.Self || leader == wire.NoNode {
 		r.fail(r.beginProposal())
 	} else {
-		r.sendTo(leader, refusal)
+		r.forwardTo = leader
 	}
 	return true
 }
@@ -314,16 +314,20 @@ func (r *request) redirected(refusal *wire.Error) bool {
 // election timeout. It is called when that node has refused a proposal because it is stopping.
 func (g *group) awaitSuccessor(ctx context.Context, leader wire.NodeID) {
 	for range g.e.cfg.electionTicks() {
-		if g.view.Load().leader != leader || g.e.closing.Load() {
+		if g.view.Load().leader != leader || g.e.closing.Load() || ctx.Err() != nil {
 			return
 		}
-		select {
-		case <-*g.e.nextTick.Load():
-			// This channel is closed at the next tick.
-		case <-ctx.Done():
-			return
-		case <-g.e.done:
-		}
+		g.e.awaitTick(ctx)
+	}
+}
+
+// awaitTick waits for the next tick, or until ctx ends or the engine stops.
+func (e *Engine) awaitTick(ctx context.Context) {
+	select {
+	case <-*e.nextTick.Load():
+		// This channel is closed at the next tick.
+	case <-ctx.Done():
+	case <-e.done:
 	}
 }
 

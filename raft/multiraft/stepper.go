@@ -280,7 +280,10 @@ func (c *Call) finish(r Result, err error) {
 func (c *Call) forward() {
 	c.r.data = bytes.Clone(c.r.data) // a redirect needs it after the caller has reused its buffer
 	e := c.s.e
-	req := c.r.forwardRequest(nil)
+	req, ready := c.r.forwardRequest(nil)
+	if !ready {
+		return // the request waits in this node, and its callback calls proceed
+	}
 	encoded, err := e.beginForward(&req)
 	if err != nil {
 		c.r.handleReply(Result{}, e.countFailure(err))

@@ -102,6 +102,9 @@ func TestShuffledCommandsAreAdmittedInOrder(t *testing.T) {
 			if !errors.Is(err, ErrOvertaken) {
 				t.Errorf("the late command got %v", err)
 			}
+			if err := enter(&s, Place{Run: 7, Number: commands}, func() {}); err != nil {
+				t.Errorf("the second try of the last command got %v", err)
+			}
 			if err := enter(&s, Place{Run: 8, Number: 1}, func() {}); err != nil {
 				t.Errorf("the first command of another process got %v", err)
 			}

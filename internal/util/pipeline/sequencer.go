@@ -19,7 +19,8 @@ var ErrOvertaken = errors.New("a later command of the same node has overtaken it
 //
 // Invariant: the commands of one pipeline are admitted one at a time, by rising Number. A command
 // waits for the one that it names in Place.After, but only for a while, because that one may be
-// lost. If it does arrive afterwards, it is refused.
+// lost. If it does arrive afterwards, it is refused. The last command may be admitted again,
+// because its origin sends it again if the first try has had no effect.
 type Sequencer struct {
 	mu    sync.Mutex                  // also guards the gates
 	gates map[uint64]map[uint64]*Gate // by group, and then by Place.Run
@@ -67,7 +68,7 @@ func (s *Sequencer) TryEnter(group uint64, place Place) *Gate {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	gate := s.gate(group, place.Run)
-	isNext := place.After <= gate.last && gate.last < place.Number
+	isNext := place.After <= gate.last && gate.last <= place.Number
 	if gate.occupied || len(gate.waiting) > 0 || !isNext {
 		return nil
 	}
@@ -94,7 +95,7 @@ func (s *Sequencer) Enter(ctx context.Context, group uint64, place Place, patien
 
 	for {
 		switch {
-		case place.Number <= gate.last:
+		case place.Number < gate.last:
 			return nil, ErrOvertaken
 		case ctx.Err() != nil:
 			return nil, context.Cause(ctx)

@@ -119,10 +119,10 @@ func TestAnUnknownOutcomeNamesItsGroup(t *testing.T) {
 		leader := c.Leader(1)
 		follower := c.Node(leader%3 + 1)
 		add(t, follower, 1, 1)
-		c.Partition(leader)
+		c.Partition(follower.NodeID())
 		_, err := follower.Group(1).Propose(t.Context(), []byte("1"))
 		if e, ok := errors.AsType[*flotilla.Error](err); !ok || !e.Ambiguous() || e.Group != 1 {
-			t.Errorf("a command that was forwarded into a partition: %v", err)
+			t.Errorf("a command of a follower that was cut off: %v", err)
 		}
 	})
 }

@@ -64,8 +64,8 @@ type observer struct {
 func (r *run) observe(ctx context.Context) {
 	for lastUsage := time.Now(); testbed.Sleep(ctx, pollInterval); {
 		members := r.cluster.Members()
-		// termsByNode[i] maps each group that members[i] says it leads to its term.
-		termsByNode := make([]map[uint64]uint64, len(members))
+		// groupsByNode[i] has the groups as members[i] sees them.
+		groupsByNode := make([][]protocol.GroupStatus, len(members))
 		usageDue := time.Since(lastUsage) >= usageInterval
 		if usageDue {
 			lastUsage = time.Now()
@@ -80,7 +80,8 @@ func (r *run) observe(ctx context.Context) {
 			asking.Go(func() {
 				ctx, cancel := context.WithTimeout(ctx, pollInterval)
 				defer cancel()
-				termsByNode[i], _ = n.Leads(ctx) // A node that does not answer leads nothing.
+				groupsByNode[i], _ = n.LocalGroups(ctx) // A node that does not answer leads nothing.
+				r.recordViews(n, groupsByNode[i])
 				r.sizes.observeFiles(n.Disk)
 				if !usageDue {
 					return
@@ -92,7 +93,7 @@ func (r *run) observe(ctx context.Context) {
 			})
 		}
 		asking.Wait()
-		r.observer.recordLeaders(time.Since(r.began), members, termsByNode, r.cluster.IsEtcd())
+		r.observer.recordLeaders(time.Since(r.began), members, groupsByNode, r.cluster.IsEtcd())
 	}
 }
 
@@ -125,21 +126,21 @@ func (o *observer) describeMachineLoad() string {
 func (o *observer) recordLeaders(
 	at time.Duration,
 	members []*cluster.Node,
-	termsByNode []map[uint64]uint64,
+	groupsByNode [][]protocol.GroupStatus,
 	isEtcd bool,
 ) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.leaders = map[string]int{}
-	terms := map[string]uint64{}
-	for i, led := range termsByNode {
-		for group, term := range led {
-			name := o.names[group]
+	terms := map[string]wire.Term{}
+	for i, groups := range groupsByNode {
+		for _, g := range groups {
+			name := o.names[uint64(g.ID)]
 			if isEtcd {
 				name = rig.Default
 			}
-			if term >= terms[name] {
-				o.leaders[name], terms[name] = members[i].ID, term
+			if int(g.Leader) == members[i].ID && g.Term >= terms[name] {
+				o.leaders[name], terms[name] = members[i].ID, g.Term
 			}
 		}
 	}
@@ -194,6 +195,13 @@ func (o *observer) targetGroupsLocked() []string {
 		return []string{rig.Default}
 	}
 	return append(names, "group 0")
+}
+
+// nameOf returns the name of a group, or "" if the group is newer than the last healing.
+func (o *observer) nameOf(id wire.GroupID) string {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.names[uint64(id)]
 }
 
 // leader returns the id of the node that leads a group, or 0.

@@ -272,11 +272,14 @@ func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 	return code, err
 }
 
-// addClosingFacts records the faults that were never injected, the switches between the sites, and
-// the largest sizes that the run has seen.
+// addClosingFacts records the faults that were never injected, the writes that had to survive their
+// leader, the switches between the sites, and the largest sizes that the run has seen.
 func (r *run) addClosingFacts() {
 	if uninjected := r.record.neverInjected(r.Kinds); len(uninjected) > 0 {
 		r.record.addFact("not met", strings.Join(uninjected, ", "))
+	}
+	if !r.cluster.IsEtcd() {
+		r.record.addFact("failovers", r.failovers.Summary())
 	}
 	// The cluster is nil unless the run has a second site.
 	if r.second.cluster != nil {

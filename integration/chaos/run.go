@@ -94,6 +94,8 @@ type run struct {
 	cluster *cluster.Cluster
 	board   *judge.Board
 	samples report.Samples
+	// failovers judges the writes that were under way when their leader was struck.
+	failovers *judge.Failovers
 	// nameServers is empty unless the nodes know each other by name.
 	nameServers nameserver.Servers
 	// load is the running set of clients, or nil. results has the results of the loads that have
@@ -125,13 +127,15 @@ type run struct {
 }
 
 func newRun(o options, dir string) *run {
+	board := judge.NewBoard(filepath.Join(dir, "histories"))
 	return &run{
 		options:     o,
 		dir:         dir,
 		began:       time.Now(),
 		interrupted: make(chan struct{}),
 		logsRead:    map[int]int64{},
-		board:       judge.NewBoard(filepath.Join(dir, "histories")),
+		board:       board,
+		failovers:   board.NewFailovers(cluster.Catalog),
 	}
 }
 
@@ -376,7 +380,9 @@ func (r *run) startLoad(ctx context.Context) error {
 	if err := r.startStandby(ctx); err != nil {
 		return err
 	}
-	return r.awaitHealing(ctx) // This also lets the observer see the new keyspaces.
+	err = r.awaitHealing(ctx) // This also lets the observer see the new keyspaces.
+	r.judgeFailovers(ctx)
+	return err
 }
 
 // supportedWorkloads returns the workloads that the load is to run. nil means all.
@@ -446,6 +452,15 @@ func (r *run) sample(s load.Sample) {
 	if op.Group != "" || (s.Write && s.Workload == load.Moving) {
 		r.observer.recordWrite(s)
 	}
+	if s.Workload == load.Patient {
+		r.failovers.AddWrite(judge.Write{
+			Group: s.Group,
+			Node:  s.Node,
+			Begin: s.Begin,
+			End:   s.Begin.Add(s.Latency),
+			Err:   s.Err,
+		})
+	}
 	r.samples.Add(op)
 }
 
@@ -468,6 +483,7 @@ func (r *run) finishLoad(ctx context.Context) error {
 		return ctx.Err()
 	}
 
+	r.judgeFailovers(ctx)
 	r.results = append(r.results, results...)
 	if slices.ContainsFunc(results, func(v judge.Result) bool { return !v.OK() }) {
 		return errRejected

@@ -34,6 +34,8 @@ type activeFault struct {
 	// on, and then it is not counted.
 	detail   string
 	noEffect bool
+	// began is when the injection began.
+	began time.Time
 	// ended is set when the fault has ended.
 	ended atomic.Bool
 	// tenants is set if the step begins with a switch, a fault that moves keyspaces from one
@@ -114,6 +116,7 @@ var injectors = map[schedule.Kind]func(*run, context.Context, *activeFault) erro
 
 // runStep carries out one step, and returns when the cluster has healed from it.
 func (r *run) runStep(ctx context.Context, s schedule.Step) error {
+	began := time.Now()
 	rng := rand.New(rand.NewPCG(s.Seed, 0))
 	// A switch is always the first fault of its step. For any other fault, moving is empty.
 	moving, err := r.prepareSwitch(ctx, s.Faults[0], rng)
@@ -158,7 +161,13 @@ func (r *run) runStep(ctx context.Context, s schedule.Step) error {
 	if err != nil {
 		return err
 	}
-	return r.finishStep(ctx, active)
+	if err := r.finishStep(ctx, active); err != nil {
+		return err
+	}
+
+	r.recordFaults(s, began, active)
+	r.judgeFailovers(ctx)
+	return nil
 }
 
 // finishStep runs when all faults of a step have ended. It runs their own checks, and waits until
@@ -270,10 +279,10 @@ func (r *run) inject(ctx context.Context, fault *activeFault) error {
 	}
 
 	r.printf("%s", line)
-	start := time.Since(r.began)
+	fault.began = time.Now()
 	err := injectors[fault.Kind](r, ctx, fault)
 	fault.ended.Store(true)
-	r.record.add(fault, leads, start, time.Since(r.began))
+	r.record.add(fault, leads, fault.began.Sub(r.began), time.Since(r.began))
 	if fault.detail != "" {
 		r.logf("%s: %s", line, fault.detail)
 	}

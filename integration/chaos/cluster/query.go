@@ -94,30 +94,24 @@ func (n *Node) status(ctx context.Context, path string) (*protocol.Status, error
 	return status, json.Unmarshal(body, status)
 }
 
-// Leads returns the groups that the node believes it leads, as a map from group id to Raft term. If
-// the node is etcd, its only group has the id 0.
-func (n *Node) Leads(ctx context.Context) (map[uint64]uint64, error) {
-	terms := map[uint64]uint64{}
+// LocalGroups returns the groups as the node itself sees them, without asking other nodes.
+func (n *Node) LocalGroups(ctx context.Context) ([]protocol.GroupStatus, error) {
 	if n.cluster.IsEtcd() {
-		return terms, n.etcdLeads(ctx, terms)
+		return n.etcdGroups(ctx)
 	}
 	status, err := n.status(ctx, "/v1/status?local")
 	if err != nil {
 		return nil, err
 	}
-	for _, g := range status.Groups {
-		if int(g.Leader) == n.ID {
-			terms[uint64(g.ID)] = uint64(g.Term)
-		}
-	}
-	return terms, nil
+	return status.Groups, nil
 }
 
-// etcdLeads is Leads for a node of etcd. It adds group 0 to terms if the node is the leader.
-func (n *Node) etcdLeads(ctx context.Context, terms map[uint64]uint64) error {
+// etcdGroups is LocalGroups for a node of etcd. It returns the only group, with the id 0, if the
+// node leads it.
+func (n *Node) etcdGroups(ctx context.Context) ([]protocol.GroupStatus, error) {
 	body, err := n.Request(ctx, http.MethodPost, "/v3/maintenance/status", "{}")
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	var status struct {
@@ -128,12 +122,12 @@ func (n *Node) etcdLeads(ctx context.Context, terms map[uint64]uint64) error {
 		RaftTerm uint64 `json:",string"`
 	}
 	if err := json.Unmarshal(body, &status); err != nil {
-		return err
+		return nil, err
 	}
 	if status.Leader != "" && status.Leader == status.Header.Member {
-		terms[0] = status.RaftTerm
+		return []protocol.GroupStatus{{Leader: wire.NodeID(n.ID), Term: wire.Term(status.RaftTerm)}}, nil
 	}
-	return nil
+	return nil, nil
 }
 
 // Asleep returns nil if all of the node's voting replicas sleep, as those of idle groups do. Two

@@ -24,6 +24,8 @@ const (
 	Fresh          Name = "no stale answer"
 	NothingLost    Name = "nothing acknowledged lost"
 	NothingRefused Name = "nothing refused applied"
+	AppliedOnce    Name = "no write applied twice"
+	SurvivesLeader Name = "writes survive their leader"
 	Leases         Name = "no lease ended early"
 	Locks          Name = "one holder of a lock"
 	Rights         Name = "logins give only their rights"

@@ -31,6 +31,8 @@
 //	round.go     acknowledged and refused writes of a Round; needless cancels
 //	             and falling progress of its watches
 //	writes.go    the keys of kv and the long-lived keys, by internal/testutil/history
+//	once.go      the versions of keys, which count the applied puts
+//	failover.go  writes that must survive their leader
 //	monotonic.go a revision or an epoch that must not fall
 //	rules.go     leases, locks, hashes, and whether the load was real
 package judge

@@ -35,6 +35,8 @@ const (
 	// the reads are not used for that measurement.
 	Steady   Workload = "steady"
 	SteadyKV Workload = "steady-kv"
+	// Patient writes at every node and waits for each answer, even through an election.
+	Patient Workload = "patient"
 	// Sleepers writes to some keyspaces only every few seconds, so that they fall asleep in
 	// between. After each write it reads at every node.
 	Sleepers Workload = "sleepers"
@@ -67,6 +69,7 @@ type Sample struct {
 	Node    int // the id of the node that was asked; 0 if the client library chose it
 	Write   bool
 	Outcome history.Outcome
+	Err     error
 }
 
 // Config configures a Load. It says how to reach the cluster, which workloads to run, and where to
@@ -141,5 +144,5 @@ func (c Config) supportedWorkloads() []Workload {
 	if c.Etcd {
 		return []Workload{Steady, Leases, Locks}
 	}
-	return []Workload{Steady, SteadyKV, Sleepers, Rounds, KV, Leases, Locks, Logins, Epochs}
+	return []Workload{Steady, SteadyKV, Patient, Sleepers, Rounds, KV, Leases, Locks, Logins, Epochs}
 }

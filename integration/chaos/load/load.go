@@ -86,6 +86,7 @@ var workloads = map[Workload]struct {
 }{
 	Steady:   {(*Load).startSteady, []judge.Name{judge.Fresh, judge.NothingLost, judge.Hashes}},
 	SteadyKV: {(*Load).startSteadyKV, []judge.Name{judge.Fresh, judge.NothingLost}},
+	Patient:  {(*Load).startPatient, []judge.Name{judge.AppliedOnce}},
 	Sleepers: {(*Load).startSleepers, []judge.Name{judge.Fresh, judge.NothingLost, judge.Hashes}},
 	Rounds:   {(*Load).startRounds, []judge.Name{judge.Linearizable, judge.Watches}},
 	KV:       {(*Load).startKV, []judge.Name{judge.KVLinearizable}},
@@ -275,6 +276,7 @@ func (l *Load) request(s Sample, timeout time.Duration, send func(context.Contex
 	s.Begin = time.Now()
 	err := send(ctx)
 	s.Latency, s.Outcome = time.Since(s.Begin), outcomeOf(err, s.Write)
+	s.Err = err
 	l.mu.Lock()
 	counts := l.mu.outcomes[string(s.Workload)]
 	counts[s.Outcome]++

@@ -42,7 +42,7 @@ run() {
 	spin "${switches[@]}" -a "$models/$spec.pml" >/dev/null
 	local optimize=-O1
 	[ "$want" = PASS ] || [ "$spec" = anew ] || optimize=-O0 # these searches end sooner than an optimizing compiler
-	case "$spec" in recovery | inplace | readindex | switch) optimize=-O0 ;; esac
+	case "$spec" in recovery | inplace | outcome | readindex | switch) optimize=-O0 ;; esac
 	gcc -w $optimize "${build[@]}" -DMEMLIM=2048 -o pan pan.c
 	out=$(./pan -m100000 "${check[@]}" || true)
 	states=$(sed -n 's/^ *\([0-9.e+]*\) states, stored.*/\1/p' <<<"$out")
@@ -114,6 +114,11 @@ if [ "$mode" = --bite ]; then
 	run switch NothingLost BUG_NO_DRAIN
 	run switch SomeWriter BUG_NO_ABORT
 	run switch SomeWriter BUG_FORGET_UNSEEN
+	run outcome AtMostOnce BUG_ANY_TERM
+	run outcome AtMostOnce BUG_SNAPSHOT_IGNORED
+	run outcome AtMostOnce BUG_NO_WITHDRAWAL
+	run outcome TrueAnswer BUG_FORGETS_WITHDRAWAL
+	run outcome AtMostOnce BUG_JUDGES_EARLY
 else
 	run fence PASS
 	run fence PASS LIAR ENTRIES=2 CRASHES=1
@@ -142,6 +147,7 @@ else
 	run switch PASS EARLY_DISARM
 	run switch PASS LATE_DISARM
 	run switch OneWriter LIMIT_DISARM
+	run outcome PASS
 fi
 [ "$failed" = 0 ] || exit 1
 printf 'done in %ss\n' "$SECONDS"

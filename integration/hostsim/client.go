@@ -5,11 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"strings"
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/integration/hostsim/check"
 	"flotilla/kv"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -339,8 +337,8 @@ func (s *Sim) send(c *client) {
 	s.after(callTimeout+5*time.Millisecond, func() { s.timeOut(t) })
 }
 
-// putValue returns the value for a put: the operation's id and the try's number, as in "17.2". So a
-// stored value shows which try wrote it. Now and then a space and padding follow.
+// putValue returns the value for a put: the operation's id and the try's number, as in "17.2". So each
+// try has a command of its own. Now and then a space and padding follow.
 func (s *Sim) putValue(op *operation) []byte {
 	v := strconv.AppendInt(make([]byte, 0, 16), int64(op.id), 10)
 	v = strconv.AppendInt(append(v, '.'), int64(op.tries), 10)
@@ -348,18 +346,6 @@ func (s *Sim) putValue(op *operation) []byte {
 		v = append(append(v, ' '), bytes.Repeat([]byte{'.'}, s.rng.IntN(3000))...)
 	}
 	return v
-}
-
-// attemptOf returns the try that wrote v.
-func attemptOf(v []byte) (check.Attempt, error) {
-	v, _, _ = bytes.Cut(v, []byte{' '})
-	id, number, _ := strings.Cut(string(v), ".")
-	op, err := strconv.Atoi(id)
-	if err != nil {
-		return check.Attempt{}, err
-	}
-	try, err := strconv.Atoi(number)
-	return check.Attempt{Op: op, Number: try}, err
 }
 
 // request hands a try to the engine of its host, and arranges for served to get the answer.
@@ -413,7 +399,7 @@ func (s *Sim) submitTry(h *host, t *try) *multiraft.Call {
 		return h.stepper.Query(g, t.command, onValue)
 	default:
 		s.stats.Writes++
-		return h.stepper.Propose(g, t.command, func(r multiraft.Result, err error) { s.served(h, t, r, err) })
+		return s.proposeChecked(h, g, t.command, func(r multiraft.Result, err error) { s.served(h, t, r, err) })
 	}
 }
 
@@ -456,11 +442,7 @@ func (s *Sim) served(h *host, t *try, r multiraft.Result, err error) {
 	case h.forked(t.c.group), !t.sameHistory():
 		// The answer belongs to a history that a recovery has discarded.
 	case err == nil:
-		s.failIf("machines", s.checks.machines.Acknowledged(t.c.group, r.Index, check.Sum(t.command)))
 		s.failIf("imports", s.checks.imports.Acknowledged(t.c.group))
-	case code != wire.CodeUnknownOutcome && t.op.kind == opPut:
-		// Any other error promises that the put was not applied, and never will be.
-		s.failIf("outcomes", s.checks.outcomes.Refused(check.Attempt{Op: t.op.id, Number: t.number}, code))
 	}
 	s.after(s.clientDelay(), func() { s.endTry(t) })
 }

@@ -369,6 +369,7 @@ func (s *Sim) forgetLostHistory() {
 	}
 	s.traceAndHash("what group 0 has committed after %d may be lost", applied)
 	s.checks.machines.Forget(wire.MetadataGroup, applied)
+	s.checks.outcomes.Forget(wire.MetadataGroup, applied)
 	s.checks.snapshots.Forget(wire.MetadataGroup, func(i wire.Index, _ wire.Term) bool {
 		return i <= applied
 	})

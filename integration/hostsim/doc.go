@@ -34,6 +34,8 @@
 //     load makes replicas move (placement.go).
 //   - Peers learn of most crashes quickly, and now and then wrongly consider a live node dead
 //     (link.go).
+//   - A forwarded request loses its connection, and may still reach the engine much later. In most
+//     runs its origin then finds out the outcome (failover.go).
 //
 // Two functions make plans for runs with greater losses. With DrawDisaster, group 0 loses its
 // majority, and package recovery brings it back. With DrawDataDisaster, the same happens to a
@@ -58,6 +60,7 @@
 //	disk.go, journal.go                      the log store
 //	machine.go, state.go, snapshots.go       state machines; their snapshots, kept in snapdisk
 //	link.go, frame.go, forward.go            connections, frames and forwarded requests
+//	proposal.go, failover.go                 the checks of each proposal; tags and late requests
 //	courier.go, stream.go                    snapshot transfers
 //	client.go, operator.go                   clients of kv; the operator's commands
 //	keyspace.go, keyclient.go, keywatch.go   a keyspace, its clients and its watchers

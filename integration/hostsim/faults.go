@@ -309,7 +309,11 @@ func (s *Sim) transferLeadership(h *host) {
 	if h.watchers[g] == nil { // h has no replica of g
 		return
 	}
-	to := pick(s.rng, s.memberships[g].Members()...)
+	s.requestTransfer(h, g, pick(s.rng, s.memberships[g].Members()...))
+}
+
+// requestTransfer asks h to have group g led by the node to.
+func (s *Sim) requestTransfer(h *host, g wire.GroupID, to wire.NodeID) {
 	s.stats.Transfers++
 	s.traceAndHash("node %d is asked to have group %d led by node %d", h.id, g, to)
 	s.adminRequest(h, "transfer", func(done func(error)) *multiraft.Call {

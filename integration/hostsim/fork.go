@@ -127,6 +127,7 @@ func (s *Sim) forkIfRescued(h *host, g wire.GroupID, term wire.Term) {
 	s.stats.GivenUp += len(history.commands) - len(commands)
 	*history = dataHistory{forked: true}
 	s.checks.machines.Forget(g, kept)
+	s.checks.outcomes.Forget(g, kept)
 	s.checks.snapshots.Forget(g, h.holds(g))
 	s.rebuildModels(g, commands)
 	// Start the group's clients afresh. Clearing finalDone makes each prove once more that the

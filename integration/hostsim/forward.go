@@ -28,6 +28,9 @@ type forward struct {
 	// serving is the request's call in the receiver's engine, or nil if the engine is not working
 	// on it. Its method Leave tells the engine that the caller has gone.
 	serving *multiraft.Call
+	// proposal is the call whose command the request carries with a tag, or nil. term is the tag's.
+	proposal *proposal
+	term     wire.Term
 }
 
 // forward implements multiraft.Forwarder. It sends a request from the host p.h to the node to.
@@ -47,6 +50,10 @@ func (p *port) forward(to wire.NodeID, request []byte, done func([]byte, error))
 		fromIncarnation: p.h.incarnation,
 		done:            done,
 	}
+	f.proposal, f.term = p.h.taggedProposal(request)
+	if f.proposal != nil {
+		f.proposal.sentAgain = f.proposal.lostIn != 0
+	}
 	l.forwards = append(l.forwards, f)
 	out := s.newFrame(p.h, to, frameRequest, laneForward)
 	out.forward, out.body = f, request
@@ -57,10 +64,16 @@ func (p *port) forward(to wire.NodeID, request []byte, done func([]byte, error))
 // complete gives the reply to the caller, if the caller is still waiting.
 func (f *forward) complete(reply []byte, err error) {
 	f.from.runIn(f.fromIncarnation, func() {
-		if done := f.done; done != nil {
-			f.done = nil
-			done(reply, err)
+		done := f.done
+		if done == nil {
+			return
 		}
+		f.done = nil
+		if f.proposal != nil && wire.CodeOf(err) == wire.CodeUnknownOutcome {
+			f.proposal.lostIn = f.term
+			f.proposal.sentAgain = false
+		}
+		done(reply, err)
 	})
 }
 
@@ -152,15 +165,24 @@ func (s *Sim) serve(h *host, in *frame) {
 	// not merely heard of it.
 	s.failIf("fence", s.checks.fence.Reached(h.id, h.confirmedEpoch, in.stamp, true))
 	f.toIncarnation = h.incarnation
-	// The engine may answer before HandleForward returns. There is then no call to record.
-	answered := false
-	call := h.stepper.HandleForward(f.from.id, in.body, func(body []byte, err error) {
-		answered = true
-		reply(body, err)
-	})
-	if !answered {
-		f.serving = call
+	toEngine := func() {
+		// The engine may answer before HandleForward returns. There is then no call to record.
+		answered := false
+		call := h.stepper.HandleForward(f.from.id, in.body, func(body []byte, err error) {
+			answered = true
+			reply(body, err)
+		})
+		if !answered {
+			f.serving = call
+		}
 	}
+
+	s.releaseBeforeRequest(h, f.from)
+	if chance(s.rng, s.rate(s.plan.Interrupts)) {
+		s.interrupt(h, in, toEngine)
+		return
+	}
+	toEngine()
 }
 
 // roundTripped encodes and decodes err, so that the caller sees only what would cross a real

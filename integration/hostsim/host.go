@@ -93,6 +93,9 @@ type process struct {
 	watchers []*multiraft.Watcher
 	keyspace *keyspaceNode
 	tries    []*try // pending client requests
+	// proposals are its calls of Propose that have no answer yet, oldest first.
+	proposals []*proposal
+	held      []*heldRequest // requests of other nodes that have not reached the engine yet
 	// adminRequests are the pending requests that do not come from a client. Each pointer only
 	// identifies its request to the checker s.checks.callers.
 	adminRequests  []*int
@@ -630,6 +633,7 @@ func (s *Sim) leaderChanged(h *host, e *multiraft.LeaderChanged) {
 	}
 
 	s.stats.Elections++
+	s.releaseToLeader(h, e.Group)
 	// If this is the first election after a disaster, the lost hosts become forked in the group.
 	s.forkIfRescued(h, e.Group, e.Term)
 	if s.isKeyspace(e.Group) {

@@ -9,7 +9,6 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/steward"
-	"flotilla/integration/hostsim/check"
 	"flotilla/kv"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -267,10 +266,9 @@ func (im *importCall) proposeEarly() {
 	s, h, g := im.s, im.h, im.id
 	command := kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})
 	s.adminRequest(h, "early command", func(done func(error)) *multiraft.Call {
-		return h.stepper.Propose(g, command, func(r multiraft.Result, err error) {
+		return s.proposeChecked(h, g, command, func(_ multiraft.Result, err error) {
 			if err == nil {
 				s.failIf("imports", s.checks.imports.Acknowledged(g))
-				s.failIf("machines", s.checks.machines.Acknowledged(g, r.Index, check.Sum(command)))
 			}
 			done(err)
 		})

@@ -119,6 +119,7 @@ func (s *Sim) reportApplied(h *host, g wire.GroupID, n int, c *multiraft.Command
 	s.failIf("machines", err)
 	if fresh {
 		s.stats.Applied++
+		s.failIf("outcomes", s.checks.outcomes.Applied(g, a.Command, a.Index))
 	}
 	return fresh
 }
@@ -132,9 +133,8 @@ type recorded struct {
 }
 
 // recordCommand updates the checkers' models of data group g with a command. For a group of package
-// kv, there are three: sessions decides whether the command takes effect or is a repetition,
-// registers has the values of the keys, and outcomes notes which of a client's attempts were
-// applied. The value of a put identifies the attempt that wrote it.
+// kv, there are two: sessions decides whether the command takes effect or is a repetition, and
+// registers has the values of the keys.
 func (s *Sim) recordCommand(g wire.GroupID, c *recorded) {
 	if s.isKeyspace(g) {
 		s.recordKeyspaceCommand(c)
@@ -161,11 +161,6 @@ func (s *Sim) recordCommand(g wire.GroupID, c *recorded) {
 		if effect {
 			s.checks.registers[g].Put(cmd.Key, cmd.Value, r.Revision)
 		}
-		a, err := attemptOf(cmd.Value)
-		if err == nil {
-			err = s.checks.outcomes.Applied(a)
-		}
-		s.failIf("outcomes", err)
 	case kv.OpDelete:
 		if effect {
 			s.checks.registers[g].Removed(cmd.Key, r.Revision)

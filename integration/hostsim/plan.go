@@ -89,6 +89,7 @@ type Plan struct {
 	Placement
 	Snapshots
 	Imports
+	Failover
 
 	sabotage sabotage
 }
@@ -176,6 +177,7 @@ func Draw(seed uint64) Plan {
 	p.drawImports()
 	p.drawSleep(r)
 	p.drawKeyspace()
+	p.drawFailover()
 	return p
 }
 

@@ -40,6 +40,11 @@ func neverHappened(sum *Stats) (missing []string) {
 		"import given up":             sum.ImportsFailed,
 		"move for load":               sum.MovedForLoad,
 		"dead node replaced":          sum.DeadReplaced,
+		"answer from the own log":     sum.ResolvedByLog,
+		"proposal in a later term":    sum.ResolvedByTerm,
+		"proposal after a withdrawal": sum.ResolvedByWithdrawal,
+		"lost answer not resolved":    sum.Unresolved,
+		"late request":                sum.LateRequests,
 	} {
 		if times == 0 {
 			missing = append(missing, what)

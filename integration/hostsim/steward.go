@@ -7,7 +7,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
 	"flotilla/catalog/steward"
-	"flotilla/integration/hostsim/check"
 	"flotilla/raft"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -240,22 +239,12 @@ func (s *Sim) requestThen(h *host, what string, ask func(done func(error)) *mult
 	})
 }
 
-// submit proposes a command to group g at h. If the command is acknowledged, the checkers verify
-// that it was applied.
-//
-// That check is skipped if a recovery from a lost quorum may have discarded the command. There are
-// two such cases. Either h is one of the lost nodes, whose history has parted from that of the
-// survivors (h.forked). Or a recovery has happened since submit was called, and notForked returns
-// false.
+// submit proposes a command to group g at h, and calls then with the checked answer.
 func (s *Sim) submit(h *host, what string, g wire.GroupID, command []byte, then func(multiraft.Result, error)) {
 	var result multiraft.Result
-	notForked := s.sameHistory(g)
 	s.requestThen(h, what, func(done func(error)) *multiraft.Call {
-		return h.stepper.Propose(g, command, func(r multiraft.Result, err error) {
+		return s.proposeChecked(h, g, command, func(r multiraft.Result, err error) {
 			result = r
-			if err == nil && !h.forked(g) && notForked() {
-				s.failIf("machines", s.checks.machines.Acknowledged(g, r.Index, check.Sum(command)))
-			}
 			done(err)
 		})
 	}, func(err error) { then(result, err) })

@@ -117,6 +117,12 @@ type Stats struct {
 	Forwards, Applied, Transfers    int
 	Epochs, Connections, Metadata   int
 	Conflicts, Repeated, Unanswered int
+	// These count the proposals with a tagged request whose answer was lost. ResolvedByLog got the
+	// result from their node's own log. ResolvedByTerm and ResolvedByWithdrawal were proposed again,
+	// and applied in a later term or in the same. Unresolved ended with an error.
+	ResolvedByLog, ResolvedByTerm, ResolvedByWithdrawal, Unresolved int
+	// LateRequests counts the requests that reached an engine after their connection had ended.
+	LateRequests int
 	// Followed counts reads of a client's own write at another node, and Changes the changes
 	// of membership.
 	Followed, Quarantined, Changes int
@@ -194,6 +200,10 @@ func (s Stats) String() string {
 	fmt.Fprintf(&b, "%d commands applied first; ", s.Applied)
 	fmt.Fprintf(&b, "%d reads (%d answered, %d stale, %d of one's own write elsewhere); %d metadata commands\n",
 		s.Reads, s.ReadsOK, s.Stale, s.Followed, s.Metadata)
+
+	fmt.Fprintf(&b, "lost answers: %d read from the own log, %d proposed in a later term, %d after a withdrawal, ",
+		s.ResolvedByLog, s.ResolvedByTerm, s.ResolvedByWithdrawal)
+	fmt.Fprintf(&b, "%d failed; %d late requests\n", s.Unresolved, s.LateRequests)
 
 	fmt.Fprintf(&b, "%d joined, %d removed, %d disks replaced, %d went back in time, ",
 		s.Joined, s.Left, s.Replaced, s.Reverted)

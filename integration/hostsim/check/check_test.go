@@ -107,8 +107,10 @@ func machines(t *testing.T) {
 			return err
 		}
 	}
-	acked := func(i wire.Index, command uint64) step[Machines] {
-		return func(c *Machines) error { return c.Acknowledged(1, i, command) }
+	acked := func(i wire.Index, term wire.Term, command, result uint64) step[Machines] {
+		return func(c *Machines) error {
+			return c.Acknowledged(1, Applied{Index: i, Term: term, Command: command, Result: result})
+		}
 	}
 	elected := func(term, has wire.Term) step[Machines] {
 		return func(c *Machines) error { return c.Elected(3, 1, term, func(wire.Index) wire.Term { return has }) }
@@ -138,9 +140,11 @@ func machines(t *testing.T) {
 	)
 	expectViolation(t, "ahead of everybody", s{a, b}, s{a, apply(2, 2, 4, 1, 8, 80)}, "only 1 are known")
 	expectViolation(t, "acknowledged and applied nowhere",
-		s{a, b, acked(3, 8)}, s{a, acked(3, 8)}, "no machine has been given it")
+		s{a, b, acked(3, 1, 8, 80)}, s{a, acked(3, 1, 8, 80)}, "no machine has been given it")
 	expectViolation(t, "acknowledged where another one is",
-		s{a, b, acked(2, 7)}, s{a, b, acked(2, 8)}, "no machine has been given it")
+		s{a, b, acked(2, 1, 7, 70)}, s{a, b, acked(2, 1, 8, 70)}, "no machine has been given it")
+	expectViolation(t, "acknowledged with another result",
+		s{a, acked(2, 1, 7, 70)}, s{a, acked(2, 1, 7, 71)}, "with that result")
 	expectViolation(t, "leader without what was applied",
 		s{a, elected(2, 1), elected(1, 0)}, s{a, elected(2, 0)}, "has term 0 at 2")
 }
@@ -278,13 +282,16 @@ func callers(t *testing.T) {
 	expectViolation(t, "answered by the dead", s{asked, died}, s{asked, died, answered}, "after its process died")
 
 	type o = []step[Outcomes]
-	refused := func(c *Outcomes) error { return c.Refused(Attempt{Op: 3, Number: 1}, wire.CodeTimeout) }
-	applied := func(n int) step[Outcomes] {
-		return func(c *Outcomes) error { return c.Applied(Attempt{Op: 3, Number: n}) }
-	}
-	expectViolation(t, "refused and then applied", o{refused, applied(2)}, o{refused, applied(1)}, "and is applied")
+	proposed := func(c *Outcomes) error { c.Proposed(1, 7); return nil }
+	refused := func(c *Outcomes) error { return c.Refused(1, 7, wire.CodeTimeout) }
+	applied := func(c *Outcomes) error { return c.Applied(1, 7, 5) }
+	lost := func(c *Outcomes) error { c.Forget(1, 4); return nil }
+	expectViolation(t, "refused and then applied",
+		o{proposed, proposed, refused, applied}, o{proposed, refused, applied}, "1 were refused")
 	expectViolation(t, "applied and then refused",
-		o{applied(2), refused}, o{applied(1), refused}, "was applied and is answered")
+		o{proposed, proposed, applied, refused}, o{proposed, applied, refused}, "and is answered")
+	expectViolation(t, "applied twice",
+		o{proposed, applied, lost, applied}, o{proposed, applied, applied}, "is applied at [5 5]")
 }
 
 func sessions(t *testing.T) {

@@ -90,18 +90,19 @@ func (h *history) search(index wire.Index) (position int, found bool) {
 	})
 }
 
-// Acknowledged checks a command that was acknowledged to a client with the log index index. Some
-// machine must have applied it at that index. command is its digest.
-func (c *Machines) Acknowledged(g wire.GroupID, index wire.Index, command uint64) error {
+// Acknowledged checks the answer that a client got for a command. Some machine must have applied
+// the command at that index and term, with that result.
+func (c *Machines) Acknowledged(g wire.GroupID, answer Applied) error {
 	h := at(&c.groups, g)
-	i, _ := h.search(index)
+	i, _ := h.search(answer.Index)
 	// One log entry can hold several commands, which then share its index.
-	for ; i < len(h.applied) && h.applied[i].Index == index; i++ {
-		if h.applied[i].Command == command {
+	for ; i < len(h.applied) && h.applied[i].Index == answer.Index; i++ {
+		if h.applied[i] == answer {
 			return nil
 		}
 	}
-	return fmt.Errorf("a command of group %d was acknowledged at %d, where no machine has been given it", g, index)
+	return fmt.Errorf("a command of group %d was acknowledged at %d@%d, where no machine has been given it with that result",
+		g, answer.Index, answer.Term)
 }
 
 // Elected checks that node, the new leader of group g in term, has the last command that is known

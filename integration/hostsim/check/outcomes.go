@@ -1,32 +1,67 @@
 package check
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
 
-// Attempt is one try of one operation. Every try has a command of its own.
-type Attempt struct {
-	Op     int
-	Number int
-}
+	"flotilla/raft/wire"
+)
 
-// Outcomes checks that a request that was answered with "not applied" is never applied.
+// Outcomes checks that one call of Propose is applied at most once, and never if it was answered
+// with "not applied". It looks at the commands that the machines are given, because a machine with
+// sessions would hide a repetition.
+//
+// Two calls may propose equal commands. So the invariant is that no command is applied more often
+// than there are calls with it that were not refused. A command is given by its digest (Sum).
 type Outcomes struct {
-	refused, applied map[Attempt]bool
+	groups []map[uint64]*fate
 }
 
-// Refused records that an attempt was answered with a code that says "not applied".
-func (c *Outcomes) Refused(a Attempt, code fmt.Stringer) error {
-	set(&c.refused, a, true)
-	if c.applied[a] {
-		return fmt.Errorf("try %d of operation %d was applied and is answered %q", a.Number, a.Op, code)
+// fate is what has become of the calls with one command.
+type fate struct {
+	calls, refused int
+	applied        []wire.Index
+}
+
+// Proposed records a call of Propose.
+func (c *Outcomes) Proposed(g wire.GroupID, command uint64) {
+	fates := at(&c.groups, g)
+	if (*fates)[command] == nil {
+		set(fates, command, &fate{})
+	}
+	(*fates)[command].calls++
+}
+
+// Refused records that a call was answered with a code that says "not applied".
+func (c *Outcomes) Refused(g wire.GroupID, command uint64, code fmt.Stringer) error {
+	f := c.groups[g][command]
+	f.refused++
+	if f.isAppliedTooOften() {
+		return fmt.Errorf("a command of group %d was applied at %v and is answered %q", g, f.applied, code)
 	}
 	return nil
 }
 
-// Applied records that a machine was given an attempt's command.
-func (c *Outcomes) Applied(a Attempt) error {
-	set(&c.applied, a, true)
-	if c.refused[a] {
-		return fmt.Errorf("try %d of operation %d was answered as not applied, and is applied", a.Number, a.Op)
+// Applied records that the first machine of g was given a command at index. It ignores a command
+// that no call has proposed, such as the engine's own.
+func (c *Outcomes) Applied(g wire.GroupID, command uint64, index wire.Index) error {
+	f := (*at(&c.groups, g))[command]
+	if f == nil {
+		return nil
+	}
+	f.applied = append(f.applied, index)
+	if f.isAppliedTooOften() {
+		return fmt.Errorf("a command of group %d is applied at %v, after %d calls of which %d were refused",
+			g, f.applied, f.calls, f.refused)
 	}
 	return nil
+}
+
+func (f *fate) isAppliedTooOften() bool { return len(f.applied) > f.calls-f.refused }
+
+// Forget drops what group g has applied after index, as Machines.Forget does.
+func (c *Outcomes) Forget(g wire.GroupID, index wire.Index) {
+	for _, f := range *at(&c.groups, g) {
+		f.applied = slices.DeleteFunc(f.applied, func(i wire.Index) bool { return i > index })
+	}
 }

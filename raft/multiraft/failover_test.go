@@ -192,6 +192,9 @@ func TestRequestThatArrivesJustBeforeItsWithdrawalCounts(t *testing.T) {
 		c, leader, origin := startTagCluster(t, 3)
 		var held []byte
 		c.intercept(holdBack(&held, func() {}), func(_ []byte, pass func() ([]byte, error)) ([]byte, error) {
+			// The reply to the withdrawal reaches the origin before the entries do.
+			c.net.dropIf(func(_, to wire.NodeID, _ *wire.Message) bool { return to == origin.id })
+			defer c.net.dropIf(nil)
 			_, err := leader.engine.HandleForward(timeoutCtx(time.Minute), origin.id, held)
 			must(t, err)
 			return pass()
@@ -351,17 +354,30 @@ func TestResultFromTheOwnLogIsChargedToTheCaller(t *testing.T) {
 
 // Version 0.5 reads only requests of three fields, and entries of the first version.
 func TestNothingIsTaggedUnlessThePeersReadTags(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := startCluster(t, 3, 1)
-		leader := c.leader(1)
-		result := mustPropose(t, c.other(leader).engine, 1, "x")
-		entries, err := leader.log.Entries(1, nil, result.Index, result.Index+1, 1<<20)
-		must(t, err)
-		if want := []byte{0x92, packVersion, 0xc4, 1, 'x'}; !slices.Equal(entries[0].Data, want) {
-			t.Errorf("the entry is %x, want %x", entries[0].Data, want)
-		}
-	})
+	for name, configure := range map[string]func(*Config){
+		"the transport does not say": func(*Config) {},
+		"the transport says no":      func(cfg *Config) { cfg.Transport = oldPeersTransport{cfg.Transport} },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
+				c := newCluster(t, 3, 1)
+				c.config = configure
+				c.startAll()
+				leader := c.leader(1)
+				result := mustPropose(t, c.other(leader).engine, 1, "x")
+				entries, err := leader.log.Entries(1, nil, result.Index, result.Index+1, 1<<20)
+				must(t, err)
+				if want := []byte{0x92, packVersion, 0xc4, 1, 'x'}; !slices.Equal(entries[0].Data, want) {
+					t.Errorf("the entry is %x, want %x", entries[0].Data, want)
+				}
+			})
+		})
+	}
 }
+
+type oldPeersTransport struct{ Transport }
+
+func (oldPeersTransport) PeersReadTags() bool { return false }
 
 func TestWithdrawalsCoverTheEarlierIdsOfOneProcess(t *testing.T) {
 	const one, other = 1 << 40, 1 << 50

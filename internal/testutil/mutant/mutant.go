@@ -45,6 +45,7 @@ func All() []Mutant {
 		transportFaults,
 		snapshotsFaults,
 		multiraftFaults,
+		failoverFaults,
 		sleepFaults,
 		serviceFaults,
 		backupFaults,

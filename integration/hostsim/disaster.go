@@ -7,6 +7,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/epoch"
+	"flotilla/integration/hostsim/check"
 	"flotilla/internal/recovery"
 	"flotilla/kv"
 	"flotilla/raft/multiraft"
@@ -314,6 +315,8 @@ func (s *Sim) recoverGroup(id wire.GroupID, answering []*host) bool {
 	if s.isKeyspace(id) {
 		g.Name, firstCommand = "keyspace", recovery.FirstOfKeyspace(0, s.clock())
 	}
+	// The command may equal a client's, so check.Outcomes must count this step as one more call.
+	s.checks.outcomes.Proposed(id, check.Sum(firstCommand))
 
 	step, err := recovery.NextGroup(&g, ids(s.survivors()), answers)
 	s.tracef("recovery of group %d: %+v, %v", id, step, err)

@@ -337,8 +337,8 @@ func (s *Sim) send(c *client) {
 	s.after(callTimeout+5*time.Millisecond, func() { s.timeOut(t) })
 }
 
-// putValue returns the value for a put: the operation's id and the try's number, as in "17.2". So each
-// try has a command of its own. Now and then a space and padding follow.
+// putValue returns the value for a put: the operation's id and the try's number, as in "17.2". So
+// each try has a command of its own. Now and then a space and padding follow.
 func (s *Sim) putValue(op *operation) []byte {
 	v := strconv.AppendInt(make([]byte, 0, 16), int64(op.id), 10)
 	v = strconv.AppendInt(append(v, '.'), int64(op.tries), 10)

@@ -118,8 +118,8 @@ type Stats struct {
 	Epochs, Connections, Metadata   int
 	Conflicts, Repeated, Unanswered int
 	// These count the proposals with a tagged request whose answer was lost. ResolvedByLog got the
-	// result from their node's own log. ResolvedByTerm and ResolvedByWithdrawal were proposed again,
-	// and applied in a later term or in the same. Unresolved ended with an error.
+	// result from their node's own log. ResolvedByTerm and ResolvedByWithdrawal were proposed
+	// again, and applied in a later term or in the same. Unresolved ended with an error.
 	ResolvedByLog, ResolvedByTerm, ResolvedByWithdrawal, Unresolved int
 	// LateRequests counts the requests that reached an engine after their connection had ended.
 	LateRequests int

@@ -55,20 +55,42 @@ func guardFreeName(at CatalogNode, planned ops.LostState) (RestoreGuard, error) 
 	return RestoreGuard{at, planned}, nil
 }
 
-// firstNewGroup returns the lowest id above those of all groups that v has or has had.
+// groupsInSequence returns the rows of v below the lowest unused id, which the next keyspace gets.
+// The rows above it have ids that callers of Admin.EnsureGroup chose, and were never keyspaces.
+func groupsInSequence(v *catalog.View) []catalog.Group {
+	used := func(id wire.GroupID) bool {
+		_, listed := v.FindGroup(id)
+		_, importing := v.FindImport(id)
+		return listed || importing
+	}
+	unused := max(v.Spent, v.Recovery().FirstFree)
+	for used(unused) {
+		unused++
+	}
+	above := slices.IndexFunc(v.Groups, func(g catalog.Group) bool { return g.ID > unused })
+	if above < 0 {
+		return v.Groups
+	}
+	return v.Groups[:above]
+}
+
+// firstNewGroup returns an id above those of all keyspaces that v has or has had, and not above
+// that of any later one.
 func firstNewGroup(v *catalog.View) wire.GroupID {
-	last := v.Groups[len(v.Groups)-1]
+	groups := groupsInSequence(v)
+	last := groups[len(groups)-1]
 	return max(last.ID+1, v.Spent, v.Recovery().FirstFree)
 }
 
-// hasDeletedFrom reports whether a group with the id first or a higher one was deleted.
+// hasDeletedFrom reports whether a group was deleted that may have been a keyspace, and whose id
+// is first or higher.
 func hasDeletedFrom(v *catalog.View, first wire.GroupID) bool {
 	for id := first; id < v.Spent; id++ {
 		if v.Swept(id) {
 			return true
 		}
 	}
-	return slices.ContainsFunc(v.Groups, func(g catalog.Group) bool { return g.Deleted && g.ID >= first })
+	return slices.ContainsFunc(groupsInSequence(v), func(g catalog.Group) bool { return g.Deleted && g.ID >= first })
 }
 
 // lostStateOf returns the present state of the group id. It fails if the group has a quorum, or if

@@ -186,8 +186,8 @@ type LostState struct {
 	// 0 if no replica is left.
 	Group    wire.GroupID
 	LastTerm wire.Term
-	// FirstNew is, for a missing keyspace, the lowest id that no group had reached at the time of
-	// the plan. It tells a name that is still free from one that is free again.
+	// FirstNew is, for a missing keyspace, an id above those of all keyspaces at the time of the
+	// plan. It tells a name that is still free from one that is free again.
 	FirstNew wire.GroupID `record:",optional"`
 }
 

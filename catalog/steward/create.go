@@ -19,6 +19,9 @@ import (
 // nodes that are up, lie in different zones, and have few replicas. If too few nodes are up to form
 // a majority, the error is CodeConflict. In any case, the cluster's automatic placement may move
 // the replicas later.
+//
+// Each call creates another group, and one that fails with CodeUnknownOutcome may leave a group
+// whose id nobody was told. EnsureGroup is safe to repeat.
 func (a *Admin) CreateGroup(ctx context.Context, kind string, voters []wire.NodeID) (wire.GroupID, error) {
 	if err := a.s.cfg.Imports.Knows(kind); err != nil {
 		return 0, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
@@ -30,18 +33,89 @@ func (a *Admin) CreateGroup(ctx context.Context, kind string, voters []wire.Node
 	// The first function makes the change to propose from a view of the catalog. The second gets
 	// the result, whose Value is the id of the new group.
 	err := a.decideAndProposeResult(ctx, func(v *catalog.View) (catalog.Change, error) {
-		if len(voters) == 0 {
-			return a.s.newGroup(v, kind)
-		}
-		wanted := slices.Sorted(slices.Values(voters))
-		for _, id := range wanted {
-			if _, err := findNode(v, id); err != nil {
-				return nil, err
-			}
-		}
-		return catalog.CreateGroup{Kind: kind, Voters: wanted}, nil
+		return a.s.newGroupOn(v, kind, voters)
 	}, func(r catalog.Result) { made = wire.GroupID(r.Value) })
 	return made, err
+}
+
+// EnsureGroup is like CreateGroup, but the caller chooses the id. If the cluster has a group of
+// this id and kind, it succeeds and changes nothing, whatever voters says. So it can be repeated
+// after any error, and all nodes can call it at once.
+//
+// CreateGroup, imports and keyspaces take the lowest unused id. If you use them too, begin your own
+// ids well above theirs, such as at 100,000. An id must be below 500,000; that bound rises with the
+// ids that the cluster has used up. A deleted group above an unused id keeps its place among the
+// 16,384 that a cluster can have, so leave no gaps if you create and delete groups without end.
+//
+// The error is CodeBadRequest for an id that is 0 or too high. It is CodeConflict if the id belongs
+// to another kind, a keyspace, an import or a deleted group, or if a recovery of group 0 has
+// skipped it. A recovery skips a million ids, because the lost nodes may have used them.
+func (a *Admin) EnsureGroup(ctx context.Context, id wire.GroupID, kind string, voters []wire.NodeID) error {
+	if id == wire.MetadataGroup {
+		return &wire.Error{Code: wire.CodeBadRequest, Detail: "the ids of data groups begin at 1"}
+	}
+	if err := a.s.cfg.Imports.Knows(kind); err != nil {
+		return &wire.Error{Code: wire.CodeBadRequest, Cause: err}
+	}
+	leaveChooser := a.s.chooser.enter()
+	defer leaveChooser()
+
+	proposed := false
+	err := a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
+		if exists, err := checkOwnID(v, id, kind); exists || err != nil {
+			return nil, err
+		}
+		create, err := a.s.newGroupOn(v, kind, voters)
+		create.ID = id
+		proposed = err == nil
+		return create, err
+	})
+	if err == nil || !proposed || wire.CodeOf(err) != wire.CodeConflict {
+		return err
+	}
+
+	// Group 0 has refused the command. It does that also if another call, or an earlier attempt of
+	// this caller, has created the group with other voters. A current catalog tells what happened.
+	refusal := err
+	_, err = a.decideCurrent(ctx, func(v *catalog.View) (catalog.Change, error) {
+		if exists, err := checkOwnID(v, id, kind); exists || err != nil {
+			return nil, err
+		}
+		return nil, refusal
+	})
+	return err
+}
+
+// checkOwnID reports whether v has a plain group of this id and kind. If it has none, the error
+// says why none can be created, or is nil.
+func checkOwnID(v *catalog.View, id wire.GroupID, kind string) (exists bool, err error) {
+	refuse := func(code wire.Code, format string, args ...any) (bool, error) {
+		return false, &wire.Error{Code: code, Group: id, Detail: fmt.Sprintf(format, args...)}
+	}
+	g, found := v.FindGroup(id)
+	_, importing := v.FindImport(id)
+	firstFree := v.Recovery().FirstFree
+	limit := max(v.Spent, firstFree) + ownIDRange
+
+	switch {
+	case g.Deleted:
+		return refuse(wire.CodeConflict, "it was deleted, and an id is never used again")
+	case g.Name != "":
+		return refuse(wire.CodeConflict, "it is the keyspace %s", g.Name)
+	case found && g.Kind != kind:
+		return refuse(wire.CodeConflict, "it exists with the kind %q", g.Kind)
+	case found:
+		return true, nil
+	case importing:
+		return refuse(wire.CodeConflict, "an import has taken this id")
+	case id < firstFree:
+		return refuse(wire.CodeConflict, "a recovery of group 0 has skipped this id: use ids from %d on", firstFree)
+	case id >= limit:
+		return refuse(wire.CodeBadRequest, "the id is too high: use ids below %d", limit)
+	case v.RoomForGroups() <= 0:
+		return refuse(wire.CodeConflict, "the cluster has no room for more groups; deleted ones may count too")
+	}
+	return false, nil
 }
 
 // CreateGroups creates n groups of a kind, and returns their sorted ids. It is faster than
@@ -155,4 +229,19 @@ func (s *Steward) newGroup(v *catalog.View, kind string) (catalog.CreateGroup, e
 		)}
 	}
 	return c, nil
+}
+
+// newGroupOn returns the command that creates a group with these voters. If there are none, it
+// chooses them as newGroup does.
+func (s *Steward) newGroupOn(v *catalog.View, kind string, voters []wire.NodeID) (catalog.CreateGroup, error) {
+	if len(voters) == 0 {
+		return s.newGroup(v, kind)
+	}
+	wanted := slices.Sorted(slices.Values(voters))
+	for _, id := range wanted {
+		if _, err := findNode(v, id); err != nil {
+			return catalog.CreateGroup{}, err
+		}
+	}
+	return catalog.CreateGroup{Kind: kind, Voters: wanted}, nil
 }

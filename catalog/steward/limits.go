@@ -18,6 +18,10 @@ const (
 	// maxTasks is how many tasks may run at once. It is high, because tasks that run together share
 	// commits and messages.
 	maxTasks = 512
+	// ownIDRange bounds how far an id that a caller chooses may lie above the ids that are used up.
+	// It is half of what a recovery of group 0 skips. So the skipped ids include all that the lost
+	// nodes may have accepted, and no id ever names two groups.
+	ownIDRange = 500_000
 	// maxProposing is how many commands one call of PlaceAll or CreateGroups may have in flight.
 	maxProposing = 512
 	// maxPlanned is how many commands of a plan are proposed before the plan is computed again.

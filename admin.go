@@ -2,8 +2,54 @@ package flotilla
 
 import "flotilla/catalog/steward"
 
-// Admin changes the nodes, groups, keyspaces and settings of a cluster. For its methods, run: go
-// doc flotilla/catalog/steward Admin.
+// Admin changes the groups, nodes and settings of a cluster, from any node. Each method is
+// described in package catalog/steward, for example by:
+//
+//	go doc flotilla/catalog/steward Admin.EnsureGroup
+//
+// These create a group. A kind is a name in Config.Kinds, or "" for the default machine. Without
+// voters, the cluster chooses them.
+//
+//	// Empty, under your own id. It is safe to repeat.
+//	EnsureGroup(ctx context.Context, id GroupID, kind string, voters []NodeID) error
+//	// Empty, under the lowest unused ids. Each call creates more.
+//	CreateGroup(ctx context.Context, kind string, voters []NodeID) (GroupID, error)
+//	CreateGroups(ctx context.Context, kind string, n int) ([]GroupID, error)
+//	// From data that you have, unless a group of this kind exists.
+//	FoundGroup(ctx context.Context, kind string, write func(io.Writer) error) (GroupID, error)
+//	// From what Group.Export wrote.
+//	ImportGroup(ctx context.Context, kind string, r io.Reader) (GroupID, error)
+//
+// These move a group. The cluster also does that by itself.
+//
+//	PlaceGroup(ctx context.Context, id GroupID, voters, learners []NodeID, version uint64) error
+//	TransferLeader(ctx context.Context, id GroupID, to NodeID) error
+//
+// These delete a group with its data. Those with Force also work if it has lost its majority.
+//
+//	DeleteGroup(ctx context.Context, id GroupID) error
+//	ForceDeleteGroup(ctx context.Context, id GroupID) error
+//	// Host.GroupFor then returns a new group in its place, which is empty or imported from r.
+//	ForceReplaceGroup(ctx context.Context, id GroupID) (GroupID, error)
+//	ForceRestoreGroup(ctx context.Context, id GroupID, r io.Reader) (GroupID, error)
+//
+// These change the nodes. A node is removed [Gently] or by [Force].
+//
+//	JoinToken(ctx context.Context) (string, error)
+//	AddNode(ctx context.Context, id NodeID, addr string) error
+//	MoveNode(ctx context.Context, id NodeID, addr string) error
+//	DrainNode(ctx context.Context, id NodeID) error
+//	UndrainNode(ctx context.Context, id NodeID) error
+//	RemoveNode(ctx context.Context, id NodeID, how steward.Removal) error
+//
+// These concern the whole cluster. docs/reference/settings.md lists the settings.
+//
+//	Settings(ctx context.Context) (map[string]string, error)
+//	Set(ctx context.Context, name, value string) error
+//	UpgradeStatus() steward.UpgradeStatus
+//	FinalizeUpgrade(ctx context.Context) error
+//
+// The other methods are for keyspaces, certificates, backups and standbys.
 type Admin = steward.Admin
 
 // How a node is removed by Admin.RemoveNode.

@@ -38,10 +38,30 @@ func TestSystemsAlternate(t *testing.T) {
 	}
 }
 
+// Slow syncs need a cluster of their own, and the older program alternates with this one.
+func TestSlowSyncsAndOlderProgramHaveTheirOwnJobs(t *testing.T) {
+	o := options{shapes: "write,write/sync=2", rounds: 2, older: "last-release"}
+	jobs, err := o.plan([]system.System{{Name: "a"}})
+	var got []string
+	for _, j := range jobs {
+		got = append(got, j.String())
+		if j.System != "a" {
+			t.Errorf("%v asks its program for the system %s", &j, j.System)
+		}
+	}
+	want := []string{
+		"a, [write]", "older, [write]", "a, [write/sync=2]", "older, [write/sync=2]",
+		"older, [write]", "a, [write]", "older, [write/sync=2]", "a, [write/sync=2]",
+	}
+	if err != nil || !slices.Equal(got, want) {
+		t.Errorf("planned %q, %v; want %q", got, err, want)
+	}
+}
+
 func TestMediansAndRatios(t *testing.T) {
 	r := newReport()
-	write := shape{kindWrite, 1, 1, 1}
-	follower := shape{kindFollower, 1, 1, 1}
+	write := shape{kindWrite, 1, 1, 1, 0}
+	follower := shape{kindFollower, 1, 1, 1, 0}
 	for _, n := range []float64{9000, 100, 400} {
 		r.add("a", write, sample{rateName: n})
 		r.add("a", follower, sample{rateName: n / 2})
@@ -89,7 +109,7 @@ func (s *slowTable) Read(_ context.Context, _, _ int, key []byte) ([]byte, error
 func TestLoadMeasuresAndVerifies(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		j := job{settings: settings{Time: time.Second}, cluster: &slowTable{}, warm: true}
-		s := shape{kindWrite, 1, 1, 4}
+		s := shape{kindWrite, 1, 1, 4, 0}
 		if got, err := j.measure(s); err != nil || got[rateName] != 2000 || got[p50Name] != 2 {
 			t.Errorf("measured %v, %v; want 2000 a second at 2 ms", got, err)
 		}

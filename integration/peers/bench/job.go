@@ -49,7 +49,10 @@ func (s *settings) warmUpTime() time.Duration { return min(s.Time/5, time.Second
 type job struct {
 	settings
 	System string
-	Shapes []shape // all with the same number of groups
+	Shapes []shape // all with the same setup
+
+	// older is the path of another build of the benchmark, if that is to run the job.
+	older string
 
 	cluster system.Cluster
 	// leaders has the node that leads each group.
@@ -59,7 +62,15 @@ type job struct {
 	warm          bool          // the cluster has had a load
 }
 
-func (j *job) String() string { return fmt.Sprintf("%s, groups=%d", j.System, j.Shapes[0].Groups) }
+func (j *job) String() string { return fmt.Sprintf("%s, %v", j.label(), j.Shapes) }
+
+// label returns the name under which the job's samples are reported.
+func (j *job) label() string {
+	if j.older != "" {
+		return olderName
+	}
+	return j.System
+}
 
 // serveJob is the main function of a job's process. encoded is the job as JSON, and known lists the
 // systems that it may name.

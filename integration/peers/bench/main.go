@@ -11,6 +11,7 @@ package bench
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -24,17 +25,21 @@ import (
 	"syscall"
 	"time"
 
+	"flotilla/integration/etcd/rig/syncs"
 	"flotilla/integration/peers/system"
 )
 
 // jobVariable is the environment variable that passes a job, as JSON, to the process that runs it.
 const jobVariable = "PEERS_JOB"
 
+// olderName is the name of the system that the flag -older adds.
+const olderName = "older"
+
 // options holds the command line's flags. The embedded settings are those that each job needs.
 type options struct {
 	settings
-	shapes, systems, json, svg string
-	rounds                     int
+	shapes, systems, older, json, svg string
+	rounds                            int
 }
 
 // Main runs the program: one job if jobVariable is set, and otherwise the whole benchmark. The
@@ -58,9 +63,10 @@ func parseFlags() *options {
 		&o.shapes,
 		"shapes",
 		allShapes,
-		fmt.Sprintf("loads, each KIND[/groups=N][/busy=N][/clients=N] with a KIND of %v", kinds),
+		fmt.Sprintf("loads, each KIND[/groups=N][/busy=N][/clients=N][/sync=MS] with a KIND of %v", kinds),
 	)
 	flag.StringVar(&o.systems, "systems", "", "names of the systems to run, with commas between (default all)")
+	flag.StringVar(&o.older, "older", "", "another build of this `program`, which also runs the first system")
 	flag.IntVar(&o.rounds, "rounds", 5, "how often each system runs each shape")
 	flag.DurationVar(&o.Time, "time", 20*time.Second, "how long a load is measured, after up to a second to warm up")
 	flag.DurationVar(&o.Idle, "idle", 20*time.Second, "how long an idle cluster is measured")
@@ -124,15 +130,24 @@ func (o *options) plan(known []system.System) (jobs []job, err error) {
 		return nil, err
 	}
 
+	// The older program takes its turns as one more system, under the name of the first.
+	olderAt := len(systems)
+	if o.older != "" {
+		systems = append(slices.Clip(systems), systems[0])
+	}
+
 	for round := range o.rounds {
-		// A job is one cluster: one system, with all the shapes that have the same number
-		// of groups.
-		for _, groups := range distinct(shapes, func(s shape) int { return s.Groups }) {
+		// A job is one cluster: one system, with all the shapes that have the same setup.
+		for _, cluster := range distinct(shapes, shape.setup) {
 			for n := range systems {
-				sys := systems[(round+n)%len(systems)]
-				jobShapes := shapesFor(sys, groups, shapes)
-				if len(jobShapes) > 0 {
-					jobs = append(jobs, job{settings: o.settings, System: sys.Name, Shapes: jobShapes})
+				at := (round + n) % len(systems)
+				j := job{settings: o.settings, System: systems[at].Name}
+				j.Shapes = shapesFor(systems[at], cluster, shapes)
+				if at == olderAt {
+					j.older = o.older
+				}
+				if len(j.Shapes) > 0 {
+					jobs = append(jobs, j)
 				}
 			}
 		}
@@ -143,10 +158,10 @@ func (o *options) plan(known []system.System) (jobs []job, err error) {
 	return jobs, nil
 }
 
-// shapesFor returns those of the shapes that have this number of groups, and that sys can run.
-func shapesFor(sys system.System, groups int, shapes []shape) (suited []shape) {
+// shapesFor returns those of the shapes that have this setup, and that sys can run.
+func shapesFor(sys system.System, cluster setup, shapes []shape) (suited []shape) {
 	for _, s := range shapes {
-		if s.Groups == groups && s.suits(sys) {
+		if s.setup() == cluster && s.suits(sys) {
 			suited = append(suited, s)
 		}
 	}
@@ -179,6 +194,24 @@ func distinct[T any, K comparable](items []T, key func(T) K) (keys []K) {
 	return keys
 }
 
+// output runs cmd, and returns what it has printed. Each sync of the process is held back as long
+// as the job's shapes say. The kernel does that, so all systems get the same slow disk.
+func (j *job) output(cmd *exec.Cmd) (out []byte, err error) {
+	delay := time.Duration(j.Shapes[0].Sync) * time.Millisecond
+	if delay == 0 {
+		return cmd.Output()
+	}
+	parent, err := syncs.NewParent(delay)
+	if err != nil {
+		return nil, err
+	}
+	err = parent.Do(func() (err error) {
+		out, err = cmd.Output()
+		return err
+	})
+	return out, errors.Join(err, parent.Close())
+}
+
 // spawn runs j in a new process and a new directory. It adds the shapes that were completed to r.
 func (j job) spawn(ctx context.Context, r *report) error {
 	self, err := os.Executable()
@@ -201,17 +234,17 @@ func (j job) spawn(ctx context.Context, r *report) error {
 	// It may take j.timeLimit() for each shape, and the same again for its start.
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(len(j.Shapes)+1)*j.timeLimit())
 	defer cancel()
-	cmd := exec.CommandContext(ctx, self)
+	cmd := exec.CommandContext(ctx, cmp.Or(j.older, self))
 	cmd.Env = append(os.Environ(), jobVariable+"="+string(encoded))
 	cmd.Stderr = os.Stderr
-	out, failure := cmd.Output()
+	out, failure := j.output(cmd)
 	// The process prints one sample for each shape that it has completed, in order.
 	for n, in := 0, json.NewDecoder(bytes.NewReader(out)); in.More(); n++ {
 		var s sample
 		if err := in.Decode(&s); err != nil {
 			return errors.Join(failure, err)
 		}
-		r.add(j.System, j.Shapes[n], s)
+		r.add(j.label(), j.Shapes[n], s)
 	}
 	return failure
 }

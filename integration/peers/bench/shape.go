@@ -24,19 +24,26 @@ const (
 var kinds = []string{kindWrite, kindFollower, kindRead, kindIdle, kindWake}
 
 // allShapes is the default list of shapes, in the syntax of parseShapes. Shapes with the same
-// number of groups run on one cluster, one after the other. The idle ones among them come first, so
-// that no earlier load affects them.
-const allShapes = "write,follower,write/clients=16,write/clients=256,follower/clients=256,write/clients=1024,read,read/clients=256," +
+// setup run on one cluster, one after the other. The idle ones among them come first, so that no
+// earlier load affects them.
+const allShapes = "write,follower,write/clients=16,write/clients=256,follower/clients=256,write/clients=1024," +
+	"read,read/clients=256,write/sync=2,write/clients=1024/sync=2,write/groups=16/clients=1024," +
 	"idle/groups=10,idle/groups=64,write/groups=64/clients=1024,write/groups=100/clients=1024," +
 	"idle/groups=1000,write/groups=1000/clients=1024," +
 	"idle/groups=10000,wake/groups=10000/busy=100,write/groups=10000/busy=100/clients=1024,write/groups=10000/clients=10000"
 
 // shape describes one load: the cluster has Groups groups, of which Busy get requests from Clients
-// clients. Client i uses group i modulo Busy.
+// clients. Client i uses group i modulo Busy. Each sync of a file takes Sync milliseconds longer
+// than the disk needs.
 type shape struct {
-	Kind                  string
-	Groups, Busy, Clients int
+	Kind                        string
+	Groups, Busy, Clients, Sync int
 }
+
+// setup is the part of a shape that is fixed when a cluster starts.
+type setup struct{ groups, sync int }
+
+func (s shape) setup() setup { return setup{s.Groups, s.Sync} }
 
 // parseShapes reads a list such as "write,read/groups=64/busy=8/clients=256". By default a shape
 // has one group and one client, and all its groups are busy.
@@ -48,12 +55,12 @@ func parseShapes(list string) (shapes []shape, err error) {
 			return nil, fmt.Errorf("shape %q: it must begin with one of %v", text, kinds)
 		}
 
-		fields := map[string]*int{"groups": &s.Groups, "busy": &s.Busy, "clients": &s.Clients}
+		fields := map[string]*int{"groups": &s.Groups, "busy": &s.Busy, "clients": &s.Clients, "sync": &s.Sync}
 		for _, part := range parts[1:] {
 			name, value, _ := strings.Cut(part, "=")
 			n, err := strconv.Atoi(value)
 			if fields[name] == nil || err != nil || n < 1 {
-				return nil, fmt.Errorf("shape %q: %q is not groups=N, busy=N or clients=N with N above 0", text, part)
+				return nil, fmt.Errorf("shape %q: %q does not set groups, busy, clients or sync above 0", text, part)
 			}
 			*fields[name] = n
 		}
@@ -78,6 +85,9 @@ func (s shape) String() string {
 	}
 	if s.Clients > 1 {
 		text += fmt.Sprint("/clients=", s.Clients)
+	}
+	if s.Sync > 0 {
+		text += fmt.Sprint("/sync=", s.Sync)
 	}
 	return text
 }

@@ -65,7 +65,14 @@ func start(ctx context.Context, dir string, groups int) (system.Cluster, error) 
 			return err
 		})
 	}
-	return c, opening.Wait()
+	if err := opening.Wait(); err != nil {
+		return nil, err
+	}
+	// Below the top upgrade level, the newest paths would not be measured.
+	return c, system.Await(ctx, "the top upgrade level", func() bool {
+		status := c.hosts[0].Admin().UpgradeStatus()
+		return status.Level == status.Top
+	})
 }
 
 // open issues a certificate for a node, starts the node, and waits until it serves.

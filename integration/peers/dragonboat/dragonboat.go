@@ -33,11 +33,14 @@ func variant(name string, log config.LogDBFactory) system.System {
 	expert.LogDBFactory = log
 	// The default buffers have 128 MiB each, and a node has at least 16 of them.
 	expert.LogDB = config.GetSmallMemLogDBConfig()
-	// With one store and one worker, all groups share a sync. The default is 16 of each.
-	expert.LogDB.Shards = 1
-	expert.Engine.ExecShards = 1
-	expert.Engine.CommitShards = 1
-	expert.Engine.ApplyShards = 1
+	// With one store and one worker instead of 16, all groups share Pebble's syncs. Tan has a file
+	// for each group, so it keeps its workers, which sync in parallel.
+	if log == nil {
+		expert.LogDB.Shards = 1
+		expert.Engine.ExecShards = 1
+		expert.Engine.CommitShards = 1
+		expert.Engine.ApplyShards = 1
+	}
 
 	return system.System{
 		Name:       name,

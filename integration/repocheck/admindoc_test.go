@@ -1,4 +1,4 @@
-package flotilla
+package repocheck_test
 
 import (
 	"os"
@@ -31,7 +31,8 @@ func TestCommentOfAdminListsItsMethods(t *testing.T) {
 		}
 	}
 
-	methods := regexp.MustCompile(`func \(a \*Admin\) ([A-Z]\w*(?:Group|Groups|Node))\(`).FindAllStringSubmatch(source, -1)
+	forGroupsAndNodes := regexp.MustCompile(`func \(a \*Admin\) ([A-Z]\w*(?:Group|Groups|Node))\(`)
+	methods := forGroupsAndNodes.FindAllStringSubmatch(source, -1)
 	if len(methods) == 0 {
 		t.Fatal("found no methods for groups and nodes")
 	}

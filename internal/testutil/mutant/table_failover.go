@@ -71,8 +71,8 @@ var failoverFaults = []Mutant{
 		Killer: "internal/util/pipeline TestShuffledCommandsAreAdmittedInOrder",
 		Edits: []Edit{{
 			"internal/util/pipeline/sequencer.go",
-			"case place.Number <= gate.last:",
-			"case place.Number <= gate.last && !FAULT:",
+			"case place.Number < gate.last:",
+			"case place.Number < gate.last && !FAULT:",
 		}},
 	},
 }

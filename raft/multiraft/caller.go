@@ -27,6 +27,7 @@ const (
 	callerWaiting   uint32 = iota // the worker has not taken the request yet
 	callerAccepted                // the worker has taken it, so it may have an effect
 	callerCancelled               // the caller has cancelled
+	callerQuerying                // the machine has been called with the query (read.beginQuery)
 )
 
 // caller connects one request to the engine with the goroutine that waits for its outcome. Normally

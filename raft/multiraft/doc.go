@@ -64,6 +64,7 @@
 //	apply.go            from committed entries to the callers' results; a machine without space
 //	applypool.go        the queue of jobs of each group
 //	applylane.go        the queue of groups with jobs; starting more appliers
+//	machineerror.go     the error of a machine's query, on its way to another node
 //	machinecall.go      calls into the embedder's code: containing panics, finding stuck calls
 //	sample.go           a replica's state at an index that all replicas pass, to compare them
 //	filemachine.go      finding a machine whose read of its own file hangs

@@ -26,7 +26,7 @@ type operation uint8
 const (
 	opPropose operation = 1 // data is a command; reply [index, term, value]
 	// For opQuery, data is a request, and the reply is [applied index, term, answer]. Version 0.2
-	// sends 0 for both numbers.
+	// sends 0 for both numbers. An error of the machine has a reply of its own (machineerror.go).
 	opQuery      operation = 2
 	opQueryStale operation = 3 // as opQuery
 	opChange     operation = 4 // data is a change of members; reply [index, term, nil]
@@ -44,6 +44,8 @@ const (
 	opCatchUp     = maxForwardOp + 3
 	opAwaitLeader = maxForwardOp + 4
 )
+
+func (op operation) isQuery() bool { return op == opQuery || op == opQueryStale }
 
 // forwardRequest is a request on its way to another node. It is encoded in the shortest of these
 // forms that holds its fields. Version 0.5 reads only the first.
@@ -272,6 +274,11 @@ func (e *Engine) forward(ctx, until context.Context, to wire.NodeID, req forward
 	}
 	defer e.bytes.Add(-req.cost())
 	reply, err := e.sendForward(ctx, until, to, encoded)
+	if err == nil && req.op.isQuery() {
+		if failure := readMachineError(reply); failure != nil {
+			return Result{}, failure
+		}
+	}
 	return e.endForward(req.group, reply, err)
 }
 
@@ -344,12 +351,12 @@ func (e *Engine) endForward(id wire.GroupID, reply []byte, err error) (Result, e
 // HandleForward serves a request that another node forwarded. It never forwards again: if the
 // request needs the leader and that is another node, it returns CodeNotLeader with the leader's id.
 // The transport bounds how many calls run at once.
-func (e *Engine) HandleForward(ctx context.Context, from wire.NodeID, request []byte) ([]byte, error) {
+func (e *Engine) HandleForward(origin context.Context, from wire.NodeID, request []byte) ([]byte, error) {
 	r, err := e.decodeForwarded(from, request)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
+	ctx, cancel := context.WithTimeout(origin, forwardTimeout)
 	defer cancel()
 
 	gate, err := r.awaitPlace(ctx)
@@ -358,6 +365,9 @@ func (e *Engine) HandleForward(ctx context.Context, from wire.NodeID, request []
 	}
 	r.begin(e, context.Cause(ctx))
 	gate.Exit()
+	if r.read != nil {
+		r.read.origin = origin
+	}
 	return r.reply(r.wait(ctx))
 }
 
@@ -442,6 +452,11 @@ func (g *group) refuseForwarded(op operation) *wire.Error {
 // reply returns the outcome of r in the form that travels back to the node that forwarded it.
 func (r *request) reply(res Result, err error) ([]byte, error) {
 	if err != nil {
+		// All errors of the engine have a code, so one without is the machine's. The upgrade level
+		// that allows tags also allows its reply.
+		if r.op.isQuery() && wire.CodeOf(err) == 0 && r.g.e.usesTags() {
+			return appendMachineError(nil, err), nil
+		}
 		return nil, r.g.toWireError(err)
 	}
 	switch r.op {

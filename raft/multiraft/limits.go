@@ -199,6 +199,7 @@ const (
 	// its caller. Charging takes a lock that all tenants share.
 	minCountedResultBytes = 16 << 10
 	// forwardTimeout bounds what this node does on behalf of another one whose caller set no
-	// deadline, so that forwarded requests cannot pile up behind a group that makes no progress.
+	// deadline, so that forwarded requests cannot pile up behind a group that makes no progress. It
+	// does not end a query that the machine has begun (read.wait).
 	forwardTimeout = 30 * time.Second
 )

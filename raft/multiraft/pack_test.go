@@ -121,8 +121,12 @@ func FuzzForwardRequest(f *testing.F) {
 func FuzzForwardReply(f *testing.F) {
 	f.Add(appendForwardReply(nil, Result{Index: 1, Term: 2, Value: []byte("x")}))
 	f.Add(appendForwardReply(nil, Result{}))
+	f.Add(appendMachineError(nil, wire.ErrCompacted))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		res, err := readForwardReply(data)
+		if failure := readMachineError(data); failure != nil && err == nil {
+			t.Fatalf("%x is both an answer and an error", data)
+		}
 		if err != nil {
 			return
 		}

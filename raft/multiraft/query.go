@@ -76,6 +76,8 @@ func (b *readBatch) answerRemaining() error {
 			// The applier has no query to run. Either the caller only waits for the index, or it
 			// goes on to queryConcurrently.
 			r.finish(nil, nil)
+		case !r.beginQuery():
+			r.release()
 		default:
 			b.inQuery = true
 			value, err := g.machine.Query(r.request)
@@ -154,6 +156,11 @@ func (g *group) queryConcurrently(ctx context.Context, r *read) (out outcome, ca
 		return outcome{err: g.stoppedError()}, nil
 	}
 
+	// A ContextQuerier ends its query with ctx. The query of any other machine runs to its end, so
+	// its answer is worth waiting for.
+	if _, interruptible := g.machine.(ContextQuerier); !interruptible {
+		r.beginQuery()
+	}
 	started := g.e.appliers.spawn(func() {
 		defer func() { <-g.readers }()
 		// after a fault, the machine may already be closed

@@ -36,6 +36,35 @@ type read struct {
 	// (ConcurrentQuerier). finish then only tells the caller that the index is applied, and the
 	// caller asks the machine itself (queryConcurrently).
 	concurrent bool
+	// origin is set if another node has forwarded the read. It ends when that node gives up. Only
+	// the goroutine that waits for the read uses it.
+	origin context.Context
+}
+
+// beginQuery notes that the machine is about to be called with r. It returns false if the read has
+// been given up.
+func (r *read) beginQuery() bool { return r.state.CompareAndSwap(callerWaiting, callerQuerying) }
+
+// giveUp cancels r, so that another replica can answer it. It returns false if the machine has
+// begun the query. Such a query stays where it is: it may be the very reason why the replica counts
+// as stuck, and would then make each replica stuck in turn.
+func (r *read) giveUp() bool { return r.state.CompareAndSwap(callerWaiting, callerCancelled) }
+
+// wait is caller.wait, except that forwardTimeout does not end a query that the machine has begun.
+// The node that has forwarded it would only begin it again at the next member.
+func (r *read) wait(ctx context.Context, id wire.GroupID) (out outcome, cancelErr *wire.Error) {
+	if r.origin == nil {
+		return r.caller.wait(ctx, id)
+	}
+	select {
+	case out = <-r.done:
+		return out, nil
+	case <-ctx.Done():
+	}
+	if r.giveUp() {
+		return r.caller.wait(ctx, id)
+	}
+	return r.caller.wait(r.origin, id)
 }
 
 // finish releases and answers r.
@@ -292,7 +321,7 @@ func (t *readTracker) drop(err error) {
 
 // A replica applies only what is durable on its own disk. If that disk hangs or is full, or if the
 // machine is stuck, a linearizable read would wait without end. Such a read "falls back": it is
-// sent to the leader, whose machine answers it.
+// sent to the leader, whose machine answers it. A query that has begun stays (giveUp).
 
 // errReadAtLeader is the cause of a refusal that sends a read to the leader.
 var errReadAtLeader = errors.New("the leader has to answer")
@@ -347,10 +376,7 @@ func (r *read) waitOrFallBack(ctx context.Context) (out outcome, cancelErr *wire
 				refusal = g.errorf(wire.CodeStorage, "on node %d %v: ask another node", g.e.cfg.Self, why)
 			}
 		}
-		if refusal != nil {
-			// Cancel the queued read. The result says whether a request may still take effect,
-			// which does not matter for a read.
-			_ = r.cancel(g.id, refusal)
+		if refusal != nil && r.giveUp() {
 			return outcome{err: refusal}, nil
 		}
 	}

@@ -3,6 +3,7 @@ package multiraft
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -191,4 +192,87 @@ func TestSkippedReadIsNotAnswered(t *testing.T) {
 			t.Errorf("operation %d: %d answers, %d bytes reserved", op, len(r.local.done), e.bytes.Load())
 		}
 	}
+}
+
+// sleepingMachine takes as long for a query as the request says.
+type sleepingMachine struct {
+	echoMachine
+	runs *atomic.Int64
+}
+
+func (m *sleepingMachine) Query(request []byte) ([]byte, error) {
+	m.runs.Add(1)
+	took, err := time.ParseDuration(string(request))
+	time.Sleep(took)
+	return request, err
+}
+
+type concurrentSleepingMachine struct{ sleepingMachine }
+
+func (m *concurrentSleepingMachine) QueryConcurrent(request []byte) ([]byte, error) {
+	return m.Query(request)
+}
+
+// A long query makes its replica stuck, and outlasts forwardTimeout. Neither is a reason to begin
+// it again elsewhere.
+func TestLongQueryRunsOnce(t *testing.T) {
+	request := []byte((forwardTimeout + time.Second).String())
+	ways := map[string]func(ctx context.Context, leader, follower *node) ([]byte, error){
+		"at the leader": func(ctx context.Context, leader, _ *node) ([]byte, error) {
+			return leader.engine.Query(ctx, 1, request)
+		},
+		"at a follower": func(ctx context.Context, _, follower *node) ([]byte, error) {
+			return follower.engine.Query(ctx, 1, request)
+		},
+		"forwarded": func(ctx context.Context, leader, follower *node) ([]byte, error) {
+			return follower.engine.QueryAt(ctx, leader.id, 1, request)
+		},
+		"forwarded and stale": func(ctx context.Context, leader, follower *node) ([]byte, error) {
+			return follower.engine.QueryStaleAt(ctx, leader.id, 1, request)
+		},
+	}
+	for name, query := range ways {
+		for _, concurrent := range []bool{false, true} {
+			inBubble(t, func(t *testing.T) {
+				var runs atomic.Int64
+				c := newCluster(t, 3, 1)
+				c.machines = func(wire.NodeID, wire.GroupID) StateMachine {
+					if concurrent {
+						return &concurrentSleepingMachine{sleepingMachine{runs: &runs}}
+					}
+					return &sleepingMachine{runs: &runs}
+				}
+				c.startAll()
+				leader := c.leader(1)
+				before, _ := leader.engine.GroupStatus(1)
+
+				answer, err := query(timeoutCtx(time.Minute), leader, c.other(leader))
+				after, _ := leader.engine.GroupStatus(1)
+				elections := after.Term - before.Term
+				if err != nil || string(answer) != string(request) || runs.Load() != 1 || elections > 1 {
+					t.Errorf("%s, concurrent %v: %q, %v, after %d runs and %d elections",
+						name, concurrent, answer, err, runs.Load(), elections)
+					time.Sleep(time.Minute) // until the machines have returned
+				}
+			})
+		}
+	}
+}
+
+// A query that only waits behind a long one still goes to the leader.
+func TestQueryBehindALongOneFallsBack(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		var runs atomic.Int64
+		c := newCluster(t, 3, 1)
+		c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return &sleepingMachine{runs: &runs} }
+		c.startAll()
+		follower := c.other(c.leader(1)).engine
+		go func() { _, _ = follower.Query(timeoutCtx(time.Minute), 1, []byte("10s")) }()
+		time.Sleep(time.Second)
+		_, err := follower.Query(timeoutCtx(5*time.Second), 1, []byte("0s"))
+		time.Sleep(10 * time.Second)
+		if err != nil || runs.Load() != 2 {
+			t.Errorf("%v, after %d runs", err, runs.Load())
+		}
+	})
 }

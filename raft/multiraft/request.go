@@ -348,6 +348,8 @@ func (r *request) waitHere(ctx context.Context) (out outcome, cancelErr *wire.Er
 	case r.proposal != nil:
 		pipeline.From(ctx).PassTurn()
 		out, cancelErr = r.proposal.waitInTenure(ctx, r.g)
+	case r.op == opQueryStale:
+		out, cancelErr = r.read.wait(ctx, r.group)
 	default:
 		out, cancelErr = r.local.wait(ctx, r.group)
 	}

@@ -1,0 +1,76 @@
+package multiraft
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"flotilla/raft/wire"
+)
+
+// refusingMachine fails every query with err.
+type refusingMachine struct {
+	echoMachine
+	err error
+}
+
+func (m *refusingMachine) Query([]byte) ([]byte, error) { return nil, m.err }
+
+// textError is an error of another type than that of errors.New.
+type textError string
+
+func (e textError) Error() string { return string(e) }
+
+func TestMachineErrorIsTheSameAtEveryNode(t *testing.T) {
+	notFound := errors.New("not found")
+	original := fmt.Errorf("key 7: %w", errors.Join(notFound, &fs.PathError{Op: "open", Err: syscall.ENOENT}))
+	targets := []error{
+		notFound, fs.ErrNotExist, syscall.ENOENT,
+		fs.ErrExist, textError("not found"), errors.New("found"), &wire.Error{Code: wire.CodeInternal},
+	}
+	inBubble(t, func(t *testing.T) {
+		c := withTags(newCluster(t, 2, 1))
+		c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return &refusingMachine{err: original} }
+		c.startAll()
+		leader := c.leader(1)
+		if _, err := leader.engine.Query(timeoutCtx(time.Second), 1, nil); err != original {
+			t.Errorf("the local error is %v", err)
+		}
+		for _, stale := range []bool{false, true} {
+			_, err := c.other(leader).engine.ReadAt(timeoutCtx(time.Second), leader.id, 1, nil, stale)
+			if err == nil || err.Error() != original.Error() || wire.CodeOf(err) != 0 {
+				t.Fatalf("stale %v: the error is %v", stale, err)
+			}
+			for _, target := range targets {
+				if got := errors.Is(err, target); got != errors.Is(original, target) {
+					t.Errorf("stale %v: errors.Is says %v of the %T %q", stale, got, target, target)
+				}
+			}
+		}
+	})
+}
+
+// Version 0.5 cannot read the reply that carries a machine's error.
+func TestMachineErrorIsInternalForOlderPeers(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := startCluster(t, 2, 1)
+		leader := c.leader(1)
+		_, err := c.other(leader).engine.QueryAt(timeoutCtx(time.Second), leader.id, 1, []byte("fail"))
+		wantCode(t, err, wire.CodeInternal)
+	})
+}
+
+func TestMachineErrorIsBounded(t *testing.T) {
+	err := errors.New(strings.Repeat("x", maxErrorText))
+	for range 2 * maxFingerprints {
+		err = fmt.Errorf("again: %w", err)
+	}
+	got := readMachineError(appendMachineError(nil, err))
+	if got == nil || len(got.text) != maxErrorText || !errors.Is(got, err) {
+		t.Errorf("a long chain of errors became %.50v", got)
+	}
+}

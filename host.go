@@ -132,6 +132,9 @@ type Host struct {
 	initialStates sync.Map
 	// allowedLeaders has the argument of Group.LimitLeaders, by group.
 	allowedLeaders sync.Map
+	// statusWaiters has a channel for each group whose status is awaited (Group.awaitStatus). The
+	// channel is closed and removed at the next change of that status.
+	statusWaiters sync.Map
 	// alertLog is the same as log, or the default logger if the program has set none. It reports
 	// mistakes of the embedding program that lose data, which must not go unseen.
 	alertLog *slog.Logger
@@ -693,6 +696,7 @@ func (h *Host) startUp(context.Context) error {
 	if err := h.transport.Start(inbound{h.engine, h}); err != nil {
 		return err
 	}
+	h.tasks.Go(h.wakeStatusWaiters)
 	h.tasks.Go(func() { h.addrCache.Run(h.ctx, h.calls, h.transport.Peers) })
 	if asks {
 		h.tasks.Go(func() { h.startWork(stewardCtx) })

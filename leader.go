@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/util/ticks"
 	"flotilla/raft/wire"
 )
 
@@ -21,6 +20,11 @@ import (
 //   - CodeStopped if this node is closed.
 func (g *Group) WaitLeader(ctx context.Context) (NodeID, error) {
 	for delay := time.Millisecond; ; delay = min(2*delay, g.host.cfg.Heartbeat) {
+		// A replica in service learns of the leader by itself. Only other nodes have to be polled.
+		g.awaitStatus(ctx, func() bool {
+			s, here := g.host.engine.GroupStatus(g.id)
+			return !here || s.Err != nil || s.Leader != wire.NoNode
+		})
 		leader, err := g.leader(ctx)
 		if err == nil {
 			return leader, nil
@@ -56,10 +60,10 @@ func (g *Group) leader(ctx context.Context) (NodeID, error) {
 }
 
 // WhileLeader calls work each time that this node becomes the group's leader. Once the node learns
-// that it has lost the leadership, it cancels work's context within Config.Heartbeat. work is
+// that it has lost the leadership, it cancels work's context. work is
 // called once for each term, so it usually loops until its context ends. The calls do not overlap,
 // and run in the caller's goroutine. WhileLeader returns when ctx ends, or the node stops or fails.
-// It does not keep the group from sleeping.
+// It does not keep the group from sleeping, and costs no time while the leader stays.
 //
 // This is not a lock. A leader that is partitioned learns of it only after an election timeout or
 // two, and a paused process later still, so two nodes can run work at the same time. If that would
@@ -70,14 +74,13 @@ func (g *Group) WhileLeader(ctx context.Context, work func(ctx context.Context))
 	// End ctx also when the node closes (host.ctx) or fails (host.failCtx).
 	defer context.AfterFunc(g.host.ctx, cancel)()
 	defer context.AfterFunc(g.host.failCtx, cancel)()
-	// Poll at intervals of Config.Heartbeat. served is the last term for which work was called.
-	served := Term(0)
+	served := Term(0) // the last term for which work was called
 	for ctx.Err() == nil {
 		if term := g.ledTerm(); term > served {
 			served = term
 			g.workDuring(ctx, term, work)
 		}
-		_ = ticks.Sleep(ctx, g.host.cfg.Heartbeat)
+		g.awaitStatus(ctx, func() bool { return g.ledTerm() > served })
 	}
 }
 
@@ -144,12 +147,44 @@ func (g *Group) workDuring(ctx context.Context, term Term, work func(context.Con
 	defer cancel()
 	watcher.Go(func() {
 		defer cancel()
-		// Poll until the leadership or ctx ends.
-		for g.ledTerm() == term {
-			if ticks.Sleep(ctx, g.host.cfg.Heartbeat) != nil {
-				return
-			}
-		}
+		g.awaitStatus(ctx, func() bool { return g.ledTerm() != term })
 	})
 	work(ctx)
+}
+
+// awaitStatus blocks until reached returns true, ctx ends, or the node closes. reached may depend
+// only on those fields of the local replica's status that a multiraft.Feed tracks.
+func (g *Group) awaitStatus(ctx context.Context, reached func() bool) {
+	for !reached() {
+		changed, _ := g.host.statusWaiters.LoadOrStore(g.id, make(chan struct{}))
+		if reached() { // the change has come before the channel was stored
+			return
+		}
+		select {
+		case <-changed.(chan struct{}):
+		case <-ctx.Done():
+			return
+		case <-g.host.ctx.Done():
+			return
+		}
+	}
+}
+
+// wakeStatusWaiters wakes the callers of awaitStatus whose replica has changed, until the
+// node closes.
+func (h *Host) wakeStatusWaiters() {
+	feed := h.engine.Follow()
+	defer feed.Close()
+	for {
+		select {
+		case <-feed.Changed():
+		case <-h.ctx.Done():
+			return
+		}
+		for _, id := range feed.Take() {
+			if changed, awaited := h.statusWaiters.LoadAndDelete(id); awaited {
+				close(changed.(chan struct{}))
+			}
+		}
+	}
 }
